@@ -32,7 +32,7 @@ pub(super) struct Node(pub(super) Arc<Shard>);
 
 impl Node {
     /// Runs work in a task of its own, as a node gives it to a shard or a walker. The work outlives its caller.
-    fn run<T: Send + 'static>(
+    pub(super) fn run<T: Send + 'static>(
         &self,
         work: impl AsyncFnOnce(&Shard) -> Result<T, StoreError> + 'static,
     ) -> BoxFuture<'static, Result<T, Error>> {
@@ -48,6 +48,10 @@ impl Node {
 
 impl Backend for Node {
     fn remote(&self) -> Result<&dyn Remote, Error> {
+        Ok(self)
+    }
+
+    fn entries(&self) -> Result<&dyn weir_work::Entries, Error> {
         Ok(self)
     }
 
@@ -79,7 +83,7 @@ impl Objects for Node {
         self.run(async move |shard| {
             shard.state.has_replicas(&bucket)?;
             let (page, mut rows) = (shard.store.volume.list(&bucket, &query).await?, Rows::default());
-            if bucket.is_remote() {
+            if bucket.is_remote() || bucket.holds_entries() {
                 return Ok(LocalPage::at(Place::default(), page));
             }
             for row in page.rows.iter() {

@@ -11,13 +11,17 @@ use parking_lot::Mutex;
 use weir_agreement::runtime;
 use weir_cache::read::{self, Checked};
 use weir_cache::version::{self, is_same};
-use weir_cache::{Cache, Demand, Doubts, Moment, Name, Next, Owner, Question, Said, Want, WriteThrough};
+use weir_cache::{
+    Answer, Cache, Demand, Doubts, Moment, Name, Next, Owner, Question, Said, Want, WriteThrough, back,
+};
 use weir_replicas::moves::{self, Mover};
 use weir_store::{
     Attrs, Change, Durability, Expected, FlightError, FlightHead, Lead, Outcome, Prepared, Put, Record,
     StoreError, Terms, WriteOptions,
 };
 use weir_types::{BlocksId, Bucket, Class, Classified as _, ObjectName, Upstream, WriteOutcome, reserved};
+
+use weir_work::EntryCall;
 
 use crate::content::{self, write_of};
 use crate::origin::{self, Origin, State};
@@ -36,6 +40,8 @@ pub(super) enum Call {
     Head(Want),
     Get(Want),
     Change(State),
+    /// The change with this number, under write-back.
+    Later(u64, State),
     /// An event names the object.
     Event,
     /// A former owner has changed the object.
@@ -50,19 +56,41 @@ struct Asking<'a> {
 }
 
 impl Place<'_> {
+    fn asking(&self, want: Want) -> Result<Asking<'_>, StoreError> {
+        let bid = self.view.bmd.get(&self.key.0).ok_or(StoreError::Unavailable("it has no such bucket"))?.bid;
+        Ok(Asking { place: self, bid, demand: Demand { came: self.shard.cache.now(), want } })
+    }
+
+    /// Has the origin carry out the pending change with this number.
+    pub(super) async fn send_entry(
+        &self,
+        call: &EntryCall,
+        number: u64,
+        state: State,
+    ) -> Result<(), StoreError> {
+        self.asking(Want::Usual)?.change(state, Some((call, number))).await
+    }
+
     /// Carries out a request for a remote object that this target owns.
     pub(super) async fn serve_remote(&self, call: Call) -> Found {
         let want = match call {
             Call::Head(want) | Call::Get(want) => want,
             Call::Event => Want::Suspicious,
-            Call::Change(_) | Call::Forget => Want::Usual,
+            Call::Change(_) | Call::Later(..) | Call::Forget => Want::Usual,
         };
-        let bid = self.view.bmd.get(&self.key.0).ok_or(StoreError::Unavailable("it has no such bucket"))?.bid;
-        let asking = Asking { place: self, bid, demand: Demand { came: self.shard.cache.now(), want } };
+        let asking = self.asking(want)?;
+        if matches!(call, Call::Head(_) | Call::Get(_))
+            && let Some(state) = Box::pin(self.read_pending()).await?
+        {
+            return Ok(state);
+        }
         let done = match call {
             Call::Head(_) => asking.head().await.map(Some),
             Call::Get(_) => asking.get().await.map(Some),
-            Call::Change(state) => return asking.change(state).await.map(|()| state),
+            Call::Change(state) => return asking.change(state, None).await.map(|()| state),
+            Call::Later(number, state) => {
+                return Box::pin(self.accept(asking.place().1, number, state)).await;
+            }
             Call::Event => read::note_event(&asking).await.map(|()| None).or(Ok(None)),
             Call::Forget => {
                 let write = WriteThrough::begin(&self.shard.cache, asking.place().1);
@@ -219,12 +247,15 @@ impl Asking<'_> {
     }
 
     /// The steps of [`WriteThrough`].
-    async fn change(&self, state: State) -> Result<(), StoreError> {
+    async fn change(&self, state: State, entry: Option<(&EntryCall, u64)>) -> Result<(), StoreError> {
         let (cache, name, _) = self.place();
         let mut write = WriteThrough::begin(cache, name);
         runtime::sleep(by_chance(BODY_MAX / 4)).await;
         let old = write.prepare(cache, name, self.delete_copies()).await?;
-        let next = write.answered(origin::change(self.name(), state).await);
+        let next = write.answered(match entry {
+            Some((call, number)) => self.send(call, number, state).await?,
+            None => origin::change(self.name(), state, None).await,
+        });
         let keep = async |record: &Record, attrs| {
             let bytes = content::bytes_of(write_of(record));
             let prepared = content::prepare(&self.place.shard.store.volume, bytes, true).await;
@@ -252,6 +283,25 @@ impl Asking<'_> {
             keep(&record, attrs).await;
         }
         Ok(())
+    }
+
+    /// Sends a pending change. Like the client of a real origin, this may repeat a request that got no answer.
+    async fn send(&self, call: &EntryCall, number: u64, state: State) -> Result<Answer, StoreError> {
+        let shard = self.place.shard;
+        loop {
+            if !back::may_send(&*shard.view()?, shard.raft.lease(), runtime::now(), &call.bucket, &call.name)
+            {
+                return Err(StoreError::NoLease);
+            }
+            let answer = origin::change(self.name(), state, Some(number)).await;
+            if answer != Answer::Lost {
+                return Ok(answer);
+            }
+            call.progress.is_unanswered.store(true, Ordering::Release);
+            if World::here().is_some_and(|world| world.chance(500)) {
+                return Ok(answer);
+            }
+        }
     }
 
     /// Deletes all copies in the cluster, and returns this target's.

@@ -122,6 +122,9 @@ pub(super) fn story(
     let of_remote = cluster.sights.as_ref().map_or((0, 0), Sights::count);
     let of_protected = cluster.ledger.count();
     let (requests, served) = (requests + of_protected.0 + of_remote.0, served + of_protected.1 + of_remote.1);
+    let (asked_later, answered_later) =
+        crate::origin::with(|origin, _| (origin.promises.asked, origin.promises.answered));
+    let (requests, served) = (requests + asked_later, served + answered_later);
     let confirming_pages = world.origin.borrow().confirming_pages;
     (0..cluster.len()).for_each(|place| cluster.kill(place, false));
     world.end();

@@ -24,6 +24,9 @@
 //! | `readers` | programs that read them while others write to the origin |
 //! | `races` | fixed orders of their requests |
 //! | `sights` | judges the answers that those programs get |
+//! | `pending` | accepts and sends the changes that the origin gets later |
+//! | `savers` | programs that save checkpoints that way |
+//! | `promises` | judges their answers, and the order at the origin |
 //! | `target` | the target's interface for `weir-replicas` |
 //! | `backend` | the target's interface for jobs |
 //! | `cluster` | the processes and their faults |
@@ -51,8 +54,11 @@ mod ledger;
 mod losses;
 mod net;
 mod origin;
+mod pending;
+mod promises;
 mod races;
 mod readers;
+mod savers;
 mod scenarios;
 mod schemes;
 mod shard;

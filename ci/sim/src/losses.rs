@@ -420,7 +420,7 @@ impl Cluster {
     }
 
     /// Causes a random fault, or lets something recover.
-    fn lose_something(&mut self, emptied: &mut BTreeSet<Place>, replicas: usize) {
+    pub(super) fn lose_something(&mut self, emptied: &mut BTreeSet<Place>, replicas: usize) {
         self.deeds += 1;
         let any = self.gateways + self.any(self.len() - self.gateways);
         match self.world.below(20) {

@@ -36,6 +36,10 @@ pub(super) struct Origin {
     pub(super) refused_writes: u64,
     /// How many of 1000 writes get no answer.
     pub(super) lost_writes: u64,
+    /// All writes of this name are refused.
+    pub(super) refused_name: Option<ObjectName>,
+    /// The changes that programs have made through write-back.
+    pub(super) promises: crate::promises::Promises,
     /// The times at which a node found that the origin does not answer.
     failures: Vec<Duration>,
     /// Number of pages that owners have ordered to confirm their copies.
@@ -62,7 +66,7 @@ impl Origin {
         states.len() - 1
     }
 
-    fn state(&self, name: &ObjectName) -> State {
+    pub(super) fn state(&self, name: &ObjectName) -> State {
         self.states.get(name)?.last()?.1
     }
 
@@ -168,11 +172,12 @@ pub(super) async fn list(query: &RemoteQuery) -> Result<RemotePage, Error> {
     Ok(request(|origin| origin.page(query)).await?)
 }
 
-/// A PUT or a DELETE. It goes on if its sender dies.
-pub(super) async fn change(name: &ObjectName, state: State) -> Answer {
+/// A PUT or a DELETE. It goes on if its sender dies. A pending change has its number.
+pub(super) async fn change(name: &ObjectName, state: State, number: Option<u64>) -> Answer {
     let (tell, told) = futures_channel::oneshot::channel();
     let (world, name) = (World::here().expect("a simulation runs"), name.clone());
     let is_refused = world.chance(world.origin.borrow().refused_writes) || world.origin.borrow().is_down;
+    let is_refused = is_refused || world.origin.borrow().refused_name.as_ref() == Some(&name);
     let (is_lost, is_late) = (world.chance(world.origin.borrow().lost_writes), world.chance(500));
     let late = LATE_MAX.mul_f64(world.below(1000) as f64 / 1000.0);
     world.spawn_at(NOBODY, async move {
@@ -180,6 +185,7 @@ pub(super) async fn change(name: &ObjectName, state: State) -> Answer {
         runtime::sleep(if is_lost && is_late { late } else { by_chance(WAY_MAX) }).await;
         if !is_refused {
             with(|origin, now| origin.set(&name, state, now));
+            number.into_iter().for_each(|number| with(|origin, _| origin.promises.arrive(number)));
         }
         runtime::sleep(by_chance(WAY_MAX)).await;
         tell.map(|tell| tell.send(if is_refused { Answer::Refused } else { Answer::Done }));

@@ -135,7 +135,7 @@ impl Cluster {
     }
 
     /// Has the cluster carry out a command.
-    fn agree(&mut self, command: Command) -> Result<(), Wrong> {
+    pub(super) fn agree(&mut self, command: Command) -> Result<(), Wrong> {
         let ((place, raft), (tell, mut told)) =
             (self.rafts().swap_remove(0), futures_channel::oneshot::channel());
         self.world.spawn_at(place, async move { drop(tell.send(raft.propose(command).await.map(drop))) });
@@ -147,7 +147,7 @@ impl Cluster {
         }
     }
 
-    fn set_rule(&mut self, edit: impl FnOnce(&mut CacheChange)) -> Result<(), Wrong> {
+    pub(super) fn set_rule(&mut self, edit: impl FnOnce(&mut CacheChange)) -> Result<(), Wrong> {
         let mut change = CacheChange {
             bucket: bucket(),
             prefix: String::new(),
@@ -243,7 +243,7 @@ pub(super) async fn list(core: Arc<Core>, sights: Sights, first: ObjectName) {
     let queries = Vec::from_iter(names.iter().map(|name| sights.begin_query(name)));
     let (begun, map) = (origin::with(|_, now| now), core.view().map_or(0, |view| view.smap.version));
     let query = ListQuery { prefix: prefix.into(), limit: 100, ..ListQuery::default() };
-    if let Ok((page, _)) = core.client_page(&bucket(), &query).await {
+    if let Ok((page, _)) = core.client_page(&bucket(), &query, false).await {
         for name in names.iter().filter(|name| !page.more || Some(name.as_str()) <= page.last()) {
             let entry = page.entries.iter().find(|entry| entry.name == *name);
             let state: State = entry.and_then(|entry| entry.etag.as_ref()?.parse().ok());
@@ -269,7 +269,7 @@ pub(super) type Served = (State, u64, bool);
 
 impl Shard {
     /// Carries out a client's request, or relays it to the owner.
-    async fn request_remote(&self, name: &ObjectName, call: Call) -> Result<Served, StoreError> {
+    pub(super) async fn request_remote(&self, name: &ObjectName, call: Call) -> Result<Served, StoreError> {
         let key = (bucket(), name.clone());
         let place = self.place(&key)?;
         let owner = owner(&place.view, &key).ok_or(StoreError::Unavailable("no target is in service"))?;

@@ -86,6 +86,7 @@ impl Shard {
             state.out_of_sync.mark();
         }
         let cache = Arc::new(Cache::new(runtime::now, runtime::now_ns(), usize::MAX));
+        cache.pending().set_late(crate::savers::LATE);
         cache.guard().record_doubts_in(Box::new(disks.unanswered()));
         let (heat, proofs, has_kept, open, stop_asked) = Default::default();
         Self { raft, disks, store, state, ledger, heat, cache, proofs, has_kept, open, stop_asked, history }

@@ -302,5 +302,5 @@ pub(super) fn digest((bucket, name): &Key) -> u64 {
 
 /// The target that owns the name.
 pub(super) fn owner<'v>(view: &'v ClusterView, key: &Key) -> Option<&'v Node> {
-    view.owner_of(&key.0, digest(key))
+    view.owner(&key.0, key.1.as_str())
 }

@@ -17,6 +17,7 @@ use crate::losses::{
 };
 use crate::races::{run_late_opening, run_refusal_beside_listing, run_write_of_earlier_process};
 use crate::readers::run_readers;
+use crate::savers::{run_late_request, run_return_with_a_copy, run_savers, run_unheard_hand_over};
 use crate::scenarios::{
     run_back_while_marked_away, run_back_while_removed, run_cut_while_voters_change, run_flood_of_changes,
     run_forgotten_vote, run_mute_then_leading, run_pass_on, run_slow_follower, run_slow_newcomer,
@@ -389,4 +390,44 @@ injected! {
     finds_a_copy_that_outlives_no_cache OfCache::NoCacheIgnored,
     finds_a_download_that_overlapped_with_a_write OfCache::OverlapKept,
     finds_a_write_that_takes_effect_late OfCache::LostAnswerForgotten,
+}
+
+/// Number of seeds of the simulation of write-back in a normal test run.
+const SAVER_SEEDS: u64 = 6;
+
+#[test]
+fn the_origin_gets_every_acknowledged_change_in_order_and_no_read_goes_back() {
+    let (count, sum) = run_random(run_savers, SAVER_SEEDS);
+    if count >= SAVER_SEEDS {
+        assert!(sum.served * 3 > sum.requests, "{sum:?}");
+    }
+}
+
+#[test]
+fn a_late_request_of_an_earlier_process_brings_no_deleted_object_back() {
+    holds(run_late_request, STORY_SEEDS);
+    finds_by(run_late_request, OfCache::NoWaitAfterTakeover);
+}
+
+#[test]
+fn a_pending_change_keeps_its_turn_while_it_passes_to_another_owner() {
+    holds(run_unheard_hand_over, STORY_SEEDS);
+    finds_by(run_unheard_hand_over, OfCache::RoundAcrossPlans);
+}
+
+#[test]
+fn an_owner_that_returns_serves_no_copy_from_before_its_absence() {
+    holds(run_return_with_a_copy, STORY_SEEDS);
+    finds_by(run_return_with_a_copy, OfCache::OldCopyAfterReturn);
+}
+
+injected! {
+    run_savers:
+    finds_a_stamp_without_a_round OfCache::StampWithoutRound,
+    finds_a_deletion_out_of_order OfCache::DeletionUnordered,
+    finds_merged_versions OfCache::VersionsMerged,
+    finds_an_entry_that_is_removed_before_the_answer OfCache::RemovedBeforeAnswer,
+    finds_a_repeated_request_that_takes_effect_late OfCache::NoWaitAfterLostAnswer,
+    finds_a_stand_in_that_misses_a_pending_change OfCache::StandInMissesPending,
+    finds_a_listing_that_reads_the_origin_first OfCache::OriginListedFirst,
 }

@@ -38,7 +38,15 @@ pub(crate) fn linearize(steps: &mut Steps, operations: u64) {
 /// Runs the simulation. The ordinary tests run the seeds 1 to 10.
 pub(crate) fn simulate(steps: &mut Steps, seeds: u64, from: u64) {
     let speed: &[&str] = if seeds >= OPTIMISED_SEEDS_MIN { &["--profile", "simulate"] } else { &[] };
-    let test = ["--lib", "--", "tests::nothing", "tests::losing", "tests::programs", "--nocapture"];
+    let test = [
+        "--lib",
+        "--",
+        "tests::nothing",
+        "tests::losing",
+        "tests::programs",
+        "tests::the_origin_gets",
+        "--nocapture",
+    ];
     let mut command = cargo(&[&["test", "-p", "weir-sim"], speed, &test].concat());
     command.env("WEIR_SIMULATE_SEEDS", seeds.to_string()).env("WEIR_SIMULATE_FROM", from.to_string());
     steps.command(&format!("simulation: {seeds} seeds from {from} on"), command);

@@ -2,6 +2,7 @@
 //! committers.
 
 mod count;
+mod entries;
 mod pages;
 mod remote;
 
@@ -150,6 +151,10 @@ impl Backend for NodeBackend {
 
     fn etls(&self) -> Option<&dyn EtlHost> {
         self.etl.as_ref().map(|host| host as &dyn EtlHost)
+    }
+
+    fn entries(&self) -> Result<&dyn weir_work::Entries, Error> {
+        Ok(self)
     }
 
     fn queues(&self) -> Option<&dyn Queues> {

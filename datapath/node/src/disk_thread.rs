@@ -386,13 +386,16 @@ impl DiskManager {
         };
         let failed: Vec<_> = now.disks.iter().filter_map(failed).collect();
         let views = walker.state().views();
-        // Without a lease, the view may lack protected buckets that exist.
+        // Without a lease, the view may lack protected buckets or rules that exist.
         let has_lease = views.has_lease(std::time::Instant::now());
-        if let Some(has_replicas) = views.now().map(|view| view.bmd.replicas().is_some())
-            && (has_replicas || has_lease)
+        let needs = |view: Arc<weir_cluster::ClusterView>| {
+            (view.bmd.replicas().is_some(), view.write_back.iter().next().is_some())
+        };
+        if let Some((has_replicas, has_pending)) = views.now().map(needs)
+            && (has_pending || has_lease || has_replicas && !identity::has_pending(&now))
             && failed.is_empty()
         {
-            self.formats.follow(&now, has_replicas);
+            self.formats.follow(&now, weir_store::Identity::format_for(has_replicas, has_pending));
         }
         drop(now);
         failed.into_iter().for_each(|(path, why)| self.fail(&path, &why, walker));

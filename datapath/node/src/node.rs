@@ -137,6 +137,11 @@ impl Node {
         let file = crate::doubt_file::DoubtFile::open(&doubts, doubt, plan.sizes.origin_threads);
         let file = file.map_err(|error| NodeError::Io { what: doubts.display().to_string(), error })?;
         cache.guard().record_doubts_in(Box::new(file));
+        // Tests have origins that are never as late as a cloud.
+        #[cfg(debug_assertions)]
+        if let Some(millis) = std::env::var("WEIR_TEST_LATE_MILLIS").ok().and_then(|text| text.parse().ok()) {
+            cache.pending().set_late(Duration::from_millis(millis));
+        }
         let left_uploads = origins.handle().note_uploads_in(config.dir.join(UPLOADS));
         let promote = PromoteDirs::new(&config.promote_dirs);
         let transformers = etl::transformers(&config);

@@ -207,6 +207,15 @@ impl OriginError {
         }
     }
 
+    /// Whether the origin may have carried out a whole request that ended with this error. If so, the caller is told.
+    pub(crate) fn may_be_carried_out(&self) -> bool {
+        let is_open = !self.is_clear_refusal();
+        if is_open {
+            crate::lost::note();
+        }
+        is_open
+    }
+
     /// Marks the error as one after which the origin may have carried out a change.
     pub(crate) fn unsure(self) -> Self {
         match self {

@@ -4,7 +4,7 @@
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::thread::JoinHandle;
 
@@ -63,7 +63,7 @@ impl Origins {
             gates: Gates::default(),
             notes: Notes::default(),
         };
-        Ok(Self { handle: OriginsHandle { shared: Arc::new(shared) }, threads })
+        Ok(Self { handle: OriginsHandle { shared: Arc::new(shared), lost: None }, threads })
     }
 
     /// The handle for callers.
@@ -88,6 +88,8 @@ impl Drop for Origins {
 #[derive(Clone, Debug)]
 pub struct OriginsHandle {
     shared: Arc<Shared>,
+    /// See [`Self::noting_lost_answers`].
+    lost: Option<Arc<AtomicBool>>,
 }
 
 #[derive(Debug)]
@@ -118,6 +120,12 @@ impl<T> Future for Call<T> {
 impl<T> Unpin for Call<T> {}
 
 impl OriginsHandle {
+    /// A handle whose calls set `flag` when a change may take effect without an answer, even if they succeed afterwards.
+    #[must_use]
+    pub fn noting_lost_answers(&self, flag: &Arc<AtomicBool>) -> Self {
+        Self { shared: self.shared.clone(), lost: Some(flag.clone()) }
+    }
+
     /// Whether any origin of this kind is configured. Attached clusters need no configuration.
     pub fn serves(&self, kind: impl Into<OriginKind>) -> bool {
         self.shared.kinds.serves(kind.into())
@@ -364,7 +372,7 @@ impl OriginsHandle {
             drop(sender.send(answer));
         };
         // Without the box, tokio's task is compiled again for each kind of call.
-        runtime.spawn(task.boxed());
+        runtime.spawn(crate::lost::FLAG.scope(self.lost.clone(), task.boxed()));
         Call(Ok(receiver))
     }
 }

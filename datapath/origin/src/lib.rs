@@ -25,6 +25,7 @@ mod hashing;
 mod hdfs;
 mod hub;
 mod left;
+mod lost;
 mod model;
 mod rest;
 mod s3;

@@ -8,6 +8,7 @@ use weir_cluster::{ClusterView, Lease};
 use weir_types::{Bucket, ObjectName};
 
 use crate::answers::Answers;
+use crate::back::Pending;
 use crate::checks::Checks;
 use crate::guard::CacheGuard;
 use crate::injected::{Bug, injected};
@@ -66,6 +67,7 @@ pub struct Name<'n> {
 pub struct Cache {
     time: Time,
     term: Term,
+    pending: Pending,
     pub(crate) guard: CacheGuard,
     pub(crate) answers: Answers,
     pub(crate) checks: Checks,
@@ -92,7 +94,7 @@ impl Cache {
         let (answers, checks, outages, sizes) = Default::default();
         let term = Term { began: now_ns.into(), ..Term::default() };
         let (guard, spans) = (CacheGuard::new(time), Spans::new(spans_bytes));
-        Self { time, term, guard, answers, checks, outages, sizes, spans }
+        Self { time, term, pending: Pending::new(now_ns), guard, answers, checks, outages, sizes, spans }
     }
 
     /// The time.
@@ -103,6 +105,11 @@ impl Cache {
     /// The requests to origins that are in progress.
     pub fn guard(&self) -> &CacheGuard {
         &self.guard
+    }
+
+    /// The changes that wait at this target for their origins.
+    pub fn pending(&self) -> &Pending {
+        &self.pending
     }
 
     /// The beginning of the present term, or a later time.

@@ -37,6 +37,26 @@ pub enum Bug {
     OutdatedRestored,
     /// An immutable name counts as unchanged although an earlier process has sent a write of it.
     InheritedWriteIgnored,
+    /// A pending change gets its stamp without a question to the other owners.
+    StampWithoutRound,
+    /// A pending deletion does not wait for its turn.
+    DeletionUnordered,
+    /// A pending change is left out if its name has a later one.
+    VersionsMerged,
+    /// An entry is removed while its change is on the way to the origin.
+    RemovedBeforeAnswer,
+    /// A new owner does not wait for the late requests of the former one.
+    NoWaitAfterTakeover,
+    /// A change that needed several tries counts as answered.
+    NoWaitAfterLostAnswer,
+    /// A stand-in reads names with write-back at the origin.
+    StandInMissesPending,
+    /// A target that returns serves its old copies of names with write-back.
+    OldCopyAfterReturn,
+    /// A listing reads the origin before the pending changes.
+    OriginListedFirst,
+    /// A round takes answers of different replica plans.
+    RoundAcrossPlans,
 }
 
 thread_local! {
@@ -48,7 +68,8 @@ pub fn inject(bug: Option<Bug>) {
     OF_THREAD.set(bug);
 }
 
+/// Whether this bug is injected into the calling thread.
 #[inline]
-pub(crate) fn injected(bug: Bug) -> bool {
+pub fn injected(bug: Bug) -> bool {
     cfg!(debug_assertions) && OF_THREAD.get() == Some(bug)
 }

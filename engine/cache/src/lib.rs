@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `read` | the steps of a read, as a table and as code. **Begin here** |
 //! | `through` | the steps of a write to the origin |
+//! | `back` | the steps of a write that the origin gets later |
 //! | `rule` | how young the knowledge about a name must be for a request |
 //! | `version` | tells the versions of an object apart |
 //! | `guard` | the requests to the origin that are in progress, and which of them may leave a copy |
@@ -26,6 +27,7 @@
 #![allow(async_fn_in_trait, reason = "a disk belongs to one thread: its futures need not be Send")]
 
 mod answers;
+pub mod back;
 mod cache;
 mod checks;
 mod guard;
@@ -45,7 +47,7 @@ pub mod version;
 
 pub use cache::{Cache, Moment, Name};
 pub use guard::{CacheGuard, Doubts, GuardedWrite, KeepPermit};
-pub use injected::{Bug, inject};
+pub use injected::{Bug, inject, injected};
 pub use read::{Owner, Proof, Question, Said};
 pub use rule::{Demand, Want};
 pub use through::{Answer, Next, WriteThrough};

@@ -113,7 +113,10 @@ pub fn judge(cache: &Cache, name: Name<'_>, demand: Demand, copy: &Record) -> Re
     let proof = Proof { view, lease_resumed, signs: signs.count(name.digest), ..Proof::default() };
     let mut need = rule.need(demand, copy);
     let age = if let Age::Max(age) = rule.age { Some(age) } else { None };
-    let term = age.map_or(0, |_| cache.term_began(name).min(came));
+    let term = if age.is_some() || rule.has_other_owners { cache.term_began(name).min(came) } else { 0 };
+    if rule.has_other_owners {
+        need.in_outage = need.in_outage.max(term);
+    }
     // An earlier process may have made the stamp before the clock was set back.
     let mut known = Some(version::stamp_of(copy)).filter(|at| *at <= came || *at <= cache.now()).unwrap_or(0);
     let watch = age.and_then(|age| spans::Wish::new(name, age, term, came));

@@ -74,6 +74,9 @@ pub(crate) struct Rule {
     pub(crate) answers_last: Option<u64>,
     /// Whether the bucket has stored listings.
     pub(crate) stores_listings: bool,
+    /// Whether other targets take writes of the name while its owner is away. Knowledge from an earlier term is then
+    /// useless, whatever the age, and also while the origin is down.
+    pub(crate) has_other_owners: bool,
 }
 
 /// The earliest times at which the origin must have had a version.
@@ -111,6 +114,8 @@ impl Rule {
             no_cache: policy.no_cache && !injected(Bug::NoCacheIgnored),
             answers_last: last.filter(|_| !name.stands_in && !follows_origin).map(nanos),
             stores_listings: ttl.is_some(),
+            has_other_owners: view.write_back.has_had(bucket, name.name.as_str())
+                && !injected(Bug::OldCopyAfterReturn),
         }
     }
 

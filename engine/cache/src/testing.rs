@@ -70,6 +70,7 @@ impl Rig {
             users: Arc::default(),
             budgets: Arc::default(),
             documents: Arc::default(),
+            write_back: Default::default(),
             me: Arc::default(),
             ledger: Arc::default(),
         };

@@ -15,7 +15,14 @@ pub fn digest(bytes: &[u8]) -> u64 {
 }
 
 /// The digest of an object: the same as that of `bucket.uname(object)`, without building the text.
+///
+/// A pending change has the digest of its remote object, so both have the same owner and the same disk.
 pub fn object_digest(bucket: &Bucket, object: &str) -> u64 {
+    if bucket.holds_entries()
+        && let Some(id) = weir_types::EntryId::parse(object)
+    {
+        return id.digest;
+    }
     let mut h = Xxh64::new(SEED);
     let ns = &bucket.namespace;
     for part in

@@ -45,6 +45,7 @@ mod sort_order;
 pub mod units;
 mod users;
 mod view;
+mod write_back;
 
 pub use archive_order::ArchiveOrder;
 pub use bmd::{Bmd, BucketInfo, RESERVED_BUCKET_NAMES};
@@ -86,3 +87,4 @@ pub use units::Size;
 pub use users::{Seal, TokenDigest, User, UserKey, Users, UsersChange};
 pub use view::ClusterView;
 pub use weir_types::Reach;
+pub use write_back::{WriteBack, WriteBackChange, WriteBackEdit, WriteBacks};

@@ -237,6 +237,15 @@ impl Replicas {
         self.buckets.values().any(|count| self.may_be_all(self.lost.len(), count.synced))
     }
 
+    /// Whether nobody may know the current state of some name in the bucket with this ID ([`Protected::is_unsure`]).
+    pub fn may_be_unsure(&self, bid: u64) -> bool {
+        let Some(count) = self.buckets.get(&bid) else { return false };
+        self.lost
+            .iter()
+            .zip(1..)
+            .any(|(id, lost)| self.gone.contains(id) && self.may_be_all(lost, count.synced))
+    }
+
     /// Whether the target has lost a disk that may have the only replica of a name.
     pub fn may_have_lost_last(&self, target: &str) -> bool {
         self.gone.contains(target) && self.may_have_lost_all()

@@ -38,6 +38,8 @@ pub struct ClusterView {
     pub budgets: Arc<Budgets>,
     /// The rules of the cache.
     pub cache: Arc<CacheRules>,
+    /// The rules for write-back.
+    pub write_back: Arc<crate::WriteBacks>,
     /// The policies and other documents of buckets.
     pub documents: Arc<Documents>,
     /// The node IDs of this process.
@@ -49,12 +51,25 @@ pub struct ClusterView {
 impl ClusterView {
     /// The target that owns the object; `None` if no target is active.
     pub fn owner(&self, bucket: &Bucket, object: &str) -> Option<&Node> {
-        self.owner_of(bucket, hrw::object_digest(bucket, object))
+        self.owner_of(bucket, object, hrw::object_digest(bucket, object))
     }
 
-    /// The target that owns the name with this digest in a bucket.
-    pub fn owner_of(&self, bucket: &Bucket, digest: u64) -> Option<&Node> {
-        match self.bmd.protected(bucket, digest) {
+    /// The targets that take turns as the owner of a name: those of a protected object, or those with the pending changes
+    /// of a remote one. `None` if the cluster map decides.
+    #[inline]
+    pub fn witnessed(&self, bucket: &Bucket, object: &str, digest: u64) -> Option<crate::Protected<'_>> {
+        self.bmd.protected(self.write_back.of(bucket, object).map_or(bucket, |rule| &rule.entries), digest)
+    }
+
+    /// Whether every name has the same owner with witnesses and without. Only then can write-back begin or end. `active`
+    /// are the targets that own names by the map.
+    pub fn has_same_owners(&self, active: &std::collections::BTreeSet<NodeId>) -> bool {
+        self.moving.is_none() && self.bmd.replicas().is_none_or(|replicas| replicas.follows(active))
+    }
+
+    /// Like [`Self::owner`], for a caller that has the name's digest.
+    pub fn owner_of(&self, bucket: &Bucket, object: &str, digest: u64) -> Option<&Node> {
+        match self.witnessed(bucket, object, digest) {
             Some(name) => name.owner().and_then(|id| self.smap.targets.get(id)),
             // A slice has no owner, so no client reaches it and no rebalance moves it.
             None if bucket.slices_of().is_some() => None,
@@ -64,15 +79,15 @@ impl ClusterView {
 
     /// Whether this process owns the object.
     pub fn is_own(&self, bucket: &Bucket, object: &str) -> bool {
-        self.is_own_digest(bucket, hrw::object_digest(bucket, object))
+        self.is_own_digest(bucket, object, hrw::object_digest(bucket, object))
     }
 
     /// Whether this process owns the name with this digest in a bucket. In a protected bucket, a target that
     /// is marked away owns nothing, because another target may have taken over its names.
-    pub fn is_own_digest(&self, bucket: &Bucket, digest: u64) -> bool {
+    pub fn is_own_digest(&self, bucket: &Bucket, object: &str, digest: u64) -> bool {
         let is_me = |owner: &&Node| self.me.target.as_ref() == Some(&owner.id);
-        let owner = self.owner_of(bucket, digest).filter(is_me);
-        owner.is_some_and(|owner| owner.is_here() || self.bmd.protected(bucket, digest).is_none())
+        let owner = self.owner_of(bucket, object, digest).filter(is_me);
+        owner.is_some_and(|owner| owner.is_here() || self.witnessed(bucket, object, digest).is_none())
     }
 
     /// Whether another target than the owner may hold the object. Always false for remote objects: they can

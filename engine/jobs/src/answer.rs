@@ -11,7 +11,7 @@ use crate::core::Core;
 use crate::kinds::sync_replicas;
 use crate::removal::Removals;
 use crate::runner::{batch, step};
-use crate::{gather, listings};
+use crate::{gather, listings, write_back};
 
 /// The parts of this process that answer other nodes.
 #[derive(Clone)]
@@ -135,6 +135,9 @@ impl PeerService {
                 PeerAnswer::Budgets(Box::new(core()?.reports.hear(&*self.raft.view()?, *report)))
             }
             PeerCall::Listing(call) => PeerAnswer::Page(listings::answer(core()?, *call).await?),
+            PeerCall::Pending(call) => {
+                PeerAnswer::Page(write_back::answer(&*self.caught_up(call.index).await?, *call).await?)
+            }
             PeerCall::Step { step, index } => {
                 PeerAnswer::Stepped(step::here(&*self.caught_up(index).await?, &step).await)
             }

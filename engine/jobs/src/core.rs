@@ -147,6 +147,7 @@ impl Core {
     /// free only after the data is gone. So a new bucket of that name cannot show old objects, and a late
     /// deletion cannot remove its own.
     pub async fn destroy_bucket(&self, bucket: Bucket, bid: Option<u64>) -> Result<(), ControlError> {
+        self.end_all_write_back(&bucket).await?;
         self.raft.propose(Command::BeginRemoval { bucket: bucket.clone(), bid }).await?;
         self.destroy_marked(bucket, bid).await
     }

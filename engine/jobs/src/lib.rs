@@ -9,6 +9,7 @@
 //! | `runner` | the means that all kinds share: progress, names, steps on objects, and pace |
 //! | `gather` | asks all targets, and combines their answers |
 //! | `listings` | the stored listings and the inventories of remote buckets |
+//! | `write_back` | takes pending changes to their origins, in order |
 //! | `etl` | starts and stops this target's transformers |
 //! | `removal` | deletes the data of removed buckets |
 //! | `budgets` | shares quotas and request rates among the processes |
@@ -35,6 +36,7 @@ mod origin_lookups;
 mod removal;
 mod runner;
 mod scheduler;
+mod write_back;
 
 pub use self::core::{Core, Web};
 pub use answer::PeerService;
@@ -48,3 +50,4 @@ pub use runner::rebalances::begin_rebalance;
 pub use runner::shared_listing::is_question;
 pub use runner::walk::{AGAIN, is_there};
 pub use runner::window;
+pub use write_back::PendingLimits;

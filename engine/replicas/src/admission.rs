@@ -205,6 +205,7 @@ mod tests {
             users: Arc::default(),
             budgets: Arc::default(),
             documents: Arc::default(),
+            write_back: Default::default(),
             cache: Arc::default(),
             ledger: Arc::default(),
             me: Arc::new(Me { gateway: None, target: Some(id("target02")) }),

@@ -54,10 +54,10 @@ pub trait Mover {
 }
 
 /// The other targets that may hold the object, or a cached copy if it is remote. Empty for a protected bucket, because
-/// there the owner always knows the state of its names.
+/// there the owner always knows the state of its names. Empty under write-back too: a new owner checks each copy.
 #[inline]
 pub fn former_owners<'v>(view: &'v ClusterView, named: Named<'_>) -> Vec<&'v NodeId> {
-    if view.moving.is_none() || view.bmd.protected(named.bucket, named.digest).is_some() {
+    if view.moving.is_none() || view.witnessed(named.bucket, named.name.as_str(), named.digest).is_some() {
         return Vec::new();
     }
     view.holders_of(named.digest)
@@ -73,11 +73,11 @@ pub fn holders<'v>(view: &'v ClusterView, named: Named<'_>) -> Vec<&'v NodeId> {
 /// holders. Other targets may hold the object by `now`.
 #[inline]
 pub fn refuse_outdated(asked: &ClusterView, now: &ClusterView, named: Named<'_>) -> Result<(), StoreError> {
-    let Named { bucket, digest, .. } = named;
+    let Named { bucket, name, digest } = named;
     let is_outdated = now.owners_changed_since(asked.smap.version)
-        && asked.bmd.protected(bucket, digest).is_none()
+        && asked.witnessed(bucket, name.as_str(), digest).is_none()
         && !bucket.holds_blocks()
-        && asked.is_own_digest(bucket, digest);
+        && asked.is_own_digest(bucket, name.as_str(), digest);
     if is_outdated { Err(StoreError::NotOwner) } else { Ok(()) }
 }
 
@@ -90,7 +90,7 @@ pub fn refuse_new_map(asked: &ClusterView, now: &ClusterView) -> Result<(), Stor
 /// Whether a holder may tell about its object, or give it up. A target that owns the name must not: the asker knows an
 /// older map. Afterwards the holder waits for the changes that began while it owned the name.
 pub fn may_hand_over(view: &ClusterView, named: Named<'_>) -> bool {
-    !view.is_own_digest(named.bucket, named.digest)
+    !view.is_own_digest(named.bucket, named.name.as_str(), named.digest)
 }
 
 /// Whether a holder may say that it lacks an object. If the asker's map is older, the object may be at an owner that the

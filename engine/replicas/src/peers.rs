@@ -43,7 +43,7 @@ impl<'p, T: Target> Peers<'p, T> {
         let Some(plan) = view.bmd.protected(named.bucket, named.digest).and(plan_of(&view)) else {
             return Ok(None);
         };
-        if !view.is_own_digest(named.bucket, named.digest) {
+        if !view.is_own_digest(named.bucket, named.name.as_str(), named.digest) {
             return Err(StoreError::NotOwner);
         }
         target.state().refuse_after_loss()?;

@@ -19,7 +19,10 @@ pub async fn confirm<T: Target>(
     found: Result<CommitId, &StoreError>,
 ) -> Result<bool, T::Error> {
     let name = view.bmd.protected(named.bucket, named.digest);
-    let Some(name) = name.filter(|_| view.is_own_digest(named.bucket, named.digest)) else { return Ok(true) };
+    let Some(name) = name.filter(|_| view.is_own_digest(named.bucket, named.name.as_str(), named.digest))
+    else {
+        return Ok(true);
+    };
     target.state().refuse_after_loss()?;
     let may_differ = match found {
         Ok(commit) => name.may_differ(Some(commit.map_version)),

@@ -19,6 +19,9 @@ const FORMAT_PLAIN: u16 = 1;
 /// The format while the cluster has protected buckets. It locks out earlier versions of Weir, which would change
 /// objects without changing their replicas.
 const FORMAT_REPLICAS: u16 = 2;
+/// The format while the cluster has write-back. It locks out earlier versions of Weir, which would never send the pending
+/// changes to their origins.
+const FORMAT_PENDING: u16 = 3;
 /// The first line of an identity file.
 const COMMENT: &str = "# Identity of a Weir mountpath. Do not edit, copy or remove.";
 /// A disk writes this many bytes completely or not at all.
@@ -104,7 +107,7 @@ pub enum IdentityError {
         got: u64,
     },
     /// A later version wrote the mountpath.
-    #[error("mountpath has format {got}: expected at most {FORMAT_REPLICAS}")]
+    #[error("mountpath has format {got}: expected at most {FORMAT_PENDING}")]
     Format {
         /// Its format.
         got: u16,
@@ -303,9 +306,17 @@ impl Identity {
         self.text_with(&[])
     }
 
-    /// Returns the identity file `text` with its format number set: 2 if the cluster has protected buckets, else 1.
-    pub fn text_for(text: &str, has_replicas: bool) -> Result<String, IdentityError> {
-        let format = if has_replicas { FORMAT_REPLICAS } else { FORMAT_PLAIN };
+    /// The format of the disks of a cluster that has protected buckets, or pending changes too.
+    pub fn format_for(has_replicas: bool, has_pending: bool) -> u16 {
+        match (has_replicas, has_pending) {
+            (_, true) => FORMAT_PENDING,
+            (true, false) => FORMAT_REPLICAS,
+            (false, false) => FORMAT_PLAIN,
+        }
+    }
+
+    /// Returns the identity file `text` with this format number.
+    pub fn text_for(text: &str, format: u16) -> Result<String, IdentityError> {
         let lines = Vec::from_iter(text.lines().filter(|line| *line == NAMES_LINE));
         Ok(Self { format, ..Self::parse(text)? }.text_with(&lines))
     }
@@ -341,7 +352,7 @@ impl Identity {
         };
         let number = |key| value(key)?.parse::<u64>().map_err(|_| damaged("a number is malformed"));
         let format = u16::try_from(number("format")?).map_err(|_| damaged("a number is malformed"))?;
-        if format > FORMAT_REPLICAS {
+        if format > FORMAT_PENDING {
             return Err(IdentityError::Format { got: format });
         }
         if check.trim_end() != format!("check = \"{:08x}\"", crc32c(body.as_bytes())) {
@@ -376,11 +387,13 @@ mod tests {
                 assert!(Identity::parse(&bad).is_err(), "byte {at}");
             }
         }
-        let later = text.replace("format = 1", "format = 3");
-        assert_eq!(Identity::parse(&later), Err(IdentityError::Format { got: 3 }));
-        let protected = Identity::text_for(&text, true).unwrap();
+        let later = text.replace("format = 1", "format = 4");
+        assert_eq!(Identity::parse(&later), Err(IdentityError::Format { got: 4 }));
+        let protected = Identity::text_for(&text, Identity::format_for(true, false)).unwrap();
         assert_eq!(Identity::parse(&protected), Ok(Identity { format: 2, ..identity() }));
-        assert_eq!(Identity::text_for(&protected, false), Ok(text));
+        let pending = Identity::text_for(&text, Identity::format_for(true, true)).unwrap();
+        assert_eq!(Identity::parse(&pending), Ok(Identity { format: 3, ..identity() }));
+        assert_eq!(Identity::text_for(&protected, Identity::format_for(false, false)), Ok(text));
     }
 
     #[test]

@@ -165,7 +165,8 @@ impl Bucket {
                 && !self.is_remote()
                 && self.name.as_str().starts_with(SORT_ID_PREFIX)
         };
-        !self.namespace.name.is_empty() && (self.slices_of().is_some() || self.holds_blocks() || is_of_sort())
+        !self.namespace.name.is_empty()
+            && (self.slices_of().is_some() || self.holds_blocks() || self.holds_entries() || is_of_sort())
     }
 
     /// Whether both may be names for the same objects. Only clusters have namespaces, so other origins ignore them.

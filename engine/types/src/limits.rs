@@ -17,6 +17,7 @@ mod names;
 mod origins;
 mod sizes;
 mod tls;
+mod write_back;
 
 pub use access::*;
 pub use archives::*;
@@ -34,6 +35,7 @@ pub use names::*;
 pub use origins::*;
 pub use sizes::*;
 pub use tls::*;
+pub use write_back::*;
 
 /// Longest object name in bytes. S3 sets this limit; it holds for both APIs.
 pub const OBJECT_NAME_BYTES_MAX: usize = 1024;

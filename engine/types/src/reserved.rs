@@ -36,6 +36,17 @@ pub const PATCHED: &str = "weir.patched";
 /// copies, before the commit and after it.
 pub const DOWNLOAD: &str = "weir.download";
 
+/// Marks the object of a pending change. Its value has the stamp and the kind of the change, and the remote object's name.
+pub const PENDING: &str = "weir.pending";
+/// In a pending change or its upload: more fields of the request that the origin gets, form-encoded.
+pub const REQUEST: &str = "weir.request";
+/// In a pending change and its cached copy: the ID of the client's upload that made it.
+pub const COMPLETED: &str = "weir.completed";
+/// In a cached copy: the ETag that clients saw while it was pending, if the origin has chosen another one.
+pub const FIRST_ETAG: &str = "weir.first-etag";
+/// The keys of write-back. They say nothing about a copy of the object.
+pub const OF_WRITE_BACK: [&str; 4] = [PENDING, REQUEST, COMPLETED, FIRST_ETAG];
+
 /// The value of a reserved key.
 pub fn value<'c>(custom: &'c CustomMeta, key: &str) -> Option<&'c str> {
     custom.get(key)
@@ -63,7 +74,10 @@ pub fn carry_over(from: &CustomMeta, to: &mut CustomMeta) -> Result<(), crate::C
 /// The metadata that stays valid when an object's content changes.
 pub fn without_content(custom: &CustomMeta) -> CustomMeta {
     let mut out = custom.clone();
-    [CHECKSUM, PART_CHECKSUMS, APPENDED, DOWNLOAD, CONFIRMED].into_iter().for_each(|key| out.remove(key));
+    [CHECKSUM, PART_CHECKSUMS, APPENDED, DOWNLOAD, CONFIRMED]
+        .into_iter()
+        .chain(OF_WRITE_BACK)
+        .for_each(|key| out.remove(key));
     out
 }
 

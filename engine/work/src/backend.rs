@@ -7,7 +7,7 @@ use std::fmt::Display;
 
 use weir_types::{Absent, Bucket, Error, OriginKind, Reason};
 
-use crate::{Cleanup, Contents, EtlHost, Files, Host, Mountpaths, Objects, Queues, Remote, Repairs};
+use crate::{Cleanup, Contents, Entries, EtlHost, Files, Host, Mountpaths, Objects, Queues, Remote, Repairs};
 
 /// The node, as the control core uses it. A node that lacks an optional subject returns [`unsupported`] for it.
 pub trait Backend: Objects + Repairs + Host + 'static {
@@ -28,6 +28,11 @@ pub trait Backend: Objects + Repairs + Host + 'static {
 
     /// The transformers. `None` if the node's configuration allows none.
     fn etls(&self) -> Option<&dyn EtlHost>;
+
+    /// The pending changes of remote objects.
+    fn entries(&self) -> Result<&dyn Entries, Error> {
+        Err(unsupported("write-back"))
+    }
 
     /// The queues with the events of origins.
     fn queues(&self) -> Option<&dyn Queues> {

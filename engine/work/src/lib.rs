@@ -15,6 +15,7 @@ pub mod peer;
 mod pieces;
 mod remote;
 mod repairs;
+mod write_back;
 
 pub use backend::{Backend, no_remote_bucket, not_configured, unsupported};
 pub use calls::{CopyCall, CountCall, NameFilter, TransformCall};
@@ -29,3 +30,4 @@ pub use objects::{LocalPage, Objects, Place, Read, Upload};
 pub use pieces::{Contents, MakeCall, Missing, ReadCall, ReadWhat};
 pub use remote::{FetchReport, Queues, Remote, RemoteEntry, RemoteOrigin, RemotePage, RemoteQuery};
 pub use repairs::Repairs;
+pub use write_back::{Entries, EntryCall, Sending, Staged};

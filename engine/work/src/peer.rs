@@ -13,7 +13,7 @@ use weir_types::{Bucket, ObjectName, WritesCursor};
 use crate::RemoteEntry;
 
 /// The part of a bucket to list, with the fields of [`weir_store::ListQuery`].
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Part {
     /// Only names with this prefix.
     pub prefix: String,
@@ -236,6 +236,34 @@ pub struct PageNews {
     pub last: Option<String>,
     /// If the page is stored: the digests and sizes of the target's objects on it.
     pub sizes: Option<Vec<(u64, u64)>>,
+}
+
+/// A question to a target about the pending changes of a rule. The target answers only if it has the sender's state.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct PendingCall {
+    /// The remote bucket.
+    pub bucket: Bucket,
+    /// The rule's prefix.
+    pub prefix: String,
+    /// The log index of the sender's view.
+    pub index: u64,
+    /// The replica plan of that view, and the log index at which the rule last changed.
+    pub state: (u64, u64),
+    /// The question.
+    pub what: PendingQuestion,
+}
+
+/// The kinds of questions about pending changes.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum PendingQuestion {
+    /// The sums of the changes that the target owns: of all, or of those up to a stamp.
+    Sums(Option<u64>),
+    /// The same for all changes, after the target has made the failed ones ready for another try.
+    Retry,
+    /// The state that they give some names.
+    Page(Part),
+    /// The names of the entries on the target's disks that this target owns, and that follow this name.
+    Stored(NodeId, String),
 }
 
 /// Usage by bucket ID.

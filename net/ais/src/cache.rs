@@ -24,6 +24,10 @@ pub enum CacheOp {
     SetDefault,
     /// Check the objects that an event message of S3 names.
     Events,
+    /// Show the changes that an origin does not have yet.
+    Pending(crate::PendingQuery),
+    /// Act on such changes, as the body says ([`crate::PendingOrder`]).
+    ActOnPending,
 }
 
 #[derive(Deserialize)]
@@ -47,6 +51,21 @@ pub struct CacheOrder {
     pub change: CacheChange,
     /// The bytes of the pinned prefix, if the user states them. The origin is not listed then.
     pub size: Option<u64>,
+    /// The change of the prefix's write-back.
+    pub write_back: WriteBackOrder,
+}
+
+/// The part of a [`CacheOrder`] about write-back. Limits that it does not state stay as they are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct WriteBackOrder {
+    /// Switches it on or off.
+    pub switch: Edit<()>,
+    /// Most pending bytes.
+    pub bytes: Option<u64>,
+    /// Most pending changes.
+    pub changes: Option<u64>,
+    /// The number of targets that have each pending change of the bucket.
+    pub replicas: Option<u8>,
 }
 
 /// A rule in an answer. Settings that the rule does not state are left out.
@@ -100,6 +119,10 @@ struct RuleMsg {
     immutable: Option<bool>,
     metadata_ttl: Option<String>,
     size: Option<Value>,
+    write_back: Option<bool>,
+    max_pending: Option<Value>,
+    max_pending_changes: Option<u64>,
+    pending_replicas: Option<u8>,
     /// Names of the settings to remove.
     #[serde(default)]
     unset: Vec<String>,
@@ -112,6 +135,9 @@ pub(crate) fn route(method: Method, rest: &str, query: &Query<'_>) -> Result<Cac
         (Method::Put, "") => Ok(CacheOp::Set),
         (Method::Put, "default") => Ok(CacheOp::SetDefault),
         (Method::Post, "events") => Ok(CacheOp::Events),
+        (Method::Get, "pending") => Ok(CacheOp::Pending(crate::PendingQuery::read(query)?)),
+        (Method::Post, "pending") => Ok(CacheOp::ActOnPending),
+        (_, "pending") => Err(AisError::Method { method: method.as_str(), allow: "GET, POST" }),
         (_, "default") => Err(AisError::Method { method: method.as_str(), allow: "PUT" }),
         (_, "events") => Err(AisError::Method { method: method.as_str(), allow: "POST" }),
         (_, "") => Err(AisError::Method { method: method.as_str(), allow: "GET, PUT" }),
@@ -144,12 +170,23 @@ impl CacheOrder {
             metadata_ttl: edit("metadata_ttl", times(msg.metadata_ttl)?, &mut unset),
             sizes: None,
         };
+        if msg.write_back == Some(false) {
+            return Err(AisError::Bad(
+                r#"write_back cannot be false: expected "unset": ["write_back"]"#.into(),
+            ));
+        }
+        let write_back = WriteBackOrder {
+            switch: edit("write_back", msg.write_back.map(drop), &mut unset),
+            bytes: msg.max_pending.as_ref().map(size).transpose()?,
+            changes: msg.max_pending_changes,
+            replicas: msg.pending_replicas,
+        };
         if let Some(name) = unset.first() {
             return Err(AisError::Bad(format!(
-                "cannot unset {name:?}: expected pin, budget, no_cache, max_age, immutable or metadata_ttl, without a new value"
+                "cannot unset {name:?}: expected pin, budget, no_cache, max_age, immutable, metadata_ttl or write_back, without a new value"
             )));
         }
-        Ok(Self { change, size: msg.size.as_ref().map(size).transpose()? })
+        Ok(Self { change, write_back, size: msg.size.as_ref().map(size).transpose()? })
     }
 }
 
@@ -162,7 +199,7 @@ fn edit<T>(name: &str, value: Option<T>, unset: &mut Vec<String>) -> Edit<T> {
     }
 }
 
-fn bucket(text: &str) -> Result<Bucket, AisError> {
+pub(crate) fn bucket(text: &str) -> Result<Bucket, AisError> {
     let alone = place(text).ok().flatten().filter(|(_, prefix)| prefix.is_empty());
     alone
         .map(|(bucket, _)| bucket)

@@ -36,6 +36,7 @@ mod node_action;
 mod node_json;
 mod object_action;
 mod op;
+mod pending;
 mod promote_action;
 mod query;
 mod redirect;
@@ -58,7 +59,7 @@ pub use archive_action::BucketPut;
 pub use batch::{BatchItem, BatchOut, BatchRequest, BatchResponse, BatchRoute, ItemRange};
 pub use bucket_action::{BucketDelete, BucketGet, BucketPatch, BucketPost};
 pub use budgets::{BudgetsOp, QuotaJson, RateJson};
-pub use cache::{CacheOp, CacheOrder, CacheRuleJson};
+pub use cache::{CacheOp, CacheOrder, CacheRuleJson, WriteBackOrder};
 pub use cluster_action::{ClusterPut, DaemonPut};
 pub use documents::S3SettingsJson;
 pub use download::*;
@@ -82,6 +83,7 @@ pub use object_action::{DeleteAction, PostAction, custom_patch};
 pub use op::{
     AisOp, BucketQuery, BucketScope, GetArgs, HeadArgs, HeadSummary, HealthQuery, ObjectOp, Presence,
 };
+pub use pending::{PendingAction, PendingJson, PendingOrder, PendingQuery, StuckJson, WriteBackJson};
 pub use promote_action::{ObjectsPost, PromoteMsg};
 pub use query::Query;
 pub use redirect::{Redirect, RedirectBase};

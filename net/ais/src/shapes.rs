@@ -254,6 +254,7 @@ mod tests {
             users: Arc::default(),
             budgets: Arc::default(),
             documents: Arc::default(),
+            write_back: Default::default(),
             cache: Arc::default(),
             ledger: Arc::default(),
             me: Arc::default(),

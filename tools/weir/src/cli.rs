@@ -4,8 +4,8 @@ use clap::{Args, Parser, Subcommand};
 
 use crate::commands::{
     self, archive, bench, bucket, budgets, cache, cluster, completion, config, cp, create, documents,
-    download, dsort, etl, evict, get, head, job, jobs, key, load, logs, ls, mountpath, prefetch, presign,
-    promote, put, remote, rm, rmb, scrub, show, summary, sync, token, top, user,
+    download, dsort, etl, evict, flush, get, head, job, jobs, key, load, logs, ls, mountpath, prefetch,
+    presign, promote, put, remote, rm, rmb, scrub, show, summary, sync, token, top, user,
 };
 use crate::error::ToolError;
 use crate::output::Output;
@@ -84,8 +84,10 @@ pub(crate) enum Command {
     Archive(archive::ArchiveArgs),
     /// Sort the samples of shards into new shards
     Dsort(dsort::DsortArgs),
-    /// Show what is cached and how often it is hit, or set rules: pins, budgets, ages
+    /// Show what is cached and how often it is hit, or set rules: pins, budgets, ages, write-back
     Cache(cache::CacheArgs),
+    /// Wait until an origin has the changes that write-back has acknowledged
+    Flush(flush::FlushArgs),
     /// Download remote objects into the cache before they are read
     Prefetch(prefetch::PrefetchArgs),
     /// Drop the local copies of remote objects
@@ -197,6 +199,7 @@ pub(crate) fn run(cli: Cli) -> Result<(), ToolError> {
         Command::Archive(args) => archive::run(&context()?, args),
         Command::Dsort(args) => dsort::run(&context()?, &args),
         Command::Cache(args) => cache::run(&context()?, args),
+        Command::Flush(args) => flush::run(&context()?, &args),
         Command::Prefetch(args) => prefetch::run(&context()?, args),
         Command::Evict(args) => evict::run(&context()?, args),
         Command::Download(args) => download::run(&context()?, args),
@@ -313,6 +316,9 @@ mod tests {
         check("weir cache set s3://b/p/ --pin --budget 1T --max-age 5s", true);
         check("weir cache set s3://b --pin --no-pin", false);
         check("weir cache set s3://b", false);
+        check("weir cache set s3://b/p/ --write-back --max-pending 1T", true);
+        check("weir flush s3://b/p/ --timeout 60", true);
+        check("weir flush s3://b --discard --resume", false);
         check("weir cache unset s3://b --no-cache", true);
         check("weir prefetch -r s3://b/train/ --latest", true);
         check("weir prefetch ais://b/o", false);

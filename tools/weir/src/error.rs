@@ -55,6 +55,9 @@ pub(crate) enum ToolError {
     /// A job that the command waited for failed, or did not end in time.
     #[error("job {id}: {state}")]
     Job { id: String, state: String },
+    /// An origin has not got the changes that the command waited for.
+    #[error("{0}")]
+    Pending(String),
     /// The node does not start.
     #[error("{0}")]
     Node(String),

@@ -29,6 +29,8 @@ const KEYWORDS: [&str; 13] = [
 const OF_PROMETHEUS: [&str; 1] = ["up"];
 /// Metrics of nodes with a certificate. `ci/clients/test_tls.py` looks for them.
 const OF_TLS: [&str; 2] = ["weir_certificate_end_timestamp_seconds", "weir_certificate_refused"];
+/// Metrics of rules with write-back. `ci/clients/test_write_back.py` looks for them.
+const OF_WRITE_BACK: [&str; 2] = ["weir_pending_blocked", "weir_pending_oldest_seconds"];
 
 /// Names of metrics in a query, each with the labels that select its series.
 fn metrics_of(query: &str) -> Vec<(String, Vec<String>)> {
@@ -192,7 +194,8 @@ fn panels_and_alerts_find_their_metrics(texts: &[String]) {
         found.push(query);
     }
     assert!(panels > 25 && found.len() > panels + 10, "{panels} {}", found.len());
-    let is_of_every_node = |name: &str| !OF_PROMETHEUS.contains(&name) && !OF_TLS.contains(&name);
+    let is_of_every_node =
+        |name: &str| ![&OF_PROMETHEUS[..], &OF_TLS, &OF_WRITE_BACK].concat().contains(&name);
     for query in found {
         let metrics = metrics_of(&query);
         assert!(!metrics.is_empty(), "{query}");

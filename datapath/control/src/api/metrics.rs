@@ -4,6 +4,7 @@ mod ais;
 mod cache;
 mod devices;
 mod jobs;
+mod pending;
 mod replicas;
 
 use weir_http::prometheus::Metrics;
@@ -26,6 +27,7 @@ pub(super) async fn answer(core: &ControlCore, under_way: usize) -> ControlRespo
     core.config.certificate.iter().for_each(|certificate| certificate.facts().figures(&mut out));
     if let Ok(view) = core.view() {
         replicas::figures(&mut out, &view, core.parts.underprotected.objects());
+        pending::figures(&mut out, core, &view);
         let has_key = view.me.ids().any(|id| view.smap.key_of(id.as_str()).is_some());
         let help = "Whether the cluster map has a key for this process.";
         out.gauge("weir_node_key_on_map", help, u8::from(has_key));

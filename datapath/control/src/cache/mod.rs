@@ -2,6 +2,7 @@
 
 mod cached;
 pub(crate) mod events;
+pub(crate) mod pending;
 mod pins;
 mod report;
 

@@ -105,7 +105,7 @@ impl Work<'_> {
                 tokio::task::yield_now().await;
             }
             let digest = hrw::object_digest(bucket, &name);
-            let why = match (ObjectName::new(name.as_str()), view.owner_of(bucket, digest)) {
+            let why = match (ObjectName::new(name.as_str()), view.owner_of(bucket, &name, digest)) {
                 _ if self.handled.lock().has(number) => continue,
                 (Err(error), _) => error.to_string(),
                 (_, Some(owner)) if works(&&owner.id) => continue,
@@ -119,7 +119,7 @@ impl Work<'_> {
                 (_, None) => "no target is in service".to_owned(),
             };
             let others = self.job.parts.keys().filter(works);
-            let first_owner = first.owner_of(bucket, digest).map(|owner| &owner.id).filter(works);
+            let first_owner = first.owner_of(bucket, &name, digest).map(|owner| &owner.id).filter(works);
             if first_owner.or_else(|| hrw::pick_node(others, digest)) == Some(self.own) {
                 let task = Arc::new(Task { name, ..Task::default() });
                 self.tasks.begin(task.clone());

@@ -150,6 +150,14 @@ const showState = live => {
     ['From origin', row => `${size(row.origin_bytes)}, ${row.origin_requests} requests`],
     ['Evicted', row => row.evicted_bytes ? `${row.evicted_objects} (${size(row.evicted_bytes)})` : ''],
   ], live.cache);
+  at('write-back').hidden = !live.write_back.length;
+  table('pending', '', [
+    ['Rule', row => make('code', `${row.bucket}/${row.prefix}`)],
+    ['Pending', row => row.pending ? bar(100 * row.pending.bytes / (row.max_pending || 1), `${size(row.pending.bytes)} of ${size(row.max_pending)}`, 'put') : 'unknown'],
+    ['Changes', row => row.pending ? `${row.pending.changes} of ${row.max_pending_changes}` : ''],
+    ['Oldest', row => row.pending?.changes ? age(row.pending.oldest_seconds) : ''],
+    ['State', row => row.pending?.stuck ? (row.pending.stuck.lasting ? 'blocked' : 'tries again') : row.ending ? 'ending' : ''],
+  ], live.write_back);
   table('nodes', 'No nodes.', [
     ['Host', node => node.host],
     ['Node', node => make('code', node.id)],

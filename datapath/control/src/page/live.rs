@@ -34,6 +34,7 @@ pub(super) struct Live {
     pub(super) disks: Vec<DiskRow>,
     pub(super) jobs: Vec<JobRow>,
     pub(super) cache: Vec<CacheRow>,
+    pub(super) write_back: Vec<weir_ais::WriteBackJson>,
     /// The causes by URL. The page shows them among the problems.
     #[serde(skip)]
     pub(super) silent_origins: BTreeMap<String, String>,
@@ -156,8 +157,9 @@ pub(super) async fn gather(core: &ControlCore) -> Live {
     let disks = join_all(
         view.smap.targets.values().filter(|node| node.is_here()).map(|node| disk_rows(core, &view, node)),
     );
-    let (mut nodes, disks, jobs, (cache, silent_origins)) =
-        join4(nodes, disks, jobs(core, &view), cache::rows(core, &view)).await;
+    let write_back = crate::cache::pending::overview(core, &view, view.write_back.iter().collect(), None);
+    let (mut nodes, disks, jobs, ((cache, silent_origins), write_back)) =
+        join4(nodes, disks, jobs(core, &view), join(cache::rows(core, &view), write_back)).await;
     let rates = core.figures.history.rates();
     for node in &mut nodes {
         if let Some(work) = rates.iter().find(|(id, _)| id.as_str() == node.id).map(|(_, work)| work) {
@@ -169,7 +171,11 @@ pub(super) async fn gather(core: &ControlCore) -> Live {
         uuid: view.smap.uuid.to_string(),
         version: env!("CARGO_PKG_VERSION"),
         time: rfc3339(runtime::now_ns()),
-        buckets: view.bmd.iter().filter(|(bucket, _)| bucket.slices_of().is_none()).count(),
+        buckets: view
+            .bmd
+            .iter()
+            .filter(|(bucket, _)| bucket.slices_of().is_none() && !bucket.holds_entries())
+            .count(),
         rebuild_percent_max: view.bmd.replicas().map(|_| view.config.space.highwm),
         has_leader: core.raft.lease().holds(Instant::now()),
     };
@@ -180,14 +186,16 @@ pub(super) async fn gather(core: &ControlCore) -> Live {
         disks,
         jobs,
         cache,
+        write_back,
         silent_origins,
         hidden: hidden(&view.bmd),
         doubts: doubts(&view),
         unprotected: view.bmd.unprotected().cloned().collect(),
-        protected: Vec::from_iter(
-            (view.bmd.iter().filter(|(bucket, _)| view.bmd.is_protected(bucket)))
-                .map(|(bucket, info)| (bucket.clone(), info.props.ec.parity_slices)),
-        ),
+        protected: Vec::from_iter((view.bmd.iter().filter(|(bucket, _)| view.bmd.is_protected(bucket))).map(
+            |(bucket, info)| {
+                (bucket.entries_of().unwrap_or_else(|| bucket.clone()), info.props.ec.parity_slices)
+            },
+        )),
         history: core.figures.history.series(),
         problems: Vec::new(),
     };

@@ -49,6 +49,7 @@ pub(super) fn find(live: &Live) -> Vec<Problem> {
             "Check the origin, and the way to it from the nodes: weir logs --errors",
         )
     }));
+    found.extend(live.write_back.iter().filter_map(pending));
     found.extend(live.hidden.iter().map(|remote| {
         let own = format!("ais://{}", remote.name);
         warning(
@@ -68,6 +69,38 @@ pub(super) fn find(live: &Live) -> Vec<Problem> {
     errors(live, &mut found);
     found.sort_by_key(|problem| problem.severity);
     found
+}
+
+/// The reason why the origin does not get the pending changes of a rule.
+fn pending(rule: &weir_ais::WriteBackJson) -> Option<Problem> {
+    let place = format!("{}/{}", rule.bucket, rule.prefix);
+    let Some(pending) = &rule.pending else {
+        return Some(critical(
+            format!("Write-back of {place} has stopped, because a target does not answer"),
+            "Bring the targets back",
+        ));
+    };
+    match &pending.stuck {
+        Some(stuck) => {
+            let problem = format!("Write-back of {place} waits: {}", stuck.problem);
+            Some(if stuck.lasting {
+                critical(problem, &stuck.action)
+            } else {
+                warning(problem, &stuck.action)
+            })
+        }
+        None if pending.bytes >= rule.max_pending / 10 * 9 && pending.bytes > 0
+            || pending.changes * 10 >= rule.max_pending_changes * 9 =>
+        {
+            Some(warning(
+                format!("Write-back of {place} is near its limit, at which writers must slow down"),
+                format!(
+                    "Write less often, or raise it: weir cache set {place} --max-pending SIZE --max-pending-changes NUMBER"
+                ),
+            ))
+        }
+        None => None,
+    }
 }
 
 fn nodes(live: &Live, found: &mut Vec<Problem>) {

@@ -81,6 +81,9 @@ impl Ais<'_, '_> {
                 grant.require(kind.need(*of), &view.behind(bucket)).map(drop)
             }
             AisOp::Cache(weir_ais::CacheOp::Events) => grant.expect_somewhere(Access::GET),
+            AisOp::Cache(weir_ais::CacheOp::ActOnPending) => {
+                grant.expect_somewhere(Access::PUT).or_else(|_| grant.expect_somewhere(Access::LIST_OBJECTS))
+            }
             AisOp::Cache(_) => grant.expect_somewhere(Access::PATCH),
             _ => as_admin(),
         }

@@ -209,7 +209,7 @@ impl Ais<'_, '_> {
         owner: &There,
     ) -> Result<Handled, Refusal> {
         let is_copy = matches!(op, ObjectOp::Copy { .. } | ObjectOp::Transform { .. });
-        let has_stand_ins = is_allowed(&owner.view, &owner.bucket);
+        let has_stand_ins = is_allowed(&owner.view, &owner.bucket, asked.name);
         if is_copy && self.request.side == Side::Peers {
             self.copy_of_other(conn, asked, op, owner).await
         } else if is_copy
@@ -233,7 +233,9 @@ impl Ais<'_, '_> {
         owner: &There,
     ) -> Result<Handled, Refusal> {
         match op {
-            ObjectOp::Copy { to, name, .. } => self.copy_from(conn, asked, owner, &to, &name).await,
+            ObjectOp::Copy { to, name, latest } => {
+                self.copy_from(conn, asked, owner, (&to, &name), latest).await
+            }
             ObjectOp::Transform { to, name, pipeline, job } => {
                 let how = Transforming { pipeline, job };
                 Box::pin(self.transform_from(conn, asked, owner, (&to, &name), &how)).await

@@ -39,6 +39,7 @@ impl Ais<'_, '_> {
         let shard = self.request.shard;
         let named = |failure| about(failure, &self.node(), &place.bucket, &place.name);
         put::room(place, body.announced()).await.map_err(named)?;
+        through::admit_part(shard, place, body.announced()).await.map_err(named)?;
         if body.announced() == Some(0) {
             return Err(empty_part(place, number));
         }
@@ -102,9 +103,22 @@ impl Ais<'_, '_> {
             number: part.number,
             etag: Some(part.etag).filter(|etag| !etag.is_empty()),
         });
-        let prepared =
-            uploads::assemble(shard, place, &id, choice.collect(), Seams::Kept).await.map_err(named)?;
-        let attrs = uploads::completed_attrs(&upload.record, None, None).map_err(named)?;
+        let (choice, attrs) =
+            (choice.collect(), uploads::completed_attrs(&upload.record, None, None).map_err(named)?);
+        if place.bucket.is_remote() {
+            // S3 may refuse these parts as too small, so the object is cut again.
+            let done = through::complete_here(
+                shard,
+                place,
+                &upload,
+                (choice, Seams::Forgotten),
+                self.conditions(),
+                attrs,
+            );
+            let done = Box::pin(done).await.map(|record| (Answer::new(200), Some(record)));
+            return self.answer_change(conn, Op::Multipart, place, done).await;
+        }
+        let prepared = uploads::assemble(shard, place, &id, choice, Seams::Kept).await.map_err(named)?;
         let done = put::commit(shard, place, prepared, attrs, terms, Some(id)).await;
         self.answer_change(conn, Op::Multipart, place, done.map(|done| (Answer::new(200), Some(done.record))))
             .await

@@ -120,7 +120,7 @@ impl Ais<'_, '_> {
         let cached = match self.may_ask_origin(place, args) && !args.latest && !latest::is_always_asked(place)
         {
             true => latest::within_age(shard, place).await,
-            false => latest::cached(shard, place).await,
+            false => latest::in_cluster(shard, place).await,
         };
         let (record, present) = match cached.map_err(named)? {
             Cached::Whole(_) if args.presence == Presence::ExistsOutside => {

@@ -134,8 +134,8 @@ impl Ais<'_, '_> {
         conn: &mut Conn,
         asked: &Asked<'_>,
         there: &There,
-        to: &Bucket,
-        name: &ObjectName,
+        (to, name): (&Bucket, &ObjectName),
+        latest: bool,
     ) -> Result<Handled, Refusal> {
         let to = self.place(to, name, Access::PUT).await?;
         let named = |failure| about(failure, &self.node(), asked.bucket, asked.name);
@@ -144,7 +144,7 @@ impl Ais<'_, '_> {
         let mut record = None;
         if !copies::is_needless(shard, &to, need).await {
             // Only a job sends `need`, and the source's owner has just checked its copy for that job.
-            let latest = need.is_empty() && must_be_latest(&there.bucket, &to.bucket);
+            let latest = latest || need.is_empty() && must_be_latest(&there.bucket, &to.bucket);
             let wanted = Wanted { latest, ..Wanted::default() };
             let source = Source::elsewhere(shard, &self.grant, there, object, wanted).await.map_err(named)?;
             record = copies::keep(shard, source, &to, copies::is_if_absent(need)).await.map_err(named)?;
@@ -230,6 +230,7 @@ impl Ais<'_, '_> {
         let mut custom = custom_patch(&self.message(conn, body).await?)?;
         reserved::refuse(&custom).map_err(reserved_key)?;
         if place.bucket.is_remote() {
+            weir_shard::object::pending::wait_for_name(shard, place).await.map_err(named)?;
             custom
                 .set(reserved::PATCHED, "1")
                 .map_err(|error| named(weir_store::StoreError::from(error).into()))?;

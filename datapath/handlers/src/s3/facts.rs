@@ -15,6 +15,8 @@ use super::errors::Refusal;
 /// A record as the S3 API shows it. It owns the data that [`ObjectView`] borrows.
 pub(crate) struct Facts {
     pub(crate) etag: String,
+    /// The ETag that the object had while it was pending, if its origin has chosen another one.
+    first_etag: Option<String>,
     pub(crate) mtime_ns: u64,
     content: ContentHeaders,
     user: CustomMeta,
@@ -44,6 +46,7 @@ impl Facts {
         let checksums = kept.into_iter().collect();
         Self {
             etag: record.etag_text(),
+            first_etag: record.custom.get(reserved::FIRST_ETAG).map(str::to_owned),
             mtime_ns: record.last_modified_ns(),
             content: content_out(&record.content),
             user: reserved::visible(&record.custom),
@@ -57,6 +60,14 @@ impl Facts {
             version: record.remote.as_ref().and_then(|r| r.version.clone()),
             storage_class: storage_class(record).map(str::to_owned),
             of_origin: OriginFields::stored(&record.custom),
+        }
+    }
+
+    /// Checks the conditions of a read. `If-Match` may name either ETag.
+    pub(crate) fn check(&self, conditions: &weir_s3::conditions::ReadConditions) -> weir_s3::Result<()> {
+        match (conditions.check(&self.etag, self.mtime_ns), &self.first_etag) {
+            (Err(error), Some(first)) if error.status() == 412 => conditions.check(first, self.mtime_ns),
+            (checked, _) => checked,
         }
     }
 

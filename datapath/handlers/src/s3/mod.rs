@@ -106,7 +106,7 @@ async fn serve_admitted(
                     Err(error) => Err(error.into()),
                 },
                 Ok(Located::There(there))
-                    if fate.is_none() && stand_in::is_allowed(&there.view, &there.bucket) =>
+                    if fate.is_none() && stand_in::is_allowed(&there.view, &there.bucket, &key) =>
                 {
                     Box::pin(s3.read_remote(conn, body, (&bucket, &key, version), op, &there, kind)).await
                 }

@@ -70,6 +70,7 @@ impl S3<'_, '_> {
         let shard = self.request.shard;
         self.unwrap(body, &op.body)?;
         put::room(place, op.body.length).await?;
+        through::admit_part(shard, place, op.body.length).await?;
         let upload = self.upload(place, &op.upload_id).await?;
         let plan = match uploads::checksum_of(&upload.record.custom) {
             Some((kind, _)) => op.body.wanting(kind)?,
@@ -190,6 +191,21 @@ impl S3<'_, '_> {
         attrs.etag = etag_kind(place).map(|_| Etag::Text(multipart::etag(tags)));
         let choice =
             parts.iter().map(|p| PartChoice { number: p.number, etag: Some(p.etag.clone()) }).collect();
+        if place.bucket.is_remote() {
+            let conditions = super::through::conditions_out(&op.conditions)?;
+            let done = through::complete_here(
+                self.request.shard,
+                place,
+                &upload,
+                (choice, Seams::Kept),
+                conditions,
+                attrs,
+            );
+            let record = Box::pin(done)
+                .await
+                .map_err(|failure| super::through::refusal_under(&op.conditions, failure))?;
+            return self.answer_completed(conn, place, &record).await;
+        }
         let prepared =
             uploads::assemble(self.request.shard, place, &op.upload_id, choice, Seams::Kept).await?;
         let terms = terms(&op.conditions);
@@ -212,8 +228,13 @@ impl S3<'_, '_> {
     }
 
     async fn completed_before(&self, place: &Place, id: &str) -> Option<Record> {
-        let record = weir_shard::object::get::head(self.request.shard, place).await.ok()?;
-        (record.upload.as_deref() == Some(id)).then(|| (*record).clone())
+        let shard = self.request.shard;
+        let record = match weir_shard::object::pending::record(shard, place).await.ok()? {
+            Some(record) => record,
+            None => weir_shard::object::get::head(shard, place).await.ok()?,
+        };
+        let upload = record.upload.as_deref().or(record.custom.get(reserved::COMPLETED));
+        (upload == Some(id)).then(|| (*record).clone())
     }
 
     pub(super) async fn abort_upload(

@@ -75,7 +75,7 @@ impl S3<'_, '_> {
         if let Some(opened) = readable.opened().filter(|_| get.part.is_some()) {
             facts.part_sizes = Box::pin(opened.object.parts()).await?;
         }
-        get.conditions.check(&facts.etag, facts.mtime_ns)?;
+        facts.check(&get.conditions)?;
         let selection = select(get, &facts, readable.record.size)?;
         let is_plain = *get == GetObject { checksum_mode: get.checksum_mode, ..GetObject::default() };
         let end = place.expiration(&readable.record).map(|end| (EXPIRATION, end));
@@ -103,14 +103,14 @@ impl S3<'_, '_> {
         place: &Place,
         get: &GetObject,
     ) -> Result<Option<Box<OriginPart>>, Refusal> {
-        let is_whole = matches!(latest::cached(self.request.shard, place).await?, Cached::Whole(_));
+        let is_whole = matches!(latest::in_cluster(self.request.shard, place).await?, Cached::Whole(_));
         if is_whole && get.part.is_none() {
             return Ok(None);
         }
         let record = self.fitting_record(place, |facts, size| fits(get, facts, size)).await?;
         let mut facts = Facts::of(&record);
         self.read_parts(place, get, &record, &mut facts).await?;
-        get.conditions.check(&facts.etag, facts.mtime_ns)?;
+        facts.check(&get.conditions)?;
         select(get, &facts, record.size)?;
         Ok(facts.part_at_origin.map(Box::new))
     }
@@ -149,7 +149,7 @@ impl S3<'_, '_> {
         let record = self.fitting_record(place, |facts, size| fits(get, facts, size)).await?;
         let mut facts = Facts::of(&record);
         self.read_parts(place, get, &record, &mut facts).await?;
-        get.conditions.check(&facts.etag, facts.mtime_ns)?;
+        facts.check(&get.conditions)?;
         let selection = select(get, &facts, record.size)?;
         let more = match place.bucket.is_remote()
             && self.request.head.query.split('&').any(|pair| pair.starts_with("cached="))
@@ -186,7 +186,10 @@ impl S3<'_, '_> {
         facts: &mut Facts,
     ) -> Result<(), Refusal> {
         if record.parts_beside {
-            let (opened, _) = opened::open(self.request.shard, place).await?;
+            let (opened, _) = match weir_shard::object::pending::open(self.request.shard, place).await? {
+                Some(found) => found,
+                None => opened::open(self.request.shard, place).await?,
+            };
             facts.part_sizes = opened.object.parts().await?;
         }
         Ok(())
@@ -239,11 +242,11 @@ impl S3<'_, '_> {
         wanted: &GetAttributes,
     ) -> Result<Handled, Refusal> {
         place.raise(Want::Opening);
-        let fits = |facts: &Facts, _| wanted.conditions.check(&facts.etag, facts.mtime_ns).is_ok();
+        let fits = |facts: &Facts, _| facts.check(&wanted.conditions).is_ok();
         let record = self.fitting_record(place, fits).await?;
         let mut facts = Facts::of(&record);
         self.read_part_sizes(place, &record, &mut facts).await?;
-        wanted.conditions.check(&facts.etag, facts.mtime_ns)?;
+        facts.check(&wanted.conditions)?;
         let part = |(number, size): (u32, &u64)| PartView {
             number,
             size: *size,
@@ -303,7 +306,7 @@ impl S3<'_, '_> {
 }
 
 async fn cached_bytes(shard: &Shard, place: &Place) -> u64 {
-    match latest::cached(shard, place).await {
+    match latest::in_cluster(shard, place).await {
         Ok(Cached::Whole((opened, _))) => opened.object.size(),
         _ => partial::cached_bytes(shard, place).await.unwrap_or(0),
     }
@@ -321,7 +324,7 @@ fn fits(get: &GetObject, facts: &Facts, size: u64) -> bool {
     let has_range = |range: RangeSpec| {
         get.conditions.range_applies(&facts.etag, facts.mtime_ns) && range.resolve(size).is_ok()
     };
-    get.conditions.check(&facts.etag, facts.mtime_ns).is_ok() && get.range.is_none_or(has_range)
+    facts.check(&get.conditions).is_ok() && get.range.is_none_or(has_range)
 }
 
 fn select(get: &GetObject, facts: &Facts, size: u64) -> Result<Selection, Refusal> {

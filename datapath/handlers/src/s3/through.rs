@@ -86,7 +86,7 @@ impl S3<'_, '_> {
         place: &Place,
         sent: &ObjectAttrs,
         conditions: &WriteConditions,
-    ) -> Result<Through, Refusal> {
+    ) -> Result<Through<'_>, Refusal> {
         let headers = headers(sent, &attrs_in(sent, None, None)?);
         Ok(Through::begin(self.request.shard, place, headers, conditions_out(conditions)?)?)
     }

@@ -162,5 +162,5 @@ pub(super) fn of_write(place: &Place, record: &Record) -> Answer {
 
 /// The checksum that the bucket's ETags need, if any.
 pub(super) fn etag_kind(place: &Place) -> Option<ChecksumKind> {
-    (place.info().props.etag == EtagKind::Md5).then_some(ChecksumKind::Md5)
+    (place.info().props.etag == EtagKind::Md5 || place.writes_back()).then_some(ChecksumKind::Md5)
 }

@@ -15,28 +15,36 @@ pub(super) fn missing(root: &Path) -> Option<String> {
     is_gone.then(|| "its identity file is gone: it was emptied or unmounted".into())
 }
 
-/// The disks whose format this node has already set. The flag says whether it set the format for protected buckets.
+/// Whether the format of some disk says that it may have pending changes.
+pub(super) fn has_pending(set: &DiskSet) -> bool {
+    let format = |root: &Path| {
+        Some(Identity::parse(&fs::read_to_string(root.join(Identity::PATH)).ok()?).ok()?.format)
+    };
+    set.disks.iter().any(|disk| format(&disk.path) == Some(Identity::format_for(true, true)))
+}
+
+/// The disks whose format this node has already set. Each has that format.
 #[derive(Default)]
-pub(super) struct Formats(Vec<(DiskId, bool)>);
+pub(super) struct Formats(Vec<(DiskId, u16)>);
 
 impl Formats {
     /// Sets the format of each disk. Earlier versions of Weir must refuse the disks while the cluster has protected
-    /// buckets, and only then.
-    pub(super) fn follow(&mut self, set: &DiskSet, has_replicas: bool) {
-        for disk in set.disks.iter().filter(|disk| !self.0.contains(&(disk.id, has_replicas))) {
-            if let Err(error) = rewrite(&disk.path.join(Identity::PATH), has_replicas) {
+    /// buckets or write-back, and only then.
+    pub(super) fn follow(&mut self, set: &DiskSet, format: u16) {
+        for disk in set.disks.iter().filter(|disk| !self.0.contains(&(disk.id, format))) {
+            if let Err(error) = rewrite(&disk.path.join(Identity::PATH), format) {
                 tracing::warn!(
                     "{}: the format in the identity file was not set: {error}",
                     disk.path.display()
                 );
             }
         }
-        self.0 = set.disks.iter().map(|disk| (disk.id, has_replicas)).collect();
+        self.0 = set.disks.iter().map(|disk| (disk.id, format)).collect();
     }
 }
 
-fn rewrite(path: &Path, has_replicas: bool) -> io::Result<()> {
+fn rewrite(path: &Path, format: u16) -> io::Result<()> {
     let old = fs::read_to_string(path)?;
-    let text = Identity::text_for(&old, has_replicas).map_err(io::Error::other)?;
+    let text = Identity::text_for(&old, format).map_err(io::Error::other)?;
     if text == old { Ok(()) } else { registry::replace(path, &text) }
 }

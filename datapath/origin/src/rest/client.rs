@@ -147,7 +147,7 @@ impl Web {
                 Err(refusal) => refusal,
             };
             hops = Hops::default();
-            unsure |= whole && !refusal.error.is_clear_refusal();
+            unsure |= whole && refusal.error.may_be_carried_out();
             if let Some(temporary) = &mut refusal.temporary {
                 temporary.throttled |= whole;
             }

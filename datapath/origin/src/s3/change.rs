@@ -89,7 +89,7 @@ impl<'c> Tries<'c> {
     /// Waits before the next try, or returns the error if there is none. `whole`: the origin may have got the
     /// whole request.
     pub(super) async fn next(&mut self, refusal: Refusal, whole: bool) -> Result<(), OriginError> {
-        self.unsure |= whole && !refusal.error.is_clear_refusal();
+        self.unsure |= whole && refusal.error.may_be_carried_out();
         let patient = |t: Temporary| Temporary { throttled: t.throttled || whole, ..t };
         let refusal = Refusal { temporary: refusal.temporary.map(patient), ..refusal };
         self.client.pause(&mut self.retries, refusal).await.map_err(|error| self.ended_by(error))

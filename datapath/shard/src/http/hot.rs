@@ -63,6 +63,7 @@ pub fn note(request: &Request<'_>, dialect: Dialect, place: &Place, readable: &g
         && let Some((target, _)) = unmarked(request.head.target)
         && place.is_current(request.shard)
         && !place.stands_in()
+        && !place.writes_back()
         && !target.contains("versionId")
     {
         request.shard.routes.borrow_mut().note(target, dialect, place);

@@ -11,11 +11,12 @@ use weir_s3::flexible::{FlexibleKind, StoredChecksum};
 use weir_store::{Attrs, ContentHeaders, Etag, FlightError, FlightHead, Record, RemoteIdentity, VersionRule};
 use weir_types::{
     Bucket, BucketName, CustomMeta, ObjectName, OriginKind, Provider, RESERVED_META_PREFIX, RangeSpec,
-    limits, reserved,
+    limits, reserved, tag_pairs,
 };
 
 use crate::fail::Failure;
 use crate::object::asking::Asking;
+use crate::object::pending;
 use crate::object::place::{Place, There};
 use crate::shard::Shard;
 pub use version::is_same;
@@ -147,6 +148,13 @@ pub(crate) async fn metadata(shard: &Shard, place: &Place) -> Result<Arc<Record>
 /// The object's tags, as its origin has them. They can change there without a new ETag, so the cached copy
 /// does not know them.
 pub async fn tags(shard: &Shard, place: &Place) -> Result<Vec<(String, String)>, Failure> {
+    match pending::record(shard, place).await {
+        Ok(Some(record)) => {
+            return Ok(tag_pairs(record.custom.tags()).map(|(k, v)| (k.into(), v.into())).collect());
+        }
+        Err(failure) if failure.is_not_found() => return Ok(Vec::new()),
+        other => drop(other?),
+    }
     tags_of(origins(shard, place)?, &remote_bucket(place), &place.name).await
 }
 
@@ -183,6 +191,9 @@ pub async fn part(
     place: &Place,
     number: u32,
 ) -> Result<Option<weir_origin::OriginPart>, Failure> {
+    if let Some(record) = pending::record(shard, place).await? {
+        return Ok(super::through::part_of_cut(&record, number));
+    }
     Ok(origins(shard, place)?.part(&remote_bucket(place), &place.name, number).await?)
 }
 

@@ -77,6 +77,7 @@ pub async fn keep(
     let record = source.record();
     let mut custom = record.custom.clone();
     // These describe the object at its origin, not the copy.
+    weir_types::reserved::OF_WRITE_BACK.into_iter().for_each(|key| custom.remove(key));
     custom.remove(cold::STORAGE_CLASS);
     weir_origin::OriginFields::default().store_in(&mut custom);
     // Lifecycle rules and syncs take the time for the age of the content, which a rename does not change.
@@ -116,6 +117,15 @@ pub fn is_if_absent(need: &str) -> bool {
 pub async fn is_needless(shard: &Shard, to: &Place, need: &str) -> bool {
     if need.is_empty() {
         return false;
+    }
+    match crate::object::pending::record(shard, to).await {
+        Ok(None) => {}
+        pending => {
+            return pending
+                .ok()
+                .flatten()
+                .is_some_and(|record| is_if_absent(need) || has_content(&record, need));
+        }
     }
     let Ok(record) = get::head(shard, to).await else { return false };
     let suffices = is_if_absent(need) || has_content(&record, need);

@@ -58,6 +58,9 @@ async fn fetch(
     let allowed = grant.require(Access::GET, bucket).map_err(|_| Failure::Place(PlaceError::Masked))?;
     let place = shard.place(bucket, name, allowed).await?;
     moves::own(shard, &place).await?;
+    if crate::object::pending::open(shard, &place).await?.is_some() {
+        return Ok(Fetched::Cached);
+    }
     room::note_prefetch(&place);
     match get::head(shard, &place).await {
         Ok(record) if record.partial().is_none() => return Ok(Fetched::Cached),

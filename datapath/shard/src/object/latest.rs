@@ -16,7 +16,7 @@ use crate::fail::Failure;
 use crate::object::asking::Asking;
 use crate::object::opened::{self, Opened};
 use crate::object::place::Place;
-use crate::object::{cold, get, partial, version};
+use crate::object::{cold, get, partial, pending, version};
 use crate::shard::Shard;
 use crate::task::Task;
 
@@ -49,8 +49,19 @@ pub async fn for_read(shard: &Rc<Shard>, place: &Place) -> Result<Cached, Failur
     Ok(current(Asking::for_bytes(shard, place)).await?.0)
 }
 
-/// Looks for a copy whose metadata the request may get.
+/// Looks for a pending object, or else for a copy of any age.
+pub async fn in_cluster(shard: &Shard, place: &Place) -> Result<Cached, Failure> {
+    match pending::open(shard, place).await? {
+        Some(found) => Ok(Cached::Whole(found)),
+        None => cached(shard, place).await,
+    }
+}
+
+/// Looks for a pending object, or else for a copy whose metadata the request may get.
 pub async fn within_age(shard: &Shard, place: &Place) -> Result<Cached, Failure> {
+    if let Some(found) = pending::open(shard, place).await? {
+        return Ok(Cached::Whole(found));
+    }
     Ok(current(Asking::new(shard, place)).await?.0)
 }
 
@@ -108,6 +119,9 @@ pub async fn cached(shard: &Shard, place: &Place) -> Result<Cached, Failure> {
 
 /// The object's metadata, from this node or from its origin.
 pub async fn record(shard: &Shard, place: &Place) -> Result<Arc<Record>, Failure> {
+    if let Some(record) = pending::record(shard, place).await? {
+        return Ok(record);
+    }
     if place.version().is_some() {
         return Box::pin(version::record(shard, place)).await;
     }
@@ -119,8 +133,11 @@ pub async fn record(shard: &Shard, place: &Place) -> Result<Arc<Record>, Failure
     }
 }
 
-/// The metadata that the origin has now. A copy of another version is dropped.
+/// The metadata that the origin has now, or is about to get. A copy of another version is dropped.
 pub async fn at_origin(shard: &Shard, place: &Place) -> Result<Arc<Record>, Failure> {
+    if let Some(record) = pending::record(shard, place).await? {
+        return Ok(record);
+    }
     place.raise(Want::Latest);
     cold::head_origin(shard, place).await
 }
@@ -129,7 +146,10 @@ pub async fn at_origin(shard: &Shard, place: &Place) -> Result<Arc<Record>, Fail
 /// that is cached.
 pub async fn refresh(shard: &Rc<Shard>, place: &Place) -> Result<(), Failure> {
     place.raise(Want::Latest);
-    match place.bucket.is_remote() && place.version().is_none() {
+    match place.bucket.is_remote()
+        && place.version().is_none()
+        && pending::open(shard, place).await?.is_none()
+    {
         true => for_read(shard, place).await.map(drop),
         false => Ok(()),
     }

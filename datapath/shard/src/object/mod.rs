@@ -13,6 +13,7 @@ pub mod latest;
 pub mod opened;
 pub mod partial;
 pub mod pass;
+pub mod pending;
 pub mod place;
 pub mod promote;
 pub mod put;

@@ -89,6 +89,10 @@ pub async fn own(
     place: &Place,
     pass: Pass,
 ) -> Result<Option<(File, Arc<Record>)>, Failure> {
+    // A pending object has no file under its name yet.
+    if crate::object::pending::open(shard, place).await?.is_some() {
+        return Ok(None);
+    }
     let (record, is_warm) = match (latest::for_read(shard, place).await?, pass) {
         (Cached::Whole((opened, _)), _) => (opened.object.record().clone(), true),
         _ if !cold::may_fetch(place) || !place.keeps_copies() => return Ok(None),

@@ -157,6 +157,17 @@ impl Place {
         self.view.cache.of(bucket, name.as_str())
     }
 
+    /// The name's rule for write-back.
+    #[inline]
+    pub(crate) fn write_back(&self) -> Option<&weir_cluster::WriteBack> {
+        self.view.write_back.of(&self.bucket, self.name.as_str())
+    }
+
+    /// Whether changes of the name are answered before its origin has them.
+    pub fn writes_back(&self) -> bool {
+        self.write_back().is_some()
+    }
+
     /// Whether this node reads a remote object for its absent owner. It then ignores its own disks: writes of the name
     /// do not pass this node, so a copy here could be outdated.
     pub fn stands_in(&self) -> bool {
@@ -268,7 +279,7 @@ impl Place {
 
     /// Whether this target owns the name under the place's view.
     pub(crate) fn is_own(&self) -> bool {
-        self.view.is_own_digest(&self.bucket, self.digest)
+        self.view.is_own_digest(&self.bucket, self.name.as_str(), self.digest)
     }
 
     /// The targets that keep the name's replicas. `None` if its bucket is not protected.
@@ -296,7 +307,8 @@ impl Place {
     /// The other targets that may hold an upload of the name. The state keeps no former owners of protected names, so
     /// these are all present targets, until a sync has moved the uploads.
     pub(crate) fn holders_of_uploads(&self) -> Vec<There> {
-        if self.protected().is_none() || self.view.bmd.replicas().is_some_and(Replicas::is_settled) {
+        let witnessed = self.view.witnessed(&self.bucket, self.name.as_str(), self.digest);
+        if witnessed.is_none() || self.view.bmd.replicas().is_some_and(Replicas::is_settled) {
             return self.holders();
         }
         let others = self.view.smap.targets.values().filter(|node| node.is_here() && !self.view.me.is(node));
@@ -305,7 +317,7 @@ impl Place {
 
     /// A target that may have had an upload of this protected name when it stopped, and is expected back.
     pub(crate) fn restarting_holder(&self) -> Option<There> {
-        self.protected()?;
+        self.view.witnessed(&self.bucket, self.name.as_str(), self.digest)?;
         self.view.smap.targets.values().find(|node| node.is_restarting()).map(|node| self.at(&node.id))
     }
 
@@ -322,7 +334,11 @@ impl Place {
     /// The target that owns the name now, if it is another one.
     pub(crate) fn new_owner(&self, shard: &Shard) -> Option<There> {
         let view = shard.view();
-        let owner = view.smap.owner(self.digest).filter(|owner| !view.me.is(owner))?.id.clone();
+        let owner = view
+            .owner_of(&self.bucket, self.name.as_str(), self.digest)
+            .filter(|owner| !view.me.is(owner))?
+            .id
+            .clone();
         Some(There { view, bucket: self.bucket.clone(), owner })
     }
 
@@ -341,6 +357,8 @@ impl Place {
     pub fn durability(&self) -> Durability {
         match self.info().props.durability {
             weir_cluster::Durability::Durable => Durability::Durable,
+            // The parts of an upload, and the copy of an object, may become a pending change.
+            weir_cluster::Durability::Relaxed if self.writes_back() => Durability::Durable,
             weir_cluster::Durability::Relaxed => Durability::Relaxed,
         }
     }
@@ -465,12 +483,12 @@ impl Shard {
         permit: Permit,
     ) -> Result<Place, PlaceError> {
         let digest = hrw::object_digest(bucket, name.as_str());
-        let owner = view.owner_of(bucket, digest).ok_or(PlaceError::NoTarget)?;
+        let owner = view.owner_of(bucket, name.as_str(), digest).ok_or(PlaceError::NoTarget)?;
         if view.me.target.as_ref() != Some(&owner.id) {
             let owner = owner.id.clone();
             return Err(PlaceError::Elsewhere(Box::new(There { view, bucket: bucket.clone(), owner })));
         }
-        if !owner.is_here() && view.bmd.is_protected(bucket) {
+        if !owner.is_here() && view.witnessed(bucket, name.as_str(), digest).is_some() {
             return Err(PlaceError::MarkedAway);
         }
         self.place_at(view, (bucket, name, digest), permit)

@@ -89,6 +89,13 @@ pub async fn receive(
 pub struct Transfers<'s>(Option<Box<Early<'s>>>);
 
 impl Transfers<'_> {
+    /// Completes the transfers of whole replicas, for a caller that has finished the writer itself.
+    pub(crate) async fn note_in(&mut self, prepared: &mut Prepared<RingFile>) {
+        if let Some(early) = &mut self.0 {
+            Box::pin(early.note_in(prepared)).await;
+        }
+    }
+
     /// Call this after the commit. Without it the other targets remove the bytes that no change has used.
     pub fn end(self) {
         self.0.into_iter().for_each(|early| early.end());

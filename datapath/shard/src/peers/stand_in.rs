@@ -12,10 +12,12 @@ use crate::fail::Failure;
 use crate::object::place::There;
 use crate::shard::Shard;
 
-/// Whether the objects of a bucket may have stand-ins.
-pub fn is_allowed(view: &ClusterView, bucket: &Bucket) -> bool {
+/// Whether an object may have a stand-in.
+pub fn is_allowed(view: &ClusterView, bucket: &Bucket, name: &ObjectName) -> bool {
     let reads_cold = |info: &weir_cluster::BucketInfo| !info.props.features.has(Features::DISABLE_COLD_GET);
-    bucket.is_remote() && view.bmd.get(bucket).is_some_and(reads_cold)
+    bucket.is_remote()
+        && view.bmd.get(bucket).is_some_and(reads_cold)
+        && weir_cache::back::may_stand_in(view, bucket, name.as_str())
 }
 
 /// Whether a peer gave no answer. An error that it answered with does not count.
@@ -27,7 +29,7 @@ pub fn is_unanswered(failure: &Failure) -> bool {
 /// owner's names spread over all others. `None` if there is none, or the bucket may have none.
 pub async fn choose(shard: &Shard, owner: &There, name: &ObjectName) -> Option<There> {
     let view = shard.view();
-    if !is_allowed(&view, &owner.bucket) {
+    if !is_allowed(&view, &owner.bucket, name) {
         return None;
     }
     let ranked = view.smap.owners(hrw::object_digest(&owner.bucket, name.as_str()), view.smap.targets.len());

@@ -177,6 +177,8 @@ pub enum PeerCall {
     },
     /// The keepalive of a process that is about to stop. The leader marks it away, and still answers with a lease.
     Stopping(Box<Keepalive>),
+    /// To a target: a question about the pending changes of a rule. [`PeerAnswer::Page`] has the answer.
+    Pending(Box<weir_work::peer::PendingCall>),
 }
 
 impl PeerCall {
@@ -215,6 +217,7 @@ impl PeerCall {
             Self::Step { .. } => "step",
             Self::Batch { .. } => "batch",
             Self::Stopping(_) => "stopping",
+            Self::Pending(_) => "pending",
         }
     }
 }

@@ -236,6 +236,8 @@ pub enum Command {
     },
     /// Sets the greatest age of the cached copies for which no rule states one.
     SetMaxAge(Option<Duration>),
+    /// Changes a rule for write-back.
+    WriteBack(Box<weir_cluster::WriteBackChange>),
 }
 
 impl Command {

@@ -22,3 +22,4 @@ pub(crate) mod state;
 #[cfg(test)]
 mod tests;
 pub(crate) mod types;
+mod write_back;

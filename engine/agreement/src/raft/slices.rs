@@ -8,7 +8,7 @@ use weir_types::Bucket;
 
 use super::command::{Command, Refused};
 
-/// Refuses commands that would change a bucket of slices or of blocks, or run a job on it.
+/// Refuses commands that would change a bucket of slices, of blocks or of pending changes, or run a job on it.
 pub(super) fn guard(command: &Command) -> Result<(), Refused> {
     let buckets = match command {
         Command::CreateBucket { bucket, .. }
@@ -24,6 +24,7 @@ pub(super) fn guard(command: &Command) -> Result<(), Refused> {
         let content = match (bucket.slices_of(), bucket.holds_blocks()) {
             (Some(_), _) => "slices of a protected bucket",
             (None, true) => "blocks of partial objects",
+            (None, false) if bucket.holds_entries() => "pending changes of a remote bucket",
             (None, false) => continue,
         };
         return Err(Refused::Invalid(format!("\"{bucket}\" is reserved for the {content}")));

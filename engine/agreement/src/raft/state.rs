@@ -13,7 +13,7 @@ use weir_types::Bucket;
 use weir_types::limits::{JOBS_RUNNING_MAX, NODES_MAX};
 
 use super::command::{Applied, Command, Refused};
-use super::{copies, etls, owners, replicas, slices, sorts};
+use super::{copies, etls, owners, replicas, slices, sorts, write_back};
 
 /// The state that all nodes agree on. It is empty until the cluster exists.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -79,6 +79,7 @@ impl State {
                 (view.cache.is_empty(), postcard::to_stdvec(view.cache.as_ref())?),
                 (view.documents.is_empty(), postcard::to_stdvec(view.documents.as_ref())?),
                 (view.cache.default_max_age().is_none(), postcard::to_stdvec(&view.cache.default_max_age())?),
+                (view.write_back.is_empty(), postcard::to_stdvec(view.write_back.as_ref())?),
             ];
             let written = parts.iter().rposition(|(is_empty, _)| !is_empty).map_or(0, |last| last + 1);
             bytes.extend(parts.into_iter().take(written).flat_map(|(_, part)| part));
@@ -103,6 +104,7 @@ impl State {
         let mut cache: CacheRules = part(&mut rest)?;
         let documents: Documents = part(&mut rest)?;
         cache.set_default_max_age(part(&mut rest)?);
+        let write_back = Arc::new(part(&mut rest)?);
         let replicas = Some(replicas).filter(|replicas| *replicas != Replicas::default());
         let bmd = |bmd: Bmd| {
             let mut bmd = bmd.with_removing(removing);
@@ -122,6 +124,7 @@ impl State {
             users: Arc::new(users),
             budgets: Arc::new(budgets),
             cache: Arc::new(cache),
+            write_back,
             documents: Arc::new(documents),
             ledger: Arc::default(),
             me: Arc::default(),
@@ -156,6 +159,9 @@ impl State {
             if !Arc::ptr_eq(&view.bmd, &bmd) {
                 slices::follow(view);
             }
+            if !view.write_back.is_empty() && !Arc::ptr_eq(&view.bmd, &bmd) {
+                write_back::follow(view, &bmd);
+            }
             replicas::restart_walks(view, &bmd);
             etls::settle(view);
             if !view.budgets.is_empty() && !Arc::ptr_eq(&view.bmd, &bmd) {
@@ -186,6 +192,7 @@ impl State {
                     budgets: Arc::default(),
                     documents: Arc::default(),
                     cache: Arc::default(),
+                    write_back: Arc::default(),
                     ledger: Arc::default(),
                     me: Arc::default(),
                 });
@@ -295,6 +302,10 @@ impl State {
             }
             (Some(view), Command::Cache(change)) => {
                 Arc::make_mut(&mut view.cache).apply(&change)?;
+                None
+            }
+            (Some(view), Command::WriteBack(change)) => {
+                write_back::apply(view, &change, index)?;
                 None
             }
             (Some(view), Command::Documents(change)) => {
@@ -429,6 +440,7 @@ fn apply_to_bucket(view: &mut ClusterView, command: Command) -> Result<Option<Bu
             if bid.is_some_and(|bid| bid != present.bid) {
                 return Err(Refused::BucketNotFound(bucket));
             }
+            write_back::expect_none(view, &bucket)?;
             return Ok(Some(Arc::make_mut(&mut view.bmd).destroy(&bucket)?));
         }
         Command::BeginRemoval { bucket, bid } => {
@@ -436,6 +448,7 @@ fn apply_to_bucket(view: &mut ClusterView, command: Command) -> Result<Option<Bu
             if bid.is_some_and(|bid| bid != present.bid) {
                 return Err(Refused::BucketNotFound(bucket));
             }
+            write_back::expect_none(view, &bucket)?;
             Arc::make_mut(&mut view.bmd).begin_removal(&bucket)?;
             bucket
         }

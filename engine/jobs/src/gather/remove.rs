@@ -151,7 +151,8 @@ async fn here(
     stream::iter(objects).map(remove).buffered(REMOVALS_TOGETHER_MAX).collect().await
 }
 
-/// Removes remote objects: all of them with one call, so that the origin gets few requests.
+/// Removes remote objects: all of them with one call, so that the origin gets few requests. Deletions under
+/// write-back become pending changes.
 async fn at_origin(
     backend: &dyn Backend,
     views: Option<&ArcSwap<ClusterView>>,
@@ -160,6 +161,7 @@ async fn at_origin(
     objects: Vec<Removal>,
 ) -> Vec<Result<bool, ControlError>> {
     let (mut outcomes, mut places, mut names) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut later_places, mut later) = (Vec::new(), Vec::new());
     for (name, terms) in objects {
         let owned = match views {
             _ if !terms.is_empty() => {
@@ -169,6 +171,10 @@ async fn at_origin(
             None => Ok(()),
         };
         if owned.is_ok() {
+            let (places, names) = match view.write_back.of(bucket, name.as_str()) {
+                Some(_) => (&mut later_places, &mut later),
+                None => (&mut places, &mut names),
+            };
             places.push(outcomes.len());
             names.push(name);
         }
@@ -182,7 +188,12 @@ async fn at_origin(
     for (logged, _) in logged.iter_mut().zip(&deleted).filter(|(_, deleted)| deleted.is_ok()) {
         logged.outcome = WriteOutcome::Deleted;
     }
-    for (place, outcome) in places.into_iter().zip(deleted) {
+    let accepted = match later.is_empty() {
+        true => Ok(Vec::new()),
+        false => async { backend.entries()?.delete_later(bucket, later).await }.await,
+    };
+    let accepted = accepted.unwrap_or_else(|error| vec![Err(error); later_places.len()]);
+    for (place, outcome) in places.into_iter().zip(deleted).chain(later_places.into_iter().zip(accepted)) {
         if let (Err(error), Some(at)) = (outcome, outcomes.get_mut(place)) {
             *at = Err(error.into());
         }

@@ -95,7 +95,7 @@ impl<'n> Names<'n> {
         }
         let mut asked = self.core.remote_query(self.bucket, query.clone())?;
         asked.continuation = continuation.take();
-        let page = self.core.backend.remote()?.remote_page(self.bucket, &asked).await;
+        let page = self.core.job_page(self.bucket, &asked).await;
         if page.is_err() {
             *continuation = asked.continuation;
         }

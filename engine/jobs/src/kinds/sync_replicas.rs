@@ -165,7 +165,9 @@ impl Work<'_> {
         let [mut rest, longest] = AGAIN;
         for round in 1.. {
             let Some(view) = self.view() else { return };
-            for (bucket, _) in view.bmd.iter().filter(|(bucket, _)| view.bmd.is_protected(bucket)) {
+            let has_witnesses =
+                |bucket| view.bmd.is_protected(bucket) || !view.write_back.rules(bucket).is_empty();
+            for (bucket, _) in view.bmd.iter().filter(|(bucket, _)| has_witnesses(bucket)) {
                 rebalance::uploads(self.core, bucket, || self.view(), |what, why| self.leave(what, why))
                     .await;
             }

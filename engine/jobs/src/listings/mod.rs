@@ -73,9 +73,9 @@ pub fn keeper<'v>(view: &'v ClusterView, bucket: &Bucket) -> Option<&'v Node> {
 }
 
 impl Core {
-    /// A page of a remote bucket for a client: a stored one if the bucket allows that. With a page from the origin
+    /// A page as the origin has it, without pending changes: a stored one if the bucket allows that. With a page from the origin
     /// come the cluster's copies in its span, because they were needed anyway.
-    pub async fn client_page(
+    pub(crate) async fn stored_page(
         self: &Arc<Self>,
         bucket: &Bucket,
         query: &ListQuery,
@@ -97,7 +97,7 @@ impl Core {
     }
 
     /// A page from the origin, and the current copies in its span. The outdated ones are gone when this returns.
-    pub async fn fresh_page(
+    pub(crate) async fn fresh_page(
         &self,
         bucket: &Bucket,
         query: &ListQuery,

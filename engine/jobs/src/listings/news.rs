@@ -27,7 +27,7 @@ impl Core {
         let may_change = |name: &str| view.cache.of(bucket, name).max_age != Some(IMMUTABLE);
         for entry in page.entries.iter().filter(|entry| is_stored && may_change(entry.name.as_str())) {
             let digest = hrw::object_digest(bucket, entry.name.as_str());
-            view.owner_of(bucket, digest)
+            view.owner_of(bucket, entry.name.as_str(), digest)
                 .inspect(|owner| sizes.entry(&owner.id).or_default().push((digest, entry.size)));
         }
         let told = view.smap.targets.values().filter(|target| target.is_here()).map(|target| {

@@ -165,7 +165,7 @@ async fn list(core: &Core, bucket: &Bucket, prefix: String, after: String) -> Re
     let mut shares: BTreeMap<&NodeId, Vec<u64>> = BTreeMap::new();
     for entry in &page.entries {
         let digest = hrw::object_digest(bucket, entry.name.as_str());
-        let Some(owner) = view.owner_of(bucket, digest) else { continue };
+        let Some(owner) = view.owner_of(bucket, entry.name.as_str(), digest) else { continue };
         let mark = version::mark(kind, digest, entry.size, entry.etag.as_deref(), entry.modified_ns);
         shares.entry(&owner.id).or_default().push(mark);
     }

@@ -198,7 +198,7 @@ impl OriginNames<'_> {
         };
         let mut query = self.core.remote_query(bucket, list)?;
         query.continuation = at.continuation.clone();
-        let page = self.core.backend.remote()?.remote_page(bucket, &query).await?;
+        let page = self.core.job_page(bucket, &query).await?;
         let last = page.entries.last().map(|entry| entry.name.to_string());
         let last = last.max(page.common_prefixes.last().cloned());
         let next = page.more.then(|| Position {
@@ -220,7 +220,7 @@ pub(crate) async fn looked_up(
     let list = ListQuery { prefix: name.to_string(), limit: 1, ..ListQuery::default() };
     let query = core.remote_query(bucket, list)?;
     let query = weir_work::RemoteQuery { only: Some(name.clone()), ..query };
-    let page = core.backend.remote()?.remote_page(bucket, &query).await?;
+    let page = core.job_page(bucket, &query).await?;
     Ok(page.entries.into_iter().find(|entry| entry.name == *name).map(Listed::from))
 }
 

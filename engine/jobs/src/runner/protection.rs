@@ -102,7 +102,7 @@ impl Core {
             let page = self.backend.list_page(bucket, &query).await?;
             let lacks = |name: &str| {
                 let digest = hrw::object_digest(bucket, name);
-                view.is_own_digest(bucket, digest)
+                view.is_own_digest(bucket, name, digest)
                     && view.bmd.protected(bucket, digest).is_some_and(|name| name.lacks_replicas())
             };
             count += page.rows.iter().filter(|row| lacks(row.name)).count() as u64;

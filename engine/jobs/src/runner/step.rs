@@ -175,7 +175,7 @@ async fn at_origin(core: &Core, bucket: &Bucket, name: &ObjectName) -> Result<Op
     let list = ListQuery { prefix: name.to_string(), limit: 1, ..ListQuery::default() };
     let query = core.remote_query(bucket, list)?;
     let query = RemoteQuery { only: Some(name.clone()), as_read: true, ..query };
-    let page = core.backend.remote()?.remote_page(bucket, &query).await?;
+    let page = core.job_page(bucket, &query).await?;
     if let Some(entry) = page.entries.into_iter().find(|entry| entry.name == *name) {
         return Ok(Some(entry.into()));
     }

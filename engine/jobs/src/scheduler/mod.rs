@@ -87,6 +87,7 @@ impl Core {
             // Lock first. With a view from before the end of a part, that part would begin again.
             let mut running = self.parts.running.lock();
             let Ok(view) = self.view() else { continue };
+            self.follow_write_back(&view);
             if paced.is_none_or(|at| runtime::since(at) >= pace::PERIOD) {
                 let jobs = view.jobs.iter().filter(|job| job.runs()).count();
                 pacer.look(&self.parts.pace, &self.backend.load(), &self.sizes, jobs);

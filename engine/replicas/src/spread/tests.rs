@@ -33,6 +33,7 @@ fn view(targets: usize) -> ClusterView {
         users: Arc::default(),
         budgets: Arc::default(),
         documents: Arc::default(),
+        write_back: Default::default(),
         cache: Arc::default(),
         me: Arc::new(Me { gateway: None, target: Some(id(0)) }),
         ledger: Arc::default(),

@@ -56,6 +56,7 @@ impl<H> Copies<'_, H> {
             custom: attrs.custom.clone(),
             content: attrs.content.clone(),
             etag: attrs.etag.clone(),
+            remote: attrs.remote.clone(),
             commit: combined.commit,
             ..Record::default()
         };

@@ -68,11 +68,15 @@ pub(crate) fn run(context: &Context, args: CacheArgs) -> Result<(), ToolError> {
     }
 }
 
+/// The figures and the rules of a bucket, or of all.
+fn read(context: &Context, bucket: Option<&weir_types::Bucket>) -> Result<Value, ToolError> {
+    let query = |bucket: String| format!("?bucket={}", utf8_percent_encode(&bucket, NON_ALPHANUMERIC));
+    let target = format!("{PATH}{}", bucket.map(ToString::to_string).map(query).unwrap_or_default());
+    context.client.json(Method::GET, &target, Payload::None)
+}
+
 fn show(context: &Context, bucket: Option<BucketUri>) -> Result<(), ToolError> {
-    let query =
-        |BucketUri(bucket)| format!("?bucket={}", utf8_percent_encode(&bucket.to_string(), NON_ALPHANUMERIC));
-    let target = format!("{PATH}{}", bucket.map(query).unwrap_or_default());
-    let answer = context.client.json(Method::GET, &target, Payload::None)?;
+    let answer = read(context, bucket.as_ref().map(|uri| &uri.0))?;
     let buckets = answer["buckets"].as_array().map(Vec::as_slice).unwrap_or_default();
     context.output.result(&answer, |out| {
         match buckets.is_empty() {
@@ -86,7 +90,7 @@ fn show(context: &Context, bucket: Option<BucketUri>) -> Result<(), ToolError> {
         }
         default_age(&answer).map_or(Ok(()), |sentence| writeln!(out, "\n{sentence}"))
     })?;
-    context.output.notes(&gaps(&answer));
+    context.output.notes(&Vec::from_iter(buckets.iter().flat_map(rules::problems).chain(gaps(&answer))));
     Ok(())
 }
 

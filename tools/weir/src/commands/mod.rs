@@ -17,6 +17,7 @@ pub(crate) mod dsort;
 pub(crate) mod etl;
 pub(crate) mod evict;
 pub(crate) mod filter;
+pub(crate) mod flush;
 pub(crate) mod get;
 pub(crate) mod head;
 pub(crate) mod job;

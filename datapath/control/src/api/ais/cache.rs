@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 use serde_json::json;
 use weir_agreement::Command;
-use weir_ais::{AisError, CacheOp, CacheOrder, CacheRuleJson};
+use weir_ais::{AisError, CacheOp, CacheOrder, CacheRuleJson, WriteBackJson, WriteBackOrder};
 use weir_auth::Grant;
 use weir_cluster::units::print_duration;
-use weir_cluster::{CacheRule, ClusterView};
+use weir_cluster::{CacheChange, CacheRule, ClusterView, Edit};
+use weir_jobs::PendingLimits;
 use weir_types::{Access, Bucket};
 
 use super::node::on_worker;
@@ -26,6 +27,8 @@ struct Row {
     figures: Option<FiguresJson>,
     metadata_ttl: Option<String>,
     rules: Vec<CacheRuleJson>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    write_back: Vec<WriteBackJson>,
 }
 
 impl Row {
@@ -47,6 +50,7 @@ impl Row {
         Self {
             bucket: bucket.to_string(),
             figures: None,
+            write_back: Vec::new(),
             metadata_ttl: view.cache.metadata_ttl(bucket).map(print_duration),
             rules: view.cache.rules(bucket).iter().filter(may_see).map(shown).collect(),
         }
@@ -65,6 +69,10 @@ pub(super) async fn answer(core: &ControlCore, op: CacheOp, asked: &Asked<'_>) -
             Ok(super::json(&json!({ "default_max_age": age.map(print_duration) })))
         }
         CacheOp::Events => events(core, asked).await,
+        CacheOp::Pending(query) => super::pending::show(core, query, asked).await,
+        CacheOp::ActOnPending => {
+            super::pending::act(core, weir_ais::PendingOrder::read(&asked.body)?, asked).await
+        }
     }
 }
 
@@ -94,13 +102,60 @@ async fn set(core: &ControlCore, order: CacheOrder, asked: &Asked<'_>) -> Answer
     change.bucket = behind(core, change.bucket)?;
     on_bucket(asked, Access::PATCH, &change.bucket)?;
     let bucket = change.bucket.clone();
-    if change.sets() {
+    let (prefix, back) = (change.prefix.clone(), order.write_back);
+    if change.sets() || back.switch == Edit::Set(()) {
         // A rule for a misspelled bucket would never have an effect.
         core.bucket(&bucket, false).await.map_err(error::of)?;
     }
-    change.sizes = cache::pin_sizes(core, &change, order.size).await.map_err(error::of)?;
-    core.raft.propose(Command::Cache(Box::new(change))).await.map_err(error::of)?;
-    Ok(super::json(&Row::of(&*core.view().map_err(error::of)?, &bucket, &asked.grant, &BTreeMap::new())))
+    if back == WriteBackOrder::default() || has_effect(&*core.view().map_err(error::of)?, &change) {
+        change.sizes = cache::pin_sizes(core, &change, order.size).await.map_err(error::of)?;
+        core.raft.propose(Command::Cache(Box::new(change))).await.map_err(error::of)?;
+    }
+    set_write_back(core, &bucket, &prefix, back).await?;
+    let view = core.view().map_err(error::of)?;
+    let write_back = write_backs(core, &view, &[bucket.clone()].into(), &asked.grant).await;
+    Ok(super::json(&Row { write_back, ..Row::of(&view, &bucket, &asked.grant, &BTreeMap::new()) }))
+}
+
+/// Whether a change sets something, or removes a setting that exists.
+fn has_effect(view: &ClusterView, change: &CacheChange) -> bool {
+    let mut after = weir_cluster::CacheRules::clone(&view.cache);
+    change.sets() || after.apply(change).is_ok()
+}
+
+async fn set_write_back(
+    core: &ControlCore,
+    bucket: &Bucket,
+    prefix: &str,
+    order: WriteBackOrder,
+) -> Result<(), AisError> {
+    let limits = PendingLimits { bytes: order.bytes, changes: order.changes, replicas: order.replicas };
+    let is_on =
+        core.view().map_err(error::of)?.write_back.at(bucket, prefix).is_some_and(|rule| !rule.is_ending);
+    match (order.switch, limits == PendingLimits::default()) {
+        (Edit::Keep, true) => Ok(()),
+        (Edit::Unset, true) => core.end_write_back(bucket, prefix).await.map_err(error::of),
+        (switch, _) if switch == Edit::Set(()) || switch == Edit::Keep && is_on => {
+            core.set_write_back(bucket, prefix, limits).await.map_err(error::of)
+        }
+        _ => {
+            Err(AisError::Bad(format!("the limits of pending changes need write-back for {bucket}/{prefix}")))
+        }
+    }
+}
+
+/// The rules with write-back of some buckets, for the names that the caller may list.
+async fn write_backs(
+    core: &ControlCore,
+    view: &ClusterView,
+    buckets: &BTreeSet<Bucket>,
+    grant: &Grant,
+) -> Vec<WriteBackJson> {
+    let mut rules = Vec::from_iter(view.write_back.iter());
+    rules.retain(|(bucket, rule)| {
+        buckets.contains(bucket) && grant.require_below(Access::LIST_OBJECTS, bucket, &rule.prefix).is_ok()
+    });
+    cache::pending::overview(core, view, rules, Some(grant)).await
 }
 
 /// Shows one bucket, or all of which the caller may list something.
@@ -115,12 +170,18 @@ async fn show(core: &ControlCore, bucket: Option<Bucket>, asked: &Asked<'_>) -> 
             remote.chain(view.cache.buckets()).filter(may_see).cloned().collect()
         }
     };
-    let sums = cache::of_cluster(core, &view, Question::Counted).await;
+    let (sums, pending) = futures_util::future::join(
+        cache::of_cluster(core, &view, Question::Counted),
+        write_backs(core, &view, &buckets, &grant),
+    )
+    .await;
     on_worker(move || {
         let row = |bucket: &Bucket| {
             let figures = sums.buckets.get(bucket).copied().unwrap_or_default();
             let figures = grant.require(Access::LIST_OBJECTS, bucket).is_ok().then(|| figures.into());
-            Row { figures, ..Row::of(&view, bucket, &grant, &sums.pins) }
+            let name = bucket.to_string();
+            let write_back = pending.iter().filter(|rule| rule.bucket == name).cloned().collect();
+            Row { figures, write_back, ..Row::of(&view, bucket, &grant, &sums.pins) }
         };
         super::json(&json!({
             "buckets": Vec::from_iter(buckets.iter().map(row)),

@@ -139,12 +139,9 @@ async fn read(
         (None, Some(name)) if has(LsoFlags::INVENTORY) => {
             return Err(AisError::InventoryNotFound { bucket: bucket.clone(), name: name.to_owned() });
         }
-        (None, _) if asked.head.refuses_caches() => core
-            .fresh_page(bucket, &query)
-            .await
-            .map(|(page, copies)| (page, Some(copies)))
-            .map_err(error::of)?,
-        (None, _) => core.jobs.client_page(bucket, &query).await.map_err(error::of)?,
+        (None, _) => {
+            core.jobs.client_page(bucket, &query, asked.head.refuses_caches()).await.map_err(error::of)?
+        }
     };
     let copies = match copies {
         Some(copies) => copies,
@@ -179,7 +176,7 @@ async fn local(
 /// One page of a comparison (`DIFF`) with the origin. It needs every target, and it drops no copy, so that a job can
 /// still update the copies that it reports.
 async fn compared(core: &ControlCore, bucket: &Bucket, query: &ListQuery) -> Result<Raw, ControlError> {
-    let mut page = core.origin_page(bucket, core.remote_query(bucket, query.clone())?).await?;
+    let mut page = core.compared_page(bucket, query).await?;
     let copies = core.copies_on(bucket, query, &page).await?;
     if let Some(target) = copies.unreached.any() {
         let why = format!("the copies of t[{target}] cannot be compared, because it does not answer");
@@ -246,6 +243,14 @@ impl Raw {
                 };
                 let compares = msg.flags.has(LsoFlags::DIFF);
                 let entry = |e: &RemoteEntry| match local.get(e.name.as_str()) {
+                    // A former owner may have a copy from before a pending change.
+                    Some(here)
+                        if !compares
+                            && view.write_back.has_had(bucket, e.name.as_str())
+                            && is_changed(here, e) =>
+                    {
+                        outside(e, bucket.provider, shown)
+                    }
                     Some(here) => {
                         let mut entry = held(e.name.as_str(), here, bucket, shown, target);
                         if compares && is_changed(here, e) {

@@ -24,6 +24,7 @@ mod node;
 mod on_demand;
 mod others;
 mod own_jobs;
+mod pending;
 mod prefetch;
 mod promote;
 mod shards;

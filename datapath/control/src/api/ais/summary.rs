@@ -156,7 +156,7 @@ async fn count_remote(
     let mut query = core.remote_query(bucket, list)?;
     let (mut objects, mut bytes) = (0u64, 0u64);
     loop {
-        let page = core.backend.remote()?.remote_page(bucket, &query).await?;
+        let page = core.job_page(bucket, &query).await?;
         for entry in &page.entries {
             objects += 1;
             bytes += entry.size;

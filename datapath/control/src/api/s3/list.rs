@@ -155,8 +155,7 @@ async fn remote(
     };
     let page = match saved {
         Some(page) => page,
-        None if asked.head.refuses_caches() => core.fresh_page(bucket, query).await?.0,
-        None => core.jobs.client_page(bucket, query).await?.0,
+        None => core.jobs.client_page(bucket, query, asked.head.refuses_caches()).await?.0,
     };
     let entries = page.entries.into_iter().map(|e| Listed {
         size: e.size,

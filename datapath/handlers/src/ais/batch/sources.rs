@@ -151,7 +151,7 @@ impl<'s> Sources<'s> {
         let can_stand_in = view.me.target.is_some() && self.mode != Mode::Indexed;
         if view.me.target.as_ref() == Some(&owner.id) {
             Reader::Here(Role::Owner)
-        } else if is_away && can_stand_in && stand_in::is_allowed(view, &bucket) {
+        } else if is_away && can_stand_in && stand_in::is_allowed(view, &bucket, &item.object) {
             Reader::Here(Role::StandIn)
         } else {
             Reader::Owner(&owner.id)

@@ -27,7 +27,7 @@ use crate::object::latest::{self, Cached};
 use crate::object::opened::{self, Opened};
 use crate::object::partial::{Cursor, Remote};
 use crate::object::place::Place;
-use crate::object::{cold, counts, flight_file, room};
+use crate::object::{cold, counts, flight_file, pending, room};
 use crate::peers::spread;
 use crate::shard::Shard;
 use choose::{Facts, Strategy, Transport, choose};
@@ -55,6 +55,8 @@ enum Source {
     Flight(Arc<Flight<RingFile>>, bool),
     /// Blocks and the origin. The object's header is there if it has one.
     Remote(Box<Cursor>, Option<Rc<Opened>>),
+    /// A pending change: its object, and the place of that in the internal bucket.
+    Pending(Box<(Readable, Place)>),
 }
 
 impl Readable {
@@ -103,6 +105,7 @@ impl Readable {
     pub fn opened(&self) -> Option<&Rc<Opened>> {
         match &self.source {
             Source::Local { opened, .. } => Some(opened),
+            Source::Pending(entry) => entry.0.opened(),
             _ => None,
         }
     }
@@ -114,7 +117,12 @@ impl Readable {
 
     /// Whether the bytes are on this node's disks, or enter them as they are read.
     pub(crate) fn is_kept(&self) -> bool {
-        !matches!(&self.source, Source::Remote(cursor, _) if cursor.remote.id().is_none())
+        match &self.source {
+            Source::Remote(cursor, _) => cursor.remote.id().is_some(),
+            // A keeper would ask for the cached copy.
+            Source::Pending(_) => false,
+            Source::Local { .. } | Source::Flight(..) => true,
+        }
     }
 
     /// Another reader of the same version. `None` if the bytes come from blocks, which are fetched for one range.
@@ -122,7 +130,7 @@ impl Readable {
         let source = match &self.source {
             Source::Local { opened, again } => Source::Local { opened: opened.clone(), again: *again },
             Source::Flight(flight, _) => Source::Flight(flight.clone(), true),
-            Source::Remote(..) => return None,
+            Source::Remote(..) | Source::Pending(_) => return None,
         };
         Some(Self { record: self.record.clone(), source, is_warm: self.is_warm })
     }
@@ -143,6 +151,11 @@ fn count(shard: &Shard, place: &Place, is_warm: bool, bytes: u64) {
 /// Opens an object for reading. `range` is the one that the caller expects to send. The bytes of a remote object enter
 /// the cache as they are read, and readers of the same bytes share the download.
 pub async fn open(shard: &Rc<Shard>, place: &Place, range: Option<RangeSpec>) -> Result<Readable, Failure> {
+    if place.writes_back()
+        && let Some(readable) = Box::pin(open_pending(shard, place)).await?
+    {
+        return Ok(readable);
+    }
     if place.version().is_some() {
         return Box::pin(remote::open_version(shard, place, range)).await;
     }
@@ -151,6 +164,18 @@ pub async fn open(shard: &Rc<Shard>, place: &Place, range: Option<RangeSpec>) ->
     }
     let cached = latest::for_read(shard, place).await?;
     open_cached(shard, place, cached, range).await
+}
+
+async fn open_pending(shard: &Shard, place: &Place) -> Result<Option<Readable>, Failure> {
+    let open = async |entry: Place| {
+        let readable = local(shard, &entry, opened::open(shard, &entry).await?).await?;
+        Ok(Readable {
+            record: readable.record.clone(),
+            source: Source::Pending(Box::new((readable, entry))),
+            is_warm: true,
+        })
+    };
+    pending::find(shard, place, open).await
 }
 
 /// Like [`open`], for a node that keeps an extra copy. The origin is not asked whether the copy is current: the client's
@@ -212,6 +237,9 @@ pub async fn open_seekable(
 ) -> Result<Seekable, Failure> {
     let Readable { record, source, is_warm } = open(shard, place, range).await?;
     let (opened, again) = match source {
+        Source::Pending(entry) => {
+            (entry.0.opened().ok_or(StoreError::Bug("an entry is on this node"))?.clone(), false)
+        }
         Source::Local { .. } if record.is_stub() => {
             Box::pin(opened::restored(shard, place, record.commit)).await?
         }
@@ -296,6 +324,10 @@ pub async fn send(
 ) -> Result<(), SendFailure> {
     let mut out = Outgoing::new(conn, head);
     let done = match readable.source {
+        Source::Pending(entry) => {
+            let (head, (readable, entry)) = (out.into_head(), *entry);
+            return Box::pin(send(shard, conn, &entry, readable, range, head)).await;
+        }
         Source::Local { .. } if !readable.record.spans.is_empty() => {
             // Boxed: this path is rare, and each connection would hold the state of its future.
             Box::pin(sliced::body(shard, &mut out, place, &readable.record, range)).await

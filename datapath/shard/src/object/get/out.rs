@@ -22,6 +22,11 @@ impl<'c> Outgoing<'c> {
         Self { conn, head: Some(head), sent: 0 }
     }
 
+    /// Gives the head back, for another sender.
+    pub(super) fn into_head(self) -> Vec<u8> {
+        self.head.unwrap_or_default()
+    }
+
     /// The part of the body's range that is not sent yet.
     pub(super) fn rest_of(&self, range: ByteRange) -> ByteRange {
         ByteRange { start: range.start + self.sent, len: range.len - self.sent }

@@ -11,6 +11,7 @@ use crate::fail::Failure;
 use crate::object::cold;
 use crate::object::opened;
 use crate::object::partial::{Pieces, Remote};
+use crate::object::pending;
 use crate::object::place::Place;
 use crate::shard::Shard;
 
@@ -26,6 +27,12 @@ pub struct Whole<'s> {
 /// Opens an object for a copy. First takes it from other targets that may hold it, or downloads it if it is a
 /// remote object.
 pub async fn open_whole<'s>(shard: &'s Rc<Shard>, place: &Place) -> Result<Whole<'s>, Failure> {
+    if place.writes_back()
+        && let Some(whole) =
+            pending::find(shard, place, async |entry| Box::pin(open_whole(shard, &entry)).await).await?
+    {
+        return Ok(whole);
+    }
     crate::peers::moves::own(shard, place).await?;
     let state = shard.shared.walker.state();
     let open = || relocate::find(&shard.volumes, state, &place.bucket, &place.name, Access::Buffered);
@@ -63,6 +70,16 @@ impl Whole<'_> {
     /// Its metadata.
     pub fn record(&self) -> &Record {
         self.object.record()
+    }
+
+    /// The whole range.
+    pub(crate) fn all(&self) -> ByteRange {
+        self.object.all()
+    }
+
+    /// The sizes of the parts that it was made of. Empty if it has none.
+    pub(crate) async fn parts(&self) -> Result<Vec<u64>, Failure> {
+        Ok(self.object.parts().await?)
     }
 
     /// Reads a range and calls `each` for every piece, in order.

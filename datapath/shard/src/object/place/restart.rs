@@ -26,11 +26,16 @@ impl Shard {
     /// Waits until the name's owner is back from its restart, or the name has another owner. Reads of remote objects
     /// do not wait, because a stand-in answers them.
     pub(super) async fn wait_for_owner(&self, bucket: &Bucket, name: &ObjectName, needed: Access) {
-        if (Access::GET | Access::HEAD_OBJECT).allows(needed) && stand_in::is_allowed(&self.view(), bucket) {
+        if (Access::GET | Access::HEAD_OBJECT).allows(needed)
+            && stand_in::is_allowed(&self.view(), bucket, name)
+        {
             return;
         }
         let digest = hrw::object_digest(bucket, name.as_str());
-        self.wait_for_restart(|view| view.owner_of(bucket, digest).is_some_and(Node::is_restarting)).await;
+        self.wait_for_restart(|view| {
+            view.owner_of(bucket, name.as_str(), digest).is_some_and(Node::is_restarting)
+        })
+        .await;
     }
 
     /// Waits while a target `is_restarting`, for a limited time. It does not delay the stop of this node.

@@ -19,8 +19,7 @@ pub struct There {
 impl There {
     /// The owner of a name, also if the cluster does not know its bucket. `None` if no target is in service.
     pub fn of(view: Arc<ClusterView>, bucket: &Bucket, name: &weir_types::ObjectName) -> Option<Self> {
-        let owner =
-            view.owner_of(bucket, weir_cluster::hrw::object_digest(bucket, name.as_str()))?.id.clone();
+        let owner = view.owner(bucket, name.as_str())?.id.clone();
         Some(Self { view, bucket: bucket.clone(), owner })
     }
 

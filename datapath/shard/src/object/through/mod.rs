@@ -1,9 +1,12 @@
 //! Carries out a change of a remote object. [`weir_cache::WriteThrough`] has the table of its steps.
 //!
+//! Under a rule for write-back, `back` takes the change instead, and later walks these steps for it.
+//!
 //! Each request states the MD5 of its body, so step 2 sends only bytes whose MD5 is known. Step 5 sends the others.
 //!
 //! [Decision 32](../../../../../docs/decisions/0032-write-through.md) has the reasons.
 
+pub mod back;
 mod pass;
 mod send;
 mod tags;
@@ -25,13 +28,18 @@ use weir_types::{Checksum, ChecksumKind, CustomMeta, Deleted, WriteOutcome, limi
 use crate::fail::Failure;
 use crate::http::body::Body;
 use crate::object::place::Place;
-use crate::object::{cold, put, version};
+use crate::object::{cold, pending, put, version};
 use crate::peers::moves;
 use crate::shard::Shard;
+use back::Back;
 pub use pass::{Passing, is_passed};
+pub(crate) use send::part_of_cut;
 pub use send::{Outgoing, PartOf};
 pub use tags::set_tags;
-pub use upload::{abort, begin_upload, complete, finish_part, origin_upload, part_of, receive_part};
+pub use upload::{
+    abort, admit_part, begin_upload, complete, complete_here, finish_part, origin_upload, part_of,
+    receive_part,
+};
 
 /// A change of a remote object, from its registration to the client's answer.
 struct Changing {
@@ -154,6 +162,10 @@ pub async fn delete(
     if place.version().is_some() && !place.bucket.origin_kind().is_some_and(|kind| kind.speaks_s3()) {
         return Err(Failure::Unsupported("versions of this kind of origin can be deleted only there"));
     }
+    if let Some(back) = Back::begin(shard, place).filter(|_| place.version().is_none()) {
+        return Box::pin(back.delete(&conditions)).await.map(|()| Deleted::default());
+    }
+    pending::wait_for_turn(shard, place).await?;
     let blocks = place
         .version()
         .and(read::last_answer(&shard.shared.cache, place.cached_name(shard)))
@@ -175,6 +187,7 @@ pub async fn delete(
 
 /// The origin's S3 document with a setting of the object, such as `retention`. `None` if it is not set.
 pub async fn setting(shard: &Shard, place: &Place, name: &'static str) -> Result<Option<Vec<u8>>, Failure> {
+    pending::wait_for_name(shard, place).await?;
     Ok(cold::origins(shard, place)?.setting(&cold::remote_bucket(place), Some(&place.name), name).await?)
 }
 
@@ -184,8 +197,10 @@ pub(crate) async fn forget(shard: &Rc<Shard>, place: &Place) -> Result<(), Failu
 }
 
 /// A remote object that is being written.
-pub struct Through {
+pub struct Through<'s> {
     changing: Changing,
+    /// Set under write-back.
+    back: Option<Box<Back<'s>>>,
     headers: ObjectHeaders,
     conditions: ChangeConditions,
     /// The MD5 that the client has stated for the body.
@@ -195,10 +210,10 @@ pub struct Through {
     outgoing: Option<send::Outgoing>,
 }
 
-impl Through {
+impl<'s> Through<'s> {
     /// Begins a write with this metadata.
     pub fn begin(
-        shard: &Rc<Shard>,
+        shard: &'s Rc<Shard>,
         place: &Place,
         headers: ObjectHeaders,
         conditions: ChangeConditions,
@@ -206,6 +221,7 @@ impl Through {
         place.confirm_tags(None, &headers.tags)?;
         Ok(Self {
             changing: Changing::begin(shard, place)?,
+            back: Back::begin(shard, place).map(Box::new),
             headers,
             conditions,
             md5: None,
@@ -239,6 +255,9 @@ impl Through {
         let in_parts = body.announced().is_some_and(send::goes_in_parts);
         // Each part has its own MD5. One of the whole would limit the write to the speed of one MD5 on this shard.
         let kinds = if in_parts { put::kinds(place, asked) } else { kinds(place, asked) };
+        if let Some(back) = &mut self.back {
+            return Box::pin(back.receive(conn, body, &kinds)).await;
+        }
         let size = streamed(body).filter(|_| self.md5.is_some() && self.checksum.is_none() || in_parts);
         let early = size.map(|size| send::Target::Object {
             size,
@@ -256,6 +275,12 @@ impl Through {
         prepared: Prepared<RingFile>,
         mut attrs: Attrs,
     ) -> Result<Arc<Record>, Failure> {
+        if let Some(back) = self.back {
+            // The origin does not change, so the write must not keep the upload of an earlier entry from its copy.
+            drop(self.changing);
+            return Box::pin(back.put(prepared, attrs, (&self.headers, self.checksum), &self.conditions))
+                .await;
+        }
         self.headers.fields().store_in(&mut attrs.custom);
         self.changing.prepare_to_send().await?;
         let Changing { shard, place, .. } = &self.changing;
@@ -304,6 +329,7 @@ fn as_remote(place: &Place, mut attrs: Attrs, written: Written) -> Attrs {
     attrs.custom.remove(reserved::TAGS);
     attrs.custom.remove(reserved::ORIGIN_UPLOAD);
     attrs.custom.remove(reserved::PATCHED);
+    attrs.custom.remove(reserved::REQUEST);
     attrs.custom.remove(upload::ORIGIN_CHECKSUM);
     written.fields.or(&OriginFields::stored(&attrs.custom)).store_in(&mut attrs.custom);
     let modified_ns = written.modified.and_then(cold::since_1970);

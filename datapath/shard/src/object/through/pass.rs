@@ -18,6 +18,9 @@ use crate::object::{cold, put};
 
 /// Whether a body of this size must be passed on without a copy. A small body needs no room: it fits in the journal.
 pub async fn is_passed(place: &Place, size: Option<u64>) -> Result<bool, Failure> {
+    if place.writes_back() {
+        return Ok(false);
+    }
     match put::room(place, size).await {
         Ok(()) => Ok(false),
         Err(Failure::Full(_) | Failure::Store(StoreError::NoSpace(_))) if size.is_some() => {
@@ -28,8 +31,8 @@ pub async fn is_passed(place: &Place, size: Option<u64>) -> Result<bool, Failure
 }
 
 /// A body that has been sent to the origin, except for its last piece.
-pub struct Passing {
-    through: Through,
+pub struct Passing<'s> {
+    through: Through<'s>,
     tries: BodyTries,
     sink: BodySink,
     last: Bytes,
@@ -41,14 +44,14 @@ pub struct Passing {
     pub checksums: Vec<Checksum>,
 }
 
-impl Through {
+impl<'s> Through<'s> {
     /// Receives a body of known length and sends it on.
     pub async fn pass(
         self,
         conn: &mut Conn,
         body: &mut Body,
         kinds: &[ChecksumKind],
-    ) -> Result<Passing, Failure> {
+    ) -> Result<Passing<'s>, Failure> {
         let place = &self.changing.place;
         let md5 = BodyDigest::new(self.md5.map(Into::into).unwrap_or_default());
         let call = PutCall {
@@ -94,7 +97,7 @@ async fn failure_of(tries: BodyTries, answer: Call<Written>) -> Failure {
     }
 }
 
-impl Passing {
+impl Passing<'_> {
     /// Refuses a body that differs from the stated checksums.
     pub fn check(&self, stated: &[Checksum]) -> Result<(), Failure> {
         for stated in stated.iter().filter(|sum| sum.kind != ChecksumKind::None) {

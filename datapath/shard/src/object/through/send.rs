@@ -3,6 +3,7 @@
 
 use std::convert::Infallible;
 use std::future::pending;
+use std::ops::Range;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -11,17 +12,19 @@ use bytes::Bytes;
 use futures_channel::oneshot;
 use futures_util::future::{Either, select};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use weir_disks::{RingDisk, RingFile};
+use weir_disks::{RingDisk, RingFile, uring::RingBuf};
 use weir_origin::{
-    BodyDigest, BodySink, ChangeConditions, ObjectHeaders, OriginError, OriginsHandle, PutCall, RemoteBucket,
-    Traffic, Turn, Written,
+    BodyDigest, BodySink, ChangeConditions, ObjectHeaders, OriginError, OriginPart, OriginsHandle, PutCall,
+    RemoteBucket, Traffic, Turn, Written,
 };
-use weir_store::{Flight, FlightError, FlightHead, Lead, Prepared, Writer};
-use weir_types::md5::Md5;
+use weir_store::{Chunk, Etag, Flight, FlightError, FlightHead, Lead, Prepared, Record, Writer};
+use weir_types::md5::{LANES, Md5};
 use weir_types::{Bucket, ByteRange, Checksum, ChecksumKind, ObjectName, limits};
+use weir_work::Staged;
 
 use crate::fail::Failure;
 use crate::object::cold;
+use crate::object::get::Whole;
 use crate::object::place::Place;
 use crate::shard::Shard;
 
@@ -54,9 +57,11 @@ impl PartOf {
 
 /// The bytes of a body, as far as they have arrived.
 #[derive(Clone)]
-enum Source {
+pub(super) enum Source<'s> {
     Memory(Arc<[u8]>),
     File(Arc<Flight<RingFile>>),
+    /// A pending change.
+    Stored(&'s Whole<'s>),
 }
 
 /// A body that is sent while it arrives. Dropping it breaks the request off, and the origin keeps nothing.
@@ -120,19 +125,12 @@ pub(crate) async fn prepared(
 async fn send(
     shard: &Shard,
     place: &Place,
-    source: &Source,
+    source: &Source<'_>,
     (md5, checksum): (Option<[u8; 16]>, Option<Checksum>),
     target: Target,
 ) -> Result<Written, Failure> {
     let md5 = BodyDigest::new(md5.map(Into::into).unwrap_or_default());
-    let (disk, origins) = (place.volume().disk(), cold::origins(shard, place)?);
-    let to = Destination {
-        disk,
-        origins,
-        local: &place.bucket,
-        bucket: cold::remote_bucket(place),
-        name: &place.name,
-    };
+    let to = Destination::of(shard, place)?;
     match target {
         Target::Object { size, headers, conditions } => {
             if goes_in_parts(size) && to.bucket.completes_on(&conditions) {
@@ -151,7 +149,7 @@ async fn send(
     }
 }
 
-struct Destination<'s> {
+pub(super) struct Destination<'s> {
     disk: &'s RingDisk,
     origins: &'s OriginsHandle,
     /// The bucket under its name in the cluster.
@@ -160,10 +158,51 @@ struct Destination<'s> {
     name: &'s ObjectName,
 }
 
-impl Destination<'_> {
+impl<'s> Destination<'s> {
+    pub(super) fn of(shard: &'s Shard, place: &'s Place) -> Result<Self, Failure> {
+        let (disk, origins) = (place.volume().disk(), cold::origins(shard, place)?);
+        Ok(Self {
+            disk,
+            origins,
+            local: &place.bucket,
+            bucket: cold::remote_bucket(place),
+            name: &place.name,
+        })
+    }
+
+    /// The same destination, reached by another handle.
+    pub(super) fn by(self, origins: &'s OriginsHandle) -> Self {
+        Self { origins, ..self }
+    }
+
+    /// Sends a pending change in one request, with its flexible checksum of this kind.
+    pub(super) async fn put_stored(
+        &self,
+        whole: &Whole<'_>,
+        headers: ObjectHeaders,
+        checksum: Option<ChecksumKind>,
+    ) -> Result<Written, Failure> {
+        let record = whole.record();
+        let md5 = BodyDigest::new(super::md5_of(&record.checksums).map(Into::into).unwrap_or_default());
+        let checksum = checksum.and_then(|kind| record.checksum_of(kind).cloned());
+        self.put(
+            &Source::Stored(whole),
+            0,
+            PutCall { bytes: record.size, md5, checksum, headers, ..PutCall::default() },
+            false,
+        )
+        .await
+    }
+
     /// Sends one request whose body begins at `start`. If `held`, its last piece waits until the whole body is
     /// known to be correct. If the call has no MD5, the request waits until its bytes have arrived and are hashed.
-    async fn put(&self, source: &Source, start: u64, call: PutCall, held: bool) -> Result<Written, Failure> {
+    async fn put(
+        &self,
+        source: &Source<'_>,
+        start: u64,
+        call: PutCall,
+        held: bool,
+    ) -> Result<Written, Failure> {
         let range = ByteRange { start, len: call.bytes };
         if call.md5.get().is_none() {
             let md5 = source.md5(self.disk, self.origins, range).await?;
@@ -188,19 +227,39 @@ impl Destination<'_> {
     /// Sends an object as a multipart upload. It is completed when the whole body is known to be correct.
     async fn in_parts(
         &self,
-        source: &Source,
+        source: &Source<'_>,
         size: u64,
         headers: ObjectHeaders,
         conditions: ChangeConditions,
     ) -> Result<Written, Failure> {
+        let Staged { upload, parts } = self.stage(source, (size, &[]), headers, drop).await?;
+        let done = async {
+            source.wait_for(ByteRange { start: size, len: 0 }, true).await?;
+            Ok(self
+                .origins
+                .complete_upload(&self.bucket, self.name, upload.clone(), parts, conditions)
+                .await?)
+        };
+        self.unless_failed(done.await, &upload).await
+    }
+
+    /// Sends the parts of a new upload. They have these `sizes`, or the usual one if there are none. `sent` gets the
+    /// size of each part that the origin has.
+    pub(super) async fn stage(
+        &self,
+        source: &Source<'_>,
+        (size, sizes): (u64, &[u64]),
+        headers: ObjectHeaders,
+        sent: impl Fn(u64),
+    ) -> Result<Staged, Failure> {
         let upload = self.origins.begin_own_upload(&self.bucket, self.name, headers).await?;
-        let (bytes, gate) = (part_bytes(size), self.origins.gate(self.local, Traffic::Parts));
+        let gate = self.origins.gate(self.local, Traffic::Parts);
         // A part takes its turn when it has arrived, so a slow client holds no turn. Only one part of each object waits
         // for a turn, so a large object does not hold up the others.
-        let admit = async |number: u32| {
-            let start = u64::from(number - 1) * bytes;
-            let range = ByteRange { start, len: bytes.min(size - start) };
-            source.wait_for(ByteRange { start: start + range.len - 1, len: 1 }, false).await?;
+        let admit = async |(number, range): (u32, ByteRange)| {
+            source
+                .wait_for(ByteRange { start: (range.start + range.len).saturating_sub(1), len: 1 }, false)
+                .await?;
             Ok::<_, Failure>((number, range, gate.turn().await?))
         };
         let part = async |(number, range, turn): (u32, ByteRange, Turn)| {
@@ -208,26 +267,72 @@ impl Destination<'_> {
                 PutCall { bytes: range.len, part: Some((upload.clone(), number)), ..PutCall::default() };
             let etag = self.put(source, range.start, call, false).await?.etag;
             turn.succeeded(range.len);
+            sent(range.len);
             Ok::<_, Failure>((number, etag.unwrap_or_default()))
         };
-        let done = async {
-            let admitted = stream::iter(1..=size.div_ceil(bytes) as u32).then(&admit);
-            let parts = admitted.map_ok(&part).try_buffer_unordered(limits::PARTS_MAX as usize);
-            let mut parts: Vec<_> = parts.try_collect().await?;
-            parts.sort_unstable();
-            source.wait_for(ByteRange { start: size, len: 0 }, true).await?;
-            let upload = upload.clone();
-            let done = self.origins.complete_upload(&self.bucket, self.name, upload, parts, conditions);
-            Ok(done.await?)
-        };
-        let done: Result<Written, Failure> = done.await;
+        let admitted = stream::iter((1..).zip(cut(size, sizes))).then(&admit);
+        let parts =
+            admitted.map_ok(&part).try_buffer_unordered(limits::PARTS_MAX as usize).try_collect().await;
+        let mut parts: Vec<_> = self.unless_failed(parts, &upload).await?;
+        parts.sort_unstable();
+        Ok(Staged { upload, parts })
+    }
+
+    /// Aborts an upload after a failure.
+    async fn unless_failed<T>(&self, done: Result<T, Failure>, upload: &str) -> Result<T, Failure> {
         if done.is_err()
-            && let Err(error) = self.origins.abort_upload(&self.bucket, self.name, upload).await
+            && let Err(error) = self.origins.abort_upload(&self.bucket, self.name, upload.to_owned()).await
         {
             tracing::warn!("an upload is left at its origin: {error}");
         }
         done
     }
+}
+
+/// The ranges of an object's parts: of these sizes, or of the usual one if there are none.
+fn cut(size: u64, sizes: &[u64]) -> Vec<ByteRange> {
+    let bytes = part_bytes(size);
+    let usual = (0..size.div_ceil(bytes)).filter(|_| sizes.is_empty()).map(|at| bytes.min(size - at * bytes));
+    let range = |start: &mut u64, len| Some(ByteRange { start: std::mem::replace(start, *start + len), len });
+    sizes.iter().copied().chain(usual).scan(0, range).collect()
+}
+
+/// A part that the origin will have of a pending object, which came in one request. `None` if it gets no such part.
+pub(crate) fn part_of_cut(record: &Record, number: u32) -> Option<OriginPart> {
+    let all = Some(cut(record.size, &[])).filter(|_| goes_in_parts(record.size))?;
+    let range = *all.get((number as usize).checked_sub(1)?)?;
+    Some(OriginPart { range, count: all.len() as u32, etag: record.etag_text() })
+}
+
+/// The ETag that S3 gives an object when [`send`] has sent it.
+pub(super) async fn etag_at_s3(
+    shard: &Shard,
+    place: &Place,
+    prepared: &Prepared<RingFile>,
+) -> Result<Etag, Failure> {
+    let is_cut = goes_in_parts(prepared.size);
+    if let Some(md5) = super::md5_of(&prepared.checksums).filter(|_| !is_cut) {
+        return Ok(Etag::Md5(md5));
+    }
+    let (disk, origins, content) = (place.volume().disk(), cold::origins(shard, place)?, prepared.bytes());
+    let md5 = async |range: ByteRange| {
+        let (mut md5, end) = (Md5::default(), range.start + range.len);
+        // Parts are whole MiB, so these reads are aligned.
+        for offset in (range.start..end).step_by(limits::IO_BUFFER_BYTES) {
+            let len = (end - offset).min(limits::IO_BUFFER_BYTES as u64) as usize;
+            let bytes =
+                Bytes::copy_from_slice(&content.read(disk, Chunk { offset, len, from: 0, to: len }).await?);
+            md5 = origins.hash(md5, bytes).await?;
+        }
+        Ok::<_, Failure>(md5.finish())
+    };
+    if !is_cut {
+        return Ok(Etag::Md5(md5(ByteRange { start: 0, len: prepared.size }).await?));
+    }
+    let sums: Vec<_> = stream::iter(cut(prepared.size, &[])).map(&md5).buffered(LANES).try_collect().await?;
+    let mut of_parts = Md5::default();
+    of_parts.update(sums.as_flattened());
+    Ok(Etag::Multipart(of_parts.finish(), sums.len() as u32))
 }
 
 /// Whether an object is too large for one request, if its origin allows parts.
@@ -240,13 +345,13 @@ fn part_bytes(size: u64) -> u64 {
     size.div_ceil(u64::from(limits::PARTS_MAX)).next_multiple_of(1 << 20).max(limits::ORIGIN_PART_BYTES)
 }
 
-impl Source {
+impl Source<'_> {
     /// Waits until a request with this range can begin.
     async fn wait_for(&self, range: ByteRange, held: bool) -> Result<(), Failure> {
         match self {
             Self::File(flight) if range.len == 0 && held => flight.finished().await?,
             Self::File(flight) => drop(flight.wait(range.start).await?),
-            Self::Memory(_) => {}
+            Self::Memory(_) | Self::Stored(_) => {}
         }
         Ok(())
     }
@@ -300,6 +405,18 @@ impl Source {
         let bytes = match self {
             Self::Memory(content) => {
                 Bytes::copy_from_slice(content.get(at as usize..at as usize + most).unwrap_or_default())
+            }
+            Self::Stored(whole) => {
+                // Each read ends at a block, so the next one verifies no block again.
+                let len =
+                    (most as u64).min(limits::IO_BUFFER_BYTES as u64 - at % limits::IO_BUFFER_BYTES as u64);
+                let mut bytes = Vec::with_capacity(most);
+                let keep = async |piece: RingBuf, range| {
+                    bytes.extend_from_slice(piece.get::<Range<usize>>(range).unwrap_or_default());
+                    Ok(())
+                };
+                whole.read(ByteRange { start: at, len }, keep).await?;
+                bytes.into()
             }
             Self::File(flight) => {
                 flight.wait(at).await?;

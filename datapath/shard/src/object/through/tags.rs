@@ -12,6 +12,7 @@ use crate::shard::Shard;
 /// Replaces the object's tags at its origin.
 pub async fn set_tags(shard: &Shard, place: &Place, tags: &Tags) -> Result<(), Failure> {
     let origins = cold::origins(shard, place)?;
+    crate::object::pending::wait_for_turn(shard, place).await?;
     // A download or an answer that overlaps with this change may have the old number.
     let write = shard.shared.cache.guard().write(&place.bucket, &place.name);
     write.no_copy_is_made().await;

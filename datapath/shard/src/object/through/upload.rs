@@ -1,5 +1,7 @@
 //! Multipart uploads of clients to remote buckets. Each upload exists twice: at the origin, and on this target, where
 //! its parts become the cached copy. The record of the local upload has the ID of the origin's upload.
+//!
+//! Under write-back an upload exists only here.
 
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -14,7 +16,7 @@ use weir_store::{Attrs, Etag, PartChoice, Prepared, Record, StoreError, UploadIn
 use weir_types::{Checksum, ChecksumKind, CustomMeta, reserved};
 
 use super::send::{self, Outgoing, PartOf, Target};
-use super::{Changing, receive, streamed};
+use super::{Changing, Through, back, receive, streamed};
 use crate::fail::Failure;
 use crate::http::body::Body;
 use crate::object::cold;
@@ -63,14 +65,19 @@ async fn checksums_for_origin(
     Ok(parts.iter().map_while(|(number, _)| sums.get(number).copied().cloned()).collect())
 }
 
-/// Begins an upload at the origin and on this target. Returns the ID of the local upload.
+/// Begins an upload on this target and, unless the name has write-back, at the origin. Returns the ID of the local upload.
 pub async fn begin_upload(
-    shard: &Shard,
+    shard: &Rc<Shard>,
     place: &Place,
     headers: ObjectHeaders,
     mut attrs: Attrs,
 ) -> Result<String, Failure> {
     let (origins, remote) = (cold::origins(shard, place)?, cold::remote_bucket(place));
+    if place.writes_back() {
+        admit_part(shard, place, None).await?;
+        back::keep_request(&mut attrs.custom, &headers, None).map_err(StoreError::from)?;
+        return uploads::create(shard, place, attrs).await;
+    }
     headers.fields().store_in(&mut attrs.custom);
     let (id, is_checked) = match chosen(&attrs.custom) {
         Some(checksum) => origins.begin_checked_upload(&remote, &place.name, headers, checksum).await?,
@@ -85,6 +92,35 @@ pub async fn begin_upload(
         origins.abort_upload(&remote, &place.name, id).await?;
     }
     created
+}
+
+/// Refuses a part while the name's write-back has no room, because the completion would be refused too.
+pub async fn admit_part(shard: &Rc<Shard>, place: &Place, bytes: Option<u64>) -> Result<(), Failure> {
+    match back::Back::begin(shard, place) {
+        Some(back) => Box::pin(back.admit(bytes)).await.map(drop),
+        None => Ok(()),
+    }
+}
+
+/// Completes an upload that exists only on this target, and writes the object as a PUT does. With [`Seams::Kept`], `attrs`
+/// must have the ETag of these parts.
+pub async fn complete_here(
+    shard: &Rc<Shard>,
+    place: &Place,
+    upload: &UploadInfo,
+    (choice, seams): (Vec<PartChoice>, Seams),
+    conditions: ChangeConditions,
+    mut attrs: Attrs,
+) -> Result<Arc<Record>, Failure> {
+    let write = Through::begin(shard, &place.extending(), back::headers_of(&upload.record).0, conditions)?;
+    // If the pair does not fit, a client that has missed the answer finds no upload.
+    let _ = attrs.custom.set(reserved::COMPLETED, upload.id.clone());
+    let record =
+        write.finish(uploads::assemble(shard, place, &upload.id, choice, seams).await?, attrs).await?;
+    if let Err(failure) = uploads::abort(shard, place, upload.id.clone()).await {
+        tracing::debug!(name = %place.name, "the parts of an upload are left here: {failure}");
+    }
+    Ok(record)
 }
 
 /// Receives a part. A large one whose checksums are known is sent to the origin while it arrives.
@@ -141,6 +177,8 @@ pub async fn complete(
     conditions: ChangeConditions,
     attrs: Attrs,
 ) -> Result<Arc<Record>, Failure> {
+    // The upload may have begun before the name got write-back.
+    crate::object::pending::wait_for_turn(shard, place).await?;
     let checksums = checksums_for_origin(shard, place, upload, &parts).await?;
     let mut changing = Changing::begin(shard, place)?;
     changing.prepare_to_send().await?;
@@ -223,7 +261,7 @@ pub async fn abort(shard: &Shard, place: &Place, id: String) -> Result<(), Failu
 }
 
 /// Turns the origin's "not found" into `NoSuchUpload`, because the upload is missing and not the object.
-fn of_upload(failure: Failure, id: String) -> Failure {
+pub(super) fn of_upload(failure: Failure, id: String) -> Failure {
     match failure {
         Failure::Origin(OriginError::NotFound { .. }) => StoreError::NoSuchUpload { id }.into(),
         other => other,

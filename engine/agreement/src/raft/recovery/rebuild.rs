@@ -20,6 +20,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use weir_cluster::{
     BucketProps, ClusterError, ClusterView, Node, NodeFlags, NodeId, PendingMoves, Replicas, Smap, Users,
+    WriteBack,
 };
 use weir_types::limits::SLICED_BYTES_MIN;
 use weir_types::{Bucket, Provider};
@@ -101,6 +102,7 @@ pub(super) fn rebuild(
     Arc::make_mut(&mut work.view.bmd).version = version;
     let may_be_old = work.take_buckets()? || !sources.is_current();
     if may_be_old {
+        work.doubt_pending(version)?;
         work.doubt_places(version);
     }
     let Work { mut view, mut gaps, .. } = work;
@@ -119,7 +121,7 @@ pub(super) fn rebuild(
         cluster: sources.cluster.to_string(),
         source: sources.newest.map(|(name, ..)| name.to_owned()),
         targets: view.smap.targets.len(),
-        buckets: view.bmd.iter().filter(|(bucket, _)| bucket.slices_of().is_none()).count(),
+        buckets: view.bmd.iter().filter(|(bucket, _)| !bucket.is_internal()).count(),
         users: view.users.iter().count(),
         gaps,
     };
@@ -270,7 +272,14 @@ impl Work<'_> {
                 self.gaps.push(format!("{bucket} is not recovered: attach its cluster again"));
                 continue;
             }
-            self.take_bucket(bucket, &parts)?;
+            match bucket.holds_entries() {
+                true if is_known => {}
+                true => {
+                    let props = WriteBack::props(weir_types::limits::PENDING_REPLICAS_USUAL);
+                    Arc::make_mut(&mut self.view.bmd).create(bucket.clone(), props, self.now_ns)?;
+                }
+                false => self.take_bucket(bucket, &parts)?,
+            }
         }
         Ok(self.view.bmd.version != before)
     }
@@ -321,6 +330,25 @@ impl Work<'_> {
                 bmd.create(bucket.clone(), props, self.now_ns)?;
                 bmd.version = next;
             }
+        }
+        Ok(())
+    }
+
+    /// Makes all pending changes wait for an operator. The state may lack their rules, and an old disk may have changes
+    /// that the origin got long ago.
+    fn doubt_pending(&mut self, version: u64) -> Result<(), RecoveryError> {
+        for bucket in Vec::from_iter(self.view.bmd.iter().filter_map(|(entries, _)| entries.entries_of())) {
+            if self.view.bmd.get(&bucket).is_none() {
+                let props = BucketProps::inherit(&self.view.config, &bucket);
+                Arc::make_mut(&mut self.view.bmd).create(bucket.clone(), props, self.now_ns)?;
+            }
+            let rules = Arc::make_mut(&mut self.view.write_back);
+            rules.cover(&bucket, version)?;
+            rules.distrust(&bucket, version, version);
+            self.gaps.push(format!(
+                "{bucket} takes no writes while it has pending changes, and its write-back ends with them. Send them \
+                 with `weir flush {bucket} --resume`, or drop them with --discard. Then set its write-back again"
+            ));
         }
         Ok(())
     }

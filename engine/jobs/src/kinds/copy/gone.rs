@@ -114,7 +114,7 @@ impl Work<'_> {
             let (objects, next) = core.list_page(bucket, query).await?.read()?;
             return Ok((objects.into_iter().map(|(name, _)| name).collect(), next));
         }
-        let page = core.origin_page(bucket, core.remote_query(bucket, query.clone())?).await?;
+        let page = core.compared_page(bucket, query).await?;
         let next = page.last().filter(|_| page.more).map(str::to_owned);
         Ok((page.entries.into_iter().map(|entry| entry.name).collect(), next))
     }

@@ -46,6 +46,18 @@ pub(super) struct SetArgs {
     /// Cache the listings, HEADs and absent names of the whole bucket for this time
     #[arg(long, group = "setting", value_name = "DURATION")]
     metadata_ttl: Option<String>,
+    /// Answer writes and deletions once the cluster has them. The origin gets them later, in order: see `weir flush`
+    #[arg(long, group = "setting")]
+    write_back: bool,
+    /// With write-back: writers must slow down at this many pending bytes [default: a quarter of the disks, with replicas]
+    #[arg(long, group = "setting", value_name = "SIZE")]
+    max_pending: Option<String>,
+    /// With write-back: writers must slow down at this many pending changes [default: 100000]
+    #[arg(long, group = "setting", value_name = "NUMBER")]
+    max_pending_changes: Option<u64>,
+    /// With write-back: this many targets have each pending change of the whole bucket [default: 2]
+    #[arg(long, group = "setting", value_name = "NUMBER")]
+    pending_replicas: Option<u8>,
     /// The size of a pinned prefix, if its origin cannot list it in time. The origin is not listed then
     #[arg(long, value_name = "SIZE")]
     size: Option<String>,
@@ -71,6 +83,9 @@ pub(super) struct UnsetArgs {
     /// Remove --metadata-ttl
     #[arg(long)]
     metadata_ttl: bool,
+    /// Remove --write-back. Writers must wait until the origin has the pending changes, so run `weir flush` first
+    #[arg(long)]
+    write_back: bool,
 }
 
 pub(super) fn set(context: &Context, args: &SetArgs) -> Result<(), ToolError> {
@@ -85,6 +100,16 @@ pub(super) fn set(context: &Context, args: &SetArgs) -> Result<(), ToolError> {
     if args.immutable {
         order["immutable"] = true.into();
     }
+    let of_write_back = [
+        ("write_back", json!(args.write_back.then_some(true))),
+        ("max_pending", json!(args.max_pending)),
+        ("max_pending_changes", json!(args.max_pending_changes)),
+        ("pending_replicas", json!(args.pending_replicas)),
+    ];
+    of_write_back
+        .into_iter()
+        .filter(|(_, value)| !value.is_null())
+        .for_each(|(key, value)| order[key] = value);
     let answer = change(context, &order)?;
     if let Some(at) = name.find(['*', '?', '{', '[']) {
         let (name, before) = (printable(name), printable(&name[..at]));
@@ -112,12 +137,23 @@ pub(super) fn set(context: &Context, args: &SetArgs) -> Result<(), ToolError> {
 
 pub(super) fn unset(context: &Context, args: &UnsetArgs) -> Result<(), ToolError> {
     let Uri { bucket, name } = &args.uri;
-    let all = !(args.pin || args.budget || args.no_cache || args.max_age || args.metadata_ttl);
+    let all =
+        !(args.pin || args.budget || args.no_cache || args.max_age || args.metadata_ttl || args.write_back);
+    // Earlier releases refuse settings that they do not know.
+    let has_write_back = || {
+        let rules =
+            super::read(context, Some(bucket)).map(|answer| answer["buckets"][0]["write_back"].clone());
+        rules
+            .unwrap_or_default()
+            .as_array()
+            .is_some_and(|rules| rules.iter().any(|rule| text(rule, "prefix") == name))
+    };
     let settings = [
         ("pin", all || args.pin),
         ("budget", all || args.budget),
         ("no_cache", all || args.no_cache),
         ("max_age", all || args.max_age),
+        ("write_back", args.write_back || all && has_write_back()),
         ("metadata_ttl", (all && name.is_empty()) || args.metadata_ttl),
     ];
     let unset = Vec::from_iter(settings.into_iter().filter_map(|(setting, goes)| goes.then_some(setting)));
@@ -150,6 +186,15 @@ pub(super) fn rows(bucket: &Value) -> Vec<[String; 2]> {
         };
         rows.push([place, settings(rule)]);
     }
+    for rule in bucket["write_back"].as_array().into_iter().flatten() {
+        let prefix = text(rule, "prefix");
+        let place = if prefix.is_empty() { name.to_owned() } else { format!("{name}/{prefix}") };
+        match rows.iter_mut().find(|[other, _]| *other == place) {
+            Some([_, settings]) => settings.push_str(&format!(", {}", write_back(rule))),
+            None => rows.push([place, write_back(rule)]),
+        }
+    }
+    rows.sort();
     if let Some(ttl) = bucket["metadata_ttl"].as_str() {
         match rows.first_mut().filter(|[place, _]| place == name) {
             Some([_, settings]) => settings.push_str(&format!(", metadata-ttl {ttl}")),
@@ -157,6 +202,39 @@ pub(super) fn rows(bucket: &Value) -> Vec<[String; 2]> {
         }
     }
     rows.into_iter().map(|row| row.map(|cell| printable(&cell))).collect()
+}
+
+/// The limits of a rule with write-back, and its pending changes.
+fn write_back(rule: &Value) -> String {
+    let (number, pending) = (|of: &Value, name: &str| of[name].as_u64().unwrap_or(0), &rule["pending"]);
+    let state = match pending["changes"].as_u64() {
+        None => "pending changes unknown".to_owned(),
+        Some(0) => "nothing pending".to_owned(),
+        Some(changes) => format!(
+            "{changes} pending with {}, oldest {} s",
+            size(number(pending, "bytes")),
+            number(pending, "oldest_seconds")
+        ),
+    };
+    if rule["ending"] == true {
+        return format!("write-back ends ({state})");
+    }
+    format!(
+        "write-back ({state}), max-pending {}, max-pending-changes {}, pending-replicas {}",
+        size(number(rule, "max_pending")),
+        number(rule, "max_pending_changes"),
+        number(rule, "pending_replicas")
+    )
+}
+
+/// The reasons why the origin of a bucket does not get its pending changes.
+pub(super) fn problems(bucket: &Value) -> impl Iterator<Item = String> {
+    bucket["write_back"].as_array().into_iter().flatten().filter_map(|rule| {
+        let stuck = &rule["pending"]["stuck"];
+        let problem =
+            stuck["problem"].as_str().map(|problem| format!("{problem}. {}", text(stuck, "action")));
+        problem.or_else(|| rule["error"].as_str().map(str::to_owned)).map(|problem| printable(&problem))
+    })
 }
 
 /// The settings of a rule, named as the flags that set them.

@@ -1,0 +1,134 @@
+//! Accepts a change of a remote object that its origin gets later. [`weir_cache::back`] has the table of its steps.
+
+mod conditions;
+mod request;
+mod tasks;
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use weir_cache::back::{New, Queue};
+use weir_conn::Conn;
+use weir_disks::{RingDisk, RingFile};
+use weir_origin::{ChangeConditions, ObjectHeaders};
+use weir_store::{
+    Attrs, Change, Durability, Etag, Expected, Prepared, Record, RemoteIdentity, StoreError, Terms, Writer,
+};
+use weir_types::{ChecksumKind, EntryId, reserved};
+
+pub(super) use request::{headers_of, keep_request};
+pub use tasks::{abandon, delete_later, send, stage};
+
+use super::send as sending;
+use crate::fail::Failure;
+use crate::http::body::Body;
+use crate::object::place::Place;
+use crate::object::put::{self, Transfers};
+use crate::object::{get, pending};
+use crate::shard::Shard;
+
+/// A change on its way to becoming an entry.
+pub(super) struct Back<'s> {
+    shard: &'s Rc<Shard>,
+    place: Place,
+    queue: Arc<Queue>,
+    id: EntryId,
+    transfers: Option<Transfers<'s>>,
+}
+
+impl<'s> Back<'s> {
+    /// Begins a change. `None` if the name has no write-back.
+    pub(super) fn begin(shard: &'s Rc<Shard>, place: &Place) -> Option<Self> {
+        let queue = pending::queue(shard, place)?;
+        let id = shard.shared.cache.pending().new_id(place.cached_name(shard));
+        Some(Self { shard, place: place.clone(), queue, id, transfers: None })
+    }
+
+    /// Refuses a body for which the rule or the disk has no room. Returns the place of the entry.
+    pub(super) async fn admit(&self, bytes: Option<u64>) -> Result<Place, Failure> {
+        self.queue.admit(&|| self.shard.view(), &self.place.name, bytes.unwrap_or(1)).await?;
+        let entry = pending::entry_place(self.shard, &self.queue, self.id)?;
+        put::room_on_disk(&entry, bytes).await?;
+        Ok(entry)
+    }
+
+    /// Step 1, as for a protected bucket.
+    pub(super) async fn receive(
+        &mut self,
+        conn: &mut Conn,
+        body: &mut Body,
+        kinds: &[ChecksumKind],
+    ) -> Result<Writer<RingDisk>, Failure> {
+        let entry = self.admit(body.announced()).await?;
+        let (writer, transfers) = put::receive_object(self.shard, conn, body, &entry, kinds).await?;
+        self.transfers = Some(transfers);
+        Ok(writer)
+    }
+
+    /// Steps 2 and 3 for a new object. One that was made of a client's parts must have its ETag in `attrs`.
+    pub(super) async fn put(
+        mut self,
+        mut prepared: Prepared<RingFile>,
+        mut attrs: Attrs,
+        (headers, checksum): (&ObjectHeaders, Option<ChecksumKind>),
+        conditions: &ChangeConditions,
+    ) -> Result<Arc<Record>, Failure> {
+        if let Some(transfers) = &mut self.transfers {
+            transfers.note_in(&mut prepared).await;
+        }
+        let is_of_parts = !self.place.volume().part_sizes(&prepared).await?.is_empty();
+        let etag = match attrs.etag.take().filter(|_| is_of_parts) {
+            Some(etag) => etag,
+            None => sending::etag_at_s3(self.shard, &self.place, &prepared).await?,
+        };
+        let (provider, text) = (self.place.bucket.provider, etag.to_string());
+        attrs.remote =
+            Some(RemoteIdentity { provider, etag: Some(text.clone()), ..RemoteIdentity::default() });
+        (attrs.etag, attrs.modified_ns) = (Some(Etag::Text(text)), None);
+        keep_request(&mut attrs.custom, headers, checksum).map_err(StoreError::from)?;
+        let has_parts = is_of_parts || sending::goes_in_parts(prepared.size);
+        self.accept(prepared, attrs, Some(has_parts), conditions).await
+    }
+
+    /// Steps 2 and 3 for a deletion.
+    pub(super) async fn delete(self, conditions: &ChangeConditions) -> Result<(), Failure> {
+        let writer = self.place.volume().writer(&put::options(Some(0), Durability::Durable, &[])).await?;
+        let prepared = writer.finish(&Expected::default()).await?;
+        self.accept(prepared, Attrs::default(), None, conditions).await.map(drop)
+    }
+
+    async fn accept(
+        self,
+        mut prepared: Prepared<RingFile>,
+        mut attrs: Attrs,
+        has_parts: Option<bool>,
+        conditions: &ChangeConditions,
+    ) -> Result<Arc<Record>, Failure> {
+        let Self { shard, place, queue, id, transfers } = self;
+        prepared.durability = Durability::Durable;
+        let new = New { id, name: &place.name, bytes: prepared.size, has_parts };
+        let judge = async |newest| conditions::judge(shard, &place, newest, conditions).await;
+        let commit = async |note: String| {
+            if attrs.custom.set(reserved::PENDING, note.clone()).is_err() {
+                // The checksums of parts are optional, and a long name may need their room.
+                attrs.custom.remove(reserved::PART_CHECKSUMS);
+                attrs.custom.set(reserved::PENDING, note).map_err(StoreError::from)?;
+            }
+            let entry = pending::entry_place(shard, &queue, id)?;
+            Ok::<_, Failure>(
+                put::commit(shard, &entry, prepared, attrs, Terms::default(), None).await?.record,
+            )
+        };
+        let record = queue.accept(&|| shard.view(), new, judge, commit).await?;
+        transfers.into_iter().for_each(Transfers::end);
+        // No reader gets the old copy any more. It would only take room, and show in listings of the cached objects.
+        if get::head(shard, &place).await.is_ok() {
+            drop(
+                place
+                    .change(shard, Change::Evict { bucket: place.bucket.clone(), name: place.name.clone() })
+                    .await,
+            );
+        }
+        Ok(record)
+    }
+}

@@ -1,0 +1,172 @@
+//! The work on entries that the control core gives to a shard.
+
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::future::{Either, select};
+use futures_util::{StreamExt, stream};
+use weir_auth::Grant;
+use weir_cache::back::may_send;
+use weir_origin::{ChangeConditions, ObjectHeaders, Written};
+use weir_store::{Attrs, Record};
+use weir_types::{Access, Bucket, Error, ObjectName, reserved};
+use weir_work::{EntryCall, Staged};
+
+use super::headers_of;
+use crate::fail::Failure;
+use crate::object::get::{self, Whole};
+use crate::object::place::{Place, PlaceError};
+use crate::object::through::send::{Destination, Source};
+use crate::object::through::{self, Changing, as_remote};
+use crate::object::{cold, pending, put};
+use crate::shard::Shard;
+use crate::task::Task;
+
+/// Pause between two looks whether the control core has given a step up.
+const LOOK: Duration = Duration::from_millis(100);
+/// Deletions of one request that are accepted at a time: enough to fill a committer's batch. They share their stamp.
+const DELETIONS_TOGETHER_MAX: usize = 128;
+
+/// Sends the parts of an entry to its origin.
+pub fn stage(call: EntryCall) -> Task<Staged> {
+    step(call, async |shard, call, place| {
+        let whole = open(shard, call, place).await?;
+        let (headers, sizes) = (headers_of(whole.record()).0, whole.parts().await?);
+        let count = |bytes| _ = call.progress.bytes.fetch_add(bytes, Ordering::Relaxed);
+        Destination::of(shard, place)?
+            .stage(&Source::Stored(&whole), (whole.record().size, &sizes), headers, count)
+            .await
+    })
+}
+
+/// Has the origin carry out an entry's change, by the steps of a write-through.
+pub fn send(call: EntryCall, staged: Option<Staged>) -> Task<()> {
+    step(call, async move |shard, call, place| {
+        let whole = open(shard, call, place).await?;
+        let mut changing = Changing::begin(shard, place)?;
+        changing.prepare_to_send().await?;
+        if !may_send(&shard.view(), &shard.shared.lease, shard.handle.now(), &call.bucket, &call.name) {
+            let lost = Error::unavailable("this target has lost contact with the cluster, or the name");
+            return changing.answered(Err(lost.into())).await;
+        }
+        let origins = cold::origins(shard, place)?.noting_lost_answers(&call.progress.is_unanswered);
+        let (remote, record) = (cold::remote_bucket(place), whole.record());
+        if call.is_deletion {
+            let deleted = origins.delete(&remote, &place.name, ChangeConditions::default()).await.map(drop);
+            let deleted = deleted
+                .map_err(Failure::from)
+                .or_else(|failure| if failure.is_not_found() { Ok(()) } else { Err(failure) });
+            changing.answered(deleted).await?;
+            changing.write.log(weir_types::WriteOutcome::Deleted);
+            return Ok(());
+        }
+        let (headers, checksum) = headers_of(record);
+        let written = match staged {
+            Some(Staged { upload, parts }) => {
+                let done = origins.complete_upload(
+                    &remote,
+                    &place.name,
+                    upload.clone(),
+                    parts,
+                    ChangeConditions::default(),
+                );
+                done.await.map_err(|error| through::upload::of_upload(error.into(), upload))
+            }
+            None => {
+                Destination::of(shard, place)?
+                    .by(&origins)
+                    .put_stored(&whole, headers.clone(), checksum)
+                    .await
+            }
+        };
+        let written = changing.answered(written).await?;
+        keep(changing, &whole, &headers, written, call.is_replaced).await;
+        Ok(())
+    })
+}
+
+/// Removes staged parts from their origin.
+pub fn abandon(call: EntryCall, staged: Staged) -> Task<()> {
+    Task::new(async move |shard, _| {
+        let place = shard.place_under(shard.view(), &call.bucket, &call.name, permit(&call.bucket)?)?;
+        Ok(cold::origins(shard, &place)?
+            .abort_upload(&cold::remote_bucket(&place), &call.name, staged.upload)
+            .await?)
+    })
+}
+
+/// Accepts deletions of names that this target owns.
+pub fn delete_later(bucket: Bucket, names: Vec<ObjectName>) -> Task<Vec<Result<(), Error>>> {
+    Task::new(async move |shard, _| {
+        let delete = async |name| {
+            let place = shard.own_place(shard.view(), &bucket, name, permit(&bucket)?)?;
+            Ok(through::delete(shard, &place, ChangeConditions::default()).await.map(drop)?)
+        };
+        Ok(stream::iter(&names).map(delete).buffered(DELETIONS_TOGETHER_MAX).collect().await)
+    })
+}
+
+fn permit(bucket: &Bucket) -> Result<weir_auth::Permit, PlaceError> {
+    let grant = Grant::of_job("write-back", [(bucket.clone(), Access::ALL)]);
+    grant.require(Access::PUT, bucket).map_err(|_| PlaceError::Masked)
+}
+
+/// A task that breaks its requests off when the control core stops waiting for it.
+fn step<T: Send + 'static>(
+    call: EntryCall,
+    work: impl AsyncFnOnce(&Rc<Shard>, &EntryCall, &Place) -> Result<T, Failure> + Send + 'static,
+) -> Task<T> {
+    Task::new(async move |shard, is_abandoned| {
+        let place = shard.own_place(shard.view(), &call.bucket, &call.name, permit(&call.bucket)?)?;
+        let abandoned = async {
+            while !is_abandoned() && !shard.is_draining() {
+                shard.handle.sleep(LOOK).await;
+            }
+        };
+        match select(Box::pin(work(shard, &call, &place)), pin!(abandoned)).await {
+            Either::Left((done, _)) => Ok(done?),
+            Either::Right(_) => {
+                call.progress.is_unanswered.store(true, Ordering::Release);
+                Err(Error::unavailable("the node is stopping"))
+            }
+        }
+    })
+}
+
+async fn open<'s>(shard: &'s Rc<Shard>, call: &EntryCall, place: &Place) -> Result<Whole<'s>, Failure> {
+    let queue = pending::queue(shard, place).ok_or_else(|| Error::unavailable("its write-back has ended"))?;
+    get::open_whole(shard, &pending::entry_place(shard, &queue, call.id)?).await
+}
+
+/// Tells stored listings of the new object, and makes its cached copy if there is room.
+async fn keep(
+    mut changing: Changing,
+    whole: &Whole<'_>,
+    headers: &ObjectHeaders,
+    written: Written,
+    is_replaced: bool,
+) {
+    let (record, place) = (whole.record(), changing.place.clone());
+    let mut attrs =
+        Attrs { custom: record.custom.clone(), content: record.content.clone(), ..Attrs::default() };
+    [reserved::PENDING, reserved::REQUEST].into_iter().for_each(|key| attrs.custom.remove(key));
+    headers.fields().store_in(&mut attrs.custom);
+    if written.etag.as_deref() != Some(&record.etag_text()) {
+        // If the pair does not fit, only the origin's ETag meets a condition.
+        let _ = attrs.custom.set(reserved::FIRST_ETAG, record.etag_text());
+    }
+    let copied =
+        match !is_replaced && place.keeps_copies() && put::room(&place, Some(record.size)).await.is_ok() {
+            true => put::copy_in(whole, whole.all(), &place, &put::kinds(&place, None)).await.ok(),
+            false => None,
+        };
+    match copied {
+        Some(prepared) => drop(changing.keep(prepared, attrs, written, None).await),
+        None => {
+            let remote = as_remote(&place, attrs, written).remote;
+            changing.write.stored(&Record { size: record.size, remote, ..Record::default() });
+        }
+    }
+}

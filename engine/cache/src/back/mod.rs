@@ -1,0 +1,118 @@
+//! Write-back: a change of a remote object is answered when the cluster has it, and reaches the origin later, in order.
+//!
+//! Each change is an *entry*: an immutable object of a protected bucket, at the owner of the remote name.
+//!
+//! | step at the owner | durable afterwards | a new owner |
+//! |---|---|---|
+//! | 1. receive the body | - | knows nothing; nobody was answered |
+//! | 2. a *round* asks all owners for their greatest stamp; the entry gets the next one | - | the same |
+//! | 3. judge the conditions, and commit the entry: **visible**, and answered ([`Queue::accept`]) | the entry, on all its targets | goes on |
+//! | 4. send the parts of a large object | the same | sends them again |
+//! | 5. a later round shows no smaller stamp: the origin gets the last request, as for a write-through | the origin's object, or not yet | repeats it |
+//! | 6. wait, if a request may still take effect late | the origin's object | repeats 5, and always waits |
+//! | 7. remove the entry | | |
+//!
+//! If A was acknowledged before B began, the origin has A already, or A has the smaller stamp. A change is sent only
+//! after all earlier entries of its name are removed. So a repeated or late request never replaces a later change.
+//!
+//! `engine/jobs/src/write_back` runs the rounds and the steps from 4 on. docs/decisions/0092-write-back.md has the reasons.
+//!
+//! | file | its part |
+//! |---|---|
+//! | `queue` | one rule at one target: the calls for requests, and for the tasks that serve them |
+//! | `table` | the entries that the target owns, and the next step of each |
+//! | `entry` | an entry, and its form in a record |
+//! | `sums` | the answer to a round |
+//! | `page` | lays pending changes over a page of the origin's listing |
+//! | `bell` | wakes a task |
+
+mod bell;
+mod entry;
+pub mod page;
+mod queue;
+mod sums;
+mod table;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use parking_lot::RwLock;
+use weir_cluster::{ClusterView, Lease, WriteBack};
+use weir_types::limits::ORIGIN_DOUBT_SECONDS;
+use weir_types::{Bucket, EntryId, ObjectName};
+
+pub use bell::Bell;
+pub use entry::{Entry, Stored};
+pub use queue::{Asked, Changing, New, Queue, Views};
+pub use sums::{Amount, Stuck, Sums};
+pub use table::{Done, Epoch, Loading, Step};
+
+use crate::cache::{SECOND, nanos};
+use crate::injected::{Bug, injected};
+use crate::{Moment, Name};
+
+/// The queues of one process.
+pub struct Pending {
+    /// By bucket, and by the rule's prefix.
+    queues: RwLock<BTreeMap<Bucket, BTreeMap<String, Arc<Queue>>>>,
+    last_nonce: AtomicU64,
+    late: AtomicU64,
+}
+
+impl Pending {
+    pub(crate) fn new(now: Moment) -> Self {
+        Self {
+            queues: RwLock::default(),
+            last_nonce: now.into(),
+            late: (ORIGIN_DOUBT_SECONDS * SECOND).into(),
+        }
+    }
+
+    /// The queue of a rule.
+    pub fn queue(&self, bucket: &Bucket, rule: &WriteBack) -> Arc<Queue> {
+        if let Some(queue) = self.queues.read().get(bucket).and_then(|queues| queues.get(&rule.prefix)) {
+            return queue.clone();
+        }
+        let mut all = self.queues.write();
+        let of_rule = all.entry(bucket.clone()).or_default().entry(rule.prefix.clone());
+        of_rule.or_insert_with(|| Arc::new(Queue::new(bucket.clone(), rule))).clone()
+    }
+
+    /// Closes the queues whose rules have ended. Returns those of the view's rules.
+    pub fn follow(&self, view: &ClusterView) -> Vec<Arc<Queue>> {
+        self.queues.write().retain(|bucket, queues| {
+            let ended = queues.extract_if(.., |prefix, _| view.write_back.at(bucket, prefix).is_none());
+            ended.for_each(|(_, queue)| queue.close());
+            !queues.is_empty()
+        });
+        view.write_back.iter().map(|(bucket, rule)| self.queue(bucket, rule)).collect()
+    }
+
+    /// The ID of a new change. Nonces begin at the time of the process's start, so a restart does not repeat them.
+    pub fn new_id(&self, name: Name<'_>) -> EntryId {
+        let nonce = self.last_nonce.fetch_add(1, Ordering::Relaxed);
+        EntryId { digest: name.digest, map_version: name.view.smap.version, nonce }
+    }
+
+    /// For how many nanoseconds a request without an answer may still take effect at the origin.
+    pub fn late(&self) -> u64 {
+        self.late.load(Ordering::Relaxed)
+    }
+
+    /// Changes [`Self::late`], for a test whose origin is quicker.
+    pub fn set_late(&self, time: Duration) {
+        self.late.store(nanos(time), Ordering::Relaxed);
+    }
+}
+
+/// Whether this process may send a change of a name to its origin. Otherwise another owner may be sending later ones.
+pub fn may_send(view: &ClusterView, lease: &Lease, now: Instant, bucket: &Bucket, name: &ObjectName) -> bool {
+    lease.holds(now) && view.is_own(bucket, name.as_str())
+}
+
+/// Whether another target may read a name at its origin while the owner is away. It would miss the pending changes.
+pub fn may_stand_in(view: &ClusterView, bucket: &Bucket, name: &str) -> bool {
+    view.write_back.of(bucket, name).is_none() || injected(Bug::StandInMissesPending)
+}

@@ -1,0 +1,141 @@
+//! Listings of remote buckets as they will be once the origin has the pending changes.
+
+use std::sync::Arc;
+
+use futures_util::future::{BoxFuture, FutureExt, try_join_all};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use weir_agreement::ControlError;
+use weir_cache::back::page::{Overlaid, PendingPage};
+use weir_cache::{Bug, injected};
+use weir_store::ListQuery;
+use weir_types::limits::S3_PAGE_MAX;
+use weir_types::{Bucket, ObjectName};
+use weir_work::peer::PendingQuestion;
+use weir_work::{RemotePage, RemoteQuery};
+
+use super::patiently;
+use crate::core::Core;
+use crate::listings::Copies;
+
+/// Common prefixes of a page that are looked into at a time.
+const TOGETHER_MAX: usize = 16;
+/// Names that are asked for at least. Otherwise a small page would take a request for each few deleted names.
+const SPAN_MIN: usize = 100;
+
+/// Gives pages as the origin has them.
+type Origin<'o> = dyn Fn(ListQuery) -> BoxFuture<'o, Result<RemotePage, ControlError>> + Sync + 'o;
+
+impl Core {
+    /// A page of a remote bucket for a client. Unless it `is_fresh`, it may be a stored one. The cluster's copies in its
+    /// span come with it if they were needed anyway.
+    pub async fn client_page(
+        self: &Arc<Self>,
+        bucket: &Bucket,
+        query: &ListQuery,
+        is_fresh: bool,
+    ) -> Result<(RemotePage, Option<Copies>), ControlError> {
+        let origin = |query: ListQuery| async move {
+            match is_fresh {
+                true => self.fresh_page(bucket, &query).await.map(|(page, copies)| (page, Some(copies))),
+                false => self.stored_page(bucket, &query).await,
+            }
+        };
+        if !self.may_be_pending(bucket, query)? {
+            return origin(query.clone()).await;
+        }
+        let origin = |query| origin(query).map(|page| Ok(page?.0)).boxed();
+        Ok((self.overlaid(bucket, query.clone(), None, &origin).await?, None))
+    }
+
+    /// A page of a remote bucket for a job. It may be empty although more names follow.
+    pub async fn job_page(&self, bucket: &Bucket, query: &RemoteQuery) -> Result<RemotePage, ControlError> {
+        // A listing with the origin's own token began before the rule.
+        if query.continuation.is_some() || !self.may_be_pending(bucket, &query.list)? {
+            return Ok(self.backend.remote()?.remote_page(bucket, query).await?);
+        }
+        let origin = |list| self.origin_page(bucket, RemoteQuery { list, ..query.clone() }).boxed();
+        self.overlaid(bucket, query.list.clone(), query.only.as_ref(), &origin).await
+    }
+
+    /// A page for a comparison with the cluster's copies. It is never stored, and drops no copy.
+    pub async fn compared_page(&self, bucket: &Bucket, list: &ListQuery) -> Result<RemotePage, ControlError> {
+        let query = self.remote_query(bucket, list.clone())?;
+        match self.may_be_pending(bucket, list)? {
+            true => self.job_page(bucket, &query).await,
+            false => self.origin_page(bucket, query).await,
+        }
+    }
+
+    /// Whether some names of a listing have write-back.
+    fn may_be_pending(&self, bucket: &Bucket, query: &ListQuery) -> Result<bool, ControlError> {
+        Ok(self.view()?.write_back.rules(bucket).iter().any(|rule| rule.overlaps(&query.prefix)))
+    }
+
+    /// A full page, or the last one.
+    async fn overlaid<'o>(
+        &self,
+        bucket: &Bucket,
+        mut query: ListQuery,
+        only: Option<&ObjectName>,
+        origin: &Origin<'o>,
+    ) -> Result<RemotePage, ControlError> {
+        let (mut all, mut wanted) = (RemotePage::default(), query.limit.max(1));
+        if only.is_none() {
+            query.limit = query.limit.max(SPAN_MIN);
+        }
+        loop {
+            let Overlaid { mut page, thinned, until } =
+                self.span(bucket, (&query, wanted), only, origin).await?;
+            let looks = Vec::from_iter(thinned.iter().map(|common| self.has_object(bucket, common, origin)));
+            let found: Vec<bool> = stream::iter(looks).buffered(TOGETHER_MAX).try_collect().await?;
+            page.common_prefixes
+                .retain(|common| thinned.binary_search(common).ok().is_none_or(|at| found[at]));
+            wanted -= page.entries.len() + page.common_prefixes.len();
+            all.entries.append(&mut page.entries);
+            all.common_prefixes.append(&mut page.common_prefixes);
+            match until.filter(|_| wanted > 0 && only.is_none()) {
+                Some(until) => query.start_after = until,
+                None => return Ok(RemotePage { more: page.more, ..all }),
+            }
+        }
+    }
+
+    async fn has_object<'o>(
+        &self,
+        bucket: &Bucket,
+        prefix: &str,
+        origin: &Origin<'o>,
+    ) -> Result<bool, ControlError> {
+        let mut query = ListQuery { prefix: prefix.to_owned(), limit: S3_PAGE_MAX, ..ListQuery::default() };
+        loop {
+            let Overlaid { page, until, .. } = self.span(bucket, (&query, 1), None, origin).await?;
+            match until.filter(|_| page.entries.is_empty()) {
+                Some(until) => query.start_after = until,
+                None => return Ok(!page.entries.is_empty()),
+            }
+        }
+    }
+
+    /// At most `wanted` names from the query's start on, as far as one page of each owner and one of the origin tell.
+    async fn span<'o>(
+        &self,
+        bucket: &Bucket,
+        (query, wanted): (&ListQuery, usize),
+        only: Option<&ObjectName>,
+        origin: &Origin<'o>,
+    ) -> Result<Overlaid, ControlError> {
+        let early = if injected(Bug::OriginListedFirst) { Some(origin(query.clone()).await?) } else { None };
+        let (view, what) = (self.view()?, &PendingQuestion::Page(query.clone().into()));
+        let rules = view.write_back.rules(bucket).iter().filter(|rule| rule.overlaps(&query.prefix));
+        let asked =
+            rules.map(|rule| patiently(move || self.ask_owners(bucket, &rule.prefix, what.clone(), false)));
+        let pages = try_join_all(Vec::from_iter(asked)).await?.into_iter().flatten().map(|(_, page)| page);
+        let pending = pages.fold(PendingPage::default(), PendingPage::with);
+        let pending = only.into_iter().fold(pending, |pending, name| pending.only(name.as_str()));
+        let page = match early {
+            Some(page) => page,
+            None => origin(query.clone()).await?,
+        };
+        Ok(pending.over(page, wanted))
+    }
+}

@@ -1,0 +1,134 @@
+//! Asks all owners about the entries of a rule, and answers their questions.
+//!
+//! Answers count only if they are all of one replica plan. Each name then has exactly one owner among the targets that
+//! have answered, so no entry is missed.
+
+use futures_util::future::try_join_all;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use weir_agreement::{ControlError, PeerAnswer, PeerCall, runtime};
+use weir_cache::back::{Amount, Epoch, Queue, Sums};
+use weir_cache::{Bug, injected};
+use weir_cluster::{ClusterView, Node, WriteBack};
+use weir_types::{Bucket, Error};
+use weir_work::peer::{PendingCall, PendingQuestion};
+
+use super::{LOOK, PATIENCE, load, patiently};
+use crate::core::Core;
+use crate::gather::{may_hold, unexpected};
+
+/// The rule with a prefix, and the state that all answers about it must be of.
+pub(super) fn rule_of<'v>(
+    view: &'v ClusterView,
+    bucket: &Bucket,
+    prefix: &str,
+) -> Result<(&'v WriteBack, Epoch), Error> {
+    let rule = view.write_back.at(bucket, prefix);
+    let both = rule.and_then(|rule| Some((rule, Epoch::of(view, &rule.entries)?)));
+    both.ok_or_else(|| Error::unavailable(format_args!("the write-back of {bucket}/{prefix} has just ended")))
+}
+
+impl Core {
+    /// The sums of a rule's entries in the cluster: of all, or of those up to a stamp. Zero if the rule has ended.
+    pub async fn pending(&self, bucket: &Bucket, prefix: &str, until: Option<u64>) -> Result<Sums, Error> {
+        self.sums(bucket, prefix, PendingQuestion::Sums(until)).await
+    }
+
+    /// Like [`Self::pending`], after the changes that have failed were made ready for another try.
+    pub async fn retry_pending(&self, bucket: &Bucket, prefix: &str) -> Result<Sums, Error> {
+        self.sums(bucket, prefix, PendingQuestion::Retry).await
+    }
+
+    /// The sums of the entries that this target owns, as far as it knows them.
+    pub fn pending_here(&self, bucket: &Bucket, rule: &WriteBack) -> Sums {
+        self.cache.pending().queue(bucket, rule).known_sums(rule)
+    }
+
+    async fn sums(&self, bucket: &Bucket, prefix: &str, what: PendingQuestion) -> Result<Sums, Error> {
+        let all = patiently(|| self.ask_owners::<Sums>(bucket, prefix, what.clone(), true)).await?;
+        Ok(all.into_iter().map(|(_, sums)| sums).fold(Sums::default(), Sums::with))
+    }
+
+    /// Runs one round for all requests of this target that wait for one.
+    pub(super) async fn round_forever(&self, queue: &Queue) {
+        while !queue.is_closed() {
+            queue.rounds.bell.rung().await;
+            let Some(answer) = queue.rounds.take() else { continue };
+            let ask =
+                || self.ask_owners::<Sums>(&queue.bucket, &queue.prefix, PendingQuestion::Sums(None), true);
+            answer(&patiently(ask).await.map(|all| {
+                let mut elsewhere = Amount::default();
+                all.iter().filter(|(is_own, _)| !is_own).for_each(|(_, sums)| elsewhere += sums.stored);
+                queue.note_elsewhere(elsewhere);
+                all.into_iter().map(|(_, sums)| sums).fold(Sums::default(), Sums::with)
+            }));
+        }
+    }
+
+    /// The answer of each owner, and whether that is this process. Empty if the rule has ended.
+    pub(super) async fn ask_owners<T: DeserializeOwned>(
+        &self,
+        bucket: &Bucket,
+        prefix: &str,
+        what: PendingQuestion,
+        needs_lease: bool,
+    ) -> Result<Vec<(bool, T)>, Error> {
+        // Without a lease, the view may lack a target that owns names by now.
+        if needs_lease && !self.raft.lease().holds(runtime::now()) {
+            return Err(Error::unavailable("this node has lost contact with the cluster"));
+        }
+        let view = self.view()?;
+        let Some(rule) = view.write_back.at(bucket, prefix) else { return Ok(Vec::new()) };
+        let owners = Vec::from_iter(
+            view.smap.targets.values().filter(|target| may_hold(&view, &rule.entries, target)),
+        );
+        let asked =
+            owners.iter().map(|owner| self.ask_about_pending(&view, owner, (bucket, prefix), what.clone()));
+        let answers = try_join_all(Vec::from_iter(asked)).await?;
+        Ok(owners.iter().map(|owner| view.me.is(owner)).zip(answers).collect())
+    }
+
+    /// Asks one target, which may be this process.
+    pub(super) async fn ask_about_pending<T: DeserializeOwned>(
+        &self,
+        view: &ClusterView,
+        target: &Node,
+        (bucket, prefix): (&Bucket, &str),
+        what: PendingQuestion,
+    ) -> Result<T, Error> {
+        let (rule, epoch) = rule_of(view, bucket, prefix)?;
+        let (bucket, prefix, state) = (bucket.clone(), prefix.to_owned(), (epoch.plan, rule.changed));
+        let call =
+            PeerCall::Pending(Box::new(PendingCall { bucket, prefix, index: view.index, state, what }));
+        let answer = match self.unless_away(target, self.ask(target, call, PATIENCE + LOOK)).await? {
+            PeerAnswer::Page(bytes) => postcard::from_bytes(&bytes).ok(),
+            _ => None,
+        };
+        Ok(answer.ok_or_else(|| unexpected(target))?)
+    }
+}
+
+/// Answers a question, once this process has applied the sender's log index.
+pub(crate) async fn answer(core: &Core, call: PendingCall) -> Result<Vec<u8>, ControlError> {
+    let view = core.view()?;
+    let (rule, epoch) = rule_of(&view, &call.bucket, &call.prefix)?;
+    if call.state != (epoch.plan, rule.changed) && !injected(Bug::RoundAcrossPlans) {
+        return Err(Error::unavailable("the owners of pending changes are changing").into());
+    }
+    let queue = core.cache.pending().queue(&call.bucket, rule);
+    match call.what {
+        PendingQuestion::Sums(until) => encoded(&queue.sums(&view, until).await?),
+        PendingQuestion::Retry => {
+            queue.retry();
+            encoded(&queue.sums(&view, None).await?)
+        }
+        PendingQuestion::Page(part) => encoded(&queue.page(&view, &part.into()).await?),
+        PendingQuestion::Stored(owner, after) => {
+            encoded(&load::stored(core, &view, rule, &owner, after).await?)
+        }
+    }
+}
+
+fn encoded(answer: &impl Serialize) -> Result<Vec<u8>, ControlError> {
+    postcard::to_stdvec(answer).map_err(|error| ControlError::Elsewhere(format!("pending changes: {error}")))
+}

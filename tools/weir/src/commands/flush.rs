@@ -1,0 +1,143 @@
+//! `weir flush`: waits until an origin has the changes that write-back has acknowledged.
+
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use clap_complete::engine::ArgValueCompleter;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::{Value, json};
+use ureq::http::Method;
+
+use super::Context;
+use super::user::text;
+use crate::client::Payload;
+use crate::complete;
+use crate::error::ToolError;
+use crate::output::{printable, size};
+use crate::progress::Progress;
+use crate::uri::Uri;
+
+const PATH: &str = "/v1/cache/pending";
+/// Pause between two questions.
+const LOOK: Duration = Duration::from_millis(100);
+/// How long the cluster may fail to answer, as it does while a target is lost or a node restarts.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+#[derive(Args, Debug)]
+#[command(after_help = "Changes that are acknowledged after the command has begun do not prolong it.")]
+pub(crate) struct FlushArgs {
+    /// A remote bucket, or BUCKET/PREFIX
+    #[arg(value_name = "URI", add = ArgValueCompleter::new(complete::uris))]
+    uri: Uri,
+    /// Fail after this many seconds. The changes stay pending
+    #[arg(long, value_name = "SECONDS")]
+    timeout: Option<u64>,
+    /// Also send the changes that wait for an operator after a loss of targets or a restore
+    #[arg(long, conflicts_with = "discard")]
+    resume: bool,
+    /// Drop the pending changes of the names with this prefix. The origin never gets them, and they are lost
+    #[arg(long)]
+    discard: bool,
+    /// With --discard: do not ask
+    #[arg(long, short, requires = "discard")]
+    force: bool,
+}
+
+pub(crate) fn run(context: &Context, args: &FlushArgs) -> Result<(), ToolError> {
+    let (bucket, prefix) = (args.uri.bucket.to_string(), &args.uri.name);
+    let (place, began) = (printable(&format!("{bucket}/{prefix}")), Instant::now());
+    let act = |action: &str| {
+        let order = json!({ "bucket": bucket, "prefix": prefix, "action": action });
+        let answer = context.client.json(Method::POST, PATH, Payload::Json(&order))?;
+        Ok::<_, ToolError>(answer["write_back"].as_array().cloned().unwrap_or_default())
+    };
+    if args.discard {
+        let question = format!("Drop all pending changes of the names that begin with {place}?");
+        if !args.force && context.output.ask(&question)? != Some(true) {
+            return Err(ToolError::Usage(format!(
+                "nothing is dropped: confirm it, or add --force to drop the changes of {place}"
+            )));
+        }
+        if act("discard")?.is_empty() {
+            return Err(ToolError::Usage(format!("{place} has no write-back")));
+        }
+        let done = json!({ "discarded": format!("{bucket}/{prefix}") });
+        return context.output.result(&done, |out| writeln!(out, "dropped the pending changes of {place}"));
+    }
+    let rules = act(if args.resume { "resume" } else { "retry" })?;
+    if rules.is_empty() {
+        context
+            .output
+            .note(&format!("{place} has no write-back, so its origin has every acknowledged change"));
+    }
+    let sum = |name| rules.iter().map(|rule| figure(rule, name)).sum::<u64>();
+    let (changes, bytes) = (sum("changes"), sum("bytes"));
+    let progress = Progress::start(&place, bytes, !context.output.json);
+    let deadline = args.timeout.and_then(|seconds| began.checked_add(Duration::from_secs(seconds)));
+    let waited =
+        rules.iter().try_for_each(|rule| wait(context, (&bucket, prefix), rule, &progress, deadline));
+    progress.end();
+    waited?;
+    let seconds = began.elapsed().as_secs_f64();
+    context.output.result(&json!({ "changes": changes, "bytes": bytes, "seconds": seconds }), |out| {
+        match changes {
+            0 => writeln!(out, "nothing is pending in {place}"),
+            1 => writeln!(
+                out,
+                "the origin has the 1 pending change of {place}: {} in {seconds:.1} s",
+                size(bytes)
+            ),
+            _ => writeln!(
+                out,
+                "the origin has the {changes} pending changes of {place}: {} in {seconds:.1} s",
+                size(bytes)
+            ),
+        }
+    })
+}
+
+fn figure(rule: &Value, name: &str) -> u64 {
+    rule["pending"][name].as_u64().unwrap_or(0)
+}
+
+/// Waits until the origin has the changes that a rule had in its `first` answer.
+fn wait(
+    context: &Context,
+    (bucket, prefix): (&str, &str),
+    first: &Value,
+    progress: &Progress,
+    deadline: Option<Instant>,
+) -> Result<(), ToolError> {
+    // The longer prefix names only this rule, and the caller has its rights there.
+    let prefix = std::cmp::max_by_key(prefix, text(first, "prefix"), |prefix| prefix.len());
+    let [bucket, prefix] = [bucket, prefix].map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC));
+    let target = format!("{PATH}?bucket={bucket}&prefix={prefix}&until={}", figure(first, "stamp"));
+    let (mut rule, mut shown, mut answered, mut told) = (first.clone(), 0, Instant::now(), false);
+    loop {
+        let left = figure(&rule, "bytes").saturating_sub(figure(&rule, "staged_bytes"));
+        let done = figure(first, "bytes").saturating_sub(left).max(shown);
+        progress.add(usize::try_from(done - shown).unwrap_or(0));
+        shown = done;
+        let (changes, stuck) = (figure(&rule, "changes"), &rule["pending"]["stuck"]);
+        let problem = printable(text(stuck, "problem").trim_end_matches('.'));
+        if changes == 0 {
+            return Ok(());
+        } else if stuck["lasting"] == true {
+            return Err(ToolError::Pending(format!("{problem}. {}", printable(text(stuck, "action")))));
+        } else if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+            let why = if problem.is_empty() { problem } else { format!("; {problem}") };
+            return Err(ToolError::Pending(format!(
+                "the time is over, and the origin still lacks {changes} of the changes, with {}{why}",
+                size(left)
+            )));
+        } else if !problem.is_empty() && !std::mem::replace(&mut told, true) {
+            context.output.note(&format!("{problem}. Weir tries again"));
+        }
+        std::thread::sleep(LOOK);
+        match context.client.json(Method::GET, &target, Payload::None) {
+            Ok(answer) => (rule, answered) = (answer["write_back"][0].clone(), Instant::now()),
+            Err(error) if error.may_pass() && answered.elapsed() < SILENCE_MAX => {}
+            Err(error) => return Err(error),
+        }
+    }
+}
