@@ -111,6 +111,19 @@ groups:
         annotations:
           summary: "The resilver of {{ $labels.instance }} does not end"
           description: "weir job ls resilver names the objects that are left, and why."
+      - alert: WeirWriteBackBlocked
+        expr: max by (job, bucket, prefix) (weir_pending_blocked) == 1
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "The pending changes of {{ $labels.bucket }}/{{ $labels.prefix }} do not reach their origin"
+          description: "weir flush names the object, the cause and the remedy. Writers get SlowDown once the rule's limit is reached."
+      - alert: WeirWriteBackBehind
+        expr: max by (job, bucket, prefix) (weir_pending_oldest_seconds) > 3600
+        labels: { severity: warning }
+        annotations:
+          summary: "A change of {{ $labels.bucket }}/{{ $labels.prefix }} has been pending for more than an hour"
+          description: "The origin is down, or slower than the writers. weir cache shows the pending bytes."
       - alert: WeirPanic
         expr: increase(weir_panics_total[1h]) > 0
         labels: { severity: warning }
