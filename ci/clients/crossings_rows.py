@@ -15,7 +15,7 @@ from harness.stage import KINDS, OBJECTS, SHARDS, Bucket, Refused, tar
 
 Row = collections.namedtuple("Row", "name steps job kinds needs_all")
 ROWS = []
-LOCAL = [kind for kind in KINDS if kind != "remote"]
+LOCAL = [kind for kind in KINDS if kind not in ("remote", "write-back")]
 NAMES, TEMPLATE = list(SHARDS), f"in-{{00..{OBJECTS - 1}}}.tar"
 # The target begins this job itself after a crash. The check of every mirrored stage counts the copies that it makes.
 WITHOUT_ROW = {"put-copies"}

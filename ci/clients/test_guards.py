@@ -42,9 +42,12 @@ PLACES = {
     "protected": Place("protected", "ais", "", "protected", "protected"),
     "sliced": Place("sliced", "ais", "", "sliced", "sliced"),
     "remote": Place("far", "aws", "", "far", "far"),
+    "write-back": Place("later", "aws", "", "later", "later"),
     "backed": Place("front", "ais", "", "front", "far"),
     "second name": Place("far", "aws", "mine", "far", "far"),
 }
+# The origin of these buckets keeps no tags.
+REMOTE = ("far", "later")
 OWN = Place("own", "ais", "", "own", "own")
 
 
@@ -65,13 +68,14 @@ def guards(bucket):
             denial(["PutObject"], f"{bucket}/once/*", Null={"s3:if-none-match": "true"}),
             denial(["DeleteObject"], f"{bucket}/once/*"),
             denial(["PutObject", "PutObjectTagging"], f"{bucket}/*", StringEquals={"s3:RequestObjectTag/public": "yes"}),
-            *(by_tag if bucket != "far" else [])]
+            *(by_tag if bucket not in REMOTE else [])]
 
 
 @pytest.fixture(scope="module")
 def team(scratch):
     origin, hub = Origin(), Hub()
-    origin.make("far")
+    for bucket in REMOTE:
+        origin.make(bucket)
     for name, content in (("org/closed", GUARDED), ("org/open", PLAIN)):
         hub.add(name, {"a.tar": content})
     transforms = {"enable": True, "commands": True, "workers": 1}
@@ -96,7 +100,9 @@ def furnished(team, origin):
         team.must("POST", f"/v1/buckets/{bucket}?provider=ais", {"action": "create-bck", "value": {"ec": {"enabled": True, **scheme}}})
     team.must("POST", "/v1/buckets/far?provider=aws&namespace=%40%23mine", {"action": "create-bck"})
     team.must("PUT", "/s3/own/public.tar", PLAIN, [("x-amz-tagging", "public=yes")])
-    for bucket in ("plain", "protected", "sliced", "far"):
+    team.weir("cluster", "wait")
+    team.weir("cache", "set", "s3://later", "--write-back")
+    for bucket in ("plain", "protected", "sliced", *REMOTE):
         enact(team, bucket, *guards(bucket))
     team.must("GET", "/v1/hf/org/closed/resolve/main/a.tar")
     team.weir("bucket", "policy", "set", "hf://models", json.dumps({"Statement": [denial(["GetObject"], "models/org/closed/*")]}))
@@ -268,7 +274,7 @@ def sort_beside(team, eve):
 @pytest.mark.parametrize("kind", PLACES)
 def test_no_sequence_shows_or_changes_a_guarded_object(team, kind, seed):
     place, chance = PLACES[kind], random.Random(f"{kind} {seed}")
-    eve, has_tags = Eve(team, place, chance), place.real != "far"
+    eve, has_tags = Eve(team, place, chance), place.real not in REMOTE
     kept = {HIDDEN: GUARDED, "once/a.tar": tar({"first": b"first"})}
     for name, content in kept.items():
         team.must("PUT", f"/s3/{place.real}/{name}", content)
@@ -292,7 +298,8 @@ def test_no_sequence_shows_or_changes_a_guarded_object(team, kind, seed):
     assert eve.done[200] > BURSTS and eve.done[403] > BURSTS, eve.done
 
 
-@pytest.mark.parametrize("namespace, name", [("weir-slices", "8000000000000004"), ("sys-dsort", "srt-any"), ("weir-blocks", "0" * 32)])
+@pytest.mark.parametrize("namespace, name", [("weir-slices", "8000000000000004"), ("sys-dsort", "srt-any"), ("weir-blocks", "0" * 32),
+                                             ("weir-pending-aws-", "later")])
 def test_no_client_reaches_an_internal_bucket(team, namespace, name):
     inside = f"?provider=ais&namespace=%40%23{namespace}"
     for user in ("eve", "root"):

@@ -17,6 +17,7 @@ SECTIONS = {
                                          "PyTorch with Amazon's S3 connector", "Lhotse", "TensorFlow"]),
     "test_serving_guide": ("training", ["Models and datasets by name"]),
     "test_mount_programs": ("mount", ["Read and write"]),
+    "test_checkpoint_guide": ("checkpoints", None),
     "test_etl_guide": ("transformers", None),
     "test_replacing_a_host": ("operations", ["Replacing a host"]),
     # These are in ci/xtask/rigs.

@@ -12,6 +12,15 @@ from .programs import program
 from .readers import lose, wait_for
 
 
+def direct(url: str):
+    """A client with the origin's keys. It repeats no request."""
+    import boto3
+    from botocore.config import Config
+
+    keys = {"aws_access_key_id": ORIGIN_KEYS["AWS_ACCESS_KEY_ID"], "aws_secret_access_key": ORIGIN_KEYS["AWS_SECRET_ACCESS_KEY"]}
+    return boto3.client("s3", endpoint_url=url, **keys, region_name="us-east-1", config=Config(retries={"total_max_attempts": 1}))
+
+
 @contextlib.contextmanager
 def minio(scratch: Callable[[str], pathlib.Path], port: int = 0, **variables: str) -> Iterator[str]:
     """Yields the URL of a server that takes `ORIGIN_KEYS`, and can encrypt with the KMS key `test`."""

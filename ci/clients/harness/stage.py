@@ -9,11 +9,12 @@ import subprocess
 import tarfile
 import urllib.parse
 
+from .gate import QUICK_ORIGIN
 from .losses import Losses, until
 from .origin import Origin
 from .wire import metric, once
 
-KINDS = ["plain", "mirrored", "replicas", "slices", "remote"]
+KINDS = ["plain", "mirrored", "replicas", "slices", "remote", "write-back"]
 OBJECTS = 12
 
 
@@ -55,11 +56,14 @@ class Stage(Losses):
     """The event happens to the target `victim`. A `spare` target has not joined yet."""
 
     def __init__(self, base, kind):
-        self.kind, self.origin, self.files_in = kind, Origin(), base / "files"
+        # To the rows, a bucket with write-back is a remote one.
+        self.kind, self.writes_back = "remote" if kind == "write-back" else kind, kind == "write-back"
+        self.origin, self.files_in = Origin(), base / "files"
         self.files_in.mkdir(parents=True)
         scheme, targets = ("3+2", 7) if kind == "slices" else ("2 copies", 4)
         super().__init__(base, scheme, targets, tmpfs_mib=256, shards=1, mountpaths=2 if kind == "mirrored" else 1,
-                         origins=[self.origin.url], promote_dirs=[self.files_in], etl={"enable": True, "commands": True, "workers": 1})
+                         origins=[self.origin.url], environment=QUICK_ORIGIN, promote_dirs=[self.files_in],
+                         etl={"enable": True, "commands": True, "workers": 1})
         # Dozens of jobs begin at once. On a busy disk, the gateway would not agree on all of them in time.
         subprocess.run(["mount", "-t", "tmpfs", "tmpfs", self.gateways[0].state], check=True)
         self.mounts.append(self.gateways[0].state)
@@ -83,6 +87,8 @@ class Stage(Losses):
         if is_remote:
             self.origin.make(bucket.name)
             self.must("HEAD", bucket.path)
+            if self.writes_back:
+                self.must("PUT", "/v1/cache", {"bucket": f"s3://{bucket.name}", "write_back": True})
         else:
             protected = {"ec": {"enabled": True, **self.ec}} if self.is_protected else None
             self.create(bucket.name, {"mirror": {"enabled": True, "copies": 2}} if self.kind == "mirrored" else protected)

@@ -18,7 +18,7 @@ enum Environment {
     Hub,
     /// Microsoft's SDK, for the tests against the emulators of clouds.
     Emulators,
-    /// Lightning and Orbax, which save checkpoints into a mount.
+    /// Lightning and Orbax, which save checkpoints.
     Savers,
 }
 
@@ -31,14 +31,15 @@ impl Environment {
         match suite {
             "test_aistore.py" | "test_aistore_remote.py" => &[Self::Newer, Self::Older],
             "test_etl.py" | "test_etl_guide.py" | "test_etl_long.py" => &[Self::Older],
-            "test_training_guide.py" | "test_range_readers.py" | "test_programs_beside_writers.py" => {
-                &[Self::Training]
-            }
+            "test_training_guide.py"
+            | "test_checkpoint_guide.py"
+            | "test_range_readers.py"
+            | "test_programs_beside_writers.py" => &[Self::Training],
             "test_hub.py" | "test_hub_programs.py" | "test_serving_guide.py" | "test_mount_programs.py" => {
                 &[Self::Hub]
             }
             "test_cloud_emulators.py" => &[Self::Emulators],
-            "test_mount_savers.py" => &[Self::Savers],
+            "test_mount_savers.py" | "test_write_back_savers.py" => &[Self::Savers],
             _ => &[Self::Newer],
         }
     }

@@ -1,0 +1,89 @@
+"""Four processes save a distributed checkpoint of PyTorch, with write-back and into a protected bucket. It runs only by name:
+
+    pytest perf/figures/checkpoint_figures.py -s
+
+It needs the environment of the training guide. perf/README.md has the results.
+"""
+
+import multiprocessing
+import os
+import time
+
+import pytest
+from harness import data
+from harness.cluster import Cluster
+from harness.figures import say
+from harness.node import weir
+from harness.origin import Origin
+from harness.ports import free_port
+
+RANKS, BYTES, RATE, ROUNDS = 4, (64 if data.SHORT else 2048) * data.MIB, 20_000_000, 3
+
+
+def rank(number, port, url, orders, results):
+    """Carries out each order, and reports the seconds until all ranks have ended it."""
+    import torch
+    import torch.distributed.checkpoint as checkpoints
+    from s3torchconnector import S3ClientConfig
+    from s3torchconnector.dcp import S3StorageReader, S3StorageWriter
+
+    os.environ.update(AWS_ENDPOINT_URL=url, AWS_EC2_METADATA_DISABLED="true", GLOO_SOCKET_IFNAME="lo")
+    torch.distributed.init_process_group("gloo", f"tcp://127.0.0.1:{port}", rank=number, world_size=RANKS)
+    state = {f"{number}.{layer}": torch.rand(BYTES // RANKS // 8 // 4) for layer in range(8)}
+    for what, path in iter(orders.get, None):
+        place = {"region": "us-east-1", "path": path, "s3client_config": S3ClientConfig(force_path_style=True, unsigned=True)}
+        loaded = {name: torch.empty_like(tensor) for name, tensor in state.items() if what == "load"}
+        torch.distributed.barrier()
+        began = time.monotonic()
+        if what == "save":
+            checkpoints.save(state, storage_writer=S3StorageWriter(**place))
+        else:
+            checkpoints.load(loaded, storage_reader=S3StorageReader(**place))
+        torch.distributed.barrier()
+        results.put((time.monotonic() - began, all(torch.equal(tensor, state[name]) for name, tensor in loaded.items())))
+
+
+@pytest.mark.timeout(1800)
+def test_a_save_waits_only_for_the_disks(tmp_path):
+    origin = Origin(total=RATE, far_ms=50, keep=0)
+    origin.make("far")
+    cluster = Cluster(tmp_path, hosts=3, mountpaths=1, shards=1, buffers=256, origins=[origin.url])
+    spawn, port = multiprocessing.get_context("spawn"), free_port()
+    orders, results, seconds = [spawn.Queue() for _ in range(RANKS)], spawn.Queue(), {"near": [], "far": []}
+    ranks = [spawn.Process(target=rank, args=(number, port, cluster.url, orders[number], results), daemon=True) for number in range(RANKS)]
+
+    def order(*what):
+        for each in orders:
+            each.put(what)
+        times, are_equal = zip(*(results.get(timeout=600) for _ in ranks), strict=True)
+        assert all(are_equal)
+        return max(times)
+
+    try:
+        cluster.start()
+        for process in ranks:
+            process.start()
+        weir(cluster.url, "cluster", "wait")
+        weir(cluster.url, "create", "ais://near", "-p", "ec.enabled=true", "-p", "ec.parity_slices=1", "-p", "ec.objsize_limit=-1")
+        weir(cluster.url, "cache", "set", "s3://far", "--write-back")
+        order("save", "s3://near/warm")
+        for step in range(ROUNDS):
+            weir(cluster.url, "flush", "s3://far", "--discard", "--force")
+            weir(cluster.url, "rm", "-r", "--force", "ais://near")
+            for bucket in seconds:
+                seconds[bucket].append(order("save", f"s3://{bucket}/{step}"))
+        saved = time.monotonic()
+        load = order("load", f"s3://far/{ROUNDS - 1}")
+        assert not origin.counts()["get_total"]
+        weir(cluster.url, "flush", "s3://far")
+        upload = time.monotonic() - saved
+    finally:
+        for process in ranks:
+            process.kill()
+        cluster.stop()
+        origin.stop()
+    say("seconds for a protected bucket", seconds["near"])
+    say("with write-back", seconds["far"])
+    say("ratio", (far / near for near, far in zip(*seconds.values(), strict=True)))
+    say("seconds to load at once", load)
+    say("share of the origin's rate, from the end of the save on", BYTES / upload / RATE)
