@@ -73,7 +73,7 @@ impl Core {
         what: PendingQuestion,
         needs_lease: bool,
     ) -> Result<Vec<(bool, T)>, Error> {
-        // Without a lease, the view may lack a target that owns names by now.
+        // Without a lease, the view may lack a target that has joined and owns names.
         if needs_lease && !self.raft.lease().holds(runtime::now()) {
             return Err(Error::unavailable("this node has lost contact with the cluster"));
         }
