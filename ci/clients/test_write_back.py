@@ -8,6 +8,7 @@ import tarfile
 
 import pytest
 from harness import data, repeats
+from harness.files import found
 from harness.gate import QUICK_ORIGIN, Gate
 from harness.losses import until
 from harness.minio import direct, minio
@@ -64,11 +65,14 @@ class Rule:
 
     def upload(self, name, sizes, **more):
         upload = {**self.at(name), "UploadId": self.s3.create_multipart_upload(**self.at(name), **more)["UploadId"]}
-        parts = [{"PartNumber": 2 * n + 1, "ETag": self.s3.upload_part(**upload, PartNumber=2 * n + 1, Body=data.content(f"{n}", size))["ETag"]}
-                 for n, size in enumerate(sizes)]
+        bodies = {2 * n + 1: data.content(f"{n}", size) for n, size in enumerate(sizes)}
+        parts = [{"PartNumber": n, "ETag": self.s3.upload_part(**upload, PartNumber=n, Body=body)["ETag"]} for n, body in bodies.items()]
         # The second call is that of a client which has missed the answer.
         [etag] = {self.s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts})["ETag"] for _ in range(2)}
-        return etag, b"".join(data.content(f"{n}", size) for n, size in enumerate(sizes))
+        return etag, b"".join(bodies.values())
+
+    def problems(self):
+        return json.loads(self.site.must("GET", "/metrics/live", None, [("Accept", "application/json")]).body)["problems"]
 
     def gauge(self, name):
         return self.site.metric(name, having=f'"s3://{self.bucket}"')
@@ -79,16 +83,19 @@ def test_an_object_is_read_at_once_and_keeps_its_etag_at_the_origin(world):
     sizes = {"empty": 0, "small": 955, "medium": 3 * data.MIB + 1, "cut": 65 * data.MIB + 7} | dict.fromkeys(NAMES, 10)
     with rule.gate.closed():
         made = {name: (rule.put(name, body := data.content(name, size)), body) for name, size in sizes.items()}
-        made |= {name: rule.upload(name, parts) for name, parts in {"one part": [955], "no byte": [0], "parts": [5 * data.MIB + 1, 6 * data.MIB, 3]}.items()}
+        uploads = {"one part": [955], "no byte": [0], "parts": [5 * data.MIB + 1, 6 * data.MIB, 3]}
+        made |= {name: rule.upload(name, parts) for name, parts in uploads.items()}
         assert rule.objects(rule.direct) == {}
         assert rule.objects(rule.site.s3(node=1)) == {name: body for name, (_, body) in made.items()}
         assert rule.read("cut", Range="bytes=-5") == made["cut"][1][-5:]
         assert rule.read("cut", PartNumber=9) == made["cut"][1][64 * data.MIB:]
         assert rule.read("parts", PartNumber=3) == made["parts"][1][-3:]
-        assert (rule.gauge("weir_pending_changes"), rule.gauge("weir_pending_bytes")) == (len(made), sum(len(body) for _, body in made.values()))
+        assert rule.gauge("weir_pending_changes") == len(made)
+        assert rule.gauge("weir_pending_bytes") == sum(len(body) for _, body in made.values())
     rule.flush()
     assert {name: (rule.direct.head_object(**rule.at(name))["ETag"], body) for name, body in rule.objects(rule.direct).items()} == made
-    until("the entries are gone", lambda: not [file for node in rule.site.nodes for file in node.mountpaths[0].glob(f"@ais/#weir-pending*/{rule.bucket}/%ob/*")])
+    disks = [node.mountpaths[0] for node in rule.site.nodes]
+    until("the entries are gone", lambda: not list(found(disks, f"@ais/#weir-pending*/{rule.bucket}/%ob/*")))
     rule.gate.calls.clear()
     assert {name: (rule.s3.head_object(**rule.at(name))["ETag"], rule.read(name)) for name in made} == made
     assert rule.gate.calls["GET"] == 0
@@ -114,6 +121,10 @@ def test_the_origin_gets_a_checkpoint_in_the_order_of_its_writer(world):
     assert rule.read("beside", rule.direct) == b"x"
 
 
+def undated(answer):
+    return answer | {"last-modified": bool(answer.get("last-modified"))}
+
+
 @pytest.mark.parametrize("seed", range(2 if data.SHORT else 20))
 def test_all_answers_equal_those_of_an_origin_that_has_the_changes(world, seed):
     rule, calls, model = Rule(world, *(["--immutable"] if seed % 2 else [])), Calls(seed), f"model{seed}"
@@ -127,15 +138,15 @@ def test_all_answers_equal_those_of_an_origin_that_has_the_changes(world, seed):
         expected, got = send(rule.direct, model, call, arguments), send(calls.random.choice(nodes), rule.bucket, call, arguments)
         is_refused_first = expected["status"] == 416 and got["status"] in (304, 412) and arguments.keys() & {"IfMatch", "IfNoneMatch"}
         if not is_refused_first and (expected.get("content-range"), got["status"]) != ("bytes 0--1/0", 416):
-            assert got | {"last-modified": bool(got.get("last-modified"))} == expected | {"last-modified": bool(expected.get("last-modified"))}
+            assert undated(got) == undated(expected)
         calls.etags += [expected["ETag"]] if expected.get("ETag") else []
         behind += turn % 25 == 24 and rule.pending()["changes"] > 0
     rule.gate.is_open.set()
     rule.flush()
     names = [row["Key"] for row in rule.direct.list_objects_v2(Bucket=model).get("Contents", [])]
-    for call, arguments in [("list_objects_v2", {}), *((call, {"Key": name}) for name in names for call in ("get_object", "get_object_tagging"))]:
-        there, here = (send(rule.direct, bucket, call, arguments) | {"last-modified": None} for bucket in (model, rule.bucket))
-        assert here == there
+    reads = [(call, {"Key": name}) for name in names for call in ("get_object", "get_object_tagging")]
+    for call in [("list_objects_v2", {}), *reads]:
+        assert undated(send(rule.direct, rule.bucket, *call)) == undated(send(rule.direct, model, *call))
     assert behind, "no change was ever pending"
 
 
@@ -146,9 +157,9 @@ def test_every_page_of_a_listing_is_that_of_an_origin_with_the_changes(world, se
     names = [f"{top}{middle}{leaf}" for top in ("a/", "a-", "b/", "gone/") for middle in ("", "x/", "y/z/") for leaf in "123"]
 
     def pages(client, bucket, **query):
-        found = client.get_paginator("list_objects_v2").paginate(Bucket=bucket, **query)
-        rows = [row.get("Prefix") or (row["Key"], row["Size"], row["ETag"]) for page in found for row in page.get("Contents", []) + page.get("CommonPrefixes", [])]
-        return sorted(rows, key=str)
+        listed = client.get_paginator("list_objects_v2").paginate(Bucket=bucket, **query)
+        rows = [row for page in listed for row in page.get("Contents", []) + page.get("CommonPrefixes", [])]
+        return sorted((row.get("Prefix") or (row["Key"], row["Size"], row["ETag"]) for row in rows), key=str)
 
     for name, bucket in itertools.product(chance.sample(names, 24), (model, rule.bucket)):
         rule.direct.put_object(Bucket=bucket, Key=name, Body=b"old")
@@ -243,7 +254,7 @@ def test_a_mount_writes_back(world):
             rule.gate.is_open.set()
             rule.flush()
             assert file.read() == large[100:]
-    assert {name: body for name, body in rule.objects(rule.direct).items() if name != "step/"} == {"step/large": large, "step/.metadata": b"second"}
+    assert {"step/": b""} | rule.objects(rule.direct) == {"step/": b"", "step/large": large, "step/.metadata": b"second"}
 
 
 def test_at_a_limit_writers_must_slow_down_and_nothing_is_lost(world):
@@ -251,7 +262,8 @@ def test_at_a_limit_writers_must_slow_down_and_nothing_is_lost(world):
     repeats.expect(repeats.During.CHANGE)
     with rule.gate.closed():
         rule.put("larger than the limit", data.content("", 2 * data.MIB))
-        assert refusal(rule.s3.put_object, **rule.at("more"), Body=b"x") == refusal(rule.s3.create_multipart_upload, **rule.at("more")) == "SlowDown"
+        assert refusal(rule.s3.put_object, **rule.at("more"), Body=b"x") == "SlowDown"
+        assert refusal(rule.s3.create_multipart_upload, **rule.at("more")) == "SlowDown"
         for name in "abc":
             rule.s3.delete_object(**rule.at(name))
         assert refusal(rule.s3.delete_object, **rule.at("d")) == "SlowDown"
@@ -275,8 +287,7 @@ def test_a_refusal_keeps_the_data_and_names_its_remedy(world):
         assert failed.returncode == 1 and all(words in failed.stderr for words in ("bad/1", "AccessDenied", "--discard")), failed
         until("the change ages", lambda: rule.gauge("weir_pending_oldest_seconds") > 0)
         assert rule.gauge("weir_pending_blocked") == 1 and set(rule.objects()) == {"bad/1", "bad/2", "good"}
-        until("the page has the problem", lambda: any("bad/1" in each["problem"] and each["severity"] == "critical"
-                                                      for each in json.loads(rule.site.must("GET", "/metrics/live", None, [("Accept", "application/json")]).body)["problems"]))
+        until("the page has it", lambda: any("bad/1" in each["problem"] and each["severity"] == "critical" for each in rule.problems()))
         assert "--force" in rule.site.run("flush", f"{rule.uri}bad/", "--discard").stderr
         rule.site.weir("flush", f"{rule.uri}bad/", "--discard", "--force")
         assert list(rule.objects()) == ["good"]
@@ -311,7 +322,8 @@ def test_a_writer_may_flush_its_prefix_and_nothing_more(world):
         site.s3("job").put_object(**rule.at("job/1"), Body=b"1")
         failed = site.run("flush", f"{rule.uri}job/", **as_job)
         assert failed.returncode == 1 and "does not take a change" in failed.stderr and "secret" not in failed.stderr, failed
-        for words in (["flush", rule.uri], ["flush", f"{rule.uri}job/", "--discard", "--force"], ["cache", "unset", rule.uri, "--write-back"]):
+        for words in (["flush", rule.uri], ["flush", f"{rule.uri}job/", "--discard", "--force"],
+                      ["cache", "unset", rule.uri, "--write-back"]):
             assert site.run(*words, **as_job).returncode != 0, words
         assert "weir-pending" not in site.weir("ls") + site.weir("cache") + site.weir("summary")
     site.weir("flush", f"{rule.uri}job/", **as_job)

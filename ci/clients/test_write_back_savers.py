@@ -65,8 +65,8 @@ def test_the_origin_alone_always_has_a_checkpoint_that_loads(scratch, tmp_path):
                     time.sleep(chance.random())
                     for node in cluster.nodes:
                         node.kill9()
-                    saved = [torch.load(io.BytesIO(origin.get_object(Bucket="runs", Key=name)["Body"].read())) for name in checkpoints(origin)]
-                    steps.append(max(checkpoint["global_step"] for checkpoint in saved))
+                    saved = [origin.get_object(Bucket="runs", Key=name)["Body"].read() for name in checkpoints(origin)]
+                    steps.append(max(torch.load(io.BytesIO(content))["global_step"] for content in saved))
                     cluster.start()
             trainer.kill()
             weir(cluster.url, "flush", "s3://runs")
