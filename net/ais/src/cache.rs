@@ -223,7 +223,7 @@ mod tests {
         let read = |fields: &str| CacheOrder::read(format!(r#"{{"bucket":"s3://b"{fields}}}"#).as_bytes());
         let order =
             read(r#","prefix":"p/","pin":true,"budget":"1K","max_age":"1m","size":7,"unset":["no_cache"]"#);
-        let CacheOrder { change, size } = order.unwrap();
+        let CacheOrder { change, size, .. } = order.unwrap();
         assert_eq!((change.prefix.as_str(), size), ("p/", Some(7)));
         assert_eq!(
             (change.pin, change.budget, change.no_cache),
