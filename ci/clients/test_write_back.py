@@ -301,6 +301,7 @@ def test_a_rule_needs_an_origin_that_takes_a_write_and_ends_only_after_its_chang
     with rule.gate.failing("denied"):
         assert "AccessDenied" in rule.site.run("cache", "set", f"s3://{rule.bucket}/b/", "--write-back").stderr
     assert "has write-back already" in rule.site.run("cache", "set", f"s3://{rule.bucket}", "--write-back").stderr
+    assert rule.site.run("flush", "s3://mistyped").returncode == 1
     assert "need write-back" in rule.site.run("cache", "set", f"s3://{rule.bucket}/b/", "--max-pending", "1G").stderr
     upload = {**rule.at("a/parts"), "UploadId": rule.s3.create_multipart_upload(**rule.at("a/parts"))["UploadId"]}
     part = {"PartNumber": 1, "ETag": rule.s3.upload_part(**upload, PartNumber=1, Body=b"part")["ETag"]}

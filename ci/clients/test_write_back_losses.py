@@ -2,6 +2,7 @@
 
 import json
 import random
+import signal
 import subprocess
 
 import pytest
@@ -109,6 +110,39 @@ def test_a_target_that_returns_serves_no_copy_from_before_its_absence(saving):
     saving.weir("flush", "s3://runs")
     saving.bring_back([away])
     saving.expect_at_origin()
+
+
+def test_a_suspended_owner_brings_no_deleted_object_back(saving):
+    owner = saving.owner_of(NAMES[0])
+    names = [name for name in map("step/{}".format, range(30)) if saving.owner_of(name) is owner]
+    with saving.gate.failing("broken"):
+        for name in names:
+            saving.must("PUT", f"/s3/runs/{name}", b"deleted")
+        until("the owner repeats its requests", lambda: saving.gate.met["broken"] >= 2)
+        owner.process.send_signal(signal.SIGSTOP)
+        until("the owner is marked away", lambda: "marked away" in saving.gateways[0].log(1 << 20))
+    for name in names:
+        saving.must("DELETE", f"/s3/runs/{name}")
+    saving.weir("flush", "s3://runs")
+    saving.gate.changes.clear()
+    owner.process.send_signal(signal.SIGCONT)
+    saving.weir("cluster", "wait")
+    saving.expect_at_origin()
+    assert "PUT" not in dict(saving.gate.changes)
+
+
+def test_the_last_of_several_targets_takes_no_change(saving):
+    *lost, last = saving.targets
+    name = next(name for name in map(str, range(100)) if saving.owner_of(name) is last)
+    for target in lost:
+        target.kill9()
+    until("both are marked away", lambda: saving.gateways[0].log(1 << 20).count("marked away") >= len(lost))
+    until("the write is refused", lambda: b"needs two targets" in saving.attempt("PUT", f"/s3/runs/{name}", b"x").body)
+    flush = subprocess.run([binary(), "flush", "s3://runs", "--timeout", "1", "--endpoint", saving.url], capture_output=True, text=True)
+    assert flush.returncode == 1 and "the time is over" in flush.stderr, flush
+    saving.bring_back(lost)
+    saving.expect_at_origin()
+    assert saving.ask("GET", f"/s3/runs/{name}").status == 404
 
 
 def test_after_more_losses_than_promised_the_changes_wait_for_an_operator(saving):

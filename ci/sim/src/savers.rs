@@ -192,19 +192,7 @@ impl Cluster {
         });
         self.watch(LOST_AFTER)?;
         self.rest()?;
-        let began = self.world.elapsed();
-        let entry = |cluster: &Self| cluster.processes.iter().find_map(|process| process.disks.all().pop());
-        while let Some(((_, id), record)) = entry(self) {
-            if self.world.elapsed() > began + DRAIN_MAX {
-                return Err(format!("the entry {id} of change {} stays", content::write_of(&record)));
-            }
-            if self.is_distrusted() {
-                self.edit_write_back(WriteBackEdit::Resume)?;
-            }
-            self.watch(Duration::from_millis(500))?;
-        }
-        // A request that is late must not change the result.
-        self.watch(LATE)?;
+        self.wait_for_entries()?;
         if let Some(number) = promises(|promises, _| promises.lacking()) {
             return Err(format!("change {number} is lost"));
         }
@@ -222,6 +210,27 @@ impl Cluster {
         (answered == names.len() as u64)
             .then_some(())
             .ok_or_else(|| "a name cannot be read at the end".into())
+    }
+
+    /// Waits until no entry has existed for a while. A late request must not change the result, and a change that has
+    /// waited since the faults may still become an entry.
+    fn wait_for_entries(&mut self) -> Result<(), Wrong> {
+        let (began, mut last_seen) = (self.world.elapsed(), self.world.elapsed());
+        loop {
+            let now = self.world.elapsed();
+            match self.processes.iter().find_map(|process| process.disks.all().pop()) {
+                Some(((_, id), record)) if now > began + DRAIN_MAX => {
+                    return Err(format!("the entry {id} of change {} stays", content::write_of(&record)));
+                }
+                Some(_) => last_seen = now,
+                None if now > last_seen + LATE => return Ok(()),
+                None => {}
+            }
+            if self.is_distrusted() {
+                self.edit_write_back(WriteBackEdit::Resume)?;
+            }
+            self.watch(Duration::from_millis(500))?;
+        }
     }
 
     fn go_on(&self, saver: &mut Saver) {
@@ -370,6 +379,11 @@ async fn list(core: Arc<Core>) {
         let (begun, began) = (origin::with(|_, now| now), runtime::now());
         let Ok((page, _)) = core.client_page(&bucket(), &query, false).await else { return };
         if core.raft.lease().stale_since(began, runtime::now()).is_some() {
+            return;
+        }
+        // During an outage, a stored listing is served although it may lack the writes of a lost target.
+        let is_stored = core.view().is_ok_and(|view| view.cache.metadata_ttl(&bucket()).is_some());
+        if is_stored && origin::with(|origin, _| origin.was_down(begun)) {
             return;
         }
         let until = page.last().filter(|_| page.more);

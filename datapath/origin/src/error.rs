@@ -211,7 +211,7 @@ impl OriginError {
     pub(crate) fn may_be_carried_out(&self) -> bool {
         let is_open = !self.is_clear_refusal();
         if is_open {
-            crate::lost::note();
+            crate::watch::note_unanswered();
         }
         is_open
     }

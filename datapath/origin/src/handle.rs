@@ -4,7 +4,7 @@
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::thread::JoinHandle;
 
@@ -63,7 +63,7 @@ impl Origins {
             gates: Gates::default(),
             notes: Notes::default(),
         };
-        Ok(Self { handle: OriginsHandle { shared: Arc::new(shared), lost: None }, threads })
+        Ok(Self { handle: OriginsHandle { shared: Arc::new(shared), watch: None }, threads })
     }
 
     /// The handle for callers.
@@ -88,8 +88,7 @@ impl Drop for Origins {
 #[derive(Clone, Debug)]
 pub struct OriginsHandle {
     shared: Arc<Shared>,
-    /// See [`Self::noting_lost_answers`].
-    lost: Option<Arc<AtomicBool>>,
+    watch: Option<crate::Watch>,
 }
 
 #[derive(Debug)]
@@ -120,10 +119,10 @@ impl<T> Future for Call<T> {
 impl<T> Unpin for Call<T> {}
 
 impl OriginsHandle {
-    /// A handle whose calls set `flag` when a change may take effect without an answer, even if they succeed afterwards.
+    /// A handle whose calls are under a watch. One that must not go on ends with [`OriginError::Stopped`].
     #[must_use]
-    pub fn noting_lost_answers(&self, flag: &Arc<AtomicBool>) -> Self {
-        Self { shared: self.shared.clone(), lost: Some(flag.clone()) }
+    pub fn watched(&self, watch: crate::Watch) -> Self {
+        Self { shared: self.shared.clone(), watch: Some(watch) }
     }
 
     /// Whether any origin of this kind is configured. Attached clusters need no configuration.
@@ -372,7 +371,11 @@ impl OriginsHandle {
             drop(sender.send(answer));
         };
         // Without the box, tokio's task is compiled again for each kind of call.
-        runtime.spawn(crate::lost::FLAG.scope(self.lost.clone(), task.boxed()));
+        let task = task.boxed();
+        runtime.spawn(match self.watch.clone() {
+            Some(watch) => watch.over(task).boxed(),
+            None => task,
+        });
         Call(Ok(receiver))
     }
 }

@@ -25,12 +25,12 @@ mod hashing;
 mod hdfs;
 mod hub;
 mod left;
-mod lost;
 mod model;
 mod rest;
 mod s3;
 mod stream;
 mod threads;
+mod watch;
 mod web;
 mod write;
 mod write_calls;
@@ -49,6 +49,7 @@ pub use s3::QueuedEvent;
 pub use stream::{Chunks, OriginStream};
 pub use threads::bind_thread;
 
+pub use watch::Watch;
 pub use write::{
     BodyDigest, BodySink, BodyTries, ChangeConditions, ObjectHeaders, PutCall, UploadChecksum, Written,
 };

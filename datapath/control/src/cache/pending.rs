@@ -78,7 +78,7 @@ fn in_words(bucket: &Bucket, rule: &WriteBack, stuck: &Stuck, grant: Option<&Gra
         )
     } else if stuck.is_lasting {
         format!(
-            "Mend the cause at the origin, and run `weir flush {all}`. With --discard it drops the pending changes instead"
+            "Mend the cause, and run `weir flush {all}`. Or give the change up: `weir flush URI --discard` drops those of all names that begin with that object's URI"
         )
     } else {
         "Weir tries again. Check the origin, and the way to it from the nodes: weir logs --errors".into()

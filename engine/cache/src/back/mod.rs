@@ -112,6 +112,12 @@ pub fn may_send(view: &ClusterView, lease: &Lease, now: Instant, bucket: &Bucket
     lease.holds(now) && view.is_own(bucket, name.as_str())
 }
 
+/// Whether only one target would get a new entry, although the cluster has more.
+pub fn lacks_second_target(view: &ClusterView) -> bool {
+    let targets = || view.smap.active_targets();
+    targets().nth(1).is_some() && targets().filter(|target| target.is_here()).nth(1).is_none()
+}
+
 /// Whether another target may read a name at its origin while the owner is away. It would miss the pending changes.
 pub fn may_stand_in(view: &ClusterView, bucket: &Bucket, name: &str) -> bool {
     view.write_back.of(bucket, name).is_none() || injected(Bug::StandInMissesPending)

@@ -104,6 +104,7 @@ impl Queue {
         judge: impl AsyncFnOnce(Option<Arc<Entry>>) -> Result<(), E>,
         commit: impl AsyncFnOnce(String) -> Result<Arc<Record>, E>,
     ) -> Result<Arc<Record>, E> {
+        expect_second_target(&views())?;
         let floor = if injected(Bug::StampWithoutRound) { 0 } else { self.round().await?.greatest };
         let _turn = self.turns.lock(new.id.digest).await;
         judge(self.newest(views, new.name).await?).await?;
@@ -120,11 +121,14 @@ impl Queue {
         let entry =
             Entry::of_record(new.id, &record).ok_or_else(|| Error::internal("an entry has lost its note"))?;
         changing.outcome = Some(Some(entry));
+        // The other target may have been marked away just before the commit.
+        expect_second_target(&views())?;
         Ok(record)
     }
 
     /// Refuses a body of this size before it is received, if the rule has no room for it.
     pub async fn admit(&self, views: &impl Views, name: &ObjectName, bytes: u64) -> Result<(), Error> {
+        expect_second_target(&views())?;
         let has_room = || self.of_own(views, name, |table, rule| self.expect_room(table, rule, bytes));
         if has_room().await?.is_err() {
             // The other owners may have made room since the last round.
@@ -229,6 +233,12 @@ impl Queue {
             self.bucket, self.prefix
         ))
     }
+}
+
+fn expect_second_target(view: &ClusterView) -> Result<(), Error> {
+    let why =
+        "write-back needs two targets, and only one is present: start another, or remove those that are lost";
+    if super::lacks_second_target(view) { Err(Error::unavailable(why)) } else { Ok(()) }
 }
 
 /// The calls of the tasks that serve a queue.

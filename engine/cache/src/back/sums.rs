@@ -110,7 +110,7 @@ pub(super) fn expect_room(
     bytes: u64,
 ) -> Result<(), Error> {
     let why = if rule.is_ending {
-        "takes no changes until its write-back has ended".to_owned()
+        "takes no changes until its write-back has ended, for which all targets must be present".to_owned()
     } else if stored.changes >= rule.changes_max {
         format!("has {stored} pending, and allows {} changes (max-pending-changes)", rule.changes_max)
     } else if bytes > 0 && stored.bytes > 0 && stored.bytes.saturating_add(bytes) > rule.bytes_max {

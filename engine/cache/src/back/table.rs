@@ -269,7 +269,8 @@ impl Table {
         let first = self.waiting.first().filter(|entry| counts(entry));
         let distrusted = first.filter(|entry| entry.id.map_version < rule.trusted_from).map(|entry| Stuck {
             name: entry.name.clone(),
-            why: "more targets were lost than have each pending change, so this one may be outdated".into(),
+            why: "the cluster was restored, or has lost too many targets, so this change may be outdated"
+                .into(),
             is_lasting: true,
             is_distrusted: true,
         });

@@ -1,5 +1,6 @@
 //! `weir flush`: waits until an origin has the changes that write-back has acknowledged.
 
+use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -10,7 +11,7 @@ use ureq::http::Method;
 
 use super::Context;
 use super::user::text;
-use crate::client::Payload;
+use crate::client::{Client, Payload};
 use crate::complete;
 use crate::error::ToolError;
 use crate::output::{printable, size};
@@ -20,6 +21,8 @@ use crate::uri::Uri;
 const PATH: &str = "/v1/cache/pending";
 /// Pause between two questions.
 const LOOK: Duration = Duration::from_millis(100);
+/// The time that an answer gets even after the deadline.
+const ANSWER_MIN: Duration = Duration::from_secs(3);
 /// How long the cluster may fail to answer, as it does while a target is lost or a node restarts.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
@@ -35,7 +38,7 @@ pub(crate) struct FlushArgs {
     /// Also send the changes that wait for an operator after a loss of targets or a restore
     #[arg(long, conflicts_with = "discard")]
     resume: bool,
-    /// Drop the pending changes of the names with this prefix. The origin never gets them, and they are lost
+    /// Drop the pending changes of the names with this prefix. They are lost, except those that the origin is just receiving
     #[arg(long)]
     discard: bool,
     /// With --discard: do not ask
@@ -46,9 +49,11 @@ pub(crate) struct FlushArgs {
 pub(crate) fn run(context: &Context, args: &FlushArgs) -> Result<(), ToolError> {
     let (bucket, prefix) = (args.uri.bucket.to_string(), &args.uri.name);
     let (place, began) = (printable(&format!("{bucket}/{prefix}")), Instant::now());
+    let deadline = args.timeout.and_then(|seconds| began.checked_add(Duration::from_secs(seconds)));
     let act = |action: &str| {
         let order = json!({ "bucket": bucket, "prefix": prefix, "action": action });
-        let answer = context.client.json(Method::POST, PATH, Payload::Json(&order))?;
+        let answer =
+            ask(context, deadline, move |client| client.json(Method::POST, PATH, Payload::Json(&order)))?;
         Ok::<_, ToolError>(answer["write_back"].as_array().cloned().unwrap_or_default())
     };
     if args.discard {
@@ -73,7 +78,6 @@ pub(crate) fn run(context: &Context, args: &FlushArgs) -> Result<(), ToolError> 
     let sum = |name| rules.iter().map(|rule| figure(rule, name)).sum::<u64>();
     let (changes, bytes) = (sum("changes"), sum("bytes"));
     let progress = Progress::start(&place, bytes, !context.output.json);
-    let deadline = args.timeout.and_then(|seconds| began.checked_add(Duration::from_secs(seconds)));
     let waited =
         rules.iter().try_for_each(|rule| wait(context, (&bucket, prefix), rule, &progress, deadline));
     progress.end();
@@ -94,6 +98,25 @@ pub(crate) fn run(context: &Context, args: &FlushArgs) -> Result<(), ToolError> 
             ),
         }
     })
+}
+
+/// Makes a call, and stops waiting for it at the deadline.
+fn ask(
+    context: &Context,
+    deadline: Option<Instant>,
+    call: impl FnOnce(&Client) -> Result<Value, ToolError> + Send + 'static,
+) -> Result<Value, ToolError> {
+    let Some(deadline) = deadline else { return call(&context.client) };
+    let ((tell, told), client) = (mpsc::channel(), context.client.clone());
+    #[expect(clippy::disallowed_methods, reason = "a command has no plan of CPUs")]
+    std::thread::spawn(move || drop(tell.send(call(&client))));
+    let silent = || {
+        ToolError::Pending(
+            "the time is over, and the cluster does not say what is pending: see `weir show cluster`".into(),
+        )
+    };
+    told.recv_timeout(deadline.saturating_duration_since(Instant::now()).max(ANSWER_MIN))
+        .map_err(|_| silent())?
 }
 
 fn figure(rule: &Value, name: &str) -> u64 {
@@ -134,7 +157,8 @@ fn wait(
             context.output.note(&format!("{problem}. Weir tries again"));
         }
         std::thread::sleep(LOOK);
-        match context.client.json(Method::GET, &target, Payload::None) {
+        let target = target.clone();
+        match ask(context, deadline, move |client| client.json(Method::GET, &target, Payload::None)) {
             Ok(answer) => (rule, answered) = (answer["write_back"][0].clone(), Instant::now()),
             Err(error) if error.may_pass() && answered.elapsed() < SILENCE_MAX => {}
             Err(error) => return Err(error),

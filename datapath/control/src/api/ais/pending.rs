@@ -50,5 +50,6 @@ fn rules<'v>(
 ) -> Result<Vec<&'v WriteBack>, AisError> {
     below(asked, Access::PUT, bucket, prefix)
         .or_else(|_| below(asked, Access::LIST_OBJECTS, bucket, prefix))?;
+    view.bucket(bucket).map_err(error::of)?;
     Ok(view.write_back.rules(bucket).iter().filter(|rule| rule.overlaps(prefix)).collect())
 }

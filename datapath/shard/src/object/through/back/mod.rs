@@ -7,7 +7,8 @@ mod tasks;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use weir_cache::back::{New, Queue};
+use weir_cache::back::{New, Queue, lacks_second_target};
+use weir_cluster::{ClusterView, Node};
 use weir_conn::Conn;
 use weir_disks::{RingDisk, RingFile};
 use weir_origin::{ChangeConditions, ObjectHeaders};
@@ -46,10 +47,19 @@ impl<'s> Back<'s> {
 
     /// Refuses a body for which the rule or the disk has no room. Returns the place of the entry.
     pub(super) async fn admit(&self, bytes: Option<u64>) -> Result<Place, Failure> {
+        self.wait_for_second_target().await;
         self.queue.admit(&|| self.shard.view(), &self.place.name, bytes.unwrap_or(1)).await?;
         let entry = pending::entry_place(self.shard, &self.queue, self.id)?;
         put::room_on_disk(&entry, bytes).await?;
         Ok(entry)
+    }
+
+    /// In a cluster of two targets, a change waits for the planned restart of the other one.
+    async fn wait_for_second_target(&self) {
+        let is_restarting = |view: &ClusterView| {
+            lacks_second_target(view) && view.smap.targets.values().any(Node::is_restarting)
+        };
+        self.shard.wait_for_restart(is_restarting).await;
     }
 
     /// Step 1, as for a protected bucket.
@@ -104,6 +114,7 @@ impl<'s> Back<'s> {
         has_parts: Option<bool>,
         conditions: &ChangeConditions,
     ) -> Result<Arc<Record>, Failure> {
+        self.wait_for_second_target().await;
         let Self { shard, place, queue, id, transfers } = self;
         prepared.durability = Durability::Durable;
         let new = New { id, name: &place.name, bytes: prepared.size, has_parts };

@@ -2,14 +2,15 @@
 
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::future::{Either, select};
 use futures_util::{StreamExt, stream};
 use weir_auth::Grant;
 use weir_cache::back::may_send;
-use weir_origin::{ChangeConditions, ObjectHeaders, Written};
+use weir_origin::{ChangeConditions, ObjectHeaders, Watch, Written};
 use weir_store::{Attrs, Record};
 use weir_types::{Access, Bucket, Error, ObjectName, reserved};
 use weir_work::{EntryCall, Staged};
@@ -47,11 +48,15 @@ pub fn send(call: EntryCall, staged: Option<Staged>) -> Task<()> {
         let whole = open(shard, call, place).await?;
         let mut changing = Changing::begin(shard, place)?;
         changing.prepare_to_send().await?;
-        if !may_send(&shard.view(), &shard.shared.lease, shard.handle.now(), &call.bucket, &call.name) {
+        let (lease, began) = (shard.shared.lease.clone(), shard.handle.now());
+        if !may_send(&shard.view(), &lease, began, &call.bucket, &call.name) {
             let lost = Error::unavailable("this target has lost contact with the cluster, or the name");
             return changing.answered(Err(lost.into())).await;
         }
-        let origins = cold::origins(shard, place)?.noting_lost_answers(&call.progress.is_unanswered);
+        // After a gap in the lease, another owner may have sent this change and later ones.
+        let may_go_on = Arc::new(move || lease.stale_since(began, Instant::now()).is_none());
+        let watch = Watch { is_unanswered: call.progress.is_unanswered.clone(), may_go_on };
+        let origins = cold::origins(shard, place)?.watched(watch);
         let (remote, record) = (cold::remote_bucket(place), whole.record());
         if call.is_deletion {
             let deleted = origins.delete(&remote, &place.name, ChangeConditions::default()).await.map(drop);
