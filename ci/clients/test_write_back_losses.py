@@ -4,6 +4,7 @@ import json
 import random
 import signal
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from harness import data, repeats
@@ -114,11 +115,11 @@ def test_a_target_that_returns_serves_no_copy_from_before_its_absence(saving):
 
 def test_a_suspended_owner_brings_no_deleted_object_back(saving):
     owner = saving.owner_of(NAMES[0])
-    names = [name for name in map("step/{}".format, range(30)) if saving.owner_of(name) is owner]
-    with saving.gate.failing("broken"):
-        for name in names:
-            saving.must("PUT", f"/s3/runs/{name}", b"deleted")
-        until("the owner repeats its requests", lambda: saving.gate.met["broken"] >= 2)
+    names = [name for name in map("step/{}".format, range(24)) if saving.owner_of(name) is owner]
+    with saving.gate.failing("broken"), ThreadPoolExecutor(len(names)) as pool:
+        # Changes that overlap are sent together.
+        list(pool.map(lambda name: saving.must("PUT", f"/s3/runs/{name}", b"deleted"), names))
+        until("the owner repeats its requests", lambda: saving.gate.met["broken"] >= 3 * len(names))
         owner.process.send_signal(signal.SIGSTOP)
         until("the owner is marked away", lambda: "marked away" in saving.gateways[0].log(1 << 20))
     for name in names:

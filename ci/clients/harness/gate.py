@@ -1,5 +1,6 @@
 """Stands between the nodes and a real S3 server. It notes the order of changes, and can hold them or make them fail."""
 
+import calendar
 import collections
 import contextlib
 import http.client
@@ -12,6 +13,8 @@ import urllib.parse
 
 # Seconds after which a request with the fault "late" takes effect. Nodes of tests wait longer than that.
 LATE_SECONDS = 1.5
+# A request that was signed this many seconds ago is dropped. A silent target is marked away only later.
+OLD_SECONDS = 4
 QUICK_ORIGIN = {"WEIR_TEST_LATE_MILLIS": "3000"}
 REFUSALS = {"denied": (403, "AccessDenied"), "broken": (500, "InternalError"), "throttled": (503, "SlowDown")}
 FAULTS = [*REFUSALS, "cut", "lost", "late"]
@@ -70,6 +73,9 @@ class Passage(http.server.BaseHTTPRequestHandler):
         is_write, is_upload = self.command not in ("GET", "HEAD"), "upload" in query
         is_change = is_write and (not is_upload or self.command == "POST" and "uploadId" in query)
         fault, length = gate.random.choice(gate.faults) if is_write else None, int(self.headers.get("content-length", 0))
+        # Write-back needs an origin that carries a request out soon or never.
+        if is_change and time.time() > calendar.timegm(time.strptime(self.headers["x-amz-date"], "%Y%m%dT%H%M%SZ")) + OLD_SECONDS:
+            fault = "cut"
         gate.met[fault] += 1
         gate.calls[self.command] += 1
         body = self.rfile.read(length // 2 if fault == "cut" else length)
