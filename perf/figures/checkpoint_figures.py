@@ -66,14 +66,14 @@ def test_a_save_waits_only_for_the_disks(tmp_path):
         weir(cluster.url, "cluster", "wait")
         weir(cluster.url, "create", "ais://near", "-p", "ec.enabled=true", "-p", "ec.parity_slices=1", "-p", "ec.objsize_limit=-1")
         weir(cluster.url, "cache", "set", "s3://far", "--write-back")
-        order("save", "s3://near/warm")
-        for step in range(ROUNDS):
+        order("save", "s3://near/0")
+        for step in range(1, ROUNDS + 1):
             weir(cluster.url, "flush", "s3://far", "--discard", "--force")
-            weir(cluster.url, "rm", "-r", "--force", "ais://near")
+            weir(cluster.url, "rm", "-r", f"ais://near/{step - 1}/")
             for bucket in seconds:
                 seconds[bucket].append(order("save", f"s3://{bucket}/{step}"))
         saved = time.monotonic()
-        load = order("load", f"s3://far/{ROUNDS - 1}")
+        load = order("load", f"s3://far/{ROUNDS}")
         assert not origin.counts()["get_total"]
         weir(cluster.url, "flush", "s3://far")
         upload = time.monotonic() - saved
