@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use weir_agreement::runtime;
 use weir_cache::Name;
 use weir_cache::back::{New, Queue};
-use weir_store::{Change, Outcome, Put, RemoteIdentity, StoreError, Terms};
+use weir_store::{Outcome, RemoteIdentity, StoreError};
 use weir_types::{Bucket, EntryId, Error, ObjectName, reserved};
 use weir_work::{Entries, EntryCall, RemoteOrigin, Staged, unsupported};
 
@@ -15,7 +15,7 @@ use crate::backend::Node;
 use crate::content;
 use crate::origin::{self, State};
 use crate::shard::{BODY_MAX, Found, Place, found};
-use crate::store::Key;
+use crate::store::{Key, put};
 use crate::target::ThisTarget;
 use crate::world::{World, by_chance};
 
@@ -71,23 +71,8 @@ impl Place<'_> {
             attrs.remote = state
                 .map(|write| RemoteIdentity { etag: Some(write.to_string()), ..RemoteIdentity::default() });
             let key = key_of(&queue, id);
-            let ((bucket, name), terms) = (key.clone(), Terms::default());
-            let put = Change::Put(Box::new(Put {
-                bucket,
-                name,
-                prepared,
-                terms,
-                attrs,
-                flight: None,
-                upload: None,
-            }));
-            match self
-                .shard
-                .own_place(&key)
-                .map_err(Failed)?
-                .change(ThisTarget::of(self.shard), put, None)
-                .await
-            {
+            let place = self.shard.own_place(&key).map_err(Failed)?;
+            match place.change(ThisTarget::of(self.shard), put(key.clone(), prepared, attrs), None).await {
                 Ok(Outcome::Committed(new)) => Ok(new.record),
                 Ok(_) => unreachable!("the outcome of another change"),
                 Err(error) => Err(Failed(error)),

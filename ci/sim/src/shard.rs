@@ -15,7 +15,7 @@ use weir_replicas::moves::{self, Around, Passed};
 use weir_replicas::spread::Heat;
 use weir_replicas::{Arrival, Named, ReplicaState, Target as _};
 use weir_store::sim::SimDisk;
-use weir_store::{Change, CommitId, CustomChange, Durability, Object, Outcome, Put, StoreError, Terms};
+use weir_store::{Change, CommitId, CustomChange, Durability, Object, Outcome, StoreError, Terms};
 
 use crate::content;
 use crate::history::History;
@@ -235,16 +235,7 @@ impl Place<'_> {
                 let mut prepared =
                     content::prepare(&self.shard.store.volume, content::bytes_of(write), in_memory).await?;
                 prepared.sent_early = crate::early::sent(&self.view, self.named(), write);
-                let attrs = content::attrs_of(write);
-                Change::Put(Box::new(Put {
-                    bucket,
-                    name,
-                    prepared,
-                    terms,
-                    attrs,
-                    flight: None,
-                    upload: None,
-                }))
+                crate::store::put((bucket, name), prepared, content::attrs_of(write))
             }
             Op::Tag => {
                 let change = CustomChange::Merge(Default::default());

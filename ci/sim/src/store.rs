@@ -18,8 +18,8 @@ use weir_replicas::Views;
 use weir_replicas::admission::{Refusal, admit, is_clients, judge};
 use weir_store::sim::{Crash, SimDisk};
 use weir_store::{
-    Attach, BootId, Change, CombinedChange, Committer, Mountpath, MountpathOptions, Outcome, Record, Request,
-    StoreError, Volume,
+    Attach, Attrs, BootId, Change, CombinedChange, Committer, Mountpath, MountpathOptions, Outcome, Prepared,
+    Put, Record, Request, StoreError, Terms, Volume,
 };
 use weir_types::{Bucket, ObjectName};
 
@@ -298,6 +298,12 @@ fn poll<T>(mut work: Pin<&mut impl Future<Output = T>>, calls: u64) -> Option<T>
 
 pub(super) fn digest((bucket, name): &Key) -> u64 {
     hrw::object_digest(bucket, name.as_str())
+}
+
+/// The change that gives a name this content, without conditions.
+pub(super) fn put<F>((bucket, name): Key, prepared: Prepared<F>, attrs: Attrs) -> Change<F> {
+    let put = Put { bucket, name, prepared, terms: Terms::default(), attrs, flight: None, upload: None };
+    Change::Put(Box::new(put))
 }
 
 /// The target that owns the name.
