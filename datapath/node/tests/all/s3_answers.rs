@@ -1,6 +1,6 @@
 //! Header fields that every answer of the S3 API must have, and whether the connection stays open after it.
 
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
@@ -59,23 +59,26 @@ fn every_answer_is_named_once() {
     check_ids(&client, "a malformed head");
 }
 
-/// The data received until the connection ends or stays silent for a while, and whether the connection ended.
+/// Sends a request and a probe after its answer. Returns the answer, and whether the connection ended instead of
+/// answering the probe. The answer's body is left out.
 fn conversation(addr: SocketAddr, sent: &[u8]) -> (String, bool) {
-    let mut stream = TcpStream::connect(addr).unwrap();
-    stream.set_read_timeout(Some(Duration::from_millis(500))).unwrap();
+    let mut stream = BufReader::new(TcpStream::connect(addr).unwrap());
+    stream.get_ref().set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     // A server that refuses a long body may stop reading it.
-    let _ = stream.write_all(sent);
-    let (mut got, mut piece) = (Vec::new(), [0u8; 4096]);
-    loop {
-        match stream.read(&mut piece) {
-            Ok(0) => return (String::from_utf8(got).unwrap(), true),
-            Ok(n) => got.extend_from_slice(&piece[..n]),
-            Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {
-                return (String::from_utf8(got).unwrap(), false);
-            }
-            Err(error) => panic!("{error} after {:?}", String::from_utf8_lossy(&got)),
-        }
+    let _ = stream.get_mut().write_all(sent);
+    let mut got = String::new();
+    while !got.ends_with("\r\n\r\n") || got.ends_with("100 Continue\r\n\r\n") {
+        assert_ne!(stream.read_line(&mut got).unwrap(), 0, "the connection ended after {got:?}");
     }
+    let length = got.lines().find_map(|line| line.strip_prefix("Content-Length: ")).unwrap();
+    stream.read_exact(&mut vec![0; length.parse().unwrap()]).unwrap();
+    let _ = stream.get_mut().write_all(b"HEAD /bucket HTTP/1.1\r\nHost: localhost\r\n\r\n");
+    let mut next = String::new();
+    match stream.read_line(&mut next) {
+        Err(error) => assert_eq!(error.kind(), ErrorKind::ConnectionReset, "{error} after {got:?}"),
+        Ok(_) => assert!(["", "HTTP/1.1 200 OK\r\n"].contains(&next.as_str()), "{next:?} after {got:?}"),
+    }
+    (got, next.is_empty())
 }
 
 #[test]
