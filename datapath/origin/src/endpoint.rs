@@ -41,6 +41,7 @@ pub(crate) struct Endpoint {
     pub(crate) refused_checksums: RefusedChecksums,
     /// Whether a weak ETag has turned out to say nothing about an object's encoding.
     pub(crate) has_weak_etags: AtomicBool,
+    pub(crate) minio: crate::s3::Minio,
     /// The region of each bucket that is outside of the endpoint's own region; at most [`BUCKETS_MAX`] entries.
     moved: Mutex<HashMap<BucketName, Arc<str>>>,
 }
@@ -120,6 +121,7 @@ impl Endpoint {
             page: None,
             refused_checksums: RefusedChecksums::default(),
             has_weak_etags: AtomicBool::new(false),
+            minio: crate::s3::Minio::default(),
             moved: Mutex::default(),
         })
     }

@@ -135,7 +135,10 @@ impl Client {
         let mut retries = Retries::of_read(self.core.shared.config.throttled_max);
         loop {
             let came = match self.ask_once(endpoint, about, ask).await {
-                Ok(response) => self.read_document(about, response, root).await,
+                Ok(response) => {
+                    endpoint.minio.note_answer(response.headers());
+                    self.read_document(about, response, root).await
+                }
                 Err(refusal) => Err(refusal),
             };
             match came {

@@ -24,6 +24,7 @@ impl Client {
         let endpoint = self.route(bucket, "").await?;
         let about = About::bucket(&endpoint, bucket);
         let mut continuation = query.continuation.clone();
+        let mut second_start: Option<String> = None;
         loop {
             let limit = query.limit.clamp(1, endpoint.page.unwrap_or(S3_PAGE_MAX)).to_string();
             let mut pairs = vec![("list-type", "2"), ("encoding-type", "url"), ("max-keys", &limit)];
@@ -31,12 +32,22 @@ impl Client {
             pairs.extend(query.delimiter.as_deref().map(|d| ("delimiter", d)));
             match &continuation {
                 Some(token) => pairs.push(("continuation-token", token)),
-                None if !query.start_after.is_empty() => pairs.push(("start-after", &query.start_after)),
-                None => {}
+                None if query.start_after.is_empty() => {}
+                None => pairs.push(("start-after", second_start.as_ref().unwrap_or(&query.start_after))),
             }
             let ask = Ask::of_bucket(&bucket.name, &pairs);
             let document = self.document_with_rows(&endpoint, about, &ask, "ListBucketResult").await;
             let mut page = page(about, self.note(bucket, document)?)?;
+            match &page.continuation {
+                Some(token) => endpoint.minio.note_token(token),
+                None if continuation.is_none() && second_start.is_none() => {
+                    second_start = endpoint.minio.second_start(query);
+                    if second_start.is_some() {
+                        continue;
+                    }
+                }
+                None => {}
+            }
             // S3 returns the common prefix `dir/` again for the names that follow `dir/`. The caller has seen
             // it already.
             page.common_prefixes.retain(|p| *p != query.start_after);
