@@ -47,7 +47,7 @@ pub use attrs::USER_META_PREFIX;
 pub use dates::{http_date, iso8601};
 pub use encryption::Encryption;
 pub use error::{Result, S3Code, S3Error};
-pub use lock::Lock;
+pub use lock::{LOCK_HEADERS, Lock};
 pub use names::{RESERVED, check_new_bucket};
 pub use object_route::wants_checksums;
 pub use op::{BucketOp, ObjectOp, S3Op};

@@ -4,7 +4,8 @@
 use crate::error::{Result, S3Code, S3Error};
 use crate::request::RequestHead;
 
-const NAMES: [&str; 3] =
+/// The names of the header fields.
+pub const LOCK_HEADERS: [&str; 3] =
     ["x-amz-object-lock-mode", "x-amz-object-lock-retain-until-date", "x-amz-object-lock-legal-hold"];
 
 /// The lock that a write asks for, as header fields. Empty if it asks for none.
@@ -17,7 +18,7 @@ impl Lock {
         let field = |name: &'static str| {
             Some((name, head.header(name).filter(|value| !value.eq_ignore_ascii_case("off"))?.to_owned()))
         };
-        Self(NAMES.into_iter().filter_map(field).collect())
+        Self(LOCK_HEADERS.into_iter().filter_map(field).collect())
     }
 
     /// The header fields for the origin.

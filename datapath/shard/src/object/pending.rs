@@ -8,7 +8,7 @@ use weir_auth::Grant;
 use weir_cache::back::{Entry, Queue};
 use weir_store::Record;
 use weir_types::limits::PENDING_WAIT_SECONDS_MAX;
-use weir_types::{Access, Class, EntryId, Error};
+use weir_types::{Access, Bucket, Class, EntryId, Error};
 
 use crate::fail::Failure;
 use crate::object::opened::{self, Opened};
@@ -23,11 +23,15 @@ pub(crate) fn queue(shard: &Shard, place: &Place) -> Option<Arc<Queue>> {
     place.write_back().map(|rule| shard.shared.cache.pending().queue(&place.bucket, rule))
 }
 
+/// The right of write-back itself to change a bucket.
+pub(crate) fn permit(bucket: &Bucket) -> Result<weir_auth::Permit, PlaceError> {
+    let grant = Grant::of_job("write-back", [(bucket.clone(), Access::ALL)]);
+    grant.require(Access::PUT, bucket).map_err(|_| PlaceError::Masked)
+}
+
 /// The place of one of the name's entries. The caller was admitted to the name itself.
 pub(crate) fn entry_place(shard: &Shard, queue: &Queue, id: EntryId) -> Result<Place, Failure> {
-    let grant = Grant::of_job("write-back", [(queue.entries.clone(), Access::ALL)]);
-    let permit = grant.require(Access::PUT, &queue.entries).map_err(|_| PlaceError::Masked)?;
-    match shard.own_place(shard.view(), &queue.entries, &id.name(), permit) {
+    match shard.own_place(shard.view(), &queue.entries, &id.name(), permit(&queue.entries)?) {
         Ok(place) => Ok(place),
         // The client must not learn of the internal bucket.
         Err(PlaceError::Cluster(_)) => {

@@ -11,6 +11,7 @@ use weir_types::ObjectName;
 use weir_work::{RemoteEntry, RemotePage};
 
 use super::entry::Stored;
+use crate::listing::common_prefix;
 
 /// The effect of pending changes on a name or a common prefix.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -49,16 +50,13 @@ impl PendingPage {
     pub(super) fn of<'n>(names: impl Iterator<Item = (&'n str, Item)>, query: &ListQuery) -> Self {
         let mut page = Self::default();
         for (name, item) in names {
-            let end =
-                name[query.prefix.len()..].find(&query.delimiter).filter(|_| !query.delimiter.is_empty());
-            let (key, item) =
-                match (end.map(|end| &name[..query.prefix.len() + end + query.delimiter.len()]), item) {
-                    // As in S3, a listing that begins within a common prefix does not show it.
-                    (Some(common), _) if common <= query.start_after.as_str() => continue,
-                    (Some(common), Item::Deleted) => (common, Item::Thinned),
-                    (Some(common), _) => (common, Item::Directory),
-                    (None, item) => (name, item),
-                };
+            let (key, item) = match (common_prefix(query, name), item) {
+                // As in S3, a listing that begins within a common prefix does not show it.
+                (Some(common), _) if common <= query.start_after.as_str() => continue,
+                (Some(common), Item::Deleted) => (common, Item::Thinned),
+                (Some(common), _) => (common, Item::Directory),
+                (None, item) => (name, item),
+            };
             if page.items.len() >= query.limit.max(1) && !page.items.contains_key(key) {
                 page.until = page.items.keys().next_back().cloned();
                 break;

@@ -11,5 +11,6 @@ mod reader;
 mod shelf;
 
 pub use names::{END, Facts, Item, Names, after_all, after_one};
+pub(crate) use reader::common_prefix;
 pub use reader::{Reader, span};
 pub use shelf::{Demand, Level, Page, Shelf};

@@ -93,7 +93,7 @@ pub fn span(query: &ListQuery, page: &RemotePage) -> (Vec<u8>, Vec<u8>, Names) {
     (from, until, names)
 }
 
-fn common_prefix<'n>(query: &ListQuery, name: &'n str) -> Option<&'n str> {
+pub(crate) fn common_prefix<'n>(query: &ListQuery, name: &'n str) -> Option<&'n str> {
     let ListQuery { prefix, delimiter, .. } = query;
     let rest = name.strip_prefix(prefix.as_str()).filter(|_| !delimiter.is_empty())?;
     name.get(..prefix.len() + rest.find(delimiter.as_str())? + delimiter.len())

@@ -12,8 +12,6 @@ const ENCRYPTION: [&str; 4] = [
     "x-amz-server-side-encryption-context",
     "x-amz-server-side-encryption-bucket-key-enabled",
 ];
-const LOCK: [&str; 3] =
-    ["x-amz-object-lock-mode", "x-amz-object-lock-retain-until-date", "x-amz-object-lock-legal-hold"];
 const ACLS: [&str; 2] = ["bucket-owner-read", "bucket-owner-full-control"];
 const ACL: &str = "acl";
 const CHECKSUM: &str = "checksum";
@@ -49,7 +47,7 @@ pub(in crate::object::through) fn headers_of(record: &Record) -> (ObjectHeaders,
     let class = custom.get(cold::STORAGE_CLASS).map(str::to_owned);
     let headers = ObjectHeaders {
         encryption: fields(&ENCRYPTION),
-        lock: fields(&LOCK),
+        lock: fields(&weir_s3::LOCK_HEADERS),
         acl: value(ACL).and_then(|acl| ACLS.into_iter().find(|known| *known == acl)),
         ..through::headers(custom, content, custom.tags().to_owned(), class)
     };

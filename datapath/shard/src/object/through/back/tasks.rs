@@ -8,17 +8,16 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::{Either, select};
 use futures_util::{StreamExt, stream};
-use weir_auth::Grant;
 use weir_cache::back::may_send;
 use weir_origin::{ChangeConditions, ObjectHeaders, Watch, Written};
 use weir_store::{Attrs, Record};
-use weir_types::{Access, Bucket, Error, ObjectName, reserved};
+use weir_types::{Bucket, Error, ObjectName, reserved};
 use weir_work::{EntryCall, Staged};
 
 use super::headers_of;
 use crate::fail::Failure;
 use crate::object::get::{self, Whole};
-use crate::object::place::{Place, PlaceError};
+use crate::object::place::Place;
 use crate::object::through::send::{Destination, Source};
 use crate::object::through::{self, Changing, as_remote};
 use crate::object::{cold, pending, put};
@@ -95,7 +94,8 @@ pub fn send(call: EntryCall, staged: Option<Staged>) -> Task<()> {
 /// Removes staged parts from their origin.
 pub fn abandon(call: EntryCall, staged: Staged) -> Task<()> {
     Task::new(async move |shard, _| {
-        let place = shard.place_under(shard.view(), &call.bucket, &call.name, permit(&call.bucket)?)?;
+        let place =
+            shard.place_under(shard.view(), &call.bucket, &call.name, pending::permit(&call.bucket)?)?;
         Ok(cold::origins(shard, &place)?
             .abort_upload(&cold::remote_bucket(&place), &call.name, staged.upload)
             .await?)
@@ -106,16 +106,11 @@ pub fn abandon(call: EntryCall, staged: Staged) -> Task<()> {
 pub fn delete_later(bucket: Bucket, names: Vec<ObjectName>) -> Task<Vec<Result<(), Error>>> {
     Task::new(async move |shard, _| {
         let delete = async |name| {
-            let place = shard.own_place(shard.view(), &bucket, name, permit(&bucket)?)?;
+            let place = shard.own_place(shard.view(), &bucket, name, pending::permit(&bucket)?)?;
             Ok(through::delete(shard, &place, ChangeConditions::default()).await.map(drop)?)
         };
         Ok(stream::iter(&names).map(delete).buffered(DELETIONS_TOGETHER_MAX).collect().await)
     })
-}
-
-fn permit(bucket: &Bucket) -> Result<weir_auth::Permit, PlaceError> {
-    let grant = Grant::of_job("write-back", [(bucket.clone(), Access::ALL)]);
-    grant.require(Access::PUT, bucket).map_err(|_| PlaceError::Masked)
 }
 
 /// A task that breaks its requests off when the control core stops waiting for it.
@@ -124,7 +119,8 @@ fn step<T: Send + 'static>(
     work: impl AsyncFnOnce(&Rc<Shard>, &EntryCall, &Place) -> Result<T, Failure> + Send + 'static,
 ) -> Task<T> {
     Task::new(async move |shard, is_abandoned| {
-        let place = shard.own_place(shard.view(), &call.bucket, &call.name, permit(&call.bucket)?)?;
+        let place =
+            shard.own_place(shard.view(), &call.bucket, &call.name, pending::permit(&call.bucket)?)?;
         let abandoned = async {
             while !is_abandoned() && !shard.is_draining() {
                 shard.handle.sleep(LOOK).await;
