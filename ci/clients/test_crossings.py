@@ -22,7 +22,7 @@ from harness.wire import Closed
 EVENTS = ["joins", "away", "maintenance", "lost", "restart"]
 # Every event and every kind of bucket once. The other columns are `big`.
 SHORT_FORM = [("remote", "joins", "during"), ("replicas", "away", "before"), ("plain", "maintenance", "before"),
-              ("slices", "lost", "during"), ("mirrored", "restart", "during"), ("write-back", "lost", "before")]
+              ("slices", "lost", "during"), ("mirrored", "restart", "during"), ("write-back", "joins", "before")]
 COLUMNS = [pytest.param(*column, marks=[] if column in SHORT_FORM else [pytest.mark.big])
            for column in [(kind, event, when) for kind in KINDS for event in EVENTS for when in ("before", "during")]]
 # The rows `rebalance` and `resilver` run beside the others, and no bucket is renamed while objects move.
@@ -129,7 +129,9 @@ def test_a_cell_is_complete_or_says_what_is_missing(tmp_path, kind, event, when)
         stage.must("PUT", "/v1/etl", {"name": "to-upper", "runtime": shell("tr a-z A-Z")})
         cells = [Outcome(stage, row, must_complete(stage, row, event, when)) for row in ROWS if stage.kind in row.kinds]
         until("the cluster is calm", stage.is_calm)
-        stage.owners_change_meanwhile = when == "during" and event in ("joins", "maintenance", "lost")
+        # Under write-back, other targets own the names of one that is away.
+        stage.owners_change_meanwhile = (when == "during" and event in ("joins", "maintenance", "lost")
+                                         or stage.writes_back and event == "away")
         stage.names = list(stage.ids().values())
         repeats.expect(repeats.During.CHANGE)
         faults = [f"{name}: waits for the target that is away" for name in play(stage, cells, event, when)]

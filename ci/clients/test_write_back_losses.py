@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from harness import data, repeats
+from harness.files import found
 from harness.gate import FAULTS, QUICK_ORIGIN, Gate
 from harness.losses import Losses, until
 from harness.minio import direct, minio
@@ -111,6 +112,23 @@ def test_a_target_that_returns_serves_no_copy_from_before_its_absence(saving):
     saving.weir("flush", "s3://runs")
     saving.bring_back([away])
     saving.expect_at_origin()
+
+
+def test_after_an_absence_each_pinned_object_has_one_copy_at_its_owner(saving):
+    saving.weir("cache", "set", "s3://runs/step/", "--pin")
+    away = saving.owner_of(NAMES[0])
+    away.kill9()
+    for name in NAMES:
+        saving.must("PUT", f"/s3/runs/{name}", b"pinned")
+    saving.weir("flush", "s3://runs")
+    saving.bring_back([away])
+    expected = sorted((saving.owner_of(name).port, name) for name in NAMES)
+
+    def copies():
+        return sorted((node.port, f"step/{path.name}")
+                      for node in saving.targets for path in found(node.mountpaths, "@aws/**/runs/%ob/step/*"))
+
+    until("the owners have the copies, and nobody else", lambda: copies() == expected)
 
 
 def test_a_suspended_owner_brings_no_deleted_object_back(saving):

@@ -72,14 +72,28 @@ impl Work<'_> {
             .unwrap_or(0)
     }
 
+    /// Evicts the copy that this target keeps under write-back while another one owns the name. Returns whether it had one.
+    async fn evict_kept(&self, name: &ObjectName) -> bool {
+        let Share { core, bucket, progress, .. } = *self.share;
+        if !core.view().is_ok_and(|view| {
+            view.write_back.of(bucket, name.as_str()).is_some() && !view.is_own(bucket, name.as_str())
+        }) {
+            return false;
+        }
+        let evicted = core.backend.evict_object(bucket, name).await;
+        evicted.inspect_err(|error| progress.omit(name.as_str(), &error.to_string())).unwrap_or(false)
+    }
+
     async fn remove(&self, name: ObjectName, bytes: u64) {
         let Share { bucket, progress, .. } = *self.share;
+        let was_kept = self.evict_kept(&name).await;
         let outcome = self.share.step(bucket, &name, What::Remove).await;
         let of_versions = match self.selection {
             Selection::Prefix(_) => 0,
             Selection::Names(_) | Selection::Template(_) => self.evict_versions(name.as_str(), true).await,
         };
         match outcome {
+            Some(Outcome::Missing) if was_kept => progress.count(bytes),
             Some(Outcome::Missing) if of_versions > 0 => progress.count(of_versions),
             Some(Outcome::Done(_)) => progress.count(bytes),
             Some(Outcome::Failed(why) | Outcome::NoRoom(why)) => progress.omit(name.as_str(), &why),

@@ -36,6 +36,7 @@ use crate::core::Core;
 use crate::runner::batch::{self, Due, Outcome};
 use crate::runner::parts::Progress;
 use crate::runner::walk::{PAGE, Walked, pages_here};
+use crate::write_back;
 
 /// Backoff between rounds, from the first value to the last. It doubles after a round without progress.
 const AGAIN: [Duration; 2] = [Duration::from_millis(300), Duration::from_secs(5)];
@@ -59,7 +60,8 @@ pub(crate) async fn run(core: &Core, plan: u64, progress: &Progress) {
         let (left, why) = work.left.lock().clone();
         progress.leave(left, &why);
         if left == 0 {
-            return work.uploads().await;
+            work.uploads().await;
+            return write_back::drop_foreign(core, || work.view()).await;
         }
         rest = if progress.done().objects > done { first } else { (rest * 2).min(longest) };
         runtime::sleep(rest).await;

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::{Stream, StreamExt, stream};
 use weir_agreement::{Command, ControlError, runtime};
-use weir_cluster::{ClusterView, CopyOrder, Job, JobId, JobOrder, NodeId, hrw};
+use weir_cluster::{ClusterView, CopyOrder, Job, JobId, JobOrder, NodeId, Replicas, hrw};
 use weir_store::{ListQuery, ListedObject};
 use weir_types::{Bucket, Classified, ObjectName};
 use weir_work::LocalPage;
@@ -80,7 +80,13 @@ impl<'s> Share<'s> {
     pub(crate) fn owners_mark(&self) -> Option<u64> {
         let view = self.core.view().ok()?;
         let rebalances = view.jobs.iter().filter_map(|job| job.order.rebalances());
-        rebalances.chain(view.moving.iter().map(|moving| moving.version)).max()
+        let of_witnesses = self.witnesses(&view).map(Replicas::changed);
+        rebalances.chain(view.moving.iter().map(|moving| moving.version)).chain(of_witnesses).max()
+    }
+
+    /// The targets that decide who owns the bucket's names under write-back. `None` if it has no rule.
+    fn witnesses<'v>(&self, view: &'v ClusterView) -> Option<&'v Replicas> {
+        view.bmd.replicas().filter(|_| !view.write_back.rules(self.bucket).is_empty())
     }
 
     /// Whether the owners have changed between the job's start and now. `mark` is from the start of the part.
@@ -136,7 +142,9 @@ impl<'s> Share<'s> {
         while self.goes_on() {
             let view = self.core.view().ok()?;
             let is_protected = view.bmd.is_protected(self.bucket);
-            let is_at_rest = view.moving.is_none() && self.job.has_owners_of(&view.smap);
+            let is_at_rest = view.moving.is_none()
+                && self.job.has_owners_of(&view.smap)
+                && self.witnesses(&view).is_none_or(Replicas::is_settled);
             // Without a lease, the view may be older than the last move of objects.
             let is_current = self.core.raft.lease().holds(runtime::now());
             let is_here =

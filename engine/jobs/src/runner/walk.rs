@@ -39,8 +39,18 @@ pub(crate) struct Walked {
 
 /// The pages of this target's objects in a bucket. An error is the last item.
 pub(crate) fn pages_here(core: &Core, bucket: &Bucket) -> impl Stream<Item = Result<Walked, Error>> {
+    pages_below(core, bucket, "")
+}
+
+/// Like [`pages_here`], for the names with a prefix.
+pub(crate) fn pages_below(
+    core: &Core,
+    bucket: &Bucket,
+    prefix: &str,
+) -> impl Stream<Item = Result<Walked, Error>> {
     stream::unfold(Some(String::new()), move |after: Option<String>| async move {
-        let query = ListQuery { start_after: after?, limit: PAGE, ..ListQuery::default() };
+        let query =
+            ListQuery { prefix: prefix.to_owned(), start_after: after?, limit: PAGE, ..ListQuery::default() };
         Some(match core.backend.list_page(bucket, &query).await.and_then(LocalPage::read) {
             Ok((objects, next)) => (Ok(Walked { after: query.start_after, objects }), next),
             Err(error) => (Err(error), None),

@@ -6,7 +6,9 @@
 use std::time::{Duration, Instant};
 
 use weir_agreement::runtime;
-use weir_cluster::{ClusterView, JobId, JobOrder, NodeId, PrefetchKind, PrefetchOrder, Selection, hrw};
+use weir_cluster::{
+    ClusterView, JobId, JobOrder, NodeId, PrefetchKind, PrefetchOrder, Replicas, Selection, hrw,
+};
 use weir_types::Bucket;
 
 use crate::core::Core;
@@ -21,6 +23,8 @@ const RUNNING_MAX: usize = 4;
 pub(super) struct Pins {
     /// The log index of the last view, its targets in service, and its last resilver.
     seen: Option<(u64, Vec<NodeId>, Option<JobId>)>,
+    /// The version of the owners under write-back when they were last at rest.
+    witnesses: Option<u64>,
     due: Vec<(JobId, Bucket, String)>,
     not_before: Option<Instant>,
 }
@@ -71,14 +75,28 @@ impl Pins {
         };
         if self.seen.as_ref().is_some_and(is_new) {
             let version = view.moving.as_ref().map_or(view.smap.version, |moving| moving.version);
-            let job = |(bucket, prefix): (&Bucket, &str)| {
-                let digest = hrw::digest(format!("{version} {resilver:?} {bucket}/{prefix}").as_bytes());
-                let entropy = std::array::from_fn(|at| hrw::mix(digest.wrapping_add(at as u64)) as u8);
-                (JobId::generate(entropy), bucket.clone(), prefix.to_owned())
+            self.due = prefetches(view, &format!("{version} {resilver:?}")).collect();
+        }
+        // Under write-back the owners change later, with a sync of replicas, and also when a target was only away.
+        if let Some(now) = view.bmd.replicas().filter(|replicas| replicas.is_settled()).map(Replicas::changed)
+            && self.witnesses.replace(now).is_some_and(|before| before != now)
+        {
+            let has_rule = |(_, bucket, prefix): &(JobId, Bucket, String)| {
+                view.write_back.rules(bucket).iter().any(|rule| rule.overlaps(prefix))
             };
-            let pins = view.cache.outer_pins().filter(|(bucket, prefix)| bucket.is_listed_by_origin(prefix));
-            self.due = pins.map(job).collect();
+            self.due.retain(|due| !has_rule(due));
+            self.due.extend(prefetches(view, &format!("witnesses {now}")).filter(has_rule));
         }
         self.seen = Some((view.index, targets, resilver));
     }
+}
+
+/// One job for each pinned prefix that its origin can list. `change` names the reason, and decides the IDs.
+fn prefetches(view: &ClusterView, change: &str) -> impl Iterator<Item = (JobId, Bucket, String)> {
+    let pins = view.cache.outer_pins().filter(|(bucket, prefix)| bucket.is_listed_by_origin(prefix));
+    pins.map(move |(bucket, prefix)| {
+        let digest = hrw::digest(format!("{change} {bucket}/{prefix}").as_bytes());
+        let entropy = std::array::from_fn(|at| hrw::mix(digest.wrapping_add(at as u64)) as u8);
+        (JobId::generate(entropy), bucket.clone(), prefix.to_owned())
+    })
 }

@@ -6,8 +6,10 @@
 //! | `load` | reads a target's entries from its disks |
 //! | `send` | takes the entries to the origin, and removes them |
 //! | `listing` | listings with the pending changes |
+//! | `copies` | drops the cached copies of former owners |
 //! | `orders` | the operator's changes of a rule, and its end |
 
+mod copies;
 mod listing;
 mod load;
 mod orders;
@@ -24,6 +26,7 @@ use weir_cluster::ClusterView;
 use weir_types::Error;
 use weir_types::limits::PENDING_WAIT_SECONDS_MAX;
 
+pub(crate) use copies::drop_foreign;
 pub use orders::PendingLimits;
 pub(crate) use rounds::answer;
 

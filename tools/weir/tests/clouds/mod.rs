@@ -8,6 +8,7 @@ mod lake;
 mod ranges;
 mod uploads;
 mod web;
+mod write_back;
 
 use std::process::Output;
 
