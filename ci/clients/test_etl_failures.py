@@ -152,6 +152,13 @@ def test_the_command_line_keeps_no_broken_result(node, tmp_path):
         assert not (tmp_path / "out").exists()
 
 
+def test_a_dash_is_standard_output(node, tmp_path):
+    with etl.defined(node, "etl-cat", etl.shell("cat")) as name:
+        command = [binary(), "etl", "get", name, "ais://src/small", "-", "--endpoint", node.url]
+        assert subprocess.run(command, capture_output=True, cwd=tmp_path).stdout == b"small"
+        assert not (tmp_path / "-").exists()
+
+
 def test_shared_memory_counts(node):
     code = """
         import mmap, time

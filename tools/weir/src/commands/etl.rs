@@ -13,6 +13,7 @@ use ureq::http::Method;
 
 use super::Context;
 use super::jobs::Waiting;
+use super::save::is_stdout;
 use crate::client::Payload;
 use crate::complete;
 use crate::error::ToolError;
@@ -211,7 +212,7 @@ fn try_file(args: &TryArgs) -> Result<(), ToolError> {
     let name = args.file.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let order =
         weir_node::TryEtl { spec: &spec, config: args.config.as_deref(), name: &name, args: &args.args };
-    let (log, done) = match &args.out {
+    let (log, done) = match args.out.as_ref().filter(|path| !is_stdout(path)) {
         Some(path) => {
             let mut out = File::create(path).map_err(ToolError::file(path))?;
             let (log, done) = weir_node::try_etl(&order, input, &mut out);
@@ -337,7 +338,7 @@ fn get(context: &Context, args: &GetArgs) -> Result<(), ToolError> {
     let target = format!("{}&etl_name={first}&etl_pipeline={more}&etl_args={given}", args.object.target());
     let mut response = context.client.send(Method::GET, &target, &[], Payload::None)?;
     let mut body = response.body_mut().as_reader();
-    match &args.out {
+    match args.out.as_ref().filter(|path| !is_stdout(path)) {
         Some(path) => {
             let mut out = File::create(path).map_err(ToolError::file(path))?;
             io::copy(&mut body, &mut out).inspect_err(|_| discard(path)).map_err(ToolError::Source)?;
