@@ -28,6 +28,8 @@ impl LsoFlags {
     pub const NO_DIRS: Self = Self(1 << 13);
     pub const IS_S3: Self = Self(1 << 14);
     pub const INVENTORY: Self = Self(1 << 15);
+    /// With [`Self::CACHED`], partial objects too. AIS does not use this bit.
+    pub const PARTIAL: Self = Self(1 << 32);
     /// The flags that a listing from an inventory refuses.
     pub const NOT_OF_INVENTORY: Self =
         Self(Self::MISSING.0 | Self::ARCH_DIR.0 | Self::NOT_CACHED.0 | Self::DIFF.0);

@@ -31,6 +31,8 @@ impl ListAsk {
     pub(crate) const MEMBERS: u64 = 1 << 3;
     /// Only objects on the node's disks.
     pub(crate) const CACHED: u64 = 1;
+    /// With [`Self::CACHED`], also objects of which only some blocks are there.
+    pub(crate) const PARTIAL: u64 = 1 << 32;
     /// List directories instead of the objects below them.
     pub(crate) const NO_RECURSION: u64 = 1 << 11;
     /// Compare the origin's objects with the cluster's.

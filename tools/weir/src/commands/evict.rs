@@ -33,7 +33,11 @@ pub(crate) fn run(context: &Context, args: EvictArgs) -> Result<(), ToolError> {
                 uri.bucket
             )));
         }
-        objects.extend(rm::objects(context, uri, args.recursive.then_some(ListAsk::CACHED))?);
+        objects.extend(rm::objects(
+            context,
+            uri,
+            args.recursive.then_some(ListAsk::CACHED | ListAsk::PARTIAL),
+        )?);
     }
     let items = objects.into_iter().map(Ok);
     let total = parallel::run(args.jobs, items, |uri| match context.client.evict(&uri) {

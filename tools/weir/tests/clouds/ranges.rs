@@ -1,6 +1,7 @@
 //! Ranges are cached in blocks for every kind of origin that serves ranges and tells its versions apart.
 
 use super::World;
+use crate::google::Google;
 use crate::nodes::{content, until};
 use crate::server::{Reply, Server};
 
@@ -24,6 +25,26 @@ impl World {
         until("the object is whole", || field("ais-present").filter(|present| present == "true"));
         self.read_range(target, body, 0, BYTES);
     }
+}
+
+#[test]
+fn the_eviction_of_a_prefix_takes_partial_objects() {
+    let (google, body) = (Google::start(), content(1, BYTES));
+    let world = World::anonymous("gs", &google.server);
+    let names = ["dir/a", "dir/b", "other"];
+    let target = |name| format!("/v1/objects/data/{name}?provider=gcp");
+    let is_partial =
+        |name| world.ask(&format!("HEAD {}", target(name)), &[], b"").field("weir-cached-bytes").is_some();
+    for name in names {
+        google.put("data", name, &body);
+        world.read_range(&target(name), &body, MIB + 5, 2 * MIB);
+        until("the object is partial", || is_partial(name).then_some(()));
+    }
+    assert_eq!(world.names(&["gs://data", "--cached"]), [""; 0]);
+    assert_eq!(world.weir(&["evict", "-r", "gs://data/dir/"]), "evicted 2\n");
+    assert_eq!(names.map(is_partial), [false, false, true]);
+    assert_eq!(world.weir(&["evict", "-r", "gs://data"]), "evicted 1\n");
+    assert!(!is_partial("other"));
 }
 
 #[test]

@@ -124,7 +124,8 @@ async fn read(
 ) -> Result<Raw, AisError> {
     let (has, query) = (|flag| msg.flags.has(flag), list_query(bucket, msg));
     if has(LsoFlags::CACHED) || !bucket.is_listed_by_origin(&msg.prefix) {
-        return local(core, bucket, query, has(LsoFlags::CACHED)).await.map(Raw::Local).map_err(error::of);
+        let whole = has(LsoFlags::CACHED) && !has(LsoFlags::PARTIAL);
+        return local(core, bucket, query, whole).await.map(Raw::Local).map_err(error::of);
     }
     if has(LsoFlags::DIFF) {
         return compared(core, bucket, &query).await.map_err(error::of);
