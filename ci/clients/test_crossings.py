@@ -92,7 +92,8 @@ def play(stage, cells, event, when):
     with concurrent.futures.ThreadPoolExecutor(len(cells) if when == "during" else 4) as pool:
         if when == "before":
             getattr(stage, event)()
-            if event == "lost":
+            # Under write-back, a new target gets its names only when a sync has ended.
+            if event == "lost" or event == "joins" and stage.writes_back:
                 until("the cluster is calm", stage.is_calm)
         else:
             stage.freeze()

@@ -116,6 +116,8 @@ def test_a_target_that_returns_serves_no_copy_from_before_its_absence(saving):
 
 def test_after_an_absence_each_pinned_object_has_one_copy_at_its_owner(saving):
     saving.weir("cache", "set", "s3://runs/step/", "--pin")
+    saving.must("PUT", f"/s3/runs/{NAMES[0]}", b"old")
+    saving.weir("flush", "s3://runs")
     away = saving.owner_of(NAMES[0])
     away.kill9()
     for name in NAMES:
@@ -129,6 +131,9 @@ def test_after_an_absence_each_pinned_object_has_one_copy_at_its_owner(saving):
                       for node in saving.targets for path in found(node.mountpaths, "@aws/**/runs/%ob/step/*"))
 
     until("the owners have the copies, and nobody else", lambda: copies() == expected)
+    listing = {"action": "list", "value": {"flags": "1", "props": "name,size"}}
+    until("no copy is outdated", lambda: [int(entry["size"]) for entry in json.loads(
+        saving.must("GET", "/v1/buckets/runs?provider=aws", listing).body)["entries"]] == [len(b"pinned")] * len(NAMES))
 
 
 def test_a_suspended_owner_brings_no_deleted_object_back(saving):

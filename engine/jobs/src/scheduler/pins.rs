@@ -53,7 +53,8 @@ impl Pins {
             bid: info.bid,
             selection: Selection::Prefix(prefix.clone()),
             flat: false,
-            latest: false,
+            // Under write-back, others may have changed a name while its owner was away.
+            latest: has_rule(view, &bucket, &prefix),
             workers: 0,
         };
         if let Err(error) = start_as(core, id.clone(), JobOrder::Prefetch(Box::new(order))).await {
@@ -81,11 +82,9 @@ impl Pins {
         if let Some(now) = view.bmd.replicas().filter(|replicas| replicas.is_settled()).map(Replicas::changed)
             && self.witnesses.replace(now).is_some_and(|before| before != now)
         {
-            let has_rule = |(_, bucket, prefix): &(JobId, Bucket, String)| {
-                view.write_back.rules(bucket).iter().any(|rule| rule.overlaps(prefix))
-            };
-            self.due.retain(|due| !has_rule(due));
-            self.due.extend(prefetches(view, &format!("witnesses {now}")).filter(has_rule));
+            let is_meant = |(_, bucket, prefix): &(JobId, Bucket, String)| has_rule(view, bucket, prefix);
+            self.due.retain(|due| !is_meant(due));
+            self.due.extend(prefetches(view, &format!("witnesses {now}")).filter(is_meant));
         }
         self.seen = Some((view.index, targets, resilver));
     }
@@ -99,4 +98,9 @@ fn prefetches(view: &ClusterView, change: &str) -> impl Iterator<Item = (JobId, 
         let entropy = std::array::from_fn(|at| hrw::mix(digest.wrapping_add(at as u64)) as u8);
         (JobId::generate(entropy), bucket.clone(), prefix.to_owned())
     })
+}
+
+/// Whether some names with this prefix have write-back.
+fn has_rule(view: &ClusterView, bucket: &Bucket, prefix: &str) -> bool {
+    view.write_back.rules(bucket).iter().any(|rule| rule.overlaps(prefix))
 }
