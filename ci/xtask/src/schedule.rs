@@ -105,7 +105,7 @@ impl Steps {
 /// Runs one test to its end, and keeps its output.
 fn execute(test: Test, time_max: Duration) -> (String, Kind, Vec<String>, Outcome) {
     let Test { name, command, kind } = test;
-    // A test at the lowest priority may have to wait for all others.
+    // The children of a test at the lowest priority may have to wait for all others, and that time counts.
     let (command, limit) =
         if kind == Kind::Waits { (command, time_max) } else { (lowered(&command), 4 * time_max) };
     let mut lines = Vec::new();

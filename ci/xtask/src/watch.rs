@@ -16,7 +16,7 @@ const LINES_LEFT_MAX: usize = 100_000;
 /// How a program is watched.
 #[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct Watch {
-    /// After this time the program is killed.
+    /// After this time the program is killed. Its waits for a processor do not count.
     pub(crate) limit: Option<Duration>,
     /// Whether the lines of its standard error are read too.
     pub(crate) reads_errors: bool,
@@ -39,6 +39,7 @@ impl Watch {
         // Not a scoped thread: a process that the program leaves behind keeps the pipe open.
         std::thread::spawn(move || BufReader::new(output).split(b'\n').try_for_each(|line| read.send(line)));
         let (mut looked, mut has_ended) = (begin, false);
+        let (mut cpu, mut starved) = (Duration::ZERO, Duration::ZERO);
         loop {
             match lines.recv_timeout(PERIOD) {
                 Ok(line) => show(&String::from_utf8_lossy(&line?)),
@@ -55,10 +56,14 @@ impl Watch {
                     show("the program has ended, but has left a process behind");
                     break;
                 }
+                let before = std::mem::replace(&mut cpu, processor_time(&child));
+                if is_runnable(child.id()) {
+                    starved += looked.elapsed().saturating_sub(cpu.saturating_sub(before));
+                }
                 (looked, has_ended) =
                     (Instant::now(), status_fields(&child).first().is_some_and(|state| state == "Z"));
             }
-            if let Some(limit) = self.limit.filter(|limit| !has_ended && begin.elapsed() > *limit) {
+            if let Some(limit) = self.limit.filter(|limit| !has_ended && begin.elapsed() > *limit + starved) {
                 show(&format!("FAILED to end within {} s, so it was killed", limit.as_secs()));
                 kill_with_descendants(child.id());
                 break;
@@ -69,11 +74,21 @@ impl Watch {
     }
 }
 
+/// The content of one file of `/proc` for each thread of a process.
+fn of_threads(process: u32, file: &str) -> impl Iterator<Item = String> {
+    let threads = std::fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten();
+    threads.filter_map(move |thread| std::fs::read_to_string(thread.path().join(file)).ok())
+}
+
+/// Whether a thread of the process runs, or waits only for a processor.
+fn is_runnable(process: u32) -> bool {
+    of_threads(process, "stat")
+        .any(|text| text.rsplit_once(") ").is_some_and(|(_, rest)| rest.starts_with('R')))
+}
+
 /// Kills the nodes of a test too. The test has no process group of its own, because Ctrl-C would not reach that.
 fn kill_with_descendants(process: u32) {
-    let threads = std::fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten();
-    let children: String =
-        threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("children")).ok()).collect();
+    let children: String = of_threads(process, "children").collect();
     // The process may have ended meanwhile.
     let _ = kill(Pid::from_raw(process.cast_signed()), Signal::SIGKILL);
     children.split_whitespace().filter_map(|child| child.parse().ok()).for_each(kill_with_descendants);
@@ -112,6 +127,12 @@ mod tests {
     #[test]
     fn a_program_that_hangs_is_killed() {
         let (good, shown) = run("exec sleep 600", Some(Duration::ZERO));
+        assert_eq!((good, shown), (false, vec!["FAILED to end within 0 s, so it was killed".to_owned()]));
+    }
+
+    #[test]
+    fn a_program_that_computes_forever_is_killed() {
+        let (good, shown) = run("while :; do :; done", Some(Duration::from_millis(50)));
         assert_eq!((good, shown), (false, vec!["FAILED to end within 0 s, so it was killed".to_owned()]));
     }
 
