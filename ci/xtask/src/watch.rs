@@ -82,8 +82,7 @@ fn of_threads(process: u32, file: &str) -> impl Iterator<Item = String> {
 
 /// Whether a thread of the process runs, or waits only for a processor.
 fn is_runnable(process: u32) -> bool {
-    of_threads(process, "stat")
-        .any(|text| text.rsplit_once(") ").is_some_and(|(_, rest)| rest.starts_with('R')))
+    of_threads(process, "stat").any(|text| from_state_on(&text).starts_with('R'))
 }
 
 /// Kills the nodes of a test too. The test has no process group of its own, because Ctrl-C would not reach that.
@@ -97,7 +96,12 @@ fn kill_with_descendants(process: u32) {
 /// The fields of `/proc/PID/stat` from the state on. The file exists until the child has been waited for.
 fn status_fields(child: &Child) -> Vec<String> {
     let text = std::fs::read_to_string(format!("/proc/{}/stat", child.id())).unwrap_or_default();
-    text.rsplit_once(") ").map_or("", |(_, rest)| rest).split(' ').map(str::to_owned).collect()
+    from_state_on(&text).split(' ').map(str::to_owned).collect()
+}
+
+/// The text of a file `stat` after the program's name, which may contain blanks and brackets.
+fn from_state_on(text: &str) -> &str {
+    text.rsplit_once(") ").map_or("", |(_, rest)| rest)
 }
 
 /// The time of the child, and of the processes for which it has waited. Linux counts it in hundredths of a second.
