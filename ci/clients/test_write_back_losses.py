@@ -174,7 +174,8 @@ def test_after_more_losses_than_promised_the_changes_wait_for_an_operator(saving
         saving.must("PUT", "/s3/runs/first", b"1")
         for name in NAMES * 2:
             saving.change(name)
-        lost = saving.targets[:2]
+        # The target that stays has a request at the gate, which it must give up.
+        lost = [target for target in saving.targets if target is not saving.owner_of("first")]
         saving.give_up(saving.erase(lost))
         saving.bring_back(lost)
     flush = subprocess.run([binary(), "flush", "s3://runs", "--endpoint", saving.url], capture_output=True, text=True)

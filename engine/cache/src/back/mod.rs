@@ -112,6 +112,11 @@ pub fn may_send(view: &ClusterView, lease: &Lease, now: Instant, bucket: &Bucket
     lease.holds(now) && view.is_own(bucket, name.as_str())
 }
 
+/// Whether the rule lets a change go to the origin. Otherwise it is discarded, or waits for an operator.
+pub fn is_trusted(rule: &WriteBack, id: EntryId, name: &ObjectName, stamp: u64) -> bool {
+    id.map_version >= rule.trusted_from && !rule.discards(name.as_str(), stamp)
+}
+
 /// Whether only one target would get a new entry, although the cluster has more.
 pub fn lacks_second_target(view: &ClusterView) -> bool {
     let targets = || view.smap.active_targets();

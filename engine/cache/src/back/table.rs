@@ -345,8 +345,7 @@ impl Table {
             let (is_first, is_replaced) = (of_name.first() == Some(&entry), of_name.last() != Some(&entry));
             let (is_due, must_stage) = (self.is_due(held), entry.has_parts && held.staged.is_none());
             with_parts += usize::from(entry.has_parts);
-            let is_trusted =
-                entry.id.map_version >= rule.trusted_from && !rule.discards(entry.name.as_str(), entry.stamp);
+            let is_trusted = super::is_trusted(rule, entry.id, &entry.name, entry.stamp);
             let may_begin =
                 if must_stage { is_due || with_parts <= PENDING_STAGES_MAX } else { is_due && is_first };
             if held.is_busy || held.not_before > now || !is_trusted || !may_begin || busy >= PENDING_SENDS_MAX

@@ -130,7 +130,7 @@ impl Core {
     fn may_go_on(&self, queue: &Queue, call: &EntryCall, has_effect: bool) -> bool {
         let Ok(view) = self.view() else { return false };
         let rule = view.write_back.at(&queue.bucket, &queue.prefix);
-        rule.is_some_and(|rule| !rule.discards(call.name.as_str(), call.stamp))
+        rule.is_some_and(|rule| back::is_trusted(rule, call.id, &call.name, call.stamp))
             && match has_effect {
                 true => back::may_send(&view, self.raft.lease(), runtime::now(), &call.bucket, &call.name),
                 false => view.is_own(&call.bucket, call.name.as_str()),
