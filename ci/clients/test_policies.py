@@ -1,4 +1,4 @@
-"""Bucket policies on two hosts: crossed with every route of both APIs, with conditions, and with callers without a credential."""
+"""Bucket policies on two hosts: crossed with every route of both APIs, with conditions, sessions, and callers without a credential."""
 
 import itertools
 import json
@@ -153,6 +153,42 @@ def test_a_denial_of_everything_binds_administrators(team):
     results = [(row, *attempt(team, "root", row, values)) for row, values in cells]
     team.must("DELETE", "/s3/far?policy")
     assert [f"{row.name}: {answer.status} {answer.body[:300]}" for row, is_refused, answer in results if not is_refused] == []
+
+
+def limit(effect, actions, *resources):
+    """A statement of a session's policy."""
+    return {name: value for name, value in statement(effect, "*", actions, *resources).items() if name != "Principal"}
+
+
+@pytest.mark.parametrize("allowed", [[GET], [PUT], [DELETE], needs_of(ON_OBJECTS)], ids=lambda each: "+".join(each)[:30])
+def test_the_policy_of_a_session_leaves_the_routes_of_its_actions_on_its_names(team, allowed):
+    def is_permitted(row):
+        return row.needs <= set(allowed)
+
+    team.assume("limited", "root", limit("Allow", allowed, "data/open/*"), limit("Allow", [LIST], "data"),
+                limit("Allow", ["*"], "out", "out/*"))
+    opened = [row for row in ON_OBJECTS if is_permitted(row)]
+    assert faults(team, "limited", ON_OBJECTS, "open", is_permitted) + faults(team, "limited", opened, "closed", lambda _: False) == []
+
+
+def test_a_denial_of_a_session_stops_every_route(team):
+    team.assume("denied", "root", limit("Allow", ["*"], "*"), limit("Deny", ["*"], "data", "data/*", "far", "far/*"))
+    cells = [(row, prepared(team, row, "open")) for row in ON_OBJECTS + ON_THE_BUCKET + ONLY_DENIED]
+    results = [(row, *attempt(team, "denied", row, values)) for row, values in cells]
+    # A wrong signature would get 401.
+    assert [f"{row.name}: {answer}" for row, is_refused, answer in results if not is_refused or answer.status == 401] == []
+
+
+def test_a_session_has_the_rights_of_its_user_under_the_policy_of_the_bucket(team):
+    def reads(row):
+        return row.needs == {GET}
+
+    enact(team, statement("Allow", "guest", [GET], "data/open/*"), statement("Allow", "guest", [LIST], "data"))
+    team.assume("plain", "guest")
+    team.assume("bold", "guest", limit("Allow", ["*"], "*"))
+    for caller in ("plain", "bold"):
+        closed = faults(team, caller, filter(reads, ON_OBJECTS), "closed", lambda _: False)
+        assert faults(team, caller, ON_OBJECTS, "open", reads) + closed == []
 
 
 def test_every_route_has_a_row():

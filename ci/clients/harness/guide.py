@@ -20,6 +20,9 @@ SECTIONS = {
     "test_checkpoint_guide": ("checkpoints", None),
     "test_etl_guide": ("transformers", None),
     "test_replacing_a_host": ("operations", ["Replacing a host"]),
+    "test_sessions": ("identity", ["Sessions"]),
+    "test_providers": ("identity", ["Identity providers"]),
+    "test_server": ("minio", None),
     # These are in ci/xtask/rigs.
     "test_install": ("kubernetes", ["Install", "Read in a pod"]),
     "test_csi": ("mount", ["In a pod"]),

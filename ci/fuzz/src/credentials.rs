@@ -13,11 +13,11 @@ use weir_http::{HeaderSlots, parse_head};
 use weir_types::Access;
 
 /// 2023-11-14T22:13:20Z, in seconds.
-const NOW: u64 = 1_700_000_000;
+pub(crate) const NOW: u64 = 1_700_000_000;
 const NODE: &str = "t1t1t1t1";
 const SECRET: &str = "the secret of the fuzz targets";
 
-static GATE: LazyLock<Gate> = LazyLock::new(|| {
+pub(crate) static GATE: LazyLock<Gate> = LazyLock::new(|| {
     let access_keys = vec![("key".into(), Secret::new(SECRET))];
     Gate::new(Credentials { access_keys, token_key: Some(Secret::new(SECRET)) }).expect("the keys are valid")
 });

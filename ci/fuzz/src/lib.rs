@@ -13,6 +13,7 @@ mod origins;
 mod peers;
 mod records;
 mod requests;
+mod sessions;
 mod shards;
 mod sorts;
 #[cfg(test)]
@@ -55,6 +56,8 @@ pub const TARGETS: &[Target] = &[
     target("chunks", requests::chunks, requests::chunked_bodies, STREAM_BYTES, requests::costly_chunks),
     target("credential", credentials::head, credentials::heads, limits::HEAD_BYTES_MAX, credentials::costly),
     target("claims", credentials::claims, credentials::tokens, limits::TOKEN_BYTES_MAX, bodies::costly_json),
+    target("sts", sessions::call, sessions::calls, limits::STS_BODY_BYTES_MAX, sessions::costly_calls),
+    target("session", sessions::terms, sessions::genuine_terms, limits::SESSION_TOKEN_BYTES_MAX / 2, uniform),
     target("word", words::word, words::words, limits::HEAD_BYTES_MAX, words::costly_words),
     target(
         "template",

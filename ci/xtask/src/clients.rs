@@ -20,6 +20,8 @@ enum Environment {
     Emulators,
     /// Lightning and Orbax, which save checkpoints.
     Savers,
+    /// MLflow and Label Studio.
+    Platforms,
 }
 
 impl Environment {
@@ -40,6 +42,7 @@ impl Environment {
             }
             "test_cloud_emulators.py" => &[Self::Emulators],
             "test_mount_savers.py" | "test_write_back_savers.py" => &[Self::Savers],
+            "test_platforms.py" => &[Self::Platforms],
             _ => &[Self::Newer],
         }
     }
@@ -50,6 +53,7 @@ impl Environment {
         match self {
             Self::Older => python::pytest(steps, "1.26.0", "ci/clients/requirements-1.26.txt"),
             Self::Emulators => python::pytest(steps, "emulators", "ci/clients/requirements-emulators.txt"),
+            Self::Platforms => python::pytest(steps, "platforms", "ci/clients/requirements-platforms.txt"),
             Self::Hub => python::pytest_on(
                 steps,
                 torch.exists().then_some(&torch),
@@ -139,6 +143,7 @@ pub(crate) fn long(steps: &mut Steps) {
         Environment::Hub,
         Environment::Emulators,
         Environment::Savers,
+        Environment::Platforms,
     ] {
         environment.run_each(steps, "1", ", big", |command| command.args(["-m", "big"]));
     }

@@ -35,6 +35,19 @@ pub struct ControlConfig {
     pub openers: Vec<Opener>,
     /// Whether this process takes the nodes that had its address off the map.
     pub replaces_predecessors: bool,
+    /// The identity provider by which people log in to the console.
+    pub login: Option<Login>,
+}
+
+/// The console as a public client of an identity provider.
+#[derive(Clone, Debug)]
+pub struct Login {
+    /// The provider's URL.
+    pub issuer: String,
+    /// The client's ID there.
+    pub client_id: String,
+    /// The scopes that it asks for, with spaces between them.
+    pub scopes: String,
 }
 
 impl ControlConfig {
@@ -51,6 +64,7 @@ impl ControlConfig {
             users: SharedDirectory::default(),
             openers: Vec::new(),
             replaces_predecessors: false,
+            login: None,
         }
     }
 

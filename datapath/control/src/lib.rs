@@ -29,9 +29,10 @@ mod thread;
 mod users;
 
 pub use certificate::{CERTIFICATE_SOON_SECONDS, Certificate, CertificateFacts};
-pub use config::{ControlConfig, PeersConfig};
+pub use config::{ControlConfig, Login, PeersConfig};
 pub use handle::ControlHandle;
 pub use log::{LogLine, LogTail};
 pub use request::{ControlOp, ControlRequest, ControlResponse, Overloaded};
 pub use service::NotInService;
 pub use thread::Control;
+pub use weir_s3::check_new_bucket;

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `ais` | the AIS API, with batches of objects in one archive |
 //! | `s3` | the S3 API, and the proxy for web servers |
+//! | `sts` | the calls that give out sessions |
 //! | `hub` | the routes of the Hugging Face hub |
 //! | `archive` | nothing itself: it reads and writes archives, for the AIS API and for jobs |
 //! | `pieces` | jobs that make objects out of pieces of others |
@@ -16,6 +17,7 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod ais;
+mod aliases;
 mod archive;
 mod custom;
 pub mod hub;
@@ -23,6 +25,7 @@ mod message;
 mod pieces;
 mod refusal;
 mod s3;
+mod sts;
 
 use weir_conn::{Conn, ConnError};
 use weir_http::Method;
@@ -42,6 +45,12 @@ impl Handlers for Apis {
         }
         if hub::claims(request) {
             return Box::pin(hub::serve(request, conn, body)).await;
+        }
+        if sts::claims(request) {
+            return Box::pin(sts::serve(request, conn, body)).await;
+        }
+        if let Some(head) = aliases::resolve(request) {
+            return Box::pin(async { ais::serve(&Request { head, ..*request }, conn, body).await }).await;
         }
         match is_ais(request) {
             true if let Some(answer) = ais::announced::redirect(request, conn) => {

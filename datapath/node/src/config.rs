@@ -15,11 +15,13 @@ use crate::location::Location;
 mod audit;
 mod auth;
 mod origins;
+pub(crate) mod providers;
 mod tls;
 
 pub use audit::{AuditConfig, AuditLog};
 pub use auth::{AccessKey, AuthConfig, NetworkAccess, Open, TrustedNetworkConfig};
 pub use origins::OriginConfig;
+pub use providers::{LoginConfig, ProviderConfig};
 pub use tls::{ClientAuth, KernelUse, TlsConfig, TlsVersion};
 
 /// The value of `join_cluster` for a cluster whose ID is not known. It is too short for an ID.
@@ -62,6 +64,10 @@ pub struct NodeConfig {
     pub mountpaths: Vec<PathBuf>,
     /// The part of each disk that stays free for other programs, in percent.
     pub reserved_percent: u8,
+    /// The operator's statement that the disks are encrypted. Writes may then ask for the encryption `AES256`.
+    pub disks_encrypted: bool,
+    /// Names of buckets that the node creates at its start, unless the cluster or an origin has them.
+    pub first_buckets: Vec<String>,
     /// Directories of this host from which files may become objects (`promote`). Anyone who may promote into
     /// a bucket can read and delete all files in them.
     pub promote_dirs: Vec<PathBuf>,
@@ -138,6 +144,8 @@ impl Default for NodeConfig {
             target_id: String::new(),
             mountpaths: Vec::new(),
             reserved_percent: 0,
+            disks_encrypted: false,
+            first_buckets: Vec::new(),
             promote_dirs: Vec::new(),
             mount_socket: None,
             shards: 0,
@@ -235,6 +243,7 @@ impl NodeConfig {
         if self.pause_seconds == 0 {
             return bad("pause_seconds", "0; expected at least 1".into());
         }
+        crate::first_buckets::names(&self.first_buckets)?;
         self.auth.check()?;
         self.audit.check()?;
         origins::check(&self.origins, self.http_proxy)

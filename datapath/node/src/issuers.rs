@@ -1,5 +1,7 @@
 //! Fetches the public keys of the issuers whose tokens the node accepts (OpenID Connect Discovery 1.0).
 
+mod pod;
+
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -7,12 +9,13 @@ use std::time::{Duration, Instant};
 
 use serde::Deserialize;
 use ureq::Agent;
-use weir_auth::{Gate, TokenIssuers};
+use weir_auth::{Gate, Provider, TokenIssuers};
 use weir_threads::Place;
 use weir_trust::Trust;
 use weir_types::limits;
 
-use crate::{NodeConfig, NodeError, certificates};
+use crate::config::providers::KUBERNETES;
+use crate::{AuthConfig, NodeConfig, NodeError, ProviderConfig, certificates};
 
 /// How long an issuer may take for one answer. A start waits for it.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
@@ -39,8 +42,8 @@ impl Issuers {
         let auth = &config.auth;
         let Some(keys) = configured(config)? else { return Ok(None) };
         let (stop, stopped) = mpsc::channel();
-        if !auth.issuers.is_empty() {
-            let mut fetcher = Fetcher::new(agent(&auth.issuer_ca)?, keys.clone());
+        if !keys.names().is_empty() {
+            let mut fetcher = Fetcher { sources: sources(auth)?, keys: keys.clone(), fetched: None };
             fetcher.fetch(Instant::now());
             let run = move || {
                 while stopped.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
@@ -58,14 +61,20 @@ impl Issuers {
 pub(crate) fn configured(config: &NodeConfig) -> Result<Option<TokenIssuers>, NodeError> {
     let auth = &config.auth;
     let has_key = !auth.token_public_key.as_os_str().is_empty();
-    if auth.issuers.is_empty() && !has_key {
+    if auth.issuers.is_empty() && auth.providers.is_empty() && !has_key {
         return Ok(None);
     }
     let key = has_key.then(|| certificates::read(&auth.token_public_key)).transpose()?;
-    let issuers = TokenIssuers::new(auth.issuers.clone(), auth.audiences.clone(), key.as_deref());
+    let providers = auth.providers.iter().map(provider).collect::<Result<_, _>>()?;
+    let issuers = TokenIssuers::new(auth.issuers.clone(), auth.audiences.clone(), key.as_deref(), providers);
     issuers
         .map(Some)
         .map_err(|error| NodeError::Config { place: "auth.token_public_key".into(), got: error.to_string() })
+}
+
+fn provider(config: &ProviderConfig) -> Result<Provider, NodeError> {
+    let issuer = if config.issuer == KUBERNETES { pod::issuer()? } else { config.issuer.clone() };
+    Ok(Provider { issuer, audiences: config.all_audiences(), users: config.users.clone() })
 }
 
 /// Adds more ways to pass the gate: tokens of other issuers, trusted networks, and open routes.
@@ -80,20 +89,32 @@ pub(crate) fn widen(gate: Gate, config: &NodeConfig, issuers: Option<&Issuers>) 
     })
 }
 
-struct Fetcher {
+/// The way to the keys of one issuer.
+struct Source {
     agent: Agent,
+    /// Whether the API server of the node's pod has them.
+    is_kubernetes: bool,
+    /// When the issuer last answered.
+    answered: Option<Instant>,
+}
+
+/// The sources in the order of [`TokenIssuers::names`].
+fn sources(auth: &AuthConfig) -> Result<Vec<Source>, NodeError> {
+    let source = |ca: &Path, is_kubernetes| Ok(Source { agent: agent(ca)?, is_kubernetes, answered: None });
+    let of_providers = auth.providers.iter().map(|provider| match provider.issuer.as_str() {
+        KUBERNETES => source(&pod::authorities(), true),
+        _ => source(&provider.ca, false),
+    });
+    auth.issuers.iter().map(|_| source(&auth.issuer_ca, false)).chain(of_providers).collect()
+}
+
+struct Fetcher {
+    sources: Vec<Source>,
     keys: TokenIssuers,
     fetched: Option<Instant>,
-    /// When each issuer last answered.
-    answered: Vec<Option<Instant>>,
 }
 
 impl Fetcher {
-    fn new(agent: Agent, keys: TokenIssuers) -> Self {
-        let answered = vec![None; keys.names().len()];
-        Self { agent, keys, fetched: None, answered }
-    }
-
     fn tick(&mut self, now: Instant) {
         let age = self.fetched.map_or(Duration::MAX, |at| now.duration_since(at));
         let is_due = age >= Duration::from_secs(limits::ISSUER_FETCH_SECONDS);
@@ -106,8 +127,14 @@ impl Fetcher {
     fn fetch(&mut self, now: Instant) {
         self.fetched = Some(now);
         self.keys.take_wish();
-        for (issuer, answered) in self.keys.names().iter().zip(&mut self.answered) {
-            let replaced = documents(&self.agent, issuer).and_then(|document| {
+        for (issuer, Source { agent, is_kubernetes, answered }) in
+            self.keys.names().iter().zip(&mut self.sources)
+        {
+            let document = match is_kubernetes {
+                true => pod::keys_url().and_then(|url| get(agent, &url, Some(pod::token()?))),
+                false => documents(agent, issuer),
+            };
+            let replaced = document.and_then(|document| {
                 self.keys.replace_keys(issuer, &document).map_err(|error| error.to_string())
             });
             match replaced {
@@ -129,15 +156,20 @@ impl Fetcher {
     }
 }
 
+fn get(agent: &Agent, url: &str, token: Option<String>) -> Result<Vec<u8>, String> {
+    let request = token
+        .into_iter()
+        .fold(agent.get(url), |request, token| request.header("authorization", format!("Bearer {token}")));
+    let mut answer = request.call().map_err(|error| format!("{url}: {error}"))?;
+    let body = answer.body_mut().with_config().limit(limits::ISSUER_DOCUMENT_BYTES_MAX).read_to_vec();
+    body.map_err(|error| format!("{url}: {error}"))
+}
+
 /// The document with the keys of an issuer.
 fn documents(agent: &Agent, issuer: &str) -> Result<Vec<u8>, String> {
-    let get = |url: &str| -> Result<Vec<u8>, String> {
-        let mut answer = agent.get(url).call().map_err(|error| format!("{url}: {error}"))?;
-        let body = answer.body_mut().with_config().limit(limits::ISSUER_DOCUMENT_BYTES_MAX).read_to_vec();
-        body.map_err(|error| format!("{url}: {error}"))
-    };
     let url = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
-    let found: Discovery = serde_json::from_slice(&get(&url)?).map_err(|error| format!("{url}: {error}"))?;
+    let found: Discovery =
+        serde_json::from_slice(&get(agent, &url, None)?).map_err(|error| format!("{url}: {error}"))?;
     if found.issuer != issuer {
         return Err(format!(
             "{url} names the issuer {:?}: configure the issuer exactly as it names itself",
@@ -147,7 +179,7 @@ fn documents(agent: &Agent, issuer: &str) -> Result<Vec<u8>, String> {
     if !found.jwks_uri.starts_with("https://") {
         return Err(format!("{url}: jwks_uri is {:?}; expected an https:// URL", found.jwks_uri));
     }
-    get(&found.jwks_uri)
+    get(agent, &found.jwks_uri, None)
 }
 
 fn agent(authorities: &Path) -> Result<Agent, NodeError> {

@@ -32,7 +32,11 @@ pub(crate) fn gate(
         token_key: Some(key_file(&config.dir.join("token.key"))?),
     };
     let bad = |e: weir_auth::AuthError| NodeError::Config { place: "auth".into(), got: e.to_string() };
-    Ok(Gate::new(credentials).map_err(bad)?.for_cluster(cluster).with_users(users.clone()))
+    let gate = Gate::new(credentials).map_err(bad)?.for_cluster(cluster).with_users(users.clone());
+    Ok(match config.intra_control {
+        Some(_) => gate.with_cluster_secret(join_secret(config)?),
+        None => gate,
+    })
 }
 
 /// The keys that decrypt the secrets of users' access keys. They are derived from the join secret, which all

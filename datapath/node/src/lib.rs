@@ -16,6 +16,7 @@ mod disk_thread;
 mod doubt_file;
 mod error;
 mod etl;
+mod first_buckets;
 mod health;
 mod issuers;
 mod kernel_tls;
@@ -42,8 +43,9 @@ mod starting_shard;
 mod strays;
 
 pub use config::{
-    ANY_CLUSTER, AccessKey, Advertise, AuditConfig, AuditLog, AuthConfig, ClientAuth, KernelUse,
-    NetworkAccess, NodeConfig, Open, OriginConfig, TlsConfig, TlsVersion, TrustedNetworkConfig,
+    ANY_CLUSTER, AccessKey, Advertise, AuditConfig, AuditLog, AuthConfig, ClientAuth, KernelUse, LoginConfig,
+    NetworkAccess, NodeConfig, Open, OriginConfig, ProviderConfig, TlsConfig, TlsVersion,
+    TrustedNetworkConfig,
 };
 pub use config_file::{parse_address, read_config, read_configs};
 pub use error::NodeError;

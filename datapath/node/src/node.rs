@@ -79,6 +79,11 @@ impl Node {
             let (node, shards) = Self::join(config.clone())?;
             let wanted = cluster_https::wanted(&node.control.views().load().config);
             if !follows_cluster || wanted == config.tls {
+                if let Err(error) = crate::first_buckets::create(&node.control, &config.first_buckets) {
+                    shards.into_iter().for_each(StartingShard::cancel);
+                    node.stop(RESTART_MAX);
+                    return Err(error);
+                }
                 return node.serve(shards);
             }
             tracing::info!("net.http of the cluster has changed since the last start: starting with it");
@@ -215,6 +220,7 @@ impl Node {
             drain: Drain::default(),
             pause_max: Duration::from_secs(config.pause_seconds),
             http_proxy: config.http_proxy,
+            disks_encrypted: config.disks_encrypted,
             s3_domain: config.s3_domain.clone(),
             promote,
             etl: transformers.clone(),
@@ -404,7 +410,8 @@ pub(crate) fn control_config(config: &NodeConfig) -> Result<ControlConfig, NodeE
         ..MemberConfig::new(config.dir.join(STATE_DIR), public.clone())
     };
     let (openers, replaces_predecessors) = (keys::openers(config)?, config.replace_predecessor);
-    Ok(ControlConfig { peers, openers, replaces_predecessors, ..ControlConfig::new(member) })
+    let login = config.auth.providers.iter().find_map(crate::ProviderConfig::login);
+    Ok(ControlConfig { peers, openers, replaces_predecessors, login, ..ControlConfig::new(member) })
 }
 
 pub(crate) fn origins(config: &NodeConfig, sizes: limits::Sizes) -> Result<Origins, NodeError> {

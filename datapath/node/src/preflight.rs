@@ -53,7 +53,9 @@ pub(crate) fn before_start(config: &NodeConfig) -> Result<Vec<String>, NodeError
     if let Some(tls) = &config.tls {
         doubts.extend(certificates::check(tls, &config.public_host())?);
     }
-    if issuers::configured(config)?.is_some() && config.auth.audiences.is_empty() {
+    let needs_audiences =
+        !config.auth.issuers.is_empty() || !config.auth.token_public_key.as_os_str().is_empty();
+    if issuers::configured(config)?.is_some() && needs_audiences && config.auth.audiences.is_empty() {
         doubts.push(NO_AUDIENCES.into());
     }
     let registry = Registry::read_for(config)?;

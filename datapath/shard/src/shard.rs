@@ -180,6 +180,8 @@ pub struct Shared {
     pub pause_max: Duration,
     /// Base domain of virtual-hosted S3 requests. Empty if there is none.
     pub s3_domain: String,
+    /// Whether the operator has stated that the disks are encrypted.
+    pub disks_encrypted: bool,
     /// Whether the node acts as an HTTP proxy: a request with an absolute URL then reads that file of a web server.
     pub http_proxy: bool,
     /// The directories whose files may be turned into objects.

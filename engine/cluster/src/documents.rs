@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use serde::{Deserialize, Serialize};
 use weir_types::limits::ALL_DOCUMENTS_BYTES_MAX;
-use weir_types::policy::{Key, Policies, Policy};
+use weir_types::policy::{Policies, Policy};
 use weir_types::{
     Access, Bucket, BucketName, CorsRule, DAY_SECONDS, Document, DocumentKind, ExpiryRule, PublicAccessBlock,
 };
@@ -277,12 +277,7 @@ impl Documents {
         self.remote_policies = RemotePolicies::default();
         self.has_cors = self.buckets.values().any(|of| of.documents.contains_key(&DocumentKind::Cors));
         let mut policies = self.buckets.keys().filter_map(|bucket| self.policy(bucket)).peekable();
-        let name = |key: &Key| match key {
-            Key::Field(name) | Key::S3Field(name) | Key::Parameter(name) => Some(name.clone()),
-            _ => None,
-        };
-        self.tested =
-            policies.peek().is_some().then(|| policies.flat_map(Policy::keys).filter_map(name).collect());
+        self.tested = policies.peek().is_some().then(|| policies.flat_map(Policy::tested).cloned().collect());
     }
 }
 

@@ -12,8 +12,9 @@ use weir_types::limits::TOKENS_REMEMBERED_MAX;
 
 use crate::grant::Principal;
 use crate::rights::Rights;
+use crate::session::Opened;
 use crate::token::Lifetime;
-use crate::{Denied, Directory, TokenDigest};
+use crate::{BodyRule, Denied, Directory, Grant, Session, TokenDigest};
 
 /// A caller with its rights.
 pub(crate) type Caller = (Principal, Rights);
@@ -25,6 +26,17 @@ pub(crate) struct Bearer {
     pub(crate) lifetime: Lifetime,
     /// The digest under which it can be withdrawn.
     pub(crate) digest: TokenDigest,
+    /// Whether it is signed with the node's own key.
+    pub(crate) is_own: bool,
+    /// Set for the token of an identity provider.
+    pub(crate) session: Option<Arc<Session>>,
+}
+
+impl Bearer {
+    pub(crate) fn grant(self, body: BodyRule) -> Grant {
+        let (principal, rights) = self.caller;
+        Grant::new(principal, rights, body).with_token(Some(self.digest)).in_session(self.session)
+    }
 }
 
 /// The callers that were admitted under one directory of users. A clone is empty.
@@ -42,6 +54,8 @@ struct Known {
     tokens: HashMap<TokenDigest, Bearer>,
     /// The version of the issuers' keys that verified `tokens`.
     issuers: u64,
+    /// By the session's token.
+    sessions: HashMap<String, Arc<Opened>>,
 }
 
 impl Clone for Callers {
@@ -87,6 +101,20 @@ impl Callers {
         Ok(remember(&mut known.tokens, whole, Bearer { caller: copy(&bearer.caller), ..bearer }))
     }
 
+    /// The session with this token. `open` runs again only after the users have changed.
+    pub(crate) fn of_session(
+        &self,
+        users: &Arc<Directory>,
+        token: &str,
+        open: impl FnOnce() -> Result<Opened, Denied>,
+    ) -> Result<Arc<Opened>, Denied> {
+        let mut known = self.under(users);
+        match known.sessions.get(token) {
+            Some(opened) => Ok(opened.clone()),
+            None => Ok(remember(&mut known.sessions, token.to_owned(), Arc::new(open()?))),
+        }
+    }
+
     /// Forgets all callers if they were admitted under another directory.
     fn under(&self, users: &Arc<Directory>) -> MutexGuard<'_, Known> {
         let mut known = self.0.lock();
@@ -118,7 +146,7 @@ fn remember<K: Hash + Eq, V: Clone>(known: &mut HashMap<K, V>, key: K, value: V)
 }
 
 /// A copy that shares no memory with the original.
-fn copy((principal, rights): &Caller) -> Caller {
+pub(crate) fn copy((principal, rights): &Caller) -> Caller {
     let text = |shared: &str| Arc::from(shared);
     let principal = match principal {
         Principal::Anonymous => Principal::Anonymous,
@@ -146,7 +174,8 @@ mod tests {
             let verify = || {
                 verified.set(verified.get() + 1);
                 let caller = (Principal::Subject(token.into()), Rights::Everywhere(Access::GET));
-                let bearer = Bearer { caller, lifetime: Lifetime { begins: 0, ends: 9 }, digest: [0; 32] };
+                let lifetime = Lifetime { begins: 0, ends: 9 };
+                let bearer = Bearer { caller, lifetime, digest: [0; 32], is_own: true, session: None };
                 if token == "forged" { Err(Denied::Token) } else { Ok(bearer) }
             };
             let name = callers.of_token(users, issuers, token, verify).map(|b| b.caller.0.name().to_owned());

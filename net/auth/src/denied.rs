@@ -77,6 +77,37 @@ pub enum Denied {
     /// The token was withdrawn.
     #[error("the token was revoked")]
     TokenWithdrawn,
+    /// The token of an identity provider is valid, but not meant for this cluster.
+    #[error("the token is for the audience {0}: expected one of `audiences` of its entry in auth.providers")]
+    Audience(String),
+    /// The token of an identity provider is valid, but stands for no user.
+    #[error("access denied: no entry in `users` of auth.providers maps {0} to a user that exists")]
+    Unmapped(String),
+    /// A web identity is a valid token, but not one of an identity provider.
+    #[error(
+        "expected a token of an issuer in auth.providers: send any other token to AssumeRole, as a bearer token"
+    )]
+    NoProvider,
+    /// The node demands no credentials, so a session could limit nothing.
+    #[error("this node has no sessions, because it demands no credentials: set tokens = true in [auth]")]
+    SessionsOff,
+    /// The token of a session does not fit its key, or its source is gone.
+    #[error(
+        "the session token is not valid with this access key, or the session's key, token or user was removed"
+    )]
+    Session,
+    /// The session has ended.
+    #[error("the session has expired: ask for a new one")]
+    SessionEnded,
+    /// The terms of a new session do not fit into a token.
+    #[error(
+        "the session's token would have more than {} bytes: shorten its policy",
+        limits::SESSION_TOKEN_BYTES_MAX
+    )]
+    SessionTooLarge,
+    /// A session with a policy asks for a session with another.
+    #[error("access denied: a session with a policy cannot ask for one with another policy")]
+    SecondPolicy,
     /// An anonymous request from another host.
     #[error("without credentials, only requests from this host are served")]
     NotLoopback,
@@ -111,6 +142,9 @@ pub enum Denied {
         .1.in_messages(), .0.in_words()
     )]
     ByPolicy(Access, Principal),
+    /// The caller's rights allow the operation, but the policy of its session does not.
+    #[error("access denied: the session's policy does not let {} {} here", .1.in_messages(), .0.in_words())]
+    BySession(Access, Principal),
 }
 
 impl Denied {
@@ -126,6 +160,10 @@ impl Denied {
             | Self::ForeignHost
             | Self::Peer
             | Self::ByPolicy(..)
+            | Self::BySession(..)
+            | Self::Unmapped(_)
+            | Self::SecondPolicy
+            | Self::SessionsOff
             | Self::Forbidden(..) => (403, "AccessDenied"),
             Self::Ambiguous | Self::PayloadHash => (400, "InvalidArgument"),
             Self::Mechanism | Self::Version2 => (400, "InvalidRequest"),
@@ -138,8 +176,26 @@ impl Denied {
             Self::NoPayloadHash => (400, "MissingSecurityHeader"),
             Self::TooFast(_) => (503, "SlowDown"),
             Self::PayloadMode => (501, "NotImplemented"),
-            Self::TokensOff | Self::Token | Self::TokenWithdrawn => (400, "InvalidToken"),
-            Self::TokenExpired => (400, "ExpiredToken"),
+            Self::TokensOff
+            | Self::Token
+            | Self::TokenWithdrawn
+            | Self::Audience(_)
+            | Self::NoProvider
+            | Self::Session => (400, "InvalidToken"),
+            Self::TokenExpired | Self::SessionEnded => (400, "ExpiredToken"),
+            Self::SessionTooLarge => (400, "PackedPolicyTooLarge"),
+        }
+    }
+
+    /// HTTP status and error code of STS. `is_web_identity` says that the credential is the token of a provider.
+    pub fn sts(&self, is_web_identity: bool) -> (u16, &'static str) {
+        match self.s3() {
+            (_, "InvalidToken") if is_web_identity => (400, "InvalidIdentityToken"),
+            (_, "ExpiredToken") if is_web_identity => (400, "ExpiredTokenException"),
+            (_, "InvalidToken" | "InvalidAccessKeyId") => (403, "InvalidClientTokenId"),
+            (_, "SlowDown") => (400, "Throttling"),
+            _ if *self == Self::Missing => (403, "MissingAuthenticationToken"),
+            other => other,
         }
     }
 
@@ -149,6 +205,8 @@ impl Denied {
         match self {
             Self::Forbidden(..)
             | Self::ByPolicy(..)
+            | Self::BySession(..)
+            | Self::Unmapped(_)
             | Self::NotLoopback
             | Self::CrossSite
             | Self::ForeignHost

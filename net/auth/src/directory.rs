@@ -55,6 +55,8 @@ pub(crate) struct KnownKey {
 pub struct Directory {
     keys: HashMap<Arc<str>, KnownKey>,
     users: HashMap<Arc<str>, Rights>,
+    /// When each user was created, in nanoseconds since 1970.
+    created: HashMap<Arc<str>, u64>,
     withdrawn: HashSet<TokenDigest>,
 }
 
@@ -76,7 +78,17 @@ impl Directory {
             Some((id.clone(), KnownKey { id, key, rights }))
         };
         let keys = keys.into_iter().filter_map(known).collect();
-        Self { keys, users, withdrawn: withdrawn.into_iter().collect() }
+        Self { keys, users, created: HashMap::new(), withdrawn: withdrawn.into_iter().collect() }
+    }
+
+    /// Adds the time at which each user was created. It tells a user from an earlier one with the same name.
+    #[must_use]
+    pub fn with_creation_times(self, times_ns: impl IntoIterator<Item = (Arc<str>, u64)>) -> Self {
+        Self { created: times_ns.into_iter().collect(), ..self }
+    }
+
+    pub(crate) fn created_ns(&self, user: &str) -> u64 {
+        self.created.get(user).copied().unwrap_or_default()
     }
 
     /// The secret of a key, if it is the one with this serial.

@@ -1,5 +1,7 @@
 //! The gate: it checks the credential of a request and returns a grant.
 
+mod sts;
+
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -12,12 +14,13 @@ use crate::body::PayloadMode;
 use crate::callers::{Bearer, Callers};
 use crate::grant::Principal;
 use crate::rights::{Rights, Ruled};
-use crate::sigv4::{self, AccessKeys};
-use crate::token::{Claims, Signed, Verifier, issue_token};
+use crate::session::is_session_token;
+use crate::sigv4::{self, AccessKeys, Service};
+use crate::token::{Claims, Signed, Signer, Verifier, issue_token};
 use crate::trusted::Exempt;
 use crate::{
-    AuthError, BodyRule, Denied, Grant, OpenRoute, Secret, SharedDirectory, TokenIssuers, TrustedNetwork,
-    token_digest, version2,
+    AuthError, BodyRule, Denied, Directory, Grant, OpenRoute, Secret, Session, SharedDirectory, TokenIssuers,
+    TrustedNetwork, token_digest, version2,
 };
 
 /// The credentials that a gate accepts.
@@ -52,13 +55,17 @@ enum Kind {
     /// Admits requests without a credential. The list has the host names that it serves besides those of
     /// loopback.
     Anonymous(Arc<[String]>),
-    Checked {
-        keys: AccessKeys,
-        tokens: Option<Arc<Tokens>>,
-        issuers: Option<TokenIssuers>,
-        cluster_uuid: Arc<str>,
-        exempt: Exempt,
-    },
+    Checked(Checked),
+}
+
+/// A gate that demands credentials.
+#[derive(Clone)]
+struct Checked {
+    keys: AccessKeys,
+    tokens: Option<Arc<Tokens>>,
+    issuers: Option<TokenIssuers>,
+    cluster_uuid: Arc<str>,
+    exempt: Exempt,
 }
 
 struct Tokens {
@@ -74,10 +81,11 @@ impl Gate {
         if access_keys.is_empty() && token_key.is_none() {
             return Err(AuthError::NoCredential);
         }
-        let tokens = token_key.map(tokens).transpose()?;
-        let keys = AccessKeys::new(checked(access_keys)?);
+        let tokens = token_key.clone().map(tokens).transpose()?;
+        let mut keys = AccessKeys::new(checked(access_keys)?);
+        (keys.roots.cluster, keys.roots.tokens) = (token_key.clone(), token_key);
         let (issuers, cluster_uuid, exempt) = (None, Arc::from(""), Exempt::default());
-        Ok(Self { kind: Kind::Checked { keys, tokens, issuers, cluster_uuid, exempt } })
+        Ok(Self { kind: Kind::Checked(Checked { keys, tokens, issuers, cluster_uuid, exempt }) })
     }
 
     /// A gate that gives every right to everyone on this host, and refuses everyone else. The node refuses to
@@ -102,7 +110,7 @@ impl Gate {
     /// Sets the UUID of the gate's cluster. Tokens name the UUID in their bucket and cluster entries.
     #[must_use]
     pub fn for_cluster(mut self, uuid: &str) -> Self {
-        if let Kind::Checked { cluster_uuid, keys, .. } = &mut self.kind {
+        if let Kind::Checked(Checked { cluster_uuid, keys, .. }) = &mut self.kind {
             keys.callers = Callers::default();
             *cluster_uuid = Arc::from(uuid);
         }
@@ -112,8 +120,17 @@ impl Gate {
     /// Makes the gate accept only signatures for this region. Without this call it accepts any region.
     #[must_use]
     pub fn for_region(mut self, region: &str) -> Self {
-        if let Kind::Checked { keys, .. } = &mut self.kind {
+        if let Kind::Checked(Checked { keys, .. }) = &mut self.kind {
             keys.set_region(region);
+        }
+        self
+    }
+
+    /// Derives the keys of sessions from a secret that all nodes share. Without this call, the gate takes its token key.
+    #[must_use]
+    pub fn with_cluster_secret(mut self, secret: Secret) -> Self {
+        if let Kind::Checked(Checked { keys, .. }) = &mut self.kind {
+            keys.roots.cluster = Some(secret);
         }
         self
     }
@@ -121,7 +138,7 @@ impl Gate {
     /// Makes the gate accept tokens of these issuers as well.
     #[must_use]
     pub fn with_issuers(mut self, trusted: TokenIssuers) -> Self {
-        if let Kind::Checked { issuers, keys, .. } = &mut self.kind {
+        if let Kind::Checked(Checked { issuers, keys, .. }) = &mut self.kind {
             keys.callers = Callers::default();
             *issuers = Some(trusted);
         }
@@ -131,7 +148,7 @@ impl Gate {
     /// Makes the gate accept the access keys of these users, and refuse their withdrawn tokens.
     #[must_use]
     pub fn with_users(mut self, users: SharedDirectory) -> Self {
-        if let Kind::Checked { keys, .. } = &mut self.kind {
+        if let Kind::Checked(Checked { keys, .. }) = &mut self.kind {
             keys.set_users(users);
         }
         self
@@ -146,7 +163,7 @@ impl Gate {
         routes: Vec<OpenRoute>,
         hosts: impl IntoIterator<Item = String>,
     ) -> Self {
-        if let Kind::Checked { exempt, keys, .. } = &mut self.kind {
+        if let Kind::Checked(Checked { exempt, keys, .. }) = &mut self.kind {
             keys.callers = Callers::default();
             let hosts = hosts.into_iter().map(|host| host.to_ascii_lowercase()).collect();
             *exempt = Exempt { networks: networks.into(), routes: routes.into(), hosts };
@@ -163,28 +180,15 @@ impl Gate {
     pub fn admit(&self, head: &Head<'_>, arrival: &Arrival) -> Result<Grant, Denied> {
         match &self.kind {
             Kind::Anonymous(hosts) => admit_anonymous(head, arrival.peer, hosts),
-            Kind::Checked { keys, tokens, issuers, cluster_uuid, exempt } => {
+            Kind::Checked(gate @ Checked { keys, exempt, .. }) => {
                 let admitted = match Presented::of(head) {
                     Ok(Presented::Token(token)) => {
-                        let users = keys.users().load();
-                        let verify = || {
-                            let claims = verified(token, tokens.as_deref(), issuers.as_ref())?;
-                            let caller = claims.admit(cluster_uuid, &users, arrival.now)?;
-                            let digest = token_digest(token);
-                            if users.has_withdrawn(&digest) {
-                                return Err(Denied::TokenWithdrawn);
-                            }
-                            Ok(Bearer { caller, lifetime: claims.lifetime(), digest })
-                        };
-                        let version = issuers.as_ref().map_or(0, TokenIssuers::version);
-                        let bearer = keys.callers.of_token(&users, version, token, verify)?;
-                        bearer.lifetime.check(arrival.now)?;
-                        let (principal, rights) = bearer.caller;
-                        let grant = Grant::new(principal, rights, unchained(head)?);
-                        return Ok(grant.with_token(Some(bearer.digest)));
+                        return Ok(gate.bearer(token, arrival.now)?.grant(unchained(head)?));
                     }
-                    Ok(Presented::Header(value)) => sigv4::admit_header(keys, head, value, arrival.now),
-                    Ok(Presented::Query) => sigv4::admit_query(keys, head, arrival.now),
+                    Ok(Presented::Header(value, token)) => {
+                        sigv4::admit_header(keys, head, (value, token), Service::S3, arrival.now)
+                    }
+                    Ok(Presented::Query) => sigv4::admit_query(keys, head, Service::S3, arrival.now),
                     Err(denied) => Err(denied),
                 };
                 match admitted {
@@ -213,23 +217,23 @@ impl Gate {
         self.admit_by(head, arrival, |keys| version2::admit_query(keys, head, path, arrival.now))
     }
 
-    /// Checks the signature of a form's policy. `credential` has the key's ID, and in Version 4 its scope. The caller of
-    /// this function checks the policy itself.
+    /// Checks the signature of a form's policy. `credential` has the key's ID, and in Version 4 its scope. `token` is the
+    /// form's security token. The caller of this function checks the policy itself.
     pub fn admit_form(
         &self,
         head: &Head<'_>,
         arrival: &Arrival,
         policy: &str,
         (credential, signature, is_version_2): (&str, &str, bool),
+        token: Option<&str>,
     ) -> Result<Grant, Denied> {
-        self.admit_by(head, arrival, |keys| {
-            let (principal, rights) = match is_version_2 {
-                true => keys.holder(credential, arrival.now, |key| {
-                    version2::is_signed(key.secret().expose(), policy, signature)
-                }),
-                false => sigv4::signer_of_form(keys, policy, (credential, signature), arrival.now),
-            }?;
-            Ok(Grant::new(principal, rights, BodyRule::Plain))
+        let token = token.filter(|token| is_session_token(token));
+        self.admit_by(head, arrival, |keys| match is_version_2 {
+            true => keys.admit((credential, token), arrival.now, |key| {
+                let is_signed = version2::is_signed(key.secret().expose(), policy, signature);
+                is_signed.then_some(BodyRule::Plain).ok_or(Denied::Signature)
+            }),
+            false => sigv4::admit_form(keys, policy, (credential, signature, token), arrival.now),
         })
     }
 
@@ -242,7 +246,7 @@ impl Gate {
     ) -> Result<Grant, Denied> {
         match &self.kind {
             Kind::Anonymous(hosts) => admit_anonymous(head, arrival.peer, hosts),
-            Kind::Checked { keys, exempt, .. } => match check(keys) {
+            Kind::Checked(Checked { keys, exempt, .. }) => match check(keys) {
                 Err(denied @ Denied::UnknownKey) => exempt.admit(head, arrival.peer, keys, denied),
                 other => other,
             },
@@ -252,7 +256,7 @@ impl Gate {
     /// Issues a token with the gate's key; see [`issue_token`].
     pub fn issue(&self, subject: &str, access: Access, seconds: u64, now: u64) -> Result<String, AuthError> {
         match &self.kind {
-            Kind::Checked { tokens: Some(tokens), .. } => {
+            Kind::Checked(Checked { tokens: Some(tokens), .. }) => {
                 issue_token(&tokens.key, subject, access, seconds, now)
             }
             _ => Err(AuthError::NoTokenKey),
@@ -266,27 +270,58 @@ impl std::fmt::Debug for Gate {
     }
 }
 
-/// The claims of a token, if its signature is valid. The token's header only selects the kind of key: the node's own or
-/// an issuer's. Each kind accepts only its own algorithms.
-fn verified(token: &str, tokens: Option<&Tokens>, issuers: Option<&TokenIssuers>) -> Result<Claims, Denied> {
-    if tokens.is_none() && issuers.is_none() {
-        return Err(Denied::TokensOff);
+impl Checked {
+    /// The bearer of a token that is valid at the time `now`.
+    fn bearer(&self, token: &str, now: u64) -> Result<Bearer, Denied> {
+        let users = self.keys.users().load();
+        let version = self.issuers.as_ref().map_or(0, TokenIssuers::version);
+        let bearer =
+            self.keys.callers.of_token(&users, version, token, || self.verify(token, &users, now))?;
+        bearer.lifetime.check(now)?;
+        Ok(bearer)
     }
-    if token.len() > TOKEN_BYTES_MAX {
-        return Err(Denied::Token);
+
+    fn verify(&self, token: &str, users: &Directory, now: u64) -> Result<Bearer, Denied> {
+        let (claims, signer) = self.claims(token, users)?;
+        let caller = claims.admit(&self.cluster_uuid, users, now)?;
+        let (lifetime, digest) = (claims.lifetime(), token_digest(token));
+        if users.has_withdrawn(&digest) {
+            return Err(Denied::TokenWithdrawn);
+        }
+        let (is_own, session) = match signer {
+            Signer::Node => (true, None),
+            Signer::Issuer => (false, None),
+            Signer::Provider { identity } => (
+                false,
+                Some(Arc::new(Session { name: String::new(), identity, ends: lifetime.ends, policy: None })),
+            ),
+        };
+        Ok(Bearer { caller, lifetime, digest, is_own, session })
     }
-    let token = Signed::parse(token)?;
-    match (tokens, issuers) {
-        (_, Some(issuers)) if TokenIssuers::is_for(&token) => issuers.verify(&token),
-        (Some(tokens), _) => tokens.verifier.verify(&token),
-        _ => Err(Denied::Token),
+
+    /// The claims of a token, if its signature is valid. The token's header only selects the kind of key: the node's own or
+    /// an issuer's. Each kind accepts only its own algorithms.
+    fn claims(&self, token: &str, users: &Directory) -> Result<(Claims, Signer), Denied> {
+        if self.tokens.is_none() && self.issuers.is_none() {
+            return Err(Denied::TokensOff);
+        }
+        if token.len() > TOKEN_BYTES_MAX {
+            return Err(Denied::Token);
+        }
+        let token = Signed::parse(token)?;
+        match (&self.tokens, &self.issuers) {
+            (_, Some(issuers)) if TokenIssuers::is_for(&token) => issuers.verify(&token, users),
+            (Some(tokens), _) => Ok((tokens.verifier.verify(&token)?, Signer::Node)),
+            _ => Err(Denied::Token),
+        }
     }
 }
 
 /// The one credential that a request has.
 enum Presented<'h> {
     Token(&'h str),
-    Header(&'h str),
+    /// A signature in `Authorization`, and the token of its session.
+    Header(&'h str, Option<&'h str>),
     Query,
 }
 
@@ -300,15 +335,16 @@ impl<'h> Presented<'h> {
             (Some(value), security) => match (scheme(value), security) {
                 (Some(("bearer", _)), Some(_)) => Err(Denied::Ambiguous),
                 (Some(("bearer", token)), None) => Ok(Self::Token(token)),
-                // An S3 client with a session token signs with invented keys, so the token is its credential
-                // (AIS: `X-Amz-Security-Token`). Requests signed with a configured key never have a session
-                // token.
-                (Some(("aws", _)), Some(token)) => Ok(Self::Token(token)),
-                (Some(("aws", rest)), None) => Ok(Self::Header(rest)),
+                // An S3 client with a bearer token signs with invented keys, so the token is its credential
+                // (AIS: `X-Amz-Security-Token`).
+                (Some(("aws", _)), Some(token)) if !is_session_token(token) => Ok(Self::Token(token)),
+                (Some(("aws", rest)), token) => Ok(Self::Header(rest, token)),
                 _ if value.starts_with("AWS ") => Err(Denied::Version2),
                 _ => Err(Denied::Mechanism),
             },
             (None, Some(_)) if in_query => Err(Denied::Ambiguous),
+            // Only the signature proves a session.
+            (None, Some(token)) if is_session_token(token) => Err(unseen(head)),
             (None, Some(token)) => Ok(Self::Token(token)),
             (None, None) if in_query => Ok(Self::Query),
             (None, None) => Err(unseen(head)),

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use weir_types::policy::{Action, Need, Policies, Policy};
-use weir_types::{Access, Bucket, BucketName};
+use weir_types::{Access, Bucket, BucketName, Provider};
 
 use crate::policy::{Case, Facts, NewTags, Step, Tested, Truth};
 use crate::rights::{Rights, Touched};
-use crate::{BodyRule, Denied, TokenDigest};
+use crate::session::Limit;
+use crate::{BodyRule, Denied, Session, TokenDigest};
 
 /// The caller that a grant belongs to.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -59,7 +60,8 @@ pub struct Grant {
     body: BodyRule,
     /// The token that the request came with. It may be withdrawn before another node gets the request.
     token: Option<TokenDigest>,
-    /// `None` for a job, and while no bucket has a policy.
+    session: Option<Arc<Session>>,
+    /// `None` for a job, and while neither a bucket nor the session has a policy.
     judged: Option<Arc<Judged>>,
 }
 
@@ -158,12 +160,27 @@ impl Permit {
 
 impl Grant {
     pub(crate) fn new(principal: Principal, rights: Rights, body: BodyRule) -> Self {
-        Self { principal, rights, body, token: None, judged: None }
+        Self { principal, rights, body, token: None, session: None, judged: None }
     }
 
     /// The same grant, for a request that came with a token.
     pub(crate) fn with_token(self, token: Option<TokenDigest>) -> Self {
         Self { token, ..self }
+    }
+
+    /// The same grant, for a request of a session.
+    pub(crate) fn in_session(self, session: Option<Arc<Session>>) -> Self {
+        Self { session, ..self }
+    }
+
+    /// The session that the request belongs to.
+    pub fn session(&self) -> Option<&Arc<Session>> {
+        self.session.as_ref()
+    }
+
+    /// The policy of its session. The grant then permits nothing until it is [`Self::under`] the facts of its request.
+    pub fn session_policy(&self) -> Option<&Policy> {
+        self.session.as_ref()?.policy.as_ref()
     }
 
     /// A grant for a job that the cluster agreed on. A gate admitted the request that ordered the job. The
@@ -269,7 +286,7 @@ impl Grant {
         let touched = Touched::Names(bucket, prefix);
         match self.judge(access.into(), Access::ALL, touched, None) {
             Truth::Yes => Ok(()),
-            Truth::Maybe | Truth::No => Err(Denied::ByPolicy(access, self.principal.clone())),
+            Truth::Maybe | Truth::No => Err(self.by_a_policy(access.into(), touched)),
         }
     }
 
@@ -305,12 +322,22 @@ impl Grant {
         self.certain(needed.into(), Touched::Cluster)
     }
 
+    /// Permits to create a bucket with this name.
+    pub fn require_to_create(&self, name: &BucketName) -> Result<Permit, Denied> {
+        let (access, bucket) = (Access::CREATE_BUCKET, Bucket::global(Provider::Ais, name.clone()));
+        let by_session =
+            self.by_session(Touched::Names(&bucket, ""), |limit| limit.allows(Action::CreateBucket));
+        let is_permitted = self.rights.access(Touched::Cluster).allows(access) && by_session == Truth::Yes;
+        self.permit(access.into(), Touched::Cluster, is_permitted)
+    }
+
     /// Permits to list buckets. The caller of this function must ask [`Self::may_see`] about each bucket.
     pub fn require_listing(&self) -> Result<Permit, Denied> {
+        let by_session = self.by_session(Touched::Cluster, |limit| !limit.denies(Action::ListAllMyBuckets));
         self.permit(
             Access::LIST_BUCKETS.into(),
             Touched::Cluster,
-            self.rights.has_somewhere(Access::LIST_BUCKETS),
+            self.rights.has_somewhere(Access::LIST_BUCKETS) && by_session == Truth::Yes,
         )
     }
 
@@ -324,7 +351,11 @@ impl Grant {
     /// Fails unless the caller has `needed` in a bucket with this name. This is a first check, before the bucket's
     /// provider is known.
     pub fn expect_by_name(&self, needed: Access, name: &BucketName) -> Result<(), Denied> {
-        self.rights.has_by_name(needed, name).then_some(()).ok_or_else(|| self.denial(needed))
+        if !self.rights.has_by_name(needed, name) {
+            return Err(self.denial(needed));
+        }
+        let is_named = self.session_names(&Bucket::global(Provider::Aws, name.clone()));
+        is_named.then_some(()).ok_or_else(|| Denied::BySession(needed, self.principal.clone()))
     }
 
     /// Whether the caller may learn the checksums of an object. A checksum reveals a short content.
@@ -337,7 +368,10 @@ impl Grant {
     /// Whether a bucket may be in a list of buckets for the caller.
     pub fn may_see(&self, bucket: &Bucket) -> bool {
         let everywhere = self.rights.access(Touched::Cluster);
+        let sees_all =
+            self.by_session(Touched::Cluster, |limit| limit.allows(Action::ListAllMyBuckets)) == Truth::Yes;
         !bucket.is_internal()
+            && (sees_all || self.session_names(bucket))
             && (everywhere | self.rights.access(Touched::Some(bucket))).allows(Access::LIST_BUCKETS)
     }
 
@@ -365,6 +399,31 @@ impl Grant {
         self.judged.as_ref()?.policies.policy(bucket, self.principal == Principal::Public)
     }
 
+    /// The answer of the session's policy to a question. Without such a policy it is yes.
+    fn by_session(&self, touched: Touched<'_>, ask: impl FnOnce(Limit<'_>) -> Truth) -> Truth {
+        match (self.session_policy(), &self.judged) {
+            (None, _) => Truth::Yes,
+            (Some(policy), Some(judged)) => ask(Limit(self.case(judged, policy, touched, None))),
+            (Some(_), None) => Truth::No,
+        }
+    }
+
+    fn session_names(&self, bucket: &Bucket) -> bool {
+        self.by_session(Touched::Some(bucket), |limit| limit.names_bucket().into()) == Truth::Yes
+    }
+
+    fn case<'c>(
+        &'c self,
+        judged: &'c Judged,
+        policy: &'c Policy,
+        touched: Touched<'c>,
+        object_tags: Option<&'c str>,
+    ) -> Case<'c> {
+        let Judged { facts, tested, step, new_tags, .. } = judged;
+        let (caller, rights) = (&self.principal, &self.rights);
+        Case { policy, caller, rights, facts, tested, step: *step, new_tags, touched, object_tags }
+    }
+
     fn proviso(&self, need: Need) -> Arc<Proviso> {
         Arc::new(Proviso { grant: self.clone(), need })
     }
@@ -372,34 +431,34 @@ impl Grant {
     /// Whether any policy has a say about the objects of a bucket.
     fn is_under_policy(&self, bucket: &Bucket) -> bool {
         let of_others = |judged: &Arc<Judged>| !judged.policies.of_other_names(bucket).is_empty();
-        self.policy(bucket).is_some() || self.judged.as_ref().is_some_and(of_others)
+        self.policy(bucket).or(self.session_policy()).is_some() || self.judged.as_ref().is_some_and(of_others)
     }
 
     fn decide(&self, need: Need, touched: Touched<'_>, object_tags: Option<&str>) -> Truth {
         self.judge(need, self.rights.access(touched), touched, object_tags)
     }
 
-    /// Every decision about a bucket: by the access `own` of the caller's rules, by the bucket's policy, and by the
-    /// denials of its other names.
+    /// Every decision: by the access `own` of the caller's rules, by the bucket's policy, by the denials of its other
+    /// names, and by the policy of the session.
     fn judge(&self, need: Need, own: Access, touched: Touched<'_>, object_tags: Option<&str>) -> Truth {
-        let by_rules = own.allows(need.access).into();
-        let (Some(judged), Some(bucket)) = (&self.judged, touched.bucket()) else { return by_rules };
-        let Judged { policies, facts, tested, step, new_tags } = &**judged;
-        let (caller, rights) = (&self.principal, &self.rights);
-        let case = |policy| Case {
-            policy,
-            caller,
-            rights,
-            facts,
-            tested,
-            step: *step,
-            new_tags,
-            touched,
-            object_tags,
+        let (by_rules, by_session) =
+            (Truth::from(own.allows(need.access)), self.by_session(touched, |limit| limit.leaves(need)));
+        let (Some(judged), Some(bucket)) = (&self.judged, touched.bucket()) else {
+            return by_rules.min(by_session);
         };
+        let case = |policy| self.case(judged, policy, touched, object_tags);
         let result = self.policy(bucket).map_or(by_rules, |policy| case(policy).decide(need, own));
-        let others = policies.of_other_names(bucket).into_iter();
-        others.fold(result, |result, policy| result.min(case(policy).decide(need, Access::ALL)))
+        let others = judged.policies.of_other_names(bucket).into_iter();
+        others
+            .fold(result.min(by_session), |result, policy| result.min(case(policy).decide(need, Access::ALL)))
+    }
+
+    /// The answer to a caller whose rules allow the operation.
+    fn by_a_policy(&self, need: Need, touched: Touched<'_>) -> Denied {
+        match self.by_session(touched, |limit| limit.leaves(need)) {
+            Truth::Yes => Denied::ByPolicy(need.access, self.principal.clone()),
+            Truth::Maybe | Truth::No => Denied::BySession(need.access, self.principal.clone()),
+        }
     }
 
     fn certain(&self, need: Need, touched: Touched<'_>) -> Result<Permit, Denied> {
@@ -415,9 +474,7 @@ impl Grant {
                     writes && touched.bucket().is_some_and(|bucket| self.is_under_policy(bucket));
                 Ok(Permit { access, proviso: None, at_commit: is_judged_again.then(|| self.proviso(need)) })
             }
-            false if self.rights.access(touched).allows(access) => {
-                Err(Denied::ByPolicy(access, self.principal.clone()))
-            }
+            false if self.rights.access(touched).allows(access) => Err(self.by_a_policy(need, touched)),
             false => Err(self.denial(access)),
         }
     }

@@ -8,10 +8,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey};
 use parking_lot::RwLock;
 use serde::Deserialize;
+use serde_json::{Map, Value};
 use weir_types::limits::{ISSUER_KEYS_MAX, KEY_ID_CHARS_MAX};
 
-use crate::token::{Claims, Signed};
-use crate::{AuthError, Denied, signatures};
+use crate::token::{Claims, Signed, Signer};
+use crate::{AuthError, Denied, Directory, Provider, signatures};
 
 /// Shortest modulus of an RSA key, in bytes (RFC 7518, 3.3).
 const MODULUS_BYTES_MIN: usize = 256;
@@ -36,8 +37,9 @@ pub struct TokenIssuers {
 }
 
 struct Shared {
-    /// Values of `iss`. Each has its own keys.
+    /// Values of `iss`, with those of the providers. Each has its own keys.
     issuers: Vec<String>,
+    providers: Vec<Provider>,
     /// Values of `aud`, one of which a token must have. If the list is empty, `aud` is not checked.
     audiences: Vec<String>,
     /// The configured public key. It verifies tokens whose issuer is not in `issuers`.
@@ -92,18 +94,21 @@ impl std::fmt::Debug for TokenIssuers {
 impl TokenIssuers {
     /// Trusts tokens whose `iss` is in `issuers`, once their keys are known. Also trusts tokens signed with
     /// the key in `public_key` (PEM), if there is one. With `audiences`, each token must be meant for one of
-    /// them.
+    /// them. Tokens of `providers` count only by the audiences and the mappings of their provider.
     pub fn new(
-        issuers: Vec<String>,
+        mut issuers: Vec<String>,
         audiences: Vec<String>,
         public_key: Option<&[u8]>,
+        providers: Vec<Provider>,
     ) -> Result<Self, AuthError> {
+        issuers.extend(providers.iter().map(|provider| provider.issuer.clone()));
         signatures::install();
         let fixed = public_key.map(DecodingKey::from_rsa_pem).transpose();
         let fixed = fixed.map_err(|error| AuthError::PublicKey(error.to_string()))?;
         let wants_keys = AtomicBool::new(!issuers.is_empty());
         let shared = Shared {
             issuers,
+            providers,
             audiences,
             fixed,
             keys: RwLock::default(),
@@ -160,14 +165,18 @@ impl TokenIssuers {
     }
 
     /// Verifies the signature, the issuer and the audience. The caller checks the times.
-    pub(crate) fn verify(&self, token: &Signed<'_>) -> Result<Claims, Denied> {
-        let claims = token.claims()?;
-        token.verify(&self.key(token, claims.iss.as_deref().unwrap_or_default())?.key)?;
-        let audiences = &self.shared.audiences;
+    pub(crate) fn verify(&self, token: &Signed<'_>, users: &Directory) -> Result<(Claims, Signer), Denied> {
+        let all: Map<String, Value> = token.claims()?;
+        let issuer = all.get("iss").and_then(Value::as_str).unwrap_or_default();
+        token.verify(&self.key(token, issuer)?.key)?;
+        if let Some(provider) = self.shared.providers.iter().find(|provider| provider.issuer == issuer) {
+            return identified(provider, &all, users);
+        }
+        let (claims, audiences) = (token.claims::<Claims>()?, &self.shared.audiences);
         if !audiences.is_empty() && !claims.is_for_any(audiences) {
             return Err(Denied::Token);
         }
-        Ok(claims)
+        Ok((claims, Signer::Issuer))
     }
 
     /// The key for a token. Its issuer and key ID are not verified yet, so they only choose among known keys.
@@ -198,6 +207,25 @@ impl TokenIssuers {
             Some(algorithm) if algorithm != header.alg => Err(Denied::Token),
             _ => Ok(found.clone()),
         }
+    }
+}
+
+/// The claims of a provider's verified token, with its user as their subject.
+fn identified(
+    provider: &Provider,
+    all: &Map<String, Value>,
+    users: &Directory,
+) -> Result<(Claims, Signer), Denied> {
+    let mut claims = Claims::of_provider(all)?;
+    if !claims.is_for_any(&provider.audiences) {
+        return Err(Denied::Audience(format!("{:.200}", all.get("aud").unwrap_or(&Value::Null).to_string())));
+    }
+    let user = provider.user(all, |name| users.user(name).is_some());
+    let identity =
+        format!("{:.256} at {}", claims.replace_subject(user.unwrap_or_default()), provider.issuer);
+    match user {
+        Some(_) => Ok((claims, Signer::Provider { identity })),
+        None => Err(Denied::Unmapped(identity)),
     }
 }
 

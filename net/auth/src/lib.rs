@@ -2,7 +2,7 @@
 //! this crate makes grants.
 //!
 //! There are two kinds of credentials. One is an AWS Signature Version 4 for an access key, in a header or a presigned
-//! query. Access keys are in the configuration file or belong to users of the cluster. The other is a bearer token in
+//! query. Access keys are in the configuration file, or belong to users or sessions. The other is a bearer token in
 //! the form of AIS's AuthN. This node signs tokens with HS256, and other issuers sign theirs with private keys. The grant
 //! also decides which decoder reads the body, so no handler can choose a weaker one. This crate knows no sockets,
 //! clocks and bodies: callers pass time and peer address as values.
@@ -18,9 +18,11 @@ mod issuers;
 mod peer;
 mod peer_tls;
 mod policy;
+mod providers;
 mod rights;
 mod sealed;
 mod secret;
+mod session;
 mod shares;
 mod signatures;
 mod sigv4;
@@ -38,11 +40,13 @@ pub use issuers::TokenIssuers;
 pub use peer::{NOT_KNOWN, PEER_HEADER, Peer, PeerDenied, PeerKey, PeerVerifier, Statement, sender_of};
 pub use peer_tls::{IntraTls, NodeCertificate, NodeKey, PeerTls, PublicKey};
 pub use policy::{Facts, NewTags, Step};
+pub use providers::{Mapping, Provider};
 pub use sealed::{Opener, SecretsKey, generate_access_key};
 pub use secret::Secret;
+pub use session::{Applicant, Session, SessionKey, is_session_token};
 pub use shares::{Share, Shares};
 pub use sigv4::ChunkSigner;
-pub use token::{issue_token, token_expiry};
+pub use token::{issue_token, token_expiry, token_issuer};
 pub use trusted::{OpenRoute, TrustedNetwork};
 pub use version2::stands_for_field;
 pub use vouched::{GRANT_HEADER, INDEX_HEADER, Proof, ReceivedRequest, RelayedRequest, Vouching};

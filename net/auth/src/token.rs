@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header};
 use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::{Map, Value};
 use weir_types::limits::{TOKEN_KEY_BYTES_MIN, TOKEN_SECONDS_MAX};
 use weir_types::{Access, Bucket, BucketName, Namespace, Provider};
 
@@ -23,7 +24,7 @@ const CLOCK_SECONDS_MAX: u64 = 60;
 pub(crate) struct Claims {
     sub: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) iss: Option<String>,
+    iss: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     aud: Option<Audience>,
     exp: Seconds,
@@ -37,6 +38,16 @@ pub(crate) struct Claims {
     clusters: Vec<ClusterClaim>,
     #[serde(default, deserialize_with = "or_null", skip_serializing_if = "Vec::is_empty")]
     buckets: Vec<BucketClaim>,
+}
+
+/// The party that has signed a token.
+pub(crate) enum Signer {
+    /// A node of this cluster.
+    Node,
+    /// An issuer that may name rights.
+    Issuer,
+    /// An identity provider. `identity` has the token's own subject, and the issuer.
+    Provider { identity: String },
 }
 
 /// Whole seconds since 1970. A token may add a fraction (RFC 7519, 2).
@@ -139,7 +150,12 @@ pub fn issue_token(
 
 /// When a token expires, in seconds since 1970. The signature is not checked. `None` if the text is no token.
 pub fn token_expiry(token: &str) -> Option<u64> {
-    Some(Signed::parse(token).ok()?.claims().ok()?.exp.0)
+    Some(Claims::of_provider(&Signed::parse(token).ok()?.claims().ok()?).ok()?.exp.0)
+}
+
+/// The issuer that a token names. The signature is not checked.
+pub fn token_issuer(token: &str) -> Option<String> {
+    Signed::parse(token).ok()?.claims::<Claims>().ok()?.iss
 }
 
 /// Checks tokens with one key.
@@ -203,6 +219,18 @@ impl Claims {
             _ => rights(self, cluster_uuid)?,
         };
         Ok((Principal::Subject(Arc::from(self.sub.as_str())), rights))
+    }
+
+    /// The claims of a provider's token. Its other claims may have any meaning there, so they name no rights here.
+    pub(crate) fn of_provider(all: &Map<String, Value>) -> Result<Self, Denied> {
+        let known =
+            ["sub", "aud", "exp", "nbf"].into_iter().filter_map(|name| Some((name, all.get(name)?.clone())));
+        serde_json::from_value(known.collect()).map_err(|_| Denied::Token)
+    }
+
+    /// Makes the token stand for a user, and returns its own subject.
+    pub(crate) fn replace_subject(&mut self, user: &str) -> String {
+        std::mem::replace(&mut self.sub, user.to_owned())
     }
 
     /// Whether the token is meant for one of these receivers.

@@ -9,7 +9,7 @@ use weir_types::limits::{PRESIGNED_SECONDS_MAX, SIGNATURE_SKEW_SECONDS_MAX};
 
 use crate::gate::unchained;
 use crate::sigv4::AccessKeys;
-use crate::{Denied, Grant};
+use crate::{Denied, Grant, is_session_token};
 
 /// The query parameters that the signature covers, in its order.
 const SIGNED: [&str; 22] = [
@@ -103,10 +103,11 @@ pub(crate) fn admit_query(keys: &AccessKeys, head: &Head<'_>, path: &str, now: u
     // Some clients sign the path of a bucket with a final slash, and send it without.
     let of_bucket = (!is_object(path)).then_some("/");
     let texts = std::iter::once("").chain(of_bucket).map(|slash| format!("{start}{path}{slash}{query}"));
-    let (principal, rights) = keys.holder(id, now, |key| {
-        texts.into_iter().any(|text| is_signed(key.secret().expose(), &text, signature))
-    })?;
-    Ok(Grant::new(principal, rights, unchained(head)?))
+    let token = head.header("x-amz-security-token").filter(|token| is_session_token(token));
+    keys.admit((id, token), now, |key| {
+        let is_valid = texts.into_iter().any(|text| is_signed(key.secret().expose(), &text, signature));
+        if is_valid { unchained(head) } else { Err(Denied::Signature) }
+    })
 }
 
 fn is_object(path: &str) -> bool {

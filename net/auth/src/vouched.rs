@@ -14,7 +14,7 @@ use crate::gate::unchained;
 use crate::grant::Principal;
 use crate::peer::{PEER_HEADER, Peer, PeerDenied, PeerVerifier, Statement};
 use crate::rights::{Rights, Ruled, Touched};
-use crate::{BodyRule, Denied, Facts, Grant, SharedDirectory, TokenDigest, sigv4};
+use crate::{BodyRule, Denied, Facts, Grant, Session, SharedDirectory, TokenDigest, sigv4};
 
 /// The header field with the grant that the sender vouches for: the caller and the caller's rights.
 pub const GRANT_HEADER: &str = "weir-grant";
@@ -100,6 +100,8 @@ enum WirePrincipal {
     AccessKey(String),
     Subject(String),
     Public,
+    /// A node of an earlier version cannot read this, so it cannot overlook the session's policy.
+    InSession(Box<WirePrincipal>, Box<Session>),
 }
 
 impl Vouching {
@@ -186,6 +188,9 @@ impl Vouching {
         if grant.token().is_some_and(|token| users.has_withdrawn(token)) {
             return Err(Denied::TokenWithdrawn);
         }
+        if grant.session().is_some_and(|session| now_ms / 1000 >= session.ends) {
+            return Err(Denied::SessionEnded);
+        }
         let rights = match grant.principal() {
             Principal::User { name, key } => {
                 let known =
@@ -228,6 +233,10 @@ fn encode(grant: &Grant, facts: Option<&Facts>) -> String {
         Principal::AccessKey(id) => (WirePrincipal::AccessKey(id.to_string()), None),
         Principal::Subject(subject) => (WirePrincipal::Subject(subject.to_string()), None),
         Principal::User { name, key } => (WirePrincipal::Subject(name.to_string()), Some(key.to_string())),
+    };
+    let principal = match grant.session() {
+        Some(session) => WirePrincipal::InSession(Box::new(principal), Box::new(Session::clone(session))),
+        None => principal,
     };
     let (cluster, buckets, rules) = match grant.rights() {
         Rights::Everywhere(access) => (*access, Vec::new(), None),
@@ -274,7 +283,12 @@ fn decode(text: &str, body: BodyRule) -> Result<(Grant, Source, Option<Facts>), 
     let (more, rest) = optional_part::<More>(rest)?;
     let (source, rest) = optional_part::<Source>(rest)?;
     let (facts, _) = optional_part::<Option<Facts>>(rest)?;
-    let principal = match (wire.principal, more.key) {
+    let (principal, session) = match wire.principal {
+        WirePrincipal::InSession(principal, session) => (*principal, Some(Arc::from(session))),
+        principal => (principal, None),
+    };
+    let principal = match (principal, more.key) {
+        (WirePrincipal::InSession(..), _) => return Err(Denied::Peer),
         (WirePrincipal::Anonymous, _) => Principal::Anonymous,
         (WirePrincipal::Public, _) => Principal::Public,
         (WirePrincipal::AccessKey(id), _) => Principal::AccessKey(id.into()),
@@ -285,7 +299,7 @@ fn decode(text: &str, body: BodyRule) -> Result<(Grant, Source, Option<Facts>), 
         Some((user, key)) => Rights::Ruled(Arc::new(Ruled { user, key })),
         None => Rights::of_entries(wire.cluster, wire.buckets),
     };
-    Ok((Grant::new(principal, rights, body).with_token(more.token), source, facts))
+    Ok((Grant::new(principal, rights, body).with_token(more.token).in_session(session), source, facts))
 }
 
 /// Reads a part that earlier versions do not send, and returns the bytes after it.

@@ -4,6 +4,7 @@ mod gate;
 mod issuers;
 mod matrix;
 mod published;
+mod sessions;
 mod users;
 
 // The rigs that these tests share.

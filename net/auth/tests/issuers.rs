@@ -64,7 +64,7 @@ fn ask(gate: &Gate, token: &str) -> Result<Principal, Denied> {
 
 fn trusting(audiences: &[&str], public: Option<&[u8]>) -> (TokenIssuers, Gate) {
     let audiences = audiences.iter().map(|&one| one.to_owned()).collect();
-    let issuers = TokenIssuers::new(vec![ISSUER.to_owned()], audiences, public).unwrap();
+    let issuers = TokenIssuers::new(vec![ISSUER.to_owned()], audiences, public, Vec::new()).unwrap();
     (issuers.clone(), gate().with_issuers(issuers))
 }
 
@@ -120,7 +120,7 @@ fn keys_that_cannot_sign_tokens_are_passed_over() {
     check(&[], None);
     check(&vec![key("a", json!({})); 1000], Some(32));
     assert!(issuers.replace_keys(ISSUER, b"<html>").is_err());
-    assert!(TokenIssuers::new(vec![], vec![], Some(b"no key")).is_err());
+    assert!(TokenIssuers::new(vec![], vec![], Some(b"no key"), vec![]).is_err());
 }
 
 /// A token that `jsonwebtoken` did not write.

@@ -221,7 +221,7 @@ fn bad_queries() -> Vec<Form> {
         form(
             "query, session",
             swap("X-Amz-Date", "X-Amz-Security-Token=t&X-Amz-Date"),
-            malformed("X-Amz-Security-Token: session credentials are not known here"),
+            malformed("X-Amz-Security-Token: expected the token of a session"),
         ),
         form(
             "query and header",

@@ -1,10 +1,12 @@
 //! Encryption headers. The server does not encrypt objects itself. It passes requests for encryption on to the origin
-//! of a remote bucket, and refuses all others instead of ignoring them.
+//! of a remote bucket. It refuses all others instead of ignoring them, unless the operator's disks do what they ask for.
 
 use crate::error::{Result, S3Code, S3Error};
 use crate::request::RequestHead;
 
 const SSE: &str = "x-amz-server-side-encryption";
+/// The value of [`SSE`] for keys that the server manages.
+const OF_DISKS: &str = "AES256";
 const KMS_KEY: &str = "x-amz-server-side-encryption-aws-kms-key-id";
 const CONTEXT: &str = "x-amz-server-side-encryption-context";
 const BUCKET_KEY: &str = "x-amz-server-side-encryption-bucket-key-enabled";
@@ -58,12 +60,23 @@ impl Encryption {
         &self.0
     }
 
-    /// Fails if the write asks for encryption. Call this for an object that stays in the cluster.
-    pub fn refuse(&self) -> Result<()> {
-        match self.0.first() {
+    /// Fails if the write asks for an encryption that the disks lack. Call this for an object that stays in the cluster.
+    pub fn refuse(&self, are_disks_encrypted: bool) -> Result<()> {
+        match self.0.first().map(|(_, kind)| kind.as_str()) {
             None => Ok(()),
-            Some(_) => Err(S3Error::not_implemented("server-side encryption outside of remote buckets")),
+            Some(OF_DISKS) if are_disks_encrypted => Ok(()),
+            Some(OF_DISKS) => Err(S3Error::not_implemented(
+                "server-side encryption outside of remote buckets, unless the nodes have disks_encrypted = true",
+            )),
+            Some(_) => {
+                Err(S3Error::not_implemented("server-side encryption by KMS outside of remote buckets"))
+            }
         }
+    }
+
+    /// The field with which an answer confirms that encrypted disks have met the request.
+    pub fn confirmation<H: RequestHead + ?Sized>(head: &H) -> Option<(&'static str, &'static str)> {
+        (head.header(SSE) == Some(OF_DISKS)).then_some((SSE, OF_DISKS))
     }
 }
 
@@ -140,7 +153,10 @@ mod tests {
         check(&[(C_ALGORITHM, "AES256"), (C_KEY, "k"), (C_MD5, "m")], missing);
         check(&[(SOURCE[0], "AES256")], Err(S3Code::InvalidRequest));
         let encrypted = PlainHead::new("PUT", "/b/o").header(SSE, "AES256");
-        assert_eq!(Encryption::parse(&encrypted).unwrap().refuse().unwrap_err().code, S3Code::NotImplemented);
+        assert_eq!(
+            Encryption::parse(&encrypted).unwrap().refuse(false).unwrap_err().code,
+            S3Code::NotImplemented
+        );
         assert_eq!(refuse_on_part(&encrypted).unwrap_err().code, S3Code::InvalidArgument);
         assert_eq!(refuse_on_read(&PlainHead::new("GET", "/b/o")), Ok(()));
         for name in [C_ALGORITHM, SSE, KMS_KEY] {

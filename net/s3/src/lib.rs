@@ -38,6 +38,7 @@ mod route;
 mod settings;
 mod status;
 mod storage;
+pub mod sts;
 pub mod tags;
 pub mod uploads;
 mod xml;

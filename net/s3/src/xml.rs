@@ -158,7 +158,12 @@ pub(crate) struct Writer {
 impl Writer {
     /// Starts a document whose root element is in S3's namespace.
     pub(crate) fn new(root: &'static str) -> Self {
-        Self::begin(root, &format!(" xmlns=\"{NAMESPACE}\""))
+        Self::within(root, NAMESPACE)
+    }
+
+    /// Starts a document whose root element is in this namespace.
+    pub(crate) fn within(root: &'static str, namespace: &'static str) -> Self {
+        Self::begin(root, &format!(" xmlns=\"{namespace}\""))
     }
 
     /// Starts a document whose root has no namespace, such as an error.

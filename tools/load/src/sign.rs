@@ -19,6 +19,8 @@ pub struct AccessKey {
     pub secret: String,
     /// The region of signatures.
     pub region: String,
+    /// The token of its session, if STS has made the key.
+    pub session: Option<String>,
 }
 
 impl AccessKey {
@@ -78,8 +80,14 @@ impl Signer {
         for part in [method.as_bytes(), b"\n", path, b"\n", query, b"\nhost:", host.as_bytes()] {
             canonical.update(part);
         }
-        canonical
-            .update(format!("\nx-amz-content-sha256:{PAYLOAD}\nx-amz-date:{stamp}\n\n{NAMES}\n{PAYLOAD}"));
+        canonical.update(format!("\nx-amz-content-sha256:{PAYLOAD}\nx-amz-date:{stamp}\n"));
+        let mut names = NAMES;
+        if let Some(token) = &self.key.session {
+            names = NAMES_IN_SESSION;
+            canonical.update(format!("x-amz-security-token:{token}\n"));
+            out.extend_from_slice(format!("x-amz-security-token: {token}\r\n").as_bytes());
+        }
+        ["\n", names, "\n", PAYLOAD].iter().for_each(|part| canonical.update(part));
         let scope = format!("{day}/{}/s3/aws4_request", self.key.region);
         let text = format!("AWS4-HMAC-SHA256\n{stamp}\n{scope}\n{}", hex::encode(canonical.finalize()));
         let signature = hex::encode(self.keyed_of_day(&day, &text));
@@ -87,7 +95,7 @@ impl Signer {
         out.extend_from_slice(
             format!(
                 "x-amz-content-sha256: {PAYLOAD}\r\nx-amz-date: {stamp}\r\nAuthorization: AWS4-HMAC-SHA256 \
-                 Credential={id}/{scope}, SignedHeaders={NAMES}, Signature={signature}\r\n"
+                 Credential={id}/{scope}, SignedHeaders={names}, Signature={signature}\r\n"
             )
             .as_bytes(),
         );
@@ -106,6 +114,7 @@ impl Signer {
 
 /// Names of the signed headers.
 const NAMES: &str = "host;x-amz-content-sha256;x-amz-date";
+const NAMES_IN_SESSION: &str = "host;x-amz-content-sha256;x-amz-date;x-amz-security-token";
 
 fn keyed(key: &[u8], text: &str) -> Vec<u8> {
     // HMAC takes keys of any length.
@@ -127,7 +136,12 @@ mod tests {
     const DAY: u64 = 86_400;
 
     fn signer(secret: &str) -> Signer {
-        Signer::new(AccessKey { id: "id".into(), secret: secret.into(), region: "eu-central-1".into() })
+        Signer::new(AccessKey {
+            id: "id".into(),
+            secret: secret.into(),
+            region: "eu-central-1".into(),
+            session: None,
+        })
     }
 
     /// Whether a node admits `PUT /b/a%20b?x=1` with these signature headers at `now`.

@@ -9,7 +9,7 @@ use crate::commands::{
 };
 use crate::error::ToolError;
 use crate::output::Output;
-use crate::{complete, csi, init, kubernetes, mount, playground, serve, usage};
+use crate::{complete, csi, init, kubernetes, mount, playground, serve, server, usage};
 
 /// The number of the release, and the commit that `build.rs` has found.
 const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("WEIR_COMMIT"), ")");
@@ -54,6 +54,10 @@ pub(crate) enum Command {
     Certificate(init::CertificateCommand),
     /// Run a node from a configuration file
     Serve(Box<serve::ServeArgs>),
+    /// Run one node from variables, with the command line of MinIO
+    Server(server::ServerArgs),
+    /// Succeed if a node is ready, for the health check of a container
+    Ready,
     /// Create buckets
     Create(create::CreateArgs),
     /// List buckets, or the objects of one
@@ -176,6 +180,12 @@ pub(crate) fn run(cli: Cli) -> Result<(), ToolError> {
     match cli.command {
         Command::Playground(args) => playground::run(args),
         Command::Serve(args) => serve::run(*args),
+        Command::Server(args) => server::run(&args),
+        Command::Ready => {
+            let context = context()?;
+            context.client.ready()?;
+            context.output.result(&serde_json::json!({ "ready": true }), |out| writeln!(out, "ready"))
+        }
         Command::Init(args) => init::run(&cli.common, &args),
         Command::Certificate(command) => init::certificate(&cli.common, &command),
         Command::Kubernetes(step) => kubernetes::run(step),

@@ -18,6 +18,7 @@ mod output;
 mod playground;
 mod progress;
 mod serve;
+mod server;
 mod systemd;
 mod template;
 mod uri;

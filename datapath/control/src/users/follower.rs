@@ -93,6 +93,7 @@ impl Follower {
         let rules = users.iter().map(|(name, user)| (name.into(), user.rules.clone()));
         let withdrawing = self.withdrawing.lock();
         let withdrawn = users.withdrawn().chain(withdrawing.iter().flat_map(|tokens| tokens.iter()));
-        Directory::new(rules, keys, withdrawn.copied())
+        let created = users.iter().map(|(name, user)| (name.into(), user.created_ns));
+        Directory::new(rules, keys, withdrawn.copied()).with_creation_times(created)
     }
 }

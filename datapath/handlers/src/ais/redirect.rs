@@ -73,8 +73,11 @@ impl Ais<'_, '_> {
     }
 
     /// Whether the client may be sent to another node. It is redirected once at most, and never if it asks for a relay.
+    /// The policy of a session may not fit into a URL.
     pub(super) fn may_redirect(&self, asked: &Asked<'_>) -> bool {
-        asked.marker.is_none() && self.request.head.header(weir_types::RELAY_HEADER).is_none()
+        asked.marker.is_none()
+            && self.grant.session_policy().is_none()
+            && self.request.head.header(weir_types::RELAY_HEADER).is_none()
     }
 
     /// Answers a request for an object that another node owns.

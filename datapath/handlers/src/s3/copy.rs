@@ -30,7 +30,7 @@ impl S3<'_, '_> {
     ) -> Result<Handled, Refusal> {
         let shard = self.request.shard;
         if !place.bucket.is_remote() {
-            op.encryption.refuse()?;
+            op.encryption.refuse(self.request.shard.shared.disks_encrypted)?;
         }
         self.admit_lock(place, &op.lock)?;
         put::room(place, None).await?;

@@ -436,7 +436,14 @@ impl<'h> S3<'_, 'h> {
         Ok(())
     }
 
-    async fn answer(&self, conn: &Conn, op: Op, answer: Answer) -> Result<Handled, Refusal> {
+    async fn answer(&self, conn: &Conn, op: Op, mut answer: Answer) -> Result<Handled, Refusal> {
+        if self.request.shard.shared.disks_encrypted
+            && op != Op::Control
+            && let Some((name, value)) = weir_s3::Encryption::confirmation(&self.request.head)
+            && answer.headers.iter().all(|(known, _)| !known.eq_ignore_ascii_case(name))
+        {
+            answer = answer.header(name, value);
+        }
         Ok(self.request.answer(conn, op, identified(self.request, answer)).await?)
     }
 }

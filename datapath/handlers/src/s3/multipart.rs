@@ -35,7 +35,7 @@ impl S3<'_, '_> {
         op: CreateUpload,
     ) -> Result<Handled, Refusal> {
         if !place.bucket.is_remote() {
-            op.attrs.encryption.refuse()?;
+            op.attrs.encryption.refuse(self.request.shard.shared.disks_encrypted)?;
         }
         self.admit_lock(place, &op.attrs.lock)?;
         put::room(place, None).await?;

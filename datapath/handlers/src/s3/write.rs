@@ -34,7 +34,7 @@ impl S3<'_, '_> {
         op: PutObject,
     ) -> Result<Handled, Refusal> {
         let shard = self.request.shard;
-        op.attrs.encryption.refuse()?;
+        op.attrs.encryption.refuse(self.request.shard.shared.disks_encrypted)?;
         self.admit_lock(place, &op.attrs.lock)?;
         self.unwrap(body, &op.body)?;
         put::admit(place, op.body.length).await?;

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use weir_auth::{OpenRoute, TrustedNetwork};
 use weir_types::{Access, limits};
 
+use super::providers::{self, ProviderConfig};
 use crate::NodeError;
 
 /// Credentials and host names that the node accepts.
@@ -26,6 +27,8 @@ pub struct AuthConfig {
     pub issuer_ca: PathBuf,
     /// If set, tokens of other issuers must have one of these values as `aud`.
     pub audiences: Vec<String>,
+    /// Identity providers, whose tokens stand for users by stated mappings.
+    pub providers: Vec<ProviderConfig>,
     /// Networks whose clients need no credential.
     pub trusted_networks: Vec<TrustedNetworkConfig>,
     /// Routes that need no credential: `health` and `metrics`.
@@ -106,6 +109,7 @@ impl AuthConfig {
             || !self.access_keys.is_empty()
             || !self.token_public_key.as_os_str().is_empty()
             || !self.issuers.is_empty()
+            || !self.providers.is_empty()
             || !self.trusted_networks.is_empty()
     }
 
@@ -139,9 +143,14 @@ impl AuthConfig {
         if let Some(issuer) = self.issuers.iter().find(|issuer| !issuer.starts_with("https://")) {
             return bad("auth.issuers", format!("{issuer:?}; expected an https:// URL"));
         }
-        if self.issuers.len() > limits::ISSUERS_MAX {
-            let got = format!("{} issuers; expected at most {}", self.issuers.len(), limits::ISSUERS_MAX);
-            return bad("auth.issuers", got);
+        for (place, count) in [("auth.issuers", self.issuers.len()), ("auth.providers", self.providers.len())]
+        {
+            if count > limits::ISSUERS_MAX {
+                return bad(place, format!("{count} issuers; expected at most {}", limits::ISSUERS_MAX));
+            }
+        }
+        if let Some(got) = providers::fault(&self.providers, &self.issuers) {
+            return bad("auth.providers", got);
         }
         self.networks().map(drop)
     }

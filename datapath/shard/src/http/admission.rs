@@ -4,12 +4,13 @@ use weir_auth::{Arrival, Denied, Facts, Grant};
 use weir_disks::committer::now_ns;
 use weir_http::Method;
 use weir_s3::form::Signed;
+use weir_types::policy::Policy;
 
 use crate::http::serve::Request;
 use crate::shard::Side;
 
 /// The path of the live page.
-const PAGE: &str = "/metrics/live";
+pub const PAGE: &str = "/metrics/live";
 
 impl Request<'_> {
     /// Asks the gate for the request's rights at the wall-clock time. Counts a client's request towards its rate limit.
@@ -36,7 +37,7 @@ impl Request<'_> {
 
     /// Like [`Request::admit`], for the PUT that a form stands for.
     pub fn admit_form(&self, signed: Option<Signed<'_>>) -> Result<Grant, Denied> {
-        let Some(Signed { policy, credential, signature, is_version_2 }) = signed else {
+        let Some(Signed { policy, credential, signature, is_version_2, token }) = signed else {
             return self.admit();
         };
         let (gate, now_ns) = (&self.shard.gate, now_ns());
@@ -49,15 +50,20 @@ impl Request<'_> {
                 &self.arrival(now_ns),
                 policy,
                 (credential, signature, is_version_2),
+                token,
             )?,
             now_ns,
         )
     }
 
-    /// Puts the grant of a client's request under the policies of buckets.
+    /// Puts the grant of a client's request under the policies of buckets, and under that of its session.
     pub fn under_policies(&self, grant: Grant) -> Grant {
         let view = self.shard.view();
-        let Some(tested) = view.documents.tested() else { return grant };
+        let (of_buckets, of_session) = (view.documents.tested(), grant.session_policy());
+        if of_buckets.is_none() && of_session.is_none() {
+            return grant;
+        }
+        let tested = of_buckets.into_iter().flatten().chain(of_session.into_iter().flat_map(Policy::tested));
         let kind = (self.shard.shared.tls.is_some(), self.is_s3());
         let facts = Facts::of(&self.head, &self.arrival(now_ns()), kind, tested);
         grant.under(view, facts)

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use weir_auth::{Grant, Principal};
+use weir_auth::{Grant, Principal, Session};
 use weir_disks::committer::now_ns;
 use weir_http::Method;
 use weir_types::limits::{AUDIT_DETAIL_BYTES_MAX, AUDIT_QUEUE_BYTES_MAX, AUDIT_STRANGERS_MAX};
@@ -80,6 +80,7 @@ thread_local! {
 #[derive(Default)]
 pub struct Trail {
     caller: RefCell<Option<Principal>>,
+    session: RefCell<Option<Arc<Session>>>,
     action: RefCell<Cow<'static, str>>,
     detail: RefCell<String>,
 }
@@ -88,6 +89,7 @@ impl Trail {
     /// Notes the caller.
     pub(crate) fn note_caller(&self, grant: &Grant) {
         *self.caller.borrow_mut() = Some(grant.principal().clone());
+        *self.session.borrow_mut() = grant.session().cloned();
     }
 
     /// Notes the name of the operation.
@@ -107,6 +109,7 @@ impl Trail {
     /// Forgets the caller, action and detail before the connection's next request.
     pub(crate) fn clear(&self) {
         *self.caller.borrow_mut() = None;
+        *self.session.borrow_mut() = None;
         *self.action.borrow_mut() = Cow::Borrowed("");
         self.detail.borrow_mut().clear();
     }
@@ -208,6 +211,10 @@ impl Draft {
         self.member("user", caller.map_or("", Principal::name));
         if let Some(Principal::User { key, .. }) = caller {
             self.member("key", key);
+        }
+        if let Some(session) = &*request.trail.session.borrow() {
+            self.member("identity", &session.identity);
+            self.member("session", &session.name);
         }
         self.member("action", &request.trail.action.borrow());
         self.member("method", head.method.as_str());

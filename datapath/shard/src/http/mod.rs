@@ -1,6 +1,6 @@
 //! The HTTP server of a shard: connections, bodies, answers, and the fast path for cached objects.
 
-mod admission;
+pub mod admission;
 pub mod answer;
 pub mod audit;
 pub mod body;

@@ -1,4 +1,4 @@
-//! Limits of users, access keys, quotas, request rates and the audit log.
+//! Limits of users, access keys, sessions, quotas, request rates and the audit log.
 
 /// Users of one cluster.
 pub const USERS_MAX: usize = 10_000;
@@ -25,6 +25,15 @@ pub const WITHDRAWN_TOKENS_MAX: usize = 10_000;
 /// One key encrypts all users' secrets, and the cluster stores that key only as encrypted copies (seals). Each seal is
 /// encrypted with a different secret of the nodes, such as the join secret. This limits the number of seals.
 pub const SEALS_MAX: usize = 16;
+/// The shortest session that a caller may ask for, in seconds, as in AWS.
+pub const SESSION_SECONDS_MIN: u64 = 900;
+/// The longest session, in seconds, as in AWS. It bounds the use of a stolen session whose source stays valid.
+pub const SESSION_SECONDS_MAX: u64 = 12 * 3600;
+/// Length of a session's token, in bytes. A presigned URL has it, and [`super::REQUEST_LINE_BYTES_MAX`] must hold it beside
+/// the longest object name. Every policy of the 2,048 characters that AWS allows fits, unless it is mostly wildcards.
+pub const SESSION_TOKEN_BYTES_MAX: usize = 4 << 10;
+/// Size of the body of a request to STS, in bytes. The node reads it before it knows the caller.
+pub const STS_BODY_BYTES_MAX: usize = 32 << 10;
 /// Buckets with a quota. Every node reports its usage of each such bucket to the leader once a second.
 pub const QUOTAS_MAX: usize = 1000;
 /// Users with a limited request rate. Every node reports on each such user to the leader once a second.

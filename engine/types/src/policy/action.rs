@@ -16,6 +16,9 @@ macro_rules! actions {
             /// Separates the actions on objects from those on buckets.
             Buckets = 23,
             $($bucket,)*
+            /// Only the policy of a session is asked about this action and the next.
+            CreateBucket = 62,
+            ListAllMyBuckets = 63,
         }
 
         impl Action {

@@ -17,7 +17,7 @@ pub use pattern::{Pattern, Piece};
 /// The name in [`Key::S3Field`] that stands for `s3:ObjectCreationOperation`. No header field is read for it.
 pub const CREATES_OBJECT: &str = "objectcreationoperation";
 
-/// The policy of one bucket.
+/// The policy of one bucket, or of a session. That of a session has no text and no bucket.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Policy {
     /// The JSON as its author sent it.
@@ -136,6 +136,14 @@ impl Policy {
     /// The facts that its conditions test.
     pub fn keys(&self) -> impl Iterator<Item = &Key> {
         self.statements.iter().flat_map(|statement| &statement.conditions).map(|condition| &condition.key)
+    }
+
+    /// The names of the header fields and query parameters that its conditions test.
+    pub fn tested(&self) -> impl Iterator<Item = &String> {
+        self.keys().filter_map(|key| match key {
+            Key::Field(name) | Key::S3Field(name) | Key::Parameter(name) => Some(name),
+            _ => None,
+        })
     }
 
     /// Whether a decision may depend on the tags that an object has.

@@ -96,7 +96,7 @@ impl Case<'_> {
     }
 
     /// Whether a statement with this effect applies.
-    fn any(&self, allows: bool, action: Action) -> Truth {
+    pub(crate) fn any(&self, allows: bool, action: Action) -> Truth {
         let is_about = |statement: &&Statement| {
             statement.allows == allows && statement.actions.has(action) && self.is_named(statement)
         };
@@ -123,10 +123,15 @@ impl Case<'_> {
     }
 
     /// Whether the statement's resources are those of the request.
-    fn is_on(&self, statement: &Statement, action: Action) -> Truth {
-        let (bucket, user) = (&self.policy.bucket, self.user());
+    pub(crate) fn is_on(&self, statement: &Statement, action: Action) -> Truth {
+        // The policy of a session is about many buckets.
+        let bucket = match self.policy.bucket.as_str() {
+            "" => self.touched.bucket().map_or("", |bucket| bucket.name.as_str()),
+            own => own,
+        };
+        let user = self.user();
         let (resource, is_prefix) = match self.touched {
-            _ if !action.is_on_objects() => (bucket.clone(), false),
+            _ if !action.is_on_objects() => (bucket.to_owned(), false),
             Touched::Object(_, name) => (format!("{bucket}/{name}"), false),
             Touched::Names(_, prefix) => (format!("{bucket}/{prefix}"), true),
             Touched::Some(_) | Touched::Cluster => (format!("{bucket}/"), true),

@@ -8,6 +8,8 @@ use weir_types::limits::PRESIGNED_SECONDS_MAX;
 
 use crate::Denied;
 use crate::body::digest;
+use crate::session::is_session_token;
+use crate::sigv4::Service;
 
 /// The scope of a signing key: day, region and service.
 #[derive(Clone)]
@@ -41,11 +43,13 @@ pub(crate) struct Presigned<'h> {
     pub(crate) date: Cow<'h, str>,
     /// How long the URL is valid, in seconds.
     pub(crate) expires: u64,
+    /// The token of the key's session.
+    pub(crate) token: Option<Cow<'h, str>>,
 }
 
 impl<'h> Claim<'h> {
     /// Reads `Credential=…, SignedHeaders=…, Signature=…`, each exactly once, in any order.
-    pub(crate) fn from_header(value: &'h str) -> Result<Self, Denied> {
+    pub(crate) fn from_header(value: &'h str, service: Service<'_>) -> Result<Self, Denied> {
         let (mut credential, mut signed, mut signature) = (None, None, None);
         for part in value.split(',') {
             let (name, value) = part
@@ -65,7 +69,7 @@ impl<'h> Claim<'h> {
         let (Some(credential), Some(signed), Some(signature)) = (credential, signed, signature) else {
             return Err(Denied::Malformed("expected Credential, SignedHeaders and Signature"));
         };
-        Self::new(credential.into(), signed.into(), signature, false)
+        Self::new(credential.into(), signed.into(), signature, false, service)
     }
 
     pub(crate) fn new(
@@ -73,11 +77,12 @@ impl<'h> Claim<'h> {
         signed: Cow<'h, str>,
         signature: &str,
         presigned: bool,
+        service: Service<'_>,
     ) -> Result<Self, Denied> {
         let malformed = if presigned { Denied::MalformedQuery } else { Denied::Malformed };
         let (key_id, scope) =
             scope(credential).ok_or(malformed("Credential: expected id/date/region/service/aws4_request"))?;
-        if scope.service != "s3" {
+        if scope.service != "s3" && (scope.service != "sts" || matches!(service, Service::S3)) {
             return Err(malformed("Credential: expected the service s3"));
         }
         let mut before = "";
@@ -103,16 +108,17 @@ impl<'h> Claim<'h> {
 
 impl<'h> Presigned<'h> {
     /// Reads the `X-Amz-` parameters of a presigned URL. Each must appear exactly once.
-    pub(crate) fn from_query(query: &'h str) -> Result<Self, Denied> {
-        const NAMES: [&str; 6] = [
+    pub(crate) fn from_query(query: &'h str, service: Service<'_>) -> Result<Self, Denied> {
+        const NAMES: [&str; 7] = [
             "X-Amz-Algorithm",
             "X-Amz-Credential",
             "X-Amz-Date",
             "X-Amz-Expires",
             "X-Amz-SignedHeaders",
             "X-Amz-Signature",
+            super::TOKEN_PARAMETER,
         ];
-        let mut slots: [Option<Cow<'h, str>>; 6] = [const { None }; 6];
+        let mut slots: [Option<Cow<'h, str>>; 7] = [const { None }; 7];
         for pair in query_pairs(query) {
             let (name, value) = pair.map_err(|_| Denied::BadEscape)?;
             let place = NAMES.iter().position(|n| *n == name);
@@ -121,14 +127,16 @@ impl<'h> Presigned<'h> {
             {
                 return Err(Denied::MalformedQuery("a parameter came twice"));
             }
-            if name == "X-Amz-Security-Token" {
-                return Err(Denied::MalformedQuery(
-                    "X-Amz-Security-Token: session credentials are not known here",
-                ));
-            }
         }
-        let [Some(algorithm), Some(credential), Some(date), Some(expires), Some(signed), Some(signature)] =
-            slots
+        let [
+            Some(algorithm),
+            Some(credential),
+            Some(date),
+            Some(expires),
+            Some(signed),
+            Some(signature),
+            token,
+        ] = slots
         else {
             return Err(Denied::MalformedQuery(
                 "expected X-Amz-Algorithm, -Credential, -Date, -Expires, -SignedHeaders and -Signature",
@@ -140,8 +148,11 @@ impl<'h> Presigned<'h> {
         let digits = !expires.is_empty() && expires.bytes().all(|b| b.is_ascii_digit());
         let expires = expires.parse().ok().filter(|s| digits && (1..=PRESIGNED_SECONDS_MAX).contains(s));
         let expires = expires.ok_or(Denied::MalformedQuery("X-Amz-Expires: expected 1 to 604800 seconds"))?;
-        let claim = Claim::new(credential, signed, &signature, true)?;
-        Ok(Self { claim, date, expires })
+        if token.as_deref().is_some_and(|token| !is_session_token(token)) {
+            return Err(Denied::MalformedQuery("X-Amz-Security-Token: expected the token of a session"));
+        }
+        let claim = Claim::new(credential, signed, &signature, true, service)?;
+        Ok(Self { claim, date, expires, token })
     }
 }
 

@@ -8,13 +8,14 @@ use parking_lot::Mutex;
 use weir_types::Access;
 use weir_types::limits::SIGNING_KEYS_MAX;
 
-use crate::callers::{Caller, Callers};
+use crate::callers::Callers;
 use crate::directory::KnownKey;
 use crate::grant::Principal;
 use crate::rights::Rights;
+use crate::session::{Opened, Roots};
 use crate::sigv4::HmacSha256;
 use crate::sigv4::claim::{Claim, Scope};
-use crate::{Denied, Directory, Secret, SharedDirectory};
+use crate::{BodyRule, Denied, Directory, Grant, Secret, SharedDirectory};
 
 /// Access keys, which clones share, and a bounded cache of signing keys, which each clone has for itself.
 pub(crate) struct AccessKeys {
@@ -24,6 +25,7 @@ pub(crate) struct AccessKeys {
     region: Option<Arc<str>>,
     cache: Mutex<VecDeque<Arc<SigningKey>>>,
     pub(crate) callers: Callers,
+    pub(crate) roots: Roots,
 }
 
 /// An access key that a request names.
@@ -31,6 +33,7 @@ pub(crate) struct AccessKeys {
 pub(crate) enum Named<'k> {
     Configured(&'k Arc<str>, &'k Secret),
     OfUser(&'k KnownKey),
+    OfSession(&'k Opened),
 }
 
 /// A signing key for one access key, day, region and service.
@@ -40,6 +43,7 @@ pub(crate) struct SigningKey {
     serial: u64,
     date: String,
     region: String,
+    service: String,
     /// HMAC, initialised with the key.
     pub(crate) mac: HmacSha256,
 }
@@ -47,7 +51,14 @@ pub(crate) struct SigningKey {
 impl Clone for AccessKeys {
     fn clone(&self) -> Self {
         let (keys, users, region) = (self.keys.clone(), self.users.clone(), self.region.clone());
-        Self { keys, users, region, cache: Mutex::default(), callers: Callers::default() }
+        Self {
+            keys,
+            users,
+            region,
+            cache: Mutex::default(),
+            callers: Callers::default(),
+            roots: self.roots.clone(),
+        }
     }
 }
 
@@ -56,6 +67,7 @@ impl Named<'_> {
         match self {
             Self::Configured(id, _) => id,
             Self::OfUser(known) => &known.id,
+            Self::OfSession(opened) => &opened.id,
         }
     }
 
@@ -63,13 +75,16 @@ impl Named<'_> {
         match self {
             Self::Configured(_, secret) => secret,
             Self::OfUser(known) => &known.key.secret,
+            Self::OfSession(opened) => &opened.secret,
         }
     }
 
-    fn serial(&self) -> u64 {
+    pub(crate) fn serial(&self) -> u64 {
         match self {
             Self::Configured(..) => 0,
             Self::OfUser(known) => known.key.serial,
+            // The ID of a session follows from its secret.
+            Self::OfSession(_) => u64::MAX,
         }
     }
 
@@ -78,6 +93,7 @@ impl Named<'_> {
         match self {
             Self::Configured(..) => None,
             Self::OfUser(known) => known.key.ends,
+            Self::OfSession(opened) => Some(opened.session.ends),
         }
     }
 
@@ -91,6 +107,7 @@ impl Named<'_> {
                 let (name, key) = (known.key.user.clone(), known.id.clone());
                 (Principal::User { name, key }, known.rights.clone())
             }
+            Self::OfSession(opened) => opened.caller.clone(),
         }
     }
 }
@@ -104,6 +121,7 @@ impl AccessKeys {
             region: None,
             cache: Mutex::default(),
             callers: Callers::default(),
+            roots: Roots::default(),
         }
     }
 
@@ -136,26 +154,49 @@ impl AccessKeys {
         configured.or_else(|| users.key(id).map(Named::OfUser))
     }
 
-    /// The holder of an access key, if the key has not ended and `has_signed` says that it made the signature.
-    pub(crate) fn holder(
+    /// Admits a request by an access key that has not ended. `token` is that of the key's session. `verify` checks the
+    /// signature, and says how the body must be read.
+    pub(crate) fn admit(
         &self,
-        id: &str,
+        (id, token): (&str, Option<&str>),
         now: u64,
-        has_signed: impl FnOnce(Named<'_>) -> bool,
-    ) -> Result<Caller, Denied> {
+        verify: impl FnOnce(Named<'_>) -> Result<BodyRule, Denied>,
+    ) -> Result<Grant, Denied> {
         let users = self.users.load();
-        match self.find(&users, id).ok_or(Denied::UnknownKey)? {
-            key if key.ends().is_some_and(|end| now >= end) => Err(Denied::KeyEnded),
-            key if has_signed(key) => Ok(self.callers.of_key(&users, id, || key.holder())),
-            _ => Err(Denied::Signature),
+        let Some(token) = token else {
+            let key = self.find(&users, id).ok_or(Denied::UnknownKey)?;
+            if key.ends().is_some_and(|end| now >= end) {
+                return Err(Denied::KeyEnded);
+            }
+            let body = verify(key)?;
+            let (principal, rights) = self.callers.of_key(&users, id, || key.holder());
+            return Ok(Grant::new(principal, rights, body));
+        };
+        // Only genuine tokens are remembered, so a stranger cannot displace them.
+        let open = || {
+            Some(Opened::new(token, self, &users)?).filter(|opened| opened.has_id(id)).ok_or(Denied::Session)
+        };
+        let opened = self.callers.of_session(&users, token, open)?;
+        if !opened.has_id(id) {
+            return Err(Denied::Session);
         }
+        if now >= opened.session.ends {
+            return Err(Denied::SessionEnded);
+        }
+        let body = verify(Named::OfSession(&opened))?;
+        let (principal, rights) = opened.caller.clone();
+        Ok(Grant::new(principal, rights, body)
+            .with_token(opened.token)
+            .in_session(Some(opened.session.clone())))
     }
 
     /// The signing key for a scope, from the cache or newly derived.
     pub(crate) fn signing_key(&self, key: Named<'_>, scope: &Scope<'_>) -> Arc<SigningKey> {
         let (id, serial) = (key.id(), key.serial());
         let is_same = |k: &SigningKey| k.id == *id && k.serial == serial;
-        let known = |k: &&Arc<SigningKey>| k.date == scope.date && k.region == scope.region && is_same(k);
+        let known = |k: &&Arc<SigningKey>| {
+            k.date == scope.date && is_same(k) && k.region == scope.region && k.service == scope.service
+        };
         if let Some(found) = self.cache.lock().iter().find(known) {
             return found.clone();
         }
@@ -166,8 +207,9 @@ impl AccessKeys {
             mac.update(step.as_bytes());
             mac = keyed(&mac.finalize().into_bytes());
         }
-        let (date, region) = (scope.date.to_string(), scope.region.to_string());
-        Arc::new(SigningKey { id: id.clone(), serial, date, region, mac })
+        let [date, region, service] =
+            [&scope.date, &scope.region, &scope.service].map(|text| text.to_string());
+        Arc::new(SigningKey { id: id.clone(), serial, date, region, service, mac })
     }
 
     /// Caches a key that has just verified a signature, and evicts the oldest one if the cache is full. Keys

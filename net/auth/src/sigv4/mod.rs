@@ -14,16 +14,34 @@ use weir_http::{Head, QueryPairs};
 use weir_types::limits::SIGNATURE_SKEW_SECONDS_MAX;
 
 use crate::body::PayloadMode;
-use crate::callers::Caller;
 use crate::{BodyRule, Denied, Grant, date};
 
 use canonical::PayloadLine;
 use claim::{Claim, Scope};
 
 pub use chunk::ChunkSigner;
-pub(crate) use keys::AccessKeys;
+pub(crate) use keys::{AccessKeys, keyed};
 
 type HmacSha256 = Hmac<Sha256>;
+
+/// The parameter of a presigned URL with the token of a session.
+const TOKEN_PARAMETER: &str = "X-Amz-Security-Token";
+
+/// The service that a request is for.
+#[derive(Clone, Copy)]
+pub(crate) enum Service<'d> {
+    S3,
+    /// STS, with the SHA-256 of the body in hex. Its clients sign that digest without sending it. It also takes signatures for S3.
+    Sts(&'d str),
+}
+
+/// The token of a session in a presigned URL.
+pub(crate) fn token_in_query(query: &str) -> Option<String> {
+    weir_http::query_pairs(query)
+        .flatten()
+        .find(|(name, _)| name == TOKEN_PARAMETER)
+        .map(|(_, token)| token.into_owned())
+}
 
 /// The single value of a header. Several values are an error, because it is unclear which one the client
 /// means.
@@ -47,26 +65,36 @@ pub(crate) fn in_query(query: &str) -> bool {
     })
 }
 
-/// Checks a request signed in `Authorization`. `value` is the text after the algorithm.
+/// Checks a request signed in `Authorization`. `value` is the text after the algorithm, and `token` that of a session.
 pub(crate) fn admit_header(
     keys: &AccessKeys,
     head: &Head<'_>,
-    value: &str,
+    (value, token): (&str, Option<&str>),
+    service: Service<'_>,
     now: u64,
 ) -> Result<Grant, Denied> {
-    let claim = Claim::from_header(value)?;
+    let claim = Claim::from_header(value, service)?;
     let stamp = stamp(head)?;
-    let payload = only(head, "x-amz-content-sha256").map_err(|_| Denied::PayloadHash)?;
-    let payload = payload.ok_or(Denied::NoPayloadHash)?;
+    let payload = match service {
+        Service::S3 => only(head, "x-amz-content-sha256")
+            .map_err(|_| Denied::PayloadHash)?
+            .ok_or(Denied::NoPayloadHash)?,
+        Service::Sts(digest) => digest,
+    };
     let mode = PayloadMode::parse(payload)?;
-    admit(keys, head, &claim, &stamp, payload, mode, now, |seconds| {
+    admit(keys, head, (&claim, token), &stamp, payload, mode, now, |seconds| {
         if now.abs_diff(seconds) > SIGNATURE_SKEW_SECONDS_MAX { Err(Denied::Skewed) } else { Ok(()) }
     })
 }
 
 /// Checks a request signed in its query.
-pub(crate) fn admit_query(keys: &AccessKeys, head: &Head<'_>, now: u64) -> Result<Grant, Denied> {
-    let presigned = claim::Presigned::from_query(head.query)?;
+pub(crate) fn admit_query(
+    keys: &AccessKeys,
+    head: &Head<'_>,
+    service: Service<'_>,
+    now: u64,
+) -> Result<Grant, Denied> {
+    let presigned = claim::Presigned::from_query(head.query, service)?;
     let seconds = date::parse_basic(&presigned.date)
         .ok_or(Denied::MalformedQuery("X-Amz-Date: expected a time as 20130524T000000Z"))?;
     let stamp = Stamp { text: presigned.date, seconds };
@@ -76,7 +104,7 @@ pub(crate) fn admit_query(keys: &AccessKeys, head: &Head<'_>, now: u64) -> Resul
     let payload = payload.unwrap_or("UNSIGNED-PAYLOAD");
     let mode = PayloadMode::parse(payload)?;
     let expires = presigned.expires;
-    admit(keys, head, &presigned.claim, &stamp, payload, mode, now, |seconds| {
+    admit(keys, head, (&presigned.claim, presigned.token.as_deref()), &stamp, payload, mode, now, |seconds| {
         if seconds > now.saturating_add(SIGNATURE_SKEW_SECONDS_MAX) {
             Err(Denied::Skewed)
         } else if now > seconds.saturating_add(expires) {
@@ -87,22 +115,18 @@ pub(crate) fn admit_query(keys: &AccessKeys, head: &Head<'_>, now: u64) -> Resul
     })
 }
 
-/// Checks the signature of a form's policy, and returns its signer.
-pub(crate) fn signer_of_form(
+/// Checks the signature of a form's policy. `token` is that of the key's session.
+pub(crate) fn admit_form(
     keys: &AccessKeys,
     policy: &str,
-    (credential, signature): (&str, &str),
+    (credential, signature, token): (&str, &str, Option<&str>),
     now: u64,
-) -> Result<Caller, Denied> {
-    let claim = Claim::new(credential.into(), "host".into(), signature, true)?;
+) -> Result<Grant, Denied> {
+    let claim = Claim::new(credential.into(), "host".into(), signature, true, Service::S3)?;
     keys.check_region(&claim)?;
-    keys.holder(&claim.key_id, now, |key| {
-        keys.signing_key(key, &claim.scope)
-            .mac
-            .clone()
-            .chain_update(policy)
-            .verify_slice(&claim.signature)
-            .is_ok()
+    keys.admit((&claim.key_id, token), now, |key| {
+        let mac = keys.signing_key(key, &claim.scope).mac.clone().chain_update(policy);
+        mac.verify_slice(&claim.signature).map(|()| BodyRule::Plain).map_err(|_| Denied::Signature)
     })
 }
 
@@ -131,7 +155,7 @@ fn stamp<'h>(head: &Head<'h>) -> Result<Stamp<'h>, Denied> {
 fn admit(
     keys: &AccessKeys,
     head: &Head<'_>,
-    claim: &Claim<'_>,
+    (claim, token): (&Claim<'_>, Option<&str>),
     stamp: &Stamp<'_>,
     payload: PayloadLine<'_>,
     mode: PayloadMode,
@@ -142,33 +166,28 @@ fn admit(
         return Err(claim.malformed("the credential's date is not that of the request"));
     }
     keys.check_region(claim)?;
-    let users = keys.users().load();
-    let key = keys.find(&users, &claim.key_id).ok_or(Denied::UnknownKey)?;
-    if key.ends().is_some_and(|end| now >= end) {
-        return Err(Denied::KeyEnded);
-    }
-    timely(stamp.seconds)?;
-    canonical::check_signed(head, &claim.signed)?;
-    let hash = canonical::request_hash(head, claim, payload)?;
+    keys.admit((&claim.key_id, token), now, |key| {
+        timely(stamp.seconds)?;
+        canonical::check_signed(head, &claim.signed)?;
+        let hash = canonical::request_hash(head, claim, payload)?;
 
-    let signing = keys.signing_key(key, &claim.scope);
-    let mut mac = signing.mac.clone();
-    string_to_sign(&mut mac, "AWS4-HMAC-SHA256", &stamp.text, &claim.scope);
-    mac.update(hex::Buffer::<32>::new().format(&hash).as_bytes());
-    // The comparison takes constant time.
-    mac.verify_slice(&claim.signature).map_err(|_| Denied::Signature)?;
-    keys.remember(&signing);
+        let signing = keys.signing_key(key, &claim.scope);
+        let mut mac = signing.mac.clone();
+        string_to_sign(&mut mac, "AWS4-HMAC-SHA256", &stamp.text, &claim.scope);
+        mac.update(hex::Buffer::<32>::new().format(&hash).as_bytes());
+        // The comparison takes constant time.
+        mac.verify_slice(&claim.signature).map_err(|_| Denied::Signature)?;
+        keys.remember(&signing);
 
-    let body = match mode {
-        PayloadMode::SignedChunks { trailer } => {
-            let (mac, stamp) = (signing.mac.clone(), stamp.text.to_string());
-            let signer = ChunkSigner::new(mac, stamp, &claim.scope, claim.signature);
-            BodyRule::SignedChunks { signer: Box::new(signer), trailer }
-        }
-        other => other.unchained(),
-    };
-    let (principal, rights) = keys.callers.of_key(&users, &claim.key_id, || key.holder());
-    Ok(Grant::new(principal, rights, body))
+        Ok(match mode {
+            PayloadMode::SignedChunks { trailer } => {
+                let (mac, stamp) = (signing.mac.clone(), stamp.text.to_string());
+                let signer = ChunkSigner::new(mac, stamp, &claim.scope, claim.signature);
+                BodyRule::SignedChunks { signer: Box::new(signer), trailer }
+            }
+            other => other.unchained(),
+        })
+    })
 }
 
 /// Writes the three lines with which every string to sign starts.

@@ -7,7 +7,6 @@ use jsonwebtoken::{Algorithm, DecodingKey};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-use super::Claims;
 use crate::Denied;
 
 /// A token whose signature is not verified yet.
@@ -39,7 +38,7 @@ impl<'t> Signed<'t> {
     }
 
     /// The claims, which anybody may have written until [`Self::verify`] has passed.
-    pub(crate) fn claims(&self) -> Result<Claims, Denied> {
+    pub(crate) fn claims<T: DeserializeOwned>(&self) -> Result<T, Denied> {
         json(self.claims)
     }
 

@@ -68,6 +68,8 @@ pub struct Signed<'f> {
     pub signature: &'f str,
     /// Whether it is of Version 2.
     pub is_version_2: bool,
+    /// The token of the key's session.
+    pub token: Option<&'f str>,
 }
 
 impl Form {
@@ -123,12 +125,13 @@ impl Form {
             "signature",
         ]
         .map(|name| self.field(name));
+        let token = self.field("x-amz-security-token");
         match (policy, algorithm, credential.zip(signature), key.zip(old)) {
             (Some(policy), Some("AWS4-HMAC-SHA256"), Some((credential, signature)), None) => {
-                Ok(Some(Signed { policy, credential, signature, is_version_2: false }))
+                Ok(Some(Signed { policy, credential, signature, is_version_2: false, token }))
             }
             (Some(policy), None, None, Some((credential, signature))) => {
-                Ok(Some(Signed { policy, credential, signature, is_version_2: true }))
+                Ok(Some(Signed { policy, credential, signature, is_version_2: true, token }))
             }
             _ if policy.or(credential).or(signature).or(key).or(old).is_none() => Ok(None),
             _ => {

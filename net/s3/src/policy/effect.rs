@@ -119,7 +119,7 @@ fn of_denial(
                 && (condition.is_negated || condition.test == Test::Always(false))
         });
         (demands && !is_remote)
-            .then(|| "demands encryption, which ais:// buckets refuse: it denies every write".to_owned())
+            .then(|| "demands encryption, which ais:// buckets refuse: without disks_encrypted, it denies every write".to_owned())
     };
     stranger.or_else(star).or_else(no_objects).or_else(idle).or_else(folder).or_else(encryption)
 }

@@ -4,6 +4,7 @@
 mod conditions;
 pub(crate) mod effect;
 pub(crate) mod json;
+pub(crate) mod session;
 
 use weir_types::limits::{POLICY_BYTES_MAX, POLICY_QUESTION_MARKS_MAX};
 use weir_types::policy::{Action, Actions, Chosen, Pattern, Piece, Policy, Statement, Who};
@@ -13,6 +14,9 @@ use json::Json;
 
 /// A part of a policy, or the reason why it is refused.
 type Read<T> = Result<T, String>;
+
+/// The beginning of the name of a bucket or an object as a resource.
+const S3_ARN: &str = "arn:aws:s3:::";
 
 /// Actions of S3 that policies often name, and that no request to this server has. They may be named, without effect.
 const WITHOUT_REQUESTS: [&str; 24] = [
@@ -51,9 +55,7 @@ pub(crate) fn parse(body: &[u8], bucket: &str) -> Result<Policy, S3Error> {
 
 /// Refuses a new policy with a denial that can never apply, as S3 does.
 fn expect_effect(policy: Policy) -> Read<Policy> {
-    if policy.text.matches('?').count() > POLICY_QUESTION_MARKS_MAX {
-        return Err(format!("expected at most {POLICY_QUESTION_MARKS_MAX} question marks: use * instead"));
-    }
+    within_bounds(&policy.text)?;
     let idle = (1..).zip(&policy.statements).find_map(|(number, statement)| {
         // An Allow without effect leaves nothing open, and Ceph accepts it. It gets a warning.
         let why = effect::never_applies(statement, &policy.bucket).filter(|_| !statement.allows)?;
@@ -62,7 +64,20 @@ fn expect_effect(policy: Policy) -> Read<Policy> {
     idle.map_or(Ok(policy), Err)
 }
 
+fn within_bounds(text: &str) -> Read<()> {
+    match text.matches('?').count() > POLICY_QUESTION_MARKS_MAX {
+        true => Err(format!("expected at most {POLICY_QUESTION_MARKS_MAX} question marks: use * instead")),
+        false => Ok(()),
+    }
+}
+
 fn read(body: &[u8], bucket: &str) -> Read<Policy> {
+    let (text, statements) = statements(body, |json| statement(json, bucket))?;
+    Ok(Policy { text: text.to_owned(), bucket: bucket.to_owned(), statements })
+}
+
+/// The text of a policy, and its statements.
+fn statements(body: &[u8], statement: impl Fn(&Json) -> Read<Statement>) -> Read<(&str, Vec<Statement>)> {
     if body.len() > POLICY_BYTES_MAX {
         return Err(format!("it has {} bytes: expected at most {POLICY_BYTES_MAX}", body.len()));
     }
@@ -75,14 +90,21 @@ fn read(body: &[u8], bucket: &str) -> Read<Policy> {
         None | Some("2008-10-17") if !text.contains("${") => {}
         _ => return Err("Version: expected 2012-10-17".into()),
     }
-    let numbered =
-        |(number, json)| statement(json, bucket).map_err(|why| format!("statement {number}: {why}"));
+    let numbered = |(number, json)| statement(json).map_err(|why| format!("statement {number}: {why}"));
     let statements: Vec<_> =
         (1..).zip(statements.map_or(&[][..], Json::items)).map(numbered).collect::<Read<_>>()?;
     if statements.is_empty() {
         return Err("expected at least one Statement".into());
     }
-    Ok(Policy { text: text.to_owned(), bucket: bucket.to_owned(), statements })
+    Ok((text, statements))
+}
+
+fn is_allow(effect: Option<&Json>) -> Read<bool> {
+    match effect.map(|effect| effect.text("Effect")).transpose()? {
+        Some("Allow") => Ok(true),
+        Some("Deny") => Ok(false),
+        _ => Err("Effect: expected Allow or Deny".into()),
+    }
 }
 
 fn statement(json: &Json, bucket: &str) -> Read<Statement> {
@@ -99,11 +121,7 @@ fn statement(json: &Json, bucket: &str) -> Read<Statement> {
     ];
     let [_, effect, principal, not_principal, action, not_action, resource, not_resource, conditions] =
         json.only("it", names)?;
-    let allows = match effect.map(|effect| effect.text("Effect")).transpose()? {
-        Some("Allow") => true,
-        Some("Deny") => false,
-        _ => return Err("Effect: expected Allow or Deny".into()),
-    };
+    let allows = is_allow(effect)?;
     if allows && not_principal.is_some() {
         return Err("NotPrincipal goes with Deny alone".into());
     }
@@ -183,7 +201,7 @@ fn resource(arn: &str, bucket: &str) -> Read<Pattern> {
             "the resource {arn:?} is not in this bucket: expected arn:aws:s3:::{bucket} or arn:aws:s3:::{bucket}/*"
         )
     };
-    let path = if arn == "*" { arn } else { arn.strip_prefix("arn:aws:s3:::").ok_or_else(refused)? };
+    let path = if arn == "*" { arn } else { arn.strip_prefix(S3_ARN).ok_or_else(refused)? };
     let of_bucket = pattern(path.split('/').next().unwrap_or_default(), true)?;
     if of_bucket.matches(bucket, Some(bucket)) { pattern(path, true) } else { Err(refused()) }
 }

@@ -211,7 +211,8 @@ impl LoadArgs {
             return Err(LoadError::Usage("the access key has no secret: set AWS_SECRET_ACCESS_KEY".into()));
         }
         let key = id.zip(access.secret_key.clone());
-        let key = key.map(|(id, secret)| AccessKey { id, secret, region: access.region.clone() });
+        let key =
+            key.map(|(id, secret)| AccessKey { id, secret, region: access.region.clone(), session: None });
         if self.spread {
             let [given] = &endpoints[..] else {
                 return Err(LoadError::Usage("--spread: expected one --endpoint".into()));

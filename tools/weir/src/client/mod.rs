@@ -13,6 +13,7 @@ pub(crate) mod tls;
 mod wire_tests;
 
 use std::io::{self, Read};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::sleep;
@@ -54,6 +55,8 @@ pub(crate) struct Client {
     tls: Arc<ClientConfig>,
     endpoint: String,
     token: Option<String>,
+    /// The file that has the present form of the token.
+    token_file: Option<PathBuf>,
     /// Signs the requests if there is no token.
     key: Option<AccessKey>,
     /// Whether the node must relay requests for objects, because this client cannot reach their owners. Clones share it.
@@ -77,6 +80,17 @@ fn no_cache() -> (&'static str, String) {
     ("cache-control", "no-cache".to_owned())
 }
 
+/// The token in a file.
+pub(crate) fn token_in_file(path: &Path) -> Result<String, ToolError> {
+    let text = std::fs::read_to_string(path).map_err(ToolError::file(path))?;
+    match text.trim_start_matches('\u{feff}').trim() {
+        token if !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic()) => {
+            Ok(token.to_owned())
+        }
+        _ => Err(ToolError::Usage(format!("{}: expected one token", path.display()))),
+    }
+}
+
 impl Client {
     /// A client of the node at `endpoint`. This sends no request yet.
     pub(crate) fn new(endpoint: &str, token: Option<String>) -> Result<Self, ToolError> {
@@ -91,12 +105,18 @@ impl Client {
         Self { key, ..self }
     }
 
+    /// The same client, which reads its token from this file for each request. A command may outlast a token.
+    pub(crate) fn renewing(self, token_file: Option<PathBuf>) -> Self {
+        Self { token_file, ..self }
+    }
+
     fn with_tls(endpoint: String, token: Option<String>, tls: Arc<ClientConfig>) -> Self {
         Self {
             agent: agent(ANSWER_MAX, tls.clone()),
             tls,
             endpoint,
             token,
+            token_file: None,
             key: None,
             is_relayed: Arc::default(),
         }
@@ -232,7 +252,8 @@ impl Client {
         for (name, value) in headers {
             request = request.header(*name, value);
         }
-        if let Some(token) = &self.token {
+        let renewed = self.token_file.as_deref().and_then(|path| token_in_file(path).ok());
+        if let Some(token) = renewed.as_ref().or(self.token.as_ref()) {
             request = request.header("authorization", format!("Bearer {token}"));
         } else if let (Some(key), Some(uri)) = (&self.key, request.uri_ref().cloned()) {
             let host = uri.authority().map_or("", |authority| authority.as_str());

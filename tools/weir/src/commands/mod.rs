@@ -48,6 +48,8 @@ pub(crate) mod top;
 pub(crate) mod user;
 pub(crate) mod walk;
 
+use std::path::PathBuf;
+
 use weir_load::AccessKey;
 
 use crate::cli::Common;
@@ -70,9 +72,9 @@ pub(crate) struct Context {
 impl Context {
     /// Takes each setting from the flags, or else from the environment, or else its default.
     pub(crate) fn new(common: &Common) -> Result<Self, ToolError> {
-        let Caller { endpoint, token, key } = Caller::of(common, &env)?;
+        let Caller { endpoint, token, token_file, key } = Caller::of(common, &env)?;
         Ok(Self {
-            client: Client::new(&endpoint, token)?.signing(key),
+            client: Client::new(&endpoint, token)?.signing(key).renewing(token_file),
             output: Output { json: common.json },
             progress: !common.quiet && !common.json,
         })
@@ -86,6 +88,8 @@ pub(crate) type Variables = dyn Fn(&[&str]) -> Option<String>;
 pub(crate) struct Caller {
     pub(crate) endpoint: String,
     pub(crate) token: Option<String>,
+    /// The file that the token is from. Its issuer replaces it before the token ends.
+    pub(crate) token_file: Option<PathBuf>,
     pub(crate) key: Option<AccessKey>,
 }
 
@@ -97,8 +101,17 @@ impl Caller {
         let is_for_weir =
             |key: &AccessKey| key.id.starts_with(KEY_PREFIX) || (named.is_some() && named == of_s3);
         let key = key_in(env).filter(|key| token.is_none() && is_for_weir(key));
-        let endpoint = named.or(of_s3.filter(|_| key.is_some())).unwrap_or(ENDPOINT_DEFAULT.to_owned());
-        Ok(Self { endpoint, token, key })
+        // A pod may have this variable for its cloud too. Such a token must reach no other server than the one that AWS's
+        // clients would send it to.
+        let of_sts = env(&["AWS_ENDPOINT_URL_STS", "AWS_ENDPOINT_URL"]);
+        let is_sts = of_sts.is_some() && named.as_ref().or(of_s3.as_ref()) == of_sts.as_ref();
+        let token_file =
+            env(&["AWS_WEB_IDENTITY_TOKEN_FILE"]).filter(|_| is_sts && token.is_none() && key.is_none());
+        let token_file = token_file.map(PathBuf::from);
+        let token = token.or(token_file.as_deref().map(crate::client::token_in_file).transpose()?);
+        let has_credential = key.is_some() || token_file.is_some();
+        let endpoint = named.or(of_s3.filter(|_| has_credential)).unwrap_or(ENDPOINT_DEFAULT.to_owned());
+        Ok(Self { endpoint, token, token_file, key })
     }
 }
 
@@ -121,7 +134,9 @@ fn key_of_environment() -> Option<AccessKey> {
 
 fn key_in(env: &Variables) -> Option<AccessKey> {
     let (id, secret) = env(&["AWS_ACCESS_KEY_ID"]).zip(env(&["AWS_SECRET_ACCESS_KEY"]))?;
-    Some(AccessKey { id, secret, region: "us-east-1".into() })
+    // A token of AWS may be left over from another key.
+    let session = env(&["AWS_SESSION_TOKEN"]).filter(|token| weir_auth::is_session_token(token));
+    Some(AccessKey { id, secret, region: "us-east-1".into(), session })
 }
 
 /// Improves the error for a missing object. Users often name a directory, so it suggests `-r` if objects exist below

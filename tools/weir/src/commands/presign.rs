@@ -6,9 +6,10 @@ use percent_encoding::utf8_percent_encode;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 use time::OffsetDateTime;
+use weir_load::AccessKey;
 use weir_types::{Bucket, Namespace};
 
-use super::{Context, env};
+use super::{Context, key_of_environment};
 use crate::client;
 use crate::error::ToolError;
 use crate::uri::{ObjectUri, PATH};
@@ -77,7 +78,9 @@ fn no_key() -> ToolError {
 
 /// The URL with a signature of version 4 in its query. `path` is escaped. `None` if the environment has no key.
 fn signed(endpoint: &str, method: &str, path: &str, seconds: u64) -> Option<String> {
-    let (id, secret) = (env(&["AWS_ACCESS_KEY_ID"])?, env(&["AWS_SECRET_ACCESS_KEY"])?);
+    let AccessKey { id, secret, session, .. } = key_of_environment()?;
+    // The token of a session has no character that needs an escape.
+    let token = session.map(|token| format!("&X-Amz-Security-Token={token}")).unwrap_or_default();
     let (scheme, host) = endpoint.split_once("://")?;
     // Browsers leave the default port out of Host.
     let host = host
@@ -91,7 +94,7 @@ fn signed(endpoint: &str, method: &str, path: &str, seconds: u64) -> Option<Stri
     let credential = utf8_percent_encode(&format!("{id}/{scope}"), PATH).to_string().replace('/', "%2F");
     let query = format!(
         "X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential={credential}&X-Amz-Date={date}&X-Amz-Expires={seconds}\
-         &X-Amz-SignedHeaders=host"
+         {token}&X-Amz-SignedHeaders=host"
     );
     let request = Sha256::digest(format!("{method}\n{path}\n{query}\nhost:{host}\n\nhost\nUNSIGNED-PAYLOAD"));
     let text = format!("AWS4-HMAC-SHA256\n{date}\n{scope}\n{}", hex::encode(request));

@@ -98,7 +98,7 @@ pub(super) async fn create(
     dont_head: bool,
     asked: &Asked<'_>,
 ) -> Answer {
-    on_cluster(asked, Access::CREATE_BUCKET)?;
+    let _permit = asked.grant.require_to_create(&bucket.name).map_err(AisError::of)?;
     if bucket.is_internal() {
         return Err(AisError::Bad(format!(
             "\"{bucket}\" is reserved for the nodes' own data: choose another namespace"

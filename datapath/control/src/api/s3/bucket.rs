@@ -43,7 +43,7 @@ pub(super) async fn list_buckets(core: &ControlCore, query: &ListBuckets, asked:
 /// region that Weir reports to clients. The name of a remote bucket is refused: many clients create their bucket before
 /// each write, and their objects would stay in the cluster.
 pub(super) async fn create(core: &ControlCore, name: BucketName, asked: &Asked<'_>) -> Answer {
-    let _permit = asked.grant.require_cluster(Access::CREATE_BUCKET).map_err(S3Error::of)?;
+    let _permit = asked.grant.require_to_create(&name).map_err(S3Error::of)?;
     check_new_bucket(name.as_str())?;
     let tags = documents::parse_create_bucket(&asked.body)?;
     let view = core.view().map_err(S3Error::of)?;

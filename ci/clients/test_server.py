@@ -1,0 +1,118 @@
+"""Weir in the place of MinIO: a start from variables, MinIO's paths of health, encrypted disks, and the move of the data."""
+
+import io
+import os
+import subprocess
+
+import pytest
+from harness import data, guide
+from harness.minio import direct, minio
+from harness.origin import Origin
+from harness.ports import free_port
+from harness.programs import program
+from harness.wire import once
+
+pytest.importorskip("boto3")
+from harness.server import KEY, VARIABLES, command, server  # noqa: E402
+from harness.team import refusal  # noqa: E402
+
+HEALTH = [f"/minio/health/{name}" for name in ("live", "ready", "cluster", "cluster/read")]
+BROWSER = [("Accept", "text/html,application/xhtml+xml,*/*;q=0.8")]
+
+
+def client(port):
+    return direct(f"http://127.0.0.1:{port}")
+
+
+def buckets(port):
+    return [bucket["Name"] for bucket in client(port).list_buckets()["Buckets"]]
+
+
+@pytest.fixture(scope="module")
+def port(scratch):
+    with server(scratch("server") / "data") as port:
+        yield port
+
+
+def test_the_buckets_exist_when_the_node_is_healthy(port):
+    assert buckets(port) == ["datasets", "models"]
+
+
+def test_only_health_and_the_console_are_open(port):
+    assert {once(port, method, path).status for method in ("GET", "HEAD") for path in HEALTH} == {200}
+    assert {once(port, "GET", path).status for path in ("/", "/models", "/minio/health/other", "/minio/admin/v3/info")} == {403}
+    assert once(port, "GET", "/?code=1&state=2", None, BROWSER).header("content-type").startswith("text/html")
+    of_java = [("Accept", "text/html, image/gif, image/jpeg, *; q=.2, */*; q=.2")]
+    assert once(port, "GET", "/", None, of_java).status == 403
+    link = client(port).generate_presigned_url("list_buckets")
+    assert not once(port, "GET", link[link.index("/?"):], None, BROWSER).header("content-type").startswith("text/html")
+
+
+def test_the_paths_of_health_follow_the_configuration_and_give_way_to_a_bucket(start):
+    assert {once(start("closed", tokens=True).port, "GET", HEALTH[0]).status} == {401}
+    node = start("open")
+    assert once(node.port, "GET", HEALTH[0]).status == 200
+    for target in ("/minio", HEALTH[0]):
+        assert once(node.port, "PUT", target, b"" if target == "/minio" else b"an object").status == 200
+    assert (once(node.port, "GET", HEALTH[0]).body, once(node.port, "GET", HEALTH[1]).status) == (b"an object", 404)
+
+
+def test_the_move_of_the_guide_brings_the_objects(port, scratch):
+    program("rclone")
+    [example] = guide.examples_of("test_server")
+    objects = {"empty": b"", "a b/ü+%.txt": b"text", "large": data.content("large", 9 * data.MIB)}
+    with minio(scratch) as old:
+        direct(old).create_bucket(Bucket="models")
+        for name, content in objects.items():
+            direct(old).upload_fileobj(io.BytesIO(content), "models", name, {"ContentType": "text/x-model", "Metadata": {"epoch": "7"}})
+        script = example.text.replace("http://minio:9000", old).replace("http://s3:9000", f"http://127.0.0.1:{port}")
+        variables = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")}
+        subprocess.run(["bash", "-euc", script], env=variables | KEY | {"AWS_EC2_METADATA_DISABLED": "true"}, check=True)
+    for name, content in objects.items():
+        got = client(port).get_object(Bucket="models", Key=name)
+        assert (got["Body"].read(), got["ContentType"], got["Metadata"]["epoch"]) == (content, "text/x-model", "7")
+
+
+def test_a_second_start_keeps_the_data_and_takes_new_variables(port, tmp_path):
+    encrypted = {"Bucket": "models", "Key": "kept", "ServerSideEncryption": "AES256"}
+    assert refusal(client(port).put_object, **encrypted) == "NotImplemented"
+    with server(tmp_path / "data", WEIR_DISKS_ENCRYPTED="true") as first:
+        s3 = client(first)
+        answers = [s3.put_object(**encrypted, Body=b"x"), s3.create_multipart_upload(**encrypted),
+                   s3.copy_object(**encrypted | {"Key": "copy"}, CopySource="models/kept")]
+        assert [answer["ServerSideEncryption"] for answer in answers] == ["AES256"] * 3
+        assert refusal(s3.put_object, **encrypted | {"ServerSideEncryption": "aws:kms"}) == "NotImplemented"
+    (tmp_path / "secret").write_text(KEY["S3_PASSWORD"] + "\r\n")
+    origin = Origin()
+    origin.make("far", "x", 10)
+    (tmp_path / "more.toml").write_text(f'[[origins]]\nprovider = "s3"\nendpoint = "{origin.url}"\naccess_key = "a"\nsecret_key = "b"\n')
+    variables = {"MINIO_ROOT_PASSWORD": "", "MINIO_ROOT_PASSWORD_FILE": str(tmp_path / "secret"), "MINIO_BROWSER": "off",
+                 "MINIO_DEFAULT_BUCKETS": "models, new:none;far"}
+    try:
+        with server(tmp_path / "data", "--console-address", ":9001", "--config", tmp_path / "more.toml", **variables) as second:
+            assert buckets(second) == ["datasets", "far", "models", "new"]
+            for bucket, name, size in [("models", "kept", 1), ("far", "x", 10)]:
+                assert len(client(second).get_object(Bucket=bucket, Key=name)["Body"].read()) == size
+    finally:
+        origin.stop()
+    log = (tmp_path / "data.log").read_text()
+    assert "MINIO_BROWSER has no effect" in log and "MINIO_ROOT" not in log and KEY["S3_PASSWORD"] not in log
+
+
+@pytest.mark.parametrize("variables, words", [
+    ({"MINIO_ROOT_USER": "", "MINIO_ROOT_PASSWORD": ""}, "no default credentials"),
+    ({"MINIO_ROOT_USER": ""}, "MINIO_ROOT_USER"),
+    ({"MINIO_ROOT_PASSWORD": "short"}, "8 bytes"),
+    ({"WEIR_ROOT_PASSWORD_FILE": "/nonexistent/secret"}, "/nonexistent/secret"),
+    ({"MINIO_DEFAULT_BUCKETS": "site:public"}, "weir bucket policy set"),
+    ({"MINIO_DEFAULT_BUCKETS": "a/b"}, "a/b"),
+    ({"MINIO_DEFAULT_BUCKETS": "metrics"}, "metrics"),
+    ({"WEIR_DISKS_ENCRYPTED": "perhaps"}, "true or false"),
+    ({}, "data of MinIO"),
+], ids=lambda value: str(value)[:50])
+def test_a_start_that_cannot_work_names_its_cause(tmp_path, variables, words):
+    if not variables:
+        (tmp_path / ".minio.sys").mkdir()
+    environment = os.environ | VARIABLES | variables
+    done = subprocess.run(command(tmp_path, free_port()), env=environment, capture_output=True, text=True, timeout=120)
+    assert done.returncode != 0 and words in done.stderr, done

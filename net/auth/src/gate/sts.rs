@@ -1,0 +1,97 @@
+//! The gate's part in STS: it checks the source of a session, and makes the session's key.
+
+use ring::rand::{SystemRandom, generate};
+use sha2::{Digest as _, Sha256};
+use weir_http::Head;
+use weir_types::policy::Policy;
+
+use super::{Checked, Gate, Kind, Presented};
+use crate::callers::Bearer;
+use crate::grant::Principal;
+use crate::session::{Opened, Source, Terms, TokenRights};
+use crate::sigv4::{self, Service};
+use crate::{Applicant, BodyRule, Denied, Session, SessionKey};
+
+impl Gate {
+    /// Checks the credential of a request to STS, whose signature covers `body`. Trusted networks do not count here: a
+    /// session would carry their rights out of the network.
+    pub fn admit_to_sts(&self, head: &Head<'_>, body: &[u8], now: u64) -> Result<Applicant, Denied> {
+        let gate = self.checked()?;
+        let digest = hex::encode(Sha256::digest(body));
+        let (grant, token) = match Presented::of(head)? {
+            Presented::Token(token) => return Ok(gate.applicant(gate.bearer(token, now)?)),
+            Presented::Header(value, token) => {
+                let grant =
+                    sigv4::admit_header(&gate.keys, head, (value, token), Service::Sts(&digest), now)?;
+                (grant, token.map(str::to_owned))
+            }
+            Presented::Query if !body.is_empty() => {
+                return Err(Denied::MalformedQuery(
+                    "its signature covers no body: put the parameters into the query",
+                ));
+            }
+            Presented::Query => {
+                let grant = sigv4::admit_query(&gate.keys, head, Service::Sts(&digest), now)?;
+                (grant, sigv4::token_in_query(head.query))
+            }
+        };
+        let source = match (token, grant.principal()) {
+            (Some(token), _) => Terms::read(&token)?.source,
+            (None, Principal::AccessKey(key) | Principal::User { key, .. }) => Source::Key(key.to_string()),
+            (None, _) => return Err(Denied::Missing),
+        };
+        Ok(Applicant { source, ends: grant.session().map_or(u64::MAX, |session| session.ends), grant })
+    }
+
+    /// Checks the token of an identity provider. As in AWS, the session may outlast the token.
+    pub fn admit_web_identity(&self, token: &str, now: u64) -> Result<Applicant, Denied> {
+        let gate = self.checked()?;
+        match gate.bearer(token, now)? {
+            Bearer { session: None, .. } => Err(Denied::NoProvider),
+            bearer => Ok(Applicant { ends: u64::MAX, ..gate.applicant(bearer) }),
+        }
+    }
+
+    /// Makes the key of a session that lasts until `ends`, or until its source ends. A session that is made from
+    /// another keeps that one's policy.
+    pub fn open_session(
+        &self,
+        applicant: &Applicant,
+        name: &str,
+        ends: u64,
+        policy: Option<Policy>,
+    ) -> Result<SessionKey, Denied> {
+        let (keys, parent) = (&self.checked()?.keys, applicant.grant.session());
+        let policy = match (applicant.grant.session_policy(), policy) {
+            (Some(_), Some(_)) => return Err(Denied::SecondPolicy),
+            (inherited, own) => own.or_else(|| inherited.cloned()),
+        };
+        let identity = parent.map(|session| session.identity.clone()).unwrap_or_default();
+        let session = Session { name: name.into(), identity, ends: ends.min(applicant.ends), policy };
+        // Two sessions with equal terms may share a key, so the nonce is not worth a refusal.
+        let nonce = generate(&SystemRandom::new()).map(|random| random.expose()).unwrap_or_default();
+        let token = Terms { nonce, source: applicant.source.clone(), session }.token()?;
+        let Opened { id, secret, session, .. } = Opened::new(&token, keys, &keys.users().load())?;
+        Ok(SessionKey { id, secret, token, ends: session.ends })
+    }
+
+    fn checked(&self) -> Result<&Checked, Denied> {
+        match &self.kind {
+            Kind::Checked(gate) if gate.keys.roots.cluster.is_some() => Ok(gate),
+            _ => Err(Denied::SessionsOff),
+        }
+    }
+}
+
+impl Checked {
+    fn applicant(&self, bearer: Bearer) -> Applicant {
+        let (principal, rights) = &bearer.caller;
+        let source = Source::Token {
+            subject: principal.name().to_owned(),
+            digest: bearer.digest,
+            is_own: bearer.is_own,
+            rights: TokenRights::of(principal.name(), rights, &self.keys.users().load()),
+        };
+        Applicant { source, ends: bearer.lifetime.ends, grant: bearer.grant(BodyRule::Plain) }
+    }
+}

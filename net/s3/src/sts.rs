@@ -1,0 +1,257 @@
+//! The calls of AWS's Security Token Service: their parameters, and the XML of their answers (STS API reference, 2011-06-15).
+
+use weir_http::query_pairs;
+use weir_types::limits::{SESSION_SECONDS_MAX, SESSION_SECONDS_MIN};
+use weir_types::policy::Policy;
+
+use crate::dates::iso8601;
+use crate::request::RequestHead;
+use crate::xml::Writer;
+
+const NAMESPACE: &str = "https://sts.amazonaws.com/doc/2011-06-15/";
+/// The account in the names of callers. The cluster is the only one.
+const ACCOUNT: &str = "000000000000";
+/// The length of a session for which the caller states none, in seconds.
+const SECONDS_USUAL: u64 = 3600;
+/// Length of a session's name, in bytes.
+const NAME_BYTES_MAX: usize = 64;
+/// Parameters without effect. Weir has no roles: a session has the rights of its caller, whatever role it names.
+const WITHOUT_EFFECT: [&str; 4] = ["Version", "RoleArn", "ExternalId", "ProviderId"];
+
+/// Whether a request is for STS. S3 has no such request for its root.
+pub fn claims<H: RequestHead + ?Sized>(head: &H) -> bool {
+    let has_action = || query_pairs(head.query()).flatten().any(|(name, _)| name == "Action");
+    matches!(head.path(), "/" | "/s3" | "/s3/")
+        && (head.method() == "POST" || head.method() == "GET" && has_action())
+}
+
+/// A call.
+#[derive(PartialEq, Eq)]
+pub enum Call {
+    /// `AssumeRole`.
+    AssumeRole(Wish),
+    /// `AssumeRoleWithWebIdentity`, with its token.
+    WithWebIdentity(Wish, String),
+    /// `GetSessionToken`.
+    GetSessionToken(Wish),
+    /// `GetCallerIdentity`.
+    GetCallerIdentity,
+}
+
+/// The session that a caller asks for.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Wish {
+    /// Its name in the audit log.
+    pub name: String,
+    /// Its length in seconds.
+    pub seconds: u64,
+    /// The policy that limits it.
+    pub policy: Option<Policy>,
+}
+
+/// A new session, as its answer shows it.
+pub struct Made<'m> {
+    /// The user whose rights it has.
+    pub user: &'m str,
+    /// The access key ID, the secret key and the session token.
+    pub key: [&'m str; 3],
+    /// When it ends, in seconds since 1970.
+    pub ends: u64,
+}
+
+/// A refused call.
+#[derive(Debug, PartialEq, Eq)]
+pub struct StsError {
+    /// HTTP status.
+    pub status: u16,
+    /// The code of STS.
+    pub code: &'static str,
+    /// The cause.
+    pub message: String,
+}
+
+impl StsError {
+    /// A call with a parameter that is not valid.
+    pub fn invalid(message: impl Into<String>) -> Self {
+        Self { status: 400, code: "ValidationError", message: message.into() }
+    }
+
+    /// The body of its answer.
+    pub fn xml(&self, request_id: &str) -> Vec<u8> {
+        let mut xml = Writer::within("ErrorResponse", NAMESPACE);
+        xml.element("Error", |xml| {
+            xml.text("Type", "Sender");
+            xml.text("Code", self.code);
+            xml.text("Message", &self.message);
+        });
+        xml.text("RequestId", request_id);
+        xml.finish()
+    }
+}
+
+/// The parameters that the parser has not taken yet.
+struct Parameters(Vec<(String, String)>);
+
+impl Parameters {
+    /// Some clients send empty values for the options that they do not use.
+    fn take(&mut self, name: &str) -> Option<String> {
+        let at = self.0.iter().position(|(known, _)| known == name)?;
+        Some(self.0.remove(at).1).filter(|value| !value.is_empty())
+    }
+
+    fn wish(&mut self) -> Result<Wish, StsError> {
+        let name = self.take("RoleSessionName").unwrap_or_else(|| "session".into());
+        let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_+=,.@-".contains(&byte));
+        if !is_plain || name.len() > NAME_BYTES_MAX {
+            let text = format!(
+                "RoleSessionName {name:.80?}: expected at most {NAME_BYTES_MAX} letters, digits and _+=,.@-"
+            );
+            return Err(StsError::invalid(text));
+        }
+        let seconds = match self.take("DurationSeconds") {
+            None => SECONDS_USUAL,
+            Some(text) => {
+                let seconds = text
+                    .parse()
+                    .ok()
+                    .filter(|asked| (SESSION_SECONDS_MIN..=SESSION_SECONDS_MAX).contains(asked));
+                seconds.ok_or_else(|| {
+                    StsError::invalid(format!(
+                        "DurationSeconds {text:.20?}: expected {SESSION_SECONDS_MIN} to {SESSION_SECONDS_MAX}"
+                    ))
+                })?
+            }
+        };
+        let policy =
+            self.take("Policy").map(|text| crate::policy::session::parse(&text)).transpose().map_err(
+                |why| StsError {
+                    status: 400,
+                    code: "MalformedPolicyDocument",
+                    message: format!("the policy is refused: {why:.400}"),
+                },
+            )?;
+        Ok(Wish { name, seconds, policy })
+    }
+}
+
+impl Call {
+    /// Reads the parameters of the query and of the body. Any other parameter is refused, because its sender may count on
+    /// it to limit the session.
+    pub fn parse(query: &str, body: &[u8]) -> Result<Self, StsError> {
+        let unreadable =
+            || StsError::invalid("expected parameters as application/x-www-form-urlencoded, in UTF-8");
+        let pairs =
+            query_pairs(query).chain(query_pairs(std::str::from_utf8(body).map_err(|_| unreadable())?));
+        let pairs = pairs.map(|pair| pair.map(|(name, value)| (name.into_owned(), value.into_owned())));
+        let mut given = Parameters(pairs.collect::<Result<_, _>>().map_err(|_| unreadable())?);
+        let call = match given.take("Action").unwrap_or_default().as_str() {
+            "AssumeRole" => Self::AssumeRole(given.wish()?),
+            "AssumeRoleWithWebIdentity" => {
+                let token = given
+                    .take("WebIdentityToken")
+                    .ok_or_else(|| StsError::invalid("expected WebIdentityToken"))?;
+                // Clients send the content of a file, which may end with a line break.
+                Self::WithWebIdentity(given.wish()?, token.trim().to_owned())
+            }
+            "GetSessionToken" => Self::GetSessionToken(given.wish()?),
+            "GetCallerIdentity" => Self::GetCallerIdentity,
+            other => {
+                let known = "AssumeRole, AssumeRoleWithWebIdentity, GetSessionToken or GetCallerIdentity";
+                let message = format!("Action {other:.80?}: expected {known}");
+                return Err(StsError { status: 400, code: "InvalidAction", message });
+            }
+        };
+        let is_idle = |(name, value): &(String, String)| {
+            value.is_empty() || WITHOUT_EFFECT.contains(&name.as_str()) || name.starts_with("X-Amz-")
+        };
+        match given.0.iter().find(|pair| !is_idle(pair)) {
+            Some((name, _)) => {
+                Err(StsError::invalid(format!("the parameter {name:.80?} is not supported, or came twice")))
+            }
+            None => Ok(call),
+        }
+    }
+
+    /// The names of the action, and of the two outer elements of its answer.
+    fn names(&self) -> [&'static str; 3] {
+        macro_rules! names {
+            ($action:literal) => {
+                [$action, concat!($action, "Response"), concat!($action, "Result")]
+            };
+        }
+        match self {
+            Self::AssumeRole(_) => names!("AssumeRole"),
+            Self::WithWebIdentity(..) => names!("AssumeRoleWithWebIdentity"),
+            Self::GetSessionToken(_) => names!("GetSessionToken"),
+            Self::GetCallerIdentity => names!("GetCallerIdentity"),
+        }
+    }
+
+    /// The name of its action.
+    pub fn name(&self) -> &'static str {
+        self.names()[0]
+    }
+
+    /// The session that it asks for.
+    pub fn wish(&self) -> Option<&Wish> {
+        match self {
+            Self::AssumeRole(wish) | Self::WithWebIdentity(wish, _) | Self::GetSessionToken(wish) => {
+                Some(wish)
+            }
+            Self::GetCallerIdentity => None,
+        }
+    }
+
+    /// The answer with a new session.
+    pub fn session_xml(&self, made: &Made<'_>, request_id: &str) -> Vec<u8> {
+        self.answer(request_id, |xml| {
+            xml.element("Credentials", |xml| {
+                for (name, text) in
+                    ["AccessKeyId", "SecretAccessKey", "SessionToken"].into_iter().zip(made.key)
+                {
+                    xml.text(name, text);
+                }
+                // Some clients read the time only without a fraction.
+                xml.text(
+                    "Expiration",
+                    &iso8601(made.ends.saturating_mul(1_000_000_000)).replace(".000Z", "Z"),
+                );
+            });
+            if let Self::AssumeRole(wish) | Self::WithWebIdentity(wish, _) = self {
+                let (arn, id) = identity(made.user, Some(&wish.name));
+                xml.element("AssumedRoleUser", |xml| {
+                    xml.text("Arn", &arn);
+                    xml.text("AssumedRoleId", &id);
+                });
+            }
+        })
+    }
+
+    /// The answer that names the caller: a user, and its session if it has one.
+    pub fn identity_xml(&self, user: &str, session: Option<&str>, request_id: &str) -> Vec<u8> {
+        let (arn, id) = identity(user, session);
+        self.answer(request_id, |xml| {
+            xml.text("Arn", &arn);
+            xml.text("UserId", &id);
+            xml.text("Account", ACCOUNT);
+        })
+    }
+
+    fn answer(&self, request_id: &str, result: impl FnOnce(&mut Writer)) -> Vec<u8> {
+        let [_, outer, inner] = self.names();
+        let mut xml = Writer::within(outer, NAMESPACE);
+        xml.element(inner, result);
+        xml.element("ResponseMetadata", |xml| xml.text("RequestId", request_id));
+        xml.finish()
+    }
+}
+
+/// The ARN and the ID of a caller.
+fn identity(user: &str, session: Option<&str>) -> (String, String) {
+    match session {
+        Some(name) => {
+            (format!("arn:aws:sts::{ACCOUNT}:assumed-role/{user}/{name}"), format!("{user}:{name}"))
+        }
+        None => (format!("arn:aws:iam::{ACCOUNT}:user/{user}"), user.to_owned()),
+    }
+}

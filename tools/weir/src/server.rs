@@ -1,0 +1,140 @@
+//! `weir server`: runs one node from variables, for a compose file. It takes the command line and the variables of MinIO.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use weir_node::{AccessKey, NodeConfig, Open, parse_address, read_configs};
+
+use crate::commands::{Variables, env};
+use crate::error::ToolError;
+use crate::{logging, node};
+
+/// The names of each variable: Weir's, MinIO's, and those of its older releases.
+const USER: [&str; 3] = ["WEIR_ROOT_USER", "MINIO_ROOT_USER", "MINIO_ACCESS_KEY"];
+const PASSWORD: [&str; 3] = ["WEIR_ROOT_PASSWORD", "MINIO_ROOT_PASSWORD", "MINIO_SECRET_KEY"];
+const BUCKETS: [&str; 2] = ["WEIR_DEFAULT_BUCKETS", "MINIO_DEFAULT_BUCKETS"];
+const DOMAIN: [&str; 2] = ["WEIR_DOMAIN", "MINIO_DOMAIN"];
+const ENCRYPTED: &str = "WEIR_DISKS_ENCRYPTED";
+/// MinIO's own directory on each of its disks.
+const OF_MINIO: &str = ".minio.sys";
+
+#[derive(Args, Debug)]
+#[command(
+    after_long_help = "Variables: WEIR_ROOT_USER and WEIR_ROOT_PASSWORD are the first key, which may do everything. \
+    WEIR_DEFAULT_BUCKETS names buckets, with commas between them. WEIR_DOMAIN is the domain of virtual-hosted buckets. Each \
+    may begin with MINIO_ instead, and may end with _FILE to name a file. WEIR_DISKS_ENCRYPTED=true states that the disk is \
+    encrypted."
+)]
+pub(crate) struct ServerArgs {
+    /// The directory for the objects and the node's state
+    dir: PathBuf,
+    /// Address for clients and the console. With :PORT, the node listens on all addresses
+    #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:9000", value_parser = address)]
+    address: SocketAddr,
+    /// Has no effect: the console is at the address for clients
+    #[arg(long, value_name = "ADDRESS:PORT")]
+    console_address: Option<String>,
+    /// A configuration file with further settings, such as HTTPS and origins; may be repeated
+    #[arg(long, short, value_name = "FILE")]
+    config: Vec<PathBuf>,
+}
+
+fn address(text: &str) -> Result<SocketAddr, String> {
+    match text.starts_with(':') {
+        true => parse_address(&format!("0.0.0.0{text}")),
+        false => parse_address(text),
+    }
+    .map_err(|error| error.to_string())
+}
+
+pub(crate) fn run(args: &ServerArgs) -> Result<(), ToolError> {
+    let config = config(args, &env)?;
+    logging::start("info");
+    let known = [&USER[..], &PASSWORD, &BUCKETS, &DOMAIN].concat();
+    for name in std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()) {
+        if name.starts_with("MINIO_") && !known.contains(&name.trim_end_matches("_FILE")) {
+            tracing::warn!("the variable {name} has no effect in Weir");
+        }
+    }
+    if args.console_address.is_some() {
+        tracing::warn!("--console-address has no effect: the console is at port {}", args.address.port());
+    }
+    if args.address.ip().is_loopback() {
+        tracing::info!(
+            "only this host reaches the node: in a container, add --address :{}",
+            args.address.port()
+        );
+    }
+    node::Running::start(config).map_err(|error| ToolError::Node(error.to_string()))?.wait()
+}
+
+fn config(args: &ServerArgs, env: &Variables) -> Result<NodeConfig, ToolError> {
+    let dir = std::path::absolute(&args.dir).map_err(ToolError::file(&args.dir))?;
+    if dir.join(OF_MINIO).exists() {
+        return Err(ToolError::Usage(format!(
+            "{} has the data of MinIO, whose format Weir does not read: give Weir a new directory, and copy the objects as \
+             docs/guide/minio.md says",
+            dir.display()
+        )));
+    }
+    let mut config = read_configs(&args.config).map_err(|error| ToolError::Node(error.to_string()))?;
+    match (value(env, &USER)?, value(env, &PASSWORD)?) {
+        (Some(id), Some(secret)) if secret.len() >= 8 => {
+            config.auth.access_keys.push(AccessKey { id, secret })
+        }
+        _ => {
+            return Err(ToolError::Usage(format!(
+                "expected a first key in {} and {}, or in {} and {}, with a password of 8 bytes or more: Weir has no default \
+                 credentials",
+                USER[0], PASSWORD[0], USER[1], PASSWORD[1]
+            )));
+        }
+    }
+    let buckets = value(env, &BUCKETS)?.unwrap_or_default();
+    for bucket in buckets.split([',', ';', ' ', '\n']).filter(|name| !name.is_empty()) {
+        if let Some((name, policy)) =
+            bucket.split_once(':').filter(|(_, policy)| !matches!(*policy, "none" | "private"))
+        {
+            return Err(ToolError::Usage(format!(
+                "the first bucket {name} has the policy {policy:?}: expected its name alone; `weir bucket policy set` opens a bucket"
+            )));
+        }
+        config.first_buckets.extend(bucket.split(':').next().map(str::to_owned));
+    }
+    config.disks_encrypted |= match env(&[ENCRYPTED]).unwrap_or_default().to_ascii_lowercase().as_str() {
+        "true" | "on" | "yes" | "1" => true,
+        "" | "false" | "off" | "no" | "0" => false,
+        other => return Err(ToolError::Usage(format!("{ENCRYPTED}={other:?}: expected true or false"))),
+    };
+    config.s3_domain = value(env, &DOMAIN)?.unwrap_or(config.s3_domain);
+    (config.dir, config.listen) = (made(&dir.join("state"))?, args.address);
+    config.mountpaths.insert(0, made(&dir.join("objects"))?);
+    // The other containers of a compose file share the cores, and their health checks have no credential.
+    config.pin = false;
+    config.auth.open.push(Open::Health);
+    Ok(config)
+}
+
+/// The value of the first variable that is set, or the content of the file that its form with `_FILE` names.
+fn value(env: &Variables, names: &[&str]) -> Result<Option<String>, ToolError> {
+    for name in names {
+        if let Some(value) = env(&[name]) {
+            return Ok(Some(value));
+        }
+        if let Some(path) = env(&[&format!("{name}_FILE")]) {
+            // As in MinIO, a plain name is that of a secret of the container.
+            let path = Path::new("/run/secrets").join(path);
+            let text = std::fs::read_to_string(&path).map_err(ToolError::file(path))?;
+            return Ok(
+                Some(text.trim_start_matches('\u{feff}').trim().to_owned()).filter(|text| !text.is_empty())
+            );
+        }
+    }
+    Ok(None)
+}
+
+fn made(dir: &Path) -> Result<PathBuf, ToolError> {
+    std::fs::create_dir_all(dir).map_err(ToolError::file(dir))?;
+    Ok(dir.to_owned())
+}
