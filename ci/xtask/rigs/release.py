@@ -4,6 +4,7 @@ import base64
 import os
 import re
 
+import boto3
 import kubernetes
 import yaml
 from common import ORIGIN_KEYS, RIG, ROOT, certificate, run, s3, start_origin
@@ -68,6 +69,15 @@ def client():
     """boto3 with its default retries, and the key that the chart has made."""
     keys = secret("weir-trainer")
     return s3(keys["AWS_ENDPOINT_URL"], keys, PLACE / "ca.crt")
+
+
+def client_by_token(token):
+    """boto3 with a session for the token of a service account."""
+    place = {"endpoint_url": secret("weir-trainer")["AWS_ENDPOINT_URL"], "region_name": "us-east-1", "verify": str(PLACE / "ca.crt")}
+    asked = {"RoleArn": "arn:aws:iam:::role/any", "RoleSessionName": "rig", "WebIdentityToken": token}
+    key = boto3.client("sts", **place).assume_role_with_web_identity(**asked)["Credentials"]
+    return boto3.client("s3", **place, aws_access_key_id=key["AccessKeyId"], aws_secret_access_key=key["SecretAccessKey"],
+                        aws_session_token=key["SessionToken"])
 
 
 def state():

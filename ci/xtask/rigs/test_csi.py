@@ -14,6 +14,7 @@ from release import SHARD, shell, state, weir
 __all__ = ["state"]
 
 COMMANDS, VOLUMES = guide.sections("mount")["In a pod"]
+WITH_ACCOUNTS, KEYLESS = guide.sections("identity")["Pods without a key"]
 # Each round reads the shard anew, and also by a descriptor that stays open.
 READER = """exec 3</data/shard-000.tar
 while sha256sum /data/shard-000.tar && stat -L /proc/self/fd/3 >/dev/null; do sleep 0.2; done"""
@@ -50,6 +51,7 @@ def installed():
     values = release.values()
     values["proxySpec"] = {"size": 1}
     values["targetSpec"] |= {"size": 2, "resources": {"limits": {"memory": "1Gi"}}}
+    values["users"][0] |= yaml.safe_load(WITH_ACCOUNTS.text)["users"][0]
     release.install(values)
     shell(COMMANDS.text)
     for name in ["cache", "csi", "mounts"]:
@@ -84,6 +86,22 @@ def test_a_pod_writes_by_a_claim_and_a_killed_writer_stores_nothing():
     apply(pod("writer", [{"name": "out", "persistentVolumeClaim": {"claimName": "results"}}], script))
     wait_until("writer", "Succeeded")
     assert release.client().get_object(Bucket="results", Key="model")["Body"].read() == b"good\n"
+
+
+def test_pods_read_with_their_service_account_and_no_key():
+    shell("kubectl create configmap weir-ca --from-file ca.crt; kubectl create serviceaccount other")
+    attributes = {"bucket": "s3://datasets/train", "authenticationSource": "pod"}
+    own = [{"name": "data", "csi": {"driver": "weir", "volumeAttributes": attributes}}]
+    stranger = pod("stranger", own, "true")
+    stranger["spec"]["serviceAccountName"] = "other"
+    keyless = yaml.safe_load(KEYLESS.text.replace("registry.example.com/", ""))
+    apply(keyless, pod("mounting", own, "sha256sum /data/shard-000.tar"), stranger)
+    for name in ("keyless", "mounting"):
+        wait_until(name, "Succeeded")
+    assert kubectl("logs", "mounting").split()[0] == hashlib.sha256(SHARD).hexdigest()
+    wait_for("the reason", lambda: "maps system:serviceaccount:weir:other at" in kubectl("events", "--types=Warning"))
+    token = kubectl("create", "token", "default", "--audience=weir").strip()
+    assert release.client_by_token(token).get_object(Bucket="datasets", Key="train/shard-000.tar")["Body"].read() == SHARD
 
 
 def test_a_pod_s_events_say_why_its_volume_is_refused():

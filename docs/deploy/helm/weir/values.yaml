@@ -114,6 +114,7 @@ users: []
 # - name: trainer
 #   read: [s3://datasets]           # also write, allow and admin, as `weir user add` has them
 #   secretName: weir-trainer        # gets a key of the user, and the endpoint
+#   serviceAccounts: [ml/trainer]   # NAMESPACE/NAME or NAMESPACE/*: pods with these act as the user, without a key
 cacheRules: []
 # - uri: s3://datasets/train/
 #   pin: true                       # also budget, cache, maxAge, immutable, metadataTtl and size, as `weir cache set` has them

@@ -18,6 +18,8 @@ const ATTRIBUTES: [(&str, &str); 4] =
     [("ttl", "--ttl"), ("uid", "--uid"), ("gid", "--gid"), ("fileMode", "--file-mode")];
 /// The keys of a Secret that a mount gets, for the same reason.
 const SECRETS: [&str; 3] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "WEIR_TOKEN"];
+/// The attribute in which the kubelet brings tokens of the pod's service account, by their audiences.
+const TOKENS: &str = "csi.storage.k8s.io/serviceAccount.tokens";
 
 #[derive(Args, Debug)]
 pub(crate) struct Driver {
@@ -143,9 +145,9 @@ fn to_mount(request: Publish) -> Result<Order, Status> {
             (_, _, Some((_, flag))) => flags.push(format!("{flag}={value}")),
             ("write", "true", _) if is_read_only => {}
             ("write" | "immutable", "true", _) => flags.push(format!("--{name}")),
-            ("write" | "immutable", "false", _) => {}
+            ("write" | "immutable", "false", _) | ("authenticationSource", "pod", _) => {}
             _ => {
-                let known = "bucket, ttl, uid, gid, fileMode, or write or immutable with \"true\"";
+                let known = "bucket, ttl, uid, gid, fileMode, authenticationSource with \"pod\", or write or immutable with \"true\"";
                 return Err(invalid(format!("attribute {name}={value:?}: expected {known}")));
             }
         }
@@ -155,7 +157,19 @@ fn to_mount(request: Publish) -> Result<Order, Status> {
         flags.push("--file-mode=666".into());
     }
     secrets.retain(|name, _| SECRETS.contains(&name.as_str()));
+    if attributes.contains_key("authenticationSource") {
+        let token = attributes.get(TOKENS).and_then(|tokens| pods_token(tokens)).ok_or_else(|| {
+            invalid("the kubelet has sent no token of the pod: give a user serviceAccounts in the values of the chart")
+        })?;
+        secrets = [("WEIR_TOKEN".into(), token)].into();
+    }
     Ok(Order::Mount { target, source, flags, secrets })
+}
+
+/// The token of the pod. The chart asks for one audience, and the kubelet brings a new token before it ends.
+fn pods_token(tokens: &str) -> Option<String> {
+    let tokens: serde_json::Value = serde_json::from_str(tokens).ok()?;
+    Some(tokens.as_object()?.values().next()?.get("token")?.as_str()?.to_owned())
 }
 
 #[cfg(test)]

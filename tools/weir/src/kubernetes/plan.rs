@@ -43,6 +43,9 @@ pub(super) struct DeclaredUser {
     pub(super) name: String,
     /// The Secret that gets the user's key.
     pub(super) secret_name: Option<String>,
+    /// The chart puts these into the configuration of the nodes.
+    #[serde(default, rename = "serviceAccounts")]
+    _service_accounts: serde::de::IgnoredAny,
     /// Flags of `weir user add`.
     #[serde(flatten)]
     pub(super) rights: BTreeMap<String, Value>,

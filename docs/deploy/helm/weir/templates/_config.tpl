@@ -33,6 +33,9 @@
   tokens = true
   open = ["health"]
   access_keys = [{{ range $i, $key := $values.auth.accessKeys }}{{ if $i }}, {{ end }}{ id = {{ include "weir.text" $key.id | toJson }}, secret = {{ include "weir.text" $key.secret | toJson }} }{{ end }}]
+  {{- with include "weir.identities" $root }}
+  providers = [{ issuer = "kubernetes", audiences = [{{ $root.Release.Name | toJson }}], users = [{{ . }}] }]
+  {{- end }}
 2-config.toml: {{ $values.config | toJson }}
 3-origins.toml: |
   # The origins of the values.

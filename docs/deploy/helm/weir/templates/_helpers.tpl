@@ -108,6 +108,15 @@ fsGroupChangePolicy: OnRootMismatch
 {{- end }}
 {{- end }}
 
+{{/* The mappings from service accounts to users, as TOML. Empty if no user has one. */}}
+{{- define "weir.identities" -}}
+{{- range $user := .Values.users }}
+{{- range $user.serviceAccounts -}}
+{ is = {{ printf "system:serviceaccount:%s" (replace "/" ":" .) | toJson }}, user = {{ $user.name | toJson }} },
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{/* The variables with which `weir` in a pod administers the cluster. */}}
 {{- define "weir.administration" -}}
 - { name: WEIR_TOKEN_KEY_FILE, value: /etc/weir-keys/token.key }

@@ -7,6 +7,7 @@
 {{- $selector := include "weir.selector" . -}}
 {{- $isCache := eq .role "cache" -}}
 {{- $hasMounts := and $isCache $values.csi.enabled -}}
+{{- $hasIdentities := include "weir.identities" $root -}}
 {{- $tlsSecret := include "weir.tlsSecret" $root -}}
 metadata:
   labels:
@@ -143,6 +144,9 @@ spec:
         {{- if $spec.domainLabel }}
         - { name: host, mountPath: /etc/weir-host, readOnly: true }
         {{- end }}
+        {{- if $hasIdentities }}
+        - { name: account, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true }
+        {{- end }}
         {{- range $i, $origin := $values.origins }}
         {{- if $origin.secretName }}
         - { name: origin-{{ $i }}, mountPath: /etc/weir-origins/{{ $i }}, readOnly: true }
@@ -196,7 +200,9 @@ spec:
     {{- end }}
     {{- if $spec.domainLabel }}
     - { name: host, emptyDir: {} }
-    # Only the container "domain" gets this token.
+    {{- end }}
+    {{- if or $spec.domainLabel $hasIdentities }}
+    # The container "domain" reads its host's labels with this token, and a node the keys of service accounts.
     - name: account
       projected:
         sources:

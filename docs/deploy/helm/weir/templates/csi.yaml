@@ -13,6 +13,9 @@ spec:
   fsGroupPolicy: None
   # The kubelet then brings a changed Secret to the mounts that run.
   requiresRepublish: true
+  {{- if include "weir.identities" . }}
+  tokenRequests: [{ audience: {{ .Release.Name | quote }} }]
+  {{- end }}
   volumeLifecycleModes: [Ephemeral, Persistent]
 {{- range $role := list "csi" "mounts" }}
 {{- $selector := include "weir.selector" (dict "root" $ "role" $role) }}
