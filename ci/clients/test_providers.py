@@ -104,6 +104,8 @@ def test_the_go_sdk_gets_and_renews_sessions(team, provider, tmp_path):
     go = next(filter(os.path.exists, [ROOT / "target/go/bin/go"]), None) or program("go")
     subprocess.run([go, "build", "-o", tmp_path / "reader", "."], cwd=pathlib.Path(__file__).parent / "go_sdk", check=True)
     environment = variables(team, tmp_path / "token", provider.token(sub="go-1", **ANN))
+    # Go sends every request that is not for loopback to this closed port. Without the first variable, its STS is that of AWS.
+    environment |= {"AWS_ENDPOINT_URL_STS": team.url, "HTTPS_PROXY": "http://127.0.0.1:1", "NO_PROXY": "", "no_proxy": ""}
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
     with subprocess.Popen([tmp_path / "reader", "data", NAMES[0]], env=environment, **pipes) as reader:
         assert reader.stdout.readline() == "content\n"
