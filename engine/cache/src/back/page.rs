@@ -87,6 +87,12 @@ impl PendingPage {
         Self { until: None, ..self }
     }
 
+    /// The names that have a pending object, and the common prefixes with any change. If more follow, also returns the
+    /// name after which they begin.
+    pub fn into_names(self) -> (impl Iterator<Item = String>, Option<String>) {
+        (self.items.into_iter().filter(|(_, item)| *item != Item::Deleted).map(|(key, _)| key), self.until)
+    }
+
     /// The origin's page as it will be once the origin has the changes, with at most `limit` names and common prefixes.
     pub fn over(self, origin: RemotePage, limit: usize) -> Overlaid {
         let of_origin = origin.last().filter(|_| origin.more).map(str::to_owned);

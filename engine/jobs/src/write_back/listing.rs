@@ -1,5 +1,6 @@
 //! Listings of remote buckets as they will be once the origin has the pending changes.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, FutureExt, try_join_all};
@@ -66,6 +67,25 @@ impl Core {
         }
     }
 
+    /// The names and common prefixes of a listing that have pending changes, at least up to the name `last`.
+    pub async fn pending_names(
+        &self,
+        bucket: &Bucket,
+        query: &ListQuery,
+        last: &str,
+    ) -> Result<BTreeSet<String>, ControlError> {
+        let (mut all, mut query) =
+            (BTreeSet::new(), ListQuery { limit: query.limit.max(SPAN_MIN), ..query.clone() });
+        loop {
+            let (names, until) = self.pending_page(bucket, &query).await?.into_names();
+            all.extend(names);
+            match until.filter(|until| until.as_str() < last) {
+                Some(until) => query.start_after = until,
+                None => return Ok(all),
+            }
+        }
+    }
+
     /// Whether some names of a listing have write-back.
     fn may_be_pending(&self, bucket: &Bucket, query: &ListQuery) -> Result<bool, ControlError> {
         Ok(self.view()?.write_back.rules(bucket).iter().any(|rule| rule.overlaps(&query.prefix)))
@@ -125,17 +145,22 @@ impl Core {
         origin: &Origin<'o>,
     ) -> Result<Overlaid, ControlError> {
         let early = if injected(Bug::OriginListedFirst) { Some(origin(query.clone()).await?) } else { None };
-        let (view, what) = (self.view()?, &PendingQuestion::Page(query.clone().into()));
-        let rules = view.write_back.rules(bucket).iter().filter(|rule| rule.overlaps(&query.prefix));
-        let asked =
-            rules.map(|rule| patiently(move || self.ask_owners(bucket, &rule.prefix, what.clone(), false)));
-        let pages = try_join_all(Vec::from_iter(asked)).await?.into_iter().flatten().map(|(_, page)| page);
-        let pending = pages.fold(PendingPage::default(), PendingPage::with);
+        let pending = self.pending_page(bucket, query).await?;
         let pending = only.into_iter().fold(pending, |pending, name| pending.only(name.as_str()));
         let page = match early {
             Some(page) => page,
             None => origin(query.clone()).await?,
         };
         Ok(pending.over(page, wanted))
+    }
+
+    /// The first pending changes of a listing, from all owners.
+    async fn pending_page(&self, bucket: &Bucket, query: &ListQuery) -> Result<PendingPage, ControlError> {
+        let (view, what) = (self.view()?, &PendingQuestion::Page(query.clone().into()));
+        let rules = view.write_back.rules(bucket).iter().filter(|rule| rule.overlaps(&query.prefix));
+        let asked =
+            rules.map(|rule| patiently(move || self.ask_owners(bucket, &rule.prefix, what.clone(), false)));
+        let pages = try_join_all(Vec::from_iter(asked)).await?.into_iter().flatten().map(|(_, page)| page);
+        Ok(pages.fold(PendingPage::default(), PendingPage::with))
     }
 }
