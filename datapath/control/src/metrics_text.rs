@@ -24,6 +24,8 @@ pub(crate) struct Figures {
     pub(crate) latest: Latest,
     /// The last count of the cached objects.
     pub(crate) cached: LastCount,
+    /// The last counts of the prefixes that callers have asked about.
+    pub(crate) prefixes: crate::api::PrefixCounts,
 }
 
 /// One reading of the disks' counters, and the rates that were calculated from it.

@@ -267,7 +267,9 @@ pub(crate) fn selection(value: &Value) -> Result<Selection, AisError> {
         return Ok(Selection::Names(names));
     }
     let text = short_template(fields.text("template")?)?.to_owned();
-    Ok(if Template::parse(&text).is_some() { Selection::Template(text) } else { Selection::Prefix(text) })
+    // `literal` is Weir's own. Without it, no request could name a prefix that has the form of a template.
+    let is_template = fields.flag("literal")? != Some(true) && Template::parse(&text).is_some();
+    Ok(if is_template { Selection::Template(text) } else { Selection::Prefix(text) })
 }
 
 /// Refuses a text that is too long for a template.

@@ -5,8 +5,8 @@ use weir_types::{Bucket, BucketName, Namespace, ObjectName, Provider};
 
 use crate::error::Unsupported;
 use crate::{
-    AppendHandle, BudgetsOp, CacheOp, DownloadOp, EtlOp, HeadProps, Marker, Members, Pipeline, SortOp,
-    UsersOp,
+    AppendHandle, BrowseOp, BudgetsOp, CacheOp, DownloadOp, EtlOp, HeadProps, Marker, Members, Pipeline,
+    SortOp, UsersOp,
 };
 
 /// The operation that a request head asks for. Some operations are named after their method (`BucketGet`,
@@ -137,6 +137,8 @@ pub enum AisOp {
     Budgets(BudgetsOp),
     /// A request about the rules or the figures of the cache.
     Cache(CacheOp),
+    /// A question of the console.
+    Browse(BrowseOp),
     /// A use of a document of a bucket, such as its policy.
     Document {
         /// The bucket.

@@ -12,8 +12,8 @@ use crate::error::Unsupported;
 use crate::op::{AisOp, BucketQuery, GetArgs, HeadArgs, HeadSummary, HealthQuery, ObjectOp};
 use crate::read_pipeline;
 use crate::{
-    AisError, AppendHandle, HeadProps, Query, UsersOp, What, budgets, cache, documents, download, etl, sort,
-    users,
+    AisError, AppendHandle, HeadProps, Query, UsersOp, What, browse, budgets, cache, documents, download,
+    etl, sort, users,
 };
 
 /// Whether a path belongs to the AIS API; every other path is S3's.
@@ -37,6 +37,13 @@ pub fn route(method: Method, path: &str, query: &str) -> Result<AisOp, AisError>
     match level {
         "objects" => objects(method, rest, &query, None),
         "buckets" => buckets(method, rest, &query, None),
+        // A browser cannot send the body that a listing needs with GET.
+        "list" => {
+            only(method, &[Method::Post], "POST").and_then(|()| buckets(Method::Get, rest, &query, None))
+        }
+        "caller" | "rights" | "entries" | "usage" | "jobs" if rest.is_empty() => {
+            only(method, &[Method::Get], "GET").and_then(|()| browse::route(level, &query)).map(AisOp::Browse)
+        }
         "health" => {
             only(method, &[Method::Get, Method::Head], "GET, HEAD").map(|()| AisOp::Health(health(&query)))
         }

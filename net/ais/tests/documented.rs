@@ -111,9 +111,14 @@ fn check(heading: &str, expected: Outcome) {
 
 #[test]
 fn calls_are_served_as_documented() {
-    for heading in
-        ["AIS objects", "AIS buckets", "AIS jobs", "AIS cluster and nodes", "AIS calls on datasets"]
-    {
+    for heading in [
+        "AIS objects",
+        "AIS buckets",
+        "AIS jobs",
+        "AIS cluster and nodes",
+        "AIS calls on datasets",
+        "Calls of the console",
+    ] {
         check(heading, Outcome::Served);
     }
 }

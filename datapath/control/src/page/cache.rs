@@ -11,6 +11,8 @@ use crate::core::ControlCore;
 
 /// Most buckets that the page shows. `weir cache` shows all.
 const BUCKETS_MAX: usize = 20;
+/// If the count of the cached objects is older, the page waits a moment for a new one.
+const COUNT_SECONDS_MAX: u64 = 60;
 
 #[derive(Serialize, Debug)]
 pub(super) struct CacheRow {
@@ -28,7 +30,11 @@ pub(super) async fn rows(
     if !view.bmd.iter().any(|(bucket, _)| bucket.is_remote()) && core.backend.remote_providers().is_empty() {
         return Default::default();
     }
-    let sums = cache::of_cluster(core, view, Question::Buckets).await;
+    let mut sums = cache::of_cluster(core, view, Question::Buckets).await;
+    // Targets count only while somebody looks. So the first look waits for a count, or it would show an empty cache.
+    if !sums.counting.is_empty() || sums.counted_seconds_ago > COUNT_SECONDS_MAX {
+        sums = cache::of_cluster(core, view, Question::Counted).await;
+    }
     let mut all = Vec::from_iter(sums.buckets);
     all.sort_by_key(|(_, Figures { cached, counts })| {
         Reverse((counts.hit_bytes.saturating_add(counts.missed_bytes), cached.cached_bytes))

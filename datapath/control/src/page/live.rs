@@ -121,7 +121,7 @@ pub(super) struct DiskRow {
 }
 
 #[derive(Serialize, Default, Clone, Debug)]
-pub(super) struct JobRow {
+pub(crate) struct JobRow {
     pub(super) id: String,
     pub(super) kind: String,
     pub(super) buckets: String,
@@ -309,9 +309,17 @@ async fn disk_rows(core: &ControlCore, view: &ClusterView, target: &Node) -> Vec
     rows
 }
 
-/// The running jobs, then the ones that ended last.
 async fn jobs(core: &ControlCore, view: &ClusterView) -> Vec<JobRow> {
-    let mut jobs: Vec<&Job> = view.jobs.iter().map(AsRef::as_ref).collect();
+    let all = view.jobs.iter().map(AsRef::as_ref).collect();
+    job_rows(core, view, all).await.into_iter().map(|(_, row)| row).collect()
+}
+
+/// The running ones of some jobs, then the ones that ended last.
+pub(crate) async fn job_rows<'j>(
+    core: &ControlCore,
+    view: &ClusterView,
+    mut jobs: Vec<&'j Job>,
+) -> Vec<(&'j Job, JobRow)> {
     jobs.sort_by_key(|job| (!job.runs(), std::cmp::Reverse(job.ended_ns.unwrap_or(job.started_ns))));
     let running = jobs.iter().filter(|job| job.runs()).count();
     jobs.truncate(running + ENDED_MAX);
@@ -326,7 +334,9 @@ async fn jobs(core: &ControlCore, view: &ClusterView) -> Vec<JobRow> {
             snaps.entry(snap.id.clone()).or_default().push(snap);
         }
     }
-    jobs.into_iter().map(|job| job_row(job, snaps.get(job.id.as_str()).map_or(&[], Vec::as_slice))).collect()
+    jobs.into_iter()
+        .map(|job| (job, job_row(job, snaps.get(job.id.as_str()).map_or(&[], Vec::as_slice))))
+        .collect()
 }
 
 fn job_row(job: &Job, snaps: &[Snap]) -> JobRow {

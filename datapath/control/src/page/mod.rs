@@ -1,38 +1,38 @@
-//! The live page: the cluster at a glance, for people with a browser and for `weir top`.
+//! The console, and the state of the cluster that the console and `weir top` show.
 //!
-//! Its path is `/metrics/live`. Paths below `/metrics` belong to the AIS API, so no bucket can have this
-//! path, and AIS does not use it. Requests that accept JSON get the state of the cluster, which needs the same
-//! right as `/metrics`; all others get the page. A browser gets it without a credential, because it has the form to log
-//! in. The page loads no external files and requests the state from its own URL, so one presigned URL opens both. It
-//! browses objects by the routes that every client has.
+//! A browser gets the console at `/` and at `/metrics/live`, without a credential, because it has the form to log in.
+//! The console is one document without data. It calls the routes that every client has, as
+//! [decision 94](../../../../docs/decisions/0094-console.md) explains.
+//!
+//! A request for `/metrics/live` that accepts JSON gets the state, which needs the same right as `/metrics`. So one
+//! presigned URL opens both. Paths below `/metrics` belong to the AIS API, so no bucket can have this path.
 
+mod bundle;
 mod cache;
 mod history;
 mod live;
 mod problems;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use serde_json::json;
 use weir_ais::AisOp;
-use weir_types::checksum::Hasher;
-use weir_types::{Access, ChecksumKind};
+use weir_types::{Access, ChecksumKind, checksum};
 
 use crate::api::Asked;
 use crate::core::ControlCore;
-use crate::{ControlOp, ControlResponse};
+use crate::{ControlConfig, ControlOp, ControlResponse};
 
 pub(crate) use history::History;
+pub(crate) use live::{JobRow, job_rows};
 
-/// The page's path.
+/// The path of the state.
 const PATH: &str = "/metrics/live";
 const JSON: &str = "application/json";
-const HTML: &str = include_str!("page.html");
-const SCRIPT: &str =
-    concat!("'use strict';\n", include_str!("caller.js"), include_str!("live.js"), include_str!("browse.js"));
 /// The state is gathered at most this often, however many people look at it.
 const FRESH: Duration = Duration::from_secs(1);
 
@@ -40,48 +40,44 @@ const FRESH: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(crate) struct Latest(tokio::sync::Mutex<Option<(Instant, Bytes)>>);
 
-/// Answers a request for the page. Returns `None` for all other requests, and for clients without the right,
-/// which get the answer of `/metrics`. The first request of any kind starts the recording of the history.
+/// Answers a request for the console or the state. Returns `None` for all other requests, and for clients without the
+/// right, which get the answer of `/metrics`. The first request of any kind starts the recording of the history.
 pub(crate) async fn serve(
     core: &Arc<ControlCore>,
     op: &ControlOp,
     asked: &Asked<'_>,
 ) -> Option<ControlResponse> {
     core.figures.history.keep(core);
-    let is_page = matches!(op, ControlOp::Ais(op) if **op == AisOp::Metrics)
-        && asked.head.path.trim_end_matches('/') == PATH
-        && (asked.grant.require_cluster(Access::SHOW_CLUSTER).is_ok()
-            || accepts(asked, "text/html") && !accepts(asked, JSON));
-    match is_page {
-        true => Some(answer(core, asked).await),
-        false => None,
+    if !matches!(op, ControlOp::Ais(op) if **op == AisOp::Metrics) {
+        return None;
     }
+    let accepts = |kind| asked.head.header("accept").is_some_and(|types| types.contains(kind));
+    let may_see_state = asked.grant.require_cluster(Access::SHOW_CLUSTER).is_ok();
+    let response = match asked.head.path.trim_end_matches('/') {
+        "" => console(&core.config),
+        PATH if accepts(JSON) && may_see_state => ControlResponse::new(200).body(JSON, state(core).await),
+        PATH if !accepts(JSON) && (may_see_state || accepts("text/html")) => console(&core.config),
+        _ => return None,
+    };
+    Some(
+        response
+            .with("Cache-Control", "no-store")
+            .with("Vary", "Accept")
+            .with("X-Content-Type-Options", "nosniff"),
+    )
 }
 
-/// Returns the page or the state behind it.
-async fn answer(core: &Arc<ControlCore>, asked: &Asked<'_>) -> ControlResponse {
-    let response = ControlResponse::new(200)
-        .with("Cache-Control", "no-store")
-        .with("Vary", "Accept")
-        .with("X-Content-Type-Options", "nosniff");
-    if accepts(asked, JSON) {
-        return response.body(JSON, state(core).await);
-    }
-    response
-        // The page's URL may contain a signature, which must not leak to other sites.
+fn console(config: &ControlConfig) -> ControlResponse {
+    let login = config.login.as_ref();
+    let settings = json!({
+        "region": config.s3.region,
+        "provider": login.map(|login| json!({ "issuer": login.issuer, "client_id": login.client_id, "scopes": login.scopes })),
+    });
+    ControlResponse::new(200)
+        // The URL may contain a signature or a provider's code, which must not leak to other sites.
         .with("Referrer-Policy", "no-referrer")
-        .with("Content-Security-Policy", policy())
-        .body("text/html; charset=utf-8", page(&core.config.s3.region))
-}
-
-fn accepts(asked: &Asked<'_>, kind: &str) -> bool {
-    asked.head.header("accept").is_some_and(|types| types.contains(kind))
-}
-
-/// The page, with its script and the region that its signatures name.
-fn page(region: &str) -> String {
-    let region = format!("data-region=\"{}\"", region.replace('&', "&amp;").replace('"', "&quot;"));
-    HTML.replacen("<script>", &format!("<script>{SCRIPT}"), 1).replacen("data-region=\"\"", &region, 1)
+        .with("Content-Security-Policy", policy(login.map(|login| login.issuer.as_str())))
+        .body("text/html; charset=utf-8", bundle::document(&settings.to_string()))
 }
 
 async fn state(core: &Arc<ControlCore>) -> Bytes {
@@ -94,18 +90,22 @@ async fn state(core: &Arc<ControlCore>) -> Bytes {
     state
 }
 
-/// Allows the page's own script, its styles and requests to this node, and nothing else.
-fn policy() -> &'static str {
-    static POLICY: OnceLock<String> = OnceLock::new();
-    POLICY.get_or_init(|| {
-        let mut hasher = Hasher::new(ChecksumKind::Sha256);
-        hasher.update(SCRIPT.as_bytes());
-        let hash = STANDARD.encode(hasher.finish().value);
-        format!(
-            "default-src 'none'; script-src 'sha256-{hash}'; style-src 'unsafe-inline'; connect-src 'self'; img-src data:; \
-             base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
-        )
-    })
+/// Allows the console's own script and style, and requests to this node and to the OpenID provider. Trusted Types without a
+/// policy make the browser refuse every call that turns text into markup.
+fn policy(issuer: Option<&str>) -> String {
+    static OWN_CODE: LazyLock<String> = LazyLock::new(|| {
+        let hash = |text: &str| STANDARD.encode(checksum::of(ChecksumKind::Sha256, text.as_bytes()).value);
+        format!("script-src 'sha256-{}'; style-src 'sha256-{}'", hash(&bundle::SCRIPT), hash(&bundle::STYLE))
+    });
+    let issuer = issuer.and_then(|issuer| url::Url::parse(issuer).ok());
+    let provider =
+        issuer.map(|issuer| format!(" {}", issuer.origin().ascii_serialization())).unwrap_or_default();
+    format!(
+        "default-src 'none'; {}; connect-src 'self'{provider}; img-src blob: data:; media-src 'self' blob:; \
+         base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; \
+         trusted-types 'none'",
+        *OWN_CODE
+    )
 }
 
 #[cfg(test)]
@@ -114,12 +114,12 @@ mod tests {
     use crate::api::tests::Node;
 
     #[test]
-    fn the_page_needs_nothing_from_elsewhere() {
-        for outside in ["http://", "https://", "src=", "@import", "url("] {
-            let rest = HTML.replace("http://www.w3.org/2000/svg", "");
-            assert!(!rest.contains(outside), "{outside}");
-        }
-        assert!(!HTML.contains("innerHTML"), "names of others stay text");
+    fn the_console_may_call_its_provider_and_no_other_site() {
+        assert!(policy(None).contains("connect-src 'self';"));
+        assert!(
+            policy(Some("https://id.example:5556/dex"))
+                .contains("connect-src 'self' https://id.example:5556;")
+        );
     }
 
     #[test]
@@ -128,6 +128,7 @@ mod tests {
         let page = node.ask("GET /metrics/live\nAccept: text/html,*/*", "");
         assert_eq!((page.status, page.header("content-type")), (200, Some("text/html; charset=utf-8")));
         assert!(page.header("content-security-policy").unwrap().contains("'sha256-"));
+        assert!(!page.header("content-security-policy").unwrap().contains("unsafe"));
         let state = node.json("GET /metrics/live\nAccept: application/json", "");
         let view = node.handle.view();
         assert_eq!(state["cluster"]["uuid"], view.smap.uuid.as_str());

@@ -187,7 +187,7 @@ fn next_steps(answers: &Answers, files: &Files, user: Option<&Value>) -> String 
         "wrote {config}\n\n\
          Start the node with `systemctl enable --now weir`, or:\n  weir serve --config {config}\n\n\
          Administer it:\n  export WEIR_ENDPOINT={} AIS_CLIENT_CA={authority} WEIR_TOKEN=$(weir token --dir {})\n  weir top\n\
-         The same token opens the live page at {endpoint}/metrics/live\n",
+         The same token opens the console at {endpoint}/\n",
         shell_word(&endpoint),
         shell_word(&files.state.to_string_lossy()),
     );

@@ -39,9 +39,9 @@ fn text(called: &str, endpoints: &[String], dir: &Path, origins: &[String]) -> S
     let dir = dir.display();
     format!(
         "\nWeir is ready.\n
+  console   {url}/   (in a browser)
   AIS API   {url}
   S3 API    {url}/s3   (and {url}/)
-  live page {url}/metrics/live
   origin    {behind}
   data      {dir}
 

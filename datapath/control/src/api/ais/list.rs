@@ -12,8 +12,10 @@ use weir_ais::{
     LsoFlags, LsoMsg, LsoRes, Shown, accepts_msgpack,
 };
 use weir_cluster::{ClusterView, JobId};
+use weir_http::Method;
 use weir_jobs::{Copies, Held};
 use weir_store::{ListQuery, ListedObject, Rows, StoreError};
+use weir_types::limits::S3_PAGE_MAX;
 use weir_types::{Access, Bucket, CustomMeta, Error, Provider, RESERVED_META_PREFIX};
 use weir_work::{LocalPage, RemoteEntry, RemotePage};
 
@@ -35,6 +37,10 @@ pub(super) async fn objects(
     below(asked, Access::LIST_OBJECTS, &bucket, &msg.prefix)?;
     msg.check(&bucket)?;
     check_prefix(&msg.prefix)?;
+    // A shard counts a large answer towards its caller's memory only for GET.
+    if asked.head.method == Method::Post && msg.page_entries(&bucket) > S3_PAGE_MAX {
+        return Err(AisError::Bad(format!("a listing by POST: expected a pagesize of 1 to {S3_PAGE_MAX}")));
+    }
     let has = |flag| msg.flags.has(flag);
     if has(LsoFlags::DONT_HEAD_REMOTE) && bucket.is_remote() {
         // No HEAD request: the listing itself shows whether the origin has the bucket.
@@ -193,7 +199,7 @@ async fn compared(core: &ControlCore, bucket: &Bucket, query: &ListQuery) -> Res
 }
 
 /// Whether the origin lists another version than the cluster has.
-fn is_changed(here: &Held, there: &RemoteEntry) -> bool {
+pub(super) fn is_changed(here: &Held, there: &RemoteEntry) -> bool {
     let Some(remote) = &here.object.remote else { return true };
     let is_same = match (&remote.etag, &there.etag) {
         (Some(here), Some(there)) => here == there,

@@ -3,6 +3,7 @@
 mod archive;
 mod attached;
 mod backing;
+mod browse;
 mod bucket;
 mod budgets;
 mod cache;
@@ -50,6 +51,7 @@ use crate::core::ControlCore;
 use crate::{ControlResponse, users};
 
 use backing::{behind, query_behind};
+pub(crate) use browse::PrefixCounts;
 pub(crate) use mountpaths::told_change;
 pub(crate) use others::told;
 
@@ -90,6 +92,7 @@ async fn served(core: &Arc<ControlCore>, op: AisOp, asked: &Asked<'_>) -> Answer
                 }
             }
         }
+        AisOp::Browse(op) => browse::answer(core, op, asked).await,
         AisOp::Cache(op) => cache::answer(core, op, asked).await,
         AisOp::Document { bucket, kind, of } => documents::answer(core, bucket, (kind, of), asked).await,
         AisOp::S3Settings { changes } => documents::settings(core, changes, asked).await,

@@ -1,0 +1,87 @@
+// The calls about the rules of the cache, and about jobs.
+
+import { actOnBucket, isFolder } from './catalog.js';
+import { ask, send } from './request.js';
+
+/**
+ * @typedef {object} Rule
+ * @property {string} prefix
+ * @property {boolean} [pin]
+ * @property {number} [pinned_bytes]
+ * @property {number} [cached_bytes]
+ * @property {number} [budget]
+ * @property {boolean} [no_cache]
+ * @property {string} [max_age]
+ * @property {boolean} [immutable]
+ */
+/**
+ * @typedef {object} WriteBack
+ * @property {string} bucket
+ * @property {string} prefix
+ * @property {number} max_pending
+ * @property {boolean} ending
+ * @property {{changes: number, bytes: number, oldest_seconds: number, stuck: {problem: string, lasting: boolean} |
+ *   null} | null} pending
+ */
+/**
+ * @typedef {object} Figures
+ * @property {number} cached_bytes
+ * @property {number} cached_objects
+ * @property {number} hit_bytes
+ * @property {number} missed_bytes
+ * @property {number} origin_bytes
+ * @property {number} evicted_bytes
+ * @property {number | null} hit_rate
+ */
+/**
+ * @typedef {{bucket: string, metadata_ttl: string | null, rules: Rule[], write_back?: WriteBack[]} & Partial<Figures>}
+ *   BucketCache
+ */
+/**
+ * @typedef {object} Job
+ * @property {string} id
+ * @property {string} kind
+ * @property {string} buckets
+ * @property {string} [prefix]
+ * @property {'runs' | 'done' | 'stopped' | 'failed'} state
+ * @property {string | null} message
+ * @property {string} started
+ * @property {string | null} ended
+ * @property {number} objects
+ * @property {number} bytes
+ * @property {boolean} may_stop
+ */
+
+/** @param {string} [bucket] @returns {Promise<{buckets: BucketCache[], default_max_age: string | null}>} */
+export const showCache = bucket => ask('GET', '/v1/cache', { query: { bucket } });
+
+/** @param {string} bucket @param {string} prefix @param {object} settings */
+export const setRule = (bucket, prefix, settings) =>
+  send('PUT', '/v1/cache', { json: { bucket, prefix, ...settings } });
+
+/** @param {string} bucket @param {string} prefix */
+export const retryPending = (bucket, prefix) =>
+  send('POST', '/v1/cache/pending', { json: { bucket, prefix, action: 'retry' } });
+
+/** @returns {Promise<Job[]>} */
+export const listJobs = async () => (await ask('GET', '/v1/jobs')).jobs;
+
+/** @param {string} id */
+export const stopJob = id => send('PUT', '/v1/cluster', { json: { action: 'stop', value: { id } } });
+
+/**
+ * Starts one job for each folder, and one for all objects.
+ * @param {'prefetch' | 'evict' | 'delete'} kind
+ * @param {string} bucket
+ * @param {import('./catalog.js').Entry[]} entries
+ * @param {(id: string) => void} started
+ */
+export async function startJobs(kind, bucket, entries, started) {
+  const objnames = entries.filter(entry => !isFolder(entry)).map(entry => entry.name);
+  // Without `literal`, a folder such as `run{1..9}/` would stand for nine other names.
+  const folders = entries.filter(isFolder).map(entry => ({ template: entry.name, literal: true }));
+  for (const selection of objnames.length ? [{ objnames }, ...folders] : folders) {
+    const answer = await actOnBucket(kind === 'prefetch' ? 'POST' : 'DELETE', bucket, `${kind}-listrange`, selection);
+    started(await answer.text());
+  }
+}

@@ -1,0 +1,92 @@
+// Creates, replaces and revokes access keys.
+
+import { addKey, replaceKey, revokeKey } from '../api/accounts.js';
+import { inform, prompt } from '../ui/dialog.js';
+import { h } from '../ui/dom.js';
+import { copyable, field, input } from '../ui/fields.js';
+import { date } from '../ui/format.js';
+import { table, unseen } from '../ui/table.js';
+import { badge, button, nameText } from '../ui/widgets.js';
+import { rightsList } from './rights.js';
+
+/** @typedef {import('../api/accounts.js').Key} Key */
+/** @typedef {import('../api/accounts.js').NewKey} NewKey */
+
+/** The limit of the API. */
+const DAYS_MAX = 3650;
+
+/** @param {Key[]} keys @param {() => unknown} changed */
+export const keyTable = (keys, changed) =>
+  keys.length > 0 &&
+  table(
+    keys,
+    [
+      {
+        title: 'Access key',
+        kind: 'main',
+        cell: key => [
+          h('code', {}, nameText(key.id)),
+          key.rights && [h('small', {}, 'Limited to:'), rightsList(key.rights)],
+        ],
+      },
+      { title: 'Created', kind: 'extra soft', cell: key => date(key.created) },
+      {
+        title: 'Ends',
+        kind: 'extra soft',
+        cell: key => (key.ended ? badge('ended', 'plain') : date(key.ends) || 'never'),
+      },
+      {
+        title: unseen('Actions'),
+        kind: 'buttons',
+        cell: key => [
+          !key.ended &&
+            button('Replace', () => replace(key).then(changed), { kind: 'quiet', label: `Replace key ${key.id}` }),
+          button('Revoke', () => revoke(key).then(changed), { kind: 'quiet', label: `Revoke key ${key.id}` }),
+        ],
+      },
+    ],
+    '',
+  );
+
+/** @param {{name: string}} user */
+export function createKey({ name }) {
+  const days = input({ type: 'number', min: 1, max: DAYS_MAX });
+  const body = field('Days until it ends', days, 'Empty for a key without an end.');
+  return issue({ title: ['Create a key for ', nameText(name)], body, verb: 'Create' }, () =>
+    addKey(name, days.valueAsNumber || undefined),
+  );
+}
+
+/** @param {Key} key */
+function replace({ id }) {
+  const days = input({ type: 'number', min: 0, max: DAYS_MAX, value: 7, required: true });
+  const body = field('Days for which the old key goes on working', days);
+  return issue({ title: ['Replace ', nameText(id)], body, verb: 'Replace' }, () => replaceKey(id, days.valueAsNumber));
+}
+
+/** @param {Key} key */
+const revoke = ({ id }) =>
+  prompt({
+    title: ['Revoke ', nameText(id), '?'],
+    body: h('p', {}, 'The key ends at once, with its sessions and its links.'),
+    verb: 'Revoke',
+    isDangerous: true,
+    submit: () => revokeKey(id),
+  });
+
+/**
+ * Asks, makes a key, and shows its secret.
+ * @param {Parameters<typeof prompt>[0]} question
+ * @param {() => Promise<NewKey>} make
+ */
+async function issue(question, make) {
+  const [id, secret] = [input({}), input({})];
+  const submit = async () => ({ id: id.value, secret: secret.value } = await make());
+  if (!(await prompt({ ...question, submit }))) return;
+  const body = [
+    h('p', {}, 'Copy the secret before you close this. Weir cannot show it again.'),
+    copyable('Access key ID', id),
+    copyable('Secret key', secret),
+  ];
+  await inform({ title: 'The new key', body });
+}

@@ -1,0 +1,145 @@
+// The cluster at a glance: its problems, the cache, the load of the last hour, and the hosts.
+
+import { Refusal, ask } from '../api/request.js';
+import { Chart } from '../ui/chart.js';
+import { h, update } from '../ui/dom.js';
+import { count, latency, messageOf, percent, plural, rate, size, speed } from '../ui/format.js';
+import { hrefOf } from '../ui/routes.js';
+import { table } from '../ui/table.js';
+import { repeat } from '../ui/tasks.js';
+import { badge, card, heading, meter, tiles } from '../ui/widgets.js';
+import { hostCards } from './hosts.js';
+import { pendingTable } from './pending.js';
+
+/** @typedef {import('../ui/chart.js').Values} Values */
+/** @typedef {{severity: string, problem: string, action: string}} Problem */
+/**
+ * @typedef {object} Live The answer of `/metrics/live`.
+ * @property {{uuid: string, version: string, buckets: number}} cluster
+ * @property {import('./hosts.js').Node[]} nodes
+ * @property {import('./hosts.js').Disk[]} disks
+ * @property {({bucket: string} & import('../api/cache.js').Figures)[]} cache
+ * @property {import('../api/cache.js').WriteBack[]} write_back
+ * @property {{step_seconds: number} & Record<string, Values>} history
+ * @property {Problem[]} problems
+ */
+
+const REFRESH_MS = 5000;
+/** A node that takes longer counts as silent. It waits 3 s for the other nodes. */
+const ANSWER_MS_MAX = 10000;
+
+/** Whether the address is a link from `weir top --url`, whose signature also opens the state. */
+export const isSignedLink = () => new URLSearchParams(location.search).has('X-Amz-Signature');
+
+/** @param {import('../ui/routes.js').Visit} visit */
+export async function overview({ signal }) {
+  const [status, above, plots, below] = [
+    h('span', { role: 'status' }),
+    h('div'),
+    h('div', { class: 'charts' }),
+    h('div'),
+  ];
+  const drawCharts = charts(plots);
+  const refresh = async () => {
+    const live = await fetchState();
+    update(status, health(live.problems));
+    update(above, problemList(live.problems), summary(live));
+    drawCharts(live);
+    update(
+      below,
+      live.cache.length > 0 &&
+        card('Cache by bucket', cacheTable(live.cache), h('small', {}, 'since each node started')),
+      live.write_back.length > 0 && card('Write-back', pendingTable(live.write_back)),
+      h('h2', {}, 'Hosts'),
+      hostCards(live.nodes, live.disks),
+      h('p', { class: 'note' }, `Cluster ${live.cluster.uuid} · version ${live.cluster.version}`),
+    );
+  };
+  await refresh();
+  repeat(REFRESH_MS, signal, refresh, error => update(status, badge(`Out of date: ${messageOf(error)}`, 'bad')));
+  return [heading('Overview', status), above, plots, below];
+}
+
+/** @returns {Promise<Live>} */
+async function fetchState() {
+  const options = { headers: { Accept: 'application/json' }, signal: AbortSignal.timeout(ANSWER_MS_MAX) };
+  if (!isSignedLink()) return ask('GET', '/metrics/live', options);
+  return ask('GET', location.pathname + location.search, { ...options, key: null }).catch(error => {
+    throw error instanceof Refusal && error.status < 404
+      ? new Error('the link has expired: log in, or open a new one')
+      : error;
+  });
+}
+
+/** @param {Problem[]} problems */
+function health(problems) {
+  const critical = problems.filter(({ severity }) => severity === 'critical').length;
+  if (critical) return badge(plural(critical, 'critical problem'), 'bad');
+  return problems.length ? badge(plural(problems.length, 'warning'), 'warn') : badge('All well', 'good', 'check');
+}
+
+/** @param {Problem[]} problems */
+const problemList = problems =>
+  problems.length > 0 &&
+  h(
+    'ul',
+    { class: 'problems', 'aria-label': 'Problems' },
+    problems.map(({ severity, problem, action }) =>
+      h('li', { class: severity === 'critical' ? 'bad' : 'warn' }, h('p', {}, problem), h('code', {}, action)),
+    ),
+  );
+
+/** @param {Live} live */
+function summary({ cache, disks, nodes, cluster }) {
+  /** @type {<Row>(rows: Row[], figure: (row: Row) => number) => number} */
+  const sum = (rows, figure) => rows.reduce((total, row) => total + figure(row), 0);
+  const [hits, misses] = [sum(cache, row => row.hit_bytes), sum(cache, row => row.missed_bytes)];
+  const [bytes, objects] = [sum(cache, row => row.cached_bytes), sum(cache, row => row.cached_objects)];
+  const fullest = Math.max(0, ...disks.map(disk => disk.used_percent));
+  const hosts = new Set(nodes.map(node => node.host)).size;
+  return tiles([
+    ['Hit rate', hits + misses ? percent(hits / (hits + misses)) : '–', `${size(hits)} read from the cache`],
+    ['Cached', size(bytes), plural(objects, 'whole object')],
+    ['Fullest disk', `${fullest} %`, `of ${plural(disks.length, 'disk')}`],
+    ['Hosts', count(hosts), plural(cluster.buckets, 'bucket')],
+  ]);
+}
+
+/** Returns a function that draws the charts in `parent`. @param {Element} parent */
+function charts(parent) {
+  const hits = new Chart('Hit rate', value => `${value} %`, { top: 100 });
+  const bytes = new Chart('Throughput', speed, { base: 1024 });
+  const [requests, times] = [new Chart('Requests', rate), new Chart('Mean latency', latency)];
+  parent.append(...[hits, bytes, requests, times].map(chart => chart.element));
+  /** @param {Live} live */
+  return ({ history, cache }) => {
+    const step = history.step_seconds;
+    /** @param {Values} values */
+    const perSecond = values => values.map(value => (value === null ? null : value / step));
+    const origin = cache.length > 0 && { 'From origins': perSecond(history.origin_bytes) };
+    hits.element.hidden = !cache.length;
+    hits.show(step, { 'Bytes from the cache': history.hit_percent });
+    bytes.show(step, { Reads: perSecond(history.get_bytes), Writes: perSecond(history.put_bytes), ...origin });
+    requests.show(step, { Reads: perSecond(history.gets), Writes: perSecond(history.puts) });
+    times.show(step, { Reads: history.get_micros, Writes: history.put_micros });
+  };
+}
+
+/** @param {Live['cache']} rows */
+const cacheTable = rows =>
+  table(
+    rows,
+    [
+      {
+        title: 'Bucket',
+        kind: 'main',
+        cell: ({ bucket }) => h('a', { href: hrefOf('folder', { bucket, name: '' }) }, bucket),
+      },
+      { title: 'Hit rate', cell: row => row.hit_rate !== null && meter(row.hit_rate, percent(row.hit_rate)) },
+      { title: 'Cached', kind: 'number', cell: row => size(row.cached_bytes) },
+      { title: 'Read', kind: 'number extra', cell: row => size(row.hit_bytes + row.missed_bytes) },
+      { title: 'From origin', kind: 'number extra', cell: row => size(row.origin_bytes) },
+      { title: 'Evicted', kind: 'number extra', cell: row => size(row.evicted_bytes) },
+    ],
+    '',
+  );

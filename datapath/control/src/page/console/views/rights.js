@@ -1,0 +1,68 @@
+// Shows and edits the rights of a user.
+
+import { h } from '../ui/dom.js';
+import { checkbox, field, input, option } from '../ui/fields.js';
+import { badge, button, nameText } from '../ui/widgets.js';
+
+/** @typedef {import('../api/accounts.js').Right} Right */
+
+const WORDS = ['read', 'list', 'write', 'delete', 'admin'];
+
+/** @param {Right[]} rights */
+export const rightsList = rights =>
+  h(
+    'ul',
+    { class: 'rights' },
+    rights.map(({ allow, on }) =>
+      h(
+        'li',
+        { class: 'badges' },
+        on === '*' ? 'Everything' : nameText(on),
+        allow.map(word => badge(word, word === 'admin' ? 'accent' : 'plain')),
+      ),
+    ),
+    !rights.length && h('li', { class: 'soft' }, 'No rights'),
+  );
+
+export class RightsEditor {
+  /** The rows, each with a function that reads it. @type {Set<() => Right>} */
+  #rows = new Set();
+  #list = h('div', { class: 'stack' });
+  #more = button('Add a right', () => this.#add({ allow: ['read', 'list'], on: '' }).focus(), { icon: 'add' });
+  element = h('div', { class: 'stack' }, this.#list, h('div', {}, this.#more));
+
+  /** @param {Right[]} rights */
+  constructor(rights) {
+    rights.forEach(right => this.#add(right));
+  }
+
+  value() {
+    return [...this.#rows].map(read => read());
+  }
+
+  /** Returns the row's first field. @param {Right} right */
+  #add({ allow, on }) {
+    const place = input({ value: on, required: true, placeholder: 's3://data/train/' });
+    const boxes = WORDS.map(word => checkbox(allow.includes(word)));
+    const read = () => ({ on: place.value, allow: WORDS.filter((_, i) => boxes[i].checked) });
+    const drop = () => {
+      this.#rows.delete(read);
+      row.remove();
+      this.#more.focus();
+    };
+    const row = h(
+      'fieldset',
+      { 'aria-label': 'Right' },
+      field('Bucket or prefix, or * for everything', place),
+      h(
+        'div',
+        { class: 'actions' },
+        WORDS.map((word, i) => option(word, boxes[i])),
+        button(null, drop, { kind: 'quiet', icon: 'delete', label: 'Remove this right' }),
+      ),
+    );
+    this.#rows.add(read);
+    this.#list.append(row);
+    return place;
+  }
+}

@@ -1,0 +1,133 @@
+// The cache of one remote bucket: its figures, its rules, and its pending changes.
+
+import { retryPending, showCache } from '../api/cache.js';
+import { rightsBelow } from '../api/catalog.js';
+import { h, update } from '../ui/dom.js';
+import { percent, plural, size } from '../ui/format.js';
+import { hrefOf } from '../ui/routes.js';
+import { table, unseen } from '../ui/table.js';
+import { badge, button, card, meter, nameText, tiles } from '../ui/widgets.js';
+import { bucketTabs, placeHeading } from './crumbs.js';
+import { pendingTable } from './pending.js';
+import { editRule, removeRule } from './rule-form.js';
+
+/** @typedef {import('../api/cache.js').BucketCache} BucketCache */
+/** @typedef {import('./rule-form.js').Settings} Settings */
+
+/** @param {import('../ui/routes.js').Visit} visit */
+export async function rulesView({ place }) {
+  const [rights, { bucket }, body] = [await rightsBelow(place), place, h('div')];
+  const maySet = rights.may.includes('set_rules');
+  /** @type {Settings[]} */
+  let rules = [];
+  const refresh = async () => {
+    const {
+      buckets: [cache],
+      default_max_age,
+    } = await showCache(bucket);
+    rules = settingsOf(cache);
+    /** @param {Settings} rule */
+    const actions = rule => [
+      button('Edit', () => editRule(bucket, rule, rules).then(refresh), {
+        kind: 'quiet',
+        label: `Edit the rule for ${rule.prefix || bucket}`,
+      }),
+      button('Remove', () => removeRule(bucket, rule).then(refresh), {
+        kind: 'quiet',
+        label: `Remove the rule for ${rule.prefix || bucket}`,
+      }),
+    ];
+    const age = default_max_age
+      ? `a read shows a change at the origin after at most ${default_max_age}`
+      : 'Weir never checks a copy against the origin';
+    update(
+      body,
+      figures(cache),
+      card('Rules', [
+        ruleTable(bucket, rules, maySet && actions),
+        h(
+          'p',
+          { class: 'note' },
+          `For each setting, the longest prefix that states it decides. Without a rule, ${age}.`,
+        ),
+      ]),
+      cache.write_back &&
+        card(
+          'Write-back',
+          pendingTable(cache.write_back, ({ prefix }) => retryPending(bucket, prefix).then(refresh)),
+        ),
+    );
+  };
+  await refresh();
+  const add = () => editRule(bucket, null, rules, place.name).then(refresh);
+  return [
+    placeHeading(place, maySet && button('Add rule', add, { kind: 'primary', icon: 'add' })),
+    bucketTabs(place, rights, 'rules'),
+    body,
+  ];
+}
+
+/** Joins the three places in which the API keeps the settings of a prefix. @param {BucketCache} cache */
+function settingsOf({ rules, write_back = [], metadata_ttl }) {
+  /** @type {Settings[]} */
+  const parts = [
+    ...rules,
+    ...write_back.filter(rule => !rule.ending).map(({ prefix }) => ({ prefix, write_back: true })),
+    ...(metadata_ttl ? [{ prefix: '', metadata_ttl }] : []),
+  ];
+  const prefixes = [...new Set(parts.map(part => part.prefix))].sort();
+  return prefixes.map(
+    prefix => /** @type {Settings} */ (Object.assign({}, ...parts.filter(part => part.prefix === prefix))),
+  );
+}
+
+/** Only a caller who may list the whole bucket gets figures. @param {BucketCache} cache */
+const figures = ({ cached_bytes, cached_objects = 0, hit_rate, hit_bytes = 0, origin_bytes = 0, evicted_bytes = 0 }) =>
+  cached_bytes !== undefined &&
+  tiles([
+    ['Cached of the bucket', size(cached_bytes), plural(cached_objects, 'whole object')],
+    ['Hit rate', typeof hit_rate === 'number' ? percent(hit_rate) : '–', `${size(hit_bytes)} read from the cache`],
+    ['From the origin', size(origin_bytes), 'since each node started'],
+    ['Evicted', size(evicted_bytes), 'since each node started'],
+  ]);
+
+/**
+ * @param {string} bucket
+ * @param {Settings[]} rules
+ * @param {false | ((rule: Settings) => import('../ui/dom.js').Child)} actions
+ */
+const ruleTable = (bucket, rules, actions) =>
+  table(
+    rules,
+    [
+      {
+        title: 'Prefix',
+        kind: 'name',
+        cell: ({ prefix }) =>
+          h('a', { href: hrefOf('folder', { bucket, name: prefix }) }, prefix ? nameText(prefix) : 'The whole bucket'),
+      },
+      { title: 'Settings', kind: 'main', cell: rule => h('span', { class: 'badges' }, badgesOf(rule)) },
+      {
+        title: 'Cached of the pin',
+        kind: 'extra',
+        cell: ({ pin, pinned_bytes = 0, cached_bytes = 0 }) =>
+          pin && meter(cached_bytes / pinned_bytes, `${size(cached_bytes)} of ${size(pinned_bytes)}`),
+      },
+      actions && { title: unseen('Actions'), kind: 'buttons', cell: actions },
+    ],
+    'This bucket has no rules.',
+  );
+
+/** @param {Settings} rule */
+const badgesOf = rule => [
+  rule.pin && badge('Pinned', 'accent', 'pin'),
+  [
+    rule.pin === false && 'Not pinned',
+    rule.no_cache !== undefined && (rule.no_cache ? 'Never cached' : 'May be cached'),
+    rule.budget !== undefined && `Budget ${size(rule.budget)}`,
+    rule.max_age && `Checked after ${rule.max_age}`,
+    rule.immutable && 'Immutable',
+    rule.metadata_ttl && `Listings kept ${rule.metadata_ttl}`,
+    rule.write_back && 'Write-back',
+  ].map(text => text && badge(text, 'plain')),
+];

@@ -1,0 +1,62 @@
+// Uploads files, one after the other. An upload goes on while the user opens other views.
+
+import { Refusal, unlessAbsent } from '../api/request.js';
+import { prompt } from '../ui/dialog.js';
+import { checkbox, field, input, option } from '../ui/fields.js';
+import { count, messageOf, percent, plural } from '../ui/format.js';
+import { notify, withProgress } from '../ui/notices.js';
+import { button } from '../ui/widgets.js';
+
+/** @typedef {import('../api/objects.js').Objects} Objects */
+
+/** @param {Objects} objects @param {string} prefix @param {() => unknown} uploaded */
+export function uploadButton(objects, prefix, uploaded) {
+  const ask = async () => {
+    const [files, folder, replaces] = [
+      input({ type: 'file', multiple: true, required: true }),
+      input({ value: prefix }),
+      checkbox(),
+    ];
+    const body = [
+      field('Files', files),
+      field('Prefix', folder, 'Each name begins with this. End it with a slash to make a folder.'),
+      option('Replace objects that exist', replaces),
+    ];
+    if (!(await prompt({ title: `Upload to ${objects.bucket}`, body, verb: 'Upload' }))) return;
+    await uploadAll(objects, folder.value, [...(files.files ?? [])], replaces.checked).finally(uploaded);
+  };
+  return button('Upload', ask, { kind: 'primary', icon: 'upload' });
+}
+
+/** @param {Objects} objects @param {string} prefix @param {File[]} files @param {boolean} replaces */
+async function uploadAll(objects, prefix, files, replaces) {
+  let [stored, kept] = [0, 0];
+  await withProgress(async (say, signal) => {
+    for (const [i, file] of files.entries()) {
+      const name = prefix + file.name;
+      /** @param {number} bytes */
+      const progress = bytes =>
+        say(`Uploading ${file.name} (${i + 1} of ${files.length}): ${percent(bytes / (file.size || 1))}`);
+      try {
+        if (!replaces && (await exists(objects, name))) kept += 1;
+        else await objects.upload(name, file, { progress, signal }).then(() => (stored += 1));
+      } catch (error) {
+        if (signal.aborted) return;
+        throw new Error(
+          `${file.name}: ${messageOf(error)} (${count(stored)} of ${plural(files.length, 'file')} uploaded)`,
+        );
+      }
+    }
+  });
+  notify(`Uploaded ${plural(stored, 'file')}.${kept ? ` Kept ${plural(kept, 'existing object')}.` : ''}`);
+}
+
+/** @param {Objects} objects @param {string} name */
+async function exists(objects, name) {
+  try {
+    return Boolean(await objects.head(name).catch(unlessAbsent));
+  } catch (error) {
+    if (!(error instanceof Refusal && error.status === 403)) throw error;
+    throw new Error('you may not see whether this object exists: choose to replace objects, or another prefix');
+  }
+}
