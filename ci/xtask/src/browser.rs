@@ -1,21 +1,37 @@
-//! Opens the live page of a real cluster in a real browser.
+//! Uses the console of a real cluster in a real browser.
 
 use crate::python;
 use crate::steps::{Build, Steps, program, runs, target};
 
 const SUITE: &str = "ci/xtask/browser";
+/// The checker of accessibility, and an OpenID provider in the last version that runs on Debian's Node.js.
+const PACKAGES: [&str; 2] = ["axe-core@4.14.1", "oidc-provider@8.8.1"];
+
+/// The extent of a run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Form {
+    /// Checks each screen in one look, and lists thousands of names.
+    Short,
+    /// Checks each screen in light, dark and narrow, and lists a million names.
+    Long,
+}
 
 /// Runs the suite, where a browser is installed. Its screenshots go to `target/page`.
-pub(crate) fn run(steps: &mut Steps) {
-    if !runs("chromium", &["--version"]) {
-        return steps.skip("the live page in a browser: chromium is not installed");
+pub(crate) fn run(steps: &mut Steps, form: Form) {
+    if let Some(missing) = ["chromium", "npm"].into_iter().find(|name| !runs(name, &["--version"])) {
+        return steps.skip(&format!("the console in a browser: {missing} is not installed"));
     }
     let requirements = format!("{SUITE}/requirements.txt");
     let Some(pytest) = python::pytest(steps, "browser", requirements) else { return };
-    if Build::asked().make(steps, &["weir"]) {
+    let packages = target().join("npm-browser");
+    let mut npm =
+        program("npm", &["install", "--silent", "--ignore-scripts", "--prefer-offline", "--prefix"]);
+    npm.arg(&packages).args(PACKAGES);
+    if steps.command("packages of the browser's tests", npm) && Build::asked().make(steps, &["weir"]) {
         let mut command = program(pytest, &["-p", "no:cacheprovider", SUITE]);
-        command.env("PYTHONPATH", "ci/clients");
+        command.env("PYTHONPATH", "ci/clients").env("NODE_PATH", packages.join("node_modules"));
         command.env("WEIR_BIN", Build::asked().binary("weir")).env("WEIR_SHOTS", target().join("page"));
-        steps.test(&format!("{SUITE}: the live page"), command);
+        command.envs((form == Form::Short).then_some(("WEIR_SHORT", "1")));
+        steps.test(&format!("{SUITE}: the console"), command);
     }
 }

@@ -67,7 +67,7 @@ const HELP: &str = "usage: cargo xtask COMMAND
   fuzz [--seconds N] [TARGET...]
                         fuzz the parsers of requests, shards and records, each for N seconds. Default: 60. Needs a C++
                         compiler. An input that fails is saved in target/fuzz
-  browser               open the live page in Chromium, and take pictures of it
+  browser               use the console in Chromium, and take pictures of it
   hostile               use hostile object names, and check with strace every system call that has a path
   asan                  the reactor's tests under AddressSanitizer (needs a nightly toolchain)
   loom                  test all interleavings of the mailbox
@@ -131,7 +131,7 @@ fn main() -> ExitCode {
         Some("asan") => models::asan(&mut steps),
         Some("loom") => models::loom(&mut steps),
         Some("injected") => models::injected(&mut steps),
-        Some("browser") => browser::run(&mut steps),
+        Some("browser") => browser::run(&mut steps, browser::Form::Long),
         Some("machine") => machine::run(&mut steps, &arguments[1..]),
         Some("upgrade") => upgrade::run(&mut steps, &arguments[1..]),
         Some("package") if arguments.get(1).is_some_and(|kind| kind == "check") => package::check(&mut steps),

@@ -6,7 +6,7 @@ use crate::schedule::Run;
 use crate::scratch::Scratch;
 use crate::steps::{Steps, cargo, root, say};
 use crate::tidy::Members;
-use crate::{chaos, clients, crash, flags, fuzz, linters, machine, models, programs, rigs, upgrade};
+use crate::{browser, chaos, clients, crash, flags, fuzz, linters, machine, models, programs, rigs, upgrade};
 
 /// New seeds for each random story of the simulation.
 const SIMULATION_SEEDS: u64 = 1000;
@@ -94,6 +94,7 @@ fn reactor(steps: &mut Steps, _seed: u64) {
 fn real_clients(steps: &mut Steps, _seed: u64) {
     programs::build(steps);
     clients::long(steps);
+    browser::run(steps, browser::Form::Long);
 }
 
 fn power_loss(steps: &mut Steps, seed: u64) {

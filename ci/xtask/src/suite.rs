@@ -70,7 +70,7 @@ fn collect(steps: &mut Steps) -> Option<Vec<Test>> {
         // Every run tests the same cases. `cargo test` and `cargo xtask night` draw new ones.
         programs::run(steps, &programs, &[], &[("PROPTEST_RNG_SEED", "1")]);
         clients::short(steps);
-        browser::run(steps);
+        browser::run(steps, browser::Form::Short);
         package::check(steps);
         rigs::short(steps);
         crash::short(steps);

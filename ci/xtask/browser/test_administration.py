@@ -1,0 +1,157 @@
+"""Daily administration: buckets, uploads, deletions, documents, users and keys."""
+
+import json
+
+from harness import data
+from harness.team import refusal
+from playwright.sync_api import expect
+
+
+def file(name, body):
+    return {"name": name, "mimeType": "image/png", "buffer": body}
+
+
+def test_the_life_of_a_bucket(log_in, team):
+    console, s3 = log_in("root", "buckets"), team.s3("root")
+    console.click("Create bucket")
+    console.submit("Create", {"Name": "home"})
+    expect(console.dialog.get_by_role("alert")).to_contain_text("already exists")
+    console.confirm("Create", {"Name": "work"})
+    console.expect_title("ais://work")
+
+    content = data.content("upload", 3 * data.MIB)
+    for files, replaces, notice in (([file("größe #1.png", content), file("b", b"")], False, "Uploaded 2 files."),
+                                    ([file("größe #1.png", b"other")], False, "Kept 1 existing object."),
+                                    ([file("b", b"new")], True, "Uploaded 1 file.")):
+        console.click("Upload")
+        console.confirm("Upload", {"Files": files, "Replace objects that exist": replaces})
+        console.expect_notice(notice)
+    stored = s3.get_object(Bucket="work", Key="größe #1.png")
+    assert (stored["ContentType"], stored["Body"].read()) == ("image/png", content)
+
+    # As a template, the first folder would stand for the second.
+    for name in ("run{1..2}/a", "run1/"):
+        s3.put_object(Bucket="work", Key=name, Body=b"")
+    console.page.get_by_label("Filter by prefix").fill("run")
+    console.expect_names(["run1/", "run{1..2}/"])
+    console.select("run{1..2}/")
+    console.click("Delete")
+    console.submit("Delete", {"Type “delete” to confirm": "no"})
+    expect(console.dialog.get_by_role("alert")).to_be_visible()
+    console.check("delete", "narrow")
+    console.confirm("Delete", {"Type “delete” to confirm": "delete"})
+    console.expect_names(["run1/"])
+    console.page.get_by_label("Filter by prefix").fill("")
+    console.follow("b")
+    expect(console.main.locator("pre")).to_have_text("new")
+    console.click("Delete")
+    console.confirm("Delete")
+    console.expect_names(["größe #1.png", "run1/"])
+
+    console.follow("Buckets")
+    expect(console.row("ais://work")).to_contain_text("3 MiB")
+    console.check("buckets", "dark")
+    console.page.get_by_label("Filter by name").fill("wor")
+    console.expect_names(["ais://work"])
+    console.follow("ais://work", "Bucket settings")
+    console.click("Delete bucket")
+    console.confirm("Delete", {"Type “work” to confirm": "work"})
+    console.expect_title("Buckets")
+    assert refusal(s3.list_objects_v2, Bucket="work") == "NoSuchBucket"
+
+
+def test_each_document_is_set_from_its_example_and_saved_as_it_is_shown(log_in, team):
+    team.must("PUT", "/s3/papers")
+    console = log_in("root", "settings/ais://papers")
+    kinds = {"Policy": "policy", "Lifecycle": "lifecycle", "CORS": "cors", "Public access block": "publicAccessBlock", "Tags": "tagging"}
+    for title, kind in kinds.items():
+        saved = []
+        for verb in ("Add", "Edit"):
+            console.click(f"{verb}: {title}")
+            console.confirm("Save")
+            console.expect_notice("Saved.")
+            saved.append(team.must("GET", f"/v1/documents/papers/{kind}").body)
+        assert saved[0] == saved[1] != b""
+    console.click("Edit: Policy")
+    deny = {"Effect": "Deny", "Principal": {"AWS": "anm"}, "Action": "s3:GetObject", "Resource": "arn:aws:s3:::papers/*"}
+    console.dialog.get_by_role("textbox").fill(json.dumps({"Version": "2012-10-17", "Statement": [deny]}))
+    console.confirm("Save")
+    console.expect_notice("Saved.")
+    expect(console.main.get_by_role("alert")).to_contain_text("anm")
+    console.check("settings")
+    console.click("Remove: Policy")
+    console.confirm("Remove")
+    assert team.must("GET", "/v1/documents/papers/policy").status == 204
+
+
+def new_key(console):
+    key = tuple(console.dialog.get_by_label(label, exact=True).input_value() for label in ("Access key ID", "Secret key"))
+    console.confirm("Close")
+    return key
+
+
+def test_the_life_of_a_user(log_in, team):
+    console = log_in("root", "users")
+    console.click("Add user")
+    console.confirm("Add", {"Name": "cleo", "Bucket or prefix, or * for everything": "ais://home/cleo/"})
+    console.click("Create key: cleo")
+    console.submit("Create", {"Days until it ends": "30"})
+    first = team.keys["cleo"] = new_key(console)
+    put = {"Bucket": "home", "Key": "shared/a", "Body": b""}
+    assert refusal(team.s3("cleo").put_object, **put) == "AccessDenied"
+    console.click("Edit rights: cleo")
+    console.click("Add a right")
+    console.fill({"Bucket or prefix, or * for everything": "ais://home/shared/", "write": True}, console.dialog.get_by_role("group").last)
+    console.check("rights", "narrow")
+    console.confirm("Save")
+    assert refusal(team.s3("cleo").put_object, **put) is None
+
+    console.click(f"Replace key {first[0]}")
+    console.submit("Replace")
+    second = new_key(console)
+    expect(console.row(second[0])).to_be_visible()
+    console.check("users", "dark")
+    console.click(f"Revoke key {first[0]}")
+    console.confirm("Revoke")
+    assert refusal(team.s3("cleo").put_object, **put) == "InvalidAccessKeyId"
+    team.keys["cleo"] = second
+    assert refusal(team.s3("cleo").put_object, **put) is None
+    console.page.get_by_label("Filter by name or key").fill(second[0])
+    expect(console.main.get_by_role("heading", level=2)).to_have_text(["cleo"])
+    console.click("Remove: cleo")
+    console.confirm("Remove")
+    expect(console.main).to_contain_text("No user has this name or key.")
+
+
+def test_the_keyboard_alone_logs_in_selects_and_deletes(visit, team):
+    team.must("PUT", "/s3/keys")
+    for name in "ab":
+        team.must("PUT", f"/s3/keys/{name}", b"")
+    console = visit(f"{team.url}/#buckets")
+    keyboard = console.page.keyboard
+
+    def reach(control, key="Tab"):
+        expect(control).to_be_visible()
+        for _ in range(60):
+            if control.evaluate("control => control === document.activeElement"):
+                return
+            keyboard.press(key)
+        raise AssertionError(f"{key} does not reach {control}")
+
+    for label, text in zip(("Access key ID", "Secret key"), team.keys["root"], strict=True):
+        reach(console.page.get_by_label(label))
+        keyboard.insert_text(text)
+    keyboard.press("Enter")
+    reach(console.page.get_by_role("link", name="ais://keys"))
+    keyboard.press("Enter")
+    reach(console.page.get_by_label("Select a", exact=True))
+    keyboard.press("Space")
+    reach(console.button("Delete"), "Shift+Tab")
+    keyboard.press("Enter")
+    expect(console.button("Cancel")).to_be_focused()
+    keyboard.press("Escape")
+    expect(console.dialog).to_have_count(0)
+    keyboard.press("Enter")
+    reach(console.button("Delete", console.dialog))
+    keyboard.press("Enter")
+    console.expect_names(["b"])

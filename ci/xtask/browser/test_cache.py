@@ -1,0 +1,123 @@
+"""The cache in listings: its marks, the actions on it, its rules and its jobs."""
+
+import json
+
+import pytest
+from harness import data
+from playwright.sync_api import expect
+
+SIZE = 256 << 10
+
+
+@pytest.fixture
+def remote(origin):
+    """Makes a bucket at the origin, with objects of one size."""
+
+    def remote(bucket, *names):
+        for name in names:
+            origin.make(bucket, name, SIZE)
+
+    yield remote
+    origin.set(hold=0)
+
+
+def rules(team, bucket):
+    return json.loads(team.must("GET", f"/v1/cache?bucket=s3://{bucket}").body)["buckets"][0]
+
+
+def test_a_user_prefetches_pins_and_evicts(log_in, team, origin, remote):
+    remote("speech", "index.json", "labels.csv", *(f"{folder}/{n}.tar" for folder in ("test", "train") for n in range(4)))
+    origin.make("speech", "weights.bin", 64 * data.MIB, etag="weights")
+    team.must("GET", "/s3/speech/test/0.tar")
+    team.must("GET", "/s3/speech/weights.bin", None, [("Range", "bytes=0-9")])
+    console = log_in("root", "folder/s3://speech")
+    expect(console.entry("test/")).to_contain_text("25 % of 1 MiB")
+    expect(console.entry("weights.bin")).to_contain_text("Partly cached")
+    expect(console.entry("index.json")).to_contain_text("Not cached")
+    listing, summary = console.page.get_by_role("region", name="Objects"), console.page.get_by_role("region", name="This prefix")
+
+    console.select("index.json")
+    console.click("Prefetch", listing)
+    console.expect_notice("Prefetch done: 1 object, 256 KiB.")
+    expect(console.entry("index.json").get_by_text("Cached", exact=True)).to_be_visible()
+    console.select("train/")
+    console.click("Pin", listing)
+    console.confirm("Pin")
+    expect(console.entry("train/")).to_contain_text("100 % of 1 MiBPinned")
+    expect(summary).to_contain_text("6 of 11 objects")
+    console.check("folder")
+
+    console.fill({"Only cached": True}, listing)
+    console.expect_names(["index.json", "test/", "train/", "weights.bin"])
+    console.select("index.json", "train/", "weights.bin")
+    console.click("Evict", listing)
+    console.confirm("Evict")
+    console.expect_names(["test/"])
+    expect(summary).to_contain_text("256 KiB of")
+    console.fill({"Only cached": False}, listing)
+    console.follow("train/")
+    console.expect_title("train")
+    console.click("Unpin", summary)
+    expect(console.button("Pin", summary)).to_be_visible()
+    assert rules(team, "speech")["rules"] == []
+
+
+def test_a_job_is_watched_and_stopped(log_in, team, origin, remote):
+    remote("slow", "a", "b")
+    team.add("reader", "--read", "s3://slow")
+    console = log_in("reader")
+    origin.set(hold=1)
+    console.expect_names(["a", "b"])
+    expect(console.main.get_by_role("button")).to_have_text(["Prefetch"])
+    console.click("Prefetch")
+    console.confirm("Prefetch")
+    console.page.reload()
+    expect(console.row("Prefetch s3://slow")).to_contain_text("running")
+    console.check("job", "narrow")
+    with console.page.expect_response(lambda answer: answer.request.method == "PUT"):
+        console.main.get_by_role("button", name="Stop job").click()
+    origin.set(hold=0)
+    expect(console.row("Prefetch s3://slow")).to_have_count(0)
+    console.follow("Jobs")
+    expect(console.row("Prefetch s3://slow")).to_contain_text("stopped")
+
+
+def test_rules_are_added_changed_and_removed(log_in, team, remote):
+    remote("ruled", "train/a")
+    console = log_in("root", "rules/s3://ruled")
+    console.click("Add rule")
+    console.submit("Save", {"Budget": "much"})
+    expect(console.dialog.get_by_role("alert")).to_contain_text("much")
+    console.check("rule-form", "dark")
+    console.confirm("Save", {"Budget": "10GiB", "Check copies after": "immutable", "Keep listings for": "1m"})
+    expect(console.row("The whole bucket")).to_contain_text("Budget 10 GiBImmutableListings kept 1m")
+    console.click("Add rule")
+    console.confirm("Save", {"Prefix": "train/", "Pin": "Pinned"})
+    console.click("Edit the rule for s3://ruled")
+    console.confirm("Save", {"Budget": "", "Check copies after": "5m"})
+    expect(console.row("The whole bucket")).to_contain_text("Checked after 5m")
+    console.check("rules")
+    assert rules(team, "ruled")["rules"][0] == {"prefix": "", "max_age": "5m"}
+    for prefix in ("train/", "s3://ruled"):
+        console.click(f"Remove the rule for {prefix}")
+        console.confirm("Remove")
+    expect(console.main).to_contain_text("This bucket has no rules.")
+
+
+def test_a_write_that_the_origin_lacks_is_pending(log_in, team, origin, remote):
+    remote("saves", "run/old")
+    console = log_in("root", "rules/s3://saves/run/")
+    console.click("Add rule")
+    console.confirm("Save", {"Writes": "Write-back"})
+    expect(console.row("s3://saves/run/")).to_contain_text("in sync")
+    # At one byte a second, this upload outlasts the test.
+    origin.set(total=1)
+    try:
+        team.must("PUT", "/s3/saves/run/new", b"x" * 1000)
+        console.follow("Objects")
+        expect(console.entry("new")).to_contain_text("Pending")
+        expect(console.entry("old")).not_to_contain_text("Pending")
+        console.follow("s3://saves")
+        expect(console.entry("run/")).to_contain_text("Pending")
+    finally:
+        origin.set(total=0)
