@@ -153,6 +153,16 @@ def test_a_token_gets_no_right_without_a_mapping(team, provider, claims, code):
     assert as_bearer(team, token) <= {400, 401, 403}
 
 
+def test_the_refusal_of_a_token_names_its_cause(team, issuers):
+    provider, other = issuers
+    for token, words in [(provider.token(groups=["group"] * 1000), "may have 8192"), (provider.token(iss=provider.url + "/"), "exactly"),
+                         (provider.token(nbf=2**33, **ANN), "clocks"), (provider.token(key=other.key), "no key"), ("opaque", "JSON"),
+                         (provider.token(aud="other"), 'audience "other"'), (provider.token(sub="stranger"), "maps stranger at")]:
+        with pytest.raises(Exception, match=words):
+            exchange(team, token)
+    until("the line", lambda: any("stranger at" in line.get("detail", "") for line in audited(team.nodes, status=403)))
+
+
 def test_claims_of_a_provider_add_no_right(team, provider):
     for claims in ({"admin": True}, {"admin": "yes", "buckets": ["a"], "clusters": 7}):
         assert as_bearer(team, provider.token(**ANN, **claims)) == {200}

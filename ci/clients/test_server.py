@@ -7,6 +7,7 @@ import subprocess
 import pytest
 from harness import data, guide
 from harness.minio import direct, minio
+from harness.node import binary
 from harness.origin import Origin
 from harness.ports import free_port
 from harness.programs import program
@@ -59,14 +60,15 @@ def test_the_paths_of_health_follow_the_configuration_and_give_way_to_a_bucket(s
 
 def test_the_move_of_the_guide_brings_the_objects(port, scratch):
     program("rclone")
-    [example] = guide.examples_of("test_server")
+    example = "".join(block.text for block in guide.examples_of("test_server"))
     objects = {"empty": b"", "a b/ü+%.txt": b"text", "large": data.content("large", 9 * data.MIB)}
     with minio(scratch) as old:
         direct(old).create_bucket(Bucket="models")
         for name, content in objects.items():
             direct(old).upload_fileobj(io.BytesIO(content), "models", name, {"ContentType": "text/x-model", "Metadata": {"epoch": "7"}})
-        script = example.text.replace("http://minio:9000", old).replace("http://s3:9000", f"http://127.0.0.1:{port}")
+        script = example.replace("http://minio:9000", old).replace("http://s3:9000", f"http://127.0.0.1:{port}")
         variables = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")}
+        variables["PATH"] = os.pathsep.join([os.path.dirname(os.path.abspath(binary())), variables["PATH"]])
         subprocess.run(["bash", "-euc", script], env=variables | KEY | {"AWS_EC2_METADATA_DISABLED": "true"}, check=True)
     for name, content in objects.items():
         got = client(port).get_object(Bucket="models", Key=name)
@@ -108,6 +110,8 @@ def test_a_second_start_keeps_the_data_and_takes_new_variables(port, tmp_path):
     ({"MINIO_DEFAULT_BUCKETS": "a/b"}, "a/b"),
     ({"MINIO_DEFAULT_BUCKETS": "metrics"}, "metrics"),
     ({"WEIR_DISKS_ENCRYPTED": "perhaps"}, "true or false"),
+    ({"MINIO_DOMAIN": "a.localhost,b.localhost"}, "one name"),
+    ({"MINIO_DOMAIN": "localhost:9000"}, "one name"),
     ({}, "data of MinIO"),
 ], ids=lambda value: str(value)[:50])
 def test_a_start_that_cannot_work_names_its_cause(tmp_path, variables, words):
@@ -116,3 +120,10 @@ def test_a_start_that_cannot_work_names_its_cause(tmp_path, variables, words):
     environment = os.environ | VARIABLES | variables
     done = subprocess.run(command(tmp_path, free_port()), env=environment, capture_output=True, text=True, timeout=120)
     assert done.returncode != 0 and words in done.stderr, done
+
+
+@pytest.mark.parametrize("directories", [["data{1...4}"], ["http://minio{1...4}/data"], ["http://minio/data"], ["a", "b"]], ids=str)
+def test_several_disks_or_hosts_are_refused(tmp_path, directories):
+    command = [binary(), "server", *directories, "--address", f"localhost:{free_port()}"]
+    done = subprocess.run(command, cwd=tmp_path, env=os.environ | VARIABLES, capture_output=True, text=True, timeout=120)
+    assert "mountpaths" in done.stderr and list(tmp_path.iterdir()) == [], done

@@ -17,6 +17,9 @@ from harness.wire import once
 
 pytest.importorskip("boto3")
 import requests  # noqa: E402
+from botocore.auth import SigV4Auth  # noqa: E402
+from botocore.awsrequest import AWSRequest  # noqa: E402
+from botocore.credentials import Credentials  # noqa: E402
 from harness.team import ROLE, TOKEN_KEY, Team, audited, refusal  # noqa: E402
 
 # Either host owns some of these.
@@ -154,7 +157,9 @@ def test_a_session_with_a_policy_cannot_leave_it(team):
 
 def test_the_policy_of_a_catalog(team):
     team.assume("table", "root", allow(["s3:PutObject", "s3:DeleteObject", "s3:GetObject", "s3:GetObjectVersion"], "data/table/*"),
-                allow("s3:ListBucket", "data", Condition={"StringLike": {"s3:prefix": "table/*"}}), allow("s3:GetBucketLocation", "data"),
+                allow("s3:ListBucket", "data", Condition={"StringLike": {"s3:prefix": "table/*"}}),
+                {"Effect": "Allow", "Action": "admin:*"},
+                {"Effect": "Allow", "Action": ["s3:GetBucketLocation", "s3:HeadBucket"], "Resource": "arn:aws-cn:s3:::data"},
                 {"Effect": "Allow", "Action": ["kms:Decrypt"], "Resource": "arn:aws:kms:us-east-1:1:key/*",
                  "Condition": {"StringEquals": {"kms:ViaService": "s3"}}})
     s3 = team.s3("table")
@@ -164,7 +169,7 @@ def test_the_policy_of_a_catalog(team):
     assert [bucket["Name"] for bucket in s3.list_buckets()["Buckets"]] in ([], ["data"])
     assert refusal(s3.get_bucket_location, Bucket="data") is None
     assert {refusal(s3.list_objects_v2, Bucket="data"), refusal(s3.get_object, Bucket="far", Key="x")} == {"AccessDenied"}
-    assert b"session's policy" in team.ask("table", "GET", f"/s3/data/{NAMES[0]}").body.replace(b"&apos;", b"'")
+    assert b"policy does not let the user root use s3:GetObjectTagging" in team.ask("table", "GET", "/s3/data/table/0?tagging").body
 
 
 def test_a_policy_decides_about_new_remote_and_listed_buckets(team):
@@ -176,6 +181,52 @@ def test_a_policy_decides_about_new_remote_and_listed_buckets(team):
     assert [refusal(s3.delete_bucket, Bucket=name) for name in ("made-1", "other")] == [None, "AccessDenied"]
     team.assume("blind", "root", allow("s3:*", "*"), allow(["s3:ListAllMyBuckets", "s3:CreateBucket"], "*", effect="Deny"))
     assert {refusal(team.s3("blind").list_buckets), refusal(team.s3("blind").create_bucket, Bucket="made-2")} == {"AccessDenied"}
+
+
+def test_a_rename_and_a_copy_of_a_bucket_need_the_new_name(team):
+    team.assume("mover", "root", allow("s3:*", "moved-*"))
+    team.s3("mover").create_bucket(Bucket="moved-1")
+
+    def status(action, name):
+        target = f"/v1/buckets/moved-1?provider=ais&bck_to=ais%2F%40%23%2F{name}%2F"
+        return team.ask("mover", "POST", target, {"action": action, "value": {}}).status
+
+    assert {status(action, name) for action in ("move-bck", "copy-bck") for name in ("far", "elsewhere")} == {403}
+    assert status("move-bck", "moved-2") == 200
+
+
+@pytest.mark.parametrize("limit, expected", [
+    ([allow("s3:*", "other", "other/*"), allow("s3:DeleteObject", "other/old/kept*", effect="Deny")], "AccessDenied"),
+    ([allow("s3:*", "other")], "AccessDenied"),
+    ([allow("s3:*", "other", "other/old/*")], None),
+], ids=["denied", "not allowed", "allowed"])
+def test_a_lifecycle_rule_deletes_only_what_its_session_may_delete(team, limit, expected):
+    team.assume("cleaner", "root", *limit)
+    rules = {"Rules": [{"Status": "Enabled", "Filter": {"Prefix": "old/"}, "Expiration": {"Days": 1}}]}
+    assert refusal(team.s3("cleaner").put_bucket_lifecycle_configuration, Bucket="other", LifecycleConfiguration=rules) == expected
+
+
+def test_a_session_with_a_policy_sees_only_the_jobs_of_that_policy(team):
+    for name, prefix in [("begins", "*"), ("renewed", "*"), ("sibling", "train/*")]:
+        team.assume(name, "ann", allow("s3:*", "data", f"data/{prefix}"))
+    order = {"action": "delete-listrange", "value": {"objnames": ["absent"]}}
+    jobs = [team.ask(caller, "DELETE", "/v1/buckets/data?provider=ais", order).body.decode() for caller in ("begins", "ann")]
+
+    def seen(caller):
+        return [team.ask(caller, "GET", "/v1/cluster?what=status", {"id": job}).status == 200 for job in jobs]
+
+    assert [seen(caller) for caller in ("renewed", "sibling", "ann")] == [[True, False], [False, False], [False, True]]
+    assert team.ask("sibling", "PUT", "/v1/cluster", {"action": "stop", "value": {"id": jobs[0]}}).status == 403
+
+
+def test_the_habits_of_minio_s_clients(team):
+    """They name no region, and ask for days."""
+    key, secret = team.keys["ann"]
+    request = AWSRequest("POST", f"{team.url}/", {}, b"Action=AssumeRole&Version=2011-06-15&DurationSeconds=604800")
+    SigV4Auth(Credentials(key, secret), "sts", "").add_auth(request)
+    answer = once(team.nodes[0].port, "POST", "/", request.data, list(request.headers.items()))
+    ends = datetime.datetime.fromisoformat(re.search("<Expiration>(.*?)<", answer.body.decode())[1])
+    assert ends <= datetime.datetime.now(datetime.UTC) + datetime.timedelta(hours=12)
 
 
 @pytest.mark.parametrize("agent, expected", [("trainer", {200}), ("other", {403})])
@@ -199,12 +250,14 @@ def test_the_largest_policy_goes_with_the_longest_name(team):
 @pytest.mark.parametrize("parameters, code", [
     ({"Action": "AssumeRoleWithSAML"}, "InvalidAction"),
     ({"DurationSeconds": "899"}, "ValidationError"),
-    ({"DurationSeconds": "43201"}, "ValidationError"),
+    ({"DurationSeconds": "1h"}, "ValidationError"),
     ({"RoleSessionName": "<b>"}, "ValidationError"),
     ({"PolicyArns.member.1.arn": "arn:aws:iam::aws:policy/ReadOnlyAccess"}, "ValidationError"),
     ({"Policy": "{"}, "MalformedPolicyDocument"),
     ({"Policy": {"Statement": []}}, "MalformedPolicyDocument"),
-    ({"Policy": {"Statement": allow("s3:GetObjekt", "*")}}, "MalformedPolicyDocument"),
+    ({"Policy": {"Statement": allow("s3:GetObjekt", "*", effect="Deny")}}, "MalformedPolicyDocument"),
+    ({"Policy": {"Statement": {"Effect": "Allow", "NotAction": "s3:PutObjekt", "Resource": "*"}}}, "MalformedPolicyDocument"),
+    ({"Policy": {"Statement": {"Effect": "Deny", "Action": "s3:*", "Resource": "arn:aws:*:::data/*"}}}, "MalformedPolicyDocument"),
     ({"Policy": {"Statement": allow("s3:*", "*", Principal="*")}}, "MalformedPolicyDocument"),
     ({"Policy": {"Statement": {"Effect": "Deny", "Action": "s3:*", "Resource": "data/*"}}}, "MalformedPolicyDocument"),
     ({"Policy": {"Statement": allow("s3:*", "*", Condition={"StringEquals": {"s3:ExistingObjectTag/a": "b"}})}}, "MalformedPolicyDocument"),

@@ -68,7 +68,11 @@ fn carry_out(request: &Request<'_>, body: &[u8], request_id: &str) -> Result<Vec
     request.trail.note_action(call.name());
     let applicant = match &call {
         Call::WithWebIdentity(_, token) => {
-            gate.admit_web_identity(token, now).map_err(|denied| refused(&denied, true))?
+            // The log has no caller for this line.
+            let admitted = gate
+                .admit_web_identity(token, now)
+                .inspect_err(|denied| request.trail.note_detail(denied.to_string()));
+            admitted.map_err(|denied| refused(&denied, true))?
         }
         _ => gate.admit_to_sts(&request.head, body, now).map_err(|denied| refused(&denied, false))?,
     };

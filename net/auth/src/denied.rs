@@ -1,5 +1,6 @@
 //! Reasons to deny a request, and the status and code of each API for them. No other file maps denials.
 
+use weir_types::policy::{Action, Need};
 use weir_types::{Access, Class, Classified, Reason, limits};
 
 use crate::Principal;
@@ -81,8 +82,13 @@ pub enum Denied {
     #[error("the token is for the audience {0}: expected one of `audiences` of its entry in auth.providers")]
     Audience(String),
     /// The token of an identity provider is valid, but stands for no user.
-    #[error("access denied: no entry in `users` of auth.providers maps {0} to a user that exists")]
+    #[error(
+        "access denied: no entry in `users` of auth.providers maps {0} to a user that exists; an unverified email fits none"
+    )]
     Unmapped(String),
+    /// A web identity is not valid, for this reason.
+    #[error("the token is not valid: {0}")]
+    WebIdentity(String),
     /// A web identity is a valid token, but not one of an identity provider.
     #[error(
         "expected a token of an issuer in auth.providers: send any other token to AssumeRole, as a bearer token"
@@ -143,8 +149,16 @@ pub enum Denied {
     )]
     ByPolicy(Access, Principal),
     /// The caller's rights allow the operation, but the policy of its session does not.
-    #[error("access denied: the session's policy does not let {} {} here", .1.in_messages(), .0.in_words())]
-    BySession(Access, Principal),
+    #[error("access denied: the session's policy does not let {} {} here", .1.in_messages(), in_words(*.0))]
+    BySession(Need, Principal),
+}
+
+/// The author of a policy knows an operation by its action.
+fn in_words(need: Need) -> String {
+    match need.action {
+        None | Some(Action::Other) => need.access.in_words(),
+        Some(action) => format!("use s3:{action:?}"),
+    }
 }
 
 impl Denied {
@@ -180,6 +194,7 @@ impl Denied {
             | Self::Token
             | Self::TokenWithdrawn
             | Self::Audience(_)
+            | Self::WebIdentity(_)
             | Self::NoProvider
             | Self::Session => (400, "InvalidToken"),
             Self::TokenExpired | Self::SessionEnded => (400, "ExpiredToken"),

@@ -290,6 +290,14 @@ impl Grant {
         }
     }
 
+    /// Like [`Self::expect_no_denial`], for the policy of the session alone.
+    pub fn expect_by_session(&self, access: Access, bucket: &Bucket, prefix: &str) -> Result<(), Denied> {
+        match self.by_session(Touched::Names(bucket, prefix), |limit| limit.leaves(access.into())) {
+            Truth::Yes => Ok(()),
+            Truth::Maybe | Truth::No => Err(Denied::BySession(access.into(), self.principal.clone())),
+        }
+    }
+
     /// Like [`Self::require`], for an operation on one object.
     pub fn require_object(
         &self,
@@ -355,7 +363,7 @@ impl Grant {
             return Err(self.denial(needed));
         }
         let is_named = self.session_names(&Bucket::global(Provider::Aws, name.clone()));
-        is_named.then_some(()).ok_or_else(|| Denied::BySession(needed, self.principal.clone()))
+        is_named.then_some(()).ok_or_else(|| Denied::BySession(needed.into(), self.principal.clone()))
     }
 
     /// Whether the caller may learn the checksums of an object. A checksum reveals a short content.
@@ -457,7 +465,7 @@ impl Grant {
     fn by_a_policy(&self, need: Need, touched: Touched<'_>) -> Denied {
         match self.by_session(touched, |limit| limit.leaves(need)) {
             Truth::Yes => Denied::ByPolicy(need.access, self.principal.clone()),
-            Truth::Maybe | Truth::No => Denied::BySession(need.access, self.principal.clone()),
+            Truth::Maybe | Truth::No => Denied::BySession(need, self.principal.clone()),
         }
     }
 

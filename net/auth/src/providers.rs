@@ -79,12 +79,14 @@ impl Mapping {
         if self.claim == "email" && is_unverified {
             return None;
         }
-        claims.get(&self.claim).or_else(|| {
-            let mut names = self.claim.split('.');
-            let first = claims.get(names.next()?)?;
-            names.try_fold(first, |value, name| value.get(name))
-        })
+        nested(claims, &self.claim)
     }
+}
+
+/// The value at a path. The names along it may have dots themselves, as `kubernetes.io` has.
+fn nested<'c>(claims: &'c Map<String, Value>, path: &str) -> Option<&'c Value> {
+    let below = |(at, _)| nested(claims.get(&path[..at])?.as_object()?, &path[at + 1..]);
+    claims.get(path).or_else(|| path.match_indices('.').find_map(below))
 }
 
 #[cfg(test)]
@@ -100,6 +102,7 @@ mod tests {
             { "claim": "email", "is": "*@example.org", "user": "*" },
             { "claim": "groups", "is": "vision", "user": "team" },
             { "claim": "realm_access.roles", "is": "ops", "user": "root" },
+            { "claim": "kubernetes.io.namespace", "is": "ops", "user": "root" },
             { "claim": "https://a.example/role", "is": "ops", "user": "root" },
         ]);
         let provider = Provider {
@@ -119,6 +122,7 @@ mod tests {
             (json!({ "email": "new@example.org", "groups": [7, "speech", "vision"] }), Some("team")),
             (json!({ "groups": "Vision" }), None),
             (json!({ "realm_access": { "roles": ["ops"] } }), Some("root")),
+            (json!({ "kubernetes.io": { "namespace": "ops" } }), Some("root")),
             (json!({ "https://a.example/role": "ops" }), Some("root")),
         ] {
             assert_eq!(

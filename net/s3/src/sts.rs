@@ -108,16 +108,13 @@ impl Parameters {
             );
             return Err(StsError::invalid(text));
         }
+        // MinIO's clients ask for days. The answer says when the session ends, so a shorter one does no harm.
         let seconds = match self.take("DurationSeconds") {
             None => SECONDS_USUAL,
             Some(text) => {
-                let seconds = text
-                    .parse()
-                    .ok()
-                    .filter(|asked| (SESSION_SECONDS_MIN..=SESSION_SECONDS_MAX).contains(asked));
-                seconds.ok_or_else(|| {
+                text.parse().ok().filter(|asked| *asked >= SESSION_SECONDS_MIN).ok_or_else(|| {
                     StsError::invalid(format!(
-                        "DurationSeconds {text:.20?}: expected {SESSION_SECONDS_MIN} to {SESSION_SECONDS_MAX}"
+                        "DurationSeconds {text:.20?}: expected at least {SESSION_SECONDS_MIN}"
                     ))
                 })?
             }
@@ -130,7 +127,7 @@ impl Parameters {
                     message: format!("the policy is refused: {why:.400}"),
                 },
             )?;
-        Ok(Wish { name, seconds, policy })
+        Ok(Wish { name, seconds: seconds.min(SESSION_SECONDS_MAX), policy })
     }
 }
 

@@ -28,7 +28,8 @@ const OF_MINIO: &str = ".minio.sys";
 )]
 pub(crate) struct ServerArgs {
     /// The directory for the objects and the node's state
-    dir: PathBuf,
+    #[arg(required = true, value_name = "DIR")]
+    dirs: Vec<PathBuf>,
     /// Address for clients and the console. With :PORT, the node listens on all addresses
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:9000", value_parser = address)]
     address: SocketAddr,
@@ -41,9 +42,10 @@ pub(crate) struct ServerArgs {
 }
 
 fn address(text: &str) -> Result<SocketAddr, String> {
-    match text.starts_with(':') {
-        true => parse_address(&format!("0.0.0.0{text}")),
-        false => parse_address(text),
+    match text.split_once(':') {
+        Some(("", port)) => parse_address(&format!("0.0.0.0:{port}")),
+        Some(("localhost", port)) => parse_address(&format!("127.0.0.1:{port}")),
+        _ => parse_address(text),
     }
     .map_err(|error| error.to_string())
 }
@@ -56,6 +58,11 @@ pub(crate) fn run(args: &ServerArgs) -> Result<(), ToolError> {
         if name.starts_with("MINIO_") && !known.contains(&name.trim_end_matches("_FILE")) {
             tracing::warn!("the variable {name} has no effect in Weir");
         }
+    }
+    if config.first_buckets.iter().any(|name| name == "minio") {
+        tracing::warn!(
+            "the bucket minio hides the paths below /minio/health/: use /v1/health or `weir ready`"
+        );
     }
     if args.console_address.is_some() {
         tracing::warn!("--console-address has no effect: the console is at port {}", args.address.port());
@@ -70,14 +77,7 @@ pub(crate) fn run(args: &ServerArgs) -> Result<(), ToolError> {
 }
 
 fn config(args: &ServerArgs, env: &Variables) -> Result<NodeConfig, ToolError> {
-    let dir = std::path::absolute(&args.dir).map_err(ToolError::file(&args.dir))?;
-    if dir.join(OF_MINIO).exists() {
-        return Err(ToolError::Usage(format!(
-            "{} has the data of MinIO, whose format Weir does not read: give Weir a new directory, and copy the objects as \
-             docs/guide/minio.md says",
-            dir.display()
-        )));
-    }
+    let dir = directory(&args.dirs)?;
     let mut config = read_configs(&args.config).map_err(|error| ToolError::Node(error.to_string()))?;
     match (value(env, &USER)?, value(env, &PASSWORD)?) {
         (Some(id), Some(secret)) if secret.len() >= 8 => {
@@ -108,12 +108,38 @@ fn config(args: &ServerArgs, env: &Variables) -> Result<NodeConfig, ToolError> {
         other => return Err(ToolError::Usage(format!("{ENCRYPTED}={other:?}: expected true or false"))),
     };
     config.s3_domain = value(env, &DOMAIN)?.unwrap_or(config.s3_domain);
+    if config.s3_domain.contains([',', ':', '/', ' ']) {
+        return Err(ToolError::Usage(format!(
+            "the domain {:?}: expected one name, without a port",
+            config.s3_domain
+        )));
+    }
     (config.dir, config.listen) = (made(&dir.join("state"))?, args.address);
     config.mountpaths.insert(0, made(&dir.join("objects"))?);
     // The other containers of a compose file share the cores, and their health checks have no credential.
     config.pin = false;
     config.auth.open.push(Open::Health);
     Ok(config)
+}
+
+/// The one directory of the command line. MinIO also takes several, and ranges and URLs that stand for disks and hosts.
+fn directory(given: &[PathBuf]) -> Result<PathBuf, ToolError> {
+    let is_plain = |dir: &Path| !["...", "://"].iter().any(|mark| dir.to_string_lossy().contains(mark));
+    let dir = match given {
+        [dir] if is_plain(dir) => std::path::absolute(dir).map_err(ToolError::file(dir))?,
+        _ => {
+            let text = "expected one directory: `mountpaths` in a file of --config adds disks, and `weir init` sets up several hosts";
+            return Err(ToolError::Usage(text.into()));
+        }
+    };
+    match dir.join(OF_MINIO).exists() {
+        true => Err(ToolError::Usage(format!(
+            "{} has the data of MinIO, whose format Weir does not read: give Weir a new directory, and copy the objects as \
+             docs/guide/minio.md says",
+            dir.display()
+        ))),
+        false => Ok(dir),
+    }
 }
 
 /// The value of the first variable that is set, or the content of the file that its form with `_FILE` names.

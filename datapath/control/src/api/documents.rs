@@ -110,15 +110,14 @@ pub(crate) fn doubts(view: &ClusterView, bucket: &Bucket, document: &Document) -
 }
 
 /// Refuses lifecycle rules that would delete objects which the caller may not delete. A caller who may change the policy
-/// could lift that denial anyway, and often wants objects to go by their age alone.
+/// could lift that denial anyway, and often wants objects to go by their age alone. No session can lift its own policy.
 fn expect_no_denial(grant: &Grant, bucket: &Bucket, rules: &[ExpiryRule]) -> Result<(), S3Error> {
-    if grant.require(DocumentKind::Policy.need(DocumentUse::Put), bucket).is_ok() {
-        return Ok(());
-    }
-    let mut deleting = rules.iter().filter(|rule| rule.objects.is_some());
-    deleting
-        .try_for_each(|rule| grant.expect_no_denial(Access::DELETE_OBJECT, bucket, &rule.prefix))
-        .map_err(S3Error::of)
+    let may_lift = grant.require(DocumentKind::Policy.need(DocumentUse::Put), bucket).is_ok();
+    let expect = |rule: &ExpiryRule| match may_lift {
+        true => grant.expect_by_session(Access::DELETE_OBJECT, bucket, &rule.prefix),
+        false => grant.expect_no_denial(Access::DELETE_OBJECT, bucket, &rule.prefix),
+    };
+    rules.iter().filter(|rule| rule.objects.is_some()).try_for_each(expect).map_err(S3Error::of)
 }
 
 /// Refuses a policy that must not or cannot take effect in this bucket.

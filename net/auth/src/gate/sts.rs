@@ -1,8 +1,10 @@
 //! The gate's part in STS: it checks the source of a session, and makes the session's key.
 
 use ring::rand::{SystemRandom, generate};
+use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};
 use weir_http::Head;
+use weir_types::limits::TOKEN_BYTES_MAX;
 use weir_types::policy::Policy;
 
 use super::{Checked, Gate, Kind, Presented};
@@ -10,6 +12,7 @@ use crate::callers::Bearer;
 use crate::grant::Principal;
 use crate::session::{Opened, Source, Terms, TokenRights};
 use crate::sigv4::{self, Service};
+use crate::token::{Claims, Signed};
 use crate::{Applicant, BodyRule, Denied, Session, SessionKey};
 
 impl Gate {
@@ -46,7 +49,10 @@ impl Gate {
     /// Checks the token of an identity provider. As in AWS, the session may outlast the token.
     pub fn admit_web_identity(&self, token: &str, now: u64) -> Result<Applicant, Denied> {
         let gate = self.checked()?;
-        match gate.bearer(token, now)? {
+        let explained = |denied| {
+            if denied == Denied::Token { Denied::WebIdentity(gate.fault(token, now)) } else { denied }
+        };
+        match gate.bearer(token, now).map_err(explained)? {
             Bearer { session: None, .. } => Err(Denied::NoProvider),
             bearer => Ok(Applicant { ends: u64::MAX, ..gate.applicant(bearer) }),
         }
@@ -84,6 +90,29 @@ impl Gate {
 }
 
 impl Checked {
+    /// Why a token is not valid. The operator of a new provider has no other way to find out.
+    fn fault(&self, token: &str, now: u64) -> String {
+        if token.len() > TOKEN_BYTES_MAX {
+            return format!(
+                "it has {} bytes, and may have {TOKEN_BYTES_MAX}: let its issuer leave out claims",
+                token.len()
+            );
+        }
+        let claims = Signed::parse(token).and_then(|signed| signed.claims::<Map<String, Value>>());
+        let Ok(claims) = claims else { return "expected a JSON Web Token".into() };
+        let issuer = claims.get("iss").and_then(Value::as_str).unwrap_or_default();
+        let is_known =
+            self.issuers.as_ref().is_some_and(|known| known.names().iter().any(|name| name == issuer));
+        match Claims::of_provider(&claims) {
+            _ if !is_known => format!("auth.providers has no issuer that is exactly {issuer:.200?}"),
+            Err(_) => "expected the claims sub and exp".into(),
+            Ok(claims) if claims.lifetime().check(now) == Err(Denied::Token) => {
+                "its time has not begun: compare the clocks of the issuer and the node".into()
+            }
+            Ok(_) => "no key that the node has of its issuer verifies it; the node's log says if it cannot fetch them".into(),
+        }
+    }
+
     fn applicant(&self, bearer: Bearer) -> Applicant {
         let (principal, rights) = &bearer.caller;
         let source = Source::Token {

@@ -80,8 +80,10 @@ impl<'h> Claim<'h> {
         service: Service<'_>,
     ) -> Result<Self, Denied> {
         let malformed = if presigned { Denied::MalformedQuery } else { Denied::Malformed };
-        let (key_id, scope) =
-            scope(credential).ok_or(malformed("Credential: expected id/date/region/service/aws4_request"))?;
+        // MinIO's SDKs sign their calls to STS without a region.
+        let (key_id, scope) = scope(credential)
+            .filter(|(_, scope)| !scope.region.is_empty() || matches!(service, Service::Sts(_)))
+            .ok_or(malformed("Credential: expected id/date/region/service/aws4_request"))?;
         if scope.service != "s3" && (scope.service != "sts" || matches!(service, Service::S3)) {
             return Err(malformed("Credential: expected the service s3"));
         }
@@ -162,8 +164,9 @@ fn scope(credential: Cow<'_, str>) -> Option<(Cow<'_, str>, Scope<'_>)> {
         let mut parts = text.split('/');
         let four = [parts.next()?, parts.next()?, parts.next()?, parts.next()?];
         let whole = parts.next() == Some("aws4_request") && parts.next().is_none();
-        let plain = four.iter().all(|p| !p.is_empty() && p.bytes().all(|b| b.is_ascii_graphic()));
-        (whole && plain).then_some(four)
+        let plain = four.iter().all(|p| p.bytes().all(|b| b.is_ascii_graphic()));
+        let [id, date, _, service] = four;
+        (whole && plain && ![id, date, service].contains(&"")).then_some(four)
     }
     Some(match credential {
         Cow::Borrowed(text) => {

@@ -1,6 +1,6 @@
 //! Reads the policy of a session. Unlike a bucket's, it names no principal, and may be about any bucket.
 
-use weir_types::policy::{Action, Actions, Chosen, Policy, Statement, Who};
+use weir_types::policy::{Action, Actions, Chosen, Pattern, Policy, Statement, Who};
 
 use super::json::Json;
 use super::{Read, S3_ARN, conditions, either, is_allow, pattern, statements, with_action, within_bounds};
@@ -19,28 +19,41 @@ pub(crate) fn parse(text: &str) -> Read<Policy> {
 fn statement(json: &Json) -> Read<Statement> {
     let [_, effect, action, not_action, resource, not_resource, conditions] =
         json.only("it", ["Sid", "Effect", "Action", "NotAction", "Resource", "NotResource", "Condition"])?;
-    let (action, of_others) = either("Action", action, not_action)?;
+    let (allows, (action, of_others)) = (is_allow(effect)?, either("Action", action, not_action)?);
     // Catalogs add statements for KMS, and MinIO's users for its `admin:`. No request here has such an action.
     let mut of_s3 = action.texts("Action")?;
     of_s3.retain(|name| name.split_once(':').is_none_or(|(service, _)| service.eq_ignore_ascii_case("s3")));
-    let has_effect = of_others || !of_s3.is_empty();
-    let actions = of_s3.into_iter().try_fold(Actions::default(), with_any_action)?;
-    let (resource, is_inverted) = either("Resource", resource, not_resource)?;
-    let mut named = Vec::new();
-    for arn in resource.texts("Resource")? {
-        match (arn.strip_prefix(S3_ARN).or((arn == "*").then_some(arn)), arn.split(':').nth(2)) {
-            (Some(path), _) => named.push(pattern(path, true)?),
-            (None, Some(service)) if arn.starts_with("arn:") && service != "s3" => {}
-            (None, _) => return Err(format!("the resource {arn:?} is not known: expected {S3_ARN}BUCKET/*")),
-        }
+    let mut actions = Actions::default();
+    for name in of_s3 {
+        actions = match with_any_action(actions, name) {
+            // Many policies allow actions that S3 does not have, such as `s3:HeadObject`. That opens nothing.
+            Err(_) if allows && !of_others => actions,
+            result => result?,
+        };
     }
+    let principals = Chosen { named: vec![Who::Everybody], is_inverted: false };
+    if actions == Actions::default() && !of_others {
+        let resources = Chosen { named: Vec::new(), is_inverted: false };
+        return Ok(Statement { allows, principals, actions, resources, conditions: Vec::new() });
+    }
+    let (resource, is_inverted) = either("Resource", resource, not_resource)?;
+    let named = resource.texts("Resource")?.into_iter().filter_map(|arn| self::resource(arn).transpose());
     Ok(Statement {
-        allows: is_allow(effect)?,
-        principals: Chosen { named: vec![Who::Everybody], is_inverted: false },
+        allows,
+        principals,
         actions: if of_others { actions.others() } else { actions },
-        resources: Chosen { named, is_inverted },
-        conditions: conditions.filter(|_| has_effect).map_or(Ok(Vec::new()), conditions::read)?,
+        resources: Chosen { named: named.collect::<Read<_>>()?, is_inverted },
+        conditions: conditions.map_or(Ok(Vec::new()), conditions::read)?,
     })
+}
+
+/// The pattern of a resource in any partition of AWS. `None` for one of another service.
+fn resource(arn: &str) -> Read<Option<Pattern>> {
+    match Vec::from_iter(arn.splitn(6, ':'))[..] {
+        [path @ "*"] | ["arn", _, "s3", "", "", path] => pattern(path, true).map(Some),
+        ["arn", _, service, _, _, _] if service != "s3" && !service.contains(['*', '?']) => Ok(None),
+        _ => Err(format!("the resource {arn:?} is not known: expected {S3_ARN}BUCKET/*")),
+    }
 }
 
 /// Like [`with_action`], with the two actions that no bucket's policy decides.

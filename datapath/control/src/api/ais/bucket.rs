@@ -11,8 +11,8 @@ use weir_work::{RemoteOrigin, not_configured};
 
 use super::node::on_worker;
 use super::{
-    Answer, backing, error, header_json, inventory, jobs, json, mirror, on_bucket, on_cluster, on_mask,
-    on_removal, on_selection,
+    Answer, backing, error, header_json, inventory, jobs, json, mirror, on_bucket, on_cluster, on_creation,
+    on_mask, on_removal, on_selection,
 };
 use crate::ControlResponse;
 use crate::api::Asked;
@@ -98,7 +98,7 @@ pub(super) async fn create(
     dont_head: bool,
     asked: &Asked<'_>,
 ) -> Answer {
-    let _permit = asked.grant.require_to_create(&bucket.name).map_err(AisError::of)?;
+    on_creation(asked, &bucket)?;
     if bucket.is_internal() {
         return Err(AisError::Bad(format!(
             "\"{bucket}\" is reserved for the nodes' own data: choose another namespace"

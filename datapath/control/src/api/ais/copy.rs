@@ -10,7 +10,7 @@ use weir_jobs::begin_rebalance;
 use weir_types::policy::{Action, Need};
 use weir_types::{Access, Bucket};
 
-use super::{Answer, error, jobs, on_cluster, on_mask, on_removal, on_selection};
+use super::{Answer, error, jobs, on_creation, on_mask, on_removal, on_selection};
 use crate::api::Asked;
 use crate::core::ControlCore;
 
@@ -55,7 +55,8 @@ pub(super) fn writable_destination(
 }
 
 /// Checks the rights for a rename. The right to rename is enough, as in AIS. But a client with rights on objects of the
-/// destination also needs the rights for a copy, or the rename would give it access to the source's objects.
+/// destination also needs the rights for a copy, or the rename would give it access to the source's objects. So does a
+/// session with a policy, whose right to rename is about the source alone.
 async fn allow_rename(core: &ControlCore, order: &CopyOrder, asked: &Asked<'_>) -> Result<(), AisError> {
     on_removal(asked, Access::MOVE_BUCKET, &order.from)?;
     // The objects leave their names, and a new bucket could fill these with other bytes.
@@ -63,7 +64,9 @@ async fn allow_rename(core: &ControlCore, order: &CopyOrder, asked: &Asked<'_>) 
     let mut uses =
         [Access::GET, Access::HEAD_OBJECT, Access::LIST_OBJECTS, Access::PUT, Access::DELETE_OBJECT]
             .into_iter();
-    if uses.any(|right| asked.grant.require_some(right, &order.to).is_ok()) {
+    if asked.grant.session_policy().is_some()
+        || uses.any(|right| asked.grant.require_some(right, &order.to).is_ok())
+    {
         return allow(core, order, Made::Copies, asked).await;
     }
     let from = core.bucket(&order.from, false).await.map_err(error::of)?;
@@ -109,7 +112,7 @@ pub(super) async fn allow(
     on_mask(asked, needed, &order.from, &from, "COPY-BUCKET")?;
     match destination(core, &order.to).await? {
         Some(to) => on_mask(asked, changes, &order.to, &to, "COPY-BUCKET")?,
-        None => on_cluster(asked, Access::CREATE_BUCKET)?,
+        None => on_creation(asked, &order.to)?,
     }
     Ok(())
 }

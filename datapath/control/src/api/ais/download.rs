@@ -14,7 +14,9 @@ use weir_cluster::{
 };
 use weir_types::{Access, Bucket, ObjectName, Template};
 
-use super::{Answer, error, jobs, json, on_bucket, on_cluster, on_mask, others, own_jobs, prefetch};
+use super::{
+    Answer, error, jobs, json, on_bucket, on_cluster, on_creation, on_mask, others, own_jobs, prefetch,
+};
 use crate::ControlResponse;
 use crate::api::Asked;
 use crate::core::ControlCore;
@@ -77,7 +79,7 @@ async fn checked(
     let info = match bucket(core, &order.bucket)? {
         Some(info) => info,
         None => {
-            on_cluster(asked, Access::CREATE_BUCKET)?;
+            on_creation(asked, &order.bucket)?;
             let props = BucketPropsPatch::new([], false)?;
             core.create_bucket(order.bucket.clone(), props).await.map_err(error::of)?
         }

@@ -217,6 +217,11 @@ fn name_of(query: &BucketQuery) -> &str {
     query.name.as_ref().map_or("", |name| name.as_str())
 }
 
+/// Fails unless the caller may create this bucket.
+fn on_creation(asked: &Asked<'_>, bucket: &Bucket) -> Result<(), AisError> {
+    asked.grant.require_to_create(&bucket.name).map(drop).map_err(AisError::of)
+}
+
 /// Fails unless the grant has a right on the whole cluster.
 fn on_cluster(asked: &Asked<'_>, access: Access) -> Result<(), AisError> {
     let _permit = asked.grant.require_cluster(access).map_err(AisError::of)?;

@@ -20,8 +20,20 @@ const MARK: char = '_';
 /// Longest request about one job that is read before the caller's rights are known, in bytes.
 pub(super) const QUERY_BYTES_MAX: usize = 4096;
 
+/// So many digits at the start of a digest depend on the user alone.
+const USER_DIGITS: usize = 6;
+
+/// A session with a policy owns only the jobs that were begun under that policy.
 fn digest(asked: &Asked<'_>) -> String {
-    format!("{:012x}", hrw::digest(asked.grant.principal().name().as_bytes()) >> 16)
+    let name = asked.grant.principal().name();
+    let of_user = format!("{:012x}", hrw::digest(name.as_bytes()) >> 16);
+    let Some(policy) = asked.grant.session_policy() else { return of_user };
+    format!("{of_user:.USER_DIGITS$}{:010x}", hrw::digest(&weir_ais::json(&(name, policy))) >> 24)
+}
+
+/// The part of an ID that all jobs of one user share.
+fn user_in(id: &JobId) -> Option<&str> {
+    digest_in(id.as_str())?.get(..USER_DIGITS)
 }
 
 fn digest_in(id: &str) -> Option<&str> {
@@ -62,11 +74,11 @@ pub(super) async fn place<'c>(
     core: &'c ControlCore,
     id: &JobId,
 ) -> Result<Option<MutexGuard<'c, ()>>, AisError> {
-    let Some(caller) = digest_in(id.as_str()) else { return Ok(None) };
+    let Some(caller) = user_in(id) else { return Ok(None) };
     let turn = core.parts.starting.lock().await;
     let view = core.view().map_err(error::of)?;
     let running = || view.jobs.iter().filter(|job| job.runs());
-    let own = running().filter(|job| digest_in(job.id.as_str()) == Some(caller)).count();
+    let own = running().filter(|job| user_in(&job.id) == Some(caller)).count();
     let free = (JOBS_RUNNING_MAX - JOBS_RESERVED).saturating_sub(running().count());
     if own < free {
         return Ok(Some(turn));

@@ -16,7 +16,7 @@ use weir_jobs::of_sort;
 use weir_types::limits::TEMPLATE_NAMES_MAX;
 use weir_types::{Access, Bucket, BucketName, Template};
 
-use super::{Answer, error, jobs, json, on_bucket, on_cluster, on_mask, others, own_jobs};
+use super::{Answer, error, jobs, json, on_bucket, on_cluster, on_creation, on_mask, others, own_jobs};
 use crate::ControlResponse;
 use crate::api::Asked;
 use crate::core::ControlCore;
@@ -119,7 +119,7 @@ async fn checked(
     match present(core, &to)? {
         Some(info) => on_mask(asked, Access::PUT, &to, &info, "DSORT")?,
         None if spec.dry_run => {}
-        None => on_cluster(asked, Access::CREATE_BUCKET)?,
+        None => on_creation(asked, &to)?,
     }
     let mut algorithm = spec.algorithm;
     if let (SortKey::Random { seed }, false) = (&mut algorithm.key, spec.has_seed) {
