@@ -48,7 +48,7 @@ OPERATIONS = {
     "Adding and removing disks": "disks/2",
     "A disk that fails": "disks/1",
     "Full disks": "worked on.*worked on",
-    "The live page": "logs/",
+    "The overview": "logs/",
     "Prometheus": "",
 }
 PROTECTION = {"Copies": "precious", "Replicas and slices": "ec-encode"}
