@@ -155,3 +155,62 @@ def test_the_keyboard_alone_logs_in_selects_and_deletes(visit, team):
     reach(console.button("Delete", console.dialog))
     keyboard.press("Enter")
     console.expect_names(["b"])
+
+
+def test_no_dialog_undoes_the_change_of_somebody_else(log_in, team):
+    def rights():
+        return next(user["rights"] for user in json.loads(team.must("GET", "/v1/users").body) if user["name"] == "bob")
+
+    team.add("bob", "--admin")
+    console = log_in("root", "users")
+    expect(console.button("Edit rights: bob")).to_be_visible()
+    team.weir("user", "set", "bob", "--read", "ais://home/line\nbreak/")
+    revoked = rights()
+    console.click("Edit rights: bob")
+    console.confirm("Save")
+    assert rights() == revoked
+    console.click("Edit rights: bob")
+    expect(console.dialog).to_be_visible()
+    team.weir("user", "set", "bob", "--read", "ais://home/other/")
+    console.submit("Save")
+    expect(console.dialog.get_by_role("alert")).to_contain_text("changed this meanwhile")
+
+    team.must("PUT", "/s3/shared")
+    console.page.goto(f"{console.url}/#settings/ais://shared")
+    console.click("Add: Tags")
+    expect(console.dialog).to_be_visible()
+    team.weir("bucket", "tags", "set", "ais://shared", "owner=bob")
+    console.submit("Save")
+    expect(console.dialog.get_by_role("alert")).to_contain_text("changed this meanwhile")
+
+
+def test_a_slow_request_keeps_its_dialog_and_the_object_of_another_writer(log_in, team):
+    console, held = log_in("root", "buckets"), []
+
+    def hold(method):
+        console.page.route(lambda url: "/slow-" in url,
+                           lambda route: held.append(route) if route.request.method == method else route.fallback())
+
+    def release():
+        while not held:
+            console.page.wait_for_timeout(10)
+        return held.pop().continue_
+
+    hold("POST")
+    console.click("Create bucket")
+    console.submit("Create", {"Name": "slow-work"})
+    go_on = release()
+    expect(console.button("Cancel")).to_be_disabled()
+    console.page.keyboard.press("Escape")
+    console.page.keyboard.press("Escape")
+    go_on()
+    console.expect_title("ais://slow-work")
+
+    hold("PUT")
+    console.click("Upload")
+    console.confirm("Upload", {"Files": [file("a", b"of the browser")]})
+    go_on = release()
+    team.must("PUT", "/s3/slow-work/a", b"of another writer")
+    go_on()
+    console.expect_notice("Kept 1 existing object.")
+    assert team.must("GET", "/s3/slow-work/a").body == b"of another writer"

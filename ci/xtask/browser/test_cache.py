@@ -4,6 +4,9 @@ import json
 
 import pytest
 from harness import data
+from harness.node import Node
+from harness.origin import Origin
+from harness.wire import once
 from playwright.sync_api import expect
 
 SIZE = 256 << 10
@@ -119,5 +122,37 @@ def test_a_write_that_the_origin_lacks_is_pending(log_in, team, origin, remote):
         expect(console.entry("old")).not_to_contain_text("Pending")
         console.follow("s3://saves")
         expect(console.entry("run/")).to_contain_text("Pending")
+        console.follow("run/")
+        console.expect_names(["new", "old"])
+        console.fill({"Only cached": True}, console.main)
+        console.expect_names(["new"])
+        # The page follows without a click.
+        team.weir("flush", "s3://saves", "--discard", "--force")
+        console.expect_names([])
     finally:
         origin.set(total=0)
+
+
+def test_an_exception_from_a_pin_is_confirmed_first(log_in, team, remote):
+    remote("pins", "a/1", "a/10")
+    team.weir("cache", "set", "s3://pins/a/", "--pin")
+    console = log_in("root", "object/s3://pins/a/1")
+    console.click("Unpin")
+    expect(console.dialog).to_contain_text("all names that begin with:s3://pins/a/1")
+    console.click("Cancel")
+    assert len(rules(team, "pins")["rules"]) == 1
+
+
+def test_cached_objects_open_while_the_origin_is_away(visit, tmp_path):
+    origin = Origin()
+    origin.make("near", "a.bin", 10, etag="a")
+    node = Node(tmp_path, origins=[origin.url])
+    try:
+        node.start()
+        assert once(node.port, "GET", "/s3/near/a.bin").status == 200
+        origin.stop()
+        console = visit(f"{node.url}/#object/s3://near/a.bin")
+        expect(console.page.get_by_role("region", name="Content")).to_be_visible()
+        assert len(console.download("Download")) == 10
+    finally:
+        node.stop()

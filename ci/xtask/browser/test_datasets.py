@@ -152,3 +152,22 @@ def test_a_bucket_that_s3_cannot_name_works_too(log_in, team):
     console.expect_names(names)
     console.follow("0.wav")
     expect(console.main.locator("audio")).to_have_js_property("duration", 1)
+
+
+def test_cut_tars_and_texts_of_windows_show_what_they_have(log_in, put):
+    whole = io.BytesIO()
+    with tarfile.open(fileobj=whole, mode="w", format=tarfile.USTAR_FORMAT) as archive:
+        for number in range(3):
+            member = tarfile.TarInfo(f"{number}.txt")
+            member.size = 512
+            archive.addfile(member, io.BytesIO(b"x" * 512))
+    console = log_in("root")
+    for name, size, words in [("in-header.tar", 2100, "within a header"), ("in-data.tar", 2700, "within its member")]:
+        put(name, whole.getvalue()[:size])
+        show(console, f"ais://sets/{name}")
+        expect(console.main.get_by_role("alert")).to_contain_text(words)
+        expect(console.main.locator(".gallery li")).to_have_count(2)
+    for encoding in ("utf-16", "cp1252", "utf-8-sig"):
+        put(f"{encoding}.csv", "größe;café".encode(encoding))
+        show(console, f"ais://sets/{encoding}.csv")
+        expect(console.page.get_by_role("region", name="Content")).to_have_text("größe;café")

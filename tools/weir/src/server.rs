@@ -73,7 +73,9 @@ pub(crate) fn run(args: &ServerArgs) -> Result<(), ToolError> {
             args.address.port()
         );
     }
-    node::Running::start(config).map_err(|error| ToolError::Node(error.to_string()))?.wait()
+    let running = node::Running::start(config).map_err(|error| ToolError::Node(error.to_string()))?;
+    tracing::info!("S3 and the console are at {}", running.endpoints().join(" "));
+    running.wait()
 }
 
 fn config(args: &ServerArgs, env: &Variables) -> Result<NodeConfig, ToolError> {

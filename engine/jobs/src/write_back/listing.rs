@@ -67,6 +67,15 @@ impl Core {
         }
     }
 
+    /// A page that has only the pending objects and their common prefixes. It needs no origin.
+    pub async fn page_of_pending(
+        &self,
+        bucket: &Bucket,
+        query: &ListQuery,
+    ) -> Result<RemotePage, ControlError> {
+        self.overlaid(bucket, query.clone(), None, &|_| async { Ok(RemotePage::default()) }.boxed()).await
+    }
+
     /// The names and common prefixes of a listing that have pending changes, at least up to the name `last`.
     pub async fn pending_names(
         &self,

@@ -1,6 +1,6 @@
 //! Lists a folder with the state of the cache: which objects are cached, pinned or pending.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde_json::json;
@@ -9,7 +9,7 @@ use weir_ais::{CachedPart, EntriesQuery, EntryJson, rfc3339};
 use weir_cluster::CacheRule;
 use weir_store::{ListQuery, ListedObject};
 use weir_types::{Bucket, Error};
-use weir_work::RemoteEntry;
+use weir_work::{RemoteEntry, RemotePage};
 
 use crate::api::ais::list::is_changed;
 use crate::api::ais::node::on_worker;
@@ -32,7 +32,12 @@ pub(super) async fn page(
         true => of_origin(core, &bucket, &query, is_fresh).await,
         false => of_cluster(core, &bucket, &query).await,
     };
-    let (mut entries, next) = listed.map_err(error::of)?;
+    let mut listed = listed.map_err(error::of)?;
+    if asked.only_cached && bucket.is_remote() {
+        let pending = core.page_of_pending(&bucket, &query).await.map_err(error::of)?;
+        listed = merged([listed, of_remote(&pending, |_| CachedPart::None)], query.limit);
+    }
+    let (mut entries, next) = listed;
     entries.sort_by(|a, b| a.name.cmp(&b.name));
     let pending = match entries.last() {
         Some(last) => core.pending_names(&bucket, &query, &last.name).await.map_err(error::of)?,
@@ -93,6 +98,10 @@ async fn of_origin(
             None => CachedPart::None,
         }
     };
+    Ok(of_remote(&page, cached))
+}
+
+fn of_remote(page: &RemotePage, cached: impl Fn(&RemoteEntry) -> CachedPart) -> Page {
     let objects = page.entries.iter().map(|entry| EntryJson {
         name: entry.name.to_string(),
         size: Some(entry.size),
@@ -101,7 +110,22 @@ async fn of_origin(
         ..EntryJson::default()
     });
     let entries = objects.chain(page.common_prefixes.iter().cloned().map(folder)).collect();
-    Ok((entries, page.last().filter(|_| page.more).map(str::to_owned)))
+    (entries, page.last().filter(|_| page.more).map(str::to_owned))
+}
+
+/// The first entries of two pages of one query, as far as both tell. The second page decides about a name of both.
+fn merged([(first, first_next), (second, second_next)]: [Page; 2], limit: usize) -> Page {
+    let mut next = first_next.into_iter().chain(second_next).min();
+    let all =
+        first.into_iter().chain(second).filter(|entry| next.as_ref().is_none_or(|next| entry.name <= *next));
+    let by_name: BTreeMap<_, _> =
+        all.map(|entry| ((entry.name.clone(), entry.size.is_none()), entry)).collect();
+    let mut entries = Vec::from_iter(by_name.into_values());
+    if entries.len() > limit {
+        entries.truncate(limit);
+        next = entries.last().map(|entry| entry.name.clone());
+    }
+    (entries, next)
 }
 
 fn folder(name: String) -> EntryJson {

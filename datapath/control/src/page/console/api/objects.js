@@ -8,6 +8,8 @@ import { Refusal, send, unlessAbsent, urlOf } from './request.js';
 import { escaped } from './signature.js';
 
 const RELAY = { 'Weir-Relay': 'true' };
+/** Otherwise the browser sends `no-cache`, which makes the node ask the origin. */
+const AS_CACHED = { ...RELAY, 'Cache-Control': 'no-store' };
 
 /** The objects of one bucket. */
 export class Objects {
@@ -29,10 +31,15 @@ export class Objects {
     return (this.#isInS3 ??= namespace ? Promise.resolve(false) : look().catch(() => false));
   }
 
-  /** The headers of an object. @param {string} name */
-  async head(name) {
+  /**
+   * The headers of an object.
+   * @param {string} name
+   * @param {boolean} [asksOrigin]
+   */
+  async head(name, asksOrigin = false) {
     const { path, query } = await this.#address(name);
-    return (await send('HEAD', path, { query: { ...query, cached: true }, headers: RELAY })).headers;
+    const headers = asksOrigin ? RELAY : AS_CACHED;
+    return (await send('HEAD', path, { query: { ...query, cached: true }, headers })).headers;
   }
 
   /**
@@ -45,7 +52,7 @@ export class Objects {
   async read(name, start, length, { archpath, signal }) {
     if (length === 0) return new Uint8Array();
     const { path, query } = this.#inAis(name);
-    const headers = { ...RELAY, Range: `bytes=${start}-${start + length - 1}` };
+    const headers = { ...AS_CACHED, Range: `bytes=${start}-${start + length - 1}` };
     const answer = await send('GET', path, { query: { ...query, archpath }, headers, signal });
     return new Uint8Array(await answer.arrayBuffer());
   }
@@ -72,19 +79,21 @@ export class Objects {
   }
 
   /**
-   * Stores a file. Unlike `fetch`, `XMLHttpRequest` reports the progress of a body.
+   * Stores a file. If it `isNew`, the S3 API refuses it with 412 where an object exists.
+   * Unlike `fetch`, `XMLHttpRequest` reports the progress of a body.
    * @param {string} name
    * @param {File} file
-   * @param {{progress: (bytes: number) => void, signal: AbortSignal}} options
+   * @param {{isNew: boolean, progress: (bytes: number) => void, signal: AbortSignal}} options
    * @returns {Promise<void>}
    */
-  async upload(name, file, { progress, signal }) {
+  async upload(name, file, { isNew, progress, signal }) {
     const { path, query } = await this.#address(name);
     signal.throwIfAborted();
     return new Promise((resolve, reject) => {
       const request = new XMLHttpRequest();
       request.open('PUT', urlOf('PUT', path, { query }));
       for (const [header, value] of Object.entries(RELAY)) request.setRequestHeader(header, value);
+      if (isNew) request.setRequestHeader('If-None-Match', '*');
       request.upload.onprogress = ({ loaded }) => progress(loaded);
       request.onload = () =>
         request.status === 200 ? resolve() : reject(new Refusal(request.status, request.responseText));

@@ -32,7 +32,7 @@ export async function gallery(objects, shard, leaves) {
     turn.abort();
     turn = new AbortController();
     const signal = AbortSignal.any([leaves, turn.signal]);
-    const { samples, next } = await samplesOf(objects, shard, cursor, signal);
+    const { samples, next, problem } = await samplesOf(objects, shard, cursor, signal);
     const tiles = samples.map(tile);
     body.replaceChildren(
       tiles.length
@@ -43,6 +43,7 @@ export async function gallery(objects, shard, leaves) {
           )
         : empty('It has no files.'),
     );
+    if (problem) body.prepend(failure(problem));
     // A tile without its picture still has the buttons of its members, which report their errors.
     eachAtOnce(tiles, ({ fill }) => fill(signal).catch(() => {}));
     return next;
@@ -75,7 +76,7 @@ function tile({ key, members }) {
     ),
     /** @param {AbortSignal} signal */
     async fill(signal) {
-      if (label) caption.textContent = asText(await label.read(CAPTION_BYTES_MAX));
+      if (label) caption.textContent = asText(await label.read(CAPTION_BYTES_MAX), label.size > CAPTION_BYTES_MAX);
       if (image)
         picture.replaceChildren(h('img', { src: await localUrl(image, signal), alt: '', onclick: () => open(image) }));
     },

@@ -15,10 +15,10 @@ const PAGE_MEMBERS_MAX = 240;
 export const isPlainTar = name => /\.tar$/i.test(name);
 
 /** @param {string} name */
-export const isShard = name => /\.(tar|tgz|tzst|zip|tar\.(gz|lz4|zst|zstd))$/i.test(name);
+export const isShard = name => isPlainTar(name) || /\.(tgz|tzst|zip|tar\.(gz|lz4|zst|zstd))$/.test(name);
 
 /**
- * One page of samples, and the cursor of the next page if there is one.
+ * One page of samples, and the cursor of the next page if there is one. `problem` is the error that ends the page.
  * @param {import('../api/objects.js').Objects} objects
  * @param {{name: string, size: number}} shard
  * @param {any} cursor `undefined` for the first page.
@@ -31,13 +31,18 @@ export async function samplesOf(objects, { name, size }, cursor, signal) {
   /** @type {Sample[]} */
   const samples = [];
   let count = 0;
-  for await (const member of members) {
-    const key = folderOf(member.name) + baseName(member.name).split('.', 1)[0];
-    const isNew = key !== samples.at(-1)?.key;
-    if ((isNew && samples.length === PAGE_SAMPLES) || ++count > PAGE_MEMBERS_MAX)
-      return { samples, next: member.cursor };
-    if (isNew) samples.push({ key, members: [] });
-    samples.at(-1)?.members.push(member);
+  try {
+    for await (const member of members) {
+      const key = folderOf(member.name) + baseName(member.name).split('.', 1)[0];
+      const isNew = key !== samples.at(-1)?.key;
+      if ((isNew && samples.length === PAGE_SAMPLES) || ++count > PAGE_MEMBERS_MAX)
+        return { samples, next: member.cursor };
+      if (isNew) samples.push({ key, members: [] });
+      samples.at(-1)?.members.push(member);
+    }
+  } catch (problem) {
+    if (!samples.length || signal.aborted) throw problem;
+    return { samples, next: null, problem };
   }
   return { samples, next: null };
 }

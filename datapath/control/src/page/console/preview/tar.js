@@ -92,6 +92,7 @@ export async function* tarMembers(read, size, cursor = 0) {
     else if (header.type === 'L') extended.path = text(await reader.bytes(start, length));
     else if (header.type === 'x') Object.assign(extended, paxFields(await reader.bytes(start, length)));
   }
+  if (at < size && !zeros) throw new Error(`the tar ends within a header at byte ${at}`);
 }
 
 /** @param {Uint8Array} block @param {number} at The block's offset, for the error. */

@@ -13,7 +13,7 @@ const JSON_TOKEN = /"(?:[^"\\]|\\.)*"(\s*:)?|\{\s*\}|\[\s*\]|[{}[\],]|[^\s{}[\],
 /** @param {import('./preview.js').Content} content */
 export async function textPreview(content) {
   const bytes = await content.read(Math.min(content.size, TEXT_BYTES_MAX));
-  const text = asText(bytes);
+  const text = asText(bytes, bytes.length < content.size);
   const shown = text === null ? Math.min(bytes.length, DUMP_BYTES_MAX) : bytes.length;
   const parts = text === null ? dump(bytes.subarray(0, shown)) : isJson(text) ? [...indented(text)] : text;
   return h(
@@ -24,12 +24,19 @@ export async function textPreview(content) {
   );
 }
 
-/** The text of some bytes, which may end within a character. `null` if they are no text. @param {Uint8Array} bytes */
-export function asText(bytes) {
+/**
+ * The text of some bytes in UTF-8, in UTF-16 with its mark, or in Windows-1252. `null` if they are no text.
+ * @param {Uint8Array} bytes
+ * @param {boolean} isCut Whether they may end within a character.
+ */
+export function asText(bytes, isCut) {
+  const marked = { fffe: 'utf-16le', feff: 'utf-16be' }[hex([...bytes.subarray(0, 2)])];
+  if (!marked && bytes.includes(0)) return null;
   try {
-    return bytes.includes(0) ? null : new TextDecoder('utf-8', { fatal: true }).decode(bytes, { stream: true });
+    return new TextDecoder(marked ?? 'utf-8', { fatal: true }).decode(bytes, { stream: isCut });
   } catch {
-    return null;
+    const isControl = (/** @type {number} */ byte) => byte < 32 && ![9, 10, 13].includes(byte);
+    return bytes.some(isControl) ? null : new TextDecoder('windows-1252').decode(bytes);
   }
 }
 

@@ -2,12 +2,14 @@
 
 import { h } from './dom.js';
 import { field, input } from './fields.js';
+import { report } from './notices.js';
 import { button, failure, whileBusy } from './widgets.js';
 
 /** @typedef {import('./dom.js').Child} Child */
 
 /**
- * Asks for a decision or for input. If `submit` fails, the dialog shows the error and stays open.
+ * Asks for a decision or for input. If `submit` fails, the dialog shows the error and stays open. Nothing can cancel a
+ * request that was sent, so its result counts even if the browser closes the dialog meanwhile.
  * @param {object} dialog
  * @param {Child} dialog.title
  * @param {Child} dialog.body
@@ -29,17 +31,30 @@ export async function prompt({ title, body, verb, submit, isDangerous, word }) {
     problem,
     h('footer', {}, cancel, confirm),
   );
+  let outcome = Promise.resolve(false);
   const attempt = async () => {
-    if (word && typed.value !== word) throw new Error(`Expected “${word}”.`);
-    await submit?.();
-    dialog.close('submitted');
+    cancel.disabled = true;
+    try {
+      if (word && typed.value !== word) throw new Error(`Expected “${word}”.`);
+      await submit?.();
+      dialog.close();
+      return true;
+    } catch (error) {
+      if (dialog.open) problem.replaceChildren(failure(error));
+      else report(error);
+      return false;
+    } finally {
+      cancel.disabled = false;
+    }
   };
   form.onsubmit = event => {
     event.preventDefault();
-    whileBusy(confirm, attempt).catch(error => problem.replaceChildren(failure(error)));
+    whileBusy(confirm, () => (outcome = attempt()));
   };
   const dialog = frame(title, form);
-  return (await run(dialog)) === 'submitted';
+  dialog.addEventListener('cancel', event => cancel.disabled && event.preventDefault());
+  await run(dialog);
+  return outcome;
 }
 
 /**
@@ -60,6 +75,16 @@ export async function inform({ title, body, actions, isWide }) {
   await run(dialog);
 }
 
+/**
+ * Fails if somebody else has changed the subject of an open dialog. Saving would undo that change.
+ * @param {unknown} before
+ * @param {unknown} now
+ */
+export function expectUnchanged(before, now) {
+  if (JSON.stringify(before) !== JSON.stringify(now))
+    throw new Error('Somebody has changed this meanwhile. Cancel, and look at it again.');
+}
+
 export const closeDialogs = () => document.querySelectorAll('dialog').forEach(dialog => dialog.close());
 
 /** @param {Child} title @param {Child} content */
@@ -72,5 +97,4 @@ async function run(dialog) {
   dialog.showModal();
   await new Promise(closed => dialog.addEventListener('close', closed));
   dialog.remove();
-  return dialog.returnValue;
 }

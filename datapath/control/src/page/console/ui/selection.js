@@ -6,7 +6,8 @@ import { h } from './dom.js';
 export class Selection {
   /** The checkbox for all rows. */
   all = h('input', { type: 'checkbox', 'aria-label': 'Select all on this page' });
-  #last = 0;
+  /** @type {number | undefined} */
+  #last;
 
   /** @param {Row[]} rows @param {(row: Row) => boolean} isChosen @param {(chosen: Row[]) => void} changed */
   constructor(rows, isChosen, changed) {
@@ -34,7 +35,7 @@ export class Selection {
 
   /** @param {number} index @param {boolean} isRange */
   #clicked(index, isRange) {
-    const other = isRange ? this.#last : index;
+    const other = isRange ? (this.#last ?? index) : index;
     this.#last = index;
     this.#set(Math.min(index, other), Math.max(index, other) + 1, this.boxes[index].checked);
   }

@@ -83,13 +83,18 @@ async function pin(scope, entries) {
  * @param {Scope} scope
  * @param {Entry[]} entries
  */
-async function unpin({ objects: { bucket }, changed }, entries) {
-  try {
+async function unpin(scope, entries) {
+  const unpinAll = async () => {
     for (const { name, pinned_by } of entries)
-      await setRule(bucket, name, pinned_by === name ? { unset: ['pin'] } : { pin: false });
-  } finally {
-    changed();
-  }
+      await setRule(scope.objects.bucket, name, pinned_by === name ? { unset: ['pin'] } : { pin: false });
+  };
+  const submit = () => unpinAll().finally(scope.changed);
+  if (entries.every(({ name, pinned_by }) => pinned_by === name)) return submit();
+  const body = [
+    h('p', {}, 'This adds an exception to the cache rules. It holds for all names that begin with:'),
+    named(scope, entries),
+  ];
+  await prompt({ title: `Unpin ${subject(entries)}?`, body, verb: 'Unpin', submit });
 }
 
 /** @param {Scope} scope @param {Entry[]} entries */
@@ -106,7 +111,7 @@ async function destroy(scope, entries) {
   const hasFolder = entries.some(isFolder);
   const effect = [
     scope.rights.remote && h('strong', {}, 'This also deletes at the origin. '),
-    hasFolder && 'A folder goes with all objects in it. ',
+    hasFolder && `A folder goes with all objects in it${scope.rights.remote ? ', cached or not' : ''}. `,
     'Weir cannot undo this.',
   ];
   const body = [h('p', {}, effect), named(scope, entries)];
@@ -152,7 +157,7 @@ async function* objectsOf(bucket, entries, cached) {
   for (const { name } of entries.filter(isFolder)) {
     for (let after = /** @type {string | null} */ (''); after !== null;) {
       const page = await listEntries({ bucket, name }, { after, cached, recursive: true });
-      yield page.entries;
+      yield page.entries.filter(entry => !(cached && entry.pending));
       after = page.next;
     }
   }
@@ -161,6 +166,7 @@ async function* objectsOf(bucket, entries, cached) {
 /** @param {Entry[]} entries */
 function subject(entries) {
   if (entries[0].name === '') return 'the whole bucket';
+  if (isFolder(entries[0]) && !entries[0].name.endsWith('/')) return 'all names with this beginning';
   const folders = entries.filter(isFolder).length;
   const objects = entries.length - folders;
   return [folders && plural(folders, 'folder'), objects && plural(objects, 'object')].filter(Boolean).join(' and ');

@@ -57,6 +57,7 @@ export async function folderView({ caller, place, signal }) {
   usage.refresh({ asksOrigin: true });
   return [
     top(changed),
+    /[^/]$/.test(place.name) && h('p', { class: 'note' }, 'This is no folder: it has all names with this beginning.'),
     h('section', { class: 'card summary', 'aria-label': 'This prefix' }, usage.element, controls),
     jobs.element,
     listing.element,

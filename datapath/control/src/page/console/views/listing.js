@@ -15,7 +15,7 @@ import { Pager } from '../ui/pager.js';
 import { hrefOf } from '../ui/routes.js';
 import { Selection } from '../ui/selection.js';
 import { table } from '../ui/table.js';
-import { whenSeen } from '../ui/tasks.js';
+import { repeat, whenSeen } from '../ui/tasks.js';
 import { badge, failure, nameText } from '../ui/widgets.js';
 import { usageCell } from './usage.js';
 
@@ -29,6 +29,11 @@ import { usageCell } from './usage.js';
 const PAGE_ENTRIES = 100;
 /** The pause in typing after which the filter takes effect. */
 const TYPING_MS = 250;
+/** A page with pending changes asks this often whether they have arrived. */
+const PENDING_MS = 3000;
+
+/** @param {Entry[]} entries */
+const pendingAmong = entries => JSON.stringify(entries.filter(entry => entry.pending).map(entry => entry.name));
 
 /** The state of an entry in the cache. @param {Entry} entry */
 export const marks = entry => [
@@ -105,20 +110,26 @@ export class Listing {
     this.#turn = new AbortController();
     const signal = AbortSignal.any([this.signal, this.#turn.signal]);
     const [{ bucket, name }, { text, cached }] = [this.place, this.#filter];
-    const page = await listEntries({ bucket, name: name + text }, { after, cached, limit: PAGE_ENTRIES });
+    const list = () => listEntries({ bucket, name: name + text }, { after, cached, limit: PAGE_ENTRIES });
+    const page = await list();
     signal.throwIfAborted();
+    const follow = async () => {
+      if (pendingAmong((await list()).entries) !== pendingAmong(page.entries) && !signal.aborted) await this.reload();
+    };
+    // The marks are still true after a failure.
+    if (page.entries.some(entry => entry.pending)) repeat(PENDING_MS, signal, follow, () => {});
     history.replaceState({ text, cached, cursors }, '');
     // A rule for a longer prefix pins the filtered names, but not the folder.
     this.hooks.loaded({
       name,
       pinned_by: page.pinned_by !== null && name.startsWith(page.pinned_by) ? page.pinned_by : null,
     });
-    replace(this.#rows, this.#table(page.entries, signal));
+    replace(this.#rows, this.#table(page.entries, !after, signal));
     return page.next;
   }
 
-  /** @param {Entry[]} entries @param {AbortSignal} signal */
-  #table(entries, signal) {
+  /** @param {Entry[]} entries @param {boolean} isFirstPage @param {AbortSignal} signal */
+  #table(entries, isFirstPage, signal) {
     const [{ bucket }, isRemote] = [this.place, this.rights.remote];
     const options = { isRemote, asksOrigin: isRemote && !this.#filter.cached, lazily: whenSeen(signal), signal };
     const before = new Set(this.#selection?.chosen().map(entry => entry.name));
@@ -147,12 +158,15 @@ export class Listing {
         },
         { title: 'Changed', kind: 'number extra soft', cell: entry => date(entry.modified) },
       ],
-      this.#filter.text
-        ? 'No name begins with this.'
-        : this.#filter.cached
-          ? 'Nothing here is cached.'
-          : 'Nothing is here.',
+      this.#whyEmpty(isFirstPage),
     );
+  }
+
+  /** @param {boolean} isFirstPage */
+  #whyEmpty(isFirstPage) {
+    if (!isFirstPage) return 'No more names follow the previous page.';
+    if (this.#filter.text) return 'No name begins with this.';
+    return this.#filter.cached ? 'Nothing here is cached.' : 'Nothing is here.';
   }
 
   /** @param {Entry} entry */
@@ -171,6 +185,8 @@ export class Listing {
   /** @param {Entry[]} chosen */
   #offer(chosen) {
     const number = h('strong', { role: 'status' }, `${chosen.length} selected`);
+    const hadFocus = this.#chosen.contains(document.activeElement);
     replace(this.#chosen, chosen.length > 0 && [number, this.hooks.actionsOn(chosen)]);
+    if (hadFocus && !chosen.length) this.element.querySelector('input')?.focus();
   }
 }

@@ -89,11 +89,11 @@ export async function objectView({ place, signal }) {
  */
 async function describe(objects, name, { may, remote }) {
   const [lists, reads] = [may.includes('list'), may.includes('read')];
-  const [headers, page] = await Promise.all([
-    reads || !lists ? objects.head(name).catch(unlessAbsent) : new Headers(),
-    lists && (remote || !reads) ? listEntries({ bucket: objects.bucket, name }, { limit: 1, recursive: true }) : null,
-  ]);
+  // A reader learns the rest from the headers, so its view opens while the origin is away.
+  const asked = { limit: 1, recursive: true, cached: reads };
+  const page = lists && (remote || !reads) ? await listEntries({ bucket: objects.bucket, name }, asked) : null;
   const listed = page?.entries.find(entry => entry.name === name);
+  const headers = reads || !lists ? await objects.head(name).catch(unlessAbsent) : new Headers();
   if (!headers || (!reads && !listed)) return null;
   const [size, held] = [
     Number(headers.get('Content-Length') ?? listed?.size),
@@ -101,7 +101,8 @@ async function describe(objects, name, { may, remote }) {
   ];
   const cached = remote ? (held >= size ? 'whole' : held ? 'partial' : 'none') : undefined;
   /** @type {Described} */
-  const entry = { name, modified: headers.get('Last-Modified') ?? undefined, cached, ...listed, size };
+  const entry = { name, cached, pinned_by: page?.pinned_by, ...listed, size };
+  entry.modified = headers.get('Last-Modified') ?? entry.modified;
   return { entry, headers };
 }
 

@@ -1,6 +1,7 @@
 // The cluster at a glance: its problems, the cache, the load of the last hour, and the hosts.
 
 import { Refusal, ask } from '../api/request.js';
+import { session } from '../api/session.js';
 import { Chart } from '../ui/chart.js';
 import { h, update } from '../ui/dom.js';
 import { count, latency, messageOf, percent, plural, rate, size, speed } from '../ui/format.js';
@@ -29,7 +30,7 @@ const REFRESH_MS = 5000;
 const ANSWER_MS_MAX = 10000;
 
 /** Whether the address is a link from `weir top --url`, whose signature also opens the state. */
-export const isSignedLink = () => new URLSearchParams(location.search).has('X-Amz-Signature');
+export const isSignedLink = () => !session() && new URLSearchParams(location.search).has('X-Amz-Signature');
 
 /** @param {import('../ui/routes.js').Visit} visit */
 export async function overview({ signal }) {

@@ -44,7 +44,12 @@ export class RightsEditor {
   #add({ allow, on }) {
     const place = input({ value: on, required: true, placeholder: 's3://data/train/' });
     const boxes = WORDS.map(word => checkbox(allow.includes(word)));
-    const read = () => ({ on: place.value, allow: WORDS.filter((_, i) => boxes[i].checked) });
+    // A field drops line breaks, which a prefix may have.
+    const shown = place.value;
+    const read = () => ({
+      on: place.value === shown ? on : place.value,
+      allow: WORDS.filter((_, i) => boxes[i].checked),
+    });
     const drop = () => {
       this.#rows.delete(read);
       row.remove();

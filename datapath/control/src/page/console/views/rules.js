@@ -6,6 +6,7 @@ import { h, update } from '../ui/dom.js';
 import { percent, plural, size } from '../ui/format.js';
 import { hrefOf } from '../ui/routes.js';
 import { table, unseen } from '../ui/table.js';
+import { repeat } from '../ui/tasks.js';
 import { badge, button, card, meter, nameText, tiles } from '../ui/widgets.js';
 import { bucketTabs, placeHeading } from './crumbs.js';
 import { pendingTable } from './pending.js';
@@ -14,8 +15,11 @@ import { editRule, removeRule } from './rule-form.js';
 /** @typedef {import('../api/cache.js').BucketCache} BucketCache */
 /** @typedef {import('./rule-form.js').Settings} Settings */
 
+/** Pending changes and the figures change by themselves. */
+const REFRESH_MS = 5000;
+
 /** @param {import('../ui/routes.js').Visit} visit */
-export async function rulesView({ place }) {
+export async function rulesView({ place, signal }) {
   const [rights, { bucket }, body] = [await rightsBelow(place), place, h('div')];
   const maySet = rights.may.includes('set_rules');
   /** @type {Settings[]} */
@@ -59,6 +63,13 @@ export async function rulesView({ place }) {
     );
   };
   await refresh();
+  // A dialog returns the focus to its button, which a refresh would replace.
+  repeat(
+    REFRESH_MS,
+    signal,
+    async () => document.querySelector('dialog') ?? refresh(),
+    () => {},
+  );
   const add = () => editRule(bucket, null, rules, place.name).then(refresh);
   return [
     placeHeading(place, maySet && button('Add rule', add, { kind: 'primary', icon: 'add' })),

@@ -2,7 +2,7 @@
 
 import { actOnBucket, rightsBelow, sendDocument } from '../api/catalog.js';
 import { bucketParts } from '../api/place.js';
-import { prompt } from '../ui/dialog.js';
+import { expectUnchanged, prompt } from '../ui/dialog.js';
 import { h, update } from '../ui/dom.js';
 import { field } from '../ui/fields.js';
 import { notify } from '../ui/notices.js';
@@ -31,9 +31,10 @@ export async function settingsView({ place }) {
 async function documentCard(bucket, { kind, title, purpose, example }, mayWrite) {
   const element = h('div');
   let text = '';
+  const present = async () => laidOut(await (await sendDocument('GET', bucket, kind)).text());
   /** @param {string | null} [warning] The node's doubts about the document that was just saved. */
   const refresh = async warning => {
-    text = laidOut(await (await sendDocument('GET', bucket, kind)).text());
+    text = await present();
     const actions = mayWrite && [
       text && button('Remove', remove, { kind: 'quiet', label: `Remove: ${title}` }),
       button(text ? 'Edit' : 'Add', edit, { label: `${text ? 'Edit' : 'Add'}: ${title}` }),
@@ -45,7 +46,8 @@ async function documentCard(bucket, { kind, title, purpose, example }, mayWrite)
     ];
     update(element, card([title, !text && badge('none', 'plain')], body, actions));
   };
-  const edit = () => {
+  const edit = async () => {
+    await refresh();
     const editor = h(
       'textarea',
       { rows: 16, spellcheck: 'false', required: true },
@@ -53,20 +55,26 @@ async function documentCard(bucket, { kind, title, purpose, example }, mayWrite)
     );
     const hint = `${text ? 'The' : 'This is an example. The'} document has the form of the S3 API.`;
     const submit = async () => {
+      expectUnchanged(text, await present());
       const { headers } = await sendDocument('PUT', bucket, kind, editor.value);
       await refresh(headers.get('Weir-Warning'));
       notify('Saved.');
     };
     return prompt({ title: `${title} of ${bucket}`, body: field('Document', editor, hint), verb: 'Save', submit });
   };
-  const remove = () =>
-    prompt({
+  const remove = async () => {
+    await refresh();
+    return prompt({
       title: 'Remove this document?',
       body: h('p', {}, `${title} of ${bucket}. Weir keeps no copy of it.`),
       verb: 'Remove',
       isDangerous: true,
-      submit: () => sendDocument('DELETE', bucket, kind).then(() => refresh()),
+      async submit() {
+        expectUnchanged(text, await present());
+        await sendDocument('DELETE', bucket, kind).then(() => refresh());
+      },
     });
+  };
   await refresh().catch(error => update(element, card(title, failure(error))));
   return element;
 }

@@ -1,5 +1,6 @@
 // Uploads files, one after the other. An upload goes on while the user opens other views.
 
+import { folderOf } from '../api/place.js';
 import { Refusal, unlessAbsent } from '../api/request.js';
 import { prompt } from '../ui/dialog.js';
 import { checkbox, field, input, option } from '../ui/fields.js';
@@ -14,7 +15,7 @@ export function uploadButton(objects, prefix, uploaded) {
   const ask = async () => {
     const [files, folder, replaces] = [
       input({ type: 'file', multiple: true, required: true }),
-      input({ value: prefix }),
+      input({ value: folderOf(prefix) }),
       checkbox(),
     ];
     const body = [
@@ -31,7 +32,7 @@ export function uploadButton(objects, prefix, uploaded) {
 /** @param {Objects} objects @param {string} prefix @param {File[]} files @param {boolean} replaces */
 async function uploadAll(objects, prefix, files, replaces) {
   let [stored, kept] = [0, 0];
-  await withProgress(async (say, signal) => {
+  const isCancelled = await withProgress(async (say, signal) => {
     for (const [i, file] of files.entries()) {
       const name = prefix + file.name;
       /** @param {number} bytes */
@@ -39,22 +40,29 @@ async function uploadAll(objects, prefix, files, replaces) {
         say(`Uploading ${file.name} (${i + 1} of ${files.length}): ${percent(bytes / (file.size || 1))}`);
       try {
         if (!replaces && (await exists(objects, name))) kept += 1;
-        else await objects.upload(name, file, { progress, signal }).then(() => (stored += 1));
+        else await objects.upload(name, file, { isNew: !replaces, progress, signal }).then(() => (stored += 1));
       } catch (error) {
-        if (signal.aborted) return;
+        if (signal.aborted) return true;
+        // Another writer has stored the name meanwhile.
+        if (error instanceof Refusal && error.status === 412) {
+          kept += 1;
+          continue;
+        }
         throw new Error(
           `${file.name}: ${messageOf(error)} (${count(stored)} of ${plural(files.length, 'file')} uploaded)`,
         );
       }
     }
+    return false;
   });
-  notify(`Uploaded ${plural(stored, 'file')}.${kept ? ` Kept ${plural(kept, 'existing object')}.` : ''}`);
+  const others = kept ? ` Kept ${plural(kept, 'existing object')}.` : '';
+  notify(`${isCancelled ? 'Cancelled. ' : ''}Uploaded ${plural(stored, 'file')}.${others}`);
 }
 
 /** @param {Objects} objects @param {string} name */
 async function exists(objects, name) {
   try {
-    return Boolean(await objects.head(name).catch(unlessAbsent));
+    return Boolean(await objects.head(name, true).catch(unlessAbsent));
   } catch (error) {
     if (!(error instanceof Refusal && error.status === 403)) throw error;
     throw new Error('you may not see whether this object exists: choose to replace objects, or another prefix');

@@ -24,7 +24,10 @@ const FRESH_SECONDS = 5;
  */
 async function* counts(place, asksOrigin, signal) {
   const since = performance.now();
-  let usage = await usageOf(place, asksOrigin);
+  // The cluster knows its part while the origin is away.
+  let usage = await usageOf(place, asksOrigin).catch(error =>
+    asksOrigin ? usageOf(place, false) : Promise.reject(error),
+  );
   const { origin } = usage;
   for (let [waitedMs, pauseMs] = [0, POLL_MS]; ; pauseMs = Math.min(2 * pauseMs, POLL_MS_MAX)) {
     const { cluster, age_seconds: ageSeconds } = usage;

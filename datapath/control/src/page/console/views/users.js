@@ -1,7 +1,7 @@
 // The users of the cluster, with their rights and keys.
 
 import { addUser, listUsers, removeUser, setRights } from '../api/accounts.js';
-import { prompt } from '../ui/dialog.js';
+import { expectUnchanged, prompt } from '../ui/dialog.js';
 import { h, update } from '../ui/dom.js';
 import { field, input, search } from '../ui/fields.js';
 import { count, plural } from '../ui/format.js';
@@ -60,14 +60,15 @@ function create() {
 }
 
 /** @param {User} user */
-function edit({ name, rights }) {
-  const editor = new RightsEditor(rights);
-  return prompt({
-    title: ['Rights of ', nameText(name)],
-    body: editor.element,
-    verb: 'Save',
-    submit: () => setRights(name, editor.value()),
-  });
+async function edit({ name }) {
+  const present = async () => (await listUsers()).find(user => user.name === name)?.rights;
+  const rights = await present();
+  const editor = new RightsEditor(rights ?? []);
+  const submit = async () => {
+    expectUnchanged(rights, await present());
+    await setRights(name, editor.value());
+  };
+  return prompt({ title: ['Rights of ', nameText(name)], body: editor.element, verb: 'Save', submit });
 }
 
 /** @param {User} user */
