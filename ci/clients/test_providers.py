@@ -63,6 +63,10 @@ def team(assemble, authority, issuers):
     team.must("PUT", "/s3/data", b"")
     for name in NAMES:
         until("the second host is back", lambda name=name: team.ask("root", "PUT", f"/s3/data/{name}", b"content").status == 200)
+    # A start waits only three seconds for the keys.
+    team.tokens |= {"provider": issuers[0].token(**ANN), "issuer": issuers[1].token(sub="ann")}
+    until("both hosts have the keys", lambda: {team.ask(caller, "HEAD", "/s3/data", node=node).status
+                                               for caller in ("provider", "issuer") for node in (0, 1)} == {200})
     return team
 
 
@@ -160,7 +164,14 @@ def test_the_refusal_of_a_token_names_its_cause(team, issuers):
                          (provider.token(aud="other"), 'audience "other"'), (provider.token(sub="stranger"), "maps stranger at")]:
         with pytest.raises(Exception, match=words):
             exchange(team, token)
-    until("the line", lambda: any("stranger at" in line.get("detail", "") for line in audited(team.nodes, status=403)))
+
+    # The log leaves out refusals of unknown callers beyond 20 in a second, and the tests before this one have many.
+    def is_logged():
+        with pytest.raises(Exception, match="AccessDenied"):
+            exchange(team, provider.token(sub="stranger"))
+        return any("stranger at" in line.get("detail", "") for line in audited(team.nodes, status=403))
+
+    until("the line", is_logged)
 
 
 def test_claims_of_a_provider_add_no_right(team, provider):

@@ -119,7 +119,9 @@ impl Fetcher {
         let age = self.fetched.map_or(Duration::MAX, |at| now.duration_since(at));
         let is_due = age >= Duration::from_secs(limits::ISSUER_FETCH_SECONDS);
         let may_wish = age >= Duration::from_secs(limits::ISSUER_WISH_SECONDS);
-        if is_due || may_wish && self.keys.take_wish() {
+        // A provider may start after the node, and its first user should not be refused.
+        let lacks_keys = self.sources.iter().any(|source| source.answered.is_none());
+        if is_due || may_wish && (lacks_keys || self.keys.take_wish()) {
             self.fetch(now);
         }
     }

@@ -26,12 +26,14 @@ fn accepted(header: &str) -> Option<Vec<String>> {
 }
 
 /// The full names of these keys, with each section replaced by its own keys.
-fn expanded(prefix: &str, keys: &[String]) -> Vec<String> {
+/// `above` has the headers of the sections around them.
+fn expanded(above: &str, prefix: &str, keys: &[String]) -> Vec<String> {
     let mut names = Vec::new();
     for key in keys {
         let name = format!("{prefix}{key}");
-        match accepted(&format!("[{name}]")).or_else(|| accepted(&format!("[[{name}]]"))) {
-            Some(inner) => names.extend(expanded(&format!("{name}."), &inner)),
+        let headers = [format!("{above}[{name}]\n"), format!("{above}[[{name}]]\n")];
+        match headers.iter().find_map(|headers| Some((headers, accepted(headers)?))) {
+            Some((headers, inner)) => names.extend(expanded(headers, &format!("{name}."), &inner)),
             None => names.push(name),
         }
     }
@@ -50,7 +52,7 @@ fn value_of<'a>(table: &'a Table, name: &str) -> Option<&'a Value> {
 
 #[test]
 fn each_key_has_one_row() {
-    let known = expanded("", &accepted("").expect("the error for an unknown key lists the known ones"));
+    let known = expanded("", "", &accepted("").expect("the error for an unknown key lists the known ones"));
     let shown: Vec<&str> = rows("key").iter().map(|row| row[0].trim_matches('`')).collect();
     for name in &known {
         let count = shown.iter().filter(|key| **key == name.as_str()).count();
