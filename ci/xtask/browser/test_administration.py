@@ -159,27 +159,27 @@ def test_the_keyboard_alone_logs_in_selects_and_deletes(visit, team):
 
 def test_no_dialog_undoes_the_change_of_somebody_else(log_in, team):
     def rights():
-        return next(user["rights"] for user in json.loads(team.must("GET", "/v1/users").body) if user["name"] == "bob")
+        return next(user["rights"] for user in json.loads(team.must("GET", "/v1/users").body) if user["name"] == "cleo")
 
-    team.add("bob", "--admin")
+    team.add("cleo", "--admin")
     console = log_in("root", "users")
-    expect(console.button("Edit rights: bob")).to_be_visible()
-    team.weir("user", "set", "bob", "--read", "ais://home/line\nbreak/")
+    expect(console.button("Edit rights: cleo")).to_be_visible()
+    team.weir("user", "set", "cleo", "--read", "ais://home/line\nbreak/")
     revoked = rights()
-    console.click("Edit rights: bob")
+    console.click("Edit rights: cleo")
     console.confirm("Save")
     assert rights() == revoked
-    console.click("Edit rights: bob")
+    console.click("Edit rights: cleo")
     expect(console.dialog).to_be_visible()
-    team.weir("user", "set", "bob", "--read", "ais://home/other/")
+    team.weir("user", "set", "cleo", "--read", "ais://home/other/")
     console.submit("Save")
     expect(console.dialog.get_by_role("alert")).to_contain_text("changed this meanwhile")
 
-    team.must("PUT", "/s3/shared")
-    console.page.goto(f"{console.url}/#settings/ais://shared")
+    team.must("PUT", "/s3/edited")
+    console.page.goto(f"{console.url}/#settings/ais://edited")
     console.click("Add: Tags")
     expect(console.dialog).to_be_visible()
-    team.weir("bucket", "tags", "set", "ais://shared", "owner=bob")
+    team.weir("bucket", "tags", "set", "ais://edited", "owner=cleo")
     console.submit("Save")
     expect(console.dialog.get_by_role("alert")).to_contain_text("changed this meanwhile")
 
