@@ -63,7 +63,13 @@ class Console:
         return (within or self.page).get_by_role("button", name=name, exact=True)
 
     def click(self, name, within=None):
-        self.button(name, within).click()
+        self.idle(name, within).click()
+
+    def idle(self, name, within=None):
+        """A button that takes input. It ignores input until its last action has ended, which is a frame after its dialog closes."""
+        button = self.button(name, within)
+        expect(button).not_to_have_attribute("aria-busy", "true")
+        return button
 
     def follow(self, *names):
         for name in names:

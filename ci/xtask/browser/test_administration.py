@@ -151,6 +151,7 @@ def test_the_keyboard_alone_logs_in_selects_and_deletes(visit, team):
     expect(console.button("Cancel")).to_be_focused()
     keyboard.press("Escape")
     expect(console.dialog).to_have_count(0)
+    expect(console.idle("Delete")).to_be_focused()
     keyboard.press("Enter")
     reach(console.button("Delete", console.dialog))
     keyboard.press("Enter")
