@@ -117,8 +117,11 @@ def test_protected_names_and_their_uploads_do_not_need_the_stopped_host(hosts, s
     uploads = {name: s3.create_multipart_upload(Bucket="protected", Key=name)["UploadId"] for name in names}
     stopped, other = hosts.nodes[:2]
     repeats.expect(repeats.During.KILL)
+    handed_over = stopped.log(1 << 20).count("expect this target to stop")
     assert stopped.stop() == 0
-    # Without retries: the names have their new owners before the process ends.
+    # The names have their new owners before the process ends. The host that was not in that majority may learn it later.
+    assert stopped.log(1 << 20).count("expect this target to stop") == handed_over + 1
+    until("the other host knows the new owners", lambda: once(other.port, "GET", "/protected").status == 200)
     for name in names:
         assert once(other.port, "PUT", f"/protected/{name}.new", b"new").status == 200
 

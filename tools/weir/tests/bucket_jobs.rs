@@ -52,7 +52,7 @@ fn fill(cluster: &Cluster, bucket: &str) -> u64 {
 fn check(cluster: &Cluster, bucket: &str, prefix: &str) {
     for i in 0..OBJECTS {
         let got = cluster.of(i % 3, &format!("GET /s3/{bucket}/{prefix}d/{i}"), &[], b"");
-        assert!(got.status == 200 && got.body == body(i), "{i}: {}", got.head);
+        assert!(got.status == 200 && got.body == body(i), "{i}: {got:?}");
         assert_eq!((got.field("x-amz-meta-k"), got.field("content-type")), (Some("v"), Some("text/x")));
     }
 }
@@ -195,9 +195,12 @@ fn a_protected_bucket_is_renamed_and_does_without_a_lost_target() {
     assert!(status == 0 && out.contains(&format!("{OBJECTS} objects")), "{out} {error}");
     assert_eq!(cluster.of(0, "HEAD /s3/old", &[], b"").status, 404);
     cluster.nodes[3].kill();
-    until("its names have new owners", || {
-        (cluster.of(0, "GET /s3/new", &[], b"").status == 200).then_some(())
-    });
+    // The nodes learn of the new owners one by one. A node lists the bucket only if it knows them.
+    for node in cluster.running() {
+        until("its names have new owners", || {
+            (cluster.of(node, "GET /s3/new", &[], b"").status == 200).then_some(())
+        });
+    }
     check(&cluster, "new", "");
     whole_buckets_work(&cluster, "new", "empty");
 }

@@ -1,5 +1,6 @@
 //! An HTTP client that sends requests as the test writes them, and neither retries nor follows redirects.
 
+use std::fmt;
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::os::fd::AsRawFd;
@@ -10,13 +11,23 @@ use super::WAIT_MAX;
 
 /// Segment size and receive buffer of a narrow connection. The kernel's defaults could hold whole objects.
 const NARROW: (u32, usize) = (1400, 4096);
+/// The bytes of a body that the message of a failed test shows.
+const SHOWN_BYTES_MAX: usize = 2000;
 
 /// An answer, as far as it was received.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) struct Answer {
     pub(crate) status: u16,
     pub(crate) head: String,
     pub(crate) body: Vec<u8>,
+}
+
+/// Shows the start of the body as text, because it has the reason of an error.
+impl fmt::Debug for Answer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let start = String::from_utf8_lossy(&self.body[..self.body.len().min(SHOWN_BYTES_MAX)]);
+        write!(f, "{:?} with {} bytes: {start:?}", self.head, self.body.len())
+    }
 }
 
 impl Answer {
