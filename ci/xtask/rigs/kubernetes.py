@@ -43,6 +43,7 @@ def begin():
     os.environ["PATH"] = os.pathsep.join(map(str, [DEBIAN / "usr/bin", DEBIAN / "usr/sbin", os.environ["PATH"], TARGET / "kubernetes/bin"]))
     os.environ.update(KUBECONFIG=str(STATE / "kubeconfig"), HOME=str(STATE))
     prepare_host()
+    mount_volumes()
     start_control_plane()
     start_node()
     apply({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "provisioner": "kubernetes.io/no-provisioner",
@@ -72,6 +73,19 @@ def prepare_host():
     profiles = STATE / "var-lib/kubelet/seccomp/profiles"
     profiles.mkdir(parents=True)
     shutil.copy(CHART / "seccomp.json", profiles / "weir.json")
+
+
+def mount_volumes() -> None:
+    """Gives the volumes a file system of their own, because nodes refuse pins and evict by the used share of their disk.
+
+    The image is sparse, and the kernel frees it when the rig ends.
+    """
+    image = STATE / "volumes.img"
+    VOLUMES.mkdir()
+    run("truncate", "-s", "64G", image)
+    run("mkfs.ext4", "-q", "-m", "0", "-E", "lazy_journal_init=1", image)
+    run("mount", "-o", "loop,discard,noinit_itable", image, VOLUMES)
+    image.unlink()
 
 
 def start_control_plane():
@@ -175,7 +189,7 @@ def load_weir(*tags, binary=None):
 
 def add_volumes(count):
     """Local volumes that fit every claim. Nobody erases a released one, so each serves one claim."""
-    first = len(list(VOLUMES.glob("*")))
+    first = len(list(VOLUMES.glob("volume-*")))
     objects = []
     for name in (f"volume-{number}" for number in range(first, first + count)):
         (VOLUMES / name).mkdir(parents=True)

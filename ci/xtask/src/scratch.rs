@@ -12,6 +12,9 @@ use crate::steps::{Steps, program, runs, say};
 /// The used percent of a file system that suit the tests. With their data it must stay below `space.lowwm`, where the room
 /// for pins ends.
 const USED_PERCENT: RangeInclusive<u64> = 2..=68;
+/// The bytes that a run may add to the host's disk, with its packages, images and rigs. On a small disk they are many
+/// percent.
+const GROWTH_BYTES: u64 = 10 << 30;
 /// The size of a file system of our own. Its image is sparse, so it takes only the room that the tests fill.
 const IMAGE_SIZE: &str = "64G";
 /// A file system in memory that every user may write. It has the extended attributes that nodes need from Linux 6.6 on.
@@ -42,11 +45,16 @@ impl Scratch {
 
     fn below(host: &Path) -> Result<Self, String> {
         let mut scratch = Self::make(host)?;
-        let used = scratch.space()?.used_percent();
-        if USED_PERCENT.contains(&used) {
+        let space = scratch.space()?;
+        let (used, suits) =
+            (space.used_percent(), |space: Space| USED_PERCENT.contains(&space.used_percent()));
+        if suits(space) && suits(space.grown(GROWTH_BYTES)) {
             return Ok(scratch);
         }
         if !scratch.mount() {
+            if suits(space) {
+                return Ok(scratch);
+            }
             scratch = Self::make(Path::new(MEMORY))?;
         }
         let kind = if scratch.is_mounted { "a file system of their own" } else { "memory" };
@@ -57,7 +65,7 @@ impl Scratch {
         ));
         let ballast = (scratch.space()?.total() * USED_PERCENT.start() / 100 + 1).to_string();
         let _ = program("fallocate", &["-l", &ballast]).arg(scratch.dir.join("ballast")).output();
-        if USED_PERCENT.contains(&scratch.space()?.used_percent()) {
+        if suits(scratch.space()?) {
             return Ok(scratch);
         }
         let (least, most) = USED_PERCENT.into_inner();
@@ -122,6 +130,12 @@ impl Space {
         self.used + self.free
     }
 
+    /// The space after so many more bytes are written.
+    fn grown(self, bytes: u64) -> Self {
+        let taken = bytes.min(self.free);
+        Self { used: self.used + taken, free: self.free - taken }
+    }
+
     fn used_percent(self) -> u64 {
         self.used * 100 / self.total().max(1)
     }
@@ -136,21 +150,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_and_an_empty_disk_are_replaced() {
+    fn a_disk_that_is_empty_full_or_soon_full_is_replaced() {
         let host = tempfile::tempdir().unwrap();
         let path = host.path().to_str().unwrap();
-        if !runs("mount", &["-t", "tmpfs", "-o", "size=1g", "none", path]) {
+        if !runs("mount", &["-t", "tmpfs", "none", path]) {
             return skip::skip("this process may not mount");
         }
-        let used_with = |bytes: &str| {
-            assert!(runs("fallocate", &["-l", bytes, &format!("{path}/filler")]));
+        assert!(runs("fallocate", &["-l", "500M", &format!("{path}/filler")]));
+        let used_with = |size: &str| {
+            assert!(runs("mount", &["-o", &format!("remount,size={size}"), path]));
             let scratch = Scratch::below(host.path()).unwrap();
             (scratch.is_mounted, scratch.space().unwrap().used_percent())
         };
-        let found = ["4K", "100M", "940M"].map(used_with);
+        let found = ["100g", "16g", "8g", "540m"].map(used_with);
         let left: Vec<_> = std::fs::read_dir(path).unwrap().map(|entry| entry.unwrap().file_name()).collect();
         assert!(runs("umount", &["--lazy", path]));
-        assert_eq!(found, [(true, 2), (false, 9), (true, 2)]);
+        assert_eq!(found, [(true, 2), (false, 3), (true, 2), (true, 2)]);
         assert_eq!(left, ["filler"]);
     }
 }
