@@ -86,7 +86,16 @@ impl PeerService {
                 backend.remove_bucket_data(&bucket).await?;
                 PeerAnswer::Done
             }
-            PeerCall::List { bucket, part } => PeerAnswer::Page(gather::page(backend, &bucket, part).await?),
+            PeerCall::List { bucket, part, owners } => {
+                let page = gather::page(backend, &bucket, part).await?;
+                // Read after the page: a target learns of new owners before it gives an object away.
+                match self.raft.view() {
+                    Ok(view) if owners.is_some_and(|owners| owners.are_outdated_by(&view)) => {
+                        PeerAnswer::PageAhead { index: view.index, page }
+                    }
+                    _ => PeerAnswer::Page(page),
+                }
+            }
             PeerCall::Count { bucket, prefix, start_after } => {
                 let (sums, next) =
                     gather::counted(&self.raft.view()?, backend, &bucket, &prefix, start_after).await?;

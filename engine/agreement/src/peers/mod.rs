@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use weir_cluster::ClusterUuid;
 
 pub(crate) use wire::{Keepalive, KeepaliveAnswer, Proposed};
-pub use wire::{PeerAnswer, PeerCall, is_peer_message};
+pub use wire::{KnownOwners, PeerAnswer, PeerCall, is_peer_message};
 
 use crate::raft::machine::Published;
 use crate::runtime;

@@ -5,8 +5,8 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
     VoteRequest, VoteResponse,
 };
-use serde::{Deserialize, Serialize};
-use weir_cluster::{ClusterUuid, Node, NodeId, Promotable, What};
+use serde::{Deserialize, Deserializer, Serialize};
+use weir_cluster::{ClusterUuid, ClusterView, Node, NodeId, Promotable, What};
 use weir_store::{CommitId, Sizes};
 use weir_types::{Bucket, ObjectName};
 use weir_work::peer::{
@@ -69,6 +69,9 @@ pub enum PeerCall {
         bucket: Bucket,
         /// The part of the bucket to list.
         part: Part,
+        /// The owners that the sender knows. Earlier releases neither send nor read this field.
+        #[serde(deserialize_with = "unless_missing")]
+        owners: Option<KnownOwners>,
     },
     /// To a target: count its objects in a bucket, from a given name on.
     Count {
@@ -222,6 +225,33 @@ impl PeerCall {
     }
 }
 
+/// The targets that own names, as one node knows them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct KnownOwners {
+    /// The log index of the node's view.
+    index: u64,
+    /// The sum of the digests of the targets' IDs.
+    digest: u64,
+}
+
+impl KnownOwners {
+    /// The owners under a view.
+    pub fn of(view: &ClusterView) -> Self {
+        let digests = view.smap.active_targets().map(|target| target.id.digest());
+        Self { index: view.index, digest: digests.fold(0, u64::wrapping_add) }
+    }
+
+    /// Whether `view` is newer and has other owners. Other changes of the map move no object.
+    pub fn are_outdated_by(self, view: &ClusterView) -> bool {
+        view.index > self.index && Self::of(view).digest != self.digest
+    }
+}
+
+/// Reads the last field of a message, which the messages of earlier releases lack.
+fn unless_missing<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Option<T>, D::Error> {
+    Ok(Option::deserialize(from).unwrap_or(None))
+}
+
 /// A keepalive: the sender's report about itself.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Keepalive {
@@ -325,6 +355,14 @@ pub enum PeerAnswer {
     Stepped(Result<Outcome, Retry>),
     /// For each object of a batch, in its order: its bytes, or why it must be tried again.
     Batch(Vec<Result<u64, String>>),
+    /// A page of a listing from a target that knows newer owners than the request's [`KnownOwners`].
+    PageAhead {
+        /// The log index that the sender of the request must reach, to learn of those owners.
+        index: u64,
+        /// As in [`Self::Page`].
+        #[serde(with = "serde_bytes")]
+        page: Vec<u8>,
+    },
 }
 
 impl PeerCall {
@@ -352,4 +390,28 @@ pub fn is_peer_message(bytes: &[u8]) -> bool {
     postcard::from_bytes::<PeerCall>(bytes).is_ok()
         | postcard::from_bytes::<PeerAnswer>(bytes).is_ok()
         | crate::raft::state::State::decode(bytes).is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use weir_store::ListQuery;
+    use weir_types::{BucketName, Provider};
+
+    use super::*;
+
+    #[test]
+    fn the_listings_of_this_release_and_of_earlier_ones_understand_each_other() {
+        let bucket = Bucket::global(Provider::Ais, BucketName::new("data").unwrap());
+        let known = Some(KnownOwners { index: 7, digest: 9 });
+        let call =
+            PeerCall::List { bucket: bucket.clone(), part: ListQuery::default().into(), owners: known };
+        let new = postcard::to_stdvec(&call).unwrap();
+        // The number of the variant, and the fields of earlier releases.
+        let (old, rest) = postcard::take_from_bytes::<(u32, Bucket, Part)>(&new).unwrap();
+        assert_eq!((old.0, &old.1, rest), (15, &bucket, &[1, 7, 9][..]));
+        for (bytes, expected) in [(new, known), (postcard::to_stdvec(&old).unwrap(), None)] {
+            let read = postcard::from_bytes(&bytes).unwrap();
+            assert!(matches!(read, PeerCall::List { owners, .. } if owners == expected), "{read:?}");
+        }
+    }
 }

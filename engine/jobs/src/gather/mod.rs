@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use futures_util::future::try_join_all;
 use weir_agreement::runtime::on_worker;
-use weir_agreement::{ControlError, PeerAnswer, PeerCall};
+use weir_agreement::{ControlError, KnownOwners, PeerAnswer, PeerCall};
 use weir_cluster::{ClusterView, Node, NodeFlags, NodeId};
 use weir_store::{ListQuery, Row, Rows};
 use weir_types::limits::PEER_UPLOADS_MAX;
@@ -139,7 +139,7 @@ impl Core {
         query: ListQuery,
         unreached: Option<&Unreached>,
     ) -> Result<LocalPage, ControlError> {
-        let asked = self.whole_page_of(target, bucket, query);
+        let asked = self.whole_page_of(view, target, bucket, query);
         let page = match unreached {
             Some(unreached) if unreached.contains(&target.id) => Ok(LocalPage::default()),
             _ if bucket.is_remote() || unreached.is_some() => self.unless_away(target, asked).await,
@@ -157,8 +157,11 @@ impl Core {
         Ok(page)
     }
 
+    /// A page of all objects that a target holds. If the target knows newer owners than `view`, this process learns of
+    /// them before it returns. Its caller then asks those owners too, which may have got objects of this page.
     async fn whole_page_of(
         &self,
+        view: &ClusterView,
         target: &Node,
         bucket: &Bucket,
         query: ListQuery,
@@ -166,9 +169,22 @@ impl Core {
         if self.raft.published().me().is(target) {
             return Ok(self.backend.list_page(bucket, &query).await?);
         }
-        let call = PeerCall::List { bucket: bucket.clone(), part: query.into() };
-        let PeerAnswer::Page(bytes) = self.at_target(target, call).await? else {
-            return Err(unexpected(target));
+        let call = PeerCall::List {
+            bucket: bucket.clone(),
+            part: query.into(),
+            owners: Some(KnownOwners::of(view)),
+        };
+        let bytes = match self.at_target(target, call).await? {
+            PeerAnswer::Page(page) => page,
+            PeerAnswer::PageAhead { index, page } => {
+                self.raft.await_applied(index).await.map_err(|_| {
+                    ControlError::NoAgreement(format!(
+                        "this node has not caught up with the owners that {target} knows: try again, or ask another node"
+                    ))
+                })?;
+                page
+            }
+            _ => return Err(unexpected(target)),
         };
         let page = wire::decode(&bytes, &Arc::from(target.id.as_str()));
         page.map_err(|e| ControlError::Elsewhere(format!("a page of {target}: {e}")))

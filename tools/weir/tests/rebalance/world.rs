@@ -48,11 +48,16 @@ impl World {
 
     /// Like [`Self::add`], with additional mountpaths.
     pub(crate) fn add_with(&mut self, mountpaths: &[&str]) -> usize {
+        self.add_as("target", mountpaths)
+    }
+
+    /// Starts a new node with this role.
+    pub(crate) fn add_as(&mut self, role: &str, mountpaths: &[&str]) -> usize {
         let i = self.cluster.nodes.len();
         let port = free_ports(3);
         let secret = self.dir.path().join("secret");
         let ports = [port, port + 1, port + 2];
-        let mut node = Node::new(self.dir.path(), &format!("n{i}"), "target", ports, &self.seeds, &secret);
+        let mut node = Node::new(self.dir.path(), &format!("n{i}"), role, ports, &self.seeds, &secret);
         mountpaths.iter().for_each(|mountpath| node.also(mountpath));
         node.start();
         self.cluster.nodes.push(node);
