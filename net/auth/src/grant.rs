@@ -1,4 +1,7 @@
-//! The rights of an admitted request, and the proof of them that handlers need.
+//! The rights of an admitted request, and the decisions that follow from them.
+
+mod permit;
+mod principal;
 
 use std::sync::Arc;
 
@@ -9,47 +12,8 @@ use crate::policy::{Case, Facts, NewTags, Step, Tested, Truth};
 use crate::rights::{Rights, Touched};
 use crate::session::Limit;
 use crate::{BodyRule, Denied, Session, TokenDigest};
-
-/// The caller that a grant belongs to.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Principal {
-    /// A caller on this host, while no credential is configured.
-    Anonymous,
-    /// The holder of this access key of the configuration file.
-    AccessKey(Arc<str>),
-    /// The subject of a token, or the user of a trusted network.
-    Subject(Arc<str>),
-    /// A user of the cluster.
-    User {
-        /// Name of the user.
-        name: Arc<str>,
-        /// ID of the access key that signed the request.
-        key: Arc<str>,
-    },
-    /// A caller without a credential at a node that demands one. It has only the rights that policies give everybody.
-    Public,
-}
-
-impl Principal {
-    /// The caller as the subject of a sentence.
-    pub(crate) fn in_messages(&self) -> String {
-        match self {
-            Self::Anonymous | Self::Public => "a caller without a credential".into(),
-            Self::AccessKey(id) => format!("the key {id}"),
-            Self::Subject(name) => format!("the token of {name}"),
-            Self::User { name, .. } => format!("the user {name}"),
-        }
-    }
-
-    /// The caller's name. Empty for anonymous callers, and `*` for public ones.
-    pub fn name(&self) -> &str {
-        match self {
-            Self::Anonymous => "",
-            Self::Public => "*",
-            Self::AccessKey(name) | Self::Subject(name) | Self::User { name, .. } => name,
-        }
-    }
-}
+pub use permit::{Permit, Proviso};
+pub use principal::Principal;
 
 /// Proof that the gate admitted a request, or that the cluster agreed on a job. [`crate::Gate::admit`] makes
 /// a grant for a request, and [`Grant::of_job`] makes one for a job.
@@ -79,82 +43,6 @@ struct Judged {
 impl std::fmt::Debug for Judged {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.facts.fmt(f)
-    }
-}
-
-/// Proof that an admitted caller may do one thing. Only a [`Grant`] makes permits. Clone a permit for work
-/// that continues elsewhere for the same caller.
-#[derive(Clone, Debug)]
-#[must_use = "an operation takes the permit it needs"]
-pub struct Permit {
-    access: Access,
-    proviso: Option<Arc<Proviso>>,
-    /// Set for a write under a policy.
-    at_commit: Option<Arc<Proviso>>,
-}
-
-/// The part of a decision that waits for tags: those that an object has, or those that a write gives it.
-#[derive(Debug)]
-pub struct Proviso {
-    grant: Grant,
-    need: Need,
-}
-
-impl Proviso {
-    /// Fails unless the operation is permitted on an object with these tags, which are form-encoded.
-    pub fn check(&self, bucket: &Bucket, name: &str, tags: &str) -> Result<(), Denied> {
-        let touched = Touched::Object(bucket, name);
-        self.grant
-            .permit(self.need, touched, self.grant.decide(self.need, touched, Some(tags)) == Truth::Yes)
-            .map(drop)
-    }
-
-    /// Whether the decision may depend on the tags that the object has.
-    pub fn tests_object_tags(&self, bucket: &Bucket) -> bool {
-        self.grant.policy(bucket).is_some_and(Policy::tests_object_tags)
-    }
-
-    /// Fails unless the write may replace an object with the tags `old` by one with the tags `new`. `None` for `new`
-    /// says that the write extends the object, which keeps its tags.
-    pub fn check_write(
-        &self,
-        bucket: &Bucket,
-        name: &str,
-        old: Option<&str>,
-        new: Option<&str>,
-    ) -> Result<(), Denied> {
-        let (mut grant, touched) = (self.grant.clone(), Touched::Object(bucket, name));
-        let need = self.need.guarded(Action::PutObjectTagging, new.is_some_and(|tags| !tags.is_empty()));
-        grant.set_new_tags(|| NewTags::These(new.unwrap_or_default().to_owned()));
-        grant.permit(need, touched, grant.decide(need, touched, old) == Truth::Yes).map(drop)
-    }
-}
-
-impl PartialEq for Permit {
-    fn eq(&self, other: &Self) -> bool {
-        (self.access, self.is_provisional()) == (other.access, other.is_provisional())
-    }
-}
-
-impl Permit {
-    /// The permitted access.
-    pub fn access(&self) -> Access {
-        self.access
-    }
-
-    /// Whether it holds only if its [`Proviso`] is met.
-    pub fn is_provisional(&self) -> bool {
-        self.proviso.is_some()
-    }
-
-    /// Takes the proviso. The caller of this function must check it before anybody uses the permit.
-    pub fn take_proviso(&mut self) -> Option<Arc<Proviso>> {
-        self.proviso.take()
-    }
-
-    /// The check that the commit of a write must pass. A write may inherit tags that its request did not show.
-    pub fn at_commit(&self) -> Option<&Proviso> {
-        self.at_commit.as_deref()
     }
 }
 
