@@ -9,7 +9,7 @@ import sys
 
 import pytest
 from harness import guide
-from harness.node import binary
+from harness.node import search_path
 from harness.ports import free_port
 from harness.programs import aws_environment, program
 from harness.readers import wait_for
@@ -62,9 +62,9 @@ class Terminal:
 
     def __init__(self, directory, url, places=(), **variables):
         self.directory, self.places = directory, {"http://127.0.0.1:8080": url, **dict(places)}
-        path = os.pathsep.join([os.path.dirname(os.path.abspath(binary())), os.path.dirname(sys.executable), os.environ["PATH"]])
-        self.environment = aws_environment(KEY, SECRET) | {"PATH": path, "WEIR_ENDPOINT": url, "AWS_ENDPOINT_URL": url, **variables}
-        # rclone refuses this variable together with a plain endpoint.
+        own = {"PATH": search_path(), "WEIR_ENDPOINT": url, "AWS_ENDPOINT_URL": url}
+        self.environment = aws_environment(KEY, SECRET) | own | variables
+        # Debian's rclone refuses this variable.
         self.environment.pop("AWS_CA_BUNDLE", None)
 
     def run(self, text, language="sh"):

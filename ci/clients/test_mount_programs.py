@@ -8,7 +8,7 @@ import sys
 import pytest
 from harness import guide
 from harness.mount import needs_fuse
-from harness.node import binary
+from harness.node import search_path
 from harness.wire import metric
 
 pytestmark = [needs_fuse, pytest.mark.skipif(not importlib.util.find_spec("torch"), reason="this environment has no PyTorch")]
@@ -28,7 +28,7 @@ assert [float(each["layer"].sum()) for each in layers] == [100_000] * 4
 
 def test_the_guide_s_examples_and_distributed_checkpoints(start, tmp_path):
     node = start()
-    variables = os.environ | {"PATH": f"{os.path.dirname(os.path.abspath(binary()))}:{os.environ['PATH']}", "WEIR_ENDPOINT": node.url}
+    variables = os.environ | {"PATH": search_path(), "WEIR_ENDPOINT": node.url}
 
     def run(*command):
         done = subprocess.run(command, cwd=tmp_path, env=variables, capture_output=True, text=True)

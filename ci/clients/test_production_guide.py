@@ -9,12 +9,11 @@ import shlex
 import shutil
 import ssl
 import subprocess
-import sys
 
 import pytest
 import requests
 from harness import data, guide
-from harness.node import ORIGIN_KEYS, binary, free_port
+from harness.node import ORIGIN_KEYS, binary, free_port, search_path
 from harness.readers import wait_for
 
 DOCS = pathlib.Path(__file__).resolve().parents[2] / "docs"
@@ -38,9 +37,8 @@ class Host:
         return text.replace("weir init", f"weir init {own}").replace("--bucket s3:", f"--origin {self.origin.url} --bucket s3:")
 
     def shell(self, script):
-        path = os.pathsep.join([os.path.dirname(binary()), os.path.dirname(sys.executable), os.environ["PATH"]])
         return subprocess.run(["bash", "-euc", self.localized(script)], cwd=self.base, text=True, capture_output=True,
-                              stdin=subprocess.DEVNULL, env={**os.environ, **ORIGIN_KEYS, "PATH": path}, check=False)
+                              stdin=subprocess.DEVNULL, env={**os.environ, **ORIGIN_KEYS, "PATH": search_path()}, check=False)
 
     def run(self, script):
         before, starts, after = script.partition("systemctl enable --now weir\n")

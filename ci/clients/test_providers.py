@@ -12,7 +12,7 @@ from harness import guide
 from harness.authority import Authority
 from harness.losses import until
 from harness.mount import Mount, needs_fuse
-from harness.node import ROOT, Node, binary
+from harness.node import ROOT, Node, binary, search_path
 from harness.programs import aws_environment, program
 
 pytest.importorskip("boto3")
@@ -82,9 +82,8 @@ def as_bearer(team, token):
 def variables(team, path, token):
     """An environment without a key."""
     path.write_text(token + "\n")
-    paths = [os.path.dirname(os.path.abspath(binary())), os.path.dirname(sys.executable), os.environ["PATH"]]
     return aws_environment("", "") | {"AWS_ENDPOINT_URL": team.url, "AWS_ROLE_ARN": ROLE, "AWS_WEB_IDENTITY_TOKEN_FILE": str(path),
-                                      "PATH": os.pathsep.join(paths), "HOME": str(path.parent)}
+                                      "PATH": search_path(), "HOME": str(path.parent)}
 
 
 def test_the_example_of_the_guide(team, provider, tmp_path):

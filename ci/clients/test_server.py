@@ -7,7 +7,7 @@ import subprocess
 import pytest
 from harness import data, guide
 from harness.minio import direct, minio
-from harness.node import binary
+from harness.node import binary, search_path
 from harness.origin import Origin
 from harness.ports import free_port
 from harness.programs import program
@@ -68,7 +68,7 @@ def test_the_move_of_the_guide_brings_the_objects(port, scratch):
             direct(old).upload_fileobj(io.BytesIO(content), "models", name, {"ContentType": "text/x-model", "Metadata": {"epoch": "7"}})
         script = example.replace("http://minio:9000", old).replace("http://s3:9000", f"http://127.0.0.1:{port}")
         variables = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")}
-        variables["PATH"] = os.pathsep.join([os.path.dirname(os.path.abspath(binary())), variables["PATH"]])
+        variables["PATH"] = search_path()
         subprocess.run(["bash", "-euc", script], env=variables | KEY | {"AWS_EC2_METADATA_DISABLED": "true"}, check=True)
     for name, content in objects.items():
         got = client(port).get_object(Bucket="models", Key=name)

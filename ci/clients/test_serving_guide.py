@@ -10,7 +10,7 @@ import sys
 import pytest
 from harness import guide
 from harness.hub import Hub
-from harness.node import Node, binary
+from harness.node import Node, search_path
 
 BLOCKS = guide.examples_of("test_serving_guide")
 MODEL, DATASET = "sentence-transformers/all-MiniLM-L6-v2", "stanfordnlp/imdb"
@@ -57,7 +57,7 @@ def follow_guide(base, model):
     hub.name_in(node)
     node.start()
     environment = {name: value for name, value in os.environ.items() if not name.startswith("HF_")}
-    environment |= {"PATH": f"{os.path.dirname(os.path.abspath(binary()))}:{os.environ['PATH']}", "HOME": str(base),
+    environment |= {"PATH": search_path(), "HOME": str(base),
                     "WEIR_ENDPOINT": node.url}
     (_, export), *examples = BLOCKS
     export = export.replace("http://127.0.0.1:8080", node.url)

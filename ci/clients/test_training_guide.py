@@ -1,14 +1,13 @@
 """The examples for training in docs/guide/training.md, as printed. One is skipped if this environment lacks a library of it."""
 
 import importlib.util
-import os
 import re
 import subprocess
 import sys
 
 import pytest
 from harness import guide
-from harness.node import binary
+from harness.node import search_path
 from harness.programs import aws_environment
 from harness.shards import Bucket
 
@@ -32,7 +31,7 @@ PRINTED = {
 
 def run(url, language, text):
     text = text.replace("http://127.0.0.1:8080", url)
-    environment = aws_environment() | {"PATH": f"{os.path.dirname(os.path.abspath(binary()))}:{os.environ['PATH']}", "WEIR_ENDPOINT": url}
+    environment = aws_environment() | {"PATH": search_path(), "WEIR_ENDPOINT": url}
     command = [sys.executable, "-uc", text] if language == "python" else ["sh", "-ec", text]
     done = subprocess.run(command, env=environment, capture_output=True, text=True)
     # tensorflow-io aborts when Python exits.

@@ -4,6 +4,7 @@ import os
 import pathlib
 import signal
 import subprocess
+import sys
 import time
 
 from .ports import free_port
@@ -20,6 +21,11 @@ ORIGIN_KEYS = {"AWS_ACCESS_KEY_ID": "origin-key", "AWS_SECRET_ACCESS_KEY": "orig
 def binary():
     """Path of `weir`: WEIR_BIN, or the release build of this tree."""
     return os.environ.get("WEIR_BIN") or str(ROOT / "target" / "release" / "weir")
+
+
+def search_path() -> str:
+    """A PATH on which the commands of the manual find this `weir` first, and then the programs of this Python environment."""
+    return os.pathsep.join([os.path.dirname(os.path.abspath(binary())), os.path.dirname(sys.executable), os.environ["PATH"]])
 
 
 def weir(url: str, *words: object) -> str:
