@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::steps::{Steps, program, root, target};
+use crate::steps::{Steps, program, root, runs, target};
 
 /// Installs packages in up to three attempts, because the package index may be unreachable for a moment.
 const INSTALL: &str = "for pause in 10 30 0; do \"$0\" install --quiet --no-compile --disable-pip-version-check -r \"$1\" 2>&1 && \
@@ -28,10 +28,16 @@ pub(crate) fn pytest_on(
     if pytest.exists() && std::fs::read(&made).is_ok_and(|had| had == wanted) {
         return Some(pytest);
     }
+    let python = base.unwrap_or(Path::new("python3"));
+    // Debian's Python can make an environment only with the package `python3-venv`.
+    if !runs(python, &["-c", "import ensurepip"]) {
+        steps.skip(&format!("the suites of the environment {name}: Python 3 with venv is not installed"));
+        return None;
+    }
     let (venv, requirements) =
         (venv.to_string_lossy().into_owned(), requirements.to_string_lossy().into_owned());
     let what = format!("environment {name}");
-    let mut create = program(base.unwrap_or(Path::new("python3")), &["-m", "venv", &venv]);
+    let mut create = program(python, &["-m", "venv", &venv]);
     create.args(base.map(|_| "--system-site-packages"));
     if !steps.command(&what, create) {
         return None;
