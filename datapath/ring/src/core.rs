@@ -221,6 +221,11 @@ impl Core {
         count(&self.counters.turns);
         self.now.set(Instant::now());
         self.bulk.begin_turn();
+        // The thread may have stalled since its last exchange. An operation that has ended meanwhile must not time out.
+        let next_deadline = self.timers.borrow().next();
+        if next_deadline.is_some_and(|deadline| deadline <= self.now.get()) {
+            self.take_in_all(self.completions());
+        }
         while let Some(task) = self.doorbell.next() {
             self.push_ready(task);
         }
@@ -282,6 +287,13 @@ impl Core {
 
     /// Third step: submits to each ring that needs it, and handles all completions.
     pub(crate) fn exchange(&self) {
+        let events = self.completions();
+        self.stalls.step(self.stepped.get(), false);
+        self.take_in_all(events);
+    }
+
+    /// Submits to each ring that needs it, and returns the completions in the borrowed list [`Core::events`].
+    fn completions(&self) -> Vec<Event> {
         let mut events = self.events.take();
         for ring in self.rings.borrow_mut().iter_mut() {
             if ring.in_flight() > 0 {
@@ -289,7 +301,11 @@ impl Core {
                 ring.reap(&mut events);
             }
         }
-        self.stalls.step(self.stepped.get(), false);
+        events
+    }
+
+    /// Handles the result of [`Core::completions`], and gives the list back.
+    fn take_in_all(&self, mut events: Vec<Event>) {
         for event in events.drain(..) {
             self.take_in(event);
         }

@@ -3,13 +3,16 @@
 use std::cell::{Cell, RefCell};
 use std::future::{pending, poll_fn};
 use std::io::Write;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::task::{Poll, Waker};
+use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
-use weir_ring::{Handle, Reactor, ReactorConfig, RingError, SendError, TasksFull, Watch, mailbox};
+use weir_ring::{Fd, Handle, Reactor, ReactorConfig, RingError, SendError, TasksFull, Watch, mailbox};
 
 use crate::common;
 use crate::common::{config, connection, everywhere, until};
@@ -120,6 +123,36 @@ fn a_timeout_gives_the_value_or_the_end() {
         assert!(waited.is_err());
         until(&handle, || handle.stats().operations == 0).await;
         assert_eq!((handle.stats().timers, handle.stats().buffers_free), (0, common::BUFFERS));
+    });
+}
+
+#[test]
+fn bytes_that_arrive_during_a_stall_count_although_their_limit_has_passed() {
+    const LIMIT: Duration = Duration::from_millis(10);
+    /// Stalls the reactor that wakes it, after that has collected its completions. A byte arrives meanwhile.
+    struct Stall(UnixStream);
+    impl Wake for Stall {
+        fn wake(self: Arc<Self>) {
+            (&self.0).write_all(b"x").unwrap();
+            std::thread::sleep(2 * LIMIT);
+        }
+    }
+    everywhere(async |handle| {
+        let pair = || UnixStream::pair().map(|(own, peer)| (Fd::from(OwnedFd::from(own)), peer)).unwrap();
+        for is_watched in [true, false] {
+            let ((socket, peer), (other, mut other_peer)) = (pair(), pair());
+            let (buf, other_buf) = (handle.buffers().take().await, handle.buffers().take().await);
+            other_peer.write_all(b"y").unwrap();
+            let (stall, first) =
+                (Waker::from(Arc::new(Stall(peer))), pin!(handle.recv(&other, other_buf, 0, 10)));
+            assert!(first.poll(&mut Context::from_waker(&stall)).is_pending());
+            let limited = handle.recv(&socket, buf, 0, 10);
+            let (count, buf) = match is_watched {
+                true => Watch::new(&handle).run(LIMIT, limited).await.unwrap(),
+                false => handle.timeout(LIMIT, limited).await.unwrap(),
+            };
+            assert_eq!((count.unwrap(), buf[0]), (1, b'x'));
+        }
     });
 }
 
