@@ -8,7 +8,7 @@ import sys
 import pytest
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent))
-from harness import repeats  # noqa: E402
+from harness import pools, repeats  # noqa: E402
 from harness.authority import Authority  # noqa: E402
 from harness.cluster import Cluster  # noqa: E402
 from harness.data import SHORT  # noqa: E402
@@ -20,6 +20,7 @@ pytest.register_assert_rewrite("crossings_rows", "harness.datasets")
 # No client library may ask the metadata service of a cloud for keys or a region.
 os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
 repeats.watch_libraries()
+pools.replace_idle_connections()
 # The lines about repeated requests, for the end of the run.
 REPEATED = []
 
