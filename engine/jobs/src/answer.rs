@@ -48,7 +48,16 @@ impl PeerService {
 
     /// Answers a request of an authenticated peer.
     pub async fn answer(&self, call: PeerCall) -> PeerAnswer {
-        self.carry_out(call).await.unwrap_or_else(|error| PeerAnswer::Failed(error.to_string()))
+        let known = call.known_owners();
+        let answer = self.carry_out(call).await;
+        // The view is read after the work: a target learns of new owners before it gives an object away.
+        if let Some(known) = known
+            && let Ok(view) = self.raft.view()
+            && known.are_outdated_by(&view)
+        {
+            return PeerAnswer::Ahead { index: view.index };
+        }
+        answer.unwrap_or_else(|error| PeerAnswer::Failed(error.to_string()))
     }
 
     async fn carry_out(&self, call: PeerCall) -> Result<PeerAnswer, ControlError> {
@@ -86,22 +95,15 @@ impl PeerService {
                 backend.remove_bucket_data(&bucket).await?;
                 PeerAnswer::Done
             }
-            PeerCall::List { bucket, part, owners } => {
-                let page = gather::page(backend, &bucket, part).await?;
-                // Read after the page: a target learns of new owners before it gives an object away.
-                match self.raft.view() {
-                    Ok(view) if owners.is_some_and(|owners| owners.are_outdated_by(&view)) => {
-                        PeerAnswer::PageAhead { index: view.index, page }
-                    }
-                    _ => PeerAnswer::Page(page),
-                }
+            PeerCall::List { bucket, part, .. } => {
+                PeerAnswer::Page(gather::page(backend, &bucket, part).await?)
             }
-            PeerCall::Count { bucket, prefix, start_after } => {
+            PeerCall::Count { bucket, prefix, start_after, .. } => {
                 let (sums, next) =
                     gather::counted(&self.raft.view()?, backend, &bucket, &prefix, start_after).await?;
                 PeerAnswer::Counted(sums, next)
             }
-            PeerCall::Uploads { bucket, after } => {
+            PeerCall::Uploads { bucket, after, .. } => {
                 let (uploads, more) = gather::uploads_after(backend, &bucket, after).await?;
                 PeerAnswer::Uploads(uploads, more)
             }

@@ -81,6 +81,9 @@ pub enum PeerCall {
         prefix: String,
         /// Only names after this one.
         start_after: String,
+        /// As in [`Self::List`].
+        #[serde(deserialize_with = "unless_missing")]
+        owners: Option<KnownOwners>,
     },
     /// To a target: its open uploads in a bucket, ordered by key and ID.
     Uploads {
@@ -88,6 +91,9 @@ pub enum PeerCall {
         bucket: Bucket,
         /// Only uploads after this key and ID.
         after: (String, String),
+        /// As in [`Self::List`].
+        #[serde(deserialize_with = "unless_missing")]
+        owners: Option<KnownOwners>,
     },
     /// To the owner of these objects: remove them.
     Remove {
@@ -223,6 +229,14 @@ impl PeerCall {
             Self::Pending(_) => "pending",
         }
     }
+
+    /// The owners that the sender knows, if it combines the answers of all owners to this request.
+    pub fn known_owners(&self) -> Option<KnownOwners> {
+        match self {
+            Self::List { owners, .. } | Self::Count { owners, .. } | Self::Uploads { owners, .. } => *owners,
+            _ => None,
+        }
+    }
 }
 
 /// The targets that own names, as one node knows them.
@@ -248,7 +262,7 @@ impl KnownOwners {
 }
 
 /// Reads the last field of a message, which the messages of earlier releases lack.
-fn unless_missing<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Option<T>, D::Error> {
+fn unless_missing<'de, D: Deserializer<'de>>(from: D) -> Result<Option<KnownOwners>, D::Error> {
     Ok(Option::deserialize(from).unwrap_or(None))
 }
 
@@ -355,13 +369,10 @@ pub enum PeerAnswer {
     Stepped(Result<Outcome, Retry>),
     /// For each object of a batch, in its order: its bytes, or why it must be tried again.
     Batch(Vec<Result<u64, String>>),
-    /// A page of a listing from a target that knows newer owners than the request's [`KnownOwners`].
-    PageAhead {
+    /// The target knows newer owners than the request's [`KnownOwners`], and may have given objects to them.
+    Ahead {
         /// The log index that the sender of the request must reach, to learn of those owners.
         index: u64,
-        /// As in [`Self::Page`].
-        #[serde(with = "serde_bytes")]
-        page: Vec<u8>,
     },
 }
 
@@ -400,18 +411,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_listings_of_this_release_and_of_earlier_ones_understand_each_other() {
-        let bucket = Bucket::global(Provider::Ais, BucketName::new("data").unwrap());
-        let known = Some(KnownOwners { index: 7, digest: 9 });
-        let call =
-            PeerCall::List { bucket: bucket.clone(), part: ListQuery::default().into(), owners: known };
-        let new = postcard::to_stdvec(&call).unwrap();
-        // The number of the variant, and the fields of earlier releases.
-        let (old, rest) = postcard::take_from_bytes::<(u32, Bucket, Part)>(&new).unwrap();
-        assert_eq!((old.0, &old.1, rest), (15, &bucket, &[1, 7, 9][..]));
-        for (bytes, expected) in [(new, known), (postcard::to_stdvec(&old).unwrap(), None)] {
-            let read = postcard::from_bytes(&bytes).unwrap();
-            assert!(matches!(read, PeerCall::List { owners, .. } if owners == expected), "{read:?}");
+    fn requests_to_all_owners_only_add_a_last_field_to_those_of_earlier_releases() {
+        let bucket = || Bucket::global(Provider::Ais, BucketName::new("data").unwrap());
+        let part = || Part::from(ListQuery::default());
+        let (first, second) = (|| "a/".to_owned(), || "b".to_owned());
+        let owners = Some(KnownOwners { index: 7, digest: 9 });
+        // Each request, and its form in earlier releases: the number of the variant, and its fields.
+        for (call, old) in [
+            (
+                PeerCall::List { bucket: bucket(), part: part(), owners },
+                postcard::to_stdvec(&(15u32, bucket(), part())),
+            ),
+            (
+                PeerCall::Count { bucket: bucket(), prefix: first(), start_after: second(), owners },
+                postcard::to_stdvec(&(16u32, bucket(), first(), second())),
+            ),
+            (
+                PeerCall::Uploads { bucket: bucket(), after: (first(), second()), owners },
+                postcard::to_stdvec(&(17u32, bucket(), first(), second())),
+            ),
+        ] {
+            let (new, old) = (postcard::to_stdvec(&call).unwrap(), old.unwrap());
+            assert_eq!(new, [&old[..], &[1, 7, 9]].concat(), "{call:?}");
+            for (bytes, expected) in [(new, owners), (old, None)] {
+                let read: PeerCall = postcard::from_bytes(&bytes).unwrap();
+                assert_eq!((read.name(), read.known_owners()), (call.name(), expected));
+            }
         }
     }
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use futures_util::future::try_join_all;
-use weir_agreement::{ControlError, PeerAnswer, PeerCall};
+use weir_agreement::{ControlError, KnownOwners, PeerAnswer, PeerCall};
 use weir_cluster::{ClusterView, Node, Usage};
 use weir_store::{CountQuery, Counted, Row, Sizes, StoreError};
 use weir_types::limits::{LIST_PAGE_MAX, PEER_COUNT_MAX};
@@ -14,7 +14,7 @@ use weir_work::{Backend, CountCall, NameFilter};
 use super::{is_protected, on_worker, owners, unexpected};
 use crate::core::Core;
 
-/// A protected bucket is counted again if its owners have changed meanwhile: so often at most.
+/// A bucket is counted again if its owners have changed meanwhile: so often at most.
 const COUNTS_MAX: usize = 4;
 
 impl Core {
@@ -36,7 +36,9 @@ impl Core {
                 self.count_at(target, bucket, prefix).await
             });
             let counts = try_join_all(counts).await?;
-            if !is_protected || self.view()?.bmd.replicas() == view.bmd.replicas() {
+            let now = self.view()?;
+            let has_same_plan = !is_protected || now.bmd.replicas() == view.bmd.replicas();
+            if has_same_plan && !KnownOwners::of(&view).are_outdated_by(&now) {
                 counts.iter().for_each(|one| all.add(one));
                 return Ok(all);
             }
@@ -57,8 +59,13 @@ impl Core {
         }
         let (mut all, mut start_after) = (Sizes::default(), String::new());
         loop {
-            let call = PeerCall::Count { bucket: bucket.clone(), prefix: prefix.to_owned(), start_after };
-            let PeerAnswer::Counted(sums, next) = self.at_target(target, call).await? else {
+            let call = |owners| PeerCall::Count {
+                bucket: bucket.clone(),
+                prefix: prefix.to_owned(),
+                start_after: start_after.clone(),
+                owners,
+            };
+            let PeerAnswer::Counted(sums, next) = self.at_owner(target, call).await? else {
                 return Err(unexpected(target));
             };
             all.add(&sums);

@@ -4,6 +4,7 @@
 //! fails, or its caller learns which target is missing. A listing never misses names silently.
 
 mod away;
+mod behind;
 mod count;
 mod merge;
 mod remove;
@@ -139,7 +140,7 @@ impl Core {
         query: ListQuery,
         unreached: Option<&Unreached>,
     ) -> Result<LocalPage, ControlError> {
-        let asked = self.whole_page_of(view, target, bucket, query);
+        let asked = self.whole_page_of(target, bucket, query);
         let page = match unreached {
             Some(unreached) if unreached.contains(&target.id) => Ok(LocalPage::default()),
             _ if bucket.is_remote() || unreached.is_some() => self.unless_away(target, asked).await,
@@ -157,11 +158,9 @@ impl Core {
         Ok(page)
     }
 
-    /// A page of all objects that a target holds. If the target knows newer owners than `view`, this process learns of
-    /// them before it returns. Its caller then asks those owners too, which may have got objects of this page.
+    /// A page of all objects that a target holds.
     async fn whole_page_of(
         &self,
-        view: &ClusterView,
         target: &Node,
         bucket: &Bucket,
         query: ListQuery,
@@ -169,22 +168,9 @@ impl Core {
         if self.raft.published().me().is(target) {
             return Ok(self.backend.list_page(bucket, &query).await?);
         }
-        let call = PeerCall::List {
-            bucket: bucket.clone(),
-            part: query.into(),
-            owners: Some(KnownOwners::of(view)),
-        };
-        let bytes = match self.at_target(target, call).await? {
-            PeerAnswer::Page(page) => page,
-            PeerAnswer::PageAhead { index, page } => {
-                self.raft.await_applied(index).await.map_err(|_| {
-                    ControlError::NoAgreement(format!(
-                        "this node has not caught up with the owners that {target} knows: try again, or ask another node"
-                    ))
-                })?;
-                page
-            }
-            _ => return Err(unexpected(target)),
+        let call = |owners| PeerCall::List { bucket: bucket.clone(), part: query.clone().into(), owners };
+        let PeerAnswer::Page(bytes) = self.at_owner(target, call).await? else {
+            return Err(unexpected(target));
         };
         let page = wire::decode(&bytes, &Arc::from(target.id.as_str()));
         page.map_err(|e| ControlError::Elsewhere(format!("a page of {target}: {e}")))
@@ -210,7 +196,9 @@ impl Core {
             let asked = targets.into_iter().map(|target| self.uploads_of(target, bucket));
             let is_first = all.is_empty();
             all.push(try_join_all(asked).await?.concat());
-            let settled = [&view, &self.view()?].iter().all(|view| view.moving.is_none() && !syncs(view));
+            let now = self.view()?;
+            let settled = [&view, &now].iter().all(|view| view.moving.is_none() && !syncs(view))
+                && !KnownOwners::of(&view).are_outdated_by(&now);
             if settled || !is_first {
                 break;
             }
@@ -227,8 +215,8 @@ impl Core {
         }
         let (mut all, mut after) = (Vec::new(), (String::new(), String::new()));
         loop {
-            let call = PeerCall::Uploads { bucket: bucket.clone(), after: after.clone() };
-            let PeerAnswer::Uploads(page, more) = self.at_target(target, call).await? else {
+            let call = |owners| PeerCall::Uploads { bucket: bucket.clone(), after: after.clone(), owners };
+            let PeerAnswer::Uploads(page, more) = self.at_owner(target, call).await? else {
                 return Err(unexpected(target));
             };
             all.extend(page);

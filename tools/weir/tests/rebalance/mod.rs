@@ -4,6 +4,7 @@
 
 mod appends;
 mod batches;
+mod behind;
 mod copies;
 mod damaged;
 mod lost;
@@ -93,31 +94,6 @@ fn a_target_joins_under_load() {
     let ideal = (0..world.objects).filter(|o| world.cluster.owner(BUCKET, &name(*o)) == added).count();
     println!("moved {objects} objects of {bytes} bytes, {ideal} of {} are the new target's", world.objects);
     assert!(before > 0 && objects as usize <= ideal + ideal / 10);
-}
-
-#[test]
-fn a_node_that_missed_a_join_lists_all_names_or_none() {
-    let mut world = World::new(2, 60);
-    let (late, line) = (world.add_as("gateway", &[]), format!("GET /s3/{BUCKET}"));
-    let listing = |world: &World| world.cluster.ask(late, &line, &[], b"");
-    until("the second gateway lists", || listing(&world).filter(|answer| answer.status == 200));
-    // A node may forget that its last entries were committed. The sync of a further entry makes that durable.
-    world.cluster.create(late, "further");
-    world.cluster.nodes[late].kill();
-    let added = world.add();
-    world.rebalanced(1);
-    until("the new target has objects", || (world.files(added) > 0).then_some(()));
-    // Only the first gateway votes, so nobody can tell the second one of the new target.
-    world.cluster.nodes[0].kill();
-    world.cluster.nodes[late].start();
-    until("the gateway learns that it is behind", || {
-        let answer = listing(&world)?;
-        assert_eq!(answer.status, 503, "{answer:?}");
-        answer.text().contains("has not caught up with the owners").then_some(())
-    });
-    world.cluster.nodes[0].start();
-    let whole = until("it has caught up", || listing(&world).filter(|answer| answer.status != 503));
-    assert_eq!(whole.text().matches("<Key>").count(), world.objects, "{whole:?}");
 }
 
 /// Size of all objects that a node owns, in version 1.
