@@ -22,7 +22,7 @@ const COPIES: &str = "copies";
 /// Names of the objects that clients use.
 const NAMES: [&str; 8] = ["a/1", "a/2", "a/3", "a/4", "b/1", "b/2", "b/3", "b/4"];
 
-fn bucket(name: &str) -> Bucket {
+pub(super) fn bucket(name: &str) -> Bucket {
     Bucket::global(Provider::Ais, BucketName::new(name).unwrap())
 }
 

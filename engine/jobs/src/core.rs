@@ -148,15 +148,17 @@ impl Core {
     /// deletion cannot remove its own.
     pub async fn destroy_bucket(&self, bucket: Bucket, bid: Option<u64>) -> Result<(), ControlError> {
         self.end_all_write_back(&bucket).await?;
-        self.raft.propose(Command::BeginRemoval { bucket: bucket.clone(), bid }).await?;
-        self.destroy_marked(bucket, bid).await
+        let marked = self.raft.propose(Command::BeginRemoval { bucket: bucket.clone(), bid }).await?;
+        self.destroy_marked(bucket, marked.into_bucket()?.bid).await
     }
 
-    async fn destroy_marked(&self, bucket: Bucket, bid: Option<u64>) -> Result<(), ControlError> {
-        self.raft.propose(Command::DestroyMarked { bucket: bucket.clone(), bid }).await?;
+    async fn destroy_marked(&self, bucket: Bucket, bid: u64) -> Result<(), ControlError> {
+        let destroy = Command::DestroyMarked { bucket: bucket.clone(), bid: Some(bid) };
         if self.raft.peers_state().is_some() {
+            self.insist_on(destroy).await?;
             return self.await_removal(&bucket).await;
         }
+        self.raft.propose(destroy).await?;
         self.backend.remove_bucket_data(&bucket).await?;
         self.raft.propose(Command::EndRemoval { bucket }).await?;
         Ok(())
@@ -182,7 +184,7 @@ impl Core {
             Err(error) => Err(error),
         };
         if matches!(empty, Ok(true)) {
-            self.destroy_marked(bucket, Some(bid)).await?;
+            self.destroy_marked(bucket, bid).await?;
             return Ok(true);
         }
         self.raft.propose(Command::EndRemoval { bucket }).await?;

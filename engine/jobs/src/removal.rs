@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use tokio::sync::Mutex;
+use weir_agreement::runtime::{Bug, injected};
 use weir_agreement::{Command, ControlError, PeerAnswer, PeerCall, RaftNode, runtime};
 use weir_cluster::{ClusterView, Node};
 use weir_types::{Bucket, Error};
@@ -38,6 +39,8 @@ const WAIT_MAX: Duration = Duration::from_secs(10);
 /// A bucket that still exists after it was marked for this long was abandoned by the process that should
 /// remove it. The mark is cleared and the bucket stays.
 const MARKED_MAX: Duration = Duration::from_secs(300);
+/// How long a process tries to remove a bucket that it has marked. That outlasts several elections.
+const INSIST_MAX: Duration = Duration::from_secs(30);
 
 /// Lets this process carry out one removal at a time.
 #[derive(Clone, Default)]
@@ -99,6 +102,27 @@ impl Core {
         self.at_targets(is_asked, bucket, PeerCall::DropCopies).await.map(drop)
     }
 
+    /// Proposes the removal of a bucket that this process has marked, and repeats it while the cluster cannot agree. A
+    /// bucket that keeps its mark takes no objects, and gets no new replicas, until `MARKED_MAX` has passed.
+    ///
+    /// The command must name the bucket's ID, so that a late try cannot remove another bucket of that name.
+    pub(crate) async fn insist_on(&self, destroy: Command) -> Result<(), ControlError> {
+        let (begin, mut unclear) = (runtime::now(), None);
+        loop {
+            match self.raft.propose(destroy.clone()).await {
+                Ok(_) => return Ok(()),
+                Err(error @ ControlError::NoAgreement(_))
+                    if runtime::since(begin) < INSIST_MAX && !injected(Bug::MarkAbandoned) =>
+                {
+                    unclear = Some(error);
+                    runtime::sleep(LOOK).await;
+                }
+                // An earlier try may be the reason of a refusal, and not every node need have applied that one yet.
+                Err(error) => return Err(unclear.unwrap_or(error)),
+            }
+        }
+    }
+
     /// Waits until the data of a removed bucket is deleted, at most `WAIT_MAX`. The data is invisible
     /// already.
     pub(crate) async fn await_removal(&self, bucket: &Bucket) -> Result<(), ControlError> {
@@ -137,7 +161,11 @@ impl Core {
                 let since = *marked.entry(bucket.clone()).or_insert_with(runtime::now);
                 let is_over = match view.bmd.get(bucket) {
                     Some(_) if view.jobs.renaming(bucket).is_some() => false,
-                    Some(_) => runtime::since(since) > MARKED_MAX,
+                    Some(_) if runtime::since(since) <= MARKED_MAX => false,
+                    Some(_) => {
+                        tracing::warn!("the removal of {bucket} was interrupted, so the bucket stays");
+                        true
+                    }
                     None if waiting.contains(bucket) => false,
                     None => match self.at_targets(is_asked, bucket, PeerCall::RemoveData).await {
                         Ok(_) if !waits => true,
