@@ -17,7 +17,7 @@ from harness import repeats
 from harness.losses import until
 from harness.node import ROOT
 from harness.stage import KINDS, SHARDS, Refused, Stage
-from harness.wire import Closed
+from harness.wire import Closed, metric
 
 EVENTS = ["joins", "away", "maintenance", "lost", "restart"]
 # Every event and every kind of bucket once. The other columns are `big`.
@@ -88,7 +88,7 @@ def must_complete(stage, row, event, when):
 
 
 def play(stage, cells, event, when):
-    """Runs the cells and the event. Returns the names of the cells that waited for a target which they do not need."""
+    """Runs the cells and the event. Returns the faults of the waits: for a target that a cell does not need, and for the end."""
     with concurrent.futures.ThreadPoolExecutor(len(cells) if when == "during" else 4) as pool:
         if when == "before":
             getattr(stage, event)()
@@ -108,16 +108,21 @@ def play(stage, cells, event, when):
             call.result()
     for cell in cells:
         cell.began_before = cell.job in running
-    waiting = []
+    faults = []
     if event == "away":
         jobs = {cell.job: cell.row.name for cell in cells if stage.is_protected and not cell.row.needs_all}
         with contextlib.suppress(AssertionError):
             until("the jobs end", lambda: not jobs.keys() & stage.running(), seconds=180)
-        waiting = [jobs[job] for job in jobs.keys() & stage.running()]
+        faults += [f"{jobs[job]}: waits for the target that is away" for job in jobs.keys() & stage.running()]
         stage.returns()
-    with contextlib.suppress(AssertionError):
-        until("the cluster is calm", stage.is_calm, seconds=180)
-    return waiting
+    # After this answer a bucket may keep the mark of its removal, and its replicas wait five minutes for the end of the mark.
+    may_be_marked = any(UNCLEAR in cell.error for cell in cells)
+    try:
+        until("the cluster is calm", stage.is_calm, seconds=400 if may_be_marked else 180)
+    except AssertionError as fault:
+        jobs = [stage.status(job) for job in stage.running()]
+        faults.append(f"{fault}. weir_replicas_settled is {metric(stage.gateway, 'weir_replicas_settled')}, and these jobs run: {jobs}")
+    return faults
 
 
 @pytest.mark.timeout(600)
@@ -135,7 +140,7 @@ def test_a_cell_is_complete_or_says_what_is_missing(tmp_path, kind, event, when)
                                          or stage.writes_back and event == "away")
         stage.names = list(stage.ids().values())
         repeats.expect(repeats.During.CHANGE)
-        faults = [f"{name}: waits for the target that is away" for name in play(stage, cells, event, when)]
+        faults = play(stage, cells, event, when)
         same(stage.objects(stage.source), stage.left_of(stage.source))
         for cell in cells:
             try:
