@@ -1,7 +1,7 @@
 //! Reads the output of a program, and ends the wait for one that hangs.
 
 use std::io::{self, BufRead, BufReader};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
@@ -40,6 +40,8 @@ impl Watch {
         std::thread::spawn(move || BufReader::new(output).split(b'\n').try_for_each(|line| read.send(line)));
         let (mut looked, mut has_ended) = (begin, false);
         let (mut cpu, mut starved) = (Duration::ZERO, Duration::ZERO);
+        // The time of a process is lost if nobody in the tree waits for its end, as with the helpers of a browser.
+        let mut cpu_of_tree = Duration::ZERO;
         loop {
             match lines.recv_timeout(PERIOD) {
                 Ok(line) => show(&String::from_utf8_lossy(&line?)),
@@ -56,12 +58,13 @@ impl Watch {
                     show("the program has ended, but has left a process behind");
                     break;
                 }
-                let before = std::mem::replace(&mut cpu, processor_time(&child));
+                cpu_of_tree = cpu_of_tree.max(processor_time_with_descendants(child.id()));
+                let before = std::mem::replace(&mut cpu, processor_time(child.id()));
                 if is_runnable(child.id()) {
                     starved += looked.elapsed().saturating_sub(cpu.saturating_sub(before));
                 }
                 (looked, has_ended) =
-                    (Instant::now(), status_fields(&child).first().is_some_and(|state| state == "Z"));
+                    (Instant::now(), status_fields(child.id()).first().is_some_and(|state| state == "Z"));
             }
             if let Some(limit) = self.limit.filter(|limit| !has_ended && begin.elapsed() > *limit + starved) {
                 show(&format!("FAILED to end within {} s, so it was killed", limit.as_secs()));
@@ -69,7 +72,7 @@ impl Watch {
                 break;
             }
         }
-        let cpu = processor_time(&child);
+        let cpu = processor_time(child.id()).max(cpu_of_tree);
         Ok((child.wait()?, cpu))
     }
 }
@@ -85,17 +88,22 @@ fn is_runnable(process: u32) -> bool {
     of_threads(process, "stat").any(|text| from_state_on(&text).starts_with('R'))
 }
 
-/// Kills the nodes of a test too. The test has no process group of its own, because Ctrl-C would not reach that.
-fn kill_with_descendants(process: u32) {
-    let children: String = of_threads(process, "children").collect();
-    // The process may have ended meanwhile.
-    let _ = kill(Pid::from_raw(process.cast_signed()), Signal::SIGKILL);
-    children.split_whitespace().filter_map(|child| child.parse().ok()).for_each(kill_with_descendants);
+fn children(process: u32) -> Vec<u32> {
+    let all: String = of_threads(process, "children").collect();
+    all.split_whitespace().filter_map(|child| child.parse().ok()).collect()
 }
 
-/// The fields of `/proc/PID/stat` from the state on. The file exists until the child has been waited for.
-fn status_fields(child: &Child) -> Vec<String> {
-    let text = std::fs::read_to_string(format!("/proc/{}/stat", child.id())).unwrap_or_default();
+/// Kills the nodes of a test too. The test has no process group of its own, because Ctrl-C would not reach that.
+fn kill_with_descendants(process: u32) {
+    let children = children(process);
+    // The process may have ended meanwhile.
+    let _ = kill(Pid::from_raw(process.cast_signed()), Signal::SIGKILL);
+    children.into_iter().for_each(kill_with_descendants);
+}
+
+/// The fields of `/proc/PID/stat` from the state on. The file exists until the process has been waited for.
+fn status_fields(process: u32) -> Vec<String> {
+    let text = std::fs::read_to_string(format!("/proc/{process}/stat")).unwrap_or_default();
     from_state_on(&text).split(' ').map(str::to_owned).collect()
 }
 
@@ -104,11 +112,17 @@ fn from_state_on(text: &str) -> &str {
     text.rsplit_once(") ").map_or("", |(_, rest)| rest)
 }
 
-/// The time of the child, and of the processes for which it has waited. Linux counts it in hundredths of a second.
-fn processor_time(child: &Child) -> Duration {
+/// The time of a process, and of those for which it has waited. Linux counts it in hundredths of a second.
+fn processor_time(process: u32) -> Duration {
     let ticks: u64 =
-        status_fields(child).iter().skip(11).take(4).filter_map(|field| field.parse::<u64>().ok()).sum();
+        status_fields(process).iter().skip(11).take(4).filter_map(|field| field.parse::<u64>().ok()).sum();
     Duration::from_millis(10 * ticks)
+}
+
+/// The parent is read first, so a child that ends meanwhile does not count twice.
+fn processor_time_with_descendants(process: u32) -> Duration {
+    processor_time(process)
+        + children(process).into_iter().map(processor_time_with_descendants).sum::<Duration>()
 }
 
 #[cfg(test)]
@@ -138,6 +152,20 @@ mod tests {
     fn a_program_that_computes_forever_is_killed() {
         let (good, shown) = run("while :; do :; done", Some(Duration::from_millis(50)));
         assert_eq!((good, shown), (false, vec!["FAILED to end within 0 s, so it was killed".to_owned()]));
+    }
+
+    #[test]
+    fn the_time_of_a_descendant_counts_although_the_program_does_not_wait_for_it() {
+        // The kernel ends the loop after one second of processor time. Only a child in the background waits for that.
+        let script = "(sh -c 'ulimit -t 1; while :; do :; done'; echo; exec sleep 600) & exec sleep 600";
+        let mut shell = Command::new("sh");
+        let mut child =
+            shell.args(["-c", script]).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+        BufReader::new(child.stdout.take().unwrap()).read_line(&mut String::new()).unwrap();
+        let times = [processor_time(child.id()), processor_time_with_descendants(child.id())];
+        kill_with_descendants(child.id());
+        child.wait().unwrap();
+        assert_eq!(times.map(|time| time > Duration::from_millis(500)), [false, true], "{times:?}");
     }
 
     #[test]
