@@ -1,17 +1,17 @@
 """Programs of other makers, and the environments in which they speak to one server only."""
 
 import os
-import pathlib
 import shutil
 import subprocess
-import sys
 
 import pytest
+
+from .node import search_path
 
 
 def program(name, reason=None):
     """The path of a program, from this Python environment or the PATH. Skips the test if there is none."""
-    found = shutil.which(name, path=os.pathsep.join([str(pathlib.Path(sys.executable).parent), os.environ["PATH"]]))
+    found = shutil.which(name, path=search_path())
     return found or pytest.skip(reason or f"{name} is not installed")
 
 

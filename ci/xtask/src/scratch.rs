@@ -46,26 +46,25 @@ impl Scratch {
     fn below(host: &Path) -> Result<Self, String> {
         let mut scratch = Self::make(host)?;
         let space = scratch.space()?;
-        let (used, suits) =
-            (space.used_percent(), |space: Space| USED_PERCENT.contains(&space.used_percent()));
-        if suits(space) && suits(space.grown(GROWTH_BYTES)) {
+        if space.suits() && space.grown(GROWTH_BYTES).suits() {
             return Ok(scratch);
         }
         if !scratch.mount() {
-            if suits(space) {
+            if space.suits() {
                 return Ok(scratch);
             }
             scratch = Self::make(Path::new(MEMORY))?;
         }
         let kind = if scratch.is_mounted { "a file system of their own" } else { "memory" };
         say(&format!(
-            "{used} % of {} are used, so the tests use {kind} at {}",
+            "{} % of {} are used, so the tests use {kind} at {}",
+            space.used_percent(),
             host.display(),
             scratch.dir.display()
         ));
         let ballast = (scratch.space()?.total() * USED_PERCENT.start() / 100 + 1).to_string();
         let _ = program("fallocate", &["-l", &ballast]).arg(scratch.dir.join("ballast")).output();
-        if suits(scratch.space()?) {
+        if scratch.space()?.suits() {
             return Ok(scratch);
         }
         let (least, most) = USED_PERCENT.into_inner();
@@ -138,6 +137,10 @@ impl Space {
 
     fn used_percent(self) -> u64 {
         self.used * 100 / self.total().max(1)
+    }
+
+    fn suits(self) -> bool {
+        USED_PERCENT.contains(&self.used_percent())
     }
 }
 
