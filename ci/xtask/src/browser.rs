@@ -6,6 +6,8 @@ use crate::steps::{Build, Steps, program, runs, target};
 const SUITE: &str = "ci/xtask/browser";
 /// The checker of accessibility, and an OpenID provider in the last version that runs on Debian's Node.js.
 const PACKAGES: [&str; 2] = ["axe-core@4.14.1", "oidc-provider@8.8.1"];
+/// The first of these that is installed runs. The shell has no windows of its own to draw, and takes much less time.
+const BROWSERS: [&str; 2] = ["chromium-headless-shell", "chromium"];
 
 /// The extent of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,8 +20,12 @@ pub(crate) enum Form {
 
 /// Runs the suite, where a browser is installed. Its screenshots go to `target/page`.
 pub(crate) fn run(steps: &mut Steps, form: Form) {
-    if let Some(missing) = ["chromium", "npm"].into_iter().find(|name| !runs(name, &["--version"])) {
-        return steps.skip(&format!("the console in a browser: {missing} is not installed"));
+    let is_installed = |name: &&str| runs(name, &["--version"]);
+    let Some(browser) = BROWSERS.into_iter().find(is_installed) else {
+        return steps.skip("the console in a browser: chromium is not installed");
+    };
+    if !is_installed(&"npm") {
+        return steps.skip("the console in a browser: npm is not installed");
     }
     let requirements = format!("{SUITE}/requirements.txt");
     let Some(pytest) = python::pytest(steps, "browser", requirements) else { return };
@@ -31,6 +37,7 @@ pub(crate) fn run(steps: &mut Steps, form: Form) {
         let mut command = program(pytest, &["-p", "no:cacheprovider", SUITE]);
         command.env("PYTHONPATH", "ci/clients").env("NODE_PATH", packages.join("node_modules"));
         command.env("WEIR_BIN", Build::asked().binary("weir")).env("WEIR_SHOTS", target().join("page"));
+        command.env("WEIR_BROWSER", browser);
         command.envs((form == Form::Short).then_some(("WEIR_SHORT", "1")));
         steps.test(&format!("{SUITE}: the console"), command);
     }
