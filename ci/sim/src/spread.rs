@@ -1,4 +1,4 @@
-//! Hot objects in the simulation. It stands for `datapath/shard/src/peers/spread`, with one block for each object.
+//! Hot objects in the simulation. It stands for `datapath/shard/src/relay/spread`, with one block for each object.
 
 use std::time::Duration;
 

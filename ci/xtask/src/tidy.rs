@@ -36,6 +36,10 @@ const PLACES: &[(&str, &[&str], &str)] = &[
     ),
 ];
 
+/// The modules of `datapath/shard`, from the top down. Each may use only those after it.
+const SHARD_LAYERS: [&str; 9] =
+    ["server", "relay", "object", "peers", "http", "task", "shard", "link", "fail"];
+
 /// Tests that need a program of their own. The first replaces the allocator, and the second is built only for loom.
 const APART: [&str; 2] = ["datapath/node/tests/allocations.rs", "datapath/ring/tests/loom_mailbox.rs"];
 
@@ -76,6 +80,9 @@ fn source(name: &str, text: &str) -> Vec<String> {
         if in_tests {
             continue;
         }
+        for above in layers_above(name).iter().filter(|above| has_word(&code, &format!("crate::{above}"))) {
+            find(format!("crate::{above}: a request only goes downward; see the table in lib.rs"));
+        }
         for (place, words, rule) in PLACES {
             for word in words.iter().filter(|_| name.starts_with(place)) {
                 if code.contains(word) {
@@ -85,6 +92,13 @@ fn source(name: &str, text: &str) -> Vec<String> {
         }
     }
     findings
+}
+
+/// The modules that a file must not use. `shard.rs` holds the caches of `object` and `http`, so it names their types.
+fn layers_above(file: &str) -> &'static [&'static str] {
+    let Some(path) = file.strip_prefix("datapath/shard/src/") else { return &[] };
+    let module = if path == "shard.rs" { Some("object") } else { path.split(['/', '.']).next() };
+    SHARD_LAYERS.split(|layer| Some(*layer) == module).next().unwrap_or_default()
 }
 
 /// A line of code without its comment and without the content of its strings.
@@ -224,5 +238,7 @@ mod tests {
         check("net/s3/tests/a.rs", "use std::fs::File;", 0);
         check("engine/store/src/a.rs", "let now = Instant::now();", 1);
         check("datapath/shard/src/a.rs", "let now = Instant::now();", 0);
+        check("datapath/shard/src/object/a.rs", "use crate::peers::Link;", 0);
+        check("datapath/shard/src/peers/a.rs", "use crate::object::get;", 1);
     }
 }

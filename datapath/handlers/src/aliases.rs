@@ -4,7 +4,7 @@
 use weir_http::{Head, Method};
 use weir_shard::Side;
 use weir_shard::http::admission::PAGE;
-use weir_shard::http::serve::Request;
+use weir_shard::http::request::Request;
 use weir_types::BucketName;
 
 /// The head of the request that this one stands for.

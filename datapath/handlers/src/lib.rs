@@ -34,7 +34,7 @@ use weir_conn::{Conn, ConnError};
 use weir_disks::StartError;
 use weir_http::Method;
 use weir_shard::http::body::Body;
-use weir_shard::http::serve::{Handled, Request};
+use weir_shard::http::request::{Handled, Request};
 use weir_shard::{Handlers, Op, ShardConfig, Shared};
 
 pub use pieces::{make, read};

@@ -3,7 +3,7 @@
 use weir_conn::{Conn, ConnError};
 use weir_shard::http::answer::Answer;
 use weir_shard::http::body::BodyError;
-use weir_shard::http::serve::{Handled, Request};
+use weir_shard::http::request::{Handled, Request};
 use weir_shard::object::get::SendFailure;
 use weir_shard::{Failure, Op};
 use weir_store::StoreError;
@@ -121,7 +121,7 @@ mod tests {
     use weir_origin::OriginError;
     use weir_s3::S3Error;
     use weir_shard::object::place::PlaceError;
-    use weir_shard::peers::relay::LinkError;
+    use weir_shard::peers::LinkError;
     use weir_store::{DiskError, FlightError};
     use weir_types::{Bucket, BucketName, ChecksumKind, ObjectName, Provider, RangeError};
 

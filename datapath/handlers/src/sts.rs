@@ -6,7 +6,7 @@ use weir_disks::committer::now_ns;
 use weir_s3::sts::{Call, Made, StsError};
 use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
-use weir_shard::http::serve::{Handled, Request};
+use weir_shard::http::request::{Handled, Request};
 use weir_shard::{Op, Side};
 use weir_types::limits::STS_BODY_BYTES_MAX;
 

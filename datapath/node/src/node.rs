@@ -15,7 +15,7 @@ use weir_disks::{Admission, Walkers};
 use weir_etl::Transformers;
 use weir_origin::{Call, Origins, OriginsConfig};
 use weir_ring::{mailbox, sys};
-use weir_shard::peers::replicas::ReplicaPort;
+use weir_shard::object::replicas::ReplicaPort;
 use weir_shard::{Drain, Identity, Loads, PromoteDirs, ShardConfig, ShardMetrics, Shared};
 use weir_store::BootId;
 use weir_threads::Place;

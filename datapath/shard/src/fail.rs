@@ -1,5 +1,8 @@
 //! Failures of object operations, before they are turned into errors of the AIS or S3 API.
 
+mod place;
+mod transport;
+
 use weir_conn::ConnError;
 use weir_disks::CommitError;
 use weir_etl::EtlError;
@@ -7,9 +10,8 @@ use weir_origin::OriginError;
 use weir_store::{FlightError, StoreError};
 use weir_types::{Class, Classified, Error, RangeError, Reason};
 
-use crate::http::body::BodyError;
-use crate::object::place::PlaceError;
-use crate::peers::relay::LinkError;
+pub use place::PlaceError;
+pub use transport::{BodyError, LinkError};
 
 /// A failure of an object operation.
 #[derive(Debug, thiserror::Error)]

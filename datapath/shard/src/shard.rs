@@ -1,15 +1,15 @@
-//! A shard: its listeners, its share of the node's connections, and the state that its requests use.
+//! The state that a shard's requests use. It holds the caches of the layers above, but calls none of them.
 
 mod own;
+mod repeats;
+mod tickets;
 
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
-use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixListener;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -17,32 +17,29 @@ use futures_util::future::BoxFuture;
 use weir_ais::AisOp;
 use weir_auth::{Gate, Grant, Vouching};
 use weir_cluster::{ClusterView, Lease, NodeId};
-use weir_conn::{Handshakes, KernelTls, PeerConns, Scarce, TlsSettings};
+use weir_conn::{Handshakes, KernelTls, PeerConns, TlsSettings};
 use weir_disks::ThisTarget;
-use weir_disks::{Disks, Role, StartError, WalkerPort, committer::now_ns, handles::Volumes};
+use weir_disks::{Disks, PromoteDirs, Promotion, WalkerPort, committer::now_ns, handles::Volumes};
 use weir_etl::Transformers;
 use weir_http::{DateText, OwnedHead};
 use weir_origin::OriginsHandle;
 use weir_replicas::spread::Heat;
-use weir_ring::{Fd, Handle, Mailbox, Reactor, ReactorConfig, Sender, StallCause};
+use weir_ring::{Fd, Handle, Mailbox, ReactorConfig, Sender};
 use weir_s3::{S3Config, S3Op};
-use weir_types::{Bucket, BucketName, Error, limits};
+use weir_types::{Bucket, BucketName, Error};
 
-use crate::accept::{NewConnection, accept, accept_mounts, receive};
+use crate::balance::Loads;
+use crate::drain::Drain;
 use crate::http::audit::AuditQueue;
-use crate::http::routes::Routes;
-use crate::http::serve::Handlers;
-use crate::object::opened::{self, OpenCache};
+use crate::link::Links;
+use crate::metrics::ShardMetrics;
+use crate::object::opened::OpenCache;
 use crate::object::partial::Partials;
-use crate::object::promote::PromoteDirs;
-use crate::peers::relay::Links;
-use crate::peers::spread::Repeats;
-use crate::{Drain, Loads, ShardMetrics};
+use crate::object::routes::Routes;
+use repeats::Repeats;
+pub(crate) use tickets::Ticket;
+use tickets::Tickets;
 
-/// A draining shard ends after this long without a request.
-const DRAIN_QUIET: Duration = Duration::from_millis(300);
-/// How often idle connections to peers are checked.
-const LINKS_SWEEP: Duration = Duration::from_secs(1);
 /// An operation for the control core, as the dialect's router has parsed it.
 #[derive(Debug)]
 pub enum ControlOp {
@@ -102,6 +99,9 @@ pub struct Identity {
 /// A function that another thread asks a shard to run. It gets the shard's state.
 pub(crate) type Work = Box<dyn FnOnce(&Rc<Shard>) + Send>;
 
+/// A new connection on its way to the shard that will serve it.
+pub struct NewConnection(pub(crate) Fd, pub(crate) Option<SocketAddr>, pub(crate) Side);
+
 /// A message to a shard.
 pub enum Inbound {
     /// A connection to serve.
@@ -154,7 +154,7 @@ pub struct Shared {
     /// The recent reads that other nodes have brought to this owner.
     pub heat: Heat,
     /// The bytes that owners have sent early to this target.
-    pub tickets: crate::peers::replicas::Tickets,
+    pub tickets: Tickets,
     /// The lanes in which the shards compute MD5 together.
     pub lanes: Arc<weir_store::SharedLanes>,
     /// The names that this gateway has redirected.
@@ -248,7 +248,7 @@ pub struct Shard {
     pub(crate) handshakes: Option<Handshakes>,
     pub(crate) zero_copy: Cell<bool>,
     /// Decides whether to bring objects into the page cache.
-    pub(crate) promotion: crate::object::get::Promotion,
+    pub(crate) promotion: Promotion,
     /// Number of archives that this shard is scanning for their members.
     pub scans: Rc<Cell<usize>>,
     /// Buffer for heads that are sent at once.
@@ -268,6 +268,36 @@ impl Drop for Busy<'_> {
 }
 
 impl Shard {
+    pub(crate) fn new(config: &ShardConfig, handle: &Handle, shared: Arc<Shared>, volumes: Volumes) -> Self {
+        let (index, reading) = (config.index, config.reading);
+        let route_bytes = reading.hot_bytes / 8;
+        Self {
+            index,
+            handle: handle.clone(),
+            gate: shared.gate.clone(),
+            s3: S3Config {
+                base_domain: Some(shared.s3_domain.clone()).filter(|domain| !domain.is_empty()),
+                ..S3Config::default()
+            },
+            own: own::Own::default(),
+            handshakes: shared.tls.clone().map(|settings| Handshakes::new(settings, shared.kernel_tls)),
+            links: Links::new(shared.peer_tls.clone().map(PeerConns::new).unwrap_or_default()),
+            early_streams: Cell::new(0),
+            metrics: shared.metrics[index].clone(),
+            shared,
+            volumes,
+            opened: RefCell::new(OpenCache::new(reading.open_files, reading.hot_bytes - route_bytes)),
+            routes: RefCell::new(Routes::new(route_bytes)),
+            zero_copy: Cell::new(reading.zero_copy),
+            promotion: Promotion::new(reading.page_cache_bytes),
+            scans: Rc::default(),
+            scratch: RefCell::default(),
+            date: RefCell::new(DateText::new()),
+            requests: Cell::new(0),
+            active: Cell::new(0),
+        }
+    }
+
     /// This target, for the protocols between targets.
     pub(crate) fn target(&self) -> ThisTarget<'_> {
         ThisTarget { volumes: &self.volumes, state: self.shared.walker.state() }
@@ -277,6 +307,10 @@ impl Shard {
     pub(crate) fn busy(&self) -> Busy<'_> {
         self.active.set(self.active.get() + 1);
         Busy(&self.active)
+    }
+
+    pub(crate) fn is_busy(&self) -> bool {
+        self.active.get() > 0
     }
 
     /// The date for a response's head.
@@ -298,198 +332,5 @@ impl Shard {
 
     pub(crate) fn is_draining(&self) -> bool {
         self.shared.drain.has_begun()
-    }
-}
-
-/// Runs a shard on this thread until the node drains, and its requests are answered or their time is up.
-///
-/// It allocates its memory and rings first, then listens, and then calls `shared`, which waits for the state that
-/// all shards share. If that returns `None`, the shard ends. It calls `ready` once, when it serves or has failed.
-///
-/// Other nodes send clients here as soon as this node is on the cluster map, which is a moment before `shared`
-/// returns. The connections of these clients wait in the listener's queue.
-pub fn run<H: Handlers>(
-    mut config: ShardConfig,
-    shared: impl FnOnce() -> Option<Arc<Shared>>,
-    ready: impl FnOnce(Result<(), StartError>),
-) {
-    let reactor = match Reactor::new(&config.reactor) {
-        Ok(reactor) => reactor,
-        Err(error) => return ready(Err(error.into())),
-    };
-    let handle = reactor.handle();
-    let listeners = match listeners(&config, &handle) {
-        Ok(listeners) => listeners,
-        Err(error) => return ready(Err(error)),
-    };
-    let mounts =
-        config.mounts.take().map(|listener| Ok((OwnedFd::from(listener.try_clone()?).into(), listener)));
-    let mounts = match mounts.transpose() {
-        Ok(mounts) => mounts,
-        Err(error) => return ready(Err(StartError::Io { what: "the socket for mounts".into(), error })),
-    };
-    let Some(shared) = shared() else { return };
-    reactor.block_on(async move {
-        let begun = begin(&config, &handle, shared).map(|shard| {
-            let shard = Rc::new(shard);
-            for (side, listener) in listeners {
-                let accepting = handle.spawn(accept::<H>(shard.clone(), side, listener)).is_ok();
-                assert!(accepting, "a fresh reactor has room for its first tasks");
-            }
-            if let Some((ready, listener)) = mounts {
-                let accepting = handle.spawn(accept_mounts::<H>(shard.clone(), listener, ready)).is_ok();
-                assert!(accepting, "a fresh reactor has room for its first tasks");
-            }
-            let receiving = handle.spawn(receive::<H>(shard.clone(), config.inbound)).is_ok();
-            assert!(receiving, "a fresh reactor has room for its first tasks");
-            shard
-        });
-        match begun {
-            Err(error) => ready(Err(error)),
-            Ok(shard) => {
-                ready(Ok(()));
-                until_drained(&shard).await;
-            }
-        }
-    });
-}
-
-fn listeners(config: &ShardConfig, handle: &Handle) -> Result<Vec<(Side, Fd)>, StartError> {
-    let sides = [(Side::Public, Some(config.listen)), (Side::Peers, config.listen_peers)];
-    let listening = sides.into_iter().filter_map(|(side, address)| {
-        let address = address?;
-        let failed = |error| StartError::Io { what: format!("listen on {address}"), error };
-        Some(handle.listen(address, limits::LISTEN_BACKLOG).map(|listener| (side, listener)).map_err(failed))
-    });
-    listening.collect()
-}
-
-fn begin(config: &ShardConfig, handle: &Handle, shared: Arc<Shared>) -> Result<Shard, StartError> {
-    let (index, reading) = (config.index, config.reading);
-    let route_bytes = reading.hot_bytes / 8;
-    let role = Role::Shard { of: shared.inbound.len() };
-    let volumes = Volumes::new(handle.clone(), role, shared.disks.clone());
-    for disk in &shared.disks.load().disks {
-        volumes.of(disk)?;
-    }
-    let metrics = shared.metrics[index].clone();
-    let counted = metrics.clone();
-    handle.on_task_panic(move |text| {
-        counted.panics.fetch_add(1, Ordering::Relaxed);
-        tracing::error!(shard = index, "a request panicked: {text}");
-    });
-    watch_stalls(handle, index, metrics.clone());
-    // The first shards may get all the locked memory. One warning is enough for the others.
-    static UNREGISTERED: std::sync::Once = std::sync::Once::new();
-    if let Some(why) = handle.buffers().registration_refused() {
-        UNREGISTERED.call_once(|| tracing::warn!(target: "tuning", shard = index, "{why}"));
-    }
-    weir_origin::bind_thread(index);
-    shared.lanes.bind_thread();
-    let shard = Shard {
-        index,
-        handle: handle.clone(),
-        gate: shared.gate.clone(),
-        s3: S3Config {
-            base_domain: Some(shared.s3_domain.clone()).filter(|domain| !domain.is_empty()),
-            ..S3Config::default()
-        },
-        own: own::Own::default(),
-        handshakes: shared.tls.clone().map(|settings| Handshakes::new(settings, shared.kernel_tls)),
-        links: Links::new(shared.peer_tls.clone().map(PeerConns::new).unwrap_or_default()),
-        early_streams: Cell::new(0),
-        shared,
-        volumes,
-        metrics,
-        opened: RefCell::new(OpenCache::new(reading.open_files, reading.hot_bytes - route_bytes)),
-        routes: RefCell::new(Routes::new(route_bytes)),
-        zero_copy: Cell::new(reading.zero_copy),
-        promotion: crate::object::get::Promotion::new(reading.page_cache_bytes),
-        scans: Rc::default(),
-        scratch: RefCell::default(),
-        date: RefCell::new(DateText::new()),
-        requests: Cell::new(0),
-        active: Cell::new(0),
-    };
-    Ok(shard)
-}
-
-/// Counts the steps that took too long. A step that slept is a bug: a shard must never wait for a disk.
-fn watch_stalls(handle: &Handle, index: usize, metrics: Arc<ShardMetrics>) {
-    let told = Cell::new(None::<Instant>);
-    handle.watch_stalls(STALL_MIN, move |stall| {
-        let count = match stall.how {
-            StallCause::Slept => &metrics.stalls_slept,
-            StallCause::Paged => &metrics.stalls_paged,
-            StallCause::Ran => &metrics.stalls_ran,
-        };
-        count.fetch_add(1, Ordering::Relaxed);
-        if stall.how == StallCause::Slept {
-            metrics.stall_slept_longest.fetch_max(stall.took.as_micros() as u64, Ordering::Relaxed);
-        }
-        let now = Instant::now();
-        if stall.how != StallCause::Ran && told.get().is_none_or(|at| now - at >= STALL_TELL) {
-            told.set(Some(now));
-            match stall.how {
-                // Each start reads the pages of the program. The metric shows whether that goes on.
-                StallCause::Paged => tracing::debug!(shard = index, "{stall}"),
-                _ if stall.took < STALL_WARNED_MIN => tracing::debug!(shard = index, "{stall}"),
-                _ => tracing::warn!(shard = index, "{stall}"),
-            }
-        }
-    });
-}
-
-/// Interval between checks of the cached open objects. An idle shard wakes up for them too.
-const HOUSEKEEPING_TICK: Duration = Duration::from_millis(100);
-/// Shorter stalls occur on any busy host, so the log has them only at the level debug.
-const STALL_WARNED_MIN: Duration = Duration::from_millis(100);
-/// A step of a shard that takes longer than this is a stall.
-const STALL_MIN: Duration = Duration::from_millis(2);
-/// At most one stall is logged in this time. All are counted.
-const STALL_TELL: Duration = Duration::from_secs(10);
-
-/// Closes everything that is open on disks that have left the disk set.
-fn follow_disks(shard: &Shard) {
-    if let Some(set) = shard.volumes.follow() {
-        opened::close_others(shard, &set);
-        shard.routes.borrow_mut().clear();
-        // This replaces the shard's copy of the old set, which holds the disks too.
-        shard.disk_set();
-    }
-}
-
-/// Does the shard's housekeeping until the node drains, then waits until all requests are answered.
-/// Housekeeping closes replaced objects and idle connections to peers.
-///
-/// A client may send its next request before it has read that the connection will be closed. So the shard
-/// ends only after it was quiet for `DRAIN_QUIET`.
-async fn until_drained(shard: &Shard) {
-    let tick = Duration::from_millis(20);
-    let mut swept = shard.handle.now();
-    while !shard.is_draining() {
-        shard.handle.sleep(HOUSEKEEPING_TICK).await;
-        opened::sweep(shard);
-        follow_disks(shard);
-        let now = shard.handle.now();
-        if now - swept >= LINKS_SWEEP {
-            shard.links.sweep(now);
-            if shard.shared.origins.is_used_up() {
-                Scarce::OriginStreams.note_shortage();
-            }
-            swept = now;
-        }
-    }
-    let begun = shard.handle.now();
-    let mut quiet_since = begun;
-    loop {
-        shard.handle.sleep(tick).await;
-        let now = shard.handle.now();
-        if shard.active.get() > 0 {
-            quiet_since = now;
-        }
-        if now - quiet_since >= DRAIN_QUIET || now - begun >= shard.shared.drain.most() {
-            return;
-        }
     }
 }

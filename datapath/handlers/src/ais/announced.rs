@@ -10,7 +10,7 @@ use weir_disks::committer::now_ns;
 use weir_http::{Framing, Method};
 use weir_shard::Side;
 use weir_shard::http::answer::Answer;
-use weir_shard::http::serve::Request;
+use weir_shard::http::request::Request;
 
 /// The beginning of the SDK's `User-Agent`.
 const SDK: &str = "ais/python";

@@ -20,7 +20,7 @@ use weir_conn::Conn;
 use weir_disks::RingFile;
 use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
-use weir_shard::http::serve::Handled;
+use weir_shard::http::request::Handled;
 use weir_shard::object::place::Place;
 use weir_shard::object::through::{self, Through};
 use weir_shard::object::uploads::Seams;
@@ -264,7 +264,7 @@ pub(crate) fn parts_at_first(upload: &UploadInfo) -> Option<u32> {
 
 /// Fails if an object that is missing here may be elsewhere.
 fn not_moved(ais: &Ais<'_, '_>, place: &Place) -> Result<(), Failure> {
-    if ais.request.may_be_elsewhere(place) {
+    if place.may_be_elsewhere(ais.request) {
         return Err(Failure::Behind);
     }
     Ok(())

@@ -4,7 +4,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use weir_ais::MessageSize;
 use weir_http::Method;
-use weir_shard::http::serve::Request;
+use weir_shard::http::request::Request;
 
 /// Paths whose request bodies contain no secrets. Requests about access keys, tokens and transformers do have secrets.
 const PLAIN: [&str; 6] =

@@ -7,7 +7,7 @@ use weir_conn::Conn;
 use weir_http::BodyLength;
 use weir_shard::Op;
 use weir_shard::http::answer::{Answer, add_field, start_head};
-use weir_shard::http::serve::Handled;
+use weir_shard::http::request::Handled;
 use weir_shard::object::place::Place;
 use weir_types::{ByteRange, ObjectName, RangeSpec};
 

@@ -28,12 +28,13 @@ use weir_conn::{Conn, ConnError, Scarce};
 use weir_http::Method;
 use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
-use weir_shard::http::serve::{Handled, Request, overloaded};
+use weir_shard::http::fields::VERSION_HEADER;
+use weir_shard::http::request::{Handled, Request, overloaded};
+use weir_shard::object::moves;
 use weir_shard::object::place::{Located, Place, PlaceError, There};
-use weir_shard::peers::fields::VERSION_HEADER;
-use weir_shard::peers::moves;
-use weir_shard::peers::relay::{Around, Held, is_reachable};
+use weir_shard::peers::is_reachable;
 use weir_shard::peers::stand_in::is_allowed;
+use weir_shard::relay::{Around, Held};
 use weir_shard::{ControlOp, Failure, Op, Side, Transforming};
 use weir_types::{Access, Bucket, Checksum, ChecksumKind, ObjectName};
 
@@ -203,7 +204,7 @@ impl Ais<'_, '_> {
                 _ => Box::pin(moves::own(self.request.shard, &place)).await?,
             }
         }
-        let may_be_elsewhere = || was_here || self.request.may_be_elsewhere(&place);
+        let may_be_elsewhere = || was_here || place.may_be_elsewhere(self.request);
         let done = self.here(conn, body, &place, op).await;
         done.map_err(|refusal| refusal.unless_moving(AisError::status, may_be_elsewhere))
     }

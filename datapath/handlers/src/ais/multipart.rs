@@ -6,7 +6,7 @@ use weir_origin::ObjectHeaders;
 use weir_shard::Op;
 use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
-use weir_shard::http::serve::Handled;
+use weir_shard::http::request::Handled;
 use weir_shard::object::place::Place;
 use weir_shard::object::uploads::Seams;
 use weir_shard::object::{put, through, uploads};

@@ -8,7 +8,7 @@ use weir_conn::{Conn, full};
 use weir_origin::OriginError;
 use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
-use weir_shard::http::serve::Handled;
+use weir_shard::http::request::Handled;
 use weir_shard::object::place::Place;
 use weir_shard::object::put;
 use weir_shard::{Failure, Op};

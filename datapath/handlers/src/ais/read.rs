@@ -4,15 +4,16 @@ use weir_ais::headers::HeaderSink as _;
 use weir_ais::{AisError, Cname, GetArgs, HeadArgs, Presence};
 use weir_conn::Conn;
 use weir_http::BodyLength;
+use weir_shard::hot;
 use weir_shard::http::answer::{Answer, add_field, start_head};
-use weir_shard::http::hot;
-use weir_shard::http::serve::Handled;
+use weir_shard::http::fields::RECORD_HEADER;
+use weir_shard::http::request::Handled;
 use weir_shard::object::latest::{self, Cached};
 use weir_shard::object::opened::Dialect;
 use weir_shard::object::place::Place;
 use weir_shard::object::{cold, get, partial};
-use weir_shard::peers::fields::RECORD_HEADER;
-use weir_shard::peers::relay::record_text;
+use weir_shard::peers::record_text;
+use weir_shard::relay::spread;
 use weir_shard::{Op, Side};
 use weir_store::Record;
 use weir_types::{ByteRange, RangeSpec};
@@ -73,7 +74,7 @@ impl Ais<'_, '_> {
         if status == 200 && !args.latest {
             hot::note(self.request, Dialect::Ais, place, &readable);
         }
-        let sent = get::answer(self.request, conn, place, readable, selected, head).await;
+        let sent = spread::answer(self.request, conn, place, readable, selected, head).await;
         Refusal::unless_sent(self.request, status, sent, named)
     }
 

@@ -10,9 +10,9 @@ use weir_conn::Conn;
 use weir_disks::committer::now_ns;
 use weir_http::{BodyLength, Method, ResponseHead};
 use weir_shard::http::body::Body;
-use weir_shard::http::serve::{Handled, Request};
+use weir_shard::http::request::{Handled, Request};
 use weir_shard::object::place::{PlaceError, There};
-use weir_shard::peers::relay::{Payload, Relay};
+use weir_shard::relay::{Payload, Relay};
 use weir_shard::{Failure, Op, Side};
 use weir_types::{Bucket, ObjectName};
 

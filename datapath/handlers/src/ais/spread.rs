@@ -5,9 +5,10 @@ use weir_conn::Conn;
 use weir_http::Method;
 use weir_shard::Side;
 use weir_shard::http::body::Body;
-use weir_shard::http::serve::Handled;
+use weir_shard::http::request::Handled;
 use weir_shard::object::place::Located;
-use weir_shard::peers::{relay, spread};
+use weir_shard::peers;
+use weir_shard::relay::spread;
 
 use super::Ais;
 use super::errors::Refusal;
@@ -50,7 +51,7 @@ impl Ais<'_, '_> {
                     let status = Redirect::status(Method::Get);
                     self.redirect(conn, asked.kind, &server, gateway.as_str(), status).await.map(Some)
                 }
-                None if relay::is_reachable(self.request.shard, owner).await => {
+                None if peers::is_reachable(self.request.shard, owner).await => {
                     self.pass_to(conn, body, asked, owner).await.map(Some)
                 }
                 None => Ok(None),

@@ -3,10 +3,11 @@
 use weir_ais::{AisError, ObjectOp, Presence, Redirect};
 use weir_conn::Conn;
 use weir_shard::http::body::Body;
-use weir_shard::http::serve::Handled;
+use weir_shard::http::request::Handled;
 use weir_shard::object::place::{Located, There};
-use weir_shard::peers::relay::{self, Payload, Relay};
+use weir_shard::peers;
 use weir_shard::peers::stand_in;
+use weir_shard::relay::{Payload, Relay};
 use weir_shard::{Failure, Side};
 use weir_types::Access;
 
@@ -41,9 +42,9 @@ impl Ais<'_, '_> {
             return Box::pin(self.stand_in(conn, body, asked, op, owner)).await;
         }
         // A client that is redirected to a dead node gets no answer at all, so look first.
-        if relay::is_reachable(shard, owner).await {
+        if peers::is_reachable(shard, owner).await {
             match self.elsewhere(conn, body, asked, owner).await {
-                Err(Refusal::Answer(..)) if !relay::is_reachable(shard, owner).await => {}
+                Err(Refusal::Answer(..)) if !peers::is_reachable(shard, owner).await => {}
                 answered => return answered,
             }
         }

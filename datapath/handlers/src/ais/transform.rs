@@ -4,10 +4,10 @@ use weir_ais::{GetArgs, Pipeline};
 use weir_conn::Conn;
 use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
-use weir_shard::http::serve::Handled;
+use weir_shard::http::request::Handled;
 use weir_shard::object::place::{Located, Place, PlaceError, There};
 use weir_shard::object::{source, transform};
-use weir_shard::peers::relay::{Payload, Relay};
+use weir_shard::relay::{Payload, Relay};
 use weir_shard::{Failure, Op, Side, Transforming};
 use weir_types::{Access, Bucket, ObjectName};
 

@@ -6,14 +6,15 @@ use weir_ais::{AisError, Cname, DeleteAction, PostAction, PutHeaders, custom_pat
 use weir_conn::Conn;
 use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
-use weir_shard::http::serve::Handled;
+use weir_shard::http::fields::NEED_HEADER;
+use weir_shard::http::request::Handled;
 use weir_shard::object::copies;
 use weir_shard::object::place::{Located, Place, PlaceError, There};
 use weir_shard::object::put;
 use weir_shard::object::source::{Source, must_be_latest};
 use weir_shard::object::through::{self, Through};
-use weir_shard::peers::fields::NEED_HEADER;
-use weir_shard::peers::relay::{Payload, Relay, Wanted, have_copied};
+use weir_shard::peers::{Wanted, have_copied};
+use weir_shard::relay::{Payload, Relay};
 use weir_shard::{Failure, Op, Side};
 use weir_store::{
     Attrs, Change, CommitId, ContentHeaders, CustomChange, Expected, Record, StoreError, Terms,

@@ -24,7 +24,7 @@ use weir_shard::object::get::{self, Seekable};
 use weir_shard::object::opened::{self, Opened};
 use weir_shard::object::partial::Pieces;
 use weir_shard::object::place::{Place, PlaceError};
-use weir_shard::peers::relay::LinkError;
+use weir_shard::peers::LinkError;
 use weir_shard::{Failure, Shard};
 use weir_store::{CommitId, Record, StoreError};
 use weir_types::{Absent, ByteRange, Class, Classified, RangeSpec, Reason, limits};

@@ -8,7 +8,7 @@ use weir_http::query_pairs;
 use weir_shard::Op;
 use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
-use weir_shard::http::serve::{HUB_PATH, Handled};
+use weir_shard::http::request::{HUB_PATH, Handled};
 use weir_types::Access;
 use weir_types::hub::{Document, Head, NO_ENTRY, Readers, Revision, Subject, TREE_TOO_LARGE};
 use weir_types::limits::{HUB_DOCUMENT_BYTES_MAX, HUB_PAGE_ROWS_MAX};

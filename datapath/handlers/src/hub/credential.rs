@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use weir_http::{Head, OwnedHead};
 use weir_origin::LentToken;
-use weir_shard::peers::fields::LENT_HEADER;
+use weir_shard::http::fields::LENT_HEADER;
 
 use super::errors::HubError;
 

@@ -9,7 +9,7 @@ use weir_origin::hub_masks::is_masked;
 use weir_shard::Op;
 use weir_shard::http::answer::{Answer, write_head};
 use weir_shard::http::body::Body;
-use weir_shard::http::serve::{HUB_PATH, Handled};
+use weir_shard::http::request::{HUB_PATH, Handled};
 use weir_types::hub::{Head, Revision, Subject};
 
 use super::Hub;

@@ -28,8 +28,8 @@ use weir_auth::Grant;
 use weir_conn::{Conn, ConnError};
 use weir_origin::LentToken;
 use weir_shard::http::body::Body;
-use weir_shard::http::serve::{HUB_PATH, Handled, Request};
-use weir_shard::peers::fields::LENT_HEADER;
+use weir_shard::http::fields::LENT_HEADER;
+use weir_shard::http::request::{HUB_PATH, Handled, Request};
 use weir_shard::{Op, Side};
 
 use errors::{HubError, Refusal};

@@ -9,12 +9,14 @@ use weir_disks::uring::RingBuf;
 use weir_http::{BodyLength, Method, percent_decode};
 use weir_origin::{LentToken, hub_masks};
 use weir_shard::http::body::Body;
-use weir_shard::http::serve::{HUB_PATH, Handled, Request};
+use weir_shard::http::fields::LENT_HEADER;
+use weir_shard::http::request::{HUB_PATH, Handled, Request};
 use weir_shard::object::place::{Located, Place, PlaceError, There};
 use weir_shard::object::{get, latest};
-use weir_shard::peers::fields::LENT_HEADER;
-use weir_shard::peers::relay::{self, Payload, Relay};
+use weir_shard::peers;
 use weir_shard::peers::stand_in;
+use weir_shard::relay::spread;
+use weir_shard::relay::{Payload, Relay};
 use weir_shard::{Failure, Op, Side};
 use weir_store::Record;
 use weir_types::hub::{self, Document, Head, Subject};
@@ -66,7 +68,7 @@ impl Hub<'_, '_> {
             Err(error) => return Err(HubError::of(error)),
         };
         if self.request.side == Side::Public {
-            let there = match relay::is_reachable(shard, &owner).await {
+            let there = match peers::is_reachable(shard, &owner).await {
                 true => owner,
                 false => stand_in::choose(shard, &owner, name).await.unwrap_or(owner),
             };
@@ -92,7 +94,7 @@ impl Hub<'_, '_> {
                 let fields = Vec::from_iter(token.map(|token| (LENT_HEADER, token.reveal().to_owned())));
                 let asked = (object.path(), &fields[..]);
                 let answer =
-                    relay::whole_answer(shard, &object.grant, &there, asked, HUB_DOCUMENT_BYTES_MAX).await?;
+                    peers::whole_answer(shard, &object.grant, &there, asked, HUB_DOCUMENT_BYTES_MAX).await?;
                 if answer.status != 200 {
                     return Err(HubError::in_answer(&answer));
                 }
@@ -208,7 +210,7 @@ impl Hub<'_, '_> {
             shown.as_deref(),
             BodyLength::Length(range.len),
         );
-        let sent = get::answer(self.request, conn, place, readable, range, head).await;
+        let sent = spread::answer(self.request, conn, place, readable, range, head).await;
         Refusal::unless_sent(self.request, status, sent, Refusal::from)
     }
 }

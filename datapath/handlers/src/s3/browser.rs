@@ -6,7 +6,7 @@ use weir_http::{FieldLines, Method, OwnedHead, query_pairs};
 use weir_s3::{S3Code, S3Error, cors};
 use weir_shard::http::answer::{Answer, report};
 use weir_shard::http::body::Body;
-use weir_shard::http::serve::{Handled, Request};
+use weir_shard::http::request::{Handled, Request};
 use weir_shard::{Op, Side};
 use weir_types::Bucket;
 

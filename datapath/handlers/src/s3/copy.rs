@@ -7,11 +7,11 @@ use weir_s3::op::{CopyObject, CopySource};
 use weir_s3::render;
 use weir_s3::tags::{OBJECT_TAGS_MAX, Tags};
 use weir_shard::Op;
-use weir_shard::http::serve::Handled;
+use weir_shard::http::request::Handled;
 use weir_shard::object::place::{Located, Place};
 use weir_shard::object::source::{Source, must_be_latest};
 use weir_shard::object::{cold, put, through};
-use weir_shard::peers::relay::Wanted;
+use weir_shard::peers::Wanted;
 use weir_types::Access;
 use weir_types::policy::{Action, Need};
 

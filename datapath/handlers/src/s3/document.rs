@@ -7,7 +7,7 @@ use weir_s3::conditions::WriteConditions;
 use weir_s3::documents::{DeleteRequest, DeleteTarget};
 use weir_s3::{BucketOp, S3Code, S3Error, S3Op};
 use weir_shard::http::body::Body;
-use weir_shard::http::serve::Handled;
+use weir_shard::http::request::Handled;
 use weir_shard::object::cold;
 use weir_shard::{ControlOp, Op};
 use weir_types::BucketName;

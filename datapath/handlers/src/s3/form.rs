@@ -8,9 +8,9 @@ use weir_s3::form::{Form, Parts};
 use weir_s3::{S3Code, S3Error};
 use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
-use weir_shard::http::serve::{Handled, Request};
+use weir_shard::http::fields::FORM_HEADER;
+use weir_shard::http::request::{Handled, Request};
 use weir_shard::object::place::Place;
-use weir_shard::peers::fields::FORM_HEADER;
 use weir_shard::{Failure, Op};
 use weir_types::BucketName;
 

@@ -24,15 +24,15 @@ use weir_s3::tags::Tags;
 use weir_s3::{ObjectOp, S3Code, S3Error, S3Op, Setting};
 use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
+use weir_shard::http::fields::REACHED_HEADER;
 use weir_shard::http::ids::{HOST_ID, REQUEST_ID, host_id};
-use weir_shard::http::serve::{Handled, Request, overloaded};
+use weir_shard::http::request::{Handled, Request, overloaded};
 use weir_shard::object::cold;
+use weir_shard::object::moves::{self, Fate};
 use weir_shard::object::place::{Located, Place, PlaceError, There};
 use weir_shard::object::{transform, uploads};
-use weir_shard::peers::fields::REACHED_HEADER;
-use weir_shard::peers::moves::{self, Fate};
-use weir_shard::peers::relay::{Around, Held, Payload, Relay};
 use weir_shard::peers::stand_in;
+use weir_shard::relay::{Around, Held, Payload, Relay};
 use weir_shard::{Failure, Op, Side};
 use weir_types::policy::Need;
 use weir_types::{Access, Bucket, BucketName, NULL_VERSION, ObjectName, Provider};
@@ -313,7 +313,7 @@ impl<'h> S3<'_, 'h> {
                 Some(fate) => Box::pin(moves::own_for(shard, place, fate)).await?,
             }
         }
-        let may_be_elsewhere = || was_here || self.request.may_be_elsewhere(place);
+        let may_be_elsewhere = || was_here || place.may_be_elsewhere(self.request);
         let done = self.object(conn, body, place, op).await;
         done.map_err(|refusal| refusal.unless_moving(S3Error::status, may_be_elsewhere))
     }

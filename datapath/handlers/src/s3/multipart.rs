@@ -9,7 +9,7 @@ use weir_s3::uploads::{ListParts, PartView, UploadView};
 use weir_s3::{multipart, render};
 use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
-use weir_shard::http::serve::Handled;
+use weir_shard::http::request::Handled;
 use weir_shard::object::place::Place;
 use weir_shard::object::uploads::Seams;
 use weir_shard::object::{put, through, uploads};

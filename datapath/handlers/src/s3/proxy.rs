@@ -7,8 +7,8 @@ use weir_conn::{Conn, ConnError};
 use weir_http::Method;
 use weir_s3::{S3Code, S3Error};
 use weir_shard::http::body::Body;
-use weir_shard::http::serve::{Handled, Request};
-use weir_shard::peers::fields::PROXIED_HEADER;
+use weir_shard::http::fields::PROXIED_HEADER;
+use weir_shard::http::request::{Handled, Request};
 use weir_shard::{Op, Side};
 use weir_types::{Bucket, BucketName, OriginKind, web_bucket};
 

@@ -10,13 +10,14 @@ use weir_s3::op::{Absent, GetAttributes, GetObject};
 use weir_s3::tags::{OBJECT_TAGS_MAX, Tags};
 use weir_s3::uploads::PartView;
 use weir_s3::{S3Code, S3Error, Setting, render};
+use weir_shard::hot;
 use weir_shard::http::answer::{Answer, add_field, report, start_head};
-use weir_shard::http::hot;
-use weir_shard::http::serve::Handled;
+use weir_shard::http::request::Handled;
 use weir_shard::object::latest::{self, Cached};
 use weir_shard::object::opened::{self, Dialect};
 use weir_shard::object::place::Place;
 use weir_shard::object::{cold, get, partial, through};
+use weir_shard::relay::spread;
 use weir_shard::{Failure, Op, Shard, Want};
 use weir_store::Record;
 use weir_types::{ByteRange, RangeSpec};
@@ -92,7 +93,7 @@ impl S3<'_, '_> {
             None => self.object_head(get, &facts, &readable.record, &selection, end),
         };
         let status = if selection.partial { 206 } else { 200 };
-        let sent = get::answer(self.request, conn, place, readable, selection.range, head).await;
+        let sent = spread::answer(self.request, conn, place, readable, selection.range, head).await;
         Refusal::unless_sent(self.request, status, sent, Refusal::from)
     }
 

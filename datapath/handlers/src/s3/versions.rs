@@ -7,9 +7,10 @@ use weir_s3::op::DeleteObject;
 use weir_s3::{ObjectOp, S3Code, S3Error, render};
 use weir_shard::Op;
 use weir_shard::http::answer::Answer;
-use weir_shard::http::serve::Handled;
+use weir_shard::http::request::Handled;
+use weir_shard::object::moves;
 use weir_shard::object::place::{Located, Place};
-use weir_shard::peers::{moves, relay};
+use weir_shard::peers;
 use weir_types::{Access, Bucket, BucketName, Deleted, NULL_VERSION};
 
 use super::S3;
@@ -105,7 +106,7 @@ impl S3<'_, '_> {
                 self.delete_at_origin(&place_of(place, &op, version)?, &target.conditions).await
             }
             Located::There(there) => {
-                Ok(relay::have_deleted(shard, &self.grant, &there, (bucket, &name), (version, if_match))
+                Ok(peers::have_deleted(shard, &self.grant, &there, (bucket, &name), (version, if_match))
                     .await?)
             }
         }

@@ -11,7 +11,7 @@ use weir_s3::op::{DeleteObject, PutObject};
 use weir_s3::tags::{OBJECT_TAGS_MAX, Tags};
 use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
-use weir_shard::http::serve::Handled;
+use weir_shard::http::request::Handled;
 use weir_shard::object::place::Place;
 use weir_shard::object::{put, through};
 use weir_shard::{Failure, Op};

@@ -6,7 +6,7 @@ use weir_http::Method;
 use weir_s3::form::Signed;
 use weir_types::policy::Policy;
 
-use crate::http::serve::Request;
+use crate::http::request::Request;
 use crate::shard::Side;
 
 /// The path of the live page.

@@ -17,7 +17,7 @@ use weir_disks::committer::now_ns;
 use weir_http::Method;
 use weir_types::limits::{AUDIT_DETAIL_BYTES_MAX, AUDIT_QUEUE_BYTES_MAX, AUDIT_STRANGERS_MAX};
 
-use crate::http::serve::{Handled, Request};
+use crate::http::request::{Handled, Request};
 use crate::shard::Side;
 
 /// Query parameters that are logged. The others may be credentials.

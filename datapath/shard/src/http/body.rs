@@ -7,12 +7,14 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use weir_conn::{Conn, ConnError, Pace, Pipe, Spliced, full};
-use weir_http::{ChunkDecoder, Framing, HttpError};
+use weir_conn::{Conn, Pace, Pipe, Spliced, full};
+use weir_http::{ChunkDecoder, Framing};
 use weir_ring::Buf;
 use weir_s3::S3Error;
 use weir_s3::chunked::{ChunkVerifier, ChunkedBody, Trailers};
 use weir_s3::form::Parts;
+
+pub use crate::fail::BodyError;
 
 /// Bytes to receive at a time for a body that must be decoded.
 const INBOX_BYTES: usize = 64 << 10;
@@ -39,20 +41,6 @@ impl NextRequest {
     pub(crate) fn set_reachable(&self, reachable: bool) {
         self.0.set(reachable);
     }
-}
-
-/// Why a body could not be read.
-#[derive(Debug, thiserror::Error)]
-pub enum BodyError {
-    /// The connection was closed or stalled, so there is nobody to answer.
-    #[error(transparent)]
-    Conn(#[from] ConnError),
-    /// The HTTP framing is invalid: answer, then close the connection.
-    #[error(transparent)]
-    Http(#[from] HttpError),
-    /// S3's own framing or a chunk signature is invalid.
-    #[error(transparent)]
-    S3(#[from] S3Error),
 }
 
 enum Transport {

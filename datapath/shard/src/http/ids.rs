@@ -19,7 +19,7 @@ pub fn host_id(shard: &Shard) -> &str {
 }
 
 /// Both fields, for a request whose head cannot be parsed. Such a request may be for either API.
-pub(super) fn unread(shard: &Shard) -> FieldLines {
+pub(crate) fn unread(shard: &Shard) -> FieldLines {
     let mut lines = FieldLines::default();
     let id = format_args!("{:016X}", shard.next_request());
     report(REQUEST_ID, lines.header(REQUEST_ID, id).map(drop));

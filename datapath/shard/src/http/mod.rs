@@ -1,12 +1,10 @@
-//! The HTTP server of a shard: connections, bodies, answers, and the fast path for cached objects.
+//! HTTP messages: requests, their bodies, and responses.
 
 pub mod admission;
 pub mod answer;
 pub mod audit;
 pub mod body;
-pub mod hot;
+pub mod fields;
 pub mod ids;
-pub(crate) mod routes;
-mod secure;
-pub mod serve;
+pub mod request;
 pub(crate) mod streamed;

@@ -3,7 +3,7 @@
 use weir_conn::{Conn, ConnError};
 use weir_http::{BodyLength, CHUNK_END, LAST_CHUNK, write_chunk_head};
 
-use crate::http::serve::Request;
+use crate::http::request::Request;
 
 /// A body that is sent piece by piece, after its head. If it is dropped before [`Streamed::end`], the client
 /// sees that the body is incomplete.

@@ -15,7 +15,7 @@ use crate::object::place::{Place, PlaceError};
 use crate::object::put;
 use crate::object::source::Source;
 use crate::object::through;
-use crate::peers::relay::have_copied;
+use crate::peers::have_copied;
 use crate::shard::Shard;
 use crate::task::Task;
 
@@ -72,7 +72,7 @@ pub async fn keep(
     to: &Place,
     if_absent: bool,
 ) -> Result<Option<std::sync::Arc<Record>>, Failure> {
-    crate::peers::moves::own(shard, to).await?;
+    crate::object::moves::own(shard, to).await?;
     put::room(to, Some(source.size())).await?;
     let record = source.record();
     let mut custom = record.custom.clone();

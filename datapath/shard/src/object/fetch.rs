@@ -14,9 +14,9 @@ use weir_work::FetchReport;
 
 use crate::fail::Failure;
 use crate::object::fill::Reason;
+use crate::object::moves;
 use crate::object::place::PlaceError;
 use crate::object::{fill, get, room};
-use crate::peers::moves;
 use crate::shard::Shard;
 use crate::task::Task;
 

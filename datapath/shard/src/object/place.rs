@@ -1,9 +1,7 @@
 //! Where an object is: its bucket's properties, and the disk of this node that its name belongs to.
 
-mod error;
 mod restart;
 mod tags;
-mod there;
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -24,10 +22,11 @@ use weir_store::{Change, Durability, Outcome, Slot, StoreError, Volume};
 use weir_types::{Access, Aging, Bucket, BucketName, ObjectName, limits};
 
 use crate::fail::Failure;
+pub use crate::fail::PlaceError;
+use crate::http::request::Request;
 use crate::object::cold;
 use crate::shard::Shard;
-pub use error::PlaceError;
-pub use there::There;
+pub use crate::there::There;
 
 /// How often a node that is behind checks whether it has caught up.
 const CATCH_UP_TICK: Duration = Duration::from_millis(5);
@@ -346,6 +345,12 @@ impl Place {
     /// have moved away.
     pub fn is_outdated(&self, shard: &Shard) -> bool {
         shard.shared.view.load().smap.version != self.view.smap.version
+    }
+
+    /// Whether an object that is missing here may be on another target. It may have moved since the place was made, or
+    /// the sender may have chosen this target by an outdated map.
+    pub fn may_be_elsewhere(&self, request: &Request<'_>) -> bool {
+        self.is_outdated(request.shard) || request.asker_is_behind()
     }
 
     /// Whether the place was made under the current view and the current disk set.

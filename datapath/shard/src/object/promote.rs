@@ -2,21 +2,17 @@
 //! target that has it, and commits it like a PUT. So the bytes go from shard to shard, as those of copies do.
 
 use weir_auth::Grant;
-use weir_conn::Conn;
 use weir_disks::RingFile;
-use weir_store::{Attrs, Buffer as _, Condition, Disk as _, Expected, Prepared, Record, StoreError, Terms};
+use weir_store::{Attrs, Buffer as _, Condition, Disk as _, Expected, Prepared, StoreError, Terms};
 use weir_types::{Access, limits};
 use weir_work::PromoteCall;
 
-use crate::Op;
 use crate::fail::Failure;
-use crate::http::answer::Answer;
-use crate::http::serve::{Handled, Request};
+use crate::object::moves;
 use crate::object::place::{Place, PlaceError, There};
 use crate::object::source::Source;
 use crate::object::{get, put};
-use crate::peers::moves;
-use crate::peers::relay::Taking;
+use crate::peers::Taking;
 use crate::shard::Shard;
 use crate::task::Task;
 
@@ -61,7 +57,7 @@ async fn promote(shard: &Shard, call: &PromoteCall) -> Result<Option<u64>, Failu
 }
 
 /// Opens a file on the walker, because that may wait for a disk.
-async fn open(shard: &Shard, place: &Place, file: &str) -> Result<(RingFile, u64), Failure> {
+pub(crate) async fn open(shard: &Shard, place: &Place, file: &str) -> Result<(RingFile, u64), Failure> {
     let (dirs, path) = (shard.shared.promote.clone(), file.to_owned());
     let opened = shard.shared.walker.call(place.disk(), move |_| async move { dirs.open(&path) }).await?;
     let (fd, size) = opened.map_err(|error| {
@@ -92,44 +88,4 @@ async fn copy_in(shard: &Shard, place: &Place, file: &str) -> Result<Prepared<Ri
     }
     // Fails if the file has grown or shrunk meanwhile: then its content may be inconsistent.
     Ok(writer.finish(&Expected { size: Some(size), checksums: Vec::new() }).await?)
-}
-
-/// Sends a file to the owner of the object's name.
-pub(crate) async fn serve(
-    request: &Request<'_>,
-    conn: &Conn,
-    place: &Place,
-    file: &str,
-) -> Result<Handled, Failure> {
-    let shard = request.shard;
-    let path = hex::decode(file).ok().and_then(|bytes| String::from_utf8(bytes).ok());
-    let Some(path) = path else { return Ok(request.answer(conn, Op::Control, Answer::new(400)).await?) };
-    let (file, size) = match open(shard, place, &path).await {
-        Err(Failure::NotPromoted(_)) => {
-            return Ok(request.answer(conn, Op::Control, Answer::new(404)).await?);
-        }
-        opened => opened?,
-    };
-    moves::send_head_of(request, conn, &Record { size, ..Record::default() }).await?;
-    let sent = send(conn, place, &file, size).await;
-    Ok(Handled { op: Op::Control, status: 200, broken: !matches!(sent, Ok(true)) })
-}
-
-/// Sends a file. Returns whether all of it was sent: the file may shrink meanwhile.
-async fn send(conn: &Conn, place: &Place, file: &RingFile, size: u64) -> Result<bool, Failure> {
-    let disk = place.volume().disk();
-    let mut buf = disk.heap(limits::IO_BUFFER_BYTES);
-    let mut at = 0;
-    while at < size {
-        let len = usize::try_from(size - at).unwrap_or(usize::MAX).min(limits::IO_BUFFER_BYTES);
-        let got;
-        (buf, got) = disk.read(file, at, len, buf).await;
-        let got = got.map_err(StoreError::from)?;
-        if got == 0 {
-            return Ok(false);
-        }
-        conn.send_bytes(buf.get(..got).unwrap_or_default()).await?;
-        at += got as u64;
-    }
-    Ok(true)
 }

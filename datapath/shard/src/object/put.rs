@@ -13,8 +13,8 @@ use weir_types::{ChecksumKind, Error, Reason, limits};
 use crate::fail::Failure;
 use crate::http::body::Body;
 use crate::object::place::Place;
+use crate::object::replicas::Early;
 use crate::object::{get, room};
-use crate::peers::replicas::Early;
 use crate::shard::Shard;
 
 /// Refuses a write that would fail anyway, before any of its body is read.

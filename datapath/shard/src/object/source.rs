@@ -12,7 +12,7 @@ use crate::fail::Failure;
 use crate::object::get::{self, Whole};
 use crate::object::place::{Place, There};
 use crate::object::{latest, put};
-use crate::peers::relay::{Fetched, Wanted};
+use crate::peers::{Fetched, Wanted};
 use crate::shard::Shard;
 
 /// Whether the cached copy of an object of `from` must be compared with its origin before it is written to `to`. A

@@ -10,9 +10,9 @@ use weir_store::{
 };
 
 use crate::fail::Failure;
+use crate::object::moves;
 use crate::object::place::Place;
 use crate::object::room;
-use crate::peers::moves;
 use crate::shard::Shard;
 use weir_types::reserved;
 

@@ -7,10 +7,10 @@
 use weir_cluster::{ClusterView, Features, hrw};
 use weir_types::{Bucket, ObjectName};
 
-use super::relay::{self, LinkError};
+use super::{LinkError, is_reachable};
 use crate::fail::Failure;
-use crate::object::place::There;
 use crate::shard::Shard;
+use crate::there::There;
 
 /// Whether an object may have a stand-in.
 pub fn is_allowed(view: &ClusterView, bucket: &Bucket, name: &ObjectName) -> bool {
@@ -35,7 +35,7 @@ pub async fn choose(shard: &Shard, owner: &There, name: &ObjectName) -> Option<T
     let ranked = view.smap.owners(hrw::object_digest(&owner.bucket, name.as_str()), view.smap.targets.len());
     for target in ranked.into_iter().filter(|target| target.id != owner.owner) {
         let there = There { view: view.clone(), bucket: owner.bucket.clone(), owner: target.id.clone() };
-        if there.is_this_node() || relay::is_reachable(shard, &there).await {
+        if there.is_this_node() || is_reachable(shard, &there).await {
             return Some(there);
         }
     }

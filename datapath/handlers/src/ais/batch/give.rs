@@ -8,7 +8,7 @@ use weir_ais::{BatchRequest, Query};
 use weir_conn::Conn;
 use weir_http::BodyLength;
 use weir_shard::http::answer::start_head;
-use weir_shard::http::serve::Handled;
+use weir_shard::http::request::Handled;
 use weir_shard::{Failure, Op, Shard};
 use weir_store::StoreError;
 

@@ -4,9 +4,9 @@ use std::rc::Rc;
 
 use weir_ais::BatchItem;
 use weir_archive::ArchiveError;
+use weir_shard::object::moves;
 use weir_shard::object::place::Place;
 use weir_shard::object::{cold, get, latest};
-use weir_shard::peers::moves;
 use weir_shard::{Failure, Shard};
 use weir_types::{Absent, ByteRange, Class, Classified, Error, RangeError, RangeSpec, Reason, limits};
 

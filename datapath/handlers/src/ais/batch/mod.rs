@@ -33,9 +33,10 @@ use weir_conn::Conn;
 use weir_http::BodyLength;
 use weir_shard::http::answer::{add_field, start_head};
 use weir_shard::http::body::Body;
-use weir_shard::http::serve::Handled;
+use weir_shard::http::request::Handled;
 use weir_shard::object::place::{PlaceError, There};
-use weir_shard::peers::{relay, stand_in};
+use weir_shard::peers;
+use weir_shard::peers::stand_in;
 use weir_shard::{Failure, Op, Side};
 use weir_types::{Access, Error};
 
@@ -117,7 +118,7 @@ impl Ais<'_, '_> {
         let there =
             |owner: &NodeId| There { view: view.clone(), bucket: bucket.clone(), owner: owner.clone() };
         for (owner, _) in &owners {
-            if relay::is_reachable(shard, &there(owner)).await {
+            if peers::is_reachable(shard, &there(owner)).await {
                 return Ok(there(owner));
             }
         }

@@ -17,8 +17,8 @@ use weir_auth::Grant;
 use weir_cluster::{ClusterView, NodeId};
 use weir_conn::ConnError;
 use weir_shard::object::place::There;
-use weir_shard::peers::relay::{self, while_here};
 use weir_shard::peers::stand_in;
+use weir_shard::peers::{self, while_here};
 use weir_shard::{Failure, Shard};
 use weir_store::StoreError;
 use weir_types::limits;
@@ -235,7 +235,7 @@ impl<'s> Sources<'s> {
         let items = std::mem::take(&mut source.items);
         match broken {
             Feed::There(there, _)
-                if !self.silent.contains(&there.owner) && !relay::is_reachable(self.shard, &there).await =>
+                if !self.silent.contains(&there.owner) && !peers::is_reachable(self.shard, &there).await =>
             {
                 self.silent.push(there.owner);
             }

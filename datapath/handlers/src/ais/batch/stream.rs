@@ -10,7 +10,7 @@ use weir_conn::ConnError;
 use weir_disks::committer::now_ns;
 use weir_http::{Framing, HttpError, Method, RequestHead};
 use weir_shard::object::place::There;
-use weir_shard::peers::relay::{self, Link, LinkError};
+use weir_shard::peers::{self, Link, LinkError};
 use weir_shard::{Failure, Shard};
 use weir_types::limits;
 
@@ -44,7 +44,7 @@ impl Stream {
         (items, body): (usize, &[u8]),
         query: &str,
     ) -> Result<Self, LinkError> {
-        let link = relay::connect(shard, there).await?;
+        let link = peers::connect(shard, there).await?;
         let target = format!("{PATH}?{query}");
         let passed = RelayedRequest {
             to: there.owner.as_str(),
@@ -72,7 +72,7 @@ impl Stream {
     /// Keeps the connection for other requests if the whole answer is read.
     pub(super) fn close(self, shard: &Shard) {
         if self.keeps == Some(true) && self.arrived == self.items && self.left == 0 {
-            relay::keep(shard, self.link);
+            peers::keep(shard, self.link);
         }
     }
 

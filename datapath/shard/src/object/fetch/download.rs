@@ -10,9 +10,9 @@ use weir_store::{Attrs, Buffer as _, ContentHeaders, Expected, Terms};
 use weir_types::{Access, Bucket, CustomMeta, ObjectName, limits};
 
 use crate::fail::Failure;
+use crate::object::moves;
 use crate::object::place::PlaceError;
 use crate::object::put;
-use crate::peers::moves;
 use crate::shard::{ControlCall, ControlOp, ControlReply, Shard};
 
 const BROKEN: Failure = Failure::Overloaded("the download has ended before the file was complete");

@@ -20,20 +20,16 @@ use weir_disks::{RingFile, uring::Residency};
 use weir_store::{Flight, Record, StoreError};
 use weir_types::{ByteRange, RangeSpec, limits};
 
-use crate::Op;
 use crate::fail::Failure;
-use crate::http::serve::Request;
 use crate::object::latest::{self, Cached};
 use crate::object::opened::{self, Opened};
 use crate::object::partial::{Cursor, Remote};
 use crate::object::place::Place;
 use crate::object::{cold, counts, flight_file, pending, room};
-use crate::peers::spread;
 use crate::shard::Shard;
 use choose::{Facts, Strategy, Transport, choose};
 pub use out::Outgoing;
 pub use reading::choose_way;
-pub(crate) use weir_disks::Promotion;
 pub use whole::{Whole, open_whole};
 
 /// An object that is open for reading.
@@ -293,23 +289,6 @@ pub async fn local(
         false => opened,
     };
     Ok(Readable::of(opened, again))
-}
-
-/// Answers a client's read with a head and `range` of the object, as [`send`] does. The node that relays the read may
-/// send the bytes of a hot object. Returns the operation that the request counts as.
-pub async fn answer(
-    request: &Request<'_>,
-    conn: &mut Conn,
-    place: &Place,
-    readable: Readable,
-    range: ByteRange,
-    head: Vec<u8>,
-) -> Result<Op, SendFailure> {
-    let op = if readable.is_warm() { Op::Get } else { Op::ColdGet };
-    readable.count(request.shard, place, range.len);
-    let is_left = spread::send_or_offer(request, conn, place, readable, (range, head)).await?;
-    // Such a request lasts as long as its client reads, which says nothing about this node's speed.
-    Ok(if is_left { Op::Control } else { op })
 }
 
 /// Sends a head, then `range` of the object. If it fails before the head is sent, the caller answers the

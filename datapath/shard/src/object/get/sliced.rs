@@ -13,7 +13,7 @@ use super::Outgoing;
 use crate::fail::Failure;
 use crate::object::opened;
 use crate::object::place::{Place, There};
-use crate::peers::relay::{Fetched, Taking};
+use crate::peers::{Fetched, Taking};
 use crate::shard::Shard;
 
 /// Sends the range. If a data slice is missing or breaks off, the object is restored first, with the parity slices.

@@ -33,7 +33,7 @@ pub async fn open_whole<'s>(shard: &'s Rc<Shard>, place: &Place) -> Result<Whole
     {
         return Ok(whole);
     }
-    crate::peers::moves::own(shard, place).await?;
+    crate::object::moves::own(shard, place).await?;
     let state = shard.shared.walker.state();
     let open = || relocate::find(&shard.volumes, state, &place.bucket, &place.name, Access::Buffered);
     let whole = |object, remote| Whole { shard, place: place.clone(), object, remote };

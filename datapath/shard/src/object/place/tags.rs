@@ -8,7 +8,7 @@ use weir_types::{Bucket, Error, ObjectName};
 
 use super::{Place, PlaceError};
 use crate::object::get;
-use crate::peers::moves;
+use crate::object::moves;
 use crate::shard::Shard;
 
 impl Shard {

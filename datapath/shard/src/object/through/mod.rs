@@ -27,9 +27,9 @@ use weir_types::{Checksum, ChecksumKind, CustomMeta, Deleted, WriteOutcome, limi
 
 use crate::fail::Failure;
 use crate::http::body::Body;
+use crate::object::moves;
 use crate::object::place::Place;
 use crate::object::{cold, pending, put, version};
-use crate::peers::moves;
 use crate::shard::Shard;
 use back::Back;
 pub use pass::{Passing, is_passed};

@@ -4,11 +4,11 @@ use weir_ais::Pipeline;
 use weir_conn::{Conn, Scarce};
 
 use super::{Part, open, transform};
-use crate::Op;
 use crate::fail::Failure;
 use crate::http::answer::{add_field, start_head};
-use crate::http::serve::{Handled, Request};
+use crate::http::request::{Handled, Request};
 use crate::http::streamed::{Streamed, framing};
+use crate::metrics::Op;
 use crate::object::place::Place;
 
 /// Sends an object through a pipeline to the client. `fields` are header fields that the API adds to the

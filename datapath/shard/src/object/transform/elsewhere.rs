@@ -9,7 +9,7 @@ use weir_types::{Bucket, ObjectName, RangeError};
 use crate::fail::Failure;
 use crate::object::cold;
 use crate::object::place::There;
-use crate::peers::relay::{Fetched, Wanted};
+use crate::peers::{Fetched, Wanted};
 use crate::shard::Shard;
 
 /// Bytes to request at a time.

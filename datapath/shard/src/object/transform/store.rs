@@ -14,7 +14,7 @@ use crate::fail::Failure;
 use crate::object::place::{Place, PlaceError};
 use crate::object::put;
 use crate::object::through;
-use crate::peers::relay::have_transformed;
+use crate::peers::have_transformed;
 use crate::shard::Shard;
 use crate::task::Task;
 
@@ -63,7 +63,8 @@ async fn run(shard: &Rc<Shard>, call: &TransformCall) -> Result<Option<u64>, Fai
         Err(PlaceError::Elsewhere(there)) => {
             // Close the source. The owner of the new name requests the object from this node and transforms it.
             drop(source);
-            have_transformed(shard, &grant, &there, (from, name), (to, as_name), how).await?;
+            have_transformed(shard, &grant, &there, (from, name), (to, as_name), (&how.pipeline, &how.job))
+                .await?;
         }
         Err(error) => return Err(error.into()),
     }
@@ -78,7 +79,7 @@ pub async fn store(
     source: Object<'_>,
     to: &Place,
 ) -> Result<(), Failure> {
-    crate::peers::moves::own(shard, to).await?;
+    crate::object::moves::own(shard, to).await?;
     put::room(to, None).await?;
     if to.bucket.is_remote() {
         let prepared = write(shard, how, object, source, to, &through::kinds(to, None)).await?;

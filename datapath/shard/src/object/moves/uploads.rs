@@ -1,0 +1,94 @@
+//! Moves uploads in progress to the new owner of their name, as objects are moved. An upload keeps its ID.
+//!
+//! | step | the owner | dying here leaves |
+//! |---|---|---|
+//! | 1 | asks for the upload's metadata and the numbers of its parts | the upload where it was |
+//! | 2 | creates it here under the same ID, durable | the upload where it was, and some of it here |
+//! | 3 | fetches every part that is not here, durable | the same |
+//! | 4 | removes it there | the upload here |
+//!
+//! Every request about an upload waits for these steps, so **an upload changes only while no other target has
+//! it**. Until step 4, the parts that are here are the same as there.
+
+use weir_cluster::Node;
+use weir_cluster::hrw;
+use weir_disks::relocate;
+use weir_store::{Change, StoreError, UploadInfo};
+
+use super::own_grant;
+use crate::fail::Failure;
+use crate::object::place::Place;
+use crate::object::{source, uploads};
+use crate::peers::{LinkError, Taking, UploadPiece};
+use crate::shard::Shard;
+
+/// Takes the upload from all targets that may hold it. If none has it while a target restarts, this waits for that
+/// target and then fails with 503: the client's next attempt finds the upload, whereas 404 would end it.
+pub(crate) async fn own(shard: &Shard, place: &Place, id: &str) -> Result<(), Failure> {
+    take_from_holders(shard, place, id).await?;
+    let Some(there) = place.restarting_holder() else { return Ok(()) };
+    let here = Box::pin(uploads::here(shard, place, id)).await;
+    if !matches!(here, Err(Failure::Store(StoreError::NoSuchUpload { .. }))) {
+        return Ok(());
+    }
+    shard.wait_for_restart(|view| view.smap.targets.get(&there.owner).is_some_and(Node::is_restarting)).await;
+    let error = LinkError::Away("it may have the upload, and was restarting".into());
+    Err(Failure::Peer { node: format!("t[{}]", there.owner), error })
+}
+
+/// Other requests for the same upload wait meanwhile.
+async fn take_from_holders(shard: &Shard, place: &Place, id: &str) -> Result<(), Failure> {
+    let holders = place.holders_of_uploads();
+    if holders.is_empty() {
+        return Ok(());
+    }
+    let _lock = shard.shared.walker.state().replicas.locks.lock(hrw::digest(id.as_bytes())).await;
+    let grant = own_grant(&place.bucket);
+    for there in &holders {
+        let from = Taking { shard, grant: &grant, there, name: &place.name };
+        // Boxed: this path is rare, and each connection would hold the state of its future.
+        Box::pin(take(shard, place, &from, id)).await?;
+    }
+    Ok(())
+}
+
+async fn take(shard: &Shard, place: &Place, from: &Taking<'_>, id: &str) -> Result<(), Failure> {
+    let Some((fetched, numbers)) = from.take_upload(UploadPiece { id, part: None }).await? else {
+        return Ok(());
+    };
+    let record = fetched.record().clone();
+    fetched.close();
+    match uploads::here(shard, place, id).await {
+        Ok(_) => {}
+        Err(Failure::Store(StoreError::NoSuchUpload { .. })) => {
+            let (bucket, name, upload) = (place.bucket.clone(), place.name.clone(), id.to_owned());
+            let attrs = relocate::attrs_of(&UploadInfo { id: upload.clone(), name: name.clone(), record });
+            place.take_in(shard, Change::AdoptUpload { bucket, name, upload, attrs }).await?;
+        }
+        Err(failure) => return Err(failure),
+    }
+    let have = uploads::parts(shard, place, id).await?;
+    for number in numbers.into_iter().filter_map(|number| u32::try_from(number).ok()) {
+        if have.iter().all(|part| part.number != number) {
+            fetch_part(shard, place, from, id, number).await?;
+        }
+    }
+    from.release_upload(id).await
+}
+
+async fn fetch_part(
+    shard: &Shard,
+    place: &Place,
+    from: &Taking<'_>,
+    id: &str,
+    number: u32,
+) -> Result<(), Failure> {
+    let part = from.take_upload(UploadPiece { id, part: Some(number) }).await?;
+    let (fetched, _) = part.ok_or(Failure::NotHeld)?;
+    let etag = fetched.record().etag.clone();
+    let prepared = source::receive_moved(fetched, place, Vec::new()).await?;
+    let (bucket, name) = (place.bucket.clone(), place.name.clone());
+    let change = Change::PutPart { bucket, name, upload: id.to_owned(), number, prepared, etag };
+    place.take_in(shard, change).await?;
+    Ok(())
+}

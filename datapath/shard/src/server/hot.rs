@@ -1,0 +1,214 @@
+//! The fast path for GETs of whole objects that are open, and in memory or in the page cache. It does not
+//! allocate, and waits only for the client's socket. All other requests take the normal path.
+
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+
+use weir_auth::{GRANT_HEADER, Grant, INDEX_HEADER, PEER_HEADER};
+use weir_cache::{Demand, Want, read};
+use weir_conn::{Conn, ConnError};
+use weir_disks::RingFile;
+use weir_http::{BodyLength, Framing, Head, Method, ResponseHead};
+use weir_types::Access;
+use weir_types::limits::SPREAD_BYTES_MIN;
+
+use crate::http::fields::KEEPER_HEADER;
+use crate::http::ids::REQUEST_ID;
+use crate::http::request::{Handled, Request};
+use crate::metrics::Op;
+use crate::object::opened::{self, Dialect, Opened};
+use crate::object::place::Place;
+use crate::object::routes::{Route, unmarked};
+use crate::object::{counts, get, room};
+use crate::relay::spread;
+use crate::shard::Side;
+
+/// Request fields that do not affect the answer to an admitted GET, or only choose its [`Dialect`].
+const PLAIN_FIELDS: [&str; 19] = [
+    "host",
+    "user-agent",
+    "accept",
+    "accept-encoding",
+    "accept-language",
+    "connection",
+    "authorization",
+    "content-length",
+    "content-type",
+    "cache-control",
+    "x-amz-date",
+    "x-amz-content-sha256",
+    "x-amz-user-agent",
+    "x-amz-security-token",
+    "x-amz-checksum-mode",
+    "x-amzn-trace-id",
+    "amz-sdk-invocation-id",
+    "amz-sdk-request",
+    weir_types::RELAY_HEADER,
+];
+
+/// Fields that a peer adds to a relayed request. The gate reads the first three.
+const PEERS_FIELDS: [&str; 4] = [PEER_HEADER, GRANT_HEADER, INDEX_HEADER, KEEPER_HEADER];
+
+/// Serves a request if it qualifies. Returns `None` if it does not; then nothing was sent.
+pub(crate) async fn serve(request: &Request<'_>, conn: &Conn) -> Option<Result<Handled, ConnError>> {
+    let hit = find(request)?;
+    Some(send(request, conn, &hit).await)
+}
+
+/// Remembers the object that the request target (path and query) of a plain GET stands for. A first read is not
+/// remembered, because it leaves no cached object either.
+pub fn note(request: &Request<'_>, dialect: Dialect, place: &Place, readable: &get::Readable) {
+    if readable.is_read_again()
+        && is_plain(request)
+        && let Some((target, _)) = unmarked(request.head.target)
+        && place.is_current(request.shard)
+        && !place.stands_in()
+        && !place.writes_back()
+        && !target.contains("versionId")
+    {
+        request.shard.routes.borrow_mut().note(target, dialect, place);
+    }
+}
+
+struct Hit {
+    dialect: Dialect,
+    opened: Rc<Opened>,
+    /// When lifecycle rules end the object. Only then a hit allocates.
+    expiration: Option<String>,
+    /// Whether the bucket has CORS rules, so that another site would get another answer.
+    varies: bool,
+    /// The file to send, which was completely in the page cache when checked. `None` if the bytes are in memory.
+    file: Option<RingFile>,
+}
+
+fn find(request: &Request<'_>) -> Option<Hit> {
+    let shard = request.shard;
+    let (target, index) = unmarked(request.head.target).filter(|_| request.head.method == Method::Get)?;
+    let route = shard.routes.borrow_mut().find(target)?;
+    // If the sender has a newer view than this node, take the normal path: it waits until the node has caught up.
+    let is_behind = index.max(peers_index(request)?) > shard.shared.view.load().index;
+    if is_behind || !is_plain(request) || !route.place.is_current(shard) {
+        return None;
+    }
+    let dialect = match route.dialect {
+        Dialect::Ais if weir_s3::reserved_bucket(&request.head).is_some() => return None,
+        Dialect::Ais => Dialect::Ais,
+        Dialect::S3 | Dialect::S3WithChecksums => Dialect::s3(weir_s3::wants_checksums(&request.head)),
+    };
+    let opened = opened::find(shard, &route.place)?;
+    opened.lines_written(dialect)?;
+    let (cache, name, is_remote) =
+        (&shard.shared.cache, route.place.cached_name(shard), route.place.bucket.is_remote());
+    let is_due = is_remote && !opened.proof.get().holds(cache, name);
+    if is_remote && request.head.refuses_caches() || is_due && !opened.proof.get().is_renewable(cache, name) {
+        return None;
+    }
+    // Other nodes may have to take the readers of a large object.
+    if opened.object.size() >= SPREAD_BYTES_MIN
+        && (request.head.header(KEEPER_HEADER).is_some() || index == 0 && spread::may_send_on(request))
+        || spread::is_for_cache_node(request, &route.place)
+    {
+        return None;
+    }
+    let file = match opened.object.content() {
+        Some(_) => None,
+        None => Some(get::sendable_file(&opened)?.clone()),
+    };
+    let grant = request.admit().ok()?;
+    if !is_permitted(&grant, &route) {
+        return None;
+    }
+    // In an epoch, each object is due once in each period. A judgement may order pages, so it follows the admission.
+    if is_due {
+        let demand = Demand { came: cache.now(), want: Want::Usual };
+        opened.proof.set(read::judge(cache, name, demand, opened.object.record()).ok()?);
+    }
+    shard.metrics.record_hit();
+    room::note_read(shard, &route.place);
+    if route.place.bucket.is_remote() {
+        counts::read(shard, &route.place, opened.object.size(), 0);
+    }
+    let expiration =
+        (dialect != Dialect::Ais).then(|| route.place.expiration(opened.object.record())).flatten();
+    let documents = &route.place.view.documents;
+    let is_of_client = dialect != Dialect::Ais && request.side == Side::Public;
+    let has_rules = || documents.has_cors() && !documents.cors(&route.place.bucket).is_empty();
+    let varies = is_of_client && (shard.shared.default_cors.is_some() || has_rules());
+    Some(Hit { dialect, opened, expiration, varies, file })
+}
+
+fn is_plain(request: &Request<'_>) -> bool {
+    let head = &request.head;
+    head.method == Method::Get
+        && head.framing() == Framing::None
+        && !request.is_virtual_hosted()
+        && has_plain_fields(head, request.side)
+}
+
+fn has_plain_fields(head: &Head<'_>, side: Side) -> bool {
+    let of_peers =
+        |name: &str| side == Side::Peers && PEERS_FIELDS.iter().any(|f| f.eq_ignore_ascii_case(name));
+    let is_plain = |name: &str| PLAIN_FIELDS.iter().any(|plain| plain.eq_ignore_ascii_case(name));
+    head.iter().all(|(name, _)| is_plain(name) || of_peers(name))
+}
+
+/// The log index of the peer that relayed the request, or 0 if no peer did. `None` if it is malformed.
+fn peers_index(request: &Request<'_>) -> Option<u64> {
+    match request.side {
+        Side::Public => Some(0),
+        Side::Peers => request.head.header(INDEX_HEADER)?.parse().ok(),
+    }
+}
+
+fn is_permitted(grant: &Grant, route: &Route) -> bool {
+    let chunked = grant.body_rule().is_aws_chunked();
+    !chunked
+        && grant.require_object(Access::GET, &route.place.bucket, route.place.name.as_str()).is_ok()
+        && route.place.allows(Access::GET)
+}
+
+async fn send(request: &Request<'_>, conn: &Conn, hit: &Hit) -> Result<Handled, ConnError> {
+    let (shard, object) = (request.shard, &hit.opened.object);
+    let content = object.content().map(AsRef::as_ref).unwrap_or_default();
+    let left = {
+        let mut head = shard.scratch.borrow_mut();
+        write_head(&mut head, request, hit);
+        // A peer has many requests in progress, so its answers share one system call. The connection's loop flushes them.
+        let sent = match request.side == Side::Peers && hit.file.is_none() && conn.queue(&head, content)? {
+            true => head.len() + content.len(),
+            false => conn.send_now(&head, content, hit.file.is_some())?,
+        };
+        // If the socket did not take everything, copy the unsent bytes: other requests reuse the head's buffer.
+        (sent < head.len() + content.len()).then(|| conn.left(&head, content, sent))
+    };
+    if let Some(left) = left {
+        let len = left.len();
+        conn.send(left, 0..len).await?;
+    }
+    let broken = match &hit.file {
+        Some(file) => get::send_file(shard, conn, &hit.opened, file).await.is_err(),
+        None => false,
+    };
+    shard.metrics.bytes_out.fetch_add(object.size(), Ordering::Relaxed);
+    Ok(Handled { op: Op::Get, status: 200, broken })
+}
+
+fn write_head(out: &mut Vec<u8>, request: &Request<'_>, hit: &Hit) {
+    out.clear();
+    let mut head = ResponseHead::new(out, 200);
+    // This fails only for an invalid date, and the date is made here.
+    let _ = request.shard.with_date(|date| head.date(date).map(drop));
+    if let Some(lines) = hit.opened.lines_written(hit.dialect) {
+        head.lines(lines);
+    }
+    if hit.dialect != Dialect::Ais {
+        let _ = head.header_display(REQUEST_ID, request.id_display());
+    }
+    if let Some(expiration) = &hit.expiration {
+        let _ = head.header(weir_s3::lifecycle::EXPIRATION, expiration);
+    }
+    if hit.varies {
+        let _ = head.header("Vary", "Origin");
+    }
+    head.finish(BodyLength::Length(hit.opened.object.size()), request.keep);
+}

@@ -1,0 +1,15 @@
+//! Where requests enter a shard. Those of clients go to the [`Handlers`], and those of other nodes are served here.
+
+mod accept;
+mod blocks;
+mod connection;
+pub mod hot;
+mod moves;
+mod promote;
+mod replicas;
+mod run;
+mod secure;
+mod uploads;
+
+pub use connection::Handlers;
+pub use run::run;
