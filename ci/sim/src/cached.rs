@@ -1,5 +1,4 @@
-//! Serves the remote objects of a simulated process. It stands for `datapath/shard/src/object`, and calls `weir-cache` and
-//! the store in the same order. A partial object has its header on the disk, and chance decides which blocks are there.
+//! The disk and the origin of a simulated process, as `weir-cache` uses them for a remote key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,17 +8,22 @@ use std::time::Duration;
 use futures_channel::oneshot;
 use parking_lot::Mutex;
 use weir_agreement::runtime;
-use weir_cache::read::{self, Checked};
+use weir_cache::back::{Queue, Waiter};
+use weir_cache::resolve::{Download, Extent, LOOKUPS_MAX, Lookup, Resolved, Storage, resolve};
 use weir_cache::version::{self, is_same};
 use weir_cache::{
-    Answer, Cache, Demand, Doubts, Moment, Name, Next, Owner, Question, Said, Want, WriteThrough, back,
+    Answer, Cache, Demand, Doubts, Moment, Name, Next, Owner, Proof, Question, Said, Want, WriteThrough,
+    back, read,
 };
+use weir_cluster::ClusterView;
 use weir_replicas::moves::{self, Mover};
 use weir_store::{
     Attrs, Change, Durability, Expected, FlightError, FlightHead, Lead, Outcome, Prepared, Put, Record,
     StoreError, Terms, WriteOptions,
 };
-use weir_types::{BlocksId, Bucket, Class, Classified as _, ObjectName, Upstream, WriteOutcome, reserved};
+use weir_types::{
+    BlocksId, Bucket, Class, Classified as _, EntryId, Error, ObjectName, Upstream, WriteOutcome, reserved,
+};
 
 use weir_work::EntryCall;
 
@@ -30,9 +34,6 @@ use crate::store::{File, Key, digest, owner};
 use crate::target::ThisTarget;
 use crate::wire::What;
 use crate::world::{World, by_chance};
-
-/// How often a read looks for a copy or a download before it goes past the disk.
-const LOOKS_MAX: usize = 4;
 
 /// A request for a remote object.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -49,16 +50,16 @@ pub(super) enum Call {
 }
 
 /// A request at the name's owner.
-struct Asking<'a> {
+struct RemoteKey<'a> {
     place: &'a Place<'a>,
     bid: u64,
     demand: Demand,
 }
 
 impl Place<'_> {
-    fn asking(&self, want: Want) -> Result<Asking<'_>, StoreError> {
+    fn remote_key(&self, want: Want) -> Result<RemoteKey<'_>, StoreError> {
         let bid = self.view.bmd.get(&self.key.0).ok_or(StoreError::Unavailable("it has no such bucket"))?.bid;
-        Ok(Asking { place: self, bid, demand: Demand { came: self.shard.cache.now(), want } })
+        Ok(RemoteKey { place: self, bid, demand: Demand { came: self.shard.cache.now(), want } })
     }
 
     /// Has the origin carry out the pending change with this number.
@@ -68,7 +69,7 @@ impl Place<'_> {
         number: u64,
         state: State,
     ) -> Result<(), StoreError> {
-        self.asking(Want::Usual)?.change(state, Some((call, number))).await
+        self.remote_key(Want::Usual)?.change(state, Some((call, number))).await
     }
 
     /// Carries out a request for a remote object that this target owns.
@@ -78,23 +79,18 @@ impl Place<'_> {
             Call::Event => Want::Suspicious,
             Call::Change(_) | Call::Later(..) | Call::Forget => Want::Usual,
         };
-        let asking = self.asking(want)?;
-        if matches!(call, Call::Head(_) | Call::Get(_))
-            && let Some(state) = Box::pin(self.read_pending()).await?
-        {
-            return Ok(state);
-        }
+        let key = self.remote_key(want)?;
         let done = match call {
-            Call::Head(_) => asking.head().await.map(Some),
-            Call::Get(_) => asking.get().await.map(Some),
-            Call::Change(state) => return asking.change(state, None).await.map(|()| state),
+            Call::Head(_) => key.head().await.map(Some),
+            Call::Get(_) => key.get().await.map(Some),
+            Call::Change(state) => return key.change(state, None).await.map(|()| state),
             Call::Later(number, state) => {
-                return Box::pin(self.accept(asking.place().1, number, state)).await;
+                return Box::pin(self.accept(key.place().1, number, state)).await;
             }
-            Call::Event => read::note_event(&asking).await.map(|()| None).or(Ok(None)),
+            Call::Event => read::note_event(&key).await.map(|()| None).or(Ok(None)),
             Call::Forget => {
-                let write = WriteThrough::begin(&self.shard.cache, asking.place().1);
-                write.delete_copies(asking.delete_copies()).await.map(|_| None)
+                let write = WriteThrough::begin(&self.shard.cache, key.place().1);
+                write.delete_copies(key.delete_copies()).await.map(|_| None)
             }
         };
         match done {
@@ -104,39 +100,30 @@ impl Place<'_> {
     }
 }
 
-impl Asking<'_> {
-    /// The copy, if it may be served. Otherwise the origin's object, if a check has brought its metadata.
-    async fn current(&self) -> Result<Result<Arc<Record>, Option<Arc<Record>>>, StoreError> {
-        let Some(copy) = self.here().await else { return Ok(Err(None)) };
-        let ((cache, name, demand), proofs) = (self.place(), &self.place.shard.proofs);
-        let is_proved = proofs.lock().get(&copy.commit).is_some_and(|proof| proof.holds(cache, name));
-        if demand.want != Want::Usual || !is_proved {
-            match read::judge(cache, name, demand, &copy) {
-                Ok(proof) => drop(proofs.lock().insert(copy.commit, proof)),
-                Err(due) => {
-                    if let Checked::Outdated(there) = read::check(self, &copy, due).await? {
-                        return Ok(Err(there));
-                    }
-                }
-            }
-        }
-        Ok(Ok(copy))
-    }
-
+impl RemoteKey<'_> {
     async fn head(&self) -> Result<u64, StoreError> {
-        Ok(match self.current().await? {
-            Ok(record) | Err(Some(record)) => write_of(&record),
-            Err(None) => write_of(&*read::metadata(self).await?),
-        })
+        Ok(write_of(&*match resolve(self, Lookup::FRESH).await? {
+            Resolved::Pending(record, _)
+            | Resolved::Whole(record)
+            | Resolved::Partial(record)
+            | Resolved::Unknown(Some(record)) => record,
+            Resolved::Deleted => return Err(FlightError::NotFound.into()),
+            Resolved::Arriving(..) | Resolved::Unknown(None) => read::metadata(self).await?,
+        }))
     }
 
     async fn get(&self) -> Result<u64, StoreError> {
-        for _ in 0..LOOKS_MAX {
-            let found = match self.current().await? {
-                Ok(header) if header.partial().is_some() => self.block(&header).await?,
-                Ok(copy) => Some(write_of(&copy)),
-                Err(_) if self.place.view.cache.of(&self.place.key.0, self.name().as_str()).no_cache => break,
-                Err(_) => Box::pin(self.by_flight()).await?,
+        let reads = Some(if origin::is_read_in_ranges(self.name()) { Extent::Range } else { Extent::All });
+        for _ in 0..LOOKUPS_MAX {
+            let found = match resolve(self, Lookup { reads, ..Lookup::FRESH }).await? {
+                Resolved::Pending(record, _) | Resolved::Whole(record) => Some(write_of(&record)),
+                Resolved::Deleted => return Err(FlightError::NotFound.into()),
+                Resolved::Partial(header) => self.block(&header).await?,
+                Resolved::Arriving(download, _) => Some(match *download {
+                    Download::Leader(lead) => Box::pin(self.fill(lead)).await?,
+                    Download::Follower(_, head) => write_of(&*head?),
+                }),
+                Resolved::Unknown(_) => break,
             };
             if let Some(write) = found {
                 return Ok(write);
@@ -170,37 +157,12 @@ impl Asking<'_> {
         {
             return match error.class() {
                 Class::Origin(Upstream::Changed) | Class::Absent(_) => {
-                    self.remove(header).await.map(|()| None)
+                    Ok(self.remove(header).await.map(|()| None)?)
                 }
                 _ => Err(error.into()),
             };
         }
         Ok(Some(write_of(header)))
-    }
-
-    /// Joins or begins the download. `None` if the reader must look again.
-    async fn by_flight(&self) -> Result<Option<u64>, StoreError> {
-        let ((cache, name, demand), (bucket, object)) = (self.place(), self.place.key.clone());
-        read::refuse_absent(cache, name, demand)?;
-        let flight = match self.commit(Change::ColdBegin { bucket, name: object }).await? {
-            Outcome::Lead(_) if self.here().await.is_some() => return Ok(None),
-            Outcome::Lead(lead) => return self.fill(lead).await.map(Some),
-            Outcome::Follow(flight) => flight,
-            _ => return Ok(None),
-        };
-        let head = flight.head().await.map(|head| {
-            let Attrs { custom, etag, remote, .. } = head.attrs.clone();
-            Arc::new(Record { size: head.size.unwrap_or(0), custom, etag, remote, ..Record::default() })
-        });
-        if matches!(head, Ok(_) | Err(FlightError::NotFound)) && !read::may_follow(self, head.clone()).await?
-        {
-            flight.outdated().store(true, Ordering::Release);
-            return self.place.wait_for_changes().await.map(|()| None);
-        }
-        match head {
-            Err(FlightError::Abandoned) => Ok(None),
-            head => Ok(Some(write_of(&*head?))),
-        }
     }
 
     async fn fill(&self, lead: Lead<File>) -> Result<u64, StoreError> {
@@ -319,8 +281,8 @@ fn attrs_of(record: &Record) -> Attrs {
     Attrs { custom, etag, remote, ..Attrs::default() }
 }
 
-impl Owner for Asking<'_> {
-    type Error = StoreError;
+impl Owner for RemoteKey<'_> {
+    type Error = Failed;
 
     fn place(&self) -> (&Cache, Name<'_>, Demand) {
         let (Place { shard, view, key }, bid) = (self.place, self.bid);
@@ -339,12 +301,12 @@ impl Owner for Asking<'_> {
         origin::read(self.name(), None).await
     }
 
-    async fn remove(&self, old: &Record) -> Result<(), StoreError> {
+    async fn remove(&self, old: &Record) -> Result<(), Failed> {
         if !self.here().await.is_some_and(|now| is_same(&now, old)) {
             return Ok(());
         }
         let (bucket, name) = self.place.key.clone();
-        found(self.commit(Change::Evict { bucket, name }).await).map(drop)
+        Ok(found(self.commit(Change::Evict { bucket, name }).await).map(drop)?)
     }
 
     /// The metadata of a version never changes here, and the ages are too short for stamps.
@@ -354,6 +316,89 @@ impl Owner for Asking<'_> {
 
     async fn within<T>(&self, time: Duration, work: impl Future<Output = T>) -> Option<T> {
         runtime::timeout(time, work).await.inspect_err(|_| origin::with(Origin::note_failure)).ok()
+    }
+}
+
+impl Waiter for RemoteKey<'_> {
+    fn view(&self) -> Arc<ClusterView> {
+        self.place.shard.view().expect("the process is open")
+    }
+
+    fn now(&self) -> Moment {
+        self.place.shard.cache.now()
+    }
+
+    async fn pause(&self, time: Duration) -> bool {
+        runtime::sleep(time).await;
+        true
+    }
+}
+
+impl Storage for RemoteKey<'_> {
+    type Object = Arc<Record>;
+    type File = File;
+
+    async fn open_entry(&self, queue: &Queue, id: EntryId) -> Result<Option<Arc<Record>>, Failed> {
+        let key = (queue.entries.clone(), id.name());
+        let Some(entry) = found(self.place.shard.own_place(&key)?.open().await)? else { return Ok(None) };
+        assert_eq!(content::read_all(&entry).await?, content::bytes_of(write_of(entry.record())));
+        Ok(Some(entry.record().clone()))
+    }
+
+    async fn open_cached(&self) -> Result<Option<Arc<Record>>, Failed> {
+        Ok(self.here().await)
+    }
+
+    fn inspect<'o>(&self, record: &'o Arc<Record>) -> (&'o Arc<Record>, Proof) {
+        (record, self.place.shard.proofs.lock().get(&record.commit).copied().unwrap_or_default())
+    }
+
+    fn keep_proof(&self, record: &Arc<Record>, proof: Proof) {
+        self.place.shard.proofs.lock().insert(record.commit, proof);
+    }
+
+    async fn begin_download(&self) -> Result<Option<Outcome<File>>, Failed> {
+        let (bucket, name) = self.place.key.clone();
+        if self.place.view.cache.of(&bucket, name.as_str()).no_cache {
+            return Ok(None);
+        }
+        Ok(Some(self.commit(Change::ColdBegin { bucket, name }).await?))
+    }
+
+    fn record_of(&self, head: &FlightHead) -> Record {
+        let Attrs { custom, etag, remote, .. } = head.attrs.clone();
+        Record { size: head.size.unwrap_or(0), custom, etag, remote, ..Record::default() }
+    }
+
+    async fn wait_for_commits(&self) -> Result<(), Failed> {
+        Ok(self.place.wait_for_changes().await?)
+    }
+}
+
+/// The simulated requests know only the errors of the store.
+pub(super) struct Failed(pub(super) StoreError);
+
+impl From<Error> for Failed {
+    fn from(error: Error) -> Self {
+        Self(StoreError::Replicas(error.message))
+    }
+}
+
+impl From<FlightError> for Failed {
+    fn from(error: FlightError) -> Self {
+        Self(error.into())
+    }
+}
+
+impl From<StoreError> for Failed {
+    fn from(error: StoreError) -> Self {
+        Self(error)
+    }
+}
+
+impl From<Failed> for StoreError {
+    fn from(failed: Failed) -> Self {
+        failed.0
     }
 }
 

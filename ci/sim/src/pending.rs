@@ -1,5 +1,4 @@
-//! The pending changes of a simulated process. It stands for `datapath/shard/src/object/through/back`, and calls
-//! `weir-cache` and the store in the same order.
+//! Stores the pending changes of a simulated process, and sends them to the origin.
 
 use std::sync::Arc;
 
@@ -12,43 +11,18 @@ use weir_types::{Bucket, EntryId, Error, ObjectName, reserved};
 use weir_work::{Entries, EntryCall, RemoteOrigin, Staged, unsupported};
 
 use crate::backend::Node;
+use crate::cached::Failed;
 use crate::content;
 use crate::origin::{self, State};
-use crate::shard::{BODY_MAX, Found, Place, found};
+use crate::shard::{BODY_MAX, Found, Place};
 use crate::store::{Key, put};
 use crate::target::ThisTarget;
 use crate::world::{World, by_chance};
-
-/// The simulated requests know only the errors of the store.
-struct Failed(StoreError);
-
-impl From<Error> for Failed {
-    fn from(error: Error) -> Self {
-        Self(StoreError::Replicas(error.message))
-    }
-}
 
 impl Place<'_> {
     fn queue(&self) -> Option<Arc<Queue>> {
         let rule = self.view.write_back.of(&self.key.0, self.key.1.as_str())?;
         Some(self.shard.cache.pending().queue(&self.key.0, rule))
-    }
-
-    /// The state that a pending change gives the name. `None` if it has no such change.
-    pub(super) async fn read_pending(&self) -> Result<Option<State>, StoreError> {
-        let Some(queue) = self.queue() else { return Ok(None) };
-        let views = || self.shard.view().expect("the process is open");
-        for _ in 0..2 {
-            let newest = queue.newest(&views, &self.key.1).await.map_err(|error| Failed::from(error).0)?;
-            let Some(entry) = newest else { return Ok(None) };
-            if entry.object.is_none() {
-                return Ok(Some(None));
-            }
-            if let Some(write) = found(self.shard.own_place(&key_of(&queue, entry.id))?.read().await)? {
-                return Ok(Some(Some(write)));
-            }
-        }
-        Err(StoreError::Unavailable("the file of a pending change is missing"))
     }
 
     /// Accepts the change with this number.

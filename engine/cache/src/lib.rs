@@ -6,7 +6,8 @@
 //!
 //! | file | its part |
 //! |---|---|
-//! | `read` | the steps of a read, as a table and as code. **Begin here** |
+//! | `resolve` | the state of a key: pending, deleted, whole, partial, arriving or unknown. **Begin here** |
+//! | `read` | the revalidation of a cached object |
 //! | `through` | the steps of a write to the origin |
 //! | `back` | the steps of a write that the origin gets later |
 //! | `rule` | how young the knowledge about a name must be for a request |
@@ -35,6 +36,7 @@ mod injected;
 pub mod listing;
 mod outages;
 pub mod read;
+pub mod resolve;
 mod rule;
 mod signs;
 mod sizes;

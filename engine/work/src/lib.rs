@@ -15,6 +15,7 @@ pub mod peer;
 mod pieces;
 mod remote;
 mod repairs;
+mod state;
 mod write_back;
 
 pub use backend::{Backend, no_remote_bucket, not_configured, unsupported};
@@ -31,4 +32,5 @@ pub use objects::{LocalPage, Objects, Place, Read, Upload};
 pub use pieces::{Contents, MakeCall, Missing, ReadCall, ReadWhat};
 pub use remote::{FetchReport, Queues, Remote, RemoteEntry, RemoteOrigin, RemotePage, RemoteQuery};
 pub use repairs::Repairs;
+pub use state::KeyState;
 pub use write_back::{Entries, EntryCall, Sending, Staged};

@@ -8,7 +8,7 @@ use weir_shard::hot;
 use weir_shard::http::answer::{Answer, add_field, start_head};
 use weir_shard::http::fields::RECORD_HEADER;
 use weir_shard::http::request::Handled;
-use weir_shard::object::latest::{self, Cached};
+use weir_shard::object::latest;
 use weir_shard::object::opened::Dialect;
 use weir_shard::object::place::Place;
 use weir_shard::object::{cold, get, partial};
@@ -124,14 +124,14 @@ impl Ais<'_, '_> {
             false => latest::in_cluster(shard, place).await,
         };
         let (record, present) = match cached.map_err(named)? {
-            Cached::Whole(_) if args.presence == Presence::ExistsOutside => {
+            Some(_) if args.presence == Presence::ExistsOutside => {
                 let object = Cname::new(&place.bucket, &place.name);
                 let text = format!(
                     "{object} is present: expected an object that is only at its origin (presence 5)"
                 );
                 return Err(AisError::Bad(text).into());
             }
-            Cached::Whole((opened, _)) => (opened.object.record().clone(), true),
+            Some((opened, _)) => (opened.object.record().clone(), true),
             _ if !self.may_ask_origin(place, args) => return Err(named(place.absent().into())),
             _ if args.latest => (latest::at_origin(shard, place).await.map_err(named)?, false),
             _ => (Box::pin(latest::record(shard, place)).await.map_err(named)?, false),

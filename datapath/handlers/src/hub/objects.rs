@@ -126,7 +126,7 @@ impl Hub<'_, '_> {
         let shard = self.request.shard;
         if place.bucket.is_of_hub(hub::API)
             && let Some(subject) = with_hashes(place.name.as_str())
-            && matches!(latest::cached(shard, place).await?, latest::Cached::Whole(_))
+            && latest::in_cluster(shard, place).await?.is_some()
         {
             let (record, content) = self.read_whole(place).await?;
             if hub_masks::has_masked_hash(subject, &content) {

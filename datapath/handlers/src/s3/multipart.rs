@@ -229,10 +229,8 @@ impl S3<'_, '_> {
 
     async fn completed_before(&self, place: &Place, id: &str) -> Option<Record> {
         let shard = self.request.shard;
-        let record = match weir_shard::object::pending::record(shard, place).await.ok()? {
-            Some(record) => record,
-            None => weir_shard::object::get::head(shard, place).await.ok()?,
-        };
+        let (opened, _) = weir_shard::object::latest::in_cluster(shard, place).await.ok()??;
+        let record = opened.object.record().clone();
         let upload = record.upload.as_deref().or(record.custom.get(reserved::COMPLETED));
         (upload == Some(id)).then(|| (*record).clone())
     }

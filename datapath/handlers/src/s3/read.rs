@@ -13,7 +13,7 @@ use weir_s3::{S3Code, S3Error, Setting, render};
 use weir_shard::hot;
 use weir_shard::http::answer::{Answer, add_field, report, start_head};
 use weir_shard::http::request::Handled;
-use weir_shard::object::latest::{self, Cached};
+use weir_shard::object::latest;
 use weir_shard::object::opened::{self, Dialect};
 use weir_shard::object::place::Place;
 use weir_shard::object::{cold, get, partial, through};
@@ -104,7 +104,7 @@ impl S3<'_, '_> {
         place: &Place,
         get: &GetObject,
     ) -> Result<Option<Box<OriginPart>>, Refusal> {
-        let is_whole = matches!(latest::in_cluster(self.request.shard, place).await?, Cached::Whole(_));
+        let is_whole = latest::in_cluster(self.request.shard, place).await?.is_some();
         if is_whole && get.part.is_none() {
             return Ok(None);
         }
@@ -187,7 +187,8 @@ impl S3<'_, '_> {
         facts: &mut Facts,
     ) -> Result<(), Refusal> {
         if record.parts_beside {
-            let (opened, _) = match weir_shard::object::pending::open(self.request.shard, place).await? {
+            let found = latest::in_cluster(self.request.shard, place).await?;
+            let (opened, _) = match found.filter(|(opened, _)| !opened.object.record().is_stub()) {
                 Some(found) => found,
                 None => opened::open(self.request.shard, place).await?,
             };
@@ -308,7 +309,7 @@ impl S3<'_, '_> {
 
 async fn cached_bytes(shard: &Shard, place: &Place) -> u64 {
     match latest::in_cluster(shard, place).await {
-        Ok(Cached::Whole((opened, _))) => opened.object.size(),
+        Ok(Some((opened, _))) => opened.object.size(),
         _ => partial::cached_bytes(shard, place).await.unwrap_or(0),
     }
 }

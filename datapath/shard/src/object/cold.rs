@@ -3,6 +3,7 @@
 use std::sync::{Arc, Once};
 use std::time::SystemTime;
 
+use weir_cache::resolve::Resolved;
 use weir_cache::{Question, Said, read, version};
 use weir_cluster::{BucketProps, ClusterView, Features};
 use weir_disks::committer::now_ns;
@@ -15,9 +16,9 @@ use weir_types::{
 };
 
 use crate::fail::Failure;
-use crate::object::asking::Asking;
-use crate::object::pending;
+use crate::object::latest;
 use crate::object::place::{Place, There};
+use crate::object::remote_key::RemoteKey;
 use crate::shard::Shard;
 pub use version::is_same;
 
@@ -129,33 +130,32 @@ pub(crate) async fn read_past_disks(
         Err(Failure::Origin(error)) => Err(error),
         Err(_) => return stream,
     };
-    question.settle(&Asking::new(shard, place), &said(place, answer)).await;
+    question.settle(&RemoteKey::new(shard, place), &said(place, answer)).await;
     stream
 }
 
 /// The object's metadata, as its origin has it now. A copy of another version is dropped.
 pub(crate) async fn head_origin(shard: &Shard, place: &Place) -> Result<Arc<Record>, Failure> {
     origins(shard, place)?;
-    Ok(read::ask(&Asking::new(shard, place), None).await?)
+    Ok(read::ask(&RemoteKey::new(shard, place), None).await?)
 }
 
 /// The metadata of an object that the node has no copy of. It may be a remembered answer.
 pub(crate) async fn metadata(shard: &Shard, place: &Place) -> Result<Arc<Record>, Failure> {
     origins(shard, place)?;
-    read::metadata(&Asking::new(shard, place)).await
+    read::metadata(&RemoteKey::new(shard, place)).await
 }
 
 /// The object's tags, as its origin has them. They can change there without a new ETag, so the cached copy
 /// does not know them.
 pub async fn tags(shard: &Shard, place: &Place) -> Result<Vec<(String, String)>, Failure> {
-    match pending::record(shard, place).await {
-        Ok(Some(record)) => {
-            return Ok(tag_pairs(record.custom.tags()).map(|(k, v)| (k.into(), v.into())).collect());
+    match latest::state(shard, place).await? {
+        Resolved::Pending((opened, _), _) => {
+            Ok(tag_pairs(opened.object.record().custom.tags()).map(|(k, v)| (k.into(), v.into())).collect())
         }
-        Err(failure) if failure.is_not_found() => return Ok(Vec::new()),
-        other => drop(other?),
+        Resolved::Deleted => Ok(Vec::new()),
+        _ => tags_of(origins(shard, place)?, &remote_bucket(place), &place.name).await,
     }
-    tags_of(origins(shard, place)?, &remote_bucket(place), &place.name).await
 }
 
 async fn tags_of(
@@ -191,10 +191,11 @@ pub async fn part(
     place: &Place,
     number: u32,
 ) -> Result<Option<weir_origin::OriginPart>, Failure> {
-    if let Some(record) = pending::record(shard, place).await? {
-        return Ok(super::through::part_of_cut(&record, number));
+    match latest::state(shard, place).await? {
+        Resolved::Pending((opened, _), _) => Ok(super::through::part_of_cut(opened.object.record(), number)),
+        Resolved::Deleted => Err(place.absent().into()),
+        _ => Ok(origins(shard, place)?.part(&remote_bucket(place), &place.name, number).await?),
     }
-    Ok(origins(shard, place)?.part(&remote_bucket(place), &place.name, number).await?)
 }
 
 /// Whether the origin allows caching the object. Only a web server's `Cache-Control` applies to this node. In

@@ -4,6 +4,7 @@
 use std::rc::Rc;
 
 use weir_auth::Grant;
+use weir_cache::resolve::Resolved;
 use weir_store::{Attrs, Condition, Record, StoreError, Terms};
 use weir_types::{Access, Checksum, ChecksumKind};
 use weir_work::CopyCall;
@@ -11,6 +12,7 @@ use weir_work::CopyCall;
 use crate::fail::Failure;
 use crate::object::cold;
 use crate::object::get;
+use crate::object::latest;
 use crate::object::place::{Place, PlaceError};
 use crate::object::put;
 use crate::object::source::Source;
@@ -118,18 +120,15 @@ pub async fn is_needless(shard: &Shard, to: &Place, need: &str) -> bool {
     if need.is_empty() {
         return false;
     }
-    match crate::object::pending::record(shard, to).await {
-        Ok(None) => {}
-        pending => {
-            return pending
-                .ok()
-                .flatten()
-                .is_some_and(|record| is_if_absent(need) || has_content(&record, need));
+    let (record, is_cached) = match latest::state(shard, to).await {
+        Ok(Resolved::Pending((opened, _), _)) => (opened.object.record().clone(), false),
+        Ok(Resolved::Whole((opened, _)) | Resolved::Partial((opened, _))) => {
+            (opened.object.record().clone(), to.bucket.is_remote())
         }
-    }
-    let Ok(record) = get::head(shard, to).await else { return false };
+        _ => return false,
+    };
     let suffices = is_if_absent(need) || has_content(&record, need);
-    if !suffices || !to.bucket.is_remote() {
+    if !suffices || !is_cached {
         return suffices;
     }
     // A cached copy does not prove that the origin still has this object.

@@ -7,6 +7,7 @@ use std::rc::Rc;
 
 use futures_util::future::join_all;
 use weir_auth::Grant;
+use weir_cache::resolve::Resolved;
 use weir_origin::{Gate, Traffic};
 use weir_store::{FlightError, StoreError};
 use weir_types::{Access, Bucket, Class, Error, Fetched, ObjectName};
@@ -16,7 +17,7 @@ use crate::fail::Failure;
 use crate::object::fill::Reason;
 use crate::object::moves;
 use crate::object::place::PlaceError;
-use crate::object::{fill, get, room};
+use crate::object::{fill, latest, room};
 use crate::shard::Shard;
 use crate::task::Task;
 
@@ -58,14 +59,11 @@ async fn fetch(
     let allowed = grant.require(Access::GET, bucket).map_err(|_| Failure::Place(PlaceError::Masked))?;
     let place = shard.place(bucket, name, allowed).await?;
     moves::own(shard, &place).await?;
-    if crate::object::pending::open(shard, &place).await?.is_some() {
-        return Ok(Fetched::Cached);
-    }
     room::note_prefetch(&place);
-    match get::head(shard, &place).await {
-        Ok(record) if record.partial().is_none() => return Ok(Fetched::Cached),
-        Err(error) if !error.is_not_found() => return Err(error.into()),
-        _ => {}
+    match latest::state(shard, &place).await? {
+        Resolved::Pending(..) | Resolved::Whole(_) => return Ok(Fetched::Cached),
+        Resolved::Deleted => return Ok(Fetched::Missing),
+        Resolved::Partial(_) | Resolved::Arriving(..) | Resolved::Unknown(_) => {}
     }
     if !place.keeps_copies() {
         return Err(Failure::Unsupported("a cache rule says not to cache this object: see weir cache"));

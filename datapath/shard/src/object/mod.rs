@@ -1,6 +1,5 @@
 //! The objects of a shard's requests: where they are, and how they are read, written, fetched, copied and promoted.
 
-mod asking;
 pub mod cold;
 pub mod copies;
 pub(crate) mod counts;
@@ -18,6 +17,7 @@ pub mod pending;
 pub mod place;
 pub mod promote;
 pub mod put;
+mod remote_key;
 pub mod replicas;
 pub(crate) mod room;
 pub(crate) mod routes;

@@ -13,13 +13,14 @@ use std::time::SystemTime;
 
 use parking_lot::Mutex;
 use weir_ais::mount::Pass;
+use weir_cache::resolve::Resolved;
 use weir_cluster::hrw;
 use weir_disks::{RingDisk, relocate};
 use weir_store::{Access, Object, Record};
 use weir_types::limits;
 
 use crate::fail::Failure;
-use crate::object::latest::{self, Cached};
+use crate::object::latest;
 use crate::object::place::Place;
 use crate::object::{cold, counts, fill, get, room};
 use crate::shard::Shard;
@@ -89,12 +90,10 @@ pub async fn own(
     place: &Place,
     pass: Pass,
 ) -> Result<Option<(File, Arc<Record>)>, Failure> {
-    // A pending object has no file under its name yet.
-    if crate::object::pending::open(shard, place).await?.is_some() {
-        return Ok(None);
-    }
     let (record, is_warm) = match (latest::for_read(shard, place).await?, pass) {
-        (Cached::Whole((opened, _)), _) => (opened.object.record().clone(), true),
+        // A pending object has no file under its name yet.
+        (Resolved::Pending(..), _) => return Ok(None),
+        (Resolved::Whole((opened, _)), _) => (opened.object.record().clone(), true),
         _ if !cold::may_fetch(place) || !place.keeps_copies() => return Ok(None),
         (_, Pass::Now) => {
             fill::bring(shard, place, fill::Reason::Client).await?;

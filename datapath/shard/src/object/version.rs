@@ -7,14 +7,16 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use weir_cache::read;
+use weir_cache::resolve::expect_fresh;
 use weir_cache::version::{is_of, is_same};
 use weir_store::Record;
 use weir_types::BlocksId;
 
 use crate::fail::Failure;
-use crate::object::latest::{self, Cached};
+use crate::object::latest;
 use crate::object::opened::Opened;
 use crate::object::place::Place;
+use crate::object::remote_key::RemoteKey;
 use crate::object::{cold, partial};
 use crate::shard::Shard;
 
@@ -24,22 +26,24 @@ pub(crate) async fn find(
     place: &Place,
 ) -> Result<(Arc<Record>, Option<(Rc<Opened>, bool)>), Failure> {
     let is_wanted = |record: &Record| place.version().is_none_or(|version| is_of(record, version));
-    let found = latest::cached(shard, place).await?;
-    let copy = found.opened().filter(|opened| is_wanted(opened.object.record()) && place.keeps_copies());
-    let record = match (&found, copy.filter(|opened| latest::judge(shard, place, opened).is_ok())) {
-        (Cached::Partial(_), Some(header)) => Arc::new(partial::shown(header.object.record())),
-        (_, Some(whole)) => whole.object.record().clone(),
+    let found = latest::state(shard, place).await?.cached();
+    let copy = found.as_ref().filter(|(opened, _)| is_wanted(opened.object.record()) && place.keeps_copies());
+    let fresh = copy.filter(|copy| expect_fresh(&RemoteKey::new(shard, place), copy).is_ok());
+    let record = match fresh.map(|(opened, _)| opened.object.record()) {
+        Some(header) if header.partial().is_some() => Arc::new(partial::shown(header)),
+        Some(whole) => whole.clone(),
         _ if copy.is_some() || cold::may_fetch(place) => cold::metadata(shard, place).await?,
         _ => return Err(place.absent().into()),
     };
     if !is_wanted(&record) {
         return Err(Failure::Unsupported("this origin gives the current version of an object only"));
     }
-    if let Some(opened) = found.opened() {
+    if let Some((opened, _)) = &found {
         read::note_version(&shard.shared.cache, place.cached_name(shard), opened.object.record(), &record);
     }
-    let is_usable = copy.is_some_and(|copy| is_same(copy.object.record(), &record));
-    Ok((record, if let (Cached::Whole(whole), true) = (found, is_usable) { Some(whole) } else { None }))
+    let is_usable = |copy: &Record| copy.partial().is_none() && is_same(copy, &record);
+    let whole = copy.filter(|(opened, _)| is_usable(opened.object.record())).cloned();
+    Ok((record, whole))
 }
 
 /// The version's metadata.

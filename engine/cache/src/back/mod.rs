@@ -21,6 +21,7 @@
 //! |---|---|
 //! | `queue` | one rule at one target: the calls for requests, and for the tasks that serve them |
 //! | `table` | the entries that the target owns, and the next step of each |
+//! | `turn` | requests that wait for the pending changes before them |
 //! | `entry` | an entry, and its form in a record |
 //! | `sums` | the answer to a round |
 //! | `page` | lays pending changes over a page of the origin's listing |
@@ -32,6 +33,7 @@ pub mod page;
 mod queue;
 mod sums;
 mod table;
+mod turn;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -48,6 +50,7 @@ pub use entry::{Entry, Stored};
 pub use queue::{Asked, Changing, New, Queue, Views};
 pub use sums::{Amount, Stuck, Sums};
 pub use table::{Done, Epoch, Loading, Step};
+pub use turn::Waiter;
 
 use crate::cache::{SECOND, nanos};
 use crate::injected::{Bug, injected};

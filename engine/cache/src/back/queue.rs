@@ -145,17 +145,21 @@ impl Queue {
     }
 
     /// The change that readers of a name must see. Without one, the cached copy and the origin are current.
-    pub async fn newest(&self, views: &impl Views, name: &ObjectName) -> Result<Option<Arc<Entry>>, Error> {
+    pub(crate) async fn newest(
+        &self,
+        views: &impl Views,
+        name: &ObjectName,
+    ) -> Result<Option<Arc<Entry>>, Error> {
         self.of_own(views, name, |table, rule| table.newest(name, rule).cloned()).await
     }
 
     /// Whether the origin lacks a change of the name.
-    pub async fn is_waiting(&self, views: &impl Views, name: &ObjectName) -> Result<bool, Error> {
+    pub(super) async fn is_waiting(&self, views: &impl Views, name: &ObjectName) -> Result<bool, Error> {
         self.of_own(views, name, |table, _| table.is_waiting(name)).await
     }
 
     /// Whether the name has an entry, even one that the origin has.
-    pub async fn has_entries(&self, views: &impl Views, name: &ObjectName) -> Result<bool, Error> {
+    pub(super) async fn has_entries(&self, views: &impl Views, name: &ObjectName) -> Result<bool, Error> {
         self.of_own(views, name, |table, _| table.has_entries(name)).await
     }
 

@@ -15,17 +15,19 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use weir_cache::resolve::{Extent, Lookup, Resolved};
 use weir_conn::Conn;
 use weir_disks::{RingFile, uring::Residency};
 use weir_store::{Flight, Record, StoreError};
 use weir_types::{ByteRange, RangeSpec, limits};
 
 use crate::fail::Failure;
-use crate::object::latest::{self, Cached};
+use crate::object::latest;
 use crate::object::opened::{self, Opened};
 use crate::object::partial::{Cursor, Remote};
 use crate::object::place::Place;
-use crate::object::{cold, counts, flight_file, pending, room};
+use crate::object::remote_key::RemoteKey;
+use crate::object::{cold, counts, flight_file, room};
 use crate::shard::Shard;
 use choose::{Facts, Strategy, Transport, choose};
 pub use out::Outgoing;
@@ -147,31 +149,13 @@ fn count(shard: &Shard, place: &Place, is_warm: bool, bytes: u64) {
 /// Opens an object for reading. `range` is the one that the caller expects to send. The bytes of a remote object enter
 /// the cache as they are read, and readers of the same bytes share the download.
 pub async fn open(shard: &Rc<Shard>, place: &Place, range: Option<RangeSpec>) -> Result<Readable, Failure> {
-    if place.writes_back()
-        && let Some(readable) = Box::pin(open_pending(shard, place)).await?
-    {
-        return Ok(readable);
-    }
     if place.version().is_some() {
         return Box::pin(remote::open_version(shard, place, range)).await;
     }
     if matches!(range, Some(RangeSpec::Last(_))) {
         place.raise(weir_cache::Want::Opening);
     }
-    let cached = latest::for_read(shard, place).await?;
-    open_cached(shard, place, cached, range).await
-}
-
-async fn open_pending(shard: &Shard, place: &Place) -> Result<Option<Readable>, Failure> {
-    let open = async |entry: Place| {
-        let readable = local(shard, &entry, opened::open(shard, &entry).await?).await?;
-        Ok(Readable {
-            record: readable.record.clone(),
-            source: Source::Pending(Box::new((readable, entry))),
-            is_warm: true,
-        })
-    };
-    pending::find(shard, place, open).await
+    open_key(shard, place, true, range).await
 }
 
 /// Like [`open`], for a node that keeps an extra copy. The origin is not asked whether the copy is current: the client's
@@ -181,29 +165,30 @@ pub(crate) async fn open_for_keeper(
     place: &Place,
     range: Option<RangeSpec>,
 ) -> Result<Readable, Failure> {
-    let mut readable = open_cached(shard, place, latest::cached(shard, place).await?, range).await?;
+    let mut readable = open_key(shard, place, false, range).await?;
     if let Source::Flight(_, is_for_keeper) = &mut readable.source {
         *is_for_keeper = true;
     }
     Ok(readable)
 }
 
-async fn open_cached(
+async fn open_key(
     shard: &Rc<Shard>,
     place: &Place,
-    cached: Cached,
+    revalidates: bool,
     range: Option<RangeSpec>,
 ) -> Result<Readable, Failure> {
-    let header = match cached {
-        Cached::Whole(found) => {
+    let key = RemoteKey::for_bytes(shard, place);
+    let lookup = Lookup { revalidates, reads: Some(range.map_or(Extent::All, |_| Extent::Range)) };
+    let state = latest::existing(place, latest::resolve(&key, lookup).await?)?;
+    match state {
+        Resolved::Whole(found) if !key.has_missed.get() => {
             room::note_read(shard, place);
-            return local(shard, place, found).await;
+            local(shard, place, found).await
         }
-        Cached::Partial(header) => Some(header),
-        Cached::Nothing => None,
-    };
-    // Boxed: otherwise each connection would hold the state of this future.
-    Box::pin(remote::open(shard, place, header, range)).await
+        // Boxed: otherwise each connection would hold the state of this future.
+        state => Box::pin(remote::open(shard, place, (state, lookup), range)).await,
+    }
 }
 
 /// An object of which any range can be read, by [`body`] or by [`Pieces`](crate::object::partial::Pieces).
@@ -213,6 +198,8 @@ pub struct Seekable {
     /// Whether this shard remembers an earlier read of it.
     pub again: bool,
     is_warm: bool,
+    /// The place of a pending object in its internal bucket.
+    entry: Option<Box<Place>>,
 }
 
 impl Seekable {
@@ -234,7 +221,8 @@ pub async fn open_seekable(
     let Readable { record, source, is_warm } = open(shard, place, range).await?;
     let (opened, again) = match source {
         Source::Pending(entry) => {
-            (entry.0.opened().ok_or(StoreError::Bug("an entry is on this node"))?.clone(), false)
+            let opened = entry.0.opened().ok_or(StoreError::Bug("an entry is on this node"))?.clone();
+            return Ok(Seekable { opened, again: false, is_warm, entry: Some(Box::new(entry.1)) });
         }
         Source::Local { .. } if record.is_stub() => {
             Box::pin(opened::restored(shard, place, record.commit)).await?
@@ -243,7 +231,7 @@ pub async fn open_seekable(
         Source::Remote(cursor, header) => (Opened::through(place, cursor.give_back(), header), false),
         Source::Flight(flight, _) => Box::pin(after_flight(shard, place, &flight, &record)).await?,
     };
-    Ok(Seekable { opened, again, is_warm })
+    Ok(Seekable { opened, again, is_warm, entry: None })
 }
 
 async fn after_flight(
@@ -256,8 +244,8 @@ async fn after_flight(
         Err(failure) if flight_file::is_of_this_node(&failure) => {}
         finished => finished?,
     }
-    Ok(match latest::cached(shard, place).await? {
-        Cached::Whole(found) => found,
+    Ok(match latest::state(shard, place).await? {
+        Resolved::Whole(found) => found,
         _ => (Opened::through(place, Remote::of(shard, place, record), None), false),
     })
 }

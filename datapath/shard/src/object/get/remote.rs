@@ -9,28 +9,25 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use weir_cache::read;
+use weir_cache::resolve::{Download, LOOKUPS_MAX, Lookup, Resolved};
+use weir_disks::RingFile;
 use weir_origin::OriginError;
 use weir_store::{FlightError, Record, StoreError};
-use weir_types::{ByteRange, Classified, RangeSpec, limits};
+use weir_types::{ByteRange, Classified, EntryId, RangeSpec, limits};
 
 use super::out::Outgoing;
 use super::{Readable, Source, local, of_file};
 use crate::fail::Failure;
-use crate::object::asking::Asking;
-use crate::object::fill::{self, Joined, Started};
-use crate::object::latest::{self, Cached};
+use crate::object::fill::{self, Started};
+use crate::object::latest::{self, Found, State};
 use crate::object::opened::Opened;
 use crate::object::partial::{self, Began, Cursor, Remote, Step};
 use crate::object::place::Place;
-use crate::object::{cold, flight_file, room, version};
+use crate::object::remote_key::RemoteKey;
+use crate::object::{cold, flight_file, pending, room, version};
 use crate::shard::Shard;
-
-/// How often a request looks at the node's disks again because another request has changed the name. After that it reads
-/// from the origin.
-const LOOKS_MAX: usize = 4;
 
 /// The result of one look.
 enum Look {
@@ -41,30 +38,50 @@ enum Look {
     Unkept,
 }
 
-/// Opens the object. `header` is the one that the caller has found, if any.
+/// Opens the object of a key that the caller has resolved by this lookup.
 pub(super) async fn open(
     shard: &Rc<Shard>,
     place: &Place,
-    mut header: Option<Rc<Opened>>,
+    (mut state, lookup): (State, Lookup),
     range: Option<RangeSpec>,
 ) -> Result<Readable, Failure> {
-    for _ in 0..LOOKS_MAX {
-        let look = match (&header, range) {
-            (Some(header), Some(range)) => in_blocks(of_header(shard, place, header), range, false).await?,
-            // Boxed: a warm range would hold the state of this future.
-            _ => Box::pin(by_flight(shard, place, header.is_some(), range)).await?,
+    let mut lookups = 1;
+    let header = loop {
+        // Boxed: a warm range would hold the state of the other futures.
+        let (look, header) = match (state, range) {
+            (Resolved::Pending(found, id), _) => return Box::pin(of_entry(shard, place, found, id)).await,
+            (Resolved::Whole(found), _) => {
+                return local(shard, place, found).await.map(Readable::after_a_miss);
+            }
+            (Resolved::Partial((header, _)), Some(range)) => {
+                (in_blocks(of_header(shard, place, &header), range, false).await?, Some(header))
+            }
+            (Resolved::Arriving(download, header), _) => {
+                let look = Box::pin(by_flight(shard, place, *download, header.is_some(), range)).await?;
+                (look, header.map(|(header, _)| header))
+            }
+            (state, _) => break state.cached().map(|(header, _)| header),
         };
         match look {
             Look::Open(readable) => return Ok(readable.under(header)),
-            Look::Unkept => break,
-            Look::Again => match latest::for_read(shard, place).await? {
-                Cached::Whole(found) => return local(shard, place, found).await.map(Readable::after_a_miss),
-                Cached::Partial(found) => header = Some(found),
-                Cached::Nothing => header = None,
-            },
+            Look::Again if lookups < LOOKUPS_MAX => lookups += 1,
+            Look::Again | Look::Unkept => break header,
         }
-    }
+        let (key, again) = (RemoteKey::for_bytes(shard, place), Lookup { revalidates: true, ..lookup });
+        state = latest::existing(place, Box::pin(latest::resolve(&key, again)).await?)?;
+    };
     Box::pin(unkept(shard, place, header, range)).await
+}
+
+async fn of_entry(shard: &Shard, place: &Place, found: Found, id: EntryId) -> Result<Readable, Failure> {
+    let rule = place.write_back().expect("only a key with write-back is pending");
+    let entry = pending::entry_place(shard, &rule.entries, id)?;
+    let readable = local(shard, &entry, found).await?;
+    Ok(Readable {
+        record: readable.record.clone(),
+        source: Source::Pending(Box::new((readable, entry))),
+        is_warm: true,
+    })
 }
 
 /// Opens the version that the place names.
@@ -73,7 +90,7 @@ pub(super) async fn open_version(
     place: &Place,
     range: Option<RangeSpec>,
 ) -> Result<Readable, Failure> {
-    for _ in 0..LOOKS_MAX {
+    for _ in 0..LOOKUPS_MAX {
         let (record, whole) = version::find(shard, place).await?;
         if let Some(found) = whole {
             room::note_read(shard, place);
@@ -108,55 +125,34 @@ async fn in_blocks(remote: Rc<Remote>, range: RangeSpec, is_first: bool) -> Resu
     }
 }
 
-/// Joins or begins the flight of the object.
+/// Follows or runs the download of the object.
 async fn by_flight(
     shard: &Rc<Shard>,
     place: &Place,
+    download: Download<RingFile>,
     is_partial: bool,
     range: Option<RangeSpec>,
 ) -> Result<Look, Failure> {
-    cold::origins(shard, place)?;
-    if !is_partial {
-        read::refuse_absent(&shard.shared.cache, place.cached_name(shard), place.demand())?;
-    }
-    if !place.keeps_copies() {
-        return Ok(Look::Unkept);
-    }
-    let (flight, unkept) = match (fill::join(shard, place).await, range) {
-        // A read needs no committer. So it goes on if the disk takes no changes, or has too many waiting.
-        (Err(_), _) => return Ok(Look::Unkept),
-        (Ok(Joined::Present), _) => return Ok(Look::Again),
-        (Ok(Joined::Follows(flight)), _) => (flight, None),
-        (Ok(Joined::Leads(lead)), None) => {
-            let Started { flight, unkept } = fill::start(shard, place, lead, None);
-            (flight, Some(unkept))
-        }
-        (Ok(Joined::Leads(lead)), Some(range)) => {
-            // Another reader may have made the header between this reader's look and its lead.
-            if super::head(shard, place).await.is_ok() {
-                return Ok(Look::Again);
-            }
+    let led = async |Started { flight, unkept }| {
+        let head = flight.head().await.map(|head| Arc::new(cold::record_of(place, &head)));
+        (flight, head, Some(unkept))
+    };
+    let (flight, head, unkept) = match (download, range) {
+        (Download::Follower(flight, head), _) => (flight, head, None),
+        (Download::Leader(lead), None) => led(fill::start(shard, place, lead, None)).await,
+        (Download::Leader(lead), Some(range)) => {
             if place.is_out_of_space() && room::for_copy(place, limits::CACHE_BLOCK_BYTES).await.is_none() {
                 // Without room, a request for whole blocks would only cost the origin more bytes.
                 lead.fail(FlightError::NoSpace);
                 return Ok(Look::Unkept);
             }
             match partial::begin(shard, place, lead, range).await? {
-                Began::Whole(Started { flight, unkept }) => (flight, Some(unkept)),
+                Began::Whole(started) => led(started).await,
                 Began::Part(remote) => return in_blocks(remote, range, true).await,
                 Began::Outside => return outside(shard, place).await.map(Look::Open),
             }
         }
     };
-    let head = flight.head().await.map(|head| Arc::new(cold::record_of(place, &head)));
-    let is_of_origin = matches!(head, Ok(_) | Err(FlightError::NotFound));
-    if unkept.is_none() && is_of_origin && !read::may_follow(&Asking::new(shard, place), head.clone()).await?
-    {
-        flight.outdated().store(true, Ordering::Release);
-        // The flight's commit may have begun already.
-        place.wait_for_changes(shard).await?;
-        return Ok(Look::Again);
-    }
     match head.map_err(Failure::from) {
         Ok(record) => {
             Ok(Look::Open(Readable { record, source: Source::Flight(flight, false), is_warm: false }))

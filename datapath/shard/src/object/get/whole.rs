@@ -11,7 +11,6 @@ use crate::fail::Failure;
 use crate::object::cold;
 use crate::object::opened;
 use crate::object::partial::{Pieces, Remote};
-use crate::object::pending;
 use crate::object::place::Place;
 use crate::shard::Shard;
 
@@ -27,19 +26,24 @@ pub struct Whole<'s> {
 /// Opens an object for a copy. First takes it from other targets that may hold it, or downloads it if it is a
 /// remote object.
 pub async fn open_whole<'s>(shard: &'s Rc<Shard>, place: &Place) -> Result<Whole<'s>, Failure> {
-    if place.writes_back()
-        && let Some(whole) =
-            pending::find(shard, place, async |entry| Box::pin(open_whole(shard, &entry)).await).await?
-    {
-        return Ok(whole);
-    }
     crate::object::moves::own(shard, place).await?;
     let state = shard.shared.walker.state();
     let open = || relocate::find(&shard.volumes, state, &place.bucket, &place.name, Access::Buffered);
     let whole = |object, remote| Whole { shard, place: place.clone(), object, remote };
     if place.bucket.is_remote() {
+        let mut missed = None;
         // Boxed: copies of other objects would hold the state of this future.
-        let found = Box::pin(super::open_seekable(shard, place, None)).await?;
+        let found = loop {
+            let found = Box::pin(super::open_seekable(shard, place, None)).await?;
+            let Some(entry) = &found.entry else { break found };
+            match Box::pin(open_whole(shard, entry)).await {
+                // The origin has got the change meanwhile.
+                Err(failure)
+                    if failure.is_not_found()
+                        && missed.replace(entry.name.clone()).as_ref() != Some(&entry.name) => {}
+                whole => return whole,
+            }
+        };
         let record = found.opened.object.record();
         found.count(shard, place, record.size);
         let remote = match found.opened.remote() {

@@ -26,12 +26,13 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use weir_cache::resolve::Resolved;
 use weir_origin::{OriginError, OriginStream};
 use weir_store::Record;
 use weir_types::{BlocksId, Bucket, ByteRange, RangeSpec, reserved};
 
 use crate::fail::Failure;
-use crate::object::latest::{self, Cached};
+use crate::object::latest;
 use crate::object::opened::{self, Opened};
 use crate::object::place::Place;
 use crate::object::{cold, version};
@@ -170,7 +171,7 @@ pub fn shown(header: &Record) -> Record {
 
 /// The bytes that the node has of a partial object. `None` for any other object, or if the node is too busy to count.
 pub async fn cached_bytes(shard: &Shard, place: &Place) -> Option<u64> {
-    let Ok(Cached::Partial(header)) = latest::cached(shard, place).await else { return None };
+    let Ok(Resolved::Partial((header, _))) = latest::state(shard, place).await else { return None };
     let id = header.object.record().partial()?;
     shard.shared.walker.state().blocks.count(&place.bucket, &place.name, id).await
 }

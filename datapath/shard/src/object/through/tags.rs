@@ -6,7 +6,7 @@ use weir_store::CustomChange;
 
 use crate::fail::Failure;
 use crate::object::place::Place;
-use crate::object::{asking, cold, get, latest};
+use crate::object::{cold, get, latest, remote_key};
 use crate::shard::Shard;
 
 /// Replaces the object's tags at its origin.
@@ -21,7 +21,8 @@ pub async fn set_tags(shard: &Shard, place: &Place, tags: &Tags) -> Result<(), F
     let Ok(copy) = get::head(shard, place).await else { return Ok(()) };
     let changes = OriginFields::stored(&copy.custom).with_tags(tags.len()).changes_of(&copy.custom);
     let amended = async {
-        changes.is_empty() || asking::amend(shard, place, &copy, CustomChange::Merge(changes)).await.is_ok()
+        changes.is_empty()
+            || remote_key::amend(shard, place, &copy, CustomChange::Merge(changes)).await.is_ok()
     };
     // After two changes at once, only the origin knows the number.
     let permit = write.keep();

@@ -49,7 +49,7 @@ impl<'s> Back<'s> {
     pub(super) async fn admit(&self, bytes: Option<u64>) -> Result<Place, Failure> {
         self.wait_for_second_target().await;
         self.queue.admit(&|| self.shard.view(), &self.place.name, bytes.unwrap_or(1)).await?;
-        let entry = pending::entry_place(self.shard, &self.queue, self.id)?;
+        let entry = pending::entry_place(self.shard, &self.queue.entries, self.id)?;
         put::room_on_disk(&entry, bytes).await?;
         Ok(entry)
     }
@@ -125,7 +125,7 @@ impl<'s> Back<'s> {
                 attrs.custom.remove(reserved::PART_CHECKSUMS);
                 attrs.custom.set(reserved::PENDING, note).map_err(StoreError::from)?;
             }
-            let entry = pending::entry_place(shard, &queue, id)?;
+            let entry = pending::entry_place(shard, &queue.entries, id)?;
             Ok::<_, Failure>(
                 put::commit(shard, &entry, prepared, attrs, Terms::default(), None).await?.record,
             )

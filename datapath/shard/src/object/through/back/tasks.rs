@@ -140,7 +140,7 @@ fn step<T: Send + 'static>(
 
 async fn open<'s>(shard: &'s Rc<Shard>, call: &EntryCall, place: &Place) -> Result<Whole<'s>, Failure> {
     let queue = pending::queue(shard, place).ok_or_else(|| Error::unavailable("its write-back has ended"))?;
-    get::open_whole(shard, &pending::entry_place(shard, &queue, call.id)?).await
+    get::open_whole(shard, &pending::entry_place(shard, &queue.entries, call.id)?).await
 }
 
 /// Tells stored listings of the new object, and makes its cached copy if there is room.

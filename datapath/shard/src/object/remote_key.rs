@@ -1,36 +1,43 @@
 //! A request for a remote object as [`weir_cache`] uses it: with this shard's disks, origins and timers.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use weir_cache::{Cache, Demand, Moment, Name, Owner, Question, Said, Want, version};
+use weir_cache::back::{Queue, Waiter};
+use weir_cache::resolve::Storage;
+use weir_cache::{Cache, Demand, Moment, Name, Owner, Proof, Question, Said, Want, version};
+use weir_cluster::ClusterView;
+use weir_disks::RingFile;
 use weir_origin::OriginFields;
-use weir_store::{Change, CustomChange, Durability, FlightError, Record, Terms};
-use weir_types::{CustomMeta, OriginKind, reserved};
+use weir_store::{Change, CustomChange, Durability, FlightError, FlightHead, Outcome, Record, Terms};
+use weir_types::{CustomMeta, EntryId, OriginKind, reserved};
 
 use crate::fail::Failure;
 use crate::object::fill::{self, Joined};
 use crate::object::flight_file::flight_error;
 use crate::object::place::Place;
-use crate::object::{cold, get, latest};
+use crate::object::{cold, get, latest, opened, pending};
 use crate::shard::Shard;
 
-pub(crate) struct Asking<'a> {
+pub(crate) struct RemoteKey<'a> {
     pub(crate) shard: &'a Shard,
     pub(crate) place: &'a Place,
     /// Set if the request wants the bytes. A check may then begin the download of a new version.
     downloads: Option<&'a Rc<Shard>>,
+    /// Whether a lookup has found the cache without the bytes.
+    pub(crate) has_missed: Cell<bool>,
 }
 
-impl<'a> Asking<'a> {
+impl<'a> RemoteKey<'a> {
     pub(crate) fn new(shard: &'a Shard, place: &'a Place) -> Self {
-        Self { shard, place, downloads: None }
+        Self { shard, place, downloads: None, has_missed: Cell::new(false) }
     }
 
     pub(crate) fn for_bytes(shard: &'a Rc<Shard>, place: &'a Place) -> Self {
-        Self { shard, place, downloads: Some(shard) }
+        Self { downloads: Some(shard), ..Self::new(shard, place) }
     }
 
     /// Asks for the bytes of any other version than the copy's, and begins their download (decision 40).
@@ -57,7 +64,7 @@ impl<'a> Asking<'a> {
     }
 }
 
-impl Owner for Asking<'_> {
+impl Owner for RemoteKey<'_> {
     type Error = Failure;
 
     fn place(&self) -> (&Cache, Name<'_>, Demand) {
@@ -77,7 +84,7 @@ impl Owner for Asking<'_> {
         let is_of_ais = want == Want::Latest || want < Want::Latest && latest::is_always_asked(place);
         let whole = copy.filter(|copy| is_of_ais && copy.partial().is_none() && cold::may_fetch(place));
         let etag = whole.and_then(|copy| copy.remote.as_ref()?.etag.clone());
-        let said = match (self.downloads, whole, etag) {
+        let said = match (self.downloads.filter(|_| !self.has_missed.get()), whole, etag) {
             (Some(shard), Some(copy), Some(etag)) => self.download_unless(shard, copy, etag).await,
             _ => match cold::origins(shard, place) {
                 Ok(origins) => Ok(cold::said(
@@ -112,6 +119,79 @@ impl Owner for Asking<'_> {
 
     async fn within<T>(&self, time: Duration, work: impl Future<Output = T>) -> Option<T> {
         self.shard.handle.timeout(time, work).await.ok()
+    }
+}
+
+impl Waiter for RemoteKey<'_> {
+    fn view(&self) -> Arc<ClusterView> {
+        self.shard.view()
+    }
+
+    fn now(&self) -> Moment {
+        self.shard.shared.cache.now()
+    }
+
+    async fn pause(&self, time: Duration) -> bool {
+        self.shard.handle.sleep(time).await;
+        !self.shard.is_draining()
+    }
+}
+
+impl Storage for RemoteKey<'_> {
+    type Object = latest::Found;
+    type File = RingFile;
+
+    async fn open_entry(&self, queue: &Queue, id: EntryId) -> Result<Option<Self::Object>, Failure> {
+        match opened::open(self.shard, &pending::entry_place(self.shard, &queue.entries, id)?).await {
+            Err(error) if error.is_not_found() => Ok(None),
+            found => Ok(Some(found?)),
+        }
+    }
+
+    async fn open_cached(&self) -> Result<Option<Self::Object>, Failure> {
+        let (shard, place) = (self.shard, self.place);
+        if place.stands_in() {
+            return Ok(None);
+        }
+        match opened::open_record(shard, place).await {
+            // Blocks are useless without their origin.
+            Ok(found) if found.0.object.record().partial().is_some() && !cold::may_fetch(place) => Ok(None),
+            Err(error) if error.is_not_found() => Ok(None),
+            Err(error) if cold::may_fetch(place) && (error.is_damage() || error.is_io()) => {
+                // Boxed: this path is rare, and each connection would hold the state of its future.
+                Box::pin(latest::discard(shard, place, &error)).await;
+                Ok(None)
+            }
+            found => Ok(Some(found?)),
+        }
+    }
+
+    fn inspect<'o>(&self, (opened, _): &'o Self::Object) -> (&'o Arc<Record>, Proof) {
+        (opened.object.record(), opened.proof.get())
+    }
+
+    fn keep_proof(&self, (opened, _): &Self::Object, proof: Proof) {
+        opened.proof.set(proof);
+    }
+
+    async fn begin_download(&self) -> Result<Option<Outcome<RingFile>>, Failure> {
+        let (shard, place) = (self.shard, self.place);
+        self.has_missed.set(true);
+        if !cold::may_fetch(place) || !place.keeps_copies() {
+            return Ok(None);
+        }
+        cold::origins(shard, place)?;
+        // A read needs no committer. So it goes on if the disk takes no changes, or has too many waiting.
+        let begin = Change::ColdBegin { bucket: place.bucket.clone(), name: place.name.clone() };
+        Ok(place.change(shard, begin).await.ok())
+    }
+
+    fn record_of(&self, head: &FlightHead) -> Record {
+        cold::record_of(self.place, head)
+    }
+
+    async fn wait_for_commits(&self) -> Result<(), Failure> {
+        Ok(self.place.wait_for_changes(self.shard).await?)
     }
 }
 
