@@ -22,7 +22,7 @@ use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
 use weir_shard::http::request::Handled;
 use weir_shard::object::place::Place;
-use weir_shard::object::through::{self, Through};
+use weir_shard::object::remote_write::{self, RemoteWrite};
 use weir_shard::object::uploads::Seams;
 use weir_shard::object::{get, put, uploads};
 use weir_shard::{Failure, Op};
@@ -250,8 +250,8 @@ async fn flush_through(
 ) -> Result<(), Failure> {
     let shard = ais.request.shard;
     let tags = crate::archive::kept::tags_at_origin(shard, place).await?;
-    let headers = through::headers(&reserved::visible(&attrs.custom), &attrs.content, tags, None);
-    Through::begin(shard, place, headers, weir_origin::ChangeConditions::default())?
+    let headers = remote_write::headers(&reserved::visible(&attrs.custom), &attrs.content, tags, None);
+    RemoteWrite::begin(shard, place, headers, weir_origin::ChangeConditions::default())?
         .finish(prepared, attrs)
         .await?;
     uploads::abort(shard, place, handle.upload).await

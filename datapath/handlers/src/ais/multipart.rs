@@ -9,7 +9,7 @@ use weir_shard::http::body::Body;
 use weir_shard::http::request::Handled;
 use weir_shard::object::place::Place;
 use weir_shard::object::uploads::Seams;
-use weir_shard::object::{put, through, uploads};
+use weir_shard::object::{put, remote_write, uploads};
 use weir_store::{Attrs, Change, Expected, PartChoice};
 
 use super::Ais;
@@ -21,7 +21,7 @@ impl Ais<'_, '_> {
         put::room(place, None).await.map_err(named)?;
         let (shard, attrs) = (self.request.shard, uploads::of_user(Attrs::default(), &self.grant)?);
         let id = match place.bucket.is_remote() {
-            true => Box::pin(through::begin_upload(shard, place, ObjectHeaders::default(), attrs)).await,
+            true => Box::pin(remote_write::begin_upload(shard, place, ObjectHeaders::default(), attrs)).await,
             false => uploads::create(shard, place, attrs).await,
         };
         let id = id.map_err(named)?;
@@ -39,17 +39,17 @@ impl Ais<'_, '_> {
         let shard = self.request.shard;
         let named = |failure| about(failure, &self.node(), &place.bucket, &place.name);
         put::room(place, body.announced()).await.map_err(named)?;
-        through::admit_part(shard, place, body.announced()).await.map_err(named)?;
+        remote_write::admit_part(shard, place, body.announced()).await.map_err(named)?;
         if body.announced() == Some(0) {
             return Err(empty_part(place, number));
         }
         let info = uploads::info(shard, place, &upload).await.map_err(named)?;
-        let to_origin = through::part_of(&info, number);
+        let to_origin = remote_write::part_of(&info, number);
         let size = body.announced();
         let checksums: Vec<_> = self.signed_hash().into_iter().collect();
         let kinds: Vec<_> = checksums.iter().map(|c| c.kind).collect();
         let received = match &to_origin {
-            Some(part) => Box::pin(through::receive_part(shard, conn, body, place, &kinds, part)).await,
+            Some(part) => Box::pin(remote_write::receive_part(shard, conn, body, place, &kinds, part)).await,
             None => {
                 put::receive(shard, conn, body, place, place.durability(), &kinds).await.map(|w| (w, None))
             }
@@ -62,7 +62,7 @@ impl Ais<'_, '_> {
         }
         let etag = match to_origin {
             Some(part) => {
-                let sent = through::finish_part(shard, place, &prepared, outgoing, part);
+                let sent = remote_write::finish_part(shard, place, &prepared, outgoing, part);
                 Box::pin(sent).await.map_err(named)?
             }
             None => None,
@@ -91,11 +91,12 @@ impl Ais<'_, '_> {
             (have, named) if have != named => return Err(AisError::PartialCompletion { named, have }.into()),
             _ => {}
         }
-        if let Some(origin) = through::origin_upload(&upload) {
+        if let Some(origin) = remote_write::origin_upload(&upload) {
             // The client may leave out the ETags, but the origin needs them.
             let parts = stored.iter().map(|part| (part.number, part.record.etag_text())).collect();
             let attrs = uploads::completed_attrs(&upload.record, None, None).map_err(named)?;
-            let done = through::complete(shard, place, &upload, (origin, parts), self.conditions(), attrs);
+            let done =
+                remote_write::complete(shard, place, &upload, (origin, parts), self.conditions(), attrs);
             let done = Box::pin(done).await.map(|record| (Answer::new(200), Some(record)));
             return self.answer_change(conn, Op::Multipart, place, done).await;
         }
@@ -107,7 +108,7 @@ impl Ais<'_, '_> {
             (choice.collect(), uploads::completed_attrs(&upload.record, None, None).map_err(named)?);
         if place.bucket.is_remote() {
             // S3 may refuse these parts as too small, so the object is cut again.
-            let done = through::complete_here(
+            let done = remote_write::complete_here(
                 shard,
                 place,
                 &upload,

@@ -11,8 +11,8 @@ use weir_shard::http::request::Handled;
 use weir_shard::object::copies;
 use weir_shard::object::place::{Located, Place, PlaceError, There};
 use weir_shard::object::put;
+use weir_shard::object::remote_write::{self, RemoteWrite};
 use weir_shard::object::source::{Source, must_be_latest};
-use weir_shard::object::through::{self, Through};
 use weir_shard::peers::{Wanted, have_copied};
 use weir_shard::relay::{Payload, Relay};
 use weir_shard::{Failure, Op, Side};
@@ -90,13 +90,13 @@ impl Ais<'_, '_> {
         stated: &[Checksum],
     ) -> Result<Arc<Record>, Failure> {
         let size = body.announced();
-        let is_passed = through::is_passed(place, size).await?;
-        let headers = through::headers(&custom, &ContentHeaders::default(), String::new(), None);
-        let mut write = Through::begin(self.request.shard, place, headers, self.conditions())?;
+        let is_passed = remote_write::is_passed(place, size).await?;
+        let headers = remote_write::headers(&custom, &ContentHeaders::default(), String::new(), None);
+        let mut write = RemoteWrite::begin(self.request.shard, place, headers, self.conditions())?;
         let asked = stated.iter().map(|sum| sum.kind);
         let attrs = Attrs { custom, ..Attrs::default() };
         if is_passed {
-            let passing = write.pass(conn, body, &through::kinds(place, asked)).await?;
+            let passing = write.pass(conn, body, &remote_write::kinds(place, asked)).await?;
             passing.check(stated)?;
             return passing.finish(attrs).await;
         }
@@ -175,7 +175,7 @@ impl Ais<'_, '_> {
         let terms = self.terms(place)?;
         let change = match DeleteAction::read(&message, upload)? {
             DeleteAction::AbortUpload(id) => {
-                through::abort(self.request.shard, place, id).await.map_err(named)?;
+                remote_write::abort(self.request.shard, place, id).await.map_err(named)?;
                 return self.answer(conn, Op::Multipart, Answer::new(200)).await;
             }
             #[cfg(debug_assertions)]
@@ -191,7 +191,7 @@ impl Ais<'_, '_> {
                 return self.removed(conn, place, evicted).await;
             }
             DeleteAction::Delete if bucket.is_remote() => {
-                let deleted = through::delete(self.request.shard, place, self.conditions());
+                let deleted = remote_write::delete(self.request.shard, place, self.conditions());
                 let deleted = Box::pin(deleted).await.map(|_| (Answer::new(200), None));
                 return self.answer_change(conn, Op::Delete, place, deleted).await;
             }
@@ -284,7 +284,7 @@ impl Ais<'_, '_> {
             }
             PostAction::AbortUpload(id) => {
                 let named = |failure| about(failure, &self.node(), &place.bucket, &place.name);
-                through::abort(self.request.shard, place, id).await.map_err(named)?;
+                remote_write::abort(self.request.shard, place, id).await.map_err(named)?;
                 self.answer(conn, Op::Multipart, Answer::new(200)).await
             }
             PostAction::Unsupported(what) => Err(AisError::from(what).into()),

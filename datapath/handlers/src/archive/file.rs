@@ -14,7 +14,7 @@ use weir_origin::ChangeConditions;
 use weir_shard::object::get::{Whole, open_whole};
 use weir_shard::object::place::Place;
 use weir_shard::object::put;
-use weir_shard::object::through::{self, Through};
+use weir_shard::object::remote_write::{self, RemoteWrite};
 use weir_shard::{Failure, Shard};
 use weir_store::{Attrs, Buffer as _, Condition, Expected, Prepared, Record, StoreError, Terms, Writer};
 use weir_types::{ByteRange, limits};
@@ -89,7 +89,7 @@ impl ArchiveFile {
             }
         };
         let kinds = match place.bucket.is_remote() {
-            true => through::kinds(place, []),
+            true => remote_write::kinds(place, []),
             false => put::kinds(place, []),
         };
         let volume = place.volume();
@@ -297,8 +297,8 @@ pub(crate) async fn commit(
         let if_none_match = how.must_be_new.then(|| "*".into());
         let conditions = ChangeConditions { if_match, if_none_match };
         let tags = if record.is_some() { kept::tags_at_origin(shard, place).await? } else { String::new() };
-        let headers = through::headers(&attrs.custom, &attrs.content, tags, None);
-        let write = Through::begin(shard, place, headers, conditions)?;
+        let headers = remote_write::headers(&attrs.custom, &attrs.content, tags, None);
+        let write = RemoteWrite::begin(shard, place, headers, conditions)?;
         return Box::pin(write.finish(prepared, attrs)).await;
     }
     let if_unchanged = record.map(|record| record.commit);

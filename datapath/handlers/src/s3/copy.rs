@@ -10,7 +10,7 @@ use weir_shard::Op;
 use weir_shard::http::request::Handled;
 use weir_shard::object::place::{Located, Place};
 use weir_shard::object::source::{Source, must_be_latest};
-use weir_shard::object::{cold, put, through};
+use weir_shard::object::{cold, put, remote_write};
 use weir_shard::peers::Wanted;
 use weir_types::Access;
 use weir_types::policy::{Action, Need};
@@ -41,7 +41,7 @@ impl S3<'_, '_> {
         let kept = facts.checksums.first().map(|sum| sum.kind).or(op.checksum);
         let flexible = op.checksum.or(kept).map(|kind| kind.kind());
         let kinds = match place.bucket.is_remote() {
-            true => through::kinds(place, flexible),
+            true => remote_write::kinds(place, flexible),
             false => put::kinds(place, etag_kind(place).into_iter().chain(flexible)),
         };
         let prepared = source.copy_in(all, place, &kinds).await?;

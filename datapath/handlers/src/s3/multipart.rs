@@ -12,7 +12,7 @@ use weir_shard::http::body::Body;
 use weir_shard::http::request::Handled;
 use weir_shard::object::place::Place;
 use weir_shard::object::uploads::Seams;
-use weir_shard::object::{put, through, uploads};
+use weir_shard::object::{put, remote_write, uploads};
 use weir_shard::{Failure, Op};
 use weir_store::{
     Change, Etag, Expected, Outcome, PartChoice, PartInfo, Prepared, Record, StoreError, UploadInfo,
@@ -70,23 +70,27 @@ impl S3<'_, '_> {
         let shard = self.request.shard;
         self.unwrap(body, &op.body)?;
         put::room(place, op.body.length).await?;
-        through::admit_part(shard, place, op.body.length).await?;
+        remote_write::admit_part(shard, place, op.body.length).await?;
         let upload = self.upload(place, &op.upload_id).await?;
         let plan = match uploads::checksum_of(&upload.record.custom) {
             Some((kind, _)) => op.body.wanting(kind)?,
             None => op.body,
         };
         let kinds = part_kinds(place, plan.kinds());
-        let to_origin = through::part_of(&upload, op.part).map(|part| part.with_md5(plan.md5));
+        let to_origin = remote_write::part_of(&upload, op.part).map(|part| part.with_md5(plan.md5));
         let (writer, outgoing) = match &to_origin {
-            Some(part) => Box::pin(through::receive_part(shard, conn, body, place, &kinds, part)).await?,
+            Some(part) => {
+                Box::pin(remote_write::receive_part(shard, conn, body, place, &kinds, part)).await?
+            }
             None => (put::receive(shard, conn, body, place, place.durability(), &kinds).await?, None),
         };
         let trailers = body.aws_trailers()?;
         let prepared = writer.finish(&Expected { size: plan.length, checksums: Vec::new() }).await?;
         let checksum = plan.verify(prepared.size, &prepared.checksums, &trailers)?;
         let etag = match to_origin {
-            Some(part) => Box::pin(through::finish_part(shard, place, &prepared, outgoing, part)).await?,
+            Some(part) => {
+                Box::pin(remote_write::finish_part(shard, place, &prepared, outgoing, part)).await?
+            }
             None => prepared.md5_etag(),
         };
         let part = self.keep_part(place, op.upload_id, op.part, prepared, etag).await?;
@@ -114,9 +118,9 @@ impl S3<'_, '_> {
         let asked = uploads::checksum_of(&upload.record.custom);
         let kinds = part_kinds(place, asked.map(|(kind, _)| kind.kind()));
         let prepared = source.copy_in(range, place, &kinds).await?;
-        let etag = match through::part_of(&upload, op.part) {
+        let etag = match remote_write::part_of(&upload, op.part) {
             Some(part) => {
-                Box::pin(through::finish_part(self.request.shard, place, &prepared, None, part)).await?
+                Box::pin(remote_write::finish_part(self.request.shard, place, &prepared, None, part)).await?
             }
             None => prepared.md5_etag(),
         };
@@ -181,7 +185,7 @@ impl S3<'_, '_> {
             // Checksums of parts are optional: if the server's other pairs leave no room, the object is stored without.
             let _ = attrs.custom.set(reserved::PART_CHECKSUMS, text);
         }
-        if let Some(origin) = through::origin_upload(&upload) {
+        if let Some(origin) = remote_write::origin_upload(&upload) {
             let parts = parts.iter().map(|p| (p.number, p.etag.clone())).collect();
             let done = self.complete_through(place, &upload, (origin, parts), &op.conditions, attrs);
             let record = Box::pin(done).await?;
@@ -193,7 +197,7 @@ impl S3<'_, '_> {
             parts.iter().map(|p| PartChoice { number: p.number, etag: Some(p.etag.clone()) }).collect();
         if place.bucket.is_remote() {
             let conditions = super::through::conditions_out(&op.conditions)?;
-            let done = through::complete_here(
+            let done = remote_write::complete_here(
                 self.request.shard,
                 place,
                 &upload,
@@ -241,7 +245,7 @@ impl S3<'_, '_> {
         place: &Place,
         id: String,
     ) -> Result<Handled, Refusal> {
-        through::abort(self.request.shard, place, id).await?;
+        remote_write::abort(self.request.shard, place, id).await?;
         self.answer(conn, Op::Multipart, Answer::new(204)).await
     }
 

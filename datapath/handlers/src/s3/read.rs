@@ -16,7 +16,7 @@ use weir_shard::http::request::Handled;
 use weir_shard::object::latest;
 use weir_shard::object::opened::{self, Dialect};
 use weir_shard::object::place::Place;
-use weir_shard::object::{cold, get, partial, through};
+use weir_shard::object::{cold, get, partial, remote_write};
 use weir_shard::relay::spread;
 use weir_shard::{Failure, Op, Shard, Want};
 use weir_store::Record;
@@ -291,7 +291,7 @@ impl S3<'_, '_> {
         place: &Place,
         setting: Setting,
     ) -> Result<Handled, Refusal> {
-        let xml = through::setting(self.request.shard, place, setting.to_read_at_origin()?).await?;
+        let xml = remote_write::setting(self.request.shard, place, setting.to_read_at_origin()?).await?;
         let xml = xml.ok_or_else(|| S3Error::from(S3Code::NoSuchObjectLockConfiguration))?;
         self.answer(conn, Op::Head, Answer::new(200).body(XML, xml)).await
     }

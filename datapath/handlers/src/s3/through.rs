@@ -13,7 +13,7 @@ use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
 use weir_shard::http::request::Handled;
 use weir_shard::object::place::Place;
-use weir_shard::object::through::{self, Through};
+use weir_shard::object::remote_write::{self, RemoteWrite};
 use weir_shard::{Failure, Op};
 use weir_store::{Attrs, Expected, Record, UploadInfo};
 use weir_types::{Access, Deleted, OriginKind};
@@ -33,14 +33,16 @@ impl S3<'_, '_> {
     ) -> Result<Handled, Refusal> {
         self.admit_lock(place, &op.attrs.lock)?;
         self.unwrap(body, &op.body)?;
-        let is_passed = through::is_passed(place, op.body.length).await?;
+        let is_passed = remote_write::is_passed(place, op.body.length).await?;
         let write = self.begin_through(place, &op.attrs, &op.conditions)?;
         let mut write =
             write.with_md5(op.body.md5).with_checksum(op.body.declared_kind().map(FlexibleKind::kind));
         let refusal = |failure| refusal_under(&op.conditions, failure);
         let (checksum, written) = if is_passed {
-            let passing =
-                write.pass(conn, body, &through::kinds(place, op.body.kinds())).await.map_err(refusal)?;
+            let passing = write
+                .pass(conn, body, &remote_write::kinds(place, op.body.kinds()))
+                .await
+                .map_err(refusal)?;
             let checksum = op.body.verify(passing.size, &passing.checksums, &body.aws_trailers()?)?;
             let attrs = attrs_in(&op.attrs, checksum.as_ref(), None)?;
             (checksum, passing.finish(attrs).await)
@@ -87,9 +89,9 @@ impl S3<'_, '_> {
         place: &Place,
         sent: &ObjectAttrs,
         conditions: &WriteConditions,
-    ) -> Result<Through<'_>, Refusal> {
+    ) -> Result<RemoteWrite<'_>, Refusal> {
         let headers = headers(sent, &attrs_in(sent, None, None)?);
-        Ok(Through::begin(self.request.shard, place, headers, conditions_out(conditions)?)?)
+        Ok(RemoteWrite::begin(self.request.shard, place, headers, conditions_out(conditions)?)?)
     }
 
     /// Deletes an object or a version at its origin. As in buckets of this cluster, an absent one counts as deleted,
@@ -99,7 +101,7 @@ impl S3<'_, '_> {
         place: &Place,
         conditions: &WriteConditions,
     ) -> Result<Deleted, Refusal> {
-        match through::delete(self.request.shard, place, conditions_out(conditions)?).await {
+        match remote_write::delete(self.request.shard, place, conditions_out(conditions)?).await {
             Err(failure) if !failure.is_not_found() => Err(refusal_under(conditions, failure)),
             deleted => Ok(deleted.unwrap_or_default()),
         }
@@ -128,7 +130,7 @@ impl S3<'_, '_> {
         sent: &ObjectAttrs,
         attrs: Attrs,
     ) -> Result<String, Refusal> {
-        Ok(through::begin_upload(self.request.shard, place, headers(sent, &attrs), attrs).await?)
+        Ok(remote_write::begin_upload(self.request.shard, place, headers(sent, &attrs), attrs).await?)
     }
 
     /// Completes an upload at the origin, then here. Returns the object's metadata.
@@ -140,8 +142,14 @@ impl S3<'_, '_> {
         conditions: &WriteConditions,
         attrs: Attrs,
     ) -> Result<Arc<Record>, Refusal> {
-        let done =
-            through::complete(self.request.shard, place, upload, origin, conditions_out(conditions)?, attrs);
+        let done = remote_write::complete(
+            self.request.shard,
+            place,
+            upload,
+            origin,
+            conditions_out(conditions)?,
+            attrs,
+        );
         done.await.map_err(|failure| refusal_under(conditions, failure))
     }
 }
@@ -157,7 +165,7 @@ pub(super) fn refusal_under(conditions: &WriteConditions, failure: Failure) -> R
 
 fn headers(sent: &ObjectAttrs, attrs: &Attrs) -> weir_origin::ObjectHeaders {
     let class = sent.storage_class.and_then(weir_s3::StorageClass::label).map(str::to_owned);
-    let headers = through::headers(&attrs.custom, &attrs.content, sent.tags.to_text(), class);
+    let headers = remote_write::headers(&attrs.custom, &attrs.content, sent.tags.to_text(), class);
     weir_origin::ObjectHeaders {
         encryption: sent.encryption.fields().to_vec(),
         acl: sent.acl.for_origin(),

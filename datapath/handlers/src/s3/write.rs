@@ -13,7 +13,7 @@ use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
 use weir_shard::http::request::Handled;
 use weir_shard::object::place::Place;
-use weir_shard::object::{put, through};
+use weir_shard::object::{put, remote_write};
 use weir_shard::{Failure, Op};
 use weir_store::{Change, Expected, Record};
 use weir_types::policy::{Action, Need};
@@ -121,7 +121,7 @@ impl S3<'_, '_> {
     ) -> Result<Handled, Refusal> {
         let shard = self.request.shard;
         if place.bucket.is_remote() {
-            Box::pin(through::set_tags(shard, place, &tags.unwrap_or_default())).await?;
+            Box::pin(remote_write::set_tags(shard, place, &tags.unwrap_or_default())).await?;
             return self.answer(conn, Op::Head, Answer::new(status)).await;
         }
         let tags = tags.filter(|t| !t.is_empty()).map(|t| t.to_text());

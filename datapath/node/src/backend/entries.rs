@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use weir_origin::{ChangeConditions, PutCall};
-use weir_shard::object::through::back;
+use weir_shard::object::remote_write::back;
 use weir_types::md5::Md5;
 use weir_types::{Bucket, Error, ObjectName};
 use weir_work::{Entries, EntryCall, RemoteOrigin, Staged};

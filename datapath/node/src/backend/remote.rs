@@ -1,5 +1,5 @@
 //! Lists the objects of an origin, and deletes many at once. A bulk deletion has the same steps as a single one
-//! (`weir_shard`, `object/through`). The cached copies are deleted first, so no outdated copy is left if the node dies.
+//! (`weir_shard`, `object/remote_write`). The cached copies are deleted first, so no outdated copy is left if the node dies.
 
 use futures_util::{StreamExt, stream};
 use weir_cache::GuardedWrite;

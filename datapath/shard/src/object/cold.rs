@@ -192,7 +192,9 @@ pub async fn part(
     number: u32,
 ) -> Result<Option<weir_origin::OriginPart>, Failure> {
     match latest::state(shard, place).await? {
-        Resolved::Pending((opened, _), _) => Ok(super::through::part_of_cut(opened.object.record(), number)),
+        Resolved::Pending((opened, _), _) => {
+            Ok(super::remote_write::part_of_cut(opened.object.record(), number))
+        }
         Resolved::Deleted => Err(place.absent().into()),
         _ => Ok(origins(shard, place)?.part(&remote_bucket(place), &place.name, number).await?),
     }

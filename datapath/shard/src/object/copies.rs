@@ -15,8 +15,8 @@ use crate::object::get;
 use crate::object::latest;
 use crate::object::place::{Place, PlaceError};
 use crate::object::put;
+use crate::object::remote_write;
 use crate::object::source::Source;
-use crate::object::through;
 use crate::peers::have_copied;
 use crate::shard::Shard;
 use crate::task::Task;
@@ -88,8 +88,8 @@ pub async fn keep(
     let attrs = Attrs { custom, content, etag, modified_ns, ..Attrs::default() };
     let all = source.all();
     if to.bucket.is_remote() {
-        let prepared = source.copy_in(all, to, &through::kinds(to, None)).await?;
-        return Box::pin(through::store(shard, to, prepared, attrs, if_absent)).await;
+        let prepared = source.copy_in(all, to, &remote_write::kinds(to, None)).await?;
+        return Box::pin(remote_write::store(shard, to, prepared, attrs, if_absent)).await;
     }
     let prepared = source.copy_in(all, to, &put::kinds(to, None)).await?;
     let terms = Terms { if_none_match: if_absent.then_some(Condition::Any), ..Terms::default() };

@@ -22,7 +22,7 @@ use crate::http::request::{Handled, Request};
 use crate::metrics::Op;
 use crate::object::get;
 use crate::object::place::Place;
-use crate::object::through;
+use crate::object::remote_write;
 use crate::peers::record_text;
 use crate::shard::Shard;
 
@@ -59,7 +59,7 @@ async fn held_object(request: &Request<'_>, conn: &Conn, held: &str) -> Result<D
     let Ok(permit) = grant.require(Access::ALL, &bucket) else { return Ok(Done::Is(403)) };
     let place = shard.place_under(shard.view(), &bucket, &object, permit)?;
     if held == HELD_FORGET && place.bucket.is_remote() {
-        through::forget(shard, &place).await?;
+        remote_write::forget(shard, &place).await?;
         return Ok(Done::Is(200));
     }
     if heeds_maps() && !moves::may_hand_over(&place.view, place.named()) {

@@ -13,7 +13,7 @@ use super::{Object, Part, note_missing, open, transform};
 use crate::fail::Failure;
 use crate::object::place::{Place, PlaceError};
 use crate::object::put;
-use crate::object::through;
+use crate::object::remote_write;
 use crate::peers::have_transformed;
 use crate::shard::Shard;
 use crate::task::Task;
@@ -82,8 +82,8 @@ pub async fn store(
     crate::object::moves::own(shard, to).await?;
     put::room(to, None).await?;
     if to.bucket.is_remote() {
-        let prepared = write(shard, how, object, source, to, &through::kinds(to, None)).await?;
-        return Box::pin(through::store(shard, to, prepared, Attrs::default(), false)).await.map(drop);
+        let prepared = write(shard, how, object, source, to, &remote_write::kinds(to, None)).await?;
+        return Box::pin(remote_write::store(shard, to, prepared, Attrs::default(), false)).await.map(drop);
     }
     let prepared = write(shard, how, object, source, to, &put::kinds(to, None)).await?;
     let attrs = Attrs { etag: prepared.md5_etag(), ..Attrs::default() };

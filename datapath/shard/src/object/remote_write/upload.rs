@@ -16,7 +16,7 @@ use weir_store::{Attrs, Etag, PartChoice, Prepared, Record, StoreError, UploadIn
 use weir_types::{Checksum, ChecksumKind, CustomMeta, reserved};
 
 use super::send::{self, Outgoing, PartOf, Target};
-use super::{Changing, Through, back, receive, streamed};
+use super::{RemoteWrite, Through, back, receive, streamed};
 use crate::fail::Failure;
 use crate::http::body::Body;
 use crate::object::cold;
@@ -96,7 +96,7 @@ pub async fn begin_upload(
 
 /// Refuses a part while the name's write-back has no room, because the completion would be refused too.
 pub async fn admit_part(shard: &Rc<Shard>, place: &Place, bytes: Option<u64>) -> Result<(), Failure> {
-    match back::Back::begin(shard, place) {
+    match back::Back::begin(shard, place)? {
         Some(back) => Box::pin(back.admit(bytes)).await.map(drop),
         None => Ok(()),
     }
@@ -112,7 +112,8 @@ pub async fn complete_here(
     conditions: ChangeConditions,
     mut attrs: Attrs,
 ) -> Result<Arc<Record>, Failure> {
-    let write = Through::begin(shard, &place.extending(), back::headers_of(&upload.record).0, conditions)?;
+    let write =
+        RemoteWrite::begin(shard, &place.extending(), back::headers_of(&upload.record).0, conditions)?;
     // If the pair does not fit, a client that has missed the answer finds no upload.
     let _ = attrs.custom.set(reserved::COMPLETED, upload.id.clone());
     let record =
@@ -180,8 +181,8 @@ pub async fn complete(
     // The upload may have begun before the name got write-back.
     crate::object::pending::wait_for_turn(shard, place).await?;
     let checksums = checksums_for_origin(shard, place, upload, &parts).await?;
-    let mut changing = Changing::begin(shard, place)?;
-    changing.prepare_to_send().await?;
+    let mut through = Through::begin(shard, place)?;
+    through.prepare_to_send().await?;
     let (origins, remote) = (cold::origins(shard, place)?, cold::remote_bucket(place));
     let choice = || {
         let choose =
@@ -202,13 +203,13 @@ pub async fn complete(
         Some(done) => done.map(|written| (written, None)).map_err(|error| of_upload(error.into(), id)),
         None => Box::pin(send_assembled(shard, place, (upload, id), choice(), conditions)).await,
     };
-    let (written, assembled) = changing.answered(done).await?;
+    let (written, assembled) = through.answered(done).await?;
     let assembled = match assembled {
         Some(prepared) => Ok(prepared),
         None => uploads::assemble(shard, place, &upload.id, choice(), Seams::Kept).await,
     };
     let record = match assembled {
-        Ok(prepared) => changing.keep(prepared, attrs, written, Some(upload.id.clone())).await,
+        Ok(prepared) => through.keep(prepared, attrs, written, Some(upload.id.clone())).await,
         Err(failure) => {
             tracing::warn!(name = %place.name, "the uploaded object is not cached: {failure}");
             let attrs = super::as_remote(place, attrs, written);

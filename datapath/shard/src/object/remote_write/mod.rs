@@ -10,24 +10,24 @@ pub mod back;
 mod pass;
 mod send;
 mod tags;
+mod through;
 mod upload;
 
 use std::rc::Rc;
 use std::sync::Arc;
 
-use weir_cache::{Answer, Next, WriteThrough, read};
+use weir_cache::read;
 use weir_conn::Conn;
-use weir_disks::{RingDisk, RingFile, relocate};
+use weir_disks::{RingDisk, RingFile};
 use weir_origin::{ChangeConditions, ObjectHeaders, OriginError, OriginFields, Written};
 use weir_store::{
-    Access, Attrs, Buffer as _, Change, ContentHeaders, Durability, Etag, Expected, Object, Prepared, Record,
-    RemoteIdentity, Terms, VersionRule, WriteOptions, Writer,
+    Attrs, ContentHeaders, Durability, Etag, Prepared, Record, RemoteIdentity, VersionRule, WriteOptions,
+    Writer,
 };
 use weir_types::{Checksum, ChecksumKind, CustomMeta, Deleted, WriteOutcome, limits, reserved};
 
 use crate::fail::Failure;
 use crate::http::body::Body;
-use crate::object::moves;
 use crate::object::place::Place;
 use crate::object::{cold, pending, put, version};
 use crate::shard::Shard;
@@ -36,115 +36,12 @@ pub use pass::{Passing, is_passed};
 pub(crate) use send::part_of_cut;
 pub use send::{Outgoing, PartOf};
 pub use tags::set_tags;
+use through::Through;
+pub(crate) use through::forget;
 pub use upload::{
     abort, admit_part, begin_upload, complete, complete_here, finish_part, origin_upload, part_of,
     receive_part,
 };
-
-/// A change of a remote object, from its registration to the client's answer.
-struct Changing {
-    shard: Rc<Shard>,
-    place: Place,
-    write: WriteThrough,
-    /// The deleted copy. It is stored again if the origin refuses the change.
-    old: Option<Object<RingDisk>>,
-}
-
-impl Changing {
-    fn begin(shard: &Rc<Shard>, place: &Place) -> Result<Self, Failure> {
-        cold::origins(shard, place)?;
-        let write = WriteThrough::begin(&shard.shared.cache, place.cached_name(shard));
-        Ok(Self { shard: shard.clone(), place: place.clone(), write, old: None })
-    }
-
-    /// Step 4. Afterwards the origin may carry out the change.
-    async fn prepare_to_send(&mut self) -> Result<(), Failure> {
-        let Self { shard, place, write, old } = self;
-        *old =
-            write.prepare(&shard.shared.cache, place.cached_name(shard), delete_copies(shard, place)).await?;
-        Ok(())
-    }
-
-    /// Notes the origin's answer.
-    async fn answered<T>(&mut self, answer: Result<T, Failure>) -> Result<T, Failure> {
-        let next = self.write.answered(match &answer {
-            Ok(_) => Answer::Done,
-            Err(Failure::Origin(OriginError::Unsure(_))) => Answer::Lost,
-            Err(Failure::Origin(OriginError::Changed { .. } | OriginError::BucketNotFound { .. })) => {
-                Answer::Differs
-            }
-            Err(_) => Answer::Refused,
-        });
-        match (next, self.old.take()) {
-            (Next::TellNewOwner, _) => self.tell_new_owner().await,
-            (Next::Restore, Some(old)) => {
-                if let Err(failure) = self.restore(&old).await {
-                    tracing::debug!(name = %self.place.name, "the object is not cached: {failure}");
-                }
-            }
-            (Next::Restore, None) | (Next::Fail, _) => {}
-        }
-        answer
-    }
-
-    /// Stores the deleted copy again, because the origin has not changed.
-    async fn restore(&self, old: &Object<RingDisk>) -> Result<(), Failure> {
-        let Some(_permit) = self.write.restore(old.record()) else { return Ok(()) };
-        let record = old.record();
-        let kinds: Vec<ChecksumKind> = record.checksums.iter().map(|sum| sum.kind).collect();
-        let volume = self.place.volume();
-        let mut writer = volume.writer(&options(Some(record.size), &kinds)).await?;
-        let mut buf = volume.disk().heap(limits::IO_BUFFER_BYTES);
-        for chunk in old.chunks(old.all()) {
-            let piece = old.read(chunk).await?;
-            for bytes in piece.bytes().chunks(limits::IO_BUFFER_BYTES) {
-                buf.set_len(bytes.len());
-                buf.copy_from_slice(bytes);
-                let (back, written) = writer.write(buf).await;
-                written?;
-                buf = back;
-            }
-        }
-        let expected = Expected { size: Some(record.size), checksums: record.checksums.clone() };
-        let prepared = writer.finish(&expected).await?;
-        let attrs = Attrs { moved: None, ..Attrs::moved(record) };
-        put::commit(&self.shard, &self.place, prepared, attrs, Terms::default(), None).await.map(drop)
-    }
-
-    /// Tells a target that has become the owner meanwhile to delete its copy: it may have cached the old object.
-    async fn tell_new_owner(&self) {
-        if self.place.is_outdated(&self.shard)
-            && let Some(there) = self.place.new_owner(&self.shard)
-            && let Err(failure) = moves::forget_at(&self.shard, &self.place, &there).await
-        {
-            tracing::warn!(bucket = %self.place.bucket, name = %self.place.name,
-                "{} may have a stale cached object, which cannot be invalidated: {failure}", there.owner);
-        }
-    }
-}
-
-/// Deletes all copies in the cluster. Returns this node's, if it is worth storing again after a refusal.
-async fn delete_copies(shard: &Shard, place: &Place) -> Result<Option<Object<RingDisk>>, Failure> {
-    moves::drop_copies(shard, place).await?;
-    let state = shard.shared.walker.state();
-    let old = relocate::find(&shard.volumes, state, &place.bucket, &place.name, Access::Buffered).await.ok();
-    // Without a copy, this only checks that the node still owns the name and has a lease.
-    match place.change(shard, removal(place)).await.map_err(Failure::from) {
-        Ok(_) => Ok(old.filter(|object| is_worth_restoring(object.record()))),
-        Err(failure) if failure.is_not_found() => Ok(None),
-        Err(failure) => Err(failure),
-    }
-}
-
-/// Whether to store a deleted copy again after a refusal. The blocks of a partial object are gone by then.
-fn is_worth_restoring(record: &Record) -> bool {
-    record.size <= limits::ORIGIN_PUT_BYTES_MAX && record.partial().is_none()
-}
-
-fn removal(place: &Place) -> Change<RingFile> {
-    let (bucket, name) = (place.bucket.clone(), place.name.clone());
-    Change::Delete { bucket, name, terms: Terms::default(), durability: Durability::Durable }
-}
 
 /// Options for the copy of a remote object. The origin has the object, so the copy need not survive a power
 /// loss. It is written through the page cache, from which it is sent to the origin.
@@ -162,7 +59,7 @@ pub async fn delete(
     if place.version().is_some() && !place.bucket.origin_kind().is_some_and(|kind| kind.speaks_s3()) {
         return Err(Failure::Unsupported("versions of this kind of origin can be deleted only there"));
     }
-    if let Some(back) = Back::begin(shard, place).filter(|_| place.version().is_none()) {
+    if let Some(back) = Back::begin(shard, place)?.filter(|_| place.version().is_none()) {
         return Box::pin(back.delete(&conditions)).await.map(|()| Deleted::default());
     }
     pending::wait_for_turn(shard, place).await?;
@@ -170,14 +67,14 @@ pub async fn delete(
         .version()
         .and(read::last_answer(&shard.shared.cache, place.cached_name(shard)))
         .and_then(|record| version::blocks_id(place, &record));
-    let mut changing = Changing::begin(shard, place)?;
-    changing.prepare_to_send().await?;
+    let mut through = Through::begin(shard, place)?;
+    through.prepare_to_send().await?;
     let deleted = cold::origins(shard, place)?.delete(&cold::remote_bucket(place), &place.name, conditions);
     let deleted = deleted.await.map_err(Failure::from);
-    let deleted = changing.answered(deleted).await?;
+    let deleted = through.answered(deleted).await?;
     // Without a version of it, the name may have an older one. Its state then stays unknown to stored listings.
     if place.version().is_none() {
-        changing.write.log(WriteOutcome::Deleted);
+        through.write.log(WriteOutcome::Deleted);
     }
     if let Some(id) = blocks {
         shard.shared.walker.state().blocks.remove(&place.bucket, &place.name, id).await;
@@ -191,23 +88,25 @@ pub async fn setting(shard: &Shard, place: &Place, name: &'static str) -> Result
     Ok(cold::origins(shard, place)?.setting(&cold::remote_bucket(place), Some(&place.name), name).await?)
 }
 
-/// Deletes this node's copy, because another target has changed the object at its origin.
-pub(crate) async fn forget(shard: &Rc<Shard>, place: &Place) -> Result<(), Failure> {
-    Changing::begin(shard, place)?.write.delete_copies(delete_copies(shard, place)).await.map(drop)
-}
-
 /// When the origin gets a write.
 enum WriteMode<'s> {
-    Through(Box<Changing>),
+    Through(Box<Through>),
     /// The origin does not change yet. So the write is not registered, which would stop the upload of an earlier entry
     /// from caching its object.
     Back(Box<Back<'s>>),
 }
 
+impl WriteMode<'_> {
+    fn key(&self) -> (&Rc<Shard>, &Place) {
+        match self {
+            Self::Through(write) => (&write.shard, &write.place),
+            Self::Back(write) => (write.shard, &write.place),
+        }
+    }
+}
+
 /// A remote object that is being written.
-pub struct Through<'s> {
-    shard: &'s Rc<Shard>,
-    place: Place,
+pub struct RemoteWrite<'s> {
     mode: WriteMode<'s>,
     headers: ObjectHeaders,
     conditions: ChangeConditions,
@@ -218,7 +117,7 @@ pub struct Through<'s> {
     outgoing: Option<send::Outgoing>,
 }
 
-impl<'s> Through<'s> {
+impl<'s> RemoteWrite<'s> {
     /// Begins a write with this metadata.
     pub fn begin(
         shard: &'s Rc<Shard>,
@@ -227,21 +126,11 @@ impl<'s> Through<'s> {
         conditions: ChangeConditions,
     ) -> Result<Self, Failure> {
         place.confirm_tags(None, &headers.tags)?;
-        cold::origins(shard, place)?;
-        let mode = match Back::begin(shard, place) {
+        let mode = match Back::begin(shard, place)? {
             Some(back) => WriteMode::Back(Box::new(back)),
-            None => WriteMode::Through(Box::new(Changing::begin(shard, place)?)),
+            None => WriteMode::Through(Box::new(Through::begin(shard, place)?)),
         };
-        Ok(Self {
-            shard,
-            place: place.clone(),
-            mode,
-            headers,
-            conditions,
-            md5: None,
-            checksum: None,
-            outgoing: None,
-        })
+        Ok(Self { mode, headers, conditions, md5: None, checksum: None, outgoing: None })
     }
 
     /// Notes the MD5 that the client states. The caller must compare it with the body before the write is finished.
@@ -253,7 +142,7 @@ impl<'s> Through<'s> {
     /// Passes a flexible checksum on to an S3 origin, unless the object goes there in parts. The caller must have it computed.
     #[must_use]
     pub fn with_checksum(self, checksum: Option<ChecksumKind>) -> Self {
-        let is_s3 = self.place.bucket.origin_kind().is_some_and(|kind| kind.speaks_s3());
+        let is_s3 = self.mode.key().1.bucket.origin_kind().is_some_and(|kind| kind.speaks_s3());
         Self { checksum: checksum.filter(|_| is_s3), ..self }
     }
 
@@ -265,13 +154,14 @@ impl<'s> Through<'s> {
         body: &mut Body,
         asked: impl IntoIterator<Item = ChecksumKind>,
     ) -> Result<Writer<RingDisk>, Failure> {
-        let (shard, place) = (self.shard, &self.place);
+        let place = self.mode.key().1;
         let in_parts = body.announced().is_some_and(send::goes_in_parts);
         // Each part has its own MD5. One of the whole would limit the write to the speed of one MD5 on this shard.
         let kinds = if in_parts { put::kinds(place, asked) } else { kinds(place, asked) };
         if let WriteMode::Back(back) = &mut self.mode {
             return Box::pin(back.receive(conn, body, &kinds)).await;
         }
+        let (shard, place) = self.mode.key();
         let size = streamed(body).filter(|_| self.md5.is_some() && self.checksum.is_none() || in_parts);
         let early = size.map(|size| send::Target::Object {
             size,
@@ -289,16 +179,16 @@ impl<'s> Through<'s> {
         prepared: Prepared<RingFile>,
         mut attrs: Attrs,
     ) -> Result<Arc<Record>, Failure> {
-        let mut changing = match self.mode {
-            WriteMode::Through(changing) => changing,
+        let mut through = match self.mode {
+            WriteMode::Through(through) => through,
             WriteMode::Back(back) => {
                 let put = back.put(prepared, attrs, (&self.headers, self.checksum), &self.conditions);
                 return Box::pin(put).await;
             }
         };
         self.headers.fields().store_in(&mut attrs.custom);
-        changing.prepare_to_send().await?;
-        let Changing { shard, place, .. } = &*changing;
+        through.prepare_to_send().await?;
+        let Through { shard, place, .. } = &*through;
         let written = match self.outgoing.take() {
             Some(outgoing) => outgoing.finish().await,
             None => {
@@ -307,34 +197,8 @@ impl<'s> Through<'s> {
                 send::prepared(shard, place, &prepared, self.checksum, target).await
             }
         };
-        let written = changing.answered(written).await?;
-        Ok(changing.keep(prepared, attrs, written, None).await)
-    }
-}
-
-impl Changing {
-    /// Step 6. The object's metadata is returned even if the node cannot keep a copy.
-    async fn keep(
-        &mut self,
-        prepared: Prepared<RingFile>,
-        attrs: Attrs,
-        written: Written,
-        upload: Option<String>,
-    ) -> Arc<Record> {
-        let mut attrs = as_remote(&self.place, attrs, written);
-        let head = weir_store::FlightHead { size: Some(prepared.size), attrs: attrs.clone() };
-        let record = Record { checksums: prepared.checksums.clone(), ..cold::record_of(&self.place, &head) };
-        self.write.stored(&record);
-        let Some(_permit) = self.write.keep(&mut attrs) else {
-            return Arc::new(record);
-        };
-        match put::commit(&self.shard, &self.place, prepared, attrs, Terms::default(), upload).await {
-            Ok(committed) => committed.record,
-            Err(failure) => {
-                tracing::warn!(name = %self.place.name, "the written object is not cached: {failure}");
-                Arc::new(record)
-            }
-        }
+        let written = through.answered(written).await?;
+        Ok(through.keep(prepared, attrs, written, None).await)
     }
 }
 
@@ -370,7 +234,7 @@ pub(crate) async fn store(
     let headers = headers(&attrs.custom, &attrs.content, tags, None);
     let if_none_match = if_absent.then(|| "*".to_owned());
     let conditions = ChangeConditions { if_none_match, ..ChangeConditions::default() };
-    match Through::begin(shard, place, headers, conditions)?.finish(prepared, attrs).await {
+    match RemoteWrite::begin(shard, place, headers, conditions)?.finish(prepared, attrs).await {
         Err(Failure::Origin(OriginError::Changed { .. })) if if_absent => Ok(None),
         written => written.map(Some),
     }

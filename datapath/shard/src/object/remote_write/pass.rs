@@ -10,7 +10,7 @@ use weir_store::{Attrs, FlightHead, Record, StoreError};
 use weir_types::checksum::Hasher;
 use weir_types::{Checksum, ChecksumKind, limits};
 
-use super::{Through, as_remote, md5_of};
+use super::{RemoteWrite, as_remote, md5_of};
 use crate::fail::Failure;
 use crate::http::body::Body;
 use crate::object::place::Place;
@@ -32,7 +32,7 @@ pub async fn is_passed(place: &Place, size: Option<u64>) -> Result<bool, Failure
 
 /// A body that has been sent to the origin, except for its last piece.
 pub struct Passing<'s> {
-    through: Through<'s>,
+    through: RemoteWrite<'s>,
     tries: BodyTries,
     sink: BodySink,
     last: Bytes,
@@ -44,7 +44,7 @@ pub struct Passing<'s> {
     pub checksums: Vec<Checksum>,
 }
 
-impl<'s> Through<'s> {
+impl<'s> RemoteWrite<'s> {
     /// Receives a body of known length and sends it on.
     pub async fn pass(
         self,
@@ -52,7 +52,7 @@ impl<'s> Through<'s> {
         body: &mut Body,
         kinds: &[ChecksumKind],
     ) -> Result<Passing<'s>, Failure> {
-        let place = &self.place;
+        let (shard, place) = self.mode.key();
         let md5 = BodyDigest::new(self.md5.map(Into::into).unwrap_or_default());
         let call = PutCall {
             bytes: body.announced().ok_or_else(|| Failure::Full(place.fill_in_words()))?,
@@ -63,7 +63,7 @@ impl<'s> Through<'s> {
             conditions: self.conditions.clone(),
             part: None,
         };
-        let origins = cold::origins(self.shard, place)?;
+        let origins = cold::origins(shard, place)?;
         let (mut tries, answer) = origins.put(&cold::remote_bucket(place), &place.name, call);
         let Some(mut sink) = tries.next().await else { return Err(failure_of(tries, answer).await) };
         let computed = kinds.iter().filter(|kind| **kind != ChecksumKind::None);
@@ -114,10 +114,10 @@ impl Passing<'_> {
     pub async fn finish(self, mut attrs: Attrs) -> Result<Arc<Record>, Failure> {
         self.through.headers.fields().store_in(&mut attrs.custom);
         let Self { through, tries, mut sink, last, md5, answer, .. } = self;
-        let super::WriteMode::Through(mut changing) = through.mode else {
+        let super::WriteMode::Through(mut through) = through.mode else {
             unreachable!("`is_passed` excludes write-back")
         };
-        changing.prepare_to_send().await?;
+        through.prepare_to_send().await?;
         if let Some(sum) = md5_of(&self.checksums) {
             // This fails only if the client has stated the same MD5.
             let _ = md5.set(sum);
@@ -130,10 +130,10 @@ impl Passing<'_> {
             Err(OriginError::Stopped) => Err(OriginError::Unsure(Box::new(OriginError::Stopped))),
             written => written,
         };
-        let written = changing.answered(written.map_err(Failure::from)).await?;
-        let head = FlightHead { size: Some(self.size), attrs: as_remote(&changing.place, attrs, written) };
-        let record = cold::record_of(&changing.place, &head);
-        changing.write.stored(&record);
+        let written = through.answered(written.map_err(Failure::from)).await?;
+        let head = FlightHead { size: Some(self.size), attrs: as_remote(&through.place, attrs, written) };
+        let record = cold::record_of(&through.place, &head);
+        through.write.stored(&record);
         Ok(Arc::new(Record { checksums: self.checksums, ..record }))
     }
 }

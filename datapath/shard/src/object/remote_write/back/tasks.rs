@@ -18,8 +18,8 @@ use super::headers_of;
 use crate::fail::Failure;
 use crate::object::get::{self, Whole};
 use crate::object::place::Place;
-use crate::object::through::send::{Destination, Source};
-use crate::object::through::{self, Changing, as_remote};
+use crate::object::remote_write::send::{Destination, Source};
+use crate::object::remote_write::{self, Through, as_remote};
 use crate::object::{cold, pending, put};
 use crate::shard::Shard;
 use crate::task::Task;
@@ -45,14 +45,14 @@ pub fn stage(call: EntryCall) -> Task<Staged> {
 pub fn send(call: EntryCall, staged: Option<Staged>) -> Task<()> {
     step(call, async move |shard, call, place| {
         let whole = open(shard, call, place).await?;
-        let mut changing = Changing::begin(shard, place)?;
-        changing.prepare_to_send().await?;
+        let mut through = Through::begin(shard, place)?;
+        through.prepare_to_send().await?;
         let (lease, began) = (shard.shared.lease.clone(), shard.handle.now());
         if !may_send(&shard.view(), &lease, began, &call.bucket, &call.name) {
             let lost = Error::unavailable(
                 "this target has lost contact with the cluster, or ownership of the object",
             );
-            return changing.answered(Err(lost.into())).await;
+            return through.answered(Err(lost.into())).await;
         }
         // After a gap in the lease, another owner may have sent this change and later ones.
         let may_go_on = Arc::new(move || lease.stale_since(began, Instant::now()).is_none());
@@ -64,8 +64,8 @@ pub fn send(call: EntryCall, staged: Option<Staged>) -> Task<()> {
             let deleted = deleted
                 .map_err(Failure::from)
                 .or_else(|failure| if failure.is_not_found() { Ok(()) } else { Err(failure) });
-            changing.answered(deleted).await?;
-            changing.write.log(weir_types::WriteOutcome::Deleted);
+            through.answered(deleted).await?;
+            through.write.log(weir_types::WriteOutcome::Deleted);
             return Ok(());
         }
         let (headers, checksum) = headers_of(record);
@@ -78,7 +78,7 @@ pub fn send(call: EntryCall, staged: Option<Staged>) -> Task<()> {
                     parts,
                     ChangeConditions::default(),
                 );
-                done.await.map_err(|error| through::upload::of_upload(error.into(), upload))
+                done.await.map_err(|error| remote_write::upload::of_upload(error.into(), upload))
             }
             None => {
                 Destination::of(shard, place)?
@@ -87,8 +87,8 @@ pub fn send(call: EntryCall, staged: Option<Staged>) -> Task<()> {
                     .await
             }
         };
-        let written = changing.answered(written).await?;
-        keep(changing, &whole, &headers, written, call.is_replaced).await;
+        let written = through.answered(written).await?;
+        keep(through, &whole, &headers, written, call.is_replaced).await;
         Ok(())
     })
 }
@@ -109,7 +109,7 @@ pub fn delete_later(bucket: Bucket, names: Vec<ObjectName>) -> Task<Vec<Result<(
     Task::new(async move |shard, _| {
         let delete = async |name| {
             let place = shard.own_place(shard.view(), &bucket, name, pending::permit(&bucket)?)?;
-            Ok(through::delete(shard, &place, ChangeConditions::default()).await.map(drop)?)
+            Ok(remote_write::delete(shard, &place, ChangeConditions::default()).await.map(drop)?)
         };
         Ok(stream::iter(&names).map(delete).buffered(DELETIONS_TOGETHER_MAX).collect().await)
     })
@@ -145,13 +145,13 @@ async fn open<'s>(shard: &'s Rc<Shard>, call: &EntryCall, place: &Place) -> Resu
 
 /// Tells stored listings of the new object, and makes its cached copy if there is room.
 async fn keep(
-    mut changing: Changing,
+    mut through: Through,
     whole: &Whole<'_>,
     headers: &ObjectHeaders,
     written: Written,
     is_replaced: bool,
 ) {
-    let (record, place) = (whole.record(), changing.place.clone());
+    let (record, place) = (whole.record(), through.place.clone());
     let mut attrs =
         Attrs { custom: record.custom.clone(), content: record.content.clone(), ..Attrs::default() };
     [reserved::PENDING, reserved::REQUEST].into_iter().for_each(|key| attrs.custom.remove(key));
@@ -166,10 +166,10 @@ async fn keep(
             false => None,
         };
     match copied {
-        Some(prepared) => drop(changing.keep(prepared, attrs, written, None).await),
+        Some(prepared) => drop(through.keep(prepared, attrs, written, None).await),
         None => {
             let remote = as_remote(&place, attrs, written).remote;
-            changing.write.stored(&Record { size: record.size, remote, ..Record::default() });
+            through.write.stored(&Record { size: record.size, remote, ..Record::default() });
         }
     }
 }

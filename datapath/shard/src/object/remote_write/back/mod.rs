@@ -25,13 +25,13 @@ use crate::fail::Failure;
 use crate::http::body::Body;
 use crate::object::place::Place;
 use crate::object::put::{self, Transfers};
-use crate::object::{get, pending};
+use crate::object::{cold, get, pending};
 use crate::shard::Shard;
 
 /// A change on its way to becoming an entry.
 pub(super) struct Back<'s> {
-    shard: &'s Rc<Shard>,
-    place: Place,
+    pub(super) shard: &'s Rc<Shard>,
+    pub(super) place: Place,
     queue: Arc<Queue>,
     id: EntryId,
     transfers: Option<Transfers<'s>>,
@@ -39,10 +39,11 @@ pub(super) struct Back<'s> {
 
 impl<'s> Back<'s> {
     /// Begins a change. `None` if the name has no write-back.
-    pub(super) fn begin(shard: &'s Rc<Shard>, place: &Place) -> Option<Self> {
-        let queue = pending::queue(shard, place)?;
+    pub(super) fn begin(shard: &'s Rc<Shard>, place: &Place) -> Result<Option<Self>, Failure> {
+        let Some(queue) = pending::queue(shard, place) else { return Ok(None) };
+        cold::origins(shard, place)?;
         let id = shard.shared.cache.pending().new_id(place.cached_name(shard));
-        Some(Self { shard, place: place.clone(), queue, id, transfers: None })
+        Ok(Some(Self { shard, place: place.clone(), queue, id, transfers: None }))
     }
 
     /// Refuses a body for which the rule or the disk has no room. Returns the place of the entry.

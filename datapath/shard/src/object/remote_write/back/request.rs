@@ -4,7 +4,7 @@ use weir_origin::ObjectHeaders;
 use weir_store::Record;
 use weir_types::{ChecksumKind, CustomMeta, CustomMetaError, reserved, tag_pairs, tags_text};
 
-use crate::object::{cold, through};
+use crate::object::{cold, remote_write};
 
 const ENCRYPTION: [&str; 4] = [
     "x-amz-server-side-encryption",
@@ -17,7 +17,7 @@ const ACL: &str = "acl";
 const CHECKSUM: &str = "checksum";
 
 /// Stores the fields that metadata does not have anyway, and the kind of flexible checksum that the origin is to keep.
-pub(in crate::object::through) fn keep_request(
+pub(in crate::object::remote_write) fn keep_request(
     custom: &mut CustomMeta,
     headers: &ObjectHeaders,
     checksum: Option<ChecksumKind>,
@@ -38,7 +38,7 @@ pub(in crate::object::through) fn keep_request(
 }
 
 /// The inverse of [`keep_request`].
-pub(in crate::object::through) fn headers_of(record: &Record) -> (ObjectHeaders, Option<ChecksumKind>) {
+pub(in crate::object::remote_write) fn headers_of(record: &Record) -> (ObjectHeaders, Option<ChecksumKind>) {
     let Record { custom, content, .. } = record;
     let kept = || tag_pairs(custom.get(reserved::REQUEST).unwrap_or_default());
     let value = |name: &str| kept().find(|(other, _)| other == name).map(|(_, value)| value.into_owned());
@@ -49,7 +49,7 @@ pub(in crate::object::through) fn headers_of(record: &Record) -> (ObjectHeaders,
         encryption: fields(&ENCRYPTION),
         lock: fields(&weir_s3::LOCK_HEADERS),
         acl: value(ACL).and_then(|acl| ACLS.into_iter().find(|known| *known == acl)),
-        ..through::headers(custom, content, custom.tags().to_owned(), class)
+        ..remote_write::headers(custom, content, custom.tags().to_owned(), class)
     };
     (headers, value(CHECKSUM).and_then(|kind| ChecksumKind::parse(&kind)))
 }
