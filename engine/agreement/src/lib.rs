@@ -10,6 +10,7 @@
 
 mod config;
 mod error;
+mod format;
 mod members;
 mod peers;
 mod raft;

@@ -57,6 +57,7 @@ impl Rig {
         rules.set_default_max_age(Some(Duration::from_secs(60)));
         let gateway = Node::new(NodeId::new("gateway0").unwrap(), Role::Gateway, NetInfo::new("h", 1));
         let view = ClusterView {
+            format: weir_cluster::Format::NEWEST,
             index: 1,
             smap: Arc::new(Smap::new(uuid.clone(), 0, gateway)),
             bmd: Arc::new(Bmd::new(uuid)),

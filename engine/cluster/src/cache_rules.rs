@@ -105,7 +105,11 @@ impl CacheRules {
 }
 
 /// The stored form of a bucket's rules.
-type Stated = (Vec<CacheRule>, Option<Duration>);
+#[derive(Serialize, Deserialize)]
+struct Stated {
+    rules: Vec<CacheRule>,
+    metadata_ttl: Option<Duration>,
+}
 
 /// The rules of one bucket, prepared for lookups.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -121,7 +125,7 @@ struct BucketRules {
 }
 
 impl From<Stated> for BucketRules {
-    fn from((stated, metadata_ttl): Stated) -> Self {
+    fn from(Stated { rules: stated, metadata_ttl }: Stated) -> Self {
         let mut all = Self { metadata_ttl, ..Self::default() };
         for rule in stated {
             let parent = all.longest(&rule.prefix);
@@ -140,7 +144,7 @@ impl From<Stated> for BucketRules {
 
 impl From<BucketRules> for Stated {
     fn from(all: BucketRules) -> Self {
-        (all.rules, all.metadata_ttl)
+        Self { rules: all.rules, metadata_ttl: all.metadata_ttl }
     }
 }
 

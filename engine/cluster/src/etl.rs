@@ -22,6 +22,7 @@ pub enum EtlChange {
         /// ID of the run.
         run: JobId,
         /// The next bytes.
+        #[serde(with = "serde_bytes")]
         piece: Vec<u8>,
     },
     /// Defines a transformer by its draft, and starts it.
@@ -63,6 +64,7 @@ pub enum EtlChange {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Etl {
     /// Its definition, as AIS's API has it.
+    #[serde(with = "serde_bytes")]
     pub message: Vec<u8>,
     /// ID of its latest run.
     pub run: JobId,

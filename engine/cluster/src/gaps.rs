@@ -18,7 +18,7 @@ pub struct Gap {
 }
 
 /// All input that a job, or one of its parts, left out.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Gaps {
     /// Number of inputs.
     pub count: u64,
@@ -42,7 +42,7 @@ impl Gaps {
         self.first.extend(other.first.iter().take(room).cloned());
     }
 
-    /// Puts the gaps and a part's error into one text. A part's record has no other place that all versions can read.
+    /// Puts the gaps and a part's error into one text. The positional encoding has no other place for them.
     pub(crate) fn stored(&self, error: Option<String>) -> Option<String> {
         if self.count == 0 && error.as_ref().is_none_or(|error| !error.starts_with(APART)) {
             return error;

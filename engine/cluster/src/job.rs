@@ -37,7 +37,7 @@ pub struct Part {
 
 /// The result of a part.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(from = "StoredDone", into = "StoredDone")]
+#[serde(remote = "Self")]
 pub struct Done {
     /// Number of objects processed.
     pub objects: u64,
@@ -49,7 +49,9 @@ pub struct Done {
     pub gaps: Gaps,
 }
 
-/// [`Done`] in the log and in snapshots.
+crate::format::positional_as!(Done, StoredDone);
+
+/// [`Done`] in the positional encoding.
 #[derive(Serialize, Deserialize)]
 struct StoredDone {
     objects: u64,

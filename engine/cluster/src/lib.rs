@@ -4,7 +4,7 @@
 //!
 //! This crate does not use disks, sockets, clocks, threads, random numbers or JSON. Times and random bytes
 //! are arguments, and settings have the dotted names that `settings` defines. The types derive serde for the
-//! Raft log (postcard), so none of them may need a self-describing format.
+//! Raft log, and must work in both encodings of [`weir_types::tagged`].
 
 mod archive_order;
 mod bmd;
@@ -23,6 +23,7 @@ mod etl;
 mod etl_order;
 mod etl_spec;
 mod fill;
+mod format;
 mod gaps;
 mod hosts;
 pub mod hrw;
@@ -64,6 +65,7 @@ pub use etl::{Etl, EtlChange, EtlStage, Etls};
 pub use etl_order::{EtlOrder, Pipeline};
 pub use etl_spec::{EtlCommunication, EtlCounts, EtlFacts, EtlObjectError, EtlSpec, EtlState, EtlWanted};
 pub use fill::Fill;
+pub use format::Format;
 pub use gaps::{Gap, Gaps};
 pub use hosts::Hosts;
 pub use ids::{ClusterUuid, JobId, NodeId};

@@ -16,6 +16,8 @@ use crate::{
 pub struct ClusterView {
     /// The last log index that the view includes.
     pub index: u64,
+    /// The format of the state and of messages.
+    pub format: crate::Format,
     /// The cluster map.
     pub smap: Arc<Smap>,
     /// The buckets.
@@ -49,6 +51,12 @@ pub struct ClusterView {
 }
 
 impl ClusterView {
+    /// Whether the cluster uses the tagged format, so that every node runs at least release 0.5.0. Until then,
+    /// [added](weir_types::tagged::added) fields are dropped, and no node may send a new variant.
+    pub fn is_finalized(&self) -> bool {
+        self.format.is_tagged()
+    }
+
     /// The target that owns the object; `None` if no target is active.
     pub fn owner(&self, bucket: &Bucket, object: &str) -> Option<&Node> {
         self.owner_of(bucket, object, hrw::object_digest(bucket, object))

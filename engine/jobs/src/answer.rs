@@ -66,6 +66,7 @@ impl PeerService {
         let core = || self.core.core().ok_or_else(starting);
         Ok(match call {
             PeerCall::Who
+            | PeerCall::Format
             | PeerCall::Append(_)
             | PeerCall::Vote(_)
             | PeerCall::Snapshot(_)

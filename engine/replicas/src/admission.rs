@@ -193,6 +193,7 @@ mod tests {
         let all: BTreeSet<NodeId> = smap.targets.keys().cloned().collect();
         let moving = changed.and_then(|version| PendingMoves::begin(None, version, all.clone(), all));
         ClusterView {
+            format: weir_cluster::Format::NEWEST,
             index: 9,
             smap: Arc::new(smap),
             bmd: Arc::new(Bmd::new(uuid)),

@@ -35,6 +35,7 @@ pub mod reserved;
 mod rule;
 mod shared;
 mod slices;
+pub mod tagged;
 mod tags;
 mod template;
 mod text;

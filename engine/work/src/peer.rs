@@ -1,6 +1,6 @@
 //! The contents of requests that one node sends to another, and of their answers.
 //!
-//! Nodes of different versions exchange these types in postcard. New variants may only be added at the end.
+//! Nodes of different versions exchange these types ([`weir_types::tagged`]). New variants may only be added at the end.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -37,14 +37,21 @@ impl From<Part> for ListQuery {
     }
 }
 
-/// [`Terms`] in the form that nodes send each other. In an ETag condition, `Some(None)` matches any object.
+/// [`Terms`] in the form that nodes send each other.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct WireTerms {
-    if_match: Option<Option<Vec<String>>>,
-    if_none_match: Option<Option<Vec<String>>>,
+    if_match: Option<WireCondition>,
+    if_none_match: Option<WireCondition>,
     if_unmodified_since_ns: Option<u64>,
     if_modified_since_ns: Option<u64>,
     if_size: Option<u64>,
+}
+
+/// [`Condition`] in the form that nodes send each other.
+#[derive(Debug, Serialize, Deserialize)]
+enum WireCondition {
+    Any,
+    Etags(Vec<String>),
 }
 
 impl WireTerms {
@@ -52,8 +59,8 @@ impl WireTerms {
     pub fn of(terms: Terms) -> Self {
         let condition = |condition: Option<Condition>| {
             condition.map(|condition| match condition {
-                Condition::Any => None,
-                Condition::Etags(etags) => Some(etags),
+                Condition::Any => WireCondition::Any,
+                Condition::Etags(etags) => WireCondition::Etags(etags),
             })
         };
         Self {
@@ -67,8 +74,11 @@ impl WireTerms {
 
     /// The terms that were sent.
     pub fn terms(self) -> Terms {
-        let condition = |condition: Option<Option<Vec<String>>>| {
-            condition.map(|etags| etags.map_or(Condition::Any, Condition::Etags))
+        let condition = |condition: Option<WireCondition>| {
+            condition.map(|condition| match condition {
+                WireCondition::Any => Condition::Any,
+                WireCondition::Etags(etags) => Condition::Etags(etags),
+            })
         };
         Terms {
             if_match: condition(self.if_match),
@@ -290,5 +300,6 @@ pub struct BudgetsTotal {
     /// Number of requests in the last second, for each caller that has a rate limit.
     pub asked: BTreeMap<String, u64>,
     /// The usage at each process. Only gateways get it, because only they may lead next.
+    #[serde(with = "weir_types::tagged::packed")]
     pub used_at: BTreeMap<NodeId, Used>,
 }

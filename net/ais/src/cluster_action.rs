@@ -29,6 +29,8 @@ pub enum ClusterPut {
     Node(crate::NodeAction),
     /// Stop every node.
     Shutdown,
+    /// End an upgrade: switch to the newest format.
+    Finalize,
     /// Not implemented.
     Unsupported(Unsupported),
 }
@@ -46,6 +48,7 @@ impl ClusterPut {
         }
         Ok(match msg.action.as_str() {
             "shutdown" => Self::Shutdown,
+            "finalize" => Self::Finalize,
             "set-config" => Self::SetConfig(assignments::<ClusterConfig>(&msg.value()?)?),
             "reset-config" => Self::ResetConfig,
             "reset-stats" => Self::ResetStats { errors_only: msg.value == Value::Bool(true) },

@@ -242,6 +242,7 @@ mod tests {
             bmd.create(bucket, BucketProps::default(), 1_732_147_200_000_000_000).unwrap();
         }
         ClusterView {
+            format: weir_cluster::Format::NEWEST,
             index: 1,
             smap: Arc::new(smap),
             bmd: Arc::new(bmd),

@@ -3,19 +3,21 @@
 use serde_json::{Value, json};
 use weir_agreement::Absences;
 use weir_ais::{SmapJson, rfc3339};
-use weir_cluster::{Node, Smap};
+use weir_cluster::{Format, Node, Smap};
 
 /// Name of the field in the map's JSON that says since when an away node has been silent. AIS's clients ignore
 /// fields that they do not know.
 const SILENT_SINCE: &str = "silent_since";
 /// Name of the field that lists the nodes with a key for `intra_tls`. A cluster without such keys lacks the field.
 const WITH_KEYS: &str = "nodes_with_keys";
+/// Name of the field that is true while an upgrade awaits `weir cluster finalize`. It is absent otherwise.
+const NEEDS_FINALIZE: &str = "needs_finalize";
 /// The map's JSON shows times in whole seconds.
 const SECOND_NS: u64 = 1_000_000_000;
 
 /// The map in the form that AIS clients read. Each node that is away has the additional field
 /// `silent_since` (RFC 3339, UTC): the node has been silent at least since that time.
-pub(crate) fn map_json(absences: &Absences, smap: &Smap) -> Value {
+pub(crate) fn map_json(absences: &Absences, smap: &Smap, format: Format) -> Value {
     let mut map = json!(SmapJson::from(smap));
     for (part, nodes) in [("pmap", &smap.gateways), ("tmap", &smap.targets)] {
         let away = nodes.values().filter(|node: &&Node| !node.is_here());
@@ -28,6 +30,9 @@ pub(crate) fn map_json(absences: &Absences, smap: &Smap) -> Value {
     }
     if let Some(fields) = map.as_object_mut().filter(|_| !smap.keys.is_empty()) {
         fields.insert(WITH_KEYS.into(), json!(smap.keys.keys().collect::<Vec<_>>()));
+    }
+    if format < Format::NEWEST {
+        map[NEEDS_FINALIZE] = true.into();
     }
     map
 }
@@ -48,7 +53,7 @@ mod tests {
         let absences = Absences::default();
         let silent = |smap: &Smap, now_ns: u64| {
             absences.note(smap, now_ns);
-            let map = map_json(&absences, smap);
+            let map = map_json(&absences, smap, Format::NEWEST);
             assert_eq!(map["tmap"]["target01"]["daemon_id"], "target01");
             assert!(map["pmap"]["gateway0"].get(SILENT_SINCE).is_none());
             ["target01", "target02"].map(|id| map["tmap"][id].get(SILENT_SINCE).cloned())

@@ -66,6 +66,8 @@ pub(super) struct ClusterRow {
     pub(super) buckets: usize,
     /// Whether a majority of the gateways confirms a leader, so that this node can accept changes.
     pub(super) has_leader: bool,
+    /// Whether an upgrade awaits `weir cluster finalize`.
+    pub(super) needs_finalize: bool,
     /// The share of the disks that a rebuild may fill, in percent. `None` without protected buckets.
     pub(super) rebuild_percent_max: Option<i64>,
 }
@@ -182,6 +184,7 @@ pub(super) async fn gather(core: &ControlCore) -> Live {
             .filter(|(bucket, _)| bucket.slices_of().is_none() && !bucket.holds_entries())
             .count(),
         rebuild_percent_max: view.bmd.replicas().map(|_| view.config.space.highwm),
+        needs_finalize: view.format < weir_cluster::Format::NEWEST,
         has_leader: core.raft.lease().holds(Instant::now()),
     };
     let disks = disks.into_iter().flatten().collect();
@@ -239,7 +242,7 @@ async fn node_row(core: &ControlCore, view: &ClusterView, node: &Node) -> NodeRo
         () if node.flags.any(NodeFlags::MAINTENANCE) => "maintenance",
         () => "ok",
     };
-    let map = map_json(core.raft.published().absences(), &view.smap);
+    let map = map_json(core.raft.published().absences(), &view.smap, view.format);
     let part = if node.role == Role::Gateway { "pmap" } else { "tmap" };
     let since = map.get(part).and_then(|nodes| nodes.get(node.id.as_str())?.get("silent_since")?.as_str());
     let mut row = NodeRow {

@@ -40,6 +40,13 @@ pub(super) fn find(live: &Live) -> Vec<Problem> {
             "Start the other gateways",
         ));
     }
+    if live.cluster.needs_finalize {
+        found.push(warning(
+            "The upgrade is not finalized: a rollback is possible, but some features and fixes are inactive"
+                .into(),
+            "When every node runs the new release and you will not roll back: weir cluster finalize",
+        ));
+    }
     nodes(live, &mut found);
     disks(live, &mut found);
     found.extend(live.silent_origins.iter().map(|(url, why)| {

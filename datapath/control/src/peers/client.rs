@@ -10,11 +10,11 @@ use hyper_util::client::legacy::Client;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use weir_agreement::{Network, PeerAnswer, PeerCall, PeerError, Published, Transport};
 use weir_auth::{NOT_KNOWN, PEER_HEADER, PeerDenied, PeerKey, Statement};
-use weir_cluster::{ClusterUuid, Me, NodeId};
+use weir_cluster::{ClusterUuid, Format, Me, NodeId};
 use weir_types::limits::PEER_BODY_BYTES_MAX;
 
 use super::connector::Connector;
-use super::{PATH, now_ms, reason};
+use super::{FORMAT_HEADER, PATH, now_ms, reason};
 use crate::PeersConfig;
 
 /// Number of idle connections kept to each node for Raft and leases.
@@ -60,9 +60,10 @@ impl Transport for Peers {
         endpoint: &'a str,
         to: &'a str,
         call: &'a PeerCall,
+        format: Format,
     ) -> BoxFuture<'a, Result<PeerAnswer, PeerError>> {
         let to = if to == weir_agreement::NOT_KNOWN { NOT_KNOWN } else { to };
-        Box::pin(self.post(endpoint, to, call))
+        Box::pin(self.post(endpoint, to, call, format))
     }
 }
 
@@ -80,9 +81,15 @@ impl Peers {
         Self { agreement, work, key, cluster: cluster.into(), from: from.into() }
     }
 
-    async fn post(&self, endpoint: &str, to: &str, call: &PeerCall) -> Result<PeerAnswer, PeerError> {
+    async fn post(
+        &self,
+        endpoint: &str,
+        to: &str,
+        call: &PeerCall,
+        format: Format,
+    ) -> Result<PeerAnswer, PeerError> {
         let at = |what: &dyn std::fmt::Display| format!("{} of {endpoint}: {what}", call.name());
-        let body = postcard::to_stdvec(call).map_err(|e| PeerError::Unreachable(at(&e)))?;
+        let body = call.encode(format).map_err(|e| PeerError::Unreachable(at(&e)))?;
         let proof = self.key.sign(&Statement {
             cluster: &self.cluster,
             from: &self.from,
@@ -96,6 +103,7 @@ impl Peers {
             .method(Method::POST)
             .uri(Connector::url(endpoint, to))
             .header(PEER_HEADER, &proof)
+            .header(FORMAT_HEADER, Format::NEWEST.0)
             .body(Full::new(Bytes::from(body)))
             .map_err(|e| PeerError::Unreachable(at(&e)))?;
         let pool = if call.is_agreement() { &self.agreement } else { &self.work };
@@ -119,6 +127,6 @@ impl Peers {
         if !self.key.is_answer(&proof, status.as_u16(), &body, &came) {
             return Err(PeerError::Failed(at(&"the response is not signed with the join secret")));
         }
-        postcard::from_bytes(&body).map_err(|e| PeerError::Failed(at(&e)))
+        PeerAnswer::decode(&body).map_err(|e| PeerError::Failed(at(&e)))
     }
 }

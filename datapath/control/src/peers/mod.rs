@@ -1,6 +1,6 @@
 //! Requests between the nodes of a cluster, on the control network.
 //!
-//! Each request is one [`weir_agreement::PeerCall`] in postcard. It is sent by POST to [`PATH`], with a proof that the sender
+//! Each request is one [`weir_agreement::PeerCall`]. It is sent by POST to [`PATH`], with a proof that the sender
 //! knows the join secret ([`weir_auth::PEER_HEADER`]). The answer has a proof of its own. Bodies, connections
 //! and times are limited. Connections may be encrypted ([`weir_auth::PeerTls`]).
 
@@ -19,6 +19,9 @@ pub(crate) use server::{listen, serve};
 
 /// The URL path of all requests between nodes.
 const PATH: &str = "/weir/peer";
+
+/// The header field with the newest format that the sender supports. Releases up to 0.4.0 do not send it.
+const FORMAT_HEADER: &str = "weir-format";
 
 /// Milliseconds since 1970, for the proofs.
 fn now_ms() -> u64 {

@@ -28,6 +28,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use weir_agreement::{Command, ControlError, PeerAnswer, PeerCall};
 use weir_auth::{NodeCertificate, PEER_HEADER, PeerDenied, PeerTls, PeerVerifier};
+use weir_cluster::Format;
 use weir_jobs::PeerService;
 use weir_types::limits::{
     HANDSHAKE_SECONDS_MAX, HEAD_BYTES_MAX, PEER_BODY_BYTES_MAX, PEER_CALL_MILLIS_MAX, PEER_CONNECTIONS_MAX,
@@ -35,7 +36,7 @@ use weir_types::limits::{
 
 use super::refusals::Refusals;
 use super::socket::Socket;
-use super::{PATH, now_ms};
+use super::{FORMAT_HEADER, PATH, now_ms};
 use crate::core::Link;
 
 /// How long an open connection may take to send a request's head, in seconds. It is long because peers keep
@@ -240,16 +241,18 @@ impl Server {
             return Err(forbidden(PeerDenied::Malformed));
         }
         self.tls.iter().try_for_each(|tls| tls.admit(other)).map_err(forbidden)?;
+        let supported = request.headers().get(FORMAT_HEADER).and_then(|v| v.to_str().ok()?.parse().ok());
         let body = Limited::new(request.into_body(), PEER_BODY_BYTES_MAX).collect();
         let body = timeout(Duration::from_millis(PEER_CALL_MILLIS_MAX), body).await;
         let body = body.map_err(|_| bad("the body came too slowly".into()))?;
         let body = body.map_err(|e| bad(e.to_string()))?.to_bytes();
         let peer =
             self.verifier.verify(proof, method.as_str(), &target, &body, now_ms()).map_err(forbidden)?;
-        let call: PeerCall =
-            postcard::from_bytes(&body).map_err(|e| bad(format!("request of a node: {e}")))?;
+        self.check_format(supported.map(Format).unwrap_or_default())?;
+        let call = PeerCall::decode(&body).map_err(|e| bad(format!("request of a node: {e}")))?;
         if !peer.is_joining() {
             self.check_ids(other, peer.id(), &call).map_err(forbidden)?;
+            self.hub.raft.learn_format(&body);
         } else if !matches!(call, PeerCall::Who) {
             return Err(forbidden(format!("{}: expected a member of the cluster", call.name())));
         }
@@ -262,8 +265,21 @@ impl Server {
                 None => self.hub.answer(call).await,
             }
         };
-        let body = postcard::to_stdvec(&answer).map_err(|e| bad(format!("response to a node: {e}")))?;
+        let body =
+            answer.encode(self.hub.raft.format()).map_err(|e| bad(format!("response to a node: {e}")))?;
         Ok((StatusCode::OK, body))
+    }
+
+    /// Refuses a node whose release is too old for the cluster. That node shows the message to its operator.
+    fn check_format(&self, supported: Format) -> Result<(), Refusal> {
+        match self.hub.raft.format() {
+            format if format > supported => Err(forbidden(format!(
+                "the cluster is finalized at format {format}, and the node supports only format {supported}: \
+                 upgrade the node to release {}",
+                env!("CARGO_PKG_VERSION")
+            ))),
+            _ => Ok(()),
+        }
     }
 
     /// With TLS, checks the peer's certificate against the sender's ID, and against each node ID that the

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use weir_cluster::ClusterUuid;
 
+use crate::format::KnownFormat;
 use crate::peers::{NOT_KNOWN, Network, PeerAnswer, PeerCall, PeerError, Peers};
 use crate::{ControlError, MemberConfig, PROCEDURE, runtime};
 
@@ -77,7 +78,7 @@ async fn search(
     seeds: &[&String],
     asks_once: bool,
 ) -> Result<Option<ClusterUuid>, ControlError> {
-    let peers = Peers(network.transport(None));
+    let peers = Peers::new(network.transport(None), KnownFormat::default());
     let begin = runtime::now();
     loop {
         let mut last = String::from("there is none");

@@ -35,4 +35,4 @@ pub(crate) use join::{any_answers, meet};
 pub(crate) use leader_state::{AWAY_AFTER, LeaderState};
 pub use peers_state::PeersState;
 pub use process::process_count;
-pub(crate) use process::processes;
+pub(crate) use process::{Process, processes};

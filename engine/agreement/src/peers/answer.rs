@@ -17,6 +17,7 @@ impl RaftNode {
         };
         match call {
             PeerCall::Who => PeerAnswer::Who(self.identity().cluster.clone()),
+            PeerCall::Format => PeerAnswer::Format(weir_cluster::Format::NEWEST),
             PeerCall::Append(rpc) => PeerAnswer::Append(self.raft().append_entries(*rpc).await),
             PeerCall::Vote(rpc) => PeerAnswer::Vote(self.raft().vote(rpc).await),
             PeerCall::Snapshot(rpc) => PeerAnswer::Snapshot(self.raft().install_snapshot(*rpc).await),

@@ -2,16 +2,19 @@
 //! simulation.
 
 mod answer;
+mod codec;
 mod wire;
 
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use weir_cluster::ClusterUuid;
+use weir_cluster::{ClusterUuid, Format};
 
+pub use codec::is_peer_message;
 pub(crate) use wire::{Keepalive, KeepaliveAnswer, Proposed};
-pub use wire::{KnownOwners, PeerAnswer, PeerCall, is_peer_message};
+pub use wire::{KnownOwners, PeerAnswer, PeerCall};
 
+use crate::format::KnownFormat;
 use crate::raft::machine::Published;
 use crate::runtime;
 
@@ -38,13 +41,21 @@ pub trait Transport: Send + Sync {
         endpoint: &'a str,
         to: &'a str,
         call: &'a PeerCall,
+        format: Format,
     ) -> BoxFuture<'a, Result<PeerAnswer, PeerError>>;
 }
 
 /// The client for requests to other nodes. It stores no addresses: each call has its own.
-pub struct Peers(pub(crate) Box<dyn Transport>);
+pub struct Peers {
+    transport: Box<dyn Transport>,
+    format: KnownFormat,
+}
 
 impl Peers {
+    pub(crate) fn new(transport: Box<dyn Transport>, format: KnownFormat) -> Self {
+        Self { transport, format }
+    }
+
     /// Sends a request to the node `to` at `endpoint` (`host:port`). `to` is [`NOT_KNOWN`] if the ID is not
     /// known.
     pub async fn call(
@@ -54,7 +65,7 @@ impl Peers {
         call: &PeerCall,
         within: Duration,
     ) -> Result<PeerAnswer, PeerError> {
-        let whole = self.0.exchange(endpoint, to, call);
+        let whole = self.transport.exchange(endpoint, to, call, self.format.get());
         let late = |_| PeerError::Failed(format!("{} of {endpoint}: no response in {within:?}", call.name()));
         runtime::timeout(within, whole).await.map_err(late)?
     }

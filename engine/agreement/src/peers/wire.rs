@@ -1,12 +1,12 @@
-//! The messages between nodes. New variants and fields may only be added at the end.
+//! The messages between nodes. New variants go at the end, and new fields are [added](weir_types::tagged::added).
 
 use openraft::error::{InstallSnapshotError, RaftError};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
     VoteRequest, VoteResponse,
 };
-use serde::{Deserialize, Deserializer, Serialize};
-use weir_cluster::{ClusterUuid, ClusterView, Node, NodeId, Promotable, What};
+use serde::{Deserialize, Serialize};
+use weir_cluster::{ClusterUuid, ClusterView, Format, Node, NodeId, Promotable, What};
 use weir_store::{CommitId, Sizes};
 use weir_types::{Bucket, ObjectName};
 use weir_work::peer::{
@@ -61,6 +61,7 @@ pub enum PeerCall {
         /// The kind of information.
         what: What,
         /// The body of the query.
+        #[serde(with = "serde_bytes")]
         body: Vec<u8>,
     },
     /// To a target: one page of its objects in a bucket.
@@ -69,8 +70,7 @@ pub enum PeerCall {
         bucket: Bucket,
         /// The part of the bucket to list.
         part: Part,
-        /// The owners that the sender knows. Earlier releases neither send nor read this field.
-        #[serde(deserialize_with = "unless_missing")]
+        /// The owners that the sender knows. Releases before 0.4.0 neither send nor read this field.
         owners: Option<KnownOwners>,
     },
     /// To a target: count its objects in a bucket, from a given name on.
@@ -82,7 +82,6 @@ pub enum PeerCall {
         /// Only names after this one.
         start_after: String,
         /// As in [`Self::List`].
-        #[serde(deserialize_with = "unless_missing")]
         owners: Option<KnownOwners>,
     },
     /// To a target: its open uploads in a bucket, ordered by key and ID.
@@ -92,7 +91,6 @@ pub enum PeerCall {
         /// Only uploads after this key and ID.
         after: (String, String),
         /// As in [`Self::List`].
-        #[serde(deserialize_with = "unless_missing")]
         owners: Option<KnownOwners>,
     },
     /// To the owner of these objects: remove them.
@@ -188,6 +186,8 @@ pub enum PeerCall {
     Stopping(Box<Keepalive>),
     /// To a target: a question about the pending changes of a rule. [`PeerAnswer::Page`] has the answer.
     Pending(Box<weir_work::peer::PendingCall>),
+    /// Asks for the newest format that the receiver supports.
+    Format,
 }
 
 impl PeerCall {
@@ -227,6 +227,7 @@ impl PeerCall {
             Self::Batch { .. } => "batch",
             Self::Stopping(_) => "stopping",
             Self::Pending(_) => "pending",
+            Self::Format => "format",
         }
     }
 
@@ -259,11 +260,6 @@ impl KnownOwners {
     pub fn are_outdated_by(self, view: &ClusterView) -> bool {
         view.index > self.index && Self::of(view).digest != self.digest
     }
-}
-
-/// Reads the last field of a message, which the messages of earlier releases lack.
-fn unless_missing<'de, D: Deserializer<'de>>(from: D) -> Result<Option<KnownOwners>, D::Error> {
-    Ok(Option::deserialize(from).unwrap_or(None))
 }
 
 /// A keepalive: the sender's report about itself.
@@ -345,6 +341,7 @@ pub enum PeerAnswer {
         /// Content type of the body.
         content_type: String,
         /// The body.
+        #[serde(with = "serde_bytes")]
         body: Vec<u8>,
     },
     /// A page of a listing. A worker has encoded it already.
@@ -374,6 +371,8 @@ pub enum PeerAnswer {
         /// The log index that the sender of the request must reach, to learn of those owners.
         index: u64,
     },
+    /// The newest format that the node supports.
+    Format(Format),
 }
 
 impl PeerCall {
@@ -383,6 +382,7 @@ impl PeerCall {
         matches!(
             self,
             Self::Who
+                | Self::Format
                 | Self::Append(_)
                 | Self::Vote(_)
                 | Self::Snapshot(_)
@@ -394,13 +394,6 @@ impl PeerCall {
                 | Self::Lead { .. }
         )
     }
-}
-
-/// Whether the bytes are a request or an answer of a node, or a snapshot of the replicated state. For fuzzing.
-pub fn is_peer_message(bytes: &[u8]) -> bool {
-    postcard::from_bytes::<PeerCall>(bytes).is_ok()
-        | postcard::from_bytes::<PeerAnswer>(bytes).is_ok()
-        | crate::raft::state::State::decode(bytes).is_ok()
 }
 
 #[cfg(test)]
@@ -433,8 +426,11 @@ mod tests {
         ] {
             let (new, old) = (postcard::to_stdvec(&call).unwrap(), old.unwrap());
             assert_eq!(new, [&old[..], &[1, 7, 9]].concat(), "{call:?}");
+            for malformed in [&[1][..], &[1, 7], &[1, 7, 0x80], &[2, 7, 9]] {
+                assert!(PeerCall::decode(&[&old, malformed].concat()).is_err(), "{malformed:?}");
+            }
             for (bytes, expected) in [(new, owners), (old, None)] {
-                let read: PeerCall = postcard::from_bytes(&bytes).unwrap();
+                let read = PeerCall::decode(&bytes).unwrap();
                 assert_eq!((read.name(), read.known_owners()), (call.name(), expected));
             }
         }

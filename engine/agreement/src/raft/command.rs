@@ -1,20 +1,21 @@
 //! The commands that Raft replicates, and the result of applying them.
 //!
 //! A command carries everything that applying it needs (times, identities), so that every node reaches the
-//! same state. The encoding is postcard: new variants and fields may only be added at the end.
+//! same state. New variants go at the end, and new fields are [added](weir_types::tagged::added).
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use weir_cluster::{
     BucketInfo, BucketPropsPatch, BudgetsChange, CacheChange, ClusterConfig, ClusterError, ClusterUuid,
-    ConfigPatch, DocumentsChange, Done, EtlChange, JobId, JobOrder, Node, NodeFlags, NodeId, SortReport,
-    UsersChange,
+    ConfigPatch, DocumentsChange, Done, EtlChange, Format, JobId, JobOrder, Node, NodeFlags, NodeId,
+    SortReport, UsersChange,
 };
-use weir_types::Bucket;
 use weir_types::limits::MAX_AGE_SECONDS;
+use weir_types::{Bucket, tagged};
 
-use crate::ControlError;
+use crate::{ControlError, MemberConfig};
 
 /// A change of the replicated state.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -233,18 +234,40 @@ pub enum Command {
         config: Box<ClusterConfig>,
         /// See [`Command::SetMaxAge`].
         max_age: Duration,
+        /// The format with which the cluster starts.
+        #[serde(default, with = "weir_types::tagged::added")]
+        format: Format,
     },
     /// Sets the greatest age of the cached copies for which no rule states one.
     SetMaxAge(Option<Duration>),
     /// Changes a rule for write-back.
     WriteBack(Box<weir_cluster::WriteBackChange>),
+    /// Raises the cluster's format. Earlier releases cannot run in the cluster afterwards.
+    Finalize {
+        /// The new format.
+        format: Format,
+        /// The nodes that have confirmed that they support it.
+        checked: BTreeSet<NodeId>,
+    },
 }
 
 impl Command {
     /// The command that creates a cluster with the defaults of this release.
-    pub(crate) fn create(uuid: ClusterUuid, now_ns: u64, primary: Node, config: &ClusterConfig) -> Self {
-        let (primary, config) = (Box::new(primary), Box::new(config.clone()));
-        Self::Create { uuid, now_ns, primary, config, max_age: Duration::from_secs(MAX_AGE_SECONDS) }
+    pub(crate) fn create(uuid: ClusterUuid, now_ns: u64, primary: Node, member: &MemberConfig) -> Self {
+        let (primary, config) = (Box::new(primary), Box::new(member.cluster.clone()));
+        Self::Create {
+            uuid,
+            now_ns,
+            primary,
+            config,
+            max_age: Duration::from_secs(MAX_AGE_SECONDS),
+            format: member.format,
+        }
+    }
+
+    /// The command's bytes in a cluster of this format.
+    pub fn encode(&self, format: Format) -> Result<Vec<u8>, tagged::Error> {
+        tagged::encode_if(format.is_tagged(), self)
     }
 }
 

@@ -14,19 +14,23 @@ use redb::{
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use weir_cluster::Format;
+use weir_types::tagged;
 
+use super::types::Entry;
+use crate::format::KnownFormat;
 use crate::{ControlError, runtime};
 
 /// Name of the file in the state directory.
 pub(crate) const FILE_NAME: &str = "control.redb";
-/// Raft log: index to postcard of the entry.
+/// Raft log: index to the entry, in either encoding.
 pub(super) const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("log");
 /// Single values in postcard. [`key`] lists their keys.
 pub(super) const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
 
 /// Keys of [`META`].
 pub(super) mod key {
-    /// Version of this file's format.
+    /// The newest format that this file may contain. A release that does not support it refuses the file.
     pub(crate) const FORMAT: &str = "format";
     /// This node's IDs and its cluster's UUID.
     pub(crate) const IDENTITY: &str = "identity";
@@ -54,8 +58,6 @@ pub(super) mod key {
     pub(crate) const BEFORE_RESTORE: &str = "before_restore";
 }
 
-/// The format written here. A file with another format is refused.
-const FORMAT: u32 = 1;
 /// redb's page cache in bytes. It can be small, because the state is small and held in memory anyway.
 const CACHE_BYTES: usize = 8 << 20;
 
@@ -67,13 +69,16 @@ pub(crate) enum DbError {
     Redb(Box<redb::Error>),
     /// A value cannot be decoded: the file was written by another version, or is damaged.
     #[error("{what}: cannot decode: {error}")]
-    Decode { what: String, error: postcard::Error },
+    Decode { what: String, error: tagged::Error },
     /// A value cannot be encoded.
     #[error("{what}: cannot encode: {error}")]
-    Encode { what: String, error: postcard::Error },
+    Encode { what: String, error: tagged::Error },
     /// The file was written by another version.
-    #[error("format {got}, expected {FORMAT}")]
-    Format { got: u32 },
+    #[error(
+        "format {got}, expected at most {}: the cluster was finalized by a later release, so run that one",
+        Format::NEWEST
+    )]
+    Format { got: Format },
     /// The worker thread panicked or was cancelled.
     #[error("storage worker failed: {0}")]
     Worker(String),
@@ -87,18 +92,32 @@ impl<E: Into<redb::Error>> From<E> for DbError {
 
 /// Encodes `value` in postcard. `what` names it in the error.
 pub(super) fn encode<T: Serialize>(what: &str, value: &T) -> Result<Vec<u8>, DbError> {
-    postcard::to_stdvec(value).map_err(|error| DbError::Encode { what: what.into(), error })
+    postcard::to_stdvec(value).map_err(|error| DbError::Encode { what: what.into(), error: error.into() })
 }
 
 /// Decodes postcard. `what` names the value in the error.
 pub(super) fn decode<T: DeserializeOwned>(what: &str, bytes: &[u8]) -> Result<T, DbError> {
-    postcard::from_bytes(bytes).map_err(|error| DbError::Decode { what: what.into(), error })
+    postcard::from_bytes(bytes).map_err(|error| DbError::Decode { what: what.into(), error: error.into() })
+}
+
+/// Decodes a value of [`LOG`].
+pub(super) fn decode_entry(index: u64, bytes: &[u8]) -> Result<Entry, DbError> {
+    tagged::decode_either(bytes)
+        .map_err(|error| DbError::Decode { what: format!("log entry {index}"), error })
+}
+
+/// Encodes a value of [`LOG`].
+pub(super) fn encode_entry(entry: &Entry, format: Format) -> Result<Vec<u8>, DbError> {
+    tagged::encode_if(format.is_tagged(), entry)
+        .map_err(|error| DbError::Encode { what: "log entry".into(), error })
 }
 
 /// The open file, shared by clones. redb holds a lock on it, so a second process cannot open it.
 #[derive(Clone)]
 pub struct Db {
     database: Arc<Database>,
+    /// Every write transaction records this format.
+    pub(crate) format: KnownFormat,
 }
 
 impl Db {
@@ -117,7 +136,7 @@ impl Db {
             redb::DatabaseError::DatabaseAlreadyOpen => ControlError::Locked { path: path.clone() },
             e => wrap(e.to_string()),
         })?;
-        let db = Self { database: Arc::new(database) };
+        let db = Self { database: Arc::new(database), format: KnownFormat::default() };
         db.prepare().map_err(|e| wrap(e.to_string()))?;
         if fresh {
             fs::rename(&at, &path).map_err(|e| wrap(e.to_string()))?;
@@ -135,7 +154,10 @@ impl Db {
     pub fn over(file: impl redb::StorageBackend) -> Result<Self, ControlError> {
         let failed = |error: DbError| ControlError::State { path: FILE_NAME.into(), what: error.to_string() };
         let database = Database::builder().set_cache_size(CACHE_BYTES).create_with_backend(file);
-        let db = Self { database: Arc::new(database.map_err(|error| failed(error.into()))?) };
+        let db = Self {
+            database: Arc::new(database.map_err(|error| failed(error.into()))?),
+            format: KnownFormat::default(),
+        };
         db.prepare().map_err(failed)?;
         Ok(db)
     }
@@ -146,11 +168,14 @@ impl Db {
         {
             tx.open_table(LOG)?;
             let mut meta = tx.open_table(META)?;
-            let got = meta.get(key::FORMAT)?.map(|v| decode::<u32>(key::FORMAT, v.value())).transpose()?;
+            let got = meta.get(key::FORMAT)?.map(|v| decode::<Format>(key::FORMAT, v.value())).transpose()?;
             match got {
-                Some(FORMAT) => return Ok(()),
+                Some(got) if got <= Format::NEWEST => {
+                    self.format.raise(got);
+                    return Ok(());
+                }
                 Some(got) => return Err(DbError::Format { got }),
-                None => meta.insert(key::FORMAT, encode(key::FORMAT, &FORMAT)?.as_slice())?,
+                None => meta.insert(key::FORMAT, encode(key::FORMAT, &Format::POSITIONAL)?.as_slice())?,
             };
         }
         tx.commit()?;
@@ -192,13 +217,12 @@ impl Db {
         durability: Durability,
         write: impl FnOnce(&WriteTransaction) -> Result<(), DbError> + Send + 'static,
     ) -> Result<(), DbError> {
-        let database = self.database.clone();
+        let Self { database, format } = self.clone();
         on_worker(move || {
             let mut tx = database.begin_write()?;
             tx.set_durability(durability)?;
             write(&tx)?;
-            tx.commit()?;
-            Ok(())
+            commit(tx, format.get())
         })
         .await
     }
@@ -227,16 +251,23 @@ impl Db {
         read(&self.database.begin_read()?)
     }
 
-    /// Runs `write` on the caller's thread and makes it durable, while Raft does not run.
+    /// Runs `write` on the caller's thread and makes it durable: on a worker, or while Raft does not run.
     pub(super) fn write_now(
         &self,
         write: impl FnOnce(&WriteTransaction) -> Result<(), DbError>,
     ) -> Result<(), DbError> {
         let tx = self.database.begin_write()?;
         write(&tx)?;
-        tx.commit()?;
-        Ok(())
+        commit(tx, self.format.get())
     }
+}
+
+/// Commits a transaction that may have written values of `format`.
+fn commit(tx: WriteTransaction, format: Format) -> Result<(), DbError> {
+    if value_of_write(&tx, key::FORMAT)? < Some(format) {
+        put(&tx, key::FORMAT, &format)?;
+    }
+    Ok(tx.commit()?)
 }
 
 pub(super) async fn on_worker<T: Send + 'static>(

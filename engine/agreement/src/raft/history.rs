@@ -19,7 +19,7 @@ use weir_work::Backend;
 use super::db::{self, Db, DbError, LOG, key};
 use super::node::{RaftNode, state_error};
 use super::recovery::{PROCEDURE, above};
-use super::types::{Entry, LogId, Peer, RaftId, SnapshotMeta, Vote};
+use super::types::{LogId, Peer, RaftId, SnapshotMeta, Vote};
 use crate::peers::{Network, PeerCall};
 use crate::{ControlError, Identity, MemberConfig, members, runtime};
 
@@ -64,7 +64,8 @@ pub async fn begin_term(
 fn stored_membership(db: &Db) -> Result<Membership<RaftId, Peer>, DbError> {
     db.read_now(|tx| {
         for row in tx.open_table(LOG)?.iter()?.rev() {
-            let entry: Entry = db::decode("log entry", row?.1.value())?;
+            let (index, bytes) = row?;
+            let entry = db::decode_entry(index.value(), bytes.value())?;
             if let EntryPayload::Membership(membership) = entry.payload {
                 return Ok(membership);
             }

@@ -12,7 +12,7 @@ use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{LogState, OptionalSend, RaftLogReader, StorageIOError};
 use redb::ReadableTable;
 
-use super::db::{self, Db, DbError, LOG, key};
+use super::db::{self, Db, DbError, LOG, decode_entry, key};
 use super::types::{Entry, LogId, StorageError, Types, Vote};
 use crate::runtime::{Bug, injected};
 
@@ -34,10 +34,6 @@ fn read_error(e: DbError) -> StorageError {
 }
 fn write_error(e: DbError) -> StorageError {
     StorageIOError::write_logs(&e).into()
-}
-
-fn decode_entry(index: u64, bytes: &[u8]) -> Result<Entry, DbError> {
-    db::decode(&format!("log entry {index}"), bytes)
 }
 
 impl RaftLogReader<Types> for LogStore {
@@ -129,13 +125,14 @@ impl RaftLogStorage<Types> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
+        let format = self.db.format.get();
         let written = self
             .db
             .write(move |tx| {
                 let mut table = tx.open_table(LOG)?;
                 for entry in &entries {
                     let index = entry.log_id.index;
-                    table.insert(index, db::encode("log entry", entry)?.as_slice())?;
+                    table.insert(index, db::encode_entry(entry, format)?.as_slice())?;
                 }
                 Ok(())
             })

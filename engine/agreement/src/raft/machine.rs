@@ -168,7 +168,8 @@ pub(super) fn replayed(db: &Db) -> Result<(State, Option<LogId>), DbError> {
     let next = current.applied.map_or(0, |id| id.index + 1);
     db.read_now(|tx| {
         for row in tx.open_table(LOG)?.range(next..)? {
-            current.apply(db::decode("log entry", row?.1.value())?);
+            let (index, bytes) = row?;
+            current.apply(db::decode_entry(index.value(), bytes.value())?);
         }
         Ok((current.state, current.applied))
     })
@@ -210,9 +211,17 @@ impl RaftStateMachine<Types> for Machine {
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
         let (current, published) = (self.current.clone(), self.published.clone());
+        let db = self.db.clone();
         let answers = on_worker(move || {
             let mut current = current.lock();
+            let before = current.state.format();
             let answers: Vec<Answer> = entries.into_iter().map(|entry| current.apply(entry)).collect();
+            let format = current.state.format();
+            if format > before {
+                // From here on, an earlier release refuses the file.
+                db.format.raise(format);
+                db.write_now(|_| Ok(()))?;
+            }
             // Publish before anybody gets an answer: a client that is told of a change must be able to see
             // it.
             if let Some(view) = current.state.view() {
@@ -241,6 +250,7 @@ impl RaftStateMachine<Types> for Machine {
         };
         let (bytes, of) = (snapshot.into_inner(), meta.clone());
         let (next, bytes) = on_worker(move || Ok((restored(&of, &bytes)?, bytes))).await.map_err(failed)?;
+        self.db.format.raise(next.state.format());
         store(&self.db, meta.clone(), bytes).await.map_err(failed)?;
         if let Some(view) = next.state.view() {
             self.published.publish(view);

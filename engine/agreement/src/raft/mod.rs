@@ -17,6 +17,7 @@ pub(crate) mod recovery;
 mod replicas;
 mod runtime;
 mod slices;
+mod snapshot;
 mod sorts;
 pub(crate) mod state;
 #[cfg(test)]

@@ -10,6 +10,7 @@ use openraft::{Config, SnapshotPolicy};
 use weir_cluster::{ClusterUuid, Lease, Node, NodeFlags, NodeId, Role};
 
 use weir_types::limits::{COMMAND_BYTES_MAX, COMMANDS_PER_REQUEST_MAX, PEER_CALL_MILLIS_MAX};
+use weir_types::tagged;
 
 use super::command::{Answer, Applied, Command};
 use super::db::{Db, DbError, key};
@@ -18,6 +19,7 @@ use super::machine::{Machine, Published, UsersFollower};
 use super::network::Links;
 use super::recovery::PROCEDURE;
 use super::types::{Peer, Raft, RaftId};
+use crate::format::KnownFormat;
 use crate::members::{self, PeersState};
 use crate::peers::{Network, Peers};
 use crate::runtime::{self, ControlThread};
@@ -37,6 +39,7 @@ pub struct RaftNode {
     raft: Raft,
     published: Published,
     lease: Lease,
+    pub(crate) format: KnownFormat,
     identity: Identity,
     id: RaftId,
     /// Whether the cluster existed before this process. It must not create that cluster again.
@@ -117,12 +120,14 @@ impl RaftNode {
         let machine = Machine::open(db.clone(), published.clone()).map_err(failed)?;
         let joins = db.value_now::<bool>(key::JOINS).map_err(failed)?.unwrap_or(false);
         let is_salvaged = db.value_now::<bool>(key::SALVAGED).map_err(failed)?.unwrap_or(false);
+        let format = db.format.clone();
         let elects = !is_salvaged || network.is_none();
         let peers_state = match network {
             None => None,
             Some(network) => {
                 let member = db.value_now::<bool>(key::MEMBER).map_err(failed)?.unwrap_or(false);
-                let way = Peers(network.transport(Some((&identity.cluster, &published))));
+                let way =
+                    Peers::new(network.transport(Some((&identity.cluster, &published))), format.clone());
                 let nodes = roles(&identity, config);
                 Some(Arc::new(PeersState::new(
                     Arc::new(way),
@@ -143,6 +148,7 @@ impl RaftNode {
             raft,
             published,
             lease,
+            format,
             identity,
             id: id.digest(),
             joins,
@@ -221,8 +227,8 @@ impl RaftNode {
                     "a target or a cache node cannot create a cluster: name a gateway among the seeds".into(),
                 )
             })?;
-            self.write(Command::create(self.identity.cluster.clone(), now_ns, primary, &config.cluster))
-                .await?;
+            self.format.raise(config.format);
+            self.write(Command::create(self.identity.cluster.clone(), now_ns, primary, config)).await?;
         }
         for mut node in nodes {
             let view = self.view()?;
@@ -239,12 +245,17 @@ impl RaftNode {
     /// Commits the command and applies it here; this process must be the leader. The new view is published
     /// before this resolves.
     pub async fn write(&self, command: Command) -> Result<Applied, ControlError> {
-        let bytes = postcard::to_stdvec(&command).map_or(usize::MAX, |bytes| bytes.len());
+        let invalid =
+            |error: tagged::Error| crate::Refused::Invalid(format!("cannot encode the change: {error}"));
+        let encoded = command.encode(self.format()).map_err(invalid)?;
+        let bytes = encoded.len();
         if bytes > COMMAND_BYTES_MAX {
             // A log entry that no node accepts would block all entries after it.
             let what = format!("a change of {bytes} bytes: expected at most {COMMAND_BYTES_MAX}");
             return Err(crate::Refused::Invalid(what).into());
         }
+        // Before the finalization this drops the added fields, so that the entry is the same in both encodings.
+        let command: Command = tagged::decode_either(&encoded).map_err(invalid)?;
         let _alone = match (&command, self.peers_state()) {
             (Command::RemoveNode { .. }, Some(peers_state)) => Some(peers_state.removing.lock().await),
             _ => None,

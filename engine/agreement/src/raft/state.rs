@@ -3,33 +3,20 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use weir_cluster::{
-    Bmd, BucketInfo, BucketProps, BucketPropsPatch, Budgets, CacheRules, ClusterConfig, ClusterView,
-    Documents, Etls, JobId, JobOrder, Jobs, Node, NodeFlags, NodeId, PendingMoves, Replicas, Smap, Users,
+    Bmd, BucketInfo, BucketProps, BucketPropsPatch, Budgets, ClusterConfig, ClusterView, Format, JobId,
+    JobOrder, Node, NodeFlags, NodeId, Smap, Users,
 };
-use weir_types::Bucket;
 use weir_types::limits::{JOBS_RUNNING_MAX, NODES_MAX};
+use weir_types::{Bucket, tagged};
 
 use super::command::{Applied, Command, Refused};
-use super::{copies, etls, owners, replicas, slices, sorts, write_back};
+use super::{copies, etls, owners, replicas, slices, snapshot, sorts, write_back};
 
 /// The state that all nodes agree on. It is empty until the cluster exists.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct State {
     view: Option<ClusterView>,
-}
-
-/// The first part of a snapshot.
-#[derive(Serialize, Deserialize)]
-struct Image {
-    index: u64,
-    smap: Smap,
-    bmd: Bmd,
-    config: ClusterConfig,
-    config_version: u64,
-    config_updated_ns: u64,
 }
 
 impl From<ClusterView> for State {
@@ -44,92 +31,19 @@ impl State {
         self.view.as_ref()
     }
 
-    /// Encodes the state for [`State::decode`].
-    pub fn encode(&self) -> Result<Vec<u8>, postcard::Error> {
-        let image = self.view.as_ref().map(|v| Image {
-            index: v.index,
-            smap: Smap::clone(&v.smap),
-            bmd: Bmd::clone(&v.bmd),
-            config: ClusterConfig::clone(&v.config),
-            config_version: v.config_version,
-            config_updated_ns: v.config_updated_ns,
-        });
-        let mut bytes = postcard::to_stdvec(&image)?;
-        // More parts follow the image. The empty ones at the end are left out, so that a snapshot without them
-        // keeps the format of older versions.
-        if let Some(view) = &self.view {
-            let (removing, moving, replicas) =
-                (view.bmd.removing(), view.moving.as_deref(), view.bmd.replicas());
-            let domains = (
-                view.smap.domains.clone(),
-                replicas.map(|replicas| replicas.domains.clone()).unwrap_or_default(),
-            );
-            let is_handing_over = view.bmd.is_handing_over();
-            let parts = [
-                (removing.is_empty(), postcard::to_stdvec(removing)?),
-                (view.jobs.is_empty(), postcard::to_stdvec(view.jobs.as_ref())?),
-                (moving.is_none(), postcard::to_stdvec(moving.unwrap_or(&PendingMoves::default()))?),
-                (replicas.is_none(), postcard::to_stdvec(replicas.unwrap_or(&Replicas::default()))?),
-                (view.etls.is_empty(), postcard::to_stdvec(view.etls.as_ref())?),
-                (view.users.is_empty(), postcard::to_stdvec(view.users.as_ref())?),
-                (view.budgets.is_empty(), postcard::to_stdvec(view.budgets.as_ref())?),
-                (domains == Default::default(), postcard::to_stdvec(&domains)?),
-                (!is_handing_over, postcard::to_stdvec(&is_handing_over)?),
-                (view.smap.keys.is_empty(), postcard::to_stdvec(&view.smap.keys)?),
-                (view.cache.is_empty(), postcard::to_stdvec(view.cache.as_ref())?),
-                (view.documents.is_empty(), postcard::to_stdvec(view.documents.as_ref())?),
-                (view.cache.default_max_age().is_none(), postcard::to_stdvec(&view.cache.default_max_age())?),
-                (view.write_back.is_empty(), postcard::to_stdvec(view.write_back.as_ref())?),
-            ];
-            let written = parts.iter().rposition(|(is_empty, _)| !is_empty).map_or(0, |last| last + 1);
-            bytes.extend(parts.into_iter().take(written).flat_map(|(_, part)| part));
-        }
-        Ok(bytes)
+    /// The cluster's format.
+    pub(crate) fn format(&self) -> Format {
+        self.view().map(|view| view.format).unwrap_or_default()
     }
 
-    /// Decodes the state from a snapshot.
-    pub fn decode(bytes: &[u8]) -> Result<Self, postcard::Error> {
-        let (image, mut rest): (Option<Image>, _) = postcard::take_from_bytes(bytes)?;
-        let removing: BTreeSet<Bucket> = part(&mut rest)?;
-        let jobs: Jobs = part(&mut rest)?;
-        let moving: PendingMoves = part(&mut rest)?;
-        let mut replicas: Replicas = part(&mut rest)?;
-        let etls: Etls = part(&mut rest)?;
-        let users: Users = part(&mut rest)?;
-        let budgets: Budgets = part(&mut rest)?;
-        let domains;
-        (domains, replicas.domains) = part(&mut rest)?;
-        replicas.is_handing_over = part(&mut rest)?;
-        let keys = part(&mut rest)?;
-        let mut cache: CacheRules = part(&mut rest)?;
-        let documents: Documents = part(&mut rest)?;
-        cache.set_default_max_age(part(&mut rest)?);
-        let write_back = Arc::new(part(&mut rest)?);
-        let replicas = Some(replicas).filter(|replicas| *replicas != Replicas::default());
-        let bmd = |bmd: Bmd| {
-            let mut bmd = bmd.with_removing(removing);
-            bmd.set_replicas(replicas);
-            Arc::new(bmd)
-        };
-        let view = image.map(|i| ClusterView {
-            index: i.index,
-            smap: Arc::new(Smap { domains, keys, ..i.smap }),
-            bmd: bmd(i.bmd),
-            config: Arc::new(i.config),
-            config_version: i.config_version,
-            config_updated_ns: i.config_updated_ns,
-            jobs: Arc::new(jobs),
-            moving: Some(moving).filter(|moving| *moving != PendingMoves::default()).map(Arc::new),
-            etls: Arc::new(etls),
-            users: Arc::new(users),
-            budgets: Arc::new(budgets),
-            cache: Arc::new(cache),
-            write_back,
-            documents: Arc::new(documents),
-            ledger: Arc::default(),
-            me: Arc::default(),
-        });
-        Ok(Self { view })
+    /// Encodes the state for [`State::decode`].
+    pub fn encode(&self) -> Result<Vec<u8>, tagged::Error> {
+        snapshot::encode(self.view.as_ref())
+    }
+
+    /// Decodes the state from a snapshot of any format.
+    pub fn decode(bytes: &[u8]) -> Result<Self, tagged::Error> {
+        Ok(Self { view: snapshot::decode(bytes)? })
     }
 
     /// Notes that the log reached `index` with an entry that is not a command.
@@ -180,6 +94,7 @@ impl State {
                 config.validate()?;
                 self.view = Some(ClusterView {
                     index,
+                    format: Format::POSITIONAL,
                     smap: Arc::new(Smap::new(uuid.clone(), now_ns, *primary)),
                     bmd: Arc::new(Bmd::new(uuid)),
                     config: Arc::new(*config),
@@ -198,12 +113,17 @@ impl State {
                 });
                 None
             }
-            (_, Command::Create { uuid, now_ns, primary, config, max_age }) => {
+            (_, Command::Create { uuid, now_ns, primary, config, max_age, format }) => {
                 self.carry_out(index, Command::Form { uuid, now_ns, primary, config })?;
+                self.view.iter_mut().for_each(|view| view.format = format);
                 self.carry_out(index, Command::SetMaxAge(Some(max_age)))?
             }
             (None, _) => return Err(Refused::NotFormed),
             (Some(view), Command::Form { .. }) => return Err(Refused::Formed(view.smap.uuid.clone())),
+            (Some(view), Command::Finalize { format, checked }) => {
+                finalize(view, format, &checked)?;
+                None
+            }
             (Some(view), Command::PutNode(node)) => put_node(view, *node)?,
             (Some(view), Command::Admit(mut node)) => {
                 let present = view.smap.node(node.id.as_str());
@@ -331,14 +251,14 @@ impl State {
     }
 }
 
-/// Takes the next part of a snapshot. A part that is left out is empty.
-fn part<T: Default + DeserializeOwned>(rest: &mut &[u8]) -> Result<T, postcard::Error> {
-    if rest.is_empty() {
-        return Ok(T::default());
+/// Raises the format, unless a node has joined whose release was not checked.
+fn finalize(view: &mut ClusterView, format: Format, checked: &BTreeSet<NodeId>) -> Result<(), Refused> {
+    let mut nodes = view.smap.gateways.keys().chain(view.smap.targets.keys());
+    if let Some(node) = nodes.find(|node| !checked.contains(*node)) {
+        return Err(Refused::Invalid(format!("node {node} joined during the finalization: try again")));
     }
-    let (part, left) = postcard::take_from_bytes(rest)?;
-    *rest = left;
-    Ok(part)
+    view.format = view.format.max(format);
+    Ok(())
 }
 
 fn put_node(view: &mut ClusterView, node: Node) -> Result<Option<BucketInfo>, Refused> {

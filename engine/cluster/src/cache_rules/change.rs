@@ -128,7 +128,7 @@ impl CacheRules {
                 "too many cache rules: at most {CACHE_RULES_OF_BUCKET_MAX} for a bucket, and {CACHE_RULES_MAX} in all"
             ));
         }
-        let after = BucketRules::from((rules, ttl));
+        let after = BucketRules::from(super::Stated { rules, metadata_ttl: ttl });
         after.expect_pins_cached(bucket)?;
         Ok(after)
     }

@@ -1,6 +1,6 @@
 //! The notes in a target's report of a sort: its warnings, the input that it left out, and its attempt.
 //!
-//! The log stores all notes as one list of texts, which nodes of earlier versions read as warnings.
+//! The positional encoding stores all notes as one list of texts, which nodes of earlier versions read as warnings.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ const ATTEMPT: &str = "\0attempt ";
 
 /// The notes of a report.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(from = "Vec<String>", into = "Vec<String>")]
+#[serde(remote = "Self")]
 pub struct SortNotes {
     /// The first warnings about input that the sort keeps.
     pub warnings: Vec<String>,
@@ -23,8 +23,10 @@ pub struct SortNotes {
     pub attempt: SortAttempt,
 }
 
+crate::format::positional_as!(SortNotes, Vec<String>);
+
 /// One run of a sort through its phases. The greatest attempt in any report replaces all others.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 pub struct SortAttempt {
     /// 0 for the first attempt.
     pub number: u32,
@@ -33,7 +35,7 @@ pub struct SortAttempt {
 }
 
 /// A kind of input that a sort leaves out.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub enum SortGap {
     /// A selected shard does not exist.
     MissingShard,

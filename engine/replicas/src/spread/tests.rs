@@ -21,6 +21,7 @@ fn view(targets: usize) -> ClusterView {
     let mut smap = Smap::new(uuid.clone(), 0, node(NodeId::new("gateway0").unwrap(), Role::Gateway));
     (0..targets).for_each(|number| smap.put(node(id(number), Role::Target)));
     ClusterView {
+        format: weir_cluster::Format::NEWEST,
         index: 1,
         smap: Arc::new(smap),
         bmd: Arc::new(Bmd::new(uuid)),

@@ -39,10 +39,12 @@ pub(crate) enum ClusterCommand {
         #[arg(long, value_name = "SECONDS")]
         timeout: Option<u64>,
     },
+    /// End an upgrade: enable the new release's format and features. A rollback is impossible afterwards
+    Finalize(ConfirmArgs),
     /// Stop a node's process. The node remains a member of the cluster
     Stop(NodeArgs),
     /// Stop all nodes. Their data and cluster membership are kept
-    Shutdown(ShutdownArgs),
+    Shutdown(ConfirmArgs),
     /// Back up the cluster state to a file: nodes, buckets, users and settings, but no objects
     Backup(recovery::BackupArgs),
     /// Disaster recovery, on a stopped node: save its cluster state and the list of buckets on its disks to a file
@@ -52,7 +54,7 @@ pub(crate) enum ClusterCommand {
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct ShutdownArgs {
+pub(crate) struct ConfirmArgs {
     /// Do not ask for confirmation
     #[arg(long, short)]
     force: bool,
@@ -167,6 +169,7 @@ pub(crate) fn run(context: &Context, command: ClusterCommand) -> Result<(), Tool
         }
         ClusterCommand::Remove(RemoveArgs { node, lost: true }) => remove_lost(context, &node),
         ClusterCommand::Wait { timeout } => rest::wait(context, timeout),
+        ClusterCommand::Finalize(args) => finalize(context, args.force),
         ClusterCommand::Stop(args) => {
             let path = "/v1/cluster";
             let body = json!({ "action": "shutdown-node", "value": { "sid": args.node } });
@@ -178,6 +181,21 @@ pub(crate) fn run(context: &Context, command: ClusterCommand) -> Result<(), Tool
         ClusterCommand::Salvage(args) => recovery::salvage(context, *args),
         ClusterCommand::Restore(args) => recovery::restore(context, *args),
     }
+}
+
+fn finalize(context: &Context, force: bool) -> Result<(), ToolError> {
+    if !force
+        && context.output.ask("Earlier releases cannot run in a finalized cluster. Finalize it?")?
+            == Some(false)
+    {
+        return Err(ToolError::Usage("the cluster was not finalized".into()));
+    }
+    let result =
+        context.client.json(Method::PUT, "/v1/cluster", Payload::Json(&json!({ "action": "finalize" })))?;
+    let state = if result["changed"] == true { "is" } else { "was already" };
+    context
+        .output
+        .result(&result, |out| writeln!(out, "the cluster {state} finalized at format {}", result["format"]))
 }
 
 /// Takes a node off the map, or else the nodes that were lost with the host of this name.

@@ -95,6 +95,10 @@ pub(super) async fn change(
         ClusterPut::ResetStats { .. } => return Err(Unsupported::new("reset", "statistics").into()),
         ClusterPut::RotateLogs => return others::change_all(core, &asked.body).await,
         ClusterPut::Node(action) => return members::act(core, &action).await,
+        ClusterPut::Finalize => {
+            let changed = core.raft.finalize().await.map_err(error::of)?;
+            return Ok(json(&serde_json::json!({ "format": core.raft.format(), "changed": changed })));
+        }
         ClusterPut::Shutdown => return members::shutdown(core).await,
         ClusterPut::Unsupported(what) => return Err(what.into()),
     };

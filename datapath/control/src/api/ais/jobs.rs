@@ -101,7 +101,7 @@ pub(super) fn bounded(selection: &Selection) -> Result<(), AisError> {
 pub(super) async fn start_as(core: &ControlCore, id: JobId, order: JobOrder) -> Result<(), AisError> {
     let destination = copy::writable_destination(&*core.view().map_err(error::of)?, &order)?;
     let start = Command::StartJob { id: id.clone(), order: Box::new(order), now_ns: runtime::now_ns() };
-    let bytes = postcard::to_stdvec(&start).map_or(usize::MAX, |bytes| bytes.len());
+    let bytes = start.encode(core.raft.format()).map_or(usize::MAX, |bytes| bytes.len());
     if bytes > COMMAND_BYTES_MAX {
         return Err(AisError::Bad(format!(
             "the job and its list of names take {bytes} bytes: expected at most {COMMAND_BYTES_MAX}; \

@@ -136,8 +136,7 @@ fn formed(
     now_ns: u64,
 ) -> Result<ClusterView, RecoveryError> {
     let mut state = State::default();
-    let formed =
-        state.apply(0, Command::create(sources.cluster.clone(), now_ns, gateway.clone(), &config.cluster));
+    let formed = state.apply(0, Command::create(sources.cluster.clone(), now_ns, gateway.clone(), config));
     formed.map_err(|e| RecoveryError(e.to_string()))?;
     state.view().cloned().ok_or_else(|| RecoveryError("the cluster was not created".into()))
 }

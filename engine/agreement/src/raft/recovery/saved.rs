@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use weir_cluster::{ClusterUuid, ClusterView, Node, NodeId, Role};
-use weir_types::Bucket;
 use weir_types::checksum::Crc32c;
+use weir_types::{Bucket, tagged};
 
 use super::RecoveryError;
 use crate::raft::node::RaftNode;
@@ -16,7 +16,9 @@ use crate::{ControlError, runtime};
 /// The greatest size of a file in bytes. The state at all its limits is smaller.
 pub const SAVED_BYTES_MAX: u64 = 1 << 30;
 const MAGIC: &[u8] = b"WEIRST";
-const VERSION: &[u8] = b"01";
+/// The versions of the file. It is tagged if its state is, so that the previous release reads it until the finalization.
+const POSITIONAL: &[u8] = b"01";
+const TAGGED: &[u8] = b"02";
 
 /// The content of a backup, or of the salvage of one node.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -76,8 +78,11 @@ impl StateCopy {
 impl Saved {
     /// The bytes of the file.
     pub fn encode(&self) -> Result<Vec<u8>, RecoveryError> {
-        let body = postcard::to_stdvec(self).map_err(|e| RecoveryError(format!("cannot encode: {e}")))?;
-        Ok([MAGIC, VERSION, &Crc32c::of(&body).to_le_bytes(), &body].concat())
+        let is_tagged = self.state.as_ref().is_some_and(|state| tagged::is_tagged(&state.bytes));
+        let version = if is_tagged { TAGGED } else { POSITIONAL };
+        let body =
+            tagged::encode_if(is_tagged, self).map_err(|e| RecoveryError(format!("cannot encode: {e}")))?;
+        Ok([MAGIC, version, &Crc32c::of(&body).to_le_bytes(), &body].concat())
     }
 
     /// Reads the bytes of a file.
@@ -87,13 +92,15 @@ impl Saved {
         else {
             return refused("expected a file of `weir cluster backup` or `weir cluster salvage`".into());
         };
-        if version != VERSION {
-            let (got, known) = (version.escape_ascii(), VERSION.escape_ascii());
-            return refused(format!("has format {got}, expected {known}: use the version that wrote it"));
+        if version != POSITIONAL && version != TAGGED {
+            let (got, known) = (version.escape_ascii(), TAGGED.escape_ascii());
+            return refused(format!(
+                "has format {got}, expected at most {known}: use the version that wrote it"
+            ));
         }
         match rest.split_first_chunk::<4>() {
             Some((sum, body)) if *sum == Crc32c::of(body).to_le_bytes() => {
-                postcard::from_bytes(body).or_else(|e| refused(format!("cannot be decoded: {e}")))
+                tagged::decode_either(body).or_else(|e| refused(format!("cannot be decoded: {e}")))
             }
             _ => refused("is damaged, its checksum does not match: use another copy, or leave it out".into()),
         }

@@ -90,8 +90,8 @@ fn every_damage_of_a_file_is_seen() {
         damaged[at] ^= 1;
         assert!(Saved::decode(&damaged).is_err() && Saved::decode(&bytes[..at]).is_err(), "byte {at}");
     }
-    let later = Saved::decode(&[b"WEIRST02", &bytes[8..]].concat()).unwrap_err();
-    assert!(later.to_string().contains("has format 02, expected 01"), "{later}");
+    let later = Saved::decode(&[b"WEIRST03", &bytes[8..]].concat()).unwrap_err();
+    assert!(later.to_string().contains("has format 03, expected at most 02"), "{later}");
 }
 
 #[test]

@@ -1,0 +1,61 @@
+//! The version of the cluster state and of the messages between nodes.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// A cluster's format. Every member supports it, and only `weir cluster finalize` raises it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct Format(pub u32);
+
+impl Format {
+    /// Releases up to 0.4.0: fields are identified by their position.
+    pub const POSITIONAL: Self = Self(1);
+    /// Release 0.5.0: fields are identified by their names ([`weir_types::tagged`]).
+    pub const TAGGED: Self = Self(2);
+    /// The newest format that this release supports.
+    pub const NEWEST: Self = Self::TAGGED;
+
+    /// Whether this format uses the tagged encoding.
+    pub fn is_tagged(self) -> bool {
+        self >= Self::TAGGED
+    }
+}
+
+/// The format of a state or node that names none.
+impl Default for Format {
+    fn default() -> Self {
+        Self::POSITIONAL
+    }
+}
+
+impl fmt::Display for Format {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// Implements serde for a type that the positional encoding stores as `$stored`. The tagged encoding has the type's own
+/// fields, which it derives with `#[serde(remote = "Self")]`.
+macro_rules! positional_as {
+    ($type:ty, $stored:ty) => {
+        impl serde::Serialize for $type {
+            fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+                match to.is_human_readable() {
+                    true => Self::serialize(self, to),
+                    false => <$stored>::from(self.clone()).serialize(to),
+                }
+            }
+        }
+
+        impl<'de> serde::Deserialize<'de> for $type {
+            fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+                match from.is_human_readable() {
+                    true => Self::deserialize(from),
+                    false => <$stored>::deserialize(from).map(Self::from),
+                }
+            }
+        }
+    };
+}
+pub(crate) use positional_as;
