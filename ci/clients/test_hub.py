@@ -238,6 +238,28 @@ def test_the_limit_of_one_token_is_passed_on_and_stops_no_other(site, hub):
     assert site.download("org/limited", token="hf_calm") == files
 
 
+def test_a_token_fetches_public_files_while_the_hub_limits_the_cluster(scratch):
+    site = Site(scratch("limited"))
+    try:
+        repository = site.hub.add("org/open", files := own("open") | {"late": b"late"})
+        below = f"org/open/resolve/{repository.branches['main']}/"
+        assert site.get(below + "empty", "hf_ann").status == 200
+        site.hub.limited = {""}
+        assert site.get(below + "config.json").status == 429
+        for node in range(3):
+            part = site.get(below + "weights.bin", "hf_ann", node=node, headers=[("Range", f"bytes={node << 21}-{node << 21}")])
+            assert part.body == files["weights.bin"][node << 21:][:1], part
+        assert site.get(below + "config.json", "hf_ann").body == site.get(below + "config.json").body == files["config.json"]
+        # The cluster still takes the repository for public, so everybody would get what this token fetches.
+        repository.tokens = {"hf_ann"}
+        site.get(below + "late", "hf_ann")
+        assert site.get(below + "late").status in (401, 429)
+    finally:
+        for node in site.cluster.nodes:
+            node.kill9()
+        site.hub.shutdown()
+
+
 def test_the_calls_of_other_clients(site, hub):
     commit = hub.add("org/kernel", FILES, kind="kernels").branches["main"]
     assert site.get(f"kernels/org/kernel/raw/{commit}/config.json").body == b"{}"

@@ -27,6 +27,9 @@ use super::Hub;
 use super::errors::{HubError, Refusal};
 use super::tree::encoded;
 
+/// Tries for a public file with the caller's token. A try may join the failing download of a caller without a token.
+const SPARE_TOKEN_TRIES: u32 = 3;
+
 /// An object, and the right to read it.
 struct Object {
     bucket: Bucket,
@@ -144,13 +147,16 @@ impl Hub<'_, '_> {
         path: &str,
     ) -> Result<Handled, Refusal> {
         let (bucket, name) = head.file(path);
-        let mut object = Object::new(bucket, &name, self.lent_for(head))?;
+        // An owner of an earlier release would use the token for a public file at once.
+        let is_spare = bucket != hub::GATED && self.request.shard.view().is_finalized();
+        let token = if is_spare { self.token.as_ref() } else { self.lent_for(head) };
+        let mut object = Object::new(bucket, &name, token)?;
         if bucket != hub::GATED && self.grant.require_object(Access::GET, &object.bucket, &name).is_ok() {
             // Each caller has its own share of the relays.
             object.grant = self.grant.clone();
         }
         let there = match self.locate(&object).await? {
-            Located::Here(place) => return self.send(conn, &place).await,
+            Located::Here(place) => return self.send_with_token(conn, place, &object).await,
             Located::There(there) => there,
         };
         let mut fields = self.request.head.without_field(LENT_HEADER);
@@ -177,9 +183,37 @@ impl Hub<'_, '_> {
             Located::Here(place) => {
                 // Boxed: each request would hold the state of this future.
                 Box::pin(self.evict_if_masked(&place)).await?;
-                self.send(conn, &place).await
+                self.send_with_token(conn, place, &object).await
             }
             Located::There(_) => Err(Failure::Behind.into()),
+        }
+    }
+
+    /// Like [`Self::send`]. A public file needs the caller's token only while the hub limits the origin's own.
+    async fn send_with_token(
+        &self,
+        conn: &mut Conn,
+        mut place: Place,
+        object: &Object,
+    ) -> Result<Handled, Refusal> {
+        let is_spare = object.token.is_some() && hub::KINDS.contains(&object.bucket.name.as_str());
+        let mut limit = None;
+        if is_spare {
+            place = place.lent(None);
+        }
+        let mut retries = if is_spare { SPARE_TOKEN_TRIES } else { 0 };
+        loop {
+            match self.send(conn, &place).await {
+                Err(Refusal::Answer(error, false)) if error.status == 429 && retries > 0 => {
+                    limit = Some(error)
+                }
+                // With an invalid token, the caller can still wait for the end of the limit.
+                Err(Refusal::Answer(error, false)) if error.status == 403 => {
+                    return Err(limit.unwrap_or(error).into());
+                }
+                sent => return sent,
+            }
+            (place, retries) = (place.lent(object.token.clone()), retries - 1);
         }
     }
 

@@ -7,11 +7,11 @@ use percent_encoding::utf8_percent_encode;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use weir_types::hub::{
-    Document, Head, NO_REPOSITORY, NO_REVISION, Readers, Revision, Subject, TREE_TOO_LARGE, is_commit,
+    Document, Head, KINDS, NO_REPOSITORY, NO_REVISION, Readers, Revision, Subject, TREE_TOO_LARGE, is_commit,
 };
 use weir_types::limits::{HUB_DOCUMENT_BYTES_MAX, HUB_PATIENCE_SECONDS};
 
-use super::{Hub, masks, next_query, said};
+use super::{Hub, Name, masks, next_query, said};
 use crate::endpoint::{PATH, QUERY};
 use crate::rest::{self, About, Asked, Said, Web};
 use crate::{LentToken, OriginError};
@@ -85,6 +85,23 @@ impl Hub {
                 Ok(info)
             }
             Subject::Tree => self.whole_tree(web, of_api, &format!("{repository}/tree/{revision}")).await,
+        }
+    }
+
+    /// Fails if a caller's token would fetch a file of a gated or private repository into a bucket of public files. The
+    /// cached state of the repository proves nothing, because it is served stale while the hub limits this node.
+    pub(super) async fn expect_public(&self, web: &Web, about: About<'_>) -> Result<(), OriginError> {
+        let lent = about.bucket.and_then(|bucket| {
+            Some((KINDS.into_iter().find(|kind| *kind == bucket.name.as_str())?, bucket.token.as_ref()?))
+        });
+        let Some((kind, token)) = lent else { return Ok(()) };
+        let (id, commit) = Name::of(about)?.top.split_once('@').ok_or_else(|| about.absent())?;
+        let of = Revision { kind, id: id.into(), name: commit.into() };
+        let name = Document { of, subject: Subject::Head, caller: Some(token.digest()) }.to_string();
+        let line = self.make(web, About { object: &name, ..about }).await?;
+        match std::str::from_utf8(&line).ok().and_then(Head::parse) {
+            Some(head) if head.readers == Readers::All => Ok(()),
+            _ => Err(about.forbidden("the repository is no longer public")),
         }
     }
 

@@ -143,6 +143,7 @@ impl Hub {
         if let Some(response) = self.by_link(web, about, target, range).await {
             return Ok((about.if_match.map(str::to_owned), response));
         }
+        self.expect_public(web, about).await?;
         let build = || rest::for_bytes(self.request(about, target), range);
         let response = web.ask(self.asked(about), build).await?;
         Ok((self.identify(target.to_owned(), &response), response))
