@@ -66,6 +66,7 @@ pub(crate) fn cache_traffic(shards: &[Arc<ShardMetrics>], origins: &OriginsHandl
     origins.counts().add_to(&mut sums.buckets);
     sums.all.origin_bytes += origins.stats().bytes;
     sums.silent_origins = origins.silent();
+    sums.unauthenticated_origins = origins.unauthenticated();
 }
 
 /// The metrics of the shards and of a disk set, in Prometheus's text format.

@@ -242,7 +242,7 @@ impl Kinds {
     }
 
     pub(crate) fn silent(&self) -> std::collections::BTreeMap<String, String> {
-        self.shared.silences.now()
+        self.shared.problems.silent.now()
     }
 
     pub(crate) fn stats(&self) -> OriginStats {

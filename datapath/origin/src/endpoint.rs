@@ -10,6 +10,7 @@ use std::collections::HashMap;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::time::{Duration, Instant};
 
 use http::HeaderMap;
 use parking_lot::Mutex;
@@ -22,6 +23,7 @@ pub(crate) use region::of_host as region_of_host;
 pub(crate) use site::{Redirects, Site, canonical};
 
 use crate::s3::RefusedChecksums;
+use crate::verdict::{Retry, classify};
 use crate::{Credentials, OriginConfig, OriginError};
 
 /// Percent-encodes all bytes except those that SigV4 calls unreserved (S3 API reference, "Signature
@@ -29,6 +31,8 @@ use crate::{Credentials, OriginConfig, OriginError};
 pub(crate) const QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 /// Like [`QUERY`], but for keys, which keep their slashes.
 pub(crate) const PATH: &AsciiSet = &QUERY.remove(b'/');
+/// The pause between two requests that [`Endpoint::may_probe`] allows.
+const PROBE_PAUSE: Duration = Duration::from_secs(10);
 
 /// A checked S3 endpoint.
 #[derive(Debug)]
@@ -44,6 +48,8 @@ pub(crate) struct Endpoint {
     pub(crate) minio: crate::s3::Minio,
     /// The region of each bucket that is outside of the endpoint's own region; at most [`BUCKETS_MAX`] entries.
     moved: Mutex<HashMap<BucketName, Arc<str>>>,
+    /// When [`Self::may_probe`] last allowed a request.
+    probed: Mutex<Option<Instant>>,
 }
 
 /// An endpoint is a site that speaks S3.
@@ -123,6 +129,7 @@ impl Endpoint {
             has_weak_etags: AtomicBool::new(false),
             minio: crate::s3::Minio::default(),
             moved: Mutex::default(),
+            probed: Mutex::default(),
         })
     }
 
@@ -159,7 +166,7 @@ impl Endpoint {
                 self.note_region(bucket, region);
                 true
             }
-            _ if has_ended(*status, code) => self.renewal.replace().await,
+            _ if classify(*status, code).retry == Retry::Renewed => self.renewal.replace().await,
             _ => false,
         }
     }
@@ -186,13 +193,15 @@ impl Endpoint {
             .is_some_and(|rest| rest.split('.').any(|label| label == "storage"))
     }
 
-    /// Logs once that the endpoint refuses this node's credentials, and why. If they have ended, the search for new
-    /// ones begins.
-    pub(crate) fn note_refusal(&self, error: &OriginError) {
-        if matches!(error, OriginError::Denied { status, code, .. } if has_ended(*status, code)) {
-            self.renewal.doubt();
+    /// Whether a GET may look for the cause of a HEAD's 403. Credentials that may not list get 403 for each absent key,
+    /// so most of these responses must not cost a second request.
+    pub(crate) fn may_probe(&self) -> bool {
+        let mut probed = self.probed.lock();
+        let is_due = probed.is_none_or(|at| at.elapsed() >= PROBE_PAUSE);
+        if is_due {
+            *probed = Some(Instant::now());
         }
-        self.warn_of_refusal(error);
+        is_due
     }
 
     /// The destination of a request for the service (`bucket` is `None`), for a bucket (`key` is empty), or
@@ -217,13 +226,6 @@ impl Endpoint {
         let query = pairs.into_iter().map(|(k, v)| format!("{k}={v}")).collect::<Vec<_>>().join("&");
         Target { scheme: if self.tls { "https" } else { "http" }, host, path, query, region }
     }
-}
-
-/// Whether a refusal says that a credential has expired or was replaced. An answer to HEAD has no error code, so status
-/// 400 alone counts: S3 answers a HEAD with an expired credential that way.
-fn has_ended(status: u16, code: &str) -> bool {
-    status == 400 && code.is_empty()
-        || matches!(code, "ExpiredToken" | "InvalidAccessKeyId" | "InvalidToken" | "TokenRefreshRequired")
 }
 
 /// The host of a URL, with its port.

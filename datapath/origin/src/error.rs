@@ -2,6 +2,8 @@
 
 use weir_types::{Absent, Class, Classified, RangeError, Reason, Upstream};
 
+use crate::verdict::{Row, Verdict, classify};
+
 /// A call to an origin failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OriginError {
@@ -121,7 +123,7 @@ pub enum OriginError {
         /// The provider or endpoint that is missing.
         wanted: String,
     },
-    /// The configuration cannot work.
+    /// The configuration cannot work, or gives no credentials.
     #[error("origin configuration, {place}: got {got}")]
     Config {
         /// The setting.
@@ -152,33 +154,18 @@ fn advice(code: &str, status: u16) -> &'static str {
         "" | "AccessDenied" | "AllAccessDisabled" if matches!(status, 401 | 403) => {
             "; check the access key of this origin and its policy"
         }
-        _ if is_about_credentials(code) => "; check the access key of this origin",
+        _ if classify(status, code).rejects_credentials => "; check the access key of this origin",
         _ => "",
     }
-}
-
-/// Whether an S3 code is about the credentials of the request. These are this node's credentials, so the node
-/// must not pass the code on: its clients would take it for their own.
-fn is_about_credentials(code: &str) -> bool {
-    matches!(
-        code,
-        "AuthorizationHeaderMalformed"
-            | "ExpiredToken"
-            | "InvalidAccessKeyId"
-            | "InvalidSecurity"
-            | "InvalidToken"
-            | "NotSignedUp"
-            | "RequestTimeTooSkewed"
-            | "SignatureDoesNotMatch"
-            | "TokenRefreshRequired"
-    )
 }
 
 /// See [`OriginError::refusal`].
 fn for_client(status: u16, code: &str) -> (u16, &str) {
     match code {
-        "" if matches!(status, 401 | 403) => (403, "AccessDenied"),
-        code if is_about_credentials(code) => (403, "AccessDenied"),
+        "" if status == 403 => (403, "AccessDenied"),
+        // The node's clients would take such a code for one about their own credentials.
+        code if classify(status, code).rejects_credentials => (403, "AccessDenied"),
+        _ if status == 501 => (501, "NotImplemented"),
         // A redirect that this node does not follow. The node's client could not follow it either.
         _ if status < 400 => (400, "InvalidRequest"),
         code => (status, code),
@@ -186,25 +173,34 @@ fn for_client(status: u16, code: &str) -> (u16, &str) {
 }
 
 impl OriginError {
-    /// Whether the origin refuses this node's credentials, for any request.
-    pub(crate) fn is_about_credentials(&self) -> bool {
-        matches!(self, Self::Denied { code, .. } if is_about_credentials(code))
+    /// The error for a response that says nothing more specific, such as that an object is absent.
+    pub(crate) fn of_response(place: String, status: u16, code: String, got: String) -> Self {
+        match classify(status, &code).read {
+            Verdict::Refusal => Self::Denied { place, status, code, got },
+            Verdict::Outage | Verdict::Unclear => Self::Failed { place, status, got, code },
+        }
     }
 
-    /// Whether this answer to a change proves that the origin has not carried it out. Only the origin's own refusals do.
-    /// A proxy in between answers 408, 5xx or a status of its own (499, 520) without knowing the outcome. And 302 or 303
-    /// may follow a success.
-    pub(crate) fn is_clear_refusal(&self) -> bool {
+    /// The table's row, if the error has the status of a response.
+    pub(crate) fn row(&self) -> Option<Row> {
         match self {
-            Self::NotFound { .. }
-            | Self::BucketNotFound { .. }
-            | Self::Changed { .. }
-            | Self::Range { .. } => true,
-            Self::Denied { status, .. } => {
-                matches!(status, 301 | 304 | 307 | 308 | 400..=407 | 409..=429 | 431 | 451 | 501)
+            Self::Denied { status, code, .. } | Self::Failed { status, code, .. } => {
+                Some(classify(*status, code))
             }
-            _ => false,
+            _ => None,
         }
+    }
+
+    /// Whether the origin refuses this node's credentials, for any request.
+    pub(crate) fn is_about_credentials(&self) -> bool {
+        self.row().is_some_and(|row| row.rejects_credentials)
+    }
+
+    /// Whether this answer to a change proves that the origin has not carried it out.
+    pub(crate) fn is_clear_refusal(&self) -> bool {
+        self.is_absence()
+            || matches!(self, Self::Changed { .. } | Self::Range { .. })
+            || self.row().is_some_and(|row| row.write != Verdict::Unclear)
     }
 
     /// Whether the origin may have carried out a whole request that ended with this error. If so, the caller is told.
@@ -258,9 +254,8 @@ impl Classified for OriginError {
             Self::Unreachable { .. } | Self::Broken { .. } | Self::Failed { .. } | Self::Unsure(_) => {
                 Upstream::Down.into()
             }
-            Self::Checksum { .. } | Self::Protocol { .. } | Self::Config { .. } | Self::Stopped => {
-                Upstream::Failed.into()
-            }
+            Self::Config { .. } => Class::Blocked,
+            Self::Checksum { .. } | Self::Protocol { .. } | Self::Stopped => Upstream::Failed.into(),
         }
     }
 }

@@ -318,6 +318,11 @@ impl OriginsHandle {
         self.shared.kinds.silent()
     }
 
+    /// The URLs of the origins for which this node has no valid credentials, with the causes.
+    pub fn unauthenticated(&self) -> std::collections::BTreeMap<String, String> {
+        self.shared.kinds.shared.problems.unauthenticated.now()
+    }
+
     /// The requests to origins and the bytes from them, by bucket.
     pub fn counts(&self) -> &weir_types::CacheTally {
         self.shared.kinds.counts()

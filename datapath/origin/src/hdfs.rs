@@ -187,12 +187,9 @@ fn said(_: &HeaderMap, body: &[u8]) -> Said {
     let document: Value = rest::from_json(body).unwrap_or_default();
     let [code, message] =
         ["exception", "message"].map(|name| document["RemoteException"][name].as_str().unwrap_or_default());
-    // HDFS sends these exceptions with status 403, although they do not concern access rights.
-    let status = match code {
-        "StandbyException" | "RetriableException" | "SafeModeException" => Some(502),
-        _ if code == "ParentNotDirectoryException" || message.contains("is not a directory") => Some(404),
-        _ => None,
-    };
+    // HDFS sends this exception with status 403, although it does not concern access rights.
+    let status =
+        (code == "ParentNotDirectoryException" || message.contains("is not a directory")).then_some(404);
     // A proxy in front of HDFS answers 404 without an exception.
     Said {
         status,

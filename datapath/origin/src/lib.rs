@@ -30,6 +30,7 @@ mod rest;
 mod s3;
 mod stream;
 mod threads;
+mod verdict;
 mod watch;
 mod web;
 mod write;

@@ -8,6 +8,7 @@ mod framing;
 mod latest;
 mod ranges;
 mod repeats;
+mod verdicts;
 mod writes;
 
 // The rigs that these tests share.

@@ -160,7 +160,8 @@ fn a_put_is_repeated_while_that_may_help() {
     check(&[Fault::Flip], &none, "", true);
     check(&[Fault::Refuse(403, "AccessDenied")], &none, "Denied", false);
     check(&[Fault::Refuse(404, "NoSuchBucket")], &none, "BucketNotFound", false);
-    check(&[Fault::Refuse(503, "SlowDown"); 30], &none, "Unsure(Failed", false);
+    check(&[Fault::Refuse(503, "SlowDown"); 30], &none, "Failed", false);
+    check(&[Fault::Refuse(503, "ServiceUnavailable"); 30], &none, "Unsure(Failed", false);
     check(&[Fault::Lose; 30], &none, "Unsure(Unreachable", true);
     for status in [302, 303, 444, 460, 499, 507, 520, 524, 598] {
         check(&[Fault::Unclear(status, "")], &none, "Unsure(", true);
@@ -228,6 +229,18 @@ fn each_name_of_a_mass_deletion_has_its_own_result() {
     assert!(matches!(done[..], [Ok(()), Err(OriginError::Denied { .. }), Ok(())]), "{done:?}");
     assert_eq!(names.map(|name| server.object(name).is_some()), [false, true, false]);
     assert_eq!((server.count("DELETES"), server.count("DELETE")), (1, 1));
+}
+
+#[test]
+fn an_origin_without_mass_deletion_gets_single_requests() {
+    let server = FaultOrigin::start();
+    let (_running, handle) = origins(&[&server.url()]);
+    let names = ["a", "b"];
+    names.iter().for_each(|name| server.put(name, b"x"));
+    server.fail("DELETES", &[Fault::Refuse(501, "NotImplemented")]);
+    let done = run(handle.delete_many(&bucket("bkt"), names.map(object).to_vec())).unwrap();
+    assert_eq!(done, [Ok(()), Ok(())]);
+    assert!(names.iter().all(|name| server.object(name).is_none()));
 }
 
 #[test]

@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use weir_store::{FlightError, Record};
 use weir_types::limits::{CHECK_PATIENCE_SECONDS, RECORDED_AGE_SECONDS_MIN};
-use weir_types::{Absent, Class, Classified, Reason, WriteOutcome};
+use weir_types::{Absent, Class, Classified, WriteOutcome};
 
 use crate::answers::Subject;
 use crate::cache::{Cache, Moment, Name, SECOND};
@@ -444,10 +444,5 @@ fn is_absent(error: &FlightError) -> bool {
 
 /// Whether an error says nothing about the object. A refusal does: S3 hides from some keys that an object is gone.
 fn is_outage(error: &FlightError) -> bool {
-    !matches!(
-        error.class(),
-        Class::Absent(_)
-            | Class::Origin(weir_types::Upstream::Changed)
-            | Class::Refused(Reason::Range(_) | Reason::ByOrigin { status: 401 | 403 | 410 | 451, .. })
-    )
+    error.class().is_outage()
 }

@@ -136,6 +136,14 @@ impl Class {
             Self::NoSpace | Self::Damaged | Self::Internal => false,
         }
     }
+
+    /// Whether a read at an origin failed without a decision by the origin, so that a cache may serve stale data. That
+    /// includes a malformed response, and an origin that was removed from the configuration. The origin's client gives
+    /// each response its class by one table, in `datapath/origin/src/verdict.rs`.
+    pub fn is_outage(&self) -> bool {
+        self.is_temporary()
+            || matches!(self, Self::Origin(Upstream::Failed) | Self::Refused(Reason::Unsupported))
+    }
 }
 
 impl From<Absent> for Class {

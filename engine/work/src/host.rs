@@ -74,4 +74,6 @@ pub struct CacheTraffic {
     pub all: CacheCounts,
     /// The URLs of the origins that gave no answer to their last request, with the causes.
     pub silent_origins: BTreeMap<String, String>,
+    /// The URLs of the origins for which the node has no valid credentials, with the causes.
+    pub unauthenticated_origins: BTreeMap<String, String>,
 }

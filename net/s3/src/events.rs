@@ -94,6 +94,11 @@ mod tests {
         assert_eq!(keys(of_s3("ObjectCreated:Put", "%FF")), ["%FF"]);
         assert_eq!(keys(json!({ "Type": "Notification", "Message": of_s3("", "k").to_string() })), ["k"]);
         assert_eq!(keys(json!({ "source": "aws.s3", "detail": subject("k") })), ["k"]);
+        for event in
+            ["LifecycleExpiration:Delete", "LifecycleExpiration:DeleteMarkerCreated", "LifecycleTransition"]
+        {
+            assert_eq!(keys(of_s3(event, "k")), ["k"], "{event}");
+        }
         assert!(keys(of_s3("s3:ObjectAccessed:Head", "k")).is_empty());
         assert!(keys(json!({ "Service": "Amazon S3", "Event": "s3:TestEvent", "Bucket": "b" })).is_empty());
         assert!(changed(b"<Event/>").is_err() && changed(br#"{"Records":7}"#).is_err());

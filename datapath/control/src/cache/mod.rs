@@ -11,7 +11,7 @@ use weir_types::CacheCounts;
 
 pub(crate) use cached::{Cached, LastCount};
 pub(crate) use pins::pin_sizes;
-pub(crate) use report::{Question, Report, of_cluster, of_process};
+pub(crate) use report::{OriginProblems, Question, Report, of_cluster, of_process};
 
 /// The figures of one remote bucket, at one process or in the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]

@@ -40,8 +40,18 @@ pub(crate) struct Report {
     pub(crate) all: CacheCounts,
     /// `None` without a count of the cached objects.
     pub(crate) counted: Option<Counted>,
+    #[serde(flatten)]
+    origins: OriginProblems,
+}
+
+/// The causes of the problems with origins, by URL.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct OriginProblems {
     /// See [`CacheTraffic::silent_origins`].
     pub(crate) silent_origins: BTreeMap<String, String>,
+    /// See [`CacheTraffic::unauthenticated_origins`].
+    pub(crate) unauthenticated_origins: BTreeMap<String, String>,
 }
 
 /// The facts of a target that depend on a count of its cached objects.
@@ -66,8 +76,8 @@ pub(crate) struct Sums {
     pub(crate) counted_seconds_ago: u64,
     /// The bytes that pins may take. `None` if no active target has told its room.
     pub(crate) pin_room: Option<u64>,
-    /// The origins that are silent for any process, with one of the causes.
-    pub(crate) silent_origins: BTreeMap<String, String>,
+    /// The problems of any process, with one of the causes.
+    pub(crate) origins: OriginProblems,
 }
 
 /// The figures of this process.
@@ -98,7 +108,14 @@ pub(crate) async fn of_process(core: &ControlCore, question: Question) -> Result
         }),
         None => None,
     };
-    Ok(Report { buckets, pins, all: traffic.all, counted, silent_origins: traffic.silent_origins })
+    let CacheTraffic { all, silent_origins, unauthenticated_origins, .. } = traffic;
+    Ok(Report {
+        buckets,
+        pins,
+        all,
+        counted,
+        origins: OriginProblems { silent_origins, unauthenticated_origins },
+    })
 }
 
 /// The space below the low watermark, less the data that eviction cannot remove. Eviction must be able to reach that
@@ -146,7 +163,8 @@ pub(crate) async fn of_cluster(core: &ControlCore, view: &ClusterView, question:
             sums.missing.extend(target);
             continue;
         };
-        sums.silent_origins.extend(report.silent_origins);
+        sums.origins.silent_origins.extend(report.origins.silent_origins);
+        sums.origins.unauthenticated_origins.extend(report.origins.unauthenticated_origins);
         for (bucket, prefix, bytes) in report.pins {
             let sum = sums.pins.entry((bucket, prefix)).or_default();
             *sum = sum.saturating_add(bytes);

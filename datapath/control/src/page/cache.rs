@@ -1,12 +1,11 @@
 //! The cache on the live page: the busiest remote buckets.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
 use serde::Serialize;
 use weir_cluster::ClusterView;
 
-use crate::cache::{self, Figures, FiguresJson, Question};
+use crate::cache::{self, Figures, FiguresJson, OriginProblems, Question};
 use crate::core::ControlCore;
 
 /// Most buckets that the page shows. `weir cache` shows all.
@@ -21,12 +20,9 @@ pub(super) struct CacheRow {
     figures: FiguresJson,
 }
 
-/// The remote buckets with the most bytes read, and then those with the most bytes cached. Also returns the origins
-/// that do not answer, with the causes.
-pub(super) async fn rows(
-    core: &ControlCore,
-    view: &ClusterView,
-) -> (Vec<CacheRow>, BTreeMap<String, String>) {
+/// The remote buckets with the most bytes read, and then those with the most bytes cached. Also returns the problems
+/// with origins.
+pub(super) async fn rows(core: &ControlCore, view: &ClusterView) -> (Vec<CacheRow>, OriginProblems) {
     if !view.bmd.iter().any(|(bucket, _)| bucket.is_remote()) && core.backend.remote_providers().is_empty() {
         return Default::default();
     }
@@ -43,5 +39,5 @@ pub(super) async fn rows(
     let rows = all
         .into_iter()
         .map(|(bucket, figures)| CacheRow { bucket: bucket.to_string(), figures: figures.into() });
-    (rows.collect(), sums.silent_origins)
+    (rows.collect(), sums.origins)
 }

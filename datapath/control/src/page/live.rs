@@ -37,7 +37,7 @@ pub(super) struct Live {
     pub(super) write_back: Vec<weir_ais::WriteBackJson>,
     /// The causes by URL. The page shows them among the problems.
     #[serde(skip)]
-    pub(super) silent_origins: BTreeMap<String, String>,
+    pub(super) origins: crate::cache::OriginProblems,
     /// Each remote bucket that an `ais://` bucket of its name hides from S3 clients. The page shows them among the problems.
     #[serde(skip)]
     pub(super) hidden: Vec<Bucket>,
@@ -165,7 +165,7 @@ pub(super) async fn gather(core: &ControlCore) -> Live {
         view.smap.targets.values().filter(|node| node.is_here()).map(|node| disk_rows(core, &view, node)),
     );
     let write_back = crate::cache::pending::overview(core, &view, view.write_back.iter().collect(), None);
-    let (mut nodes, disks, jobs, ((cache, silent_origins), write_back)) =
+    let (mut nodes, disks, jobs, ((cache, origins), write_back)) =
         join4(nodes, disks, jobs(core, &view), join(cache::rows(core, &view), write_back)).await;
     let rates = core.figures.history.rates();
     for node in &mut nodes {
@@ -195,7 +195,7 @@ pub(super) async fn gather(core: &ControlCore) -> Live {
         jobs,
         cache,
         write_back,
-        silent_origins,
+        origins,
         hidden: hidden(&view.bmd),
         doubts: doubts(&view),
         unprotected: view.bmd.unprotected().cloned().collect(),

@@ -49,7 +49,13 @@ pub(super) fn find(live: &Live) -> Vec<Problem> {
     }
     nodes(live, &mut found);
     disks(live, &mut found);
-    found.extend(live.silent_origins.iter().map(|(url, why)| {
+    found.extend(live.origins.unauthenticated_origins.iter().map(|(url, why)| {
+        critical(
+            format!("A node has no valid credentials for origin {url}: {why}"),
+            "Renew the credentials in [[origins]]. After replacing a static key, restart the nodes",
+        )
+    }));
+    found.extend(live.origins.silent_origins.iter().map(|(url, why)| {
         critical(
             format!("Origin {url} is unreachable, so only cached objects can be read: {why}"),
             "Check the origin, and the network path to it from the nodes: weir logs --errors",

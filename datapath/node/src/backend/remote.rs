@@ -81,7 +81,10 @@ pub(super) async fn versions(
 /// Fails unless the origin has the bucket.
 pub(super) async fn look(node: &NodeBackend, bucket: &Bucket, origin: &RemoteOrigin) -> Result<(), Error> {
     let remote = remote_bucket(bucket, origin);
-    node.origin(remote.kind())?.head_bucket(&remote).await.map(drop).map_err(|e| refusal(bucket, e))
+    node.origin(remote.kind())?.head_bucket(&remote).await.map(drop).map_err(|error| match error {
+        OriginError::Denied { status: 501, .. } => error.into(),
+        error => refusal(bucket, error),
+    })
 }
 
 /// Whether an origin has the bucket. Fails if that stays open.
@@ -161,7 +164,10 @@ async fn delete_some(
         if !matches!(outcome, Err(OriginError::Unsure(_))) {
             write.answered();
         }
-        outcome.map_err(|error| refusal(bucket, error))
+        outcome.map_err(|error| match error {
+            OriginError::Denied { .. } => error.into(),
+            error => refusal(bucket, error),
+        })
     };
     Ok(begun.into_iter().map(outcome).collect())
 }

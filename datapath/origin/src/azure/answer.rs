@@ -86,7 +86,6 @@ pub(super) fn said(head: &HeaderMap, body: &[u8]) -> Said {
         | "ResourceNotFound"
         | "ConditionNotMet"
         | "InvalidRange"
-        | "AuthenticationFailed"
         | "NoAuthenticationInformation" => ("", None),
         code => (code, None),
     };

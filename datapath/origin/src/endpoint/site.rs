@@ -9,17 +9,8 @@ use weir_types::{BucketName, OriginKind, Provider, Reach};
 use super::pace;
 use crate::config::{Keys, Renewal};
 use crate::flow::Usual;
+use crate::verdict::{Retry, classify};
 use crate::{OriginConfig, OriginError, RemoteBucket};
-
-/// Codes of answers that ask for fewer requests: those of S3, then Google's and Azure's.
-const SLOW_DOWN: [&str; 6] = [
-    "SlowDown",
-    "RequestLimitExceeded",
-    "Throttling",
-    "rateLimitExceeded",
-    "userRateLimitExceeded",
-    "ServerBusy",
-];
 
 /// The redirects of an origin that this node follows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,6 +49,8 @@ pub(crate) struct Site {
     silent: AtomicBool,
     /// Whether a request was refused for its credentials.
     refused: AtomicBool,
+    /// Whether the credentials have failed, and no request has succeeded since.
+    unauthenticated: AtomicBool,
 }
 
 impl Site {
@@ -93,6 +86,7 @@ impl Site {
             usual: Usual::default(),
             silent: AtomicBool::new(false),
             refused: AtomicBool::new(false),
+            unauthenticated: AtomicBool::new(false),
         })
     }
 
@@ -207,9 +201,7 @@ impl Site {
     ) -> Option<Duration> {
         match error {
             OriginError::Failed { status, code, .. }
-                if *status == 429
-                    || after.is_some()
-                    || SLOW_DOWN.iter().any(|known| code.starts_with(known)) =>
+                if after.is_some() || classify(*status, code).retry == Retry::Throttled =>
             {
                 match changed {
                     None => Some(self.paces.refused(limited, after)),
@@ -236,6 +228,12 @@ impl Site {
         if !self.refused.swap(true, Ordering::Relaxed) {
             tracing::warn!("{error}");
         }
+    }
+
+    /// Notes whether the credentials fail. Returns whether that is a change.
+    pub(crate) fn set_unauthenticated(&self, fails: bool) -> bool {
+        let flag = &self.unauthenticated;
+        flag.load(Ordering::Relaxed) != fails && flag.swap(fails, Ordering::Relaxed) != fails
     }
 
     /// Logs that the origin answers again, if a failure was logged before. Returns whether one was.

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
-use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
+use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use rand::Rng;
@@ -21,6 +21,7 @@ use super::refusal::{About, BARRED, Refusal, Said};
 use super::retry::{Retries, Temporary};
 use crate::OriginError;
 use crate::endpoint::{Redirects, Site};
+use crate::verdict::Retry;
 
 /// The fraction of `throttled_max` that a change may spend in pauses between retries. Clients wait a minute for an
 /// answer, so the node must give up before that.
@@ -54,7 +55,7 @@ impl Web {
     /// Waits until a request for the bucket may leave.
     pub(crate) async fn ready(&self, site: &Site, about: About<'_>) -> Result<(), OriginError> {
         let paced = about.bucket.map(|bucket| bucket.paced());
-        let ready = site.ready(paced.as_deref().map(|bucket| (bucket, "")), self.shared.config.throttled_max);
+        let ready = self.shared.ready(site, paced.as_deref().map(|bucket| (bucket, "")));
         ready.await.map_err(|error| site.unless_limited(about.bucket, error))
     }
 
@@ -238,7 +239,7 @@ impl Web {
         sent: impl Future + Send,
     ) -> Result<Response<Incoming>, Refusal> {
         let silent = |got: String| {
-            self.shared.silences.note_silence(site, &got);
+            self.shared.problems.note_silence(site, &got);
             let error = OriginError::Unreachable { endpoint: site.url.clone(), got };
             Refusal { error, temporary: Some(Temporary::default()) }
         };
@@ -262,7 +263,11 @@ impl Web {
             Ok(Err(barred)) => return Err(Refusal::lasting(about.forbidden(barred.to_string()))),
             Err(_) => return Err(silent(format!("no response within {:?}", self.shared.config.head_max))),
         };
-        self.shared.silences.note_answer(site);
+        self.shared.problems.note_answer(site);
+        let has_own_credentials = about.bucket.is_none_or(|bucket| bucket.token.is_none());
+        if has_own_credentials {
+            self.shared.problems.note_status(site, response.status());
+        }
         if response.status().is_success() || is_followed(site, &response) {
             return Ok(response);
         }
@@ -275,12 +280,11 @@ impl Web {
             temporary.after = site.slow_down((&bucket, ""), changed, &refusal.error, temporary.after);
             refusal.error = site.unless_limited(about.bucket, refusal.error);
         }
-        if head.status == StatusCode::UNAUTHORIZED && about.bucket.is_none_or(|bucket| bucket.token.is_none())
-        {
-            if site.replace_credentials().await {
+        if let Some(row) = refusal.error.row().filter(|row| row.rejects_credentials && has_own_credentials) {
+            if row.retry == Retry::Renewed && site.replace_credentials().await {
                 refusal.temporary = Some(Temporary::default());
             }
-            site.warn_of_refusal(&refusal.error);
+            self.shared.note_rejection(site, &refusal.error);
         }
         Err(refusal)
     }

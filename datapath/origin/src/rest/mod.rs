@@ -10,13 +10,13 @@ mod head;
 mod json;
 mod origins;
 mod outgoing;
+mod problems;
 mod redirect;
 mod refusal;
 mod retry;
 mod routes;
 mod service;
 mod shared;
-mod silences;
 mod tree;
 mod words;
 

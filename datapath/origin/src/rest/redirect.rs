@@ -36,17 +36,19 @@ impl Hops {
 
     /// Notes a redirect.
     pub(super) fn add<B>(&mut self, asked: Asked<'_>, redirect: Response<B>) -> Result<(), OriginError> {
+        let status = redirect.status().as_u16();
+        let unusable = |got| OriginError::of_response(asked.about.place(), status, String::new(), got);
         let head = redirect.into_parts().0.headers;
         let from = self.url.take().unwrap_or_default();
         let to = head.get(header::LOCATION).and_then(|location| resolve(&from, location.as_bytes()));
         // The message leaves the URL out, because it may have a signature.
         let to =
-            to.ok_or_else(|| asked.about.protocol("a redirect to an HTTP URL", "another Location, or none"))?;
+            to.ok_or_else(|| unusable("and no usable Location: expected a redirect to an HTTP URL".into()))?;
         if from.scheme_str() == Some("https") && to.scheme_str() != Some("https") {
             return Err(asked.about.forbidden("a redirect from HTTPS to HTTP"));
         }
         if self.heads.len() == HOPS_MAX {
-            return Err(asked.about.protocol("an end of the redirects", format!("more than {HOPS_MAX}")));
+            return Err(unusable(format!("more than {HOPS_MAX} times: expected an end of the redirects")));
         }
         self.heads.push(head);
         self.url = Some(to);

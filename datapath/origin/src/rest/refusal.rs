@@ -162,8 +162,7 @@ fn meaning(about: About<'_>, status: u16, code: String, got: String, size: Optio
         (Some(bucket), 404 | 410) => OriginError::NotFound { bucket, object },
         (_, 412) => about.changed(),
         (_, 416) => OriginError::Range { place, size: size.unwrap_or(0) },
-        (_, 300..=499 | 501) => OriginError::Denied { place, status, code, got },
-        _ => OriginError::Failed { place, status, got, code },
+        _ => OriginError::of_response(place, status, code, got),
     }
 }
 

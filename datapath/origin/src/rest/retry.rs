@@ -1,9 +1,11 @@
-//! Which failures are temporary, and how long a call waits before the next try.
+//! How long a call waits before the next try.
 
 use std::time::{Duration, Instant, SystemTime};
 
 use http::{HeaderMap, header};
 use weir_types::limits::{ORIGIN_HEAD_SECONDS_MAX, ORIGIN_RETRIES_MAX};
+
+use crate::verdict::{Retry, classify};
 
 /// First pause after a failure that does not ask for fewer requests. It doubles with each retry. The actual
 /// pause is a random time between half of it and all of it.
@@ -26,16 +28,12 @@ pub(crate) struct Temporary {
 impl Temporary {
     /// Classifies an answer by its status and the origin's code. `None` if a retry would get the same answer.
     pub(crate) fn of(status: u16, code: &str, head: &HeaderMap, now: SystemTime) -> Option<Self> {
-        let throttled = matches!(status, 429 | 503)
-            || matches!(code, "SlowDown" | "RequestLimitExceeded" | "Throttling" | "ThrottlingException")
-            // Google refuses with 403 when a user sends too many requests.
-            || code.ends_with("ateLimitExceeded");
-        let passes = matches!(status, 408 | 500 | 502 | 504)
-            // S3 also uses 400 and 409 for failures that the request did not cause.
-            || matches!(code, "InternalError" | "OperationAborted" | "RequestTimeout" | "ServiceUnavailable")
-            // The node has verified the body, so it was damaged on the way to the origin.
-            || code == "BadDigest";
-        (throttled || passes).then(|| Self { throttled, after: after(head, now) })
+        let throttled = match classify(status, code).retry {
+            Retry::Never | Retry::Renewed => return None,
+            Retry::Briefly => false,
+            Retry::Patiently | Retry::Throttled => true,
+        };
+        Some(Self { throttled, after: after(head, now) })
     }
 }
 

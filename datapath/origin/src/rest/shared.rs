@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use weir_types::{Bucket, CacheCounts, CacheTally};
+use weir_types::{Bucket, BucketName, CacheCounts, CacheTally};
 
-use super::silences::Silences;
+use super::problems::Problems;
+use crate::endpoint::Site;
 use crate::flow::Budget;
 use crate::threads::Threads;
-use crate::{OriginStats, OriginsConfig, RemoteBucket};
+use crate::{OriginError, OriginStats, OriginsConfig, RemoteBucket};
 
 /// State that all origin threads share.
 #[derive(Debug)]
@@ -17,7 +18,7 @@ pub(crate) struct Shared {
     pub(crate) threads: Threads,
     pub(crate) budget: Arc<Budget>,
     pub(crate) counters: Counters,
-    pub(crate) silences: Silences,
+    pub(crate) problems: Problems,
 }
 
 /// The counters behind [`OriginStats`].
@@ -51,7 +52,28 @@ impl Counters {
 impl Shared {
     pub(crate) fn new(config: OriginsConfig, threads: Threads) -> Self {
         let budget = Arc::new(Budget::new(config.sizes));
-        Self { config, threads, budget, counters: Counters::default(), silences: Silences::default() }
+        Self { config, threads, budget, counters: Counters::default(), problems: Problems::default() }
+    }
+
+    /// Like [`Site::ready`]. A failure to get credentials becomes a problem for the operator.
+    pub(crate) async fn ready(
+        &self,
+        site: &Site,
+        bucket: Option<(&BucketName, &str)>,
+    ) -> Result<(), OriginError> {
+        let ready = site.ready(bucket, self.config.throttled_max).await;
+        if let Err(error @ (OriginError::Config { .. } | OriginError::Unreachable { .. })) = &ready {
+            self.problems.note_bad_credentials(site, error);
+        }
+        ready
+    }
+
+    /// Notes that an origin has rejected the node's own credentials. Without any, a client has merely asked for private data.
+    pub(crate) fn note_rejection(&self, site: &Site, error: &OriginError) {
+        site.warn_of_refusal(error);
+        if site.credentials().is_some() {
+            self.problems.note_bad_credentials(site, error);
+        }
     }
 
     pub(crate) fn stats(&self) -> OriginStats {

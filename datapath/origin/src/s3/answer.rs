@@ -1,5 +1,5 @@
-//! The meaning of an origin's answer. This is the only place that turns HTTP statuses and S3 codes into
-//! [`OriginError`].
+//! The meaning of an origin's answer. This turns S3's error responses into [`OriginError`], by the table in
+//! [`crate::verdict`].
 
 use std::time::SystemTime;
 
@@ -84,8 +84,7 @@ fn meaning(about: About<'_>, status: u16, code: &str, got: String, size: Option<
         (Some(bucket), 404) => OriginError::NotFound { bucket, object },
         (_, 412) => OriginError::Changed { place, expected: about.if_match.unwrap_or_default().into() },
         (_, 416) => OriginError::Range { place, size: size.unwrap_or(0) },
-        (_, 300..=499 | 501) => OriginError::Denied { place, status, code: code.to_owned(), got },
-        _ => OriginError::Failed { place, status, got, code: code.to_owned() },
+        _ => OriginError::of_response(place, status, code.to_owned(), got),
     }
 }
 
@@ -111,6 +110,7 @@ fn status_of(code: &str) -> u16 {
         "NoSuchBucket" | "NoSuchKey" | "NoSuchUpload" | "NoSuchVersion" => 404,
         // An error without a code is not from an S3 service, so it says nothing about the outcome.
         "InternalError" | "" => 500,
+        "NotImplemented" => 501,
         "ServiceUnavailable" | "SlowDown" => 503,
         _ => 400,
     }

@@ -159,7 +159,7 @@ impl Client {
         Ok(())
     }
 
-    async fn ask_once(
+    pub(super) async fn ask_once(
         &self,
         endpoint: &Endpoint,
         about: About<'_>,
@@ -182,7 +182,7 @@ impl Client {
             if endpoint.tls && got.contains("InvalidContentType") {
                 got.push_str("; the endpoint does not speak TLS: use http://");
             }
-            self.core.shared.silences.note_silence(endpoint, &got);
+            self.core.shared.problems.note_silence(endpoint, &got);
             let error = OriginError::Unreachable { endpoint: endpoint.url.clone(), got };
             Refusal { error, temporary: Some(Temporary::default()) }
         };
@@ -210,7 +210,8 @@ impl Client {
                 return Err(silent(format!("no response within {:?}", self.core.shared.config.head_max)));
             }
         };
-        self.core.shared.silences.note_answer(endpoint);
+        self.core.shared.problems.note_answer(endpoint);
+        self.core.shared.problems.note_status(endpoint, response.status());
         if response.status().is_success() {
             return Ok(response);
         }
@@ -228,7 +229,7 @@ impl Client {
             refusal.temporary = Some(Temporary::default());
         }
         if refusal.error.is_about_credentials() {
-            endpoint.note_refusal(&refusal.error);
+            self.core.shared.note_rejection(endpoint, &refusal.error);
         }
         Err(refusal)
     }

@@ -5,8 +5,9 @@ use std::collections::HashMap;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use futures_util::future::join_all;
 use http::{HeaderMap, Method};
-use weir_types::{ChecksumKind, Deleted, ObjectName};
+use weir_types::{ChecksumKind, Classified as _, Deleted, ObjectName};
 
 use super::answer::Refusal;
 use super::change::Ask;
@@ -14,6 +15,9 @@ use super::client::Client;
 use super::signed;
 use crate::rest::About;
 use crate::{ChangeConditions, OriginError, RemoteBucket};
+
+/// Concurrent requests that replace one DeleteObjects.
+const SINGLE_DELETES_MAX: usize = 16;
 
 impl Client {
     /// Deletes an object. A missing object is no error, unless the request has conditions.
@@ -69,6 +73,10 @@ impl Client {
             let md5 = weir_types::checksum::of(ChecksumKind::Md5, &body);
             ask.header("content-md5", STANDARD.encode(md5.value));
             let done = self.change_by_document(&endpoint, about, &ask, &body, "DeleteResult").await;
+            // Some S3 services lack DeleteObjects.
+            if matches!(done, Err(OriginError::Denied { status: 501, .. })) {
+                return Ok(self.delete_each(bucket, objects).await);
+            }
             for error in self.note(bucket, done)?.0.all("Error") {
                 let key = error.text_of("Key");
                 let about = About::object(&endpoint, bucket, key);
@@ -85,6 +93,26 @@ impl Client {
             });
         }
         Ok(results)
+    }
+
+    async fn delete_each(
+        &self,
+        bucket: &RemoteBucket,
+        objects: &[ObjectName],
+    ) -> Vec<Result<(), OriginError>> {
+        let (mut results, none) = (Vec::with_capacity(objects.len()), ChangeConditions::default());
+        for some in objects.chunks(SINGLE_DELETES_MAX) {
+            // During an outage, each further request would use up its own retries.
+            if let Some(Err(error)) = results.last().cloned()
+                && OriginError::is_temporary(&error)
+            {
+                results.resize(objects.len(), Err(error));
+                break;
+            }
+            let done = join_all(some.iter().map(|object| self.delete(bucket, object, &none))).await;
+            results.extend(done.into_iter().map(|deleted| deleted.map(drop)));
+        }
+        results
     }
 }
 

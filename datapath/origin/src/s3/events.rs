@@ -88,7 +88,7 @@ impl Client {
         let text = |key: &str| document[key].as_str().unwrap_or_default();
         let code = text("__type").rsplit('#').next().unwrap_or_default().to_owned();
         let got = format!("{code} {}{}", text("message"), text("Message"));
-        Err(OriginError::Denied { place: format!("{action} of {queue}"), status: status.as_u16(), code, got })
+        Err(OriginError::of_response(format!("{action} of {queue}"), status.as_u16(), code, got))
     }
 }
 

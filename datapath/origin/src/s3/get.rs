@@ -81,7 +81,21 @@ impl Client {
         object: &ObjectName,
     ) -> Result<Response<Incoming>, OriginError> {
         let headers = vec![("x-amz-checksum-mode", "ENABLED".to_owned())];
-        self.ask_object(endpoint, about, Method::HEAD, (bucket, object), headers).await
+        let response = self.ask_object(endpoint, about, Method::HEAD, (bucket, object), headers).await;
+        // A response to HEAD has no error code, so only a GET tells whether the origin rejects the credentials.
+        if let Err(OriginError::Denied { status, .. }) = &response
+            && endpoint.credentials().is_some()
+            && (*status == 400 || *status == 403 && endpoint.may_probe())
+        {
+            let probe =
+                Ask::of_object(Method::GET, &bucket.name, object, vec![("range", "bytes=0-0".into())]);
+            if let Err(refusal) = self.ask_once(endpoint, about, &probe).await
+                && refusal.error.is_about_credentials()
+            {
+                return Err(refusal.error);
+            }
+        }
+        response
     }
 
     /// Resolves when the response head has arrived and matches the request. A task of its own then delivers

@@ -83,7 +83,7 @@ impl Client {
         name: &str,
     ) -> Result<Arc<Endpoint>, OriginError> {
         let endpoint = self.endpoint_of(bucket).await?;
-        endpoint.ready(Some((&bucket.name, name)), self.core.shared.config.throttled_max).await?;
+        self.core.shared.ready(&endpoint, Some((&bucket.name, name))).await?;
         Ok(endpoint)
     }
 
@@ -156,6 +156,13 @@ impl Client {
         if listed.is_empty() {
             let wanted = address.url.unwrap_or_else(|| bucket.provider.as_str().to_owned());
             return Err(OriginError::NotConfigured { bucket: bucket.canonical(), wanted });
+        }
+        if let Some(first) = listed.first()
+            && listed.iter().all(|e| is_directory_bucket(&e.url, bucket.name.as_str()))
+        {
+            let why =
+                "NotImplemented: Weir does not support S3 directory buckets; use a general purpose bucket";
+            return Err(About::bucket(first, bucket).unsupported(why));
         }
         if bucket.region.is_none() && address.profile.is_none() && address.page.is_none() {
             return Ok(listed);
@@ -231,7 +238,7 @@ impl Client {
     /// Asks one endpoint whether it has the bucket. Returns the bucket's region if the endpoint states it.
     async fn look(&self, bucket: &RemoteBucket, endpoint: &Endpoint) -> Result<Option<String>, OriginError> {
         let about = About::bucket(endpoint, bucket);
-        endpoint.ready(Some((&bucket.name, "")), self.core.shared.config.throttled_max).await?;
+        self.core.shared.ready(endpoint, Some((&bucket.name, ""))).await?;
         let head = Ask { method: Method::HEAD, ..Ask::of_bucket(&bucket.name, &[]) };
         match self.ask(endpoint, about, &head).await {
             Ok(response) => {
@@ -264,5 +271,24 @@ impl Client {
             self.core.routes.forget(bucket);
         }
         answer
+    }
+}
+
+/// Whether a bucket is one of S3 Express, which has its own endpoints and sessions. Only AWS reserves the suffix.
+fn is_directory_bucket(url: &str, name: &str) -> bool {
+    name.ends_with("--x-s3") && (endpoint::is_aws(url) || url.contains("://s3express-"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_aws_has_directory_buckets() {
+        let name = "data--usw2-az1--x-s3";
+        assert!(is_directory_bucket("https://s3.us-west-2.amazonaws.com", name));
+        assert!(is_directory_bucket("https://s3express-usw2-az1.us-west-2.amazonaws.com", name));
+        assert!(!is_directory_bucket("https://s3.us-west-2.amazonaws.com", "data"));
+        assert!(!is_directory_bucket("http://127.0.0.1:9000", name));
     }
 }

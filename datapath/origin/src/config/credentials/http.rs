@@ -55,7 +55,7 @@ impl<'a> Ask<'a> {
             let answer = answer.map_err(|_| silent(format!("no response within {ANSWER_MAX:?}")))?;
             let may_pass = match &answer {
                 // Azure's metadata service answers 410 while it is updated.
-                Ok((status, _)) => matches!(status.as_u16(), 408 | 410 | 429 | 500 | 502..=504),
+                Ok((status, _)) => *status == StatusCode::GONE || crate::verdict::is_down(*status, ""),
                 Err(unanswered) => matches!(unanswered, Unanswered::Failed(_)),
             };
             match pauses.next().filter(|_| may_pass) {

@@ -93,7 +93,7 @@ pub(super) async fn of_instance(environment: &Environment) -> Result<Option<Keys
 }
 
 fn read(url: &str, status: StatusCode, body: &[u8]) -> Result<Keys, OriginError> {
-    if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
+    if crate::verdict::is_down(status, "") {
         return Err(OriginError::Unreachable { endpoint: url.to_owned(), got: format!("{status}") });
     }
     let keys = if status.is_success() { answer::read(body) } else { Err(status.to_string()) };

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use http::{Method, StatusCode};
+use http::Method;
 use percent_encoding::utf8_percent_encode;
 use serde::Deserialize;
 
@@ -69,7 +69,7 @@ pub(super) fn bearer(token: String, ends: Option<SystemTime>) -> Keys {
 pub(super) async fn body(ask: Ask<'_>) -> Result<Vec<u8>, OriginError> {
     let url = ask.url.to_owned();
     let (status, body) = ask.send().await?;
-    if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
+    if crate::verdict::is_down(status, "") {
         return Err(OriginError::Unreachable { endpoint: url, got: status.to_string() });
     }
     if status.is_success() {

@@ -88,7 +88,7 @@ impl Renewal {
 
     /// Starts [`Self::replace`] without waiting for it. The origin refuses many requests at the same time, so
     /// they share one search for a new credential.
-    pub(crate) fn doubt(self: &Arc<Self>) {
+    fn doubt(self: &Arc<Self>) {
         let doubted = self.held.lock().doubted.replace(Instant::now());
         if self.is_sought() && doubted.is_none_or(|at| at.elapsed() >= SEARCH_PAUSE) {
             self.start();

@@ -2,7 +2,6 @@
 
 use std::time::{Duration, SystemTime};
 
-use http::StatusCode;
 use percent_encoding::utf8_percent_encode;
 use serde::Deserialize;
 
@@ -65,7 +64,7 @@ pub(super) async fn of_profile(
         format!("{base}/federation/credentials?role_name={}&account_id={}", encode(role), encode(account));
     let (status, body) =
         Ask::get(&url, vec![("x-amz-sso_bearer_token", token)], Service::Remote(environment)).send().await?;
-    if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
+    if crate::verdict::is_down(status, "") {
         return Err(OriginError::Unreachable { endpoint: url, got: status.to_string() });
     }
     if !status.is_success() {

@@ -117,12 +117,12 @@ impl<'a> Role<'a> {
             Ask { method: Method::POST, url: &url, headers, body, service: Service::Remote(environment) }
                 .send()
                 .await?;
-        if status.is_server_error() {
-            return Err(OriginError::Unreachable { endpoint: url, got: status.to_string() });
-        }
         let place = || format!("role {} at {url}", self.arn);
         let words = words(&answer);
         let word = |name: &str| words.get(name).cloned().unwrap_or_default();
+        if crate::verdict::is_down(status, &word("Code")) {
+            return Err(OriginError::Unreachable { endpoint: url, got: status.to_string() });
+        }
         if !status.is_success() {
             return Err(OriginError::Config {
                 place: place(),
