@@ -85,7 +85,9 @@ impl Shard {
             // The previous run of the process may have died during a change.
             state.out_of_sync.mark();
         }
-        let cache = Arc::new(Cache::new(runtime::now, runtime::now_ns(), usize::MAX));
+        // Two checks earn a page, so owners both buy pages and share them.
+        let prices = weir_types::Prices { read: 50, list: 2, write: 0 };
+        let cache = Arc::new(Cache::new(runtime::now, runtime::now_ns(), usize::MAX).with_prices(prices));
         cache.pending().set_late(crate::savers::LATE);
         cache.guard().record_doubts_in(Box::new(disks.unanswered()));
         let (heat, proofs, has_kept, open, stop_asked) = Default::default();

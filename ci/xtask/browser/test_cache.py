@@ -88,6 +88,7 @@ def test_a_job_is_watched_and_stopped(log_in, team, origin, remote):
 def test_rules_are_added_changed_and_removed(log_in, team, remote):
     remote("ruled", "train/a")
     console = log_in("root", "rules/s3://ruled")
+    expect(console.main).to_contain_text("Fees saved$0.00000 cache hits")
     console.click("Add rule")
     console.submit("Save", {"Budget": "much"})
     expect(console.dialog.get_by_role("alert")).to_contain_text("much")

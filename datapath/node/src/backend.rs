@@ -331,6 +331,7 @@ impl Host for NodeBackend {
 
     fn cache_traffic(&self, sums: &mut CacheTraffic) {
         metrics::cache_traffic(&self.metrics, &self.origins, sums);
+        self.cache.revalidations().add_to(&mut sums.buckets);
     }
 
     fn disk_counters(&self) -> BTreeMap<String, DiskCounters> {

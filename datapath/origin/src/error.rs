@@ -141,6 +141,9 @@ pub enum OriginError {
         /// Calls that wait or run.
         waiting: usize,
     },
+    /// The call needs more requests than its [`weir_types::RequestQuota`] allows.
+    #[error("the listing needs more requests than its quota allows")]
+    OverQuota,
     /// The origin threads have stopped.
     #[error("origins are stopped")]
     Stopped,
@@ -248,7 +251,7 @@ impl Classified for OriginError {
             }
             Self::Range { size, .. } => Reason::Range(RangeError::Unsatisfiable { size: *size }).into(),
             Self::NotConfigured { .. } => Reason::Unsupported.into(),
-            Self::Busy { .. } => Class::Busy,
+            Self::Busy { .. } | Self::OverQuota => Class::Busy,
             Self::Limited { seconds, .. } => Class::Limited { retry_s: *seconds },
             Self::Changed { .. } => Upstream::Changed.into(),
             Self::Unreachable { .. } | Self::Broken { .. } | Self::Failed { .. } | Self::Unsure(_) => {

@@ -195,14 +195,28 @@ impl OriginsHandle {
 
     /// One page of a listing.
     pub fn list_page(&self, bucket: &RemoteBucket, query: ListQuery) -> Call<ListPage> {
+        self.list_page_within(bucket, query, None)
+    }
+
+    /// Like [`Self::list_page`]. Fails instead of sending more requests than the quota allows.
+    pub fn list_page_within(
+        &self,
+        bucket: &RemoteBucket,
+        query: ListQuery,
+        quota: Option<weir_types::RequestQuota>,
+    ) -> Call<ListPage> {
         let bucket = bucket.clone();
-        self.at(bucket.kind(), move |origin| async move { origin.list_page(&bucket, &query).await })
+        self.at(bucket.kind(), move |origin| async move {
+            crate::quota::listing(quota, origin.list_page(&bucket, &query)).await
+        })
     }
 
     /// One page of the versions of objects. `None` if the origin lists no versions.
     pub fn list_versions(&self, bucket: &RemoteBucket, query: VersionsQuery) -> Call<Option<VersionsPage>> {
         let bucket = bucket.clone();
-        self.at(bucket.kind(), move |origin| async move { origin.list_versions(&bucket, &query).await })
+        self.at(bucket.kind(), move |origin| async move {
+            crate::quota::listing(None, origin.list_versions(&bucket, &query)).await
+        })
     }
 
     /// The metadata of an object.

@@ -26,6 +26,7 @@ mod hdfs;
 mod hub;
 mod left;
 mod model;
+mod quota;
 mod rest;
 mod s3;
 mod stream;

@@ -198,3 +198,18 @@ fn objects_can_be_read_where_buckets_cannot_be_searched() {
     run(handle.find_by_object(&bucket("bkt"), &object("o"))).unwrap();
     assert_eq!(run(handle.head_bucket(&bucket("bkt"))).unwrap().endpoint, one.url());
 }
+
+#[test]
+fn a_listing_keeps_to_its_quota() {
+    let pages = std::sync::atomic::AtomicU32::new(0);
+    let server = Script::start(move |_| {
+        let token = pages.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        let more =
+            format!("<IsTruncated>true</IsTruncated><NextContinuationToken>{token}</NextContinuationToken>");
+        document("200 OK", &format!("<ListBucketResult>{more}</ListBucketResult>"))
+    });
+    let ((_running, handle), quota) = (origins(&[&server.url()]), weir_types::RequestQuota::new(3));
+    let page = run(handle.list_page_within(&bucket("bkt"), Default::default(), Some(quota.clone())));
+    assert_eq!(page.unwrap_err(), OriginError::OverQuota);
+    assert_eq!((server.asked().len(), quota.charged(), quota.has_refused()), (3, 3, true));
+}

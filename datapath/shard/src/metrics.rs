@@ -272,11 +272,12 @@ impl ShardMetrics {
         (m.client_units.load(Relaxed), m.client_nanos.load(Relaxed))
     }
 
-    /// Counts the bytes of a read of a remote bucket.
-    pub fn record_read(&self, bucket: &Bucket, hit_bytes: u64, missed_bytes: u64) {
+    /// Counts bytes read from a remote bucket, and the requests that the cache has saved its origin.
+    pub fn record_read(&self, bucket: &Bucket, hit_bytes: u64, missed_bytes: u64, hit_requests: u64) {
         add(&self.hit_bytes, hit_bytes);
         add(&self.missed_bytes, missed_bytes);
-        self.cache.add(bucket, CacheCounts { hit_bytes, missed_bytes, ..CacheCounts::default() });
+        self.cache
+            .add(bucket, CacheCounts { hit_bytes, missed_bytes, hit_requests, ..CacheCounts::default() });
     }
 
     /// Counts a read that found its object open or in memory.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use weir_cluster::{ClusterView, Lease};
-use weir_types::{Bucket, ObjectName};
+use weir_types::{Bucket, CacheTally, ObjectName};
 
 use crate::answers::Answers;
 use crate::back::Pending;
@@ -74,6 +74,7 @@ pub struct Cache {
     pub(crate) outages: Outages,
     pub(crate) sizes: Sizes,
     pub(crate) spans: Spans,
+    revalidations: CacheTally,
 }
 
 /// A time in which this process has run with one cluster map, and without losing its lease. Outside of it, other
@@ -91,10 +92,21 @@ impl Cache {
     /// `spans_bytes` of memory.
     pub fn new(now: fn() -> Instant, now_ns: u64, spans_bytes: usize) -> Self {
         let time = Time::new(now, now_ns);
-        let (answers, checks, outages, sizes) = Default::default();
+        let (answers, checks, outages, sizes, revalidations) = Default::default();
         let term = Term { began: now_ns.into(), ..Term::default() };
         let (guard, spans) = (CacheGuard::new(time), Spans::new(spans_bytes));
-        Self { time, term, pending: Pending::new(now_ns), guard, answers, checks, outages, sizes, spans }
+        Self {
+            time,
+            term,
+            pending: Pending::new(now_ns),
+            guard,
+            answers,
+            checks,
+            outages,
+            sizes,
+            spans,
+            revalidations,
+        }
     }
 
     /// The time.
@@ -110,6 +122,11 @@ impl Cache {
     /// The changes that wait at this target for their origins.
     pub fn pending(&self) -> &Pending {
         &self.pending
+    }
+
+    /// The requests with which this process has revalidated copies.
+    pub fn revalidations(&self) -> &CacheTally {
+        &self.revalidations
     }
 
     /// The beginning of the present term, or a later time.

@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use weir_store::{FlightError, Record};
 use weir_types::limits::{CHECK_PATIENCE_SECONDS, RECORDED_AGE_SECONDS_MIN};
-use weir_types::{Absent, Class, Classified, WriteOutcome};
+use weir_types::{Absent, CacheCounts, Class, Classified, WriteOutcome};
 
 use crate::answers::Subject;
 use crate::cache::{Cache, Moment, Name, SECOND};
@@ -120,9 +120,11 @@ pub fn judge(cache: &Cache, name: Name<'_>, demand: Demand, copy: &Record) -> Re
     // An earlier process may have made the stamp before the clock was set back.
     let mut known = Some(version::stamp_of(copy)).filter(|at| *at <= came || *at <= cache.now()).unwrap_or(0);
     let watch = age.and_then(|age| spans::Wish::new(name, age, term, came));
-    let is_listable = watch.is_some() && need.unasked < came;
+    let is_listable = watch.is_some() && need.unasked < came && !rule.no_cache;
     if let Some(wish) = watch.as_ref().filter(|wish| is_listable && !wish.is_young(known)) {
-        let listed = cache.spans.confirm(wish, copy);
+        let suffices =
+            |listed| listed >= need.unasked.max(term) && signs.after(name.digest, listed).is_none();
+        let listed = cache.spans.confirm(wish, copy, suffices);
         if listed > known && demand.want == Want::Opening {
             // The next page may have another version. The ranges that follow must still find this time.
             cache.answers.confirm(name.digest, version::id(Some(copy)), listed);
@@ -170,9 +172,11 @@ pub async fn check<O: Owner>(owner: &O, copy: &Record, due: Due) -> Result<Check
     let asked =
         once(cache, name, need.unasked, || is_confirmed().then(|| Ok(Arc::new(copy.clone()))), async {
             if is_listable {
-                cache.spans.note_check(name);
+                cache.spans.note_check(name, cache.now());
             }
-            ask(owner, Some(copy)).await
+            let said = ask(owner, Some(copy)).await;
+            count_check(cache, name, copy, &said);
+            said
         });
     match unless_down(owner, known >= need.in_outage, asked).await {
         None => Ok(Checked::Current),
@@ -181,6 +185,14 @@ pub async fn check<O: Owner>(owner: &O, copy: &Record, due: Due) -> Result<Check
         Some(Ok(there)) => owner.remove(copy).await.map(|()| Checked::Outdated(Some(there))),
         Some(Err(error)) => Err(error.into()),
     }
+}
+
+/// Counts a check that has shown the state of the object.
+fn count_check(cache: &Cache, name: Name<'_>, copy: &Record, said: &Said) {
+    let Some(there) = version_in(said) else { return };
+    let revalidation_changes = there.is_none_or(|there| !is_same(copy, there)).into();
+    let counts = CacheCounts { revalidation_reads: 1, revalidation_changes, ..CacheCounts::default() };
+    cache.revalidations().add(name.bucket, counts);
 }
 
 /// Whether a reader may join a download that began before it came. `head` is the origin's answer to that download.
@@ -362,6 +374,9 @@ impl Question {
     /// Notes the answer to a request for bytes. Call this before any reader gets it. `known` is the version that the
     /// owner had before, if any.
     pub fn answered(&self, cache: &Cache, name: Name<'_>, known: Option<&Record>, said: &Said) {
+        if said.is_ok() && known.is_none() && matches!(Rule::of(name).age, Age::Max(_)) {
+            cache.spans.note_download(name, self.asked());
+        }
         match said {
             Err(_) => self.remember(cache, name, known, said),
             // The metadata of a named version stays true.

@@ -80,6 +80,15 @@ impl Rig {
         Self { cache, bucket, names, view, lease: Lease::forever(now()) }
     }
 
+    pub(crate) fn with_targets(mut self, count: u16) -> Self {
+        for number in 0..count {
+            let id = NodeId::new(format!("target{number:02}").as_str()).unwrap();
+            let target = Node::new(id.clone(), Role::Target, NetInfo::new("h", 2 + number));
+            Arc::make_mut(&mut self.view.smap).targets.insert(id, target);
+        }
+        self
+    }
+
     pub(crate) fn name(&self, number: usize) -> Name<'_> {
         let ((name, digest), view, lease) = (&self.names[number], &self.view, &self.lease);
         Name {

@@ -24,9 +24,24 @@ pub struct CacheCounts {
     pub evicted_objects: u64,
     /// Bytes of the objects and blocks that were evicted to make room.
     pub evicted_bytes: u64,
+    /// Reads that the cache served. Each would have cost a request without it.
+    pub hit_requests: u64,
+    /// The GETs and HEADs among the requests to the origin.
+    pub origin_reads: u64,
+    /// The pages of listings among them.
+    pub origin_lists: u64,
+    /// The PUTs and POSTs among them.
+    pub origin_writes: u64,
+    /// Requests that revalidated one cached object.
+    pub revalidation_reads: u64,
+    /// Pages that were listed to revalidate cached objects.
+    pub revalidation_lists: u64,
+    /// Revalidations that found an object changed or deleted.
+    pub revalidation_changes: u64,
 }
 
 impl std::ops::AddAssign for CacheCounts {
+    #[inline]
     fn add_assign(&mut self, more: Self) {
         self.hit_bytes = self.hit_bytes.saturating_add(more.hit_bytes);
         self.missed_bytes = self.missed_bytes.saturating_add(more.missed_bytes);
@@ -34,6 +49,13 @@ impl std::ops::AddAssign for CacheCounts {
         self.origin_requests = self.origin_requests.saturating_add(more.origin_requests);
         self.evicted_objects = self.evicted_objects.saturating_add(more.evicted_objects);
         self.evicted_bytes = self.evicted_bytes.saturating_add(more.evicted_bytes);
+        self.hit_requests = self.hit_requests.saturating_add(more.hit_requests);
+        self.origin_reads = self.origin_reads.saturating_add(more.origin_reads);
+        self.origin_lists = self.origin_lists.saturating_add(more.origin_lists);
+        self.origin_writes = self.origin_writes.saturating_add(more.origin_writes);
+        self.revalidation_reads = self.revalidation_reads.saturating_add(more.revalidation_reads);
+        self.revalidation_lists = self.revalidation_lists.saturating_add(more.revalidation_lists);
+        self.revalidation_changes = self.revalidation_changes.saturating_add(more.revalidation_changes);
     }
 }
 
@@ -43,6 +65,7 @@ pub struct CacheTally(Mutex<BTreeMap<Bucket, CacheCounts>>);
 
 impl CacheTally {
     /// Adds to the counts of a bucket. Only the first call for a bucket allocates.
+    #[inline]
     pub fn add(&self, bucket: &Bucket, more: CacheCounts) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(counts) = all.get_mut(bucket) {

@@ -233,6 +233,9 @@ pub struct SpanCall {
     pub age_max: Duration,
     /// The target that asks.
     pub owner: NodeId,
+    /// The requests to the origin that the owner has paid for. With 0, it gets only a page that another owner has bought.
+    #[serde(default, with = "weir_types::tagged::added")]
+    pub requests_max: Option<u32>,
 }
 
 /// Describes a page of an origin's listing to a target.

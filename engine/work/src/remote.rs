@@ -134,6 +134,8 @@ pub struct RemoteQuery {
     pub only: Option<ObjectName>,
     /// Whether every origin looks `only` up, so that the entry has the ETag in the form that a read gives.
     pub as_read: bool,
+    /// Limits the requests to the origin.
+    pub quota: Option<weir_types::RequestQuota>,
 }
 
 /// One page of an origin's listing.

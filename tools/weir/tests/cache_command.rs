@@ -198,6 +198,15 @@ fn the_figures_are_those_of_the_origin_and_the_same_everywhere() {
     let now = figures(&cluster);
     let grown = now["origin_requests"].as_u64().unwrap() - before["origin_requests"].as_u64().unwrap();
     assert_eq!(grown, (requests() - asked) as u64, "{now}");
+    // The warm passes without the empty object, the second range, and the HEAD.
+    assert_eq!(now["hit_requests"], 3 * (sizes.len() - 1) + 2, "{now}");
+    assert_eq!(now["origin_lists"], origin.counts().lists, "{now}");
+    let [reads, lists] = ["origin_reads", "origin_lists"].map(|name| now[name].as_f64().unwrap());
+    assert!(
+        (now["fees"]["spent_usd"].as_f64().unwrap() - reads * 4e-7 - lists * 5e-6).abs() < 1e-12,
+        "{now}"
+    );
+    assert!(weir(&cluster, "cache").contains("for revalidation"));
     let live = serde_json::from_str::<Value>(&weir(&cluster, "top --json")).unwrap()["cache"][0].clone();
     for (field, name, expected) in [
         ("cached_objects", "objects", sizes.len()),

@@ -2,6 +2,7 @@
 
 mod cached;
 pub(crate) mod events;
+mod fees;
 pub(crate) mod pending;
 mod pins;
 mod report;
@@ -10,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use weir_types::CacheCounts;
 
 pub(crate) use cached::{Cached, LastCount};
+pub(crate) use fees::Fees;
 pub(crate) use pins::pin_sizes;
 pub(crate) use report::{OriginProblems, Question, Report, of_cluster, of_process};
 

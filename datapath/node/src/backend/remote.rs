@@ -34,7 +34,7 @@ pub(super) async fn page(
     let origins = node.origin(remote.kind())?;
     let page = match query.only.as_ref().filter(|_| query.as_read || bucket.provider == Provider::Ais) {
         Some(name) => page_of_one(name, origins.head(&remote, name).await),
-        None => origins.list_page(&remote, list).await,
+        None => origins.list_page_within(&remote, list, query.quota.clone()).await,
     };
     let page = page.map_err(|e| refusal(bucket, e))?;
     let entry = |e: ListEntry| RemoteEntry {

@@ -248,7 +248,8 @@ impl Web {
             let got = format!("a name or value that no HTTP header can have: {e}");
             Refusal::lasting(OriginError::Denied { place: about.place(), status, code, got })
         })?;
-        self.shared.counters.request(about.bucket);
+        crate::quota::admit().map_err(Refusal::lasting)?;
+        self.shared.counters.request(about.bucket, &request);
         let changed = (!request.method().is_safe()).then_some(about.object);
         let answer = pin!(self.pools.send(&self.shared.config, site.reach(request.uri()), request));
         // Keep `sent` alive after the answer has arrived, because dropping it may close the connection.
@@ -264,6 +265,7 @@ impl Web {
             Err(_) => return Err(silent(format!("no response within {:?}", self.shared.config.head_max))),
         };
         self.shared.problems.note_answer(site);
+        crate::quota::charge(response.status());
         let has_own_credentials = about.bucket.is_none_or(|bucket| bucket.token.is_none());
         if has_own_credentials {
             self.shared.problems.note_status(site, response.status());

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use http::{Method, Request};
 use weir_types::{Bucket, BucketName, CacheCounts, CacheTally};
 
 use super::problems::Problems;
@@ -36,10 +37,17 @@ pub(crate) struct Counters {
 
 impl Counters {
     /// Counts a request that is about to be sent.
-    pub(crate) fn request(&self, bucket: Option<&RemoteBucket>) {
+    pub(crate) fn request<B>(&self, bucket: Option<&RemoteBucket>, request: &Request<B>) {
         self.requests.fetch_add(1, Ordering::Relaxed);
         if let Some(bucket) = bucket {
-            self.buckets.add(&bucket.local(), CacheCounts { origin_requests: 1, ..CacheCounts::default() });
+            let mut counts = CacheCounts { origin_requests: 1, ..CacheCounts::default() };
+            match *request.method() {
+                Method::GET if crate::quota::is_listing() => counts.origin_lists = 1,
+                Method::GET | Method::HEAD => counts.origin_reads = 1,
+                Method::DELETE => {}
+                _ => counts.origin_writes = 1,
+            }
+            self.buckets.add(&bucket.local(), counts);
         }
     }
 

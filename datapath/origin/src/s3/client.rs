@@ -194,7 +194,8 @@ impl Client {
                 temporary: None,
             }
         })?;
-        self.core.shared.counters.request(about.bucket);
+        crate::quota::admit().map_err(|error| Refusal { error, temporary: None })?;
+        self.core.shared.counters.request(about.bucket, &request);
         let is_change = !request.method().is_safe();
         let signed_for = request.extensions().get::<SignedFor>().cloned().unwrap_or_default();
         let answer = match select(pin!(self.http.send(request)), pin!(sent)).await {
@@ -211,6 +212,7 @@ impl Client {
             }
         };
         self.core.shared.problems.note_answer(endpoint);
+        crate::quota::charge(response.status());
         self.core.shared.problems.note_status(endpoint, response.status());
         if response.status().is_success() {
             return Ok(response);

@@ -77,6 +77,9 @@ pub async fn record(shard: &Shard, place: &Place) -> Result<Arc<Record>, Failure
         return Box::pin(version::record(shard, place)).await;
     }
     let state = existing(place, resolve(&RemoteKey::new(shard, place), Lookup::FRESH).await?)?;
+    if matches!(state, Resolved::Whole(_) | Resolved::Partial(_)) {
+        super::counts::head(shard, place);
+    }
     match state {
         Resolved::Pending((opened, _), _) | Resolved::Whole((opened, _)) => {
             Ok(opened.object.record().clone())

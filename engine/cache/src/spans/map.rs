@@ -1,7 +1,7 @@
 //! Pages of a flat listing, by the span of names that each covers.
 
 use std::collections::BTreeMap;
-use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::ops::Bound::{self, Excluded, Included, Unbounded};
 
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +17,20 @@ pub struct Span {
 }
 
 impl Span {
+    /// The span of a page with these names, in any order. `None` if `more` follow but the page does not advance.
+    ///
+    /// A span only says where to look for a mark. So gaps and disorder in a listing cost checks, and confirm no wrong copy.
+    pub fn of_page<'n>(
+        prefix: &str,
+        after: &str,
+        names: impl Iterator<Item = &'n str>,
+        more: bool,
+    ) -> Option<Self> {
+        let last = names.filter(|name| *name > after && name.starts_with(prefix)).max();
+        let last = if more { Some(last?.to_owned()) } else { None };
+        Some(Self { prefix: prefix.to_owned(), after: after.to_owned(), last })
+    }
+
     /// Whether the span has this name.
     pub fn has(&self, name: &str) -> bool {
         self.after.as_str() < name && self.reaches(name) && name.starts_with(&self.prefix)
@@ -63,6 +77,15 @@ impl<T> SpanMap<T> {
         page.0.follows(name).then_some(page)
     }
 
+    /// The names between the two pages around a name that no page has.
+    pub(super) fn gap_around(&self, name: &str) -> (Bound<&str>, Bound<&str>) {
+        let before = self.0.range::<str, _>((Unbounded, Excluded(name))).next_back();
+        let behind = self.0.range::<str, _>((Included(name), Unbounded)).next();
+        let [start, end] =
+            [before, behind].map(|page| page.map_or(Unbounded, |(after, _)| Excluded(after.as_str())));
+        (start, end)
+    }
+
     /// Adds a page, and returns those that have no span left.
     pub fn insert(&mut self, span: Span, page: T) -> Vec<(Span, T)> {
         let later =
@@ -87,6 +110,11 @@ impl<T> SpanMap<T> {
     /// All pages.
     pub fn pages(&self) -> impl Iterator<Item = &T> {
         self.0.values().map(|(_, page)| page)
+    }
+
+    /// The number of pages.
+    pub fn len(&self) -> usize {
+        self.0.len()
     }
 
     /// Whether there is no page.

@@ -5,15 +5,16 @@
 //! removes a copy: one that it does not confirm gets a check of its own when it is too old.
 //!
 //! Only reads order pages, and no read waits for one. A read orders the page of its name when its knowledge has two thirds
-//! of the greatest age. Some pages beyond it follow, for programs that read in order.
+//! of the greatest age. Some pages beyond it follow, for programs that read in order. The bucket's `account` must
+//! afford each page, and a page is renewed only if enough of its names are read.
 
 mod account;
 mod map;
+mod page;
 #[cfg(test)]
 mod tests;
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use crossbeam::sync::{ShardedLock, ShardedLockReadGuard, ShardedLockWriteGuard};
@@ -22,18 +23,21 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use weir_store::Record;
 use weir_types::limits::SPANS_AHEAD_MAX;
-use weir_types::{Bucket, OriginKind};
+use weir_types::{Bucket, OriginKind, Prices};
 
 use crate::cache::{Cache, Moment, Name, SECOND, nanos};
 use crate::injected::{Bug, injected};
 use crate::version;
-use account::Account;
+use account::{Account, Bid};
 pub use map::{Span, SpanMap};
+use page::Page;
 
 /// With a lower greatest age, a page would be old before it has confirmed much.
 const AGE_MIN: u64 = 3 * SECOND;
-/// An old page stays this long, because the next epoch can list from the same names at once.
-const KEPT_OLD: u64 = 3600 * SECOND;
+/// A page earns at most this many times its price. Further savings are not spent on pages that may not pay.
+const EARNED_PRICES_MAX: u32 = 4;
+/// A page is renewed only for this many reads, however low its fee is, because it costs the node CPU time.
+const DEMAND_MIN: u32 = 4;
 /// A page is renewed with one more page ahead for this many of its names that the cluster has read.
 const USES_OF_PAGE_AHEAD: u32 = 32;
 /// When memory is full, one in this many pages is dropped.
@@ -48,6 +52,9 @@ pub struct Marks {
     pub age: Duration,
     /// The marks of the owner's objects, in rising order.
     pub marks: Vec<u64>,
+    /// How many of [`Order::requests_max`] the origin did not get, mostly because another owner had bought the page.
+    #[serde(default, with = "weir_types::tagged::added")]
+    pub unsent: u32,
 }
 
 /// Why an order brought no page.
@@ -57,6 +64,8 @@ pub enum Unlisted {
     Refused,
     /// The origin or another node has failed.
     Failed,
+    /// The page would take more than [`Order::requests_max`].
+    Unpaid,
 }
 
 /// An owner's wish for a page. Each must end with [`Cache::listed`].
@@ -70,6 +79,8 @@ pub struct Order {
     pub after: String,
     /// The greatest age of a page that another owner has ordered before.
     pub age_max: Duration,
+    /// The requests to the origin that the owner has paid for. With 0, it asks for a page that another owner has bought.
+    pub requests_max: u32,
     terms: Terms,
     /// When the order was given.
     given: Moment,
@@ -84,6 +95,8 @@ struct Terms {
     age: u64,
     /// The beginning of the owner's term.
     term: Moment,
+    /// Whether the keeper can pass on the pages of other owners without listing any.
+    are_shared: bool,
 }
 
 impl Terms {
@@ -113,7 +126,8 @@ impl<'w> Wish<'w> {
     /// `None` if no page can help: the listings of some origins are slow, or are no proof.
     pub(crate) fn new(name: Name<'w>, age: u64, term: Moment, now: Moment) -> Option<Self> {
         let kind = name.bucket.origin_kind().filter(|kind| kind.has_flat_names() && age >= AGE_MIN)?;
-        Some(Self { name, kind, terms: Terms { bid: name.bid, age, term }, now })
+        let are_shared = name.view.smap.targets.len() > 1 && name.view.is_finalized();
+        Some(Self { name, kind, terms: Terms { bid: name.bid, age, term, are_shared }, now })
     }
 
     /// Whether knowledge of this time needs no renewal yet.
@@ -131,6 +145,8 @@ impl<'w> Wish<'w> {
 pub(crate) struct Spans {
     all: ShardedLock<All>,
     bytes_max: usize,
+    /// Replaces the prices of all origins.
+    prices: Option<Prices>,
     /// Each bucket has at most `SPAN_LISTINGS_MAX` orders here.
     orders: mpsc::UnboundedSender<Order>,
     unclaimed: Mutex<Option<mpsc::UnboundedReceiver<Order>>>,
@@ -143,13 +159,19 @@ struct All {
     bytes: usize,
 }
 
-#[derive(Default)]
 struct Watch {
+    /// The number of saved requests with which a page has paid for itself.
+    break_even: u32,
     pages: SpanMap<Page>,
     account: Mutex<Account>,
 }
 
 impl Watch {
+    fn new(prices: Prices) -> Self {
+        let break_even = prices.list.div_ceil(prices.read).max(DEMAND_MIN);
+        Self { break_even, pages: SpanMap::default(), account: Mutex::new(Account::new(prices)) }
+    }
+
     /// Whether a listing in progress will go on to this span. Pages that follow each other do not overlap, but pages that
     /// are renewed each from its own beginning keep the overlaps of their first, random order.
     fn is_coming(&self, account: &Account, span: &Span) -> bool {
@@ -160,31 +182,16 @@ impl Watch {
     }
 }
 
-struct Page {
-    asked: Moment,
-    /// When the page is dropped.
-    ends: Moment,
-    marks: Box<[u64]>,
-    /// One bit for each mark that has confirmed a copy, and the number of these bits.
-    used: Box<[AtomicU64]>,
-    uses: AtomicU32,
-    bytes: usize,
-}
-
-impl Page {
-    /// Notes that a mark has confirmed a copy. Returns the number of such marks if it is a new one.
-    fn note_use(&self, at: usize) -> Option<u32> {
-        let (word, bit) = (&self.used[at / 64], 1 << (at % 64));
-        let is_new =
-            word.load(Ordering::Relaxed) & bit == 0 && word.fetch_or(bit, Ordering::Relaxed) & bit == 0;
-        is_new.then(|| self.uses.fetch_add(1, Ordering::Relaxed) + 1)
-    }
-}
-
 impl Spans {
     pub(crate) fn new(bytes_max: usize) -> Self {
         let (orders, unclaimed) = mpsc::unbounded();
-        Self { all: ShardedLock::default(), bytes_max, orders, unclaimed: Mutex::new(Some(unclaimed)) }
+        Self {
+            all: ShardedLock::default(),
+            bytes_max,
+            prices: None,
+            orders,
+            unclaimed: Mutex::new(Some(unclaimed)),
+        }
     }
 
     fn read(&self) -> ShardedLockReadGuard<'_, All> {
@@ -196,51 +203,80 @@ impl Spans {
     }
 
     /// When the request began for a page that lists this copy; 0 if there is none. Orders the pages that are due.
-    pub(crate) fn confirm(&self, wish: &Wish<'_>, copy: &Record) -> Moment {
+    /// `suffices` says whether a page of some time spares this read its check.
+    pub(crate) fn confirm(
+        &self,
+        wish: &Wish<'_>,
+        copy: &Record,
+        suffices: impl Fn(Moment) -> bool,
+    ) -> Moment {
         let Wish { name: of, kind, terms, now } = *wish;
         let (all, name) = (self.read(), of.name.as_str());
-        let Some(watch) = all.buckets.get(&of.bid) else {
-            drop(all);
-            self.write().buckets.entry(of.bid).or_default().account.lock().want(of.digest, now);
-            return 0;
-        };
+        let Some(watch) = all.buckets.get(&of.bid) else { return 0 };
         let Some((span, page)) = watch.pages.with(name) else {
             let mut account = watch.account.lock();
-            account.want(of.digest, now);
-            let before = &name[..name.floor_char_boundary(name.len() - 1)];
-            self.order(&mut account, of.bucket, terms, (before, name), SPANS_AHEAD_MAX, now);
+            // The page on its way may have this name too.
+            if !account.is_listing_in(watch.pages.gap_around(name)) {
+                let after = &name[..name.floor_char_boundary(name.len() - 1)];
+                self.order(
+                    &mut account,
+                    of.bucket,
+                    terms,
+                    Bid { after, inside: name, ahead: SPANS_AHEAD_MAX, may_pay: true },
+                    now,
+                );
+            }
             return 0;
         };
-        let at =
-            version::mark_of(kind, of.digest, copy).and_then(|mark| page.marks.binary_search(&mark).ok());
-        // A page counts only while it can spare a check.
-        let counts = |_: &usize| page.asked >= terms.term && now < page.asked.saturating_add(terms.age);
-        let uses = at.filter(counts).and_then(|at| page.note_use(at));
-        // The other targets read as many names of the page as this one.
-        let targets = u32::try_from(of.view.smap.targets.len()).unwrap_or(u32::MAX).clamp(1, 1000);
-        let ahead = (page.uses.load(Ordering::Relaxed).saturating_mul(targets) / USES_OF_PAGE_AHEAD)
-            .min(SPANS_AHEAD_MAX);
-        // Shards share the account, so most reads of a young page must leave it alone.
-        let earned =
-            uses.filter(|uses| uses.is_power_of_two() || uses % 64 == 0).map(|uses| uses.div_ceil(2).min(64));
+        let at = version::mark_of(kind, of.digest, copy).and_then(|mark| page.find(mark));
+        let uses = at.filter(|_| suffices(page.asked)).and_then(|at| page.note_use(at));
+        let earns = uses.is_some_and(|uses| uses <= watch.break_even * EARNED_PRICES_MAX);
         let is_young = wish.is_young(page.asked);
-        if !is_young || earned.is_some() {
+        // Shards share the account, so most reads of a young page must leave it alone.
+        if !is_young || earns || uses.is_some_and(|uses| uses % 64 == 0) {
+            // The other targets read as many names of the page as this one.
+            let targets = u32::try_from(of.view.smap.targets.len()).unwrap_or(u32::MAX).max(1);
+            let ahead = (page.uses().saturating_mul(targets) / USES_OF_PAGE_AHEAD).min(SPANS_AHEAD_MAX);
             let mut account = watch.account.lock();
-            account.earn(0, u64::from(earned.unwrap_or(0)) * u64::from(targets));
+            if earns {
+                account.note_saving(watch.pages.len());
+            }
             if is_young {
                 self.order_ahead((&watch.pages, &mut account), of.bucket, terms, span, ahead, now);
             } else if !(terms.can_wait(page.asked, now) && watch.is_coming(&account, span)) {
-                account.want(of.digest, now);
-                self.order(&mut account, of.bucket, terms, (&span.after, name), ahead, now);
+                let may_pay = page.demand().saturating_mul(targets) >= watch.break_even;
+                self.order(
+                    &mut account,
+                    of.bucket,
+                    terms,
+                    Bid { after: &span.after, inside: name, ahead, may_pay },
+                    now,
+                );
             }
         }
         if at.is_some() || injected(Bug::MarksIgnored) { page.asked } else { 0 }
     }
 
     /// Notes that a copy needs a check of its own, although a page could have confirmed it.
-    pub(crate) fn note_check(&self, name: Name<'_>) {
-        let targets = name.view.smap.targets.len().clamp(1, 8) as u64;
-        self.read().buckets.get(&name.bid).inspect(|watch| watch.account.lock().earn(targets, 0));
+    pub(crate) fn note_check(&self, name: Name<'_>, now: Moment) {
+        self.with_watch(name, |watch| {
+            watch.account.lock().note_request(now);
+            watch.pages.with(name.name.as_str()).inspect(|(_, page)| page.note_check(now));
+        });
+    }
+
+    /// Notes the download of an object that has a TTL.
+    pub(crate) fn note_download(&self, name: Name<'_>, now: Moment) {
+        self.with_watch(name, |watch| watch.account.lock().note_request(now));
+    }
+
+    fn with_watch(&self, name: Name<'_>, work: impl FnOnce(&Watch)) {
+        if let Some(watch) = self.read().buckets.get(&name.bid) {
+            return work(watch);
+        }
+        // Without fees, a page still costs the origin more work than a HEAD.
+        let prices = self.prices.or_else(|| Prices::of(name.bucket.origin_kind()?)).unwrap_or(Prices::S3);
+        work(self.write().buckets.entry(name.bid).or_insert_with(|| Watch::new(prices)));
     }
 
     /// Orders the first of the next `pages` after a span that is missing or old.
@@ -257,26 +293,21 @@ impl Spans {
             let Some(last) = &span.last else { return };
             match known.following(last).filter(|(_, page)| terms.is_young(page.asked, now)) {
                 Some((next, _)) => span = next,
-                None => return self.order(account, bucket, terms, (last, last), ahead, now),
+                None => {
+                    let bid = Bid { after: last, inside: last, ahead, may_pay: true };
+                    return self.order(account, bucket, terms, bid, now);
+                }
             }
         }
     }
 
-    fn order(
-        &self,
-        account: &mut Account,
-        bucket: &Bucket,
-        terms: Terms,
-        (after, inside): (&str, &str),
-        ahead: u32,
-        now: Moment,
-    ) {
-        let Some(prefix) = account.buy(after, inside, ahead, now) else { return };
+    fn order(&self, account: &mut Account, bucket: &Bucket, terms: Terms, bid: Bid<'_>, now: Moment) {
+        let Some((prefix, requests_max)) = account.buy(bid, terms.are_shared, now) else { return };
         let age_max = Duration::from_nanos((terms.age / 2).min(now.saturating_sub(terms.term)));
-        let (bucket, after) = (bucket.clone(), after.to_owned());
+        let (bucket, after, ahead) = (bucket.clone(), bid.after.to_owned(), bid.ahead);
+        let order = Order { bucket, prefix, after, age_max, requests_max, terms, given: now, ahead };
         // The receiver is gone while the process stops.
-        let _ =
-            self.orders.unbounded_send(Order { bucket, prefix, after, age_max, terms, given: now, ahead });
+        let _ = self.orders.unbounded_send(order);
     }
 }
 
@@ -292,6 +323,13 @@ impl All {
 }
 
 impl Cache {
+    /// Replaces the prices of all origins. The pages of a simulated origin are too small to pay at real prices.
+    #[must_use]
+    pub fn with_prices(mut self, prices: Prices) -> Self {
+        self.spans.prices = Some(prices);
+        self
+    }
+
     /// The orders for pages. Only the first call gets them.
     pub fn orders(&self) -> Option<mpsc::UnboundedReceiver<Order>> {
         self.spans.unclaimed.lock().take()
@@ -299,27 +337,21 @@ impl Cache {
 
     /// Ends an order.
     pub fn listed(&self, order: Order, page: Result<Marks, Unlisted>) {
-        let Order { bucket, prefix, after, terms, given, ahead, .. } = order;
+        let Order { bucket, prefix, after, requests_max, terms, given, ahead, .. } = order;
         let (spans, now) = (&self.spans, self.now());
         let all = &mut *spans.write();
         let watch = all.buckets.get_mut(&terms.bid).expect("a bucket with an order is not idle");
         let account = watch.account.get_mut();
-        account.end(&after);
-        let Marks { span, age, marks } = match page {
+        account.end(&after, page.as_ref().map_or(0, |page| page.unsent));
+        let Marks { span, age, marks, .. } = match page {
             Ok(page) if page.span.follows(&after) => page,
             Err(Unlisted::Refused) => return account.note_refusal(&prefix, now),
+            Err(Unlisted::Unpaid) => return account.note_unpaid(requests_max, now),
             _ => return account.note_failure(now),
         };
         // The other node has measured the age after `given`. So this time is not too late, whatever the delays were.
         let asked = given.saturating_sub(nanos(age));
-        let page = Page {
-            asked,
-            ends: asked.saturating_add(terms.age).saturating_add(KEPT_OLD),
-            used: (0..marks.len().div_ceil(64)).map(|_| AtomicU64::new(0)).collect(),
-            uses: AtomicU32::new(0),
-            bytes: span.bytes() + size_of_val(marks.as_slice()) * 65 / 64,
-            marks: marks.into(),
-        };
+        let page = Page::new(&span, marks, asked, terms.age);
         all.bytes += page.bytes;
         all.bytes -= watch.pages.insert(span.clone(), page).iter().map(|(_, gone)| gone.bytes).sum::<usize>();
         // If the origin is so slow that pages arrive old, more of them would not help.
@@ -337,7 +369,7 @@ impl Cache {
     /// Frees the pages that nobody has renewed for long.
     pub fn tidy(&self) {
         let (now, mut all) = (self.now(), self.spans.write());
-        all.retain(|page| now < page.ends);
+        all.retain(|page| page.is_kept(now));
         all.buckets.retain(|_, watch| !watch.pages.is_empty() || !watch.account.get_mut().is_idle(now));
     }
 }

@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use weir_agreement::{ControlError, PeerAnswer, PeerCall, runtime};
 use weir_cluster::Node;
-use weir_types::{Absent, Bucket, Class, Classified, Error, Reason, Upstream};
+use weir_types::{Absent, Bucket, Class, Classified, Error, Reason, Upstream, tagged};
 use weir_work::no_remote_bucket;
 use weir_work::peer::ListingCall;
 
@@ -33,7 +33,7 @@ impl Refusal {
         match error.class() {
             Class::Absent(Absent::Bucket(_)) => Ok(Self::NoBucket),
             Class::Refused(Reason::Forbidden) => Ok(Self::Denied(error.to_string())),
-            Class::Origin(_) => Ok(Self::Origin(error.to_string())),
+            Class::Origin(_) | Class::Blocked => Ok(Self::Origin(error.to_string())),
             Class::Busy => Ok(Self::Busy(error.to_string())),
             _ => Err(error),
         }
@@ -58,7 +58,7 @@ impl Core {
     ) -> Result<T, ControlError> {
         let asked = self.at_target(target, PeerCall::Listing(Box::new(call)));
         let answer = match self.unless_away(target, asked).await? {
-            PeerAnswer::Page(bytes) => postcard::from_bytes(&bytes).ok(),
+            PeerAnswer::Page(bytes) => tagged::decode_either(&bytes).ok(),
             _ => None,
         };
         answer.ok_or_else(|| crate::gather::unexpected(target))
@@ -92,7 +92,11 @@ pub(crate) fn answer(
                 stream::iter(names).map(Ok).try_for_each_concurrent(TOGETHER_MAX, evict).await?;
                 encoded(&())
             }
-            ListingCall::Span(call) => encoded(&spans::marks(&core, call).await),
+            ListingCall::Span(call) => {
+                // Only the tagged format carries the quota, and the refund in the response.
+                let is_tagged = call.requests_max.is_some();
+                encoded_as(is_tagged, &spans::marks(&core, call).await)
+            }
             ListingCall::Listed(news) => {
                 core.hear(news);
                 encoded(&())
@@ -112,6 +116,10 @@ pub(crate) fn answer(
 }
 
 fn encoded(answer: &impl Serialize) -> Result<Vec<u8>, ControlError> {
-    postcard::to_stdvec(answer)
+    encoded_as(false, answer)
+}
+
+fn encoded_as(is_tagged: bool, answer: &impl Serialize) -> Result<Vec<u8>, ControlError> {
+    tagged::encode_if(is_tagged, answer)
         .map_err(|error| ControlError::Elsewhere(format!("a listing's response: {error}")))
 }

@@ -1,7 +1,7 @@
 //! Lists the pages that owners order to confirm their copies ([`weir_cache::spans`]).
 //!
 //! Each owner has a share of the names on a page. So a bucket's keeper lists the page for all of them, and holds it for a
-//! while. If the keeper does not answer, an owner lists the page itself.
+//! while. The owner whose order causes the listing pays for it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -17,7 +17,8 @@ use weir_cache::version;
 use weir_cluster::{NodeId, hrw};
 use weir_store::ListQuery;
 use weir_types::limits::S3_PAGE_MAX;
-use weir_types::{Bucket, Class, Classified as _};
+use weir_types::{Bucket, CacheCounts, Class, Classified as _, Error, RequestQuota, Upstream};
+use weir_work::RemoteQuery;
 use weir_work::peer::{ListingCall, SpanCall};
 
 use super::keeper;
@@ -91,49 +92,67 @@ impl Core {
             after: order.after.clone(),
             age_max: order.age_max,
             owner: self.identity().target.clone(),
+            requests_max: Some(order.requests_max),
         };
-        if let Some(keeper) = keeper(&view, &order.bucket).filter(|keeper| !view.me.is(keeper)) {
-            match self.ask_about_listing(keeper, ListingCall::Span(call.clone())).await {
-                Ok(page) => return page,
-                Err(error) => tracing::debug!("this node lists {} itself: {error}", order.bucket),
-            }
-        }
-        marks(self, call).await
+        let keeper = keeper(&view, &order.bucket).filter(|keeper| !view.me.is(keeper));
+        let Some(keeper) = keeper else { return marks(self, call).await };
+        // The keeper may have spent the order's requests, so this node must not repeat them.
+        self.ask_about_listing(keeper, ListingCall::Span(call)).await.unwrap_or_else(|error| {
+            tracing::debug!("the keeper of {} has sent no page: {error}", order.bucket);
+            Err(Unlisted::Failed)
+        })
     }
 }
 
 /// An owner's part of the page that it asks for.
 pub(super) async fn marks(core: &Arc<Core>, call: SpanCall) -> Result<Marks, Unlisted> {
-    let SpanCall { bucket, prefix, after, age_max, owner } = call;
+    let SpanCall { bucket, prefix, after, age_max, owner, requests_max } = call;
+    let quota = RequestQuota::new(requests_max.unwrap_or(1));
     let bid = core.view().ok().and_then(|view| Some(view.bmd.get(&bucket)?.bid)).ok_or(Unlisted::Failed)?;
     let found = {
         let state = &mut *core.listings.held.0.lock();
         let held = state.pages.get(&bid).and_then(|pages| pages.following(&after)).map(|(_, page)| page);
         let key = (bid, prefix, after);
-        let list = || state.listing.entry(key.clone()).or_insert_with(|| begin(core, bucket, key)).clone();
-        held.filter(|page| runtime::since(page.asked) <= age_max).cloned().ok_or_else(list)
+        match held.filter(|page| runtime::since(page.asked) <= age_max) {
+            Some(page) => Ok(page.clone()),
+            None if requests_max == Some(0) => Err(state.listing.get(&key).ok_or(Unlisted::Unpaid)?.clone()),
+            None => {
+                let listing = state.listing.entry(key.clone());
+                Err(listing.or_insert_with(|| begin(core, bucket, key, quota.clone())).clone())
+            }
+        }
     };
     let page = match found {
         Ok(page) => page,
-        Err(listing) => listing.await.unwrap_or(Err(Unlisted::Failed))?,
+        Err(listing) => listing.await.unwrap_or(Err(Unlisted::Failed)).map_err(|why| {
+            // An owner that states no quota may not know this variant.
+            if quota.has_refused() && requests_max.is_some() { Unlisted::Unpaid } else { why }
+        })?,
     };
+    let unsent = requests_max.unwrap_or(0).saturating_sub(quota.charged());
     let marks = page.shares.get(&owner).cloned().unwrap_or_default();
-    Ok(Marks { span: page.span.clone(), age: runtime::since(page.asked), marks })
+    Ok(Marks { span: page.span.clone(), age: runtime::since(page.asked), marks, unsent })
 }
 
 /// Lists a page in a task of its own, because other owners may wait for it.
-fn begin(core: &Arc<Core>, bucket: Bucket, key: (u64, String, String)) -> Shared<oneshot::Receiver<Listed>> {
+fn begin(
+    core: &Arc<Core>,
+    bucket: Bucket,
+    key: (u64, String, String),
+    quota: RequestQuota,
+) -> Shared<oneshot::Receiver<Listed>> {
     let (core, (tell, told)) = (core.clone(), oneshot::channel());
     runtime::spawn(async move {
-        let listed =
-            list(&core, &bucket, key.1.clone(), key.2.clone()).await.map(Arc::new).map_err(|error| {
-                tracing::debug!("the cached objects of {bucket} are revalidated one by one: {error}");
-                if matches!(error.class(), Class::Refused(_) | Class::Absent(_)) {
-                    Unlisted::Refused
-                } else {
-                    Unlisted::Failed
-                }
-            });
+        let listed = list(&core, &bucket, &key.1, &key.2, &quota).await.map(Arc::new).map_err(|error| {
+            tracing::debug!("the cached objects of {bucket} are revalidated one by one: {error}");
+            if matches!(error.class(), Class::Refused(_) | Class::Absent(_)) {
+                Unlisted::Refused
+            } else {
+                Unlisted::Failed
+            }
+        });
+        let counts = CacheCounts { revalidation_lists: quota.charged().into(), ..CacheCounts::default() };
+        core.cache.revalidations().add(&bucket, counts);
         let state = &mut *core.listings.held.0.lock();
         if let Ok(page) = &listed {
             state.bytes += page.bytes();
@@ -152,15 +171,22 @@ fn begin(core: &Arc<Core>, bucket: Bucket, key: (u64, String, String)) -> Shared
     told.shared()
 }
 
-async fn list(core: &Core, bucket: &Bucket, prefix: String, after: String) -> Result<Page, ControlError> {
+async fn list(
+    core: &Core,
+    bucket: &Bucket,
+    prefix: &str,
+    after: &str,
+    quota: &RequestQuota,
+) -> Result<Page, ControlError> {
     let query = ListQuery {
-        prefix: prefix.clone(),
-        start_after: after.clone(),
+        prefix: prefix.into(),
+        start_after: after.into(),
         limit: S3_PAGE_MAX,
         ..ListQuery::default()
     };
     let asked = runtime::now();
-    let page = core.origin_page(bucket, core.remote_query(bucket, query)?).await?;
+    let query = RemoteQuery { quota: Some(quota.clone()), ..core.remote_query(bucket, query)? };
+    let page = core.origin_page(bucket, query).await?;
     let (view, kind) = (core.view()?, weir_types::OriginKind::of(bucket.provider, &bucket.namespace));
     let mut shares: BTreeMap<&NodeId, Vec<u64>> = BTreeMap::new();
     for entry in &page.entries {
@@ -170,7 +196,8 @@ async fn list(core: &Core, bucket: &Bucket, prefix: String, after: String) -> Re
         shares.entry(&owner.id).or_default().push(mark);
     }
     shares.values_mut().for_each(|marks| marks.sort_unstable());
-    let span = Span { prefix, after, last: page.last().filter(|_| page.more).map(str::to_owned) };
+    let span = Span::of_page(prefix, after, page.entries.iter().map(|entry| entry.name.as_str()), page.more)
+        .ok_or_else(|| Error::new(Upstream::Failed, "the origin's listing does not advance"))?;
     Ok(Page {
         span,
         asked,

@@ -21,7 +21,7 @@ use weir_cache::listing::{Demand, Level, Names, Page, Reader, Shelf, span};
 use weir_cluster::{ClusterView, Node, NodeId};
 use weir_store::ListQuery;
 use weir_types::limits::{LISTING_PATIENCE_SECONDS, S3_PAGE_MAX, STORED_LISTINGS_BYTES_MAX, fitted};
-use weir_types::{Bucket, Class, Error, OriginWrites, Upstream, WritesCursor};
+use weir_types::{Bucket, Error, OriginWrites, Upstream, WritesCursor};
 use weir_work::RemoteOrigin;
 use weir_work::peer::ListingCall;
 
@@ -194,9 +194,7 @@ impl Listing {
             return Ok(false);
         }
         let why = match runtime::timeout(PATIENCE, self.fetch(core, query)).await {
-            Ok(Err(ControlError::Backend(Error { class: Class::Origin(_) | Class::Busy, message }))) => {
-                message
-            }
+            Ok(Err(ControlError::Backend(Error { class, message }))) if class.is_outage() => message,
             Ok(fetched) => return fetched.map(|()| true),
             Err(_) => format!("no response in {PATIENCE:?}"),
         };

@@ -1,5 +1,6 @@
 //! `weir cache`: the figures and the rules of the cache.
 
+mod fees;
 mod rules;
 
 use clap::{Args, Subcommand};
@@ -83,6 +84,7 @@ fn show(context: &Context, bucket: Option<BucketUri>) -> Result<(), ToolError> {
             true => writeln!(out, "no remote bucket is in use")?,
             false => writeln!(out, "{}", figures(buckets))?,
         }
+        fees::print(out, buckets)?;
         let rows = Vec::from_iter(buckets.iter().flat_map(rules::rows));
         if !rows.is_empty() {
             writeln!(out)?;

@@ -15,7 +15,7 @@ use weir_types::{Access, Bucket};
 use super::node::on_worker;
 use super::{Answer, behind, error, on_bucket};
 use crate::api::Asked;
-use crate::cache::{self, FiguresJson, Question};
+use crate::cache::{self, Fees, FiguresJson, Question};
 use crate::core::ControlCore;
 
 /// A bucket in an answer.
@@ -25,6 +25,9 @@ struct Row {
     /// Only for callers who may list the whole bucket.
     #[serde(flatten)]
     figures: Option<FiguresJson>,
+    /// Only with the figures, and if the origin charges fees.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    fees: Option<Fees>,
     metadata_ttl: Option<String>,
     rules: Vec<CacheRuleJson>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -50,6 +53,7 @@ impl Row {
         Self {
             bucket: bucket.to_string(),
             figures: None,
+            fees: None,
             write_back: Vec::new(),
             metadata_ttl: view.cache.metadata_ttl(bucket).map(print_duration),
             rules: view.cache.rules(bucket).iter().filter(may_see).map(shown).collect(),
@@ -178,10 +182,12 @@ async fn show(core: &ControlCore, bucket: Option<Bucket>, asked: &Asked<'_>) -> 
     on_worker(move || {
         let row = |bucket: &Bucket| {
             let figures = sums.buckets.get(bucket).copied().unwrap_or_default();
-            let figures = grant.require(Access::LIST_OBJECTS, bucket).is_ok().then(|| figures.into());
+            let figures = grant.require(Access::LIST_OBJECTS, bucket).is_ok().then_some(figures);
+            let fees = figures.and_then(|figures| Fees::of(bucket, &figures.counts, &view.cache));
+            let figures = figures.map(Into::into);
             let name = bucket.to_string();
             let write_back = pending.iter().filter(|rule| rule.bucket == name).cloned().collect();
-            Row { figures, write_back, ..Row::of(&view, bucket, &grant, &sums.pins) }
+            Row { figures, fees, write_back, ..Row::of(&view, bucket, &grant, &sums.pins) }
         };
         super::json(&json!({
             "buckets": Vec::from_iter(buckets.iter().map(row)),

@@ -167,10 +167,11 @@ impl Cursor {
     }
 
     fn advance(&mut self, bytes: u64, is_hit: bool) {
+        let count = if self.at == self.range.start { counts::read } else { counts::more };
         self.at += bytes;
         if self.is_clients {
             let hit = if is_hit { bytes } else { 0 };
-            counts::read(&self.remote.shard, &self.remote.place, hit, bytes - hit);
+            count(&self.remote.shard, &self.remote.place, hit, bytes - hit);
         }
     }
 

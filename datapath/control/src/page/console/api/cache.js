@@ -32,6 +32,11 @@ import { ask, send } from './request.js';
  * @property {number} origin_bytes
  * @property {number} evicted_bytes
  * @property {number | null} hit_rate
+ * @property {number} hit_requests
+ * @property {number} origin_requests
+ * @property {number} revalidation_reads
+ * @property {number} revalidation_lists
+ * @property {{spent_usd: number, revalidation_usd: number, saved_usd: number, advice: string | null}} [fees]
  */
 /**
  * @typedef {{bucket: string, metadata_ttl: string | null, rules: Rule[], write_back?: WriteBack[]} & Partial<Figures>}

@@ -25,6 +25,9 @@ export const latency = micros => scaled(micros, 1000, ['µs', 'ms', 's']);
 /** Rounds down, so that only the whole is 100 %. @param {number} share From 0 to 1. */
 export const percent = share => `${Math.floor(share * 100 + 1e-9)} %`;
 
+/** @param {number} usd */
+export const dollars = usd => `${usd <= -0.00005 ? '-' : ''}$${Math.abs(usd).toFixed(Math.abs(usd) < 1 ? 4 : 2)}`;
+
 /** @param {number} number @param {string} noun */
 export const plural = (number, noun) => `${count(number)} ${noun}${number === 1 ? '' : 's'}`;
 

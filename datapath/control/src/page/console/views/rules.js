@@ -3,7 +3,7 @@
 import { retryPending, showCache } from '../api/cache.js';
 import { rightsBelow } from '../api/catalog.js';
 import { h, update } from '../ui/dom.js';
-import { percent, plural, size } from '../ui/format.js';
+import { dollars, percent, plural, size } from '../ui/format.js';
 import { hrefOf } from '../ui/routes.js';
 import { table, unseen } from '../ui/table.js';
 import { repeat } from '../ui/tasks.js';
@@ -47,6 +47,7 @@ export async function rulesView({ place, signal }) {
     update(
       body,
       figures(cache),
+      requestFees(cache),
       card('Rules', [
         ruleTable(bucket, rules, maySet && actions),
         h(
@@ -101,6 +102,29 @@ const figures = ({ cached_bytes, cached_objects = 0, hit_rate, hit_bytes = 0, or
     ['From the origin', size(origin_bytes), 'since each node started'],
     ['Evicted', size(evicted_bytes), 'since each node started'],
   ]);
+
+/** @param {BucketCache} cache */
+const requestFees = ({ fees, origin_requests = 0, hit_requests = 0, revalidation_reads = 0, revalidation_lists = 0 }) =>
+  fees && [
+    tiles([
+      ['Estimated request fees', dollars(fees.spent_usd), `${plural(origin_requests, 'request')} at cloud list prices`],
+      [
+        'Spent on revalidation',
+        dollars(fees.revalidation_usd),
+        `${plural(revalidation_reads, 'HEAD')}, ${plural(revalidation_lists, 'LIST page')}`,
+      ],
+      ['Fees saved', dollars(fees.saved_usd), `${plural(hit_requests, 'cache hit')}, less revalidation`],
+    ]),
+    fees.advice &&
+      card(
+        'Lower the fees',
+        h(
+          'p',
+          { class: 'note' },
+          fees.advice.split('`').map((part, at) => (at % 2 ? h('code', {}, part) : part)),
+        ),
+      ),
+  ];
 
 /**
  * @param {string} bucket

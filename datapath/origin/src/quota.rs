@@ -1,0 +1,39 @@
+//! Tells the requests of a listing from others, and keeps them within the caller's quota. One page may take many requests.
+
+use http::StatusCode;
+use weir_types::RequestQuota;
+
+use crate::OriginError;
+
+tokio::task_local! {
+    /// Is set while this task lists.
+    static LISTING: Option<RequestQuota>;
+}
+
+/// Runs a listing.
+pub(crate) async fn listing<T>(quota: Option<RequestQuota>, call: impl Future<Output = T>) -> T {
+    LISTING.scope(quota, call).await
+}
+
+pub(crate) fn is_listing() -> bool {
+    LISTING.try_with(|_| ()).is_ok()
+}
+
+/// Fails if this task must send no further request.
+pub(crate) fn admit() -> Result<(), OriginError> {
+    match with(RequestQuota::admits) {
+        Some(false) => Err(OriginError::OverQuota),
+        _ => Ok(()),
+    }
+}
+
+/// Charges a response to this task's quota. Providers do not bill their own failures.
+pub(crate) fn charge(status: StatusCode) {
+    if !crate::verdict::is_down(status, "") {
+        with(RequestQuota::charge);
+    }
+}
+
+fn with<T>(work: impl FnOnce(&RequestQuota) -> T) -> Option<T> {
+    LISTING.try_with(|quota| quota.as_ref().map(work)).ok().flatten()
+}
