@@ -247,7 +247,7 @@ def bucket_or_put(state, method, bucket, key, params, headers, body):
         return Reply(200, headers=["x-amz-bucket-region: us-east-1"])
     if method == "GET":
         state.lists += 1
-        return Reply(200, body=listing(state.buckets[bucket], bucket, params))
+        return Reply(200, body=listing(state.buckets[bucket], bucket, params), headers=["Server: AmazonS3", "x-amz-bucket-region: us-east-1"])
     return Reply(405, "MethodNotAllowed")
 
 

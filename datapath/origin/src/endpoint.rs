@@ -45,7 +45,7 @@ pub(crate) struct Endpoint {
     pub(crate) refused_checksums: RefusedChecksums,
     /// Whether a weak ETag has turned out to say nothing about an object's encoding.
     pub(crate) has_weak_etags: AtomicBool,
-    pub(crate) minio: crate::s3::Minio,
+    pub(crate) list_order: crate::s3::KnownOrder,
     /// The region of each bucket that is outside of the endpoint's own region; at most [`BUCKETS_MAX`] entries.
     moved: Mutex<HashMap<BucketName, Arc<str>>>,
     /// When [`Self::may_probe`] last allowed a request.
@@ -127,7 +127,7 @@ impl Endpoint {
             page: None,
             refused_checksums: RefusedChecksums::default(),
             has_weak_etags: AtomicBool::new(false),
-            minio: crate::s3::Minio::default(),
+            list_order: crate::s3::KnownOrder::default(),
             moved: Mutex::default(),
             probed: Mutex::default(),
         })

@@ -195,7 +195,7 @@ pub struct ContentHeaders {
 pub struct ListQuery {
     /// Only names with this prefix.
     pub prefix: String,
-    /// Only names and common prefixes greater than this, in byte order. Ignored if `continuation` is set.
+    /// Only names and common prefixes greater than this, in byte order. With a `continuation`, it is the last one so far.
     pub start_after: String,
     /// Names with this delimiter after the prefix are combined into a common prefix. Usually `Some("/")`.
     pub delimiter: Option<String>,
@@ -223,7 +223,7 @@ pub struct ListPage {
     pub common_prefixes: Vec<String>,
     /// Whether another page follows.
     pub more: bool,
-    /// The origin's token for the next page, if there is one.
+    /// The origin's token for the next page. Without one, that page begins after the last name.
     pub continuation: Option<String>,
     /// Keys that were left out because they are not valid [`ObjectName`]s.
     pub refused: usize,

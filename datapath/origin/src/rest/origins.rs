@@ -84,15 +84,16 @@ impl<S: Writes> Client<S> {
     /// The next page that is not empty, or the last one.
     async fn page(&self, bucket: &RemoteBucket, query: &ListQuery) -> Result<ListPage, OriginError> {
         let origin = self.route(bucket).await?;
-        let mut token = query.continuation.clone();
+        let (mut token, mut seen) = (query.continuation.clone(), std::collections::HashSet::new());
         loop {
             let page = origin.page(&self.web, bucket, query, token.as_deref()).await?;
             if !(page.more && page.entries.is_empty() && page.common_prefixes.is_empty()) {
                 return Ok(page);
             }
-            if page.continuation == token {
+            seen.insert(token);
+            if seen.contains(&page.continuation) {
                 let about = About::bucket(origin.site(), bucket);
-                return Err(about.protocol("a page that advances", "an empty one with the same token"));
+                return Err(about.protocol("a page that advances", "an empty one with a repeated token"));
             }
             token = page.continuation;
         }

@@ -136,7 +136,7 @@ impl Client {
         loop {
             let came = match self.ask_once(endpoint, about, ask).await {
                 Ok(response) => {
-                    endpoint.minio.note_answer(response.headers());
+                    endpoint.list_order.note_answer(response.headers());
                     self.read_document(about, response, root).await
                 }
                 Err(refusal) => Err(refusal),

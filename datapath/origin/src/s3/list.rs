@@ -10,9 +10,11 @@ use weir_types::limits::S3_PAGE_MAX;
 use weir_types::{BucketName, ObjectName, Provider};
 
 use super::client::{Ask, Client};
+use super::pages::Server;
 use super::xml::{Element, Rows};
 use crate::backend::Listed;
-use crate::rest::{About, plain_etag};
+use crate::endpoint::Endpoint;
+use crate::rest::{About, Answer, plain_etag};
 use crate::{ListEntry, ListPage, ListQuery, OriginBucket, OriginError, RemoteBucket};
 
 impl Client {
@@ -23,43 +25,31 @@ impl Client {
     ) -> Result<ListPage, OriginError> {
         let endpoint = self.route(bucket, "").await?;
         let about = About::bucket(&endpoint, bucket);
-        let mut continuation = query.continuation.clone();
-        let mut second_start: Option<String> = None;
-        loop {
-            let limit = query.limit.clamp(1, endpoint.page.unwrap_or(S3_PAGE_MAX)).to_string();
-            let mut pairs = vec![("list-type", "2"), ("encoding-type", "url"), ("max-keys", &limit)];
-            pairs.extend((!query.prefix.is_empty()).then_some(("prefix", query.prefix.as_str())));
-            pairs.extend(query.delimiter.as_deref().map(|d| ("delimiter", d)));
-            match &continuation {
-                Some(token) => pairs.push(("continuation-token", token)),
-                None if query.start_after.is_empty() => {}
-                None => pairs.push(("start-after", second_start.as_ref().unwrap_or(&query.start_after))),
-            }
-            let ask = Ask::of_bucket(&bucket.name, &pairs);
-            let document = self.document_with_rows(&endpoint, about, &ask, "ListBucketResult").await;
-            let mut page = page(about, self.note(bucket, document)?)?;
-            match &page.continuation {
-                Some(token) => endpoint.minio.note_token(token),
-                None if continuation.is_none() && second_start.is_none() => {
-                    second_start = endpoint.minio.second_start(query);
-                    if second_start.is_some() {
-                        continue;
-                    }
-                }
-                None => {}
-            }
-            // S3 returns the common prefix `dir/` again for the names that follow `dir/`. The caller has seen
-            // it already.
-            page.common_prefixes.retain(|p| *p != query.start_after);
-            let skipped = page.entries.is_empty() && page.common_prefixes.is_empty();
-            if !(page.more && skipped) {
-                return Ok(page);
-            }
-            if page.continuation == continuation {
-                return Err(about.protocol("a page that advances", "an empty one with the same token"));
-            }
-            continuation = page.continuation;
+        let list =
+            |request| -> Answer<'_, ListPage> { Box::pin(self.list_objects(&endpoint, bucket, request)) };
+        let rows_max = endpoint.page.unwrap_or(S3_PAGE_MAX);
+        Server { list: &list, order: &endpoint.list_order, rows_max, about }.page(query).await
+    }
+
+    /// Sends one ListObjectsV2 request. The rows are in the server's order.
+    async fn list_objects(
+        &self,
+        endpoint: &Endpoint,
+        bucket: &RemoteBucket,
+        query: ListQuery,
+    ) -> Result<ListPage, OriginError> {
+        let (about, limit) = (About::bucket(endpoint, bucket), query.limit.to_string());
+        let mut pairs = vec![("list-type", "2"), ("encoding-type", "url"), ("max-keys", &limit)];
+        pairs.extend((!query.prefix.is_empty()).then_some(("prefix", query.prefix.as_str())));
+        pairs.extend(query.delimiter.as_deref().map(|d| ("delimiter", d)));
+        match &query.continuation {
+            Some(token) => pairs.push(("continuation-token", token)),
+            None if query.start_after.is_empty() => {}
+            None => pairs.push(("start-after", &query.start_after)),
         }
+        let ask = Ask::of_bucket(&bucket.name, &pairs);
+        let document = self.document_with_rows(endpoint, about, &ask, "ListBucketResult").await;
+        page(about, self.note(bucket, document)?)
     }
 
     pub(crate) async fn list_buckets(
@@ -95,10 +85,7 @@ impl Client {
         }
     }
 
-    async fn buckets_of(
-        &self,
-        endpoint: &crate::endpoint::Endpoint,
-    ) -> Result<Vec<OriginBucket>, OriginError> {
+    async fn buckets_of(&self, endpoint: &Endpoint) -> Result<Vec<OriginBucket>, OriginError> {
         let ask = Ask {
             method: Method::GET,
             bucket: None,

@@ -33,7 +33,14 @@ impl Client {
             .document(&endpoint, about, &Ask::of_bucket(&bucket.name, &pairs), "ListVersionsResult")
             .await;
         match self.note(bucket, root) {
-            Ok(root) => page(about, &root).map(Some),
+            Ok(root) => match page(about, &root)? {
+                VersionsPage { next: Some((key, version)), .. }
+                    if key == query.key_marker && version == query.version_marker =>
+                {
+                    Err(about.protocol("a page that advances", format!("the key marker {key:?} again")))
+                }
+                page => Ok(Some(page)),
+            },
             Err(OriginError::Denied { status: 405 | 501, .. }) => Ok(None),
             // A server that ignores the query sends a plain listing.
             Err(error) if error.to_string().contains("<ListBucketResult>") => Ok(None),

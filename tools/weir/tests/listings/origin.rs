@@ -182,7 +182,10 @@ fn serve(mut stream: &TcpStream, state: &Mutex<State>) -> io::Result<()> {
         let mut body = vec![0; field("content-length: ").map_or(0, |length| length.parse().unwrap())];
         reader.read_exact(&mut body)?;
         let (status, fields, body) = state.lock().unwrap().answer(&head, field("range: "), body);
-        let answer = format!("HTTP/1.1 {status} -\r\n{fields}Content-Length: {}\r\n\r\n", body.len());
+        let answer = format!(
+            "HTTP/1.1 {status} -\r\nServer: AmazonS3\r\nx-amz-bucket-region: us-east-1\r\n{fields}Content-Length: {}\r\n\r\n",
+            body.len()
+        );
         stream
             .write_all(&[answer.as_bytes(), if head.starts_with("HEAD") { &[] } else { &body }].concat())?;
     }

@@ -151,7 +151,7 @@ impl Shared {
         let body = format!("<ListBucketResult><Name>b</Name>{next}{rows}</ListBucketResult>");
         drop(state);
         let head = format!(
-            "HTTP/1.1 200 OK\r\nContent-Type: application/xml\r\nContent-Length: {}\r\n\r\n",
+            "HTTP/1.1 200 OK\r\nServer: AmazonS3\r\nx-amz-bucket-region: us-east-1\r\nContent-Type: application/xml\r\nContent-Length: {}\r\n\r\n",
             body.len()
         );
         stream.write_all((head + &body).as_bytes())
