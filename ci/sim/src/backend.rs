@@ -216,6 +216,14 @@ impl Remote for Node {
         Ok(())
     }
 
+    async fn resolve_key(
+        &self,
+        _: &Bucket,
+        _: &ObjectName,
+    ) -> Result<(weir_work::KeyState, Option<Record>), Error> {
+        Err(unsupported("a job on single remote objects"))
+    }
+
     async fn evict_versions(&self, _: &Bucket, _: &str, _: bool) -> Result<u64, Error> {
         Ok(0)
     }

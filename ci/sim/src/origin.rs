@@ -11,7 +11,7 @@ use weir_cache::{Answer, Said};
 use weir_store::{Etag, FlightError, Record, RemoteIdentity};
 use weir_types::limits::{OPENED_UNASKED_BYTES_MAX, OUTAGE_SECONDS};
 use weir_types::{Class, Classified, Error, ObjectName, Provider, Upstream};
-use weir_work::{RemoteEntry, RemotePage, RemoteQuery};
+use weir_work::{KeyState, RemoteEntry, RemotePage, RemoteQuery};
 
 use crate::world::{NOBODY, World, by_chance};
 use crate::{content, trace};
@@ -98,7 +98,15 @@ impl Origin {
         let mut all = self.states.keys().filter(is_meant).filter_map(|name| {
             let Record { size, remote, .. } = record_of(name, self.state(name)?);
             let RemoteIdentity { etag, version, modified_ns, .. } = remote?;
-            Some(RemoteEntry { name: name.clone(), size, etag, version, modified_ns, storage_class: None })
+            Some(RemoteEntry {
+                name: name.clone(),
+                size,
+                etag,
+                version,
+                modified_ns,
+                storage_class: None,
+                state: KeyState::Unknown,
+            })
         });
         let entries = all.by_ref().take(PAGE_MAX.min(list.limit)).collect();
         RemotePage { entries, more: all.next().is_some(), ..RemotePage::default() }

@@ -25,8 +25,8 @@ use weir_store::{Change, Counted, Durability, ListQuery, Record, Terms, UploadIn
 use weir_types::{Bucket, Error, ObjectName, OriginKind, Provider};
 use weir_work::{
     Backend, CacheTraffic, Cleanup, ColdObject, Contents, CopyCall, CountCall, DiskCounters, EtlHost,
-    FetchReport, Files, Host, LocalPage, MakeCall, MountpathChange, MountpathFacts, Mountpaths, NodeLoad,
-    Objects, PromoteCall, Queues, ReadCall, Remote, RemoteOrigin, RemotePage, RemoteQuery, Repairs,
+    FetchReport, Files, Host, KeyState, LocalPage, MakeCall, MountpathChange, MountpathFacts, Mountpaths,
+    NodeLoad, Objects, PromoteCall, Queues, ReadCall, Remote, RemoteOrigin, RemotePage, RemoteQuery, Repairs,
     TransformCall, Upload, not_configured,
 };
 
@@ -402,6 +402,14 @@ impl Remote for NodeBackend {
 
     async fn note_events(&self, bucket: &Bucket, names: Vec<ObjectName>) -> Result<(), Error> {
         self.give(latest::note_events(bucket.clone(), names)).await
+    }
+
+    async fn resolve_key(
+        &self,
+        bucket: &Bucket,
+        name: &ObjectName,
+    ) -> Result<(KeyState, Option<Record>), Error> {
+        self.give(fetch::resolve(bucket.clone(), name.clone())).await
     }
 
     async fn evict_versions(&self, bucket: &Bucket, prefix: &str, is_name: bool) -> Result<u64, Error> {

@@ -14,9 +14,9 @@ use weir_types::{
 };
 use weir_work::{
     Backend, CacheTraffic, Cleanup, ColdObject, Contents, CopyCall, CountCall, DiskCounters, EtlHost,
-    FetchReport, Files, Host, LocalPage, MountpathFacts, Mountpaths, NodeLoad, Objects, Place, PromoteCall,
-    Remote, RemoteEntry, RemoteOrigin, RemotePage, RemoteQuery, Repairs, Upload, no_remote_bucket,
-    not_configured, unsupported,
+    FetchReport, Files, Host, KeyState, LocalPage, MountpathFacts, Mountpaths, NodeLoad, Objects, Place,
+    PromoteCall, Remote, RemoteEntry, RemoteOrigin, RemotePage, RemoteQuery, Repairs, Upload,
+    no_remote_bucket, not_configured, unsupported,
 };
 
 use crate::gather::count_by_pages;
@@ -95,6 +95,7 @@ impl Memory {
             version: None,
             modified_ns: Some(1_763_685_131_000_000_000),
             storage_class: None,
+            state: KeyState::Unknown,
         };
         let objects = names.iter().map(|n| ((*n).to_owned(), entry(n))).collect();
         self.origin.lock().insert(bucket.clone(), objects);
@@ -372,6 +373,15 @@ impl Host for Memory {
 impl Remote for Memory {
     async fn note_events(&self, _: &Bucket, _: Vec<ObjectName>) -> Result<(), Error> {
         Ok(())
+    }
+
+    async fn resolve_key(
+        &self,
+        bucket: &Bucket,
+        name: &ObjectName,
+    ) -> Result<(KeyState, Option<Record>), Error> {
+        let record = self.object(bucket, name).await?;
+        Ok((if record.is_some() { KeyState::Whole } else { KeyState::Unknown }, record))
     }
 
     async fn evict_versions(&self, _: &Bucket, _: &str, _: bool) -> Result<u64, Error> {

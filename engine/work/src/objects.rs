@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use weir_store::{Counted, ListQuery, ListedObject, Page, Record, Row, Rows, StoreError, Terms};
 use weir_types::{Bucket, Error, ObjectName};
 
+use crate::KeyState;
 use crate::{CopyCall, CountCall};
 
 /// The objects on a node's disks.
@@ -83,6 +84,25 @@ pub struct Place {
     pub target: Arc<str>,
 }
 
+impl Place {
+    /// Stands for the mountpath of a pending object. No path has this character.
+    const PENDING: &str = "\0pending";
+
+    /// The place of pending objects, which are in the queue of their rule and not in their bucket.
+    pub fn pending() -> Self {
+        Self { mountpath: Self::PENDING.into(), ..Self::default() }
+    }
+
+    /// The state of a remote key whose object is listed with this place.
+    pub fn state_of(&self, object: &ListedObject) -> KeyState {
+        match object.partial() {
+            _ if *self.mountpath == *Self::PENDING => KeyState::Pending,
+            Some(_) => KeyState::Partial,
+            None => KeyState::Whole,
+        }
+    }
+}
+
 impl LocalPage {
     /// A page whose objects are all in one place.
     pub fn at(place: Place, page: Page) -> Self {
@@ -94,6 +114,15 @@ impl LocalPage {
     pub fn read(self) -> Result<Read, Error> {
         let objects = self.rows.iter().map(|row| Ok((row.object_name()?, row.object()?)));
         Ok((objects.collect::<Result<_, StoreError>>()?, self.next))
+    }
+
+    /// Appends the objects and common prefixes of a later page whose names pass the filter.
+    pub fn extend(&mut self, page: &Self, wanted: impl Fn(&str) -> bool) {
+        for row in page.rows.iter().filter(|row| wanted(row.name)) {
+            let place = self.place_number(page.place(&row));
+            self.rows.push(row.at(place));
+        }
+        self.common_prefixes.extend(page.common_prefixes.iter().filter(|prefix| wanted(prefix)).cloned());
     }
 
     /// The place of a row's object.

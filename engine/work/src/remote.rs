@@ -2,8 +2,10 @@
 
 use async_trait::async_trait;
 use weir_cluster::{BucketProps, ClusterView};
-use weir_store::ListQuery;
+use weir_store::{ListQuery, Record};
 use weir_types::{Bucket, Error, Fetched, ObjectName, OriginKind, VersionsPage, VersionsQuery};
+
+use crate::KeyState;
 
 /// The origins of remote buckets, and the attached clusters.
 #[async_trait]
@@ -48,6 +50,13 @@ pub trait Remote: Send + Sync {
 
     /// Downloads objects that this node owns, unless they are here.
     async fn fetch_objects(&self, bucket: &Bucket, names: Vec<ObjectName>) -> Result<FetchReport, Error>;
+
+    /// The state of a key that this node owns, and the record of its pending or cached object. It needs no origin.
+    async fn resolve_key(
+        &self,
+        bucket: &Bucket,
+        name: &ObjectName,
+    ) -> Result<(KeyState, Option<Record>), Error>;
 
     /// Checks the copies of objects that this node owns, because events say that they have changed.
     async fn note_events(&self, bucket: &Bucket, names: Vec<ObjectName>) -> Result<(), Error>;
@@ -128,7 +137,7 @@ pub struct RemoteQuery {
     pub origin: RemoteOrigin,
     /// Prefix, start, delimiter and limit, as for a local page. The origin may return fewer names.
     pub list: ListQuery,
-    /// [`RemotePage::continuation`] of the previous page. It takes precedence over `start_after`.
+    /// [`RemotePage::continuation`] of the previous page. `start_after` must be that page's last key.
     pub continuation: Option<String>,
     /// The one object that the caller needs. Origins whose listings are costly, or that have none, look it up instead.
     pub only: Option<ObjectName>,
@@ -136,6 +145,17 @@ pub struct RemoteQuery {
     pub as_read: bool,
     /// Limits the requests to the origin.
     pub quota: Option<weir_types::RequestQuota>,
+}
+
+impl RemoteQuery {
+    /// Moves on to the page after this one. Returns whether there is one.
+    pub fn advance(&mut self, page: &RemotePage) -> bool {
+        if let Some(last) = page.last() {
+            last.clone_into(&mut self.list.start_after);
+        }
+        self.continuation.clone_from(&page.continuation);
+        page.more
+    }
 }
 
 /// One page of an origin's listing.
@@ -147,7 +167,7 @@ pub struct RemotePage {
     pub common_prefixes: Vec<String>,
     /// Whether more names follow.
     pub more: bool,
-    /// The origin's own token for the next page.
+    /// The origin's own token for the next page. Without one, that page begins after [`Self::last`].
     pub continuation: Option<String>,
 }
 
@@ -174,4 +194,6 @@ pub struct RemoteEntry {
     pub modified_ns: Option<u64>,
     /// Storage class as the origin names it, such as `GLACIER`; `None` if the listing has none.
     pub storage_class: Option<String>,
+    /// `Pending` if the origin is yet to get the object. Otherwise `Unknown`: only the cached copies tell more.
+    pub state: KeyState,
 }

@@ -54,14 +54,12 @@ async fn list(
     let list = ListQuery { prefix: count.prefix().to_owned(), limit: PAGE, ..ListQuery::default() };
     let mut query = core.remote_query(&change.bucket, list)?;
     loop {
-        let page = core.backend.remote()?.remote_page(&change.bucket, &query).await?;
+        let page = core.job_page(&change.bucket, &query).await?;
         page.entries.iter().for_each(|entry| count.add(entry.name.as_str(), entry.size));
         CacheRules::clone(&view.cache)
             .apply(&CacheChange { sizes: Some(count.sizes(room)), ..change.clone() })?;
-        match (page.more, page.continuation, page.entries.last()) {
-            (true, Some(token), _) => query.continuation = Some(token),
-            (true, None, Some(last)) => query.list.start_after = last.name.to_string(),
-            _ => return Ok(()),
+        if !query.advance(&page) {
+            return Ok(());
         }
     }
 }

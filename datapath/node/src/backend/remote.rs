@@ -7,8 +7,10 @@ use weir_disks::CommitError;
 use weir_origin::{ListEntry, ListPage, OriginError, OriginObject, RemoteBucket};
 use weir_store::{Change, Durability, Terms};
 use weir_types::limits::ORIGIN_DELETES_MAX;
-use weir_types::{Bucket, Error, ObjectName, OriginKind, Provider, Reason, VersionsPage, VersionsQuery};
-use weir_work::{RemoteEntry, RemoteOrigin, RemotePage, RemoteQuery, no_remote_bucket};
+use weir_types::{
+    Bucket, Error, ObjectName, OriginKind, Provider, Reason, Upstream, VersionsPage, VersionsQuery,
+};
+use weir_work::{KeyState, RemoteEntry, RemoteOrigin, RemotePage, RemoteQuery, no_remote_bucket};
 
 use super::NodeBackend;
 
@@ -44,13 +46,23 @@ pub(super) async fn page(
         version: None,
         modified_ns: e.last_modified.and_then(since_1970),
         storage_class: e.storage_class,
+        state: KeyState::Unknown,
     };
-    Ok(RemotePage {
+    let page = RemotePage {
         entries: page.entries.into_iter().map(entry).collect(),
         common_prefixes: page.common_prefixes,
         more: page.more,
         continuation: page.continuation,
-    })
+    };
+    // Callers continue after the last key, so they would ask for such a page for ever.
+    let start = query.list.start_after.as_str();
+    if page.more && page.last().is_none_or(|last| last <= start) {
+        return Err(Error::new(
+            Upstream::Down,
+            format!("the origin's listing of {bucket} does not advance past {start:?}"),
+        ));
+    }
+    Ok(page)
 }
 
 /// The page with one object, or an empty one if the object is absent.

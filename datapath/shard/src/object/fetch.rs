@@ -9,14 +9,14 @@ use futures_util::future::join_all;
 use weir_auth::Grant;
 use weir_cache::resolve::Resolved;
 use weir_origin::{Gate, Traffic};
-use weir_store::{FlightError, StoreError};
+use weir_store::{FlightError, Record, StoreError};
 use weir_types::{Access, Bucket, Class, Error, Fetched, ObjectName};
-use weir_work::FetchReport;
+use weir_work::{FetchReport, KeyState};
 
 use crate::fail::Failure;
 use crate::object::fill::Reason;
 use crate::object::moves;
-use crate::object::place::PlaceError;
+use crate::object::place::{Place, PlaceError};
 use crate::object::{fill, latest, room};
 use crate::shard::Shard;
 use crate::task::Task;
@@ -32,6 +32,29 @@ pub fn task(bucket: Bucket, names: Vec<ObjectName>) -> Task<FetchReport> {
         let results = join_all(names.iter().map(one)).await;
         Ok(FetchReport { results, width: gate.width() })
     })
+}
+
+/// Resolves a remote key that this target owns, without a download.
+pub fn resolve(bucket: Bucket, name: ObjectName) -> Task<(KeyState, Option<Record>)> {
+    Task::new(async move |shard, _| {
+        let (state, object) = match latest::state(shard, &own_place(shard, &bucket, &name).await?).await? {
+            Resolved::Pending(object, _) => (KeyState::Pending, Some(object)),
+            Resolved::Deleted => (KeyState::Deleted, None),
+            Resolved::Whole(object) => (KeyState::Whole, Some(object)),
+            Resolved::Partial(header) => (KeyState::Partial, Some(header)),
+            Resolved::Arriving(_, header) => (KeyState::Arriving, header),
+            Resolved::Unknown(_) => (KeyState::Unknown, None),
+        };
+        Ok((state, object.map(|(opened, _)| Record::clone(opened.object.record()))))
+    })
+}
+
+async fn own_place(shard: &Rc<Shard>, bucket: &Bucket, name: &ObjectName) -> Result<Place, Failure> {
+    let grant = Grant::of_job("prefetch", [(bucket.clone(), Access::GET)]);
+    let allowed = grant.require(Access::GET, bucket).map_err(|_| Failure::Place(PlaceError::Masked))?;
+    let place = shard.place(bucket, name, allowed).await?;
+    moves::own(shard, &place).await?;
+    Ok(place)
 }
 
 /// A client could do without a copy, but a job has nothing else to do.
@@ -55,10 +78,7 @@ async fn fetch(
     if !bucket.is_remote() {
         return Box::pin(download::store(shard, bucket, name)).await.map(Fetched::Downloaded);
     }
-    let grant = Grant::of_job("prefetch", [(bucket.clone(), Access::GET)]);
-    let allowed = grant.require(Access::GET, bucket).map_err(|_| Failure::Place(PlaceError::Masked))?;
-    let place = shard.place(bucket, name, allowed).await?;
-    moves::own(shard, &place).await?;
+    let place = own_place(shard, bucket, name).await?;
     room::note_prefetch(&place);
     match latest::state(shard, &place).await? {
         Resolved::Pending(..) | Resolved::Whole(_) => return Ok(Fetched::Cached),

@@ -1,14 +1,14 @@
-//! Lays pending changes over a page of the origin's listing. Pure functions.
+//! Lays pending changes over a page of the origin's listing, or of the cached objects. Pure functions.
 //!
-//! The caller must read the pending changes first, and the origin second. In the other order, a change that arrives in
+//! The caller must read the pending changes first, and that page second. In the other order, a change that arrives in
 //! between would be in neither.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use weir_store::ListQuery;
-use weir_types::ObjectName;
-use weir_work::{RemoteEntry, RemotePage};
+use weir_store::{ListQuery, Record, RemoteIdentity};
+use weir_types::{ObjectName, Provider};
+use weir_work::{KeyState, LocalPage, Place, RemoteEntry, RemotePage};
 
 use super::entry::Stored;
 use crate::listing::common_prefix;
@@ -93,25 +93,92 @@ impl PendingPage {
         (self.items.into_iter().filter(|(_, item)| *item != Item::Deleted).map(|(key, _)| key), self.until)
     }
 
+    /// The keys and common prefixes with any change, and the key after which more follow.
+    pub fn into_changed(self) -> (impl Iterator<Item = String>, Option<String>) {
+        (self.items.into_keys(), self.until)
+    }
+
     /// The origin's page as it will be once the origin has the changes, with at most `limit` names and common prefixes.
     pub fn over(self, origin: RemotePage, limit: usize) -> Overlaid {
         let of_origin = origin.last().filter(|_| origin.more).map(str::to_owned);
-        let mut until = self.until.into_iter().chain(of_origin).min();
-        let objects = origin.entries.into_iter().map(|entry| (entry.name.to_string(), Some(entry)));
-        let mut all = BTreeMap::from_iter(
-            objects.chain(origin.common_prefixes.into_iter().map(|common| (common, None))),
-        );
-        for (key, item) in &self.items {
-            match (item, ObjectName::new(key.as_str())) {
-                (Item::Object(Stored { size, etag }, time), Ok(name)) => {
-                    let (size, etag, modified_ns) = (*size, Some(etag.clone()), Some(*time));
-                    let entry =
-                        RemoteEntry { name, size, etag, version: None, modified_ns, storage_class: None };
-                    all.insert(key.clone(), Some(entry))
+        let objects = origin.entries.into_iter().map(|entry| (entry.name.to_string(), entry));
+        let (all, until) = self.merge(objects, origin.common_prefixes, of_origin, limit);
+        let thinned =
+            all.keys().filter(|key| self.items.get(*key) == Some(&Item::Thinned)).cloned().collect();
+        let mut page = RemotePage { more: until.is_some(), ..RemotePage::default() };
+        for (key, row) in all {
+            match row {
+                Merged::Listed(entry) => page.entries.push(entry),
+                Merged::Pending(stored, time) => {
+                    page.entries.extend(ObjectName::new(key).ok().map(|name| RemoteEntry {
+                        name,
+                        size: stored.size,
+                        etag: Some(stored.etag.clone()),
+                        version: None,
+                        modified_ns: Some(time),
+                        storage_class: None,
+                        state: KeyState::Pending,
+                    }))
                 }
-                (Item::Directory, _) => all.insert(key.clone(), None),
-                (Item::Deleted, _) => all.remove(key),
-                (Item::Thinned | Item::Object(..), _) => None,
+                Merged::Prefix => page.common_prefixes.push(key),
+            }
+        }
+        Overlaid { page, thinned, until }
+    }
+
+    /// A page of cached objects with the changes. Pending objects have [`Place::pending`]. It may be empty although more follow.
+    pub fn over_cached(self, provider: Provider, cached: LocalPage, limit: usize) -> LocalPage {
+        if self == Self::default() {
+            return cached;
+        }
+        let objects = cached.rows.iter().map(|row| (row.name.to_owned(), row));
+        let (all, next) = self.merge(objects, cached.common_prefixes.clone(), cached.next.clone(), limit);
+        let mut page = LocalPage { next, ..LocalPage::default() };
+        let pending = page.place_number(Place::pending());
+        for (key, row) in all {
+            match row {
+                Merged::Listed(row) => {
+                    let place = page.place_number(cached.place(&row));
+                    page.rows.push(row.at(place));
+                }
+                Merged::Pending(stored, modified_ns) => {
+                    let etag = Some(stored.etag.clone());
+                    let remote = Some(RemoteIdentity {
+                        provider,
+                        etag,
+                        version: None,
+                        modified_ns: Some(modified_ns),
+                    });
+                    page.rows.push_record(
+                        &key,
+                        pending,
+                        &Record { size: stored.size, modified_ns, remote, ..Record::default() },
+                    );
+                }
+                Merged::Prefix => page.common_prefixes.push(key),
+            }
+        }
+        page
+    }
+
+    /// Applies the changes to the rows of a page that is complete up to `until`. Returns the first rows, as far as both sides
+    /// tell, and the key after which more follow.
+    fn merge<T>(
+        &self,
+        objects: impl Iterator<Item = (String, T)>,
+        prefixes: Vec<String>,
+        until: Option<String>,
+        limit: usize,
+    ) -> (BTreeMap<String, Merged<'_, T>>, Option<String>) {
+        let mut until = self.until.clone().into_iter().chain(until).min();
+        let mut all = BTreeMap::from_iter(objects.map(|(key, object)| (key, Merged::Listed(object))));
+        all.extend(prefixes.into_iter().map(|common| (common, Merged::Prefix)));
+        for (key, item) in &self.items {
+            match item {
+                Item::Object(stored, time) => all.insert(key.clone(), Merged::Pending(stored, *time)),
+                Item::Directory => all.insert(key.clone(), Merged::Prefix),
+                Item::Deleted => all.remove(key),
+                Item::Thinned => None,
             };
         }
         all.retain(|key, _| until.as_ref().is_none_or(|until| key <= until));
@@ -119,15 +186,16 @@ impl PendingPage {
             drop(all.split_off(&first_left));
             until = all.keys().next_back().cloned();
         }
-        let thinned =
-            all.keys().filter(|key| self.items.get(*key) == Some(&Item::Thinned)).cloned().collect();
-        let mut page = RemotePage { more: until.is_some(), ..RemotePage::default() };
-        for (key, object) in all {
-            match object {
-                Some(entry) => page.entries.push(entry),
-                None => page.common_prefixes.push(key),
-            }
-        }
-        Overlaid { page, thinned, until }
+        (all, until)
     }
 }
+
+/// A row of a page with the pending changes.
+enum Merged<'p, T> {
+    Listed(T),
+    Pending(&'p Stored, u64),
+    Prefix,
+}
+
+#[cfg(test)]
+mod tests;

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 use weir_types::ObjectName;
-use weir_work::{RemoteEntry, RemotePage};
+use weir_work::{KeyState, RemoteEntry, RemotePage};
 
 /// An object or a common prefix.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -66,6 +66,7 @@ impl Names {
                     version: facts.version.map(str::to_owned),
                     modified_ns: facts.modified_ns,
                     storage_class: facts.storage_class.map(str::to_owned),
+                    state: KeyState::Unknown,
                 })),
             }
         }

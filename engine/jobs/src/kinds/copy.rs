@@ -9,7 +9,7 @@
 
 mod gone;
 
-use futures_util::{Stream, StreamExt};
+use futures_util::{Stream, StreamExt, stream};
 use weir_cluster::{CopyOrder, Selection};
 use weir_store::{ListQuery, ListedObject};
 use weir_types::limits::{JOB_OBJECTS_OF_DISK, JOB_SLOTS_OF_OBJECT_MAX};
@@ -75,7 +75,7 @@ impl Work<'_> {
         self.all(self.share.named(names).map(page)).await;
     }
 
-    /// Copies all objects below a prefix that the cluster has whole.
+    /// Copies all objects below a prefix that the cluster has whole, be they cached or pending.
     async fn stored(&self, prefix: &str) {
         let page = |objects: Vec<(ObjectName, ListedObject)>| {
             let whole = objects.into_iter().filter(|(_, object)| object.partial().is_none());
@@ -83,7 +83,8 @@ impl Work<'_> {
                 .map(|(name, object)| Asked { name, size: Some(object.size), listed: None })
                 .collect::<Vec<_>>()
         };
-        self.all(self.share.all_stored(self.query(prefix)).map(page)).await;
+        let next = |mut at| async move { Some((self.share.readable(&mut at).await?, at)) };
+        self.all(stream::unfold(Some(self.query(prefix)), next).map(page)).await;
     }
 
     /// Copies the objects that the origin of a remote bucket lists.

@@ -18,7 +18,7 @@ pub(crate) async fn run(share: &Share<'_>, prefix: &str) {
     let Share { core, bucket, progress, .. } = *share;
     at_rest(core, || share.goes_on()).await;
     let mut at = Some(ListQuery { prefix: prefix.to_owned(), limit: PAGE, ..ListQuery::default() });
-    while let Some(mut shards) = share.stored(&mut at).await {
+    while let Some(mut shards) = share.readable(&mut at).await {
         shards.retain(|(name, shard)| Format::of_shard(name.as_str()).is_some() && shard.partial().is_none());
         let all: Vec<_> =
             shards.into_iter().map(|(name, shard)| index(core, bucket, name, shard.size, progress)).collect();

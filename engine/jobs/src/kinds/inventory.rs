@@ -32,7 +32,7 @@ async fn list(core: &Core, job: &Job, progress: &Progress) -> Result<(), Control
     let list = ListQuery { prefix: prefix.clone(), limit: PAGE, ..ListQuery::default() };
     let (mut query, mut patience) = (core.remote_query(bucket, list)?, Patience::default());
     while !progress.is_over() && core.view().is_ok_and(|view| is_there(&view, bucket, *bid, progress)) {
-        let page = match core.origin_page(bucket, query.clone()).await {
+        let page = match core.job_page(bucket, &query).await {
             Err(error) if error.is_temporary() && patience.again(core).await => {
                 continue;
             }
@@ -43,8 +43,8 @@ async fn list(core: &Core, job: &Job, progress: &Progress) -> Result<(), Control
             Some(unfinished) => inventory = unfinished,
             None => break,
         }
-        query.list.start_after = page.last().unwrap_or_default().to_owned();
-        (query.continuation, patience) = (page.continuation, Patience::default());
+        query.advance(&page);
+        patience = Patience::default();
     }
     Ok(())
 }

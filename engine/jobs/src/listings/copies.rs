@@ -6,7 +6,7 @@ use weir_agreement::ControlError;
 use weir_store::{ListQuery, ListedObject};
 use weir_types::limits::{LIST_PAGE_MAX, S3_PAGE_MAX};
 use weir_types::{Bucket, Error};
-use weir_work::{Place, RemotePage};
+use weir_work::{KeyState, Place, RemotePage};
 
 use crate::core::Core;
 use crate::gather::Unreached;
@@ -23,6 +23,13 @@ pub struct Held {
     pub object: ListedObject,
     /// The copy's target and mountpath.
     pub place: Place,
+}
+
+impl Held {
+    /// Whether the object is whole, partial or pending.
+    pub fn state(&self) -> KeyState {
+        self.place.state_of(&self.object)
+    }
 }
 
 /// The cluster's objects in the span of a page, whether the page has their names or not.

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::{Stream, StreamExt, stream};
 use weir_agreement::{Command, ControlError, runtime};
+use weir_cache::back::page::PendingPage;
 use weir_cluster::{ClusterView, CopyOrder, Job, JobId, JobOrder, NodeId, Replicas, hrw};
 use weir_store::{ListQuery, ListedObject};
 use weir_types::{Bucket, Classified, ObjectName};
@@ -138,6 +139,22 @@ impl<'s> Share<'s> {
     /// The share of the next page of the objects that the cluster has. Moves `at` on to the page after it.
     /// `None` after the last page, and if the part must end.
     pub(crate) async fn stored(&self, at: &mut Option<ListQuery>) -> Option<Vec<(ObjectName, ListedObject)>> {
+        self.page(at, false).await
+    }
+
+    /// Like [`Self::stored`], for a job that reads the objects: with the pending ones, and without the pending deletions.
+    pub(crate) async fn readable(
+        &self,
+        at: &mut Option<ListQuery>,
+    ) -> Option<Vec<(ObjectName, ListedObject)>> {
+        self.page(at, true).await
+    }
+
+    async fn page(
+        &self,
+        at: &mut Option<ListQuery>,
+        with_pending: bool,
+    ) -> Option<Vec<(ObjectName, ListedObject)>> {
         let query = at.take()?;
         while self.goes_on() {
             let view = self.core.view().ok()?;
@@ -149,10 +166,12 @@ impl<'s> Share<'s> {
             let is_current = self.core.raft.lease().holds(runtime::now());
             let is_here =
                 view.me.target.as_ref() == Some(self.of) && is_current && (is_protected || is_at_rest);
+            let pending = if with_pending { self.pending(&query).await? } else { PendingPage::default() };
             let page = match is_here {
                 true => self.core.backend.list_page(self.bucket, &query).await.map_err(ControlError::from),
                 false => self.of_cluster(&query).await,
             };
+            let page = page.map(|page| pending.over_cached(self.bucket.provider, page, query.limit));
             // Objects may have moved to a target that the listing did not ask.
             if self.core.view().ok()?.smap.version != view.smap.version {
                 continue;
@@ -183,6 +202,17 @@ impl<'s> Share<'s> {
             return Some(objects);
         }
         None
+    }
+
+    /// The pending changes of a page. A possible loss lasts until an operator accepts it, so the retries end and the part fails.
+    async fn pending(&self, query: &ListQuery) -> Option<PendingPage> {
+        let mut patience = Patience::default();
+        loop {
+            match self.core.pending_page(self.bucket, query).await {
+                Err(error) if error.is_temporary() && self.goes_on() && patience.again(self.core).await => {}
+                page => return page.inspect_err(|error| self.progress.fail(error.to_string())).ok(),
+            }
+        }
     }
 
     /// All pages of [`Self::stored`].

@@ -9,7 +9,7 @@ use weir_store::{ListQuery, Record, Terms};
 use weir_types::limits::JOB_STEPS_ELSEWHERE_MAX;
 use weir_types::{Bucket, Class, Error, ObjectName, Reason};
 use weir_work::peer::{Listed, Outcome, Retry, Step, What};
-use weir_work::{CopyCall, RemoteQuery};
+use weir_work::{CopyCall, KeyState, RemoteQuery};
 
 use super::origin_names::{is_same, looked_up};
 use super::transform::Transform;
@@ -85,14 +85,14 @@ async fn carry_out(core: &Core, Step { job, bucket, name, what }: &Step) -> Resu
         gather::own(backend, views, bucket, name).await?;
     }
     Ok(match what {
-        What::LookUp => backend.object(bucket, name).await?.as_ref().map_or(Outcome::Missing, found),
+        What::LookUp => held(core, bucket, name).await?.0.as_ref().map_or(Outcome::Missing, found),
         What::LookUpAtOrigin => at_origin(core, bucket, name).await?.map_or(Outcome::Missing, |listed| {
             Outcome::Found { size: listed.size, modified_ns: listed.modified_ns.unwrap_or(0), is_whole: true }
         }),
         What::Refresh(listed) => refresh(core, bucket, name, listed.clone()).await?,
         What::Fetch => match backend.remote()?.fetch_object(bucket, name).await? {
             Some(bytes) => Outcome::Done(bytes),
-            None if backend.object(bucket, name).await?.is_some() => Outcome::Needless,
+            None if held(core, bucket, name).await?.0.is_some() => Outcome::Needless,
             None => Outcome::Missing,
         },
         What::Copy(as_name) => copy(core, job, name, as_name).await?.map_or(Outcome::Missing, Outcome::Done),
@@ -107,6 +107,16 @@ async fn carry_out(core: &Core, Step { job, bucket, name, what }: &Step) -> Resu
             removed(backend.delete_object(bucket, name, &terms).await)?
         }
     })
+}
+
+/// The object that readers get from the cluster, and whether the key has a pending change.
+async fn held(core: &Core, bucket: &Bucket, name: &ObjectName) -> Result<(Option<Record>, bool), Error> {
+    // Without a rule the disks have the whole state, so no shard needs to open the object.
+    if core.view()?.write_back.of(bucket, name.as_str()).is_none() {
+        return Ok((core.backend.object(bucket, name).await?, false));
+    }
+    let (state, record) = core.backend.remote()?.resolve_key(bucket, name).await?;
+    Ok((record, matches!(state, KeyState::Pending | KeyState::Deleted)))
 }
 
 fn removed(result: Result<bool, Error>) -> Result<Outcome, Error> {
@@ -156,7 +166,12 @@ async fn refresh(
     name: &ObjectName,
     mut listed: Option<Listed>,
 ) -> Result<Outcome, Error> {
-    let Some(record) = core.backend.object(bucket, name).await? else { return Ok(Outcome::Needless) };
+    let record = match held(core, bucket, name).await? {
+        // A pending change is newer than the origin's version.
+        (pending, true) => return Ok(pending.as_ref().map_or(Outcome::Missing, found)),
+        (Some(cached), false) => cached,
+        (None, false) => return Ok(Outcome::Needless),
+    };
     if listed.is_none() {
         listed = looked_up(core, bucket, name).await?;
     }

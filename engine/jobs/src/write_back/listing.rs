@@ -5,16 +5,16 @@ use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, FutureExt, try_join_all};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use weir_agreement::ControlError;
+use weir_agreement::{ControlError, runtime};
 use weir_cache::back::page::{Overlaid, PendingPage};
 use weir_cache::{Bug, injected};
 use weir_store::ListQuery;
 use weir_types::limits::S3_PAGE_MAX;
-use weir_types::{Bucket, ObjectName};
+use weir_types::{Bucket, Error, ObjectName};
 use weir_work::peer::PendingQuestion;
 use weir_work::{RemotePage, RemoteQuery};
 
-use super::patiently;
+use super::{LOOK, PATIENCE, patiently};
 use crate::core::Core;
 use crate::listings::Copies;
 
@@ -50,11 +50,13 @@ impl Core {
 
     /// A page of a remote bucket for a job. It may be empty although more names follow.
     pub async fn job_page(&self, bucket: &Bucket, query: &RemoteQuery) -> Result<RemotePage, ControlError> {
-        // A listing with the origin's own token began before the rule.
-        if query.continuation.is_some() || !self.may_be_pending(bucket, &query.list)? {
+        if !self.may_be_pending(bucket, &query.list)? {
             return Ok(self.backend.remote()?.remote_page(bucket, query).await?);
         }
-        let origin = |list| self.origin_page(bucket, RemoteQuery { list, ..query.clone() }).boxed();
+        // A token may continue a snapshot of the origin that is older than the pending changes.
+        let origin = |list| {
+            self.origin_page(bucket, RemoteQuery { list, continuation: None, ..query.clone() }).boxed()
+        };
         self.overlaid(bucket, query.list.clone(), query.only.as_ref(), &origin).await
     }
 
@@ -68,7 +70,7 @@ impl Core {
     }
 
     /// A page that has only the pending objects and their common prefixes. It needs no origin.
-    pub async fn page_of_pending(
+    pub(super) async fn page_of_pending(
         &self,
         bucket: &Bucket,
         query: &ListQuery,
@@ -95,8 +97,50 @@ impl Core {
         }
     }
 
+    /// The keys with a prefix that have a pending change. The rules' limits bound their number.
+    pub async fn changed_keys(
+        &self,
+        bucket: &Bucket,
+        prefix: &str,
+    ) -> Result<BTreeSet<String>, ControlError> {
+        let (mut all, mut next) = (BTreeSet::new(), Some(String::new()));
+        while let Some(start_after) = next {
+            let query = ListQuery {
+                prefix: prefix.to_owned(),
+                start_after,
+                limit: S3_PAGE_MAX,
+                ..ListQuery::default()
+            };
+            let (keys, until) = self.pending_page(bucket, &query).await?.into_changed();
+            all.extend(keys);
+            next = until;
+        }
+        Ok(all)
+    }
+
+    /// Waits until the origin has the present changes of these keys with a prefix. Fails if that takes too long.
+    pub async fn await_arrival(
+        &self,
+        bucket: &Bucket,
+        prefix: &str,
+        mut keys: BTreeSet<String>,
+    ) -> Result<(), ControlError> {
+        let began = runtime::now();
+        while let Some(key) = keys.first() {
+            if runtime::since(began) > PATIENCE {
+                let why = format!(
+                    "{bucket}/{key} has a pending change, which has no version yet: retry after `weir flush`"
+                );
+                return Err(Error::busy(why).into());
+            }
+            runtime::sleep(LOOK.max(runtime::since(began) / 4)).await;
+            keys = &keys & &self.changed_keys(bucket, prefix).await?;
+        }
+        Ok(())
+    }
+
     /// Whether some names of a listing have write-back.
-    fn may_be_pending(&self, bucket: &Bucket, query: &ListQuery) -> Result<bool, ControlError> {
+    pub(super) fn may_be_pending(&self, bucket: &Bucket, query: &ListQuery) -> Result<bool, ControlError> {
         Ok(self.view()?.write_back.rules(bucket).iter().any(|rule| rule.overlaps(&query.prefix)))
     }
 
@@ -164,7 +208,11 @@ impl Core {
     }
 
     /// The first pending changes of a listing, from all owners.
-    async fn pending_page(&self, bucket: &Bucket, query: &ListQuery) -> Result<PendingPage, ControlError> {
+    pub(crate) async fn pending_page(
+        &self,
+        bucket: &Bucket,
+        query: &ListQuery,
+    ) -> Result<PendingPage, ControlError> {
         let (view, what) = (self.view()?, &PendingQuestion::Page(query.clone().into()));
         let rules = view.write_back.rules(bucket).iter().filter(|rule| rule.overlaps(&query.prefix));
         let asked =

@@ -6,9 +6,11 @@
 //! | `load` | reads a target's entries from its disks |
 //! | `send` | takes the entries to the origin, and removes them |
 //! | `listing` | listings with the pending changes |
+//! | `cached` | listings and counts of the cached and the pending objects |
 //! | `copies` | drops the cached copies of former owners |
 //! | `orders` | the operator's changes of a rule, and its end |
 
+mod cached;
 mod copies;
 mod listing;
 mod load;

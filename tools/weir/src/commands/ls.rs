@@ -33,7 +33,7 @@ pub(crate) struct LsArgs {
     /// Only keys that sort after this one
     #[arg(long, value_name = "NAME", default_value = "")]
     start_after: String,
-    /// Only fully cached objects
+    /// Only objects that are fully cached or pending write-back
     #[arg(long)]
     cached: bool,
     /// Only cached objects that were changed or deleted at the origin

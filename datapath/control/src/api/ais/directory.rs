@@ -13,27 +13,34 @@ pub(super) async fn page(
     core: &ControlCore,
     bucket: &Bucket,
     query: &ListQuery,
+    with_pending: bool,
 ) -> Result<LocalPage, ControlError> {
+    let list = |query: ListQuery| async move {
+        match with_pending {
+            true => core.list_with_pending(bucket, &query).await,
+            false => core.list_page(bucket, &query).await,
+        }
+    };
     let ListQuery { prefix, start_after, delimiter, limit } = query;
     if delimiter.is_empty() || prefix.is_empty() || prefix.ends_with(delimiter.as_str()) {
-        return core.list_page(bucket, query).await;
+        return list(query.clone()).await;
     }
     let dir = format!("{prefix}{delimiter}");
     let mut out = LocalPage::default();
     if *start_after < dir {
-        let before = core.list_page(bucket, query).await?;
+        let before = list(query.clone()).await?;
         if !before.common_prefixes.contains(&dir) {
             return Ok(before);
         }
-        add(&mut out, &before, |name| name < dir.as_str());
+        out.extend(&before, |name| name < dir.as_str());
     }
     let is_inside = start_after.starts_with(&dir);
     if (is_inside || *start_after < dir) && count(&out) < *limit {
         let start_after = if is_inside { start_after.clone() } else { String::new() };
         let limit = limit - count(&out);
         let query = ListQuery { prefix: dir.clone(), start_after, delimiter: delimiter.clone(), limit };
-        let inside = core.list_page(bucket, &query).await?;
-        add(&mut out, &inside, |_| true);
+        let inside = list(query).await?;
+        out.extend(&inside, |_| true);
         if inside.next.is_some() {
             return Ok(LocalPage { next: inside.next, ..out });
         }
@@ -42,8 +49,8 @@ pub(super) async fn page(
     if count(&out) < *limit {
         let start_after = start_after.max(&dir).clone();
         let query = ListQuery { start_after, limit: limit - count(&out), ..query.clone() };
-        let behind = core.list_page(bucket, &query).await?;
-        add(&mut out, &behind, |name| !name.starts_with(&dir));
+        let behind = list(query).await?;
+        out.extend(&behind, |name| !name.starts_with(&dir));
         out.next = behind.next;
     }
     Ok(out)
@@ -51,13 +58,4 @@ pub(super) async fn page(
 
 fn count(page: &LocalPage) -> usize {
     page.rows.len() + page.common_prefixes.len()
-}
-
-/// Adds the objects and directories of another page whose names pass the filter.
-fn add(out: &mut LocalPage, page: &LocalPage, wanted: impl Fn(&str) -> bool) {
-    for row in page.rows.iter().filter(|row| wanted(row.name)) {
-        let place = out.place_number(page.place(&row));
-        out.rows.push(row.at(place));
-    }
-    out.common_prefixes.extend(page.common_prefixes.iter().filter(|prefix| wanted(prefix)).cloned());
 }

@@ -17,7 +17,7 @@ use weir_jobs::{Copies, Held};
 use weir_store::{ListQuery, ListedObject, Rows, StoreError};
 use weir_types::limits::S3_PAGE_MAX;
 use weir_types::{Access, Bucket, CustomMeta, Error, Provider, RESERVED_META_PREFIX};
-use weir_work::{LocalPage, RemoteEntry, RemotePage};
+use weir_work::{KeyState, LocalPage, RemoteEntry, RemotePage};
 
 use super::node::on_worker;
 use super::{Answer, below, bucket, directory, error, on_mask};
@@ -157,7 +157,8 @@ async fn read(
     Ok(Raw::Remote { next: page.last().filter(|_| page.more).map(str::to_owned), page, copies })
 }
 
-/// One page of the cluster's objects. With `whole`, partial objects are left out.
+/// One page of the cluster's objects. With `whole` it has those that can be read without the origin, which includes the pending
+/// ones. Otherwise it has the copies that can be evicted, which includes the partial ones.
 async fn local(
     core: &ControlCore,
     bucket: &Bucket,
@@ -165,7 +166,7 @@ async fn local(
     whole: bool,
 ) -> Result<LocalPage, ControlError> {
     loop {
-        let mut page = directory::page(core, bucket, &query).await?;
+        let mut page = directory::page(core, bucket, &query, whole).await?;
         if whole && bucket.is_remote() {
             let mut rows = Rows::default();
             let is_partial = |object: ListedObject| object.partial().is_some();
@@ -240,10 +241,11 @@ impl Raw {
             }
             Self::Remote { page, copies, .. } => {
                 let local = &copies.held;
-                let is_cached =
-                    |name: &str| local.get(name).is_some_and(|here| here.object.partial().is_none());
-                let wanted =
-                    |e: &&RemoteEntry| !(msg.flags.has(LsoFlags::NOT_CACHED) && is_cached(e.name.as_str()));
+                let is_here = |e: &RemoteEntry| {
+                    e.state == KeyState::Pending
+                        || local.get(e.name.as_str()).map(Held::state) == Some(KeyState::Whole)
+                };
+                let wanted = |e: &&RemoteEntry| !(msg.flags.has(LsoFlags::NOT_CACHED) && is_here(e));
                 let lacks_targets = copies.unreached.any().is_some();
                 let is_unknown = |name: &str| {
                     lacks_targets
@@ -251,6 +253,11 @@ impl Raw {
                 };
                 let compares = msg.flags.has(LsoFlags::DIFF);
                 let entry = |e: &RemoteEntry| match local.get(e.name.as_str()) {
+                    here if e.state == KeyState::Pending
+                        && here.is_none_or(|here| here.state() != KeyState::Whole || is_changed(here, e)) =>
+                    {
+                        LsoEntry { flags: EntryFlags::CACHED, ..outside(e, bucket.provider, shown) }
+                    }
                     // A former owner may have a copy from before a pending change.
                     Some(here)
                         if !compares
@@ -335,7 +342,8 @@ fn held(name: &str, here: &Held, bucket: &Bucket, shown: &Shown<'_>, target: &st
         atime_ns: object.modified_ns,
         version: &version,
         custom: Some(&custom),
-        location: Some(Location { node, mountpath: &place.mountpath }),
+        location: (here.state() != KeyState::Pending)
+            .then_some(Location { node, mountpath: &place.mountpath }),
         copies: object.copies.into(),
         flags: EntryFlags::CACHED | chunked,
     };

@@ -60,7 +60,7 @@ async fn count(core: Arc<ControlCore>, bucket: Bucket, prefix: String) -> Result
     let (bucket, mut sum) = (Arc::new(bucket), ShardSummary::default());
     let mut query = ListQuery { prefix, limit: PAGE, ..ListQuery::default() };
     loop {
-        let (mut tars, next) = LocalPage::read(core.list_page(&bucket, &query).await?)?;
+        let (mut tars, next) = LocalPage::read(core.list_with_pending(&bucket, &query).await?)?;
         tars.retain(|(name, tar)| {
             Format::of_name(name.as_str()) == Some(Format::Tar) && tar.partial().is_none()
         });

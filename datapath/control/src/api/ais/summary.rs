@@ -125,7 +125,7 @@ async fn count(
 ) -> Result<BucketSummary, ControlError> {
     let is_present = core.view()?.bmd.get(bucket).is_some();
     let mut summary = BucketSummary { bucket: bucket.into(), is_present, ..BucketSummary::default() };
-    let held = core.count(bucket, prefix).await?;
+    let held = core.count_with_pending(bucket, prefix).await?;
     (summary.objects.present, summary.total.present) = (held.objects, held.bytes);
     summary.total.on_disk = held.on_disk;
     if bucket.is_remote() {
@@ -163,11 +163,8 @@ async fn count_remote(
             summary.sizes.min = summary.sizes.min.min(entry.size);
             summary.sizes.max = summary.sizes.max.max(entry.size);
         }
-        let last = page.entries.last().map(|e| e.name.as_str().to_owned());
-        match (page.more, page.continuation, last) {
-            (true, Some(token), _) => query.continuation = Some(token),
-            (true, None, Some(last)) => query.list.start_after = last,
-            _ => break,
+        if !query.advance(&page) {
+            break;
         }
     }
     summary.objects.remote = objects.saturating_sub(summary.objects.present);

@@ -8,7 +8,7 @@ use weir_s3::listing::{Entry, ListObjects, ListVersions, Page, Scope};
 use weir_s3::uploads::{ListUploads, UploadEntry};
 use weir_s3::{S3Error, STORAGE_CLASS_KEY};
 use weir_store::{ListQuery, Row, StoreError};
-use weir_types::{Bucket, Error};
+use weir_types::{Bucket, Error, VersionsPage};
 use weir_work::RemoteOrigin;
 
 use super::{Answer, Asked, rendered};
@@ -50,18 +50,33 @@ pub(super) async fn versions(
     query: &ListVersions,
     asked: &Asked<'_>,
 ) -> Answer {
-    if query.scope.max_keys > 0 && bucket.origin_kind().is_some_and(|kind| kind.speaks_s3()) {
-        let origin = RemoteOrigin::of(&*core.view().map_err(S3Error::of)?, bucket);
-        let listed =
-            core.backend.remote().map_err(S3Error::of)?.remote_versions(bucket, &origin, query.query());
-        if let Some(page) = listed.await.map_err(S3Error::of)? {
-            let (query, name, owner) = (query.clone(), bucket.name.clone(), core.config.s3.owner.clone());
-            return rendered(move || query.render_versions(name.as_str(), &page, &owner)).await;
-        }
+    if query.scope.max_keys > 0
+        && bucket.origin_kind().is_some_and(|kind| kind.speaks_s3())
+        && let Some(page) = versions_at_origin(core, bucket, query).await.map_err(S3Error::of)?
+    {
+        let (query, name, owner) = (query.clone(), bucket.name.clone(), core.config.s3.owner.clone());
+        return rendered(move || query.render_versions(name.as_str(), &page, &owner)).await;
     }
     let found = find(core, bucket, &query.scope, query.after(), asked).await.map_err(S3Error::of)?;
     let (query, name, owner) = (query.clone(), bucket.name.clone(), core.config.s3.owner.clone());
     rendered(move || query.render(name.as_str(), &found.page(), &owner)).await
+}
+
+/// `None` if the origin lists no versions. Only the origin can give a pending change its version ID, so the page waits for it.
+async fn versions_at_origin(
+    core: &ControlCore,
+    bucket: &Bucket,
+    query: &ListVersions,
+) -> Result<Option<VersionsPage>, ControlError> {
+    let (origin, prefix) = (RemoteOrigin::of(&*core.view()?, bucket), &query.scope.prefix);
+    let mut changed = core.changed_keys(bucket, prefix).await?;
+    changed.retain(|key| *key >= query.key_marker);
+    let page = core.backend.remote()?.remote_versions(bucket, &origin, query.query()).await?;
+    if page.is_none() || changed.is_empty() {
+        return Ok(page);
+    }
+    core.await_arrival(bucket, prefix, changed).await?;
+    Ok(core.backend.remote()?.remote_versions(bucket, &origin, query.query()).await?)
 }
 
 /// ListMultipartUploads.

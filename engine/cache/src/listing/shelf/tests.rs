@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 use weir_types::limits::STORED_LISTINGS_BYTES_MAX;
 use weir_types::{BucketName, Provider};
-use weir_work::{RemoteEntry, RemotePage};
+use weir_work::{KeyState, RemoteEntry, RemotePage};
 
 use super::*;
 use crate::listing::span;
@@ -33,7 +33,15 @@ fn listed(objects: &Objects, query: &ListQuery) -> RemotePage {
 
 fn entry(name: &str, size: u64) -> RemoteEntry {
     let name = ObjectName::new(name).unwrap();
-    RemoteEntry { name, size, etag: None, version: None, modified_ns: None, storage_class: None }
+    RemoteEntry {
+        name,
+        size,
+        etag: None,
+        version: None,
+        modified_ns: None,
+        storage_class: None,
+        state: KeyState::Unknown,
+    }
 }
 
 #[derive(Default)]

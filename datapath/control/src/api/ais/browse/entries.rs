@@ -1,15 +1,15 @@
 //! Lists a folder with the state of the cache: which objects are cached, pinned or pending.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde_json::json;
 use weir_agreement::ControlError;
 use weir_ais::{CachedPart, EntriesQuery, EntryJson, rfc3339};
 use weir_cluster::CacheRule;
-use weir_store::{ListQuery, ListedObject};
+use weir_store::ListQuery;
 use weir_types::{Bucket, Error};
-use weir_work::{RemoteEntry, RemotePage};
+use weir_work::{KeyState, RemoteEntry, RemotePage};
 
 use crate::api::ais::list::is_changed;
 use crate::api::ais::node::on_worker;
@@ -32,12 +32,7 @@ pub(super) async fn page(
         true => of_origin(core, &bucket, &query, is_fresh).await,
         false => of_cluster(core, &bucket, &query).await,
     };
-    let mut listed = listed.map_err(error::of)?;
-    if asked.only_cached && bucket.is_remote() {
-        let pending = core.page_of_pending(&bucket, &query).await.map_err(error::of)?;
-        listed = merged([listed, of_remote(&pending, |_| CachedPart::None)], query.limit);
-    }
-    let (mut entries, next) = listed;
+    let (mut entries, next) = listed.map_err(error::of)?;
     entries.sort_by(|a, b| a.name.cmp(&b.name));
     let pending = match entries.last() {
         Some(last) => core.pending_names(&bucket, &query, &last.name).await.map_err(error::of)?,
@@ -56,8 +51,8 @@ pub(super) async fn page(
 }
 
 async fn of_cluster(core: &ControlCore, bucket: &Bucket, query: &ListQuery) -> Result<Page, ControlError> {
-    let page = core.list_page(bucket, query).await?;
-    let mut entries = Vec::from_iter(page.common_prefixes.into_iter().map(folder));
+    let page = core.list_with_pending(bucket, query).await?;
+    let mut entries = Vec::from_iter(page.common_prefixes.iter().cloned().map(folder));
     for row in page.rows.iter() {
         let object = row.object().map_err(Error::from)?;
         let at_origin_ns = object.remote.as_ref().and_then(|remote| remote.modified_ns);
@@ -65,7 +60,7 @@ async fn of_cluster(core: &ControlCore, bucket: &Bucket, query: &ListQuery) -> R
             name: row.name.to_owned(),
             size: Some(object.size),
             modified: Some(rfc3339(at_origin_ns.unwrap_or(object.modified_ns))),
-            cached: bucket.is_remote().then(|| part_of(&object)),
+            cached: bucket.is_remote().then(|| part_of(page.place(&row).state_of(&object))),
             ..EntryJson::default()
         });
     }
@@ -93,7 +88,7 @@ async fn of_origin(
             Some(here) if view.write_back.has_had(bucket, name) && is_changed(here, entry) => {
                 CachedPart::None
             }
-            Some(here) => part_of(&here.object),
+            Some(here) => part_of(here.state()),
             None if is_unreached(name) => CachedPart::Unknown,
             None => CachedPart::None,
         }
@@ -113,27 +108,16 @@ fn of_remote(page: &RemotePage, cached: impl Fn(&RemoteEntry) -> CachedPart) -> 
     (entries, page.last().filter(|_| page.more).map(str::to_owned))
 }
 
-/// The first entries of two pages of one query, as far as both tell. The second page decides about a name of both.
-fn merged([(first, first_next), (second, second_next)]: [Page; 2], limit: usize) -> Page {
-    let mut next = first_next.into_iter().chain(second_next).min();
-    let all =
-        first.into_iter().chain(second).filter(|entry| next.as_ref().is_none_or(|next| entry.name <= *next));
-    let by_name: BTreeMap<_, _> =
-        all.map(|entry| ((entry.name.clone(), entry.size.is_none()), entry)).collect();
-    let mut entries = Vec::from_iter(by_name.into_values());
-    if entries.len() > limit {
-        entries.truncate(limit);
-        next = entries.last().map(|entry| entry.name.clone());
-    }
-    (entries, next)
-}
-
 fn folder(name: String) -> EntryJson {
     EntryJson { name, ..EntryJson::default() }
 }
 
-fn part_of(copy: &ListedObject) -> CachedPart {
-    if copy.partial().is_some() { CachedPart::Partial } else { CachedPart::Whole }
+fn part_of(state: KeyState) -> CachedPart {
+    match state {
+        KeyState::Whole => CachedPart::Whole,
+        KeyState::Partial => CachedPart::Partial,
+        KeyState::Pending | KeyState::Deleted | KeyState::Arriving | KeyState::Unknown => CachedPart::None,
+    }
 }
 
 /// The prefix of the rule that pins a name. The rules are in the order of their prefixes, so the last match is the longest.

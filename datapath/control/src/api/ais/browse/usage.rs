@@ -142,7 +142,7 @@ async fn last_count(
 
 /// The whole objects, and their bytes together with those of the blocks of partial objects.
 async fn in_cluster(core: &ControlCore, bucket: &Bucket, prefix: &str) -> Result<Sum, ControlError> {
-    let whole = core.count(bucket, prefix).await?;
+    let whole = core.count_with_pending(bucket, prefix).await?;
     let in_blocks = match bucket.is_remote() {
         true => core.count(&bucket.blocks(), BlocksId::stem(prefix)).await?.bytes,
         false => 0,
