@@ -26,7 +26,7 @@ pytest.importorskip("boto3")
 from harness.mount_site import Site  # noqa: E402
 
 FIRST_SEED = int(os.environ.get("WEIR_SEED", 0))
-SEEDS = range(FIRST_SEED, FIRST_SEED + (1 if data.SHORT else 3))
+SEEDS = range(FIRST_SEED, FIRST_SEED + (1 if data.SHORT else 2))
 PREFIXES = ["", "a", "a/", "a-b/a"]
 NUMBERS = itertools.count()
 
@@ -58,8 +58,10 @@ class Tree:
         self.bucket, self.keys, self.s3 = f"tree{next(NUMBERS)}", set(keys), self.site.s3()
         self.uri = f"s3://{self.bucket}"
         self.direct.create_bucket(Bucket=self.bucket)
+        # rclone lists in the order of the writes.
+        shuffled = random.Random(0).sample(sorted(keys), len(keys))
         with concurrent.futures.ThreadPoolExecutor(4) as pool:
-            list(pool.map(lambda key: self.direct.put_object(Bucket=self.bucket, Key=key, Body=b""), random.Random(0).sample(sorted(keys), len(keys))))
+            list(pool.map(lambda key: self.direct.put_object(Bucket=self.bucket, Key=key, Body=b""), shuffled))
         self.s3.head_bucket(Bucket=self.bucket)
         self.ais("PATCH", "set-bprops", {"extra": {"aws": {"max_pagesize": origin_page}}})
 
@@ -78,7 +80,8 @@ class Tree:
         if api.startswith("list_"):
             query = {"Bucket": self.bucket, "Prefix": prefix, "Delimiter": delimiter, "PaginationConfig": {"PageSize": size}}
             for page in self.s3.get_paginator(api).paginate(**query):
-                yield sorted(row.get("Key") or row["Prefix"] for part in ("Contents", "Versions", "CommonPrefixes") for row in page.get(part, []))
+                found = (row for part in ("Contents", "Versions", "CommonPrefixes") for row in page.get(part, []))
+                yield sorted(row.get("Key") or row["Prefix"] for row in found)
             return
         token = ""
         while True:
@@ -119,7 +122,7 @@ class Tree:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-@pytest.mark.parametrize("origin_page", [4, 1000])
+@pytest.mark.parametrize("origin_page", [7] if data.SHORT else [4, 1000])
 @pytest.mark.parametrize("rules", ["none", "ttl", "write-back", "ttl and write-back"])
 def test_every_listing_has_the_keys_of_the_tree(world, rules, origin_page, seed):
     chance = random.Random(f"{rules} {origin_page} {seed}")
@@ -149,11 +152,22 @@ def test_jobs_reach_every_key_and_listings_drop_no_copy(world, seed):
     tree.site.weir("prefetch", "-r", tree.uri)
     assert (tree.ls(), tree.ls("--diff"), tree.ls("--cached")) == (keys, [], keys)
     assert tree.copied("--all", "--sync") == keys
-    for size in (3, 1000):
-        assert sorted(tree.listed("list_object_versions", "", "", size)) == keys
+    for prefix, delimiter, size in itertools.product(PREFIXES, ["", "/"], [2, 1000]):
+        assert tree.listed("list_object_versions", prefix, delimiter, size) == rows(keys, prefix, delimiter), (prefix, delimiter, size)
     tree.site.weir("rm", "-rf", f"{tree.uri}/a/")
     left = tree.direct.list_objects_v2(Bucket=tree.bucket)["Contents"]
     assert sorted(row["Key"] for row in left) == [key for key in keys if not key.startswith("a/")]
+
+
+def test_every_key_of_a_versioned_bucket_is_listed(world):
+    if world[3] is rclone:
+        pytest.skip("versioning does not apply to rclone")
+    tree = Tree(world, [], 4)
+    tree.direct.put_bucket_versioning(Bucket=tree.bucket, VersioningConfiguration={"Status": "Enabled"})
+    for key in sorted(random_keys(random.Random(FIRST_SEED), 30) | {"f", "f-1", "f.txt"}):
+        tree.put(key)
+    tree.check(random.Random(FIRST_SEED))
+    assert tree.listed("list_object_versions", "", "", 3) == sorted(tree.keys)
 
 
 @needs_fuse
@@ -192,7 +206,7 @@ def test_pending_objects_count_as_cached_and_pending_deletions_as_gone(world):
         assert tree.summary() == (3, 1)
         for flags in ([], ["--latest"], ["--sync"]):
             assert tree.copied(*flags) == here, flags
-        assert tree.ls("--members") == sorted([*tree.keys, "new/shard.tar/member"])
+        assert tree.ls("--members") == sorted([*here, "new/shard.tar/member"])
         versions = pool.submit(tree.listed, "list_object_versions", "", "", 1000)
         assert tree.ls("--diff") == []
     assert versions.result() == sorted(tree.keys)

@@ -247,7 +247,9 @@ def bucket_or_put(state, method, bucket, key, params, headers, body):
         return Reply(200, headers=["x-amz-bucket-region: us-east-1"])
     if method == "GET":
         state.lists += 1
-        return Reply(200, body=listing(state.buckets[bucket], bucket, params), headers=["Server: AmazonS3", "x-amz-bucket-region: us-east-1"])
+        # A node probes the order of any other server, which would add to the count.
+        like_aws = ["Server: AmazonS3", "x-amz-bucket-region: us-east-1"]
+        return Reply(200, body=listing(state.buckets[bucket], bucket, params), headers=like_aws)
     return Reply(405, "MethodNotAllowed")
 
 

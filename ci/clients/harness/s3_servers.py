@@ -31,7 +31,8 @@ def serving(command: list, home: pathlib.Path, port: int) -> Iterator[str]:
             return bool(client.list_buckets())
         return False
 
-    with open(home / "log", "wb") as log, subprocess.Popen(command, env={"HOME": str(home), **ORIGIN_KEYS}, cwd=home, stdout=log, stderr=log) as server:
+    environment = {"HOME": str(home), **ORIGIN_KEYS}
+    with open(home / "log", "wb") as log, subprocess.Popen(command, env=environment, cwd=home, stdout=log, stderr=log) as server:
         try:
             wait_for(is_ready)
             yield url

@@ -6,6 +6,7 @@
 //! |---|---|---|
 //! | ends in `train/` | `train-v2/`, which the server lists later | the prefix `train`, from behind `train/` |
 //! | begins in `train-v2/` | `train/`, which the server has listed earlier | the prefix `train/` |
+//! | ends with `log.1` | a versioned `log`, which SeaweedFS sorts as `log.versions` | the prefix `log`, from just before that |
 //!
 //! Requests continue after a key, because SeaweedFS's own tokens skip keys unless the prefix ends with a slash.
 
@@ -19,6 +20,11 @@ use super::{LAST, PROBE_ROWS, Pager, Run, Stop, is_neighbour, keys, stems};
 /// The order of a walk through directories.
 pub(super) fn walk_order(a: &str, b: &str) -> Ordering {
     a.split('/').cmp(b.split('/'))
+}
+
+/// Like [`walk_order`], but a versioned key may also follow the keys that begin with it.
+fn certain_order(key: &str, other: &str) -> Ordering {
+    if other.starts_with(key) { Ordering::Equal } else { walk_order(key, other) }
 }
 
 /// The position between the directory `stem/` and its neighbours.
@@ -54,6 +60,13 @@ impl Pager<'_, '_> {
                 let last = self.walk(&mut run, &directory, "").await?;
                 let until = self.add_neighbours(&mut run, last, directory.len(), after).await?;
                 run.until = run.until.take().into_iter().chain(until).min();
+            }
+        }
+        let until = run.until.clone().unwrap_or_default();
+        for stem in stems(&until, prefix.len(), |c| c < '/') {
+            if stem > after {
+                let request = self.request(stem, &format!("{stem}.version"), PROBE_ROWS);
+                run.add(self.first_rows(request).await?);
             }
         }
         Ok(run)
@@ -93,7 +106,7 @@ impl Pager<'_, '_> {
         let request = self.request(prefix, start, S3_PAGE_MAX);
         let response = self.first_rows(request.clone()).await?;
         if let Some((key, after)) =
-            descent(&response, walk_order).or(regression(&response, start, walk_order))
+            descent(&response, certain_order).or(regression(&response, start, certain_order))
             && !self.is_whole_listing(&request, &response)
         {
             return Err(self.out_of_order(key, after));

@@ -40,6 +40,11 @@ impl KnownOrder {
         *self.0.lock()
     }
 
+    /// Whether the server lists `train/` before `train-v2/`.
+    pub(crate) fn walks_directories(&self) -> bool {
+        self.current() == Order::Directories
+    }
+
     /// Looks at the headers of a response.
     pub(crate) fn note_answer(&self, headers: &HeaderMap) {
         let Some(server) = headers.get(http::header::SERVER) else { return };

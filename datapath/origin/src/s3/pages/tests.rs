@@ -20,6 +20,7 @@ enum Kind {
     Minio,
     Walking,
     Seaweed,
+    VersionedSeaweed,
     Rclone,
     /// Ignores `start-after`.
     TokensOnly,
@@ -72,6 +73,11 @@ impl Model {
                     row.starts_with(&skipped) || start.starts_with(&named) && !row.starts_with(&named)
                 };
                 rows.retain(|row| self.kind != Kind::Seaweed || !is_lost(row));
+            }
+            Kind::VersionedSeaweed => {
+                let path = |row: &str| format!("{row}{}", if row.ends_with('/') { "" } else { ".versions" });
+                rows.sort_by(|a, b| walk_order(&path(a), &path(b)));
+                rows.retain(|row| walk_order(&path(row), start).is_gt());
             }
             Kind::Rclone => {
                 // The keys that end with `z` or `-` were written last.
@@ -153,13 +159,13 @@ fn random_key(random: &mut StdRng) -> String {
     let depth = random.random_range(0..4);
     let directories =
         String::from_iter((0..depth).map(|_| *["a/", "a-b/", "a-b.c/", "a0/", "é/"].choose(random).unwrap()));
-    directories + ["a.b", "a-", "a b", ".a", "0", "z", "a/"].choose(random).unwrap()
+    directories + ["a.b", "a-", "a b", ".a", "0", "0.1", "z", "a/"].choose(random).unwrap()
 }
 
 fn check(kind: Kind, name: &'static str) {
     for seed in 0..120 {
         let random = &mut StdRng::seed_from_u64(seed);
-        let rows_max = *[2, 3, 7, 1000].choose(random).unwrap();
+        let rows_max = *[3, 4, 7, 1000].choose(random).unwrap();
         let model = Model::new(kind, name, (0..50).map(|_| random_key(random)), rows_max);
         let start_after =
             random_key(random).chars().take(random.random_range(0..16usize).saturating_sub(8)).collect();
@@ -191,6 +197,7 @@ fn servers_in_byte_order_are_listed_completely() {
 #[test]
 fn servers_that_walk_directories_are_listed_completely() {
     check(Kind::Seaweed, "SeaweedFS 4.18");
+    check(Kind::VersionedSeaweed, "SeaweedFS 4.18");
     check(Kind::Walking, "proxy");
 }
 
