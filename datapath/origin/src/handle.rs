@@ -199,6 +199,7 @@ impl OriginsHandle {
     }
 
     /// Like [`Self::list_page`]. Fails instead of sending more requests than the quota allows.
+    /// With a quota, the page may lack keys, or have earlier ones.
     pub fn list_page_within(
         &self,
         bucket: &RemoteBucket,

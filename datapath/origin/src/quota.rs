@@ -19,6 +19,11 @@ pub(crate) fn is_listing() -> bool {
     LISTING.try_with(|_| ()).is_ok()
 }
 
+/// Whether this task's listing has a quota. Its caller accepts gaps, so no request is spent on finding or closing them.
+pub(crate) fn is_limited() -> bool {
+    with(|_| ()).is_some()
+}
+
 /// Fails if this task must send no further request.
 pub(crate) fn admit() -> Result<(), OriginError> {
     match with(RequestQuota::admits) {

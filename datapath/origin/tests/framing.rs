@@ -209,7 +209,8 @@ fn a_listing_keeps_to_its_quota() {
         document("200 OK", &format!("<ListBucketResult>{more}</ListBucketResult>"))
     });
     let ((_running, handle), quota) = (origins(&[&server.url()]), weir_types::RequestQuota::new(3));
-    let page = run(handle.list_page_within(&bucket("bkt"), Default::default(), Some(quota.clone())));
-    assert_eq!(page.unwrap_err(), OriginError::OverQuota);
+    let page = || run(handle.list_page_within(&bucket("bkt"), Default::default(), Some(quota.clone())));
+    (0..3).for_each(|_| assert!(page().unwrap().more));
+    assert_eq!(page().unwrap_err(), OriginError::OverQuota);
     assert_eq!((server.asked().len(), quota.charged(), quota.has_refused()), (3, 3, true));
 }

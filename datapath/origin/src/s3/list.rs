@@ -28,6 +28,11 @@ impl Client {
         let list =
             |request| -> Answer<'_, ListPage> { Box::pin(self.list_objects(&endpoint, bucket, request)) };
         let rows_max = endpoint.page.unwrap_or(S3_PAGE_MAX);
+        if crate::quota::is_limited() {
+            let mut page = list(ListQuery { limit: query.limit.clamp(1, rows_max), ..query.clone() }).await?;
+            page.entries.sort_by(|a, b| a.name.as_str().cmp(b.name.as_str()));
+            return Ok(page);
+        }
         Server { list: &list, order: &endpoint.list_order, rows_max, about }.page(query).await
     }
 
