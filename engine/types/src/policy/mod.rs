@@ -1,8 +1,9 @@
 //! A bucket policy in the form in which it is evaluated. `weir_s3` makes it from JSON, and `weir_auth` evaluates it.
 //!
-//! The replicated state has these types in postcard: new variants may only be added at the end.
+//! The replicated state has these types ([`crate::tagged`]): new variants may only be added at the end.
 
 mod action;
+mod key;
 mod pattern;
 
 use core::net::IpAddr;
@@ -12,10 +13,8 @@ use serde::{Deserialize, Serialize};
 use crate::Bucket;
 
 pub use action::{Action, Actions, Need};
+pub use key::Key;
 pub use pattern::{Pattern, Piece};
-
-/// The name in [`Key::S3Field`] that stands for `s3:ObjectCreationOperation`. No header field is read for it.
-pub const CREATES_OBJECT: &str = "objectcreationoperation";
 
 /// The policy of one bucket, or of a session. That of a session has no text and no bucket.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -76,33 +75,6 @@ pub struct Condition {
     pub of_all: bool,
     /// The result if the request does not have the fact.
     pub if_absent: bool,
-}
-
-/// A fact of a request.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Key {
-    /// The client's address.
-    SourceIp,
-    /// Whether the client uses HTTPS.
-    SecureTransport,
-    /// The caller's name.
-    UserName,
-    /// The time in seconds since 1970.
-    Time,
-    /// The prefix of a listing.
-    Prefix,
-    /// A header field that both APIs have, in lower case.
-    Field(String),
-    /// A header field of the S3 API, in lower case.
-    S3Field(String),
-    /// A query parameter of the S3 API.
-    Parameter(String),
-    /// A tag that the request gives the object.
-    RequestTag(String),
-    /// The keys of those tags.
-    RequestTagKeys,
-    /// A tag that the object has.
-    ObjectTag(String),
 }
 
 /// A test that passes if one of its values fits.

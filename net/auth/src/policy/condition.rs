@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
 
-use weir_types::policy::{Action, CREATES_OBJECT, Condition, Key, Test};
+use weir_types::policy::{Action, Condition, Key, Test};
 use weir_types::tag_pairs;
 
 use super::{Case, NewTags, Truth};
@@ -64,6 +64,9 @@ impl Case<'_> {
         Some(match key {
             Key::SourceIp => one(facts.peer.to_string()),
             Key::SecureTransport => one(facts.is_secure.to_string()),
+            // The lowest version that a node accepts. Policies can only test for lower ones.
+            Key::TlsVersion => facts.is_secure.then_some("1.2".into()).into_iter().collect(),
+            Key::PrincipalIsService => vec!["false".into()],
             Key::Time => one(facts.now.to_string()),
             Key::UserName => self.user().map(Cow::Borrowed).into_iter().collect(),
             Key::Prefix => match self.touched {
@@ -74,8 +77,8 @@ impl Case<'_> {
             // The AIS API has other ways to group names and to copy, so these conditions cannot be tested there.
             Key::Parameter(_) if !facts.is_s3 && is_listing => return None,
             Key::S3Field(name) if !facts.is_s3 && name == "x-amz-copy-source" => return None,
-            Key::S3Field(name) if name == CREATES_OBJECT && action != Action::PutObject => Vec::new(),
-            Key::S3Field(name) if name == CREATES_OBJECT => one(self.step.creates_object().to_string()),
+            Key::CreatesObject if action != Action::PutObject => Vec::new(),
+            Key::CreatesObject => one(self.step.creates_object().to_string()),
             // Any other value lets a write replace the object.
             Key::S3Field(name) if name == "if-none-match" && action == Action::PutObject => {
                 facts.text(name).filter(|value| value.trim() == "*").map(Cow::Borrowed).into_iter().collect()

@@ -1,9 +1,9 @@
 //! The part that a request has in a write. A condition counts in the request in which its subject takes effect.
 
-use weir_types::policy::{CREATES_OBJECT, Key};
+use weir_types::policy::Key;
 
 /// The header fields that each request of an upload has for itself.
-const OF_EACH_STEP: [&str; 3] = ["x-amz-copy-source", "x-amz-content-sha256", CREATES_OBJECT];
+const OF_EACH_STEP: [&str; 2] = ["x-amz-copy-source", "x-amz-content-sha256"];
 /// The header fields that act when the object gets its name.
 const OF_COMMIT: [&str; 2] = ["if-match", "if-none-match"];
 

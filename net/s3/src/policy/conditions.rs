@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use weir_types::policy::{CREATES_OBJECT, Condition, Key, Test};
+use weir_types::policy::{Condition, Key, Test};
 
 use super::json::Json;
 use super::{Read, pattern};
@@ -40,12 +40,12 @@ pub(super) fn read(json: &Json) -> Read<Vec<Condition>> {
 fn condition(operator: &str, name: &str, values: &[&str]) -> Read<Condition> {
     // AWS's guide denies old versions of TLS in this way. A node accepts no such connection.
     if name.eq_ignore_ascii_case("s3:TlsVersion") && operator == "NumericLessThan" && values == ["1.2"] {
-        let (key, test) = (Key::SecureTransport, Test::Always(false));
+        let (key, test) = (Key::TlsVersion, Test::Always(false));
         return Ok(Condition { key, test, is_negated: false, of_all: false, if_absent: false });
     }
     // The same guide exempts the services of AWS from a denial of plain HTTP. No caller here is one.
     if name.eq_ignore_ascii_case("aws:PrincipalIsAWSService") && operator == "Bool" && values.len() == 1 {
-        let (key, test) = (Key::SecureTransport, Test::Always(!flag(values[0])?));
+        let (key, test) = (Key::PrincipalIsService, Test::Always(!flag(values[0])?));
         return Ok(Condition { key, test, is_negated: false, of_all: false, if_absent: false });
     }
     let (set, base) = operator.split_once(':').unwrap_or(("", operator));
@@ -78,7 +78,7 @@ fn condition(operator: &str, name: &str, values: &[&str]) -> Read<Condition> {
         "StringEqualsIgnoreCase" if !values.iter().any(|value| value.contains("${")) => {
             Test::InLowerCase(values.iter().map(|value| value.to_lowercase()).collect())
         }
-        "Bool" if key == Key::SecureTransport || key == Key::S3Field(CREATES_OBJECT.into()) => {
+        "Bool" if key == Key::SecureTransport || key == Key::CreatesObject => {
             Test::InLowerCase(each(values, |value| Ok(flag(value)?.to_string()))?)
         }
         "IpAddress" if key == Key::SourceIp => Test::InNetwork(each(values, network)?),
@@ -111,7 +111,7 @@ fn key(name: &str) -> Option<Key> {
         ("aws:currenttime" | "aws:epochtime", _) => Key::Time,
         ("aws:referer", _) => Key::Field("referer".into()),
         ("aws:useragent", _) => Key::Field("user-agent".into()),
-        ("s3:objectcreationoperation", _) => Key::S3Field(CREATES_OBJECT.into()),
+        ("s3:objectcreationoperation", _) => Key::CreatesObject,
         ("s3:prefix", _) => Key::Prefix,
         ("s3:delimiter", _) => Key::Parameter("delimiter".into()),
         ("s3:max-keys", _) => Key::Parameter("max-keys".into()),
