@@ -115,10 +115,8 @@ def play(stage, cells, event, when):
             until("the jobs end", lambda: not jobs.keys() & stage.running(), seconds=180)
         faults += [f"{jobs[job]}: waits for the target that is away" for job in jobs.keys() & stage.running()]
         stage.returns()
-    # After this answer a bucket may keep the mark of its removal, and its replicas wait five minutes for the end of the mark.
-    may_be_marked = any(UNCLEAR in cell.error for cell in cells)
     try:
-        until("the cluster is calm", stage.is_calm, seconds=400 if may_be_marked else 180)
+        until("the cluster is calm", stage.is_calm, seconds=180)
     except AssertionError as fault:
         jobs = [stage.status(job) for job in stage.running()]
         faults.append(f"{fault}. weir_replicas_settled is {metric(stage.gateway, 'weir_replicas_settled')}, and these jobs run: {jobs}")

@@ -161,7 +161,12 @@ impl Cluster {
             let id = JobId::generate(runtime::random());
             history.job(id.clone(), prefix, to);
             let (order, now_ns) = (Box::new(order), runtime::now_ns());
-            if core.raft.propose(Command::StartJob { id: id.clone(), order, now_ns }).await.is_ok() {
+            if core
+                .raft
+                .propose(Command::StartJob { id: id.clone(), order, now_ns, caller: None })
+                .await
+                .is_ok()
+            {
                 history.accepted(&id);
             }
         });

@@ -151,7 +151,7 @@ impl Cluster {
         let mut cluster = Self::of(world, gateways, targets + later);
         cluster.trouble = trouble;
         cluster.processes.iter_mut().skip(gateways + targets).for_each(|process| process.waits = true);
-        cluster
+        if cluster.world.chance(300) { cluster.upgraded() } else { cluster }
     }
 
     pub(super) fn of(world: Rc<World>, gateways: usize, targets: usize) -> Self {
@@ -360,6 +360,7 @@ impl Cluster {
             return;
         }
         match what {
+            0 if !self.processes[0].config.format.is_tagged() => self.finalize(),
             0..12 => self.ask(),
             12..17 => self.change_members(),
             17 | 18 => self.begin_job(),

@@ -35,6 +35,7 @@
 //! | `ledger` | changes of protected objects, and the answers that clients got |
 //! | `losses` | a protected bucket whose targets are killed, emptied and brought back |
 //! | `scenarios` | scenarios with a fixed order of events |
+//! | `formats` | such scenarios for the finalization, and for abandoned removals of buckets |
 //! | `schemes` | such scenarios for buckets with slices |
 //! | `checks` | invariants after every step |
 //! | `tests` | random seeds, injected bugs, reproducibility |
@@ -49,6 +50,7 @@ mod cluster;
 mod content;
 mod disk;
 mod early;
+mod formats;
 mod history;
 mod ledger;
 mod losses;

@@ -11,6 +11,7 @@ use weir_replicas::Bug as OfObjects;
 
 use crate::Wrong;
 use crate::cluster::{Outcome, run};
+use crate::formats::{run_abandoned_removal, run_missed_finalization};
 use crate::losses::{
     run_failure_during_sync, run_half_a_change, run_hand_over, run_last_replica, run_late_messages,
     run_losses, run_new_disk_unheard, run_new_disks, run_paused_owner, run_restarts,
@@ -210,6 +211,19 @@ fn a_target_that_returns_during_its_removal_stays_off_the_map() {
 fn the_removal_of_a_marked_bucket_outlasts_a_short_cut() {
     holds(run_cut_while_a_bucket_goes, STORY_SEEDS);
     finds_by(run_cut_while_a_bucket_goes, OfAgreement::MarkAbandoned);
+}
+
+#[test]
+#[ignore = "slow: cargo xtask ci"]
+fn an_abandoned_removal_reopens_its_bucket() {
+    holds(run_abandoned_removal, STORY_SEEDS);
+}
+
+#[test]
+#[ignore = "slow: cargo xtask ci"]
+fn a_follower_that_missed_the_finalization_keeps_added_fields() {
+    holds(run_missed_finalization, STORY_SEEDS);
+    finds_by(run_missed_finalization, OfAgreement::FormatOfView);
 }
 
 #[test]

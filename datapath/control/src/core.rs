@@ -61,6 +61,7 @@ impl ControlCore {
             started: Instant::now(),
         });
         runtime::spawn(users::share_seals(core.clone()));
+        runtime::spawn(api::enforce_forever(core.clone()));
         crate::cache::events::follow_queues(&core.jobs);
         if core.config.replaces_predecessors {
             runtime::spawn(crate::predecessors::remove_forever(core.jobs.clone()));

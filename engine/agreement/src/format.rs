@@ -14,6 +14,7 @@ use weir_types::limits::PEER_CALL_MILLIS_MAX;
 use weir_types::tagged;
 
 use crate::members::{Process, processes};
+use crate::runtime::{Bug, injected};
 use crate::{Command, ControlError, PeerAnswer, PeerCall, PeerError, RaftNode, Refused};
 
 /// The newest format that the cluster is known to have reached. Clones share the value, which never falls.
@@ -38,7 +39,7 @@ impl RaftNode {
 
     /// Learns the format from the bytes of a member's request. Call this before the request is carried out.
     pub fn learn_format(&self, request: &[u8]) {
-        if tagged::is_tagged(request) {
+        if tagged::is_tagged(request) && !injected(Bug::FormatOfView) {
             self.format.raise(Format::TAGGED);
         }
     }

@@ -19,9 +19,7 @@ pub mod runtime;
 pub use config::{Identity, MemberConfig, SNAPSHOT_ENTRIES};
 pub use error::ControlError;
 pub use members::{Intent, PeersState, process_count};
-pub use peers::{
-    KnownOwners, NOT_KNOWN, Network, PeerAnswer, PeerCall, PeerError, Peers, Transport, is_peer_message,
-};
+pub use peers::{NOT_KNOWN, Network, PeerAnswer, PeerCall, PeerError, Peers, Transport, is_peer_message};
 pub use raft::absence::Absences;
 pub use raft::command::{Applied, Command, Refused};
 pub use raft::db::Db;

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use weir_types::limits::BUCKETS_MAX;
 use weir_types::{Bucket, BucketName, Provider};
 
-use crate::{BucketProps, ClusterError, ClusterUuid, Protected, Replicas};
+use crate::{BucketProps, ClusterError, ClusterUuid, NodeId, Protected, Replicas};
 
 /// Names that a bucket cannot have, because the server's own paths begin with them.
 pub const RESERVED_BUCKET_NAMES: [&str; 6] = ["v1", "s3", "gs", "az", "ais", "metrics"];
@@ -26,6 +26,15 @@ pub struct BucketInfo {
     pub props: BucketProps,
 }
 
+/// Identifies one request to remove a bucket.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct RemovalMark {
+    /// A random number.
+    pub id: u64,
+    /// The node that carries out the request.
+    pub node: NodeId,
+}
+
 /// All buckets.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Bmd {
@@ -38,6 +47,9 @@ pub struct Bmd {
     /// be read.
     #[serde(skip)]
     removing: BTreeSet<Bucket>,
+    /// The requests behind those removals. A removal by a job, or from before the finalization, has none.
+    #[serde(default, with = "weir_types::tagged::added")]
+    marks: BTreeMap<Bucket, RemovalMark>,
     /// The targets of protected buckets; `None` if there are none. The snapshot stores them separately, too.
     #[serde(skip)]
     replicas: Option<Arc<Replicas>>,
@@ -63,6 +75,7 @@ impl Bmd {
             uuid,
             buckets: BTreeMap::new(),
             removing: BTreeSet::new(),
+            marks: BTreeMap::new(),
             replicas: None,
             aliases: AliasIndex::default(),
         }
@@ -153,9 +166,26 @@ impl Bmd {
         Ok(())
     }
 
+    /// Like [`Bmd::begin_removal`], and records the request.
+    pub fn begin_removal_as(
+        &mut self,
+        bucket: &Bucket,
+        mark: Option<RemovalMark>,
+    ) -> Result<(), ClusterError> {
+        self.begin_removal(bucket)?;
+        self.marks.extend(mark.map(|mark| (bucket.clone(), mark)));
+        Ok(())
+    }
+
+    /// The request that has marked a bucket, if it is known.
+    pub fn mark(&self, bucket: &Bucket) -> Option<&RemovalMark> {
+        self.marks.get(bucket)
+    }
+
     /// Clears the mark of [`Bmd::begin_removal`]. Either the removal was called off, or the bucket's
     /// data has been deleted.
     pub fn end_removal(&mut self, bucket: &Bucket) {
+        self.marks.remove(bucket);
         self.version += u64::from(self.removing.remove(bucket));
     }
 

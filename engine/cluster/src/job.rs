@@ -24,6 +24,20 @@ pub struct Job {
     pub stopped: Option<String>,
     /// Time at which the last part ended, nanoseconds since 1970.
     pub ended_ns: Option<u64>,
+    /// The client on whose permissions the job runs. `None` for the cluster's own work, for a job from before the
+    /// finalization, and after the end.
+    #[serde(default, with = "weir_types::tagged::added")]
+    pub caller: Option<JobCaller>,
+}
+
+/// The client that has started a job.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct JobCaller {
+    /// A tagged `weir_auth::StoredGrant`. It contains no credential.
+    #[serde(with = "serde_bytes")]
+    pub grant: Vec<u8>,
+    /// Whether the job rests on the permission to administer the cluster, instead of permissions on buckets.
+    pub as_admin: bool,
 }
 
 /// A target's part.
@@ -127,6 +141,7 @@ impl Job {
             self.ended_ns = Some(now_ns);
             // The job is kept only to show its result, so the list of names is dropped.
             self.order.forget_names();
+            self.caller = None;
         }
     }
 }
@@ -195,10 +210,18 @@ impl Jobs {
     /// Starts a job at these targets. An existing job with the same ID stays as it is.
     pub fn start(&mut self, id: JobId, order: JobOrder, started_ns: u64, targets: Vec<NodeId>) {
         let parts = targets.into_iter().map(|target| (target, Part::default())).collect();
-        let mut job = Job { id: id.clone(), order, started_ns, parts, stopped: None, ended_ns: None };
+        let mut job =
+            Job { id: id.clone(), order, started_ns, parts, stopped: None, ended_ns: None, caller: None };
         job.settle(started_ns);
         self.jobs.entry(id).or_insert_with(|| Arc::new(job));
         self.forget();
+    }
+
+    /// Records the caller of a running job, unless it has one.
+    pub fn set_caller(&mut self, id: &JobId, caller: JobCaller) {
+        if let Some(job) = self.jobs.get_mut(id).filter(|job| job.runs()) {
+            Arc::make_mut(job).caller.get_or_insert(caller);
+        }
     }
 
     /// Marks a running job as stopped. Returns `false` if no job with this ID runs.

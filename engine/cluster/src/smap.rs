@@ -202,6 +202,9 @@ pub struct Smap {
     /// The public keys of the nodes that encrypt their traffic. The snapshot stores them separately too.
     #[serde(skip)]
     pub keys: BTreeMap<NodeId, [u8; 32]>,
+    /// The version at which the set of active targets last changed. `None` if that was before the finalization.
+    #[serde(default, with = "weir_types::tagged::added")]
+    pub targets_changed: Option<u64>,
 }
 
 impl Smap {
@@ -211,6 +214,7 @@ impl Smap {
         let gateways = BTreeMap::from([(id.clone(), primary)]);
         Self {
             version: 1,
+            targets_changed: None,
             uuid,
             created_ns,
             primary: id,

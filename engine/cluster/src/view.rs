@@ -108,9 +108,8 @@ impl ClusterView {
             && !self.holders_of(digest).is_empty()
     }
 
-    /// Whether the owners have changed since this map version. Always false once all objects have moved, because the
-    /// view then forgets the change.
-    pub fn owners_changed_since(&self, version: u64) -> bool {
+    /// Whether objects are still moving because of a change after this map version.
+    pub fn has_moves_since(&self, version: u64) -> bool {
         self.moving.as_ref().is_some_and(|moving| moving.version > version)
     }
 

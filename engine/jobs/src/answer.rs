@@ -48,12 +48,12 @@ impl PeerService {
 
     /// Answers a request of an authenticated peer.
     pub async fn answer(&self, call: PeerCall) -> PeerAnswer {
-        let known = call.known_owners();
+        let known = call.known_owners().map(|(bucket, known)| (bucket.clone(), known));
         let answer = self.carry_out(call).await;
         // The view is read after the work: a target learns of new owners before it gives an object away.
-        if let Some(known) = known
+        if let Some((bucket, known)) = known
             && let Ok(view) = self.raft.view()
-            && known.are_outdated_by(&view)
+            && view.owners_changed(&bucket, known)
         {
             return PeerAnswer::Ahead { index: view.index };
         }
@@ -83,7 +83,9 @@ impl PeerService {
                 PeerAnswer::Done
             }
             PeerCall::Settle(bucket) => backend.settle(&bucket).await.map(|()| PeerAnswer::Done)?,
-            PeerCall::IsEmpty(bucket) => PeerAnswer::Is(backend.is_empty(&bucket).await?),
+            PeerCall::IsEmpty(bucket) | PeerCall::HasNoObjects { bucket, .. } => {
+                PeerAnswer::Is(backend.is_empty(&bucket).await?)
+            }
             PeerCall::RemoveData(bucket) => {
                 self.removals.remove(&self.raft, backend, &bucket).await?;
                 PeerAnswer::Done

@@ -16,6 +16,7 @@ use crate::budgets::Reports;
 use crate::dsort::Sorts;
 use crate::kinds::received::Received;
 use crate::listings::Listings;
+use crate::marks::{HeldMark, Marks};
 use crate::origin_lookups::OriginLookups;
 use crate::removal::Removals;
 use crate::runner::parts::{Parts, Progress};
@@ -48,6 +49,8 @@ pub struct Core {
     pub backend: Arc<dyn Backend>,
     pub(crate) web: Arc<dyn Web>,
     removals: Removals,
+    /// The removals of buckets that this process is working on.
+    pub(crate) marks: Marks,
     /// The link through which requests of other nodes reach this core.
     link: CoreLink,
     /// The limits that follow the hardware.
@@ -87,6 +90,7 @@ impl Core {
             backend,
             web,
             removals,
+            marks: Marks::default(),
             link,
             sizes,
             domain: config.domain.clone(),
@@ -106,6 +110,7 @@ impl Core {
         runtime::spawn(core.clone().count_quotas_forever());
         runtime::spawn(core.clone().tidy_listings_forever());
         runtime::spawn(core.clone().confirm_copies_forever());
+        runtime::spawn(core.clone().clear_marks_forever());
         if core.raft.peers_state().is_some() {
             runtime::spawn(core.clone().remove_forever());
         }
@@ -148,19 +153,27 @@ impl Core {
     /// deletion cannot remove its own.
     pub async fn destroy_bucket(&self, bucket: Bucket, bid: Option<u64>) -> Result<(), ControlError> {
         self.end_all_write_back(&bucket).await?;
-        let marked = self.raft.propose(Command::BeginRemoval { bucket: bucket.clone(), bid }).await?;
-        self.destroy_marked(bucket, marked.into_bucket()?.bid).await
+        let held = self.marks.hold(&*self.view()?);
+        let begin = Command::BeginRemoval { bucket: bucket.clone(), bid, mark: held.mark.clone() };
+        let bid = self.raft.propose(begin).await?.into_bucket()?.bid;
+        self.destroy_marked(bucket, bid, &held).await
     }
 
-    async fn destroy_marked(&self, bucket: Bucket, bid: u64) -> Result<(), ControlError> {
-        let destroy = Command::DestroyMarked { bucket: bucket.clone(), bid: Some(bid) };
+    async fn destroy_marked(
+        &self,
+        bucket: Bucket,
+        bid: u64,
+        held: &HeldMark<'_>,
+    ) -> Result<(), ControlError> {
+        let destroy =
+            Command::DestroyMarked { bucket: bucket.clone(), bid: Some(bid), mark: held.mark.clone() };
         if self.raft.peers_state().is_some() {
             self.insist_on(destroy).await?;
             return self.await_removal(&bucket).await;
         }
         self.raft.propose(destroy).await?;
         self.backend.remove_bucket_data(&bucket).await?;
-        self.raft.propose(Command::EndRemoval { bucket }).await?;
+        self.raft.propose(Command::unmark(bucket, held.mark.as_ref(), true)).await?;
         Ok(())
     }
 
@@ -177,17 +190,24 @@ impl Core {
         if !self.is_empty(&bucket).await? {
             return Ok(false);
         }
-        self.raft.propose(Command::BeginRemoval { bucket: bucket.clone(), bid: Some(bid) }).await?;
+        let held = self.marks.hold(&*self.view()?);
+        self.raft
+            .propose(Command::BeginRemoval {
+                bucket: bucket.clone(),
+                bid: Some(bid),
+                mark: held.mark.clone(),
+            })
+            .await?;
         let settled = self.settle(&bucket).await;
         let empty = match settled {
             Ok(()) => self.is_empty(&bucket).await,
             Err(error) => Err(error),
         };
         if matches!(empty, Ok(true)) {
-            self.destroy_marked(bucket, bid).await?;
+            self.destroy_marked(bucket, bid, &held).await?;
             return Ok(true);
         }
-        self.raft.propose(Command::EndRemoval { bucket }).await?;
+        self.raft.propose(Command::unmark(bucket, held.mark.as_ref(), false)).await?;
         empty
     }
 
@@ -197,13 +217,15 @@ impl Core {
     pub async fn end_removals(&self) -> Result<(), ControlError> {
         let view = self.view()?;
         for bucket in view.bmd.removing().iter().filter(|bucket| view.jobs.renaming(bucket).is_none()) {
-            if view.bmd.get(bucket).is_none()
-                && let Err(error) = self.backend.remove_bucket_data(bucket).await
-            {
+            let (mark, is_gone) = (view.bmd.mark(bucket), view.bmd.get(bucket).is_none());
+            if mark.is_some_and(|mark| self.marks.is_held(mark)) {
+                continue;
+            }
+            if is_gone && let Err(error) = self.backend.remove_bucket_data(bucket).await {
                 tracing::warn!("cannot delete the data of the removed bucket {bucket} yet: {error}");
                 continue;
             }
-            self.raft.propose(Command::EndRemoval { bucket: bucket.clone() }).await?;
+            self.raft.propose(Command::unmark(bucket.clone(), mark, is_gone)).await?;
         }
         Ok(())
     }

@@ -28,6 +28,7 @@ mod etl;
 mod gather;
 mod kinds;
 mod listings;
+mod marks;
 #[cfg(any(test, feature = "memory"))]
 #[allow(missing_docs, reason = "only tests use it")]
 pub mod memory;

@@ -21,11 +21,11 @@ const LOOK: Duration = Duration::from_millis(50);
 /// Carries out an action on several nodes, one after the other. After an error the remaining nodes are not
 /// changed. Returns the ID of the rebalance that the action causes, if any.
 pub async fn act(core: &Arc<Core>, action: &NodeAction) -> Result<Option<JobId>, ControlError> {
-    let before = owners_changed(core)?;
+    let before = moving_version(core)?;
     for id in &action.nodes {
         act_on(core, action, id).await?;
     }
-    let id = match owners_changed(core)? {
+    let id = match moving_version(core)? {
         // The action did not change the owners. A rebalance that runs for another reason continues.
         after if after == before || after.is_none() => None,
         _ if action.skip_rebalance => {
@@ -41,7 +41,7 @@ pub async fn act(core: &Arc<Core>, action: &NodeAction) -> Result<Option<JobId>,
 }
 
 /// The map version at which the owners last changed. `None` if every object is at its owner.
-fn owners_changed(core: &Core) -> Result<Option<u64>, ControlError> {
+fn moving_version(core: &Core) -> Result<Option<u64>, ControlError> {
     Ok(core.view()?.moving.as_ref().map(|moving| moving.version))
 }
 

@@ -37,7 +37,7 @@ const AGAIN: Duration = Duration::from_secs(2);
 /// continues.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 /// A bucket that still exists after it was marked for this long was abandoned by the process that should
-/// remove it. The mark is cleared and the bucket stays.
+/// remove it. The mark is cleared and the bucket stays. Only for marks without an identity: see [`crate::marks`].
 const MARKED_MAX: Duration = Duration::from_secs(300);
 /// How long a process tries to remove a bucket that it has marked. That outlasts several elections.
 const INSIST_MAX: Duration = Duration::from_secs(30);
@@ -77,20 +77,6 @@ fn waits_for_return(view: &ClusterView, bucket: &Bucket) -> bool {
 }
 
 impl Core {
-    /// Whether no target holds an object of the bucket.
-    pub async fn is_empty(&self, bucket: &Bucket) -> Result<bool, ControlError> {
-        // While objects move, one may have left its old holder and not yet reached its owner when both are
-        // asked. The second round finds it.
-        let looks = if self.view()?.moving.is_some() { 2 } else { 1 };
-        for _ in 0..looks {
-            let answers = self.at_holders(bucket, PeerCall::IsEmpty).await?;
-            if !answers.iter().all(|answer| matches!(answer, PeerAnswer::Is(true))) {
-                return Ok(false);
-            }
-        }
-        Ok(true)
-    }
-
     /// Waits until every change of the bucket that has begun on any target is done.
     pub async fn settle(&self, bucket: &Bucket) -> Result<(), ControlError> {
         self.at_holders(bucket, PeerCall::Settle).await.map(drop)
@@ -103,7 +89,7 @@ impl Core {
     }
 
     /// Proposes the removal of a bucket that this process has marked, and repeats it while the cluster cannot agree. A
-    /// bucket that keeps its mark takes no objects, and gets no new replicas, until `MARKED_MAX` has passed.
+    /// bucket that keeps its mark takes no objects, and gets no new replicas, until the mark is cleared.
     ///
     /// The command must name the bucket's ID, so that a late try cannot remove another bucket of that name.
     pub(crate) async fn insist_on(&self, destroy: Command) -> Result<(), ControlError> {
@@ -159,8 +145,9 @@ impl Core {
                     target.is_here() || (!waits && may_have_data(now, bucket, target))
                 };
                 let since = *marked.entry(bucket.clone()).or_insert_with(runtime::now);
+                let mark = view.bmd.mark(bucket);
                 let is_over = match view.bmd.get(bucket) {
-                    Some(_) if view.jobs.renaming(bucket).is_some() => false,
+                    Some(_) if mark.is_some() || view.jobs.renaming(bucket).is_some() => false,
                     Some(_) if runtime::since(since) <= MARKED_MAX => false,
                     Some(_) => {
                         tracing::warn!("the removal of {bucket} was interrupted, so the bucket stays");
@@ -186,8 +173,7 @@ impl Core {
                     },
                 };
                 if is_over
-                    && let Err(error) =
-                        self.raft.propose(Command::EndRemoval { bucket: bucket.clone() }).await
+                    && let Err(error) = self.raft.propose(Command::unmark(bucket.clone(), mark, true)).await
                 {
                     tracing::warn!("{bucket} is removed, and its name is not free yet: {error}");
                 }

@@ -138,7 +138,7 @@ fn is_taken_back<F>(view: &ClusterView, change: &Change<F>) -> bool {
         Change::DropUpload { map_version, .. } => *map_version,
         _ => None,
     };
-    taken_by.is_some_and(|version| is_owners(view, change) || view.owners_changed_since(version))
+    taken_by.is_some_and(|version| is_owners(view, change) || view.has_moves_since(version))
 }
 
 /// The error for a change that the state of its bucket forbids, if any. Cached copies of remote objects are

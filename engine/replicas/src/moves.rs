@@ -74,7 +74,7 @@ pub fn holders<'v>(view: &'v ClusterView, named: Named<'_>) -> Vec<&'v NodeId> {
 #[inline]
 pub fn refuse_outdated(asked: &ClusterView, now: &ClusterView, named: Named<'_>) -> Result<(), StoreError> {
     let Named { bucket, name, digest } = named;
-    let is_outdated = now.owners_changed_since(asked.smap.version)
+    let is_outdated = now.has_moves_since(asked.smap.version)
         && asked.witnessed(bucket, name.as_str(), digest).is_none()
         && !bucket.holds_blocks()
         && asked.is_own_digest(bucket, name.as_str(), digest);

@@ -2,6 +2,7 @@
 
 mod permit;
 mod principal;
+mod stored;
 
 use std::sync::Arc;
 
@@ -14,6 +15,7 @@ use crate::session::Limit;
 use crate::{BodyRule, Denied, Session, TokenDigest};
 pub use permit::{Permit, Proviso};
 pub use principal::Principal;
+pub use stored::StoredGrant;
 
 /// Proof that the gate admitted a request, or that the cluster agreed on a job. [`crate::Gate::admit`] makes
 /// a grant for a request, and [`Grant::of_job`] makes one for a job.

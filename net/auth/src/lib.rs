@@ -36,7 +36,7 @@ pub use body::BodyRule;
 pub use denied::{AuthError, Denied};
 pub use directory::{Directory, SharedDirectory, TokenDigest, UserKey, token_digest, user_revocation};
 pub use gate::{Arrival, Credentials, Gate, bearer_token};
-pub use grant::{Grant, Permit, Principal, Proviso};
+pub use grant::{Grant, Permit, Principal, Proviso, StoredGrant};
 pub use issuers::TokenIssuers;
 pub use peer::{NOT_KNOWN, PEER_HEADER, Peer, PeerDenied, PeerKey, PeerVerifier, Statement, sender_of};
 pub use peer_tls::{IntraTls, NodeCertificate, NodeKey, PeerTls, PublicKey};

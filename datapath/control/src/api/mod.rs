@@ -11,7 +11,7 @@ pub(crate) mod tests;
 
 use std::net::SocketAddr;
 
-pub(crate) use ais::{PrefixCounts, told, told_change};
+pub(crate) use ais::{PrefixCounts, enforce_forever, told, told_change};
 pub(crate) use documents::doubts;
 pub(crate) use map_json::map_json;
 

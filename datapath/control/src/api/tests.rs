@@ -7,6 +7,7 @@ mod ais_copies;
 mod ais_jobs;
 mod ais_list;
 mod guard;
+mod job_permissions;
 mod s3;
 
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use std::sync::Arc;
 use futures_channel::oneshot;
 use tempfile::TempDir;
 use weir_agreement::MemberConfig;
-use weir_auth::{Arrival, Gate};
+use weir_auth::{Arrival, Gate, SharedDirectory};
 use weir_cluster::NetInfo;
 use weir_http::{HeaderSlots, parse_head};
 use weir_jobs::memory::Memory;
@@ -36,10 +37,15 @@ impl Node {
     }
 
     pub(crate) fn with_gate(gate: Gate) -> Self {
+        Self::with_users(gate, SharedDirectory::default())
+    }
+
+    /// Starts a node that publishes its users in this directory.
+    pub(crate) fn with_users(gate: Gate, users: SharedDirectory) -> Self {
         let dir = Arc::new(tempfile::tempdir().unwrap());
         let memory = Arc::new(Memory::default());
         let config = ControlConfig::new(MemberConfig::new(dir.path(), NetInfo::new("127.0.0.1", 8080)));
-        let handle = Control::start(config, memory.clone()).unwrap();
+        let handle = Control::start(ControlConfig { users, ..config }, memory.clone()).unwrap();
         Self { handle, memory, gate, dir }
     }
 

@@ -101,7 +101,7 @@ fn sync_due(view: &ClusterView, now_ns: u64) -> Option<Command> {
         return None;
     }
     let order = Box::new(JobOrder::SyncReplicas { plan, map_version: 0 });
-    Some(Command::StartJob { id: JobId::generate(runtime::random()), order, now_ns })
+    Some(Command::StartJob { id: JobId::generate(runtime::random()), order, now_ns, caller: None })
 }
 
 /// Returns the command that begins a rebalance, if one is due. None is due while one runs, or after a user
@@ -120,7 +120,7 @@ fn due(view: &ClusterView, now_ns: u64) -> Option<Command> {
     }
     let order = weir_cluster::JobOrder::Rebalance { version };
     let id = view.jobs.next_rebalance().ok()?;
-    Some(Command::StartJob { id, order: Box::new(order), now_ns })
+    Some(Command::StartJob { id, order: Box::new(order), now_ns, caller: None })
 }
 
 /// Exponential backoff between rebalances to the same owners, in nanoseconds. `ended` is how many have ended

@@ -12,7 +12,7 @@ use weir_cluster::{ClusterUuid, Format};
 
 pub use codec::is_peer_message;
 pub(crate) use wire::{Keepalive, KeepaliveAnswer, Proposed};
-pub use wire::{KnownOwners, PeerAnswer, PeerCall};
+pub use wire::{PeerAnswer, PeerCall};
 
 use crate::format::KnownFormat;
 use crate::raft::machine::Published;

@@ -6,7 +6,7 @@ use openraft::raft::{
     VoteRequest, VoteResponse,
 };
 use serde::{Deserialize, Serialize};
-use weir_cluster::{ClusterUuid, ClusterView, Format, Node, NodeId, Promotable, What};
+use weir_cluster::{ClusterUuid, Format, KnownOwners, Node, NodeId, Promotable, What};
 use weir_store::{CommitId, Sizes};
 use weir_types::{Bucket, ObjectName};
 use weir_work::peer::{
@@ -188,6 +188,13 @@ pub enum PeerCall {
     Pending(Box<weir_work::peer::PendingCall>),
     /// Asks for the newest format that the receiver supports.
     Format,
+    /// [`Self::IsEmpty`] in a finalized cluster.
+    HasNoObjects {
+        /// The bucket.
+        bucket: Bucket,
+        /// As in [`Self::List`].
+        owners: Option<KnownOwners>,
+    },
 }
 
 impl PeerCall {
@@ -204,7 +211,7 @@ impl PeerCall {
             Self::Elect => "elect",
             Self::Lead { .. } => "lead",
             Self::Settle(_) => "settle",
-            Self::IsEmpty(_) => "is-empty",
+            Self::IsEmpty(_) | Self::HasNoObjects { .. } => "is-empty",
             Self::RemoveData(_) => "remove-data",
             Self::DropCopies(_) => "drop-copies",
             Self::Stop => "stop",
@@ -232,33 +239,14 @@ impl PeerCall {
     }
 
     /// The owners that the sender knows, if it combines the answers of all owners to this request.
-    pub fn known_owners(&self) -> Option<KnownOwners> {
+    pub fn known_owners(&self) -> Option<(&Bucket, KnownOwners)> {
         match self {
-            Self::List { owners, .. } | Self::Count { owners, .. } | Self::Uploads { owners, .. } => *owners,
+            Self::List { bucket, owners, .. }
+            | Self::Count { bucket, owners, .. }
+            | Self::Uploads { bucket, owners, .. }
+            | Self::HasNoObjects { bucket, owners } => Some(bucket).zip(*owners),
             _ => None,
         }
-    }
-}
-
-/// The targets that own names, as one node knows them.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct KnownOwners {
-    /// The log index of the node's view.
-    index: u64,
-    /// The sum of the digests of the targets' IDs.
-    digest: u64,
-}
-
-impl KnownOwners {
-    /// The owners under a view.
-    pub fn of(view: &ClusterView) -> Self {
-        let digests = view.smap.active_targets().map(|target| target.id.digest());
-        Self { index: view.index, digest: digests.fold(0, u64::wrapping_add) }
-    }
-
-    /// Whether `view` is newer and has other owners. Other changes of the map move no object.
-    pub fn are_outdated_by(self, view: &ClusterView) -> bool {
-        view.index > self.index && Self::of(view).digest != self.digest
     }
 }
 
@@ -408,7 +396,7 @@ mod tests {
         let bucket = || Bucket::global(Provider::Ais, BucketName::new("data").unwrap());
         let part = || Part::from(ListQuery::default());
         let (first, second) = (|| "a/".to_owned(), || "b".to_owned());
-        let owners = Some(KnownOwners { index: 7, digest: 9 });
+        let owners = Some(postcard::from_bytes::<KnownOwners>(&[7, 9]).unwrap());
         // Each request, and its form in earlier releases: the number of the variant, and its fields.
         for (call, old) in [
             (
@@ -431,7 +419,10 @@ mod tests {
             }
             for (bytes, expected) in [(new, owners), (old, None)] {
                 let read = PeerCall::decode(&bytes).unwrap();
-                assert_eq!((read.name(), read.known_owners()), (call.name(), expected));
+                assert_eq!(
+                    (read.name(), read.known_owners().map(|(_, known)| known)),
+                    (call.name(), expected)
+                );
             }
         }
     }

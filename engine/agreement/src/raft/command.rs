@@ -9,8 +9,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use weir_cluster::{
     BucketInfo, BucketPropsPatch, BudgetsChange, CacheChange, ClusterConfig, ClusterError, ClusterUuid,
-    ConfigPatch, DocumentsChange, Done, EtlChange, Format, JobId, JobOrder, Node, NodeFlags, NodeId,
-    SortReport, UsersChange,
+    ConfigPatch, DocumentsChange, Done, EtlChange, Format, JobCaller, JobId, JobOrder, Node, NodeFlags,
+    NodeId, RemovalMark, SortReport, UsersChange,
 };
 use weir_types::limits::MAX_AGE_SECONDS;
 use weir_types::{Bucket, tagged};
@@ -86,8 +86,11 @@ pub enum Command {
         bucket: Bucket,
         /// Only if the bucket still has this ID.
         bid: Option<u64>,
+        /// The request.
+        #[serde(default, with = "weir_types::tagged::added")]
+        mark: Option<RemovalMark>,
     },
-    /// Clears the mark that `BeginRemoval` set: either the bucket stays, or its data has been deleted.
+    /// Clears a mark without an identity: either the bucket stays, or its data has been deleted.
     EndRemoval {
         /// The bucket's name.
         bucket: Bucket,
@@ -114,6 +117,9 @@ pub enum Command {
         bucket: Bucket,
         /// Only if the bucket still has this ID.
         bid: Option<u64>,
+        /// Only if it still has this mark.
+        #[serde(default, with = "weir_types::tagged::added")]
+        mark: Option<RemovalMark>,
     },
     /// Removes a node from the map.
     RemoveNode {
@@ -128,6 +134,9 @@ pub enum Command {
         order: Box<JobOrder>,
         /// Current time, nanoseconds since 1970.
         now_ns: u64,
+        /// The client that asks for the job.
+        #[serde(default, with = "weir_types::tagged::added")]
+        caller: Option<JobCaller>,
     },
     /// Stops a job. A job that has ended stays as it is.
     StopJob {
@@ -249,9 +258,26 @@ pub enum Command {
         /// The nodes that have confirmed that they support it.
         checked: BTreeSet<NodeId>,
     },
+    /// Clears the mark of one request. Nothing happens if the bucket has another mark, or is in the other phase.
+    ClearMark {
+        /// The bucket's name.
+        bucket: Bucket,
+        /// The mark.
+        mark: RemovalMark,
+        /// Whether the bucket is gone and its data is deleted. Otherwise the removal is cancelled.
+        is_deleted: bool,
+    },
 }
 
 impl Command {
+    /// The command that clears a mark, with or without an identity.
+    pub fn unmark(bucket: Bucket, mark: Option<&RemovalMark>, is_deleted: bool) -> Self {
+        match mark.cloned() {
+            Some(mark) => Self::ClearMark { bucket, mark, is_deleted },
+            None => Self::EndRemoval { bucket },
+        }
+    }
+
     /// The command that creates a cluster with the defaults of this release.
     pub(crate) fn create(uuid: ClusterUuid, now_ns: u64, primary: Node, member: &MemberConfig) -> Self {
         let (primary, config) = (Box::new(primary), Box::new(member.cluster.clone()));

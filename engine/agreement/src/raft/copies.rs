@@ -176,7 +176,7 @@ mod tests {
             };
             let id = JobId::new("rename001").unwrap();
             let order = Box::new(JobOrder::CopyObjects(Box::new(order)));
-            log.apply(Command::StartJob { id: id.clone(), order, now_ns: 3 });
+            log.apply(Command::StartJob { id: id.clone(), order, now_ns: 3, caller: None });
             assert!(log.view().bmd.takes_objects(&bucket("a")).is_err());
             (log, id)
         }

@@ -22,6 +22,9 @@ pub(super) fn settle(view: &mut ClusterView, before: &Arc<Smap>) {
     if owners(before) == owners(&view.smap) {
         return;
     }
+    if view.is_finalized() {
+        Arc::make_mut(&mut view.smap).targets_changed = Some(smap.version);
+    }
     let nothing_kept = view.bmd.iter().next().is_none() && view.bmd.removing().is_empty();
     if view.moving.is_none() && nothing_kept {
         return;
@@ -179,7 +182,7 @@ mod tests {
         fn begin(&mut self) -> JobId {
             let id = self.view().jobs.next_rebalance().unwrap();
             let order = Box::new(JobOrder::Rebalance { version: self.version() });
-            self.apply(Command::StartJob { id: id.clone(), order, now_ns: 5 });
+            self.apply(Command::StartJob { id: id.clone(), order, now_ns: 5, caller: None });
             id
         }
 
@@ -215,7 +218,8 @@ mod tests {
         let bucket = Bucket::global(Provider::Ais, BucketName::new("b").unwrap());
         let selection = Selection::Prefix(String::new());
         let order = Box::new(JobOrder::RemoveObjects { bucket, bid: 1, selection });
-        let start = Command::StartJob { id: JobId::new("job000001").unwrap(), order, now_ns: 5 };
+        let start =
+            Command::StartJob { id: JobId::new("job000001").unwrap(), order, now_ns: 5, caller: None };
         assert!(matches!(world.0.apply(100, start), Err(Refused::Invalid(_))));
         assert!(world.view().jobs.get("job000001").is_none());
     }
@@ -229,7 +233,7 @@ mod tests {
         let order = JobOrder::RemoveObjects { bucket, bid: 1, selection: Selection::Prefix(String::new()) };
         for id in ["job000001", "job000002"] {
             let (id, order) = (JobId::new(id).unwrap(), Box::new(order.clone()));
-            world.apply(Command::StartJob { id, order, now_ns: 5 });
+            world.apply(Command::StartJob { id, order, now_ns: 5, caller: None });
         }
         let jobs = &world.view().jobs;
         let rebalances: Vec<_> = jobs.rebalances_to(world.version()).map(|job| job.started_ns).collect();
@@ -294,7 +298,7 @@ mod tests {
         let again = world.begin();
         assert_eq!(again.as_str(), "g2");
         let order = Box::new(JobOrder::Rebalance { version: world.version() });
-        let refused = Command::StartJob { id: JobId::new("g9").unwrap(), order, now_ns: 5 };
+        let refused = Command::StartJob { id: JobId::new("g9").unwrap(), order, now_ns: 5, caller: None };
         assert!(world.0.apply(99, refused).is_err(), "one at a time");
     }
 }

@@ -276,7 +276,7 @@ mod tests {
         fn sync(&mut self) -> JobId {
             let job = JobId::new(format!("job{:06}", self.1)).unwrap();
             let order = Box::new(JobOrder::SyncReplicas { plan: self.replicas().plan, map_version: 0 });
-            self.apply(Command::StartJob { id: job.clone(), order, now_ns: 5 });
+            self.apply(Command::StartJob { id: job.clone(), order, now_ns: 5, caller: None });
             job
         }
 
@@ -331,7 +331,8 @@ mod tests {
         });
         (1..=2).for_each(|n| world.mark(n, true));
         let order = Box::new(JobOrder::SyncReplicas { plan: world.replicas().plan, map_version: 0 });
-        let start = Command::StartJob { id: JobId::new("job000000").unwrap(), order, now_ns: 5 };
+        let start =
+            Command::StartJob { id: JobId::new("job000000").unwrap(), order, now_ns: 5, caller: None };
         assert!(
             matches!(world.try_apply(start), Err(Refused::Invalid(why)) if why.contains("bring one back"))
         );
@@ -371,7 +372,7 @@ mod tests {
         let moving = JobId::new("g1").unwrap();
         let version = world.view().moving.as_ref().unwrap().version;
         let order = Box::new(JobOrder::Rebalance { version });
-        world.apply(Command::StartJob { id: moving.clone(), order, now_ns: 5 });
+        world.apply(Command::StartJob { id: moving.clone(), order, now_ns: 5, caller: None });
         world.end(&moving);
         world.apply(protect("1"));
         assert!(!world.replicas().is_settled());

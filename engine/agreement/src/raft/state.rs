@@ -161,8 +161,11 @@ impl State {
                 Arc::make_mut(&mut view.smap).domains.set(&node, String::new());
                 changed
             }
-            (Some(view), Command::StartJob { id, order, now_ns }) => {
-                start_job(view, id, *order, now_ns)?;
+            (Some(view), Command::StartJob { id, order, now_ns, caller }) => {
+                start_job(view, id.clone(), *order, now_ns)?;
+                if let Some(caller) = caller {
+                    Arc::make_mut(&mut view.jobs).set_caller(&id, caller);
+                }
                 None
             }
             (Some(view), Command::StopJob { id, why }) => {
@@ -350,12 +353,14 @@ fn apply_to_bucket(view: &mut ClusterView, command: Command) -> Result<Option<Bu
             }
             None => return Err(Refused::Invalid(format!("bucket \"{bucket}\" is not remote"))),
         },
-        Command::DestroyMarked { bucket, .. } if !view.bmd.removing().contains(&bucket) => {
+        Command::DestroyMarked { bucket, mark, .. }
+            if !view.bmd.removing().contains(&bucket) || view.bmd.mark(&bucket) != mark.as_ref() =>
+        {
             return Err(Refused::Invalid(format!(
                 "bucket \"{bucket}\" is no longer being removed: try again"
             )));
         }
-        Command::DestroyBucket { bucket, bid } | Command::DestroyMarked { bucket, bid } => {
+        Command::DestroyBucket { bucket, bid } | Command::DestroyMarked { bucket, bid, .. } => {
             let present = view.bmd.expect(&bucket)?;
             if bid.is_some_and(|bid| bid != present.bid) {
                 return Err(Refused::BucketNotFound(bucket));
@@ -363,17 +368,26 @@ fn apply_to_bucket(view: &mut ClusterView, command: Command) -> Result<Option<Bu
             write_back::expect_none(view, &bucket)?;
             return Ok(Some(Arc::make_mut(&mut view.bmd).destroy(&bucket)?));
         }
-        Command::BeginRemoval { bucket, bid } => {
+        Command::BeginRemoval { bucket, bid, mark } => {
             let present = view.bmd.expect(&bucket)?;
             if bid.is_some_and(|bid| bid != present.bid) {
                 return Err(Refused::BucketNotFound(bucket));
             }
             write_back::expect_none(view, &bucket)?;
-            Arc::make_mut(&mut view.bmd).begin_removal(&bucket)?;
+            Arc::make_mut(&mut view.bmd).begin_removal_as(&bucket, mark)?;
             bucket
         }
         Command::EndRemoval { bucket } => {
-            Arc::make_mut(&mut view.bmd).end_removal(&bucket);
+            if view.bmd.mark(&bucket).is_none() {
+                Arc::make_mut(&mut view.bmd).end_removal(&bucket);
+            }
+            bucket
+        }
+        Command::ClearMark { bucket, mark, is_deleted } => {
+            // A cancellation that comes after the bucket is gone must not free the name: its data is still there.
+            if view.bmd.mark(&bucket) == Some(&mark) && view.bmd.get(&bucket).is_none() == is_deleted {
+                Arc::make_mut(&mut view.bmd).end_removal(&bucket);
+            }
             bucket
         }
         Command::SetBucketProps { bucket, props } => {

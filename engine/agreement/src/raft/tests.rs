@@ -1,5 +1,8 @@
 //! Tests of the Raft member: openraft's storage suite; starts, restarts, crashes and log compaction.
 
 mod cache;
+mod format;
 mod life;
+mod names;
+mod samples;
 mod suite;

@@ -1,7 +1,8 @@
 //! Keeps a node that has missed a change of owners from taking the answers of the former owners for the whole.
 
-use weir_agreement::{ControlError, KnownOwners, PeerAnswer, PeerCall};
-use weir_cluster::Node;
+use weir_agreement::{ControlError, PeerAnswer, PeerCall};
+use weir_cluster::{KnownOwners, Node};
+use weir_types::Bucket;
 
 use crate::core::Core;
 
@@ -17,10 +18,11 @@ impl Core {
     pub(super) async fn at_owner(
         &self,
         target: &Node,
+        bucket: &Bucket,
         call: impl Fn(Option<KnownOwners>) -> PeerCall,
     ) -> Result<PeerAnswer, ControlError> {
         for _ in 0..TRIES_MAX {
-            let known = KnownOwners::of(&*self.view()?);
+            let known = self.view()?.owners(bucket);
             match self.at_target(target, call(Some(known))).await? {
                 PeerAnswer::Ahead { index } if self.raft.await_applied(index).await.is_ok() => {}
                 PeerAnswer::Ahead { .. } => break,

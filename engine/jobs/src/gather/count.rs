@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use futures_util::future::try_join_all;
-use weir_agreement::{ControlError, KnownOwners, PeerAnswer, PeerCall};
+use weir_agreement::{ControlError, PeerAnswer, PeerCall};
 use weir_cluster::{ClusterView, Node, Usage};
 use weir_store::{CountQuery, Counted, Row, Sizes, StoreError};
 use weir_types::limits::{LIST_PAGE_MAX, PEER_COUNT_MAX};
@@ -38,7 +38,7 @@ impl Core {
             let counts = try_join_all(counts).await?;
             let now = self.view()?;
             let has_same_plan = !is_protected || now.bmd.replicas() == view.bmd.replicas();
-            if has_same_plan && !KnownOwners::of(&view).are_outdated_by(&now) {
+            if has_same_plan && !now.owners_changed(bucket, view.owners(bucket)) {
                 counts.iter().for_each(|one| all.add(one));
                 return Ok(all);
             }
@@ -65,7 +65,7 @@ impl Core {
                 start_after: start_after.clone(),
                 owners,
             };
-            let PeerAnswer::Counted(sums, next) = self.at_owner(target, call).await? else {
+            let PeerAnswer::Counted(sums, next) = self.at_owner(target, bucket, call).await? else {
                 return Err(unexpected(target));
             };
             all.add(&sums);

@@ -6,6 +6,7 @@
 mod away;
 mod behind;
 mod count;
+mod empty;
 mod merge;
 mod remove;
 mod union;
@@ -15,7 +16,7 @@ use std::sync::Arc;
 
 use futures_util::future::try_join_all;
 use weir_agreement::runtime::on_worker;
-use weir_agreement::{ControlError, KnownOwners, PeerAnswer, PeerCall};
+use weir_agreement::{ControlError, PeerAnswer, PeerCall};
 use weir_cluster::{ClusterView, Node, NodeFlags, NodeId};
 use weir_store::{ListQuery, Row, Rows};
 use weir_types::limits::PEER_UPLOADS_MAX;
@@ -63,10 +64,10 @@ impl Core {
         if view.moving.is_none() {
             let page = self.merged(&view, bucket, query, unreached).await?;
             let now = self.view()?;
-            if now.smap.version == view.smap.version || Arc::ptr_eq(&now.smap, &view.smap) {
+            if !now.owners_changed(bucket, view.owners(bucket)) {
                 return Ok(page);
             }
-            // The map changed, so objects may have moved between two answers. List the page again with `united`.
+            // The owners changed, so objects may have moved between two answers. List the page again with `united`.
         }
         self.united(bucket, query, unreached).await
     }
@@ -169,7 +170,7 @@ impl Core {
             return Ok(self.backend.list_page(bucket, &query).await?);
         }
         let call = |owners| PeerCall::List { bucket: bucket.clone(), part: query.clone().into(), owners };
-        let PeerAnswer::Page(bytes) = self.at_owner(target, call).await? else {
+        let PeerAnswer::Page(bytes) = self.at_owner(target, bucket, call).await? else {
             return Err(unexpected(target));
         };
         let page = wire::decode(&bytes, &Arc::from(target.id.as_str()));
@@ -198,7 +199,7 @@ impl Core {
             all.push(try_join_all(asked).await?.concat());
             let now = self.view()?;
             let settled = [&view, &now].iter().all(|view| view.moving.is_none() && !syncs(view))
-                && !KnownOwners::of(&view).are_outdated_by(&now);
+                && !now.owners_changed(bucket, view.owners(bucket));
             if settled || !is_first {
                 break;
             }
@@ -216,7 +217,7 @@ impl Core {
         let (mut all, mut after) = (Vec::new(), (String::new(), String::new()));
         loop {
             let call = |owners| PeerCall::Uploads { bucket: bucket.clone(), after: after.clone(), owners };
-            let PeerAnswer::Uploads(page, more) = self.at_owner(target, call).await? else {
+            let PeerAnswer::Uploads(page, more) = self.at_owner(target, bucket, call).await? else {
                 return Err(unexpected(target));
             };
             all.extend(page);

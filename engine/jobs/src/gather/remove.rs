@@ -123,7 +123,7 @@ pub(crate) async fn own(
     if is_own && (has_copies || view.may_be_elsewhere(bucket, name.as_str())) {
         backend.own_object(bucket, name).await?;
     }
-    let changed = views.load().moving.as_ref().is_some_and(|moving| moving.version > view.smap.version);
+    let changed = views.load().has_moves_since(view.smap.version);
     match is_own && !changed {
         true => Ok(()),
         false => Err(StoreError::NotOwner.into()),

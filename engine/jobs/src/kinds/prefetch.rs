@@ -40,7 +40,7 @@ pub(crate) async fn objects(share: &Share<'_>, order: &PrefetchOrder) {
             let again = Share::new(share.core, share.job, &of, share.progress, (&order.bucket, order.bid));
             pass(&again, order, false).await;
         }
-        has_changed = share.owners_mark() > mark;
+        has_changed = share.is_outdated(mark);
     }
 }
 

@@ -175,7 +175,10 @@ pub(crate) async fn start(core: &Core, order: JobOrder) -> Result<JobId, Control
 /// Starts a job under an ID that may have been requested before. The job begins only once.
 pub(crate) async fn start_as(core: &Core, id: JobId, order: JobOrder) -> Result<(), ControlError> {
     let order = Box::new(order);
-    core.raft.propose(Command::StartJob { id, order, now_ns: runtime::now_ns() }).await.map(drop)
+    core.raft
+        .propose(Command::StartJob { id, order, now_ns: runtime::now_ns(), caller: None })
+        .await
+        .map(drop)
 }
 
 #[cfg(test)]

@@ -28,7 +28,7 @@ pub async fn begin_rebalance(core: &Core) -> Result<Option<JobId>, ControlError>
             None => {
                 let order = Box::new(JobOrder::Rebalance { version: moving.version });
                 let id = view.jobs.next_rebalance()?;
-                Some(Command::StartJob { id, order, now_ns: runtime::now_ns() })
+                Some(Command::StartJob { id, order, now_ns: runtime::now_ns(), caller: None })
             }
         };
         match change {

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures_util::{Stream, StreamExt, stream};
 use weir_agreement::{Command, ControlError, runtime};
 use weir_cache::back::page::PendingPage;
-use weir_cluster::{ClusterView, CopyOrder, Job, JobId, JobOrder, NodeId, Replicas, hrw};
+use weir_cluster::{ClusterView, CopyOrder, Job, JobId, JobOrder, KnownOwners, NodeId, Replicas, hrw};
 use weir_store::{ListQuery, ListedObject};
 use weir_types::{Bucket, Classified, ObjectName};
 use weir_work::LocalPage;
@@ -77,12 +77,14 @@ impl<'s> Share<'s> {
             && Transform::of(self.core, self.job).is_none_or(|etl| etl.goes_on(&view, self.progress))
     }
 
-    /// A number that grows whenever names get new owners. The cluster then drops their cached copies.
-    pub(crate) fn owners_mark(&self) -> Option<u64> {
-        let view = self.core.view().ok()?;
-        let rebalances = view.jobs.iter().filter_map(|job| job.order.rebalances());
-        let of_witnesses = self.witnesses(&view).map(Replicas::changed);
-        rebalances.chain(view.moving.iter().map(|moving| moving.version)).chain(of_witnesses).max()
+    /// The present owners of the bucket's objects. The cluster drops a cached copy whose owner changes.
+    pub(crate) fn owners_mark(&self) -> Option<KnownOwners> {
+        Some(self.core.view().ok()?.owners(self.bucket))
+    }
+
+    /// Whether the owners have changed since [`Self::owners_mark`] returned `mark`.
+    pub(crate) fn is_outdated(&self, mark: Option<KnownOwners>) -> bool {
+        mark.zip(self.owners_mark()).is_some_and(|(known, now)| known.are_outdated_by(now))
     }
 
     /// The targets that decide who owns the bucket's names under write-back. `None` if it has no rule.
@@ -91,8 +93,8 @@ impl<'s> Share<'s> {
     }
 
     /// Whether the owners have changed between the job's start and now. `mark` is from the start of the part.
-    pub(crate) fn owners_changed(&self, mark: Option<u64>) -> bool {
-        self.owners_mark() > mark || self.core.view().is_ok_and(|view| !self.job.has_owners_of(&view.smap))
+    pub(crate) fn owners_changed(&self, mark: Option<KnownOwners>) -> bool {
+        self.is_outdated(mark) || self.core.view().is_ok_and(|view| !self.job.has_owners_of(&view.smap))
     }
 
     /// Ends the part with an error, because the remaining objects would fail as this one did.
@@ -173,7 +175,7 @@ impl<'s> Share<'s> {
             };
             let page = page.map(|page| pending.over_cached(self.bucket.provider, page, query.limit));
             // Objects may have moved to a target that the listing did not ask.
-            if self.core.view().ok()?.smap.version != view.smap.version {
+            if self.core.view().ok()?.owners_changed(self.bucket, view.owners(self.bucket)) {
                 continue;
             }
             let (mut objects, next) = match page.and_then(|page| Ok(page.read()?)) {

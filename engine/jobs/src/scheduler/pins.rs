@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use weir_agreement::runtime;
 use weir_cluster::{
-    ClusterView, JobId, JobOrder, NodeId, PrefetchKind, PrefetchOrder, Replicas, Selection, hrw,
+    ClusterView, JobId, JobOrder, KnownOwners, PrefetchKind, PrefetchOrder, Replicas, Selection, hrw,
 };
 use weir_types::Bucket;
 
@@ -22,7 +22,7 @@ const RUNNING_MAX: usize = 4;
 #[derive(Default)]
 pub(super) struct Pins {
     /// The log index of the last view, its targets in service, and its last resilver.
-    seen: Option<(u64, Vec<NodeId>, Option<JobId>)>,
+    seen: Option<(u64, KnownOwners, Option<JobId>)>,
     /// The version of the owners under write-back when they were last at rest.
     witnesses: Option<u64>,
     due: Vec<(JobId, Bucket, String)>,
@@ -68,11 +68,11 @@ impl Pins {
         if self.seen.as_ref().is_some_and(|(index, ..)| *index == view.index) {
             return;
         }
-        let targets = Vec::from_iter(view.smap.active_targets().map(|target| target.id.clone()));
+        let owners = view.plain_owners();
         let resilvers = view.jobs.iter().filter(|job| matches!(job.order, JobOrder::Resilver { .. }));
         let resilver = resilvers.max_by_key(|job| job.started_ns).map(|job| job.id.clone());
-        let is_new = |(_, before, last): &(u64, Vec<NodeId>, Option<JobId>)| {
-            *before != targets || resilver.is_some() && *last != resilver
+        let is_new = |(_, before, last): &(u64, KnownOwners, Option<JobId>)| {
+            before.are_outdated_by(owners) || resilver.is_some() && *last != resilver
         };
         if self.seen.as_ref().is_some_and(is_new) {
             let version = view.moving.as_ref().map_or(view.smap.version, |moving| moving.version);
@@ -86,7 +86,7 @@ impl Pins {
             self.due.retain(|due| !is_meant(due));
             self.due.extend(prefetches(view, &format!("witnesses {now}")).filter(is_meant));
         }
-        self.seen = Some((view.index, targets, resilver));
+        self.seen = Some((view.index, owners, resilver));
     }
 }
 

@@ -55,6 +55,16 @@ impl Facts {
         Self { peer, is_secure, now: arrival.now, is_s3, unused: false, texts }
     }
 
+    /// The facts of an AIS request that starts a job. They include all that a later policy could test.
+    pub fn for_job(head: &Head<'_>, arrival: &Arrival, is_secure: bool) -> Self {
+        Self::of(head, arrival, (is_secure, false), &OF_BOTH_APIS.map(String::from))
+    }
+
+    /// The same facts at another time.
+    pub(crate) fn at(self, now: u64) -> Self {
+        Self { now, ..self }
+    }
+
     pub(super) fn text(&self, name: &str) -> Option<&str> {
         self.texts.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
     }

@@ -86,7 +86,7 @@ impl TokenRights {
         }
     }
 
-    fn now(&self, subject: &str, users: &Directory) -> Option<Rights> {
+    pub(crate) fn now(&self, subject: &str, users: &Directory) -> Option<Rights> {
         match self {
             Self::OfUser { created_ns } => {
                 users.user(subject).filter(|_| users.created_ns(subject) == *created_ns).cloned()

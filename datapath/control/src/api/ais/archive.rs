@@ -2,10 +2,12 @@
 
 use weir_ais::AisError;
 use weir_archive::Format;
-use weir_cluster::{ArchiveOrder, JobOrder, Selection};
+use weir_auth::{Denied, Grant};
+use weir_cluster::{ArchiveOrder, JobOrder};
 use weir_types::Access;
 
-use super::{Answer, error, jobs, on_mask, on_selection};
+use super::job_permissions::READ;
+use super::{Answer, error, jobs, on_mask};
 use crate::api::Asked;
 use crate::core::ControlCore;
 
@@ -13,17 +15,21 @@ use crate::core::ControlCore;
 pub(super) async fn begin(core: &ControlCore, order: ArchiveOrder, mime: &str, asked: &Asked<'_>) -> Answer {
     format_of(order.name.as_str(), mime)?;
     jobs::bounded(&order.selection)?;
-    let needed = Access::GET | Access::LIST_OBJECTS;
-    // Adding to an archive reads it.
-    let at_archive = if order.append { Access::PUT | Access::GET } else { Access::PUT };
-    on_selection(asked, needed, &order.from, &order.selection)?;
-    on_selection(asked, at_archive, &order.to, &Selection::Prefix(order.name.to_string()))?;
+    let at_archive = authorize(&asked.grant, &order).map_err(AisError::of)?;
     let from = core.bucket(&order.from, false).await.map_err(error::of)?;
     let to = core.bucket(&order.to, false).await.map_err(error::of)?;
-    on_mask(asked, needed, &order.from, &from, "ARCHIVE")?;
+    on_mask(asked, READ, &order.from, &from, "ARCHIVE")?;
     on_mask(asked, at_archive, &order.to, &to, "ARCHIVE")?;
     let order = ArchiveOrder { from_bid: from.bid, to_bid: to.bid, ..order };
     jobs::start_for(core, JobOrder::Archive(Box::new(order)), asked).await
+}
+
+/// Fails unless the grant may read the members and write the archive. Returns the access to the archive.
+pub(super) fn authorize(grant: &Grant, order: &ArchiveOrder) -> Result<Access, Denied> {
+    // Adding to an archive reads it.
+    let at_archive = if order.append { Access::PUT | Access::GET } else { Access::PUT };
+    let _permit = grant.require_for_job(READ, &order.from, order.selection.prefixes())?;
+    grant.require_for_job(at_archive, &order.to, [order.name.as_str()].into_iter()).map(|_| at_archive)
 }
 
 /// The format that an archive's name implies. Fails if `mime` states another one. The error messages are AIS's.

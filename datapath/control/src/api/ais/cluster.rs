@@ -90,7 +90,7 @@ pub(super) async fn change(
             let config = weir_cluster::ConfigPatch::new([("lru.enabled".into(), "true".into())], false)?;
             Command::SetConfig { config, now_ns }
         }
-        ClusterPut::StartJob(msg) => return jobs::start_kind(core, msg).await,
+        ClusterPut::StartJob(msg) => return jobs::start_kind(core, msg, asked).await,
         ClusterPut::StopJob(msg) => return jobs::stop(core, &msg, &asked.body).await,
         ClusterPut::ResetStats { .. } => return Err(Unsupported::new("reset", "statistics").into()),
         ClusterPut::RotateLogs => return others::change_all(core, &asked.body).await,

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use weir_agreement::runtime;
 use weir_ais::AisError;
-use weir_auth::NewTags;
+use weir_auth::{Denied, Grant, NewTags};
 use weir_cluster::{BucketInfo, BucketProps, BucketPropsPatch, ClusterView, CopyOrder, JobOrder};
 use weir_jobs::begin_rebalance;
 use weir_types::policy::{Action, Need};
 use weir_types::{Access, Bucket};
 
-use super::{Answer, error, jobs, on_creation, on_mask, on_removal, on_selection};
+use super::job_permissions::READ;
+use super::{Answer, error, jobs, on_creation, on_mask};
 use crate::api::Asked;
 use crate::core::ControlCore;
 
@@ -18,6 +19,9 @@ use crate::core::ControlCore;
 const OWNERS_MAX: Duration = Duration::from_secs(10);
 /// Pause between two checks.
 const LOOK: Duration = Duration::from_millis(50);
+/// The permissions on the destination of a rename that would give access to the source's objects.
+pub(super) const USES: [Access; 5] =
+    [Access::GET, Access::HEAD_OBJECT, Access::LIST_OBJECTS, Access::PUT, Access::DELETE_OBJECT];
 
 /// Starts the job, and returns its ID. A missing destination is created.
 pub(super) async fn begin(core: &ControlCore, order: CopyOrder, asked: &Asked<'_>) -> Answer {
@@ -58,19 +62,21 @@ pub(super) fn writable_destination(
 /// destination also needs the rights for a copy, or the rename would give it access to the source's objects. So does a
 /// session with a policy, whose right to rename is about the source alone.
 async fn allow_rename(core: &ControlCore, order: &CopyOrder, asked: &Asked<'_>) -> Result<(), AisError> {
-    on_removal(asked, Access::MOVE_BUCKET, &order.from)?;
-    // The objects leave their names, and a new bucket could fill these with other bytes.
-    asked.grant.expect_no_denial(Access::DELETE_OBJECT, &order.from, "").map_err(AisError::of)?;
-    let mut uses =
-        [Access::GET, Access::HEAD_OBJECT, Access::LIST_OBJECTS, Access::PUT, Access::DELETE_OBJECT]
-            .into_iter();
+    authorize_rename(&asked.grant, order).map_err(AisError::of)?;
     if asked.grant.session_policy().is_some()
-        || uses.any(|right| asked.grant.require_some(right, &order.to).is_ok())
+        || USES.into_iter().any(|right| asked.grant.require_some(right, &order.to).is_ok())
     {
         return allow(core, order, Made::Copies, asked).await;
     }
     let from = core.bucket(&order.from, false).await.map_err(error::of)?;
     on_mask(asked, Access::GET | Access::LIST_OBJECTS, &order.from, &from, "COPY-BUCKET")
+}
+
+/// Fails unless the grant may take the source's name away.
+pub(super) fn authorize_rename(grant: &Grant, order: &CopyOrder) -> Result<(), Denied> {
+    let _permit = grant.require_to_remove(Access::MOVE_BUCKET, &order.from)?;
+    // The objects leave their names, and a new bucket could fill these with other bytes.
+    grant.expect_no_denial(Access::DELETE_OBJECT, &order.from, "")
 }
 
 /// The objects that a job writes.
@@ -90,8 +96,19 @@ pub(super) async fn allow(
     asked: &Asked<'_>,
 ) -> Result<(), AisError> {
     jobs::bounded(&order.selection)?;
-    let needed = Access::GET | Access::LIST_OBJECTS;
-    on_selection(asked, needed, &order.from, &order.selection)?;
+    let changes = authorize(&asked.grant, order, made).map_err(AisError::of)?;
+    let from = core.bucket(&order.from, false).await.map_err(error::of)?;
+    on_mask(asked, READ, &order.from, &from, "COPY-BUCKET")?;
+    match destination(core, &order.to).await? {
+        Some(to) => on_mask(asked, changes, &order.to, &to, "COPY-BUCKET")?,
+        None => on_creation(asked, &order.to)?,
+    }
+    Ok(())
+}
+
+/// The part of [`allow`] that rules and policies decide. Returns the access to the destination.
+pub(super) fn authorize(grant: &Grant, order: &CopyOrder, made: Made) -> Result<Access, Denied> {
+    let _permit = grant.require_for_job(READ, &order.from, order.selection.prefixes())?;
     // A copy that synchronizes also deletes the destination's objects that the source lacks, so it needs the
     // right to delete.
     let changes = if order.synchronizes() { Access::PUT | Access::DELETE_OBJECT } else { Access::PUT };
@@ -101,20 +118,12 @@ pub(super) async fn allow(
         false => order.prepend.clone(),
     });
     let written: Vec<String> = written.collect();
-    let (mut grant, has_tags) = (asked.grant.clone(), made == Made::Copies && !order.from.is_remote());
+    let (mut grant, has_tags) = (grant.clone(), made == Made::Copies && !order.from.is_remote());
     if has_tags {
         grant.set_new_tags(|| NewTags::Any);
     }
     let need = Need::from(changes).guarded(Action::PutObjectTagging, has_tags);
-    let permit = grant.require_for_job(need, &order.to, written.iter().map(String::as_str));
-    let _permit = permit.map_err(AisError::of)?;
-    let from = core.bucket(&order.from, false).await.map_err(error::of)?;
-    on_mask(asked, needed, &order.from, &from, "COPY-BUCKET")?;
-    match destination(core, &order.to).await? {
-        Some(to) => on_mask(asked, changes, &order.to, &to, "COPY-BUCKET")?,
-        None => on_creation(asked, &order.to)?,
-    }
-    Ok(())
+    grant.require_for_job(need, &order.to, written.iter().map(String::as_str)).map(|_| changes)
 }
 
 /// Waits until every object is at its owner, because only then can a bucket be renamed. Starts a rebalance if

@@ -58,7 +58,7 @@ async fn start(core: &ControlCore, asked: &Asked<'_>) -> Answer {
         }
         DownloadStart::Links(order) => JobOrder::Download(Box::new(checked(core, *order, asked).await?)),
     };
-    jobs::start_as(core, id.clone(), order).await?;
+    jobs::start_as(core, id.clone(), order, asked).await?;
     Ok(json(&serde_json::json!({ "id": id.as_str() })))
 }
 

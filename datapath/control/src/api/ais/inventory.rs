@@ -55,7 +55,7 @@ pub(super) async fn create(
     let id = JobId::new(format!("inv-{}", JobId::generate(runtime::random())))?;
     let name = if msg.name.is_empty() { id.to_string() } else { msg.name };
     let order = JobOrder::CreateInventory { bucket, bid, name, prefix: msg.prefix, target };
-    jobs::start_as(core, id.clone(), order).await?;
+    jobs::start_as(core, id.clone(), order, asked).await?;
     Ok(ControlResponse::new(200).body("text/plain; charset=utf-8", id.to_string()))
 }
 

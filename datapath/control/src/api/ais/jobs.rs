@@ -8,11 +8,14 @@ use weir_ais::{
     AisError, BckJson, JobBuckets, JobMsg, JobQuery, JobStatus, LeftOut, Snap, StartMsg, Unsupported, What,
     running_name,
 };
-use weir_cluster::{ClusterView, Done, Job, JobId, JobOrder, Jobs, NodeId, Part, Role, Selection, Smap};
+use weir_cluster::{
+    ClusterView, Done, Job, JobCaller, JobId, JobOrder, Jobs, NodeId, Part, Role, Selection, Smap,
+};
 use weir_jobs::{begin_rebalance, resilver};
 use weir_types::Template;
 use weir_types::limits::{COMMAND_BYTES_MAX, TEMPLATE_NAMES_MAX};
 
+use super::job_permissions::caller;
 use super::{
     Answer, behind, copy, download, error, json, mirror, on_demand, others, own_jobs, prefetch, sort,
 };
@@ -98,9 +101,24 @@ pub(super) fn bounded(selection: &Selection) -> Result<(), AisError> {
 }
 
 /// Starts a job under an ID from [`own_jobs::new_id`].
-pub(super) async fn start_as(core: &ControlCore, id: JobId, order: JobOrder) -> Result<(), AisError> {
+pub(super) async fn start_as(
+    core: &ControlCore,
+    id: JobId,
+    order: JobOrder,
+    asked: &Asked<'_>,
+) -> Result<(), AisError> {
+    propose(core, id, order, Some(caller(core, asked)?)).await
+}
+
+async fn propose(
+    core: &ControlCore,
+    id: JobId,
+    order: JobOrder,
+    caller: Option<JobCaller>,
+) -> Result<(), AisError> {
     let destination = copy::writable_destination(&*core.view().map_err(error::of)?, &order)?;
-    let start = Command::StartJob { id: id.clone(), order: Box::new(order), now_ns: runtime::now_ns() };
+    let start =
+        Command::StartJob { id: id.clone(), order: Box::new(order), now_ns: runtime::now_ns(), caller };
     let bytes = start.encode(core.raft.format()).map_or(usize::MAX, |bytes| bytes.len());
     if bytes > COMMAND_BYTES_MAX {
         return Err(AisError::Bad(format!(
@@ -119,18 +137,24 @@ pub(super) async fn start_as(core: &ControlCore, id: JobId, order: JobOrder) -> 
     core.raft.propose(start).await.map(drop).map_err(error::of)
 }
 
-/// Starts a job of an administrator or of the cluster, and returns its ID.
-pub(super) async fn start(core: &ControlCore, order: JobOrder) -> Answer {
-    answer_with(core, JobId::generate(runtime::random()), order).await
+/// Starts a job of an administrator, and returns its ID.
+pub(super) async fn start(core: &ControlCore, order: JobOrder, asked: &Asked<'_>) -> Answer {
+    let caller = JobCaller { as_admin: true, ..caller(core, asked)? };
+    answer_with(core, JobId::generate(runtime::random()), order, Some(caller)).await
 }
 
 /// Starts a job that belongs to the caller, and returns its ID.
 pub(super) async fn start_for(core: &ControlCore, order: JobOrder, asked: &Asked<'_>) -> Answer {
-    answer_with(core, own_jobs::new_id("", asked)?, order).await
+    answer_with(core, own_jobs::new_id("", asked)?, order, Some(caller(core, asked)?)).await
 }
 
-async fn answer_with(core: &ControlCore, id: JobId, order: JobOrder) -> Answer {
-    start_as(core, id.clone(), order).await?;
+/// Starts a job that applies a bucket's properties, and returns its ID. Like them, it outlasts its caller's permissions.
+pub(super) async fn start_upkeep(core: &ControlCore, id: JobId, order: JobOrder) -> Answer {
+    answer_with(core, id, order, None).await
+}
+
+async fn answer_with(core: &ControlCore, id: JobId, order: JobOrder, caller: Option<JobCaller>) -> Answer {
+    propose(core, id.clone(), order, caller).await?;
     Ok(ControlResponse::new(200).body("text/plain; charset=utf-8", id.to_string()))
 }
 
@@ -143,7 +167,7 @@ async fn start_rebalance(core: &ControlCore) -> Answer {
 }
 
 /// Starts a job by its kind, if users may start that kind, and returns its ID.
-pub(super) async fn start_kind(core: &ControlCore, mut msg: StartMsg) -> Answer {
+pub(super) async fn start_kind(core: &ControlCore, mut msg: StartMsg, asked: &Asked<'_>) -> Answer {
     let buckets = std::mem::take(&mut msg.buckets).into_iter();
     msg.buckets = buckets.map(|bucket| behind(core, bucket)).collect::<Result<_, _>>()?;
     let order = match msg.kind.as_str() {
@@ -156,12 +180,12 @@ pub(super) async fn start_kind(core: &ControlCore, mut msg: StartMsg) -> Answer 
         "cleanup" | "cleanup-store" => JobOrder::CleanUp,
         "make-n-copies" | "mirror" => mirror::order(core, &msg.buckets, false)?,
         "scrub" => mirror::order(core, &msg.buckets, true)?,
-        "prefetch-listrange" | "prefetch-objects" => return prefetch::start(core, &msg.buckets).await,
+        "prefetch-listrange" | "prefetch-objects" => return prefetch::start(core, &msg.buckets, asked).await,
         "rebalance" => return start_rebalance(core).await,
         "resilver" => return start_resilvers(core, &msg.node).await,
         kind => return Err(Unsupported::new("start", format!("{kind:?}")).into()),
     };
-    start(core, order).await
+    start(core, order, asked).await
 }
 
 /// Starts a resilver at one target or at all that are in service, and returns the ID of the first.

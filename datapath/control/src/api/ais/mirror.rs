@@ -4,10 +4,10 @@
 use serde_json::Value;
 use weir_agreement::{Command, runtime};
 use weir_ais::{AisError, Unsupported, What};
-use weir_cluster::{BucketProps, BucketPropsPatch, JobOrder, Role};
+use weir_cluster::{BucketProps, BucketPropsPatch, JobId, JobOrder, Role};
 use weir_types::{Access, Bucket};
 
-use super::{Answer, error, jobs, on_bucket, others};
+use super::{Answer, error, jobs, on_bucket, others, own_jobs};
 use crate::ControlResponse;
 use crate::api::Asked;
 use crate::core::ControlCore;
@@ -82,7 +82,8 @@ pub(super) async fn follow(
         // An empty body says that no job was started.
         return Ok(ControlResponse::new(200));
     }
-    jobs::start_for(core, order(core, std::slice::from_ref(bucket), false)?, asked).await
+    jobs::start_upkeep(core, own_jobs::new_id("", asked)?, order(core, std::slice::from_ref(bucket), false)?)
+        .await
 }
 
 /// Sets the number of copies for each object of a bucket. Starts the job that adapts existing objects, and
@@ -96,7 +97,7 @@ pub(super) async fn make_copies(core: &ControlCore, bucket: Bucket, copies: u8, 
     settable(core, &bucket, &props).await?;
     let command = Command::SetBucketProps { bucket: bucket.clone(), props };
     core.raft.propose(command).await.map_err(error::of)?;
-    jobs::start_for(core, order(core, &[bucket], false)?, asked).await
+    jobs::start_upkeep(core, own_jobs::new_id("", asked)?, order(core, &[bucket], false)?).await
 }
 
 /// Sets the properties that `ec-encode` names, if any. Returns the ID of the job that protects the objects.
@@ -136,7 +137,12 @@ async fn try_encode(core: &ControlCore, bucket: &Bucket) -> Answer {
     let Some(plan) = replicas.map(|replicas| replicas.plan) else {
         return Err(AisError::Bad(format!("ec-encode: ec.enabled is off in {bucket}")));
     };
-    let started = jobs::start(core, JobOrder::SyncReplicas { plan, map_version: 0 }).await;
+    let started = jobs::start_upkeep(
+        core,
+        JobId::generate(runtime::random()),
+        JobOrder::SyncReplicas { plan, map_version: 0 },
+    )
+    .await;
     let Err(refused) = started else { return started };
     // The leader may have started a sync already.
     let view = core.view().map_err(error::of)?;

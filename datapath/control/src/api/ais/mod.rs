@@ -16,6 +16,7 @@ mod error;
 mod etl;
 mod host;
 mod inventory;
+mod job_permissions;
 mod jobs;
 mod list;
 mod members;
@@ -52,6 +53,7 @@ use crate::{ControlResponse, users};
 
 use backing::{behind, query_behind};
 pub(crate) use browse::PrefixCounts;
+pub(crate) use job_permissions::enforce_forever;
 pub(crate) use mountpaths::told_change;
 pub(crate) use others::told;
 

@@ -30,7 +30,7 @@ pub(super) async fn checked(
 }
 
 /// Starts a job that downloads a whole bucket, for an operator.
-pub(super) async fn start(core: &ControlCore, buckets: &[Bucket]) -> Answer {
+pub(super) async fn start(core: &ControlCore, buckets: &[Bucket], asked: &Asked<'_>) -> Answer {
     let [bucket] = buckets else {
         return Err(AisError::Bad("expected exactly one bucket to download".into()));
     };
@@ -44,7 +44,7 @@ pub(super) async fn start(core: &ControlCore, buckets: &[Bucket]) -> Answer {
         latest: false,
         workers: 0,
     };
-    jobs::start(core, JobOrder::Prefetch(Box::new(order))).await
+    jobs::start(core, JobOrder::Prefetch(Box::new(order)), asked).await
 }
 
 /// Starts the download of one large object.

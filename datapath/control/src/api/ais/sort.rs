@@ -63,7 +63,7 @@ async fn start(core: &ControlCore, asked: &Asked<'_>) -> Answer {
     let spec = SortSpec::read(&asked.body)?;
     let id = own_jobs::new_id(weir_types::SORT_ID_PREFIX, asked)?;
     let order = checked(core, spec, &id, asked).await?;
-    jobs::start_as(core, id.clone(), JobOrder::Sort(Box::new(order))).await?;
+    jobs::start_as(core, id.clone(), JobOrder::Sort(Box::new(order)), asked).await?;
     Ok(ControlResponse::new(200).body("text/plain; charset=utf-8", id.to_string()))
 }
 

@@ -84,7 +84,7 @@ fn a_removal_that_did_not_end_holds_the_name_until_it_has() {
 fn a_mark_that_an_earlier_life_left_on_a_bucket_goes() {
     let node = Node::start();
     bucket(&node, "bkt");
-    let mark = weir_agreement::Command::BeginRemoval { bucket: ais("bkt"), bid: None };
+    let mark = weir_agreement::Command::BeginRemoval { bucket: ais("bkt"), bid: None, mark: None };
     super::block_on(node.handle.propose(mark.clone())).unwrap();
     assert!(node.handle.view().bmd.takes_objects(&ais("bkt")).is_err());
     assert!(super::block_on(node.handle.propose(mark)).is_err());

@@ -48,9 +48,14 @@ fn backup(term: u64, index: u64) -> Saved {
         create("kept"),
         Command::SetBucketProps { bucket: bucket("kept"), props: evicting },
         create("gone"),
-        Command::BeginRemoval { bucket: bucket("gone"), bid: None },
-        Command::DestroyMarked { bucket: bucket("gone"), bid: None },
-        Command::StartJob { id: JobId::new("job000001").unwrap(), order: Box::new(delete), now_ns: 1 },
+        Command::BeginRemoval { bucket: bucket("gone"), bid: None, mark: None },
+        Command::DestroyMarked { bucket: bucket("gone"), bid: None, mark: None },
+        Command::StartJob {
+            id: JobId::new("job000001").unwrap(),
+            order: Box::new(delete),
+            now_ns: 1,
+            caller: None,
+        },
     ];
     let mut state = State::default();
     commands.into_iter().for_each(|command| drop(state.apply(index, command).unwrap()));

@@ -17,11 +17,11 @@ use crate::raft::state::State;
 use crate::raft::types::{Entry, LogId, SnapshotMeta};
 use crate::{ControlError, MemberConfig};
 
-fn config(dir: &Path) -> MemberConfig {
+pub(super) fn config(dir: &Path) -> MemberConfig {
     MemberConfig::new(dir, NetInfo::new("127.0.0.1", 8080))
 }
 
-async fn start(config: &MemberConfig) -> RaftNode {
+pub(super) async fn start(config: &MemberConfig) -> RaftNode {
     let db = Db::open(&config.state_dir).unwrap();
     let identity = identity(&db, config, None).await.unwrap();
     let node = RaftNode::begin(db, identity, config, None, None).await.unwrap();
@@ -29,11 +29,11 @@ async fn start(config: &MemberConfig) -> RaftNode {
     node
 }
 
-fn bucket(name: &str) -> Bucket {
+pub(super) fn bucket(name: &str) -> Bucket {
     Bucket::global(Provider::Ais, BucketName::new(name).unwrap())
 }
 
-fn create(name: &str) -> Command {
+pub(super) fn create(name: &str) -> Command {
     Command::CreateBucket { bucket: bucket(name), props: patch(&[]), now_ns: 5 }
 }
 
@@ -309,8 +309,8 @@ fn command() -> impl Strategy<Value = Command> {
         3 => Command::DestroyBucket { bucket, bid: Some(now_ns % 4) },
         4 => Command::SetBucketProps { bucket, props },
         5 => Command::ResetBucketProps { bucket },
-        6 => Command::BeginRemoval { bucket, bid: None },
-        7 => Command::BeginRemoval { bucket, bid: Some(now_ns % 4) },
+        6 => Command::BeginRemoval { bucket, bid: None, mark: None },
+        7 => Command::BeginRemoval { bucket, bid: Some(now_ns % 4), mark: None },
         8 => Command::EndRemoval { bucket },
         _ => Command::ResetConfig { now_ns },
     })

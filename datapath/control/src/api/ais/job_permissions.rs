@@ -1,0 +1,152 @@
+//! The permissions that a job needs for as long as it runs. The leader stops a job whose caller has lost one.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use weir_agreement::{Command, runtime};
+use weir_ais::AisError;
+use weir_auth::{Arrival, Denied, Directory, Facts, Grant, StoredGrant};
+use weir_cluster::{ClusterView, Job, JobCaller, JobOrder, KeyMapSource, Reach};
+use weir_types::{Access, Bucket, tagged};
+
+use super::copy::Made;
+use super::{archive, copy};
+use crate::api::{Asked, mask_allows};
+use crate::core::ControlCore;
+
+/// Pause between two checks for new jobs, users, policies and bucket properties.
+const INTERVAL: Duration = Duration::from_millis(100);
+/// How long a result holds without such a change. Keys expire, and policies can test the time.
+const RESULT_TTL: Duration = Duration::from_secs(10);
+/// The permissions on a job's source.
+pub(super) const READ: Access = Access(Access::GET.0 | Access::LIST_OBJECTS.0);
+
+/// The caller of a request, for the record of its job.
+pub(super) fn caller(core: &ControlCore, asked: &Asked<'_>) -> Result<JobCaller, AisError> {
+    let arrival = Arrival { peer: asked.peer.ip(), now: now() };
+    let facts = Facts::for_job(&asked.head, &arrival, core.config.certificate.is_some());
+    let grant = tagged::encode(&StoredGrant::new(&asked.grant, facts, &core.config.users.load()));
+    Ok(JobCaller { grant: grant.map_err(|error| AisError::Internal(error.to_string()))?, as_admin: false })
+}
+
+/// While this process leads: stops the jobs that are no longer permitted.
+pub(crate) async fn enforce_forever(core: Arc<ControlCore>) {
+    let Ok(mut seen) = core.view() else { return };
+    let (mut permitted, mut since) = (BTreeSet::new(), runtime::now());
+    loop {
+        runtime::sleep(INTERVAL).await;
+        let Ok(view) = core.view() else { continue };
+        let is_same = Arc::ptr_eq(&seen.users, &view.users)
+            && Arc::ptr_eq(&seen.documents, &view.documents)
+            && Arc::ptr_eq(&seen.bmd, &view.bmd);
+        if !is_same || runtime::since(since) > RESULT_TTL {
+            (permitted, since, seen) = (BTreeSet::new(), runtime::now(), view.clone());
+        }
+        for job in view.jobs.iter().filter(|job| job.caller.is_some() && job.stopped.is_none()) {
+            if permitted.contains(&job.id) || !core.raft.surely_leads() {
+                continue;
+            }
+            let (id, job, view, users) =
+                (job.id.clone(), job.clone(), view.clone(), core.config.users.clone());
+            // A policy is evaluated for each key of a long list.
+            match runtime::on_worker(move || check(&view, &users.load(), &job)).await {
+                Ok(Ok(())) => _ = permitted.insert(id),
+                Ok(Err(why)) => {
+                    let why = format!("its caller is no longer authorized: {why}");
+                    match core.raft.propose(Command::StopJob { id: id.clone(), why: why.clone() }).await {
+                        Ok(_) => tracing::warn!("stopped job {id}, because {why}"),
+                        Err(error) => tracing::debug!("cannot stop job {id} yet: {error}"),
+                    }
+                }
+                Err(error) => tracing::warn!("cannot check the permissions of job {id}: {error}"),
+            }
+        }
+    }
+}
+
+fn now() -> u64 {
+    runtime::now_ns() / 1_000_000_000
+}
+
+/// Fails with the reason why the job must stop.
+fn check(view: &Arc<ClusterView>, users: &Directory, job: &Job) -> Result<(), String> {
+    let Some(caller) = &job.caller else { return Ok(()) };
+    let stored: StoredGrant = tagged::decode(&caller.grant).map_err(|error| error.to_string())?;
+    let grant = stored.renew(users, view.clone(), now()).map_err(|denied| denied.to_string())?;
+    let uses = match caller.as_admin {
+        true => grant.require_cluster(Access::ADMIN).map(|_| Vec::new()),
+        false => authorize(&grant, &job.order),
+    };
+    for (access, bucket) in uses.map_err(|denied| denied.to_string())? {
+        if view.bmd.get(bucket).is_some_and(|info| !mask_allows(&info.props, access, &grant)) {
+            return Err(format!("the access property of {bucket} forbids it"));
+        }
+    }
+    Ok(())
+}
+
+/// Fails unless the grant permits the job's work. Returns the access that the masks of its buckets must allow.
+#[deny(clippy::wildcard_enum_match_arm)]
+fn authorize<'o>(grant: &Grant, order: &'o JobOrder) -> Result<Vec<(Access, &'o Bucket)>, Denied> {
+    let whole = |access: Access, bucket: &'o Bucket| grant.require(access, bucket).map(|_| (access, bucket));
+    Ok(match order {
+        JobOrder::RemoveObjects { bucket, selection, .. }
+        | JobOrder::DeleteAtOrigin { bucket, selection, .. } => {
+            let _permit = grant.require_for_job(Access::DELETE_OBJECT, bucket, selection.prefixes())?;
+            vec![(Access::DELETE_OBJECT, bucket)]
+        }
+        // The destination has the source's policy by now, which must not forbid the rename's own writes.
+        JobOrder::CopyObjects(order) if order.is_rename() => {
+            copy::authorize_rename(grant, order)?;
+            if copy::USES.into_iter().any(|access| grant.access_to(&order.to).allows(access)) {
+                whole(READ, &order.from)?;
+            }
+            vec![(READ, &order.from)]
+        }
+        JobOrder::CopyObjects(order) => {
+            copy::authorize(grant, order, Made::Copies)?;
+            vec![(READ, &order.from), (Access::PUT, &order.to)]
+        }
+        JobOrder::Transform(order) => {
+            copy::authorize(grant, &order.copy, Made::Transformed)?;
+            vec![(READ, &order.copy.from), (Access::PUT, &order.copy.to)]
+        }
+        JobOrder::Archive(order) => vec![(READ, &order.from), (archive::authorize(grant, order)?, &order.to)],
+        JobOrder::Prefetch(order) => {
+            let _permit = grant.require_for_job(READ, &order.bucket, order.selection.prefixes())?;
+            vec![(READ, &order.bucket)]
+        }
+        JobOrder::Download(order) => {
+            if order.reach == Reach::Host {
+                let _permit = grant.require_cluster(Access::ADMIN)?;
+            }
+            vec![whole(Access::PUT, &order.bucket)?]
+        }
+        JobOrder::Sort(order) => {
+            if let Some(KeyMapSource::Object(bucket, _)) = order.key_map.as_ref().map(|map| &map.source) {
+                whole(Access::GET, bucket)?;
+            }
+            vec![whole(READ, &order.from)?, whole(Access::PUT, &order.to)?]
+        }
+        JobOrder::Promote(order) => vec![whole(Access::PROMOTE, &order.bucket)?],
+        JobOrder::IndexShards { bucket, prefix, .. } => {
+            let _permit = grant.require_below(READ, bucket, prefix)?;
+            vec![(READ, bucket)]
+        }
+        JobOrder::CreateInventory { bucket, .. } => {
+            let _permit = grant.require_cluster(Access::ADMIN)?;
+            whole(Access::LIST_OBJECTS, bucket)?;
+            Vec::new()
+        }
+        JobOrder::Rebalance { .. }
+        | JobOrder::EvictCold { .. }
+        | JobOrder::CleanUp
+        | JobOrder::Resilver { .. }
+        | JobOrder::MakeCopies { .. }
+        | JobOrder::EvenCopies { .. }
+        | JobOrder::MakeRoom { .. }
+        | JobOrder::SyncReplicas { .. }
+        | JobOrder::Expire { .. } => grant.require_cluster(Access::ADMIN).map(|_| Vec::new())?,
+    })
+}
