@@ -1,5 +1,5 @@
 //! `cargo xtask upgrade`: upgrades a cluster from an older version to this version node by node, and then downgrades
-//! it. With `--record` the older version stores data for `tools/weir/tests/stored` instead.
+//! it. Another cluster is upgraded and finalized. With `--record` the older version stores data for `tools/weir/tests/stored` instead.
 
 use std::path::{Path, PathBuf};
 
@@ -23,13 +23,23 @@ pub(crate) fn run(steps: &mut Steps, arguments: &[String]) {
     let (test, what) = if arguments.iter().any(|argument| argument == "--record") {
         ("stored::record::", format!("data of {from}"))
     } else {
-        ("upgrade::", format!("upgrade from {from}, and back"))
+        ("upgrade::", format!("upgrade from {from}: rollback and finalization"))
     };
-    let mut command =
-        cargo(&["test", "--workspace", "--test", "all", test, "--", "--ignored", "--nocapture"]);
+    let mut command = cargo(&[
+        "test",
+        "--workspace",
+        "--test",
+        "all",
+        test,
+        "--",
+        "--ignored",
+        "--nocapture",
+        "--test-threads=1",
+    ]);
     command.env("WEIR_OLD", older);
     // The first release has neither TLS between nodes nor protected buckets.
     command.envs((from != RELEASES[0]).then_some(("WEIR_OLD_IS_SECURE", "1")));
+    command.envs((!RELEASES[..3].contains(&from)).then_some(("WEIR_OLD_HAS_WRITE_BACK", "1")));
     command.env("WEIR_ARCHIVE", root().join(format!("tools/weir/tests/stored/{name}.tar.gz")));
     steps.command(&what, command);
 }

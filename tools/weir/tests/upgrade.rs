@@ -2,6 +2,8 @@
 //! downgrades them. Everything that the older version stored stays readable. `cargo xtask upgrade` builds the older
 //! program.
 
+mod finalize;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;

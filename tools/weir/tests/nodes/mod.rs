@@ -260,8 +260,9 @@ impl Cluster {
                 }
                 let mut map: Value = serde_json::from_slice(&map.body).unwrap();
                 if self.nodes.iter().any(|node| node.program != Path::new(WEIR)) {
-                    // Release 0.2.0 does not show this field.
+                    // Earlier releases do not show these fields.
                     map.as_object_mut().unwrap().remove("nodes_with_keys");
+                    map.as_object_mut().unwrap().remove("needs_finalize");
                 }
                 if self.running().any(|running| is_away(&map, &self.nodes[running])) {
                     return None;

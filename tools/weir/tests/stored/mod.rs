@@ -83,8 +83,10 @@ fn opens(archive: &str) {
         serde_json::from_slice(&world.of(0, "GET /v1/cache", &[], b"").body).unwrap();
     let ttl = serde_json::json!(has_fourth.then_some(fourth::DEFAULT_TTL));
     assert_eq!(cache.get("default_max_age"), Some(&ttl), "the default TTL has changed");
-    // Restart, so that the nodes also read the state that this version has written.
+    // Restart, so that the nodes also read the state that this version has written, in both formats.
+    world.finalize();
     world.restart();
+    assert!((0..world.nodes.len()).all(|node| !world.needs_finalize(node)));
     compare(&world, "second start");
     begun.iter().for_each(|begun| begun.complete(&world));
     for node in [0, world.nodes.len() - 1] {

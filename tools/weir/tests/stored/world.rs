@@ -119,6 +119,19 @@ impl World {
         }
     }
 
+    pub(crate) fn needs_finalize(&self, node: usize) -> bool {
+        self.of(node, "GET /v1/daemon?what=smap", &[], b"").text().contains("needs_finalize")
+    }
+
+    /// Finalizes the standalone node and the cluster, which must not have done so by themselves.
+    pub(crate) fn finalize(&self) {
+        for node in [ALONE, 1] {
+            assert!(self.needs_finalize(node));
+            let answer = self.of(node, "PUT /v1/cluster", &[], br#"{"action":"finalize"}"#);
+            assert_eq!(answer.status, 200, "{}", answer.text());
+        }
+    }
+
     /// Ends all nodes with this signal.
     pub(crate) fn stop(&mut self, signal: &str) {
         self.running.iter().for_each(|node| node.signal(signal));

@@ -31,6 +31,7 @@ pub(crate) fn check(dir: &Path, recorded: &[Recorded]) {
         let metrics = world.of(1, "GET /metrics", &[], b"").text();
         (jobs.trim() == "[]" && metrics.contains("\nweir_replicas_settled 1\n")).then_some(())
     });
+    world.finalize();
     // Answers of the AIS API also tell of gateways, jobs and inventories, which a restore does not bring back.
     let is_kept = |answer: &&Recorded| !answer.line.contains(" /v1/") && !answer.line.contains(EXPIRING);
     let found = Vec::from_iter(recorded.iter().filter(is_kept).flat_map(|answer| answer.differences(&world)));
