@@ -187,6 +187,10 @@ impl Held {
                 self.keys = keys.map(Arc::new);
                 self.error = None;
             }
+            // The settings have worked before, so their source has an outage.
+            Err(OriginError::Config { place, got }) if self.keys.is_some() => {
+                self.error = Some(OriginError::Unreachable { endpoint: place, got })
+            }
             Err(error) => self.error = Some(error),
         }
     }
@@ -219,6 +223,17 @@ mod tests {
         check(600, 300, 360);
         check(60, 30, 36);
         check(0, 0, 0);
+    }
+
+    #[test]
+    fn a_source_that_has_worked_fails_only_temporarily() {
+        let (now, today, mut held) = (Instant::now(), SystemTime::now(), Held::default());
+        let none = || Err(OriginError::Config { place: "credentials".into(), got: "none".into() });
+        held.take(none(), now, today, 0.0);
+        assert!(matches!(held.error, Some(OriginError::Config { .. })));
+        held.take(Ok(Some(keys("a", today, 60))), now, today, 0.0);
+        held.take(none(), now, today, 0.0);
+        assert!(matches!(held.error, Some(OriginError::Unreachable { .. })));
     }
 
     #[test]
