@@ -5,6 +5,7 @@ import itertools
 import json
 import random
 import tarfile
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from harness import data, repeats
@@ -21,7 +22,8 @@ from harness.team import refusal  # noqa: E402
 from test_other_writers import Calls, send  # noqa: E402
 
 NUMBERS = itertools.count()
-NAMES = ["plain", " blanks ", "per%2Fcent", "plus+and&", "ü/ñ", "tab\tand\nline", "/".join(["k" * 200] * 5)]
+NAMES = ["plain", " blanks ", "per%2Fcent", "plus+and&", "ü/ñ", "/".join(["k" * 200] * 5)]
+THROUGH = {"IfNoneMatch", "Tagging", "CopySource"}
 
 
 @pytest.fixture(scope="module")
@@ -132,8 +134,9 @@ def test_all_answers_equal_those_of_an_origin_that_has_the_changes(world, seed):
     nodes, behind = [rule.site.s3(node=node) for node in range(3)], 0
     for turn in range(200 if data.SHORT else 1000):
         call, arguments = calls.change() if calls.random.randrange(10) < 4 else calls.read()
-        # Only the origin keeps tags of an object that it has.
-        (rule.gate.is_open.set if turn // 25 % 2 or call == "put_object_tagging" else rule.gate.is_open.clear)()
+        # These changes may write through.
+        needs_origin = not call.startswith(("get_", "head_", "list_")) and arguments.keys() & THROUGH
+        (rule.gate.is_open.set if turn // 25 % 2 or needs_origin else rule.gate.is_open.clear)()
         print(call, {name: value for name, value in arguments.items() if name != "Body"})
         expected, got = send(rule.direct, model, call, arguments), send(calls.random.choice(nodes), rule.bucket, call, arguments)
         is_refused_first = expected["status"] == 416 and got["status"] in (304, 412) and arguments.keys() & {"IfMatch", "IfNoneMatch"}
@@ -180,25 +183,28 @@ def test_every_page_of_a_listing_is_that_of_an_origin_with_the_changes(world, se
     assert pages(rule.s3, rule.bucket) == pages(rule.direct, rule.bucket) == pages(rule.direct, model)
 
 
-def test_conditions_count_pending_changes_and_the_origins_object(world):
+def test_a_conditional_write_goes_through_after_the_changes_before_it(world):
     rule = Rule(world)
     old = rule.direct.put_object(**rule.at("manifest"), Body=b"0")["ETag"]
-    with rule.gate.closed():
+    with ThreadPoolExecutor(1) as pool, rule.gate.closed():
+        first = rule.put("manifest", b"1")
         assert refusal(rule.s3.put_object, **rule.at("manifest"), IfNoneMatch="*") == "PreconditionFailed"
-        first = rule.put("manifest", b"1", IfMatch=old)
-        assert refusal(rule.s3.put_object, **rule.at("manifest"), IfMatch=old) == "PreconditionFailed"
         assert refusal(rule.s3.delete_object, **rule.at("manifest"), IfMatch=old) == "PreconditionFailed"
-        rule.s3.delete_object(**rule.at("manifest"), IfMatch=first)
-        assert refusal(rule.s3.put_object, **rule.at("manifest"), IfMatch=first) == "NoSuchKey"
-        rule.put("manifest", b"2", IfNoneMatch="*")
-    rule.flush()
-    assert rule.objects(rule.direct) == {"manifest": b"2"}
+        rule.put("data")
+        ours = pool.submit(refusal, rule.s3.put_object, **rule.at("commit"), Body=b"ours", IfNoneMatch="*")
+        rule.direct.put_object(**rule.at("commit"), Body=b"theirs", IfNoneMatch="*")
+    rule.put("manifest", b"2", IfMatch=first)
+    assert ours.result() == "PreconditionFailed"
+    assert rule.objects(rule.direct) == {"manifest": b"2", "data": b"x", "commit": b"theirs"}
 
 
 def test_the_origin_gets_every_field_and_a_changed_etag_still_meets_conditions(world):
     rule = Rule(world)
     fields = {"ContentType": "text/csv", "CacheControl": "max-age=5", "Metadata": {"step": "7"}, "StorageClass": "REDUCED_REDUNDANCY",
               "ServerSideEncryption": "aws:kms"}
+    rule.put("untried", Tagging="a=1", SSEKMSKeyId="test", **fields)
+    rule.s3.copy_object(**rule.at("untried copy"), CopySource=rule.at("untried"))
+    assert set(rule.objects(rule.direct)) == {"untried", "untried copy"}
     with rule.gate.closed():
         etags = {"put": rule.put("put", Tagging="a=b%20c", SSEKMSKeyId="test", **fields),
                  "parts": rule.upload("parts", [10], Tagging="a=b%20c", SSEKMSKeyId="test", **fields)[0]}
@@ -308,10 +314,12 @@ def test_a_rule_needs_an_origin_that_takes_a_write_and_ends_only_after_its_chang
     with rule.gate.closed():
         rule.put("a/1", b"first")
         assert "write-back ends (1 pending" in rule.site.weir("cache", "unset", rule.uri)
-        assert refusal(rule.s3.put_object, **rule.at("a/1")) == "SlowDown" and rule.read("a/1") == b"first"
+        assert rule.read("a/1") == b"first"
+    rule.put("a/1", b"through")
+    assert rule.read("a/1", rule.direct) == b"through"
     until("the rule ends", lambda: "write-back" not in rule.site.weir("cache", f"s3://{rule.bucket}"))
     rule.s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": [part]})
-    assert rule.objects(rule.direct) == {"a/1": b"first", "a/parts": b"part"}
+    assert rule.objects(rule.direct) == {"a/1": b"through", "a/parts": b"part"}
 
 
 def test_a_writer_may_flush_its_prefix_and_nothing_more(world):

@@ -181,5 +181,21 @@ def test_after_more_losses_than_promised_the_changes_wait_for_an_operator(saving
     flush = subprocess.run([binary(), "flush", "s3://runs", "--endpoint", saving.url], capture_output=True, text=True)
     assert flush.returncode == 1 and "--resume" in flush.stderr, flush
     assert "Contents" not in saving.origin.list_objects_v2(Bucket="runs")
+    for target in ("/s3/runs/first", "/s3/runs/other", "/s3/runs?list-type=2"):
+        assert b"may be lost" in saving.attempt("GET", target).body, target
     saving.weir("flush", "s3://runs", "--resume")
     assert saving.origin.list_objects_v2(Bucket="runs")["KeyCount"] > 0
+
+
+def test_while_a_target_is_offline_a_rule_begins_and_an_ending_one_writes_through(saving):
+    saving.origin.create_bucket(Bucket="more")
+    saving.targets[0].kill9()
+    until("it is marked offline", lambda: "marked offline" in saving.gateways[0].log(1 << 20))
+    saving.weir("cache", "set", "s3://more", "--write-back")
+    saving.weir("cache", "unset", "s3://runs", "--write-back")
+    for name in NAMES:
+        saving.must("PUT", f"/s3/more/{name}", b"back")
+        saving.must("PUT", f"/s3/runs/{name}", b"through")
+    assert saving.origin.list_objects_v2(Bucket="runs")["KeyCount"] == len(NAMES)
+    saving.weir("flush", "s3://more")
+    assert saving.origin.list_objects_v2(Bucket="more")["KeyCount"] == len(NAMES)

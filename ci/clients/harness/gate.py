@@ -17,6 +17,7 @@ LATE_SECONDS = 1.5
 OLD_SECONDS = 4
 QUICK_ORIGIN = {"WEIR_TEST_LATE_MILLIS": "3000"}
 REFUSALS = {"denied": (403, "AccessDenied"), "broken": (500, "InternalError"), "throttled": (503, "SlowDown")}
+DENIED = b"the gate denies this"
 FAULTS = [*REFUSALS, "cut", "lost", "late"]
 
 
@@ -24,9 +25,12 @@ class Gate(http.server.ThreadingHTTPServer):
     """`changes` has the method and the name of each request that has changed an object. Reads always pass.
 
     While `is_open` is clear, changes wait, but parts pass. Each write gets a random one of `faults`, where None lets it pass.
+    A body that begins with `DENIED` is always refused.
     """
 
     request_queue_size = 256
+    # Seconds that each request takes longer.
+    delay = 0
 
     def __init__(self, url):
         super().__init__(("127.0.0.1", 0), Passage)
@@ -79,6 +83,7 @@ class Passage(http.server.BaseHTTPRequestHandler):
         gate.met[fault] += 1
         gate.calls[self.command] += 1
         body = self.rfile.read(length // 2 if fault == "cut" else length)
+        fault = "denied" if body.startswith(DENIED) else fault
         while is_change and fault != "cut" and not gate.is_open.wait(0.05):
             # The node has given up, so its request must not take effect any time later.
             fault = "cut" if select.select([self.connection], [], [], 0)[0] else fault
@@ -92,6 +97,7 @@ class Passage(http.server.BaseHTTPRequestHandler):
         if fault == "late":
             self.connection.shutdown(2)
             time.sleep(LATE_SECONDS)
+        time.sleep(gate.delay)
         with contextlib.closing(http.client.HTTPConnection(gate.behind)) as origin:
             origin.request(self.command, self.path, body, dict(self.headers))
             answer = origin.getresponse()

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_channel::oneshot;
 use parking_lot::Mutex;
 use weir_agreement::runtime;
-use weir_cache::back::{Queue, Waiter};
+use weir_cache::back::{Queue, Risk, Waiter};
 use weir_cache::resolve::{Download, Extent, LOOKUPS_MAX, Lookup, Resolved, Storage, resolve};
 use weir_cache::version::{self, is_same};
 use weir_cache::{
@@ -21,9 +21,7 @@ use weir_store::{
     Attrs, Change, Durability, Expected, FlightError, FlightHead, Lead, Outcome, Prepared, Put, Record,
     StoreError, Terms, WriteOptions,
 };
-use weir_types::{
-    BlocksId, Bucket, Class, Classified as _, EntryId, Error, ObjectName, Upstream, WriteOutcome, reserved,
-};
+use weir_types::{BlocksId, Bucket, EntryId, Error, ObjectName, WriteOutcome, reserved};
 
 use weir_work::EntryCall;
 
@@ -42,7 +40,9 @@ pub(super) enum Call {
     Get(Want),
     Change(State),
     /// The change with this number, under write-back.
-    Later(u64, State),
+    Later(u64, State, Risk),
+    /// The disk needs room.
+    Evict,
     /// An event names the object.
     Event,
     /// A former owner has changed the object.
@@ -50,8 +50,8 @@ pub(super) enum Call {
 }
 
 /// A request at the name's owner.
-struct RemoteKey<'a> {
-    place: &'a Place<'a>,
+pub(super) struct RemoteKey<'a> {
+    pub(super) place: &'a Place<'a>,
     bid: u64,
     demand: Demand,
 }
@@ -69,7 +69,8 @@ impl Place<'_> {
         number: u64,
         state: State,
     ) -> Result<(), StoreError> {
-        self.remote_key(Want::Usual)?.change(state, Some((call, number))).await
+        let key = self.remote_key(Want::Usual)?;
+        key.change(state, key.send(call, number, state)).await
     }
 
     /// Carries out a request for a remote object that this target owns.
@@ -77,15 +78,21 @@ impl Place<'_> {
         let want = match call {
             Call::Head(want) | Call::Get(want) => want,
             Call::Event => Want::Suspicious,
-            Call::Change(_) | Call::Later(..) | Call::Forget => Want::Usual,
+            Call::Change(_) | Call::Later(..) | Call::Evict | Call::Forget => Want::Usual,
         };
         let key = self.remote_key(want)?;
         let done = match call {
             Call::Head(_) => key.head().await.map(Some),
             Call::Get(_) => key.get().await.map(Some),
-            Call::Change(state) => return key.change(state, None).await.map(|()| state),
-            Call::Later(number, state) => {
-                return Box::pin(self.accept(key.place().1, number, state)).await;
+            Call::Change(state) => {
+                return key
+                    .change(state, async { Ok(origin::change(key.name(), state, None).await) })
+                    .await
+                    .map(|()| state);
+            }
+            Call::Evict => key.evict().await.map(|()| None),
+            Call::Later(number, state, risk) => {
+                return Box::pin(key.write(number, state, risk)).await;
             }
             Call::Event => read::note_event(&key).await.map(|()| None).or(Ok(None)),
             Call::Forget => {
@@ -113,14 +120,14 @@ impl RemoteKey<'_> {
     }
 
     async fn get(&self) -> Result<u64, StoreError> {
-        let reads = Some(if origin::is_read_in_ranges(self.name()) { Extent::Range } else { Extent::All });
+        let extent = self.extent();
         for _ in 0..LOOKUPS_MAX {
-            let found = match resolve(self, Lookup { reads, ..Lookup::FRESH }).await? {
+            let found = match resolve(self, Lookup { reads: Some(extent), ..Lookup::FRESH }).await? {
                 Resolved::Pending(record, _) | Resolved::Whole(record) => Some(write_of(&record)),
                 Resolved::Deleted => return Err(FlightError::NotFound.into()),
                 Resolved::Partial(header) => self.block(&header).await?,
-                Resolved::Arriving(download, _) => Some(match *download {
-                    Download::Leader(lead) => Box::pin(self.fill(lead)).await?,
+                Resolved::Arriving(download, header) => Some(match *download {
+                    Download::Leader(lead) => Box::pin(self.fill(lead, header, extent)).await?,
                     Download::Follower(_, head) => write_of(&*head?),
                 }),
                 Resolved::Unknown(_) => break,
@@ -134,11 +141,11 @@ impl RemoteKey<'_> {
         Ok(write_of(&*said?))
     }
 
-    fn name(&self) -> &ObjectName {
+    pub(super) fn name(&self) -> &ObjectName {
         &self.place.key.1
     }
 
-    async fn read_origin(
+    pub(super) async fn read_origin(
         &self,
         outdated: Arc<std::sync::atomic::AtomicBool>,
         known: Option<&Record>,
@@ -150,23 +157,20 @@ impl RemoteKey<'_> {
         (question, said)
     }
 
-    /// Reads a block of a partial object. `None` if the origin has another version.
-    async fn block(&self, header: &Record) -> Result<Option<u64>, StoreError> {
-        if World::here().is_some_and(|world| world.chance(400))
-            && let (_question, Err(error)) = self.read_origin(Arc::default(), Some(header)).await
-        {
-            return match error.class() {
-                Class::Origin(Upstream::Changed) | Class::Absent(_) => {
-                    Ok(self.remove(header).await.map(|()| None)?)
-                }
-                _ => Err(error.into()),
-            };
-        }
-        Ok(Some(write_of(header)))
-    }
-
-    async fn fill(&self, lead: Lead<File>) -> Result<u64, StoreError> {
+    async fn fill(
+        &self,
+        lead: Lead<File>,
+        header: Option<Arc<Record>>,
+        extent: Extent,
+    ) -> Result<u64, StoreError> {
         let (question, said) = self.read_origin(lead.flight().outdated().clone(), None).await;
+        let is_outdated = |header: &Arc<Record>| match &said {
+            Ok(there) => !is_same(header, there),
+            Err(error) => matches!(error, FlightError::NotFound),
+        };
+        if let Some(header) = self.here().await.or(header).filter(is_outdated) {
+            self.remove(&header).await?;
+        }
         let there = match said {
             Ok(there) => there,
             Err(error) => {
@@ -176,7 +180,7 @@ impl RemoteKey<'_> {
         };
         let (volume, write, mut attrs) = (&self.place.shard.store.volume, write_of(&there), attrs_of(&there));
         version::stamp(&mut attrs.custom, question.asked());
-        let prepared = if origin::is_read_in_ranges(self.name()) {
+        let prepared = if extent == Extent::Range {
             let id = BlocksId::of(self.name(), there.size, &write.to_string(), "");
             attrs.custom.set(reserved::BLOCKS, id.to_string()).expect("the metadata is small");
             volume.header(there.size).await?
@@ -204,20 +208,21 @@ impl RemoteKey<'_> {
         drop(self.commit(Change::Put(Box::new(put))).await);
     }
 
-    async fn commit(&self, change: Change<File>) -> Result<Outcome<File>, StoreError> {
+    pub(super) async fn commit(&self, change: Change<File>) -> Result<Outcome<File>, StoreError> {
         self.place.change(ThisTarget::of(self.place.shard), change, None).await
     }
 
     /// The steps of [`WriteThrough`].
-    async fn change(&self, state: State, entry: Option<(&EntryCall, u64)>) -> Result<(), StoreError> {
+    pub(super) async fn change(
+        &self,
+        state: State,
+        send: impl Future<Output = Result<Answer, StoreError>>,
+    ) -> Result<(), StoreError> {
         let (cache, name, _) = self.place();
         let mut write = WriteThrough::begin(cache, name);
         runtime::sleep(by_chance(BODY_MAX / 4)).await;
         let old = write.prepare(cache, name, self.delete_copies()).await?;
-        let next = write.answered(match entry {
-            Some((call, number)) => self.send(call, number, state).await?,
-            None => origin::change(self.name(), state, None).await,
-        });
+        let next = write.answered(send.await?);
         let keep = async |record: &Record, attrs| {
             let bytes = content::bytes_of(write_of(record));
             let prepared = content::prepare(&self.place.shard.store.volume, bytes, true).await;

@@ -21,11 +21,13 @@
 //! | `spread` | hot objects |
 //! | `origin` | the origin of a remote bucket |
 //! | `cached` | serves its objects |
+//! | `blocks` | its partial objects, and eviction |
 //! | `readers` | programs that read them while others write to the origin |
 //! | `races` | fixed orders of their requests |
 //! | `sights` | judges the answers that those programs get |
 //! | `pending` | accepts and sends the changes that the origin gets later |
 //! | `savers` | programs that save checkpoints that way |
+//! | `outcomes` | refusals, discards and lost disks, and the operator who deals with them |
 //! | `promises` | judges their answers, and the order at the origin |
 //! | `target` | the target's interface for `weir-replicas` |
 //! | `backend` | the target's interface for jobs |
@@ -43,6 +45,7 @@
 #![cfg(test)]
 
 mod backend;
+mod blocks;
 mod cached;
 mod checks;
 mod clients;
@@ -56,6 +59,7 @@ mod ledger;
 mod losses;
 mod net;
 mod origin;
+mod outcomes;
 mod pending;
 mod promises;
 mod races;

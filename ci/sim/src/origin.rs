@@ -23,6 +23,9 @@ const LATE_MAX: Duration = Duration::from_secs(3);
 /// The most names on a page. It is small, so that a few names need several pages.
 const PAGE_MAX: usize = 7;
 
+/// The origin refuses every key that ends with this.
+pub(super) const INVALID: &str = "//";
+
 /// The number of the write that made an object. `None` if there is no object.
 pub(super) type State = Option<u64>;
 
@@ -36,6 +39,8 @@ pub(super) struct Origin {
     pub(super) refused_writes: u64,
     /// How many of 1000 writes get no answer.
     pub(super) lost_writes: u64,
+    /// All writes are refused until an operator acts, as with expired credentials.
+    pub(super) denies_all: bool,
     /// All writes of this name are refused.
     pub(super) refused_name: Option<ObjectName>,
     /// The changes that programs have made through write-back.
@@ -182,15 +187,32 @@ pub(super) async fn list(query: &RemoteQuery) -> Result<RemotePage, Error> {
 
 /// A PUT or a DELETE. It goes on if its sender dies. A pending change has its number.
 pub(super) async fn change(name: &ObjectName, state: State, number: Option<u64>) -> Answer {
+    change_if(name, state, number, false).await
+}
+
+/// Like [`change`]. With `if_absent`, an existing object stays.
+pub(super) async fn change_if(
+    name: &ObjectName,
+    state: State,
+    number: Option<u64>,
+    if_absent: bool,
+) -> Answer {
     let (tell, told) = futures_channel::oneshot::channel();
     let (world, name) = (World::here().expect("a simulation runs"), name.clone());
     let is_refused = world.chance(world.origin.borrow().refused_writes) || world.origin.borrow().is_down;
     let is_refused = is_refused || world.origin.borrow().refused_name.as_ref() == Some(&name);
+    let is_refused = is_refused
+        || with(|origin, _| {
+            origin.denies_all
+                || name.as_str().ends_with(INVALID)
+                || number.is_some_and(|number| origin.promises.is_refused(number))
+        });
     let (is_lost, is_late) = (world.chance(world.origin.borrow().lost_writes), world.chance(500));
     let late = LATE_MAX.mul_f64(world.below(1000) as f64 / 1000.0);
     world.spawn_at(NOBODY, async move {
         let tell = Some(tell).filter(|_| !is_lost);
         runtime::sleep(if is_lost && is_late { late } else { by_chance(WAY_MAX) }).await;
+        let is_refused = is_refused || if_absent && with(|origin, _| origin.state(&name).is_some());
         if !is_refused {
             with(|origin, now| origin.set(&name, state, now));
             number.into_iter().for_each(|number| with(|origin, _| origin.promises.arrive(number)));

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use weir_agreement::runtime;
-use weir_cache::Name;
-use weir_cache::back::{New, Queue};
+use weir_cache::Owner;
+use weir_cache::back::{Label, New, Queue, Risk, WriteMode};
 use weir_store::{Outcome, RemoteIdentity, StoreError};
-use weir_types::{Bucket, EntryId, Error, ObjectName, reserved};
+use weir_types::{Bucket, EntryId, Error, ObjectName};
 use weir_work::{Entries, EntryCall, RemoteOrigin, Staged, unsupported};
 
 use crate::backend::Node;
-use crate::cached::Failed;
+use crate::cached::{Failed, RemoteKey};
 use crate::content;
 use crate::origin::{self, State};
 use crate::shard::{BODY_MAX, Found, Place};
@@ -24,36 +24,43 @@ impl Place<'_> {
         let rule = self.view.write_back.of(&self.key.0, self.key.1.as_str())?;
         Some(self.shard.cache.pending().queue(&self.key.0, rule))
     }
+}
 
-    /// Accepts the change with this number.
-    pub(super) async fn accept(&self, name: Name<'_>, number: u64, state: State) -> Found {
-        let queue = self.queue().ok_or(StoreError::Unavailable("the name has no write-back"))?;
-        let id = self.shard.cache.pending().new_id(name);
+impl RemoteKey<'_> {
+    /// Makes the change with this number under write-back.
+    pub(super) async fn write(&self, number: u64, state: State, risk: Risk) -> Found {
+        let (shard, name) = (self.place.shard, self.place().1);
+        let queue = self.place.queue().ok_or(StoreError::Unavailable("the name has no write-back"))?;
+        if let WriteMode::Through(_lock) = queue.choose_mode(self, name, risk).await.map_err(Failed::from)? {
+            let sent = origin::change_if(name.name, state, Some(number), risk == Risk::NeedsOrigin);
+            self.change(state, async { Ok(sent.await) }).await?;
+            queue.note_accepted(risk).await;
+            return Ok(state);
+        }
+        let id = shard.cache.pending().new_id(name);
         runtime::sleep(by_chance(BODY_MAX / 4)).await;
         let in_memory = World::here().is_some_and(|world| world.chance(700));
-        let prepared =
-            content::prepare(&self.shard.store.volume, content::bytes_of(number), in_memory).await?;
+        let prepared = content::prepare(&shard.store.volume, content::bytes_of(number), in_memory).await?;
         let new = New {
             id,
             name: name.name,
             bytes: prepared.size,
             has_parts: state.map(|_| origin::is_large(name.name)),
         };
-        let commit = async |note: String| {
+        let commit = async |label: Label, ()| {
             let mut attrs = content::attrs_of(number);
-            attrs.custom.set(reserved::PENDING, note).expect("the metadata is small");
+            label.write(&mut attrs.custom).expect("the metadata is small");
             attrs.remote = state
                 .map(|write| RemoteIdentity { etag: Some(write.to_string()), ..RemoteIdentity::default() });
             let key = key_of(&queue, id);
-            let place = self.shard.own_place(&key).map_err(Failed)?;
-            match place.change(ThisTarget::of(self.shard), put(key.clone(), prepared, attrs), None).await {
+            let place = shard.own_place(&key).map_err(Failed)?;
+            match place.change(ThisTarget::of(shard), put(key.clone(), prepared, attrs), None).await {
                 Ok(Outcome::Committed(new)) => Ok(new.record),
                 Ok(_) => unreachable!("the outcome of another change"),
                 Err(error) => Err(Failed(error)),
             }
         };
-        let views = || self.shard.view().expect("the process is open");
-        queue.accept(&views, new, async |_| Ok(()), commit).await.map(|_| state).map_err(|failed| failed.0)
+        queue.accept(self, new, async || Ok(()), commit).await.map(|_| state).map_err(|failed| failed.0)
     }
 }
 
@@ -80,9 +87,13 @@ impl Entries for Node {
                 "a completion needs its parts"
             );
             let number = content::write_of(&record);
-            place.send_entry(&call, number, (!call.is_deletion).then_some(number)).await
+            let sent = place.send_entry(&call, number, (!call.is_deletion).then_some(number)).await;
+            Ok(match origin::with(|origin, _| origin.denies_all || origin.promises.is_refused(number)) {
+                true => sent.map_err(Error::invalid),
+                false => sent.map_err(Error::from),
+            })
         })
-        .await
+        .await?
     }
 
     async fn abandon(&self, _: EntryCall, _: Staged) -> Result<(), Error> {
@@ -94,6 +105,9 @@ impl Entries for Node {
     }
 
     async fn try_write(&self, _: &Bucket, _: &RemoteOrigin, _: ObjectName) -> Result<(), Error> {
-        Ok(())
+        runtime::sleep(by_chance(BODY_MAX)).await;
+        origin::with(|origin, _| {
+            if origin.denies_all || origin.is_down { Err(Error::invalid("refused")) } else { Ok(()) }
+        })
     }
 }

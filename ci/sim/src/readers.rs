@@ -200,9 +200,17 @@ impl Cluster {
             25..27 => Call::Head(Want::Suspicious),
             27 => Call::Get(Want::Latest),
             28..45 => Call::Head(Want::Opening),
+            45..49 => return self.evict(name),
             _ => Call::Get(Want::Usual),
         };
         self.begin_program(sights, name, call);
+    }
+
+    /// Has the owner of a key evict some of its object.
+    pub(super) fn evict(&self, name: ObjectName) {
+        if let Some((place, shard)) = self.any_shard() {
+            self.world.spawn_at(place, async move { drop(shard.request_remote(&name, Call::Evict).await) });
+        }
     }
 
     pub(super) fn begin_program(&self, sights: Sights, name: ObjectName, call: Call) {

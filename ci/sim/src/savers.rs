@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_channel::oneshot;
 use weir_agreement::{Command, runtime};
 use weir_cache::Want;
-use weir_cache::back::may_stand_in;
+use weir_cache::back::{Risk, may_stand_in};
 use weir_cluster::{Edit, IMMUTABLE, NodeActionKind, NodeId, WriteBackChange, WriteBackEdit};
 use weir_jobs::Core;
 use weir_store::ListQuery;
@@ -16,6 +16,7 @@ use weir_types::ObjectName;
 use crate::cached::Call;
 use crate::cluster::{Cluster, Outcome, story};
 use crate::losses::LOST_AFTER;
+use crate::outcomes::{Mishap, flush};
 use crate::promises::Promises;
 use crate::readers::{AGE, bucket};
 use crate::shard::Shard;
@@ -68,7 +69,11 @@ fn manifests(save: u64) -> Vec<Wish> {
 
 pub(super) fn run_savers(seed: u64) -> Result<Outcome, Wrong> {
     let (targets, replicas) = [(4, 2), (3, 2), (5, 3)][(seed % 3) as usize];
-    story(seed, |world| Cluster::of(world, 1, targets), |cluster| cluster.savers(replicas))
+    story(
+        seed,
+        |world| Cluster::of(world, 1, targets),
+        |cluster| cluster.savers(replicas, Mishap::of(seed / 3)),
+    )
 }
 
 /// Scenario: an owner restarts at once while its request is on the way to the origin, and the name has a later change.
@@ -86,16 +91,16 @@ pub(super) fn run_return_with_a_copy(seed: u64) -> Result<Outcome, Wrong> {
     story(seed, |world| Cluster::of(world, 1, 3), Cluster::return_with_a_copy)
 }
 
-fn promises<T>(work: impl FnOnce(&mut Promises, Duration) -> T) -> T {
+pub(super) fn promises<T>(work: impl FnOnce(&mut Promises, Duration) -> T) -> T {
     origin::with(|origin, now| work(&mut origin.promises, now))
 }
 
-fn name_of(text: &str) -> ObjectName {
+pub(super) fn name_of(text: &str) -> ObjectName {
     ObjectName::new(text).unwrap()
 }
 
 impl Cluster {
-    fn begin_write_back(&mut self, replicas: u8) -> Result<(), Wrong> {
+    pub(super) fn begin_write_back(&mut self, replicas: u8) -> Result<(), Wrong> {
         self.start_all();
         self.pass(Duration::from_secs(4))?;
         self.agree(Command::AddRemoteBucket { bucket: bucket(), now_ns: runtime::now_ns() })?;
@@ -114,7 +119,7 @@ impl Cluster {
         self.pass(Duration::from_millis(500))
     }
 
-    fn edit_write_back(&mut self, edit: WriteBackEdit) -> Result<(), Wrong> {
+    pub(super) fn edit_write_back(&mut self, edit: WriteBackEdit) -> Result<(), Wrong> {
         self.agree(Command::WriteBack(Box::new(WriteBackChange {
             bucket: bucket(),
             prefix: String::new(),
@@ -122,7 +127,7 @@ impl Cluster {
         })))
     }
 
-    fn savers(&mut self, replicas: u8) -> Result<(), Wrong> {
+    fn savers(&mut self, replicas: u8, mishap: Mishap) -> Result<(), Wrong> {
         self.processes.last_mut().unwrap().waits = true;
         self.begin_write_back(replicas)?;
         let (refused, lost) = ([0, 50][self.any(2)], [0, 10, 60][self.any(3)]);
@@ -133,15 +138,24 @@ impl Cluster {
         let (end, pause) = (next_fault + TROUBLE, [40, 120][self.any(2)]);
         while self.world.elapsed() < end {
             if self.world.elapsed() >= next_fault {
-                self.trouble_savers(&mut emptied, replicas.into());
+                if self.world.chance(400) && mishap != Mishap::None {
+                    self.cause(mishap, replicas.into());
+                } else {
+                    self.trouble_savers(&mut emptied, replicas.into());
+                }
                 next_fault = self.world.elapsed() + Duration::from_millis(50 + self.world.below(2500));
             }
             match self.any(6) {
-                saver @ 0..3 => self.go_on(&mut savers[saver]),
+                saver @ 0..3 => self.go_on(&mut savers[saver], mishap),
+                3 if self.world.chance(100) => self.by_any(flush),
+                3 if self.world.chance(100) => self.commit_beside_origin(),
+                3 if self.world.chance(100) => self.write_untried(),
                 3 => self.by_any(list),
                 _ => {
                     let names = Vec::from_iter(promises(|promises, _| promises.names()));
-                    names.get(self.any(names.len().max(1))).into_iter().for_each(|name| self.read(name));
+                    names.get(self.any(names.len().max(1))).into_iter().for_each(|name| {
+                        if self.world.chance(100) { self.evict(name.clone()) } else { self.read(name) }
+                    });
                 }
             }
             self.watch(Duration::from_millis(self.world.below(pause)))?;
@@ -166,38 +180,36 @@ impl Cluster {
     }
 
     /// Lets time pass, and judges the promises after each step.
-    fn watch(&mut self, time: Duration) -> Result<(), Wrong> {
+    pub(super) fn watch(&mut self, time: Duration) -> Result<(), Wrong> {
         let until = self.world.elapsed() + time;
         while self.world.elapsed() < until {
             self.step()?;
-            let is_distrusted = self.is_distrusted();
-            promises(|promises, _| {
-                promises.allows_returns |= is_distrusted;
-                promises.judge()
-            })?;
+            promises(|promises, _| promises.judge())?;
         }
         Ok(())
     }
 
-    fn is_distrusted(&self) -> bool {
-        self.seen.newest().is_some_and(|view| view.write_back.iter().any(|(_, rule)| rule.trusted_from > 0))
-    }
-
     /// Ends the faults, and waits until no entry is left. Then the origin and every read must have the last changes.
-    fn drain(&mut self) -> Result<(), Wrong> {
+    pub(super) fn drain(&mut self) -> Result<(), Wrong> {
         self.make_peace();
         origin::with(|origin, _| {
-            (origin.is_down, origin.refused_writes, origin.lost_writes, origin.refused_name) =
-                Default::default();
+            (
+                origin.is_down,
+                origin.refused_writes,
+                origin.lost_writes,
+                origin.refused_name,
+                origin.denies_all,
+            ) = Default::default();
         });
         self.watch(LOST_AFTER)?;
         self.rest()?;
         self.wait_for_entries()?;
-        if let Some(number) = promises(|promises, _| promises.lacking()) {
+        if let Some(number) = promises(|promises, _| promises.lacking(Duration::MAX)) {
             return Err(format!("change {number} is lost"));
         }
         let (names, before) = promises(|promises, _| (promises.names(), promises.answered));
         self.world.is_calm.set(true);
+        self.expect_flush()?;
         for name in &names {
             origin::with(|origin, now| {
                 let state = origin.state(name);
@@ -217,6 +229,7 @@ impl Cluster {
     fn wait_for_entries(&mut self) -> Result<(), Wrong> {
         let (began, mut last_seen) = (self.world.elapsed(), self.world.elapsed());
         loop {
+            self.unblock()?;
             let now = self.world.elapsed();
             match self.processes.iter().find_map(|process| process.disks.all().pop()) {
                 Some(((_, id), record)) if now > began + DRAIN_MAX => {
@@ -226,14 +239,11 @@ impl Cluster {
                 None if now > last_seen + LATE => return Ok(()),
                 None => {}
             }
-            if self.is_distrusted() {
-                self.edit_write_back(WriteBackEdit::Resume)?;
-            }
             self.watch(Duration::from_millis(500))?;
         }
     }
 
-    fn go_on(&self, saver: &mut Saver) {
+    fn go_on(&self, saver: &mut Saver, mishap: Mishap) {
         match saver.answer.as_mut().map(oneshot::Receiver::try_recv) {
             Some(Ok(None)) => return,
             Some(Ok(Some(()))) => drop(saver.left.pop_front()),
@@ -243,16 +253,29 @@ impl Cluster {
             saver.saves += 1;
             saver.left = (saver.plan)(saver.saves).into();
         }
-        saver.answer = Some(self.change(&name_of(&saver.left[0].0), saver.left[0].1));
+        let (name, writes) = &saver.left[0];
+        let is_refused =
+            *writes && matches!(mishap, Mishap::Refusals | Mishap::Discards) && self.world.chance(40);
+        saver.answer = Some(self.change_with(&name_of(name), *writes, Risk::None, is_refused));
     }
 
-    fn any_shard(&self) -> Option<(Place, Arc<Shard>)> {
+    pub(super) fn any_shard(&self) -> Option<(Place, Arc<Shard>)> {
         let shards = self.shards();
         shards.get(self.any(shards.len().max(1))).cloned()
     }
 
     /// Sends a change to any process. The receiver gets a value if it is acknowledged.
-    fn change(&self, name: &ObjectName, writes: bool) -> oneshot::Receiver<()> {
+    pub(super) fn change(&self, name: &ObjectName, writes: bool) -> oneshot::Receiver<()> {
+        self.change_with(name, writes, Risk::None, false)
+    }
+
+    pub(super) fn change_with(
+        &self,
+        name: &ObjectName,
+        writes: bool,
+        risk: Risk,
+        is_refused: bool,
+    ) -> oneshot::Receiver<()> {
         let ((tell, told), name) = (oneshot::channel(), name.clone());
         let Some((place, shard)) = self.any_shard() else { return told };
         let number = origin::with(|origin, _| origin.new_write());
@@ -260,9 +283,12 @@ impl Cluster {
         promises(|promises, now| {
             promises.asked += 1;
             promises.begin(number, &name, state, now);
+            if is_refused {
+                promises.refuse(number);
+            }
         });
         self.world.spawn_at(place, async move {
-            if shard.request_remote(&name, Call::Later(number, state)).await.is_ok() {
+            if shard.request_remote(&name, Call::Later(number, state, risk)).await.is_ok() {
                 promises(|promises, now| {
                     promises.answered += 1;
                     promises.settle(number, now);
@@ -273,7 +299,7 @@ impl Cluster {
         told
     }
 
-    fn change_now(&mut self, name: &ObjectName, writes: bool) -> Result<(), Wrong> {
+    pub(super) fn change_now(&mut self, name: &ObjectName, writes: bool) -> Result<(), Wrong> {
         let mut told = self.change(name, writes);
         while told.try_recv().map_err(|_| format!("a change of {name} has failed"))?.is_none() {
             self.watch(Duration::from_millis(1))?;
@@ -281,7 +307,7 @@ impl Cluster {
         Ok(())
     }
 
-    fn read(&self, name: &ObjectName) {
+    pub(super) fn read(&self, name: &ObjectName) {
         let (Some((place, shard)), name) = (self.any_shard(), name.clone()) else { return };
         self.world.spawn_at(place, async move {
             let begun = promises(|promises, now| {
@@ -306,7 +332,7 @@ impl Cluster {
     }
 
     /// A name whose targets are these, the owner first.
-    fn name_at(&self, targets: &[Place]) -> Result<ObjectName, Wrong> {
+    pub(super) fn name_at(&self, targets: &[Place]) -> Result<ObjectName, Wrong> {
         let (view, wanted) =
             (self.seen.newest().ok_or("there is no view")?, targets.iter().map(|at| self.target(*at)));
         let wanted: Vec<&NodeId> = wanted.flatten().collect();

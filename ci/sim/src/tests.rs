@@ -16,6 +16,7 @@ use crate::losses::{
     run_failure_during_sync, run_half_a_change, run_hand_over, run_last_replica, run_late_messages,
     run_losses, run_new_disk_unheard, run_new_disks, run_paused_owner, run_restarts,
 };
+use crate::outcomes::{run_discarded_move, run_lost_change, run_risky_writes};
 use crate::races::{run_late_opening, run_refusal_beside_listing, run_write_of_earlier_process};
 use crate::readers::run_readers;
 use crate::savers::{run_late_request, run_return_with_a_copy, run_savers, run_unheard_hand_over};
@@ -447,7 +448,7 @@ injected! {
 }
 
 /// Number of seeds of the simulation of write-back in a normal test run.
-const SAVER_SEEDS: u64 = 6;
+const SAVER_SEEDS: u64 = 10;
 
 #[test]
 #[ignore = "slow: cargo xtask ci"]
@@ -477,6 +478,30 @@ fn a_pending_change_keeps_its_turn_while_it_passes_to_another_owner() {
 fn an_owner_that_returns_serves_no_copy_from_before_its_absence() {
     holds(run_return_with_a_copy, STORY_SEEDS);
     finds_by(run_return_with_a_copy, OfCache::OldCopyAfterReturn);
+}
+
+#[test]
+#[ignore = "slow: cargo xtask ci"]
+fn a_possible_loss_fails_flushes_and_reads_until_it_is_accepted() {
+    holds(run_lost_change, STORY_SEEDS);
+    finds_by(run_lost_change, OfCache::LossIgnored);
+}
+
+#[test]
+#[ignore = "slow: cargo xtask ci"]
+fn a_discard_fails_a_waiting_flush_and_holds_the_deletions_behind_it() {
+    holds(run_discarded_move, STORY_SEEDS);
+    finds_by(run_discarded_move, OfCache::DiscardCountsAsArrived);
+    finds_by(run_discarded_move, OfCache::DeletionReleased);
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test"]
+fn risky_changes_write_through_and_a_refused_one_is_repaired() {
+    holds(run_risky_writes, STORY_SEEDS);
+    finds_by(run_risky_writes, OfCache::UntriedWrittenBack);
+    finds_by(run_risky_writes, OfCache::ConditionWrittenBack);
+    finds_by(run_risky_writes, OfCache::RefusalNeverRepaired);
 }
 
 injected! {

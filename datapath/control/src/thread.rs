@@ -194,6 +194,7 @@ async fn serve(
         }
     }
     watchdog.abort();
+    core.warn_of_pending();
     // Requests that were accepted just before the stop are answered too.
     incoming.close();
     while let Some(message) = incoming.recv().await {
@@ -262,6 +263,8 @@ async fn carry_out(core: Arc<ControlCore>, call: Call, permit: OwnedSemaphorePer
             let _ = reply.send(core.raft.set_primary(&gateway).await);
         }
         Call::PrepareToStop(reply) => {
+            // Afterwards other targets own its keys.
+            core.warn_of_pending();
             core.raft.prepare_to_stop().await;
             let _ = reply.send(Ok(()));
         }

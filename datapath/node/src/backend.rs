@@ -280,6 +280,10 @@ impl Repairs for NodeBackend {
         self.walker.state().replicas.unreported_loss()
     }
 
+    fn has_mirrors(&self) -> bool {
+        self.walker.state().replicas.mirror_loss.due().is_none()
+    }
+
     fn loss_is_known(&self, mark: u64) {
         self.walker.state().replicas.loss.seen_to(mark);
     }

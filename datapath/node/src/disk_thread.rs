@@ -6,7 +6,7 @@
 //! Second, the thread waits for changes that are in progress at the committers. Third, it publishes the new
 //! set to all threads at the same moment. A resilver moves the objects afterwards.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
@@ -31,6 +31,7 @@ mod changes;
 mod emptied;
 mod identity;
 mod loss;
+mod pending;
 mod port;
 mod refusal;
 
@@ -112,6 +113,8 @@ impl DiskManager {
         }
         let seats = registry.seats(&[Standing::Attached, Standing::Disabled]);
         let empty = Vec::from_iter(seats.filter(|(path, seat)| emptied::is_emptied(path, seat, &config.dir)));
+        let gone = BTreeSet::from_iter(registry.replaced().chain(empty.iter().map(|(path, _)| path.clone())));
+        gone.iter().for_each(|path| registry.note_lost(path));
         empty.iter().for_each(|(path, _)| registry.set_emptied(path, true));
         let open = registry.begin(configured);
         // Until the next clean stop, the registry must say that copies may be out of sync. A crash then
@@ -165,6 +168,7 @@ impl DiskManager {
         for (path, error) in failed {
             let why = refusal::why(&path, &error, &this.registry);
             tracing::error!("{} is out of service, its objects return 503: {why}", path.display());
+            this.registry.note_lost(&path);
             this.registry.disable(&path, &why, !this.registry.settled);
         }
         for (path, _) in &empty {
@@ -200,7 +204,7 @@ impl DiskManager {
     /// Starts the thread that accepts changes.
     pub(crate) fn run(self, walker: WalkerPort) -> Result<DiskThread, NodeError> {
         if self.has_lost {
-            walker.state().replicas.loss.mark();
+            self.mark_loss(&walker);
         }
         let (sender, asks) = sync_channel(ASKS_MAX);
         let work = move || self.serve(&asks, &walker);
@@ -228,6 +232,7 @@ impl DiskManager {
                 Err(RecvTimeoutError::Timeout) => {}
             }
             self.look(walker);
+            self.mark_stale_pending(walker);
             self.tend_emptied(walker);
         }
         // No thread changes objects any more.
@@ -255,6 +260,7 @@ impl DiskManager {
 
     fn change(&mut self, change: &MountpathChange, walker: &WalkerPort) -> Result<(), Error> {
         let path = Path::new(&change.path);
+        self.mark_stale_pending(walker);
         let keeps_all = match change.action {
             MountpathAction::Disable | MountpathAction::Detach => change.resilver,
             // The disk may have objects that were deleted while it was out of service.
@@ -282,8 +288,18 @@ impl DiskManager {
 
     /// Removes a disk from the set and waits until nothing uses it.
     fn close(&mut self, path: &Path, to: Standing, why: &str, walker: &WalkerPort) -> Result<(), Error> {
+        self.registry.note_lost(path);
+        self.mark_loss(walker);
         self.note_out(path, to, why);
         self.part(&[path], walker)
+    }
+
+    /// Has the registry's loss reported to the cluster.
+    fn mark_loss(&self, walker: &WalkerPort) {
+        if self.registry.lost_mirrors {
+            walker.state().replicas.mirror_loss.mark();
+        }
+        walker.state().replicas.loss.mark();
     }
 
     fn note_out(&mut self, path: &Path, to: Standing, why: &str) {
@@ -354,6 +370,7 @@ impl DiskManager {
             self.part(&paths, walker)?;
         }
         self.registry.settled = !returning;
+        self.registry.degraded &= returning;
         for path in leaving {
             let to = match self.registry.standing(&path) {
                 Some(Standing::Disabling) => Standing::Disabled,
@@ -400,7 +417,9 @@ impl DiskManager {
         drop(now);
         failed.into_iter().for_each(|(path, why)| self.fail(&path, &why, walker));
         if self.registry.lost && walker.state().replicas.loss.due().is_none() {
-            self.registry.lost = false;
+            (self.registry.lost, self.registry.lost_mirrors) = (false, false);
+            let mirror_loss = &walker.state().replicas.mirror_loss;
+            mirror_loss.seen_to(mirror_loss.due().unwrap_or(0));
             if let Err(error) = self.write() {
                 tracing::warn!("the next start reports a lost disk again: {error}");
             }

@@ -14,6 +14,7 @@ use weir_store::{Attach, Identity};
 
 use crate::{NodeConfig, NodeError, owner};
 
+mod losses;
 mod renames;
 
 const FILE: &str = "mountpaths.toml";
@@ -34,13 +35,27 @@ pub(crate) struct Registry {
     /// Whether the node has lost objects, and the cluster may not know that yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) lost: bool,
+    /// Whether that loss may include all copies of a mirrored object.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) lost_mirrors: bool,
+    /// Whether a disk was lost since the last resilver, so that mirrored objects may have only one copy.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) degraded: bool,
     #[serde(default)]
     mountpaths: BTreeMap<String, Known>,
 }
 
 impl Default for Registry {
     fn default() -> Self {
-        Self { epoch: 0, settled: true, even: true, lost: false, mountpaths: BTreeMap::new() }
+        Self {
+            epoch: 0,
+            settled: true,
+            even: true,
+            lost: false,
+            lost_mirrors: false,
+            degraded: false,
+            mountpaths: BTreeMap::new(),
+        }
     }
 }
 
@@ -72,6 +87,9 @@ struct Known {
     /// Its file system, and its path within that. An empty directory with the same seat is this disk, emptied.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     seat: String,
+    /// The internal buckets whose write-back has continued while the disk was out of service.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    stale_pending: BTreeSet<String>,
     /// It has just been found empty. This is never stored, because the disk may be unmounted at the next start.
     #[serde(skip)]
     is_emptied: bool,
@@ -158,6 +176,7 @@ impl Registry {
         let forgot = self.mountpaths.is_empty() && configured.iter().any(|path| is_marked(path));
         // Nor can it know whether a disk is missing, or whether it has stopped cleanly.
         (self.lost, self.even) = (self.lost || forgot, self.even && !forgot);
+        self.lost_mirrors |= forgot;
         if self.is_older_than(configured) {
             tracing::warn!(
                 "the node's directory is an older copy than its disks. If buckets are missing, {PROCEDURE}"
@@ -306,6 +325,7 @@ impl Registry {
             any: false,
             replaced: false,
             seat: String::new(),
+            stale_pending: BTreeSet::new(),
             is_emptied: false,
         };
         self.mountpaths.insert(key(path), known);

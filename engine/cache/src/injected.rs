@@ -57,6 +57,18 @@ pub enum Bug {
     OriginListedFirst,
     /// A round takes answers of different replica plans.
     RoundAcrossPlans,
+    /// A possible loss stops neither a flush nor a read.
+    LossIgnored,
+    /// A flush counts a discarded change as arrived.
+    DiscardCountsAsArrived,
+    /// A discard releases the deletions that follow it.
+    DeletionReleased,
+    /// A change that the origin may refuse is acknowledged before it is sent.
+    UntriedWrittenBack,
+    /// A refused change blocks its rule although its key was replaced or deleted.
+    RefusalNeverRepaired,
+    /// A conditional write is acknowledged before it is sent, and loses its condition.
+    ConditionWrittenBack,
 }
 
 thread_local! {

@@ -93,4 +93,4 @@ pub use units::Size;
 pub use users::{Seal, TokenDigest, User, UserKey, Users, UsersChange};
 pub use view::ClusterView;
 pub use weir_types::Reach;
-pub use write_back::{WriteBack, WriteBackChange, WriteBackEdit, WriteBacks};
+pub use write_back::{DiscardScope, HeldDeletions, WriteBack, WriteBackChange, WriteBackEdit, WriteBacks};

@@ -149,6 +149,12 @@ impl Replicas {
         self.is_settled() && self.members == *active
     }
 
+    /// Like [`Self::follows`], except for the keys of offline targets, which fail over.
+    pub fn follows_online(&self, active: &BTreeSet<NodeId>) -> bool {
+        let are_in_sync = self.gone.is_empty() && self.wanted.iter().all(|id| self.has_all(id.as_str()));
+        !self.is_handing_over && self.members.is_subset(active) && (are_in_sync || active.len() == 1)
+    }
+
     /// Whether the target is a member and in sync.
     pub fn has_all(&self, target: &str) -> bool {
         self.members.contains(target) && !self.lost.iter().any(|lost| lost.as_str() == target)

@@ -1,6 +1,6 @@
 //! The rules for write-back, by remote bucket and prefix. They are a part of the replicated state, without I/O.
 //!
-//! A rule is *active*, or it is *ending*: then it takes no new changes, and waits until the origin has the pending ones.
+//! A rule is *active*, or it is *ending*: then new changes write through, and it waits until the origin has the pending ones.
 //! The prefixes of a bucket's rules never overlap, so each name has one order of changes.
 
 use std::collections::BTreeMap;
@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use weir_types::Bucket;
 use weir_types::limits::{
-    FORMER_WRITE_BACKS_MAX, OBJECT_NAME_BYTES_MAX, PENDING_CHANGES_MAX, PENDING_REPLICAS_MAX,
-    WRITE_BACK_RULES_MAX,
+    ACCEPTED_HEADERS_MAX, FORMER_WRITE_BACKS_MAX, OBJECT_NAME_BYTES_MAX, PENDING_CHANGES_MAX,
+    PENDING_REPLICAS_MAX, WRITE_BACK_RULES_MAX,
 };
 
 use crate::{BucketProps, ClusterError};
@@ -24,6 +24,9 @@ struct OfBucket {
     rules: Vec<WriteBack>,
     /// The prefixes of rules that have ended.
     former: Vec<String>,
+    /// The greatest [`WriteBack::dropped_at`] of those rules.
+    #[serde(default, with = "weir_types::tagged::added")]
+    dropped_at: u64,
 }
 
 /// Write-back for the names with one prefix.
@@ -41,11 +44,57 @@ pub struct WriteBack {
     pub changed: u64,
     /// Whether the rule takes no new changes.
     pub is_ending: bool,
-    /// Changes that began under an earlier cluster map wait for an operator. The cluster has lost more targets than it
-    /// may since, so such a change may have reached the origin long ago.
+    /// The map version at which changes may have been lost; 0 once an operator has accepted that. An entry from an
+    /// earlier map may not be its key's latest change.
     pub trusted_from: u64,
     /// The pending changes with this prefix and at most this stamp must never reach the origin.
     pub discarded: Option<(String, u64)>,
+    /// Whether that prefix is a whole key.
+    #[serde(default, with = "weir_types::tagged::added")]
+    pub discards_one_key: bool,
+    /// The deletions that wait for a confirmation, because a write before them was discarded or may be lost.
+    #[serde(default, with = "weir_types::tagged::added")]
+    pub held: Option<HeldDeletions>,
+    /// The log index of the last discard, or of the last accepted loss.
+    #[serde(default, with = "weir_types::tagged::added")]
+    pub dropped_at: u64,
+    /// The digests of the sets of request headers that the origin has accepted, the oldest first.
+    #[serde(default, with = "weir_types::tagged::added")]
+    pub accepted_headers: Vec<u64>,
+    /// Whether a single target has mirrored every entry on two of its disks, if it has two.
+    #[serde(default, with = "weir_types::tagged::added")]
+    pub is_mirrored: bool,
+}
+
+/// The pending deletions with stamps in a range.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct HeldDeletions {
+    /// The stamp before the range.
+    pub after: u64,
+    /// Its last stamp.
+    pub until: u64,
+}
+
+/// The pending changes that a discard drops.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct DiscardScope {
+    /// The prefix of their keys.
+    pub keys: String,
+    /// Whether that prefix is a whole key.
+    pub is_one_key: bool,
+    /// Their greatest stamp.
+    pub until: u64,
+}
+
+impl DiscardScope {
+    /// Whether it has the change with this key and stamp.
+    pub fn has(&self, name: &str, stamp: u64) -> bool {
+        stamp <= self.until && matches(name, &self.keys, self.is_one_key)
+    }
+}
+
+fn matches(name: &str, keys: &str, is_one_key: bool) -> bool {
+    if is_one_key { name == keys } else { name.starts_with(keys) }
 }
 
 /// A change of the rule for one prefix.
@@ -80,8 +129,26 @@ pub enum WriteBackEdit {
     },
     /// See [`WriteBack::discarded`].
     Discard(String, u64),
-    /// Lets the changes go on that wait for an operator.
+    /// Accepts a possible loss, and confirms the held deletions.
     Resume,
+    /// Discards changes, and holds the deletions that may depend on them.
+    DiscardHolding {
+        /// The changes.
+        scope: DiscardScope,
+        /// See [`WriteBack::held`].
+        held: Option<HeldDeletions>,
+        /// The [`WriteBack::changed`] on which this decision rests.
+        changed: u64,
+    },
+    /// Accepts a possible loss, and holds the deletions that may depend on a lost write.
+    AcceptLoss {
+        /// See [`WriteBack::held`].
+        held: Option<HeldDeletions>,
+        /// The [`WriteBack::changed`] on which this decision rests.
+        changed: u64,
+    },
+    /// Adds to [`WriteBack::accepted_headers`].
+    AcceptHeaders(Vec<u64>),
 }
 
 impl WriteBack {
@@ -89,7 +156,22 @@ impl WriteBack {
     pub fn discards(&self, name: &str, stamp: u64) -> bool {
         self.discarded
             .as_ref()
-            .is_some_and(|(prefix, last)| stamp <= *last && name.starts_with(prefix.as_str()))
+            .is_some_and(|(prefix, last)| stamp <= *last && matches(name, prefix, self.discards_one_key))
+    }
+
+    /// Whether a deletion with this stamp waits for a confirmation.
+    pub fn holds_deletion(&self, stamp: u64) -> bool {
+        self.held.is_some_and(|held| held.after < stamp && stamp <= held.until)
+    }
+
+    /// The greatest stamp that an operator's decision covers. A new change needs a greater one.
+    pub fn decided_until(&self) -> u64 {
+        self.discarded.as_ref().map_or(0, |(_, last)| *last).max(self.held.map_or(0, |held| held.until))
+    }
+
+    /// Whether acknowledged changes may be lost, and no operator has accepted that.
+    pub fn may_have_lost(&self) -> bool {
+        self.trusted_from > 0
     }
 
     /// Whether some names have both this prefix and that of the rule.
@@ -144,14 +226,35 @@ impl WriteBacks {
         })
     }
 
+    /// Whether an operator may have given up changes under a prefix after this log index.
+    pub fn has_dropped(&self, bucket: &Bucket, prefix: &str, since: u64) -> bool {
+        self.0.get(bucket).is_some_and(|of| {
+            of.dropped_at > since
+                || of.rules.iter().any(|rule| rule.overlaps(prefix) && rule.dropped_at > since)
+        })
+    }
+
     /// Applies the change with this log index. If it fails, nothing has changed.
-    pub fn apply(&mut self, change: &WriteBackChange, index: u64) -> Result<(), ClusterError> {
+    pub fn apply(
+        &mut self,
+        change: &WriteBackChange,
+        index: u64,
+        is_finalized: bool,
+    ) -> Result<(), ClusterError> {
         let WriteBackChange { bucket, prefix, edit } = change;
         let mut rule = match (self.at(bucket, prefix), edit) {
             (Some(rule), _) => rule.clone(),
+            (None, WriteBackEdit::Set { .. })
+                if is_finalized && self.rules(bucket).iter().any(WriteBack::may_have_lost) =>
+            {
+                return conflict(format!(
+                    "{bucket} may have lost pending changes: see `weir flush {bucket}` first"
+                ));
+            }
             (None, WriteBackEdit::Set { .. }) => self.new_rule(bucket, prefix)?,
             (None, _) => return conflict(format!("{bucket}/{prefix} has no write-back of its own")),
         };
+        let dropped_at = if is_finalized { index } else { 0 };
         match edit {
             WriteBackEdit::Set { bytes_max, changes_max, replicas } => {
                 expect_limits(*bytes_max, *changes_max, *replicas)?;
@@ -162,19 +265,49 @@ impl WriteBacks {
                 self.remove(bucket, prefix);
                 return Ok(());
             }
-            WriteBackEdit::End { .. } => {
+            WriteBackEdit::DiscardHolding { scope, held, changed } if rule.changed == *changed => {
+                (rule.discarded, rule.discards_one_key) =
+                    (Some((scope.keys.clone(), scope.until)), scope.is_one_key);
+                (rule.held, rule.dropped_at) = (*held, dropped_at);
+            }
+            WriteBackEdit::AcceptLoss { held, changed } if rule.changed == *changed => {
+                (rule.trusted_from, rule.held, rule.dropped_at) = (0, *held, dropped_at);
+            }
+            WriteBackEdit::End { .. }
+            | WriteBackEdit::DiscardHolding { .. }
+            | WriteBackEdit::AcceptLoss { .. } => {
                 return conflict(format!("the write-back of {bucket}/{prefix} has changed"));
             }
-            WriteBackEdit::Discard(names, last) => rule.discarded = Some((names.clone(), *last)),
-            WriteBackEdit::Resume => rule.trusted_from = 0,
+            WriteBackEdit::Discard(names, last) => {
+                (rule.discarded, rule.discards_one_key, rule.dropped_at) =
+                    (Some((names.clone(), *last)), false, dropped_at);
+            }
+            WriteBackEdit::Resume if rule.may_have_lost() => {
+                (rule.trusted_from, rule.held, rule.dropped_at) = (0, None, dropped_at)
+            }
+            WriteBackEdit::Resume => rule.held = None,
+            WriteBackEdit::AcceptHeaders(digests) => {
+                let all = &mut rule.accepted_headers;
+                all.retain(|digest| !digests.contains(digest));
+                all.extend(digests);
+                all.drain(..all.len().saturating_sub(ACCEPTED_HEADERS_MAX));
+                // No round depends on this, so those in progress stay valid.
+                self.put(bucket, rule);
+                return Ok(());
+            }
         }
         self.put(bucket, WriteBack { changed: index, ..rule });
         Ok(())
     }
 
-    /// Makes the pending changes of a bucket wait for an operator if they began before this version of the cluster map.
+    /// The rules of a bucket, for the state machine. Their prefixes must stay as they are.
+    pub fn rules_mut(&mut self, bucket: &Bucket) -> &mut [WriteBack] {
+        self.0.get_mut(bucket).map_or(&mut [], |of| &mut of.rules)
+    }
+
+    /// Notes that pending changes of a bucket may have been lost at this version of the cluster map.
     pub fn distrust(&mut self, bucket: &Bucket, map_version: u64, index: u64) {
-        for rule in self.0.get_mut(bucket).into_iter().flat_map(|of| &mut of.rules) {
+        for rule in self.rules_mut(bucket) {
             (rule.trusted_from, rule.changed) = (map_version, index);
         }
     }
@@ -216,8 +349,23 @@ impl WriteBacks {
             return conflict(format!("too many rules with write-back: at most {WRITE_BACK_RULES_MAX}"));
         }
         let (bytes_max, changes_max, changed, is_ending, trusted_from, discarded) = Default::default();
+        let (discards_one_key, held, dropped_at, accepted_headers, is_mirrored) = Default::default();
         let prefix = prefix.to_owned();
-        Ok(WriteBack { prefix, entries, bytes_max, changes_max, changed, is_ending, trusted_from, discarded })
+        Ok(WriteBack {
+            prefix,
+            entries,
+            bytes_max,
+            changes_max,
+            changed,
+            is_ending,
+            trusted_from,
+            discarded,
+            discards_one_key,
+            held,
+            dropped_at,
+            accepted_headers,
+            is_mirrored,
+        })
     }
 
     fn put(&mut self, bucket: &Bucket, rule: WriteBack) {
@@ -227,8 +375,10 @@ impl WriteBacks {
     }
 
     fn remove(&mut self, bucket: &Bucket, prefix: &str) {
-        let Some(OfBucket { rules, former }) = self.0.get_mut(bucket) else { return };
-        rules.retain(|rule| rule.prefix != prefix);
+        let Some(OfBucket { rules, former, dropped_at }) = self.0.get_mut(bucket) else { return };
+        *dropped_at = rules
+            .extract_if(.., |rule| rule.prefix == prefix)
+            .fold(*dropped_at, |last, rule| last.max(rule.dropped_at));
         former.retain(|other| !other.starts_with(prefix));
         former.push(prefix.to_owned());
         if former.len() > FORMER_WRITE_BACKS_MAX {
@@ -254,47 +404,4 @@ fn conflict<T>(what: String) -> Result<T, ClusterError> {
 }
 
 #[cfg(test)]
-mod tests {
-    use weir_types::{BucketName, Provider};
-
-    use super::*;
-
-    const SET: WriteBackEdit = WriteBackEdit::Set { bytes_max: 1, changes_max: 1, replicas: 2 };
-
-    fn bucket() -> Bucket {
-        Bucket::global(Provider::Aws, BucketName::new("b").unwrap())
-    }
-
-    fn apply(all: &mut WriteBacks, prefix: &str, edit: WriteBackEdit, index: u64) -> bool {
-        all.apply(&WriteBackChange { bucket: bucket(), prefix: prefix.into(), edit }, index).is_ok()
-    }
-
-    #[test]
-    fn a_name_has_at_most_one_rule() {
-        let mut all = WriteBacks::default();
-        assert!(["b/", "a/x", "a/y/"].iter().all(|prefix| apply(&mut all, prefix, SET, 1)));
-        assert!(["", "a/", "a/xx", "b"].iter().all(|prefix| !apply(&mut all, prefix, SET, 2)));
-        let of = |name| all.of(&bucket(), name).map(|rule| rule.prefix.as_str());
-        assert_eq!(
-            ["a/x", "a/xz", "a/y", "b/1", "c", "a"].map(of),
-            [Some("a/x"), Some("a/x"), None, Some("b/"), None, None]
-        );
-    }
-
-    #[test]
-    fn a_rule_ends_only_if_it_took_no_change_since_the_targets_were_asked() {
-        let mut all = WriteBacks::default();
-        assert!(apply(&mut all, "a/", SET, 1));
-        assert!(!apply(&mut all, "a/", WriteBackEdit::End { changed: 1 }, 2));
-        for (edit, index) in [(WriteBackEdit::Close, 3), (SET, 4), (WriteBackEdit::Close, 5)] {
-            assert!(apply(&mut all, "a/", edit, index));
-        }
-        assert!(!apply(&mut all, "a/", WriteBackEdit::End { changed: 3 }, 6));
-        assert!(apply(&mut all, "a/", WriteBackEdit::End { changed: 5 }, 7));
-        assert!(
-            all.of(&bucket(), "a/1").is_none()
-                && all.has_had(&bucket(), "a/1")
-                && !all.has_had(&bucket(), "b")
-        );
-    }
-}
+mod tests;

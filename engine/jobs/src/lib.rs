@@ -51,4 +51,4 @@ pub use runner::rebalances::begin_rebalance;
 pub use runner::shared_listing::is_question;
 pub use runner::walk::{AGAIN, is_there};
 pub use runner::window;
-pub use write_back::PendingLimits;
+pub use write_back::{Discard, PendingLimits};

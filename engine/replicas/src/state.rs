@@ -25,6 +25,8 @@ pub struct ReplicaState {
     /// Whether this node has lost objects and the cluster does not know that yet. Until the cluster does, this node
     /// may own names whose objects it has lost.
     pub loss: OutOfSync,
+    /// Whether that loss may include all copies of a mirrored object. It is marked before `loss`.
+    pub mirror_loss: OutOfSync,
     pub(crate) arrivals: Arrivals,
     pub(crate) undone: Undone,
 }
@@ -111,8 +113,10 @@ impl Views {
         let Some(view) = self.load() else { return false };
         let me = view.me.target.as_ref().map_or("", |id| id.as_str());
         let is_in_sync = view.bmd.replicas().is_some_and(|replicas| replicas.has_all(me));
-        // Buckets of slices always qualify, because a missing slice is rebuilt.
+        // Buckets of slices always qualify, because a missing slice is rebuilt. So do pending changes: their loss is
+        // cluster state, and a disk drops its stale ones before it returns.
         bucket.slices_of().is_some()
+            || bucket.holds_entries()
             || view
                 .bmd
                 .protected(bucket, digest)

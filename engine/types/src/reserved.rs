@@ -44,8 +44,12 @@ pub const REQUEST: &str = "weir.request";
 pub const COMPLETED: &str = "weir.completed";
 /// In a cached copy: the ETag that clients saw while it was pending, if the origin has chosen another one.
 pub const FIRST_ETAG: &str = "weir.first-etag";
+/// Of a pending change: the greatest stamp of the changes that must reach the origin before it.
+pub const AFTER: &str = "weir.after";
+/// Of a mount's pending change: the ETag that the origin's object must have, or `-` if there must be none.
+pub const EXPECTED: &str = "weir.expected";
 /// The keys of write-back. They say nothing about a copy of the object.
-pub const OF_WRITE_BACK: [&str; 4] = [PENDING, REQUEST, COMPLETED, FIRST_ETAG];
+pub const OF_WRITE_BACK: [&str; 6] = [PENDING, AFTER, EXPECTED, REQUEST, COMPLETED, FIRST_ETAG];
 
 /// The value of a reserved key.
 pub fn value<'c>(custom: &'c CustomMeta, key: &str) -> Option<&'c str> {

@@ -277,6 +277,12 @@ pub enum PendingQuestion {
     Page(Part),
     /// The names of the entries on the target's disks that this target owns, and that follow this name.
     Stored(NodeId, String),
+    /// The sums of all changes, as soon as the origin has those up to this stamp, or after a short timeout.
+    SumsAfter(u64),
+    /// The changes that a discard would drop.
+    Dropped(weir_cluster::DiscardScope),
+    /// The deletions with a greater stamp than this one, except those that the discard would drop.
+    Deletions(u64, Option<weir_cluster::DiscardScope>),
 }
 
 /// Usage by bucket ID.

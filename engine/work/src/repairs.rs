@@ -25,6 +25,11 @@ pub trait Repairs: Send + Sync {
     /// Until the cluster knows, the node does not serve its names in protected buckets.
     fn lost_data(&self) -> Option<u64>;
 
+    /// Whether every mirrored object has a copy left after that loss. Call this after [`Self::lost_data`].
+    fn has_mirrors(&self) -> bool {
+        false
+    }
+
     /// Notes that the cluster knows of all losses up to `mark`, a value of [`Self::lost_data`].
     fn loss_is_known(&self, mark: u64);
 

@@ -85,7 +85,10 @@ pub use object_action::{DeleteAction, PostAction, custom_patch};
 pub use op::{
     AisOp, BucketQuery, BucketScope, GetArgs, HeadArgs, HeadSummary, HealthQuery, ObjectOp, Presence,
 };
-pub use pending::{PendingAction, PendingJson, PendingOrder, PendingQuery, StuckJson, WriteBackJson};
+pub use pending::{
+    ChangeJson, ChangesJson, DiscardJson, PendingAction, PendingJson, PendingOrder, PendingQuery, StuckJson,
+    WriteBackJson,
+};
 pub use promote_action::{ObjectsPost, PromoteMsg};
 pub use query::Query;
 pub use redirect::{Redirect, RedirectBase};

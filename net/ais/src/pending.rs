@@ -16,6 +16,8 @@ pub struct PendingQuery {
     pub prefix: String,
     /// Only changes up to this stamp count.
     pub until: Option<u64>,
+    /// With `until`: the [`WriteBackJson::index`] of the response that had the stamp.
+    pub since: Option<u64>,
 }
 
 /// The body of a request that acts on pending changes.
@@ -27,16 +29,26 @@ pub struct PendingOrder {
     pub prefix: String,
     /// The action.
     pub action: PendingAction,
+    /// For a discard: whether the prefix is a whole key.
+    pub exact: bool,
+    /// For a discard: the greatest stamp of its changes.
+    pub until: Option<u64>,
+    /// For a discard: `false` if its preview showed no loss, so that it accepts none.
+    pub accepts_loss: Option<bool>,
 }
 
 /// The actions on pending changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[serde(rename_all = "snake_case")]
 pub enum PendingAction {
     /// Try the failed ones again at once.
     Retry,
-    /// Send those that wait for an operator.
+    /// Accept a possible loss, and hold the pending deletions.
+    AcceptLoss,
+    /// Accept a possible loss, and confirm the held deletions.
     Resume,
+    /// Show the effect of a discard.
+    PreviewDiscard,
     /// Drop them.
     Discard,
 }
@@ -56,6 +68,13 @@ pub struct WriteBackJson {
     pub pending_replicas: u8,
     /// Whether the rule takes no new changes.
     pub ending: bool,
+    /// The log index of the cluster state from before the figures.
+    pub index: u64,
+    /// Set while acknowledged changes may be lost.
+    pub loss: Option<StuckJson>,
+    /// The effect of a discard, in the response to one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub discard: Option<DiscardJson>,
     /// The figures. `None` if some target does not answer.
     pub pending: Option<PendingJson>,
     /// Why there are no figures.
@@ -78,6 +97,43 @@ pub struct PendingJson {
     pub stamp: u64,
     /// A change that has failed.
     pub stuck: Option<StuckJson>,
+    /// The pending bytes of all rules, with their replicas.
+    pub cluster_bytes: Option<u64>,
+    /// The number of those at which this rule takes no more.
+    pub cluster_max_bytes: Option<u64>,
+}
+
+/// The effect of a discard on one rule.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct DiscardJson {
+    /// The greatest stamp that it covers.
+    pub until: u64,
+    /// The changes that it drops.
+    pub dropped: ChangesJson,
+    /// The deletions that wait for a confirmation afterwards.
+    pub held: ChangesJson,
+    /// Whether it also accepts a possible loss.
+    pub accepts_loss: bool,
+}
+
+/// Some pending changes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct ChangesJson {
+    /// Their number.
+    pub changes: u64,
+    /// Their bytes.
+    pub bytes: u64,
+    /// The first of them whose keys the caller may see.
+    pub first: Vec<ChangeJson>,
+}
+
+/// One pending change.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct ChangeJson {
+    /// The object key.
+    pub key: String,
+    /// The size of the new object. `None` for a deletion.
+    pub size: Option<u64>,
 }
 
 /// A change that its origin has not taken.
@@ -93,12 +149,17 @@ pub struct StuckJson {
 
 impl PendingQuery {
     pub(crate) fn read(query: &Query<'_>) -> Result<Self, AisError> {
-        let stamp =
-            |text: &str| text.parse().map_err(|_| AisError::Bad(format!("until={text:?}: expected a stamp")));
+        let number = |name: &str| {
+            let parse = |text: &str| {
+                text.parse().map_err(|_| AisError::Bad(format!("{name}={text:?}: expected a number")))
+            };
+            query.text(name).map(|text| parse(&text)).transpose()
+        };
         Ok(Self {
             bucket: bucket(&query.text("bucket").unwrap_or_default())?,
             prefix: query.text("prefix").unwrap_or_default().to_string(),
-            until: query.text("until").map(|text| stamp(&text)).transpose()?,
+            until: number("until")?,
+            since: number("since")?,
         })
     }
 }
@@ -113,8 +174,12 @@ impl PendingOrder {
             #[serde(default)]
             prefix: String,
             action: PendingAction,
+            #[serde(default)]
+            exact: bool,
+            until: Option<u64>,
+            accepts_loss: Option<bool>,
         }
-        let Msg { bucket: name, prefix, action } = json(body)?;
-        Ok(Self { bucket: bucket(&name)?, prefix, action })
+        let Msg { bucket: name, prefix, action, exact, until, accepts_loss } = json(body)?;
+        Ok(Self { bucket: bucket(&name)?, prefix, action, exact, until, accepts_loss })
     }
 }

@@ -6,7 +6,7 @@ use futures_util::{StreamExt, stream};
 use weir_agreement::runtime;
 use weir_ais::{PendingJson, StuckJson, WriteBackJson};
 use weir_auth::Grant;
-use weir_cache::back::{Stuck, Sums};
+use weir_cache::back::{Stuck, Sums, describe_loss, limits};
 use weir_cluster::{ClusterView, WriteBack};
 use weir_types::{Bucket, Error};
 
@@ -41,13 +41,20 @@ pub(crate) fn shown(
     sums: Result<Sums, Error>,
     grant: Option<&Grant>,
 ) -> WriteBackJson {
+    let loss = rule.may_have_lost().then(|| describe_loss(bucket, rule));
+    let loss = loss.map(|(problem, action)| StuckJson { problem, lasting: true, action });
+    let cluster = sums.as_ref().ok().and_then(|sums| limits::of_cluster(view, rule, sums));
     let figures = |sums: &Sums| PendingJson {
         changes: sums.pending.changes,
         bytes: sums.pending.bytes,
         staged_bytes: sums.staged_bytes,
         oldest_seconds: oldest_seconds(sums),
         stamp: sums.greatest,
-        stuck: sums.stuck.as_ref().map(|stuck| in_words(bucket, rule, stuck, grant)),
+        stuck: loss
+            .clone()
+            .or_else(|| sums.stuck.as_ref().map(|stuck| in_words(view, (bucket, rule), stuck, grant))),
+        cluster_bytes: cluster.map(|(all, _)| all.bytes),
+        cluster_max_bytes: cluster.map(|(_, most)| most),
     };
     WriteBackJson {
         bucket: bucket.to_string(),
@@ -57,6 +64,9 @@ pub(crate) fn shown(
         pending_replicas: view.bmd.get(&rule.entries).map_or(0, |info| info.props.replicas()),
         ending: rule.is_ending,
         pending: sums.as_ref().ok().map(figures),
+        index: view.index,
+        loss,
+        discard: None,
         error: sums.err().map(|error| error.message),
     }
 }
@@ -66,19 +76,28 @@ pub(crate) fn oldest_seconds(sums: &Sums) -> u64 {
     sums.oldest_ns.map_or(0, |oldest| runtime::now_ns().saturating_sub(oldest) / 1_000_000_000)
 }
 
-fn in_words(bucket: &Bucket, rule: &WriteBack, stuck: &Stuck, grant: Option<&Grant>) -> StuckJson {
+fn in_words(
+    view: &ClusterView,
+    (bucket, rule): (&Bucket, &WriteBack),
+    stuck: &Stuck,
+    grant: Option<&Grant>,
+) -> StuckJson {
     let (name, all) = (stuck.name.as_str(), format!("{bucket}/{}", rule.prefix));
     let problem = match grant.is_none_or(|grant| grant.may_know(bucket, name)) {
+        true if stuck.needs_confirmation => {
+            format!("{bucket}/{name} stays at the origin, and all later changes wait: {}", stuck.why)
+        }
         true => format!("the origin lacks {bucket}/{name}, and all later changes wait: {}", stuck.why),
         false => format!("the origin does not take a change below {all}, and all later ones wait"),
     };
-    let action = if stuck.is_distrusted {
+    let action = if stuck.needs_confirmation {
         format!(
-            "Compare with the origin. Then send the pending changes with `weir flush {all} --resume`, or drop them with --discard"
+            "Keep that object with `weir flush URI --discard --exact`, or confirm all held deletions with `weir flush {all} --resume`"
         )
     } else if stuck.is_lasting {
+        let first = if view.is_finalized() { "" } else { "run `weir cluster finalize`, and " };
         format!(
-            "Fix the cause, and run `weir flush {all}`. Or discard the change: `weir flush URI --discard` discards the changes of all keys that begin with that object's URI"
+            "Fix the cause, or {first}overwrite or delete that object through Weir. Then run `weir flush {all}`. As a last resort, `weir flush URI --discard --exact` drops the object's pending changes"
         )
     } else {
         "Weir is retrying. Check the origin, and the network path to it from the nodes: weir logs --errors"

@@ -87,6 +87,9 @@ pub(super) fn find(live: &Live) -> Vec<Problem> {
 /// The reason why the origin does not get the pending changes of a rule.
 fn pending(rule: &weir_ais::WriteBackJson) -> Option<Problem> {
     let place = format!("{}/{}", rule.bucket, rule.prefix);
+    if let Some(loss) = &rule.loss {
+        return Some(critical(format!("Write-back has stopped: {}", loss.problem), &loss.action));
+    }
     let Some(pending) = &rule.pending else {
         return Some(critical(
             format!("Write-back of {place} has stopped, because a target is unreachable"),
@@ -110,6 +113,16 @@ fn pending(rule: &weir_ais::WriteBackJson) -> Option<Problem> {
                 format!(
                     "Write less often, or raise it: weir cache set {place} --max-pending SIZE --max-pending-changes NUMBER"
                 ),
+            ))
+        }
+        None if pending.bytes > 0
+            && pending.cluster_bytes > pending.cluster_max_bytes.map(|most| most / 10 * 9) =>
+        {
+            Some(warning(
+                format!(
+                    "Write-back of {place} is near the cluster's limit for all rules, at which writers are throttled"
+                ),
+                "Write less often, or add disks",
             ))
         }
         None => None,

@@ -73,7 +73,10 @@ impl Ais<'_, '_> {
     }
 
     /// The conditions of a mount's change. AIS has none, so those of other clients are ignored.
-    pub(super) fn conditions(&self) -> ChangeConditions {
+    pub(super) fn conditions(&self, place: &Place) -> ChangeConditions {
+        if self.request.is_of_mount() {
+            place.note_mount();
+        }
         let field =
             |name| self.request.head.header(name).filter(|_| self.request.is_of_mount()).map(str::to_owned);
         ChangeConditions { if_match: field("if-match"), if_none_match: field("if-none-match") }
@@ -81,7 +84,7 @@ impl Ais<'_, '_> {
 
     /// The same for the committer. An ETag may be the hash of the content, so only a caller who may know it can test one.
     pub(super) fn terms(&self, place: &Place) -> Result<Terms, Refusal> {
-        let ChangeConditions { if_match, if_none_match } = self.conditions();
+        let ChangeConditions { if_match, if_none_match } = self.conditions(place);
         let names_etag = [&if_match, &if_none_match].into_iter().flatten().any(|text| text != "*");
         if names_etag && !self.grant.may_know(&place.bucket, place.name.as_str()) {
             return Err(AisError::of(self.grant.denial(Access::HEAD_OBJECT)).into());

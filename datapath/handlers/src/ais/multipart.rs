@@ -96,7 +96,7 @@ impl Ais<'_, '_> {
             let parts = stored.iter().map(|part| (part.number, part.record.etag_text())).collect();
             let attrs = uploads::completed_attrs(&upload.record, None, None).map_err(named)?;
             let done =
-                remote_write::complete(shard, place, &upload, (origin, parts), self.conditions(), attrs);
+                remote_write::complete(shard, place, &upload, (origin, parts), self.conditions(place), attrs);
             let done = Box::pin(done).await.map(|record| (Answer::new(200), Some(record)));
             return self.answer_change(conn, Op::Multipart, place, done).await;
         }
@@ -113,7 +113,7 @@ impl Ais<'_, '_> {
                 place,
                 &upload,
                 (choice, Seams::Forgotten),
-                self.conditions(),
+                self.conditions(place),
                 attrs,
             );
             let done = Box::pin(done).await.map(|record| (Answer::new(200), Some(record)));

@@ -92,7 +92,7 @@ impl Ais<'_, '_> {
         let size = body.announced();
         let is_passed = remote_write::is_passed(place, size).await?;
         let headers = remote_write::headers(&custom, &ContentHeaders::default(), String::new(), None);
-        let mut write = RemoteWrite::begin(self.request.shard, place, headers, self.conditions())?;
+        let mut write = RemoteWrite::begin(self.request.shard, place, headers, self.conditions(place))?;
         let asked = stated.iter().map(|sum| sum.kind);
         let attrs = Attrs { custom, ..Attrs::default() };
         if is_passed {
@@ -191,7 +191,7 @@ impl Ais<'_, '_> {
                 return self.removed(conn, place, evicted).await;
             }
             DeleteAction::Delete if bucket.is_remote() => {
-                let deleted = remote_write::delete(self.request.shard, place, self.conditions());
+                let deleted = remote_write::delete(self.request.shard, place, self.conditions(place));
                 let deleted = Box::pin(deleted).await.map(|_| (Answer::new(200), None));
                 return self.answer_change(conn, Op::Delete, place, deleted).await;
             }

@@ -98,7 +98,8 @@ impl DiskManager {
             .start(path, epoch)
             .map_err(|error| refused(path, &refusal::why(path, &error, &self.registry)))?;
         let id = disk.id;
-        if let Err(error) = walker.start(&disk) {
+        let cleaned = self.drop_stale_pending(&disk, walker);
+        if let Err(error) = cleaned.and_then(|()| walker.start(&disk).map_err(|error| error.to_string())) {
             drop(disk);
             self.let_go(id);
             return Err(refused(path, &format!("cannot be opened: {error}")));
@@ -190,7 +191,6 @@ impl DiskManager {
             return;
         }
         tracing::error!("{} has failed and is out of service, its objects return 503: {why}", path.display());
-        walker.state().replicas.loss.mark();
         if let Err(error) = self.close(path, Standing::Disabled, why, walker) {
             tracing::error!("{}: {error}", path.display());
         }

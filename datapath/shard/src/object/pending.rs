@@ -39,9 +39,3 @@ pub async fn wait_for_name(shard: &Shard, place: &Place) -> Result<(), Failure> 
     let Some(queue) = queue(shard, place) else { return Ok(()) };
     Ok(Box::pin(queue.wait_for_key(&RemoteKey::new(shard, place), &place.name)).await?)
 }
-
-/// Waits for the place of a write-through in the order of its rule.
-pub(crate) async fn wait_for_turn(shard: &Shard, place: &Place) -> Result<(), Failure> {
-    let Some(queue) = queue(shard, place) else { return Ok(()) };
-    Ok(Box::pin(queue.wait_for_turn(&RemoteKey::new(shard, place), &place.name)).await?)
-}

@@ -61,6 +61,8 @@ pub struct Place {
     demand: Cell<Demand>,
     /// Whether the request has had the origin asked about the object.
     has_asked: Cell<bool>,
+    /// Whether a mount has sent the request.
+    is_of_mount: Cell<bool>,
 }
 
 /// The reason why this node has a place for a name.
@@ -146,6 +148,15 @@ impl Place {
         may_help
     }
 
+    /// Notes that a mount has sent the request. Its conditions stand for `O_EXCL` and the like, and do not force a write-through.
+    pub fn note_mount(&self) {
+        self.is_of_mount.set(true);
+    }
+
+    pub(crate) fn is_of_mount(&self) -> bool {
+        self.is_of_mount.get()
+    }
+
     pub(crate) fn note_asked(&self) {
         self.has_asked.set(true);
     }
@@ -200,6 +211,7 @@ impl Place {
             role: Role::Block(self.clone()),
             demand: self.demand.clone(),
             has_asked: Cell::new(false),
+            is_of_mount: Cell::new(false),
             token: None,
             version: None,
             judged_tags: None,
@@ -537,6 +549,7 @@ impl Shard {
             role: Role::Holder,
             demand: Cell::new(Demand { came, want: Want::Usual }),
             has_asked: Cell::new(false),
+            is_of_mount: Cell::new(false),
             token: None,
             version: None,
             judged_tags: None,

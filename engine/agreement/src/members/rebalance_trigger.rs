@@ -68,7 +68,7 @@ impl RaftNode {
             };
             if heeds {
                 let node = target.id.clone();
-                self.change(Command::LoseReplicas { node, has_lost_data: false }).await;
+                self.change(Command::LoseReplicas { node, has_lost_data: false, has_mirrors: false }).await;
             }
         }
         let now_ns = crate::runtime::now_ns();

@@ -168,6 +168,9 @@ pub enum Command {
         node: NodeId,
         /// Whether the target reports that it has lost objects.
         has_lost_data: bool,
+        /// Whether it still has a copy of every mirrored object.
+        #[serde(default, with = "weir_types::tagged::added")]
+        has_mirrors: bool,
     },
     /// Notes how far a target is with its part of a sort.
     ReportSort {

@@ -298,7 +298,7 @@ mod tests {
         let mut world = World::new();
         world.apply(Command::CreateBucket { bucket: bucket("b"), props: copies("1"), now_ns: 1 });
         assert!(world.replicas().is_settled(), "it is empty");
-        let lose = |has_lost_data| Command::LoseReplicas { node: id(1), has_lost_data };
+        let lose = |has_lost_data| Command::LoseReplicas { node: id(1), has_lost_data, has_mirrors: false };
         world.apply(lose(false));
         assert!(world.replicas().has_all("target01"), "it is not away");
         world.mark(1, true);

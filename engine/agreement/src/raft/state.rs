@@ -60,6 +60,7 @@ impl State {
         let renames = self.view.as_ref().map(copies::renames).unwrap_or_default();
         let running = self.view.as_ref().map(sorts::running).unwrap_or_default();
         slices::guard(&command)?;
+        let damage = write_back::Damage::of(self.view(), &command);
         let bucket = self.carry_out(index, command)?;
         if let Some(view) = self.view.as_mut().filter(|_| !running.is_empty()) {
             sorts::follow(view, &running);
@@ -73,9 +74,7 @@ impl State {
             if !Arc::ptr_eq(&view.bmd, &bmd) {
                 slices::follow(view);
             }
-            if !view.write_back.is_empty() && !Arc::ptr_eq(&view.bmd, &bmd) {
-                write_back::follow(view, &bmd);
-            }
+            write_back::follow(view, &bmd, damage);
             replicas::restart_walks(view, &bmd);
             etls::settle(view);
             if !view.budgets.is_empty() && !Arc::ptr_eq(&view.bmd, &bmd) {
@@ -122,6 +121,9 @@ impl State {
             (Some(view), Command::Form { .. }) => return Err(Refused::Formed(view.smap.uuid.clone())),
             (Some(view), Command::Finalize { format, checked }) => {
                 finalize(view, format, &checked)?;
+                if view.is_finalized() {
+                    write_back::mirror_on_single_target(view);
+                }
                 None
             }
             (Some(view), Command::PutNode(node)) => put_node(view, *node)?,
@@ -194,7 +196,7 @@ impl State {
                 }
                 None
             }
-            (Some(view), Command::LoseReplicas { node, has_lost_data }) => {
+            (Some(view), Command::LoseReplicas { node, has_lost_data, .. }) => {
                 replicas::lose(view, &node, has_lost_data);
                 None
             }

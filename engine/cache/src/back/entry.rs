@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use weir_store::{ListedObject, Record};
-use weir_types::{CustomMeta, EntryId, ObjectName, reserved};
+use weir_types::{CustomMeta, CustomMetaError, EntryId, ObjectName, reserved};
 
 /// Precedes a control character of a name in a note, which metadata cannot hold. The character is moved up by `SHIFT`.
 const ESCAPE: char = '\t';
@@ -11,10 +11,12 @@ const SHIFT: u32 = 0x40;
 /// A pending change. Entries are ordered as the origin must get them.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Entry {
-    /// Its place in the order of its rule. Changes with equal stamps have overlapped.
+    /// Its place in the order of its rule.
     pub stamp: u64,
     /// The name of its object in the internal bucket.
     pub id: EntryId,
+    /// The origin must first have all changes up to this stamp. Those between it and `stamp` were concurrent.
+    pub after: u64,
     /// The name of the remote object.
     pub name: ObjectName,
     /// The new object. `None` for a deletion.
@@ -61,7 +63,33 @@ impl Entry {
         let (kind, name) = rest.split_once(' ')?;
         let object = (kind != "delete").then_some(object);
         let name = ObjectName::new(unescaped(name)?).ok()?;
-        Some(Self { stamp: stamp.parse().ok()?, id, name, object, accepted_ns, has_parts: kind == "parts" })
+        let stamp: u64 = stamp.parse().ok()?;
+        let after = custom.get(reserved::AFTER).and_then(|after| after.parse().ok()).unwrap_or(u64::MAX);
+        Some(Self {
+            stamp,
+            after: after.min(stamp.checked_sub(1)?),
+            id,
+            name,
+            object,
+            accepted_ns,
+            has_parts: kind == "parts",
+        })
+    }
+}
+
+/// The metadata that makes an object an entry.
+pub struct Label {
+    pub(super) note: String,
+    pub(super) after: u64,
+}
+
+impl Label {
+    /// Adds it to the object's metadata.
+    pub fn write(&self, custom: &mut CustomMeta) -> Result<(), CustomMetaError> {
+        custom.set(reserved::PENDING, &self.note)?;
+        // If this pair does not fit, the change waits for all smaller stamps.
+        let _ = custom.set(reserved::AFTER, self.after.to_string());
+        Ok(())
     }
 }
 

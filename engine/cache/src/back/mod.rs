@@ -4,11 +4,11 @@
 //!
 //! | step at the owner | durable afterwards | a new owner |
 //! |---|---|---|
-//! | 1. receive the body | - | knows nothing; nobody was answered |
-//! | 2. a *round* asks all owners for their greatest stamp; the entry gets the next one | - | the same |
-//! | 3. judge the conditions, and commit the entry: **visible**, and answered ([`Queue::accept`]) | the entry, on all its targets | goes on |
+//! | 1. receive the body. A change that the origin may refuse writes through instead ([`Queue::choose_mode`]) | - | knows nothing; nobody was answered |
+//! | 2. a *round* asks all owners for their greatest stamp; the entry gets a greater one | - | the same |
+//! | 3. commit the entry: **visible**, and answered ([`Queue::accept`]) | the entry, on all its targets | goes on |
 //! | 4. send the parts of a large object | the same | sends them again |
-//! | 5. a later round shows no smaller stamp: the origin gets the last request, as for a write-through | the origin's object, or not yet | repeats it |
+//! | 5. a later round shows that the changes of step 2 have arrived: the origin gets the last request, as for a write-through | the origin's object, or not yet | repeats it |
 //! | 6. wait, if a request may still take effect late | the origin's object | repeats 5, and always waits |
 //! | 7. remove the entry | | |
 //!
@@ -21,7 +21,10 @@
 //! |---|---|
 //! | `queue` | one rule at one target: the calls for requests, and for the tasks that serve them |
 //! | `table` | the entries that the target owns, and the next step of each |
-//! | `turn` | requests that wait for the pending changes before them |
+//! | `order` | which entries are due, also when the origin refuses one |
+//! | `risk`, `turn` | which requests write through, and when |
+//! | `outcome` | discarded and lost changes, and what a flush may report |
+//! | `limits` | how much may be pending |
 //! | `entry` | an entry, and its form in a record |
 //! | `sums` | the answer to a round |
 //! | `page` | lays pending changes over a page of the origin's listing |
@@ -29,8 +32,12 @@
 
 mod bell;
 mod entry;
+pub mod limits;
+mod order;
+mod outcome;
 pub mod page;
 mod queue;
+mod risk;
 mod sums;
 mod table;
 mod turn;
@@ -43,14 +50,17 @@ use std::time::{Duration, Instant};
 use parking_lot::RwLock;
 use weir_cluster::{ClusterView, Lease, WriteBack};
 use weir_types::limits::ORIGIN_DOUBT_SECONDS;
-use weir_types::{Bucket, EntryId, ObjectName};
+use weir_types::{Bucket, EntryId, Error, ObjectName};
 
 pub use bell::Bell;
-pub use entry::{Entry, Stored};
+pub use entry::{Entry, Label, Stored};
+pub use order::RoundStart;
+pub use outcome::{Change, Changes, Flush, describe_loss, expect_no_loss, is_released};
 pub use queue::{Asked, Changing, New, Queue, Views};
+pub use risk::{Headers, Risk};
 pub use sums::{Amount, Stuck, Sums};
 pub use table::{Done, Epoch, Loading, Step};
-pub use turn::Waiter;
+pub use turn::{Waiter, WriteMode};
 
 use crate::cache::{SECOND, nanos};
 use crate::injected::{Bug, injected};
@@ -62,12 +72,15 @@ pub struct Pending {
     queues: RwLock<BTreeMap<Bucket, BTreeMap<String, Arc<Queue>>>>,
     last_nonce: AtomicU64,
     late: AtomicU64,
+    /// The bytes of this target's disks.
+    capacity: AtomicU64,
 }
 
 impl Pending {
     pub(crate) fn new(now: Moment) -> Self {
         Self {
             queues: RwLock::default(),
+            capacity: 0.into(),
             last_nonce: now.into(),
             late: (ORIGIN_DOUBT_SECONDS * SECOND).into(),
         }
@@ -93,6 +106,29 @@ impl Pending {
         view.write_back.iter().map(|(bucket, rule)| self.queue(bucket, rule)).collect()
     }
 
+    /// Notes the bytes of this target's disks.
+    pub fn set_capacity(&self, bytes: u64) {
+        self.capacity.store(bytes, Ordering::Relaxed);
+    }
+
+    /// This target's answer to a round: the sums of a queue, and its part of the cluster's limit.
+    pub async fn sums(
+        &self,
+        queue: &Queue,
+        view: &Arc<ClusterView>,
+        until: Option<u64>,
+    ) -> Result<Sums, Error> {
+        let mut sums = queue.sums(view, until).await?;
+        for (bucket, rule) in view
+            .write_back
+            .iter()
+            .filter(|(bucket, rule)| (*bucket, &rule.prefix) != (&queue.bucket, &queue.prefix))
+        {
+            sums.other_rules += limits::with_replicas(view, rule, self.queue(bucket, rule).stored());
+        }
+        Ok(Sums { capacity: self.capacity.load(Ordering::Relaxed), ..sums })
+    }
+
     /// The ID of a new change. Nonces begin at the time of the process's start, so a restart does not repeat them.
     pub fn new_id(&self, name: Name<'_>) -> EntryId {
         let nonce = self.last_nonce.fetch_add(1, Ordering::Relaxed);
@@ -113,11 +149,6 @@ impl Pending {
 /// Whether this process may send a change of a name to its origin. Otherwise another owner may be sending later ones.
 pub fn may_send(view: &ClusterView, lease: &Lease, now: Instant, bucket: &Bucket, name: &ObjectName) -> bool {
     lease.holds(now) && view.is_own(bucket, name.as_str())
-}
-
-/// Whether the rule lets a change go to the origin. Otherwise it is discarded, or waits for an operator.
-pub fn is_trusted(rule: &WriteBack, id: EntryId, name: &ObjectName, stamp: u64) -> bool {
-    id.map_version >= rule.trusted_from && !rule.discards(name.as_str(), stamp)
 }
 
 /// Whether only one target would get a new entry, although the cluster has more.

@@ -1,5 +1,7 @@
 //! One rule at one target. Requests on any thread use its table, and leave their wishes for the tasks of the control core.
 
+mod accept;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -7,16 +9,20 @@ use futures_channel::oneshot;
 use parking_lot::{Mutex, MutexGuard};
 use weir_cluster::{ClusterView, WriteBack};
 use weir_replicas::NameLocks;
-use weir_store::{ListQuery, Record};
+use weir_store::ListQuery;
+use weir_types::limits::ACCEPTED_HEADERS_MAX;
 use weir_types::{Bucket, EntryId, Error, ObjectName};
 
 use super::bell::Bell;
-use super::entry::{self, Entry};
+use super::entry::Entry;
+use super::order::RoundStart;
+use super::outcome::{Changes, expect_no_loss, is_halted};
 use super::page::PendingPage;
-use super::sums::{Amount, Sums, expect_room};
+use super::risk::Risk;
+use super::sums::{Amount, Sums};
 use super::table::{Done, Epoch, Loading, Step, Table};
 use crate::Moment;
-use crate::injected::{Bug, injected};
+pub use accept::New;
 
 /// How often a request has the table loaded before it gives up, because owners keep changing.
 const LOADS_MAX: usize = 3;
@@ -45,26 +51,21 @@ pub struct Queue {
     pub loads: Asked<()>,
     /// The requests that wait for a round which begins after their call.
     pub rounds: Asked<Sums>,
+    /// The requests that wait until the cluster knows [`Self::accepted_headers`].
+    pub announcements: Asked<()>,
     /// Rings when a step may have become possible.
     pub work: Bell,
     table: Mutex<Table>,
-    /// The entries of the other owners, at the last round.
-    elsewhere: Mutex<Amount>,
-    turns: NameLocks,
+    /// The sums of the last round for a request. Their `stored` leaves this owner out.
+    last_round: Mutex<Sums>,
+    /// The owners' long polls, with the stamp that each waits for.
+    polls: Mutex<Vec<(u64, oneshot::Sender<()>)>>,
+    accepted_headers: Mutex<Vec<u64>>,
+    /// Each change that is being accepted has a clone.
+    accepting: Arc<()>,
+    pub(super) keys: NameLocks,
     is_served: AtomicBool,
     is_closed: AtomicBool,
-}
-
-/// A change that a client has sent.
-pub struct New<'n> {
-    /// From [`Pending::new_id`](super::Pending::new_id).
-    pub id: EntryId,
-    /// The name of the remote object.
-    pub name: &'n ObjectName,
-    /// The size of the new object.
-    pub bytes: u64,
-    /// Whether the origin gets the object in parts. `None` for a deletion.
-    pub has_parts: Option<bool>,
 }
 
 /// A commit or a removal of an entry. Unless it ends with a result, the table is loaded again: the change may have
@@ -89,59 +90,27 @@ impl<T: Clone> Asked<T> {
 
 impl Queue {
     pub(super) fn new(bucket: Bucket, rule: &WriteBack) -> Self {
-        let (work, table, elsewhere, turns, is_served, is_closed) = Default::default();
+        let (work, table, last_round, polls, accepted_headers, accepting, keys, is_served, is_closed) =
+            Default::default();
         let (prefix, entries, loads, rounds) =
             (rule.prefix.clone(), rule.entries.clone(), Asked::new(), Asked::new());
-        Self { bucket, prefix, entries, loads, rounds, work, table, elsewhere, turns, is_served, is_closed }
-    }
-
-    /// Steps 2 and 3. `judge` checks the request's conditions against the name's pending change, or else at the origin.
-    /// `commit` stores the entry with this value of `reserved::PENDING`.
-    pub async fn accept<E: From<Error>>(
-        &self,
-        views: &impl Views,
-        new: New<'_>,
-        judge: impl AsyncFnOnce(Option<Arc<Entry>>) -> Result<(), E>,
-        commit: impl AsyncFnOnce(String) -> Result<Arc<Record>, E>,
-    ) -> Result<Arc<Record>, E> {
-        expect_second_target(&views())?;
-        let floor = if injected(Bug::StampWithoutRound) { 0 } else { self.round().await?.greatest };
-        let _turn = self.turns.lock(new.id.digest).await;
-        judge(self.newest(views, new.name).await?).await?;
-        // The view is read under the table's lock. So a round that knows of the rule's end also counts this entry.
-        let stamp = self.of_own(views, new.name, |table, rule| {
-            self.expect_room(table, rule, new.bytes)?;
-            table.begin_commit(new.id, new.bytes);
-            let discarded = rule.discarded.as_ref().map_or(0, |(_, last)| *last);
-            Ok::<_, Error>(table.next_stamp(new.name, floor.max(discarded)))
-        });
-        let stamp = stamp.await??;
-        let mut changing = Changing { queue: self, id: new.id, outcome: None };
-        let record = commit(entry::note(stamp, new.name, new.has_parts)).await?;
-        let entry =
-            Entry::of_record(new.id, &record).ok_or_else(|| Error::internal("an entry has lost its note"))?;
-        changing.outcome = Some(Some(entry));
-        // The other target may have been marked away just before the commit.
-        expect_second_target(&views())?;
-        Ok(record)
-    }
-
-    /// Refuses a body of this size before it is received, if the rule has no room for it.
-    pub async fn admit(&self, views: &impl Views, name: &ObjectName, bytes: u64) -> Result<(), Error> {
-        expect_second_target(&views())?;
-        let has_room = || self.of_own(views, name, |table, rule| self.expect_room(table, rule, bytes));
-        if has_room().await?.is_err() {
-            // The other owners may have made room since the last round.
-            self.round().await?;
-            return has_room().await?;
+        Self {
+            bucket,
+            prefix,
+            entries,
+            loads,
+            rounds,
+            announcements: Asked::new(),
+            work,
+            table,
+            last_round,
+            polls,
+            accepted_headers,
+            accepting,
+            keys,
+            is_served,
+            is_closed,
         }
-        Ok(())
-    }
-
-    fn expect_room(&self, table: &Table, rule: &WriteBack, bytes: u64) -> Result<(), Error> {
-        let mut stored = table.stored();
-        stored += *self.elsewhere.lock();
-        expect_room(&self.bucket, rule, stored, bytes)
     }
 
     /// The change that readers of a name must see. Without one, the cached copy and the origin are current.
@@ -150,17 +119,59 @@ impl Queue {
         views: &impl Views,
         name: &ObjectName,
     ) -> Result<Option<Arc<Entry>>, Error> {
-        self.of_own(views, name, |table, rule| table.newest(name, rule).cloned()).await
+        let newest = self.of_own(views, name, |table, rule, _| match table.newest(name, rule) {
+            // A change from after a loss is newer than all that may be lost.
+            Some(entry) if entry.id.map_version >= rule.trusted_from => Ok(Some(entry.clone())),
+            newest => expect_no_loss(&self.bucket, rule).map(|()| newest.cloned()),
+        });
+        newest.await?
     }
 
-    /// Whether the origin lacks a change of the name.
-    pub(super) async fn is_waiting(&self, views: &impl Views, name: &ObjectName) -> Result<bool, Error> {
-        self.of_own(views, name, |table, _| table.is_waiting(name)).await
+    /// Notes that the origin has taken a write-through with this risk, so that such changes write back from now on.
+    pub async fn note_accepted(&self, risk: Risk) {
+        let Risk::Headers(digest) = risk else { return };
+        {
+            let mut all = self.accepted_headers.lock();
+            all.retain(|other| *other != digest);
+            all.insert(0, digest);
+            all.truncate(ACCEPTED_HEADERS_MAX);
+        }
+        // If this fails, each other owner writes through once too.
+        drop(self.wait_for(&self.announcements).await);
     }
 
-    /// Whether the name has an entry, even one that the origin has.
-    pub(super) async fn has_entries(&self, views: &impl Views, name: &ObjectName) -> Result<bool, Error> {
-        self.of_own(views, name, |table, _| table.has_entries(name)).await
+    /// The digests of the sets of headers that the origin has accepted from this owner.
+    pub fn accepted_headers(&self) -> Vec<u64> {
+        self.accepted_headers.lock().clone()
+    }
+
+    /// Some of this owner's pending changes.
+    pub async fn changes(
+        &self,
+        view: &Arc<ClusterView>,
+        is_meant: impl Fn(&Entry) -> bool,
+    ) -> Result<Changes, Error> {
+        self.loaded(&|| view.clone(), |table, rule, _| {
+            Changes::of(table.waiting(rule).filter(|entry| is_meant(entry)))
+        })
+        .await
+    }
+
+    /// Waits until the origin has this owner's changes up to a stamp. The caller must set a timeout.
+    pub async fn sent(&self, stamp: u64) {
+        let (tell, told) = oneshot::channel();
+        self.polls.lock().push((stamp, tell));
+        self.end_polls();
+        let _ = told.await;
+    }
+
+    fn end_polls(&self) {
+        let table = self.table.lock();
+        self.polls.lock().retain(|(stamp, tell)| !table.has_sent(*stamp) && !tell.is_canceled());
+    }
+
+    pub(super) fn stored(&self) -> Amount {
+        self.table.lock().stored()
     }
 
     /// The sums of all owners, from a round that begins after this call.
@@ -169,8 +180,9 @@ impl Queue {
     }
 
     /// The sums of this owner under a view: of all entries, or of those up to a stamp.
-    pub async fn sums(&self, view: &Arc<ClusterView>, until: Option<u64>) -> Result<Sums, Error> {
-        self.loaded(&|| view.clone(), |table, rule, _| table.sums(rule, until)).await
+    pub(super) async fn sums(&self, view: &Arc<ClusterView>, until: Option<u64>) -> Result<Sums, Error> {
+        let sums = self.loaded(&|| view.clone(), |table, rule, _| table.sums(rule, until)).await?;
+        Ok(Sums { accepting: Arc::strong_count(&self.accepting) as u64 - 1, ..sums })
     }
 
     /// Like [`Self::sums`], as far as the table knows them.
@@ -180,7 +192,10 @@ impl Queue {
 
     /// The state that this owner's entries give the first names of a listing.
     pub async fn page(&self, view: &Arc<ClusterView>, query: &ListQuery) -> Result<PendingPage, Error> {
-        self.loaded(&|| view.clone(), |table, rule, _| table.page(rule, query)).await
+        self.loaded(&|| view.clone(), |table, rule, _| {
+            expect_no_loss(&self.bucket, rule).map(|()| table.page(rule, query))
+        })
+        .await?
     }
 
     /// Makes the failed entries ready for another try.
@@ -190,14 +205,14 @@ impl Queue {
     }
 
     /// Like [`Self::loaded`], for a name that this target must own.
-    async fn of_own<T>(
+    pub(super) async fn of_own<T>(
         &self,
         views: &impl Views,
         name: &ObjectName,
-        work: impl FnOnce(&mut Table, &WriteBack) -> T,
+        work: impl FnOnce(&mut Table, &WriteBack, &ClusterView) -> T,
     ) -> Result<T, Error> {
         let done = self.loaded(views, |table, rule, view| {
-            view.is_own(&self.bucket, name.as_str()).then(|| work(table, rule))
+            view.is_own(&self.bucket, name.as_str()).then(|| work(table, rule, view))
         });
         done.await?.ok_or_else(|| Error::unavailable("the object has another owner: try again"))
     }
@@ -239,12 +254,6 @@ impl Queue {
     }
 }
 
-fn expect_second_target(view: &ClusterView) -> Result<(), Error> {
-    let why =
-        "write-back needs two targets, and only one is present: start another, or remove those that are lost";
-    if super::lacks_second_target(view) { Err(Error::unavailable(why)) } else { Ok(()) }
-}
-
 /// The calls of the tasks that serve a queue.
 impl Queue {
     /// Returns `true` to the one caller that must start those tasks.
@@ -259,8 +268,10 @@ impl Queue {
 
     pub(super) fn close(&self) {
         self.is_closed.store(true, Ordering::SeqCst);
-        drop((self.loads.take(), self.rounds.take()));
-        [&self.loads.bell, &self.rounds.bell, &self.work].into_iter().for_each(Bell::ring);
+        drop((self.loads.take(), self.rounds.take(), self.announcements.take()));
+        [&self.loads.bell, &self.rounds.bell, &self.announcements.bell, &self.work]
+            .into_iter()
+            .for_each(Bell::ring);
     }
 
     fn table_for(&self, view: &ClusterView) -> Option<MutexGuard<'_, Table>> {
@@ -279,18 +290,28 @@ impl Queue {
         self.work.ring();
     }
 
-    /// Notes the entries of the other owners, for the limits.
-    pub fn note_elsewhere(&self, stored: Amount) {
-        *self.elsewhere.lock() = stored;
+    /// Notes the sums of a round, for the limits. `elsewhere` are the entries of the other owners.
+    pub fn note_usage(&self, sums: &Sums, elsewhere: Amount) {
+        *self.last_round.lock() = Sums { stored: elsewhere, stuck: None, ..*sums };
     }
 
-    /// Runs a round if some entry waits for its turn. Returns by how many stamps the first entry is still behind, or
-    /// `None` if no entry waits.
-    pub async fn seek_turn(&self) -> Result<Option<u64>, Error> {
-        let Some((moment, first)) = self.table.lock().wants_round() else { return Ok(None) };
-        let sums = self.round().await?;
-        self.table.lock().note_round(moment, &sums);
-        Ok(Some(sums.least.map_or(1, |least| first.saturating_sub(least))))
+    /// The smallest stamp for which an entry waits.
+    pub fn awaited(&self) -> Option<u64> {
+        self.table.lock().order().awaited()
+    }
+
+    /// Call this before the first question of a round.
+    pub fn begin_round(&self) -> RoundStart {
+        self.table.lock().order().begin_round()
+    }
+
+    /// Applies the sums of all owners.
+    pub fn end_round(&self, view: &ClusterView, start: RoundStart, sums: &Sums) {
+        // After a loss, a disk may still bring earlier changes back.
+        let is_complete = view.write_back.at(&self.bucket, &self.prefix).is_some_and(|rule| !is_halted(rule));
+        if is_complete && self.table.lock().end_round(start, sums) {
+            self.work.ring();
+        }
     }
 
     /// The steps that can begin under this view.
@@ -302,6 +323,7 @@ impl Queue {
     /// Ends [`Step::Stage`] or [`Step::Send`]. If it `may_be_late`, one of its requests may take effect until that time.
     pub fn end_step(&self, id: EntryId, done: Done, may_be_late: Option<Moment>, now: Moment) {
         self.table.lock().end_step(id, done, may_be_late, now);
+        self.end_polls();
         self.work.ring();
     }
 

@@ -3,8 +3,8 @@
 use std::ops::{AddAssign, SubAssign};
 
 use serde::{Deserialize, Serialize};
-use weir_cluster::{Size, WriteBack};
-use weir_types::{Bucket, Class, Error, ObjectName};
+use weir_cluster::Size;
+use weir_types::ObjectName;
 
 /// A number of changes, and their bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -34,6 +34,21 @@ pub struct Sums {
     pub oldest_ns: Option<u64>,
     /// A change that has failed. A lasting failure takes precedence.
     pub stuck: Option<Stuck>,
+    /// The smallest stamp of a write that the origin lacks, and that no deletion supersedes.
+    #[serde(default, with = "weir_types::tagged::added")]
+    pub least_write: Option<u64>,
+    /// The greatest stamp of a deletion that supersedes a refused change.
+    #[serde(default, with = "weir_types::tagged::added")]
+    pub repairs_until: Option<u64>,
+    /// The entries of all other rules, with the bytes of their replicas.
+    #[serde(default, with = "weir_types::tagged::added")]
+    pub other_rules: Amount,
+    /// The bytes of the owners' disks.
+    #[serde(default, with = "weir_types::tagged::added")]
+    pub capacity: u64,
+    /// Number of changes that are being accepted.
+    #[serde(default, with = "weir_types::tagged::added")]
+    pub accepting: u64,
 }
 
 /// A change that the origin has not taken.
@@ -45,8 +60,8 @@ pub struct Stuck {
     pub why: String,
     /// Whether a person must act.
     pub is_lasting: bool,
-    /// Whether the change is not tried at all: see [`WriteBack::trusted_from`].
-    pub is_distrusted: bool,
+    /// Whether the change is not tried at all: see [`weir_cluster::WriteBack::held`].
+    pub needs_confirmation: bool,
 }
 
 impl Amount {
@@ -89,6 +104,7 @@ impl Sums {
         let least = |a: Option<u64>, b| a.into_iter().chain(b).min();
         self.pending += other.pending;
         self.stored += other.stored;
+        self.other_rules += other.other_rules;
         Self {
             least: least(self.least, other.least),
             greatest: self.greatest.max(other.greatest),
@@ -96,27 +112,11 @@ impl Sums {
             discarded: self.discarded.saturating_add(other.discarded),
             oldest_ns: least(self.oldest_ns, other.oldest_ns),
             stuck: self.stuck.into_iter().chain(other.stuck).min_by_key(|stuck| !stuck.is_lasting),
+            least_write: least(self.least_write, other.least_write),
+            repairs_until: self.repairs_until.max(other.repairs_until),
+            capacity: self.capacity.saturating_add(other.capacity),
+            accepting: self.accepting.saturating_add(other.accepting),
             ..self
         }
     }
-}
-
-/// Refuses a change of this size if the rule has no room for it. An object that is larger than the limit waits until
-/// nothing else is pending.
-pub(super) fn expect_room(
-    bucket: &Bucket,
-    rule: &WriteBack,
-    stored: Amount,
-    bytes: u64,
-) -> Result<(), Error> {
-    let why = if rule.is_ending {
-        "takes no changes until its write-back has ended, for which all targets must be present".to_owned()
-    } else if stored.changes >= rule.changes_max {
-        format!("has {stored} pending, and allows {} changes (max-pending-changes)", rule.changes_max)
-    } else if bytes > 0 && stored.bytes > 0 && stored.bytes.saturating_add(bytes) > rule.bytes_max {
-        format!("has {stored} pending, and allows {} (max-pending)", Size(rule.bytes_max))
-    } else {
-        return Ok(());
-    };
-    Err(Error::new(Class::Limited { retry_s: 1 }, format_args!("{bucket}/{} {why}", rule.prefix)))
 }

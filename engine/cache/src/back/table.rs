@@ -1,5 +1,9 @@
-//! The entries of one rule that a target owns, and the next step of each. It is all in memory, and is read again from
+//! The entries of one rule that a target owns. It is all in memory, and is read again from
 //! the disks whenever owners may have changed.
+
+mod steps;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -8,21 +12,19 @@ use std::sync::atomic::Ordering;
 
 use weir_cluster::{ClusterView, WriteBack};
 use weir_store::ListQuery;
-use weir_types::limits::{PENDING_SENDS_MAX, PENDING_STAGES_MAX};
-use weir_types::{Absent, Bucket, Class, EntryId, Error, ObjectName};
-use weir_work::{EntryCall, Sending, Staged};
+use weir_types::{Bucket, EntryId, ObjectName};
+use weir_work::{Sending, Staged};
 
 use super::entry::Entry;
+use super::order::{Entries, Order, RoundStart};
 use super::page::{Item, PendingPage};
 use super::sums::{Amount, Stuck, Sums};
 use crate::Moment;
-use crate::cache::SECOND;
 use crate::injected::{Bug, injected};
+pub use steps::{Done, Step};
 
 /// The first entries in the order, among which the next steps are sought.
 const AHEAD_MAX: usize = 1024;
-/// The first and the longest pause before a failed step is tried again. It doubles with each failure.
-const AGAIN: [u64; 2] = [SECOND / 4, 30 * SECOND];
 
 /// The state of the cluster for which a table is complete.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -50,33 +52,8 @@ pub struct Loading {
     pub changing: BTreeSet<EntryId>,
 }
 
-/// Work on an entry.
-#[derive(Debug)]
-pub enum Step {
-    /// Send the parts.
-    Stage(EntryCall),
-    /// Have the origin carry the change out.
-    Send(EntryCall, Option<Staged>),
-    /// Remove parts that will never be used.
-    Abandon(EntryCall, Staged),
-    /// Remove the entry.
-    Remove(EntryId),
-}
-
-/// The result of [`Step::Stage`] or [`Step::Send`].
-pub enum Done {
-    /// The origin has the parts.
-    Staged(Staged),
-    /// The origin has the change.
-    Arrived,
-    /// The step has failed.
-    Failed(Error),
-}
-
 struct Held {
     entry: Arc<Entry>,
-    /// The table's `moment` when it got the entry.
-    since: u64,
     /// Set while a step runs, and while the origin has the parts.
     progress: Option<Arc<Sending>>,
     is_busy: bool,
@@ -85,6 +62,12 @@ struct Held {
     late_until: Moment,
     /// Whether readers must not get it: the origin has it and it is being removed, or it is discarded.
     is_hidden: bool,
+    /// Whether it has arrived in the place of earlier entries. Those must be removed first, or a new owner would send them.
+    has_superseded: bool,
+    /// Whether its last attempt failed for a reason that does not pass.
+    is_refused: bool,
+    /// Whether its key had a later change when that attempt began.
+    was_replaced: bool,
     failures: u32,
     not_before: Moment,
 }
@@ -98,10 +81,13 @@ pub(super) struct Table {
     /// Number of commits and removals whose outcome is unknown.
     failures: u64,
     held: BTreeMap<EntryId, Held>,
-    names: BTreeMap<ObjectName, BTreeSet<Arc<Entry>>>,
+    names: BTreeMap<ObjectName, Entries>,
     /// The entries that the origin lacks, and those of them that have failed.
-    waiting: BTreeSet<Arc<Entry>>,
+    waiting: Entries,
     stuck: BTreeMap<Arc<Entry>, Stuck>,
+    /// Those of them that go in parts.
+    multipart: Entries,
+    order: Order,
     /// The other entries, by the time from which they may be removed.
     done: BTreeSet<(Moment, EntryId)>,
     /// The entries that are being committed, with their bytes, or removed.
@@ -109,12 +95,8 @@ pub(super) struct Table {
     /// The entries that have a `progress`.
     active: BTreeSet<EntryId>,
     abandoned: Vec<(Arc<Entry>, Staged)>,
-    /// Counts the entries that the table got. It serves as the time.
-    moment: u64,
-    /// The `moment` at which the last round began, and the smallest stamp that it showed.
-    turn: (u64, u64),
-    /// The discarding that was last applied to all entries.
-    discarded: Option<(String, u64)>,
+    /// The [`WriteBack::changed`] at which no discarded entry was left waiting.
+    discarded: Option<u64>,
     greatest: u64,
     pending: Amount,
     stored: Amount,
@@ -142,7 +124,8 @@ impl Table {
         for gone in Vec::from_iter(self.held.keys().filter(|id| !stays.contains(id)).copied()) {
             self.remove(gone);
         }
-        let before = self.moment;
+        let new =
+            BTreeSet::from_iter(found.iter().map(|entry| entry.id).filter(|id| !self.held.contains_key(id)));
         found
             .into_iter()
             .filter(|entry| !loading.changing.contains(&entry.id))
@@ -150,8 +133,7 @@ impl Table {
         let has_same_owners =
             self.loaded.is_some_and(|last| (last.bid, last.owners) == (epoch.bid, epoch.owners));
         for first in Vec::from_iter(self.names.values().filter_map(|entries| Some(entries.first()?.id))) {
-            let is_inherited =
-                !has_same_owners || self.held.get(&first).is_some_and(|held| held.since > before);
+            let is_inherited = !has_same_owners || new.contains(&first);
             if is_inherited && !injected(Bug::NoWaitAfterTakeover) {
                 self.keep_until(first, late_until);
             }
@@ -164,16 +146,36 @@ impl Table {
             return;
         }
         let entry = Arc::new(entry);
-        (self.moment, self.greatest) = (self.moment + 1, self.greatest.max(entry.stamp));
+        self.greatest = self.greatest.max(entry.stamp);
+        if let Some(refused) = self.refused(&entry.name).cloned() {
+            self.retry_one(&refused);
+        }
         self.pending += Amount::of(entry.bytes());
         self.stored += Amount::of(entry.bytes());
         self.names.entry(entry.name.clone()).or_default().insert(entry.clone());
         self.waiting.insert(entry.clone());
+        self.multipart.extend(entry.has_parts.then(|| entry.clone()));
+        self.order.add(&entry);
+        if entry.object.is_none() && injected(Bug::DeletionUnordered) {
+            self.order.make_due(&entry);
+        }
         let (progress, is_busy, staged, late_until, is_hidden, failures, not_before) = Default::default();
-        let (id, since) = (entry.id, self.moment);
+        let (id, (has_superseded, is_refused, was_replaced)) = (entry.id, Default::default());
         self.held.insert(
             id,
-            Held { entry, since, progress, is_busy, staged, late_until, is_hidden, failures, not_before },
+            Held {
+                entry,
+                has_superseded,
+                is_refused,
+                was_replaced,
+                progress,
+                is_busy,
+                staged,
+                late_until,
+                is_hidden,
+                failures,
+                not_before,
+            },
         );
     }
 
@@ -197,6 +199,8 @@ impl Table {
         held.progress = None;
         self.active.remove(&id);
         self.stuck.remove(&held.entry);
+        self.multipart.remove(&held.entry);
+        self.order.remove(&held.entry, &self.names[&held.entry.name]);
         self.pending -= Amount::of(held.entry.bytes());
         self.done.insert((held.late_until, id));
     }
@@ -227,6 +231,37 @@ impl Table {
         }
     }
 
+    /// Makes a new entry due, because nothing was pending when it began.
+    pub(super) fn note_first(&mut self, id: EntryId) {
+        if let Some(held) = self.held.get(&id).filter(|held| self.names[&held.entry.name].len() == 1) {
+            self.order.make_due(&held.entry);
+        }
+    }
+
+    /// Notes that the rule's discard covers an entry which still waits.
+    pub(super) fn discard_again(&mut self) {
+        self.discarded = None;
+    }
+
+    /// The key's last change, if the origin has refused it.
+    pub(super) fn refused(&self, name: &ObjectName) -> Option<&Arc<Entry>> {
+        let last = self.names.get(name)?.last().filter(|last| self.waiting.contains(*last))?;
+        self.held[&last.id].is_refused.then_some(last)
+    }
+
+    /// The entries that the origin lacks, and that are not discarded.
+    pub(super) fn waiting<'t>(&'t self, rule: &'t WriteBack) -> impl Iterator<Item = &'t Entry> {
+        self.waiting
+            .iter()
+            .map(|entry| &**entry)
+            .filter(|entry| !rule.discards(entry.name.as_str(), entry.stamp))
+    }
+
+    /// Whether the origin has this owner's changes up to a stamp.
+    pub(super) fn has_sent(&self, stamp: u64) -> bool {
+        self.waiting.first().is_none_or(|first| first.stamp > stamp)
+    }
+
     /// The change that readers of a name must see.
     pub(super) fn newest(&self, name: &ObjectName, rule: &WriteBack) -> Option<&Arc<Entry>> {
         self.names.get(name).and_then(|entries| self.shown(entries, rule))
@@ -248,9 +283,9 @@ impl Table {
         self.names.contains_key(name)
     }
 
-    /// A stamp above `floor`, and above all entries of the name.
-    pub(super) fn next_stamp(&self, name: &ObjectName, floor: u64) -> u64 {
-        self.names.get(name).and_then(BTreeSet::last).map_or(floor, |entry| entry.stamp.max(floor)) + 1
+    /// The greatest stamp of a key's entries; 0 without any.
+    pub(super) fn last_stamp(&self, name: &ObjectName) -> u64 {
+        self.names.get(name).and_then(BTreeSet::last).map_or(0, |entry| entry.stamp)
     }
 
     pub(super) fn stored(&self) -> Amount {
@@ -267,15 +302,26 @@ impl Table {
         let staged_bytes =
             active.filter_map(|held| Some(held.progress.as_ref()?.bytes.load(Ordering::Relaxed))).sum();
         let first = self.waiting.first().filter(|entry| counts(entry));
-        let distrusted = first.filter(|entry| entry.id.map_version < rule.trusted_from).map(|entry| Stuck {
+        let mut due = self.order.due().iter().take(if rule.held.is_some() { AHEAD_MAX } else { 0 });
+        let is_held = |entry: &Entry| {
+            entry.object.is_none()
+                && rule.holds_deletion(entry.stamp)
+                && !rule.discards(entry.name.as_str(), entry.stamp)
+        };
+        let held = due.find(|entry| is_held(entry)).map(|entry| Stuck {
             name: entry.name.clone(),
-            why: "the cluster was restored, or has lost too many targets, so this change may be outdated"
-                .into(),
+            why: "its deletion may depend on a write that was discarded or lost".into(),
             is_lasting: true,
-            is_distrusted: true,
+            needs_confirmation: true,
         });
+        let (least_write, repairs_until) = self.order.repair_stamps();
         let is_discarded = |held: &&Held| rule.discards(held.entry.name.as_str(), held.entry.stamp);
-        let stuck = self.stuck.iter().filter(|(entry, _)| counts(entry)).map(|(_, stuck)| stuck);
+        // A later change that is due may be the repair for which an earlier one waits.
+        let stuck = self
+            .stuck
+            .iter()
+            .filter(|(entry, _)| counts(entry) || self.order.due().contains(*entry))
+            .map(|(_, stuck)| stuck);
         Sums {
             least: first.map(|entry| entry.stamp),
             greatest: self.greatest,
@@ -288,144 +334,31 @@ impl Table {
                 0
             },
             oldest_ns: first.map(|entry| entry.accepted_ns),
-            stuck: distrusted.or_else(|| stuck.min_by_key(|stuck| !stuck.is_lasting).cloned()),
+            stuck: held.or_else(|| stuck.min_by_key(|stuck| !stuck.is_lasting).cloned()),
+            least_write,
+            repairs_until,
+            ..Sums::default()
         }
     }
 
     /// Makes the failed entries ready for another try.
     pub(super) fn retry(&mut self) {
-        for entry in std::mem::take(&mut self.stuck).keys() {
-            self.held.entry(entry.id).and_modify(|held| (held.failures, held.not_before) = (0, 0));
-        }
+        std::mem::take(&mut self.stuck).keys().for_each(|entry| self.retry_one(entry));
     }
 
-    /// The moment at which a round begins, if some entry waits for one. Also returns that entry's stamp.
-    pub(super) fn wants_round(&self) -> Option<(u64, u64)> {
-        let first = self.waiting.first()?.stamp;
-        let equal = self.waiting.iter().take(AHEAD_MAX).take_while(|entry| entry.stamp == first);
-        equal
-            .filter_map(|entry| self.held.get(&entry.id))
-            .any(|held| !self.is_due(held))
-            .then_some((self.moment, first))
+    fn retry_one(&mut self, entry: &Entry) {
+        self.stuck.remove(entry);
+        self.held.entry(entry.id).and_modify(|held| (held.failures, held.not_before) = (0, 0));
     }
 
-    /// Notes the result of a round that began at this moment.
-    pub(super) fn note_round(&mut self, moment: u64, sums: &Sums) {
-        self.turn = (moment, sums.least.unwrap_or(0));
+    pub(super) fn order(&self) -> &Order {
+        &self.order
+    }
+
+    /// Applies the sums of all owners. Returns whether an entry has become due.
+    pub(super) fn end_round(&mut self, start: RoundStart, sums: &Sums) -> bool {
         self.greatest = self.greatest.max(sums.greatest);
-    }
-
-    fn is_due(&self, held: &Held) -> bool {
-        held.since <= self.turn.0 && held.entry.stamp <= self.turn.1
-            || held.entry.object.is_none() && injected(Bug::DeletionUnordered)
-    }
-
-    /// The steps that can begin. Each must end with [`Self::end_step`] or [`Self::end_change`], except an abandonment.
-    pub(super) fn next_steps(&mut self, bucket: &Bucket, rule: &WriteBack, now: Moment) -> Vec<Step> {
-        let call = |entry: &Entry, is_replaced, progress| EntryCall {
-            bucket: bucket.clone(),
-            name: entry.name.clone(),
-            id: entry.id,
-            stamp: entry.stamp,
-            is_deletion: entry.object.is_none(),
-            is_replaced,
-            progress,
-        };
-        self.discard(rule);
-        let abandon =
-            |(entry, staged): (Arc<Entry>, _)| Step::Abandon(call(&entry, true, Arc::default()), staged);
-        let mut steps = Vec::from_iter(self.abandoned.drain(..).map(abandon));
-        let mut busy =
-            self.active.iter().filter(|id| self.held.get(id).is_some_and(|held| held.is_busy)).count();
-        let mut with_parts = 0;
-        for entry in Vec::from_iter(self.waiting.iter().take(AHEAD_MAX).cloned()) {
-            let (Some(held), Some(of_name)) = (self.held.get(&entry.id), self.names.get(&entry.name)) else {
-                continue;
-            };
-            let (is_first, is_replaced) = (of_name.first() == Some(&entry), of_name.last() != Some(&entry));
-            let (is_due, must_stage) = (self.is_due(held), entry.has_parts && held.staged.is_none());
-            with_parts += usize::from(entry.has_parts);
-            let is_trusted = super::is_trusted(rule, entry.id, &entry.name, entry.stamp);
-            let may_begin =
-                if must_stage { is_due || with_parts <= PENDING_STAGES_MAX } else { is_due && is_first };
-            if held.is_busy || held.not_before > now || !is_trusted || !may_begin || busy >= PENDING_SENDS_MAX
-            {
-                continue;
-            }
-            if is_replaced && injected(Bug::VersionsMerged) {
-                self.end_waiting(entry.id);
-                continue;
-            }
-            let Some(held) = self.held.get_mut(&entry.id) else { continue };
-            let call = call(&entry, is_replaced, held.progress.get_or_insert_default().clone());
-            steps.push(if must_stage { Step::Stage(call) } else { Step::Send(call, held.staged.clone()) });
-            (held.is_busy, busy) = (true, busy + 1);
-            self.active.insert(entry.id);
-            if !must_stage && injected(Bug::RemovedBeforeAnswer) {
-                self.end_waiting(entry.id);
-            }
-        }
-        let ripe = self.done.iter().take_while(|(time, _)| *time <= now).map(|(_, id)| *id);
-        for id in Vec::from_iter(ripe.take(PENDING_SENDS_MAX).filter(|id| !self.changing.contains_key(id))) {
-            self.held.entry(id).and_modify(|held| held.is_hidden = true);
-            self.changing.insert(id, None);
-            steps.push(Step::Remove(id));
-        }
-        steps
-    }
-
-    /// Gives up the entries that the rule discards. One that is on its way has its step ended first.
-    fn discard(&mut self, rule: &WriteBack) {
-        // Without a new order, only an entry that was busy or has come since can be left, and that has a small stamp.
-        let most = if self.discarded == rule.discarded { AHEAD_MAX } else { usize::MAX };
-        self.discarded.clone_from(&rule.discarded);
-        let meant =
-            self.waiting.iter().take(most).filter(|entry| rule.discards(entry.name.as_str(), entry.stamp));
-        for id in Vec::from_iter(meant.map(|entry| entry.id)) {
-            if let Some(held) = self.held.get_mut(&id).filter(|held| !held.is_busy) {
-                held.is_hidden = true;
-                self.end_waiting(id);
-            }
-        }
-    }
-
-    /// Notes the result of a step. If it `may_be_late`, a request of it may still take effect until that time.
-    pub(super) fn end_step(&mut self, id: EntryId, done: Done, may_be_late: Option<Moment>, now: Moment) {
-        may_be_late
-            .into_iter()
-            .filter(|_| !injected(Bug::NoWaitAfterLostAnswer))
-            .for_each(|time| self.keep_until(id, time));
-        let Some(held) = self.held.get_mut(&id) else { return };
-        held.is_busy = false;
-        let error = match done {
-            Done::Staged(staged) => {
-                (held.staged, held.failures) = (Some(staged), 0);
-                self.stuck.remove(&held.entry);
-                return;
-            }
-            Done::Arrived => {
-                held.staged = None;
-                return self.end_waiting(id);
-            }
-            Done::Failed(error) => error,
-        };
-        // The origin may have dropped the parts, or may refuse them.
-        if !error.is_temporary() {
-            self.abandoned.extend(held.staged.take().map(|staged| (held.entry.clone(), staged)));
-        }
-        if held.staged.is_none() {
-            held.progress = None;
-            self.active.remove(&id);
-        }
-        held.not_before = now + (AGAIN[0] << held.failures.min(16)).min(AGAIN[1]);
-        held.failures += 1;
-        let is_lasting = !error.is_temporary()
-            && !matches!(error.class, Class::Absent(Absent::Upload(_)) | Class::Origin(_));
-        let stuck =
-            Stuck { name: held.entry.name.clone(), why: error.message, is_lasting, is_distrusted: false };
-        if self.waiting.contains(&held.entry) {
-            self.stuck.insert(held.entry.clone(), stuck);
-        }
+        self.order.end_round(start, sums, &self.names)
     }
 
     /// The state that the entries give the first names of a listing.

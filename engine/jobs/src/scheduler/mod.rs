@@ -143,7 +143,11 @@ impl Core {
     /// until a sync has brought the objects back.
     async fn report_loss(&self, view: &ClusterView, has_lease: bool, own: &NodeId) {
         let Some(mark) = self.backend.lost_data() else { return };
-        let loss = Command::LoseReplicas { node: own.clone(), has_lost_data: true };
+        let loss = Command::LoseReplicas {
+            node: own.clone(),
+            has_lost_data: true,
+            has_mirrors: self.backend.has_mirrors(),
+        };
         let is_known = match view.bmd.replicas() {
             Some(_) => self.raft.propose(loss).await.is_ok(),
             // After a loss of power, the view may be from before the first protected bucket.

@@ -4,7 +4,7 @@
 //! mend this, and the next owner would send a change that is long done. So the owner first compares the names of its
 //! entries with all other targets, and brings those in sync that differ.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -29,7 +29,12 @@ type Names = (Vec<ObjectName>, Option<String>);
 impl Core {
     /// Keeps the table of a queue complete.
     pub(super) async fn load_forever(&self, queue: &Queue) {
+        let mut measured = runtime::now();
         while !queue.is_closed() {
+            if runtime::since(measured) > PATIENCE {
+                self.measure_disks().await;
+                measured = runtime::now();
+            }
             let _ = runtime::timeout(LOOK, queue.loads.bell.rung()).await;
             let mut loading = pin!(again(|| self.load(queue)));
             let loaded = loop {
@@ -44,6 +49,13 @@ impl Core {
         }
     }
 
+    async fn measure_disks(&self) {
+        let Ok(disks) = self.backend.mountpaths().await else { return };
+        let in_service = disks.iter().filter(|disk| disk.disabled.is_none());
+        let file_systems = BTreeMap::from_iter(in_service.map(|disk| (disk.fs_id, disk.total())));
+        self.cache.pending().set_capacity(file_systems.values().sum());
+    }
+
     async fn load(&self, queue: &Queue) -> Result<(), Error> {
         let view = self.view()?;
         let Ok((rule, epoch)) = rule_of(&view, &queue.bucket, &queue.prefix) else { return Ok(()) };
@@ -55,6 +67,7 @@ impl Core {
                 "a target that is offline may have the last replica of a pending change",
             ));
         }
+        self.measure_disks().await;
         let mut here = own_entries(self, &view, rule, me).await?;
         let names = BTreeSet::from_iter(here.iter().map(|entry| entry.id.name()));
         let others = view.smap.targets.values().filter(|target| target.id != *me);

@@ -9,19 +9,21 @@
 //! | `cached` | listings and counts of the cached and the pending objects |
 //! | `copies` | drops the cached copies of former owners |
 //! | `orders` | the operator's changes of a rule, and its end |
+//! | `outcomes` | flushes, discards, and the acceptance of a loss |
 
 mod cached;
 mod copies;
 mod listing;
 mod load;
 mod orders;
+mod outcomes;
 mod rounds;
 mod send;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join4;
+use futures_util::future::join5;
 use weir_agreement::runtime;
 use weir_cache::back::Queue;
 use weir_cluster::ClusterView;
@@ -30,6 +32,7 @@ use weir_types::limits::PENDING_WAIT_SECONDS_MAX;
 
 pub(crate) use copies::drop_foreign;
 pub use orders::PendingLimits;
+pub use outcomes::Discard;
 pub(crate) use rounds::answer;
 
 use crate::core::Core;
@@ -49,11 +52,12 @@ impl Core {
 
     async fn serve(self: Arc<Self>, queue: Arc<Queue>) {
         let queue = &*queue;
-        join4(
+        join5(
             self.load_forever(queue),
             self.round_forever(queue),
             self.send_forever(queue),
             self.end_forever(queue),
+            self.announce_forever(queue),
         )
         .await;
     }

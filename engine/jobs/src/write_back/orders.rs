@@ -5,11 +5,13 @@ use std::time::Duration;
 use weir_agreement::{Command, ControlError, runtime};
 use weir_cache::back::{Amount, Queue};
 use weir_cluster::{ClusterError, WriteBack, WriteBackChange, WriteBackEdit};
-use weir_types::limits::{PENDING_CHANGES_USUAL, PENDING_REPLICAS_USUAL, PENDING_SHARE_OF_DISKS};
+use weir_types::limits::{
+    ACCEPTED_HEADERS_MAX, PENDING_CHANGES_USUAL, PENDING_REPLICAS_USUAL, PENDING_SHARE_OF_DISKS,
+};
 use weir_types::{Bucket, Error, ObjectName};
 use weir_work::RemoteOrigin;
 
-use super::{LOOK, patiently};
+use super::LOOK;
 use crate::core::Core;
 use crate::listings::keeper;
 
@@ -51,15 +53,24 @@ impl Core {
         if rule.is_none() {
             let change =
                 WriteBackChange { bucket: bucket.clone(), prefix: prefix.to_owned(), edit: edit.clone() };
-            weir_cluster::WriteBacks::clone(&view.write_back).apply(&change, view.index)?;
-            let name = format!("{prefix}.weir-write-test-{:016x}", u64::from_le_bytes(runtime::random()));
-            let (name, origin) =
-                (ObjectName::new(name).map_err(Error::invalid)?, RemoteOrigin::of(&view, bucket));
-            let tried = self.backend.entries()?.try_write(bucket, &origin, name).await;
+            weir_cluster::WriteBacks::clone(&view.write_back).apply(
+                &change,
+                view.index,
+                view.is_finalized(),
+            )?;
+            let tried = self.try_write(bucket, prefix, u64::from_le_bytes(runtime::random())).await;
             tried
                 .map_err(|error| error.about("write-back needs an origin that takes writes and deletions"))?;
         }
         self.edit_write_back(bucket, prefix, edit).await
+    }
+
+    /// Writes and deletes an empty object under a prefix at the origin.
+    pub(super) async fn try_write(&self, bucket: &Bucket, prefix: &str, nonce: u64) -> Result<(), Error> {
+        let name =
+            ObjectName::new(format!("{prefix}.weir-write-test-{nonce:016x}")).map_err(Error::invalid)?;
+        let origin = RemoteOrigin::of(&*self.view()?, bucket);
+        self.backend.entries()?.try_write(bucket, &origin, name).await
     }
 
     /// The bytes of the targets' file systems.
@@ -85,7 +96,7 @@ impl Core {
     pub(crate) async fn end_all_write_back(&self, bucket: &Bucket) -> Result<(), ControlError> {
         let (view, mut pending) = (self.view()?, Amount::default());
         for rule in view.write_back.rules(bucket) {
-            pending += self.pending(bucket, &rule.prefix, None).await?.pending;
+            pending += self.begin_flush(bucket, &rule.prefix).await?.1.pending;
         }
         if pending.changes > 0 {
             let what = format!(
@@ -105,22 +116,27 @@ impl Core {
         }
     }
 
-    /// Drops the pending changes of a rule whose names begin with `names`.
-    pub async fn discard_pending(
-        &self,
-        bucket: &Bucket,
-        prefix: &str,
-        names: &str,
-    ) -> Result<(), ControlError> {
-        // A rule remembers only its last order, so the entries of the one before must be gone.
-        let last = patiently(|| async {
-            let sums = self.pending(bucket, prefix, Some(u64::MAX)).await?;
-            let busy = || {
-                Error::unavailable("changes that were discarded within the last minute are not removed yet")
-            };
-            (sums.discarded == 0).then_some(sums.greatest).ok_or_else(busy)
-        });
-        self.edit_write_back(bucket, prefix, WriteBackEdit::Discard(names.to_owned(), last.await?)).await
+    /// Tells the cluster of the headers that the origin has accepted from this target.
+    pub(super) async fn announce_forever(&self, queue: &Queue) {
+        let mut announced = Vec::new();
+        while !queue.is_closed() {
+            queue.announcements.bell.rung().await;
+            let Some(answer) = queue.announcements.take() else { continue };
+            let new = Vec::from_iter(
+                queue.accepted_headers().into_iter().filter(|digest| !announced.contains(digest)),
+            );
+            // A writer whose headers never repeat must not fill the Raft log.
+            if !new.is_empty()
+                && announced.len() < ACCEPTED_HEADERS_MAX
+                && self.view().is_ok_and(|view| view.is_finalized())
+            {
+                announced.extend_from_slice(&new);
+                let edit =
+                    self.edit_write_back(&queue.bucket, &queue.prefix, WriteBackEdit::AcceptHeaders(new));
+                drop(runtime::timeout(END_WAIT, edit).await);
+            }
+            answer(&Ok(()));
+        }
     }
 
     /// Has the cluster agree on a change of a rule.
@@ -140,8 +156,10 @@ impl Core {
             runtime::sleep(END_LOOK).await;
             let Ok(view) = self.view() else { continue };
             let is_keeper = keeper(&view, &queue.bucket).is_some_and(|keeper| view.me.is(keeper));
-            if let Some(rule) =
-                view.write_back.at(&queue.bucket, &queue.prefix).filter(|rule| rule.is_ending && is_keeper)
+            if let Some(rule) = view
+                .write_back
+                .at(&queue.bucket, &queue.prefix)
+                .filter(|rule| rule.is_ending && is_keeper && !rule.may_have_lost())
                 && let Err(error) = self.end_if_empty(&queue.bucket, rule).await
             {
                 tracing::debug!(

@@ -3,19 +3,24 @@
 //! Answers count only if they are all of one replica plan. Each name then has exactly one owner among the targets that
 //! have answered, so no entry is missed.
 
+use std::time::Duration;
+
 use futures_util::future::try_join_all;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use weir_agreement::{ControlError, PeerAnswer, PeerCall, runtime};
-use weir_cache::back::{Amount, Epoch, Queue, Sums};
+use weir_cache::back::{Amount, Entry, Epoch, Queue, Sums};
 use weir_cache::{Bug, injected};
 use weir_cluster::{ClusterView, Node, WriteBack};
-use weir_types::{Bucket, Error};
+use weir_types::{Bucket, Error, tagged};
 use weir_work::peer::{PendingCall, PendingQuestion};
 
 use super::{LOOK, PATIENCE, load, patiently};
 use crate::core::Core;
 use crate::gather::{may_hold, unexpected};
+
+/// How long an owner holds back its answer to [`PendingQuestion::SumsAfter`].
+const LONG_POLL: Duration = Duration::from_millis(500);
 
 /// The rule with a prefix, and the state that all answers about it must be of.
 pub(super) fn rule_of<'v>(
@@ -54,14 +59,30 @@ impl Core {
         while !queue.is_closed() {
             queue.rounds.bell.rung().await;
             let Some(answer) = queue.rounds.take() else { continue };
-            let ask =
-                || self.ask_owners::<Sums>(&queue.bucket, &queue.prefix, PendingQuestion::Sums(None), true);
-            answer(&patiently(ask).await.map(|all| {
-                let mut elsewhere = Amount::default();
-                all.iter().filter(|(is_own, _)| !is_own).for_each(|(_, sums)| elsewhere += sums.stored);
-                queue.note_elsewhere(elsewhere);
-                all.into_iter().map(|(_, sums)| sums).fold(Sums::default(), Sums::with)
-            }));
+            answer(&self.round(queue, PendingQuestion::Sums(None)).await);
+        }
+    }
+
+    /// Runs a round, and gives the queue its result.
+    pub(super) async fn round(&self, queue: &Queue, what: PendingQuestion) -> Result<Sums, Error> {
+        let (start, mut elsewhere) = (queue.begin_round(), Amount::default());
+        let all =
+            patiently(|| self.ask_owners::<Sums>(&queue.bucket, &queue.prefix, what.clone(), true)).await?;
+        all.iter().filter(|(is_own, _)| !is_own).for_each(|(_, sums)| elsewhere += sums.stored);
+        let sums = all.into_iter().map(|(_, sums)| sums).fold(Sums::default(), Sums::with);
+        // The first answers to a long poll are old by its end.
+        if !matches!(what, PendingQuestion::SumsAfter(_)) {
+            queue.note_usage(&sums, elsewhere);
+        }
+        queue.end_round(&*self.view()?, start, &sums);
+        Ok(sums)
+    }
+
+    /// Without a lease, the view may lack a rule, a loss, or a target that has joined and owns keys.
+    pub fn expect_lease(&self) -> Result<(), Error> {
+        match self.raft.lease().holds(runtime::now()) {
+            true => Ok(()),
+            false => Err(Error::unavailable("this node has lost contact with the cluster")),
         }
     }
 
@@ -73,12 +94,15 @@ impl Core {
         what: PendingQuestion,
         needs_lease: bool,
     ) -> Result<Vec<(bool, T)>, Error> {
-        // Without a lease, the view may lack a target that has joined and owns names.
-        if needs_lease && !self.raft.lease().holds(runtime::now()) {
-            return Err(Error::unavailable("this node has lost contact with the cluster"));
+        if needs_lease {
+            self.expect_lease()?;
         }
         let view = self.view()?;
         let Some(rule) = view.write_back.at(bucket, prefix) else { return Ok(Vec::new()) };
+        if matches!(what, PendingQuestion::Page(_)) {
+            // After a loss, no owner may be left to say so.
+            weir_cache::back::expect_no_loss(bucket, rule)?;
+        }
         let owners = Vec::from_iter(
             view.smap.targets.values().filter(|target| may_hold(&view, &rule.entries, target)),
         );
@@ -101,7 +125,7 @@ impl Core {
         let call =
             PeerCall::Pending(Box::new(PendingCall { bucket, prefix, index: view.index, state, what }));
         let answer = match self.unless_away(target, self.ask(target, call, PATIENCE + LOOK)).await? {
-            PeerAnswer::Page(bytes) => postcard::from_bytes(&bytes).ok(),
+            PeerAnswer::Page(bytes) => tagged::decode_either(&bytes).ok(),
             _ => None,
         };
         Ok(answer.ok_or_else(|| unexpected(target))?)
@@ -110,25 +134,45 @@ impl Core {
 
 /// Answers a question, once this process has applied the sender's log index.
 pub(crate) async fn answer(core: &Core, call: PendingCall) -> Result<Vec<u8>, ControlError> {
+    let (pending, view) = (core.cache.pending(), core.view()?);
+    let queue = pending.queue(&call.bucket, rule_of(&view, &call.bucket, &call.prefix)?.0);
+    if let PendingQuestion::SumsAfter(stamp) = call.what {
+        let _ = runtime::timeout(LONG_POLL, queue.sent(stamp)).await;
+    }
     let view = core.view()?;
     let (rule, epoch) = rule_of(&view, &call.bucket, &call.prefix)?;
     if call.state != (epoch.plan, rule.changed) && !injected(Bug::RoundAcrossPlans) {
         return Err(Error::unavailable("the owners of pending changes are changing").into());
     }
-    let queue = core.cache.pending().queue(&call.bucket, rule);
     match call.what {
-        PendingQuestion::Sums(until) => encoded(&queue.sums(&view, until).await?),
+        PendingQuestion::Sums(until) => encoded(&view, &pending.sums(&queue, &view, until).await?),
+        PendingQuestion::SumsAfter(_) => encoded(&view, &pending.sums(&queue, &view, None).await?),
         PendingQuestion::Retry => {
             queue.retry();
-            encoded(&queue.sums(&view, None).await?)
+            encoded(&view, &pending.sums(&queue, &view, None).await?)
         }
-        PendingQuestion::Page(part) => encoded(&queue.page(&view, &part.into()).await?),
+        PendingQuestion::Page(part) => encoded(&view, &queue.page(&view, &part.into()).await?),
         PendingQuestion::Stored(owner, after) => {
-            encoded(&load::stored(core, &view, rule, &owner, after).await?)
+            encoded(&view, &load::stored(core, &view, rule, &owner, after).await?)
+        }
+        PendingQuestion::Dropped(scope) => {
+            encoded(&view, &queue.changes(&view, |entry| scope.has(entry.name.as_str(), entry.stamp)).await?)
+        }
+        PendingQuestion::Deletions(after, except) => {
+            let stays = |entry: &Entry| {
+                !except.as_ref().is_some_and(|scope| scope.has(entry.name.as_str(), entry.stamp))
+            };
+            encoded(
+                &view,
+                &queue
+                    .changes(&view, |entry| entry.object.is_none() && entry.stamp > after && stays(entry))
+                    .await?,
+            )
         }
     }
 }
 
-fn encoded(answer: &impl Serialize) -> Result<Vec<u8>, ControlError> {
-    postcard::to_stdvec(answer).map_err(|error| ControlError::Elsewhere(format!("pending changes: {error}")))
+fn encoded(view: &ClusterView, answer: &impl Serialize) -> Result<Vec<u8>, ControlError> {
+    tagged::encode_if(view.is_finalized(), answer)
+        .map_err(|error| ControlError::Elsewhere(format!("pending changes: {error}")))
 }

@@ -1,21 +1,24 @@
 //! Takes the entries of a queue to the origin, and removes them. The queue's table decides on each step.
 
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, FutureExt, join};
+use futures_util::future::{BoxFuture, Either, FutureExt, join, select};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use weir_agreement::runtime;
-use weir_cache::back::{self, Bell, Done, Queue, Step};
+use weir_cache::back::{self, Bell, Done, Queue, Step, Sums};
+use weir_cache::{Bug, injected};
 use weir_store::Terms;
-use weir_types::Error;
+use weir_types::{Class, Error};
 use weir_work::EntryCall;
+use weir_work::peer::PendingQuestion;
 
 use super::LOOK;
 use crate::core::Core;
 
-/// The pause between two rounds of a target that is next. One that is further behind pauses that much for each stamp.
+/// The first pause after a round that has released no entry. It grows while the origin makes no progress.
 const TURN: Duration = Duration::from_millis(5);
 /// The longest such pause.
 const TURN_MAX: Duration = Duration::from_millis(500);
@@ -24,7 +27,7 @@ impl Core {
     pub(super) async fn send_forever(&self, queue: &Queue) {
         // One task listens to the queue. It wakes the other one, so that a slow round holds up no step.
         let changed = Bell::default();
-        join(self.step_forever(queue, &changed), seek_turns(queue, &changed)).await;
+        join(self.step_forever(queue, &changed), self.seek_turns(queue, &changed)).await;
     }
 
     async fn step_forever(&self, queue: &Queue, changed: &Bell) {
@@ -41,9 +44,7 @@ impl Core {
                 while running.next().await.is_some() {}
                 std::future::pending::<()>().await;
             };
-            let _ =
-                runtime::timeout(LOOK, futures_util::future::select(pin!(steps), pin!(queue.work.rung())))
-                    .await;
+            let _ = runtime::timeout(LOOK, select(pin!(steps), pin!(queue.work.rung()))).await;
         }
         changed.ring();
     }
@@ -69,23 +70,46 @@ impl Core {
                 }
             }),
             Step::Stage(call) => {
-                let work = call.clone();
-                self.at_origin(
-                    queue,
-                    call,
-                    false,
-                    async move { entries?.stage(work).await.map(Done::Staged) }.boxed(),
-                )
+                let attempt =
+                    move |call| async move { self.backend.entries()?.stage(call).await.map(Done::Staged) };
+                self.at_origin(queue, call.clone(), false, self.classified(queue, call, attempt).boxed())
             }
             Step::Send(call, staged) => {
-                let work = call.clone();
-                self.at_origin(
-                    queue,
-                    call,
-                    true,
-                    async move { entries?.send(work, staged).await.map(|()| Done::Arrived) }.boxed(),
-                )
+                let attempt = move |call| {
+                    let staged = staged.clone();
+                    async move { self.backend.entries()?.send(call, staged).await.map(|()| Done::Arrived) }
+                };
+                self.at_origin(queue, call.clone(), true, self.classified(queue, call, attempt).boxed())
             }
+        }
+    }
+
+    /// Runs a step. If the origin refuses a change that a later one could supersede, a test write shows whether it
+    /// refuses all writes, as with expired credentials. Those must keep their order.
+    async fn classified<F: Future<Output = Result<Done, Error>>>(
+        &self,
+        queue: &Queue,
+        call: EntryCall,
+        attempt: impl Fn(EntryCall) -> F,
+    ) -> Result<Done, Error> {
+        // A conflict with another writer needs an operator: the later change would overwrite that writer's object.
+        let is_refusal = |error: &Error| Done::is_lasting(error) && error.class != Class::Blocked;
+        let done = attempt(call.clone()).await;
+        let may_repair =
+            call.is_replaced && self.view()?.is_finalized() && !injected(Bug::RefusalNeverRepaired);
+        if !(may_repair
+            && done.as_ref().is_err_and(is_refusal)
+            && self.try_write(&queue.bucket, &queue.prefix, 0).await.is_ok())
+        {
+            return done;
+        }
+        // The cause may have been fixed just before the test write.
+        match attempt(call.clone()).await {
+            Err(error) if is_refusal(&error) => {
+                tracing::warn!(bucket = %call.bucket, name = %call.name, "a later change supersedes a refused one: {error}");
+                Ok(Done::Refused(error))
+            }
+            done => done,
         }
     }
 
@@ -130,30 +154,46 @@ impl Core {
     fn may_go_on(&self, queue: &Queue, call: &EntryCall, has_effect: bool) -> bool {
         let Ok(view) = self.view() else { return false };
         let rule = view.write_back.at(&queue.bucket, &queue.prefix);
-        rule.is_some_and(|rule| back::is_trusted(rule, call.id, &call.name, call.stamp))
+        rule.is_some_and(|rule| back::is_released(rule, call))
             && match has_effect {
                 true => back::may_send(&view, self.raft.lease(), runtime::now(), &call.bucket, &call.name),
                 false => view.is_own(&call.bucket, call.name.as_str()),
             }
     }
-}
 
-/// Runs rounds while entries wait for their turn.
-async fn seek_turns(queue: &Queue, changed: &Bell) {
-    let (mut pause, mut before) = (TURN, 0);
-    while !queue.is_closed() {
-        match queue.seek_turn().await {
-            Ok(None) => changed.rung().await,
-            Ok(Some(0)) => queue.work.ring(),
-            Ok(Some(behind)) => {
-                let least = TURN.saturating_mul(u32::try_from(behind).unwrap_or(u32::MAX));
-                pause = if behind == before { pause + pause / 4 } else { least }.min(TURN_MAX);
-                before = behind;
-                runtime::sleep(pause).await;
+    /// Runs rounds while entries wait for their turn. The owners answer as soon as the awaited changes have arrived.
+    async fn seek_turns(&self, queue: &Queue, changed: &Bell) {
+        let (mut polls, mut awaited) = (FuturesUnordered::new(), BTreeSet::new());
+        let (mut pause, mut before) = (TURN, Sums::default());
+        while !queue.is_closed() {
+            // A new entry may wait for less than the polls in progress, which in turn may wait for that entry.
+            if let Some(stamp) =
+                queue.awaited().filter(|stamp| awaited.first().is_none_or(|first| stamp < first))
+            {
+                let is_long =
+                    self.view().is_ok_and(|view| view.is_finalized()) && before.repairs_until.is_none();
+                let what =
+                    if is_long { PendingQuestion::SumsAfter(stamp) } else { PendingQuestion::Sums(None) };
+                awaited.insert(stamp);
+                polls.push(self.round(queue, what).map(move |sums| (stamp, sums)));
             }
-            Err(error) => {
+            let (stamp, sums) = match select(polls.next(), pin!(changed.rung())).await {
+                Either::Left((Some(poll), _)) => poll,
+                Either::Left((None, rung)) => {
+                    rung.await;
+                    continue;
+                }
+                Either::Right(_) => continue,
+            };
+            awaited.remove(&stamp);
+            let sums = sums.unwrap_or_else(|error| {
                 tracing::warn!("the pending changes of {}/{} wait: {error}", queue.bucket, queue.prefix);
-                runtime::sleep(TURN_MAX).await;
+                before.clone()
+            });
+            let has_advanced = (sums.least, sums.least_write) != (before.least, before.least_write);
+            (pause, before) = (if has_advanced { TURN } else { (pause + pause / 4).min(TURN_MAX) }, sums);
+            if queue.awaited() == Some(stamp) {
+                runtime::sleep(pause).await;
             }
         }
     }

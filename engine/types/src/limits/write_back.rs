@@ -4,10 +4,16 @@
 pub const WRITE_BACK_RULES_MAX: usize = 256;
 /// The pending changes that a rule allows, unless it states a number.
 pub const PENDING_CHANGES_USUAL: u64 = 100_000;
-/// The most pending changes that a rule may allow. Each takes about 600 bytes of its owner's memory, and twice its name.
+/// The most pending changes that a rule may allow, and that all rules may have. Each takes about 600 bytes of its owner's memory, and twice its name.
 pub const PENDING_CHANGES_MAX: u64 = 1_000_000;
 /// Unless a rule states a size, its pending bytes and their replicas may take the cluster's disks divided by this.
 pub const PENDING_SHARE_OF_DISKS: u64 = 4;
+/// The pending bytes of all rules and their replicas may take the cluster's disks divided by this.
+pub const PENDING_SHARE_OF_CLUSTER: u64 = 2;
+/// Sets of request headers that a rule remembers as accepted by its origin. A forgotten one writes through once more.
+pub const ACCEPTED_HEADERS_MAX: usize = 64;
+/// Pending changes that the preview of a discard names. It counts the others.
+pub const PENDING_SHOWN_MAX: usize = 100;
 /// The targets that have each pending change, unless the bucket states a number.
 pub const PENDING_REPLICAS_USUAL: u8 = 2;
 /// The most targets that may have each pending change.

@@ -19,6 +19,7 @@ pub(crate) use members::{Member, lost_with};
 pub(crate) use rest::{unrest, until};
 
 use super::Context;
+use super::flush::warn_of_pending;
 use crate::client::{Client, Payload};
 use crate::complete;
 use crate::error::ToolError;
@@ -171,6 +172,7 @@ pub(crate) fn run(context: &Context, command: ClusterCommand) -> Result<(), Tool
         ClusterCommand::Wait { timeout } => rest::wait(context, timeout),
         ClusterCommand::Finalize(args) => finalize(context, args.force),
         ClusterCommand::Stop(args) => {
+            warn_of_pending(context);
             let path = "/v1/cluster";
             let body = json!({ "action": "shutdown-node", "value": { "sid": args.node } });
             context.client.send(Method::PUT, path, &[], Payload::Json(&body))?;
@@ -206,7 +208,9 @@ fn remove_lost(context: &Context, name: &str) -> Result<(), ToolError> {
         false => vec![name.to_owned()],
     };
     confirm_loss(context.output)?;
-    ids.iter().try_for_each(|id| act(context, "rm-unsafe", id, json!({ "sid": id }), "is off the map"))
+    ids.iter().try_for_each(|id| act(context, "rm-unsafe", id, json!({ "sid": id }), "is off the map"))?;
+    warn_of_pending(context);
+    Ok(())
 }
 
 /// Lets a person at a terminal think again before lost nodes are given up.
@@ -298,6 +302,7 @@ pub(crate) fn seeds(map: &Value) -> Result<Vec<String>, ToolError> {
 }
 
 fn shutdown(context: &Context, force: bool) -> Result<(), ToolError> {
+    warn_of_pending(context);
     let question = "Stop all nodes of the cluster? Nobody can read or write until they are started again.";
     if !force && context.output.ask(question)? == Some(false) {
         return Err(ToolError::Usage("nothing was stopped".into()));

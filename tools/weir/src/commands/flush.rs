@@ -1,5 +1,7 @@
 //! `weir flush`: waits until an origin has the changes that write-back has acknowledged.
 
+mod discard;
+
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
@@ -35,12 +37,18 @@ pub(crate) struct FlushArgs {
     /// Fail after this many seconds. The changes stay pending
     #[arg(long, value_name = "SECONDS")]
     timeout: Option<u64>,
-    /// Also send the changes that wait for an operator after a loss of targets or a restore
+    /// Continue without the changes that may be lost with a disk or a target. Pending deletions are held
+    #[arg(long, conflicts_with_all = ["discard", "resume"])]
+    accept_loss: bool,
+    /// Confirm the deletions that are held after a discard or a loss, and accept a possible loss
     #[arg(long, conflicts_with = "discard")]
     resume: bool,
-    /// Discard the pending changes under this prefix. They are lost, except those already in flight to the origin
+    /// Show and drop the pending changes under this prefix. One that is in flight may still reach the origin
     #[arg(long)]
     discard: bool,
+    /// With --discard: the URI is one object, not a prefix
+    #[arg(long, requires = "discard")]
+    exact: bool,
     /// With --discard: do not ask for confirmation
     #[arg(long, short, requires = "discard")]
     force: bool,
@@ -50,30 +58,17 @@ pub(crate) fn run(context: &Context, args: &FlushArgs) -> Result<(), ToolError> 
     let (bucket, prefix) = (args.uri.bucket.to_string(), &args.uri.name);
     let (place, began) = (printable(&format!("{bucket}/{prefix}")), Instant::now());
     let deadline = args.timeout.and_then(|seconds| began.checked_add(Duration::from_secs(seconds)));
-    let act = |action: &str| {
-        let order = json!({ "bucket": bucket, "prefix": prefix, "action": action });
-        let answer =
-            ask(context, deadline, move |client| client.json(Method::POST, PATH, Payload::Json(&order)))?;
-        Ok::<_, ToolError>(answer["write_back"].as_array().cloned().unwrap_or_default())
-    };
     if args.discard {
-        let question = format!("Discard all pending changes of the keys that begin with {place}?");
-        if !args.force && context.output.ask(&question)? != Some(true) {
-            return Err(ToolError::Usage(format!(
-                "nothing is dropped: confirm it, or add --force to drop the changes of {place}"
-            )));
-        }
-        if act("discard")?.is_empty() {
-            return Err(ToolError::Usage(format!("{place} has no write-back")));
-        }
-        let done = json!({ "discarded": format!("{bucket}/{prefix}") });
-        return context.output.result(&done, |out| writeln!(out, "dropped the pending changes of {place}"));
+        return discard::run(context, args, deadline);
     }
-    let rules = act(if args.resume { "resume" } else { "retry" })?;
+    let action = match args {
+        FlushArgs { resume: true, .. } => "resume",
+        FlushArgs { accept_loss: true, .. } => "accept_loss",
+        _ => "retry",
+    };
+    let rules = act(context, deadline, json!({ "bucket": bucket, "prefix": prefix, "action": action }))?;
     if rules.is_empty() {
-        context
-            .output
-            .note(&format!("{place} has no write-back, so its origin has every acknowledged change"));
+        context.output.note(&format!("{place} has no write-back, so no change waits for its origin"));
     }
     let sum = |name| rules.iter().map(|rule| figure(rule, name)).sum::<u64>();
     let (changes, bytes) = (sum("changes"), sum("bytes"));
@@ -98,6 +93,44 @@ pub(crate) fn run(context: &Context, args: &FlushArgs) -> Result<(), ToolError> 
             ),
         }
     })
+}
+
+/// Warns of pending changes, and of those that may be lost, for a command that stops or removes nodes.
+pub(super) fn warn_of_pending(context: &Context) {
+    let deadline = Some(Instant::now() + 2 * ANSWER_MIN);
+    let Ok(all) = ask(context, deadline, |client| client.json(Method::GET, "/v1/cache", Payload::None))
+    else {
+        return;
+    };
+    let buckets = all["buckets"].as_array().into_iter().flatten();
+    for rule in buckets.flat_map(|bucket| bucket["write_back"].as_array().into_iter().flatten()) {
+        let (place, loss) = (format!("{}/{}", text(rule, "bucket"), text(rule, "prefix")), &rule["loss"]);
+        let keep = format!("keep the cluster's disks until `weir flush {place}` succeeds");
+        let warning = match rule["pending"]["changes"].as_u64() {
+            _ if loss.is_object() => format!("{}. {}", text(loss, "problem"), text(loss, "action")),
+            Some(0) => continue,
+            Some(count) => format!(
+                "{place} has {count} pending with {} that its origin lacks: {keep}",
+                size(figure(rule, "bytes"))
+            ),
+            None => format!("{place} may have pending changes: {keep}"),
+        };
+        context.output.note(&format!("warning: {}", printable(&warning)));
+    }
+}
+
+/// Sends an action, and returns the rules in the response.
+fn act(context: &Context, deadline: Option<Instant>, order: Value) -> Result<Vec<Value>, ToolError> {
+    rules(ask(context, deadline, move |client| client.json(Method::POST, PATH, Payload::Json(&order)))?)
+}
+
+/// A response without figures must not pass for one without pending changes.
+fn rules(answer: Value) -> Result<Vec<Value>, ToolError> {
+    let rules = answer["write_back"]
+        .as_array()
+        .filter(|all| all.iter().all(|rule| rule["pending"]["changes"].is_u64()));
+    let expected = "the number of pending changes";
+    rules.cloned().ok_or_else(|| ToolError::Protocol { what: PATH.into(), expected, got: "none".into() })
 }
 
 /// Makes a call, and stops waiting for it at the deadline.
@@ -134,7 +167,9 @@ fn wait(
     // The longer prefix names only this rule, and the caller has its rights there.
     let prefix = std::cmp::max_by_key(prefix, text(first, "prefix"), |prefix| prefix.len());
     let [bucket, prefix] = [bucket, prefix].map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC));
-    let target = format!("{PATH}?bucket={bucket}&prefix={prefix}&until={}", figure(first, "stamp"));
+    let since = first["index"].as_u64().unwrap_or(u64::MAX);
+    let target =
+        format!("{PATH}?bucket={bucket}&prefix={prefix}&until={}&since={since}", figure(first, "stamp"));
     let (mut rule, mut shown, mut answered, mut told) = (first.clone(), 0, Instant::now(), false);
     loop {
         let left = figure(&rule, "bytes").saturating_sub(figure(&rule, "staged_bytes"));
@@ -159,7 +194,7 @@ fn wait(
         std::thread::sleep(LOOK);
         let target = target.clone();
         match ask(context, deadline, move |client| client.json(Method::GET, &target, Payload::None)) {
-            Ok(answer) => (rule, answered) = (answer["write_back"][0].clone(), Instant::now()),
+            Ok(answer) => (rule, answered) = (rules(answer)?.pop().unwrap_or_default(), Instant::now()),
             Err(error) if error.may_pass() && answered.elapsed() < SILENCE_MAX => {}
             Err(error) => return Err(error),
         }

@@ -1,9 +1,12 @@
 //! `/v1/cache/pending`: shows the changes that origins do not have yet, and acts on them.
 
 use serde_json::json;
-use weir_ais::{AisError, PendingAction, PendingOrder, PendingQuery};
-use weir_cluster::{ClusterView, WriteBack, WriteBackEdit};
-use weir_types::{Access, Bucket};
+use weir_ais::{
+    AisError, ChangeJson, ChangesJson, DiscardJson, PendingAction, PendingOrder, PendingQuery, WriteBackJson,
+};
+use weir_cache::back::{Changes, Flush};
+use weir_cluster::{ClusterView, DiscardScope, WriteBack, WriteBackEdit};
+use weir_types::{Access, Bucket, Error};
 
 use super::{Answer, behind, below, error, on_bucket};
 use crate::api::Asked;
@@ -12,39 +15,103 @@ use crate::core::ControlCore;
 
 /// Answers with the rules that have names with a prefix.
 pub(super) async fn show(core: &ControlCore, query: PendingQuery, asked: &Asked<'_>) -> Answer {
+    core.expect_lease().map_err(error::of)?;
     let (bucket, view) = (behind(core, query.bucket)?, core.view().map_err(error::of)?);
-    let mut rows = Vec::new();
+    let (flush, mut rows) =
+        (query.until.map(|until| Flush { until, since: query.since.unwrap_or(view.index) }), Vec::new());
     for rule in rules(&view, &bucket, &query.prefix, asked)? {
-        let sums = core.pending(&bucket, &rule.prefix, query.until).await.map_err(error::of)?;
-        rows.push(shown(&view, &bucket, rule, Ok(sums), Some(&asked.grant)));
+        let sums = match flush {
+            Some(flush) => core.poll_flush(&bucket, &rule.prefix, flush).await,
+            None => core.pending(&bucket, &rule.prefix, None).await,
+        };
+        rows.push(shown(&view, &bucket, rule, Ok(sums.map_err(error::of)?), Some(&asked.grant)));
+    }
+    // The rule may have ended because its changes were discarded.
+    flush
+        .iter()
+        .try_for_each(|flush| flush.expect_complete(&view, &bucket, &query.prefix))
+        .map_err(error::of)?;
+    Ok(super::json(&json!({ "write_back": rows })))
+}
+
+/// Carries out an action, and answers as [`show`] does. A discard answers with the figures from before.
+pub(super) async fn act(core: &ControlCore, order: PendingOrder, asked: &Asked<'_>) -> Answer {
+    core.expect_lease().map_err(error::of)?;
+    let (bucket, view) = (behind(core, order.bucket.clone())?, core.view().map_err(error::of)?);
+    if order.action != PendingAction::Retry {
+        on_bucket(asked, Access::PATCH, &bucket)?;
+    }
+    // The rules of a bucket share its entries' disks, so their loss is accepted together.
+    let has_loss = |is_named: bool| {
+        view.write_back
+            .rules(&bucket)
+            .iter()
+            .any(|rule| rule.may_have_lost() && rule.overlaps(&order.prefix) == is_named)
+    };
+    if matches!(order.action, PendingAction::AcceptLoss | PendingAction::Resume)
+        && has_loss(true)
+        && has_loss(false)
+    {
+        let why = format!("other rules of {bucket} share this loss: run `weir flush {bucket} --accept-loss`");
+        return Err(error::of(Error::invalid(why)));
+    }
+    let mut rows = Vec::new();
+    for rule in rules(&view, &bucket, &order.prefix, asked)? {
+        let prefix = &rule.prefix;
+        match order.action {
+            PendingAction::PreviewDiscard | PendingAction::Discard => {
+                rows.push(discard(core, &view, (&bucket, rule), &order, asked).await?);
+                continue;
+            }
+            PendingAction::AcceptLoss => core.accept_loss(&bucket, prefix).await.map_err(error::of)?,
+            PendingAction::Resume => {
+                core.edit_write_back(&bucket, prefix, WriteBackEdit::Resume).await.map_err(error::of)?
+            }
+            PendingAction::Retry => {}
+        }
+        let now = core.view().map_err(error::of)?;
+        let (_, sums) = core.begin_flush(&bucket, prefix).await.map_err(error::of)?;
+        rows.extend(
+            now.write_back
+                .at(&bucket, prefix)
+                .map(|rule| shown(&now, &bucket, rule, Ok(sums), Some(&asked.grant))),
+        );
     }
     Ok(super::json(&json!({ "write_back": rows })))
 }
 
-/// Carries out an action, and answers as [`show`] does. A discarding answers with the figures from before.
-pub(super) async fn act(core: &ControlCore, order: PendingOrder, asked: &Asked<'_>) -> Answer {
-    let (bucket, view) = (behind(core, order.bucket)?, core.view().map_err(error::of)?);
-    if order.action != PendingAction::Retry {
-        on_bucket(asked, Access::PATCH, &bucket)?;
+async fn discard(
+    core: &ControlCore,
+    view: &ClusterView,
+    (bucket, rule): (&Bucket, &WriteBack),
+    order: &PendingOrder,
+    asked: &Asked<'_>,
+) -> Result<WriteBackJson, AisError> {
+    // It deletes new objects, and brings back replaced and deleted ones.
+    for effect in [Access::DELETE_OBJECT, Access::PUT] {
+        asked.grant.expect_no_denial(effect, bucket, &order.prefix).map_err(AisError::of)?;
     }
+    let scope = DiscardScope {
+        keys: order.prefix.clone(),
+        is_one_key: order.exact,
+        until: order.until.unwrap_or(u64::MAX),
+    };
+    let sums = core.pending(bucket, &rule.prefix, None).await.map_err(error::of)?;
+    let mut plan = core.plan_discard(bucket, &rule.prefix, scope).await.map_err(error::of)?;
+    let is_shared = view.write_back.rules(bucket).iter().filter(|rule| rule.may_have_lost()).count() > 1;
+    plan.accepts_loss &= order.accepts_loss != Some(false) && !is_shared;
     if order.action == PendingAction::Discard {
-        // It deletes new objects, and brings back replaced and deleted ones.
-        for effect in [Access::DELETE_OBJECT, Access::PUT] {
-            asked.grant.expect_no_denial(effect, &bucket, &order.prefix).map_err(AisError::of)?;
-        }
+        core.discard(bucket, &plan).await.map_err(error::of)?;
     }
-    let mut rows = Vec::new();
-    for rule in rules(&view, &bucket, &order.prefix, asked)? {
-        if order.action == PendingAction::Resume {
-            core.edit_write_back(&bucket, &rule.prefix, WriteBackEdit::Resume).await.map_err(error::of)?;
-        }
-        let sums = core.retry_pending(&bucket, &rule.prefix).await.map_err(error::of)?;
-        if order.action == PendingAction::Discard {
-            core.discard_pending(&bucket, &rule.prefix, &order.prefix).await.map_err(error::of)?;
-        }
-        rows.push(shown(&view, &bucket, rule, Ok(sums), Some(&asked.grant)));
-    }
-    Ok(super::json(&json!({ "write_back": rows })))
+    let [dropped, held] = [plan.dropped, plan.held].map(|Changes { amount, first, .. }| {
+        let visible = first.into_iter().filter(|change| asked.grant.may_know(bucket, change.name.as_str()));
+        let first =
+            visible.map(|change| ChangeJson { key: change.name.to_string(), size: change.size }).collect();
+        ChangesJson { changes: amount.changes, bytes: amount.bytes, first }
+    });
+    let discard =
+        Some(DiscardJson { until: plan.scope.until, dropped, held, accepts_loss: plan.accepts_loss });
+    Ok(WriteBackJson { discard, ..shown(view, bucket, rule, Ok(sums), Some(&asked.grant)) })
 }
 
 /// The rules that have names with a prefix, for a caller who may write or list those names.

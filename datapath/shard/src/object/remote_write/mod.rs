@@ -7,6 +7,7 @@
 //! [Decision 32](../../../../../docs/decisions/0032-write-through.md) has the reasons.
 
 pub mod back;
+mod parts;
 mod pass;
 mod send;
 mod tags;
@@ -16,6 +17,7 @@ mod upload;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use weir_cache::back::{Risk, WriteMode};
 use weir_cache::read;
 use weir_conn::Conn;
 use weir_disks::{RingDisk, RingFile};
@@ -54,15 +56,17 @@ fn options(size: Option<u64>, kinds: &[ChecksumKind]) -> WriteOptions<'_> {
 pub async fn delete(
     shard: &Rc<Shard>,
     place: &Place,
-    conditions: ChangeConditions,
+    mut conditions: ChangeConditions,
 ) -> Result<Deleted, Failure> {
     if place.version().is_some() && !place.bucket.origin_kind().is_some_and(|kind| kind.speaks_s3()) {
         return Err(Failure::Unsupported("versions of this kind of origin can be deleted only there"));
     }
-    if let Some(back) = Back::begin(shard, place)?.filter(|_| place.version().is_none()) {
+    let (queue, risk) =
+        (pending::queue(shard, place), back::risk(place, &ObjectHeaders::default(), &conditions, true));
+    let mode = back::choose_mode(shard, place, queue.as_deref(), risk, &mut conditions).await?;
+    if let (Some(WriteMode::Back), Some(back)) = (&mode, Back::begin(shard, place)?) {
         return Box::pin(back.delete(&conditions)).await.map(|()| Deleted::default());
     }
-    pending::wait_for_turn(shard, place).await?;
     let blocks = place
         .version()
         .and(read::last_answer(&shard.shared.cache, place.cached_name(shard)))
@@ -89,14 +93,21 @@ pub async fn setting(shard: &Shard, place: &Place, name: &'static str) -> Result
 }
 
 /// When the origin gets a write.
-enum WriteMode<'s> {
+enum Mode<'s> {
     Through(Box<Through>),
     /// The origin does not change yet. So the write is not registered, which would stop the upload of an earlier entry
-    /// from caching its object.
+    /// from caching its object. It may still turn into a write-through.
     Back(Box<Back<'s>>),
 }
 
-impl WriteMode<'_> {
+impl Mode<'_> {
+    fn into_through(self) -> Result<Box<Through>, Failure> {
+        match self {
+            Self::Through(write) => Ok(write),
+            Self::Back(write) => Through::begin(write.shard, &write.place).map(Box::new),
+        }
+    }
+
     fn key(&self) -> (&Rc<Shard>, &Place) {
         match self {
             Self::Through(write) => (&write.shard, &write.place),
@@ -107,7 +118,7 @@ impl WriteMode<'_> {
 
 /// A remote object that is being written.
 pub struct RemoteWrite<'s> {
-    mode: WriteMode<'s>,
+    mode: Mode<'s>,
     headers: ObjectHeaders,
     conditions: ChangeConditions,
     /// The MD5 that the client has stated for the body.
@@ -115,6 +126,8 @@ pub struct RemoteWrite<'s> {
     /// The kind of flexible checksum that the origin is to keep.
     checksum: Option<ChecksumKind>,
     outgoing: Option<send::Outgoing>,
+    /// Whether the disk is too full for a pending change.
+    lacks_room: bool,
 }
 
 impl<'s> RemoteWrite<'s> {
@@ -127,10 +140,10 @@ impl<'s> RemoteWrite<'s> {
     ) -> Result<Self, Failure> {
         place.confirm_tags(None, &headers.tags)?;
         let mode = match Back::begin(shard, place)? {
-            Some(back) => WriteMode::Back(Box::new(back)),
-            None => WriteMode::Through(Box::new(Through::begin(shard, place)?)),
+            Some(back) => Mode::Back(Box::new(back)),
+            None => Mode::Through(Box::new(Through::begin(shard, place)?)),
         };
-        Ok(Self { mode, headers, conditions, md5: None, checksum: None, outgoing: None })
+        Ok(Self { mode, headers, conditions, md5: None, checksum: None, outgoing: None, lacks_room: false })
     }
 
     /// Notes the MD5 that the client states. The caller must compare it with the body before the write is finished.
@@ -158,8 +171,22 @@ impl<'s> RemoteWrite<'s> {
         let in_parts = body.announced().is_some_and(send::goes_in_parts);
         // Each part has its own MD5. One of the whole would limit the write to the speed of one MD5 on this shard.
         let kinds = if in_parts { put::kinds(place, asked) } else { kinds(place, asked) };
-        if let WriteMode::Back(back) = &mut self.mode {
-            return Box::pin(back.receive(conn, body, &kinds)).await;
+        if let Mode::Back(back) = &mut self.mode {
+            if back.may_defer(back::risk(
+                &back.place,
+                &self.headers,
+                &self.conditions,
+                body.announced() == Some(0),
+            )) {
+                match Box::pin(back.receive(conn, body, &kinds)).await {
+                    Err(Failure::Full(_)) if body.received() == 0 && body.announced().is_some() => {
+                        self.lacks_room = true
+                    }
+                    received => return received,
+                }
+            }
+            // The origin gets nothing before the write's turn.
+            return Ok(Box::pin(receive(back.shard, conn, body, &back.place, &kinds, None, None)).await?.0);
         }
         let (shard, place) = self.mode.key();
         let size = streamed(body).filter(|_| self.md5.is_some() && self.checksum.is_none() || in_parts);
@@ -179,12 +206,19 @@ impl<'s> RemoteWrite<'s> {
         prepared: Prepared<RingFile>,
         mut attrs: Attrs,
     ) -> Result<Arc<Record>, Failure> {
-        let mut through = match self.mode {
-            WriteMode::Through(through) => through,
-            WriteMode::Back(back) => {
+        let (shard, place) = self.mode.key();
+        let queue = pending::queue(shard, place);
+        let risk = match queue.is_some() && !self.lacks_room {
+            true => back::risk(place, &self.headers, &self.conditions, prepared.size == 0),
+            false => Risk::NeedsOrigin,
+        };
+        let chosen = back::choose_mode(shard, place, queue.as_deref(), risk, &mut self.conditions).await?;
+        let mut through = match (self.mode, &chosen) {
+            (Mode::Back(back), Some(WriteMode::Back)) => {
                 let put = back.put(prepared, attrs, (&self.headers, self.checksum), &self.conditions);
                 return Box::pin(put).await;
             }
+            (mode, _) => mode.into_through()?,
         };
         self.headers.fields().store_in(&mut attrs.custom);
         through.prepare_to_send().await?;
@@ -198,7 +232,11 @@ impl<'s> RemoteWrite<'s> {
             }
         };
         let written = through.answered(written).await?;
-        Ok(through.keep(prepared, attrs, written, None).await)
+        let record = through.keep(prepared, attrs, written, None).await;
+        if let Some(queue) = &queue {
+            queue.note_accepted(risk).await;
+        }
+        Ok(record)
     }
 }
 

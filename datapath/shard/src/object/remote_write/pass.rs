@@ -4,23 +4,21 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use weir_cache::back::Risk;
 use weir_conn::{Conn, full};
 use weir_origin::{BodyDigest, BodySink, BodyTries, Call, OriginError, PutCall, Written};
 use weir_store::{Attrs, FlightHead, Record, StoreError};
 use weir_types::checksum::Hasher;
 use weir_types::{Checksum, ChecksumKind, limits};
 
-use super::{RemoteWrite, as_remote, md5_of};
+use super::{RemoteWrite, as_remote, back, md5_of};
 use crate::fail::Failure;
 use crate::http::body::Body;
 use crate::object::place::Place;
-use crate::object::{cold, put};
+use crate::object::{cold, pending, put};
 
 /// Whether a body of this size must be passed on without a copy. A small body needs no room: it fits in the journal.
 pub async fn is_passed(place: &Place, size: Option<u64>) -> Result<bool, Failure> {
-    if place.writes_back() {
-        return Ok(false);
-    }
     match put::room(place, size).await {
         Ok(()) => Ok(false),
         Err(Failure::Full(_) | Failure::Store(StoreError::NoSpace(_))) if size.is_some() => {
@@ -47,12 +45,21 @@ pub struct Passing<'s> {
 impl<'s> RemoteWrite<'s> {
     /// Receives a body of known length and sends it on.
     pub async fn pass(
-        self,
+        mut self,
         conn: &mut Conn,
         body: &mut Body,
         kinds: &[ChecksumKind],
     ) -> Result<Passing<'s>, Failure> {
         let (shard, place) = self.mode.key();
+        // The body cannot be sent again, so the wait for earlier changes comes before it.
+        back::choose_mode(
+            shard,
+            place,
+            pending::queue(shard, place).as_deref(),
+            Risk::NeedsOrigin,
+            &mut self.conditions,
+        )
+        .await?;
         let md5 = BodyDigest::new(self.md5.map(Into::into).unwrap_or_default());
         let call = PutCall {
             bytes: body.announced().ok_or_else(|| Failure::Full(place.fill_in_words()))?,
@@ -114,9 +121,12 @@ impl Passing<'_> {
     pub async fn finish(self, mut attrs: Attrs) -> Result<Arc<Record>, Failure> {
         self.through.headers.fields().store_in(&mut attrs.custom);
         let Self { through, tries, mut sink, last, md5, answer, .. } = self;
-        let super::WriteMode::Through(mut through) = through.mode else {
-            unreachable!("`is_passed` excludes write-back")
-        };
+        let (shard, place) = through.mode.key();
+        let queue = pending::queue(shard, place);
+        let _turn =
+            back::choose_mode(shard, place, queue.as_deref(), Risk::NeedsOrigin, &mut Default::default())
+                .await?;
+        let mut through = through.mode.into_through()?;
         through.prepare_to_send().await?;
         if let Some(sum) = md5_of(&self.checksums) {
             // This fails only if the client has stated the same MD5.

@@ -22,6 +22,7 @@ use weir_types::md5::{LANES, Md5};
 use weir_types::{Bucket, ByteRange, Checksum, ChecksumKind, ObjectName, limits};
 use weir_work::Staged;
 
+use super::parts::Parts;
 use crate::fail::Failure;
 use crate::object::cold;
 use crate::object::get::Whole;
@@ -62,6 +63,8 @@ pub(super) enum Source<'s> {
     File(Arc<Flight<RingFile>>),
     /// A pending change.
     Stored(&'s Whole<'s>),
+    /// An upload that the disk has no room to assemble.
+    Parts(&'s Parts<'s>),
 }
 
 /// A body that is sent while it arrives. Dropping it breaks the request off, and the origin keeps nothing.
@@ -122,7 +125,7 @@ pub(crate) async fn prepared(
     send(shard, place, &source, sums, target).await
 }
 
-async fn send(
+pub(super) async fn send(
     shard: &Shard,
     place: &Place,
     source: &Source<'_>,
@@ -179,8 +182,8 @@ impl<'s> Destination<'s> {
     pub(super) async fn put_stored(
         &self,
         whole: &Whole<'_>,
-        headers: ObjectHeaders,
-        checksum: Option<ChecksumKind>,
+        (headers, checksum): (ObjectHeaders, Option<ChecksumKind>),
+        conditions: ChangeConditions,
     ) -> Result<Written, Failure> {
         let record = whole.record();
         let md5 = BodyDigest::new(super::md5_of(&record.checksums).map(Into::into).unwrap_or_default());
@@ -188,7 +191,7 @@ impl<'s> Destination<'s> {
         self.put(
             &Source::Stored(whole),
             0,
-            PutCall { bytes: record.size, md5, checksum, headers, ..PutCall::default() },
+            PutCall { bytes: record.size, md5, checksum, headers, conditions, part: None },
             false,
         )
         .await
@@ -351,7 +354,7 @@ impl Source<'_> {
         match self {
             Self::File(flight) if range.len == 0 && held => flight.finished().await?,
             Self::File(flight) => drop(flight.wait(range.start).await?),
-            Self::Memory(_) | Self::Stored(_) => {}
+            Self::Memory(_) | Self::Stored(_) | Self::Parts(_) => {}
         }
         Ok(())
     }
@@ -400,7 +403,7 @@ impl Source<'_> {
     }
 
     /// The next bytes from `at` on, once they have arrived: at least one, and none from `end` on.
-    async fn piece(&self, disk: &RingDisk, at: u64, end: u64) -> Result<Bytes, Failure> {
+    pub(super) async fn piece(&self, disk: &RingDisk, at: u64, end: u64) -> Result<Bytes, Failure> {
         let most = (end - at).min(limits::IO_BUFFER_BYTES as u64) as usize;
         let bytes = match self {
             Self::Memory(content) => {
@@ -418,6 +421,7 @@ impl Source<'_> {
                 whole.read(ByteRange { start: at, len }, keep).await?;
                 bytes.into()
             }
+            Self::Parts(parts) => parts.read(at, most as u64).await?,
             Self::File(flight) => {
                 flight.wait(at).await?;
                 Bytes::copy_from_slice(&flight.read(disk, at, most).await?)

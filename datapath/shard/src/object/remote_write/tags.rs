@@ -1,18 +1,22 @@
 //! The tags of a remote object. The origin keeps them, and the cached copy knows only their number.
 
+use weir_cache::back::Risk;
 use weir_origin::OriginFields;
 use weir_s3::tags::Tags;
 use weir_store::CustomChange;
 
 use crate::fail::Failure;
 use crate::object::place::Place;
-use crate::object::{cold, get, latest, remote_key};
+use crate::object::{cold, get, latest, pending, remote_key};
 use crate::shard::Shard;
 
 /// Replaces the object's tags at its origin.
 pub async fn set_tags(shard: &Shard, place: &Place, tags: &Tags) -> Result<(), Failure> {
     let origins = cold::origins(shard, place)?;
-    crate::object::pending::wait_for_turn(shard, place).await?;
+    let queue = pending::queue(shard, place);
+    let _turn =
+        super::back::choose_mode(shard, place, queue.as_deref(), Risk::NeedsOrigin, &mut Default::default())
+            .await?;
     // A download or an answer that overlaps with this change may have the old number.
     let write = shard.shared.cache.guard().write(&place.bucket, &place.name);
     write.no_copy_is_made().await;

@@ -1,27 +1,29 @@
 //! Multipart uploads of clients to remote buckets. Each upload exists twice: at the origin, and on this target, where
 //! its parts become the cached copy. The record of the local upload has the ID of the origin's upload.
 //!
-//! Under write-back an upload exists only here.
+//! An upload that writes back exists only here.
 
 use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use futures_util::future::OptionFuture;
+use weir_cache::back::Risk;
 use weir_conn::Conn;
 use weir_disks::{RingDisk, RingFile};
 use weir_origin::{ChangeConditions, ObjectHeaders, OriginError, UploadChecksum, Written};
 use weir_s3::flexible::ChecksumType;
 use weir_store::{Attrs, Etag, PartChoice, Prepared, Record, StoreError, UploadInfo, Writer};
-use weir_types::{Checksum, ChecksumKind, CustomMeta, reserved};
+use weir_types::{Checksum, ChecksumKind, Class, Classified, CustomMeta, OriginKind, reserved};
 
 use super::send::{self, Outgoing, PartOf, Target};
 use super::{RemoteWrite, Through, back, receive, streamed};
 use crate::fail::Failure;
 use crate::http::body::Body;
-use crate::object::cold;
 use crate::object::place::Place;
+use crate::object::remote_key::RemoteKey;
 use crate::object::uploads::{self, Seams};
+use crate::object::{cold, pending};
 use crate::shard::Shard;
 
 /// Key of the reserved metadata that marks an upload whose origin keeps the flexible checksum too.
@@ -73,7 +75,7 @@ pub async fn begin_upload(
     mut attrs: Attrs,
 ) -> Result<String, Failure> {
     let (origins, remote) = (cold::origins(shard, place)?, cold::remote_bucket(place));
-    if place.writes_back() {
+    if Box::pin(writes_back(shard, place, &headers)).await? {
         admit_part(shard, place, None).await?;
         back::keep_request(&mut attrs.custom, &headers, None).map_err(StoreError::from)?;
         return uploads::create(shard, place, attrs).await;
@@ -94,9 +96,28 @@ pub async fn begin_upload(
     created
 }
 
+/// Whether a new upload exists only on this target.
+async fn writes_back(shard: &Rc<Shard>, place: &Place, headers: &ObjectHeaders) -> Result<bool, Failure> {
+    let Some(back) = back::Back::begin(shard, place)? else { return Ok(false) };
+    let risk = back::risk(place, headers, &ChangeConditions::default(), false);
+    // S3 checks the headers when an upload begins. A write-through would wait behind all uploads that begin after it.
+    if matches!(risk, Risk::Headers(_))
+        && !back.may_defer(risk)
+        && place.bucket.origin_kind().is_some_and(OriginKind::speaks_s3)
+    {
+        let (origins, remote) = (cold::origins(shard, place)?, cold::remote_bucket(place));
+        let trial = origins.begin_own_upload(&remote, &place.name, headers.clone()).await?;
+        if let Err(error) = origins.abort_upload(&remote, &place.name, trial).await {
+            tracing::warn!("an upload is left at its origin: {error}");
+        }
+        back.queue.note_accepted(risk).await;
+    }
+    Ok(back.may_defer(risk) || back.queue.needs_repair(&RemoteKey::new(shard, place), &place.name).await?)
+}
+
 /// Refuses a part while the name's write-back has no room, because the completion would be refused too.
 pub async fn admit_part(shard: &Rc<Shard>, place: &Place, bytes: Option<u64>) -> Result<(), Failure> {
-    match back::Back::begin(shard, place)? {
+    match back::Back::begin(shard, place)?.filter(|back| back.may_defer(Risk::None)) {
         Some(back) => Box::pin(back.admit(bytes)).await.map(drop),
         None => Ok(()),
     }
@@ -112,12 +133,21 @@ pub async fn complete_here(
     conditions: ChangeConditions,
     mut attrs: Attrs,
 ) -> Result<Arc<Record>, Failure> {
-    let write =
-        RemoteWrite::begin(shard, &place.extending(), back::headers_of(&upload.record).0, conditions)?;
+    let write = RemoteWrite::begin(
+        shard,
+        &place.extending(),
+        back::headers_of(&upload.record).0,
+        conditions.clone(),
+    )?;
     // If the pair does not fit, a client that has missed the answer finds no upload.
     let _ = attrs.custom.set(reserved::COMPLETED, upload.id.clone());
-    let record =
-        write.finish(uploads::assemble(shard, place, &upload.id, choice, seams).await?, attrs).await?;
+    let assembled = uploads::assemble(shard, place, &upload.id, choice.clone(), seams);
+    let record = match async { write.finish(assembled.await?, attrs.clone()).await }.await {
+        Err(failure) if failure.class() == Class::NoSpace => {
+            Box::pin(super::parts::write_through(shard, place, (upload, &choice), conditions, attrs)).await?
+        }
+        written => written?,
+    };
     if let Err(failure) = uploads::abort(shard, place, upload.id.clone()).await {
         tracing::debug!(name = %place.name, "the parts of an upload are left here: {failure}");
     }
@@ -175,11 +205,11 @@ pub async fn complete(
     place: &Place,
     upload: &UploadInfo,
     (id, parts): (String, Vec<(u32, String)>),
-    conditions: ChangeConditions,
+    mut conditions: ChangeConditions,
     attrs: Attrs,
 ) -> Result<Arc<Record>, Failure> {
-    // The upload may have begun before the name got write-back.
-    crate::object::pending::wait_for_turn(shard, place).await?;
+    let queue = pending::queue(shard, place);
+    let _turn = back::choose_mode(shard, place, queue.as_deref(), Risk::NeedsOrigin, &mut conditions).await?;
     let checksums = checksums_for_origin(shard, place, upload, &parts).await?;
     let mut through = Through::begin(shard, place)?;
     through.prepare_to_send().await?;

@@ -345,7 +345,7 @@ impl Work<'_> {
             rules.cover(&bucket, version)?;
             rules.distrust(&bucket, version, version);
             self.gaps.push(format!(
-                "{bucket} takes no writes while it has pending changes, and its write-back ends with them. Send them \
+                "{bucket} may have lost pending changes, and returns 503 until you accept that. Send those that are left \
                  with `weir flush {bucket} --resume`, or drop them with --discard. Then set its write-back again"
             ));
         }

@@ -132,5 +132,8 @@ async fn owners_change_by_a_failover_and_by_a_change_that_was_undone() {
         [true, true]
     );
     assert_eq!(changes(vec![create("plain")]).await, [false, false]);
-    assert_eq!(changes(vec![Command::LoseReplicas { node: id, has_lost_data: true }]).await, [false, true]);
+    assert_eq!(
+        changes(vec![Command::LoseReplicas { node: id, has_lost_data: true, has_mirrors: false }]).await,
+        [false, true]
+    );
 }

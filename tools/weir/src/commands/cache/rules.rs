@@ -210,6 +210,7 @@ pub(super) fn rows(bucket: &Value) -> Vec<[String; 2]> {
 fn write_back(rule: &Value) -> String {
     let (number, pending) = (|of: &Value, name: &str| of[name].as_u64().unwrap_or(0), &rule["pending"]);
     let state = match pending["changes"].as_u64() {
+        _ if rule["loss"].is_object() => "changes may be lost".to_owned(),
         None => "pending changes unknown".to_owned(),
         Some(0) => "nothing pending".to_owned(),
         Some(changes) => format!(
@@ -232,7 +233,7 @@ fn write_back(rule: &Value) -> String {
 /// The reasons why the origin of a bucket does not get its pending changes.
 pub(super) fn problems(bucket: &Value) -> impl Iterator<Item = String> {
     bucket["write_back"].as_array().into_iter().flatten().filter_map(|rule| {
-        let stuck = &rule["pending"]["stuck"];
+        let stuck = if rule["loss"].is_object() { &rule["loss"] } else { &rule["pending"]["stuck"] };
         let problem =
             stuck["problem"].as_str().map(|problem| format!("{problem}. {}", text(stuck, "action")));
         problem.or_else(|| rule["error"].as_str().map(str::to_owned)).map(|problem| printable(&problem))

@@ -20,6 +20,7 @@ import { ask, send } from './request.js';
  * @property {string} prefix
  * @property {number} max_pending
  * @property {boolean} ending
+ * @property {{problem: string} | null} loss
  * @property {{changes: number, bytes: number, oldest_seconds: number, stuck: {problem: string, lasting: boolean} |
  *   null} | null} pending
  */

@@ -36,14 +36,15 @@ export const pendingTable = (rules, retry) =>
       },
       retry !== undefined && {
         title: unseen('Actions'),
-        cell: rule => rule.pending?.stuck && button('Retry', () => retry(rule), { kind: 'quiet' }),
+        cell: rule => !rule.loss && rule.pending?.stuck && button('Retry', () => retry(rule), { kind: 'quiet' }),
       },
     ],
     '',
   );
 
 /** @param {WriteBack} rule */
-function stateOf({ pending, ending }) {
+function stateOf({ pending, ending, loss }) {
+  if (loss) return badge('possible loss', 'bad');
   if (!pending) return badge('unknown', 'bad');
   if (pending.stuck) return pending.stuck.lasting ? badge('blocked', 'bad') : badge('retrying', 'warn');
   if (ending) return badge('ending', 'plain');

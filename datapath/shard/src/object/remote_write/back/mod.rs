@@ -1,13 +1,14 @@
 //! Accepts a change of a remote object that its origin gets later. [`weir_cache::back`] has the table of its steps.
 
 mod conditions;
+mod mode;
 mod request;
 mod tasks;
 
 use std::rc::Rc;
 use std::sync::Arc;
 
-use weir_cache::back::{New, Queue, lacks_second_target};
+use weir_cache::back::{Label, New, Queue, Risk, lacks_second_target};
 use weir_cluster::{ClusterView, Node};
 use weir_conn::Conn;
 use weir_disks::{RingDisk, RingFile};
@@ -17,6 +18,7 @@ use weir_store::{
 };
 use weir_types::{ChecksumKind, EntryId, reserved};
 
+pub(super) use mode::{choose_mode, risk};
 pub(super) use request::{headers_of, keep_request};
 pub use tasks::{abandon, delete_later, send, stage};
 
@@ -25,6 +27,7 @@ use crate::fail::Failure;
 use crate::http::body::Body;
 use crate::object::place::Place;
 use crate::object::put::{self, Transfers};
+use crate::object::remote_key::RemoteKey;
 use crate::object::{cold, get, pending};
 use crate::shard::Shard;
 
@@ -32,7 +35,7 @@ use crate::shard::Shard;
 pub(super) struct Back<'s> {
     pub(super) shard: &'s Rc<Shard>,
     pub(super) place: Place,
-    queue: Arc<Queue>,
+    pub(super) queue: Arc<Queue>,
     id: EntryId,
     transfers: Option<Transfers<'s>>,
 }
@@ -44,6 +47,11 @@ impl<'s> Back<'s> {
         cold::origins(shard, place)?;
         let id = shard.shared.cache.pending().new_id(place.cached_name(shard));
         Ok(Some(Self { shard, place: place.clone(), queue, id, transfers: None }))
+    }
+
+    /// Whether a change with this risk writes back, as far as is known before its body.
+    pub(super) fn may_defer(&self, risk: Risk) -> bool {
+        self.place.write_back().is_some_and(|rule| self.queue.may_defer(rule, risk))
     }
 
     /// Refuses a body for which the rule or the disk has no room. Returns the place of the entry.
@@ -119,12 +127,17 @@ impl<'s> Back<'s> {
         let Self { shard, place, queue, id, transfers } = self;
         prepared.durability = Durability::Durable;
         let new = New { id, name: &place.name, bytes: prepared.size, has_parts };
-        let judge = async |newest| conditions::judge(shard, &place, newest, conditions).await;
-        let commit = async |note: String| {
-            if attrs.custom.set(reserved::PENDING, note.clone()).is_err() {
+        let check = async || conditions::defer(shard, &place, conditions.clone()).await;
+        let commit = async |label: Label, expected: Option<String>| {
+            attrs.custom.remove(reserved::EXPECTED);
+            expected
+                .map(|etag| attrs.custom.set(reserved::EXPECTED, etag))
+                .transpose()
+                .map_err(StoreError::from)?;
+            if label.write(&mut attrs.custom).is_err() {
                 // The checksums of parts are optional, and a long name may need their room.
                 attrs.custom.remove(reserved::PART_CHECKSUMS);
-                attrs.custom.set(reserved::PENDING, note).map_err(StoreError::from)?;
+                label.write(&mut attrs.custom).map_err(StoreError::from)?;
             }
             let entry = pending::entry_place(shard, &queue.entries, id)?;
             Ok::<_, Failure>(
@@ -133,7 +146,7 @@ impl<'s> Back<'s> {
         };
         let cached = async || get::head(shard, &place).await.ok().map(|copy| copy.commit);
         let old = cached().await;
-        let record = queue.accept(&|| shard.view(), new, judge, commit).await?;
+        let record = queue.accept(&RemoteKey::new(shard, &place), new, check, commit).await?;
         transfers.into_iter().for_each(Transfers::end);
         // No reader gets the old copy any more. It would only take room, and show in listings of the cached objects.
         // A fast upload may already have replaced it with the new object.

@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 use futures_util::future::{Either, select};
 use futures_util::{StreamExt, stream};
 use weir_cache::back::may_send;
-use weir_origin::{ChangeConditions, ObjectHeaders, Watch, Written};
+use weir_origin::{ChangeConditions, ObjectHeaders, OriginError, Watch, Written};
 use weir_store::{Attrs, Record};
-use weir_types::{Bucket, Error, ObjectName, reserved};
+use weir_types::{Bucket, Classified, Error, ObjectName, reserved};
 use weir_work::{EntryCall, Staged};
 
-use super::headers_of;
+use super::{conditions, headers_of};
 use crate::fail::Failure;
 use crate::object::get::{self, Whole};
 use crate::object::place::Place;
@@ -26,6 +26,14 @@ use crate::task::Task;
 
 /// Pause between two looks whether the control core has given a step up.
 const LOOK: Duration = Duration::from_millis(100);
+/// The error codes with which S3, MinIO, Google and Azure say that no object can have a key.
+const INVALID_KEY: [&str; 5] = [
+    "KeyTooLongError",
+    "XMinioInvalidObjectName",
+    "XMinioInvalidResourceName",
+    "InvalidObjectName",
+    "InvalidResourceName",
+];
 /// Deletions of one request that are accepted at a time: enough to fill a committer's batch. They share their stamp.
 const DELETIONS_TOGETHER_MAX: usize = 128;
 
@@ -45,6 +53,16 @@ pub fn stage(call: EntryCall) -> Task<Staged> {
 pub fn send(call: EntryCall, staged: Option<Staged>) -> Task<()> {
     step(call, async move |shard, call, place| {
         let whole = open(shard, call, place).await?;
+        let Some(conditions) = conditions::of_entry(shard, place, &whole, call.is_deletion).await? else {
+            if let Some(Staged { upload, .. }) = staged {
+                drop(
+                    cold::origins(shard, place)?
+                        .abort_upload(&cold::remote_bucket(place), &place.name, upload)
+                        .await,
+                );
+            }
+            return Ok(());
+        };
         let mut through = Through::begin(shard, place)?;
         through.prepare_to_send().await?;
         let (lease, began) = (shard.shared.lease.clone(), shard.handle.now());
@@ -58,39 +76,52 @@ pub fn send(call: EntryCall, staged: Option<Staged>) -> Task<()> {
         let may_go_on = Arc::new(move || lease.stale_since(began, Instant::now()).is_none());
         let watch = Watch { is_unanswered: call.progress.is_unanswered.clone(), may_go_on };
         let origins = cold::origins(shard, place)?.watched(watch);
-        let (remote, record) = (cold::remote_bucket(place), whole.record());
-        if call.is_deletion {
-            let deleted = origins.delete(&remote, &place.name, ChangeConditions::default()).await.map(drop);
-            let deleted = deleted
-                .map_err(Failure::from)
-                .or_else(|failure| if failure.is_not_found() { Ok(()) } else { Err(failure) });
-            through.answered(deleted).await?;
-            through.write.log(weir_types::WriteOutcome::Deleted);
-            return Ok(());
-        }
-        let (headers, checksum) = headers_of(record);
-        let written = match staged {
+        let (remote, (headers, checksum)) = (cold::remote_bucket(place), headers_of(whole.record()));
+        let request = async |conditions: ChangeConditions| match staged.clone() {
+            _ if call.is_deletion => {
+                Ok(origins.delete(&remote, &place.name, conditions).await.map(|_| None)?)
+            }
             Some(Staged { upload, parts }) => {
-                let done = origins.complete_upload(
-                    &remote,
-                    &place.name,
-                    upload.clone(),
-                    parts,
-                    ChangeConditions::default(),
-                );
-                done.await.map_err(|error| remote_write::upload::of_upload(error.into(), upload))
+                let conditions = Some(conditions).filter(|all| remote.completes_on(all)).unwrap_or_default();
+                let done = origins.complete_upload(&remote, &place.name, upload.clone(), parts, conditions);
+                done.await.map(Some).map_err(|error| remote_write::upload::of_upload(error.into(), upload))
             }
             None => {
-                Destination::of(shard, place)?
-                    .by(&origins)
-                    .put_stored(&whole, headers.clone(), checksum)
-                    .await
+                let to = Destination::of(shard, place)?.by(&origins);
+                to.put_stored(&whole, (headers.clone(), checksum), conditions).await.map(Some)
             }
         };
-        let written = through.answered(written).await?;
+        let answer = match request(conditions.clone()).await {
+            // This origin has no conditions, so the HEAD of a moment ago must do.
+            Err(Failure::Origin(OriginError::Denied { status: 501, .. }))
+                if conditions != ChangeConditions::default() =>
+            {
+                request(ChangeConditions::default()).await
+            }
+            answer => answer,
+        };
+        let answer = match answer {
+            Err(failure) if call.is_deletion && is_absent(shard, place, &failure).await => Ok(None),
+            answer => answer,
+        };
+        let Some(written) = through.answered(answer).await? else {
+            through.write.log(weir_types::WriteOutcome::Deleted);
+            return Ok(());
+        };
         keep(through, &whole, &headers, written, call.is_replaced).await;
         Ok(())
     })
+}
+
+/// Whether the origin has no object under a key whose deletion has failed.
+async fn is_absent(shard: &Shard, place: &Place, failure: &Failure) -> bool {
+    match failure {
+        Failure::Origin(OriginError::Denied { code, .. }) if INVALID_KEY.contains(&code.as_str()) => true,
+        Failure::Origin(error @ OriginError::Denied { .. }) if !error.is_temporary() => {
+            matches!(conditions::etag_at_origin(shard, place).await, Ok(None))
+        }
+        _ => failure.is_not_found(),
+    }
 }
 
 /// Removes staged parts from their origin.
@@ -154,7 +185,9 @@ async fn keep(
     let (record, place) = (whole.record(), through.place.clone());
     let mut attrs =
         Attrs { custom: record.custom.clone(), content: record.content.clone(), ..Attrs::default() };
-    [reserved::PENDING, reserved::REQUEST].into_iter().for_each(|key| attrs.custom.remove(key));
+    [reserved::PENDING, reserved::AFTER, reserved::EXPECTED, reserved::REQUEST]
+        .into_iter()
+        .for_each(|key| attrs.custom.remove(key));
     headers.fields().store_in(&mut attrs.custom);
     if written.etag.as_deref() != Some(&record.etag_text()) {
         // If the pair does not fit, only the origin's ETag meets a condition.

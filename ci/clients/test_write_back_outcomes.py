@@ -1,0 +1,168 @@
+"""Changes that MinIO refuses, that an operator discards, and whose disks go missing or fill up."""
+
+import os
+import subprocess
+
+import pytest
+from harness import data, repeats
+from harness.gate import DENIED, QUICK_ORIGIN
+from harness.losses import until
+from harness.minio import direct
+from harness.mount import needs_fuse
+from harness.node import ORIGIN_KEYS, binary, weir
+from harness.wire import once
+from test_write_back import NUMBERS, Rule, refusal, world  # noqa: F401
+
+
+@pytest.fixture
+def rule(request):
+    return Rule(request.getfixturevalue("world"))
+
+
+def test_the_writer_gets_the_refusal_of_an_unusual_key_or_header(rule):
+    for key in ("a//b", "./a", "k" * 300):
+        assert refusal(rule.s3.put_object, **rule.at(key), Body=b"x"), key
+    for more in ({"StorageClass": "STANDARD_IA"}, {"ObjectLockLegalHoldStatus": "ON"}, {"Metadata": {"m": "x" * 2040}}):
+        assert refusal(rule.s3.put_object, **rule.at("a"), Body=b"x", **more), more
+    assert refusal(rule.s3.create_multipart_upload, **rule.at("a"), StorageClass="STANDARD_IA")
+    rule.put("tab\tand\nline")
+    assert list(rule.objects(rule.direct)) == ["tab\tand\nline"] and "nothing is pending" in rule.flush()
+
+
+def refused_move(rule):
+    rule.direct.put_object(**rule.at("source"), Body=b"safe")
+    rule.put("moved", DENIED)
+    rule.s3.delete_object(**rule.at("source"))
+    rule.put("moved.index")
+    assert "overwrite or delete" in rule.site.run("flush", rule.uri).stderr
+
+
+@pytest.mark.parametrize("repair, order", [("put_object", ["moved", "source", "moved.index"]),
+                                           ("delete_object", ["moved.index", "moved", "source"])])
+def test_a_writer_repairs_a_refusal_even_in_a_full_rule(rule, repair, order):
+    rule.site.weir("cache", "set", rule.uri, "--max-pending-changes", "3")
+    refused_move(rule)
+    getattr(rule.s3, repair)(**rule.at("moved"))
+    rule.flush()
+    assert [name.split("/")[1] for _, name in rule.gate.changes if "write-test" not in name] == order
+    assert rule.objects(rule.direct) == {"moved.index": b"x"} | ({"moved": b""} if repair == "put_object" else {})
+
+
+@pytest.mark.parametrize("keeps", [True, False])
+def test_a_discard_shows_its_changes_and_holds_the_deletion_behind_them(rule, keeps):
+    refused_move(rule)
+    shown = rule.site.run("flush", f"{rule.uri}moved", "--discard").stderr
+    assert f"drop PUT {rule.uri}moved.index" in shown and f"hold DELETE {rule.uri}source" in shown
+    assert "moved.index" not in rule.site.weir("flush", f"{rule.uri}moved", "--discard", "--exact", "--force")
+    assert "--resume" in rule.site.run("flush", rule.uri).stderr and list(rule.objects(rule.direct)) == ["source"]
+    rule.site.weir("flush", *([f"{rule.uri}source", "--discard", "--force"] if keeps else [rule.uri, "--resume"]))
+    rule.flush()
+    assert rule.objects() == rule.objects(rule.direct) == {"moved.index": b"x"} | ({"source": b"safe"} if keeps else {})
+
+
+@needs_fuse
+def test_an_exclusive_file_of_a_mount_never_replaces_a_direct_write(rule):
+    with rule.gate.closed(), rule.site.mount(rule.uri, "--write") as mount:
+        for name in ("free", "taken"):
+            with open(mount.dir / name, "xb") as file:
+                file.write(b"mine")
+        rule.direct.put_object(**rule.at("taken"), Body=b"hers")
+    assert "another writer" in rule.site.run("flush", rule.uri).stderr
+    assert rule.objects(rule.direct) == {"free": b"mine", "taken": b"hers"}
+    rule.flush("--discard", "--force")
+
+
+class Host:
+    """A single node with write-back for `run/` in a new bucket."""
+
+    def __init__(self, request, **options):
+        (_, self.gate, self.origin), self.bucket = request.getfixturevalue("world"), f"host{next(NUMBERS)}"
+        self.origin.create_bucket(Bucket=self.bucket)
+        start = request.getfixturevalue("start")
+        self.node = start(self.bucket, origins=[self.gate.url], environment=ORIGIN_KEYS | QUICK_ORIGIN, **options)
+        self.uri = f"s3://{self.bucket}/run/"
+        weir(self.node.url, "cache", "set", self.uri, "--write-back")
+        repeats.expect(repeats.During.KILL)
+
+    def ask(self, method, key, body=None):
+        return once(self.node.port, method, f"/s3/{self.bucket}/{key}", body)
+
+    def save(self, step):
+        assert [self.ask("PUT", f"run/{number}", step).status for number in range(12)] == [200] * 12
+
+    def saved(self):
+        return {self.origin.get_object(Bucket=self.bucket, Key=f"run/{number}")["Body"].read() for number in range(12)}
+
+    def flush(self, *more):
+        return subprocess.run([binary(), "flush", self.uri, *more, "--endpoint", self.node.url], capture_output=True, text=True)
+
+    def unmount(self, disks):
+        """Step 2 is pending when the node restarts without these disks."""
+        self.save(b"step 1")
+        assert self.flush().returncode == 0
+        with self.gate.closed():
+            self.save(b"step 2")
+            self.node.stop()
+        assert "stopping with 12 changes" in self.node.log()
+        for disk in disks:
+            disk.rename(f"{disk}.away")
+        self.node.start()
+
+    def mount(self, disks):
+        for disk in disks:
+            os.rename(f"{disk}.away", disk)
+            weir(self.node.url, "mountpath", "enable", disk)
+        until("no job runs", lambda: once(self.node.port, "GET", "/v1/cluster?what=running_all", b"{}").body.strip() in (b"[]", b"null"))
+
+
+@pytest.mark.parametrize("disks, gone", [(2, 1), (3, 2)])
+def test_a_returning_disk_brings_no_older_change_back(request, disks, gone):
+    host = Host(request, mountpaths=disks)
+    host.unmount(host.node.mountpaths[:gone])
+    if gone == 1:
+        assert host.flush().returncode == 0 and host.saved() == {b"step 2"}
+    else:
+        assert "--accept-loss" in host.flush().stderr and host.ask("GET", "run/0").status == 503
+        assert host.flush("--accept-loss").returncode == 0
+    host.save(b"step 3")
+    assert host.flush().returncode == 0
+    host.mount(host.node.mountpaths[:gone])
+    assert host.flush().returncode == 0 and host.saved() == {b"step 3"}
+
+
+def test_a_possible_loss_holds_later_changes_while_the_disks_come_back(request):
+    host = Host(request, mountpaths=3)
+    host.unmount(host.node.mountpaths[:2])
+    assert "may be lost" in host.flush().stderr
+    assert host.ask("PUT", "run/later", b"x").status == 200 and host.ask("GET", "run/later").body == b"x"
+    host.mount(host.node.mountpaths[:2])
+    assert host.saved() == {b"step 1"} and host.origin.list_objects_v2(Bucket=host.bucket)["KeyCount"] == 12
+    assert host.flush("--accept-loss").returncode == 0 and host.saved() == {b"step 2"}
+
+
+def test_rules_of_one_bucket_accept_their_loss_together(request):
+    host = Host(request, mountpaths=3)
+    weir(host.node.url, "cache", "set", f"s3://{host.bucket}/other/", "--write-back")
+    host.unmount(host.node.mountpaths[:2])
+    assert "may be lost" in host.flush().stderr
+    assert "share this loss" in host.flush("--accept-loss").stderr
+    host.mount(host.node.mountpaths[:2])
+    weir(host.node.url, "flush", f"s3://{host.bucket}", "--accept-loss")
+    assert host.saved() == {b"step 2"}
+
+
+@pytest.mark.skipif(os.getuid() != 0, reason="mounting a small disk needs root")
+def test_pending_data_never_fills_a_small_disk(request, tmp_path):
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=200m", "tmpfs", tmp_path], check=True)
+    request.addfinalizer(lambda: subprocess.run(["umount", "--lazy", tmp_path], check=True))
+    host = Host(request, mountpaths=0, mountpath_dirs=[tmp_path])
+    s3, at, part = direct(host.node.url), {"Bucket": host.bucket, "Key": "run/large"}, data.content("", 11 * data.MIB + 1)
+    upload = at | {"UploadId": s3.create_multipart_upload(**at)["UploadId"]}
+    parts = [{"PartNumber": n, "ETag": s3.upload_part(**upload, PartNumber=n, Body=part)["ETag"]} for n in range(1, 11)]
+    s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts})
+    assert host.origin.get_object(**at)["Body"].read() == part * 10
+    for job in range(10):
+        weir(host.node.url, "cache", "set", f"s3://{host.bucket}/{job}/", "--write-back")
+    with host.gate.closed():
+        answers = [host.ask("PUT", f"{job}/model", part) for job in range(5)]
+        assert [answer.status for answer in answers] == [200] * 4 + [503] and b"all rules together" in answers[-1].body
