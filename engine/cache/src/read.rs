@@ -459,5 +459,6 @@ fn is_absent(error: &FlightError) -> bool {
 
 /// Whether an error says nothing about the object. A refusal does: S3 hides from some keys that an object is gone.
 fn is_outage(error: &FlightError) -> bool {
-    error.class().is_outage()
+    let is_local = matches!(error, FlightError::Store(_) | FlightError::NoSpace | FlightError::Abandoned);
+    is_local || error.class().is_outage()
 }
