@@ -77,3 +77,20 @@ pub(super) fn check(world: &World) {
         assert_eq!(world.origin.object(&key(node, DELETED)), None);
     }
 }
+
+/// A restore counts as a possible loss, which the operator must accept. The changes stay pending.
+pub(super) fn resume_after_restore(world: &World) {
+    block_origin(world);
+    for node in ENTRIES {
+        let flush = world.client(node).args(["flush", "s3://later"]).output().unwrap();
+        let message = String::from_utf8_lossy(&flush.stderr);
+        assert!(!flush.status.success() && message.contains("may be lost"), "{message}");
+        change(
+            world,
+            node,
+            "POST /v1/cache/pending",
+            &[],
+            br#"{"bucket": "s3://later", "action": "resume"}"#,
+        );
+    }
+}

@@ -51,7 +51,7 @@ fn unpack(archive: &Path, dir: &Path) {
 #[ignore = "slow: cargo xtask ci"]
 fn data_of_released_versions_opens() {
     // One after the other, because the stored nodes have fixed addresses.
-    [FIRST, SECOND, THIRD, "4af956ea.tar.gz"].into_iter().for_each(opens);
+    ["4af956ea.tar.gz", THIRD, SECOND, FIRST].into_iter().for_each(opens);
 }
 
 fn opens(archive: &str) {
@@ -108,6 +108,6 @@ fn opens(archive: &str) {
         drop(world);
         let dir = tempfile::tempdir().unwrap();
         unpack(&archives().join(archive), dir.path());
-        third::backup::check(dir.path(), &recorded);
+        third::backup::check(dir.path(), &recorded, has_fourth);
     }
 }

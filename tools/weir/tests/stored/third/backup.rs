@@ -7,6 +7,7 @@ use super::documents::{self, EXPIRING};
 use super::{ENTRIES, cache};
 use crate::nodes::{WEIR, output_of, until};
 use crate::stored::answers::Recorded;
+use crate::stored::fourth;
 use crate::stored::world::{ALONE, NODES, World};
 
 /// The backup that this node gave.
@@ -22,7 +23,7 @@ pub(super) fn store(world: &World, node: usize) {
 }
 
 /// Restores the nodes of a newly unpacked archive, and checks their data.
-pub(crate) fn check(dir: &Path, recorded: &[Recorded]) {
+pub(crate) fn check(dir: &Path, recorded: &[Recorded], has_pending: bool) {
     let mut world = World::new(dir, Path::new(WEIR));
     restore(&world);
     world.run();
@@ -32,6 +33,9 @@ pub(crate) fn check(dir: &Path, recorded: &[Recorded]) {
         (jobs.trim() == "[]" && metrics.contains("\nweir_replicas_settled 1\n")).then_some(())
     });
     world.finalize();
+    if has_pending {
+        fourth::resume_after_restore(&world);
+    }
     // Answers of the AIS API also tell of gateways, jobs and inventories, which a restore does not bring back.
     let is_kept = |answer: &&Recorded| !answer.line.contains(" /v1/") && !answer.line.contains(EXPIRING);
     let found = Vec::from_iter(recorded.iter().filter(is_kept).flat_map(|answer| answer.differences(&world)));
