@@ -35,15 +35,32 @@ pub(super) async fn check_pending(
     evaluate(place, etag.as_slice(), conditions).map(|()| false)
 }
 
-/// Replaces the ETag that the object had while it was pending by the one that its origin gave it.
-pub(super) async fn translate(shard: &Shard, place: &Place, conditions: &mut ChangeConditions) {
+/// Replaces the ETag that the object had while it was pending by the one that its origin gave it. Returns whether the
+/// object has two ETags.
+async fn translate(shard: &Shard, place: &Place, conditions: &mut ChangeConditions) -> bool {
+    let mut has_two = false;
     for value in [&mut conditions.if_match, &mut conditions.if_none_match].into_iter().flatten() {
         if let Ok(copy) = get::head(shard, place).await
             && let Some(first) = copy.custom.get(reserved::FIRST_ETAG)
         {
             *value = value.replace(first, &copy.etag_text());
+            has_two = true;
         }
     }
+    has_two
+}
+
+/// Prepares conditions for a write-through. Only the cached copy knows an object's first ETag, and a 412 of the origin
+/// would evict it. So for such an object, a condition that is already false fails here.
+pub(super) async fn for_origin(
+    shard: &Shard,
+    place: &Place,
+    conditions: &mut ChangeConditions,
+) -> Result<(), Failure> {
+    if translate(shard, place, conditions).await {
+        evaluate(place, etag_at_origin(shard, place).await?.as_slice(), conditions)?;
+    }
+    Ok(())
 }
 
 /// Evaluates a mount's conditions. Returns the value of [`reserved::EXPECTED`], if the origin's object has met them.

@@ -65,7 +65,7 @@ pub(crate) async fn choose_mode<'q>(
         conditions::check_pending(shard, place, conditions).await?;
         let mode = queue.choose_mode(&RemoteKey::new(shard, place), place.cached_name(shard), risk).await?;
         if let WriteMode::Through(_) = mode {
-            conditions::translate(shard, place, conditions).await;
+            conditions::for_origin(shard, place, conditions).await?;
         }
         Ok(Some(mode))
     })
