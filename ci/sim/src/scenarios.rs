@@ -157,7 +157,8 @@ impl Cluster {
         self.pass(Duration::from_secs(7))?;
         self.world.net.slow(Duration::from_millis(120));
         self.world.net.heal();
-        self.pass(Duration::from_millis(self.world.below(1200)))?;
+        // The target's first message arrives after 120 ms at the earliest, and should meet the uncommitted removal.
+        self.pass(Duration::from_millis(self.world.below(300)))?;
         let removal = Command::RemoveNode { node: node.clone() };
         self.world.spawn_at(place, async move { drop(leader.write(removal).await.expect("it leads")) });
         self.pass(Duration::from_secs(4))?;
