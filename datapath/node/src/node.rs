@@ -216,6 +216,7 @@ impl Node {
             lanes: Default::default(),
             repeats: Default::default(),
             passable: Default::default(),
+            delegations: weir_cluster::Delegations::default(),
             disks,
             walker: walker.port.clone(),
             loads: Loads::new(metrics.len()),

@@ -161,6 +161,8 @@ pub struct Shared {
     pub repeats: Repeats,
     /// The files that are ready for mounts on this host.
     pub passable: crate::object::pass::Passable,
+    /// The logs whose mounts may defer uploads.
+    pub delegations: weir_cluster::Delegations,
     /// The node's disks.
     pub disks: Disks,
     /// Sends work to the walker, which reads directories.

@@ -31,11 +31,6 @@ pub(crate) fn id(record: Option<&Record>) -> u64 {
     hash.finish()
 }
 
-/// The tag that a mount's `weir_files::Version` has for a remote object with this ETag.
-pub fn mount_tag(etag: &str) -> u64 {
-    xxhash_rust::xxh3::xxh3_64(etag.trim_matches('"').as_bytes())
-}
-
 /// An ETag without the mark of weakness, which proxies add to the answers of reads.
 pub fn opaque(etag: &str) -> &str {
     etag.trim_start_matches("W/").trim_matches('"')

@@ -205,11 +205,11 @@ impl Jobs {
     }
 
     /// Moves a running rename of a directory to its next phase.
-    pub fn advance_rename(&mut self, id: &JobId, phase: RenamePhase) {
+    pub fn advance_rename(&mut self, id: &JobId, phase: RenamePhase, index: u64) {
         if let Some(job) = self.jobs.get_mut(id).filter(|job| job.runs()).map(Arc::make_mut)
             && let JobOrder::RenamePrefix(order) = &mut job.order
         {
-            order.advance(phase, job.stopped.is_some());
+            order.advance(phase, job.stopped.is_some(), index);
         }
     }
 

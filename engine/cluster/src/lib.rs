@@ -14,6 +14,7 @@ mod cache_rules;
 pub mod config;
 mod copy_order;
 mod credits;
+mod delegations;
 mod documents;
 mod domains;
 mod download_order;
@@ -59,6 +60,7 @@ pub use cache_rules::{CacheChange, CacheRule, CacheRules, Edit, IMMUTABLE, PinCo
 pub use config::{ClusterConfig, ConfigPatch, Space};
 pub use copy_order::{CopyKind, CopyOrder};
 pub use credits::Credits;
+pub use delegations::Delegations;
 pub use documents::{Documents, DocumentsChange, S3Settings};
 pub use domains::Domains;
 pub use download_order::{DownloadOrder, Links};

@@ -16,6 +16,9 @@ pub struct RenameOrder {
     pub to: String,
     /// How far the job is.
     pub phase: RenamePhase,
+    /// The log index at which the destination became complete, or 0.
+    #[serde(default)]
+    pub copied_index: u64,
 }
 
 /// The phases of a rename. Each can be repeated from its beginning.
@@ -64,11 +67,12 @@ impl RenameOrder {
     }
 
     /// Enters a phase if it can follow the present one. Of two workers that disagree, the first one decides.
-    pub(crate) fn advance(&mut self, next: RenamePhase, is_stopped: bool) {
+    pub(crate) fn advance(&mut self, next: RenamePhase, is_stopped: bool, index: u64) {
         use RenamePhase::{Checking, Copying, Deleting, Refused, RollingBack};
         match (&self.phase, &next) {
             (Checking, Refused(_)) | (Copying, RollingBack(_)) => self.phase = next,
-            (Checking, Copying) | (Copying, Deleting) if !is_stopped => self.phase = next,
+            (Checking, Copying) if !is_stopped => self.phase = next,
+            (Copying, Deleting) if !is_stopped => (self.phase, self.copied_index) = (next, index),
             _ => {}
         }
     }

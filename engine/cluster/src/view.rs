@@ -62,6 +62,21 @@ impl ClusterView {
         self.jobs.prefix_renames().any(|(_, rename)| rename.covers(bucket, key))
     }
 
+    /// The key to which directory renames after the log index `since` have moved `key`, if there were any.
+    pub fn renamed_since(&self, bucket: &Bucket, key: &str, since: u64) -> Option<String> {
+        if since >= self.index {
+            return None;
+        }
+        let renames = self.jobs.iter().filter_map(|job| job.order.renames_prefix());
+        let mut later =
+            Vec::from_iter(renames.filter(|rename| rename.copied_index > since && rename.bucket == *bucket));
+        later.sort_unstable_by_key(|rename| rename.copied_index);
+        later.into_iter().fold(None, |moved: Option<String>, rename| {
+            let rest = moved.as_deref().unwrap_or(key).strip_prefix(&rename.from);
+            rest.map(|rest| [&rename.to, rest].concat()).or(moved)
+        })
+    }
+
     /// The target that owns the object; `None` if no target is active.
     pub fn owner(&self, bucket: &Bucket, object: &str) -> Option<&Node> {
         self.owner_of(bucket, object, hrw::object_digest(bucket, object))

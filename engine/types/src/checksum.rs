@@ -216,6 +216,11 @@ impl Crc32c {
     }
 }
 
+/// The number by which mounts and nodes identify the version of a remote object with this ETag.
+pub fn etag_digest(etag: &str) -> u64 {
+    xxhash_rust::xxh3::xxh3_64(etag.trim_matches('"').as_bytes())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

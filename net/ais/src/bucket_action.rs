@@ -161,7 +161,14 @@ fn rename_prefix(value: &Value, bucket: &Bucket) -> Result<BucketPost, AisError>
     if from.starts_with(&to) || to.starts_with(&from) {
         return bad("two prefixes of which neither contains the other");
     }
-    let order = RenameOrder { bucket: bucket.clone(), bid: 0, from, to, phase: RenamePhase::Checking };
+    let order = RenameOrder {
+        bucket: bucket.clone(),
+        bid: 0,
+        from,
+        to,
+        phase: RenamePhase::Checking,
+        copied_index: 0,
+    };
     Ok(BucketPost::RenamePrefix { token, order: Box::new(order) })
 }
 

@@ -25,6 +25,18 @@ pub const VERSION_HEADER: &str = "Weir-Version";
 pub const CHECK_HEADER: &str = "Weir-Check";
 /// In the response to that: the largest size that the quotas allow for the key, in bytes.
 pub const ROOM_HEADER: &str = "Weir-Room";
+/// In that response: the node's log index. In a later write or check: fails it with 410 if a directory above the key was renamed since.
+pub const OPENED_HEADER: &str = "Weir-Opened";
+/// In a 410: the new key, percent-encoded.
+pub const MOVED_HEADER: &str = "Weir-Moved-To";
+/// In a check: takes or renews the key's write delegation for the mount with this ID. 412 refuses it.
+pub const DELEGATE_HEADER: &str = "Weir-Delegate";
+/// In a check: returns that delegation.
+pub const RETURN_HEADER: &str = "Weir-Return";
+/// In a HEAD, with the mount's ID: waits until no other mount has closed bytes of the key that are not uploaded.
+pub const RECALL_HEADER: &str = "Weir-Recall";
+/// In a change, with the value `owner`: the key's owner evaluates the conditions, because the origin cannot.
+pub const CONDITIONS_HEADER: &str = "Weir-Conditions";
 /// In a PUT: appends the body to an object of this size.
 pub const APPEND_HEADER: &str = "Weir-Append";
 /// An opaque ID that all versions of a log share while it only grows.

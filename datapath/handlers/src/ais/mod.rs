@@ -13,6 +13,7 @@ mod message;
 mod mount;
 mod mount_copy;
 mod mount_report;
+mod mount_sharing;
 mod mount_write;
 mod multipart;
 mod presigned;
@@ -222,7 +223,10 @@ impl Ais<'_, '_> {
             }
         }
         let may_be_elsewhere = || was_here || place.may_be_elsewhere(self.request);
-        let done = self.here(conn, body, &place, op).await;
+        let done = match !matches!(op, ObjectOp::Get(_)) && self.request.is_of_mount() {
+            true => Box::pin(self.for_mount(conn, body, &place, op)).await,
+            false => self.here(conn, body, &place, op).await,
+        };
         done.map_err(|refusal| refusal.unless_moving(AisError::status, may_be_elsewhere))
     }
 

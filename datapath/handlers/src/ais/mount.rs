@@ -7,7 +7,7 @@ use weir_ais::mount::{self, Pass};
 use weir_ais::{AisError, ObjectOp};
 use weir_conn::Conn;
 use weir_http::Method;
-use weir_origin::ChangeConditions;
+use weir_origin::{ChangeConditions, OriginError};
 use weir_shard::http::answer::Answer;
 use weir_shard::http::request::Handled;
 use weir_shard::object::place::{Located, Place};
@@ -48,11 +48,18 @@ impl Ais<'_, '_> {
     /// Answers whether a PUT of this size would be accepted.
     pub(super) async fn check(&self, conn: &Conn, place: &Place, bytes: u64) -> Result<Handled, Refusal> {
         let shard = self.request.shard;
+        if let Some(answer) = self.moved(place)? {
+            return self.answer(conn, Op::Head, answer).await;
+        }
+        if let Some(answer) = self.delegation(place)? {
+            return self.answer(conn, Op::Head, answer).await;
+        }
         if shard.view().budgets.quota(&place.bucket).is_some() {
             // The present object counts towards the room.
             moves::own(shard, place).await?;
         }
-        let (room, mut answer) = (put::check(shard, place, bytes).await?, Answer::new(200));
+        let room = put::check(shard, place, bytes).await?;
+        let mut answer = Answer::new(200).header(mount::OPENED_HEADER, place.view.index.to_string());
         answer.headers.extend(room.map(|room| (mount::ROOM_HEADER.to_owned(), room.to_string())));
         self.answer(conn, Op::Head, answer).await
     }
@@ -117,11 +124,15 @@ impl Ais<'_, '_> {
         if self.request.is_of_mount() {
             place.note_mount();
         }
+        if self.is_checked_by_owner(place) { ChangeConditions::default() } else { self.stated_conditions() }
+    }
+
+    pub(super) fn stated_conditions(&self) -> ChangeConditions {
         let field = |name| self.mount_field(name).map(str::to_owned);
         ChangeConditions { if_match: field("if-match"), if_none_match: field("if-none-match") }
     }
 
-    /// The same for the committer. An ETag may be the hash of the content, so only a caller who may know it can test one.
+    /// The conditions for the committer. An ETag may be the hash of the content, so only a caller who may know it can test one.
     pub(super) fn terms(&self, place: &Place) -> Result<Terms, Refusal> {
         let ChangeConditions { if_match, if_none_match } = self.conditions(place);
         let names_etag = [&if_match, &if_none_match].into_iter().flatten().any(|text| text != "*");
@@ -165,6 +176,13 @@ impl Ais<'_, '_> {
             }
             Err(failure) if self.request.is_of_mount() && failure.is_unmet() => {
                 self.answer(conn, op, Answer::new(412)).await
+            }
+            Err(
+                failure
+                @ (Failure::Unsupported(_) | Failure::Origin(OriginError::Denied { status: 501, .. })),
+            ) if self.stated_conditions() != ChangeConditions::default() => {
+                let refusal = words(self.request, &AisError::of(failure));
+                self.answer(conn, op, refusal.header(mount::CONDITIONS_HEADER, "owner")).await
             }
             Err(failure) => Err(about(failure, &self.node(), &place.bucket, &place.name)),
         }

@@ -16,6 +16,7 @@ use weir_shard::object::{latest, outage, put, source};
 use weir_shard::{Failure, Op};
 use weir_store::{Attrs, Condition, Prepared, Record, StoreError, Terms};
 use weir_types::checksum::Hasher;
+use weir_types::limits::MOUNT_APPEND_BYTES_MAX;
 use weir_types::{
     Access, ByteRange, Class, Classified as _, CustomMeta, OriginKind, Provider, limits, reserved,
 };
@@ -26,9 +27,7 @@ use super::write::origin_headers;
 use crate::archive::Aligned;
 use crate::archive::kept::tags_at_origin;
 
-/// The largest body of an append, in bytes. Other appends to the key wait while it arrives.
-const APPEND_BYTES_MAX: u64 = 64 << 20;
-/// Bytes of that body to receive at a time.
+/// Bytes of an append's body to receive at a time.
 const PIECE_BYTES: usize = 64 << 10;
 /// The header fields that become reserved metadata, each with its key and its greatest length.
 const MARKS: [(&str, &str, usize); 2] =
@@ -126,10 +125,10 @@ impl Ais<'_, '_> {
     ) -> Result<Handled, Refusal> {
         let (shard, marks) = (self.request.shard, self.marks()?);
         let etag = self.mount_field("if-match").map(|etag| etag.trim_matches('"'));
-        let Some((etag, bytes)) = etag.zip(body.announced().filter(|bytes| *bytes <= APPEND_BYTES_MAX))
+        let Some((etag, bytes)) = etag.zip(body.announced().filter(|bytes| *bytes <= MOUNT_APPEND_BYTES_MAX))
         else {
             let text =
-                format!("an append needs If-Match, and a Content-Length of at most {APPEND_BYTES_MAX}");
+                format!("an append needs If-Match, and a Content-Length of at most {MOUNT_APPEND_BYTES_MAX}");
             return Err(AisError::Bad(text).into());
         };
         let read = self.place(&place.bucket, &place.name, Access::GET).await?;
@@ -204,10 +203,14 @@ impl Ais<'_, '_> {
     ) -> Result<Arc<Record>, Failure> {
         let (shard, etag) = (self.request.shard, old.etag_text());
         if let Some(kind) = place.bucket.origin_kind() {
-            // Without a condition at the origin, the check under the key's lock must do.
+            // The origin's own refusal would evict the cached object.
             let lacks_conditions = kind == OriginKind::Cluster
                 || kind.provider() == Provider::Gcp && prepared.size > limits::ORIGIN_PUT_BYTES_MAX;
-            let if_match = (!lacks_conditions || place.writes_back()).then(|| format!("\"{etag}\""));
+            let is_checked = self.is_checked_by_owner(place);
+            if lacks_conditions && !is_checked && !place.writes_back() {
+                return Err(Failure::Unsupported("this origin has no conditional writes"));
+            }
+            let if_match = (!is_checked).then(|| format!("\"{etag}\""));
             let conditions = ChangeConditions { if_match, if_none_match: None };
             let write = RemoteWrite::begin(shard, place, origin_headers(&attrs), conditions)?;
             return Box::pin(write.finish(prepared, attrs)).await;

@@ -38,7 +38,8 @@ const CATCH_UP_TICK: Duration = Duration::from_millis(5);
 #[derive(Clone)]
 pub struct Place {
     permit: Permit,
-    pub(crate) view: Arc<ClusterView>,
+    /// The view by which the request was admitted.
+    pub view: Arc<ClusterView>,
     /// Its bucket.
     pub bucket: Bucket,
     /// Its name.
@@ -74,6 +75,8 @@ pub enum KeyLock {
     Mount = 1,
     /// Held by a write that takes over the object's room in the quota: its move, or an overwrite in a full bucket.
     Quota,
+    /// Serializes the conditional changes of mounts at an origin that has no conditions. It is taken first.
+    Conditions,
 }
 
 /// The reason why this node has a place for a name.
@@ -127,7 +130,12 @@ impl Place {
 
     /// Refuses a mount's write if a rename of its directory has begun since its admission.
     pub(crate) fn expect_no_rename(&self, shard: &Shard) -> Result<(), Failure> {
-        match self.is_of_mount() && shard.view().is_renaming(&self.bucket, self.name.as_str()) {
+        let has_begun = || {
+            let (view, key) = (shard.view(), self.name.as_str());
+            view.is_renaming(&self.bucket, key)
+                || view.renamed_since(&self.bucket, key, self.view.index).is_some()
+        };
+        match self.is_of_mount() && has_begun() {
             true => Err(Failure::Overloaded("the object's directory is being renamed: try again")),
             false => Ok(()),
         }
@@ -286,7 +294,7 @@ impl Place {
     }
 
     /// The digest of the whole name, which placement uses.
-    pub(crate) fn digest(&self) -> u64 {
+    pub fn digest(&self) -> u64 {
         self.digest
     }
 

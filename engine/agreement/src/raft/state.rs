@@ -182,7 +182,7 @@ impl State {
                 None
             }
             (Some(view), Command::AdvanceRename { job, phase }) => {
-                Arc::make_mut(&mut view.jobs).advance_rename(&job, phase);
+                Arc::make_mut(&mut view.jobs).advance_rename(&job, phase, index);
                 None
             }
             (Some(view), Command::ReportSort { job, target, report }) => {

@@ -41,6 +41,8 @@ pub const ORIGIN_DOUBT_SECONDS: u64 = 60;
 pub const ORIGIN_DOUBTS_MAX: usize = 16 << 10;
 /// Largest body that is sent to an origin in one request, in bytes. A larger object is sent in parts.
 pub const ORIGIN_PUT_BYTES_MAX: u64 = 64 << 20;
+/// Largest body of a mount's append, in bytes. Other appends to the key wait while it arrives.
+pub const MOUNT_APPEND_BYTES_MAX: u64 = 64 << 20;
 /// Part size of a multipart upload to an origin, in bytes, unless the object needs larger parts. Parts are small, so
 /// that the node has little left to send after the client's last byte.
 pub const ORIGIN_PART_BYTES: u64 = 8 << 20;

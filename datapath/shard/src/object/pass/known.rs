@@ -39,7 +39,8 @@ impl KnownVersions {
         if etag.is_empty() {
             return self.0.lock().remove(object.digest());
         }
-        let tag = if object.bucket.is_remote() { weir_cache::version::mount_tag(&etag) } else { modified_ns };
+        let tag =
+            if object.bucket.is_remote() { weir_types::checksum::etag_digest(&etag) } else { modified_ns };
         let log = record.custom.get(reserved::LOG);
         let bytes = log.map_or(0, str::len) + ENTRY_BYTES + object.name.as_str().len() + etag.len();
         let known = Known {

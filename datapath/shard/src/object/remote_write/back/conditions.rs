@@ -69,6 +69,18 @@ pub(crate) async fn check_at_origin(
     evaluate(place, etag_at_origin(shard, place).await?.as_deref(), conditions)
 }
 
+/// Fails if the key's latest state, pending or at the origin, contradicts the conditions.
+pub async fn check_latest(
+    shard: &Shard,
+    place: &Place,
+    conditions: &ChangeConditions,
+) -> Result<(), Failure> {
+    if check_pending(shard, place, conditions).await?.is_some() {
+        return Ok(());
+    }
+    check_at_origin(shard, place, conditions).await
+}
+
 /// Evaluates a mount's conditions, if it has any. Returns the state that has met them.
 pub(super) async fn defer(
     shard: &Shard,

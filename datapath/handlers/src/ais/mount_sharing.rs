@@ -1,0 +1,92 @@
+//! Orders a mount's request with those of other hosts: their directory renames, delegations and conditional changes.
+
+use std::time::{Duration, Instant};
+
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use weir_ais::{AisError, ObjectOp, mount};
+use weir_conn::Conn;
+use weir_shard::Op;
+use weir_shard::http::answer::Answer;
+use weir_shard::http::body::Body;
+use weir_shard::http::request::Handled;
+use weir_shard::object::place::{KeyLock, Place};
+use weir_shard::object::remote_write::back;
+use weir_types::Access;
+
+use super::Ais;
+use super::errors::Refusal;
+
+/// How long a lookup waits for the return of a delegation. The mount then retries.
+const RECALL_MAX: Duration = Duration::from_secs(5);
+/// Pause between two checks for that return.
+const RECALL_POLL: Duration = Duration::from_millis(10);
+
+impl Ais<'_, '_> {
+    /// Answers a mount's request at the key's owner.
+    pub(super) async fn for_mount(
+        &self,
+        conn: &mut Conn,
+        body: &mut Body,
+        place: &Place,
+        op: ObjectOp,
+    ) -> Result<Handled, Refusal> {
+        let shard = self.request.shard;
+        if let Some(moved) = self.moved(place)? {
+            return self.answer(conn, Op::Put, moved).await;
+        }
+        if let Some(id) = self.mount_number(mount::RECALL_HEADER)? {
+            let began = Instant::now();
+            while shard.shared.delegations.recall(place.digest(), id, began, Instant::now()) {
+                if began.elapsed() > RECALL_MAX {
+                    return Err(
+                        AisError::Locked("another mount has appends to upload: try again".into()).into()
+                    );
+                }
+                shard.handle.sleep(RECALL_POLL).await;
+            }
+        }
+        // The condition of a copy is about another key.
+        if !self.is_checked_by_owner(place) || matches!(op, ObjectOp::Copy { .. }) {
+            return self.here(conn, body, place, op).await;
+        }
+        let _lock = place.lock(shard, KeyLock::Conditions).await;
+        match back::check_latest(shard, place, &self.stated_conditions()).await {
+            Ok(()) => self.here(conn, body, place, op).await,
+            Err(failure) => self.answer_change(conn, Op::Put, place, Err(failure)).await,
+        }
+    }
+
+    /// Whether this node evaluates the request's conditions in place of the origin.
+    pub(super) fn is_checked_by_owner(&self, place: &Place) -> bool {
+        self.mount_field(mount::CONDITIONS_HEADER) == Some("owner") && place.bucket.is_remote()
+    }
+
+    /// The response for a file whose directory was renamed while it was open.
+    pub(super) fn moved(&self, place: &Place) -> Result<Option<Answer>, AisError> {
+        let since = self.mount_number(mount::OPENED_HEADER)?;
+        match since.and_then(|since| place.view.renamed_since(&place.bucket, place.name.as_str(), since)) {
+            None => Ok(None),
+            Some(key) if !self.grant.may_know(&place.bucket, &key) => {
+                Err(AisError::of(self.grant.denial(Access::HEAD_OBJECT)))
+            }
+            Some(key) => Ok(Some(
+                Answer::new(410)
+                    .header(mount::MOVED_HEADER, utf8_percent_encode(&key, NON_ALPHANUMERIC).to_string())
+                    .header(mount::OPENED_HEADER, place.view.index.to_string()),
+            )),
+        }
+    }
+
+    /// The response for a check that takes or returns a delegation.
+    pub(super) fn delegation(&self, place: &Place) -> Result<Option<Answer>, AisError> {
+        let delegations = &self.request.shard.shared.delegations;
+        if let Some(id) = self.mount_number(mount::RETURN_HEADER)? {
+            delegations.release(place.digest(), id);
+            return Ok(Some(Answer::new(200)));
+        }
+        let is_granted = self
+            .mount_number(mount::DELEGATE_HEADER)?
+            .map(|id| delegations.grant(place.digest(), id, Instant::now()));
+        Ok(is_granted.map(|is_granted| Answer::new(if is_granted { 200 } else { 412 })))
+    }
+}
