@@ -17,6 +17,8 @@ from harness import data
 from harness.data import MIB
 from harness.losses import until
 from harness.mount import error, needs_fuse
+from harness.node import Node
+from harness.wire import once
 from test_mount_writes import Written, new_bucket, site  # noqa: F401
 
 pytestmark = needs_fuse
@@ -55,6 +57,10 @@ def test_hosts_share_a_checkpoint_directory_and_a_log(hosts):
     os.rename(one / "tmp", one / "step")
     assert not (two / "tmp").exists() and (two / "step/published").read_bytes() == b"the new content"
 
+    check_races(hosts)
+
+
+def check_races(hosts):
     def race(rank):
         won = 0
         for step in range(8):
@@ -66,7 +72,65 @@ def test_hosts_share_a_checkpoint_directory_and_a_log(hosts):
 
     with ThreadPoolExecutor() as threads:
         assert sum(threads.map(race, range(2))) == 8
-    assert sorted(one.get("log").decode().split()) == [f"{rank}{step}" for rank in range(2) for step in range(8)]
+    assert sorted((hosts[0] / "log").read_text().split()) == [f"{rank}{step}" for rank in range(2) for step in range(8)]
+
+
+def test_one_host_wins_at_an_origin_without_conditions(cluster, scratch):
+    with contextlib.ExitStack() as running:
+        other = Node(scratch("attached"), mountpaths=1, shards=1)
+        other.start()
+        running.callback(other.kill9)
+        assert once(other.port, "PUT", "/s3/runs").status == 200
+        cluster.weir("remote", "attach", "lab", other.url)
+        with cluster.mount("ais://@lab/runs", "--write") as one, cluster.mount("ais://@lab/runs", "--write") as two:
+            check_races([one, two])
+            late = open(one / "log", "r+b", 0)
+            late.write(b"late")
+            (two / "log").write_bytes(b"first")
+            assert error(late.close) == "ESTALE"
+            os.unlink(one / "log")
+            assert error(os.link, one / "log", one / "copy") == "EINVAL"
+        cluster.weir("remote", "detach", "lab")
+
+
+@pytest.mark.parametrize("hosts", ["protected", "remote", "write-back"], indirect=True)
+def test_open_files_follow_the_rename_of_another_host(hosts):
+    one, two = hosts
+    (one / "tmp").mkdir()
+    (one / "tmp/log").write_bytes(b"1")
+    with open(two / "tmp/shard", "wb", 0) as shard, open(two / "tmp/log", "ab", 0) as log:
+        shard.write(bytes(2 * MIB))
+        os.rename(one / "tmp", one / "stép 1%")
+        (one / "tmp").mkdir()
+        log.write(b"2")
+    (two / "tmp/shard").write_bytes(b"next")
+    assert {name: (one / name).stat().st_size for name in one.names()} == {"stép 1%/log": 2, "stép 1%/shard": 2 * MIB, "tmp/shard": 4}
+
+
+@pytest.mark.parametrize("hosts", ["remote"], indirect=True)
+def test_a_log_that_is_reopened_for_each_event_is_whole_on_another_host(hosts):
+    one, two = hosts
+    before = one.site.requests("put")
+    for count in range(1, 151):
+        with open(one / "events", "ab") as log:
+            log.write(b"e")
+        assert count % 50 or (two / "events").read_bytes() == b"e" * count
+    assert one.site.requests("put") - before < 75
+
+
+def test_a_read_only_mount_finds_the_newest_directory_and_follows_a_log(hosts):
+    one, steps = hosts[0], ["500", "1500", "1000"]
+    for name in ["500/state/0/weights", "1500/weights", "1000/state/weights", "train.log"]:
+        one.put(name, b"1")
+    for node in one.site.nodes:
+        with one.site.mount(one.bucket, beside=node) as mount:
+            assert sorted(reversed(steps), key=lambda step: (mount / step).stat().st_mtime_ns) == steps
+            old = (mount / "train.log").read_bytes()
+            with open(mount / "train.log", "rb", 0) as tail:
+                assert tail.read() == old
+                one.shell("printf 2 >>train.log")
+                assert until("the new line", tail.read) == b"2"
+        one.put("train.log", b"1")
 
 
 def test_readers_follow_an_open_log_which_keeps_its_metadata(hosts):
@@ -94,6 +158,9 @@ def test_a_killed_job_leaves_its_log(hosts):
     ]:
         hosts[0].shell(line)
         until(line, lambda expected=expected: hosts[1].get("log") == expected)
+    hosts[0].shell("sh -c 'echo e; kill -9 $$' >log")
+    until("the partial text", lambda: hosts[1].get("log.weir-partial") == b"e\n")
+    assert hosts[1].get("log") == b"d\n"
 
 
 def test_a_lock_and_a_map_outlast_their_version(hosts):

@@ -138,6 +138,9 @@ def test_a_killed_writer_leaves_the_good_object(out):
         f'{sys.executable} -c "import os; os.ftruncate(1, 100); os.kill(os.getpid(), 9)" >new',
     ]:
         out.shell(f"ulimit -c 0; {line}")
+        if "half" in line:
+            assert until("the partial text", lambda: out.get("model.weir-partial")).strip() == b"half"
+            os.unlink(out / "model.weir-partial")
         assert (out.get("model"), (out / "model").read_bytes(), out.names()) == (b"good", b"good", ["model"]), line
         assert os.listdir(out.mount.dir) == ["model"] and not (out / "new").exists()
     # These end in order, whatever their status is.

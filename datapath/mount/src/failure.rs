@@ -23,6 +23,7 @@ pub(crate) fn of_status(status: u16, why: String) -> Failure {
         403 if why.contains("quota") => Errno::EDQUOT,
         401 | 403 => Errno::EACCES,
         404 => Errno::ENOENT,
+        410 => Errno::EREMCHG,
         412 | 416 => Errno::ESTALE,
         413 => Errno::EFBIG,
         414 => Errno::ENAMETOOLONG,
@@ -44,5 +45,5 @@ pub(crate) fn number(errno: Errno) -> nix::errno::Errno {
         ($($name:ident)*) => { match errno { $(Errno::$name => nix::errno::Errno::$name,)* } };
     }
     same!(EACCES EBADF EDQUOT EEXIST EFBIG EILSEQ EINTR EINVAL EIO ENAMETOOLONG ENOENT ENOSPC ENOSYS
-        ENOTEMPTY EOPNOTSUPP EPERM EPROTO EROFS ESTALE EXDEV)
+        ENOTEMPTY EOPNOTSUPP EPERM EPROTO EREMCHG EROFS ESTALE EXDEV)
 }

@@ -3,20 +3,19 @@
 //! | kind | uploaded | if its writer is killed |
 //! |---|---|---|
 //! | a *log* ([`Draft::is_log`]) | every few seconds, and on `close` and `fsync` | it is uploaded |
-//! | any other file | on `close` and `fsync` | its changes are dropped, so that half a checkpoint replaces no whole one |
+//! | any other file | on `close` and `fsync` | the old object stays, so that half a checkpoint replaces no whole one. Text is stored beside it |
 //!
 //! The kernel reports every end of a descriptor alike: a `close`, that of a duplicate, and the death of a process.
 //! [`Draft::at_close`] tells them apart.
 
 use serde::{Deserialize, Serialize};
+use weir_types::limits::MOUNT_APPEND_BYTES_MAX;
 
 use crate::Expect;
 
 /// Processes whose writes a draft tells apart. With more, each process counts as a writer.
 const WRITERS_MAX: usize = 1024;
-/// The most bytes of one append, and the most unsent text of a log without `O_APPEND`.
-pub(crate) const APPEND_BYTES_MAX: u64 = 64 << 20;
-/// The most unsent binary data of such a log, in bytes. A checkpoint passes this before its first periodic upload.
+/// The most unsent binary data of a log without `O_APPEND`, in bytes. A checkpoint passes this before its first periodic upload.
 pub(crate) const RECORDS_BYTES_MAX: u64 = 1 << 20;
 /// The bytes of each write that decide whether it is text.
 const SNIFF_BYTES: usize = 4096;
@@ -62,7 +61,7 @@ pub struct Draft {
     pub(crate) is_stdout: bool,
     /// The parent of that writer: a script whose death leaves the output unfinished.
     pub(crate) script: u32,
-    /// Whether it is a log even though it overwrites: it is text for standard error or `*.log`, or has `O_TRUNC` and `O_APPEND`.
+    /// Whether it is a log even though it overwrites: it is text for standard error or with the name of a log, or has `O_TRUNC` and `O_APPEND`.
     pub(crate) restarts_log: bool,
     /// Whether the changes will never be stored.
     pub(crate) is_abandoned: bool,
@@ -83,6 +82,10 @@ pub struct Draft {
     pub(crate) error: Option<String>,
     /// The processes that have made the changes, as the kernel names them.
     pub(crate) writers: Vec<u64>,
+    /// The [index](crate::Allowance::index) at which its path was known to be right.
+    pub(crate) opened: Option<u64>,
+    /// Whether `link` has published it since its last open. The other name is a copy, which no write would reach.
+    pub(crate) is_linked: bool,
     /// The size of the staging file in bytes.
     #[serde(skip)]
     pub(crate) len: u64,
@@ -95,6 +98,14 @@ pub struct Draft {
     /// When the next upload in the background is due. 0 if none is scheduled.
     #[serde(skip)]
     pub(crate) due_ns: u64,
+}
+
+/// What a process has to do with a draft, besides writing it.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct Role {
+    pub(crate) is_opener: bool,
+    /// Whether it is [`Draft::script`].
+    pub(crate) is_script: bool,
 }
 
 /// The process whose descriptor has ended.
@@ -134,13 +145,22 @@ impl Draft {
 
     /// Whether every prefix of the writes is worth keeping, and destroys nothing of value.
     pub(crate) fn is_log(&self) -> bool {
-        let most = if self.is_binary { RECORDS_BYTES_MAX } else { APPEND_BYTES_MAX };
+        let most = if self.is_binary { RECORDS_BYTES_MAX } else { MOUNT_APPEND_BYTES_MAX };
         let is_trickle = !self.overwrites && self.unsent() <= most;
         self.only_appends() || self.pattern <= Pattern::Sequential && (self.restarts_log || is_trickle)
     }
 
     pub(crate) fn survives_kill(&self) -> bool {
         self.is_log() || self.backlog.is_some()
+    }
+
+    /// Whether it could be a log that a new run has truncated, as well as half a table.
+    pub(crate) fn may_be_log(&self) -> bool {
+        self.is_truncated
+            && self.is_whole
+            && !self.is_binary
+            && self.pattern <= Pattern::Sequential
+            && (1..=MOUNT_APPEND_BYTES_MAX).contains(&self.len)
     }
 
     /// Whether the earlier bytes stay when a write fails. A program may go on to close half a checkpoint.
@@ -172,8 +192,11 @@ impl Draft {
     }
 
     /// Judges the end of a descriptor of the process `owner`. A child that has only inherited the descriptor has no say.
-    pub(crate) fn at_close(&self, owner: u64, is_opener: bool, closer: impl FnOnce() -> Closer) -> Verdict {
-        if !self.is_changed || !(is_opener || self.has_written(owner)) {
+    pub(crate) fn at_close(&self, owner: u64, role: Role, closer: impl Fn() -> Closer) -> Verdict {
+        if role.is_script && self.is_changed && !self.survives_kill() && closer().is_killed {
+            return Verdict::Abandon;
+        }
+        if !self.is_changed || !(role.is_opener || self.has_written(owner)) {
             return Verdict::Wait;
         }
         if self.is_abandoned {
@@ -206,7 +229,11 @@ mod tests {
     fn only_the_last_close_of_a_living_writer_stores_a_checkpoint() {
         let killed = Closer { is_killed: true, is_still_open: true };
         let (duplicate, last) = (Closer { is_killed: false, ..killed }, Closer::default());
-        assert_eq!(Draft::default().at_close(1, true, || killed), Verdict::Wait, "nothing has changed");
+        assert_eq!(
+            Draft::default().at_close(1, Role { is_opener: true, is_script: true }, || killed),
+            Verdict::Wait,
+            "nothing has changed"
+        );
         let mut draft = written(Draft { overwrites: true, ..Draft::default() }, Pattern::Sequential, b"\0");
         for (owner, is_opener, closer, expected) in [
             (1, false, last, Verdict::Store),
@@ -218,13 +245,17 @@ mod tests {
             (2, false, last, Verdict::Wait),
         ] {
             assert_eq!(
-                draft.at_close(owner, is_opener, || closer),
+                draft.at_close(owner, Role { is_opener, is_script: false }, || closer),
                 expected,
                 "{owner} {is_opener} {closer:?}"
             );
         }
+        assert_eq!(
+            draft.at_close(2, Role { is_opener: false, is_script: true }, || killed),
+            Verdict::Abandon
+        );
         draft.is_abandoned = true;
-        assert_eq!(draft.at_close(1, false, || last), Verdict::Lost);
+        assert_eq!(draft.at_close(1, Role::default(), || last), Verdict::Lost);
     }
 
     #[test]
@@ -244,8 +275,9 @@ mod tests {
             (Draft { restarts_log: true, ..again() }, Pattern::Sequential, b"a", [Salvage, Wait]),
         ] {
             let draft = written(draft, pattern, bytes);
-            let verdict =
-                |is_still_open| draft.at_close(1, false, || Closer { is_killed: true, is_still_open });
+            let verdict = |is_still_open| {
+                draft.at_close(1, Role::default(), || Closer { is_killed: true, is_still_open })
+            };
             assert_eq!([false, true].map(verdict), expected, "{draft:?}");
         }
     }

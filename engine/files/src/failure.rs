@@ -21,6 +21,8 @@ pub enum Errno {
     EOPNOTSUPP,
     EPERM,
     EPROTO,
+    /// Another host has renamed the directory of an open file.
+    EREMCHG,
     EROFS,
     ESTALE,
     EXDEV,
@@ -33,7 +35,7 @@ pub enum Outage {
     Cluster,
     /// The origin is unavailable, and the cluster has neither a copy nor a pending change of the key.
     Origin,
-    /// The cluster is renaming a directory above the path.
+    /// The cluster is renaming a directory above the path, or recalls the path's delegation.
     Rename,
 }
 

@@ -113,6 +113,11 @@ impl Inode {
         self.draft.as_deref().filter(|draft| draft.is_whole || draft.is_changed)
     }
 
+    /// Whether readers should expect appends, and so bypass passthrough and the page cache.
+    pub(crate) fn may_grow(&self) -> bool {
+        self.log.is_some() || crate::path::is_log_name(&self.path)
+    }
+
     /// The size of the content in bytes.
     pub(crate) fn size(&self) -> u64 {
         let stored = self.stored.map_or(0, |stored| stored.size);

@@ -44,7 +44,7 @@ pub use log::LogError;
 pub use modes::Modes;
 pub use object::{Expect, LogId, Source, Stored};
 pub use page::Page;
-pub use ports::{Cluster, Host, Retry, Staging, Transfer, Upload};
+pub use ports::{Allowance, Cluster, Host, Retry, Staging, Transfer, Upload};
 pub use reader::{Next, Reader};
 pub use tree::{Freed, Handle, ROOT, Tree};
 
@@ -67,7 +67,7 @@ impl Version {
 
     /// An object of an origin.
     pub fn of_origin(size: u64, modified_ns: u64, etag: &str) -> Self {
-        Self { size, modified_ns, tag: xxhash_rust::xxh3::xxh3_64(etag.trim_matches('"').as_bytes()) }
+        Self { size, modified_ns, tag: weir_types::checksum::etag_digest(etag) }
     }
 
     /// Whether both have the same bytes.

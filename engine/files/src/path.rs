@@ -28,6 +28,12 @@ pub(crate) fn is_within(path: &str, dir: &str) -> bool {
     path.strip_prefix(dir).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
+/// Whether the name is a usual one for a log: of Python's `logging`, Slurm, `nohup` or TensorBoard.
+pub(crate) fn is_log_name(path: &str) -> bool {
+    [".log", ".out", ".err"].iter().any(|suffix| path.ends_with(suffix))
+        || split(path).1.starts_with("events.out.tfevents.")
+}
+
 /// The key of a directory's marker, with which all its keys begin.
 pub fn marker(dir: &str) -> String {
     format!("{dir}/")

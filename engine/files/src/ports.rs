@@ -30,8 +30,36 @@ pub struct Upload<'u> {
     pub log: Option<LogId>,
     /// Whether the object keeps its metadata.
     pub keeps_metadata: bool,
+    /// If a directory above the path was renamed after this [index](Allowance::index), the upload fails with `EREMCHG`.
+    pub opened: Option<u64>,
     /// Gets the ID of a multipart upload when it begins, and `None` when it has ended.
     pub note_id: &'u (dyn Fn(Option<&str>) + Sync),
+}
+
+impl<'u> Upload<'u> {
+    /// The first `len` bytes of a staging file as a whole, plain object.
+    pub(crate) fn whole(path: &'u str, file: u64, len: u64, expect: Expect) -> Self {
+        Self {
+            path,
+            file,
+            range: 0..len,
+            offset: 0,
+            expect,
+            log: None,
+            keeps_metadata: false,
+            opened: None,
+            note_id: &|_| (),
+        }
+    }
+}
+
+/// The cluster's consent to a write.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Allowance {
+    /// The largest size that the quota allows, in bytes. `None` without a quota.
+    pub room: Option<u64>,
+    /// The cluster's log index, which orders this moment with directory renames.
+    pub index: Option<u64>,
 }
 
 /// A server-side copy.
@@ -61,6 +89,14 @@ pub trait Cluster: Send + Sync {
     fn list(&self, dir: &str, query: &PageQuery, asked_ns: u64, retry: Retry) -> Result<Page>;
     /// The present version of an object. For a remote one, `is_fresh` has its origin answer.
     fn head(&self, path: &str, is_fresh: bool, retry: Retry) -> Result<Option<Stored>>;
+    /// Like one attempt of [`Cluster::head`], but first recalls another mount's delegation.
+    fn look_up(&self, path: &str) -> Result<Option<Stored>>;
+    /// Takes or renews the delegation of a file that was opened at this index. `false` means: upload now.
+    fn delegate(&self, path: &str, opened: Option<u64>) -> bool;
+    /// Returns the delegation, if this mount has it. After a failure it expires.
+    fn return_delegation(&self, path: &str);
+    /// After `EREMCHG`: the file's present path, and the present index.
+    fn moved_to(&self, path: &str, opened: u64) -> Result<(String, u64)>;
     /// Passes a range to `take`, piece by piece. Fails with `ESTALE` if those bytes are gone.
     fn download(
         &self,
@@ -68,8 +104,8 @@ pub trait Cluster: Send + Sync {
         range: Range<u64>,
         take: &mut dyn FnMut(&[u8]) -> Result<()>,
     ) -> Result<()>;
-    /// Fails as an upload of this size would. Returns the largest size that the quota allows, if there is a quota.
-    fn check(&self, path: &str, size: u64, retry: Retry) -> Result<Option<u64>>;
+    /// Fails as an upload of this size would.
+    fn check(&self, path: &str, size: u64, retry: Retry) -> Result<Allowance>;
     /// Creates an empty object. Fails with `EEXIST` if the key has one that was not created with this token.
     fn create(&self, path: &str, token: u64) -> Result<Stored>;
     /// Fails with `ESTALE` if the precondition does not hold.

@@ -301,10 +301,12 @@ impl Tree {
         }
         for (node, path) in moved {
             self.set_path(node, &[to, &path[from.len()..]].concat(), self.named(&path) == Some(node));
+            // Earlier renames of the new path do not concern it.
+            self.edit(node, |inode| inode.draft.as_mut().map(|draft| draft.opened = None));
         }
     }
 
-    fn set_path(&mut self, node: u64, to: &str, is_named: bool) {
+    pub(crate) fn set_path(&mut self, node: u64, to: &str, is_named: bool) {
         let Some(mut inode) = self.inodes.remove(&node) else { return };
         if inode.is_named {
             self.named.remove(&inode.path);

@@ -18,7 +18,9 @@ use parking_lot::RwLock;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use rustls::ClientConfig;
 use weir_ais::headers::names::ATIME;
-use weir_ais::mount::{ETAG_HEADER, LOG_HEADER, MODIFIED_HEADER, ORIGIN_HEADER};
+use weir_ais::mount::{
+    CONDITIONS_HEADER, ETAG_HEADER, LOG_HEADER, MODIFIED_HEADER, MOVED_HEADER, OPENED_HEADER, ORIGIN_HEADER,
+};
 use weir_files::{
     Backoff, Cluster as _, Errno, Failure, LogId, Outage, PageQuery, Result, Retry, Stored, Version,
 };
@@ -58,6 +60,10 @@ struct Tries {
     is_single: bool,
     /// The status of the refusal that has ended the request, or 0.
     status: u16,
+    /// Whether that refusal says that the origin may have no conditional writes.
+    lacks_conditions: bool,
+    /// After a 410: the new key, percent-encoded, and the log index.
+    moved: Option<(String, u64)>,
 }
 
 impl Tries {
@@ -174,7 +180,7 @@ impl Client {
     /// Sends a request until a node gives a lasting answer. Fails unless that is a success.
     fn send(&self, to: To<'_>, call: &Call<'_>, tries: &mut Tries) -> Result<Answer> {
         let mut is_renewed = false;
-        tries.status = 0;
+        (tries.status, tries.lacks_conditions) = (0, false);
         loop {
             let peer = self.choose(to, tries.backoff.failures);
             let mut answer = match peer.ask(call, &*self.settings.credential, &mut tries.may_have_effect) {
@@ -198,6 +204,9 @@ impl Client {
                     self.settings.credential.renew();
                 }
                 status => {
+                    let index = answer.field(OPENED_HEADER).and_then(|index| index.parse().ok());
+                    tries.lacks_conditions = answer.field(CONDITIONS_HEADER).is_some();
+                    tries.moved = answer.field(MOVED_HEADER).map(str::to_owned).zip(index);
                     (tries.status, tries.may_have_effect) = (status, tries.may_have_effect || status == 500);
                     return Err(tries.end(failure::of_status(status, answer.reason())));
                 }

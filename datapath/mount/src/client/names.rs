@@ -1,7 +1,7 @@
 //! Creates, copies, moves and deletes keys.
 
 use serde_json::json;
-use weir_ais::mount::{CREATOR_HEADER, MOVE_HEADER, SIZE_HEADER, SOURCE_ETAG_HEADER};
+use weir_ais::mount::{CONDITIONS_HEADER, CREATOR_HEADER, MOVE_HEADER, SIZE_HEADER, SOURCE_ETAG_HEADER};
 use weir_files::{Cluster as _, Errno, Expect, Failure, Result, Retry, Stored, Transfer};
 use weir_http::Method;
 
@@ -19,7 +19,7 @@ fn as_taken(failure: Failure) -> Failure {
 }
 
 impl Client {
-    /// Sends a change with its precondition, or without it to a kind of origin that has none.
+    /// Sends a change with its precondition. If the origin has no conditions, the key's owner evaluates it.
     pub(super) fn send_if(
         &self,
         path: &str,
@@ -33,8 +33,8 @@ impl Client {
             Expect::Etag(etag) => Some(("If-Match", format!("\"{etag}\""))),
         });
         match self.send(To::Owner(path), &call, tries) {
-            Err(failure) if failure.errno == Errno::EOPNOTSUPP && *expect != Expect::Any => {
-                call.fields.pop();
+            Err(_) if tries.lacks_conditions => {
+                call.fields.push((CONDITIONS_HEADER, "owner".to_owned()));
                 self.send(To::Owner(path), &call, tries)
             }
             answer => answer,

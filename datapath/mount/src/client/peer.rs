@@ -14,8 +14,8 @@ use parking_lot::Mutex;
 use rustls::ClientConfig;
 use weir_ais::headers::names;
 use weir_ais::mount::{
-    ETAG_HEADER, LOG_HEADER, MARK, MODIFIED_HEADER, ORIGIN_HEADER, PASS_HEADER, ROOM_HEADER, SIZE_HEADER,
-    SOURCE_ETAG_HEADER,
+    CONDITIONS_HEADER, ETAG_HEADER, LOG_HEADER, MARK, MODIFIED_HEADER, MOVED_HEADER, OPENED_HEADER,
+    ORIGIN_HEADER, PASS_HEADER, ROOM_HEADER, SIZE_HEADER, SOURCE_ETAG_HEADER,
 };
 use weir_http::{HeaderSlots, Method, Reply, parse_reply};
 
@@ -36,10 +36,13 @@ const SEND_BYTES: u64 = 256 << 10;
 const MESSAGE_BYTES_MAX: u64 = 32 << 20;
 
 /// The header fields that a mount reads.
-const FIELDS: [&str; 12] = [
+const FIELDS: [&str; 15] = [
     LOG_HEADER,
     ORIGIN_HEADER,
     ROOM_HEADER,
+    CONDITIONS_HEADER,
+    OPENED_HEADER,
+    MOVED_HEADER,
     SOURCE_ETAG_HEADER,
     "Content-Range",
     "ETag",
@@ -283,7 +286,9 @@ impl Answer {
     }
 
     pub(super) fn field(&self, name: &str) -> Option<&str> {
-        self.fields[FIELDS.iter().position(|known| *known == name)?].as_deref()
+        self.fields
+            [FIELDS.iter().position(|known| *known == name).expect("only the fields in FIELDS are kept")]
+        .as_deref()
     }
 
     /// Fills the front of `room` with the next bytes of the body, and returns their number. That may be 0.

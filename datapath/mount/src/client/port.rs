@@ -2,12 +2,49 @@
 
 use std::ops::Range;
 
-use weir_ais::mount::{CHECK_HEADER, PROTOCOL, ROOM_HEADER};
-use weir_files::{Cluster, Errno, Expect, Page, PageQuery, Result, Retry, Source, Stored, Transfer, Upload};
+use percent_encoding::percent_decode_str;
+use weir_ais::mount::{
+    CHECK_HEADER, DELEGATE_HEADER, OPENED_HEADER, PROTOCOL, RECALL_HEADER, RETURN_HEADER, ROOM_HEADER,
+};
+use weir_files::{
+    Allowance, Cluster, Errno, Expect, Failure, Page, PageQuery, Result, Retry, Source, Stored, Transfer,
+    Upload,
+};
 use weir_http::Method;
 
+use super::peer::Answer;
+use super::write::opened;
 use super::{Client, To, Tries};
 use crate::ahead::PIECE_BYTES;
+
+type Field = (&'static str, String);
+
+impl Client {
+    fn head_with(&self, path: &str, field: Option<Field>, retry: Retry) -> Result<Option<Stored>> {
+        let mut call = self.about(Method::Head, path, &[]);
+        call.fields.extend(field);
+        match self.send(To::Owner(path), &call, &mut Tries::of(retry)) {
+            Err(failure) if failure.errno == Errno::ENOENT => Ok(None),
+            answer => answer.map(|answer| Some(self.version(&answer, answer.length))),
+        }
+    }
+
+    fn check_with(
+        &self,
+        path: &str,
+        size: u64,
+        fields: impl IntoIterator<Item = Field>,
+        tries: &mut Tries,
+    ) -> Result<Answer> {
+        let mut call = self.about(Method::Head, path, &[]);
+        call.fields.extend(fields.into_iter().chain([(CHECK_HEADER, size.to_string())]));
+        self.send(To::Owner(path), &call, tries)
+    }
+
+    fn id_in(&self, name: &'static str) -> Field {
+        (name, self.settings.id().to_string())
+    }
+}
 
 impl Cluster for Client {
     fn is_remote(&self) -> bool {
@@ -27,12 +64,20 @@ impl Cluster for Client {
     }
 
     fn head(&self, path: &str, is_fresh: bool, retry: Retry) -> Result<Option<Stored>> {
-        let mut call = self.about(Method::Head, path, &[]);
-        call.fields.extend(is_fresh.then(|| ("Cache-Control", "no-cache".to_owned())));
-        match self.send(To::Owner(path), &call, &mut Tries::of(retry)) {
-            Err(failure) if failure.errno == Errno::ENOENT => Ok(None),
-            answer => answer.map(|answer| Some(self.version(&answer, answer.length))),
-        }
+        self.head_with(path, is_fresh.then(|| ("Cache-Control", "no-cache".to_owned())), retry)
+    }
+
+    fn look_up(&self, path: &str) -> Result<Option<Stored>> {
+        self.head_with(path, Some(self.id_in(RECALL_HEADER)), Retry::Never)
+    }
+
+    fn delegate(&self, path: &str, since: Option<u64>) -> bool {
+        let fields = opened(since).into_iter().chain([self.id_in(DELEGATE_HEADER)]);
+        self.is_upgraded() && self.check_with(path, 0, fields, &mut Tries::of(Retry::Never)).is_ok()
+    }
+
+    fn return_delegation(&self, path: &str) {
+        drop(self.check_with(path, 0, [self.id_in(RETURN_HEADER)], &mut Tries::of(Retry::Never)));
     }
 
     fn download(
@@ -48,14 +93,22 @@ impl Cluster for Client {
         })
     }
 
-    fn check(&self, path: &str, size: u64, retry: Retry) -> Result<Option<u64>> {
+    fn check(&self, path: &str, size: u64, retry: Retry) -> Result<Allowance> {
         if !self.is_upgraded() {
-            return Ok(None);
+            return Ok(Allowance::default());
         }
-        let mut call = self.about(Method::Head, path, &[]);
-        call.fields.push((CHECK_HEADER, size.to_string()));
-        let answer = self.send(To::Owner(path), &call, &mut Tries::of(retry))?;
-        Ok(answer.field(ROOM_HEADER).and_then(|room| room.parse().ok()))
+        let answer = self.check_with(path, size, None, &mut Tries::of(retry))?;
+        let [room, index] = [ROOM_HEADER, OPENED_HEADER].map(|name| answer.field(name)?.parse().ok());
+        Ok(Allowance { room, index })
+    }
+
+    fn moved_to(&self, path: &str, since: u64) -> Result<(String, u64)> {
+        let mut tries = Tries::default();
+        let answer = self.check_with(path, 0, opened(Some(since)), &mut tries);
+        let Some((key, index)) = tries.moved else { return answer.and(Err(Errno::ESTALE.into())) };
+        let key = percent_decode_str(&key).decode_utf8_lossy();
+        let outside = || Failure::new(Errno::EXDEV, format!("{path} was moved out of the mount, to {key}"));
+        Ok((key.strip_prefix(&self.settings.prefix).ok_or_else(outside)?.to_owned(), index))
     }
 
     fn create(&self, path: &str, token: u64) -> Result<Stored> {

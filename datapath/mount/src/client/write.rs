@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use serde_json::json;
-use weir_ais::mount::{APPEND_HEADER, KEEP_HEADER, LOG_HEADER};
+use weir_ais::mount::{APPEND_HEADER, KEEP_HEADER, LOG_HEADER, OPENED_HEADER};
 use weir_files::{Errno, Expect, Failure, Result, Retry, Stored, Upload};
 use weir_http::Method;
 use weir_types::limits::PARTS_MAX;
@@ -39,7 +39,14 @@ fn fields(upload: &Upload<'_>) -> Vec<(&'static str, String)> {
         0 => upload.keeps_metadata.then(|| (KEEP_HEADER, "metadata".to_owned())),
         offset => Some((APPEND_HEADER, offset.to_string())),
     };
-    how.into_iter().chain(upload.log.map(|log| (LOG_HEADER, log.to_string()))).collect()
+    how.into_iter()
+        .chain(upload.log.map(|log| (LOG_HEADER, log.to_string())))
+        .chain(opened(upload.opened))
+        .collect()
+}
+
+pub(super) fn opened(index: Option<u64>) -> Option<(&'static str, String)> {
+    index.map(|index| (OPENED_HEADER, index.to_string()))
 }
 
 impl Client {
@@ -81,6 +88,7 @@ impl Client {
             let call = Call {
                 body: Body::Bytes(order.as_bytes()),
                 patience: patience(size),
+                fields: Vec::from_iter(opened(upload.opened)),
                 ..self.about(Method::Post, path, &[("uploadId", &id)])
             };
             Ok(self.version(&self.send_if(path, call, &upload.expect, tries)?, size))

@@ -4,10 +4,11 @@
 //! deleted or renamed: its program may have ignored the error, and go on to remove the previous checkpoint.
 
 use serde::{Deserialize, Serialize};
+use weir_types::limits::MOUNT_APPEND_BYTES_MAX;
 
 use super::upload::Occasion;
 use super::{FileSystem, SECOND_NS};
-use crate::draft::{APPEND_BYTES_MAX, Backlog, RECORDS_BYTES_MAX};
+use crate::draft::{Backlog, RECORDS_BYTES_MAX};
 use crate::path_locks::Mode;
 use crate::{Draft, Errno, Expect, Failure, Inode, Result, Retry, Stored, path};
 
@@ -57,12 +58,19 @@ impl FileSystem {
             (inode.is_named() && self.is_throttled(inode)).then_some(draft.backlog)
         };
         match self.with_inode(node, backlog) {
+            Ok(Some(_)) if !self.is_delegated(node) => false,
             Ok(Some(None)) => {
                 self.edit_draft(node, |draft| draft.backlog = Some(Backlog::Deferred));
                 self.save_manifest(node).is_ok()
             }
             backlog => matches!(backlog, Ok(Some(Some(Backlog::Deferred)))),
         }
+    }
+
+    /// Takes or renews the delegation, which makes the lookups of other hosts wait for the upload. The path is locked.
+    fn is_delegated(&self, node: u64) -> bool {
+        let opened = self.with_draft(node, |draft| draft.opened).flatten();
+        self.path_of(node).is_ok_and(|path| self.cluster.delegate(&path, opened))
     }
 
     /// Adds a closed file to the backlog, after its upload has failed.
@@ -149,8 +157,10 @@ impl FileSystem {
         self.upload(node, occasion).inspect_err(|failure| self.keep_failed(node, failure)).map_err(
             |failure| {
                 // The kernel and programs would draw conclusions about their own file from the other errors.
-                let is_plain =
-                    matches!(failure.errno, Errno::EACCES | Errno::EDQUOT | Errno::ENOSPC | Errno::EINTR);
+                let is_plain = matches!(
+                    failure.errno,
+                    Errno::EACCES | Errno::EDQUOT | Errno::ENOSPC | Errno::EINTR | Errno::EREMCHG
+                );
                 Failure::new(if is_plain { failure.errno } else { Errno::EIO }, failure.why)
             },
         )
@@ -158,11 +168,11 @@ impl FileSystem {
 
     fn lock_and_clear(&self, node: u64) -> Result<()> {
         let is_deferred = self.with_draft(node, |draft| draft.backlog) == Some(Some(Backlog::Deferred));
-        match self.lock_node(Mode::Exclusive, node) {
-            Ok(_lock) => self.clear_backlog(node, if is_deferred { Occasion::Retry } else { Occasion::Once }),
+        let occasion = if is_deferred { Occasion::Retry } else { Occasion::Once };
+        match self.with_current_path(node, || self.clear_backlog(node, occasion)) {
             // It was uploaded and forgotten meanwhile.
-            Err(failure) if failure.errno == Errno::ESTALE => Ok(()),
-            Err(failure) => Err(failure),
+            Err(_) if self.path_of(node).is_err() => Ok(()),
+            done => done,
         }
     }
 
@@ -188,21 +198,19 @@ impl FileSystem {
         (self.with_draft(node, |draft| draft.backlog)? == Some(Backlog::Failed)).then_some(node)
     }
 
-    /// Drops the changes of a file if its upload has failed, and says whether it has.
-    pub(super) fn discard_failed(&self, name: (u64, &[u8])) -> Result<bool> {
-        let (path, _lock) = self.lock_name(Mode::Exclusive, name)?;
-        let Some(node) = self.failed_at(&path) else { return Ok(false) };
+    /// Drops the changes of a file whose upload has failed. The caller has locked its path.
+    pub(super) fn discard_failed(&self, node: u64, path: &str) -> Result<()> {
         let draft = self.with_draft(node, Draft::clone).ok_or(Errno::ESTALE)?;
         self.staging.set_manifest(draft.file, None)?;
         self.abandon(node);
         // An empty object has only claimed the name. During an outage it stays.
         if draft.charged == 0
             && matches!(draft.expect, Expect::Etag(_))
-            && self.cluster.head(&path, false, Retry::Never).is_ok()
+            && self.cluster.head(path, false, Retry::Never).is_ok()
         {
-            drop(self.cluster.delete(&path, &draft.expect));
+            drop(self.cluster.delete(path, &draft.expect));
         }
-        Ok(true)
+        Ok(())
     }
 
     /// Runs the uploads that are due: the retries, or the others. A large retry must not hold up the logs.
@@ -212,12 +220,15 @@ impl FileSystem {
                 && (draft.backlog.is_some() || draft.is_log() && (draft.unsent() > 0 || draft.only_appends()))
         };
         for node in self.select(is_meant) {
-            if !self.is_due(node) {
+            let is_due = self.is_due(node);
+            let is_deferred =
+                |draft: &Draft| draft.backlog == Some(Backlog::Deferred) && draft.error.is_none();
+            if !is_due && self.with_draft(node, is_deferred) != Some(true) {
                 continue;
             }
             // Appends go on meanwhile, unless a staging file may be replaced.
             let is_plain = self.with_draft(node, |draft| {
-                draft.is_log() && !draft.overwrites && draft.unsent() <= APPEND_BYTES_MAX
+                draft.is_log() && !draft.overwrites && draft.unsent() <= MOUNT_APPEND_BYTES_MAX
             });
             let mode = if is_plain == Some(true) && self.cluster.is_upgraded() {
                 Mode::Upload
@@ -226,12 +237,24 @@ impl FileSystem {
             };
             // A long rename above one file must not hold up the others.
             let Ok(path) = self.path_of(node) else { continue };
-            let Ok(_lock) = self.locks.lock(mode, &[&path], || true) else { continue };
+            let Ok(lock) = self.locks.lock(mode, &[&path], || true) else { continue };
             if self.path_of(node).ok() != Some(path) {
                 continue;
             }
             let Some(draft) = self.with_draft(node, Draft::clone).filter(is_meant) else { continue };
-            let Err(failure) = self.upload(node, Occasion::Background) else { continue };
+            if !is_due && (!is_deferred(&draft) || self.is_delegated(node)) {
+                continue;
+            }
+            let Err(mut failure) = self.upload(node, Occasion::Background) else { continue };
+            if failure.errno == Errno::EREMCHG {
+                drop(lock);
+                let upload = || match self.with_draft(node, is_meant) {
+                    Some(true) => self.upload(node, Occasion::Background),
+                    _ => Ok(()),
+                };
+                let Err(again) = self.with_current_path(node, upload) else { continue };
+                failure = again;
+            }
             if draft.error.as_ref() != Some(&failure.why) {
                 self.host.warn(&failure);
             }
@@ -256,8 +279,7 @@ impl FileSystem {
     /// Tries the backlog and the open logs once more, because the mount has ended. The rest stays for the next mount.
     pub fn finish(&self) {
         for node in self.select(|draft| draft.backlog.is_some() || draft.is_log()) {
-            let _lock = self.lock_node(Mode::Exclusive, node);
-            if let Err(failure) = self.upload(node, Occasion::Once) {
+            if let Err(failure) = self.with_current_path(node, || self.upload(node, Occasion::Once)) {
                 self.keep_failed(node, &failure);
                 self.host.warn(&failure);
             }

@@ -2,9 +2,12 @@
 
 use super::FileSystem;
 use super::upload::Occasion;
-use crate::draft::{Closer, Verdict};
+use crate::draft::{Closer, Role, Verdict};
 use crate::path_locks::Mode;
-use crate::{Draft, Errno, Failure, Inode, Result};
+use crate::{Draft, Errno, Expect, Failure, Inode, Result, Retry, Upload};
+
+/// Ends the name under which a killed writer's text is stored, if that must not replace its object.
+pub(super) const PARTIAL_SUFFIX: &str = ".weir-partial";
 
 impl FileSystem {
     /// The end of one descriptor of a handle, in the thread `thread` of the process `owner`.
@@ -22,9 +25,7 @@ impl FileSystem {
             is_still_open: self.host.can_write(thread, number, None)
                 || !is_opener && self.host.can_write(opener, number, None),
         };
-        let is_cut_short =
-            process == Some(draft.script) && !draft.survives_kill() && self.host.is_killed(thread);
-        match if is_cut_short { Verdict::Abandon } else { draft.at_close(owner, is_opener, closer) } {
+        match draft.at_close(owner, Role { is_opener, is_script: process == Some(draft.script) }, closer) {
             Verdict::Wait => Ok(()),
             // Programs take an interrupted `close` for a success.
             Verdict::Store => self.store(node, Occasion::Sync).map_err(|failure| match failure.errno {
@@ -42,9 +43,19 @@ impl FileSystem {
     }
 
     fn abandon_killed(&self, node: u64) -> Failure {
+        let (path, text) = self
+            .with_inode(node, |inode| {
+                (inode.path().to_owned(), inode.unsaved().filter(|draft| draft.may_be_log()).cloned())
+            })
+            .unwrap_or_default();
         self.abandon(node);
-        let path = self.path_of(node).unwrap_or_default();
-        Failure::new(Errno::ESTALE, format!("{path} is not stored, because its writer was killed"))
+        let aside = format!("{path}{PARTIAL_SUFFIX}");
+        let kept = text.map(|text| {
+            self.cluster.upload(&Upload::whole(&aside, text.file, text.len, Expect::Any), Retry::Never)
+        });
+        let outcome =
+            if matches!(kept, Some(Ok(_))) { format!("stored as {aside}") } else { "not stored".into() };
+        Failure::new(Errno::ESTALE, format!("{path} is {outcome}, because its writer was killed"))
     }
 
     /// Uploads a closed file, or adds it to the backlog.
@@ -53,18 +64,20 @@ impl FileSystem {
             // This file may announce that a log is complete.
             self.upload_deferred();
         }
-        let _lock =
-            self.lock_node(Mode::Exclusive, node).inspect_err(|failure| self.keep_failed(node, failure))?;
-        if self.defer(node) {
-            return Ok(());
-        }
-        let Err(failure) = self.upload(node, occasion) else { return Ok(()) };
-        let is_unclosed = self.with_draft(node, |draft| draft.backlog.is_none()) == Some(true);
-        if occasion == Occasion::Once && failure.errno == Errno::ESTALE && is_unclosed {
-            return Err(self.abandon_killed(node));
-        }
-        self.keep_failed(node, &failure);
-        Err(failure)
+        self.with_current_path(node, || {
+            if self.defer(node) {
+                return Ok(());
+            }
+            let Err(failure) = self.upload(node, occasion) else { return Ok(()) };
+            let is_unclosed = self.with_draft(node, |draft| draft.backlog.is_none()) == Some(true);
+            if occasion == Occasion::Once && failure.errno == Errno::ESTALE && is_unclosed {
+                return Err(self.abandon_killed(node));
+            }
+            self.keep_failed(node, &failure);
+            Err(failure)
+        })
+        // The lock or the new path may have failed.
+        .inspect_err(|failure| self.keep_failed(node, failure))
     }
 
     /// Drops the changes, and gives the name back to the object that it had.
@@ -81,8 +94,7 @@ impl FileSystem {
     /// `fsync`, or the end of a write with `O_SYNC`.
     pub fn sync(&self, handle: u64) -> Result<()> {
         let node = self.tree().handle(handle).ok_or(Errno::EBADF)?.node;
-        let _lock = self.lock_node(Mode::Exclusive, node)?;
-        self.upload(node, Occasion::Sync)
+        self.with_current_path(node, || self.upload(node, Occasion::Sync))
     }
 
     /// The end of a handle. No program waits for it. It uploads the changes that a shared map has made after `close`.

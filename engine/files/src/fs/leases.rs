@@ -6,18 +6,33 @@
 use std::collections::HashMap;
 
 use super::{FileSystem, SECOND_NS};
-use crate::{Errno, Expect, Freed, Result, Retry, Upload};
+use crate::{Errno, Expect, Failure, Freed, Result, Retry, Tree, Upload};
 
 const RENEW_NS: u64 = 5 * SECOND_NS;
 const TTL_NS: u64 = 30 * SECOND_NS;
 
 /// The version of each lease, and since when this mount knows it.
-#[derive(Default)]
 pub(super) struct Leases {
-    /// By handle, with the key. A new worker has none, so they expire.
+    /// By handle, with the key.
     held: HashMap<u64, (String, Expect, u64)>,
     /// Those of other hosts, by key.
     seen: HashMap<String, (Expect, u64)>,
+}
+
+impl Leases {
+    /// The leases of an earlier worker. Their first renewal finds their versions.
+    pub(super) fn of(tree: &Tree) -> Self {
+        let exclusive = tree.flocks.iter().filter(|(_, is_exclusive)| **is_exclusive);
+        let held = exclusive.filter_map(|(handle, _)| {
+            Some((*handle, (key_of(tree, *handle)?, Expect::Etag("unknown".into()), 0)))
+        });
+        Self { held: held.collect(), seen: HashMap::new() }
+    }
+}
+
+fn key_of(tree: &Tree, handle: u64) -> Option<String> {
+    let path = tree.get(tree.handle(handle)?.node)?.path();
+    is_lock_file(path).then(|| format!("{path}.lease"))
 }
 
 pub(super) fn is_lock_file(path: &str) -> bool {
@@ -27,11 +42,7 @@ pub(super) fn is_lock_file(path: &str) -> bool {
 impl FileSystem {
     /// The key of the lease that an exclusive lock of a handle needs, if it needs one.
     pub fn lease_key(&self, handle: u64) -> Option<String> {
-        let node = self.tree().handle(handle)?.node;
-        self.path_of(node)
-            .ok()
-            .filter(|path| self.options.is_writable && is_lock_file(path))
-            .map(|path| path + ".lease")
+        key_of(&self.tree(), handle).filter(|_| self.options.is_writable)
     }
 
     /// Takes the exclusive lock of a handle with its lease. Returns `false` if somebody else has either.
@@ -47,11 +58,8 @@ impl FileSystem {
     }
 
     fn take_lease(&self, handle: u64, key: &str) -> Result<bool> {
-        if self.leases.lock().held.contains_key(&handle) {
-            return Ok(true);
-        }
-        let present = Expect::of(self.cluster.head(key, false, Retry::UntilTimeout)?.as_ref());
-        if present != Expect::Absent {
+        let (present, is_own) = self.read_lease(handle, key, Retry::UntilTimeout)?;
+        if present != Expect::Absent && !is_own {
             let (mut leases, now_ns) = (self.leases.lock(), self.host.now_ns());
             let since_ns = leases
                 .seen
@@ -63,7 +71,7 @@ impl FileSystem {
                 return Ok(false);
             }
         }
-        match self.write_lease(key, present, Retry::UntilTimeout) {
+        match self.write_lease(handle, key, present, Retry::UntilTimeout) {
             Ok(own) => drop(self.leases.lock().held.insert(handle, (key.into(), own, self.host.now_ns()))),
             Err(failure) if failure.errno == Errno::ESTALE => return Ok(false),
             Err(failure) => return Err(failure),
@@ -71,23 +79,38 @@ impl FileSystem {
         Ok(true)
     }
 
-    /// Random bytes give each version its own ETag.
-    fn write_lease(&self, path: &str, expect: Expect, retry: Retry) -> Result<Expect> {
+    /// The version of a lease, and whether this handle holds it.
+    fn read_lease(&self, handle: u64, key: &str, retry: Retry) -> Result<(Expect, bool)> {
+        let (stored, mut holder) = (self.cluster.head(key, false, retry)?, Vec::new());
+        if let Some(stored) = &stored {
+            // After a failure, it counts as another host's for this attempt.
+            drop(self.cluster.download(&stored.at(key), 0..stored.version.size.min(8), &mut |piece| {
+                holder.extend_from_slice(piece);
+                Ok(())
+            }));
+        }
+        Ok((Expect::of(stored.as_ref()), holder == (self.options.id ^ handle).to_le_bytes()))
+    }
+
+    /// Renews a lease. Its version is unknown after a lost response, and in a new worker.
+    fn renew_lease(&self, handle: u64, key: &str, own: Expect) -> Result<Expect> {
+        self.write_lease(handle, key, own, Retry::Never).or_else(|_| {
+            match self.read_lease(handle, key, Retry::Never)? {
+                (present, true) => self.write_lease(handle, key, present, Retry::Never),
+                _ => Err(Failure::new(
+                    Errno::ESTALE,
+                    format!("the lease {key} has expired, so its lock excludes no other host"),
+                )),
+            }
+        })
+    }
+
+    /// A lease names its holder. Random bytes give each version its own ETag.
+    fn write_lease(&self, handle: u64, path: &str, expect: Expect, retry: Retry) -> Result<Expect> {
         let file = self.host.random();
-        let upload = Upload {
-            path,
-            file,
-            range: 0..8,
-            offset: 0,
-            expect,
-            log: None,
-            keeps_metadata: false,
-            note_id: &|_| (),
-        };
-        let stored = self
-            .staging
-            .write(file, 0, &file.to_le_bytes())
-            .and_then(|()| self.cluster.upload(&upload, retry));
+        let bytes = [self.options.id ^ handle, file].map(u64::to_le_bytes).concat();
+        let upload = Upload::whole(path, file, bytes.len() as u64, expect);
+        let stored = self.staging.write(file, 0, &bytes).and_then(|()| self.cluster.upload(&upload, retry));
         self.host.free(Freed::Staging(file));
         Ok(Expect::of(Some(&stored?)))
     }
@@ -104,9 +127,11 @@ impl FileSystem {
         leases.seen.retain(|_, (_, since_ns)| now_ns < *since_ns + 100 * TTL_NS);
         let held = leases.held.clone();
         drop(leases);
-        for (handle, (key, own, _)) in held.into_iter().filter(|(_, lease)| lease.2 + RENEW_NS <= now_ns) {
+        for (handle, (key, own, _)) in
+            held.into_iter().filter(|(_, lease)| lease.2 == 0 || lease.2 + RENEW_NS <= now_ns)
+        {
             let own = self
-                .write_lease(&key, own.clone(), Retry::Never)
+                .renew_lease(handle, &key, own.clone())
                 .inspect_err(|failure| self.host.warn(failure))
                 .unwrap_or(own);
             let is_held = self

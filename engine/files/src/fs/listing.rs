@@ -11,6 +11,8 @@ use crate::{Entry, Errno, Inode, Next, Outage, Page, PageQuery, ROOT, Reader, Re
 const DOTS: [&str; 2] = [".", ".."];
 /// The least step of a directory's time, in nanoseconds. Programs keep times in floating point.
 const STEP_NS: u64 = 1000;
+/// The most listings for the time of one directory.
+const DATED_DEPTH_MAX: usize = 4;
 
 /// Takes the names of a directory.
 pub trait Names {
@@ -51,9 +53,6 @@ impl FileSystem {
 
     /// Takes a directory's time from its first page. A deletion leaves no time, so it advances that by the least step.
     pub(super) fn note_page(&self, tree: &mut Tree, node: u64, page: &Page) {
-        if !self.options.is_writable {
-            return;
-        }
         let digest = page.digest();
         tree.edit(node, |dir| {
             let has_changed = dir.using.digest.replace(digest).is_some_and(|last| last != digest);
@@ -64,6 +63,24 @@ impl FileSystem {
             dir.is_made &= page.is_void();
             dir.using.keys = if page.has_marker { u32::MAX } else { page.count() as u32 };
         });
+    }
+
+    /// Takes a directory's time from listings within their TTL. One without files gets that of its last subdirectory.
+    pub(super) fn date_dir(&self, node: u64) -> Result<()> {
+        let mut dir = self.path_of(node)?;
+        // Nobody compares the root with a sibling, and `mountpoint` must answer during an outage.
+        for depth in (0..DATED_DEPTH_MAX).filter(|_| node != ROOT) {
+            let cached = self.listings.lock().page_after(&dir, "", self.host.now_ns());
+            let page = cached.or_else(|query| self.fetch_page(&dir, &query, Retry::Never))?;
+            if depth == 0 && !self.options.is_writable {
+                self.note_page(&mut self.tree(), node, &page);
+            }
+            self.tree().edit(node, |dir| dir.modified_ns = dir.modified_ns.max(page.newest_ns));
+            let last = page.keys_after("").last().and_then(|key| key.strip_suffix('/'));
+            let Some(name) = last.filter(|_| page.newest_ns == 0) else { break };
+            dir = path::join(&dir, name);
+        }
+        Ok(())
     }
 
     /// In a writable mount, fails with `ESTALE` if a directory is gone. Returns its first page, unless listings fail.

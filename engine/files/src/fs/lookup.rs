@@ -15,6 +15,8 @@ use crate::{
 
 /// How long listings must have failed before an old one may say that a directory is absent. A failover is over by then.
 const UNLISTED_MIN_NS: u64 = 10 * SECOND_NS;
+/// How long a read-only mount shows a directory without its time, after a listing has failed.
+const UNDATED_TTL: Duration = Duration::from_secs(5);
 
 /// The attributes of an inode.
 #[derive(Clone, Copy, Default, Debug)]
@@ -130,6 +132,7 @@ impl FileSystem {
     }
 
     fn look_up_now(&self, name: (u64, &[u8]), path: &str) -> Result<Named> {
+        self.catch_up(path)?;
         let mut tree = self.tree();
         // This needs no lock, so that it does not wait for the file's upload.
         if tree.own(path).is_some() {
@@ -161,7 +164,7 @@ impl FileSystem {
     /// Asks the cluster about a path, once. The last listing stands in for the answers that an outage withholds.
     fn resolve(&self, path: &str) -> Result<Meaning> {
         let last = self.last_known(path);
-        let head = || self.cluster.head(path, false, Retry::Never);
+        let head = || self.cluster.look_up(path);
         // A directory hides an object of its name, but a known file is not worth a listing for each open.
         let object = matches!(last, Some(Some(Entry::File(_)))).then(head);
         if let Some(Ok(Some(stored))) = object {
@@ -221,8 +224,15 @@ impl FileSystem {
     pub fn stat(&self, node: u64, thread: u32) -> Result<Stat> {
         if !self.with_inode(node, |inode| inode.is_dir)? {
             self.follow(node);
-        } else if !self.opened.lock().contains_key(&(node, thread)) {
-            self.revalidate_dir(node)?;
+        } else if !self.options.is_writable {
+            let ttl = self
+                .date_dir(node)
+                .map_or(UNDATED_TTL, |()| self.options.ttl.unwrap_or(FOREVER).min(FOREVER));
+            return self.with_inode(node, |dir| Stat { ttl, ..self.stat_of(dir) });
+        } else if !self.opened.lock().contains_key(&(node, thread))
+            && self.revalidate_dir(node)?.is_some_and(|page| page.newest_ns == 0)
+        {
+            drop(self.date_dir(node));
         }
         // The kernel has just looked up a file of a writable mount, and would retry only once.
         let is_valid = |inode: &Inode| {
@@ -244,9 +254,10 @@ impl FileSystem {
     fn stat_of(&self, inode: &Inode) -> Stat {
         let stored_ns = inode.stored.map_or(inode.modified_ns, |stored| stored.modified_ns);
         let ttl = match self.options.is_writable {
-            true if inode.is_dir || inode.draft.is_some() => Duration::ZERO,
+            // A directory's time takes a listing, which only `stat` is worth.
+            _ if inode.is_dir || inode.draft.is_some() => Duration::ZERO,
             // An inode keeps its version unless it is a log, and the kernel asks again for the name.
-            false if inode.log.is_none() || self.options.ttl.is_none() => FOREVER,
+            false if !inode.may_grow() || self.options.ttl.is_none() => FOREVER,
             _ => Duration::from_secs(1),
         };
         Stat {

@@ -10,6 +10,7 @@
 //! | `lookup` | the meaning and the attributes of a name, also during an outage |
 //! | `listing` | reads directories |
 //! | `names`, `rename` | create, delete and move names |
+//! | `moved` | follows the directory renames of other hosts |
 //! | `versions` | when an inode takes a new version, and when it is replaced |
 //! | `read`, `open`, `write`, `close` | the life of a handle |
 //! | `upload` | sends a draft, and resolves conflicts |
@@ -21,6 +22,7 @@ mod close;
 mod leases;
 mod listing;
 mod lookup;
+mod moved;
 mod names;
 mod open;
 mod read;
@@ -127,8 +129,9 @@ impl FileSystem {
                 (draft.len, draft.modified_ns) = (staging.size(draft.file), host.wall_ns());
             }
         }
-        let (locks, leases, reserved, retried, opened) = Default::default();
+        let (locks, reserved, retried, opened) = Default::default();
         Self {
+            leases: Mutex::new(leases::Leases::of(&tree)),
             tree: Mutex::new(tree),
             listings: Mutex::new(Listings::new(lifetimes, options.listing_bytes_max)),
             listing_turns: (0..256).map(|_| Mutex::default()).collect(),
@@ -138,7 +141,6 @@ impl FileSystem {
             staging,
             host,
             locks,
-            leases,
             reserved,
             retried,
             opened,

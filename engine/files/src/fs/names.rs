@@ -17,6 +17,9 @@ impl FileSystem {
     pub fn make_dir(&self, name: (u64, &[u8]), request: Request) -> Result<Named> {
         let (path, _lock) = self.lock_name(Mode::Exclusive, name)?;
         let has_marker = self.create_marker(&path, request)?;
+        if has_marker {
+            self.expect_no_rival(&path::marker(&path), &path)?;
+        }
         let mut tree = self.tree();
         if !has_marker && tree.own_count() >= OWN_NAMES_MAX {
             return Err(Failure::new(
@@ -31,6 +34,14 @@ impl FileSystem {
         // With this page, files can be created in it while listings fail.
         self.listings.lock().add(&path, Arc::new(Page::new(("", None), self.host.now_ns(), [])));
         Ok(self.named(&tree, node))
+    }
+
+    /// A file and a directory claim one name under two keys. Each creator checks the other key afterwards, so at most one wins.
+    pub(super) fn expect_no_rival(&self, claimed: &str, rival: &str) -> Result<()> {
+        if !matches!(self.cluster.head(rival, false, Retry::Never), Ok(Some(_))) {
+            return Ok(());
+        }
+        self.cluster.delete(claimed, &Expect::Any).and(Err(Errno::EEXIST.into()))
     }
 
     /// Returns `false` if the origin cannot have such keys.
@@ -73,11 +84,20 @@ impl FileSystem {
 
     /// Deletes a file. If its upload has failed, only the unsaved changes are dropped, and the earlier object stays.
     pub fn unlink(&self, name: (u64, &[u8]), request: Request) -> Result<()> {
-        if self.discard_failed(name)? {
-            return Ok(());
+        let has_failed = self.failed_at(&self.path_in(name)?).is_some();
+        if !has_failed {
+            self.expect_all_saved(None)?;
         }
-        self.expect_all_saved(None)?;
-        let (path, _lock) = self.lock_name(Mode::Exclusive, name)?;
+        let (path, lock) = self.lock_name(Mode::Exclusive, name)?;
+        match self.failed_at(&path) {
+            Some(node) => return self.discard_failed(node, &path),
+            // A retry has stored it meanwhile, so this is a real deletion.
+            None if has_failed => {
+                drop(lock);
+                return self.unlink(name, request);
+            }
+            None => {}
+        }
         let node = self.tree().named(&path).unwrap_or(0);
         if node == 0 && request.is_resent {
             return Ok(());

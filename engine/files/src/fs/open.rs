@@ -48,12 +48,15 @@ impl FileSystem {
             return Ok(self.named(&tree, repeated.node));
         }
         drop(tree);
+        let mut draft = self.new_draft(&Inode::default());
+        (draft.allowed, draft.opened) = self.allowance(&path, 0, Retry::UntilTimeout)?;
         // An empty object claims the name for all hosts.
         let claim =
             flags.is_exclusive.then(|| self.cluster.create(&path, self.token(request))).transpose()?;
-        let mut draft = self.new_draft(&Inode::default());
-        if claim.is_none() {
-            (draft.is_changed, draft.allowed) = (true, self.allowance(&path, 0, Retry::UntilTimeout)?);
+        if claim.is_some() {
+            self.expect_no_rival(&path, &crate::path::marker(&path))?;
+        } else {
+            draft.is_changed = true;
             if flags.truncates {
                 draft = self.truncated(&draft, flags);
             }
@@ -72,6 +75,7 @@ impl FileSystem {
             expect: old.expect.clone(),
             charged: old.charged,
             allowed: old.allowed,
+            opened: old.opened,
             overwrites: old.charged > 0,
             pattern: Pattern::Sequential,
             restarts_log: flags.appends,
@@ -112,7 +116,8 @@ impl FileSystem {
         self.make_way(&mut self.tree(), node, flags)?;
         let size = if flags.truncates { 0 } else { self.with_inode(node, Inode::size)? };
         let is_checked = only_adds && backlog == Some(Backlog::Deferred);
-        let allowed = (!is_checked).then(|| self.allowance(&path, size, Retry::UntilTimeout)).transpose()?;
+        let allowance =
+            (!is_checked).then(|| self.allowance(&path, size, Retry::UntilTimeout)).transpose()?;
         if !flags.truncates {
             self.revalidate(node, &path, flags, request.thread)?;
         }
@@ -121,6 +126,12 @@ impl FileSystem {
         tree.open(request.id, Handle { node, writer: Some(opener), is_passed: false });
         tree.edit(node, |inode| {
             let mut draft = inode.draft.take().unwrap_or_else(|| Box::new(self.new_draft(inode)));
+            if let Some((allowed, index)) = allowance {
+                draft.allowed = allowed;
+                if inode.using.writers == 1 && !draft.is_changed {
+                    draft.opened = index;
+                }
+            }
             if flags.truncates {
                 *draft = self.truncated(&draft, flags);
                 if draft.overwrites {
@@ -129,7 +140,7 @@ impl FileSystem {
             } else if !draft.is_changed {
                 (draft.is_truncated, draft.restarts_log) = (false, false);
             }
-            draft.allowed = allowed.unwrap_or(draft.allowed);
+            draft.is_linked = false;
             (inode.draft, inode.backing) = (Some(draft), None);
         });
         Ok(())

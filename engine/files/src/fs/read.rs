@@ -107,7 +107,7 @@ impl FileSystem {
         tree.using(node).ok_or(Errno::ESTALE)?.checked_ns = now_ns;
         let inode = tree.get(node).ok_or(Errno::ESTALE)?;
         let (using, size, mut backing) = (inode.using, inode.size(), inode.backing);
-        let is_changing = using.writers > 0 || inode.log.is_some() && self.options.ttl.is_some();
+        let is_changing = using.writers > 0 || inode.may_grow() && self.options.ttl.is_some();
         if seen.is_some()
             && using.handles == 0
             && !is_changing

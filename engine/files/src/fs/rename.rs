@@ -36,7 +36,7 @@ impl FileSystem {
         }
         let inode = self.with_inode(node, Inode::clone)?;
         if inode.is_dir {
-            return self.rename_dir(&from, &to, request);
+            return self.rename_dir(&from, &to, request).inspect(|()| self.watch_renames(&to));
         }
         self.keep_open_files(&to, None)?;
         let transfer = Transfer { from: &from, to: &to, size: inode.size(), is_exclusive, is_move: true };
@@ -46,6 +46,7 @@ impl FileSystem {
             }
             _ => self.rename_object(node, transfer, request),
         }
+        .inspect(|()| self.watch_renames(&to))
     }
 
     /// Uploads an unsaved file straight to its new name. Savers that ignore `close` check this call.
@@ -155,7 +156,7 @@ impl FileSystem {
     }
 
     /// Lets an open file go on with the copy of the version with this ETag, if that was its own.
-    fn note_moved(&self, tree: &mut Tree, node: u64, etag: &str, new: &Stored) {
+    pub(super) fn note_moved(&self, tree: &mut Tree, node: u64, etag: &str, new: &Stored) {
         tree.edit(node, |inode| {
             if inode.stored.is_some() && *inode.etag == *etag {
                 inode.identify(new);
@@ -185,6 +186,7 @@ impl FileSystem {
             Transfer { from: &from, to: &to, size, is_exclusive: true, is_move: false },
             request,
         )?;
+        self.edit_draft(node, |draft| draft.is_linked = true);
         let mut tree = self.tree();
         self.touch_parent(&mut tree, &to);
         self.note(&to, Some(Entry::File(new.version)));

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::Errno;
+use crate::{Errno, OpenFlags, Request};
 use bucket::{Bucket, Fault};
 use kernel::Kernel;
 
@@ -106,9 +106,11 @@ fn a_lease_passes_to_another_host_when_its_holder_closes_or_dies() {
     let handles = hosts.each_mut().map(|host| host.open(".locks/a", "w").unwrap());
     let take =
         |host: &Kernel, handle| host.files.try_lease(handle, &host.files.lease_key(handle).unwrap()).unwrap();
+    assert!(take(&hosts[0], handles[0]));
     for _ in 0..5 {
+        hosts[0].restart_worker();
         hosts.iter_mut().for_each(|host| host.idle(20));
-        assert_eq!([0, 1].map(|at| take(&hosts[at], handles[at])), [true, false]);
+        assert!(!take(&hosts[1], handles[1]));
     }
     hosts[0].reboot();
     hosts[1].idle(31);
@@ -143,4 +145,65 @@ fn a_killed_rerun_replaces_its_log_and_nothing_else() {
         host.kill(handle);
         assert_eq!(other.load(name).unwrap(), expected, "{name}");
     }
+    assert_eq!(other.list("").unwrap(), ["000001.log", "state.json", "state.json.weir-partial", "train.log"]);
+}
+
+#[test]
+fn another_host_never_opens_a_log_without_its_deferred_appends() {
+    let (bucket, [mut writer, mut reader]) = site(true);
+    (0..40).for_each(|_| writer.save("events", "a", b"e").unwrap());
+    assert!(bucket.lock().get("events").unwrap().len() < 40);
+    reader.load("events").expect_err("the lookup waits for the writer, whose time stands still");
+    writer.files.upload_due(false);
+    assert_eq!(reader.load("events").unwrap().len(), 40);
+}
+
+#[test]
+fn stat_beside_unsent_appends_counts_those_of_other_hosts() {
+    let (_, [mut host, mut other]) = site(false);
+    let handle = host.open("log", "a").unwrap();
+    host.write(handle, None, b"1").and(other.save("log", "a", b"22")).unwrap();
+    assert_eq!(host.files.stat(host.node("log").unwrap(), 1).unwrap().size, 3);
+}
+
+#[test]
+fn open_files_follow_the_renames_of_another_host_and_not_those_before_their_own() {
+    let (bucket, [mut host, mut other]) = site(true);
+    ["d", "tmp"].into_iter().for_each(|dir| host.make_dir(dir).unwrap());
+    host.save("d/old", "w", b"1").and(host.save("d/log", "w", b"1")).unwrap();
+    let [log, handles @ ..] =
+        [("d/log", "a"), ("d/old", "r+"), ("d/new", "w"), ("d/claimed", "x"), ("tmp/next", "w")]
+            .map(|(path, mode)| host.open(path, mode).unwrap());
+    handles.into_iter().for_each(|handle| host.write(handle, Some(0), b"2").unwrap());
+    other.rename("d", "e").and(other.rename("e", "f")).and(host.write(log, None, b"2")).unwrap();
+    host.idle(7);
+    handles[..3].iter().for_each(|handle| host.close(*handle).unwrap());
+    host.rename("tmp", "d").and(host.write(handles[3], Some(1), b"3")).and(host.close(handles[3])).unwrap();
+    let stored = Vec::from_iter(
+        bucket.lock().objects.iter().map(|(key, (bytes, _))| format!("{key}={}", bytes.escape_ascii())),
+    );
+    assert_eq!(stored, ["d/next=23", "f/claimed=2", "f/log=12", "f/new=2", "f/old=2"]);
+}
+
+#[test]
+fn a_write_that_a_link_would_miss_fails() {
+    let (_, [mut host, _]) = site(false);
+    let handle = host.open("tmp", "x").unwrap();
+    host.write(handle, Some(0), b"1").and(host.link("tmp", "final")).unwrap();
+    assert_eq!(host.write(handle, Some(1), b"2").unwrap_err().errno, Errno::EPERM);
+}
+
+#[test]
+fn a_file_and_a_directory_do_not_both_get_a_name() {
+    let (bucket, [host, mut other]) = site(false);
+    let [dir, file] = ["dir", "file"].map(|path| host.name(path).unwrap().0);
+    other.make_dir("dir").and(other.save("file", "x", b"1")).unwrap();
+    let (flags, request) = (
+        OpenFlags { is_exclusive: true, ..OpenFlags::default() },
+        Request { id: 1, thread: 1, is_resent: false },
+    );
+    for late in [host.files.create(dir, flags, request), host.files.make_dir(file, request)] {
+        assert_eq!(late.unwrap_err().errno, Errno::EEXIST);
+    }
+    assert!(bucket.lock().objects.keys().eq(["dir/", "file"]));
 }

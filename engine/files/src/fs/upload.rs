@@ -7,9 +7,10 @@
 //! | the object is gone, or the program that truncated the file is waiting | they replace it |
 //! | otherwise | a conflict: `ESTALE` |
 
+use weir_types::limits::MOUNT_APPEND_BYTES_MAX;
+
 use super::FileSystem;
-use crate::draft::APPEND_BYTES_MAX;
-use crate::{Draft, Entry, Errno, Expect, Failure, Inode, LogId, Result, Retry, Stored, Tree, Upload};
+use crate::{Draft, Entry, Errno, Expect, Failure, Inode, LogId, Result, Retry, Stored, Tree, Upload, path};
 
 /// Attempts of an append while other hosts keep winning the race.
 const RACES_MAX: u64 = 1000;
@@ -36,6 +37,13 @@ impl Occasion {
 impl FileSystem {
     /// Uploads the changes of an inode, unless it was deleted. The caller has locked its path.
     pub(super) fn upload(&self, node: u64, occasion: Occasion) -> Result<()> {
+        let may_be_delegated = self.with_draft(node, |draft| draft.backlog.is_some()) == Some(true);
+        let path = self.path_of(node).ok().filter(|_| may_be_delegated);
+        self.upload_changes(node, occasion)
+            .inspect(|()| path.iter().for_each(|path| self.cluster.return_delegation(path)))
+    }
+
+    fn upload_changes(&self, node: u64, occasion: Occasion) -> Result<()> {
         for race in 0..RACES_MAX {
             let Ok(inode) = self.with_inode(node, Inode::clone) else { return Ok(()) };
             let Some(draft) = inode.changed().filter(|_| !inode.is_removed) else { return Ok(()) };
@@ -73,11 +81,11 @@ impl FileSystem {
             .unwrap_or(draft.len)
             .min(draft.len);
         if occasion == Occasion::Background && draft.only_appends() && draft.in_doubt.is_none() {
-            end = end.min(draft.sent + APPEND_BYTES_MAX);
+            end = end.min(draft.sent + MOUNT_APPEND_BYTES_MAX);
         }
         let base_bytes = base.as_ref().map_or(0, |base| base.version.size);
         let appends = base_bytes > 0
-            && end - draft.sent <= APPEND_BYTES_MAX
+            && end - draft.sent <= MOUNT_APPEND_BYTES_MAX
             && matches!(draft.expect, Expect::Etag(_))
             && self.cluster.is_upgraded();
         let replaces = draft.is_truncated && occasion == Occasion::Sync && !appends && !draft.only_appends();
@@ -93,6 +101,7 @@ impl FileSystem {
             expect: if replaces { Expect::Any } else { draft.expect.clone() },
             log: is_log.then(|| base.as_ref().and_then(|base| base.log).unwrap_or_else(new_log)),
             keeps_metadata: !draft.is_truncated && draft.expect != Expect::Absent,
+            opened: draft.opened,
             note_id: &|id| self.note_multipart(node, path, id),
         };
         let sent = if upload.offset > 0 && !appends {
@@ -122,7 +131,7 @@ impl FileSystem {
     fn send(&self, node: u64, draft: &Draft, upload: &Upload<'_>, retry: Retry) -> Result<Stored> {
         draft.upload.iter().for_each(|(path, id)| self.cluster.abort(path, id));
         // A multipart upload meets its quota and its precondition only after its last part.
-        if draft.error.is_some() && upload.range.end - upload.range.start > APPEND_BYTES_MAX {
+        if draft.error.is_some() && upload.range.end - upload.range.start > MOUNT_APPEND_BYTES_MAX {
             self.cluster.check(upload.path, upload.range.end - upload.range.start, retry)?;
             if upload.expect != Expect::Any
                 && self
@@ -215,16 +224,9 @@ impl FileSystem {
             (if is_exclusive { Expect::Absent } else { Expect::Any }, &|id: Option<&str>| {
                 self.note_multipart(node, path, id)
             });
-        let upload = Upload {
-            path,
-            file: draft.file,
-            range: 0..draft.len,
-            offset: 0,
-            expect,
-            log: None,
-            keeps_metadata: false,
-            note_id,
-        };
+        let stays_in_dir = path::split(&self.path_of(node)?).0 == path::split(path).0;
+        let opened = draft.opened.filter(|_| stays_in_dir);
+        let upload = Upload { opened, note_id, ..Upload::whole(path, draft.file, draft.len, expect) };
         match self.cluster.upload(&upload, Retry::UntilTimeout) {
             Err(failure) if failure.errno == Errno::ESTALE => {
                 match self.cluster.head(path, true, Retry::UntilTimeout)? {

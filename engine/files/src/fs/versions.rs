@@ -2,7 +2,7 @@
 
 use super::{FileSystem, SECOND_NS};
 use crate::path_locks::Mode;
-use crate::{Entry, Errno, Failure, Inode, Result, Retry, Stored, Tree};
+use crate::{Draft, Entry, Errno, Expect, Failure, Inode, Outage, Result, Retry, Stored, Tree};
 
 impl FileSystem {
     /// Returns whether an inode stands for this object, after it has grown to it if it can.
@@ -80,6 +80,31 @@ impl FileSystem {
             tree.edit(node, Inode::unname);
         }
         Errno::ESTALE.into()
+    }
+
+    /// Lets a file with unsent appends show the bytes that other hosts have closed. During an outage it shows its own.
+    pub(super) fn catch_up(&self, path: &str) -> Result<()> {
+        let Some(node) = self.tree().own(path) else { return Ok(()) };
+        let state = || {
+            let is_idle_log =
+                |draft: &&Draft| draft.only_appends() && draft.in_doubt.is_none() && draft.error.is_none();
+            let of = |inode: &Inode| {
+                Some((inode.unsaved().filter(is_idle_log)?.expect.clone(), inode.using.epoch))
+            };
+            self.with_inode(node, of).ok().flatten()
+        };
+        let Some(before) = state() else { return Ok(()) };
+        match self.cluster.look_up(path) {
+            Ok(Some(now)) if Expect::of(Some(&now)) != before.0 => {
+                let _lock = self.lock(Mode::Exclusive, || Ok([path.to_owned()]))?;
+                if state() == Some(before) {
+                    self.tree().edit(node, |inode| inode.rebase(Some(&now)));
+                }
+                Ok(())
+            }
+            Err(failure) if failure.outage == Some(Outage::Rename) => Err(failure),
+            _ => Ok(()),
+        }
     }
 
     /// Lets an open file grow with the appends of other hosts. It asks at most once a second.

@@ -6,7 +6,7 @@ use super::upload::Occasion;
 use super::{FileSystem, OpenFlags, Request};
 use crate::draft::Pattern;
 use crate::path_locks::Mode;
-use crate::{Draft, Errno, Failure, Freed, Inode, Result, Retry};
+use crate::{Allowance, Draft, Errno, Failure, Freed, Inode, Result, Retry, path};
 
 /// A file grows by at most this many bytes between two checks of the quota and the permission.
 const UNCHECKED_BYTES_MAX: u64 = 64 << 20;
@@ -59,7 +59,7 @@ impl FileSystem {
             }
         };
         let (number, is_named_log) =
-            self.with_inode(node, |inode| (inode.number, inode.path().ends_with(".log")))?;
+            self.with_inode(node, |inode| (inode.number, path::is_log_name(inode.path())))?;
         let [is_stdout, is_stderr] = [1, 2]
             .map(|stream| is_new_overwriter && self.host.can_write(request.thread, number, Some(stream)));
         let script = is_stdout.then(|| self.host.parent_of(request.thread));
@@ -145,6 +145,11 @@ impl FileSystem {
         let mut tree = self.tree();
         let inode = tree.get(node).ok_or(Errno::ESTALE)?;
         let draft = inode.draft.as_ref().filter(|draft| !draft.is_abandoned).ok_or(Errno::ESTALE)?;
+        if draft.is_linked {
+            let why =
+                format!("{} cannot be written after `link`, because the other name is a copy", inode.path());
+            return Err(Failure::new(Errno::EPERM, why));
+        }
         let (file, old_len, mut allowed) = (draft.file, draft.len, draft.allowed);
         let size = inode.size().saturating_add(len) - old_len;
         if size > OBJECT_BYTES_MAX {
@@ -155,7 +160,7 @@ impl FileSystem {
         tree.edit(node, |inode| inode.draft.as_deref_mut().map(&note));
         drop(tree);
         let checked = unchecked
-            .map_or(Ok(()), |path| self.allowance(&path, size, Retry::Never).map(|most| allowed = most));
+            .map_or(Ok(()), |path| self.allowance(&path, size, Retry::Never).map(|(most, _)| allowed = most));
         if let Err(failure) = checked.and_then(|()| work(file)) {
             if self.with_draft(node, Draft::survives_failed_write) != Some(true)
                 || self.staging.resize(file, old_len).is_err()
@@ -174,16 +179,16 @@ impl FileSystem {
         Ok(())
     }
 
-    /// Fails if the cluster would refuse a file of this size. Returns the size at which to ask again.
-    pub(super) fn allowance(&self, path: &str, size: u64, retry: Retry) -> Result<u64> {
-        let room = match self.cluster.check(path, size, retry) {
-            Err(failure) if failure.outage.is_some() && retry == Retry::Never => None,
-            room => room.map_err(|failure| Failure {
+    /// Fails if the cluster would refuse a file of this size. Returns the size at which to ask again, and the log index.
+    pub(super) fn allowance(&self, path: &str, size: u64, retry: Retry) -> Result<(u64, Option<u64>)> {
+        let Allowance { room, index } = match self.cluster.check(path, size, retry) {
+            Err(failure) if failure.outage.is_some() && retry == Retry::Never => Allowance::default(),
+            checked => checked.map_err(|failure| Failure {
                 why: format!("{path} cannot be written: {}", failure.why),
                 ..failure
             })?,
         };
-        let Some(room) = room else { return Ok(size + UNCHECKED_BYTES_MAX) };
+        let Some(room) = room else { return Ok((size + UNCHECKED_BYTES_MAX, index)) };
         let tree = self.tree();
         let others = tree.drafts().filter(|(_, inode, _)| inode.is_named() && inode.path() != path);
         let unsaved: u64 = others.map(|(_, inode, draft)| inode.size().saturating_sub(draft.charged)).sum();
@@ -194,7 +199,7 @@ impl FileSystem {
             )
         })?;
         // Other writers share the rest.
-        Ok(size + (spare / 8).min(UNCHECKED_BYTES_MAX))
+        Ok((size + (spare / 8).min(UNCHECKED_BYTES_MAX), index))
     }
 
     /// Gives an inode a staging file with its whole content, or with its first `kept` bytes if the caller cuts it there.

@@ -34,6 +34,10 @@ pub(super) struct Bucket {
     pub(super) traffic: (u64, u64),
     tokens: BTreeSet<(String, u64)>,
     clock: u64,
+    /// The holder of each delegation, and whether it is recalled.
+    delegations: BTreeMap<String, (u64, bool)>,
+    /// The directory renames. Their number is the log index.
+    pub(super) renames: Vec<(String, String)>,
 }
 
 impl Bucket {
@@ -65,6 +69,13 @@ impl Bucket {
             Some(room) if size > room => Err(Errno::EDQUOT.into()),
             room => Ok(room),
         }
+    }
+
+    fn moved(&self, key: &str, since: Option<u64>) -> Option<String> {
+        let step = |key: String, (from, to): &(String, String)| {
+            key.strip_prefix(from).map_or(key.clone(), |rest| format!("{to}{rest}"))
+        };
+        Some(self.renames[since? as usize..].iter().fold(key.to_owned(), step)).filter(|new| new != key)
     }
 
     fn below(&self, dir: &str) -> Vec<String> {
@@ -131,6 +142,33 @@ impl Cluster for Link {
         self.ask(|bucket| Ok(bucket.objects.get(path).map(|(_, stored)| stored.clone())))
     }
 
+    fn look_up(&self, path: &str) -> Result<Option<Stored>> {
+        if let Some((_, is_recalled)) =
+            self.0.lock().delegations.get_mut(path).filter(|held| held.0 != self.1.id)
+        {
+            *is_recalled = true;
+            return Err(Failure::of_outage(Outage::Rename, "recalled"));
+        }
+        self.head(path, false, Retry::Never)
+    }
+
+    fn delegate(&self, path: &str, opened: Option<u64>) -> bool {
+        let own = (self.1.id, false);
+        self.ask(|bucket| {
+            Ok(bucket.moved(path, opened).is_none()
+                && *bucket.delegations.entry(path.into()).or_insert(own) == own)
+        })
+        .unwrap_or(false)
+    }
+
+    fn return_delegation(&self, path: &str) {
+        self.0.lock().delegations.retain(|key, held| key != path || held.0 != self.1.id);
+    }
+
+    fn moved_to(&self, path: &str, opened: u64) -> Result<(String, u64)> {
+        self.ask(|bucket| Ok((bucket.moved(path, Some(opened)).unwrap(), bucket.renames.len() as u64)))
+    }
+
     fn download(
         &self,
         source: &Source,
@@ -148,8 +186,10 @@ impl Cluster for Link {
         })?)
     }
 
-    fn check(&self, path: &str, size: u64, _: Retry) -> Result<Option<u64>> {
-        self.ask(|bucket| bucket.room(path, size))
+    fn check(&self, path: &str, size: u64, _: Retry) -> Result<Allowance> {
+        self.ask(|bucket| {
+            Ok(Allowance { room: bucket.room(path, size)?, index: Some(bucket.renames.len() as u64) })
+        })
     }
 
     fn create(&self, path: &str, token: u64) -> Result<Stored> {
@@ -167,6 +207,7 @@ impl Cluster for Link {
         let mut sent = vec![0; (upload.range.end - upload.range.start) as usize];
         self.1.read(upload.file, upload.range.start, &mut sent)?;
         self.change(|bucket| {
+            bucket.moved(upload.path, upload.opened).map_or(Ok(()), |_| Err(Errno::EREMCHG))?;
             bucket.room(upload.path, upload.offset + sent.len() as u64)?;
             bucket.meets(upload.path, &upload.expect).then_some(()).ok_or(Errno::ESTALE)?;
             let old = bucket.get(upload.path).filter(|_| upload.offset > 0).unwrap_or_default();
@@ -209,6 +250,7 @@ impl Cluster for Link {
             }
             bucket.below(&to).iter().all(String::is_empty).then_some(()).ok_or(Errno::ENOTEMPTY)?;
             let names = Some(bucket.below(&from)).filter(|names| !names.is_empty()).ok_or(Errno::ENOENT)?;
+            bucket.renames.push((from.clone(), to.clone()));
             for name in &names {
                 let (bytes, _) = bucket.objects.remove(&format!("{from}{name}")).unwrap();
                 if !name.is_empty() || names.len() == 1 {

@@ -10,6 +10,7 @@ use crate::*;
 
 #[derive(Default)]
 pub(super) struct Machine {
+    pub(super) id: u64,
     pub(super) clock: AtomicU64,
     pub(super) is_killing: AtomicBool,
     pub(super) log: Mutex<Vec<u8>>,

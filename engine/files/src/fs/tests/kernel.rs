@@ -33,7 +33,7 @@ impl Names for Vec<String> {
 fn start(link: &Arc<Link>) -> FileSystem {
     let (host, ttl) = (&link.1, Some(Duration::from_secs(60)));
     let options = Options {
-        id: 0,
+        id: host.id,
         is_writable: true,
         ttl,
         prefix_bytes: 0,
@@ -51,7 +51,7 @@ impl Kernel {
     pub(super) fn new(bucket: &Arc<Mutex<Bucket>>, number: u64) -> Self {
         let link = Arc::new(Link(
             bucket.clone(),
-            Arc::new(Machine { clock: (number << 56).into(), ..Machine::default() }),
+            Arc::new(Machine { id: number, clock: (number << 56).into(), ..Machine::default() }),
         ));
         Self { files: start(&link), link }
     }
@@ -64,12 +64,16 @@ impl Kernel {
         self.files = start(&self.link);
     }
 
+    pub(super) fn restart_worker(&mut self) {
+        self.files = start(&self.link);
+    }
+
     /// Sends a request, and resends it to a new worker after a crash.
     fn send<T>(&mut self, call: impl Fn(&FileSystem, Request) -> Result<T>) -> Result<T> {
         let request = Request { id: self.link.1.now_ns(), thread: 1, is_resent: false };
         match catch_unwind(AssertUnwindSafe(|| call(&self.files, request))) {
             Err(payload) if payload.is::<Crash>() => {
-                self.files = start(&self.link);
+                self.restart_worker();
                 call(&self.files, Request { is_resent: true, ..request })
             }
             done => done.unwrap_or_else(|payload| resume_unwind(payload)),
@@ -86,7 +90,7 @@ impl Kernel {
         }
     }
 
-    fn name<'p>(&self, path: &'p str) -> Result<((u64, &'p [u8]), u64)> {
+    pub(super) fn name<'p>(&self, path: &'p str) -> Result<((u64, &'p [u8]), u64)> {
         let (dir, name) = path::split(path);
         let name = (self.node(dir)?, name.as_bytes());
         Ok((name, self.files.look_up(name)?.node))

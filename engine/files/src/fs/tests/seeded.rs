@@ -9,6 +9,7 @@ use rand::{Rng as _, SeedableRng as _};
 use super::bucket::Fault;
 use super::kernel::Kernel;
 use super::site;
+use crate::fs::close::PARTIAL_SUFFIX;
 use crate::{Result, path};
 
 const DIRS: [&str; 2] = ["d", "e"];
@@ -57,13 +58,13 @@ impl Model {
     }
 
     /// Makes a random call. Returns its outcome, and whether it should have succeeded.
-    fn step(&mut self, host: &mut Kernel, random: &mut StdRng) -> (Result<()>, bool) {
+    fn step(&mut self, [host, peer]: &mut [Kernel; 2], random: &mut StdRng) -> (Result<()>, bool) {
         let ([path, other], [dir, other_dir]) =
             (FILES.choose_multiple_array(random).unwrap(), DIRS.choose_multiple_array(random).unwrap());
         let (old, bytes) =
             (self.files.get(path).cloned(), vec![random.random::<u8>(); random.random_range(1..9)]);
         let new = Some(bytes.clone());
-        match random.random_range(0..13) {
+        match random.random_range(0..14) {
             0 => (host.save(path, "w", &bytes), self.set(path, new)),
             1 => (host.save(path, "x", &bytes), old.is_none() && self.set(path, new)),
             2 | 3 => (
@@ -86,7 +87,24 @@ impl Model {
                 let killed = host
                     .open(path, "w")
                     .and_then(|handle| host.write(handle, Some(0), &bytes).map(|()| host.kill(handle)));
+                let aside = host.link.0.lock().objects.remove(&format!("{path}{PARTIAL_SUFFIX}"));
+                assert_eq!(
+                    aside.map(|(text, _)| text),
+                    new.clone().filter(|_| old.is_some() && bytes[0] != 0)
+                );
                 (killed, self.set(path, old.or(new)))
+            }
+            12 if self.set(path, new.clone()) => {
+                let handle = host.open(path, "w").unwrap();
+                host.write(handle, Some(0), &bytes).unwrap();
+                assert_eq!(
+                    peer.rename(dir, "moved").and_then(|()| peer.make_dir(dir)).is_ok(),
+                    self.has_dir(dir)
+                );
+                let closed = host.close(handle);
+                // This would fail if the file had stayed behind.
+                assert_eq!(peer.rename("moved", dir).is_ok(), self.has_dir(dir));
+                (closed, true)
             }
             _ if self.set(path, new) => {
                 let handle = host.open("tmp", "x").unwrap();
@@ -110,12 +128,14 @@ fn every_host_sees_each_closed_change_although_workers_crash() {
                 bucket.lock().put(path, bytes, None);
             }
             bucket.lock().fault = Some(Fault::Crash(random.random_range(0..6)));
-            let host = &mut hosts[random.random_range(0..2)];
-            let reader = host.open(path, "r");
-            let (outcome, expected) = model.step(host, &mut random);
+            hosts.rotate_left(random.random_range(0..2));
+            let (reader, renames) = (hosts[0].open(path, "r"), bucket.lock().renames.len());
+            let (outcome, expected) = model.step(&mut hosts, &mut random);
+            let (host, has_peer_renamed) = (&mut hosts[0], bucket.lock().renames.len() > renames + 1);
             assert_eq!(outcome.is_ok(), expected, "seed {seed}, step {step}: {outcome:?}");
             if let Ok(reader) = reader {
                 host.read(reader, 0)
+                    .or_else(|failure| if has_peer_renamed { Ok(Vec::new()) } else { Err(failure) })
                     .and(host.close(reader))
                     .unwrap_or_else(|failure| panic!("seed {seed}, step {step}: {failure:?}"));
             }
