@@ -74,6 +74,7 @@ impl Rig {
             write_back: Default::default(),
             me: Arc::default(),
             ledger: Arc::default(),
+            health: Arc::default(),
         };
         let (cache, names) =
             (Cache::new(now, 1_700_000_000 * SECOND, spans_bytes), (0..names).map(name).collect());

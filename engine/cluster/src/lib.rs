@@ -26,6 +26,7 @@ mod etl_spec;
 mod fill;
 mod format;
 mod gaps;
+mod health;
 mod hosts;
 pub mod hrw;
 mod ids;
@@ -71,6 +72,7 @@ pub use etl_spec::{EtlCommunication, EtlCounts, EtlFacts, EtlObjectError, EtlSpe
 pub use fill::Fill;
 pub use format::Format;
 pub use gaps::{Gap, Gaps};
+pub use health::{Health, Symptoms};
 pub use hosts::Hosts;
 pub use ids::{ClusterUuid, JobId, NodeId};
 pub use job::{Done, Job, JobCaller, Jobs, Part};

@@ -48,6 +48,8 @@ pub struct ClusterView {
     pub me: Arc<Me>,
     /// This process's counters: usage and requests for the budgets, and the requests that clients see as jobs.
     pub ledger: Arc<Ledger>,
+    /// The faults that this process observes.
+    pub health: Arc<crate::Health>,
 }
 
 impl ClusterView {

@@ -209,6 +209,7 @@ mod tests {
             write_back: Default::default(),
             cache: Arc::default(),
             ledger: Arc::default(),
+            health: Arc::default(),
             me: Arc::new(Me { gateway: None, target: Some(id("target02")) }),
         }
     }

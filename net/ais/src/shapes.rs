@@ -258,6 +258,7 @@ mod tests {
             write_back: Default::default(),
             cache: Arc::default(),
             ledger: Arc::default(),
+            health: Arc::default(),
             me: Arc::default(),
         }
     }

@@ -35,6 +35,7 @@ pub struct Published {
     absences: Arc<Absences>,
     users: Option<UsersFollower>,
     ledger: Arc<Ledger>,
+    health: Arc<weir_cluster::Health>,
 }
 
 impl Published {
@@ -66,7 +67,12 @@ impl Published {
     fn publish(&self, view: &ClusterView) {
         self.users.iter().for_each(|follow| follow(&view.users));
         self.absences.note(&view.smap, runtime::now_ns());
-        let view = Arc::new(ClusterView { me: self.me.clone(), ledger: self.ledger.clone(), ..view.clone() });
+        let view = Arc::new(ClusterView {
+            me: self.me.clone(),
+            ledger: self.ledger.clone(),
+            health: self.health.clone(),
+            ..view.clone()
+        });
         match self.views.get() {
             #[cfg(debug_assertions)]
             Some(views) if self.lateness().is_some() => {

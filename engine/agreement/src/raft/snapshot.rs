@@ -137,6 +137,7 @@ impl Image {
             write_back: Arc::new(self.write_back),
             documents: Arc::new(self.documents),
             ledger: Arc::default(),
+            health: Arc::default(),
             me: Arc::default(),
         }
     }

@@ -108,6 +108,7 @@ impl State {
                     cache: Arc::default(),
                     write_back: Arc::default(),
                     ledger: Arc::default(),
+                    health: Arc::default(),
                     me: Arc::default(),
                 });
                 None

@@ -38,6 +38,7 @@ fn view(targets: usize) -> ClusterView {
         cache: Arc::default(),
         me: Arc::new(Me { gateway: None, target: Some(id(0)) }),
         ledger: Arc::default(),
+        health: Arc::default(),
     }
 }
 
