@@ -9,7 +9,57 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use serde::{Deserialize, Serialize};
 
-use crate::NodeId;
+use crate::{Node, NodeFlags, NodeId};
+
+/// Why the leader has taken a running node out of service, or out of the replica sets.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Fault {
+    /// Its process does not store or apply the Raft log: the state disk hangs, or the control port is blocked.
+    Lagging,
+    /// Other nodes cannot reach its data port, or it cannot reach theirs.
+    Unreachable,
+    /// One of its data disks has an overdue operation.
+    DiskStalled,
+    /// One of its data disks has no space for replicas.
+    DiskFull,
+}
+
+impl Fault {
+    /// All faults, the most severe first.
+    pub const ALL: [Self; 4] = [Self::Lagging, Self::Unreachable, Self::DiskStalled, Self::DiskFull];
+
+    /// The flag that records the fault in the cluster map. Earlier releases keep it and ignore it.
+    pub const fn flag(self) -> NodeFlags {
+        NodeFlags(match self {
+            Self::Lagging => 1 << 35,
+            Self::Unreachable => 1 << 36,
+            Self::DiskStalled => 1 << 37,
+            Self::DiskFull => 1 << 38,
+        })
+    }
+
+    /// The fault's name in metrics and JSON.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Lagging => "lagging",
+            Self::Unreachable => "unreachable",
+            Self::DiskStalled => "disk_stalled",
+            Self::DiskFull => "disk_full",
+        }
+    }
+}
+
+impl NodeFlags {
+    /// The flags of all [`Fault`]s.
+    pub const FAULTS: Self = Self(0b1111 << 35);
+}
+
+impl Node {
+    /// The fault for which the leader has marked the node. An offline node without one is silent or restarting.
+    pub fn fault(&self) -> Option<Fault> {
+        Fault::ALL.into_iter().find(|fault| self.flags.any(fault.flag()))
+    }
+}
 
 /// The faults that a process sees at one moment. A healthy process has the default value.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]

@@ -72,7 +72,7 @@ pub use etl_spec::{EtlCommunication, EtlCounts, EtlFacts, EtlObjectError, EtlSpe
 pub use fill::Fill;
 pub use format::Format;
 pub use gaps::{Gap, Gaps};
-pub use health::{Health, Symptoms};
+pub use health::{Fault, Health, Symptoms};
 pub use hosts::Hosts;
 pub use ids::{ClusterUuid, JobId, NodeId};
 pub use job::{Done, Job, JobCaller, Jobs, Part};
