@@ -29,6 +29,8 @@ need chromium-headless-shell chromium-headless-shell
 need npm npm
 need python3 python3
 need ip iproute2
+need nft nftables
+need setpriv util-linux
 if [ "$form" != ci ]; then
     need fincore util-linux-extra
     need zstd zstd

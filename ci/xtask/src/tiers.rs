@@ -51,6 +51,7 @@ const CLIENTS_IN_CI: &[&str] = &[
     "sync",
     "protection",
     "kill9",
+    "gray_failures",
 ];
 /// The beginnings of the names of the other suites in CI.
 const OTHERS_IN_CI: &[&str] = &[
