@@ -47,6 +47,11 @@ impl Admission {
         Self { disk: Some(disk), ..self.clone() }
     }
 
+    /// The view against which changes are checked now.
+    pub fn view(&self) -> Option<Arc<ClusterView>> {
+        Some(self.heeded.get()?.views.load_full())
+    }
+
     /// When the disks must be closed, if the node is shutting down.
     pub fn closes_by(&self) -> Option<Instant> {
         self.heeded.get()?.disks.closes_by()

@@ -101,9 +101,13 @@ impl WalkerPort {
         self.state.crew.ask(to, work).await?
     }
 
-    /// Queues a repair of a name's copies, if there is room for it.
+    /// Queues a repair of a name's copies, if there is room for it and its disks respond.
     pub fn mend(&self, bucket: &Bucket, name: &ObjectName) {
         let digest = hrw::object_digest(bucket, name.as_str());
+        let (set, copies) = (self.state.crew.disks().load(), self.state.views().copies(bucket));
+        if set.holders(digest, copies).any(|disk| disk.watch.is_stalled()) {
+            return;
+        }
         if let Some(mended) = self.state.repairs.begin(digest, &self.state.replicas.out_of_sync) {
             let (bucket, name) = (bucket.clone(), name.clone());
             // If the work is dropped before it runs, it releases its reservation in `repairs`.

@@ -9,6 +9,7 @@
 //! then the change goes to all copies.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use weir_replicas::{Arrival, Named};
@@ -25,7 +26,7 @@ use crate::set::{Disk, DiskSet};
 use crate::state::DiskState;
 use crate::target::ThisTarget;
 use crate::uring::{RingDisk, RingFile};
-use crate::usage;
+use crate::{faults, usage};
 
 /// Pause before a retry of a change that a committer returned because the disk set is about to change.
 const AGAIN: Duration = Duration::from_millis(5);
@@ -94,7 +95,12 @@ pub async fn change(
     change: Change<RingFile>,
     arrival: Option<&Arrival>,
 ) -> Result<Outcome<RingFile>, CommitError> {
-    let removes = is_removal(&change);
+    let (removes, is_delete) = (is_removal(&change), matches!(change, Change::Delete { .. }));
+    // A stalled committer keeps the lead of a download, and so cannot end it.
+    let flight = match &change {
+        Change::Put(put) => put.flight.as_ref().map(|lead| lead.flight().clone()),
+        _ => None,
+    };
     let mut change = change;
     let mut moved = None;
     let mut has_copies = false;
@@ -133,6 +139,17 @@ pub async fn change(
                     return Ok(Outcome::Deleted(None));
                 }
                 return Err(absent(state, &home.set, named.bucket, named.name, named.digest).into());
+            }
+            Err(CommitError::Store(error @ (StoreError::Stalled(_) | StoreError::NoSpace(_)))) => {
+                if let Some(flight) = &flight {
+                    flight.outdated().store(true, Ordering::Release);
+                    flight.break_off((&error).into());
+                }
+                // A cached copy needs no failover: the origin has its bytes.
+                let is_copy = named.bucket.is_remote() && !is_delete;
+                return Err(
+                    if is_copy { error } else { faults::after_error(home, named, error).await }.into()
+                );
             }
             done => {
                 // Only the owner counts an object towards the quota. The targets that hold its replicas do not.

@@ -21,6 +21,7 @@ use weir_types::{Class, Classified, limits};
 
 use crate::StartError;
 use crate::admission::Admission;
+use crate::faults::{DiskWatch, Wait};
 use crate::room::Room;
 use crate::root::{RootId, RootLock};
 use crate::set::{Disk, DiskId, Duty};
@@ -31,10 +32,14 @@ const BUFFERS: usize = 16;
 
 /// Sends changes to the committer of one mountpath. Any thread may use it.
 #[derive(Clone)]
-pub struct CommitPort(Sender<Request<RingFile>>);
+pub struct CommitPort(Sender<Request<RingFile>>, Arc<DiskWatch>);
 
 impl CommitPort {
-    /// Sends a change and waits for its outcome. Fails at once if the queue is full.
+    pub(crate) fn watch(&self) -> &Arc<DiskWatch> {
+        &self.1
+    }
+
+    /// Sends a change and waits for its outcome. Fails at once if the queue is full, and as soon as the disk is stalled.
     pub async fn change(&self, change: Change<RingFile>) -> Result<Outcome<RingFile>, CommitError> {
         self.send(change, None, now_ns()).await
     }
@@ -55,13 +60,18 @@ impl CommitPort {
         combined: Option<CombinedChange>,
         now_ns: u64,
     ) -> Result<Outcome<RingFile>, CommitError> {
+        self.1.admit(Wait::Write)?;
         let (tell, outcome) = oneshot::channel();
         let reply = Box::new(move |result| drop(tell.send(result)));
         self.0.send_with_turn(Request { change, combined, now_ns, reply }).map_err(|e| match e {
             SendError::Full(_) => CommitError::Overloaded,
             SendError::Closed(_) => CommitError::Stopped,
         })?;
-        outcome.await.map_err(|_| CommitError::Stopped)?.map_err(CommitError::Store)
+        self.1
+            .reply(Wait::Write, outcome)
+            .await?
+            .map_err(|_| CommitError::Stopped)?
+            .map_err(CommitError::Store)
     }
 }
 
@@ -145,7 +155,8 @@ fn run(config: CommitterConfig, tell: &Started) {
     let handle = reactor.handle();
     reactor.block_on(async move {
         let (sender, mailbox) = mailbox(limits::fitted(limits::COMMIT_QUEUE_MAX));
-        match begin(&config, root, handle.clone(), CommitPort(sender)).await {
+        let commits = CommitPort(sender, Arc::new(DiskWatch::new(&config.path)));
+        match begin(&config, root, handle.clone(), commits).await {
             Err(error) => drop(tell.send(Err(error))),
             Ok((committer, disk, recovered)) => {
                 let closed = config.closed.of(disk.id);
@@ -206,6 +217,8 @@ async fn begin(
         room: Arc::new(Room::new(&config.path, mountpath.space().total())),
         mountpath,
         buffered_only,
+        watch: commits.watch().clone(),
+        admission: config.closed.clone(),
         commits,
         duty: Duty::Serving,
     };

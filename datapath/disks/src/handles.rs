@@ -83,6 +83,7 @@ impl Volumes {
         if self.own.is_some_and(|own| own != disk.id) {
             own.never_block();
         }
+        own.watch_with(disk.watch.clone());
         let volume = Volume::new(own, disk.mountpath.clone());
         // Do not cache the volume of a disk that has left the set: only this caller uses it.
         if self.disks.load().has(disk.id) {

@@ -169,7 +169,7 @@ fn write_one(path: &Path, seed: u64) -> io::Result<()> {
 }
 
 /// Reads at most `HEALTH_FILE_BYTES_MAX` bytes.
-fn read_begin(mut file: File) -> io::Result<Block> {
+pub(crate) fn read_begin(mut file: File) -> io::Result<Block> {
     let mut block = aligned();
     let mut at = 0;
     while at < HEALTH_FILE_BYTES_MAX {
@@ -184,7 +184,7 @@ fn read_begin(mut file: File) -> io::Result<Block> {
 }
 
 /// Opens a file with O_DIRECT, or without it if the file system refuses that.
-fn open(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
+pub(crate) fn open(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
     let direct = options.custom_flags(libc::O_DIRECT | libc::O_NOFOLLOW).open(path);
     match direct {
         Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {
@@ -199,7 +199,7 @@ fn open(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
 }
 
 /// Aligned memory for one transfer, as direct I/O needs it.
-struct Block {
+pub(crate) struct Block {
     memory: Vec<u8>,
     at: usize,
 }

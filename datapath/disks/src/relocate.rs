@@ -69,7 +69,7 @@ impl DiskState {
             if set.settled {
                 return Ok((set, moved));
             }
-            let turn = self.replicas.locks.lock(digest).await;
+            let turn = self.lock(digest).await?;
             let copies = self.views().copies(bucket);
             let more = pull(volumes, &set, (bucket, name, digest), what, copies).await;
             drop(turn);
@@ -176,12 +176,14 @@ pub struct End {
     commits: CommitPort,
     /// Rank of this disk among the copies of a name. The first disk (0) decides which version is visible.
     nth: usize,
+    /// The digest of that name.
+    pub(crate) digest: u64,
 }
 
 impl End {
     /// Returns this disk with rank `nth` among the name's disks, counted from 0.
-    pub(crate) fn of_rank(self, nth: usize) -> Self {
-        Self { nth, ..self }
+    pub(crate) fn of_rank(self, nth: usize, digest: u64) -> Self {
+        Self { nth, digest, ..self }
     }
 
     /// Whether this is the first disk of the name.
@@ -222,7 +224,7 @@ impl Holder<RingDisk> for End {
 
 /// A disk of the set as one side of a move; `None` if this thread cannot open it.
 pub fn end(volumes: &Volumes, set: &DiskSet, at: usize) -> Option<End> {
-    Some(End { volume: volumes.at(set, at)?, commits: set.disks.get(at)?.commits.clone(), nth: 0 })
+    Some(End { volume: volumes.at(set, at)?, commits: set.disks.get(at)?.commits.clone(), nth: 0, digest: 0 })
 }
 
 /// Moves an upload. It is first created on the new disk under the same ID, then its parts are copied, then it
@@ -348,7 +350,7 @@ pub async fn look<T>(
         }
         if copies > 1 {
             // A change in progress writes copies that readers must not see yet. Take the name's lock to wait for it.
-            let _turn = state.replicas.locks.lock(digest).await;
+            let _turn = state.lock(digest).await?;
             let named = Named { bucket, name, digest };
             if let Some(at) = mirror::find(volumes, state, &set, named, copies).await? {
                 match opened(at).await {

@@ -26,6 +26,10 @@ impl RootId {
         sys::fstat(dir).map(|stat| Self(stat.device, stat.inode))
     }
 
+    pub(crate) fn device(self) -> u64 {
+        self.0
+    }
+
     /// Fails if `dir` is another directory. A link or a mount on the disk's path has changed then.
     pub(crate) fn check(self, dir: &impl AsFd) -> io::Result<()> {
         match Self::of(dir)? == self {

@@ -18,7 +18,9 @@ use arc_swap::{ArcSwap, Guard};
 use weir_cluster::hrw;
 use weir_store::Mountpath;
 
+use crate::admission::Admission;
 use crate::committer::CommitPort;
+use crate::faults::DiskWatch;
 use crate::room::Room;
 use crate::root::RootId;
 use crate::uring::RingFile;
@@ -54,6 +56,10 @@ pub struct Disk {
     pub commits: CommitPort,
     /// The state of eviction.
     pub room: Arc<Room>,
+    /// Whether it is stalled or full.
+    pub watch: Arc<DiskWatch>,
+    /// Its committer's checks.
+    pub admission: Admission,
     /// Its role in the disk set.
     pub duty: Duty,
 }
@@ -192,6 +198,16 @@ impl DiskSet {
     pub fn closing(&self, next: &Self) -> Self {
         let to = next.disks.iter().filter(|disk| disk.serves()).map(|disk| (disk.digest, disk.id));
         Self { next: Some(to.collect()), version: self.version + 1, ..self.clone() }
+    }
+
+    /// A stalled disk, if there is any.
+    pub fn stalled(&self) -> Option<&Disk> {
+        self.disks.iter().find(|disk| disk.watch.is_stalled())
+    }
+
+    /// The disks that should have the copies of a name, in their order.
+    pub fn holders(&self, object: u64, copies: usize) -> impl Iterator<Item = &Disk> {
+        self.ranked(object).into_iter().take(copies).filter_map(|at| self.disks.get(at))
     }
 
     /// Whether a disk is in service.

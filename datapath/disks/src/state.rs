@@ -1,11 +1,14 @@
 //! The state that all threads share which change names on this node's disks.
 
+use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 
 use futures_channel::oneshot;
-use weir_replicas::{Answer, Message, ReplicaState, Undelivered, Views};
+use futures_util::FutureExt as _;
+use weir_replicas::{Answer, Message, NameGuard, ReplicaState, Undelivered, Views};
+use weir_store::StoreError;
 
-use crate::background::Crew;
+use crate::background::{Crew, To};
 use crate::blocks::BlockOrders;
 use crate::mirror::Repairs;
 use crate::mirror::delayed::DelayedCopies;
@@ -46,6 +49,16 @@ impl DiskState {
     /// The published views of the cluster.
     pub fn views(&self) -> &Views {
         &self.replicas.views
+    }
+
+    /// Waits for the lock on a name, unless its disk stalls. That disk's walker may hold the lock while it hangs.
+    pub async fn lock(&self, digest: u64) -> Result<NameGuard<'_>, StoreError> {
+        let mut lock = pin!(self.replicas.locks.lock(digest));
+        if let Some(guard) = lock.as_mut().now_or_never() {
+            return Ok(guard);
+        }
+        let Some(watch) = self.crew.watch(To::Name(digest)) else { return Ok(lock.await) };
+        watch.unless_stalled(lock).await
     }
 
     /// Sends messages to other targets through this port from now on. Only the first call counts.

@@ -4,13 +4,16 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use weir_cluster::{ClusterView, NodeId, Replicas};
-use weir_replicas::{Answer, Arrival, Changing, Message, Named, ReplicaState, Site, Target, Undelivered};
+use weir_replicas::{
+    Answer, Arrival, Changing, Message, NameGuard, Named, ReplicaState, Site, Target, Undelivered,
+};
 use weir_store::{Change, CommitId, Outcome, StoreError};
 use weir_types::{Bucket, Error, ObjectName};
 
 use crate::Rare;
 use crate::background::{To, Walker};
 use crate::committer::{CommitError, now_ns};
+use crate::faults::Wait;
 use crate::handles::Volumes;
 use crate::mirror::delayed::QueueSlot;
 use crate::mirror::{self, site};
@@ -52,6 +55,12 @@ impl<'t> ThisTarget<'t> {
             }
             if self.disk_set() != set.version || set.are_about_to_move(digest, copies) {
                 return Ok(Outcome::Misplaced(Box::new(change)));
+            }
+            if matches!(change, Change::Delete { .. } | Change::Release { .. })
+                && let Some(disk) = set.stalled()
+            {
+                // A removal goes to every disk.
+                return Err(disk.watch.error().into());
             }
             let site = site(self.volumes, set, digest, copies)?;
             weir_replicas::change(&self, named, &site, change, arrival).await
@@ -114,6 +123,16 @@ impl Target for ThisTarget<'_> {
         let (set, _) = self.state.settle(self.volumes, named.bucket, named.name, What::Object).await?;
         set.placed(named.digest).ok_or(StoreError::Unavailable("no disk is in service"))?;
         Ok(site(self.volumes, &set, named.digest, self.state.views().copies(named.bucket))?)
+    }
+
+    async fn lock(&self, named: Named<'_>) -> Result<NameGuard<'_>, StoreError> {
+        let guard = self.state.lock(named.digest).await?;
+        let set = self.volumes.disks().load();
+        if set.stalled().is_some() {
+            let copies = self.state.views().copies(named.bucket);
+            set.holders(named.digest, copies).try_for_each(|disk| disk.watch.admit(Wait::Write))?;
+        }
+        Ok(guard)
     }
 
     fn disk_set(&self) -> u64 {

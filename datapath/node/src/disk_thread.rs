@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use weir_cluster::hrw;
+use weir_disks::faults::{DiskWatch, Monitor};
 use weir_disks::{
     Admission, Away, CommitterConfig, CommitterThread, Disk, DiskId, DiskSet, Disks, Duty, RingFile,
     WalkerPort,
@@ -100,6 +101,7 @@ struct Kept {
     path: PathBuf,
     thread: JoinHandle<()>,
     mountpath: Weak<Mountpath<RingFile>>,
+    watch: Arc<DiskWatch>,
     index_bytes: usize,
 }
 
@@ -207,7 +209,13 @@ impl DiskManager {
             self.mark_loss(&walker);
         }
         let (sender, asks) = sync_channel(ASKS_MAX);
-        let work = move || self.serve(&asks, &walker);
+        let monitor = Monitor::start(walker.state().clone());
+        let monitor =
+            monitor.map_err(|error| NodeError::Io { what: "monitor of the disks".into(), error })?;
+        let work = move || {
+            self.serve(&asks, &walker);
+            drop(monitor);
+        };
         let thread = weir_threads::spawn("disks", Place::Service, work);
         let thread = thread.map_err(|error| NodeError::Io { what: "thread of the disks".into(), error })?;
         Ok(DiskThread { port: DiskManagerPort(sender), thread })
@@ -240,7 +248,10 @@ impl DiskManager {
         self.forget();
         let mut well = true;
         for (_, kept) in std::mem::take(&mut self.threads) {
-            if kept.thread.join().is_err() {
+            if kept.watch.is_stalled() {
+                tracing::error!("{} is stalled, so it is not closed cleanly", kept.path.display());
+                well = false;
+            } else if kept.thread.join().is_err() {
                 tracing::error!("the committer of {} ended by a panic", kept.path.display());
                 well = false;
             }
@@ -261,6 +272,18 @@ impl DiskManager {
     fn change(&mut self, change: &MountpathChange, walker: &WalkerPort) -> Result<(), Error> {
         let path = Path::new(&change.path);
         self.mark_stale_pending(walker);
+        let moves_objects = match change.action {
+            MountpathAction::Attach | MountpathAction::Enable => true,
+            MountpathAction::Disable | MountpathAction::Detach => change.resilver,
+            MountpathAction::Rescan | MountpathAction::Check => false,
+        };
+        // A change that hangs there could complete after its name has moved to another disk.
+        if let Some(disk) = self.disks.load().stalled().filter(|_| moves_objects) {
+            return Err(Error::busy(format!(
+                "mountpath {} is stalled: wait for its return, or disable it with --no-resilver (dntres=true)",
+                disk.path.display()
+            )));
+        }
         let keeps_all = match change.action {
             MountpathAction::Disable | MountpathAction::Detach => change.resilver,
             // The disk may have objects that were deleted while it was out of service.
@@ -340,7 +363,7 @@ impl DiskManager {
             if begun.elapsed() >= CLOSE_MAX / 4 {
                 weir_shard::Scarce::Disks.note_shortage();
             }
-            if begun.elapsed() >= CLOSE_MAX {
+            if begun.elapsed() >= if kept.watch.is_stalled() { 2 * LINGER } else { CLOSE_MAX } {
                 tracing::error!("{} is still in use", kept.path.display());
                 return;
             }
@@ -397,7 +420,7 @@ impl DiskManager {
         let failed = |disk: &Disk| {
             let errors = disk.mountpath.stats().read_errors;
             let reads = || (errors >= limits::DISK_READ_ERRORS_MAX).then(|| format!("{errors} reads failed"));
-            let emptied = || identity::missing(&disk.path);
+            let emptied = || (!disk.watch.is_stalled()).then(|| identity::missing(&disk.path)).flatten();
             let why = disk.mountpath.poisoned().map(str::to_owned).or_else(reads).or_else(emptied)?;
             Some((disk.path.clone(), why))
         };
@@ -483,8 +506,8 @@ impl DiskManager {
         }
         self.index_left -= index_bytes;
         let (disk, thread) = started.part();
-        let mountpath = Arc::downgrade(&disk.mountpath);
-        self.threads.insert(disk.id, Kept { path: path.to_owned(), thread, mountpath, index_bytes });
+        let (mountpath, watch) = (Arc::downgrade(&disk.mountpath), disk.watch.clone());
+        self.threads.insert(disk.id, Kept { path: path.to_owned(), thread, mountpath, watch, index_bytes });
         Ok(disk)
     }
 

@@ -109,7 +109,7 @@ pub(crate) fn text(shards: &[Arc<ShardMetrics>], set: &DiskSet, emptied: u64) ->
         set.disks.iter().for_each(|disk| out.sample(&[("mountpath", &disk.path.display())], value(disk)));
     }
     out.begin("weir_disk_in_service", Gauge, "0: the disk is out of service.");
-    let disks = set.disks.iter().map(|disk| (&disk.path, 1));
+    let disks = set.disks.iter().map(|disk| (&disk.path, u8::from(!disk.watch.is_stalled())));
     for (path, value) in disks.chain(set.away.iter().map(|away| (&away.path, 0))) {
         out.sample(&[("mountpath", &path.display())], value);
     }

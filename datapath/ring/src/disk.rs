@@ -8,6 +8,8 @@ use std::ops::Range;
 use std::os::fd::{AsRawFd, RawFd};
 use std::rc::Rc;
 
+use weir_types::limits::DISK_CALLS_MAX;
+
 use crate::backend::FileOp;
 use crate::core::Core;
 use crate::op::{Completion, Held, Kind, Memory, Operation};
@@ -87,6 +89,33 @@ impl DiskRing {
     /// Number of this ring's operations that the kernel has not completed.
     pub fn in_flight(&self) -> usize {
         self.core.rings.borrow()[self.ring].in_flight()
+    }
+
+    /// Runs an operation that hangs to its end in the background. Meanwhile the reactor makes up for the buffer and the
+    /// kernel worker that it may hold, because the other disks share those.
+    pub fn strand(&self, operation: impl Future<Output = ()> + 'static) {
+        let ring = self.clone();
+        // Without room for the task, the operation is only parked.
+        self.core.spawn(Box::pin(async move {
+            ring.add_stranded(1);
+            operation.await;
+            ring.add_stranded(-1);
+        }));
+    }
+
+    fn add_stranded(&self, change: isize) {
+        let stranded = self.core.pool.add_stranded(change);
+        let rings = self.core.rings.borrow();
+        let Some(uring) = rings[self.ring].uring() else { return };
+        let workers = DISK_CALLS_MAX as usize * (rings.len() - 1) + stranded;
+        // After a failure the old limit stays.
+        let _ = uring.limit_workers(u32::try_from(workers).unwrap_or(u32::MAX));
+        drop(rings);
+        if change > 0 {
+            // The kernel starts a worker only for a new operation. This one fails without touching a disk.
+            let nothing = FileOp::Unlink { dir: -1, name: c"none".as_ptr(), flags: 0 };
+            drop(self.core.start(self.ring, BY_WORKER, Held::default(), |_| nothing, Completion::unit));
+        }
     }
 
     /// The index of a buffer if this ring has registered it.

@@ -28,6 +28,8 @@ pub(crate) struct Shared {
     state: RefCell<State>,
     /// Number of [`Extra`] permits in use.
     extras: Cell<usize>,
+    /// Number of operations that hang on a stalled disk. Each may hold a buffer.
+    stranded: Cell<usize>,
     registered: Cell<bool>,
     refused: RefCell<Option<String>>,
 }
@@ -58,6 +60,7 @@ impl BufPool {
             bytes,
             state: RefCell::new(State { free, ..State::default() }),
             extras: Cell::new(0),
+            stranded: Cell::new(0),
             registered: Cell::new(false),
             refused: RefCell::new(None),
         })))
@@ -121,6 +124,20 @@ impl BufPool {
         self.0.state.borrow().line.len()
     }
 
+    /// Changes the number of stranded operations, and returns it.
+    pub(crate) fn add_stranded(&self, change: isize) -> usize {
+        self.0.stranded.update(|stranded| stranded.saturating_add_signed(change));
+        if change > 0 && self.0.uses_heap() {
+            let waker = |(_, waiter): (_, &Waiter)| match waiter {
+                Waiter::Waiting(waker) => Some(waker.clone()),
+                Waiter::Given(_) => None,
+            };
+            let wakers = Vec::from_iter(self.0.state.borrow().waiters.iter().filter_map(waker));
+            wakers.into_iter().for_each(Waker::wake);
+        }
+        self.0.stranded.get()
+    }
+
     /// Whether `buf` belongs to this pool, and not to another reactor's pool or the heap.
     pub(crate) fn owns(&self, buf: &Buf) -> bool {
         buf.pool().is_some_and(|pool| Rc::ptr_eq(pool, &self.0))
@@ -148,6 +165,11 @@ impl BufPool {
 }
 
 impl Shared {
+    /// Whether a stalled disk holds so many buffers that tasks get theirs from the heap instead of waiting.
+    fn uses_heap(&self) -> bool {
+        self.stranded.get() > self.count / 4
+    }
+
     /// Address and length of buffer `index`.
     pub(crate) fn memory(&self, index: u16) -> (NonNull<u8>, usize) {
         let region = self.region.as_ref().unwrap_or_else(|| panic!("buffer {index} of an empty pool"));
@@ -215,6 +237,9 @@ impl Future for Take {
                 return Poll::Ready(Buf::from_pool(pool.clone(), index));
             }
             assert!(pool.count > 0, "waiting for a buffer of an empty pool");
+            if pool.uses_heap() {
+                return Poll::Ready(Buf::heap(pool.bytes));
+            }
             if state.waiters.len() >= BUFFER_WAITERS_MAX {
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
@@ -230,6 +255,12 @@ impl Future for Take {
                 state.waiters.remove(place);
                 self.place = None;
                 Poll::Ready(Buf::from_pool(pool.clone(), index))
+            }
+            Waiter::Waiting(_) if pool.uses_heap() => {
+                state.line.retain(|other| *other != place);
+                state.waiters.remove(place);
+                self.place = None;
+                Poll::Ready(Buf::heap(pool.bytes))
             }
             Waiter::Waiting(waker) => {
                 waker.clone_from(cx.waker());
@@ -267,6 +298,17 @@ mod tests {
             Poll::Ready(buf) => buf,
             Poll::Pending => panic!("no buffer"),
         }
+    }
+
+    #[test]
+    fn nobody_waits_for_the_buffers_of_a_stalled_disk() {
+        let pool = BufPool::new(1, 4096).unwrap();
+        let (_held, mut early) = (pool.try_take(), pool.take());
+        assert!(poll(&mut early).is_pending());
+        pool.add_stranded(1);
+        assert!(poll(&mut early).is_ready() && poll(&mut pool.take()).is_ready() && pool.waiting() == 0);
+        pool.add_stranded(-1);
+        assert!(poll(&mut pool.take()).is_pending());
     }
 
     #[test]

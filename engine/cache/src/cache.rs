@@ -12,6 +12,7 @@ use crate::back::Pending;
 use crate::checks::Checks;
 use crate::guard::CacheGuard;
 use crate::injected::{Bug, injected};
+use crate::migrate::Migrations;
 use crate::outages::Outages;
 use crate::sizes::Sizes;
 use crate::spans::Spans;
@@ -71,6 +72,7 @@ pub struct Cache {
     pub(crate) guard: CacheGuard,
     pub(crate) answers: Answers,
     pub(crate) checks: Checks,
+    pub(crate) migrations: Migrations,
     pub(crate) outages: Outages,
     pub(crate) sizes: Sizes,
     pub(crate) spans: Spans,
@@ -102,6 +104,7 @@ impl Cache {
             guard,
             answers,
             checks,
+            migrations: Migrations::default(),
             outages,
             sizes,
             spans,
@@ -112,6 +115,11 @@ impl Cache {
     /// The time.
     pub fn now(&self) -> Moment {
         self.time.now()
+    }
+
+    /// When this process started.
+    pub(crate) fn started(&self) -> Moment {
+        self.time.began.1
     }
 
     /// The requests to origins that are in progress.
@@ -143,6 +151,11 @@ impl Cache {
             }
         }
         if injected(Bug::TermIgnored) { 0 } else { term.began.load(order) }
+    }
+
+    /// Has a key's copy revalidated before its next read, because a stalled disk has kept it from being checked or removed.
+    pub fn doubt_copy(&self, digest: u64) {
+        self.guard.signs().note(digest, self.now());
     }
 
     /// Notes that a client is about to get a page of the origin's listing, which tells about the names from `first` on for

@@ -29,6 +29,19 @@ impl Space {
         [self.lowwm, self.highwm, self.out_of_space].map(|percent| share(total, percent))
     }
 
+    /// Whether a disk that has refused an object of `bytes` is full. Otherwise the object is too large, and another disk
+    /// would probably refuse it too.
+    pub fn is_full_for(&self, used: u64, total: u64, bytes: u64) -> bool {
+        let counted = if bytes <= total / 4 { bytes } else { 0 };
+        bytes <= total && self.fill(used.saturating_add(counted), total) != Fill::Room
+    }
+
+    /// Whether a disk has more data than its cache alone would bring it to.
+    pub fn is_low(&self, used: u64, total: u64) -> bool {
+        let [_, high, out] = self.marks(total);
+        used > high.midpoint(out)
+    }
+
     /// Number of bytes to free on a disk: down to the low watermark if it is above the high one, otherwise 0.
     pub fn excess(&self, used: u64, total: u64) -> u64 {
         match self.fill(used, total) {
@@ -46,6 +59,20 @@ fn share(total: u64, percent: i64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_huge_object_does_not_make_a_disk_full() {
+        for (used, bytes, is_full) in [
+            (960, 0, true),
+            (850, 200, true),
+            (960, 500, true),
+            (600, 500, false),
+            (960, 1001, false),
+            (10, 1, false),
+        ] {
+            assert_eq!(Space::default().is_full_for(used, 1000, bytes), is_full, "{used} {bytes}");
+        }
+    }
 
     #[test]
     fn watermarks() {

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
 use serde::{Deserialize, Serialize};
@@ -70,26 +71,43 @@ pub struct Symptoms {
     pub stalled_disks: BTreeSet<String>,
     /// Mountpaths that have no space for replicas.
     pub full_disks: BTreeSet<String>,
+    /// Whether a disk is too full to take over the replicas of another target. This is not a fault.
+    pub is_low_on_space: bool,
 }
 
 /// The current [`Symptoms`] of this process, shared by all its threads. Reading takes no lock.
 #[derive(Debug, Default)]
-pub struct Health(ArcSwap<Symptoms>);
+pub struct Health {
+    symptoms: ArcSwap<Symptoms>,
+    is_lagging: AtomicBool,
+}
 
 impl Health {
     /// The current symptoms.
     pub fn symptoms(&self) -> Arc<Symptoms> {
-        self.0.load_full()
+        self.symptoms.load_full()
     }
 
     /// Whether the target's data port is known not to answer this process.
     pub fn is_unreachable(&self, target: &NodeId) -> bool {
-        self.0.load().unreachable.contains(target)
+        self.symptoms.load().unreachable.contains(target)
+    }
+
+    /// Whether the leader has said that this process is marked as [`Fault::Lagging`], and has granted no lease since.
+    /// The view is then known to be outdated, and may not show the mark.
+    #[inline]
+    pub fn is_lagging(&self) -> bool {
+        self.is_lagging.load(Ordering::Relaxed)
+    }
+
+    /// Records the leader's answer for [`Self::is_lagging`].
+    pub fn set_lagging(&self, is_lagging: bool) {
+        self.is_lagging.store(is_lagging, Ordering::Relaxed);
     }
 
     /// Changes the symptoms. `change` runs again if another thread changed them meanwhile.
     pub fn update(&self, change: impl Fn(&mut Symptoms)) {
-        self.0.rcu(|old| {
+        self.symptoms.rcu(|old| {
             let mut new = Symptoms::clone(old);
             change(&mut new);
             new

@@ -15,6 +15,8 @@
 //! A target that returns gets its names back when a sync has ended. Until then nobody asks it for anything, so
 //! objects that were deleted while it was away cannot come back.
 
+mod faults;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};

@@ -113,11 +113,11 @@ impl ClusterView {
     }
 
     /// Whether this process owns the name with this digest in a bucket. In a protected bucket, a target that
-    /// is marked away owns nothing, because another target may have taken over its names.
+    /// is marked away or faulty owns nothing, because another target may have taken over its names.
     pub fn is_own_digest(&self, bucket: &Bucket, object: &str, digest: u64) -> bool {
         let is_me = |owner: &&Node| self.me.target.as_ref() == Some(&owner.id);
         let owner = self.owner_of(bucket, object, digest).filter(is_me);
-        owner.is_some_and(|owner| owner.is_here() || self.witnessed(bucket, object, digest).is_none())
+        owner.is_some_and(|owner| owner.holds_replicas() || self.witnessed(bucket, object, digest).is_none())
     }
 
     /// Whether another target than the owner may hold the object. Always false for remote objects: they can

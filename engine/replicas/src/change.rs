@@ -15,7 +15,7 @@
 //! [`Outcome::Misplaced`]. The caller then begins again. Any other failure undoes it too, or asks for a sync.
 
 use weir_cluster::ClusterView;
-use weir_store::{Change, Copies, CopyHolder, Outcome, StoreError};
+use weir_store::{Change, Copies, CopyHolder, Holder as _, Outcome, StoreError};
 
 use crate::owner::{Owner, replicas_after};
 use crate::peers::Peers;
@@ -34,7 +34,7 @@ pub async fn change<T: Target>(
     arrival: Option<&Arrival>,
 ) -> Done<T> {
     let state = target.state();
-    let _lock = state.locks.lock(named.digest).await;
+    let _lock = target.lock(named).await?;
     if target.disk_set() != site.set {
         return Ok(Outcome::Misplaced(Box::new(change)));
     }
@@ -95,13 +95,18 @@ async fn as_owner<T: Target>(owner: &Owner<'_, T>, change: Change<File<T>>) -> D
                 None => true,
             }
         }
-        Ok(Outcome::Deleted(_)) => {
+        Ok(Outcome::Deleted(old)) => {
             assert!(!is_replicated || owner.confirmed().is_some(), "deleted before the others");
+            if owner.full_targets().next().is_some() {
+                Box::pin(owner.free_full_targets(old.as_deref())).await;
+            }
             match old_slices {
                 Some(old) => old.discard().await,
                 None => true,
             }
         }
+        // The disk may still commit the change, so the other targets keep it too. A sync follows.
+        Err(error) if T::Holder::refusal(error).is_some_and(StoreError::is_stall) => false,
         _ => Box::pin(owner.take_back()).await,
     };
     if is_tidy {

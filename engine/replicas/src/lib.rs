@@ -15,6 +15,7 @@
 //! | `sync` | brings the other targets in line with the owner |
 //! | `restore` | gives the owner the bytes of an object that is damaged there, or only a stub |
 //! | `missing` | gives the owner an object whose file it has lost |
+//! | `full` | lets deletions free a target that has left the replica sets for lack of space |
 //! | `slices` | places, joins and removes the slices of large objects |
 //! | `port`, `peers` | the messages between targets, and their retries |
 //! | `moves` | takes an unprotected object over from its former owner |
@@ -28,6 +29,7 @@ mod arrivals;
 mod change;
 mod dirty;
 mod early;
+mod full;
 mod injected;
 mod locks;
 mod missing;
@@ -49,6 +51,7 @@ pub use dirty::{Changing, OutOfSync};
 pub use early::Receivers;
 pub use injected::{Bug, inject};
 pub use locks::{NameGuard, NameLocks};
+pub use peers::AT_REPLICA;
 pub use port::{Answer, Message, Order, Undelivered, Verdict};
 pub use read::confirm;
 pub use restore::restore;

@@ -44,7 +44,7 @@ pub(crate) async fn locked<T: Target, R: Default>(
 ) -> Result<R, T::Error> {
     loop {
         let site = target.site(named).await?;
-        let _lock = target.state().locks.lock(named.digest).await;
+        let _lock = target.lock(named).await?;
         if target.disk_set() != site.set {
             continue;
         }

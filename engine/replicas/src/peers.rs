@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use weir_cluster::{ClusterView, NodeId, Protected};
-use weir_store::{CommitId, Prepared, Record, SlicedRange, StoreError};
+use weir_store::{CommitId, DiskError, DiskErrorKind, Prepared, Record, SlicedRange, StoreError};
 use weir_types::{Class, Error, limits};
 
 use crate::injected::{Bug, injected};
@@ -17,6 +17,8 @@ use crate::state::plan_of;
 use crate::target::File;
 use crate::{Answer, Message, Named, Order, Target, Undelivered, Verdict};
 
+/// The operation in a `NoSpace` error that another target has caused.
+pub const AT_REPLICA: &str = "replica";
 /// Pause before a message is sent again.
 const AGAIN: Duration = Duration::from_millis(50);
 /// After this long without a lease, a target stops trying to deliver its messages. It is marked away by then.
@@ -179,14 +181,15 @@ impl<'p, T: Target> Peers<'p, T> {
             let without_lease = || target.state().views.lease()?.stale_for(target.now());
             while without_lease().is_none_or(|time| time < CUT_OFF) {
                 target.sleep(CUT_OFF / 4).await;
+                if target.state().views.load().is_some_and(|now| has_stalled(&now, to)) {
+                    return Error::unavailable("one of its disks is stalled");
+                }
             }
+            Error::new(Class::Blocked, "this target has lost contact with the cluster")
         };
         match select(pin!(target.send(message)), pin!(cut_off)).await {
             Either::Left((answer, _)) => answer,
-            Either::Right(_) => Err(Undelivered::Failed(Error::new(
-                Class::Blocked,
-                "this target has lost contact with the cluster",
-            ))),
+            Either::Right((why, _)) => Err(Undelivered::Failed(why)),
         }
     }
 }
@@ -199,8 +202,16 @@ pub(crate) fn all_told(told: Vec<Result<bool, StoreError>>) -> Result<bool, Stor
     told.into_iter().find(Result::is_err).unwrap_or(Ok(true))
 }
 
+fn has_stalled(view: &ClusterView, target: &NodeId) -> bool {
+    view.smap.targets.get(target).is_some_and(|node| node.is_here() && !node.has_responsive_disks())
+}
+
 fn undelivered(to: &NodeId, why: Undelivered) -> StoreError {
     match why {
+        Undelivered::Failed(why) if matches!(why.class, Class::NoSpace) => {
+            let error = DiskError::of_file(AT_REPLICA, DiskErrorKind::NoSpace);
+            StoreError::NoSpace(DiskError { path: format!("t[{to}]"), ..error })
+        }
         Undelivered::Failed(why) => failed(to, &why.message),
         Undelivered::Damaged(error) => error,
     }

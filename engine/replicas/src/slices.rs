@@ -53,9 +53,13 @@ fn record_of(number: usize, size: u64, crc32c: u32, commit: CommitId) -> Arc<Rec
 impl<T: Target> Owner<'_, T> {
     /// The slices that an object must have. `None` if the object must have whole replicas instead.
     pub(crate) fn slices_for(&self, record: &Record) -> Option<Slices<'_, T>> {
+        self.possible_slices(record).filter(|slices| !slices.holders.is_empty())
+    }
+
+    /// The slices that an object has if there were enough targets for them.
+    pub(crate) fn possible_slices(&self, record: &Record) -> Option<Slices<'_, T>> {
         let scheme = scheme_for::<T>(&self.peers.view, self.peers.named, record.size)?;
-        let slices = self.slices(SlicesId { content: content_of(record), scheme })?;
-        (!slices.holders.is_empty()).then_some(slices)
+        self.slices(SlicesId { content: content_of(record), scheme })
     }
 
     pub(crate) fn slices(&self, id: SlicesId) -> Option<Slices<'_, T>> {
@@ -69,7 +73,7 @@ impl<T: Target> Owner<'_, T> {
 
 impl<'s, T: Target> Slices<'s, T> {
     /// Returns the sender for messages about the slices. They are stored under another name than their object.
-    fn port(&self) -> Peers<'_, T> {
+    pub(crate) fn port(&self) -> Peers<'_, T> {
         self.owner.peers.about(Named::new(self.bucket, &self.name))
     }
 

@@ -7,7 +7,7 @@ use weir_cluster::{BucketProps, hrw};
 use weir_store::{AmongTargets, Copies, CopyHolder, Disk, Holder, StoreError, Volume};
 use weir_types::{Bucket, ObjectName, Scheme};
 
-use crate::{Answer, Changing, Message, ReplicaState, Undelivered};
+use crate::{Answer, Changing, Message, NameGuard, ReplicaState, Undelivered};
 
 /// A target, as one of its threads uses it.
 pub trait Target {
@@ -37,6 +37,11 @@ pub trait Target {
 
     /// The disks of a name. If the object is still on other disks, it is moved first.
     async fn site(&self, named: Named<'_>) -> Result<Site<Self::Holder>, Self::Error>;
+
+    /// Waits for the lock on a name, for work that may change the object. Fails if one of its disks is stalled.
+    async fn lock(&self, named: Named<'_>) -> Result<NameGuard<'_>, StoreError> {
+        Ok(self.state().locks.lock(named.digest).await)
+    }
 
     /// The version of the current disk set.
     fn disk_set(&self) -> u64;

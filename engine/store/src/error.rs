@@ -23,6 +23,8 @@ pub enum DiskErrorKind {
     TooLong,
     /// There are no free buffers, descriptors or queue entries at the moment.
     Busy,
+    /// The disk does not respond. The operation may still take effect.
+    Stalled,
     /// The call is not allowed: permissions, or a symbolic link.
     Refused,
     /// An I/O error, a file system that has become read-only, or anything not named above.
@@ -176,6 +178,9 @@ pub enum StoreError {
     /// The mountpath had an I/O error, and accepts no more changes until the node restarts.
     #[error("mountpath takes no changes after an I/O error: {0}")]
     Poisoned(String),
+    /// The disk of this mountpath does not respond. A change that had reached it may still take effect.
+    #[error("mountpath {0} is stalled: its disk does not respond; try again")]
+    Stalled(String),
     /// No such multipart upload, or it belongs to another name.
     #[error("upload {id} does not exist")]
     NoSuchUpload {
@@ -258,6 +263,7 @@ impl From<DiskError> for StoreError {
     fn from(error: DiskError) -> Self {
         match error.kind {
             DiskErrorKind::NoSpace => Self::NoSpace(error),
+            DiskErrorKind::Stalled => Self::Stalled(error.path),
             // ENFILE and EMFILE.
             _ if matches!(error.errno, Some(23 | 24)) => {
                 Self::Unavailable("too many open files: raise the node's limit (`ulimit -n`, LimitNOFILE)")
@@ -276,6 +282,11 @@ impl StoreError {
     /// Whether the stored data is not as it was written. A retry cannot help.
     pub fn is_damage(&self) -> bool {
         matches!(self, Self::Corrupt { .. } | Self::Truncated { .. } | Self::Record { .. })
+    }
+
+    /// Whether the disk does not respond.
+    pub fn is_stall(&self) -> bool {
+        matches!(self, Self::Stalled(_))
     }
 
     /// Whether this is an I/O error of the disk. After it, nobody knows which writes are durable.
@@ -306,6 +317,7 @@ impl Classified for StoreError {
             | Self::NoLease
             | Self::NotOwner
             | Self::Unavailable(_)
+            | Self::Stalled(_)
             | Self::Replicas(_)
             | Self::Contended(_)
             | Self::GivenUp(_) => Class::Unavailable,

@@ -139,7 +139,8 @@ impl<F> Flight<F> {
         self.state.lock().written
     }
 
-    pub(crate) fn break_off(&self, error: FlightError) {
+    /// Ends the flight for its followers, unless it has ended already.
+    pub fn break_off(&self, error: FlightError) {
         self.update(|state| {
             state.end.get_or_insert(Err(error));
         });

@@ -44,6 +44,7 @@ mod sidecar;
 pub mod sim;
 mod slices;
 mod sorted;
+mod stall;
 mod tags_file;
 mod volume;
 mod watch;
@@ -81,6 +82,7 @@ pub use record::{
 };
 pub use recover::Recovered;
 pub use slices::{Cutter, SliceRows, SlicedRange};
+pub use stall::{DiskSample, ProbeState, Stall, StallDetector};
 pub use tags_file::TagsFile;
 pub use volume::Volume;
 pub use watch::Watch;

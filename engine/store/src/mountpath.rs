@@ -298,7 +298,8 @@ impl<F> Mountpath<F> {
         }
     }
 
-    pub(crate) fn note_space(&self, space: Space) {
+    /// Stores a new figure of the file system's space.
+    pub fn note_space(&self, space: Space) {
         let space = space.without(self.options.reserved_percent);
         self.used.store(space.used, Ordering::Relaxed);
         self.free.store(space.free, Ordering::Relaxed);

@@ -131,6 +131,11 @@ impl<D: Disk> Object<D> {
         }
     }
 
+    /// All files that it keeps open.
+    pub fn files(&self) -> impl Iterator<Item = &D::File> {
+        self.file().into_iter().chain(self.beside.as_ref().map(|beside| &beside.file))
+    }
+
     /// The object's bytes, if they are in memory: before write-back, or after [`in_memory`](Self::in_memory).
     /// They match their checksums.
     pub fn content(&self) -> Option<&Arc<[u8]>> {
@@ -196,8 +201,9 @@ impl<D: Disk> Object<D> {
 
     async fn read_file(&self, file: &D::File, chunk: Chunk) -> Result<D::Buf, StoreError> {
         read_full(&self.disk, file, chunk.offset, chunk.len).await.map_err(|error| {
-            self.mountpath.read_errors.fetch_add(1, Ordering::Relaxed);
-            error.into()
+            let error = StoreError::from(error);
+            self.mountpath.read_errors.fetch_add(u64::from(!error.is_stall()), Ordering::Relaxed);
+            error
         })
     }
 

@@ -22,7 +22,7 @@ pub(crate) const PAGES_PER_CALL: usize = 16;
 
 /// An open sidecar.
 pub(crate) struct Sidecar<F> {
-    file: F,
+    pub(crate) file: F,
     path: DiskPath,
     blocks: u64,
     parts: u32,

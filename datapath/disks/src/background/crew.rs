@@ -13,6 +13,7 @@ use weir_types::limits;
 
 use super::walker::Walker;
 use crate::committer::CommitError;
+use crate::faults::{DiskWatch, Wait};
 use crate::set::{DiskId, Disks};
 
 /// Places in a walker's queue. Requests take only the first [`limits::WALKER_QUEUE_MAX`]. So a flood of them leaves
@@ -58,13 +59,31 @@ impl Crew {
         self.queues.write().retain(|disk, _| stays(*disk));
     }
 
-    /// Runs the work of a request on a walker, and returns its result. Fails if too many requests wait there.
+    /// Runs the work of a request on a walker, and returns its result. Fails if too many requests wait there, or
+    /// if its disk is stalled.
     pub(crate) async fn ask<T: Send + 'static, F: Future<Output = T> + 'static>(
         &self,
         to: To,
         work: impl FnOnce(Rc<Walker>) -> F + Send + 'static,
     ) -> Result<T, CommitError> {
-        self.result(to, limits::WALKER_QUEUE_MAX, work).await
+        let watch = self.watch(to);
+        watch.iter().try_for_each(|watch| watch.admit(Wait::Task))?;
+        let result = self.result(to, limits::WALKER_QUEUE_MAX, work)?;
+        let result = match watch {
+            Some(watch) => watch.reply(Wait::Task, result).await?,
+            None => result.await,
+        };
+        result.map_err(|_| CommitError::Stopped)
+    }
+
+    /// The state of the walker's disk, if that is in the set.
+    pub(crate) fn watch(&self, to: To) -> Option<Arc<DiskWatch>> {
+        let set = self.disks.load();
+        let disk = match to {
+            To::Disk(id) => set.disks.iter().find(|disk| disk.id == id),
+            To::Name(digest) => set.disks.get(set.placed(digest)?),
+        };
+        Some(disk?.watch.clone())
     }
 
     /// Like [`Crew::ask`], for work that has a limit of its own.
@@ -73,7 +92,7 @@ impl Crew {
         to: To,
         work: impl FnOnce(Rc<Walker>) -> F + Send + 'static,
     ) -> Result<T, CommitError> {
-        self.result(to, PLACES, work).await
+        self.result(to, PLACES, work)?.await.map_err(|_| CommitError::Stopped)
     }
 
     /// Like [`Crew::run`], but does not wait for the work.
@@ -85,16 +104,15 @@ impl Crew {
         self.push(to, PLACES, Box::new(move |walker| Box::pin(work(walker))))
     }
 
-    async fn result<T: Send + 'static, F: Future<Output = T> + 'static>(
+    fn result<T: Send + 'static, F: Future<Output = T> + 'static>(
         &self,
         to: To,
         places: usize,
         work: impl FnOnce(Rc<Walker>) -> F + Send + 'static,
-    ) -> Result<T, CommitError> {
+    ) -> Result<oneshot::Receiver<T>, CommitError> {
         let (tell, result) = oneshot::channel();
         let work: Work = Box::new(move |walker| Box::pin(async move { drop(tell.send(work(walker).await)) }));
-        self.push(to, places, work)?;
-        result.await.map_err(|_| CommitError::Stopped)
+        self.push(to, places, work).map(|()| result)
     }
 
     fn push(&self, to: To, places: usize, work: Work) -> Result<(), CommitError> {

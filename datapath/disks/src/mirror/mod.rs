@@ -14,6 +14,7 @@ use weir_types::{Bucket, ObjectName, limits};
 
 use crate::Rare;
 use crate::committer::CommitError;
+use crate::faults::Wait;
 use crate::handles::Volumes;
 use crate::relocate::{End, absent, end};
 use crate::set::DiskSet;
@@ -31,14 +32,18 @@ impl CopyHolder<RingDisk> for End {
         if matches!(change, Change::Delete { .. }) && crate::injected::keeps_copies() && !self.is_first() {
             return Ok(Outcome::Deleted(None));
         }
-        self.commits().change_together(change, combined, now_ns).await
+        let done = self.commits().change_together(change, combined, now_ns).await;
+        if matches!(done, Err(CommitError::Store(StoreError::Stalled(_)))) {
+            self.commits().watch().note_interrupted(self.digest);
+        }
+        done
     }
 
     fn is_refusal(error: &CommitError) -> bool {
         match error {
             CommitError::Overloaded => true,
             CommitError::Stopped => false,
-            CommitError::Store(error) => !error.is_io(),
+            CommitError::Store(error) => !error.is_io() && !error.is_stall(),
         }
     }
 }
@@ -51,7 +56,8 @@ pub(crate) fn site(
     copies: usize,
 ) -> Result<Site<End>, StoreError> {
     let ranked = set.ranked(digest).into_iter().enumerate();
-    let holders: Option<_> = ranked.map(|(nth, at)| Some(end(volumes, set, at)?.of_rank(nth))).collect();
+    let holders: Option<_> =
+        ranked.map(|(nth, at)| Some(end(volumes, set, at)?.of_rank(nth, digest))).collect();
     Ok(Site {
         holders: holders.ok_or(StoreError::Unavailable("a disk could not be opened"))?,
         wanted: copies.min(set.serving()).max(1),
@@ -107,14 +113,32 @@ pub(crate) fn find<'a>(
     copies: usize,
 ) -> Rare<'a, Result<Option<usize>, StoreError>> {
     Box::pin(async move {
-        match site(volumes, set, named.digest, copies)?.copies(named, None).holder().await {
-            Ok(found) => Ok(found.and_then(|nth| set.ranked(named.digest).get(nth).copied())),
+        let (mut site, mut ranked) = (site(volumes, set, named.digest, copies)?, set.ranked(named.digest));
+        let skipped = may_skip_first(state, &site, named).then(|| {
+            site.wanted -= 1;
+            ranked.remove(0);
+            site.holders.remove(0)
+        });
+        match site.copies(named, None).holder().await {
+            Ok(Some(nth)) => Ok(ranked.get(nth).copied()),
+            Ok(None) => skipped.map_or(Ok(None), |first| Err(first.commits().watch().error())),
             Err(CommitError::Store(error)) => Err(error),
             Err(CommitError::Overloaded | CommitError::Stopped) => {
                 Err(absent(state, set, named.bucket, named.name, named.digest))
             }
         }
     })
+}
+
+/// Whether reads of the first disk hang, and the other copies have every acknowledged change and no interrupted one.
+fn may_skip_first(state: &DiskState, site: &Site<End>, named: Named<'_>) -> bool {
+    let Some(first) = site.holders.first().map(|first| first.commits().watch()) else { return false };
+    let delay = || state.views().load()?.bmd.get(named.bucket)?.props.copies_after();
+    first.refuses(Wait::Read)
+        && site.wanted > 1
+        && !site.anywhere
+        && delay().is_none()
+        && !first.was_interrupted(named.digest)
 }
 
 /// Names whose copies are being repaired. Each name is in the set once. Clones share it.

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::try_join_all;
 use parking_lot::Mutex;
 use weir_cluster::{ClusterView, Fill};
-use weir_store::StoreError;
+use weir_store::{Disk as _, StoreError};
 
 use super::budget::{Budget, Counted};
 use super::queue::{Ask, Need, Queue, Refusal};
@@ -138,7 +138,9 @@ impl Evictor {
             return;
         }
         let (running, evictor, view) = (Running(has_round.clone()), self.clone(), view.clone());
-        let disks = Vec::from_iter(disks.filter(|disk| disk.mountpath.poisoned().is_none()).cloned());
+        let disks = Vec::from_iter(
+            disks.filter(|disk| disk.mountpath.poisoned().is_none() && !disk.watch.is_stalled()).cloned(),
+        );
         self.0.spawn(async move {
             let has_freed = match budget {
                 Some(budget) => evictor.for_budget(&view, &disks, &budget).await,
@@ -153,6 +155,10 @@ impl Evictor {
     /// Frees space on one file system, if it needs any. Returns whether it freed some.
     async fn for_space(&self, view: &Arc<ClusterView>, disks: &[Disk]) -> bool {
         let (Ok(volume), Some(first)) = (self.0.own(), disks.first()) else { return false };
+        // An idle committer looks too rarely for the leader, which compares the targets when one of them is full.
+        if let Ok(space) = volume.disk().space().await {
+            disks.iter().for_each(|disk| disk.mountpath.note_space(space));
+        }
         let queues = Vec::from_iter(disks.iter().map(|disk| &disk.room.queue));
         let admitted = || queues.iter().fold(0u64, |all, queue| all.wrapping_add(queue.admitted()));
         let (space, admitted_before) = (space_now(&volume).await, admitted());

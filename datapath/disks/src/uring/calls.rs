@@ -41,6 +41,9 @@ pub(super) fn c_name(name: &str, path: &DiskPath) -> Result<CString, DiskError> 
 }
 
 pub(super) fn at(operation: &'static str, path: &DiskPath, e: &io::Error) -> DiskError {
+    if let Some(super::watched::Stalled(mountpath)) = e.get_ref().and_then(|cause| cause.downcast_ref()) {
+        return DiskError { operation, path: mountpath.clone(), kind: DiskErrorKind::Stalled, errno: None };
+    }
     match e.raw_os_error() {
         Some(errno) => DiskError::from_errno(operation, path.to_string(), errno),
         None => DiskError::at(operation, path, DiskErrorKind::Io),

@@ -29,6 +29,16 @@ pub(super) struct OpenFile {
     /// Set for files opened for reading. They never change, so one `fstat` is enough.
     pub(super) stat: Option<FileStat>,
     pub(super) path: DiskPath,
+    /// Whether the file may have lost its name.
+    pub(super) is_outdated: AtomicBool,
+}
+
+impl Drop for OpenFile {
+    fn drop(&mut self) {
+        if *self.is_outdated.get_mut() {
+            super::closer::close(&self.fd);
+        }
+    }
 }
 
 impl OpenFile {
@@ -57,8 +67,13 @@ pub enum Residency {
 impl RingFile {
     /// A file outside a mountpath, open for reading.
     pub fn of_others(fd: Fd) -> Self {
-        let (direct, path) = (AtomicBool::new(false), DiskPath::root());
-        Self(Arc::new(OpenFile { fd, aligned: false, direct, cold: true, stat: None, path }))
+        let ((direct, is_outdated), path) = (Default::default(), DiskPath::root());
+        Self(Arc::new(OpenFile { fd, aligned: false, direct, cold: true, stat: None, path, is_outdated }))
+    }
+
+    /// Notes that the file's object was replaced or deleted. Another thread then closes it.
+    pub fn note_outdated(&self) {
+        self.0.is_outdated.store(true, Ordering::Relaxed);
     }
 
     /// The descriptor, for calls that pass it to the kernel.

@@ -17,13 +17,16 @@ use weir_ring::{DiskRing, Fd, Handle, sys};
 use weir_store::{Access, DirEntry, Disk, DiskError, DiskErrorKind, DiskPath, EntryKind, FileStat, Space};
 use weir_types::limits;
 
+use crate::faults::{DiskWatch, Wait};
 use crate::handles::SpareRings;
 use crate::uring::budget::{Bulk, Ration};
 
 pub mod budget;
 mod calls;
+mod closer;
 mod file;
 mod open;
+mod watched;
 mod write;
 
 use calls::{at, c_name, file_stat, on_thread, write_now};
@@ -83,6 +86,7 @@ struct Inner {
     buffered_only: Arc<AtomicBool>,
     /// Receives the ring when nothing uses this disk any more.
     spare: Option<Rc<SpareRings>>,
+    watch: Option<Arc<DiskWatch>>,
 }
 
 impl Drop for Inner {
@@ -125,17 +129,34 @@ impl RingDisk {
             Role::Background | Role::Committer => Bulk::new(limits::DISK_BACKGROUND_BYTES, None),
         });
         let calls = Rc::new(Ration::new(limits::DISK_CALLS_MAX as usize));
-        let (opened, dirs) = Default::default();
-        Ok(Self(Rc::new(Inner { handle, ring, root, role, bulk, calls, opened, dirs, buffered_only, spare })))
+        let (opened, dirs, watch) = Default::default();
+        Ok(Self(Rc::new(Inner {
+            handle,
+            ring,
+            root,
+            role,
+            bulk,
+            calls,
+            opened,
+            dirs,
+            buffered_only,
+            spare,
+            watch,
+        })))
     }
 
     /// Starts a call that may have to wait for the disk. A shard first waits until it is below its limit of such calls.
-    async fn call<F: Future>(&self, begin: impl FnOnce(&DiskRing) -> F) -> F::Output {
+    async fn call<T, F: Future<Output = io::Result<T>> + Unpin + 'static>(
+        &self,
+        wait: Wait,
+        begin: impl FnOnce(&DiskRing) -> F,
+    ) -> F::Output {
         let _turn = match self.0.role {
             Role::Shard { .. } => Some(self.0.calls.take(1).await),
             Role::Background | Role::Committer => None,
         };
-        begin(&self.0.ring).await
+        self.admit(wait)?;
+        self.watched(wait, begin(&self.0.ring)).await?
     }
 
     /// A buffer from the heap instead of the pool. For work that must not wait for a second pool buffer while
@@ -174,6 +195,7 @@ impl Disk for RingDisk {
             dirs,
             buffered_only: buffered_only.clone(),
             spare: None,
+            watch: None,
         }))
     }
 
@@ -244,7 +266,8 @@ impl Disk for RingDisk {
         // A direct read may end early only at the end of the file or on an aligned position. Continue from
         // there.
         let result = loop {
-            let (done, back) = self.0.ring.read(file.fd(), buf, got, ask - got, offset + got as u64).await;
+            let read = |ring: &DiskRing, buf| ring.read(file.fd(), buf, got, ask - got, offset + got as u64);
+            let (done, back) = self.transfer(Wait::Read, buf, read).await;
             buf = back;
             match done {
                 Ok(0) => break Ok(got),
@@ -333,7 +356,7 @@ impl Disk for RingDisk {
     }
 
     async fn allocate(&self, file: &RingFile, bytes: u64) -> Result<(), DiskError> {
-        match self.call(|ring| ring.fallocate(file.fd(), 0, 0, bytes)).await {
+        match self.call(Wait::Write, |ring| ring.fallocate(file.fd(), 0, 0, bytes)).await {
             // Not every file system can allocate. Then a write fails later if there is no space.
             Err(e) if e.raw_os_error() == Some(libc::EOPNOTSUPP) => Ok(()),
             other => other.map_err(|e| at("allocate", file.path(), &e)),
@@ -342,7 +365,8 @@ impl Disk for RingDisk {
 
     async fn truncate(&self, file: &RingFile, bytes: u64) -> Result<(), DiskError> {
         let done = match self.0.role {
-            Role::Shard { .. } => match self.call(|ring| ring.ftruncate(file.fd(), bytes)).await {
+            Role::Shard { .. } => match self.call(Wait::Write, |ring| ring.ftruncate(file.fd(), bytes)).await
+            {
                 // This kernel's io_uring cannot truncate files: fall back to the blocking call.
                 Err(e) if e.raw_os_error() == Some(libc::EINVAL) => sys::ftruncate(file.fd(), bytes),
                 done => done,
@@ -353,11 +377,15 @@ impl Disk for RingDisk {
     }
 
     async fn sync(&self, file: &RingFile) -> Result<(), DiskError> {
-        self.call(|ring| ring.fsync(file.fd(), false)).await.map_err(|e| at("sync", file.path(), &e))
+        self.call(Wait::Write, |ring| ring.fsync(file.fd(), false))
+            .await
+            .map_err(|e| at("sync", file.path(), &e))
     }
 
     async fn sync_data(&self, file: &RingFile) -> Result<(), DiskError> {
-        self.call(|ring| ring.fsync(file.fd(), true)).await.map_err(|e| at("sync_data", file.path(), &e))
+        self.call(Wait::Write, |ring| ring.fsync(file.fd(), true))
+            .await
+            .map_err(|e| at("sync_data", file.path(), &e))
     }
 
     async fn sync_all(&self) -> Result<(), DiskError> {
@@ -373,9 +401,11 @@ impl Disk for RingDisk {
         if !matches!(self.0.role, Role::Shard { .. }) || !file.0.cold {
             return sys::fgetxattr(fd, &name).map_err(failed);
         }
-        match self.0.ring.fgetxattr(fd, name.clone(), ATTRIBUTE_BYTES).await {
+        let read =
+            async |bytes| self.watched(Wait::Read, self.0.ring.fgetxattr(fd, name.clone(), bytes)).await?;
+        match read(ATTRIBUTE_BYTES).await {
             Err(e) if e.raw_os_error() == Some(libc::ERANGE) => {
-                self.0.ring.fgetxattr(fd, name, ATTRIBUTE_BYTES_MAX).await.map_err(failed)
+                read(ATTRIBUTE_BYTES_MAX).await.map_err(failed)
             }
             read => read.map_err(failed),
         }
@@ -397,7 +427,7 @@ impl Disk for RingDisk {
         let (source, target) = (from.fd().clone(), to.fd().clone());
         let share = move || sys::clone_range(&source, offset, len, &target, to_at);
         let shared = match self.0.role {
-            Role::Shard { .. } => self.call(|_| on_thread("reflink", share)).await,
+            Role::Shard { .. } => self.call(Wait::Write, |_| Box::pin(on_thread("reflink", share))).await,
             Role::Background | Role::Committer => share(),
         };
         match shared {
@@ -448,7 +478,7 @@ impl Disk for RingDisk {
 
     async fn sync_dir(&self, path: &DiskPath) -> Result<(), DiskError> {
         let dir = self.in_dir(path, |dir| Ok(dir.clone())).map_err(|e| at("sync_dir", path, &e))?;
-        self.call(|ring| ring.fsync(&dir, false)).await.map_err(|e| at("sync_dir", path, &e))
+        self.call(Wait::Write, |ring| ring.fsync(&dir, false)).await.map_err(|e| at("sync_dir", path, &e))
     }
 
     async fn open_dir(&self, path: &DiskPath) -> Result<RingDir, DiskError> {

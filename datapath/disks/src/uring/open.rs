@@ -12,6 +12,7 @@ use weir_types::limits;
 use super::calls::{at, c_path};
 use super::file::OpenFile;
 use super::{FILE_MODE, RingDisk, Role};
+use crate::faults::Wait;
 
 /// Number of files that the walker opens before it yields to its other tasks.
 const OPENS_PER_TURN: u32 = 32;
@@ -37,6 +38,8 @@ impl RingDisk {
             }
             Role::Shard { .. } => {}
         }
+        let wait = if flags & libc::O_ACCMODE == libc::O_RDONLY { Wait::Read } else { Wait::Write };
+        self.admit(wait)?;
         let name = c_path(path)?;
         if flags & libc::O_CREAT == 0 {
             match sys::openat2(&self.0.root, &name, how.cached()) {
@@ -45,7 +48,7 @@ impl RingDisk {
                 known => return Ok((known?, false)),
             }
         }
-        Ok((self.call(|ring| ring.open(&self.0.root, name, how)).await?, true))
+        Ok((self.call(wait, |ring| ring.open(&self.0.root, name, how)).await?, true))
     }
 
     /// Lets the other tasks of a background thread run after some opens. Each open may wait for the disk, and
@@ -127,6 +130,7 @@ impl RingDisk {
             cold,
             stat: None,
             path: path.clone(),
+            is_outdated: AtomicBool::new(false),
         };
         if direct && !self.0.buffered_only.load(Ordering::Relaxed) {
             match self.open_fd(path, flags | libc::O_DIRECT).await {

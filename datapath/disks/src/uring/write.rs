@@ -3,9 +3,10 @@
 use std::io;
 use std::ops::Range;
 
-use weir_ring::{Buf, Fd};
+use weir_ring::{Buf, DiskRing, Fd};
 
 use super::RingDisk;
+use crate::faults::Wait;
 
 impl RingDisk {
     /// Writes `buf[range]`; `offset` is where `buf[0]` would go. `flags` are those of pwritev2(2).
@@ -19,8 +20,9 @@ impl RingDisk {
     ) -> (Buf, io::Result<()>) {
         let mut at = range.start;
         while at < range.end {
-            let (done, back) =
-                self.0.ring.write_with(fd, buf, at..range.end, offset + at as u64, flags).await;
+            let write =
+                |ring: &DiskRing, buf| ring.write_with(fd, buf, at..range.end, offset + at as u64, flags);
+            let (done, back) = self.transfer(Wait::Write, buf, write).await;
             buf = back;
             match done {
                 Ok(0) => return (buf, Err(io::ErrorKind::WriteZero.into())),

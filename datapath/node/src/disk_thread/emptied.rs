@@ -109,7 +109,7 @@ impl DiskManager {
         let mut seats = self.registry.seats(&[Standing::Disabled]);
         let is_still = seats.any(|(at, seat)| at == path && is_emptied(path, &seat, &self.config.dir));
         drop(seats);
-        if !is_still {
+        if !is_still || self.disks.load().stalled().is_some() {
             return;
         }
         self.registry.set_emptied(path, true);

@@ -180,6 +180,7 @@ pub(crate) fn is_of_this_node(failure: &Failure) -> bool {
     matches!(
         error,
         StoreError::Disk(_)
+            | StoreError::Stalled(_)
             | StoreError::Flight(FlightError::NoSpace | FlightError::Abandoned | FlightError::Store(_))
     )
 }

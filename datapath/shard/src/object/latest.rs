@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use weir_auth::Grant;
 use weir_cache::Want;
+use weir_cache::migrate::Migrator as _;
 use weir_cache::read;
 use weir_cache::resolve::{self, Lookup, Resolved};
 use weir_cache::version::is_same;
@@ -17,7 +18,7 @@ use crate::fail::Failure;
 use crate::object::opened::{self, Opened};
 use crate::object::place::Place;
 use crate::object::remote_key::RemoteKey;
-use crate::object::{cold, get, partial, version};
+use crate::object::{cold, get, moves, partial, version};
 use crate::shard::Shard;
 use crate::task::Task;
 
@@ -85,6 +86,9 @@ pub async fn record(shard: &Shard, place: &Place) -> Result<Arc<Record>, Failure
             Ok(opened.object.record().clone())
         }
         Resolved::Partial((header, _)) => Ok(Arc::new(partial::shown(header.object.record()))),
+        Resolved::Unknown(Some(header)) if header.partial().is_some() => {
+            Ok(Arc::new(partial::shown(&header)))
+        }
         Resolved::Unknown(Some(there)) => Ok(there),
         _ => Box::pin(cold::metadata(shard, place)).await,
     }
@@ -126,7 +130,10 @@ pub fn note_events(bucket: Bucket, names: Vec<ObjectName>) -> Task<()> {
             let place = shard.own_place(shard.view(), &bucket, name, permit).map_err(Error::busy)?;
             place.raise(Want::Suspicious);
             // The object may be gone. After any other failure, the next read asks again.
-            drop(read::note_event(&RemoteKey::new(shard, &place)).await);
+            let key = RemoteKey::new(shard, &place);
+            drop(read::note_event(&key).await);
+            // A previous owner may get the key back, and has not heard of the event.
+            key.release().await;
             Ok(())
         };
         join_all(names.iter().map(one)).await.into_iter().collect()
@@ -140,6 +147,8 @@ pub async fn evict(shard: &Shard, place: &Place, old: &Record) -> Result<(), Fai
     }
     let evict = Change::Evict { bucket: place.bucket.clone(), name: place.name.clone() };
     match place.change(shard, evict).await.map_err(Failure::from) {
+        // The copy stays, and each read revalidates it.
+        Err(Failure::Store(StoreError::Stalled(_))) => Ok(()),
         Err(failure) if !failure.is_not_found() => Err(failure),
         _ => Ok(()),
     }
@@ -147,13 +156,14 @@ pub async fn evict(shard: &Shard, place: &Place, old: &Record) -> Result<(), Fai
 
 /// Drops all that the node has of a remote object: its copy, the blocks of its versions, and the origin's answers.
 pub async fn evict_all(shard: &Shard, place: &Place) -> Result<(), Failure> {
+    let was_elsewhere = moves::invalidate(shard, place).await?;
     shard.shared.cache.guard().note_change(place.digest());
     let evict = Change::Evict { bucket: place.bucket.clone(), name: place.name.clone() };
     let evicted = place.change(shard, evict).await.map_err(Failure::from);
     let blocks = &shard.shared.walker.state().blocks;
     let bytes = blocks.remove_versions(&place.bucket, place.name.as_str(), true).await;
     match evicted {
-        Err(failure) if !failure.is_not_found() || bytes.unwrap_or(0) == 0 => Err(failure),
+        Err(failure) if !failure.is_not_found() || bytes.unwrap_or(0) == 0 && !was_elsewhere => Err(failure),
         _ => {
             bytes.map(drop).ok_or(Failure::Overloaded("a disk is too busy to evict old versions: try again"))
         }
@@ -162,6 +172,9 @@ pub async fn evict_all(shard: &Shard, place: &Place) -> Result<(), Failure> {
 
 /// Removes a copy or a block that cannot be read. The origin has its bytes.
 pub(crate) async fn discard(shard: &Shard, place: &Place, why: &StoreError) {
+    if why.is_stall() {
+        return;
+    }
     tracing::warn!(bucket = %place.object().0, name = %place.name, "a cached file is dropped: {why}");
     let evict = Change::Evict { bucket: place.bucket.clone(), name: place.name.clone() };
     if let Err(error) = place.change(shard, evict).await {

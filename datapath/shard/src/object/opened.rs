@@ -15,7 +15,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use weir_disks::{CommitError, DiskId, DiskSet, RingDisk, relocate};
+use weir_disks::{CommitError, DiskId, DiskSet, RingDisk, RingFile, relocate};
 use weir_http::FieldLines;
 use weir_store::clock::{Clock, Costs, Seen};
 use weir_store::{CommitId, Object, Record, Slot, StoreError, Volume};
@@ -128,7 +128,11 @@ impl Opened {
 
     /// Whether its disk still has this object under the name. `None` while a change is in progress.
     fn is_current(&self) -> Option<bool> {
-        self.object.mountpath().generation(self.slot).map(|now| self.generation == Some(now))
+        let is_current = self.generation == Some(self.object.mountpath().generation(self.slot)?);
+        if !is_current {
+            self.object.files().for_each(RingFile::note_outdated);
+        }
+        Some(is_current)
     }
 
     /// Whether this copy is the current version of the name. Valid only while [`Opened::is_current`] is true.
@@ -195,7 +199,9 @@ pub(crate) async fn restored(
     place: &Place,
     bad: CommitId,
 ) -> Result<(Rc<Opened>, bool), StoreError> {
-    shard.target().restore(place.named(), bad).await.map_err(of_replicas)?;
+    if let Err(error) = shard.target().restore(place.named(), bad).await {
+        return Err(place.after_error(of_replicas(error)).await);
+    }
     open_judged(shard, place).await
 }
 
@@ -210,14 +216,23 @@ fn of_replicas(error: CommitError) -> StoreError {
 pub(crate) async fn open_record(shard: &Shard, place: &Place) -> Result<(Rc<Opened>, bool), StoreError> {
     let opened = open_judged(shard, place).await;
     if place.protected().is_none() {
+        if place.bucket.is_remote() && opened.as_ref().is_err_and(StoreError::is_stall) {
+            // The caller goes on to the origin, and may see a newer version than the disk has.
+            shard.shared.cache.doubt_copy(place.digest());
+        }
         return opened;
     }
     // Boxed: each connection would hold the state of this future.
     Box::pin(async {
         let found = opened.as_ref().map(|(opened, _)| opened.object.record().commit);
-        match shard.target().confirm(&place.view, place.named(), found).await.map_err(of_replicas)? {
-            true => opened,
-            false => open_judged(shard, place).await,
+        let confirmed = match shard.target().confirm(&place.view, place.named(), found).await {
+            Ok(true) => opened,
+            Ok(false) => open_judged(shard, place).await,
+            Err(error) => Err(of_replicas(error)),
+        };
+        match confirmed {
+            Err(error) if error.is_stall() && place.is_own() => Err(place.after_error(error).await),
+            confirmed => confirmed,
         }
     })
     .await
@@ -230,7 +245,9 @@ async fn open_judged(shard: &Shard, place: &Place) -> Result<(Rc<Opened>, bool),
 }
 
 async fn open_here(shard: &Shard, place: &Place) -> Result<(Rc<Opened>, bool), StoreError> {
-    if let Some(kept) = find(shard, place) {
+    if let Some(kept) =
+        find(shard, place).filter(|kept| kept.object.file().is_none() || !place.has_stalled_reads())
+    {
         shard.metrics.record_hit();
         return Ok((kept, true));
     }

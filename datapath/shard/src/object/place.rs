@@ -1,5 +1,6 @@
 //! Where an object is: its bucket's properties, and the disk of this node that its name belongs to.
 
+mod disk_faults;
 mod restart;
 mod tags;
 
@@ -17,7 +18,7 @@ use weir_disks::{
     relocate::What,
 };
 use weir_origin::LentToken;
-use weir_replicas::{Arrival, Named, moves};
+use weir_replicas::{Arrival, Named, admission, moves};
 use weir_store::{Change, Durability, Outcome, Slot, StoreError, Volume};
 use weir_types::{Access, Aging, Bucket, BucketName, ObjectName, limits};
 
@@ -48,7 +49,8 @@ pub struct Place {
     bid: u64,
     slot: Slot,
     access: Access,
-    home: Home,
+    /// `None` only for a stand-in on a node without disks.
+    home: Option<Home>,
     role: Role,
     /// The token with which the hub is asked for the object.
     pub(crate) token: Option<LentToken>,
@@ -224,7 +226,7 @@ impl Place {
 
     /// Whether this node may make a copy of the remote object, or keep blocks of it.
     pub fn keeps_copies(&self) -> bool {
-        !self.stands_in() && !self.policy().no_cache
+        !self.stands_in() && !self.policy().no_cache && !self.disk().watch.is_stalled()
     }
 
     /// The place of one of the object's blocks, which are in the bucket `blocks`.
@@ -245,7 +247,7 @@ impl Place {
             digest,
             bid: self.bid,
             access: self.access,
-            home,
+            home: Some(home),
             role: Role::Block(self.clone()),
             demand: self.demand.clone(),
             has_asked: Cell::new(false),
@@ -258,19 +260,28 @@ impl Place {
         })
     }
 
+    /// Fails on a node without disks. Such a stand-in can only pass the origin's responses on.
+    pub fn expect_disk(&self) -> Result<(), PlaceError> {
+        self.home.as_ref().map(drop).ok_or(PlaceError::NoDisk)
+    }
+
+    fn home(&self) -> &Home {
+        self.home.as_ref().expect("a stand-in uses no disk")
+    }
+
     /// The disk that the name belongs to.
     pub(crate) fn disk(&self) -> &Disk {
-        self.home.disk()
+        self.home().disk()
     }
 
     /// The store of that disk.
     pub fn volume(&self) -> &Volume<RingDisk> {
-        self.home.volume()
+        self.home().volume()
     }
 
     /// The directory of the disk, as `Ais-Location` shows it.
     pub fn mountpath(&self) -> &std::path::Path {
-        &self.disk().path
+        self.home.as_ref().map_or(std::path::Path::new(""), |home| &home.disk().path)
     }
 
     /// The number of disks that the object must be on.
@@ -290,7 +301,7 @@ impl Place {
 
     /// The disk set under which the place was made.
     pub(crate) fn set(&self) -> &Arc<DiskSet> {
-        self.home.set()
+        self.home().set()
     }
 
     /// The digest of the whole name, which placement uses.
@@ -361,14 +372,13 @@ impl Place {
         if witnessed.is_none() || self.view.bmd.replicas().is_some_and(Replicas::is_settled) {
             return self.holders();
         }
-        let others = self.view.smap.targets.values().filter(|node| node.is_here() && !self.view.me.is(node));
+        let others = self
+            .view
+            .smap
+            .targets
+            .values()
+            .filter(|node| node.has_responsive_disks() && !self.view.me.is(node));
         others.map(|node| self.at(&node.id)).collect()
-    }
-
-    /// A target that may have had an upload of this protected name when it stopped, and is expected back.
-    pub(crate) fn restarting_holder(&self) -> Option<There> {
-        self.view.witnessed(&self.bucket, self.name.as_str(), self.digest)?;
-        self.view.smap.targets.values().find(|node| node.is_restarting()).map(|node| self.at(&node.id))
     }
 
     /// The name on another target.
@@ -425,9 +435,20 @@ impl Place {
         shard: &Shard,
         change: Change<RingFile>,
     ) -> Result<Outcome<RingFile>, CommitError> {
+        // A write-through has waited before it went to the origin.
+        if shard.awaits_lease()
+            && admission::is_clients(&change)
+            && (!self.bucket.is_remote() || self.writes_back())
+        {
+            Box::pin(shard.wait_for_lease()).await?;
+        }
         moves::refuse_outdated(&self.view, &shard.shared.view.load(), self.named())?;
         let state = shard.shared.walker.state();
-        change::change(&shard.volumes, state, self.named(), &self.home, change, None).await
+        let done = change::change(&shard.volumes, state, self.named(), self.home(), change, None).await;
+        if self.bucket.is_remote() && matches!(done, Err(CommitError::Store(StoreError::Stalled(_)))) {
+            shard.shared.cache.doubt_copy(self.digest);
+        }
+        done
     }
 
     /// Makes a change that the owner of the name has sent to this target.
@@ -438,7 +459,7 @@ impl Place {
         arrival: &Arrival,
     ) -> Result<Outcome<RingFile>, CommitError> {
         let state = shard.shared.walker.state();
-        change::change(&shard.volumes, state, self.named(), &self.home, change, Some(arrival)).await
+        change::change(&shard.volumes, state, self.named(), self.home(), change, Some(arrival)).await
     }
 
     /// Stores data fetched from another target, unless the cluster map has changed since the request.
@@ -459,7 +480,7 @@ impl Place {
             return self.change(shard, wait_for_changes()).await.map(drop);
         }
         // A combined change holds the name's lock until it is done.
-        let _turn = state.replicas.locks.lock(self.digest).await;
+        let _turn = state.lock(self.digest).await?;
         for disk in &shard.shared.disks.now().disks {
             disk.commits.change(wait_for_changes()).await?;
         }
@@ -471,7 +492,7 @@ impl Place {
     pub async fn again(&self, shard: &Shard, upload: Option<&str>) -> Result<Self, CommitError> {
         let (state, what) = (shard.shared.walker.state(), upload.map_or(What::Object, What::Upload));
         let home = Home::reached(&shard.volumes, state, self.named(), what).await?;
-        Ok(Self { home, ..self.clone() })
+        Ok(Self { home: Some(home), ..self.clone() })
     }
 
     pub(crate) fn named(&self) -> Named<'_> {
@@ -491,7 +512,7 @@ pub enum Located {
 impl Shard {
     /// Makes the place of an object. Fails if the bucket's own access mask does not allow the operation. If
     /// the cluster does not know the bucket, its provider's origin is asked, and the bucket is added. Waits for an
-    /// owner that restarts.
+    /// owner that restarts, for a failover, and before a write for the lease.
     pub async fn place(
         &self,
         bucket: &Bucket,
@@ -525,6 +546,9 @@ impl Shard {
             Err(error) if error.may_pass() => {
                 Box::pin(self.wait_for_owner(bucket, name, permit.access())).await
             }
+            Ok(_) if self.awaits_lease() && !restart::only_reads(permit.access()) => {
+                Box::pin(self.wait_for_lease()).await.map_err(weir_types::Error::from)?;
+            }
             placed => return placed,
         }
         self.own_place(self.view(), bucket, name, permit)
@@ -544,10 +568,11 @@ impl Shard {
             let owner = owner.id.clone();
             return Err(PlaceError::Elsewhere(Box::new(There { view, bucket: bucket.clone(), owner })));
         }
-        if !owner.is_here() && view.witnessed(bucket, name.as_str(), digest).is_some() {
+        let is_marked = !owner.holds_replicas() || view.health.is_lagging();
+        if is_marked && view.witnessed(bucket, name.as_str(), digest).is_some() {
             return Err(PlaceError::MarkedAway);
         }
-        self.place_at(view, (bucket, name, digest), permit)
+        self.place_at(view, (bucket, name, digest), permit, Role::Holder)
     }
 
     /// Makes the place of an object on this node, even if another target owns it.
@@ -558,7 +583,7 @@ impl Shard {
         name: &ObjectName,
         permit: Permit,
     ) -> Result<Place, PlaceError> {
-        self.place_at(view, (bucket, name, hrw::object_digest(bucket, name.as_str())), permit)
+        self.place_at(view, (bucket, name, hrw::object_digest(bucket, name.as_str())), permit, Role::Holder)
     }
 
     fn place_at(
@@ -566,13 +591,17 @@ impl Shard {
         view: Arc<ClusterView>,
         (bucket, name, digest): (&Bucket, &ObjectName, u64),
         permit: Permit,
+        role: Role,
     ) -> Result<Place, PlaceError> {
         if permit.is_provisional() {
             return Err(PlaceError::Masked);
         }
         let info = view.bucket(bucket)?;
         let (bid, access) = (info.bid, info.props.access);
-        let home = Home::under(&self.volumes, self.disk_set(), digest).ok_or(PlaceError::NoDisk)?;
+        let home = Home::under(&self.volumes, self.disk_set(), digest);
+        if home.is_none() && !matches!(role, Role::StandIn) {
+            return Err(PlaceError::NoDisk);
+        }
         let came = if bucket.is_remote() { self.shared.cache.now() } else { 0 };
         let (slot, bucket, name) = (Slot::of(bucket, name), bucket.clone(), name.clone());
         Ok(Place {
@@ -585,7 +614,7 @@ impl Shard {
             slot,
             access,
             home,
-            role: Role::Holder,
+            role,
             demand: Cell::new(Demand { came, want: Want::Usual }),
             has_asked: Cell::new(false),
             is_of_mount: Cell::new(false),
@@ -608,7 +637,7 @@ impl Shard {
         if !view.bucket(bucket)?.props.access.allows(permit.access()) {
             return Err(PlaceError::Masked);
         }
-        Ok(Place { role: Role::StandIn, ..self.place_under(view, bucket, name, permit)? })
+        self.place_at(view, (bucket, name, hrw::object_digest(bucket, name.as_str())), permit, Role::StandIn)
     }
 
     /// Waits until this node's view has reached a log index, but at most `CATCH_UP_SECONDS_MAX`. Returns

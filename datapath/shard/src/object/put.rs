@@ -3,6 +3,7 @@
 use futures_util::future::join;
 use weir_cluster::Quota;
 use weir_conn::Conn;
+use weir_disks::faults::Wait;
 use weir_disks::{RingDisk, RingFile, uring::RingBuf};
 use weir_store::{
     Attrs, Buffer as _, Change, Committed, Disk as _, Durability, Expected, Outcome, Prepared, Put,
@@ -78,11 +79,37 @@ async fn within_quota(place: &Place, bytes: u64) -> Result<(), Failure> {
 /// Refuses a write for which the disk has no room, even after cached copies have given way. Replicas and slices need
 /// only this check: the quota counts an object once, at its owner, and must never stop a repair.
 pub(crate) async fn room_on_disk(place: &Place, announced: Option<u64>) -> Result<(), Failure> {
+    let bytes = announced.unwrap_or(0);
+    let Err(failure) = room_here(place, bytes).await else { return Ok(()) };
+    // Boxed: this path is rare, and each connection would hold the state of its future.
+    Box::pin(async move {
+        match failure {
+            Failure::Full(_) | Failure::Store(StoreError::NoSpace(_)) => {
+                place.after_refusal(bytes).await?;
+                Err(failure)
+            }
+            other => Err(place.after_failure(other).await),
+        }
+    })
+    .await
+}
+
+/// Like [`room_on_disk`], for a write that can go straight to its origin. A full disk then causes no failover.
+pub(crate) async fn room_or_origin(place: &Place, announced: Option<u64>) -> Result<(), Failure> {
+    let Some(bytes) = announced else { return Box::pin(room_on_disk(place, None)).await };
+    match room_here(place, bytes).await {
+        Err(Failure::Store(error)) if error.is_stall() => Err(place.after_error(error).await.into()),
+        room => room,
+    }
+}
+
+async fn room_here(place: &Place, bytes: u64) -> Result<(), Failure> {
+    place.disk().watch.admit(Wait::Write)?;
     let mountpath = place.volume().mountpath();
     if let Some(why) = mountpath.poisoned() {
         return Err(StoreError::Poisoned(why.to_owned()).into());
     }
-    room::for_write(place, announced.unwrap_or(0)).await
+    room::for_write(place, bytes).await
 }
 
 /// The kinds of checksums that a PUT computes: the bucket's first, then the others, each once.
@@ -139,13 +166,19 @@ pub async fn receive_object<'s>(
     place: &Place,
     kinds: &[ChecksumKind],
 ) -> Result<(Writer<RingDisk>, Transfers<'s>), Failure> {
-    let writer = place.volume().writer(&options(body.announced(), place.durability(), kinds)).await?;
+    let writer = match place.volume().writer(&options(body.announced(), place.durability(), kinds)).await {
+        Ok(writer) => writer,
+        Err(error) => return Err(place.after_error(error).await.into()),
+    };
     let mut early = match body.announced().filter(|size| *size >= limits::EARLY_BYTES_MIN) {
         Some(size) => Box::pin(Early::begin(shard, place, size)).await.map(Box::new),
         None => None,
     };
-    let writer = receive_into(shard, conn, body, place, writer, early.as_deref_mut(), |_| {}).await?;
-    Ok((writer, Transfers(early)))
+    let failure = match receive_into(shard, conn, body, place, writer, early.as_deref_mut(), |_| {}).await {
+        Ok(writer) => return Ok((writer, Transfers(early))),
+        Err(failure) => failure,
+    };
+    Err(place.after_failure(failure).await)
 }
 
 /// Completes the object of [`receive_object`].

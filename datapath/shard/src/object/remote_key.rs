@@ -26,7 +26,7 @@ pub(crate) struct RemoteKey<'a> {
     pub(crate) shard: &'a Shard,
     pub(crate) place: &'a Place,
     /// Set if the request wants the bytes. A check may then begin the download of a new version.
-    downloads: Option<&'a Rc<Shard>>,
+    pub(crate) downloads: Option<&'a Rc<Shard>>,
     /// Whether a lookup has found the cache without the bytes.
     pub(crate) has_missed: Cell<bool>,
 }
@@ -157,6 +157,7 @@ impl Storage for RemoteKey<'_> {
             // Blocks are useless without their origin.
             Ok(found) if found.0.object.record().partial().is_some() && !cold::may_fetch(place) => Ok(None),
             Err(error) if error.is_not_found() => Ok(None),
+            Err(error) if cold::may_fetch(place) && error.is_stall() => Ok(None),
             Err(error) if cold::may_fetch(place) && (error.is_damage() || error.is_io()) => {
                 // Boxed: this path is rare, and each connection would hold the state of its future.
                 Box::pin(latest::discard(shard, place, &error)).await;
@@ -191,7 +192,14 @@ impl Storage for RemoteKey<'_> {
     }
 
     async fn wait_for_commits(&self) -> Result<(), Failure> {
-        Ok(self.place.wait_for_changes(self.shard).await?)
+        match self.place.wait_for_changes(self.shard).await {
+            // The reader goes on to the origin, and may see a newer version than a late commit stores.
+            Err(weir_disks::CommitError::Store(error)) if error.is_stall() => {
+                self.shard.shared.cache.doubt_copy(self.place.digest());
+                Ok(())
+            }
+            waited => Ok(waited?),
+        }
     }
 }
 
@@ -200,7 +208,7 @@ fn modified_ns(record: &Record) -> Option<u64> {
 }
 
 /// The custom metadata of a copy after its origin has described the same bytes anew. Pairs that do not fit are left out.
-fn described(copy: &Record, there: &Record) -> CustomMeta {
+pub(crate) fn described(copy: &Record, there: &Record) -> CustomMeta {
     let mut custom = copy.custom.clone();
     if custom.get(reserved::PATCHED).is_none() || modified_ns(copy) != modified_ns(there) {
         reserved::visible(&copy.custom).iter().for_each(|(key, _)| custom.remove(key));

@@ -1,5 +1,7 @@
 //! Tells the evictor ([`weir_disks::room`]) of reads, fills and writes, and waits for it where a disk is full.
 
+use std::pin::pin;
+
 use weir_cluster::Fill;
 use weir_disks::room::Reserved;
 use weir_replicas::Named;
@@ -11,7 +13,8 @@ use crate::shard::Shard;
 
 /// Room for `bytes` more at this place. Without it, the reader gets them straight from the origin.
 pub(crate) async fn for_copy(place: &Place, bytes: u64) -> Option<Reserved> {
-    if !place.keeps_copies() {
+    // New copies would keep a full target from returning.
+    if !place.keeps_copies() || place.disk().watch.is_full() {
         return None;
     }
     place.disk().room.for_copy(place.volume(), &place.view, named(place), bytes).await
@@ -19,7 +22,8 @@ pub(crate) async fn for_copy(place: &Place, bytes: u64) -> Option<Reserved> {
 
 /// Whether to keep a block of an extra copy.
 pub(crate) async fn for_extra(place: &Place, bytes: u64) -> bool {
-    place.disk().room.for_extra(place.volume(), &place.view, named(place), bytes).await
+    !place.disk().watch.is_stalled()
+        && place.disk().room.for_extra(place.volume(), &place.view, named(place), bytes).await
 }
 
 /// Notes a read of such a block.
@@ -29,7 +33,8 @@ pub(crate) fn note_extra_read(place: &Place) {
 
 /// Has cached copies evicted until a user's write fits. Fails if it does not fit without them either.
 pub(crate) async fn for_write(place: &Place, bytes: u64) -> Result<(), Failure> {
-    let space = place.disk().room.for_write(place.volume(), &place.view, named(place), bytes).await;
+    let space = pin!(place.disk().room.for_write(place.volume(), &place.view, named(place), bytes));
+    let space = place.disk().watch.unless_stalled(space).await?;
     // The error and the metrics show the committer's figure, which lags a little. So that figure must agree.
     if place.view.config.space.fill(space.used, space.total()) == Fill::Out && place.is_out_of_space() {
         return Err(Failure::Full(place.fill_in_words()));

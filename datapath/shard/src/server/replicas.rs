@@ -78,10 +78,10 @@ async fn make(request: &Request<'_>, conn: &mut Conn, body: &mut Body) -> Result
             let Some(prepared) = held(request, &place, &record).await? else { return Ok(Answer::new(409)) };
             Received::Put(record, prepared)
         }
-        (Method::Put, Some(record), None) => {
-            let prepared = receive(request, conn, body, &place, &record).await?;
-            Received::Put(record, prepared)
-        }
+        (Method::Put, Some(record), None) => match receive(request, conn, body, &place, &record).await {
+            Ok(prepared) => Received::Put(record, prepared),
+            Err(failure) => return Err(place.after_failure(failure).await),
+        },
         _ => return Ok(Answer::new(400)),
     };
     let (change, judge) = Arrival::prepare(place.named(), received, place.durability());

@@ -57,10 +57,10 @@ impl RaftNode {
         {
             self.change(Command::HandedOver { owners: replicas.changed() }).await;
         }
-        let is_away = |target: &&Node| !target.is_here() && replicas.has_all(target.id.as_str());
+        let is_away = |target: &&Node| !target.holds_replicas() && replicas.has_all(target.id.as_str());
         let away: Vec<&Node> = view.smap.targets.values().filter(is_away).collect();
         for target in &away {
-            let heeds = {
+            let heeds = view.me.is(target) || {
                 let mut leading = peers_state.leading.lock();
                 let process = others.iter().find(|process| process.nodes.contains(&target.id));
                 let (Some(leading), Some(process)) = (leading.as_mut(), process) else { continue };
@@ -73,7 +73,7 @@ impl RaftNode {
         }
         let now_ns = crate::runtime::now_ns();
         let may_return = |id: &NodeId| {
-            let since_ns = self.published().absences().since_ns(id);
+            let since_ns = self.published().absences().excluded_since_ns(id);
             since_ns.is_some_and(|since_ns| now_ns < since_ns.saturating_add(REBUILD_AFTER.as_nanos() as u64))
         };
         if !away.is_empty() || replicas.waits_for_return(may_return) {

@@ -12,12 +12,16 @@ use crate::members::AWAY_AFTER;
 /// each process notes when it first saw the node marked away. A process that started later knows only an upper
 /// bound: its own start.
 #[derive(Default)]
-pub struct Absences(Mutex<BTreeMap<NodeId, u64>>);
+pub struct Absences {
+    silent: Mutex<BTreeMap<NodeId, u64>>,
+    /// The same for targets that hold no replicas, for whichever reason.
+    excluded: Mutex<BTreeMap<NodeId, u64>>,
+}
 
 impl Absences {
     /// Notes the nodes that are away by the map in force at `now_ns`, and forgets those that are back.
     pub fn note(&self, smap: &Smap, now_ns: u64) {
-        let mut since = self.0.lock();
+        let mut since = self.silent.lock();
         since.retain(|id, _| smap.node(id.as_str()).is_some_and(|node| !node.is_here()));
         let nodes = smap.gateways.values().chain(smap.targets.values());
         for node in nodes.filter(|node| !node.is_here()) {
@@ -28,10 +32,20 @@ impl Absences {
                 since.insert(node.id.clone(), now_ns.saturating_sub(silent_ns));
             }
         }
+        let mut excluded = self.excluded.lock();
+        excluded.retain(|id, _| smap.targets.get(id).is_some_and(|node| !node.holds_replicas()));
+        for node in smap.targets.values().filter(|node| !node.holds_replicas()) {
+            excluded.entry(node.id.clone()).or_insert(since.get(&node.id).copied().unwrap_or(now_ns));
+        }
+    }
+
+    /// Like [`Self::since_ns`], for a target that is away or has a faulty disk.
+    pub(crate) fn excluded_since_ns(&self, id: &NodeId) -> Option<u64> {
+        self.excluded.lock().get(id).copied()
     }
 
     /// The time since when a node has been silent, in nanoseconds since 1970. `None` if it is not away.
     pub fn since_ns(&self, id: &NodeId) -> Option<u64> {
-        self.0.lock().get(id).copied()
+        self.silent.lock().get(id).copied()
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use weir_cluster::{Bmd, BucketInfo, ClusterView, Job, JobId, JobOrder, NodeId, Replicas, Smap};
+use weir_cluster::{Bmd, BucketInfo, ClusterView, Job, JobId, JobOrder, Node, NodeId, Replicas, Smap};
 use weir_types::Bucket;
 
 use super::command::Refused;
@@ -58,15 +58,18 @@ pub(super) fn settle(view: &mut ClusterView, smap: &Arc<Smap>, bmd: &Arc<Bmd>) {
     {
         replicas.sync_again();
     }
-    let is_here = |id: &NodeId| view.smap.targets.get(id).is_some_and(|target| target.is_here());
-    replicas.want(active.iter().filter(|id| is_here(id)).cloned().collect());
+    let holds_replicas = |id: &&NodeId| view.smap.targets.get(*id).is_some_and(Node::holds_replicas);
+    replicas.want(active.iter().filter(holds_replicas).cloned().collect());
+    let is_here = |id: &NodeId| view.smap.targets.get(id).is_some_and(Node::has_responsive_disks);
     let is_stuck = |job: &Job| {
         let mut parts = job.parts.iter().filter(|(_, part)| part.ended_ns.is_none());
         job.order.syncs() == Some(replicas.plan) && parts.any(|(target, _)| !is_here(target))
     };
     // A target that was away while in maintenance has missed the sync that removes its replicas. Its return
     // requires another sync.
-    let is_back = |id: &NodeId| is_here(id) && smap.targets.get(id).is_some_and(|before| !before.is_here());
+    let is_back = |id: &NodeId| {
+        is_here(id) && smap.targets.get(id).is_some_and(|before| !before.has_responsive_disks())
+    };
     let is_idle_back = view.smap.targets.keys().any(|id| !active.contains(id) && is_back(id));
     if is_idle_back || view.jobs.iter().any(|job| is_stuck(job)) {
         replicas.sync_again();
@@ -86,7 +89,7 @@ pub(super) fn restart_walks(view: &mut ClusterView, before: &Bmd) {
             .smap
             .targets
             .values()
-            .filter(|target| target.is_here() || replicas.needs(target.id.as_str()));
+            .filter(|target| target.holds_replicas() || replicas.needs(target.id.as_str()));
         let owners: Vec<NodeId> = targets
             .map(|target| &target.id)
             .filter(|id| replicas.may_own(info.bid, id.as_str()))
@@ -133,10 +136,10 @@ pub(super) fn expect_rest(view: &ClusterView, bucket: &Bucket, count: u8) -> Res
 }
 
 /// Gives the names that a target owns in protected buckets to other targets. `has_lost_data` says that the
-/// target itself reports that it lost objects. Otherwise the target must be away: one that came back meanwhile
+/// target itself reports that it lost objects. Otherwise the target must be marked: one that came back meanwhile
 /// keeps its names.
 pub(super) fn lose(view: &mut ClusterView, node: &NodeId, has_lost_data: bool) {
-    let is_here = view.smap.targets.get(node).is_some_and(|target| target.is_here());
+    let is_here = view.smap.targets.get(node).is_some_and(Node::holds_replicas);
     let present = view.bmd.replicas().cloned();
     let Some(mut replicas) = present.clone().filter(|_| has_lost_data || !is_here) else { return };
     let version = view.smap.version + 1;
@@ -173,7 +176,7 @@ pub(super) fn syncing(view: &ClusterView, plan: u64) -> Result<(Vec<NodeId>, u64
     if view.jobs.iter().any(|job| job.runs() && job.order.syncs() == Some(plan)) {
         return refused("a sync of replicas runs");
     }
-    let here = view.smap.targets.values().filter(|target| target.is_here());
+    let here = view.smap.targets.values().filter(|target| target.has_responsive_disks());
     Ok((here.map(|target| target.id.clone()).collect(), view.smap.version))
 }
 
@@ -187,7 +190,9 @@ pub(super) fn note_end(view: &mut ClusterView, job: &JobId) {
     }
     let present = view.bmd.replicas().cloned();
     let Some(mut replicas) = present.clone().filter(|replicas| replicas.plan == *plan) else { return };
-    if replicas.misses_last_replicas(|id| view.smap.targets.get(id).is_some_and(|target| !target.is_here())) {
+    if replicas
+        .misses_last_replicas(|id| view.smap.targets.get(id).is_some_and(|target| !target.holds_replicas()))
+    {
         return;
     }
     if replicas.synced(*map_version, view.smap.version + 1) {
@@ -207,7 +212,7 @@ pub(super) fn note_hand_over(view: &mut ClusterView, owners: u64) {
 
 #[cfg(test)]
 mod tests {
-    use weir_cluster::{BucketPropsPatch, ClusterUuid, Done, NetInfo, Node, NodeFlags, Role};
+    use weir_cluster::{BucketPropsPatch, ClusterUuid, Done, Fault, NetInfo, NodeFlags, Role, Symptoms};
     use weir_types::{BucketName, Provider};
 
     use super::super::command::Command;
@@ -318,6 +323,60 @@ mod tests {
         assert!(world.replicas().is_settled());
         world.apply(lose(true));
         assert!(!world.replicas().has_all("target01"), "it knows better");
+    }
+
+    #[test]
+    fn a_target_with_a_faulty_disk_loses_only_its_protected_keys() {
+        for (fault, parts) in [(Fault::DiskStalled, 2), (Fault::DiskFull, 3)] {
+            let (mut world, none) = (World::new(), NodeFlags::default());
+            world.apply(Command::CreateBucket { bucket: bucket("b"), props: copies("1"), now_ns: 1 });
+            let bearable = |world: &World| [1, 2, 3].map(|n| world.view().bears_loss_of(&id(n)));
+            assert_eq!(bearable(&world), [true; 3]);
+            world.apply(Command::SetFlags { node: id(1), set: fault.flag(), clear: none });
+            assert_eq!(bearable(&world), [true, false, false]);
+            world.apply(Command::LoseReplicas { node: id(1), has_lost_data: false, has_mirrors: false });
+            let owns = |name| {
+                (0..99).any(|n| world.view().owner(&bucket(name), &n.to_string()).unwrap().id == id(1))
+            };
+            assert!(world.view().has_failed_over(&id(1)) && owns("plain") && !owns("b"));
+            let job = world.sync();
+            assert_eq!(world.view().jobs.get(job.as_str()).unwrap().parts.len(), parts);
+            world.apply(Command::SetFlags { node: id(1), set: none, clear: fault.flag() });
+            assert_eq!(bearable(&world), [true, false, false], "it is not in sync yet");
+            let job = world.sync();
+            world.end(&job);
+            assert_eq!(bearable(&world), [true; 3]);
+        }
+    }
+
+    #[test]
+    fn a_full_target_is_marked_only_while_the_others_have_room() {
+        let mut world = World::new();
+        let (well, disk) = (Symptoms::default(), BTreeSet::from(["/disk".to_owned()]));
+        let full = Symptoms { full_disks: disk.clone(), ..well.clone() };
+        let stalled = Symptoms { stalled_disks: disk, ..full.clone() };
+        let low = Symptoms { is_low_on_space: true, ..well.clone() };
+        let check = |world: &World, seen: [&Symptoms; 3], expected: Option<Fault>| {
+            let view = ClusterView { format: weir_cluster::Format::NEWEST, ..world.view().clone() };
+            let mark =
+                view.disk_mark(&id(1), |target| (1..=3).position(|n| id(n) == *target).map(|at| seen[at]));
+            assert_eq!(mark, expected.map(Fault::flag).unwrap_or_default(), "{seen:?}");
+        };
+        check(&world, [&stalled, &well, &well], None);
+        world.apply(Command::CreateBucket { bucket: bucket("b"), props: copies("1"), now_ns: 1 });
+        check(&world, [&stalled, &full, &full], Some(Fault::DiskStalled));
+        check(&world, [&full, &well, &well], Some(Fault::DiskFull));
+        check(&world, [&full, &low, &well], None);
+        world.apply(Command::SetFlags {
+            node: id(1),
+            set: Fault::DiskFull.flag(),
+            clear: NodeFlags::default(),
+        });
+        check(&world, [&full, &low, &well], Some(Fault::DiskFull));
+        check(&world, [&full, &low, &full], None);
+        check(&world, [&low, &well, &well], None);
+        world.mark(2, true);
+        check(&world, [&stalled, &well, &well], None);
     }
 
     #[test]

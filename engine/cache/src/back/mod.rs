@@ -154,7 +154,7 @@ pub fn may_send(view: &ClusterView, lease: &Lease, now: Instant, bucket: &Bucket
 /// Whether only one target would get a new entry, although the cluster has more.
 pub fn lacks_second_target(view: &ClusterView) -> bool {
     let targets = || view.smap.active_targets();
-    targets().nth(1).is_some() && targets().filter(|target| target.is_here()).nth(1).is_none()
+    targets().nth(1).is_some() && targets().filter(|target| target.holds_replicas()).nth(1).is_none()
 }
 
 /// Whether another target may read a name at its origin while the owner is away. It would miss the pending changes.

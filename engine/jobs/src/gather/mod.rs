@@ -7,6 +7,7 @@ mod away;
 mod behind;
 mod count;
 mod empty;
+mod failover;
 mod merge;
 mod remove;
 mod union;
@@ -17,7 +18,7 @@ use std::sync::Arc;
 use futures_util::future::try_join_all;
 use weir_agreement::runtime::on_worker;
 use weir_agreement::{ControlError, PeerAnswer, PeerCall};
-use weir_cluster::{ClusterView, Node, NodeFlags, NodeId};
+use weir_cluster::{ClusterView, Fault, Node, NodeFlags, NodeId};
 use weir_store::{ListQuery, Row, Rows};
 use weir_types::limits::PEER_UPLOADS_MAX;
 use weir_types::{Bucket, Error};
@@ -25,10 +26,12 @@ use weir_work::peer::Part;
 use weir_work::{Backend, LocalPage, MountpathFacts, Upload};
 
 use crate::core::Core;
+use crate::{Caller, Stage};
 
 pub(crate) use away::Unreached;
 pub use count::count_by_pages;
 pub(crate) use count::counted;
+pub(crate) use failover::unless_stalled;
 pub use merge::Merge;
 pub(crate) use remove::{own, removed};
 pub use union::union;
@@ -36,7 +39,8 @@ pub use union::union;
 impl Core {
     /// One page of the cluster's objects in a bucket, in the byte order of whole names.
     pub async fn list_page(&self, bucket: &Bucket, query: &ListQuery) -> Result<LocalPage, ControlError> {
-        self.listed(bucket, query, None).await
+        let page = || self.turns.run(Stage::Response, Box::pin(self.listed(bucket, query, None)));
+        self.across_failover(bucket, page).await
     }
 
     /// Like [`Self::list_page`], without the objects of targets that do not answer. It adds those to `unreached`, and
@@ -47,7 +51,7 @@ impl Core {
         query: &ListQuery,
         unreached: &Unreached,
     ) -> Result<LocalPage, ControlError> {
-        self.listed(bucket, query, Some(unreached)).await
+        self.turns.run(Stage::Response, Box::pin(self.listed(bucket, query, Some(unreached)))).await
     }
 
     async fn listed(
@@ -57,11 +61,11 @@ impl Core {
         unreached: Option<&Unreached>,
     ) -> Result<LocalPage, ControlError> {
         if self.raft.peers_state().is_none() {
-            let page = self.backend.list_page(bucket, query).await.map_err(ControlError::from);
+            let page = self.hub().on_disks(Stage::Page, self.backend.list_page(bucket, query)).await;
             return or_empty(page, &self.identity().target, unreached);
         }
         let view = self.view()?;
-        if view.moving.is_none() {
+        if !view.may_be_moving(bucket) {
             let page = self.merged(&view, bucket, query, unreached).await;
             let now = self.view()?;
             if !now.owners_changed(bucket, view.owners(bucket)) {
@@ -141,7 +145,7 @@ impl Core {
         query: ListQuery,
         unreached: Option<&Unreached>,
     ) -> Result<LocalPage, ControlError> {
-        let asked = self.whole_page_of(target, bucket, query);
+        let asked = Box::pin(self.whole_page_of(target, bucket, query));
         let page = match unreached {
             Some(unreached) if unreached.contains(&target.id) => Ok(LocalPage::default()),
             _ if bucket.is_remote() || unreached.is_some() => self.unless_away(target, asked).await,
@@ -167,9 +171,11 @@ impl Core {
         query: ListQuery,
     ) -> Result<LocalPage, ControlError> {
         if self.raft.published().me().is(target) {
-            return Ok(self.backend.list_page(bucket, &query).await?);
+            return self.hub().on_disks(Stage::Page, self.backend.list_page(bucket, &query)).await;
         }
-        let call = |owners| PeerCall::List { bucket: bucket.clone(), part: query.clone().into(), owners };
+        let Caller(caller) = Caller::current();
+        let call =
+            |owners| PeerCall::List { bucket: bucket.clone(), part: query.clone().into(), owners, caller };
         let PeerAnswer::Page(bytes) = self.at_owner(target, bucket, call).await? else {
             return Err(unexpected(target));
         };
@@ -181,8 +187,13 @@ impl Core {
     /// target is asked a second time after all have answered. The second round finds an upload that moved
     /// from a target asked late to one asked early.
     pub async fn uploads(&self, bucket: &Bucket) -> Result<Vec<Upload>, ControlError> {
+        let uploads = || self.turns.run(Stage::Response, Box::pin(self.uploads_once(bucket)));
+        self.across_failover(bucket, uploads).await
+    }
+
+    async fn uploads_once(&self, bucket: &Bucket) -> Result<Vec<Upload>, ControlError> {
         if self.raft.peers_state().is_none() {
-            return Ok(self.backend.uploads(bucket).await?);
+            return unless_stalled(&self.raft, self.backend.uploads(bucket)).await;
         }
         let mut all = Vec::new();
         loop {
@@ -193,8 +204,11 @@ impl Core {
                     && view.bmd.replicas().is_some_and(|replicas| !replicas.is_settled())
             };
             let mut targets: Vec<&Node> = view.smap.targets.values().collect();
-            targets.retain(|target| may_hold(&view, bucket, target) || (target.is_here() && syncs(&view)));
-            let asked = targets.into_iter().map(|target| self.uploads_of(target, bucket));
+            let responds = |target: &Node| target.is_here() && target.fault() != Some(Fault::DiskStalled);
+            targets.retain(|target| may_hold(&view, bucket, target) || (responds(target) && syncs(&view)));
+            let asked = targets
+                .into_iter()
+                .map(|target| self.until_failover(target, bucket, Box::pin(self.uploads_of(target, bucket))));
             let is_first = all.is_empty();
             all.push(try_join_all(asked).await?.concat());
             let now = self.view()?;
@@ -212,7 +226,7 @@ impl Core {
 
     async fn uploads_of(&self, target: &Node, bucket: &Bucket) -> Result<Vec<Upload>, ControlError> {
         if self.raft.published().me().is(target) {
-            return Ok(self.backend.uploads(bucket).await?);
+            return unless_stalled(&self.raft, self.backend.uploads(bucket)).await;
         }
         let (mut all, mut after) = (Vec::new(), (String::new(), String::new()));
         loop {
@@ -230,6 +244,10 @@ impl Core {
 
     /// The mountpaths of the targets that are present and in service.
     pub async fn all_mountpaths(&self) -> Result<Vec<MountpathFacts>, ControlError> {
+        self.until_available(|| self.mountpaths_once()).await
+    }
+
+    async fn mountpaths_once(&self) -> Result<Vec<MountpathFacts>, ControlError> {
         if self.raft.peers_state().is_none() {
             return Ok(self.backend.mountpaths().await?);
         }
@@ -239,7 +257,7 @@ impl Core {
             if self.raft.published().me().is(target) {
                 return Ok(self.backend.mountpaths().await?);
             }
-            match self.at_target(target, PeerCall::Space).await? {
+            match self.unless_away(target, self.at_target(target, PeerCall::Space)).await? {
                 PeerAnswer::Space(mountpaths) => Ok(mountpaths),
                 _ => Err(unexpected(target)),
             }
@@ -277,6 +295,12 @@ pub fn may_hold(view: &ClusterView, bucket: &Bucket, target: &Node) -> bool {
     match view.bmd.replicas().zip(view.bmd.get(bucket)) {
         Some((replicas, info)) if replicas.has(info.bid) => replicas.may_own(info.bid, id),
         _ if target.is_active() => true,
+        // Under write-back, cached objects leave a target after its part of the rebalance.
+        Some((replicas, _))
+            if target.is_here() && !replicas.is_settled() && !view.write_back.rules(bucket).is_empty() =>
+        {
+            true
+        }
         _ if target.flags.any(NodeFlags::MAINTENANCE_REBALANCED) => false,
         _ => view.moving.as_ref().is_some_and(|moving| moving.holders().contains(id)),
     }

@@ -61,7 +61,7 @@ pub(crate) async fn run(core: &Core, plan: u64, progress: &Progress) {
         progress.leave(left, &why);
         if left == 0 {
             work.uploads().await;
-            return write_back::drop_foreign(core, || work.view()).await;
+            return write_back::migrate_foreign(core, progress, || work.view()).await;
         }
         rest = if progress.done().objects > done { first } else { (rest * 2).min(longest) };
         runtime::sleep(rest).await;
@@ -156,7 +156,9 @@ impl Work<'_> {
         for bucket in &protected {
             self.bucket(bucket, None).await;
         }
-        for slices in protected.iter().filter_map(|bucket| view.bmd.slices(bucket)) {
+        for slices in
+            protected.iter().filter_map(|bucket| view.bmd.slices(bucket)).filter(|_| !keeps_replicas(view))
+        {
             self.bucket(slices, None).await;
         }
     }
@@ -296,6 +298,13 @@ impl Work<'_> {
     }
 }
 
+/// Whether this target is full, and so keeps its current replicas and its slices. Without them it would return, get them
+/// again, and be full again.
+fn keeps_replicas(view: &ClusterView) -> bool {
+    let me = view.me.target.as_ref().and_then(|me| view.smap.targets.get(me));
+    me.is_some_and(|me| me.is_full() && me.is_active())
+}
+
 /// Finds the owner of a local object, and the targets to compare it with. `None` if the bucket is not
 /// protected any more.
 fn item<'v>(
@@ -321,7 +330,8 @@ fn item<'v>(
             Item { name, object, owner: None, others, is_due: placed.is_unsure() || may_have_slices }
         }
         false => {
-            let is_due = !placed.is_wanted_at(me.as_str()) || placed.is_unsure();
+            let is_kept = placed.is_wanted_at(me.as_str()) || keeps_replicas(view);
+            let is_due = !is_kept || placed.is_unsure();
             Item { name, object, owner: Some(owner), others: vec![owner], is_due }
         }
     })

@@ -65,7 +65,8 @@ impl Core {
         let Ok((rule, epoch)) = rule_of(&view, &queue.bucket, &queue.prefix) else { return Ok(()) };
         let (Some(me), Some(replicas)) = (&view.me.target, view.bmd.replicas()) else { return Ok(()) };
         let Some(loading) = queue.begin_load(&view) else { return Ok(()) };
-        let is_absent = |id: &NodeId| view.smap.targets.get(id).is_some_and(|target| !target.is_here());
+        let is_absent =
+            |id: &NodeId| view.smap.targets.get(id).is_some_and(|target| !target.holds_replicas());
         if replicas.may_be_unsure(epoch.bid) && replicas.misses_last_replicas(is_absent) {
             return Err(Error::unavailable(
                 "a target that is offline may have the last replica of a pending change",
@@ -76,7 +77,8 @@ impl Core {
         let mut here = own_entries(self, &view, rule, me).await?;
         let names = BTreeSet::from_iter(here.iter().map(|entry| entry.id.name()));
         let others = view.smap.targets.values().filter(|target| target.id != *me);
-        let others = others.filter(|target| target.is_here() || replicas.has_all(target.id.as_str()));
+        let others =
+            others.filter(|target| target.has_responsive_disks() || replicas.has_all(target.id.as_str()));
         let compared =
             Vec::from_iter(others.map(|target| self.differing(&view, queue, (me, &names), target)));
         let differing: Vec<Vec<_>> = stream::iter(compared).buffered(TOGETHER_MAX).try_collect().await?;

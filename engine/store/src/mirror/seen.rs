@@ -51,12 +51,13 @@ impl Seen {
     }
 }
 
-/// Derives the state of a copy from an error. A busy disk says nothing about the copy, so that error is
+/// Derives the state of a copy from an error. A busy or stalled disk says nothing about the copy, so that error is
 /// passed on.
 pub(super) fn damage(error: StoreError) -> Result<Here, StoreError> {
     match error {
         error if error.is_not_found() => Ok(Here::Absent),
         StoreError::Disk(e) if e.kind == DiskErrorKind::Busy => Err(StoreError::Disk(e)),
+        error if error.is_stall() => Err(error),
         error => Ok(Here::Damaged(error)),
     }
 }

@@ -19,7 +19,7 @@ use crate::object::{cold, pending, put};
 
 /// Whether a body of this size must be passed on without a copy. A small body needs no room: it fits in the journal.
 pub async fn is_passed(place: &Place, size: Option<u64>) -> Result<bool, Failure> {
-    match put::room(place, size).await {
+    match put::room_or_origin(place, size).await {
         Ok(()) => Ok(false),
         Err(Failure::Full(_) | Failure::Store(StoreError::NoSpace(_))) if size.is_some() => {
             Ok(size > Some(limits::JOURNAL_OBJECT_BYTES_MAX))

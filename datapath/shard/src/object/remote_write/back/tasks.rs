@@ -202,7 +202,9 @@ async fn keep(
     }
     // Without both ETags, a condition of the next change costs a download.
     let is_useful = !is_replaced || has_two_etags;
-    let copied = match is_useful && place.keeps_copies() && put::room(&place, Some(record.size)).await.is_ok()
+    let copied = match is_useful
+        && place.keeps_copies()
+        && put::room_or_origin(&place, Some(record.size)).await.is_ok()
     {
         true => put::copy_in(whole, whole.all(), &place, &put::kinds(&place, None)).await.ok(),
         false => None,
