@@ -29,6 +29,8 @@ pub trait Simulation {
     fn spawn(&self, task: BoxFuture<'static, ()>);
     /// The next random byte.
     fn random_byte(&self) -> u8;
+    /// The wait of a write to the running process's state file, if its disk is slow or hangs.
+    fn disk_delay(&self, is_durable: bool) -> Option<BoxFuture<'static, ()>>;
 }
 
 thread_local! {
@@ -153,6 +155,14 @@ pub async fn on_worker<T: Send + 'static>(
     result.await.map_err(|e| failed(&e))
 }
 
+/// Lets a simulated disk delay a write of the state file. A real disk delays the worker instead.
+pub(crate) async fn wait_for_disk(is_durable: bool) {
+    let delay = simulation().and_then(|world| world.disk_delay(is_durable));
+    if let Some(delay) = delay {
+        delay.await;
+    }
+}
+
 /// Random bytes, for IDs.
 pub fn random<const N: usize>() -> [u8; N] {
     if let Some(world) = simulation() {
@@ -206,6 +216,30 @@ pub enum Bug {
     EmptiedOwnerTrusted,
     /// A target keeps the loss of a disk to itself, because a view without a lease shows no protected bucket.
     LossJudgedByOldView,
+    /// The leader renews the lease of a process that does not apply the log.
+    LeaseWithoutProgress,
+    /// The leader confirms its quorum through Raft's queue, behind the syncs of the log.
+    ConfirmedInQueue,
+    /// A voter votes right after it has confirmed a leader.
+    PromiseBroken,
+    /// A voter confirms a leader after it has voted for a later one.
+    OldLeaderConfirmed,
+    /// A voter raises its term without a pre-vote.
+    NoPreVote,
+    /// A leader that receives no keepalives or answers keeps the leadership, and blames the others.
+    DeafLeaderStays,
+    /// A leader whose state disk hangs keeps the leadership.
+    StalledLeaderStays,
+    /// A process counts the time in which it did not run as the silence of others.
+    OwnPauseCounted,
+    /// The leader marks more running targets offline than protection bears.
+    MarksUncapped,
+    /// A marked process returns with its first healthy keepalive.
+    NoHoldDown,
+    /// The leader never suspects the process that reports broken links.
+    AccuserTrusted,
+    /// The choice of voters ignores failure domains.
+    VotersInOneDomain,
     /// Placement ignores failure domains.
     DomainsIgnored,
 }

@@ -1,9 +1,10 @@
 //! Proposes commands: forwards a command to the leader, commits it to the log, and waits for every live node
 //! to apply it.
 
+use std::pin::pin;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join_all, select};
 use weir_types::limits::PEER_CALL_MILLIS_MAX;
 
 use super::PeersState;
@@ -41,7 +42,8 @@ impl RaftNode {
             let outcome = if self.leads() {
                 self.propose_leading(command.clone()).await
             } else if let Some((endpoint, id)) = self.leader() {
-                forward(peers_state, &endpoint, &id, &command).await
+                let answer = pin!(forward(peers_state, &endpoint, &id, &command));
+                select(answer, pin!(self.until_replaced(&id))).await.factor_first().0
             } else {
                 Proposed::NotLeader
             };
@@ -55,6 +57,16 @@ impl RaftNode {
                 Proposed::NotLeader => {
                     return Err(ControlError::NoAgreement("no leader has a quorum".into()));
                 }
+            }
+        }
+    }
+
+    /// Resolves once another gateway than `leader` leads. A deaf or frozen leader never answers.
+    async fn until_replaced(&self, leader: &str) -> Proposed {
+        loop {
+            runtime::sleep(ASK_MAX).await;
+            if self.leads() || self.leader().is_some_and(|(_, id)| id != leader) {
+                return Proposed::Unknown("the leader was replaced; the change may still take effect".into());
             }
         }
     }
@@ -75,7 +87,9 @@ impl RaftNode {
         if let Some(refusal) = self.refusal_to_begin(peers_state) {
             return refusal;
         }
-        let turn = runtime::timeout(AGREE_MAX, peers_state.turns.acquire()).await;
+        // On a slow disk, fewer proposals may stand between a failover and the log.
+        let turns = if self.vitals().is_slow() { 2 } else { 1 };
+        let turn = runtime::timeout(AGREE_MAX, peers_state.turns.acquire_many(turns)).await;
         if let Some(refusal) = self.refusal_to_begin(peers_state) {
             return refusal;
         }

@@ -6,8 +6,9 @@ use std::time::Duration;
 use weir_types::limits::KEEPALIVE_MILLIS;
 
 use super::PeersState;
+use super::monitor::PROBE_AFTER;
 use super::process::processes;
-use crate::peers::{Keepalive, KeepaliveAnswer, NOT_KNOWN, PeerAnswer, PeerCall, PeerError};
+use crate::peers::{Keepalive, KeepaliveAnswer, NOT_KNOWN, PeerAnswer, PeerCall, PeerError, Report};
 use crate::raft::node::RaftNode;
 use crate::runtime::{self, Bug, injected};
 use crate::{ControlError, PROCEDURE};
@@ -28,15 +29,22 @@ impl RaftNode {
     /// Sends keepalives for as long as the process runs.
     pub(crate) async fn keep_forever(self) {
         let Some(peers_state) = self.peers_state().cloned() else { return };
-        let mut at = 0;
+        let (mut at, mut leader) = (0, None);
         loop {
             let has_lease = self.lease().holds(runtime::now());
-            runtime::sleep(if has_lease { KEEPALIVE } else { EAGER }).await;
+            // A lagging process may be without a lease for hours.
+            let is_lagging = self.view().is_ok_and(|view| view.health.is_lagging());
+            let unleased = if is_lagging { KEEPALIVE / 4 } else { EAGER };
+            runtime::sleep(if has_lease { KEEPALIVE } else { unleased }).await;
             if self.stopped().is_some() {
                 return;
             }
             if self.leads() {
                 continue;
+            }
+            let known = self.vitals().ballot.lock().leader();
+            if std::mem::replace(&mut leader, known) != known {
+                at = 0;
             }
             self.say_hello(&peers_state, &mut at).await;
         }
@@ -60,6 +68,7 @@ impl RaftNode {
             applied: self.progress().applied,
             run_id: peers_state.run_id,
             nonce: *peers_state.nonce.lock(),
+            report: self.report(peers_state),
         };
         let call = match peers_state.announcing.load(Ordering::Relaxed) {
             true => PeerCall::Stopping(Box::new(hello)),
@@ -75,6 +84,7 @@ impl RaftNode {
                 }
                 let from = if injected(Bug::LeaseFromAnswer) { runtime::now() } else { asked };
                 self.lease().extend(runtime::now(), from + Duration::from_millis(millis));
+                self.note_lagging(false);
                 *peers_state.refused.lock() = None;
                 peers_state.lent.notify_waiters();
             }
@@ -83,6 +93,7 @@ impl RaftNode {
             }
             // The leader knows this process, and needs a moment before it can grant a lease.
             Ok(PeerAnswer::Keepalive(KeepaliveAnswer::Wait)) => {}
+            Ok(PeerAnswer::Keepalive(KeepaliveAnswer::Lagging)) => self.note_lagging(true),
             Ok(PeerAnswer::Keepalive(KeepaliveAnswer::Removed)) => {
                 let why = format!(
                     "it was removed from the cluster, or the gateways have an old state. Keep its directory and disks, and \
@@ -95,6 +106,28 @@ impl RaftNode {
             Err(PeerError::Refused(why)) if to == NOT_KNOWN => self.refused(peers_state, &why),
             Ok(_) | Err(_) => *at += 1,
         }
+    }
+
+    /// This process's account of its own health.
+    pub(super) fn report(&self, peers_state: &PeersState) -> Report {
+        let vitals = self.vitals();
+        Report {
+            symptoms: self.view().map(|view| (*view.health.symptoms()).clone()).unwrap_or_default(),
+            is_stalled: vitals.is_stalled(),
+            is_uncalled: vitals.awake().since(*vitals.called_at.lock()) >= PROBE_AFTER,
+            domain: peers_state.domain.clone(),
+        }
+    }
+
+    fn note_lagging(&self, is_lagging: bool) {
+        let Ok(view) = self.view() else { return };
+        if is_lagging && !view.health.is_lagging() {
+            tracing::warn!(
+                "the leader has taken this node out of service, because it does not keep up with the Raft log: \
+                 check the disk of its state directory and its control port"
+            );
+        }
+        view.health.set_lagging(is_lagging);
     }
 
     fn refused(&self, peers_state: &PeersState, why: &str) {

@@ -1,8 +1,9 @@
 //! Answers keepalives on the leader: a lease for a process that is on the map and up to date, admission for a
 //! new one.
 
-use weir_cluster::{ClusterView, Node, NodeFlags};
+use weir_cluster::{ClusterView, Fault, Node, NodeFlags};
 
+use super::monitor::is_held;
 use super::{LeaderState, PeersState};
 use crate::ControlError;
 use crate::peers::{Keepalive, KeepaliveAnswer};
@@ -14,7 +15,7 @@ use crate::runtime::{self, Bug, injected};
 impl RaftNode {
     /// Answers the keepalive of a process. One that `is_stopping` gets leases although it is marked away, so that it
     /// can finish the requests that it has begun.
-    pub fn hear(&self, hello: Keepalive, is_stopping: bool) -> KeepaliveAnswer {
+    pub fn hear(&self, mut hello: Keepalive, is_stopping: bool) -> KeepaliveAnswer {
         let (Some(peers_state), Ok(view)) = (self.peers_state(), self.view()) else {
             return KeepaliveAnswer::NotLeader;
         };
@@ -40,7 +41,7 @@ impl RaftNode {
         if leading.is_elsewhere(&view, main, now) || leading.is_taken(id, &endpoint, now) {
             return KeepaliveAnswer::Wait;
         }
-        let is_member = self.membership().1.contains_key(&main.id.digest());
+        let is_member = self.is_member(main);
         let is_current = |n: &Node| if is_stopping { is_mapped(&view, n) } else { is_on(&view, n) };
         let settled = is_member && hello.nodes.iter().filter(|n| is_new || known(n)).all(is_current);
         // A delayed keepalive from the time when a process was new may arrive after the process was removed,
@@ -51,15 +52,25 @@ impl RaftNode {
             return KeepaliveAnswer::Challenge { nonce };
         }
         let said = (hello.applied, hello.run_id);
-        let lease = leading.hear(id, said, self.progress().last_log, settled, now);
+        let (number, awake, monitor) = (main.id.digest(), self.vitals().awake(), &mut leading.monitor);
+        monitor.track(&view.smap, awake);
+        monitor.hear(number, said, std::mem::take(&mut hello.report), view.index, awake);
+        let is_lagging = view.smap.node(id).is_some_and(|node| node.fault() == Some(Fault::Lagging));
+        let may_lease = settled && !is_lagging && !monitor.is_stuck(number);
+        // The leader cannot call a process at a new address before it has admitted it.
+        let may_admit = monitor.may_return(number) || !is_member || !is_mapped(&view, main);
+        let lease = leading.hear(id, said, self.progress().last_log, may_lease, now);
+        if lease.is_some() {
+            leading.monitor.note_lease(number, awake);
+        }
         leading.lives_at(id, &endpoint);
         match (settled, is_stopping) {
-            (false, false) => self.admit(peers_state, hello),
+            (false, false) if may_admit => self.admit(peers_state, hello),
             (true, true) => self.mark_restarting(peers_state, &view, hello.nodes),
             _ => {}
         }
-        lease.map_or(KeepaliveAnswer::Wait, |left| KeepaliveAnswer::Lease {
-            millis: u64::try_from(left.as_millis()).unwrap_or(u64::MAX),
+        lease.map_or(if is_lagging { KeepaliveAnswer::Lagging } else { KeepaliveAnswer::Wait }, |left| {
+            KeepaliveAnswer::Lease { millis: u64::try_from(left.as_millis()).unwrap_or(u64::MAX) }
         })
     }
 
@@ -129,12 +140,16 @@ impl RaftNode {
         self.write(Command::Admit(Box::new(node.clone()))).await.map(drop)
     }
 
+    fn is_member(&self, main: &Node) -> bool {
+        self.raft().metrics().borrow().membership_config.membership().get_node(&main.id.digest()).is_some()
+    }
+
     /// Makes a process a Raft member, unless it is one already.
     async fn add_learner(&self, main: &Node) -> Result<(), ControlError> {
         let Some(peers_state) = self.peers_state() else { return Ok(()) };
         let _alone = peers_state.adding.lock().await;
         let id = main.id.digest();
-        if !self.membership().1.contains_key(&id) {
+        if !self.is_member(main) {
             let peer = Peer { node: main.id.to_string(), endpoint: main.intra_control.authority() };
             let added = self.raft().add_learner(id, peer, false).await;
             added.map_err(|e| ControlError::NoAgreement(e.to_string()))?;
@@ -174,9 +189,10 @@ fn note_successors(view: &ClusterView, nodes: &[Node]) {
     }
 }
 
-/// Whether the node [is on the map as it is](is_mapped), and is not marked away.
+/// Whether the node [is on the map as it is](is_mapped), and is not marked away for its silence or its stop.
 pub(super) fn is_on(view: &ClusterView, node: &Node) -> bool {
-    is_mapped(view, node) && view.smap.node(node.id.as_str()).is_some_and(Node::is_here)
+    is_mapped(view, node)
+        && view.smap.node(node.id.as_str()).is_some_and(|node| node.is_here() || is_held(node))
 }
 
 /// Whether the node is on the map, and has the same data there as in `node`. The node's flags are not compared: only

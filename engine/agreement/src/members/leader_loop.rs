@@ -1,18 +1,21 @@
-//! The leader's periodic work: it confirms its majority, updates the primary on the map, marks silent nodes
-//! away, and chooses the voters.
+//! The leader's periodic work: it updates the primary on the map, marks silent and faulty nodes, and chooses the
+//! voters.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use std::time::Instant;
 
+use futures_util::future::join_all;
 use openraft::{ChangeMembers, ServerState};
-use weir_cluster::{ClusterView, Node, NodeFlags};
+use weir_cluster::{ClusterView, Fault, Node};
 use weir_types::limits::CACHE_AWAY_SECONDS_MAX;
 
 use super::PeersState;
 use super::keepalive_server::is_on;
-use super::leader_state::{self, LeaderState};
+use super::leader_state::LeaderState;
+use super::monitor::Mark;
 use super::process::{Process, processes, voters};
 use crate::ControlError;
 use crate::raft::command::Command;
@@ -20,12 +23,8 @@ use crate::raft::node::RaftNode;
 use crate::raft::types::{Peer, RaftId};
 use crate::runtime::{self, Bug, injected};
 
-/// Pause between two requests that confirm the majority.
-const CONFIRM: Duration = Duration::from_millis(150);
 /// Pause between two checks of the other processes.
 const TEND: Duration = Duration::from_millis(100);
-/// How long the majority may take to confirm the leadership.
-const CONFIRM_MAX: Duration = Duration::from_millis(1000);
 /// How long a change that the leader makes by itself may take.
 const CHANGE_MAX: Duration = Duration::from_secs(3);
 
@@ -39,7 +38,8 @@ impl RaftNode {
         match self.term_led() {
             None => *leading = None,
             Some(term) if leading.as_ref().is_none_or(|l| l.term != term) => {
-                *leading = Some(LeaderState::new(term, self.progress().last_log, runtime::now()));
+                let new = leading.insert(LeaderState::new(term, self.progress().last_log, runtime::now()));
+                new.monitor.predecessor = self.vitals().ballot.lock().followed.take();
             }
             Some(_) => {}
         }
@@ -64,34 +64,9 @@ impl RaftNode {
     pub(super) fn term_led(&self) -> Option<u64> {
         let (runs, metrics) = (self.stopped().is_none(), self.raft().metrics());
         let m = metrics.borrow();
-        (runs && m.state == ServerState::Leader && m.current_leader == Some(m.id)).then_some(m.current_term)
-    }
-
-    /// While this process leads: lets a majority confirm the leadership, and extends this process's own
-    /// lease.
-    pub(crate) async fn confirm_forever(self) {
-        let Some(peers_state) = self.peers_state().cloned() else { return };
-        loop {
-            runtime::sleep(CONFIRM).await;
-            if !self.leads() || peers_state.leading.lock().as_ref().is_some_and(|l| l.handing_over) {
-                continue;
-            }
-            let asked = runtime::now();
-            let confirmed = runtime::timeout(CONFIRM_MAX, self.raft().ensure_linearizable()).await;
-            if !matches!(confirmed, Ok(Ok(_))) && !injected(Bug::LeaseUnconfirmed) {
-                continue;
-            }
-            let applied = self.progress().applied;
-            if let Some(leading) = peers_state.leading.lock().as_mut() {
-                leading.confirmed(asked);
-                // After a restart, a new leader may not yet know that the last entries of its log were
-                // committed and acknowledged. It gets no lease until it has applied all of them.
-                if leading.has_all(applied) {
-                    self.lease().extend(runtime::now(), asked + leader_state::LEASE);
-                }
-            }
-            peers_state.lent.notify_waiters();
-        }
+        let leads = runs && m.state == ServerState::Leader && m.current_leader == Some(m.id);
+        // Raft does not learn of a successor while its disk hangs.
+        (leads && self.vitals().ballot.lock().vote <= m.vote).then_some(m.current_term)
     }
 
     /// While this process leads: keeps the primary, the away flags and the set of voters up to date.
@@ -99,7 +74,8 @@ impl RaftNode {
         let Some(peers_state) = self.peers_state().cloned() else { return };
         loop {
             runtime::sleep(TEND).await;
-            if self.surely_leads() {
+            // A new entry would delay the election of a successor.
+            if self.surely_leads() && peers_state.leading.lock().as_ref().is_some_and(|l| !l.handing_over) {
                 self.tend(&peers_state).await;
             }
         }
@@ -118,25 +94,36 @@ impl RaftNode {
             in_time(self.admit_again(node)).await;
         }
         let others: Vec<Process> = all.iter().filter(|p| p.id != me.id).cloned().collect();
-        let silent: Vec<Process> = {
+        let marks = {
             let mut leading = peers_state.leading.lock();
             let Some(leading) = leading.as_mut() else { return };
-            let now = runtime::now();
+            let (Ok(view), now) = (self.view(), runtime::now()) else { return };
             leading.keep_only(&others, now);
-            leading.silent(&others, now).into_iter().cloned().collect()
+            leading.marks(&view, self.raft_id(), now, self.vitals().awake())
         };
-        for process in silent {
-            tracing::warn!("lost contact with {} at {}: marked offline", process.id, process.endpoint);
-            for node in process.nodes {
-                let (set, clear) = (NodeFlags::AWAY, NodeFlags::default());
-                self.change(Command::SetFlags { node, set, clear }).await;
-            }
-        }
+        self.commit_marks(marks).await;
+        // The failover goes first, because requests wait for it.
+        let Ok(view) = self.view() else { return };
+        self.tend_replicas(peers_state, &view, &others).await;
+        let Ok(view) = self.view() else { return };
         self.end_restarts(&view).await;
         self.remove_lost_cache(&view).await;
-        self.arrange_votes(peers_state, &all);
+        self.arrange_votes(peers_state);
         self.tend_moves(&view).await;
-        self.tend_replicas(peers_state, &view, &others).await;
+    }
+
+    /// Waits for the marks until the term ends. After a timeout, the next round would judge the cap without them.
+    async fn commit_marks(&self, marks: Vec<Mark>) {
+        marks.iter().for_each(log_mark);
+        let commands = marks.into_iter().flat_map(|mark| mark.commands);
+        let writes: Vec<_> = commands.map(|command| self.write(command)).collect();
+        let (term, mut written) = (self.term_led(), pin!(join_all(writes)));
+        while term.is_some() && self.term_led() == term {
+            if let Ok(results) = runtime::timeout(TEND, &mut written).await {
+                let errors = results.into_iter().filter_map(Result::err);
+                return errors.for_each(|error| tracing::warn!("the map is not changed: {error}"));
+            }
+        }
     }
 
     /// Takes a cache node off the map that has been away for long. Such hosts come and go without an operator.
@@ -159,10 +146,14 @@ impl RaftNode {
 
     /// Corrects the set of voters, and removes Raft members that are not on the map. Runs in the background,
     /// because joint consensus waits for other processes.
-    fn arrange_votes(&self, peers_state: &PeersState, all: &[Process]) {
+    fn arrange_votes(&self, peers_state: &PeersState) {
         let (now, members) = self.membership();
         let Ok(view) = self.view() else { return };
-        let wanted = voters(&view.smap, &now, self.raft_id());
+        let domains =
+            peers_state.leading.lock().as_ref().and_then(|leading| leading.monitor.domains(&view.smap));
+        let Some(domains) = domains else { return };
+        let wanted = voters(&view.smap, &domains, &now, self.raft_id());
+        let all = processes(&view.smap);
         let stays = |id: RaftId, peer: &Peer| {
             all.iter().any(|p| p.raft_id() == id)
                 || peers_state.leading.lock().as_ref().is_none_or(|leading| leading.is_joining(&peer.node))
@@ -211,7 +202,7 @@ impl RaftNode {
 
     /// Endpoint and ID of the leader, as far as this process knows. `None` if this process leads.
     pub fn leader(&self) -> Option<(String, String)> {
-        let leader = self.raft().metrics().borrow().current_leader?;
+        let leader = self.vitals().ballot.lock().leader()?;
         if leader == self.raft_id() {
             return None;
         }
@@ -224,6 +215,19 @@ impl RaftNode {
             members.get(&leader).map(|peer| (peer.endpoint.clone(), peer.node.clone()))
         })
     }
+}
+
+fn log_mark(mark: &Mark) {
+    let Process { id, endpoint, .. } = &mark.process;
+    let what = match mark.fault {
+        _ if mark.is_silent => return tracing::warn!("lost contact with {id} at {endpoint}: marked offline"),
+        None => return tracing::info!("{id} at {endpoint} has recovered: back in service"),
+        Some(Fault::Lagging) => "does not keep up with the Raft log: marked offline",
+        Some(Fault::Unreachable) => "has broken data links: marked offline",
+        Some(Fault::DiskStalled) => "has a disk that hangs: its replicas fail over",
+        Some(Fault::DiskFull) => "has a full disk: its replicas fail over",
+    };
+    tracing::warn!("{id} at {endpoint} {what}");
 }
 
 /// Waits for a change that the leader makes by itself, and logs its failure.

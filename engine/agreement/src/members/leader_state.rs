@@ -7,7 +7,10 @@ use std::time::{Duration, Instant};
 use weir_cluster::{ClusterView, Node};
 use weir_types::limits::LEASE_MILLIS;
 
+use super::monitor::{Mark, Monitor};
 use super::process::Process;
+use crate::raft::types::RaftId;
+use crate::raft::vitals::Awake;
 use crate::runtime::{self, Bug, injected};
 
 /// Duration of a lease.
@@ -41,6 +44,13 @@ pub(crate) struct LeaderState {
     joining: BTreeMap<String, (u64, Instant)>,
     /// Leadership is being handed over to another process: no new change begins.
     pub(crate) handing_over: bool,
+    /// The end of the log when the term began.
+    pub(super) inherited: u64,
+    /// For each other voter: when it last answered, and when its last confirmation was requested.
+    pub(super) voters: BTreeMap<RaftId, (Awake, Option<Instant>)>,
+    /// Like `quorum_at`, but also while the leader has not applied the inherited log.
+    pub(super) counted: Option<Instant>,
+    pub(super) monitor: Monitor,
 }
 
 #[derive(Debug)]
@@ -101,6 +111,10 @@ impl LeaderState {
             heard: BTreeMap::new(),
             joining: BTreeMap::new(),
             handing_over: false,
+            inherited: last_log,
+            voters: BTreeMap::new(),
+            counted: None,
+            monitor: Monitor::default(),
         }
     }
 
@@ -180,14 +194,19 @@ impl LeaderState {
         may: bool,
         now: Instant,
     ) -> Option<Duration> {
-        let may = may && self.has_all(applied);
+        let has_all = self.has_all(applied);
         let heard = self
             .heard
             .entry(id.to_owned())
             .or_insert_with(|| PeerState::new(now, applied, Some(run_id), end));
         heard.at = now;
+        if may && !has_all && heard.run_id == Some(run_id) && applied > heard.applied {
+            // In a stream of changes, a slow process would never have the last one. So changes wait for it as for a
+            // lease holder, for as long as it makes progress.
+            heard.lent_until = heard.lent_until.max(Some(now + LEASE));
+        }
         heard.says(applied, run_id, end);
-        if !may || applied < heard.must_apply {
+        if !may || !has_all || applied < heard.must_apply {
             return None;
         }
         let left = self.quorum_at?.checked_add(LEASE)?.checked_duration_since(now)?;
@@ -245,12 +264,18 @@ impl LeaderState {
         self.answered = self.answered.max(index);
     }
 
-    /// The processes of `all` that were silent for [`AWAY_AFTER`].
-    pub(super) fn silent<'p>(&self, all: &'p [Process], now: Instant) -> Vec<&'p Process> {
-        let last = |p: &Process| self.heard.get(p.id.as_str()).map_or(self.since, |h| h.at.max(self.since));
-        all.iter()
-            .filter(|p| !p.away && now >= last(p) + AWAY_AFTER && now >= self.lent_until(p.id.as_str()))
-            .collect()
+    /// The changes of the map's flags that are due: see [`Monitor::marks`].
+    pub(super) fn marks(
+        &mut self,
+        view: &ClusterView,
+        leader: RaftId,
+        now: Instant,
+        awake: Awake,
+    ) -> Vec<Mark> {
+        let mut monitor = std::mem::take(&mut self.monitor);
+        let marks = monitor.marks(view, leader, |id| now < self.lent_until(id.as_str()), awake);
+        self.monitor = monitor;
+        marks
     }
 
     /// Forgets processes that are not in `all`, and joining processes that fell silent.
@@ -269,10 +294,6 @@ mod tests {
     fn process(id: &str) -> Process {
         let id = NodeId::new(id).unwrap();
         Process { endpoint: "h:1".into(), nodes: vec![id.clone()], id, away: false }
-    }
-
-    fn ids(found: &[&Process]) -> Vec<String> {
-        found.iter().map(|p| p.id.to_string()).collect()
     }
 
     fn behind(leading: &LeaderState, all: &[Process], index: u64, now: Instant) -> Vec<String> {
@@ -407,15 +428,17 @@ mod tests {
     }
 
     #[test]
-    fn silence_is_noticed_after_the_lease() {
+    fn changes_wait_for_a_process_that_is_catching_up() {
         let begin = Instant::now();
         let mut leading = LeaderState::new(2, 10, begin);
         let all = [process("target01"), process("target02")];
-        leading.confirmed(begin + LEASE);
-        leading.hear("target01", (10, 1), 0, true, begin + LEASE).unwrap();
-        assert!(leading.silent(&all, begin + AWAY_AFTER - Duration::from_millis(1)).is_empty());
-        assert_eq!(ids(&leading.silent(&all, begin + AWAY_AFTER)), ["target02"]);
-        assert_eq!(leading.silent(&all, begin + LEASE + AWAY_AFTER).len(), 2);
+        let now = begin + LEASE;
+        leading.confirmed(now);
+        for (applied, waited_for) in [(7, 0), (7, 0), (8, 1)] {
+            assert_eq!(leading.hear("target01", (applied, 1), 10, true, now), None);
+            assert_eq!(leading.behind(&all, 11, now).len(), waited_for);
+        }
+        assert!(leading.behind(&all, 11, now + LEASE).is_empty());
         leading.keep_only(&all[1..], begin);
         assert!(leading.heard.is_empty());
     }

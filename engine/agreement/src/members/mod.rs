@@ -6,7 +6,11 @@
 //! | `join` | discovery: a new process asks its seeds for the cluster |
 //! | `own_key` | keeps the key of this process on the map |
 //! | `keepalive_client` | sends keepalives to the leader, and receives leases |
-//! | `leader_loop` | the leader's periodic work: majority, away flags, voters |
+//! | `election` | a voter without a leader stands for election, after a pre-vote |
+//! | `electorate` | the current voters and their quorum |
+//! | `confirmation` | the leader confirms its quorum, and resigns if it is faulty |
+//! | `monitor` | the leader's failure detector, without I/O |
+//! | `leader_loop` | the leader's periodic changes: the primary, marks, voters |
 //! | `leader_state` | the leader's table of the other processes, without I/O |
 //! | `keepalive_server` | the leader answers keepalives, and admits new processes |
 //! | `rebalance_trigger` | the leader begins rebalances, and removes decommissioned targets |
@@ -18,11 +22,15 @@
 //! Times and their reasons: docs/decisions/0021-leases.md.
 
 mod change;
+mod confirmation;
+mod election;
+mod electorate;
 mod join;
 mod keepalive_client;
 mod keepalive_server;
 mod leader_loop;
 mod leader_state;
+mod monitor;
 mod own_key;
 mod peers_state;
 mod primary;

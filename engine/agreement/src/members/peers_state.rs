@@ -1,6 +1,6 @@
 //! State that a process of a multi-process cluster keeps about itself and the other processes.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -11,10 +11,11 @@ use weir_cluster::Node;
 use super::LeaderState;
 use crate::peers::Peers;
 use crate::raft::db::Db;
+use crate::raft::types::RaftId;
 use crate::runtime;
 
-/// Proposals that the leader hands to Raft at once. Raft writes them one by one, and confirms the leadership only after
-/// them. With many more, a slow leader would lose its lease, and each proposal would come again after its timeout.
+/// Proposals that the leader hands to Raft at once. Raft writes them one by one, and a failover waits behind them.
+/// With many more on a slow disk, each proposal would come again after its timeout.
 const PROPOSALS_AT_ONCE_MAX: usize = 4;
 
 /// The other processes of the cluster, and this process's own standing among them.
@@ -25,6 +26,14 @@ pub struct PeersState {
     pub(super) seeds: Vec<String>,
     /// This process's nodes as the map should show them, the gateway first.
     pub nodes: Vec<Node>,
+    /// The configured failure domain; empty for none.
+    pub(super) domain: String,
+    /// Whether this process was salvaged, and stands for no election yet.
+    pub(crate) awaits_restore: AtomicBool,
+    /// The voters to which Raft sends nothing, because no quorum answers this leader.
+    pub(crate) muted: Mutex<BTreeSet<RaftId>>,
+    /// Whether this leader is transferring the leadership because of a fault of its own, or has just failed to.
+    pub(super) resigning: AtomicBool,
     /// Random number of this run of the process. It tells this run from earlier ones.
     pub(super) run_id: u64,
     /// Whether this process has never been on the map.
@@ -57,11 +66,23 @@ pub struct PeersState {
 }
 
 impl PeersState {
-    pub(crate) fn new(peers: Arc<Peers>, seeds: Vec<String>, nodes: Vec<Node>, fresh: bool, db: Db) -> Self {
+    pub(crate) fn new(
+        peers: Arc<Peers>,
+        seeds: Vec<String>,
+        nodes: Vec<Node>,
+        domain: String,
+        fresh: bool,
+        is_salvaged: bool,
+        db: Db,
+    ) -> Self {
         Self {
             peers,
             seeds,
             nodes,
+            domain,
+            awaits_restore: AtomicBool::new(is_salvaged),
+            muted: Mutex::default(),
+            resigning: AtomicBool::new(false),
             run_id: u64::from_le_bytes(runtime::random()),
             fresh: AtomicBool::new(fresh),
             nonce: Mutex::default(),

@@ -74,7 +74,6 @@ impl RaftNode {
         self.set_handing_over(true);
         let silent = self.raft().runtime_config();
         silent.heartbeat(false);
-        silent.elect(false);
         let call = peers_state.peers.call(
             endpoint.as_deref().unwrap_or_default(),
             gateway.as_str(),
@@ -83,7 +82,6 @@ impl RaftNode {
         );
         let answer = call.await;
         silent.heartbeat(true);
-        silent.elect(true);
         self.set_handing_over(false);
         match answer {
             Ok(PeerAnswer::Done) => Ok(()),
@@ -95,9 +93,8 @@ impl RaftNode {
 
     /// The chosen gateway's part: calls elections until it leads, for at most [`STAND_MAX`].
     pub(crate) async fn run_for_leader(&self) -> Result<(), ControlError> {
-        if self.peers_state().is_some_and(|state| state.stopping.load(Ordering::Relaxed)) {
-            return Err(no("it is stopping"));
-        }
+        let peers_state = self.peers_state().filter(|state| !state.stopping.load(Ordering::Relaxed));
+        let peers_state = peers_state.ok_or_else(|| no("it is stopping"))?;
         let begin = runtime::now();
         let mut patience = STAND_FIRST;
         runtime::sleep(STAND_AFTER).await;
@@ -105,9 +102,15 @@ impl RaftNode {
             if runtime::since(begin) > STAND_MAX {
                 return Err(no("the others did not vote for it"));
             }
-            self.raft().trigger().elect().await.map_err(no)?;
-            let asked = runtime::now();
-            while !self.leads() && runtime::since(asked) < patience {
+            if !self.stand(peers_state).await {
+                runtime::sleep(STAND_FIRST / 2).await;
+                continue;
+            }
+            let mut asked = runtime::now();
+            while !self.leads() && runtime::since(asked) < patience && runtime::since(begin) <= STAND_MAX {
+                if self.vitals().is_writing() {
+                    asked = runtime::now();
+                }
                 runtime::sleep(STAND_LOOK).await;
             }
             patience += patience / 2;

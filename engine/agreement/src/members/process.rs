@@ -6,6 +6,7 @@ use weir_cluster::{Node, NodeFlags, NodeId, Role, Smap};
 use weir_types::limits::VOTERS_MAX;
 
 use crate::raft::types::RaftId;
+use crate::runtime::{Bug, injected};
 
 /// A process of the cluster: the nodes that share a control listener. It is one member of the Raft group.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -62,8 +63,14 @@ pub fn process_count(smap: &Smap) -> usize {
 }
 
 /// Chooses the voters: an odd number of gateways, at most [`VOTERS_MAX`], always with the leader. Gateways
-/// that are present come before those that are away, and current voters before others.
-pub(crate) fn voters(smap: &Smap, now: &BTreeSet<RaftId>, leader: RaftId) -> BTreeSet<RaftId> {
+/// that are present come before those that are away, then they spread over their `domains`, and then current
+/// voters come before others. Three vote instead of five if only that lets the quorum survive the loss of any domain.
+pub(crate) fn voters(
+    smap: &Smap,
+    domains: &BTreeMap<RaftId, String>,
+    now: &BTreeSet<RaftId>,
+    leader: RaftId,
+) -> BTreeSet<RaftId> {
     let votes = |n: &Node| n.is_active() && !n.flags.any(NodeFlags::NON_ELECTABLE);
     let digest = |n: &Node| n.id.digest();
     let mut able: Vec<&Node> = smap
@@ -72,10 +79,19 @@ pub(crate) fn voters(smap: &Smap, now: &BTreeSet<RaftId>, leader: RaftId) -> BTr
         .filter(|n| digest(n) == leader || votes(n) && (n.is_here() || now.contains(&digest(n))))
         .collect();
     able.sort_by_key(|n| (digest(n) != leader, !n.is_here(), !now.contains(&digest(n)), n.id.clone()));
-    let count = able.len().min(VOTERS_MAX);
+    let domain = |n: &Node| domains.get(&digest(n)).filter(|_| !injected(Bug::VotersInOneDomain));
+    // Each gateway gets its rank within its domain, from 1. All domains take a seat before any takes another.
+    let mut seats = BTreeMap::new();
+    let rank =
+        |n: &Node| (!n.is_here(), *seats.entry(domain(n)).and_modify(|s| *s += 1).or_insert(1), digest(n));
+    let mut ranked: Vec<(bool, usize, RaftId)> = able.into_iter().map(rank).collect();
+    ranked.sort_by_key(|(is_away, rank, id)| (*id != leader, *is_away, *rank));
+    let mut counts = (1..=ranked.len().min(VOTERS_MAX)).rev().filter(|count| count % 2 == 1);
     // The leader is always in the list, so there is at least one voter.
-    let odd = count - usize::from(count > 0 && count.is_multiple_of(2));
-    able.into_iter().take(odd).map(digest).collect()
+    let most = counts.clone().next().unwrap_or(0);
+    let survives_a_domain = |count: &usize| ranked[..*count].iter().all(|(_, rank, _)| *rank <= count / 2);
+    let count = counts.find(survives_a_domain).unwrap_or(most);
+    ranked[..count].iter().map(|(.., id)| *id).collect()
 }
 
 #[cfg(test)]
@@ -122,11 +138,28 @@ mod tests {
     }
 
     #[test]
+    fn voters_spread_over_failure_domains_and_then_stay() {
+        let id = |i: usize| NodeId::new(format!("gateway{i}")).unwrap().digest();
+        let check = |racks: &str, want: &[usize]| {
+            let domains = racks.chars().enumerate().map(|(i, rack)| (id(i), rack.to_string())).collect();
+            let (smap, want) = (map(racks.len()), want.iter().map(|i| id(*i)).collect());
+            assert_eq!(voters(&smap, &domains, &(0..5).map(id).collect(), id(0)), want, "{racks}");
+            want.iter()
+                .for_each(|leader| assert_eq!(voters(&smap, &domains, &want, *leader), want, "{racks}"));
+        };
+        check("aaabbcc", &[0, 1, 3, 4, 5]);
+        check("aaaaabcde", &[0, 5, 6, 7, 8]);
+        check("aaaabc", &[0, 4, 5]);
+        check("aaaaabb", &[0, 1, 2, 5, 6]);
+        check("aaaaaa", &[0, 1, 2, 3, 4]);
+    }
+
+    #[test]
     fn an_odd_number_of_gateways_votes() {
         let id = |i: usize| NodeId::new(format!("gateway{i}")).unwrap().digest();
         let ids = |all: &[usize]| all.iter().map(|i| id(*i)).collect::<BTreeSet<_>>();
         let check = |smap: &Smap, now: &[usize], leader: usize, want: &[usize]| {
-            assert_eq!(voters(smap, &ids(now), id(leader)), ids(want), "{now:?} {leader}");
+            assert_eq!(voters(smap, &BTreeMap::new(), &ids(now), id(leader)), ids(want), "{now:?} {leader}");
         };
         check(&map(1), &[0], 0, &[0]);
         check(&map(2), &[0], 0, &[0]);

@@ -5,8 +5,11 @@ use std::time::Duration;
 use weir_types::limits::PEER_CALL_MILLIS_MAX;
 
 use super::{PeerAnswer, PeerCall};
-use crate::ControlError;
 use crate::raft::node::RaftNode;
+use crate::{ControlError, runtime};
+
+/// How long a process with a hanging state disk takes to decline entries. The leader retries without a pause.
+const STALLED_PAUSE: Duration = Duration::from_millis(200);
 
 impl RaftNode {
     /// Carries out a request for which [`PeerCall::is_agreement`] holds.
@@ -15,11 +18,19 @@ impl RaftNode {
             Ok(()) => PeerAnswer::Done,
             Err(error) => PeerAnswer::Failed(error.to_string()),
         };
+        self.note_call(&call);
         match call {
             PeerCall::Who => PeerAnswer::Who(self.identity().cluster.clone()),
             PeerCall::Format => PeerAnswer::Format(weir_cluster::Format::NEWEST),
+            // Raft's queue has no bound, and the leader retries for as long as the disk hangs.
+            PeerCall::Append(_) | PeerCall::Snapshot(_) if self.vitals().is_stalled() => {
+                runtime::sleep(STALLED_PAUSE).await;
+                PeerAnswer::Is(false)
+            }
             PeerCall::Append(rpc) => PeerAnswer::Append(self.raft().append_entries(*rpc).await),
-            PeerCall::Vote(rpc) => PeerAnswer::Vote(self.raft().vote(rpc).await),
+            PeerCall::Vote(rpc) => self.answer_vote(rpc).await,
+            PeerCall::PreVote(rpc) => PeerAnswer::Is(self.grants_pre_vote(&rpc)),
+            PeerCall::Confirm(leader) => PeerAnswer::Is(self.confirms(leader)),
             PeerCall::Snapshot(rpc) => PeerAnswer::Snapshot(self.raft().install_snapshot(*rpc).await),
             PeerCall::Keepalive(hello) => PeerAnswer::Keepalive(self.hear(*hello, false)),
             PeerCall::Stopping(hello) => PeerAnswer::Keepalive(self.hear(*hello, true)),
@@ -31,6 +42,18 @@ impl RaftNode {
                 PeerAnswer::Failed(format!("{}: expected a request of Raft or about leases", work.name()))
             }
         }
+    }
+
+    /// Notes that the control port works, and who leads, before the request waits in Raft's queue.
+    fn note_call(&self, call: &PeerCall) {
+        let (vitals, now) = (self.vitals(), self.vitals().awake());
+        match call {
+            PeerCall::Append(rpc) => vitals.ballot.lock().follow(rpc.vote, now),
+            PeerCall::Snapshot(rpc) => vitals.ballot.lock().follow(rpc.vote, now),
+            PeerCall::Confirm(_) | PeerCall::Who => {}
+            _ => return,
+        }
+        *vitals.called_at.lock() = now;
     }
 
     /// Waits until this node has applied the log up to `index`.

@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 use weir_cluster::{ClusterUuid, Format};
 
 pub use codec::is_peer_message;
-pub(crate) use wire::{Keepalive, KeepaliveAnswer, Proposed};
+pub(crate) use wire::{Keepalive, KeepaliveAnswer, Proposed, Report};
 pub use wire::{PeerAnswer, PeerCall};
 
 use crate::format::KnownFormat;

@@ -6,7 +6,7 @@ use openraft::raft::{
     VoteRequest, VoteResponse,
 };
 use serde::{Deserialize, Serialize};
-use weir_cluster::{ClusterUuid, Format, KnownOwners, Node, NodeId, Promotable, What};
+use weir_cluster::{ClusterUuid, Format, KnownOwners, Node, NodeId, Promotable, Symptoms, What};
 use weir_store::{CommitId, Sizes};
 use weir_types::{Bucket, ObjectName};
 use weir_work::peer::{
@@ -15,7 +15,7 @@ use weir_work::peer::{
 use weir_work::{MountpathChange, MountpathFacts, PromoteCall, Upload};
 
 use crate::raft::command::{Applied, Command, Refused};
-use crate::raft::types::{RaftId, Types};
+use crate::raft::types::{RaftId, Types, Vote};
 
 /// A request from one node to another.
 #[derive(Debug, Serialize, Deserialize)]
@@ -72,6 +72,9 @@ pub enum PeerCall {
         part: Part,
         /// The owners that the sender knows. Releases before 0.4.0 neither send nor read this field.
         owners: Option<KnownOwners>,
+        /// A digest of the user's name, by which users take turns. `None` for a job.
+        #[serde(default, with = "weir_types::tagged::added")]
+        caller: Option<u64>,
     },
     /// To a target: count its objects in a bucket, from a given name on.
     Count {
@@ -83,6 +86,9 @@ pub enum PeerCall {
         start_after: String,
         /// As in [`Self::List`].
         owners: Option<KnownOwners>,
+        /// As in [`Self::List`].
+        #[serde(default, with = "weir_types::tagged::added")]
+        caller: Option<u64>,
     },
     /// To a target: its open uploads in a bucket, ordered by key and ID.
     Uploads {
@@ -195,6 +201,18 @@ pub enum PeerCall {
         /// As in [`Self::List`].
         owners: Option<KnownOwners>,
     },
+    /// To the leader: pass a request on to a target that the sender cannot reach, and return its response.
+    Forward {
+        /// The target's ID.
+        to: NodeId,
+        /// The encoded request.
+        #[serde(with = "serde_bytes")]
+        call: Vec<u8>,
+    },
+    /// To a voter: confirm the leader with this vote, and cast no vote for a while. [`PeerAnswer::Is`] has the answer.
+    Confirm(Vote),
+    /// To a voter: whether it would grant this vote. [`PeerAnswer::Is`] has the answer.
+    PreVote(VoteRequest<RaftId>),
 }
 
 impl PeerCall {
@@ -235,6 +253,9 @@ impl PeerCall {
             Self::Stopping(_) => "stopping",
             Self::Pending(_) => "pending",
             Self::Format => "format",
+            Self::Confirm(_) => "confirm",
+            Self::PreVote(_) => "pre-vote",
+            Self::Forward { .. } => "forward",
         }
     }
 
@@ -263,6 +284,22 @@ pub struct Keepalive {
     pub(crate) run_id: u64,
     /// The nonce of the leader's last challenge.
     pub(crate) nonce: Option<u64>,
+    /// The process's health.
+    #[serde(default, with = "weir_types::tagged::added")]
+    pub(crate) report: Report,
+}
+
+/// The facts from which the leader judges the health of a process, and chooses the voters.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Report {
+    /// The faults of its data disks and data links.
+    pub(crate) symptoms: Symptoms,
+    /// Whether its state disk hangs.
+    pub(crate) is_stalled: bool,
+    /// Whether the leader's heartbeats are overdue. The leader then probes its control port.
+    pub(crate) is_uncalled: bool,
+    /// Its configured failure domain; empty for none.
+    pub(crate) domain: String,
 }
 
 /// The leader's answer to a keepalive.
@@ -286,6 +323,8 @@ pub enum KeepaliveAnswer {
     NotLeader,
     /// The node was removed from the cluster.
     Removed,
+    /// No lease: the map marks the process as lagging. It may be unable to learn that from the log.
+    Lagging,
 }
 
 /// The outcome of a proposed command.
@@ -373,6 +412,8 @@ impl PeerCall {
                 | Self::Format
                 | Self::Append(_)
                 | Self::Vote(_)
+                | Self::PreVote(_)
+                | Self::Confirm(_)
                 | Self::Snapshot(_)
                 | Self::Keepalive(_)
                 | Self::Stopping(_)
@@ -400,11 +441,17 @@ mod tests {
         // Each request, and its form in earlier releases: the number of the variant, and its fields.
         for (call, old) in [
             (
-                PeerCall::List { bucket: bucket(), part: part(), owners },
+                PeerCall::List { bucket: bucket(), part: part(), owners, caller: Some(1) },
                 postcard::to_stdvec(&(15u32, bucket(), part())),
             ),
             (
-                PeerCall::Count { bucket: bucket(), prefix: first(), start_after: second(), owners },
+                PeerCall::Count {
+                    bucket: bucket(),
+                    prefix: first(),
+                    start_after: second(),
+                    owners,
+                    caller: Some(1),
+                },
                 postcard::to_stdvec(&(16u32, bucket(), first(), second())),
             ),
             (

@@ -18,6 +18,7 @@ use weir_cluster::Format;
 use weir_types::tagged;
 
 use super::types::Entry;
+use super::vitals::Vitals;
 use crate::format::KnownFormat;
 use crate::{ControlError, runtime};
 
@@ -118,6 +119,7 @@ pub struct Db {
     database: Arc<Database>,
     /// Every write transaction records this format.
     pub(crate) format: KnownFormat,
+    pub(crate) vitals: Arc<Vitals>,
 }
 
 impl Db {
@@ -136,7 +138,8 @@ impl Db {
             redb::DatabaseError::DatabaseAlreadyOpen => ControlError::Locked { path: path.clone() },
             e => wrap(e.to_string()),
         })?;
-        let db = Self { database: Arc::new(database), format: KnownFormat::default() };
+        let db =
+            Self { database: Arc::new(database), format: KnownFormat::default(), vitals: Arc::default() };
         db.prepare().map_err(|e| wrap(e.to_string()))?;
         if fresh {
             fs::rename(&at, &path).map_err(|e| wrap(e.to_string()))?;
@@ -157,6 +160,7 @@ impl Db {
         let db = Self {
             database: Arc::new(database.map_err(|error| failed(error.into()))?),
             format: KnownFormat::default(),
+            vitals: Arc::default(),
         };
         db.prepare().map_err(failed)?;
         Ok(db)
@@ -217,7 +221,10 @@ impl Db {
         durability: Durability,
         write: impl FnOnce(&WriteTransaction) -> Result<(), DbError> + Send + 'static,
     ) -> Result<(), DbError> {
-        let Self { database, format } = self.clone();
+        let is_durable = matches!(durability, Durability::Immediate);
+        let _pending = self.vitals.begin_write(is_durable);
+        runtime::wait_for_disk(is_durable).await;
+        let Self { database, format, .. } = self.clone();
         on_worker(move || {
             let mut tx = database.begin_write()?;
             tx.set_durability(durability)?;

@@ -122,7 +122,7 @@ impl RaftNode {
     async fn await_restored_leader(self) {
         let Some(peers_state) = self.peers_state().filter(|_| self.is_salvaged) else { return };
         runtime::sleep(RESTORE_WAIT).await;
-        self.raft().runtime_config().elect(true);
+        peers_state.awaits_restore.store(false, std::sync::atomic::Ordering::Relaxed);
         if let Err(error) = peers_state.db.write(|tx| db::put(tx, key::SALVAGED, &false)).await {
             tracing::warn!("the next start waits for a restored gateway again: {error}");
         }
@@ -135,6 +135,10 @@ impl RaftNode {
         let mut synced = 0;
         loop {
             runtime::sleep(SYNC_PAUSE).await;
+            // On a slow disk, another sync beside those of the log would halve its speed.
+            if self.vitals().is_writing() {
+                continue;
+            }
             let applied = self.progress().applied;
             // A durable transaction also syncs the lazy ones before it. After a failure the next round tries again.
             if applied != synced && peers_state.db.write(|_| Ok(())).await.is_ok() {

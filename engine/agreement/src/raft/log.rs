@@ -7,6 +7,7 @@
 
 use std::fmt::Debug;
 use std::ops::{Bound, RangeBounds};
+use std::sync::atomic::Ordering;
 
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{LogState, OptionalSend, RaftLogReader, StorageIOError};
@@ -14,7 +15,7 @@ use redb::ReadableTable;
 
 use super::db::{self, Db, DbError, LOG, decode_entry, key};
 use super::types::{Entry, LogId, StorageError, Types, Vote};
-use crate::runtime::{Bug, injected};
+use crate::runtime::{self, Bug, injected};
 
 /// The log. Clones share the file.
 #[derive(Clone)]
@@ -94,15 +95,17 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
-        let vote = *vote;
-        if injected(Bug::VoteNotSynced) {
-            let written = self.db.write_lazily(move |tx| db::put(tx, key::VOTE, &vote)).await;
-            return written.map_err(|e| StorageIOError::write_vote(&e).into());
+        let (vote, vitals) = (*vote, &self.db.vitals);
+        let promised = vitals.ballot.lock().cast(vote, runtime::now(), vitals.awake());
+        if let Some(rest) = promised {
+            runtime::sleep(rest).await;
         }
-        self.db
-            .write(move |tx| db::put(tx, key::VOTE, &vote))
-            .await
-            .map_err(|e| StorageIOError::write_vote(&e).into())
+        let written = match injected(Bug::VoteNotSynced) {
+            true => self.db.write_lazily(move |tx| db::put(tx, key::VOTE, &vote)).await,
+            false => self.db.write(move |tx| db::put(tx, key::VOTE, &vote)).await,
+        };
+        vitals.ballot.lock().voted_at = Some(vitals.awake());
+        written.map_err(|e| StorageIOError::write_vote(&e).into())
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
@@ -125,6 +128,9 @@ impl RaftLogStorage<Types> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
+        if let Some(last) = entries.last() {
+            self.db.vitals.appended.store(last.log_id.index, Ordering::Release);
+        }
         let format = self.db.format.get();
         let written = self
             .db
@@ -150,6 +156,7 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn truncate(&mut self, log_id: LogId) -> Result<(), StorageError> {
+        self.db.vitals.appended.store(log_id.index.saturating_sub(1), Ordering::Release);
         self.db
             .write(move |tx| {
                 tx.open_table(LOG)?.retain_in(log_id.index.., |_, _| false)?;

@@ -3,6 +3,7 @@
 //! A cluster of one process uses the same code: it is the only voter, and has no network.
 
 pub(crate) mod absence;
+pub(crate) mod ballot;
 pub(crate) mod command;
 mod copies;
 pub(crate) mod db;
@@ -23,4 +24,5 @@ pub(crate) mod state;
 #[cfg(test)]
 mod tests;
 pub(crate) mod types;
+pub(crate) mod vitals;
 mod write_back;

@@ -114,11 +114,14 @@ impl Link {
             view.smap.node(&self.peer.node).map(|node| node.intra_control.authority())
         });
         let endpoint = mapped.unwrap_or_else(|| self.peer.endpoint.clone());
-        let (peers, peer) = (self.peers.clone(), self.peer.clone());
+        let (peers, id, peer) = (self.peers.clone(), self.id, self.peer.clone());
         Box::pin(async move {
             let Some(peers) = peers else {
                 return Err(Broken::unreachable(format!("{peer}: this process is a cluster by itself")));
             };
+            if peers.muted.lock().contains(&id) {
+                return Err(Broken::unreachable(format!("{peer}: no quorum answers this leader")));
+            }
             if endpoint.is_empty() {
                 return Err(Broken::unreachable(format!("{peer}: its endpoint is unknown")));
             }

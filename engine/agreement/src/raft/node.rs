@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -19,6 +20,7 @@ use super::machine::{Machine, Published, UsersFollower};
 use super::network::Links;
 use super::recovery::PROCEDURE;
 use super::types::{Peer, Raft, RaftId};
+use super::vitals::Vitals;
 use crate::format::KnownFormat;
 use crate::members::{self, PeersState};
 use crate::peers::{Network, Peers};
@@ -49,6 +51,7 @@ pub struct RaftNode {
     /// The other processes; `None` if the cluster is this process alone and always will be.
     peers_state: Option<Arc<PeersState>>,
     thread: ControlThread,
+    vitals: Arc<Vitals>,
 }
 
 /// Loads the stored identity, or creates it at the first start. IDs in the configuration must match the
@@ -121,7 +124,10 @@ impl RaftNode {
         let joins = db.value_now::<bool>(key::JOINS).map_err(failed)?.unwrap_or(false);
         let is_salvaged = db.value_now::<bool>(key::SALVAGED).map_err(failed)?.unwrap_or(false);
         let format = db.format.clone();
-        let elects = !is_salvaged || network.is_none();
+        let vitals = db.vitals.clone();
+        vitals.ballot.lock().vote = db.value_now(key::VOTE).map_err(failed)?.unwrap_or_default();
+        // With a network, `campaign_forever` decides about elections.
+        let elects = network.is_none();
         let peers_state = match network {
             None => None,
             Some(network) => {
@@ -133,7 +139,9 @@ impl RaftNode {
                     Arc::new(way),
                     network.seeds().to_vec(),
                     nodes,
+                    config.domain.clone(),
                     joins && !member,
+                    is_salvaged,
                     db.clone(),
                 )))
             }
@@ -155,12 +163,14 @@ impl RaftNode {
             is_salvaged,
             peers_state,
             thread,
+            vitals,
         })
     }
 
     /// Starts this process's background work: keepalives, and the leader's periodic work while it leads.
     pub fn take_turns(&self) {
         runtime::spawn(self.clone().keep_forever());
+        runtime::spawn(self.clone().campaign_forever());
         runtime::spawn(self.clone().confirm_forever());
         runtime::spawn(self.clone().tend_forever());
     }
@@ -294,6 +304,10 @@ impl RaftNode {
         &self.thread
     }
 
+    pub(crate) fn vitals(&self) -> &Vitals {
+        &self.vitals
+    }
+
     /// This process's number in Raft.
     pub(crate) fn raft_id(&self) -> RaftId {
         self.id
@@ -319,13 +333,17 @@ impl RaftNode {
         let (runs, metrics) = (self.stopped().is_none(), self.raft.metrics());
         let m = metrics.borrow();
         let configs = m.membership_config.membership().get_joint_config();
+        // Raft updates its metrics only when its queue is empty, which can take several syncs.
+        let published = self.published.views().map_or(0, |views| views.load().index);
+        let appended = self.vitals.appended.load(Ordering::Acquire).max(published);
+        let is_deposed = self.vitals.ballot.lock().vote > m.vote;
         Progress {
             voters: configs.iter().map(BTreeSet::len).min().unwrap_or(0),
             term: m.current_term,
-            last_log: m.last_log_index.unwrap_or(0),
-            applied: m.last_applied.map_or(0, |id| id.index),
+            last_log: m.last_log_index.unwrap_or(0).max(appended),
+            applied: m.last_applied.map_or(0, |id| id.index).max(published),
             snapshot: m.snapshot.map_or(0, |id| id.index),
-            leads: runs && m.current_leader == Some(m.id),
+            leads: runs && !is_deposed && m.current_leader == Some(m.id),
         }
     }
 
