@@ -21,9 +21,9 @@ impl Conn {
     /// Sends all of `buf[range]` without copying. Returns whether the kernel has copied a piece anyway. Call
     /// [`Conn::end_zero_copy`] after the last piece.
     pub async fn send_zero_copy(&self, buf: Buf, range: Range<usize>) -> Result<bool, ConnError> {
-        if self.is_encrypted() || !buf.pooled() {
+        if self.is_encrypted() || self.is_local || !buf.pooled() {
             // The records lie in many pieces, which only a normal send takes. The copy of a buffer from the heap
-            // says nothing about the network card.
+            // says nothing about the network card. A Unix socket always copies.
             return self.send(buf, range).await.map(|_| false);
         }
         self.holds(Scarce::Buffers);

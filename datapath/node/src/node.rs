@@ -215,6 +215,7 @@ impl Node {
             tickets: Default::default(),
             lanes: Default::default(),
             repeats: Default::default(),
+            reports: Default::default(),
             passable: Default::default(),
             delegations: weir_cluster::Delegations::default(),
             disks,

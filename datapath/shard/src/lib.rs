@@ -42,6 +42,7 @@ mod there;
 pub use balance::Loads;
 pub use drain::Drain;
 pub use fail::Failure;
+pub use link::Reports;
 pub use metrics::{Op, ShardMetrics, render as render_metrics};
 pub use object::idle::{IdleAppend, idle_appends};
 pub use object::promote::{PromotableDir, PromoteDirs, PromoteError};

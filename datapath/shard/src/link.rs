@@ -1,19 +1,25 @@
 //! Connections to peers. They are opened when needed and kept for later requests. Their number is bounded,
 //! and a connection that the peer has closed is not used again.
 
-use std::cell::RefCell;
-use std::collections::HashMap;
+mod reports;
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeSet, HashMap};
 use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
 use weir_auth::{Grant, Proof, Share, Shares};
 use weir_cluster::NodeId;
 use weir_conn::{Conn, ConnError, PeerConns, Pipe, Scarce};
 use weir_http::{HeaderSlots, HttpError, Reply, parse_reply};
-use weir_ring::{Handle, sys};
+use weir_ring::{Fd, Handle, sys};
 use weir_types::limits;
 
 use crate::fail::{Failure, LinkError};
+pub(crate) use reports::Report;
+pub use reports::Reports;
 
 /// Bytes to receive at a time while waiting for the head of an answer. The body of a small answer comes
 /// along. A request copies this much of a large body.
@@ -37,6 +43,30 @@ pub(crate) struct Links {
     last_turns: Shares,
     /// When the shard last connected to a peer, and whether the peer accepted.
     probed: RefCell<HashMap<SocketAddr, (Instant, bool)>>,
+    /// The relays that wait for origins, and have given their turns back.
+    pub(crate) slow: Shares,
+    reports: RefCell<BTreeSet<(NodeId, Report)>>,
+    reports_answers: Cell<bool>,
+    loopback: Option<Loopback>,
+}
+
+/// The way of a request that fails over to this node itself. It works even if the network does not.
+pub(crate) struct Loopback {
+    pub(crate) ids: [NodeId; 2],
+    /// Has a shard serve a socket as the connection of a peer.
+    pub(crate) serve: Box<dyn Fn(Fd)>,
+}
+
+impl Loopback {
+    fn open(&self, handle: &Handle) -> Result<Conn, ConnError> {
+        let (near, far) = UnixStream::pair()?;
+        near.set_nonblocking(true)?;
+        far.set_nonblocking(true)?;
+        (self.serve)(OwnedFd::from(far).into());
+        let mut conn = Conn::new(handle.clone(), OwnedFd::from(near).into());
+        conn.is_local = true;
+        Ok(conn)
+    }
 }
 
 /// Permission to send one request to a peer. The number of requests in progress is bounded.
@@ -57,8 +87,18 @@ impl Drop for Turn<'_> {
 
 impl Links {
     pub(crate) fn new(conns: PeerConns) -> Self {
-        let (pipe, idle, under_way, probed) = Default::default();
-        Self { conns, pipe, idle, under_way, last_turns: Shares::new(LAST_TURNS), probed }
+        let (pipe, idle, under_way, probed, reports, reports_answers, loopback) = Default::default();
+        let (last_turns, slow) = (Shares::new(LAST_TURNS), Shares::new(limits::SLOW_RELAYS_MAX));
+        Self { conns, pipe, idle, under_way, last_turns, probed, slow, reports, reports_answers, loopback }
+    }
+
+    pub(crate) fn with_loopback(self, loopback: Loopback) -> Self {
+        Self { loopback: Some(loopback), ..self }
+    }
+
+    /// Whether at most half of the turns for a peer are left.
+    pub(crate) fn is_crowded(&self, to: &NodeId) -> bool {
+        self.free_turns(to) <= limits::RELAYS_TO_ONE_MAX / 2
     }
 
     /// Number of further requests that may go to a peer.
@@ -74,6 +114,12 @@ impl Links {
             return Ok(None);
         }
         self.last_turns.take(grant.principal(), 1).map(Some).ok_or_else(no_turn)
+    }
+
+    /// Whether a client's request would get a turn.
+    pub(crate) fn has_turn(&self, to: &NodeId, grant: &Grant) -> bool {
+        let free = self.free_turns(to);
+        free > LAST_TURNS || free > 0 && self.last_turns.take(grant.principal(), 1).is_some()
     }
 
     /// Counts a request to a peer. Fails if too many are in progress.
@@ -136,7 +182,12 @@ impl Links {
 
     /// Opens a new connection.
     async fn fresh(&self, handle: &Handle, (to, id): Address<'_>) -> Result<Link, LinkError> {
-        let conn = self.conns.open(handle, to, id).await;
+        let conn = match self.loopback.as_ref().filter(|own| own.ids.iter().any(|own| own.as_str() == id)) {
+            Some(loopback) => loopback.open(handle),
+            None => {
+                self.conns.open(handle, to, id).await.inspect_err(|_| self.report(id, Report::Unconnected))
+            }
+        };
         self.probed.borrow_mut().insert(to, (handle.now(), conn.is_ok()));
         Ok(Link::new(to, conn.map_err(|why| LinkError::Away(format!("{to}: {why}")))?))
     }
@@ -177,7 +228,9 @@ impl Links {
         let ask = async |mut link: Link| {
             link.conn.send_in_turn(head(link.conn.proof_to_send())?.as_ref(), &[]).await?;
             let reply = match first {
-                Some(within) => Some(link.reply(within).await?),
+                Some(within) => {
+                    Some(link.reply(within).await.inspect(|_| self.report(to.1, Report::Answered))?)
+                }
                 None => None,
             };
             Ok::<_, LinkError>((link, reply))
@@ -237,7 +290,7 @@ pub struct Link {
 }
 
 impl Link {
-    fn new(to: SocketAddr, conn: Conn) -> Self {
+    pub(crate) fn new(to: SocketAddr, conn: Conn) -> Self {
         Self { to, conn, slots: HeaderSlots::default() }
     }
 

@@ -98,6 +98,11 @@ fn is_redirect(status: u16) -> bool {
 /// Answers of this process that were ended because their client took no bytes.
 pub(crate) static STALLED_ANSWERS: AtomicU64 = AtomicU64::new(0);
 
+/// Times that this process sent a request again, or to a stand-in.
+pub(crate) static FAILOVERS: AtomicU64 = AtomicU64::new(0);
+/// Times that it resumed the body of a relayed response.
+pub(crate) static RESUMES: AtomicU64 = AtomicU64::new(0);
+
 /// Requests that were answered as asked: neither refused nor sent to another node.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Served {
@@ -339,6 +344,10 @@ pub fn render(out: &mut Metrics, shards: &[std::sync::Arc<ShardMetrics>]) {
     }
     out.begin("weir_stalled_answers_total", Counter, "Responses aborted because the client stopped reading.");
     out.sample(&[], STALLED_ANSWERS.load(Relaxed));
+    out.begin("weir_relay_failovers_total", Counter, "Requests rerouted because a node did not serve them.");
+    out.sample(&[], FAILOVERS.load(Relaxed));
+    out.begin("weir_relay_resumes_total", Counter, "Relayed downloads resumed after their source failed.");
+    out.sample(&[], RESUMES.load(Relaxed));
     out.begin(
         "weir_io_backend",
         Gauge,

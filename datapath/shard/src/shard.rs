@@ -3,6 +3,7 @@
 mod own;
 mod repeats;
 mod tickets;
+mod waits;
 
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
@@ -26,12 +27,12 @@ use weir_origin::OriginsHandle;
 use weir_replicas::spread::Heat;
 use weir_ring::{Fd, Handle, Mailbox, ReactorConfig, Sender};
 use weir_s3::{S3Config, S3Op};
-use weir_types::{Bucket, BucketName, Error};
+use weir_types::{Bucket, BucketName, Error, limits};
 
 use crate::balance::Loads;
 use crate::drain::Drain;
 use crate::http::audit::AuditQueue;
-use crate::link::Links;
+use crate::link::{Links, Loopback, Reports};
 use crate::metrics::ShardMetrics;
 use crate::object::opened::OpenCache;
 use crate::object::partial::Partials;
@@ -159,6 +160,8 @@ pub struct Shared {
     pub lanes: Arc<weir_store::SharedLanes>,
     /// The names that this gateway has redirected.
     pub repeats: Repeats,
+    /// The observations about the data ports of other nodes.
+    pub reports: Reports,
     /// The files that are ready for mounts on this host.
     pub passable: crate::object::pass::Passable,
     /// The logs whose mounts may defer uploads.
@@ -258,6 +261,8 @@ pub struct Shard {
     date: RefCell<DateText>,
     requests: Cell<u64>,
     active: Cell<usize>,
+    /// The number of requests that wait for a change of the cluster.
+    waiters: Cell<usize>,
 }
 
 /// Marks work that a shutdown waits for: a request, or the accepting of connections.
@@ -267,6 +272,19 @@ impl Drop for Busy<'_> {
     fn drop(&mut self) {
         self.0.set(self.0.get() - 1);
     }
+}
+
+fn loopback(shared: Arc<Shared>) -> Loopback {
+    let ids = [shared.identity.gateway.clone(), shared.identity.target.clone()];
+    // If no shard has room, the socket is closed, and its request fails.
+    let serve = move |sock| {
+        if let Some(to) = shared.loads.assign(limits::CONNECTIONS_MAX + limits::RELAYED_CONNECTIONS_MAX, None)
+            && shared.inbound[to].send(Inbound::Connection(NewConnection(sock, None, Side::Peers))).is_err()
+        {
+            shared.loads.release(to);
+        }
+    };
+    Loopback { ids, serve: Box::new(serve) }
 }
 
 impl Shard {
@@ -283,7 +301,8 @@ impl Shard {
             },
             own: own::Own::default(),
             handshakes: shared.tls.clone().map(|settings| Handshakes::new(settings, shared.kernel_tls)),
-            links: Links::new(shared.peer_tls.clone().map(PeerConns::new).unwrap_or_default()),
+            links: Links::new(shared.peer_tls.clone().map(PeerConns::new).unwrap_or_default())
+                .with_loopback(loopback(shared.clone())),
             early_streams: Cell::new(0),
             metrics: shared.metrics[index].clone(),
             shared,
@@ -297,6 +316,7 @@ impl Shard {
             date: RefCell::new(DateText::new()),
             requests: Cell::new(0),
             active: Cell::new(0),
+            waiters: Cell::new(0),
         }
     }
 

@@ -23,9 +23,9 @@ impl There {
         Some(Self { view, bucket: bucket.clone(), owner })
     }
 
-    /// Whether the target is this node. Only a stand-in can be.
+    /// Whether the target is this node. That happens after a failover.
     pub fn is_this_node(&self) -> bool {
-        self.view.me.target.as_ref() == Some(&self.owner)
+        self.view.me.has(self.owner.as_str())
     }
 
     /// The owner's entry in the cluster map.

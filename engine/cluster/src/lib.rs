@@ -23,6 +23,7 @@ mod error;
 mod etl;
 mod etl_order;
 mod etl_spec;
+pub mod failover;
 mod fill;
 mod format;
 mod gaps;

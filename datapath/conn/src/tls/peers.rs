@@ -28,12 +28,22 @@ impl PeerConns {
 
     /// Opens a connection to the node `id`. With TLS, it checks that the other end is that node.
     pub async fn open(&self, handle: &Handle, to: SocketAddr, id: &str) -> Result<Conn, ConnError> {
+        self.secure(Self::connect(handle, to).await?, id).await
+    }
+
+    /// The first step of [`PeerConns::open`], which needs only the other node's kernel.
+    pub async fn connect(handle: &Handle, to: SocketAddr) -> Result<Conn, ConnError> {
         let within = Duration::from_secs(limits::PEER_CONNECT_SECONDS_MAX);
         let late = |_| io::Error::new(io::ErrorKind::TimedOut, format!("no connection in {within:?}"));
         let sock = handle.timeout(within, handle.connect(to)).await.map_err(late)??;
         // If the system refuses this, the connection is only slower.
         let _ = sys::nodelay(&sock, true);
-        let mut conn = Conn::new(handle.clone(), sock);
+        Ok(Conn::new(handle.clone(), sock))
+    }
+
+    /// The second step of [`PeerConns::open`]: the handshake, if the nodes use TLS.
+    pub async fn secure(&self, mut conn: Conn, id: &str) -> Result<Conn, ConnError> {
+        let handle = conn.handle.clone();
         if let Some((tls, _)) = &self.tls
             && let Some((settings, name)) = tls.client()
         {
@@ -61,9 +71,12 @@ impl PeerConns {
         Ok(())
     }
 
-    /// Checks that the other end may speak as the node `id`.
+    /// Checks that the other end may speak as the node `id`. Only this process itself has a local connection as a peer.
     pub fn check(&self, conn: &Conn, id: &str) -> Result<(), PeerDenied> {
-        self.tls.as_ref().map_or(Ok(()), |(tls, _)| tls.check(certificate(conn), id))
+        self.tls
+            .as_ref()
+            .filter(|_| !conn.is_local)
+            .map_or(Ok(()), |(tls, _)| tls.check(certificate(conn), id))
     }
 }
 

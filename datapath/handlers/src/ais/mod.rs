@@ -37,8 +37,8 @@ use weir_shard::http::fields::VERSION_HEADER;
 use weir_shard::http::request::{Handled, Request, overloaded};
 use weir_shard::object::moves;
 use weir_shard::object::place::{Located, Place, PlaceError, There};
-use weir_shard::peers::is_reachable;
 use weir_shard::peers::stand_in::is_allowed;
+use weir_shard::peers::{Intent, is_reachable};
 use weir_shard::relay::{Around, Held};
 use weir_shard::{ControlOp, Failure, Op, Side, Transforming};
 use weir_types::{Access, Bucket, Checksum, ChecksumKind, ObjectName};
@@ -97,7 +97,10 @@ pub(crate) async fn serve(
             Err(error.into())
         }
         AisOp::Object { bucket, object, op, marker } => {
-            let asked = redirect::Asked { bucket: &bucket, name: &object, marker: marker.as_ref(), kind };
+            let is_read = stand_in::can_answer(&op) && ais.mount_field(CHECK_HEADER).is_none();
+            let intent = if is_read { Intent::Read } else { Intent::AtOwner };
+            let asked =
+                redirect::Asked { bucket: &bucket, name: &object, marker: marker.as_ref(), kind, intent };
             ais.object(conn, body, &asked, op).await
         }
         AisOp::Unsupported(what) => Err(AisError::from(what).into()),

@@ -18,6 +18,7 @@ use weir_store::{Condition, Record, Terms};
 use weir_types::{Access, Bucket, ObjectName, reserved};
 
 use super::errors::{Refusal, about};
+use super::mount_sharing::last_rename;
 use super::redirect::Asked;
 use super::{Ais, words};
 
@@ -59,7 +60,7 @@ impl Ais<'_, '_> {
             moves::own(shard, place).await?;
         }
         let room = put::check(shard, place, bytes).await?;
-        let mut answer = Answer::new(200).header(mount::OPENED_HEADER, place.view.index.to_string());
+        let mut answer = Answer::new(200).header(mount::OPENED_HEADER, last_rename(place).to_string());
         answer.headers.extend(room.map(|room| (mount::ROOM_HEADER.to_owned(), room.to_string())));
         self.answer(conn, Op::Head, answer).await
     }
@@ -71,7 +72,11 @@ impl Ais<'_, '_> {
             false => outage::record(self.request.shard, place).await,
         };
         let answer = match found {
-            Ok(record) => identified(Answer { length: Some(record.size), ..Answer::new(200) }, &record),
+            Ok(record) => {
+                let mut answer = Answer { length: Some(record.size), ..Answer::new(200) };
+                self.identify(&mut answer, place, &record);
+                answer
+            }
             Err(failure) if outage::is_cause(&failure) => {
                 words(self.request, &AisError::of(failure)).header(mount::ORIGIN_HEADER, "down")
             }
@@ -82,7 +87,10 @@ impl Ais<'_, '_> {
 
     /// The wish of a GET that asks for the object's file in place of its bytes.
     pub(super) fn pass(&self, conn: &Conn) -> Option<Pass> {
-        conn.is_local.then(|| self.request.head.header(mount::PASS_HEADER)).flatten().and_then(Pass::parse)
+        (conn.is_local && self.request.side == weir_shard::Side::Public)
+            .then(|| self.request.head.header(mount::PASS_HEADER))
+            .flatten()
+            .and_then(Pass::parse)
     }
 
     /// Answers such a GET: 200 with the file, or 204 if the mount must read the bytes by requests.
@@ -153,6 +161,7 @@ impl Ais<'_, '_> {
     /// Tells a mount which version an answer is about.
     pub(super) fn identify(&self, answer: &mut Answer, place: &Place, record: &Record) {
         if self.request.is_of_mount() {
+            answer.headers.extend(self.moved_from(place, record));
             let told = std::mem::take(answer);
             *answer = match self.grant.may_know(&place.bucket, place.name.as_str()) {
                 true => identified(told, record),

@@ -12,7 +12,8 @@ use weir_http::{BodyLength, Method, ResponseHead};
 use weir_shard::http::body::Body;
 use weir_shard::http::request::{Handled, Request};
 use weir_shard::object::place::{PlaceError, There};
-use weir_shard::relay::{Payload, Relay};
+use weir_shard::peers::Intent;
+use weir_shard::relay::{Mode, Payload, Relay};
 use weir_shard::{Failure, Op, Side};
 use weir_types::{Bucket, ObjectName};
 
@@ -27,6 +28,7 @@ pub(super) struct Asked<'a> {
     pub(super) marker: Option<&'a Marker>,
     /// The operation that it is counted as.
     pub(super) kind: Op,
+    pub(super) intent: Intent,
 }
 
 /// The rights of a request that a gateway of this cluster has redirected and vouches for. Clients do not send
@@ -102,9 +104,11 @@ impl Ais<'_, '_> {
                 there,
                 op: asked.kind,
                 host_bucket: None,
-                held: false,
+                mode: Mode::Owner,
             };
-            return Ok(relay.serve(conn, body, Payload::Plain).await?);
+            return Ok(relay
+                .serve_with_failover(conn, body, Payload::Plain, (asked.name, asked.intent))
+                .await?);
         }
         match &there.view.me.gateway {
             Some(gateway) => {

@@ -51,7 +51,7 @@ impl Ais<'_, '_> {
                     let status = Redirect::status(Method::Get);
                     self.redirect(conn, asked.kind, &server, gateway.as_str(), status).await.map(Some)
                 }
-                None if peers::is_reachable(self.request.shard, owner).await => {
+                None if is_cache || peers::is_reachable(self.request.shard, owner).await => {
                     self.pass_to(conn, body, asked, owner).await.map(Some)
                 }
                 None => Ok(None),

@@ -7,7 +7,7 @@ use weir_shard::http::request::Handled;
 use weir_shard::object::place::{Located, There};
 use weir_shard::peers;
 use weir_shard::peers::stand_in;
-use weir_shard::relay::{Payload, Relay};
+use weir_shard::relay::{Mode, Payload, Relay};
 use weir_shard::{Failure, Side};
 use weir_types::Access;
 
@@ -42,11 +42,8 @@ impl Ais<'_, '_> {
             return Box::pin(self.stand_in(conn, body, asked, op, owner)).await;
         }
         // A client that is redirected to a dead node gets no answer at all, so look first.
-        if peers::is_reachable(shard, owner).await {
-            match self.elsewhere(conn, body, asked, owner).await {
-                Err(Refusal::Answer(..)) if !peers::is_reachable(shard, owner).await => {}
-                answered => return answered,
-            }
+        if !self.may_redirect(asked) || peers::is_reachable(shard, owner).await {
+            return self.elsewhere(conn, body, asked, owner).await;
         }
         let Some(there) = stand_in::choose(shard, owner, asked.name).await else {
             return self.elsewhere(conn, body, asked, owner).await;
@@ -54,11 +51,11 @@ impl Ais<'_, '_> {
         match &there.view.me.gateway {
             // Boxed: each connection would hold the state of this future twice.
             _ if there.is_this_node() => Box::pin(self.stand_in(conn, body, asked, op, &there)).await,
-            Some(gateway) if self.may_redirect(asked) => {
+            Some(gateway) => {
                 let status = Redirect::status(self.request.head.method);
                 self.redirect(conn, asked.kind, &there, gateway.as_str(), status).await
             }
-            _ => self.pass_to(conn, body, asked, &there).await,
+            None => self.pass_to(conn, body, asked, &there).await,
         }
     }
 
@@ -73,7 +70,11 @@ impl Ais<'_, '_> {
         let permit = self.grant.require_object(access(&op), bucket, asked.name.as_str());
         let permit = permit.map_err(AisError::of)?;
         let place = self.request.shard.place_as_stand_in(view.clone(), bucket, asked.name, permit);
-        self.here(conn, body, &place.map_err(Failure::from)?, op).await
+        let place = self.at_asked_version(place.map_err(Failure::from)?);
+        if !matches!(op, ObjectOp::Get(_) | ObjectOp::Head(_)) {
+            place.expect_disk().map_err(Failure::from)?;
+        }
+        self.here(conn, body, &place, op).await
     }
 
     /// Copies or transforms a remote object whose owner is away. The owner of the new name does it, and reads from a
@@ -89,7 +90,7 @@ impl Ais<'_, '_> {
         if let ObjectOp::Copy { to, name, .. } | ObjectOp::Transform { to, name, .. } = &op
             && let Located::There(there) = self.locate(to, name, Access::PUT).await?
         {
-            return self.pass_to(conn, body, asked, &there).await;
+            return self.pass_to(conn, body, &Asked { bucket: to, name, ..*asked }, &there).await;
         }
         self.copy_of_other(conn, asked, op, owner).await
     }
@@ -102,7 +103,7 @@ impl Ais<'_, '_> {
         there: &There,
     ) -> Result<Handled, Refusal> {
         let (request, grant) = (self.request, &self.grant);
-        let relay = Relay { request, grant, there, op: asked.kind, host_bucket: None, held: false };
-        Ok(relay.serve(conn, body, Payload::Nothing).await?)
+        let relay = Relay { request, grant, there, op: asked.kind, host_bucket: None, mode: Mode::Owner };
+        Ok(relay.serve_with_failover(conn, body, Payload::Nothing, (asked.name, asked.intent)).await?)
     }
 }

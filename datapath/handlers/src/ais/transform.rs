@@ -7,7 +7,7 @@ use weir_shard::http::body::Body;
 use weir_shard::http::request::Handled;
 use weir_shard::object::place::{Located, Place, PlaceError, There};
 use weir_shard::object::{source, transform};
-use weir_shard::relay::{Payload, Relay};
+use weir_shard::relay::{Mode, Payload, Relay};
 use weir_shard::{Failure, Op, Side, Transforming};
 use weir_types::{Access, Bucket, ObjectName};
 
@@ -52,8 +52,14 @@ impl Ais<'_, '_> {
             }
             Located::There(there) if self.request.side == Side::Public => {
                 let (request, grant) = (self.request, &self.grant);
-                let relay =
-                    Relay { request, grant, there: &there, op: Op::Copy, host_bucket: None, held: false };
+                let relay = Relay {
+                    request,
+                    grant,
+                    there: &there,
+                    op: Op::Copy,
+                    host_bucket: None,
+                    mode: Mode::Owner,
+                };
                 Ok(relay.serve(conn, body, Payload::Nothing).await?)
             }
             Located::There(there) => Err(Failure::Place(PlaceError::Elsewhere(there)).into()),

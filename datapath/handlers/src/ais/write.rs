@@ -14,7 +14,7 @@ use weir_shard::object::put;
 use weir_shard::object::remote_write::{self, RemoteWrite};
 use weir_shard::object::source::{Source, must_be_latest};
 use weir_shard::peers::{Wanted, have_copied};
-use weir_shard::relay::{Payload, Relay};
+use weir_shard::relay::{Mode, Payload, Relay};
 use weir_shard::{Failure, Op, Side};
 use weir_store::{Attrs, Change, CommitId, CustomChange, Expected, Record, StoreError, Terms};
 use weir_types::{Access, Bucket, Checksum, ObjectName, reserved};
@@ -124,8 +124,14 @@ impl Ais<'_, '_> {
             }
             Located::There(there) if self.request.side == Side::Public => {
                 let (request, grant) = (self.request, &self.grant);
-                let relay =
-                    Relay { request, grant, there: &there, op: Op::Copy, host_bucket: None, held: false };
+                let relay = Relay {
+                    request,
+                    grant,
+                    there: &there,
+                    op: Op::Copy,
+                    host_bucket: None,
+                    mode: Mode::Owner,
+                };
                 Ok(relay.serve(conn, body, Payload::Nothing).await?)
             }
             Located::There(there) => Err(Failure::Place(PlaceError::Elsewhere(there)).into()),

@@ -13,10 +13,9 @@ use weir_shard::http::fields::LENT_HEADER;
 use weir_shard::http::request::{HUB_PATH, Handled, Request};
 use weir_shard::object::place::{Located, Place, PlaceError, There};
 use weir_shard::object::{get, latest};
-use weir_shard::peers;
-use weir_shard::peers::stand_in;
+use weir_shard::peers::{self, Failover, Intent, LinkError};
 use weir_shard::relay::spread;
-use weir_shard::relay::{Payload, Relay};
+use weir_shard::relay::{Mode, Payload, Relay};
 use weir_shard::{Failure, Op, Side};
 use weir_store::Record;
 use weir_types::hub::{self, Document, Head, Subject};
@@ -54,7 +53,7 @@ impl Object {
 }
 
 impl Hub<'_, '_> {
-    /// The owner of an object. If that is away, its stand-in.
+    /// The owner of an object. This node stands in if a peer asks it for the object of another one.
     async fn locate(&self, object: &Object) -> Result<Located, HubError> {
         let (shard, Object { bucket, name, .. }) = (self.request.shard, object);
         let permit = object.grant.require_object(Access::GET, bucket, name.as_str()).map_err(HubError::of)?;
@@ -71,13 +70,7 @@ impl Hub<'_, '_> {
             Err(error) => return Err(HubError::of(error)),
         };
         if self.request.side == Side::Public {
-            let there = match peers::is_reachable(shard, &owner).await {
-                true => owner,
-                false => stand_in::choose(shard, &owner, name).await.unwrap_or(owner),
-            };
-            if !there.is_this_node() {
-                return Ok(Located::There(Box::new(there)));
-            }
+            return Ok(Located::There(Box::new(owner)));
         }
         shard.place_as_stand_in(shard.view(), bucket, name, permit).map(here).map_err(HubError::of)
     }
@@ -95,9 +88,21 @@ impl Hub<'_, '_> {
             }
             Located::There(there) => {
                 let fields = Vec::from_iter(token.map(|token| (LENT_HEADER, token.reveal().to_owned())));
-                let asked = (object.path(), &fields[..]);
+                let ask = async |there: &There| {
+                    let asked = (object.path(), &fields[..]);
+                    let answer =
+                        peers::whole_answer(shard, &object.grant, there, asked, HUB_DOCUMENT_BYTES_MAX)
+                            .await?;
+                    match answer.status {
+                        503 => Err(Failure::Peer {
+                            node: format!("t[{}]", there.owner),
+                            error: LinkError::Answered(503),
+                        }),
+                        _ => Ok(answer),
+                    }
+                };
                 let answer =
-                    peers::whole_answer(shard, &object.grant, &there, asked, HUB_DOCUMENT_BYTES_MAX).await?;
+                    Box::pin(Failover::new(shard, &there, &object.name, Intent::Read).read(ask)).await?;
                 if answer.status != 200 {
                     return Err(HubError::in_answer(&answer));
                 }
@@ -169,8 +174,8 @@ impl Hub<'_, '_> {
         let request = &Request { head, ..*self.request };
         let op = if request.head.method == Method::Head { Op::Head } else { Op::Get };
         let relay =
-            Relay { request, grant: &object.grant, there: &there, op, host_bucket: None, held: false };
-        Ok(relay.serve(conn, body, Payload::Nothing).await?)
+            Relay { request, grant: &object.grant, there: &there, op, host_bucket: None, mode: Mode::Owner };
+        Ok(relay.serve_with_failover(conn, body, Payload::Nothing, (&object.name, Intent::Read)).await?)
     }
 
     pub(super) async fn send_to_peer(&self, conn: &mut Conn) -> Result<Handled, Refusal> {

@@ -1,6 +1,7 @@
 //! Reads the XML bodies of requests, and passes the requests that are not about a single object to the control core.
 
 use weir_auth::Denied;
+use weir_cluster::{Node, failover};
 use weir_conn::Conn;
 use weir_s3::body::BodyPlan;
 use weir_s3::conditions::WriteConditions;
@@ -49,6 +50,7 @@ impl S3<'_, '_> {
         if let Some((bucket, asked)) = self.versions_to_delete(&op, &bytes).await {
             return self.delete_versions(conn, bucket, asked).await;
         }
+        self.wait_for_owners(&op, &bytes).await;
         let answered = self.request.control(ControlOp::S3(Box::new(op)), self.grant.clone(), bytes).await;
         let answer =
             answered.ok_or_else(|| S3Error::new(S3Code::SlowDown, "the control core's queue is full"))?;
@@ -56,6 +58,24 @@ impl S3<'_, '_> {
             message.hold_answer(conn, &self.grant, &answer.body)?;
         }
         self.answer(conn, Op::Control, answer).await
+    }
+
+    /// Lets a DeleteObjects wait for the failover of its keys, because clients do not retry the errors of single keys.
+    async fn wait_for_owners(&self, op: &S3Op, body: &[u8]) {
+        let S3Op::Bucket { bucket, op: BucketOp::DeleteObjects(_) } = op else { return };
+        let (shard, view) = (self.request.shard, self.request.shard.view());
+        let is_faulty = |node: &Node| !node.holds_replicas() || failover::is_down(&view, node);
+        if view.smap.targets.values().any(is_faulty)
+            && let Ok(Some(bucket)) = shard.bucket_by_name(bucket)
+            && let Ok(asked) = weir_s3::documents::parse_delete(body)
+            && let Some(name) = asked
+                .objects
+                .iter()
+                .flat_map(|object| &object.name)
+                .find(|name| shard.awaits_failover(&view, &bucket, name))
+        {
+            shard.wait_for_failover(&bucket, name).await;
+        }
     }
 
     /// The bucket and the content of a DeleteObjects, if it names versions that an origin keeps, or conditions for it.

@@ -3,6 +3,8 @@
 use weir_s3::{S3Code, S3Error};
 use weir_shard::Failure;
 use weir_shard::http::body::BodyError;
+use weir_shard::http::fields::FAILOVER_HEADER;
+use weir_types::Class;
 
 /// A refused S3 request.
 pub(crate) type Refusal = crate::refusal::Refusal<S3Error>;
@@ -15,7 +17,10 @@ impl From<S3Error> for Refusal {
 
 impl From<Failure> for Refusal {
     fn from(failure: Failure) -> Self {
-        Self::of(failure, of_body, S3Error::of)
+        Self::of(failure, of_body, |error| match error.class {
+            Class::Unavailable | Class::Blocked => S3Error::of(error).with_header(FAILOVER_HEADER, "1"),
+            _ => S3Error::of(error),
+        })
     }
 }
 

@@ -24,15 +24,15 @@ use weir_s3::tags::Tags;
 use weir_s3::{ObjectOp, S3Code, S3Error, S3Op, Setting};
 use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
-use weir_shard::http::fields::REACHED_HEADER;
+use weir_shard::http::fields::{FAILOVER_HEADER, REACHED_HEADER};
 use weir_shard::http::ids::{HOST_ID, REQUEST_ID, host_id};
 use weir_shard::http::request::{Handled, Request, overloaded};
 use weir_shard::object::cold;
 use weir_shard::object::moves::{self, Fate};
 use weir_shard::object::place::{Located, Place, PlaceError, There};
 use weir_shard::object::{transform, uploads};
-use weir_shard::peers::stand_in;
-use weir_shard::relay::{Around, Held, Payload, Relay};
+use weir_shard::peers::{Intent, stand_in};
+use weir_shard::relay::{Around, Held, Mode, Payload, Relay};
 use weir_shard::{Failure, Op, Side};
 use weir_types::policy::Need;
 use weir_types::{Access, Bucket, BucketName, NULL_VERSION, ObjectName, Provider};
@@ -116,12 +116,14 @@ async fn serve_admitted(
                     Err(error) => Err(error.into()),
                 },
                 Ok(Located::There(there))
-                    if fate.is_none() && stand_in::is_allowed(&there.view, &there.bucket, &key) =>
+                    if request.side == Side::Peers
+                        && fate.is_none()
+                        && stand_in::is_allowed(&there.view, &there.bucket, &key) =>
                 {
-                    Box::pin(s3.read_remote(conn, body, (&bucket, &key, version), op, &there, kind)).await
+                    Box::pin(s3.stand_in(conn, body, (&key, version), op, &there)).await
                 }
                 Ok(Located::There(there)) => {
-                    Box::pin(s3.pass_on(conn, body, &bucket, &op, &there, kind)).await
+                    Box::pin(s3.pass_on(conn, body, (&bucket, &key), &op, &there)).await
                 }
                 Err(refusal) => Err(refusal),
             };
@@ -151,7 +153,9 @@ fn words(request: &Request<'_>, error: &S3Error) -> Answer {
         error = error.with("RangeRequested", range);
     }
     let mut answer = Answer::new(error.status());
-    for (name, value) in &error.headers {
+    for (name, value) in
+        error.headers.iter().filter(|(name, _)| *name != FAILOVER_HEADER || request.side == Side::Peers)
+    {
         answer = answer.header(name, value.clone());
     }
     let has_time = error.headers.iter().any(|(name, _)| *name == "Retry-After");
@@ -207,10 +211,9 @@ impl<'h> S3<'_, 'h> {
         &self,
         conn: &mut Conn,
         body: &mut Body,
-        bucket: &BucketName,
+        (bucket, key): (&BucketName, &ObjectName),
         op: &ObjectOp,
         there: &There,
-        kind: Op,
     ) -> Result<Handled, Refusal> {
         if self.request.side == Side::Peers {
             return Err(Failure::Place(PlaceError::Elsewhere(Box::new(there.clone()))).into());
@@ -233,36 +236,23 @@ impl<'h> S3<'_, 'h> {
             .flatten();
         let head = reached.as_ref().map_or(self.request.head, |reached| reached.head());
         let request = &Request { head, ..*self.request };
-        let relay = Relay { request, grant: &self.grant, there, op: kind, host_bucket, held: false };
-        Ok(relay.serve(conn, body, payload).await?)
+        let (kind, fate) = nature(op);
+        let intent = if fate.is_none() { Intent::Read } else { Intent::AtOwner };
+        let relay = Relay { request, grant: &self.grant, there, op: kind, host_bucket, mode: Mode::Owner };
+        Ok(relay.serve_with_failover(conn, body, payload, (key, intent)).await?)
     }
 
-    /// Has the owner of a remote object answer a read, or else a stand-in.
-    async fn read_remote(
+    /// Reads a remote object from its origin, for a node that has given up on the owner.
+    async fn stand_in(
         &self,
         conn: &mut Conn,
         body: &mut Body,
-        (bucket, key, version): (&BucketName, &ObjectName, Option<&str>),
+        (key, version): (&ObjectName, Option<&str>),
         op: ObjectOp,
         owner: &There,
-        kind: Op,
     ) -> Result<Handled, Refusal> {
-        let (request, grant) = (self.request, &self.grant);
-        if request.side == Side::Public {
-            let host_bucket = request.is_virtual_hosted().then_some(bucket.as_str());
-            let relay = Relay { request, grant, there: owner, op: kind, host_bucket, held: false };
-            let there = match relay.serve(conn, body, Payload::Nothing).await {
-                Err(failure) if stand_in::is_unanswered(&failure) => {
-                    stand_in::choose(request.shard, owner, key).await.ok_or(failure)?
-                }
-                answered => return Ok(answered?),
-            };
-            if !there.is_this_node() {
-                return Ok(Relay { there: &there, ..relay }.serve(conn, body, Payload::Nothing).await?);
-            }
-        }
         let permit = self.permit(op.need(version.is_some()), &owner.bucket, key)?;
-        let place = request.shard.place_as_stand_in(owner.view.clone(), &owner.bucket, key, permit);
+        let place = self.request.shard.place_as_stand_in(owner.view.clone(), &owner.bucket, key, permit);
         let place = versions::place_of(place.map_err(Failure::from)?, &op, version)?;
         // Boxed: each connection would hold the state of this future twice.
         Box::pin(self.object(conn, body, &place, op)).await
@@ -426,6 +416,7 @@ impl<'h> S3<'_, 'h> {
     ) -> Result<Handled, Refusal> {
         let fields =
             [(REQUEST_ID, self.request.id_text()), (HOST_ID, host_id(self.request.shard).to_owned())];
+        place.expect_disk().map_err(Failure::from)?;
         Ok(transform::answer(self.request, conn, place, pipeline, &fields).await?)
     }
 

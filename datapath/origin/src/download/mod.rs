@@ -79,9 +79,14 @@ pub(crate) async fn begin(
     range: Option<RangeSpec>,
     accepts: &Accepts,
 ) -> Result<OriginStream, OriginError> {
-    let request = shared.budget.request().await?;
-    let Opened { facts, wanted, body } =
-        late::open(&shared, &*origin, (bucket, object), range, accepts).await?;
+    let (request, Opened { facts, wanted, body }) = {
+        let waiter = shared.admit_read(origin.site())?;
+        let _turn = waiter.turn().await?;
+        (
+            shared.budget.request().await?,
+            late::open(&shared, &*origin, (bucket, object), range, accepts).await?,
+        )
+    };
     let (chunks, memory) = buffers(&shared, wanted.range.len).await?;
     let (sender, receiver) = mpsc::channel(chunks.saturating_sub(1));
     let (alive, gone) = oneshot::channel();

@@ -8,7 +8,7 @@ use weir_types::{BucketName, OriginKind, Provider, Reach};
 
 use super::pace;
 use crate::config::{Keys, Renewal};
-use crate::flow::Usual;
+use crate::flow::{Usual, Waiting};
 use crate::verdict::{Retry, classify};
 use crate::{OriginConfig, OriginError, RemoteBucket};
 
@@ -45,6 +45,7 @@ pub(crate) struct Site {
     /// Changes also keep this pace, which refused changes lower. Origins take far fewer changes than reads.
     change_paces: pace::Paces,
     pub(crate) usual: Usual,
+    pub(crate) waiting: Waiting,
     /// Whether the last request got no answer.
     silent: AtomicBool,
     /// Whether a request was refused for its credentials.
@@ -84,6 +85,7 @@ impl Site {
             paces: pace::Paces::default(),
             change_paces: pace::Paces::default(),
             usual: Usual::default(),
+            waiting: Waiting::default(),
             silent: AtomicBool::new(false),
             refused: AtomicBool::new(false),
             unauthenticated: AtomicBool::new(false),
@@ -238,6 +240,7 @@ impl Site {
 
     /// Logs that the origin answers again, if a failure was logged before. Returns whether one was.
     pub(crate) fn note_answer(&self) -> bool {
+        self.waiting.note_answer();
         let was_silent = self.silent.load(Ordering::Relaxed) && self.silent.swap(false, Ordering::Relaxed);
         if was_silent {
             tracing::info!("origin {} is reachable again", self.url);

@@ -3,6 +3,7 @@
 //! | file | job |
 //! |---|---|
 //! | `budget.rs` | the node's connections and memory, and who may take how much of them |
+//! | `waiting.rs` | keeps a hanging origin from using up that budget |
 //! | `window.rs` | finds the number of requests beyond which more only wait |
 //! | `gate.rs` | a window that the tasks of several shards share |
 //! | `usual.rs` | the usual speed of an origin, which shows the reads that are worth sending again |
@@ -12,10 +13,12 @@
 mod budget;
 mod gate;
 mod usual;
+mod waiting;
 mod window;
 
 pub(crate) use budget::{Budget, Rank, Sharer};
 pub(crate) use gate::Gates;
 pub use gate::{Gate, Traffic, Turn};
 pub(crate) use usual::{LATE_MIN, Usual};
+pub(crate) use waiting::{Waiter, Waiting};
 pub(crate) use window::{Round, Window};

@@ -170,6 +170,7 @@ impl<S: Writes> Backend for Client<S> {
                 return Ok(stream.facts);
             }
             let origin = self.route(object.0).await?;
+            let _waiter = self.web.shared.admit_read(origin.site())?;
             self.origins.note(object.0, origin.head(&self.web, object).await)
         })
     }

@@ -8,7 +8,7 @@ use weir_types::{Bucket, BucketName, CacheCounts, CacheTally};
 
 use super::problems::Problems;
 use crate::endpoint::Site;
-use crate::flow::Budget;
+use crate::flow::{Budget, Waiter};
 use crate::threads::Threads;
 use crate::{OriginError, OriginStats, OriginsConfig, RemoteBucket};
 
@@ -61,6 +61,11 @@ impl Shared {
     pub(crate) fn new(config: OriginsConfig, threads: Threads) -> Self {
         let budget = Arc::new(Budget::new(config.sizes));
         Self { config, threads, budget, counters: Counters::default(), problems: Problems::default() }
+    }
+
+    /// Counts a read that waits for an origin. Fails if too many do.
+    pub(crate) fn admit_read<'s>(&self, site: &'s Site) -> Result<Waiter<'s>, OriginError> {
+        site.waiting.admit(&site.url, self.config.sizes.origin_requests, std::time::Instant::now())
     }
 
     /// Like [`Site::ready`]. A failure to get credentials becomes a problem for the operator.

@@ -39,6 +39,7 @@ impl Client {
     ) -> Result<OriginObject, OriginError> {
         let endpoint = self.route(bucket, object.as_str()).await?;
         let about = About::object(&endpoint, bucket, object.as_str());
+        let _waiter = self.core.shared.admit_read(&endpoint)?;
         let response = self.note(bucket, self.ask_head(&endpoint, about, bucket, object).await)?;
         let size = match size(&response) {
             Some(size) => size,

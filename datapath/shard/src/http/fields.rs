@@ -43,6 +43,8 @@ pub(crate) const TICKET_HEADER: &str = "weir-ticket";
 /// With [`HELD_TAKE`]: the size of a protected object, and the start and length of the range that its owner asks for.
 /// The holder of a slice sends those bytes of the range that it has.
 pub(crate) const RANGE_HEADER: &str = "weir-range";
+/// With [`HELD_TAKE`]: the part of a cached object that its new owner asks for. Only a finalized cluster sends it.
+pub(crate) const CACHED_HEADER: &str = "weir-cached";
 /// The map version of the node that asks. A target that knows a later map must not say that an object does
 /// not exist.
 pub(crate) const MAP_HEADER: &str = "weir-map";
@@ -65,6 +67,15 @@ pub const NEED_HEADER: &str = "weir-copy";
 pub const PROXIED_HEADER: &str = "weir-proxied";
 /// In a relayed request: the URL with which the client addressed the object.
 pub const REACHED_HEADER: &str = "weir-reached";
+
+/// The path of a probe of the data port.
+pub(crate) const PROBE_PATH: &str = "/v1/probe";
+/// [`HELD_HEADER`] in a probe. Release 0.4.0 then refuses it on the shard, which proves as much as a success.
+pub(crate) const HELD_PROBE: &str = "probe";
+/// In the answer to a probe: for how many milliseconds the process has served. 0 while one of its disks is stalled.
+pub(crate) const UPTIME_HEADER: &str = "weir-uptime";
+/// In a 503 of the S3 API: the cause is in the node and not in the origin, so another node may succeed.
+pub const FAILOVER_HEADER: &str = "weir-failover";
 
 /// In the PUT that a form stands for: the answer that the form asks for.
 pub const FORM_HEADER: &str = "weir-form";

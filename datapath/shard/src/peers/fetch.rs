@@ -13,13 +13,12 @@ use weir_store::{Record, StoreError};
 use weir_types::{Bucket, BucketName, ByteRange, Deleted, Error, ObjectName, RangeError, Reason, limits};
 
 use super::record::record_of;
-use super::{LAST_WORDS, address, answer_within, failed, while_here};
+use super::{Failover, Intent, LAST_WORDS, address, answer_within, failed, while_here};
 use crate::fail::Failure;
 use crate::fail::LinkError;
 use crate::http::answer::Answer;
 use crate::http::fields::{NEED_HEADER, RECORD_HEADER, VERSION_HEADER};
 use crate::link::{Link, Turn};
-use crate::peers::stand_in;
 use crate::shard::Shard;
 use crate::there::There;
 use weir_ring::Buf;
@@ -72,7 +71,7 @@ impl<'a> Asked<'a> {
 }
 
 impl<'s> Fetched<'s> {
-    /// Requests an object, or a range of it, from its owner or else from a stand-in.
+    /// Requests an object, or a range of it, from its owner or else from the node that it fails over to.
     pub(crate) async fn open(
         shard: &'s Shard,
         grant: &Grant,
@@ -80,14 +79,8 @@ impl<'s> Fetched<'s> {
         object: (&Bucket, &ObjectName),
         wanted: Wanted<'_>,
     ) -> Result<Self, Failure> {
-        match Self::open_at(shard, grant, owner, object, wanted).await {
-            Err(failure) if stand_in::is_unanswered(&failure) => {
-                let there = stand_in::choose(shard, owner, object.1).await.ok_or(failure)?;
-                // The stand-in may be this node. It then asks itself, so that copies have one way to read.
-                Box::pin(Self::open_at(shard, grant, &there, object, wanted)).await
-            }
-            opened => opened,
-        }
+        let open = async |there: &There| Self::open_at(shard, grant, there, object, wanted).await;
+        Failover::new(shard, owner, object.1, Intent::Read).read(open).await
     }
 
     async fn open_at(
@@ -178,9 +171,10 @@ impl<'s> Fetched<'s> {
             let room = most(buf.len() - at, self.left);
             let pending = self.link.conn.pending();
             let n = if pending.is_empty() {
-                let received = self.link.conn.recv(buf, at, room, within).await;
+                let receive = async { Ok(self.link.conn.recv(buf, at, room, within).await?) };
+                let received = while_here(self.shard, &self.there, receive).await;
                 let n;
-                (n, buf) = received.map_err(|e| failed(&self.there, e.into()))?;
+                (n, buf) = received.map_err(|e| failed(&self.there, e))?;
                 n
             } else {
                 let n = room.min(pending.len());

@@ -137,7 +137,9 @@ pub(crate) struct Putting<'r> {
 impl Putting<'_> {
     /// Sends `buf[range]`.
     pub(crate) async fn send(&mut self, buf: Buf, range: std::ops::Range<usize>) -> Result<(), Failure> {
-        let Err(error) = self.link.conn.send(buf, range).await else { return Ok(()) };
+        let send = async { Ok(self.link.conn.send(buf, range).await) };
+        let sent = while_here(self.replica.shard, self.replica.there, send).await;
+        let Err(error) = sent.map_err(|error| self.replica.failed(error))? else { return Ok(()) };
         // The other target may have sent an answer that says why it stopped receiving.
         let refused = self.link.reply(LAST_WORDS).await.is_ok_and(|reply| reply.status == 507);
         let full = format!("t[{}] has no space for the object", self.replica.there.owner);

@@ -1,10 +1,10 @@
-//! Chooses the *stand-in*: the target that reads a remote object from its origin while the owner is away.
+//! Chooses the *stand-in*: the node that reads a remote object from its origin while the owner is away.
 //!
 //! A stand-in ignores its disks and keeps nothing, so it is right whatever the owner does meanwhile. Nodes therefore
 //! need not agree on it, and need not wait until the owner is marked away. A target that a peer asks for a remote
 //! object of another owner always stands in. Changes of the name still need the owner.
 
-use weir_cluster::{ClusterView, Features, hrw};
+use weir_cluster::{ClusterView, Features, NodeId, failover, hrw};
 use weir_types::{Bucket, ObjectName};
 
 use super::{LinkError, is_reachable};
@@ -25,19 +25,23 @@ pub fn is_unanswered(failure: &Failure) -> bool {
     matches!(failure, Failure::Peer { error: LinkError::Away(_) | LinkError::Conn(_), .. })
 }
 
-/// The stand-in for a name of `owner`, which may be this node. It is the next target by rank that is reachable, so the
-/// owner's names spread over all others. `None` if there is none, or the bucket may have none.
+/// The next stand-in after the nodes in `failed`, which may be this node. `None` if there is none, or the object may have none.
+pub(super) fn next(shard: &Shard, bucket: &Bucket, name: &ObjectName, failed: &[NodeId]) -> Option<There> {
+    let view = Some(shard.view()).filter(|view| is_allowed(view, bucket, name))?;
+    let has_origin = bucket.origin_kind().is_some_and(|kind| shard.shared.origins.serves(kind));
+    let owner =
+        failover::stand_in(&view, hrw::object_digest(bucket, name.as_str()), failed, has_origin)?.clone();
+    Some(There { view, bucket: bucket.clone(), owner })
+}
+
+/// A stand-in for a name of `owner` that accepts connections, so that a client can be redirected to it. It may be this node.
 pub async fn choose(shard: &Shard, owner: &There, name: &ObjectName) -> Option<There> {
-    let view = shard.view();
-    if !is_allowed(&view, &owner.bucket, name) {
-        return None;
-    }
-    let ranked = view.smap.owners(hrw::object_digest(&owner.bucket, name.as_str()), view.smap.targets.len());
-    for target in ranked.into_iter().filter(|target| target.id != owner.owner) {
-        let there = There { view: view.clone(), bucket: owner.bucket.clone(), owner: target.id.clone() };
+    let mut failed = vec![owner.owner.clone()];
+    loop {
+        let there = next(shard, &owner.bucket, name, &failed)?;
         if there.is_this_node() || is_reachable(shard, &there).await {
             return Some(there);
         }
+        failed.push(there.owner);
     }
-    None
 }

@@ -7,7 +7,7 @@ use weir_conn::{Conn, Pipe, spare};
 use weir_ring::Buf;
 use weir_types::limits;
 
-use super::{PIECE_BYTES, failed};
+use super::{PIECE_BYTES, Progress, failed};
 use crate::fail::Failure;
 use crate::object::place::There;
 
@@ -20,18 +20,26 @@ pub(super) async fn pass(
     pipe: &Pipe,
     there: &There,
     mut left: u64,
+    progress: &Progress,
 ) -> Result<(), Failure> {
     while let Some(spliced) =
         peer.splice(client, pipe, left, WITHIN).await.map_err(|e| failed(there, e.into()))?
     {
         left -= spliced.bytes as u64;
+        progress.add(spliced.bytes as u64);
         client.send_spliced(spliced).await?;
     }
-    if left == 0 { Ok(()) } else { copy(client, peer, there, left).await }
+    if left == 0 { Ok(()) } else { copy(client, peer, there, left, progress).await }
 }
 
 /// Receives each piece while the one before is sent.
-async fn copy(client: &Conn, peer: &Conn, there: &There, mut left: u64) -> Result<(), Failure> {
+async fn copy(
+    client: &Conn,
+    peer: &Conn,
+    there: &There,
+    mut left: u64,
+    progress: &Progress,
+) -> Result<(), Failure> {
     let receive = async |buf: Option<Buf>, left: u64| {
         let want = PIECE_BYTES.min(usize::try_from(left).unwrap_or(usize::MAX));
         // With room for the frames of TLS, the last record arrives together with the others.
@@ -42,11 +50,13 @@ async fn copy(client: &Conn, peer: &Conn, there: &There, mut left: u64) -> Resul
     let (mut piece, mut other) = (receive(None, left).await?, None);
     loop {
         left -= piece.0 as u64;
+        progress.add(piece.0 as u64);
         if left == 0 {
             other.into_iter().for_each(spare::give_back);
             return send(piece).await.map(spare::give_back);
         }
-        let (sent, next) = try_join(send(piece), receive(other, left)).await?;
-        (piece, other) = (next, Some(sent));
+        // A failure of the peer must not cancel the send, because the body may be resumed after this piece.
+        let (sent, next) = try_join(send(piece), async { Ok(receive(other, left).await) }).await?;
+        (piece, other) = (next?, Some(sent));
     }
 }

@@ -8,17 +8,22 @@
 //! ```
 //!
 //! Bodies stay inside the kernel unless this process must decode, decrypt or encrypt them. A relay holds a bounded
-//! number of bytes, so a slow receiver slows the sender. If the owner does not answer, the
-//! client gets 503. If an answer breaks off, this node closes the client's connection. So the client never
-//! gets wrong bytes, and never 404 for a node that is away.
+//! number of bytes, so a slow receiver slows the sender. If the owner fails, the request goes to the node that its key
+//! fails over to, and a broken body is resumed there. Without such a node the client gets 503, or a closed connection.
+//! So the client never gets wrong bytes, and never 404 for a node that is away.
 
 mod body;
 mod chunks;
 mod counted;
+mod exchange;
+mod extent;
 mod head;
+mod resume;
+mod slot;
 pub mod spread;
 
 use std::borrow::Cow;
+use std::cell::Cell;
 use std::sync::atomic::Ordering;
 
 use weir_auth::{Grant, Proof, RelayedRequest};
@@ -28,20 +33,19 @@ use weir_disks::committer::now_ns;
 use weir_http::{BodyLength, HttpError, Method, Reply};
 pub use weir_replicas::moves::Around;
 use weir_replicas::moves::{Passed, ask_around};
+use weir_types::ObjectName;
 
 use crate::fail::Failure;
 use crate::http::answer::{add_field, start_head};
 use crate::http::body::Body;
-use crate::http::fields::{HELD_HEADER, HELD_READ, KEEPER_HEADER, MAP_HEADER, OFFER_HEADER};
+use crate::http::fields::{FAILOVER_HEADER, HELD_HEADER, HELD_READ, KEEPER_HEADER, MAP_HEADER, OFFER_HEADER};
 use crate::http::request::{Handled, Request};
 use crate::http::streamed::framing;
 use crate::metrics::Op;
 use crate::object::moves::Moving;
 use crate::object::place::{Place, There};
-use crate::peers::{
-    LAST_WORDS, Link, LinkError, PIECE_BYTES, address, answer_within, failed, field, while_here,
-};
-use body::Outcome;
+use crate::peers::{Failover, Intent, Link, LinkError, PIECE_BYTES, failed, field, is_gone, stand_in};
+use exchange::{Attempt, Response};
 use head::{Carried, To};
 use spread::Offer;
 
@@ -60,9 +64,37 @@ pub struct Relay<'r, 'h> {
     pub op: Op,
     /// The bucket that the host names, for a virtual-hosted request.
     pub host_bucket: Option<&'r str>,
-    /// Set if the other node does not own the name but may still hold the object. If it has no object, the
-    /// result is [`Failure::NotHeld`].
-    pub held: bool,
+    /// Why it goes to that node.
+    pub mode: Mode,
+}
+
+/// Why a request goes to a node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Mode {
+    /// The node owns the name, or stands in for its owner.
+    Owner,
+    /// The same, for the rest of a body. The node must send the bytes itself, even if the object is hot.
+    Resumed,
+    /// The node does not own the name but may hold the object. If it has none, the result is [`Failure::NotHeld`].
+    Held,
+}
+
+/// How much of an answer the client has got.
+#[derive(Default)]
+pub(crate) struct Progress {
+    has_head: Cell<bool>,
+    /// Bytes of the body.
+    sent: Cell<u64>,
+    /// Whether this node has ended the transfer, because its source was silent.
+    is_abandoned: Cell<bool>,
+}
+
+impl Progress {
+    /// Counts bytes of the body, which follow the head.
+    fn add(&self, bytes: u64) {
+        self.has_head.set(true);
+        self.sent.update(|sent| sent + bytes);
+    }
 }
 
 /// A client's read of an object that this target owns, but that may still be at another target.
@@ -91,7 +123,7 @@ impl Held<'_, '_> {
         }
         let Self { request, grant, op, host_bucket } = *self;
         let pass = async |holder: &NodeId| {
-            let relay = Relay { request, grant, there: &place.at(holder), op, host_bucket, held: true };
+            let relay = Relay { request, grant, there: &place.at(holder), op, host_bucket, mode: Mode::Held };
             match relay.serve(conn, body, Payload::Nothing).await {
                 Ok(handled) => Ok(Passed::Answered(handled)),
                 Err(Failure::NotHeld) => Ok(Passed::NotHeld),
@@ -115,51 +147,71 @@ pub enum Payload {
     AwsChunked,
 }
 
-impl Relay<'_, '_> {
-    /// Relays the request and passes the answer to the client.
+impl<'h> Relay<'_, 'h> {
+    /// Relays the request to this one node, and passes the answer to the client.
     pub async fn serve(
         &self,
         conn: &mut Conn,
         body: &mut Body,
         payload: Payload,
     ) -> Result<Handled, Failure> {
-        let shard = self.request.shard;
-        let _share = shard.links.share(&self.there.owner, self.grant)?;
-        let _turn = shard.links.turn(&self.there.owner)?;
         conn.holds(Scarce::Relays);
-        let to = address(self.there).map_err(|e| self.failed(e))?;
-        let carried = carried(body, payload);
-        let waits = match carried {
-            Carried::Nothing => false,
-            Carried::Bytes(n) => n > AT_ONCE_BYTES_MAX,
-            Carried::Chunks | Carried::AwsChunks => true,
-        };
-        let head = |proof| self.head(carried, waits, proof);
-        let first = (waits || carried == Carried::Nothing).then(|| answer_within(self.request.head.query));
-        let again = is_read(self.request.head.method);
-        let asked = shard.links.ask_with(&shard.handle, to, head, first, again);
-        let asked = while_here(shard, self.there, asked).await;
-        let (mut link, reply) = asked.map_err(|e| self.failed(e))?;
-        let (reply, sent) = match reply {
-            Some(reply) if reply.status != 100 => (reply, carried == Carried::Nothing),
-            asked => {
-                asked.iter().for_each(|interim| link.conn.consume(interim.bytes()));
-                // Boxed: each request would hold the state of this future.
-                let sending = Box::pin(body::send(conn, body, &link.conn, &shard.links.pipe, carried));
-                let (reply, sent) = match sending.await? {
-                    Outcome::Sent => {
-                        let within = answer_within(self.request.head.query);
-                        (while_here(shard, self.there, link.reply(within)).await, true)
-                    }
-                    Outcome::Refused => (link.reply(LAST_WORDS).await, false),
-                };
-                (reply.map_err(|e| self.failed(e))?, sent)
-            }
-        };
-        if self.held && reply.status == 404 {
+        let abandons = &|| is_gone(self.request.shard, &self.there.owner);
+        let attempt = Attempt { carried: carried(body, payload), abandons, is_spent: &Cell::new(false) };
+        let response = self.exchange(conn, body, attempt).await?;
+        if self.mode == Mode::Held && response.reply.status == 404 {
             return Err(Failure::NotHeld);
         }
-        self.answer(conn, link, &reply, sent).await
+        self.answer(conn, body, response, None).await
+    }
+
+    /// Like [`Relay::serve`], for a request to the owner of `name`. It goes to another node if that owner fails.
+    pub async fn serve_with_failover(
+        &self,
+        conn: &mut Conn,
+        body: &mut Body,
+        payload: Payload,
+        (name, intent): (&ObjectName, Intent),
+    ) -> Result<Handled, Failure> {
+        conn.holds(Scarce::Relays);
+        let mut way = Failover::new(self.request.shard, self.there, name, intent);
+        let response = self.route(conn, body, payload, &mut way).await?;
+        let there = way.there.clone();
+        Relay { there: &there, ..*self }.answer(conn, body, response, Some(&mut way)).await
+    }
+
+    /// Sends the request along its way, until a node's answer is final.
+    async fn route(
+        &self,
+        conn: &mut Conn,
+        body: &mut Body,
+        payload: Payload,
+        way: &mut Failover<'_>,
+    ) -> Result<Response<'h>, Failure> {
+        let (carried, is_spent) = (carried(body, payload), &Cell::new(false));
+        loop {
+            let attempt = Attempt { carried, abandons: &|| way.abandons(), is_spent };
+            let asked = Relay { there: &way.there, ..*self }.exchange(conn, body, attempt).await;
+            if !asked.as_ref().map_or_else(stand_in::is_unanswered, |response| self.is_refused(response)) {
+                return asked;
+            }
+            // Boxed: each request would hold the state of these futures.
+            let goes_on = match (is_spent.get(), asked.is_ok()) {
+                (false, true) => Box::pin(way.after_refusal()).await,
+                (false, false) => Box::pin(way.after_silence()).await,
+                (true, _) => {
+                    Box::pin(way.delay_failure()).await;
+                    false
+                }
+            };
+            if !goes_on {
+                return asked;
+            }
+        }
+    }
+
+    fn is_s3(&self) -> bool {
+        self.host_bucket.is_some() || !weir_ais::claims(self.request.head.path)
     }
 
     fn head(&self, carried: Carried, waits: bool, proof: Proof) -> Result<Vec<u8>, HttpError> {
@@ -183,10 +235,13 @@ impl Relay<'_, '_> {
         let own = vouched.ok_or(HttpError::Reply("this node has no join secret"))?;
         let mut vouched = Vec::with_capacity(own.len() + 2);
         vouched.extend(own);
-        if self.held {
+        if self.mode == Mode::Held {
             vouched.push((HELD_HEADER, HELD_READ.to_owned()));
             vouched.push((MAP_HEADER, self.there.view.smap.version.to_string()));
-        } else if head.method == Method::Get && matches!(carried, Carried::Nothing | Carried::Bytes(0)) {
+        } else if self.mode == Mode::Owner
+            && head.method == Method::Get
+            && matches!(carried, Carried::Nothing | Carried::Bytes(0))
+        {
             vouched.extend(spread::keeper(&self.there.view).map(|node| (KEEPER_HEADER, node.id.to_string())));
         }
         let mut out = Vec::with_capacity(2048);
@@ -201,48 +256,77 @@ impl Relay<'_, '_> {
         Ok(out)
     }
 
-    /// Passes on an answer whose head is already received on `link`. `sent` says whether the whole request
-    /// body was sent. If it was not, the connection cannot be reused: the peer would take the next request
-    /// for the rest of the body.
+    /// Passes an answer on. With a `way`, a broken body is resumed.
     async fn answer(
         &self,
-        conn: &Conn,
-        mut link: Link,
-        reply: &Reply,
-        sent: bool,
+        conn: &mut Conn,
+        body: &mut Body,
+        response: Response<'_>,
+        way: Option<&mut Failover<'_>>,
     ) -> Result<Handled, Failure> {
+        let Response { mut link, reply, is_sent, slot } = response;
         if reply.is_chunked {
-            return Ok(self.answer_chunks(conn, link, reply, sent).await);
+            return Ok(self.answer_chunks(conn, link, &reply, is_sent).await);
         }
-        let shard = self.request.shard;
-        let Some(bytes) = reply.body_bytes(self.request.head.method) else {
-            return Err(self.failed(HttpError::Reply("expected the length of its body").into()));
-        };
-        let mut head = Vec::with_capacity(1024);
-        self.write_head(&mut head, &link, reply);
-        let offer = field(&link, reply, OFFER_HEADER).map(Offer::parse);
+        let (shard, expected) = (self.request.shard, |what| self.failed(HttpError::Reply(what).into()));
+        let bytes = reply
+            .body_bytes(self.request.head.method)
+            .ok_or_else(|| expected("expected the length of its body"))?;
+        let (mut head, progress) = (Vec::with_capacity(1024), &Progress::default());
+        self.write_head(&mut head, &link, &reply);
+        let offer = field(&link, &reply, OFFER_HEADER)
+            .map(|text| Offer::parse(text).ok_or_else(|| expected("expected an offer")))
+            .transpose()?;
         link.conn.consume(reply.bytes());
-        let handled = |broken| Handled { op: self.op, status: reply.status, broken };
-        let passed = match offer {
-            Some(offer) => {
-                let offer = offer.ok_or_else(|| self.failed(HttpError::Reply("expected an offer").into()))?;
-                // Boxed: each request would hold the state of this future.
-                Box::pin(spread::take(self, conn, &mut link, offer, head)).await
-            }
-            None => self.pass(conn, &mut link, &head, bytes).await.map(|()| true),
+        let passed = if offer.is_none() && bytes <= link.conn.pending().len() as u64 {
+            self.pass(conn, &mut link, &head, bytes, progress).await.map(|()| true)
+        } else {
+            // Boxed: each request would hold the state of this future.
+            Box::pin(self.stream(conn, &mut link, (&head, bytes, offer), progress, way.as_deref())).await
         };
-        let is_open = match passed {
-            Ok(is_open) => is_open && reply.keep_alive && sent,
-            Err(failure) => {
-                failure.log_cut(&self.request.id_text());
-                return Ok(handled(true));
+        drop(slot);
+        let passed = passed.map(move |is_open| {
+            if is_open && reply.keep_alive && is_sent {
+                shard.links.keep(link, shard.handle.now());
             }
+        });
+        let passed = match (passed, way) {
+            (Err(failure), Some(way)) => {
+                Box::pin(self.resume((conn, body), (&head, progress), way, failure)).await
+            }
+            (passed, _) => passed,
         };
-        shard.metrics.bytes_out.fetch_add(bytes, Ordering::Relaxed);
-        if is_open {
-            shard.links.keep(link, shard.handle.now());
+        match &passed {
+            Ok(()) => drop(shard.metrics.bytes_out.fetch_add(bytes, Ordering::Relaxed)),
+            Err(failure) => failure.log_cut(&self.request.id_text()),
         }
-        Ok(handled(false))
+        Ok(Handled { op: self.op, status: reply.status, broken: passed.is_err() })
+    }
+
+    /// Sends a head, and a body that has not arrived with it. Returns whether the link can take another request.
+    async fn stream(
+        &self,
+        conn: &Conn,
+        link: &mut Link,
+        (head, bytes, offer): (&[u8], u64, Option<Offer>),
+        progress: &Progress,
+        way: Option<&Failover<'_>>,
+    ) -> Result<bool, Failure> {
+        let sock = link.conn.sock.clone();
+        let transfer = std::pin::pin!(async {
+            match offer {
+                Some(offer) => {
+                    Box::pin(spread::take(self, conn, link, offer, (head.to_vec(), progress))).await
+                }
+                None => self.pass(conn, link, head, bytes, progress).await.map(|()| true),
+            }
+        });
+        match way {
+            Some(way) => {
+                Ok(self.guarded((sock, head, progress), way, transfer).await? && !progress.is_abandoned.get())
+            }
+            None => transfer.await,
+        }
     }
 
     /// Sends `head`, and then the next bytes of the link.
@@ -252,16 +336,16 @@ impl Relay<'_, '_> {
         link: &mut Link,
         head: &[u8],
         bytes: u64,
+        progress: &Progress,
     ) -> Result<(), Failure> {
         let at_hand = link.conn.pending().len().min(usize::try_from(bytes).unwrap_or(usize::MAX));
         conn.send_in_turn(head, link.conn.pending().get(..at_hand).unwrap_or_default()).await?;
         link.conn.consume(at_hand);
+        progress.add(at_hand as u64);
+        let pipe = &self.request.shard.links.pipe;
         match bytes - at_hand as u64 {
             0 => Ok(()),
-            left => {
-                Box::pin(counted::pass(conn, &link.conn, &self.request.shard.links.pipe, self.there, left))
-                    .await
-            }
+            left => Box::pin(counted::pass(conn, &link.conn, pipe, self.there, left, progress)).await,
         }
     }
 
@@ -288,7 +372,8 @@ impl Relay<'_, '_> {
     fn write_head(&self, out: &mut Vec<u8>, link: &Link, reply: &Reply) -> BodyLength {
         let mut head = self.request.shard.with_date(|date| start_head(out, reply.status, date));
         for (name, value) in link.fields(reply) {
-            let own = ["connection", "content-length", "date", "transfer-encoding", OFFER_HEADER];
+            let own =
+                ["connection", "content-length", "date", "transfer-encoding", OFFER_HEADER, FAILOVER_HEADER];
             if !own.iter().any(|own| own.eq_ignore_ascii_case(name)) {
                 add_field(&mut head, name, value);
             }
@@ -326,6 +411,7 @@ fn is_read(method: Method) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::peers::answer_within;
 
     #[test]
     fn transformers_may_take_their_time() {

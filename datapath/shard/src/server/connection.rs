@@ -13,9 +13,10 @@ use weir_types::limits;
 use super::{blocks, hot, moves, replicas, secure};
 use crate::http::audit::Trail;
 use crate::http::body::{Body, NextRequest};
-use crate::http::fields::{HELD_BLOCKS, HELD_READ, HELD_REPLICA};
+use crate::http::fields::{HELD_BLOCKS, HELD_READ, HELD_REPLICA, PROBE_PATH};
 use crate::http::ids;
 use crate::http::request::{HUB_PATH, Handled, Keep, Request};
+use crate::peers::probe;
 use crate::shard::{Shard, Side};
 
 /// Size of an idle connection's buffer for heads, in bytes. It grows if a head is larger.
@@ -32,7 +33,7 @@ pub trait Handlers: 'static {
     ) -> impl Future<Output = Result<Handled, ConnError>>;
 }
 
-/// Serves a connection until either side closes it. A client on the socket for mounts has no `peer`, and counts as one on loopback.
+/// Serves a connection until either side closes it. A client on a Unix socket has no `peer`, and counts as one on loopback.
 pub(crate) async fn connection<H: Handlers>(
     shard: &Rc<Shard>,
     sock: Fd,
@@ -42,7 +43,8 @@ pub(crate) async fn connection<H: Handlers>(
     let mut conn = Conn::new(shard.handle.clone(), sock);
     conn.is_local = peer.is_none();
     let peer = peer.unwrap_or(SocketAddr::from(([127, 0, 0, 1], 0)));
-    if (side == Side::Peers || shard.handshakes.is_some() && !conn.is_local)
+    if (side == Side::Peers || shard.handshakes.is_some())
+        && !conn.is_local
         && !Box::pin(secure::accept(shard, side, &mut conn)).await
     {
         return;
@@ -73,6 +75,13 @@ pub(crate) async fn connection<H: Handlers>(
             && let Err(denied) = secure::check_sender(shard, &conn, &parsed)
         {
             return Box::pin(secure::refuse(shard, &mut conn, 403, denied.to_string())).await;
+        }
+        if side == Side::Peers && parsed.path == PROBE_PATH && parsed.framing() == weir_http::Framing::None {
+            if Box::pin(probe::answer(shard, &conn)).await.is_err() {
+                return;
+            }
+            head.clear(&conn);
+            continue;
         }
         conn.allow(pauses(shard, side, &parsed));
         conn.holds(Scarce::Disks);

@@ -16,6 +16,7 @@ use super::accept::{accept, accept_mounts, receive};
 use super::connection::Handlers;
 use crate::metrics::ShardMetrics;
 use crate::object::opened;
+use crate::peers::probe;
 use crate::shard::{Shard, ShardConfig, Shared, Side};
 
 /// A draining shard ends after this long without a request.
@@ -61,6 +62,10 @@ pub fn run<H: Handlers>(
             if let Some((ready, listener)) = mounts {
                 let accepting = handle.spawn(accept_mounts::<H>(shard.clone(), listener, ready)).is_ok();
                 assert!(accepting, "a fresh reactor has room for its first tasks");
+            }
+            if shard.index == 0 && shard.shared.vouching.is_some() {
+                let probing = handle.spawn(probe::run(shard.clone())).is_ok();
+                assert!(probing, "a fresh reactor has room for its first tasks");
             }
             let receiving = handle.spawn(receive::<H>(shard.clone(), config.inbound)).is_ok();
             assert!(receiving, "a fresh reactor has room for its first tasks");
@@ -167,6 +172,7 @@ async fn until_drained(shard: &Shard) {
         shard.handle.sleep(HOUSEKEEPING_TICK).await;
         opened::sweep(shard);
         follow_disks(shard);
+        shard.links.flush_reports(&shard.shared.reports);
         let now = shard.handle.now();
         if now - swept >= LINKS_SWEEP {
             shard.links.sweep(now);

@@ -1,8 +1,8 @@
 //! The streams from which a target takes the items of a batch: its own reads, and one connection to each other
 //! owner.
 //!
-//! If a stream breaks, the items that have not arrived are planned again under the current cluster map. A node
-//! that is marked away cannot give its items. A node that restarts or does not answer is given up after a bounded time.
+//! If a stream breaks, the items that have not arrived are planned again under the current cluster map. Protected items wait for their failover. A node
+//! that is marked away cannot give its other items. A node that restarts or does not answer is given up after a bounded time.
 //! This target stands in for such a node's remote items, and reads them from their origins.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -14,11 +14,11 @@ use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use weir_ais::{BatchItem, BatchRequest};
 use weir_auth::Grant;
-use weir_cluster::{ClusterView, NodeId};
+use weir_cluster::{ClusterView, NodeId, failover};
 use weir_conn::ConnError;
 use weir_shard::object::place::There;
+use weir_shard::peers;
 use weir_shard::peers::stand_in;
-use weir_shard::peers::{self, while_here};
 use weir_shard::{Failure, Shard};
 use weir_store::StoreError;
 use weir_types::limits;
@@ -66,6 +66,8 @@ enum Reader<'v> {
     Nobody,
     Here(Role),
     Owner(&'v NodeId),
+    /// The replica that is about to take over from this owner.
+    Successor(&'v NodeId),
 }
 
 struct Source {
@@ -79,6 +81,8 @@ enum Feed {
     Here(mpsc::Receiver<Next>),
     /// Another owner.
     There(There, Result<Box<Stream>, String>),
+    /// No node yet, and why.
+    Postponed(String),
     /// A node that cannot give its items, and why.
     Gone(String),
 }
@@ -123,6 +127,7 @@ impl<'s> Sources<'s> {
                 let feed = match owner {
                     Reader::Nobody => Feed::Gone("no target is in service".into()),
                     Reader::Here(role) => this.here(&items, role),
+                    Reader::Successor(owner) => Feed::Postponed(format!("t[{owner}] is down")),
                     Reader::Owner(owner) => {
                         let bucket = items.front().and_then(|number| this.request.items.get(*number));
                         let bucket = (*bucket?.bucket).clone();
@@ -146,13 +151,15 @@ impl<'s> Sources<'s> {
     fn reader<'v>(&self, view: &'v ClusterView, item: &BatchItem) -> Reader<'v> {
         let bucket = view.behind(&item.bucket);
         let Some(owner) = view.owner(&bucket, item.object.as_str()) else { return Reader::Nobody };
-        let is_away = !owner.is_here() || self.silent.contains(&owner.id);
+        let is_away = failover::is_down(view, owner) || self.silent.contains(&owner.id);
         // Only the owner knows whether an archive has a stored index.
         let can_stand_in = view.me.target.is_some() && self.mode != Mode::Indexed;
         if view.me.target.as_ref() == Some(&owner.id) {
             Reader::Here(Role::Owner)
         } else if is_away && can_stand_in && stand_in::is_allowed(view, &bucket, &item.object) {
             Reader::Here(Role::StandIn)
+        } else if is_away && self.shard.awaits_failover(view, &bucket, &item.object) {
+            Reader::Successor(&owner.id)
         } else {
             Reader::Owner(&owner.id)
         }
@@ -177,8 +184,9 @@ impl<'s> Sources<'s> {
         let body = BatchRequest::body_of(wanted);
         let latest = if self.request.latest { format!("&{LATEST}=true") } else { String::new() };
         let query = format!("{MODE}={}{latest}&{FORBIDDEN}=true&{KEEP}=true", self.mode.as_str());
-        let stream = Stream::open(self.shard, self.grant, &there, (items.len(), &body), &query).await;
-        Feed::There(there, stream.map(Box::new).map_err(|error| error.to_string()))
+        let open = std::pin::pin!(Stream::open(self.shard, self.grant, &there, (items.len(), &body), &query));
+        let stream = peers::while_reachable(self.shard, &there, open).await;
+        Feed::There(there.clone(), stream.map(Box::new).map_err(|error| error.to_string()))
     }
 
     /// The next item. Items must be taken in order, and the content of an arriving one must be read before
@@ -191,12 +199,13 @@ impl<'s> Sources<'s> {
             };
             let taken = match &mut source.feed {
                 Feed::Gone(why) => return Err(failed(why.clone())),
+                Feed::Postponed(why) => Err(why.clone()),
                 Feed::Here(items) => match items.next().await {
                     Some((_, found)) => Ok(found),
                     None => Err("this node's reads ended".to_owned()),
                 },
                 Feed::There(there, Ok(stream)) => {
-                    let arrived = while_here(self.shard, there, stream.next()).await;
+                    let arrived = peers::while_reachable(self.shard, there, stream.next()).await;
                     arrived.map_err(|error| format!("t[{}]: {error}", there.owner))
                 }
                 Feed::There(there, Err(error)) => Err(format!("t[{}]: {error}", there.owner)),
@@ -289,7 +298,7 @@ impl<'s> Sources<'s> {
             Found::Arriving(_) => {
                 let source = self.of.get(number).and_then(|at| self.sources.get_mut(*at));
                 match source.map(|source| &mut source.feed) {
-                    Some(Feed::There(_, Ok(stream))) => stream.pass_on(to).await?,
+                    Some(Feed::There(there, Ok(stream))) => stream.pass_on(self.shard, there, to).await?,
                     _ => return Err(ConnError::Closed.into()),
                 }
             }

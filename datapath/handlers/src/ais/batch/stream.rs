@@ -114,10 +114,13 @@ impl Stream {
     /// Passes the bytes of a [`Found::Arriving`] to `to`, as they come.
     pub(super) async fn pass_on(
         &mut self,
+        shard: &Shard,
+        there: &There,
         mut to: impl AsyncFnMut(&[u8]) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         while self.left > 0 {
-            self.fill(1).await?;
+            let filled = peers::while_here(shard, there, async { Ok(self.fill(1).await) }).await;
+            filled.unwrap_or(Err(ConnError::Closed))?;
             let pending = self.link.conn.pending();
             let len = pending.len().min(usize::try_from(self.left).unwrap_or(usize::MAX));
             to(pending.get(..len).unwrap_or_default()).await?;

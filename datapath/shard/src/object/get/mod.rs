@@ -218,6 +218,7 @@ pub async fn open_seekable(
     place: &Place,
     range: Option<RangeSpec>,
 ) -> Result<Seekable, Failure> {
+    place.expect_disk()?;
     let Readable { record, source, is_warm } = open(shard, place, range).await?;
     let (opened, again) = match source {
         Source::Pending(entry) => {

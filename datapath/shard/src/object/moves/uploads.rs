@@ -10,7 +10,6 @@
 //! Every request about an upload waits for these steps, so **an upload changes only while no other target has
 //! it**. Until step 4, the parts that are here are the same as there.
 
-use weir_cluster::Node;
 use weir_cluster::hrw;
 use weir_disks::relocate;
 use weir_store::{Change, StoreError, UploadInfo};
@@ -22,18 +21,18 @@ use crate::object::{source, uploads};
 use crate::peers::{LinkError, Taking, UploadPiece};
 use crate::shard::Shard;
 
-/// Takes the upload from all targets that may hold it. If none has it while a target restarts, this waits for that
+/// Takes the upload from all targets that may hold it. If none has it while a target restarts or has just failed, this waits for that
 /// target and then fails with 503: the client's next attempt finds the upload, whereas 404 would end it.
 pub(crate) async fn own(shard: &Shard, place: &Place, id: &str) -> Result<(), Failure> {
     take_from_holders(shard, place, id).await?;
-    let Some(there) = place.restarting_holder() else { return Ok(()) };
+    let Some(holder) = place.absent_holder(shard, &place.view) else { return Ok(()) };
     let here = Box::pin(uploads::here(shard, place, id)).await;
     if !matches!(here, Err(Failure::Store(StoreError::NoSuchUpload { .. }))) {
         return Ok(());
     }
-    shard.wait_for_restart(|view| view.smap.targets.get(&there.owner).is_some_and(Node::is_restarting)).await;
-    let error = LinkError::Away("it may have the upload, and was restarting".into());
-    Err(Failure::Peer { node: format!("t[{}]", there.owner), error })
+    place.wait_for_holder(shard).await;
+    let error = LinkError::Away("it may have the upload, and was offline".into());
+    Err(Failure::Peer { node: format!("t[{holder}]"), error })
 }
 
 /// Other requests for the same upload wait meanwhile.

@@ -1,48 +1,69 @@
-//! Requests wait for a target that restarts, so that their clients see a delay and no error.
+//! Requests wait for an owner that restarts or fails over, so that their clients see a delay and no error.
 
 use std::time::Duration;
 
-use weir_cluster::{ClusterView, Node, hrw};
+use weir_cluster::{ClusterView, Node, NodeId, failover, hrw};
 use weir_types::{Access, Bucket, ObjectName, limits};
 
-use super::PlaceError;
+use super::{Place, PlaceError};
 use crate::peers::stand_in;
 use crate::shard::Shard;
 
-/// How often a waiting request looks at the cluster map.
-const LOOK: Duration = Duration::from_millis(20);
+const RESTART_WAIT_MAX: Duration = Duration::from_secs(limits::RESTART_WAIT_SECONDS_MAX);
 
 impl PlaceError {
-    /// Whether the owner of the name may be restarting.
+    /// Whether the owner of the name may be restarting, or about to be replaced.
     pub(super) fn may_pass(&self) -> bool {
         match self {
-            Self::Elsewhere(there) => there.node().is_some_and(Node::is_restarting),
+            Self::Elsewhere(there) => there
+                .node()
+                .is_some_and(|node| !node.holds_replicas() || failover::is_down(&there.view, node)),
             other => matches!(other, Self::MarkedAway),
         }
     }
 }
 
+pub(super) fn only_reads(needed: Access) -> bool {
+    (Access::GET | Access::HEAD_OBJECT).allows(needed)
+}
+
 impl Shard {
-    /// Waits until the name's owner is back from its restart, or the name has another owner. Reads of remote objects
+    /// Waits while a target `is_restarting`, for a limited time. Returns whether that has ended.
+    pub(crate) async fn wait_for_restart(&self, is_restarting: impl Fn(&ClusterView) -> bool) -> bool {
+        self.wait_while(RESTART_WAIT_MAX, is_restarting).await
+    }
+
+    /// Waits until the name's owner is back, or the name has another owner. Reads of remote objects
     /// do not wait, because a stand-in answers them.
     pub(super) async fn wait_for_owner(&self, bucket: &Bucket, name: &ObjectName, needed: Access) {
-        if (Access::GET | Access::HEAD_OBJECT).allows(needed)
-            && stand_in::is_allowed(&self.view(), bucket, name)
-        {
+        if only_reads(needed) && stand_in::is_allowed(&self.view(), bucket, name) {
             return;
         }
         let digest = hrw::object_digest(bucket, name.as_str());
-        self.wait_for_restart(|view| {
+        let restarts = |view: &ClusterView| {
             view.owner_of(bucket, name.as_str(), digest).is_some_and(Node::is_restarting)
-        })
-        .await;
+        };
+        if self.wait_for_restart(restarts).await {
+            self.wait_for_failover(bucket, name).await;
+        }
+    }
+}
+
+impl Place {
+    /// An offline target that may have an upload of this protected name, and may be back in a moment.
+    pub(crate) fn absent_holder(&self, shard: &Shard, view: &ClusterView) -> Option<NodeId> {
+        view.witnessed(&self.bucket, self.name.as_str(), self.digest)?;
+        let is_recent = |since| {
+            shard.handle.now().saturating_duration_since(since).as_secs() < limits::UPLOAD_WAIT_SECONDS_MAX
+        };
+        let has_just_failed =
+            |node: &&Node| !node.is_here() && shard.shared.reports.outage(&node.id).is_none_or(is_recent);
+        let restarting = view.smap.targets.values().find(|node| node.is_restarting());
+        restarting.or(view.smap.owner(self.digest).filter(has_just_failed)).map(|node| node.id.clone())
     }
 
-    /// Waits while a target `is_restarting`, for a limited time. It does not delay the stop of this node.
-    pub(crate) async fn wait_for_restart(&self, is_restarting: impl Fn(&ClusterView) -> bool) {
-        let give_up = self.handle.now() + Duration::from_secs(limits::RESTART_WAIT_SECONDS_MAX);
-        while is_restarting(&self.view()) && self.handle.now() < give_up && !self.is_draining() {
-            self.handle.sleep(LOOK).await;
-        }
+    /// Waits for the return of an [absent holder](Self::absent_holder).
+    pub(crate) async fn wait_for_holder(&self, shard: &Shard) {
+        shard.wait_for_restart(|view| self.absent_holder(shard, view).is_some()).await;
     }
 }

@@ -30,7 +30,7 @@ use crate::metrics::Op;
 use crate::object::get::{self, Outgoing, Readable, SendFailure};
 use crate::object::place::{Place, PlaceError};
 use crate::peers::{self, Link};
-use crate::relay::Relay;
+use crate::relay::{Progress, Relay};
 use crate::shard::{Shard, Side};
 
 /// A read of at least this many bytes can move to the keeper after it has begun.
@@ -179,7 +179,7 @@ pub(crate) async fn take(
     conn: &Conn,
     link: &mut Link,
     mut offer: Offer,
-    mut head: Vec<u8>,
+    (mut head, progress): (Vec<u8>, &Progress),
 ) -> Result<bool, Failure> {
     loop {
         let piece = next_number(&mut link.conn, STALL_SECONDS_MAX).await;
@@ -188,17 +188,18 @@ pub(crate) async fn take(
         if piece == 0 {
             break;
         }
-        relay.pass(conn, link, &std::mem::take(&mut head), piece).await?;
+        relay.pass(conn, link, &std::mem::take(&mut head), piece, progress).await?;
         offer.part.range = after(offer.part.range, piece);
         if offer.part.range.len == 0 {
             return Ok(true);
         }
     }
     let sent = send_own(relay, conn, &offer, head).await?;
+    progress.add(sent);
     // The client may have all its bytes although the owner is gone.
     let is_open = link.conn.send_two(&sent.to_le_bytes(), &[]).await.is_ok();
     if sent < offer.part.range.len {
-        relay.pass(conn, link, &[], offer.part.range.len - sent).await?;
+        relay.pass(conn, link, &[], offer.part.range.len - sent, progress).await?;
     }
     Ok(is_open)
 }

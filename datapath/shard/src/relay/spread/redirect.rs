@@ -37,7 +37,7 @@ pub async fn server(request: &Request<'_>, owner: &There, name: &ObjectName) -> 
         return None;
     }
     let (digest, repeats) = (hrw::object_digest(&owner.bucket, name.as_str()), &shard.shared.repeats);
-    if !repeats.may_be_hot(digest, now_ns()) {
+    if !repeats.may_be_hot(digest, now_ns()) || peers::is_silent(shard, &owner.owner) {
         return None;
     }
     // Boxed: each redirect would hold the state of this future.

@@ -51,7 +51,9 @@ pub(super) async fn ask(
 ) -> Result<(Link, Reply), Failure> {
     let (asked, grant) =
         (Asked::about(Method::Get, &there.bucket, name, fields), super::grant(&there.bucket));
-    let answer = shard.handle.timeout(within, peers::ask(shard, &grant, there, &asked)).await;
+    let answer = std::pin::pin!(shard.handle.timeout(within, peers::ask(shard, &grant, there, &asked)));
+    let answer = peers::while_reachable(shard, there, async { Ok(answer.await) }).await;
+    let answer = answer.map_err(|error| peers::failed(there, error))?;
     answer.unwrap_or_else(|_| {
         Err(peers::failed(there, LinkError::Away(format!("no response within {within:?}"))))
     })
@@ -101,8 +103,8 @@ impl Suppliers for Nodes<'_> {
             buf[..len].copy_from_slice(&link.conn.pending()[..len]);
             link.conn.consume(len);
         } else {
-            (len, buf) =
-                link.conn.recv(buf, 0, most, body.within).await.map_err(|error| failed(error.into()))?;
+            let receive = async { Ok(link.conn.recv(buf, 0, most, body.within).await?) };
+            (len, buf) = peers::while_reachable(self.shard, &body.there, receive).await.map_err(failed)?;
         }
         buf.set_len(len);
         body.left -= len as u64;

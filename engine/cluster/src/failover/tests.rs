@@ -1,0 +1,147 @@
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use weir_types::{BucketName, Provider, limits};
+
+use super::*;
+use crate::{Bmd, BucketProps, ClusterUuid, Me, NetInfo, NodeFlags, Replicas, Role, Smap};
+
+const TICK: Duration = Duration::from_millis(limits::PROBE_TICK_MILLIS);
+
+fn id(number: usize) -> NodeId {
+    NodeId::new(format!("node{number:04}")).unwrap()
+}
+
+fn bucket() -> Bucket {
+    Bucket::global(Provider::Ais, BucketName::new("bucket").unwrap())
+}
+
+/// The view of a gateway with ID 0. The bucket has this many replicas.
+fn view(targets: usize, copies: u8) -> ClusterView {
+    let node = |number, role| Node::new(id(number), role, NetInfo::new("host", 1));
+    let uuid = ClusterUuid::generate([1; 11]);
+    let (mut smap, mut bmd) = (Smap::new(uuid.clone(), 0, node(0, Role::Gateway)), Bmd::new(uuid));
+    (1..=targets).for_each(|number| smap.put(node(number, Role::Target)));
+    bmd.create(bucket(), BucketProps::inherit(&crate::ClusterConfig::default(), &bucket()), 0).unwrap();
+    let mut replicas = Replicas::new((1..=targets).map(id).collect(), 1);
+    replicas.protect(bmd.get(&bucket()).unwrap().bid, copies, true);
+    bmd.set_replicas(Some(replicas));
+    ClusterView {
+        format: crate::Format::NEWEST,
+        index: 1,
+        smap: Arc::new(smap),
+        bmd: Arc::new(bmd),
+        config: Arc::default(),
+        config_version: 1,
+        config_updated_ns: 0,
+        jobs: Arc::default(),
+        etls: Arc::default(),
+        moving: None,
+        users: Arc::default(),
+        budgets: Arc::default(),
+        documents: Arc::default(),
+        write_back: Arc::default(),
+        cache: Arc::default(),
+        me: Arc::new(Me { gateway: Some(id(0)), target: None }),
+        ledger: Arc::default(),
+        health: Arc::default(),
+    }
+}
+
+fn marked(view: &ClusterView, id: &NodeId, is_offline: bool) -> ClusterView {
+    let (mut view, set) = (view.clone(), if is_offline { NodeFlags::AWAY } else { NodeFlags::default() });
+    Arc::make_mut(&mut view.smap).set_flags(id.as_str(), set, NodeFlags::AWAY);
+    view
+}
+
+/// The step at which a target becomes unreachable, if each probe brings this evidence.
+fn verdict(evidence: &[Evidence], tick: Duration) -> Option<u32> {
+    let (view, mut detector, start) = (view(1, 1), Detector::default(), Instant::now());
+    (0..600).find(|step| {
+        for target in detector.step(&view, start + tick * *step) {
+            evidence.iter().for_each(|evidence| detector.note(&target, *evidence));
+        }
+        !detector.unreachable().is_empty()
+    })
+}
+
+#[test]
+fn only_silence_makes_a_target_unreachable() {
+    use Evidence::{Answered, Connected, Progressed, Suspected};
+    assert_eq!(verdict(&[], TICK), Some(15), "a blocked port");
+    assert_eq!(verdict(&[Progressed], TICK), Some(15), "only old connections work");
+    assert_eq!(verdict(&[Connected], TICK), Some(30), "a frozen process");
+    assert_eq!(verdict(&[Connected, Progressed], TICK), None, "a busy process");
+    assert_eq!(verdict(&[Answered, Suspected], TICK), None, "a slow origin");
+    assert_eq!(verdict(&[Connected], TICK * 600), Some(15), "the observer's own pauses do not count");
+}
+
+#[test]
+fn a_probe_clears_the_verdict_about_an_offline_target() {
+    let (view, mut detector, start) = (view(1, 1), Detector::default(), Instant::now());
+    (0..20).for_each(|step| drop(detector.step(&view, start + TICK * step)));
+    assert_eq!(detector.step(&marked(&view, &id(1), true), start + TICK * 20), [id(1)]);
+    detector.note(&id(1), Evidence::Answered);
+    assert_eq!((detector.unreachable().len(), detector.outages()[&id(1)]), (0, start + TICK * 15));
+    detector.step(&view, start + TICK * 21);
+    assert!(detector.outages().is_empty());
+}
+
+#[test]
+fn probes_are_bounded_in_a_large_cluster() {
+    for (suspects, expected) in [(0, limits::PROBED_NEIGHBORS), (200, 200)] {
+        let (view, mut detector, start) = (view(200, 1), Detector::default(), Instant::now());
+        let mut probed = BTreeSet::new();
+        for step in 0..20 {
+            (1..=suspects).for_each(|number| detector.note(&id(number), Evidence::Suspected));
+            let due = detector.step(&view, start + TICK * step);
+            assert!(due.len() <= limits::PROBES_PER_TICK_MAX);
+            due.iter().for_each(|target| detector.note(target, Evidence::Answered));
+            probed.extend(due);
+        }
+        assert_eq!((probed.len(), detector.unreachable().len()), (expected, 0));
+    }
+}
+
+#[test]
+fn requests_wait_only_for_a_failover_that_can_come() {
+    let start = Instant::now();
+    let (held, lost) = (Lease::forever(start), Lease::none(start));
+    let waits = |view: &ClusterView, lease, age| {
+        awaits_failover(view, (&bucket(), "key"), lease, |_| Some(start), start + age)
+    };
+    for copies in [1, 2] {
+        let view = view(3, copies);
+        let owner = view.owner(&bucket(), "key").unwrap().id.clone();
+        assert!(!waits(&view, &held, TICK));
+        view.health.update(|symptoms| symptoms.unreachable = [owner.clone()].into());
+        let offline = marked(&view, &owner, true);
+        assert_eq!([waits(&view, &lost, TICK), waits(&offline, &held, WAIT_MAX)], [copies > 1; 2]);
+        assert_eq!([waits(&view, &held, WAIT_MAX), waits(&offline, &lost, WAIT_MAX)], [false; 2]);
+    }
+    assert!(
+        awaits_lease(&lost, start) && !awaits_lease(&lost, start + WAIT_MAX) && !awaits_lease(&held, start)
+    );
+}
+
+#[test]
+fn a_write_does_not_outlast_a_mark_of_its_node() {
+    let view = view(3, 2);
+    let offline = marked(&view, &id(0), true);
+    let back = marked(&offline, &id(0), false);
+    assert!(may_write_after_wait(&view, &marked(&view, &id(1), true)));
+    for (before, after) in [(&view, &offline), (&offline, &back), (&view, &back)] {
+        assert!(!may_write_after_wait(before, after));
+    }
+}
+
+#[test]
+fn a_read_tries_a_bounded_number_of_stand_ins() {
+    let view = view(9, 1);
+    let ranked: Vec<_> = view.smap.owners(7, 9).into_iter().map(|node| node.id.clone()).collect();
+    let next = |failed: usize, has_origin| stand_in(&view, 7, &ranked[..failed], has_origin);
+    assert_eq!([next(1, true), next(2, true), next(2, false)], [&ranked[1], &id(0), &ranked[2]].map(Some));
+    assert_eq!(next(FAILOVER_NODES_MAX, true), None);
+    view.health.update(|symptoms| symptoms.unreachable = ranked.iter().cloned().collect());
+    assert_eq!([next(1, true), next(1, false)], [Some(&id(0)), None]);
+}
