@@ -17,6 +17,41 @@ groups:
         annotations:
           summary: "The cluster has no leader"
           description: "The cluster is read-only until the gateways have a quorum. Start those that are offline."
+      - alert: WeirNodeFaulty
+        expr: max by (job, host, fault) (weir_node_fault) == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.host }} runs, but is marked as faulty: {{ $labels.fault }}"
+          description: "For lagging, check the disk of its state directory and its control port. For unreachable, check its network and its data port. For a disk, weir top names it. The node returns by itself."
+      - alert: WeirNoLease
+        expr: weir_has_lease == 0 and on (job) max by (job) (weir_raft_leads) == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} gets no lease from the leader"
+          description: "It refuses writes, and may serve stale data. Check the disk of its state directory, and the network between its control port and the leader's."
+      - alert: WeirLinkBroken
+        expr: weir_peer_unreachable == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach the {{ $labels.port }} port of {{ $labels.host }}"
+          description: "Check the firewall and the network path between the two hosts. weir top names the address."
+      - alert: WeirQuorumAtRisk
+        expr: max by (job, domain) (weir_quorum_at_risk) == 1
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "The loss of the failure domain {{ $labels.domain }} would take the quorum"
+          description: "Run gateways in at least three failure domains. The votes move by themselves."
+      - alert: WeirDiskStalled
+        expr: weir_disk_stalled == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.mountpath }} of {{ $labels.instance }} hangs"
+          description: "Check the device and dmesg on its host. The disk returns by itself. Otherwise run weir mountpath disable, and replace it."
       - alert: WeirDiskOut
         expr: weir_disk_in_service == 0
         labels: { severity: critical }

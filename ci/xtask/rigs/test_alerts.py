@@ -18,11 +18,17 @@ HEALTHY = {
     'weir_request_duration_seconds_bucket{op="get",le="1"}': "0+6000", 'weir_request_duration_seconds_bucket{op="get",le="10"}': "0+6000",
     'weir_request_duration_seconds_bucket{op="get",le="+Inf"}': "0+6000",
     "weir_overloaded_total": "0+0", "weir_disks_settled": "1+0", "weir_panics_total": "0+0",
+    "weir_has_lease": "1+0", "weir_disk_stalled": "0+0",
     "weir_pending_blocked": "0+0", "weir_pending_oldest_seconds": "600+0", "weir_mount_unsaved_files": "0+0",
 }
 FAULTS = {
     "WeirDown": {"up": "0+0"},
-    "WeirNoLeader": {"weir_raft_leads": "0+0"},
+    "WeirNoLeader": {"weir_raft_leads": "0+0", "weir_has_lease": "0+0"},
+    "WeirNodeFaulty": {'weir_node_fault{host="b",fault="lagging"}': "1+0"},
+    "WeirNoLease": {"weir_has_lease": "0+0"},
+    "WeirLinkBroken": {'weir_peer_unreachable{host="b",port="data"}': "1+0"},
+    "WeirQuorumAtRisk": {'weir_quorum_at_risk{domain="rack1"}': "1+0"},
+    "WeirDiskStalled": {"weir_disk_stalled": "1+0"},
     "WeirDiskOut": {"weir_disk_in_service": "0+0"},
     "WeirDiskEmptied": {"weir_disks_emptied_total": "1+0", "weir_uptime_seconds": "60+0"},
     "WeirDiskRefusesWrites": {"weir_disk_fill": "2+0"},

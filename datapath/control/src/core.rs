@@ -12,7 +12,7 @@ use crate::disks::DiskRates;
 use crate::download::Downloads;
 use crate::metrics_text::Figures;
 use crate::mounts::Mounts;
-use crate::service::HasSettled;
+use crate::service::Service;
 use crate::sessions::Sessions;
 use crate::users::{self, Follower};
 use crate::{ControlConfig, api};
@@ -34,7 +34,7 @@ pub(crate) struct ControlCore {
     pub(crate) figures: Figures,
     pub(crate) disks: DiskRates,
     pub(crate) mounts: Mounts,
-    pub(crate) has_settled: HasSettled,
+    pub(crate) service: Service,
     /// Time at which this control core was ready.
     pub(crate) started: Instant,
 }
@@ -60,11 +60,15 @@ impl ControlCore {
             figures: Figures::default(),
             disks: DiskRates::default(),
             mounts: Mounts::default(),
-            has_settled: HasSettled::default(),
+            service: Service::default(),
             started: Instant::now(),
         });
         runtime::spawn(users::share_seals(core.clone()));
         runtime::spawn(api::enforce_forever(core.clone()));
+        core.figures.history.keep(&core);
+        if core.raft.peers_state().is_some() {
+            runtime::spawn(crate::contact::watch_forever(core.clone()));
+        }
         crate::cache::events::follow_queues(&core.jobs);
         if core.config.replaces_predecessors {
             runtime::spawn(crate::predecessors::remove_forever(core.jobs.clone()));

@@ -56,7 +56,7 @@ pub(crate) struct Shared {
 impl ControlHandle {
     /// Submits a request; its answer arrives on its own channel. Returns the request if
     /// [`weir_types::limits::CONTROL_QUEUE_MAX`] are in progress or the core has stopped. The calling thread
-    /// itself answers the HEAD of a known bucket.
+    /// itself answers probes, and the HEAD of a known bucket.
     pub fn try_submit(&self, request: ControlRequest) -> Result<(), Overloaded> {
         if let Some(response) = self.answer_from_view(&request) {
             // The send fails if the client has disconnected.

@@ -13,6 +13,7 @@ mod api;
 mod cache;
 mod certificate;
 mod config;
+mod contact;
 mod core;
 mod disks;
 mod download;

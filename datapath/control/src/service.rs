@@ -1,11 +1,13 @@
 //! Decides whether this process is *in service*: on the map, caught up, and with its share of the replicas.
 //!
-//! Kubernetes and systemd wait for this state before they restart the next node.
+//! Kubernetes and systemd wait for this state before they restart the next node. The loss of the quorum does not end it: all
+//! nodes would leave their load balancer together, although they serve reads. But no process enters it without a quorum.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use weir_cluster::ClusterView;
+use weir_ais::NodeHealth;
+use weir_cluster::{ClusterView, Node};
 
 use crate::core::ControlCore;
 
@@ -15,9 +17,12 @@ pub enum NotInService {
     /// Its shards take no requests.
     #[error("this node is starting or stopping")]
     NotListening,
-    /// It has no lease, so its state may be old.
+    /// It has had no lease since its start, so its state may be very old.
     #[error("this node has no contact with a quorum of gateways")]
     NoLease,
+    /// It has no lease, and other nodes probably have.
+    #[error("this node has lost contact with the leader, or lags behind it")]
+    CutOff,
     /// The map lacks one of its nodes, or marks one as away.
     #[error("the cluster map does not show this node as online")]
     NotOnMap,
@@ -32,22 +37,60 @@ pub enum NotInService {
     TargetAway,
 }
 
-/// Whether the replicas have been settled once since this process began. From then on, the loss of another target does not
-/// take this one out of service.
+/// The facts about this process that its view does not have.
 #[derive(Default)]
-pub(crate) struct HasSettled(AtomicBool);
+pub(crate) struct Service {
+    /// Whether the replicas have been settled once since this process began. From then on, the loss of another target does
+    /// not take this one out of service.
+    has_settled: AtomicBool,
+    /// The verdict of [`crate::contact`].
+    pub(crate) is_cut_off: AtomicBool,
+}
 
 impl ControlCore {
-    pub(crate) fn in_service(&self) -> Result<(), NotInService> {
-        let view = self.view().ok().filter(|_| self.backend.is_ready()).ok_or(NotInService::NotListening)?;
-        if !self.raft.lease().holds(Instant::now()) {
-            return Err(NotInService::NoLease);
+    /// This process's own account of its health.
+    pub(crate) fn health(&self, view: &ClusterView) -> NodeHealth {
+        NodeHealth {
+            has_lease: self.raft.lease().holds(Instant::now()),
+            symptoms: (*view.health.symptoms()).clone(),
+            broken_control_links: self.links.broken(),
         }
+    }
+
+    /// Fails unless the process runs, has targets, and has a view that is as new as any that a client could get.
+    pub(crate) fn is_current(&self, view: &ClusterView) -> Result<(), NotInService> {
+        match self.raft.lease().over_for(Instant::now()) {
+            _ if !self.backend.is_ready() => Err(NotInService::NotListening),
+            _ if view.health.is_lagging() => Err(NotInService::CutOff),
+            None => Err(NotInService::NoLease),
+            Some(over) if !over.is_zero() && self.service.is_cut_off.load(Ordering::Relaxed) => {
+                Err(NotInService::CutOff)
+            }
+            Some(_) if view.smap.active_targets().next().is_none() => Err(NotInService::NoTarget),
+            Some(_) => Ok(()),
+        }
+    }
+
+    /// Fails unless a load balancer should send clients here. A faulty process keeps them if no other gateway is left.
+    pub(crate) fn takes_clients(&self, view: &ClusterView) -> Result<(), NotInService> {
+        self.is_current(view)?;
+        let mut own = view.me.ids().filter_map(|id| view.smap.node(id.as_str()));
+        let is_faulty = own.any(|node| node.fault().is_some() && !node.is_here());
+        let is_better = |node: &Node| node.is_here() && !node.is_cache() && !view.me.is(node);
+        if is_faulty && view.smap.gateways.values().any(is_better) {
+            Err(NotInService::NotOnMap)
+        } else {
+            Ok(())
+        }
+    }
+
+    pub(crate) fn in_service(&self) -> Result<(), NotInService> {
+        // The lease vouches only for a view that is loaded after it.
+        let view = || self.view().map_err(|_| NotInService::NotListening);
+        self.is_current(&*view()?)?;
+        let view = view()?;
         if !view.me.ids().all(|id| view.smap.node(id.as_str()).is_some_and(|node| node.is_here())) {
             return Err(NotInService::NotOnMap);
-        }
-        if view.smap.active_targets().next().is_none() {
-            return Err(NotInService::NoTarget);
         }
         match self.has_replicas(&view) {
             true => Ok(()),
@@ -64,10 +107,10 @@ impl ControlCore {
         let lacks_some =
             replicas.is_some_and(|replicas| target.is_active() && !replicas.has_all(target.id.as_str()));
         if lacks_some || self.backend.lost_data().is_some() {
-            self.has_settled.0.store(false, Ordering::Relaxed);
+            self.service.has_settled.store(false, Ordering::Relaxed);
             return false;
         }
         let is_settled = replicas.is_none_or(|replicas| replicas.is_settled());
-        self.has_settled.0.fetch_or(is_settled, Ordering::Relaxed) || is_settled
+        self.service.has_settled.fetch_or(is_settled, Ordering::Relaxed) || is_settled
     }
 }

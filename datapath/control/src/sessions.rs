@@ -44,6 +44,7 @@ impl<T: Clone + Send + 'static> Jobs<T> {
         let id = job_id();
         self.begin(&id);
         let (all, job) = (self.clone(), id.clone());
+        let count = weir_jobs::Caller::current().scope(Box::pin(count));
         tokio::spawn(async move {
             let outcome = match std::panic::AssertUnwindSafe(count).catch_unwind().await {
                 Ok(Ok(result)) => Outcome::Done(result),

@@ -8,10 +8,11 @@ use weir_cluster::Node;
 use weir_work::Backend;
 
 use crate::core::Core;
+use crate::gather::unless_stalled;
 use crate::kinds::sync_replicas;
 use crate::removal::Removals;
 use crate::runner::{batch, step};
-use crate::{gather, listings, write_back};
+use crate::{Caller, Stage, gather, links, listings, write_back};
 
 /// The parts of this process that answer other nodes.
 #[derive(Clone)]
@@ -69,6 +70,8 @@ impl PeerService {
             | PeerCall::Format
             | PeerCall::Append(_)
             | PeerCall::Vote(_)
+            | PeerCall::PreVote(_)
+            | PeerCall::Confirm(_)
             | PeerCall::Snapshot(_)
             | PeerCall::Keepalive(_)
             | PeerCall::Stopping(_)
@@ -82,9 +85,11 @@ impl PeerService {
                 backend.request_stop();
                 PeerAnswer::Done
             }
-            PeerCall::Settle(bucket) => backend.settle(&bucket).await.map(|()| PeerAnswer::Done)?,
+            PeerCall::Settle(bucket) => {
+                unless_stalled(&self.raft, backend.settle(&bucket)).await.map(|()| PeerAnswer::Done)?
+            }
             PeerCall::IsEmpty(bucket) | PeerCall::HasNoObjects { bucket, .. } => {
-                PeerAnswer::Is(backend.is_empty(&bucket).await?)
+                PeerAnswer::Is(unless_stalled(&self.raft, backend.is_empty(&bucket)).await?)
             }
             PeerCall::RemoveData(bucket) => {
                 self.removals.remove(&self.raft, backend, &bucket).await?;
@@ -95,24 +100,31 @@ impl PeerService {
                     core.listings.forget(&bucket);
                     core.cache.forget_answers(&bucket, |_| true);
                 }
-                backend.remove_bucket_data(&bucket).await?;
+                unless_stalled(&self.raft, backend.remove_bucket_data(&bucket)).await?;
                 PeerAnswer::Done
             }
-            PeerCall::List { bucket, part, .. } => {
-                PeerAnswer::Page(gather::page(backend, &bucket, part).await?)
+            PeerCall::List { bucket, part, caller, .. } => {
+                let page = self.on_disks(Stage::Page, gather::page(backend, &bucket, part));
+                PeerAnswer::Page(Caller(caller).scope(page).await?)
             }
-            PeerCall::Count { bucket, prefix, start_after, .. } => {
-                let (sums, next) =
-                    gather::counted(&self.raft.view()?, backend, &bucket, &prefix, start_after).await?;
+            PeerCall::Count { bucket, prefix, start_after, caller, .. } => {
+                let view = self.raft.view()?;
+                let count = gather::counted(&view, backend, &bucket, &prefix, start_after);
+                let (sums, next) = Caller(caller).scope(self.on_disks(Stage::Count, count)).await?;
                 PeerAnswer::Counted(sums, next)
             }
             PeerCall::Uploads { bucket, after, .. } => {
-                let (uploads, more) = gather::uploads_after(backend, &bucket, after).await?;
+                let (uploads, more) =
+                    unless_stalled(&self.raft, gather::uploads_after(backend, &bucket, after)).await?;
                 PeerAnswer::Uploads(uploads, more)
             }
             PeerCall::Remove { bucket, objects, index } => {
                 self.raft.await_applied(index).await?;
                 PeerAnswer::Removed(gather::removed(backend, self.raft.views()?, &bucket, objects).await)
+            }
+            PeerCall::Forward { to, call } => {
+                let answer = links::forward(&self.raft, &to, &call).await;
+                answer.unwrap_or_else(|error| PeerAnswer::Failed(error.to_string()))
             }
             PeerCall::Space => PeerAnswer::Space(backend.mountpaths().await?),
             PeerCall::Own { bucket, name, index } => {
@@ -162,6 +174,19 @@ impl PeerService {
         })
     }
 
+    /// Reads from this target's disks when it is the current user's turn.
+    pub(crate) async fn on_disks<T, E: Into<ControlError>>(
+        &self,
+        stage: Stage,
+        work: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, ControlError> {
+        let (core, work) = (self.core.core(), Box::pin(work));
+        match &core {
+            Some(core) => unless_stalled(&self.raft, core.turns.run(stage, work)).await,
+            None => work.await.map_err(Into::into),
+        }
+    }
+
     /// The core, once this process has applied the log up to `index`.
     async fn caught_up(&self, index: u64) -> Result<Arc<Core>, ControlError> {
         let core = self.raft.await_applied(index).await.ok().and_then(|()| self.core.core());
@@ -179,9 +204,8 @@ impl Core {
     ) -> Result<PeerAnswer, ControlError> {
         let name = call.name();
         let answer = match self.raft.peers_state() {
-            Some(peers_state) if !self.raft.published().me().is(target) => {
-                let endpoint = target.intra_control.authority();
-                let answer = peers_state.peers.call(&endpoint, target.id.as_str(), &call, within).await;
+            Some(_) if !self.raft.published().me().is(target) => {
+                let answer = self.links.send(&self.raft, target, &call, within).await;
                 answer
                     .map_err(|e| ControlError::NoAgreement(format!("the request to {target} failed: {e}")))?
             }

@@ -1,14 +1,15 @@
 //! The state that the jobs and the API of a process share, and the operations on buckets.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use weir_agreement::{Command, ControlError, Identity, MemberConfig, RaftNode, Refused, runtime};
 use weir_cache::Cache;
 use weir_cluster::{BucketInfo, BucketPropsPatch, ClusterView, DownloadOrder, Job, Reach};
 use weir_store::ListQuery;
 use weir_types::limits::Sizes;
-use weir_types::{Absent, Bucket, BucketName, Class, Classified, Provider, Reason};
+use weir_types::{Absent, Bucket, BucketName, Class, Classified, Error, Provider, Reason};
 use weir_work::{Backend, RemoteOrigin, RemoteQuery, no_remote_bucket};
 
 use crate::answer::{CoreLink, PeerService};
@@ -20,6 +21,10 @@ use crate::marks::{HeldMark, Marks};
 use crate::origin_lookups::OriginLookups;
 use crate::removal::Removals;
 use crate::runner::parts::{Parts, Progress};
+use crate::{Links, Overdue, Turns};
+
+/// How long a listing of buckets waits for an origin. It shows the known buckets anyway.
+const ORIGIN_BUCKETS_MAX: Duration = Duration::from_secs(8);
 
 /// Reads files from web servers.
 pub trait Web: Send + Sync {
@@ -73,6 +78,12 @@ pub struct Core {
     pub(crate) evicting: tokio::sync::Mutex<()>,
     /// The usage and request counts that all processes report for the budgets, while this process leads.
     pub(crate) reports: Reports,
+    /// The control links that are in doubt.
+    pub links: Links,
+    /// The users' queues for listings and counts.
+    pub turns: Turns,
+    /// The listings that have waited long for an origin.
+    pub overdue: Overdue,
 }
 
 impl Core {
@@ -102,6 +113,9 @@ impl Core {
             received: Received::default(),
             evicting: tokio::sync::Mutex::default(),
             reports: Reports::default(),
+            links: Links::default(),
+            turns: Turns::new(sizes.control_workers),
+            overdue: Overdue::default(),
         });
         core.link.tie(&core);
         runtime::spawn(core.clone().work_forever());
@@ -154,8 +168,7 @@ impl Core {
     pub async fn destroy_bucket(&self, bucket: Bucket, bid: Option<u64>) -> Result<(), ControlError> {
         self.end_all_write_back(&bucket).await?;
         let held = self.marks.hold(&*self.view()?);
-        let begin = Command::BeginRemoval { bucket: bucket.clone(), bid, mark: held.mark.clone() };
-        let bid = self.raft.propose(begin).await?.into_bucket()?.bid;
+        let bid = self.begin_removal(&bucket, bid, &held).await?;
         self.destroy_marked(bucket, bid, &held).await
     }
 
@@ -191,13 +204,7 @@ impl Core {
             return Ok(false);
         }
         let held = self.marks.hold(&*self.view()?);
-        self.raft
-            .propose(Command::BeginRemoval {
-                bucket: bucket.clone(),
-                bid: Some(bid),
-                mark: held.mark.clone(),
-            })
-            .await?;
+        self.begin_removal(&bucket, Some(bid), &held).await?;
         let settled = self.settle(&bucket).await;
         let empty = match settled {
             Ok(()) => self.is_empty(&bucket).await,
@@ -317,11 +324,15 @@ impl Core {
     /// If an origin fails, only its own buckets are missing.
     pub async fn unknown_remote_buckets(&self, provider: Option<Provider>) -> Vec<Bucket> {
         let mut found = Vec::new();
-        for p in self.backend.remote_providers() {
-            if provider.is_some_and(|only| only != p) {
-                continue;
-            }
-            match async { self.backend.remote()?.remote_buckets(p.into()).await }.await {
+        let mut providers = self.backend.remote_providers();
+        providers.retain(|p| provider.is_none_or(|only| only == *p));
+        let ask = |p: Provider| async move {
+            let listed = async { self.backend.remote()?.remote_buckets(p.into()).await };
+            let late = |_| Err(Error::unavailable(format!("no response in {ORIGIN_BUCKETS_MAX:?}")));
+            (p, runtime::timeout(ORIGIN_BUCKETS_MAX, listed).await.unwrap_or_else(late))
+        };
+        for (p, listed) in join_all(providers.into_iter().map(ask)).await {
+            match listed {
                 Ok(buckets) => found.extend(buckets),
                 Err(e) => tracing::warn!("buckets of {} are not listed: {e}", p.as_str()),
             }

@@ -4,6 +4,8 @@
 //! |---|---|
 //! | `core` | the state that all of these share, and the operations on buckets |
 //! | `answer` | sends requests to other nodes, and answers theirs |
+//! | `links` | probes targets that do not respond, and routes around a broken link |
+//! | `turns`, `overdue` | keep one user, or one hanging origin, from delaying the others |
 //! | `scheduler` | starts and ends this target's parts of jobs |
 //! | `kinds`, `dsort` | the work of each kind of job |
 //! | `runner` | the means that all kinds share: progress, names, steps on objects, and pace |
@@ -27,6 +29,7 @@ mod dsort;
 mod etl;
 mod gather;
 mod kinds;
+mod links;
 mod listings;
 mod marks;
 #[cfg(any(test, feature = "memory"))]
@@ -34,9 +37,11 @@ mod marks;
 pub mod memory;
 pub mod node_actions;
 mod origin_lookups;
+mod overdue;
 mod removal;
 mod runner;
 mod scheduler;
+mod turns;
 mod write_back;
 
 pub use self::core::{Core, Web};
@@ -44,11 +49,14 @@ pub use answer::PeerService;
 pub use dsort::of_sort;
 pub use gather::{Merge, count_by_pages, may_hold, union};
 pub use kinds::resilver;
+pub use links::Links;
 pub use listings::{Copies, Description, Held, keeper};
+pub use overdue::Overdue;
 pub use runner::away_limit::{Absence, is_excused};
 pub use runner::parts::{Parts, Progress};
 pub use runner::rebalances::begin_rebalance;
 pub use runner::shared_listing::is_question;
 pub use runner::walk::{AGAIN, is_there};
 pub use runner::window;
+pub use turns::{Caller, Stage, Turns};
 pub use write_back::{Discard, PendingLimits};

@@ -12,8 +12,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use weir_agreement::{Command, runtime};
+use weir_agreement::{Command, ControlError, runtime};
 use weir_cluster::{ClusterView, Node, RemovalMark};
+use weir_types::Bucket;
 
 use crate::core::Core;
 
@@ -54,6 +55,23 @@ impl Drop for HeldMark<'_> {
 }
 
 impl Core {
+    /// Marks a bucket, and returns its ID.
+    pub(crate) async fn begin_removal(
+        &self,
+        bucket: &Bucket,
+        bid: Option<u64>,
+        held: &HeldMark<'_>,
+    ) -> Result<u64, ControlError> {
+        let begin = Command::BeginRemoval { bucket: bucket.clone(), bid, mark: held.mark.clone() };
+        let begun = self.raft.propose(begin).await;
+        if let (Err(ControlError::NoAgreement(_)), Some(mark)) = (&begun, &held.mark) {
+            // The mark may have been set, and the client's retry would get a conflict. If this fails too, the loop below
+            // clears the mark.
+            let _ = self.raft.propose(Command::unmark(bucket.clone(), Some(mark), false)).await;
+        }
+        Ok(begun?.into_bucket()?.bid)
+    }
+
     pub(crate) async fn clear_marks_forever(self: Arc<Self>) {
         loop {
             runtime::sleep(INTERVAL).await;

@@ -28,7 +28,7 @@ use crate::gather::may_hold;
 
 /// How long a target may take to delete a bucket's data or to answer a request about the bucket. After a
 /// timeout, the leader requests the deletion again.
-const TARGET_MAX: Duration = Duration::from_secs(120);
+pub(crate) const TARGET_MAX: Duration = Duration::from_secs(120);
 /// Pause between two checks of the leader for removals.
 const LOOK: Duration = Duration::from_millis(100);
 /// Pause after a failed removal.
@@ -79,13 +79,19 @@ fn waits_for_return(view: &ClusterView, bucket: &Bucket) -> bool {
 impl Core {
     /// Waits until every change of the bucket that has begun on any target is done.
     pub async fn settle(&self, bucket: &Bucket) -> Result<(), ControlError> {
-        self.at_holders(bucket, PeerCall::Settle).await.map(drop)
+        self.across_failover(bucket, || self.at_holders(bucket, PeerCall::Settle)).await.map(drop)
     }
 
     /// Removes the cached copies of a remote bucket that stays in the cluster.
     pub async fn drop_copies(&self, bucket: &Bucket) -> Result<(), ControlError> {
         let is_asked = |view: &ClusterView, target: &Node| target.is_here() || may_hold(view, bucket, target);
-        self.at_targets(is_asked, bucket, PeerCall::DropCopies).await.map(drop)
+        let before = self.view()?;
+        self.at_targets(is_asked, bucket, PeerCall::DropCopies).await?;
+        if before.may_be_moving(bucket) || self.view()?.owners_changed(bucket, before.owners(bucket)) {
+            // An object may have migrated from a target that was asked late to one that was asked early.
+            self.at_targets(is_asked, bucket, PeerCall::DropCopies).await?;
+        }
+        Ok(())
     }
 
     /// Proposes the removal of a bucket that this process has marked, and repeats it while the cluster cannot agree. A
@@ -202,7 +208,8 @@ impl Core {
         let mut asked = Vec::new();
         for target in view.smap.targets.values() {
             if is_asked(&view, target) {
-                asked.push(self.at_target(target, call(bucket.clone())));
+                let answer = Box::pin(self.at_target(target, call(bucket.clone())));
+                asked.push(self.until_failover(target, bucket, answer));
             }
         }
         join_all(asked).await.into_iter().collect()

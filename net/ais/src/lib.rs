@@ -78,8 +78,8 @@ pub use mountpath_action::MountpathMsg;
 pub use multipart::PartRef;
 pub use node_json::{
     Capacity, CapacityMountpath, CapacityWithDisks, DiskStat, FsInfo, LoadAvg, MemCpu, MemStat, Mountpaths,
-    NodeStateFlags, NodeStateInfo, NodeStats, NodeStatus, Primary, ProcCpu, ProcMem, ProcStat, SmapState,
-    TargetSysInfo, Version,
+    NodeHealth, NodeStateFlags, NodeStateInfo, NodeStats, NodeStatus, Primary, ProcCpu, ProcMem, ProcStat,
+    SmapState, TargetSysInfo, Version,
 };
 pub use object_action::{DeleteAction, PostAction, custom_patch};
 pub use op::{

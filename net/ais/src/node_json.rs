@@ -395,6 +395,21 @@ pub struct NodeStatus {
     /// Weir's addition: the mounts that report unsaved files to this node, each with its user.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unsaved: Vec<(String, crate::mount::Unsaved)>,
+    /// Weir's addition: the faults that the node's process observes. Releases up to 0.4.0 do not report them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub health: Option<NodeHealth>,
+}
+
+/// A process's own account of its health.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeHealth {
+    /// Whether it holds a lease, which proves that the cluster has a quorum.
+    pub has_lease: bool,
+    /// The faults of its disks and data links.
+    pub symptoms: weir_cluster::Symptoms,
+    /// The targets whose control port it reaches only through the leader.
+    pub broken_control_links: Vec<weir_cluster::NodeId>,
 }
 
 impl NodeStatus {
@@ -415,6 +430,7 @@ impl NodeStatus {
         Self {
             stats,
             rebalance_snap: None,
+            health: None,
             unsaved: Vec::new(),
             status: status.into(),
             deployment: "linux".into(),

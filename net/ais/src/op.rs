@@ -360,6 +360,13 @@ impl BucketQuery {
     }
 }
 
+impl AisOp {
+    /// Whether it is a health check that a node answers from memory.
+    pub fn is_probe(&self) -> bool {
+        matches!(self, Self::Health(query) if !matches!(query, HealthQuery::State { .. }))
+    }
+}
+
 /// The questions about a node's health.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HealthQuery {
@@ -367,8 +374,10 @@ pub enum HealthQuery {
     Alive,
     /// Whether the node is ready.
     Ready,
-    /// Whether the cluster has started and its leader could start a rebalance.
+    /// Whether the cluster has started, and clients should be sent to this node. The loss of the quorum does not end that.
     PrimaryReady,
+    /// Whether the cluster has started, and the node has contact with a quorum. AIS has no such query.
+    Quorum,
     /// Whether the node does its full share of the work, so that the next node may restart. AIS has no such query.
     InService,
     /// Whether the node is the leader.

@@ -12,7 +12,7 @@ use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
 
 use crate::error::ChaosError;
-use crate::http::{Answer, Client, Request};
+use crate::http::{Answer, Client, LIVE_PAGE, Request};
 use crate::network::Network;
 use crate::node::{Common, Node, Ports, Role};
 use crate::ports::{PORTS, free_ports};
@@ -260,12 +260,26 @@ impl Cluster {
 
     /// Whether a node reports that it is ready.
     pub fn is_ready(&self, i: usize) -> bool {
-        self.ask(i, "GET", "/v1/health?prr=true", b"").is_some_and(|answer| answer.status == 200)
+        self.ask(i, "GET", "/v1/health?prr=true&quorum=true", b"").is_some_and(|answer| answer.status == 200)
     }
 
     /// Waits until a node is ready.
     pub fn ready(&self, i: usize) -> Result<(), ChaosError> {
         until(&format!("n{i} is ready"), || self.is_ready(i).then_some(()))
+    }
+
+    /// Waits until a node is ready, and `weir top` shows it and its disks in service. `after` names the preceding event.
+    pub fn in_service(&self, i: usize, after: &str) -> Result<(), ChaosError> {
+        let id = self.node(i).id();
+        until(&format!("n{i} returns to service ({after})"), || {
+            // The page asks every node, so it is not requested as often as other states.
+            std::thread::sleep(25 * LOOK);
+            let live = self.json(LIVE_PAGE, &Value::Null)?;
+            let parts = live["nodes"].as_array()?.iter().chain(live["disks"].as_array()?);
+            let mut own = parts.filter(|part| part["id"] == id || part["node"] == id);
+            (own.all(|part| part["state"] == "ok" || part["state"] == "high") && self.is_ready(i))
+                .then_some(())
+        })
     }
 
     /// The cluster map from the first gateway that answers.

@@ -31,6 +31,8 @@ const OF_PROMETHEUS: [&str; 1] = ["up"];
 const OF_TLS: [&str; 2] = ["weir_certificate_end_timestamp_seconds", "weir_certificate_refused"];
 /// Metrics of rules with write-back. `ci/clients/test_write_back.py` looks for them.
 const OF_WRITE_BACK: [&str; 2] = ["weir_pending_blocked", "weir_pending_oldest_seconds"];
+/// Metrics that exist only during a fault. `ci/clients/test_control_faults.py` looks for them.
+const OF_FAULTS: [&str; 3] = ["weir_node_fault", "weir_peer_unreachable", "weir_quorum_at_risk"];
 
 /// Names of metrics in a query, each with the labels that select its series.
 fn metrics_of(query: &str) -> Vec<(String, Vec<String>)> {
@@ -197,7 +199,7 @@ fn panels_and_alerts_find_their_metrics(texts: &[String]) {
     }
     assert!(panels > 25 && found.len() > panels + 10, "{panels} {}", found.len());
     let is_of_every_node =
-        |name: &str| ![&OF_PROMETHEUS[..], &OF_TLS, &OF_WRITE_BACK].concat().contains(&name);
+        |name: &str| ![&OF_PROMETHEUS[..], &OF_TLS, &OF_WRITE_BACK, &OF_FAULTS].concat().contains(&name);
     for query in found {
         let metrics = metrics_of(&query);
         assert!(!metrics.is_empty(), "{query}");

@@ -3,6 +3,7 @@
 mod ais;
 mod cache;
 mod devices;
+mod faults;
 mod jobs;
 mod pending;
 mod replicas;
@@ -41,6 +42,7 @@ pub(super) async fn answer(core: &ControlCore, under_way: usize) -> ControlRespo
     }
     if let (Ok(view), Ok(mountpaths)) = (core.view(), core.backend.mountpaths().await) {
         space::figures(&mut out, &view.config, &mountpaths);
+        faults::figures(&mut out, core, &view, &mountpaths);
         let rates = devices::rates(&core.figures, devices);
         ais::figures(&mut out, core, &view, &mountpaths, &rates);
     }

@@ -10,6 +10,7 @@ mod space;
 pub(crate) mod tests;
 
 use std::net::SocketAddr;
+use std::pin::pin;
 
 pub(crate) use ais::{PrefixCounts, enforce_forever, told, told_change};
 pub(crate) use documents::doubts;
@@ -19,6 +20,7 @@ use bytes::Bytes;
 use weir_auth::{Grant, Principal};
 use weir_cluster::BucketProps;
 use weir_http::{Head, Method};
+use weir_jobs::Caller;
 use weir_types::Access;
 
 use crate::core::ControlCore;
@@ -44,15 +46,19 @@ pub(crate) async fn answer(
     if let Some(page) = page::serve(core, &op, &asked).await {
         return page;
     }
+    let caller = Caller::named(asked.grant.principal().name());
     match op {
-        ControlOp::Ais(op) => ais::answer(core, *op, &asked).await,
-        ControlOp::S3(op) => s3::answer(core, *op, &asked).await,
+        ControlOp::Ais(op) => caller.scope(pin!(ais::answer(core, *op, &asked))).await,
+        ControlOp::S3(op) => caller.scope(pin!(s3::answer(core, *op, &asked))).await,
     }
 }
 
-/// Answers the permitted HEAD of a known bucket, without waiting and without a runtime. Many clients send one before
-/// each transfer. `None` for every other request: [`answer`] takes it, and makes the errors.
+/// Answers a probe or the permitted HEAD of a known bucket, without waiting and without a runtime. Many clients send such a
+/// HEAD before each transfer. `None` for every other request: [`answer`] takes it, and makes the errors.
 pub(crate) fn from_view(core: &ControlCore, request: &ControlRequest) -> Option<ControlResponse> {
+    if let Some(response) = ais::probe(core, request) {
+        return Some(response);
+    }
     let ControlRequest { op, head, body, grant, .. } = request;
     if head.head().method != Method::Head || !body.is_empty() {
         return None;

@@ -4,7 +4,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
@@ -92,7 +91,6 @@ impl Work {
 /// The steps of the last hour.
 #[derive(Default)]
 pub(crate) struct History {
-    begun: AtomicBool,
     kept: Mutex<Kept>,
 }
 
@@ -137,11 +135,8 @@ impl Series {
 }
 
 impl History {
-    /// Begins to keep the history, if this process is a gateway and has not begun yet.
+    /// Begins to keep the history, if this process is a gateway.
     pub(crate) fn keep(&self, core: &Arc<ControlCore>) {
-        if self.begun.load(Relaxed) || self.begun.swap(true, Relaxed) {
-            return;
-        }
         if core.raft.published().me().gateway.is_some() {
             runtime::spawn(watch(core.clone()));
         }

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use futures_util::FutureExt;
 use futures_util::future::{join, join_all, join4};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use weir_agreement::{PeerAnswer, PeerCall, runtime};
-use weir_ais::{CapacityWithDisks, NodeStateFlags, NodeStatus, Snap, What, rfc3339};
-use weir_cluster::{Bmd, ClusterView, Fill, Job, Node, NodeFlags, Role};
+use weir_ais::{CapacityWithDisks, NodeHealth, NodeStateFlags, NodeStatus, Snap, What, rfc3339};
+use weir_cluster::{Bmd, ClusterView, Fault, Fill, Job, Node, NodeFlags, Role};
 use weir_types::{Bucket, Provider};
 
 use super::cache::{self, CacheRow};
@@ -53,6 +54,9 @@ pub(super) struct Live {
     /// The page shows it among the problems.
     #[serde(skip)]
     pub(super) domain_risk: Option<Problem>,
+    /// The failure domain whose loss would take the quorum. The page shows it among the problems.
+    #[serde(skip)]
+    pub(super) quorum_domain: Option<String>,
     pub(super) history: Series,
     pub(super) problems: Vec<Problem>,
 }
@@ -85,8 +89,20 @@ pub(super) struct NodeRow {
     pub(super) io_fallback: bool,
     /// The failure domain of a target; empty for none.
     pub(super) domain: String,
-    /// `ok`, `away`, `silent` (did not answer this time), `maintenance` or `leaving`.
+    /// `ok`, `away`, `silent` (did not answer this time), `maintenance`, `leaving`, or `degraded` (holds no replicas).
     pub(super) state: &'static str,
+    /// The fault for which the leader has marked it.
+    #[serde(serialize_with = "fault_name")]
+    pub(super) fault: Option<Fault>,
+    /// Its own report. The page shows it among the problems.
+    #[serde(skip)]
+    pub(super) health: Option<NodeHealth>,
+    /// `host:port` of its control listener, which identifies its process.
+    #[serde(skip)]
+    pub(super) control: String,
+    /// `host:port` of its data listener.
+    #[serde(skip)]
+    pub(super) data: String,
     /// RFC 3339: since when the node is away.
     pub(super) away_since: Option<String>,
     pub(super) leads: bool,
@@ -116,7 +132,7 @@ pub(super) struct DiskRow {
     pub(super) node: String,
     pub(super) host: String,
     pub(super) path: String,
-    /// `ok`, `high` (above `space.highwm`), `full` (above `space.out_of_space`), `leaving` or `out`.
+    /// `ok`, `high` (above `space.highwm`), `full` (above `space.out_of_space`), `stalled`, `leaving` or `out`.
     pub(super) state: &'static str,
     /// Why it is out of service.
     pub(super) why: Option<String>,
@@ -145,8 +161,12 @@ pub(crate) struct JobRow {
     pub(super) message: Option<String>,
 }
 
+fn fault_name<S: serde::Serializer>(fault: &Option<Fault>, to: S) -> Result<S::Ok, S::Error> {
+    fault.map(Fault::as_str).serialize(to)
+}
+
 /// Sends a node one of the `what=` queries of AIS's clients. `None` if the node does not answer in time.
-pub(super) async fn ask<T: DeserializeOwned>(
+pub(crate) async fn ask<T: DeserializeOwned>(
     core: &ControlCore,
     node: &Node,
     what: What,
@@ -165,7 +185,11 @@ pub(super) async fn gather(core: &ControlCore) -> Live {
     let all = view.smap.gateways.values().chain(view.smap.targets.values());
     let nodes = join_all(all.map(|node| node_row(core, &view, node)));
     let disks = join_all(
-        view.smap.targets.values().filter(|node| node.is_here()).map(|node| disk_rows(core, &view, node)),
+        view.smap
+            .targets
+            .values()
+            .filter(|node| node.is_here())
+            .map(|node| disk_rows(core, &view, node).map(move |rows| (node, rows))),
     );
     let write_back = crate::cache::pending::overview(core, &view, view.write_back.iter().collect(), None);
     let (mut nodes, disks, jobs, ((cache, origins), write_back)) =
@@ -190,11 +214,20 @@ pub(super) async fn gather(core: &ControlCore) -> Live {
         needs_finalize: view.format < weir_cluster::Format::NEWEST,
         has_leader: core.raft.lease().holds(Instant::now()),
     };
-    let disks = disks.into_iter().flatten().collect();
+    let mut all_disks = Vec::new();
+    for (target, rows) in disks {
+        let Some(node) = nodes.iter_mut().find(|node| node.id == target.id.as_str()) else { continue };
+        match rows {
+            Some(rows) => {
+                all_disks.extend(rows.into_iter().map(|disk| super::faults::with_symptoms(disk, node)))
+            }
+            None => node.state = "silent",
+        }
+    }
     let mut live = Live {
         cluster,
         nodes,
-        disks,
+        disks: all_disks,
         jobs,
         cache,
         write_back,
@@ -208,6 +241,7 @@ pub(super) async fn gather(core: &ControlCore) -> Live {
             },
         )),
         domain_risk: super::domains::risk(&view),
+        quorum_domain: core.raft.quorum_domain(),
         history: core.figures.history.series(),
         problems: Vec::new(),
     };
@@ -234,7 +268,7 @@ fn hidden(bmd: &Bmd) -> Vec<Bucket> {
 }
 
 async fn node_row(core: &ControlCore, view: &ClusterView, node: &Node) -> NodeRow {
-    let status: Option<NodeStatus> = match node.is_here() {
+    let status: Option<NodeStatus> = match node.is_here() || node.fault().is_some() {
         true => ask(core, node, What::NodeStatus, &[]).await,
         false => None,
     };
@@ -243,6 +277,7 @@ async fn node_row(core: &ControlCore, view: &ClusterView, node: &Node) -> NodeRo
         () if status.is_none() => "silent",
         () if node.flags.any(NodeFlags::DECOMMISSION) => "leaving",
         () if node.flags.any(NodeFlags::MAINTENANCE) => "maintenance",
+        () if node.fault().is_some() => "degraded",
         () => "ok",
     };
     let map = map_json(core.raft.published().absences(), &view.smap, view.format);
@@ -256,6 +291,9 @@ async fn node_row(core: &ControlCore, view: &ClusterView, node: &Node) -> NodeRo
         address: node.public.to_string(),
         host: node.host().to_owned(),
         state,
+        fault: node.fault(),
+        control: node.intra_control.authority(),
+        data: node.intra_data.authority(),
         away_since: since.map(str::to_owned),
         leads: node.id == view.smap.primary,
         is_cache: node.is_cache(),
@@ -278,6 +316,7 @@ async fn node_row(core: &ControlCore, view: &ClusterView, node: &Node) -> NodeRo
         ];
         row.certificate =
             alerts.into_iter().find(|(flag, _)| status.cluster.flags.any(*flag)).map(|(_, is)| is);
+        row.health = status.health;
         row.unsaved = status.unsaved;
         let process = status.sys_info.mem_cpu.proc;
         (row.cpu_percent, row.memory_bytes) = (process.cpu.percent, process.mem.resident);
@@ -285,10 +324,10 @@ async fn node_row(core: &ControlCore, view: &ClusterView, node: &Node) -> NodeRo
     row
 }
 
-async fn disk_rows(core: &ControlCore, view: &ClusterView, target: &Node) -> Vec<DiskRow> {
+async fn disk_rows(core: &ControlCore, view: &ClusterView, target: &Node) -> Option<Vec<DiskRow>> {
     let space = ask::<CapacityWithDisks>(core, target, What::Disk, &[]);
     let states = ask::<Value>(core, target, What::Mountpaths, &[]);
-    let (Some(space), Some(states)) = join(space, states).await else { return Vec::new() };
+    let (Some(space), Some(states)) = join(space, states).await else { return None };
     let mut rows = Vec::new();
     for (list, state) in [("available", "ok"), ("waiting_dd", "leaving"), ("disabled", "out")] {
         for path in states.get(list).and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str)
@@ -320,7 +359,7 @@ async fn disk_rows(core: &ControlCore, view: &ClusterView, target: &Node) -> Vec
             rows.push(row);
         }
     }
-    rows
+    Some(rows)
 }
 
 async fn jobs(core: &ControlCore, view: &ClusterView) -> Vec<JobRow> {

@@ -10,6 +10,7 @@
 mod bundle;
 mod cache;
 mod domains;
+mod faults;
 mod history;
 mod live;
 mod problems;
@@ -29,7 +30,7 @@ use crate::core::ControlCore;
 use crate::{ControlConfig, ControlOp, ControlResponse};
 
 pub(crate) use history::History;
-pub(crate) use live::{JobRow, job_rows};
+pub(crate) use live::{JobRow, ask, job_rows};
 
 /// The path of the state.
 const PATH: &str = "/metrics/live";
@@ -42,13 +43,12 @@ const FRESH: Duration = Duration::from_secs(1);
 pub(crate) struct Latest(tokio::sync::Mutex<Option<(Instant, Bytes)>>);
 
 /// Answers a request for the console or the state. Returns `None` for all other requests, and for clients without the
-/// right, which get the answer of `/metrics`. The first request of any kind starts the recording of the history.
+/// right, which get the answer of `/metrics`.
 pub(crate) async fn serve(
     core: &Arc<ControlCore>,
     op: &ControlOp,
     asked: &Asked<'_>,
 ) -> Option<ControlResponse> {
-    core.figures.history.keep(core);
     if !matches!(op, ControlOp::Ais(op) if **op == AisOp::Metrics) {
         return None;
     }

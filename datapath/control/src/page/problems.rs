@@ -25,7 +25,7 @@ pub(super) struct Problem {
     action: String,
 }
 
-fn critical(problem: String, action: impl Into<String>) -> Problem {
+pub(super) fn critical(problem: String, action: impl Into<String>) -> Problem {
     Problem { severity: "critical", problem, action: action.into() }
 }
 
@@ -35,13 +35,7 @@ pub(super) fn warning(problem: String, action: impl Into<String>) -> Problem {
 
 /// All problems, the critical ones first.
 pub(super) fn find(live: &Live) -> Vec<Problem> {
-    let mut found = Vec::new();
-    if !live.cluster.has_leader {
-        found.push(critical(
-            "The gateways have no quorum: the cluster is read-only, and the state shown may be stale".into(),
-            "Start the other gateways",
-        ));
-    }
+    let mut found = super::faults::find(live);
     if live.cluster.needs_finalize {
         found.push(warning(
             "The upgrade is not finalized: a rollback is possible, but some features and fixes are inactive"
@@ -156,11 +150,13 @@ fn nodes(live: &Live, found: &mut Vec<Problem>) {
         let (id, since) = (&node.id, node.away_since.as_deref().unwrap_or("a moment ago"));
         let named = format!("{id} on {}", node.host);
         match (node.state, node.role) {
+            // The module `faults` has the cause, and another remedy.
+            ("away", _) if node.fault.is_some() => {}
             ("away", "target") => found.push(critical(
                 format!(
                     "Target {named} is offline since {since}: its objects in local buckets return 503 unless they are replicated or erasure-coded. Reads of remote objects fail over to other targets"
                 ),
-                format!("Start its process, or bring its pod back. Only if its disks are lost for good: weir cluster remove --lost {id}"),
+                format!("Start its process, or bring its pod back. If it runs, check its network and the disk of its `dir`. Only if its disks are lost for good: weir cluster remove --lost {id}"),
             )),
             ("away", _) => found.push(warning(
                 format!("Gateway {named} is offline since {since}"),
@@ -168,7 +164,7 @@ fn nodes(live: &Live, found: &mut Vec<Problem>) {
             )),
             ("silent", _) => found.push(warning(
                 format!("Node {named} does not respond in time"),
-                format!("Check its host and its log: weir logs {id}"),
+                format!("Check its host, the network path to {}, and its log: weir logs {id}", node.control),
             )),
             _ => {}
         }
@@ -213,6 +209,10 @@ fn disks(live: &Live, found: &mut Vec<Problem>) {
             ("out", why) => found.push(critical(
                 format!("Disk {path} of {named} has failed: {}", why.unwrap_or("unknown reason")),
                 format!("If the disk is healthy: weir mountpath enable {path} --node {node}. Otherwise replace it"),
+            )),
+            ("stalled", _) => found.push(critical(
+                format!("Disk {path} of {named} hangs: it completes no I/O"),
+                format!("Check the device and dmesg on that host. The disk returns by itself. Otherwise replace it: weir mountpath disable {path} --node {node}"),
             )),
             ("full", _) => found.push(critical(
                 format!("Disk {path} of {named} is full ({} %): it refuses writes", disk.used_percent),

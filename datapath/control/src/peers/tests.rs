@@ -246,6 +246,11 @@ fn without_a_majority_nothing_changes() {
         let error = create(member, "never").unwrap_err();
         assert!(matches!(error, ControlError::NoAgreement(_)), "{error}");
         assert!(member.view().bmd.get(&bucket("before")).is_some());
+        let probe = |query| {
+            let request = format!("GET /v1/health?{query}=true");
+            block_on(submit(member.handle(), &Gate::anonymous_loopback_only(), &request, "")).unwrap().status
+        };
+        assert_eq!(["in_service", "prr", "quorum"].map(probe), [200, 200, 503]);
     }
     cluster.start_all();
     cluster.until("leases are back", |_| true);

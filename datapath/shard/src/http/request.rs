@@ -213,7 +213,9 @@ impl Request<'_> {
     /// Sends the request to the control core and returns its answer. `None` if the core's queue is full, or if the
     /// caller has its share of the queue.
     pub async fn control(&self, op: ControlOp, grant: Grant, body: Vec<u8>) -> Option<Answer> {
-        let _place = CONTROL_QUEUE.take(grant.principal(), 1)?;
+        // This thread answers a probe itself.
+        let is_probe = matches!(&op, ControlOp::Ais(op) if op.is_probe());
+        let _place = if is_probe { None } else { Some(CONTROL_QUEUE.take(grant.principal(), 1)?) };
         let call = ControlCall {
             op,
             head: self.head.to_owned(),

@@ -7,12 +7,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use weir_agreement::{ControlError, runtime};
 use weir_cluster::{Node, NodeId};
-use weir_types::Bucket;
 
 use crate::core::Core;
 
 /// Pause between two checks whether a target that has not answered yet is marked away.
-const LOOK: Duration = Duration::from_millis(100);
+pub(super) const LOOK: Duration = Duration::from_millis(100);
 /// How long a process without a lease waits for a target. It would not learn of a mark.
 const UNLEASED_MAX: Duration = Duration::from_secs(3);
 
@@ -37,24 +36,6 @@ impl Unreached {
 }
 
 impl Core {
-    /// Awaits a target's answer until others own its keys of a bucket.
-    pub(super) async fn until_failover<T>(
-        &self,
-        target: &Node,
-        bucket: &Bucket,
-        asked: impl Future<Output = Result<T, ControlError>>,
-    ) -> Result<T, ControlError> {
-        let mut asked = pin!(asked);
-        loop {
-            if let Ok(answer) = runtime::timeout(LOOK, &mut asked).await {
-                return answer;
-            }
-            if !super::may_hold(&*self.view()?, bucket, target) {
-                return Err(ControlError::NoAgreement(format!("{target} has failed over")));
-            }
-        }
-    }
-
     /// Awaits a target's answer until the target is marked away. A dead host would hold the request much longer.
     pub(crate) async fn unless_away<T>(
         &self,
@@ -70,6 +51,9 @@ impl Core {
         {
             if let Ok(answer) = runtime::timeout(LOOK, &mut asked).await {
                 return answer;
+            }
+            if self.has_given_up(&*self.view()?, target) {
+                break;
             }
         }
         Err(ControlError::NoAgreement(format!("{target} is offline")))

@@ -6,13 +6,14 @@ use std::sync::Arc;
 use futures_util::future::try_join_all;
 use weir_agreement::{ControlError, PeerAnswer, PeerCall};
 use weir_cluster::{ClusterView, Node, Usage};
-use weir_store::{CountQuery, Counted, Row, Sizes, StoreError};
+use weir_store::{CountQuery, Counted, ListQuery, Row, Sizes, StoreError};
 use weir_types::limits::{LIST_PAGE_MAX, PEER_COUNT_MAX};
 use weir_types::{Bucket, Error};
 use weir_work::{Backend, CountCall, NameFilter};
 
 use super::{is_protected, on_worker, owners, unexpected};
 use crate::core::Core;
+use crate::{Caller, Stage};
 
 /// A bucket is counted again if its owners have changed meanwhile: so often at most.
 const COUNTS_MAX: usize = 4;
@@ -20,20 +21,28 @@ const COUNTS_MAX: usize = 4;
 impl Core {
     /// Counts the cluster's objects in a bucket below a prefix. Partial objects do not count.
     pub async fn count(&self, bucket: &Bucket, prefix: &str) -> Result<Sizes, ControlError> {
+        self.across_failover(bucket, || self.count_once(bucket, prefix)).await
+    }
+
+    async fn count_once(&self, bucket: &Bucket, prefix: &str) -> Result<Sizes, ControlError> {
         let mut all = Sizes::default();
         if self.raft.peers_state().is_none() {
-            all.add(&count_of(&self.view()?, self.backend.as_ref(), bucket, prefix).await?);
+            all.add(&self.count_here(bucket, prefix).await?);
             return Ok(all);
         }
         for _ in 0..COUNTS_MAX {
             let view = self.view()?;
             let is_protected = is_protected(&view, bucket);
+            if !is_protected && !bucket.holds_blocks() && view.may_be_moving(bucket) {
+                return self.count_listed(bucket, prefix).await;
+            }
             let counts = owners(&view, bucket).map(async |target| {
                 if is_protected {
                     // A target with an older view would leave out the names that it has taken over.
-                    self.at_target(target, PeerCall::Applied { index: view.index }).await?;
+                    let applied = self.at_target(target, PeerCall::Applied { index: view.index });
+                    self.until_failover(target, bucket, Box::pin(applied)).await?;
                 }
-                self.count_at(target, bucket, prefix).await
+                self.until_failover(target, bucket, Box::pin(self.count_at(target, bucket, prefix))).await
             });
             let counts = try_join_all(counts).await?;
             let now = self.view()?;
@@ -46,16 +55,36 @@ impl Core {
         Err(ControlError::NoAgreement(format!("the owners in {bucket} changed during each count")))
     }
 
+    /// Counts by the cluster's listing, which has each key once. While objects move, the sum of the targets' counts has
+    /// some twice and misses others.
+    async fn count_listed(&self, bucket: &Bucket, prefix: &str) -> Result<Sizes, ControlError> {
+        let mut query = ListQuery { prefix: prefix.to_owned(), limit: LIST_PAGE_MAX, ..ListQuery::default() };
+        let mut all = Sizes::default();
+        loop {
+            let page = self.list_page(bucket, &query).await?;
+            for row in page.rows.iter() {
+                let object = row.object().map_err(Error::from)?;
+                if object.partial().is_none() {
+                    all.add_object(object.size, object.copies);
+                }
+            }
+            match page.next {
+                Some(next) => query.start_after = next,
+                None => return Ok(all),
+            }
+        }
+    }
+
     /// Counts this target's own objects in a bucket.
     pub(crate) async fn count_own(&self, bucket: &Bucket) -> Result<Usage, ControlError> {
-        let sums = count_of(&self.view()?, self.backend.as_ref(), bucket, "").await?;
+        let sums = self.count_here(bucket, "").await?;
         let [objects, bytes] = [sums.objects, sums.bytes].map(|n| i64::try_from(n).unwrap_or(i64::MAX));
         Ok(Usage { objects, bytes })
     }
 
     async fn count_at(&self, target: &Node, bucket: &Bucket, prefix: &str) -> Result<Sizes, ControlError> {
         if self.raft.published().me().is(target) {
-            return count_of(&self.view()?, self.backend.as_ref(), bucket, prefix).await;
+            return self.count_here(bucket, prefix).await;
         }
         let (mut all, mut start_after) = (Sizes::default(), String::new());
         loop {
@@ -64,6 +93,7 @@ impl Core {
                 prefix: prefix.to_owned(),
                 start_after: start_after.clone(),
                 owners,
+                caller: Caller::current().0,
             };
             let PeerAnswer::Counted(sums, next) = self.at_owner(target, bucket, call).await? else {
                 return Err(unexpected(target));
@@ -75,21 +105,17 @@ impl Core {
             }
         }
     }
-}
 
-async fn count_of(
-    view: &Arc<ClusterView>,
-    backend: &dyn Backend,
-    bucket: &Bucket,
-    prefix: &str,
-) -> Result<Sizes, ControlError> {
-    let (mut all, mut start_after) = (Sizes::default(), String::new());
-    loop {
-        let (sums, next) = counted(view, backend, bucket, prefix, start_after).await?;
-        all.add(&sums);
-        match next {
-            Some(next) => start_after = next,
-            None => return Ok(all),
+    async fn count_here(&self, bucket: &Bucket, prefix: &str) -> Result<Sizes, ControlError> {
+        let (view, mut all, mut start_after) = (self.view()?, Sizes::default(), String::new());
+        loop {
+            let count = counted(&view, self.backend.as_ref(), bucket, prefix, start_after);
+            let (sums, next) = self.hub().on_disks(Stage::Count, count).await?;
+            all.add(&sums);
+            match next {
+                Some(next) => start_after = next,
+                None => return Ok(all),
+            }
         }
     }
 }

@@ -14,14 +14,19 @@ const TRIES_MAX: usize = 4;
 impl Core {
     /// Whether no target holds an object of the bucket.
     pub async fn is_empty(&self, bucket: &Bucket) -> Result<bool, ControlError> {
+        self.across_failover(bucket, || self.is_empty_once(bucket)).await
+    }
+
+    async fn is_empty_once(&self, bucket: &Bucket) -> Result<bool, ControlError> {
         for _ in 0..TRIES_MAX {
             let view = self.view()?;
             // While objects move, one may have left its old holder and not yet reached its owner when both are
             // asked. The second round finds it.
             for _ in 0..if view.moving.is_some() { 2 } else { 1 } {
                 let now = self.view()?;
-                let asked =
-                    Vec::from_iter(owners(&now, bucket).map(|target| self.is_empty_at(&now, target, bucket)));
+                let asked = Vec::from_iter(owners(&now, bucket).map(|target| {
+                    self.until_failover(target, bucket, Box::pin(self.is_empty_at(&now, target, bucket)))
+                }));
                 if try_join_all(asked).await?.contains(&false) {
                     return Ok(false);
                 }

@@ -2,26 +2,79 @@
 //! object.
 
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
-use weir_agreement::{ControlError, PeerAnswer, PeerCall};
-use weir_cluster::{ClusterView, Node};
+use weir_agreement::{ControlError, PeerAnswer, PeerCall, runtime};
+use weir_cluster::{ClusterView, Node, hrw};
 use weir_store::{StoreError, Terms};
 use weir_types::{Absent, Bucket, Class, Classified, Error, ObjectName, Reason, WriteOutcome};
 use weir_work::peer::{Removed, WireTerms};
 use weir_work::{Backend, RemoteOrigin, unsupported};
 
+use super::away::LOOK;
 use crate::core::Core;
 
 /// Concurrent removals of one request: enough to fill a committer's batch.
 const REMOVALS_TOGETHER_MAX: usize = 64;
+/// The pause after a failed removal. A probe of the owner ends meanwhile, and an SDK's retries outlast an election.
+const FAILED_PAUSE: Duration = Duration::from_secs(2);
 
 /// An object to remove if the terms hold.
 pub(crate) type Removal = (ObjectName, Terms);
 
 impl Core {
+    /// Like [`Self::remove_objects`], and waits for the failover of protected keys.
+    ///
+    /// A removal with an unknown outcome is not sent again, because it could remove a newer object. SDKs do not retry
+    /// the errors of single keys either. So the whole request fails, as soon as its retry will work.
+    pub async fn remove_for_client(
+        &self,
+        bucket: &Bucket,
+        objects: Vec<Removal>,
+    ) -> Result<Vec<Result<bool, ControlError>>, ControlError> {
+        let (began, view) = (runtime::now(), self.view()?);
+        let is_protected =
+            |name: &str| view.witnessed(bucket, name, hrw::object_digest(bucket, name)).is_some();
+        let (places, names): (Vec<usize>, Vec<ObjectName>) = (objects.iter().enumerate())
+            .filter(|(_, (name, _))| is_protected(name.as_str()))
+            .map(|(place, (name, _))| (place, name.clone()))
+            .unzip();
+        let has_owners = !names.is_empty() && self.await_owners(bucket, &names, began).await?;
+        let outcomes = self.remove_objects(bucket, objects).await;
+        let failure = (places.into_iter().filter_map(|place| outcomes.get(place)?.clone().err()))
+            .find(|error| error.class() == Class::Unavailable);
+        if has_owners && let Some(error) = failure {
+            runtime::sleep(FAILED_PAUSE).await;
+            if self.await_owners(bucket, &names, began).await? {
+                return Err(error);
+            }
+        }
+        Ok(outcomes)
+    }
+
+    /// Waits until all these protected keys have an owner that can write. Returns `false` if no failover brings that about.
+    async fn await_owners(
+        &self,
+        bucket: &Bucket,
+        names: &[ObjectName],
+        began: Instant,
+    ) -> Result<bool, ControlError> {
+        let works = |owner: &Node| owner.holds_replicas() && self.links.silent_for(&owner.id).is_none();
+        loop {
+            let view = self.view()?;
+            let is_ready = self.raft.lease().holds(runtime::now())
+                && view.bmd.replicas().is_none_or(|replicas| !replicas.is_handing_over)
+                && names.iter().all(|name| view.owner(bucket, name.as_str()).is_some_and(works));
+            if is_ready || !self.may_fail_over(began) {
+                return Ok(is_ready);
+            }
+            runtime::sleep(LOOK).await;
+        }
+    }
+
     /// Removes objects as a client's DELETE does. The outcomes are in the order of `objects`.
     pub async fn remove_objects(
         &self,
@@ -72,15 +125,17 @@ impl Core {
         objects: Vec<Removal>,
     ) -> Vec<Result<bool, ControlError>> {
         if view.me.is(owner) {
-            return match self.raft.views() {
-                Ok(views) => here(self.backend.as_ref(), Some(views), view, bucket, objects).await,
-                Err(error) => objects.iter().map(|_| Err(error.clone())).collect(),
+            let count = objects.len();
+            let removed = async {
+                Ok(here(self.backend.as_ref(), Some(self.raft.views()?), view, bucket, objects).await)
             };
+            let outcomes = self.until_failover(owner, bucket, Box::pin(removed)).await;
+            return outcomes.unwrap_or_else(|error| vec![Err(error); count]);
         }
         let names: Vec<ObjectName> = objects.iter().map(|(name, _)| name.clone()).collect();
         let objects = objects.into_iter().map(|(name, terms)| (name, WireTerms::of(terms))).collect();
         let call = PeerCall::Remove { bucket: bucket.clone(), objects, index: view.index };
-        let outcomes = match self.at_target(owner, call).await {
+        let outcomes = match self.until_failover(owner, bucket, Box::pin(self.at_target(owner, call))).await {
             Ok(PeerAnswer::Removed(outcomes)) if outcomes.len() == names.len() => outcomes,
             Ok(_) => {
                 vec![Removed::Failed(format!("{owner}: expected an outcome for each object")); names.len()]

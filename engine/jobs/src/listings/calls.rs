@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use weir_agreement::{ControlError, PeerAnswer, PeerCall, runtime};
@@ -89,7 +89,9 @@ pub(crate) fn answer(
                     core.cache.note_outdated(weir_cluster::hrw::object_digest(bucket, name.as_str()));
                 }
                 let evict = |name| async move { backend.evict_object(bucket, &name).await.map(drop) };
-                stream::iter(names).map(Ok).try_for_each_concurrent(TOGETHER_MAX, evict).await?;
+                let evicted =
+                    stream::iter(names).map(Ok).try_for_each_concurrent(TOGETHER_MAX, evict).boxed();
+                crate::gather::unless_stalled(&core.raft, evicted).await?;
                 encoded(&())
             }
             ListingCall::Span(call) => {

@@ -36,10 +36,13 @@ impl Core {
         is_fresh: bool,
     ) -> Result<(RemotePage, Option<Copies>), ControlError> {
         let origin = |query: ListQuery| async move {
-            match is_fresh {
-                true => self.fresh_page(bucket, &query).await.map(|(page, copies)| (page, Some(copies))),
-                false => self.stored_page(bucket, &query).await,
-            }
+            let page = async {
+                match is_fresh {
+                    true => self.fresh_page(bucket, &query).await.map(|(page, copies)| (page, Some(copies))),
+                    false => self.stored_page(bucket, &query).await,
+                }
+            };
+            self.overdue.limit(bucket, Box::pin(page)).await
         };
         if !self.may_be_pending(bucket, query)? {
             return origin(query.clone()).await;

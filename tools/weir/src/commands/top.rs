@@ -18,6 +18,8 @@ use crate::output::{printable, size, table};
 
 /// Path of the live page. Programs get the page's data from it.
 const TARGET: &str = "/metrics/live";
+/// How long the node may take. It waits only a few seconds for the other nodes.
+const ANSWER_MAX: Duration = Duration::from_secs(15);
 /// Jobs that are shown; the node sends the running ones first.
 const JOBS_MAX: usize = 8;
 /// Remote buckets that are shown; the node sends the busiest ones first.
@@ -42,8 +44,9 @@ pub(crate) fn run(context: &Context, args: &TopArgs) -> Result<(), ToolError> {
     if args.url {
         return super::presign::live_page(context);
     }
+    let client = context.client.waiting(ANSWER_MAX);
     if args.once || context.output.json || !io::stdout().is_terminal() {
-        let live = look(&context.client)?;
+        let live = look(&client)?;
         return context.output.result(&live, |out| write!(out, "{}", text(&live, WIDTH)));
     }
     loop {
@@ -51,7 +54,7 @@ pub(crate) fn run(context: &Context, args: &TopArgs) -> Result<(), ToolError> {
             Some((width, height)) => (usize::from(width.0), usize::from(height.0)),
             None => (WIDTH, usize::MAX),
         };
-        let page = match look(&context.client) {
+        let page = match look(&client) {
             Ok(live) => text(&live, width),
             Err(error) if error.may_pass() => format!("{error}\n"),
             Err(error) => return Err(error),
@@ -113,7 +116,13 @@ fn text(live: &Value, width: usize) -> String {
         seconds(&word(live, "/cluster/time")),
     );
     if list("problems").is_empty() {
-        let _ = writeln!(out, "all well");
+        let has_evidence =
+            live["problems"].is_array() && live["cluster"]["has_leader"] == true && !list("nodes").is_empty();
+        out.push_str(if has_evidence {
+            "all well\n"
+        } else {
+            "health unknown: the node's report is incomplete\n"
+        });
     }
     for problem in list("problems") {
         let _ =
@@ -159,6 +168,7 @@ fn text(live: &Value, width: usize) -> String {
             word(node, "/id"),
             word(node, "/role") + leads,
             match word(node, "/state").as_str() {
+                "away" if node["fault"].is_string() => format!("offline ({})", word(node, "/fault")),
                 "away" => "offline".to_owned(),
                 "silent" => "unreachable".to_owned(),
                 other => other.to_owned(),
@@ -272,6 +282,17 @@ mod tests {
         assert_eq!(plot(&[8, 0, 0, 0, 4], 3), "█ ▄");
         assert_eq!(plot(&[], 3), "   ");
         assert_eq!(super::plot(&[None, Some(3)], 2), " █");
+    }
+
+    #[test]
+    fn all_is_well_only_by_a_complete_report() {
+        let whole = json!({ "cluster": { "has_leader": true }, "problems": [], "nodes": [{ "id": "t1" }] });
+        assert!(text(&whole, 80).contains("all well"));
+        for missing in ["cluster", "problems", "nodes"] {
+            let mut live = whole.clone();
+            live[missing] = Value::Null;
+            assert!(text(&live, 80).contains("health unknown"), "{missing}");
+        }
     }
 
     #[test]

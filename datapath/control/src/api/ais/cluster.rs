@@ -15,29 +15,37 @@ use crate::core::ControlCore;
 
 /// `/v1/health`.
 pub(super) async fn health(core: &ControlCore, query: HealthQuery) -> Answer {
+    if let Some(answer) = probe(core, query) {
+        return answer;
+    }
     let view = core.view().map_err(error::of)?;
-    let leads = core.raft.surely_leads();
-    let led = core.raft.lease().holds(Instant::now());
-    let ready = core.backend.is_ready();
-    let response = match query {
-        HealthQuery::Alive => ControlResponse::new(200),
-        HealthQuery::Ready => ControlResponse::new(if ready { 200 } else { 503 }),
-        // Scripts wait for this answer, and then create buckets.
-        HealthQuery::PrimaryReady if ready && led && view.smap.active_targets().next().is_none() => {
-            return Err(AisError::Unavailable { what: "the cluster has no target yet".into(), retry_s: 1 });
-        }
+    Ok(with_uptime(core, json(&NodeStateInfo::new(&view, node::state(core, &view).await?))))
+}
+
+/// Answers a probe from memory, on any thread. `None` for the query that needs the disks.
+pub(super) fn probe(core: &ControlCore, query: HealthQuery) -> Option<Answer> {
+    let view = core.view().ok()?;
+    let passes = match query {
+        HealthQuery::Alive => Ok(true),
+        HealthQuery::Ready => Ok(core.backend.is_ready()),
+        HealthQuery::PrimaryReady => core.takes_clients(&view).map(|()| true),
         // A follower need not ask the leader: its own valid lease shows that a leader was active recently.
-        HealthQuery::PrimaryReady => ControlResponse::new(if ready && led { 200 } else { 503 }),
-        HealthQuery::InService => {
-            core.in_service().map_err(|why| AisError::Unavailable { what: why.to_string(), retry_s: 1 })?;
-            ControlResponse::new(200)
-        }
-        HealthQuery::IsPrimary => ControlResponse::new(if leads { 200 } else { 503 }),
-        HealthQuery::State { .. } => json(&NodeStateInfo::new(&view, node::state(core, &view).await?)),
+        HealthQuery::Quorum if !core.raft.lease().holds(Instant::now()) => Ok(false),
+        HealthQuery::Quorum => core.is_current(&view).map(|()| true),
+        HealthQuery::InService => core.in_service().map(|()| true),
+        HealthQuery::IsPrimary => Ok(core.raft.would_lead(Instant::now())),
+        HealthQuery::State { .. } => return None,
     };
-    let up = core.started.elapsed().as_nanos();
-    // Each gateway reports the uptime of its own process as the cluster's uptime too.
-    Ok(response.with(names::NODE_UPTIME, up.to_string()).with(names::CLUSTER_UPTIME, up.to_string()))
+    Some(match passes {
+        Ok(passes) => Ok(with_uptime(core, ControlResponse::new(if passes { 200 } else { 503 }))),
+        Err(why) => Err(AisError::Unavailable { what: why.to_string(), retry_s: 1 }),
+    })
+}
+
+/// Each gateway reports the uptime of its own process as the cluster's uptime too.
+fn with_uptime(core: &ControlCore, response: ControlResponse) -> ControlResponse {
+    let up = core.started.elapsed().as_nanos().to_string();
+    response.with(names::NODE_UPTIME, up.as_str()).with(names::CLUSTER_UPTIME, up)
 }
 
 /// `/v1/cluster?what=`.

@@ -62,14 +62,16 @@ pub(super) async fn objects(
     let view = core.view().map_err(error::of)?;
     let limit = msg.page_entries(&bucket);
     let versions = speaks_s3(core, &bucket).map_err(error::of)?;
-    on_worker(move || {
+    let rendered = on_worker(move || {
         let shown = Shown { version: msg.shown().version && versions, ..msg.shown() };
         let entries = page.entries(&view, &bucket, &msg, &shown, &target)?;
         let answer = answer(&msg, entries, page.next(), limit);
         Ok(encode(&answer, msgpack))
-    })
-    .await?
-    .map_err(|error: StoreError| AisError::of(error))
+    });
+    core.turns
+        .run(weir_jobs::Stage::Response, Box::pin(rendered))
+        .await?
+        .map_err(|error: StoreError| AisError::of(error))
 }
 
 /// Whether clients see the versions of a bucket's objects. Remote objects always show the version of their

@@ -35,6 +35,7 @@ mod shards;
 mod sort;
 mod summary;
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use weir_agreement::Command;
@@ -45,13 +46,13 @@ use weir_ais::{
 };
 use weir_auth::Grant;
 use weir_cluster::{BucketInfo, Selection};
-use weir_http::{Method, percent_decode};
+use weir_http::{Head, Method, percent_decode};
 use weir_jobs::is_question;
 use weir_types::{Access, Bucket};
 
 use super::{Asked, mask_allows, metrics};
 use crate::core::ControlCore;
-use crate::{ControlResponse, users};
+use crate::{ControlOp, ControlRequest, ControlResponse, users};
 
 use backing::{behind, query_behind};
 pub(crate) use browse::PrefixCounts;
@@ -64,7 +65,17 @@ type Answer = Result<ControlResponse, AisError>;
 
 /// Answers one request.
 pub(crate) async fn answer(core: &Arc<ControlCore>, op: AisOp, asked: &Asked<'_>) -> ControlResponse {
-    served(core, op, asked).await.unwrap_or_else(|e| error_response(core, &e, asked))
+    served(core, op, asked).await.unwrap_or_else(|e| error_response(core, &e, &asked.head, asked.peer))
+}
+
+/// Answers a health probe.
+pub(crate) fn probe(core: &ControlCore, request: &ControlRequest) -> Option<ControlResponse> {
+    let ControlOp::Ais(op) = &request.op else { return None };
+    let AisOp::Health(query) = &**op else { return None };
+    Some(
+        cluster::probe(core, *query)?
+            .unwrap_or_else(|e| error_response(core, &e, &request.head.head(), request.peer)),
+    )
 }
 
 /// Answers the permitted HEAD of a known bucket.
@@ -298,10 +309,15 @@ fn header_json<T: serde::Serialize>(value: &T) -> String {
     out
 }
 
-fn error_response(core: &ControlCore, error: &AisError, asked: &Asked<'_>) -> ControlResponse {
-    let path = percent_decode(asked.head.path).unwrap_or(asked.head.path.into());
-    let (node, remote) = (node_name(core), asked.peer.to_string());
-    let at = Where { method: asked.head.method.as_str(), path: &path, remote: &remote, node: &node };
+fn error_response(
+    core: &ControlCore,
+    error: &AisError,
+    head: &Head<'_>,
+    peer: SocketAddr,
+) -> ControlResponse {
+    let path = percent_decode(head.path).unwrap_or(head.path.into());
+    let (node, remote) = (node_name(core), peer.to_string());
+    let at = Where { method: head.method.as_str(), path: &path, remote: &remote, node: &node };
     let mut response = ControlResponse::new(error.status());
     if let Some(seconds) = error.retry_after_s() {
         response = response.with("Retry-After", seconds.to_string());
@@ -312,7 +328,7 @@ fn error_response(core: &ControlCore, error: &AisError, asked: &Asked<'_>) -> Co
     if let Some(range) = error.content_range() {
         response = response.with("Content-Range", range);
     }
-    if asked.head.method == Method::Head {
+    if head.method == Method::Head {
         return response.with(names::ERROR, error.hdr_error(&at));
     }
     let (content_type, body) = error.body(&at);

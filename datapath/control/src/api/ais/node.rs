@@ -237,6 +237,7 @@ async fn status(core: &ControlCore, view: &ClusterView, id: &NodeId) -> Result<N
     let state = NodeStateInfo::new(view, flags);
     let stats = stats(core, view, id).await?;
     let mut status = NodeStatus::new(node, view, state, stats, sys_info(core).await?);
+    status.health = Some(core.health(view));
     status.unsaved = core.mounts.unsaved();
     status.rebalance_snap = jobs::running_rebalance(core, view, id);
     Ok(status)

@@ -17,7 +17,7 @@ pub(super) async fn list_buckets(core: &ControlCore, query: &ListBuckets, asked:
     let view = core.view().map_err(S3Error::of)?;
     let unknown = core.unknown_remote_buckets(None).await;
     let (query, grant, s3) = (query.clone(), asked.grant.clone(), core.config.s3.clone());
-    rendered(move || {
+    rendered(core, move || {
         let known = view.bmd.iter().map(|(bucket, info)| (bucket, info.created_ns));
         let mut all: Vec<(&Bucket, u64)> = known
             .chain(unknown.iter().map(|bucket| (bucket, 0)))

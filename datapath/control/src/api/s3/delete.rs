@@ -34,7 +34,7 @@ pub(super) async fn objects(core: &ControlCore, bucket: &Bucket, caller: &Asked<
     let mut asked = Vec::new();
     let ask = |target| permitted(target).map(|name| asked.push((name, terms(&target.conditions))));
     let outcomes: Vec<Result<(), S3Error>> = request.objects.iter().map(ask).collect();
-    let mut removed = core.remove_objects(bucket, asked).await.into_iter();
+    let mut removed = core.remove_for_client(bucket, asked).await.map_err(S3Error::of)?.into_iter();
     let outcomes = outcomes.into_iter().map(|outcome| {
         outcome.and_then(|()| removed.next().map_or(Ok(()), judged)).map(|()| Deleted::default())
     });

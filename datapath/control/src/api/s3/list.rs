@@ -40,7 +40,7 @@ pub(super) async fn objects(
 ) -> Answer {
     let found = find(core, bucket, &query.scope, query.after(), asked).await.map_err(S3Error::of)?;
     let (query, name, owner) = (query.clone(), bucket.name.clone(), core.config.s3.owner.clone());
-    rendered(move || query.render(name.as_str(), &found.page(), &owner)).await
+    rendered(core, move || query.render(name.as_str(), &found.page(), &owner)).await
 }
 
 /// ListObjectVersions. Each object has one version, unless an origin lists more.
@@ -52,14 +52,18 @@ pub(super) async fn versions(
 ) -> Answer {
     if query.scope.max_keys > 0
         && bucket.origin_kind().is_some_and(|kind| kind.speaks_s3())
-        && let Some(page) = versions_at_origin(core, bucket, query).await.map_err(S3Error::of)?
+        && let Some(page) = core
+            .overdue
+            .limit(bucket, Box::pin(versions_at_origin(core, bucket, query)))
+            .await
+            .map_err(S3Error::of)?
     {
         let (query, name, owner) = (query.clone(), bucket.name.clone(), core.config.s3.owner.clone());
-        return rendered(move || query.render_versions(name.as_str(), &page, &owner)).await;
+        return rendered(core, move || query.render_versions(name.as_str(), &page, &owner)).await;
     }
     let found = find(core, bucket, &query.scope, query.after(), asked).await.map_err(S3Error::of)?;
     let (query, name, owner) = (query.clone(), bucket.name.clone(), core.config.s3.owner.clone());
-    rendered(move || query.render(name.as_str(), &found.page(), &owner)).await
+    rendered(core, move || query.render(name.as_str(), &found.page(), &owner)).await
 }
 
 /// `None` if the origin lists no versions. Only the origin can give a pending change its version ID, so the page waits for it.
@@ -90,7 +94,7 @@ pub(super) async fn uploads(core: &ControlCore, bucket: &Bucket, query: &ListUpl
     }
     let mut uploads = core.uploads(bucket).await.map_err(S3Error::of)?;
     let (query, name, owner) = (query.clone(), bucket.name.clone(), core.config.s3.owner.clone());
-    rendered(move || {
+    rendered(core, move || {
         uploads.sort_by(|a, b| (&a.key, &a.id).cmp(&(&b.key, &b.id)));
         let entries: Vec<UploadEntry<'_>> = uploads
             .iter()

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use weir_agreement::runtime;
 use weir_auth::{Denied, Grant, Permit};
 use weir_cluster::BucketInfo;
+use weir_jobs::Stage;
 use weir_s3::render::CONTENT_TYPE;
 use weir_s3::{BucketOp, S3Code, S3Error, S3Op, bucket_documents, documents, render};
 use weir_types::{Bucket, BucketName, Provider};
@@ -75,8 +76,8 @@ fn document(xml: Vec<u8>) -> ControlResponse {
 }
 
 /// Renders an XML document on a thread that runs no tasks, because rendering may take long.
-async fn rendered(render: impl FnOnce() -> Vec<u8> + Send + 'static) -> Answer {
-    let xml = runtime::on_worker(render).await;
+async fn rendered(core: &ControlCore, render: impl FnOnce() -> Vec<u8> + Send + 'static) -> Answer {
+    let xml = core.turns.run(Stage::Response, Box::pin(runtime::on_worker(render))).await;
     xml.map(document).map_err(S3Error::of)
 }
 

@@ -253,6 +253,19 @@ fn the_head_of_a_known_bucket_waits_for_no_other_thread() {
 }
 
 #[test]
+fn probes_pass_a_full_queue() {
+    let node = Node::start();
+    let places = u32::try_from(weir_types::limits::CONTROL_QUEUE_MAX).unwrap();
+    let _all = block_on(node.handle.shared.under_way.acquire_many(places)).unwrap();
+    let status =
+        |query| node.submit(&format!("GET /v1/health?{query}=true"), "").try_recv().unwrap().unwrap().status;
+    let probes = ["readiness", "prr", "quorum", "in_service"];
+    assert_eq!(probes.map(status), [200; 4]);
+    node.memory.unready.store(true, std::sync::atomic::Ordering::Relaxed);
+    assert_eq!(probes.map(status), [503; 4]);
+}
+
+#[test]
 fn typed_calls_run_on_any_executor() {
     let node = Node::start();
     node.memory.at_origin(&aws("far"), &[]);

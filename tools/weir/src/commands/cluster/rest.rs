@@ -24,6 +24,9 @@ pub(crate) fn unrest(client: &Client) -> Result<Option<String>, ToolError> {
     let is_silent = |member: &Member| {
         list("nodes").any(|node| text(node, "id") == member.id && node["state"] == "silent")
     };
+    if let Some(disk) = list("disks").find(|disk| disk["state"] == "stalled") {
+        return Ok(Some(format!("the disk {} on {} hangs", text(disk, "path"), text(disk, "host"))));
+    }
     let mut needed = members.iter().filter(|member| !member.is_cache() && !member.is_in_maintenance());
     if let Some(member) = needed.find(|member| member.is_away || is_silent(member)) {
         return Ok(Some(format!("{member} does not respond")));

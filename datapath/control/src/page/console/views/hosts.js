@@ -20,7 +20,7 @@ const WORDS = new Map(
 );
 
 /** @param {string} state */
-const toneOf = state => (state === 'ok' ? 'good' : ['away', 'full', 'out'].includes(state) ? 'bad' : 'warn');
+const toneOf = state => (state === 'ok' ? 'good' : ['away', 'full', 'out', 'stalled'].includes(state) ? 'bad' : 'warn');
 
 /** @param {string} state */
 const stateBadge = state => badge(WORDS.get(state) ?? state, toneOf(state));
