@@ -18,7 +18,11 @@ impl From<S3Error> for Refusal {
 impl From<Failure> for Refusal {
     fn from(failure: Failure) -> Self {
         Self::of(failure, of_body, |error| match error.class {
-            Class::Unavailable | Class::Blocked => S3Error::of(error).with_header(FAILOVER_HEADER, "1"),
+            // Newer AWS SDKs ignore `Retry-After`, and would use up their attempts within 0.2 s. The unit is milliseconds.
+            Class::Unavailable => {
+                S3Error::of(error).with_header(FAILOVER_HEADER, "1").with_header("x-amz-retry-after", "1000")
+            }
+            Class::Blocked => S3Error::of(error).with_header(FAILOVER_HEADER, "1"),
             _ => S3Error::of(error),
         })
     }

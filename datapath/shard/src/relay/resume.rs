@@ -69,7 +69,8 @@ impl<'h> Relay<'_, 'h> {
             let fields = self.fields_for(&extent, sent).map_err(|error| self.failed(error.into()))?;
             let (mut asked, pairs) = (fields.head(), self.request.head.query.split('&'));
             let query = Vec::from_iter(pairs.filter(|pair| !pair.starts_with("partNumber="))).join("&");
-            asked.query = &query;
+            // The copy has the client's own path, which a handler may have replaced.
+            (asked.path, asked.query) = (self.request.head.path, &query);
             let relay =
                 Relay { request: &Request { head: asked, ..*self.request }, mode: Mode::Resumed, ..*self };
             let Some((there, mut response)) =
