@@ -24,7 +24,7 @@ IN_CI = ("data_port", "deaf_leader", "disk_writes_hang")
 HANG_SECONDS = 55
 SATURATION_SECONDS = int(os.environ.get("WEIR_SATURATION_SECONDS", "600"))
 # The lines in a log that tell of a node or disk that leaves service.
-MARKS = re.compile(r"(?m)^.*(?:marked offline|out of service).*$")
+MARKS = re.compile(r"(?m)^.*(?:marked offline|out of service|its replicas fail over|transfers leadership|is stalled|has no space for replicas).*$")
 
 
 def make_rounds(job, count):

@@ -23,13 +23,16 @@ const TEST_TIME_MAX: Duration = Duration::from_secs(2 * 60 * 60);
 const WITH_FALLBACK: [&str; 6] =
     ["power loss", "test_boto3", "test_mount.py", "test_kill9", "all load::", "all end_to_end::"];
 
+/// Further rounds of the gray failures, because each round draws one of several nodes and parts.
+const GRAY_FAILURES: &str = "--protection replicas --kinds hang,full,slow,one-way,port,stutter --rounds 4";
+
 /// The work of one part, for the seed of the night.
 type Part = fn(&mut Steps, u64);
 
 /// The parts. Each can run without the others, and `.github/workflows/night.yml` gives each a job.
 const PARTS: [(&str, Part); 14] = [
     ("advisories", |steps, _| linters::advisories(steps)),
-    ("simulation", |steps, seed| models::simulate(steps, SIMULATION_SEEDS, seed)),
+    ("simulation", |steps, seed| models::simulate(steps, SIMULATION_SEEDS, seed, None)),
     ("rust", rust),
     ("builds", builds),
     ("reactor", reactor),
@@ -132,7 +135,7 @@ fn faults(steps: &mut Steps, seed: u64) {
     programs::build(steps);
     chaos::short(steps);
     let seed = seed.to_string();
-    for manner in ["--shards 8", "--hot", "--protection replicas", "--protection slices"] {
+    for manner in ["--shards 8", "--hot", "--protection replicas", "--protection slices", GRAY_FAILURES] {
         let arguments = manner.split(' ').chain(["--seed", &seed]).map(String::from);
         chaos::run(steps, &format!("tools/chaos: {manner}"), &Vec::from_iter(arguments), 1, 0);
     }

@@ -26,11 +26,13 @@ pub enum Finding {
     Listing,
     /// An answer that is not valid for any request of this tool.
     Odd,
+    /// During a gray failure, a call on a protected bucket failed or exceeded its bound.
+    Unavailable,
 }
 
 impl Finding {
     /// All kinds.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Lost,
         Self::Back,
         Self::Wrong,
@@ -39,6 +41,7 @@ impl Finding {
         Self::Double,
         Self::Listing,
         Self::Odd,
+        Self::Unavailable,
     ];
 
     /// The label after a count in reports.
@@ -52,6 +55,7 @@ impl Finding {
             Self::Double => "double primaries",
             Self::Listing => "errors of listings",
             Self::Odd => "odd answers",
+            Self::Unavailable => "failed or late calls",
         }
     }
 }

@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 const CONNECT: Duration = Duration::from_secs(2);
 /// Maximum number of header fields in an answer.
 const FIELDS_MAX: usize = 64;
+/// The state that `weir top` shows. It is HTML unless the request accepts JSON.
+pub const LIVE_PAGE: &str = "/metrics/live";
 
 /// A request.
 #[derive(Clone, Copy, Debug)]
@@ -84,6 +86,9 @@ impl Client {
         let mut message = format!("{} {} HTTP/1.1\r\nHost: {to}\r\n", request.method, request.target);
         if let Some(bearer) = &self.bearer {
             message.push_str(&format!("Authorization: {bearer}\r\n"));
+        }
+        if request.target == LIVE_PAGE {
+            message.push_str("Accept: application/json\r\n");
         }
         message.push_str(&format!("Content-Length: {}\r\n\r\n", request.body.len()));
         let until = Instant::now() + self.within;

@@ -6,7 +6,8 @@
 //!
 //! * some order of the operations explains all answers about contended names ([`register`]),
 //! * every acknowledged object exists with its own bytes ([`unique`], [`checks`]),
-//! * no two gateways say at the same time that they lead ([`watch`]).
+//! * no two gateways say at the same time that they lead ([`watch`]),
+//! * a node that half works fails no call on a protected bucket ([`liveness`]).
 //!
 //! It also measures how long reads fail that no fault excuses ([`probe`]), and how long it takes until
 //! another gateway leads. These times are reported but do not fail a round.
@@ -22,6 +23,7 @@ pub mod error;
 pub mod events;
 pub mod findings;
 pub mod http;
+pub mod liveness;
 pub mod load;
 pub mod network;
 pub mod node;

@@ -48,7 +48,7 @@ struct Args {
     /// Make the contended names hot objects: large, and mostly read
     #[arg(long)]
     hot: bool,
-    /// Protect both buckets against the loss of targets. The kind `erase` needs this
+    /// Protect both buckets against the loss of targets. The kind `erase` and the check of liveness need this
     #[arg(long, value_enum)]
     protection: Option<Protection>,
     /// The binary under test [default: `weir` beside this program]
@@ -93,7 +93,7 @@ fn run(args: &Args) -> Result<bool, ChaosError> {
         args,
         weir: args.weir.clone().unwrap_or_else(|| here.with_file_name("weir")),
         dir: args.dir.clone().unwrap_or_else(std::env::temp_dir),
-        namespaces: kinds.contains(&Kind::Cut),
+        namespaces: kinds.iter().any(|kind| matches!(kind, Kind::Cut | Kind::OneWay | Kind::Port)),
         number: AtomicU64::new(0),
     };
     let mut report = Report::default();
@@ -154,6 +154,7 @@ impl Run<'_> {
             operations: args.operations.div_ceil(schedule.len().max(1) as u64),
             overlap: args.overlap,
             hot: args.hot,
+            protected: args.protection.is_some(),
         };
         let mut world: Option<(World, PathBuf)> = None;
         for (done, kind) in (0u64..).zip(schedule.iter().cycle()) {
@@ -223,9 +224,14 @@ impl Run<'_> {
         outcome.told.iter().for_each(|what| say(&format!("  {what}")));
         if !outcome.is_good() {
             let overlap = if self.args.overlap { " --overlap" } else { "" };
+            let protection = match self.args.protection {
+                None => "",
+                Some(Protection::Replicas) => " --protection replicas",
+                Some(Protection::Slices) => " --protection slices",
+            };
             let hot = if self.args.hot { " --hot" } else { "" };
             say(&format!(
-                "  again: cargo xtask chaos --rounds 1 --kinds {} --seed {seed}{overlap}{hot}",
+                "  again: cargo xtask chaos --rounds 1 --kinds {} --seed {seed}{overlap}{hot}{protection}",
                 kind.name()
             ));
         }

@@ -1,15 +1,33 @@
 //! A network namespace for each node, connected to a bridge by a virtual cable. A partition moves the cables
-//! of some nodes to a second bridge. Those nodes reach each other but not the rest. Clients run on the host
-//! and reach both sides.
+//! of some nodes to a second bridge. Those nodes reach each other but not the rest. Clients run beside the
+//! bridges and reach both sides. A packet filter in a node's namespace blocks single ports or directions.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::process::Command;
 
+use nix::sched::{CloneFlags, unshare};
+
 use crate::error::ChaosError;
+use crate::node::Ports;
 
 /// The network 10.77.77.0/24. The host has address 1, and the nodes have addresses from `FIRST_NODE` on.
 const NET: [u8; 3] = [10, 77, 77];
 const FIRST_NODE: u8 = 10;
+
+/// The connections between a node and its peers whose packets are dropped.
+#[derive(Clone, Copy, Debug)]
+pub enum Blocked {
+    /// Those to its control port.
+    ControlPort,
+    /// Those to its data port.
+    DataPort,
+    /// All that its peers open.
+    Incoming,
+    /// All that it opens.
+    Outgoing,
+    /// Those that it opens to this peer.
+    OutgoingTo(usize),
+}
 
 /// The namespaces, bridges and cables. Dropping this value removes them.
 #[derive(Debug)]
@@ -39,8 +57,16 @@ impl Network {
         None
     }
 
-    /// Creates the namespaces of `nodes` nodes, all connected to the first bridge.
+    /// The program that [`Self::block`] needs, if this machine lacks it.
+    pub fn missing_filter() -> Option<String> {
+        Command::new("nft").arg("--version").output().err().map(|_| "the program nft".into())
+    }
+
+    /// Creates the namespaces of `nodes` nodes, all connected to the first bridge. The calling thread moves into a new
+    /// namespace with the bridges, because other runs on this machine use the same addresses.
     pub fn new(nodes: usize) -> Result<Self, ChaosError> {
+        unshare(CloneFlags::CLONE_NEWNET)
+            .map_err(|e| ChaosError::Program { command: "unshare".into(), got: e.to_string() })?;
         let network = Self { prefix: format!("wc{}", std::process::id()), nodes };
         let Self { prefix, .. } = &network;
         let [a, b, c] = NET;
@@ -92,6 +118,33 @@ impl Network {
             ip(&format!("link set {prefix}v{node} master {prefix}a"))?;
         }
         self.flush_neighbours()
+    }
+
+    /// Drops packets at a node until [`Self::unblock`]. All nodes have the same port numbers.
+    pub fn block(&self, node: usize, ports: Ports, blocked: Blocked) -> Result<(), ChaosError> {
+        let (control, data) = (ports.control.port(), ports.data.port());
+        let packets = match blocked {
+            Blocked::ControlPort => format!("tcp dport {control}"),
+            Blocked::DataPort => format!("tcp dport {data}"),
+            Blocked::Incoming => format!("tcp dport {{ {control}, {data} }}"),
+            Blocked::Outgoing => format!("tcp sport {{ {control}, {data} }}"),
+            Blocked::OutgoingTo(peer) => {
+                format!("ip saddr {} tcp sport {{ {control}, {data} }}", self.address(peer))
+            }
+        };
+        let chain = "add table ip fault; add chain ip fault in { type filter hook input priority 0; }";
+        self.nft(node, &format!("{chain}; add rule ip fault in iifname eth0 {packets} drop"))
+    }
+
+    /// Removes a node's packet filter.
+    pub fn unblock(&self, node: usize) -> Result<(), ChaosError> {
+        self.nft(node, "delete table ip fault")
+    }
+
+    fn nft(&self, node: usize, script: &str) -> Result<(), ChaosError> {
+        let namespace = format!("--net=/run/netns/{}", self.namespace(node));
+        weir_faultdisk::rig::run(Command::new("nsenter").args([&namespace, "nft", script]))?;
+        Ok(())
     }
 
     /// Makes the host forget the hardware addresses of the nodes, because they may have moved to the other

@@ -38,6 +38,8 @@ pub struct Manner {
     pub overlap: bool,
     /// Whether the contended names are hot objects.
     pub hot: bool,
+    /// Whether the buckets survive the loss of a target.
+    pub protected: bool,
 }
 
 /// The result of a round.
@@ -231,6 +233,7 @@ impl Round<'_, '_> {
             scene,
             watch: &self.watch,
             operations: manner.phase,
+            promises_liveness: manner.protected && !manner.overlap,
             taken: &taken,
             led_after: &self.led_after,
         };

@@ -22,7 +22,7 @@ pub(super) const FILE_SYSTEM: Fs = Fs::Ext4;
 const BYTES: u64 = 512 << 20;
 
 /// A disk that is simulated by files, with a mounted file system.
-struct Disk {
+pub(super) struct Disk {
     disk: Arc<Mutex<Recorded>>,
     mounted: Option<Mounted>,
     device: Loop,
@@ -31,7 +31,7 @@ struct Disk {
 
 impl Disk {
     /// Creates a disk whose files are in `dir`, and mounts it at `at`.
-    fn make(dir: &Path, at: &Path) -> Result<Self, ChaosError> {
+    pub(super) fn make(dir: &Path, at: &Path) -> Result<Self, ChaosError> {
         remove(dir)?;
         let serving = dir.join("served");
         std::fs::create_dir_all(&serving).map_err(ChaosError::io("create", &serving))?;
@@ -44,12 +44,12 @@ impl Disk {
         Ok(Self { disk, mounted, device, _served: served })
     }
 
-    fn tell(&self, line: &str) -> Result<(), ChaosError> {
+    pub(super) fn tell(&self, line: &str) -> Result<(), ChaosError> {
         let got = tell(&self.disk, line);
         if got == "ok" { Ok(()) } else { Err(ChaosError::Program { command: line.to_owned(), got }) }
     }
 
-    fn unmount(&mut self) -> Result<(), ChaosError> {
+    pub(super) fn unmount(&mut self) -> Result<(), ChaosError> {
         self.mounted.take().map_or(Ok(()), |mounted| mounted.unmount().map_err(ChaosError::from))
     }
 

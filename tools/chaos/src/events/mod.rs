@@ -14,9 +14,15 @@
 //! | `moves` | a target joins or leaves, and at the same time another target exchanges a mountpath |
 //! | `erase` | a target is killed, loses all its files, and is replaced by an empty one |
 //! | `cut` | the leader, sometimes with a target, is cut off from the rest of the network |
+//! | `hang`, `slow` | the device under a mountpath or a node's `dir` completes nothing, or flushes slowly |
+//! | `full` | another program takes all space of a mountpath |
+//! | `one-way` | no node can call one node, or that node cannot call one or all of the others |
+//! | `port` | the control port or the data port of a node is blocked |
+//! | `stutter` | a process is paused for up to 5 s, again and again |
 
 mod cut;
 mod disk;
+mod gray;
 mod kills;
 mod members;
 mod mountpaths;
@@ -64,11 +70,23 @@ pub enum Kind {
     Cut,
     /// A target is lost with its disks.
     Erase,
+    /// A disk completes nothing.
+    Hang,
+    /// A disk has no space.
+    Full,
+    /// A disk syncs slowly.
+    Slow,
+    /// Connections between nodes work in only one direction.
+    OneWay,
+    /// One port of a node is blocked.
+    Port,
+    /// A process is paused again and again.
+    Stutter,
 }
 
 impl Kind {
     /// All kinds, in the order of a report.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 20] = [
         Self::Leader,
         Self::Follower,
         Self::Target,
@@ -83,6 +101,12 @@ impl Kind {
         Self::Moves,
         Self::Cut,
         Self::Erase,
+        Self::Hang,
+        Self::Full,
+        Self::Slow,
+        Self::OneWay,
+        Self::Port,
+        Self::Stutter,
     ];
 
     /// The name in flags and reports.
@@ -102,14 +126,23 @@ impl Kind {
             Self::Moves => "moves",
             Self::Cut => "cut",
             Self::Erase => "erase",
+            Self::Hang => "hang",
+            Self::Full => "full",
+            Self::Slow => "slow",
+            Self::OneWay => "one-way",
+            Self::Port => "port",
+            Self::Stutter => "stutter",
         }
     }
 
     /// The tool or privilege that this machine lacks for this kind of event, if any.
     pub fn missing(self) -> Option<String> {
         match self {
-            Self::Disk => weir_faultdisk::rig::missing(disk::FILE_SYSTEM),
+            Self::Disk | Self::Hang | Self::Full | Self::Slow => {
+                weir_faultdisk::rig::missing(disk::FILE_SYSTEM)
+            }
             Self::Cut => Network::missing(),
+            Self::OneWay | Self::Port => Network::missing().or_else(Network::missing_filter),
             _ => None,
         }
     }
@@ -123,6 +156,8 @@ pub struct Event<'s, 'c> {
     pub watch: &'s Watch,
     /// Number of operations that clients must complete before, during and after the event.
     pub operations: u64,
+    /// Whether a gray failure must fail no call: the buckets are protected, and no other event runs.
+    pub promises_liveness: bool,
     /// Targets that are in use by an event of this round.
     pub taken: &'s Mutex<BTreeSet<usize>>,
     /// Time until another gateway led, if the event measured it.
@@ -148,6 +183,12 @@ impl<'c> Event<'_, 'c> {
             Kind::Disk => disk::fail(self, dice),
             Kind::Moves => self.moves(dice),
             Kind::Cut => cut::minority(self, dice),
+            Kind::Hang => gray::hang(self, dice),
+            Kind::Full => gray::full(self, dice),
+            Kind::Slow => gray::slow(self, dice),
+            Kind::OneWay => gray::one_way(self, dice),
+            Kind::Port => gray::port(self, dice),
+            Kind::Stutter => gray::stutter(self, dice),
         }
     }
 
