@@ -235,6 +235,15 @@ impl Objects for NodeBackend {
         self.own(bucket, name, None).await
     }
 
+    async fn migrate_object(
+        &self,
+        bucket: &Bucket,
+        name: &ObjectName,
+        holder: Option<&NodeId>,
+    ) -> Result<u64, Error> {
+        self.give(moves::cached::task(bucket.clone(), name.clone(), holder.cloned())).await
+    }
+
     async fn own_upload(&self, bucket: &Bucket, name: &ObjectName, id: &str) -> Result<(), Error> {
         self.own(bucket, name, Some(id.to_owned())).await.map(drop)
     }

@@ -37,6 +37,10 @@ pub enum Bug {
     OutdatedRestored,
     /// An immutable name counts as unchanged although an earlier process has sent a write of it.
     InheritedWriteIgnored,
+    /// A migrated copy counts as just read from the origin.
+    MigratedCountsAsFresh,
+    /// A copy migrates without revalidation although an owner may know of another version.
+    MigratedUnchecked,
     /// A pending change gets its stamp without a question to the other owners.
     StampWithoutRound,
     /// A pending deletion does not wait for its turn.

@@ -10,6 +10,7 @@
 //! | `read` | the revalidation of a cached object |
 //! | `through` | the steps of a write to the origin |
 //! | `back` | the steps of a write that the origin gets later |
+//! | `migrate` | the steps by which a cached object follows its key to a new owner |
 //! | `rule` | how young the knowledge about a name must be for a request |
 //! | `version` | tells the versions of an object apart |
 //! | `guard` | the requests to the origin that are in progress, and which of them may leave a copy |
@@ -34,6 +35,7 @@ mod checks;
 mod guard;
 mod injected;
 pub mod listing;
+pub mod migrate;
 mod outages;
 pub mod read;
 pub mod resolve;

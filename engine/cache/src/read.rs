@@ -35,8 +35,8 @@ use crate::checks::once;
 use crate::guard::{GuardedDownload, KeepPermit};
 use crate::injected::{Bug, injected};
 use crate::rule::{Age, Demand, Need, Rule, Want};
-use crate::spans;
 use crate::version::{self, is_same};
+use crate::{migrate, spans};
 
 /// An object's metadata, or why the origin gave none.
 pub type Said = Result<Arc<Record>, FlightError>;
@@ -282,6 +282,7 @@ pub async fn note_event<O: Owner>(owner: &O) -> Result<(), O::Error> {
     let (cache, name, demand) = owner.place();
     assert_eq!(demand.want, Want::Suspicious);
     name.view.ledger.writes.note(name.bucket, name.name, WriteOutcome::Unknown);
+    migrate::note_seen(cache, name, None);
     cache.guard.note_change(name.digest);
     let writes = cache.guard.writes_of(name.digest);
     // A download is registered until its copy is there. So one of these two steps finds it.
@@ -376,6 +377,11 @@ impl Question {
         self.guarded.keep()
     }
 
+    /// Notes the version of a copy that stands for the origin's answer.
+    pub(crate) fn saw(&self, copy: &Record) {
+        self.guarded.saw(version::id(Some(copy)));
+    }
+
     /// Notes the answer to a request for bytes. Call this before any reader gets it. `known` is the version that the
     /// owner had before, if any.
     pub fn answered(&self, cache: &Cache, name: Name<'_>, known: Option<&Record>, said: &Said) {
@@ -411,6 +417,9 @@ impl Question {
         match said {
             Err(error) if is_outage(error) => return cache.outages.note_failure(name, cache.now()),
             _ => cache.outages.note_answer(name, cache.now()),
+        }
+        if let Some(there) = version_in(said) {
+            migrate::note_seen(cache, name, Some(version::id(there)));
         }
         let Some(there) = version_in(said).filter(|_| name.version.is_none()) else { return };
         self.guarded.saw(version::id(there));

@@ -8,6 +8,7 @@
 //! | 4. otherwise, or if the node cannot cache the object | `Partial` or `Unknown` |
 //!
 //! If another request changes the key between two steps, the lookup starts again.
+//! If step 2 misses after a change of owners, the object first [migrates](migrate) from the previous owner.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,6 +17,7 @@ use weir_store::{Flight, FlightError, FlightHead, Lead, Outcome, Record};
 use weir_types::{EntryId, Error, NULL_VERSION};
 
 use crate::back::{Queue, Waiter};
+use crate::migrate::{self, Migrator};
 use crate::read::{self, Checked, Due, Owner, Proof, Said};
 use crate::rule::Want;
 use crate::version::is_same;
@@ -35,7 +37,7 @@ pub enum Resolved<O, F> {
     Partial(O),
     /// A download, and the header of the blocks that it completes.
     Arriving(Box<Download<F>>, Option<O>),
-    /// Only the origin has the object, if it exists. A revalidation may have brought its metadata.
+    /// Only the origin has the object, if it exists. A revalidation or a previous owner may have given its metadata.
     Unknown(Option<Arc<Record>>),
 }
 
@@ -123,10 +125,10 @@ impl<O, F> Resolved<O, F> {
 }
 
 /// Resolves the key. A hit allocates nothing: the other paths are boxed, so that its future stays small.
-pub async fn resolve<S: Storage>(key: &S, lookup: Lookup) -> Result<State<S>, S::Error> {
+pub async fn resolve<S: Migrator>(key: &S, lookup: Lookup) -> Result<State<S>, S::Error> {
     let (cache, name, _) = key.place();
     assert!(name.bucket.is_remote(), "only a remote key has an origin");
-    let mut lookups = 0;
+    let (mut lookups, mut may_migrate) = (0, lookup != Lookup::LOCAL);
     loop {
         if let Some(rule) = name.view.write_back.of(name.bucket, name.name.as_str())
             && let Some(state) = Box::pin(pending(key, &cache.pending().queue(name.bucket, rule))).await?
@@ -134,6 +136,13 @@ pub async fn resolve<S: Storage>(key: &S, lookup: Lookup) -> Result<State<S>, S:
             return Ok(state);
         }
         let state = match key.open_cached().await? {
+            None if std::mem::take(&mut may_migrate) && !migrate::sources(name).is_empty() => {
+                if lookup.reads.is_none() {
+                    return Ok(Resolved::Unknown(Box::pin(migrate::metadata(key)).await?));
+                }
+                Box::pin(key.start_migration()).await;
+                continue;
+            }
             None => Resolved::Unknown(None),
             Some(object) if !lookup.revalidates => of_cached(key, object),
             Some(object) => match expect_fresh(key, &object) {

@@ -37,7 +37,7 @@ pub(crate) struct Rig {
     pub(crate) bucket: Bucket,
     /// In rising order, with their digests.
     pub(crate) names: Vec<(ObjectName, u64)>,
-    view: ClusterView,
+    pub(crate) view: ClusterView,
     lease: Lease,
 }
 

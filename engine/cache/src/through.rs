@@ -21,7 +21,7 @@ use crate::cache::{Cache, Moment, Name};
 use crate::guard::{GuardedWrite, KeepPermit};
 use crate::injected::{Bug, injected};
 use crate::rule::Rule;
-use crate::version;
+use crate::{migrate, version};
 
 /// A change of a remote object, from its registration to the client's answer. Drop it before that answer.
 pub struct WriteThrough {
@@ -62,6 +62,7 @@ impl WriteThrough {
     pub fn begin(cache: &Cache, name: Name<'_>) -> Self {
         assert!(!name.stands_in, "only the owner writes a name");
         cache.term_began(name);
+        migrate::note_seen(cache, name, None);
         let guarded = cache.guard.write(name.bucket, name.name);
         Self { guarded, keeps_copies: !Rule::of(name).no_cache, sent: None, is_answered: false }
     }

@@ -11,9 +11,10 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use weir_types::limits::OWNER_SETS_MAX;
+use weir_types::Bucket;
+use weir_types::limits::{MIGRATION_CANDIDATES_MAX, OWNER_SETS_MAX};
 
-use crate::{NodeId, hrw};
+use crate::{ClusterView, NodeId, hrw};
 
 /// State of a move: objects may be away from their owners.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -78,6 +79,56 @@ impl PendingMoves {
             }
         }
         found
+    }
+
+    /// The holder that has owned the name under all earlier sets, if there is one.
+    pub fn only_holder_of(&self, object_digest: u64) -> Option<&NodeId> {
+        let mut owners = self.before.iter().map(|set| hrw::pick_node(set, object_digest));
+        let first = owners.next()?.filter(|id| !self.anywhere && self.holders.contains(*id))?;
+        owners.all(|owner| owner == Some(first)).then_some(first)
+    }
+}
+
+impl ClusterView {
+    /// Whether objects of an unprotected bucket may be moving between targets. Cached objects under write-back move with
+    /// a sync of replicas.
+    pub fn may_be_moving(&self, bucket: &Bucket) -> bool {
+        self.moving.is_some()
+            || !self.write_back.rules(bucket).is_empty()
+                && self.bmd.replicas().is_some_and(|all| !all.is_settled())
+    }
+
+    /// The number of shares into which this target divides a cache budget. It keeps its share from before a join while
+    /// its objects migrate, or it would evict them first.
+    pub fn budget_shares(&self) -> usize {
+        let active = self.smap.active_targets().count().max(1);
+        let (Some(moving), Some(me)) = (&self.moving, &self.me.target) else { return active };
+        let jobs = || self.jobs.rebalances_to(moving.version);
+        let migrates =
+            moving.holders.contains(me) && (jobs().next().is_none() || jobs().any(|job| job.runs()));
+        moving
+            .before
+            .iter()
+            .filter(|set| migrates && set.contains(me))
+            .map(BTreeSet::len)
+            .fold(active, usize::min)
+    }
+
+    /// The targets that may have cached a remote object before this one got its key, the most likely one first.
+    pub fn previous_owners(&self, bucket: &Bucket, object: &str, digest: u64) -> Vec<&NodeId> {
+        if self.witnessed(bucket, object, digest).is_none() {
+            return self.holders_of(digest);
+        }
+        // After a failover, the previous owner is the lost target.
+        if self.bmd.replicas().is_none_or(|all| all.is_settled() || all.lost_count() > 0) {
+            return Vec::new();
+        }
+        let others = self.smap.targets.values().filter(|target| target.is_here() && !self.me.is(target));
+        hrw::pick_many(
+            others.map(|target| (target.id.digest(), &target.id)),
+            digest,
+            MIGRATION_CANDIDATES_MAX,
+        )
     }
 }
 

@@ -114,23 +114,26 @@ pub async fn own<M: Mover>(mover: &M) -> Result<(), M::Error> {
     gather(mover).await.map(drop)
 }
 
-/// The step of a rebalance for one name. Returns the object's size in bytes if it has moved.
+/// Leaves no other target with the object. Returns the object's size in bytes if it has moved.
 pub async fn take_over<M: Mover>(mover: &M) -> Result<Option<u64>, M::Error> {
     match mover.place().2.bucket.is_remote() {
-        true => drop_copies(mover).await.map(|()| None),
+        true => drop_copies(mover).await.map(|_| None),
         false => gather(mover).await,
     }
 }
 
 /// Deletes the copies of a remote object on all targets that may hold one. They were made when those targets owned the name.
-pub async fn drop_copies<M: Mover>(mover: &M) -> Result<(), M::Error> {
+/// Returns whether there was one.
+pub async fn drop_copies<M: Mover>(mover: &M) -> Result<bool, M::Error> {
+    let mut had_one = false;
     let (_, view, named) = mover.place();
     for holder in former_owners(view, named) {
         if let Some(record) = mover.look(holder).await? {
             mover.release(holder, record.commit).await?;
+            had_one = true;
         }
     }
-    Ok(())
+    Ok(had_one)
 }
 
 /// Takes the object from all holders. Returns its size in bytes if a holder had it.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
+use weir_cluster::NodeId;
 use weir_store::{Counted, ListQuery, ListedObject, Page, Record, Row, Rows, StoreError, Terms};
 use weir_types::{Bucket, Error, ObjectName};
 
@@ -43,8 +44,18 @@ pub trait Objects: Send + Sync {
     async fn evict_object(&self, bucket: &Bucket, name: &ObjectName) -> Result<bool, Error>;
 
     /// Moves the object here if another target still holds it. The current view must make this node its
-    /// owner. Returns the object's size if it was moved.
+    /// owner. Returns the object's size if it was moved. Other targets' copies of a remote object are deleted instead.
     async fn own_object(&self, bucket: &Bucket, name: &ObjectName) -> Result<Option<u64>, Error>;
+
+    /// Migrates a cached object here, from this holder or else from its previous owners. Returns the bytes that arrived.
+    async fn migrate_object(
+        &self,
+        _: &Bucket,
+        _: &ObjectName,
+        _holder: Option<&NodeId>,
+    ) -> Result<u64, Error> {
+        Ok(0)
+    }
 
     /// Moves an open upload of the object here if another target still holds it.
     async fn own_upload(&self, bucket: &Bucket, name: &ObjectName, id: &str) -> Result<(), Error>;

@@ -212,6 +212,8 @@ pub enum Errand {
     Own,
     /// Bring its replicas in sync. The target with this ID has one that may be out of date or unwanted.
     Sync(NodeId),
+    /// Migrate the cached object of the target with this ID. Only a finalized cluster sends this.
+    Migrate(NodeId),
 }
 
 /// A request to a target about listings.

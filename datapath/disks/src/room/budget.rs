@@ -45,7 +45,7 @@ pub(super) struct Counted {
 impl Budget {
     /// The budgets of a view. Those that `known` has already keep their state.
     pub(super) fn all(view: &ClusterView, known: &[Arc<Self>]) -> Vec<Arc<Self>> {
-        let targets = view.smap.active_targets().count().max(1) as u64;
+        let targets = view.budget_shares() as u64;
         let mut all = Vec::new();
         for bucket in view.cache.buckets() {
             for rule in view.cache.rules(bucket) {

@@ -7,6 +7,7 @@ use std::rc::Rc;
 
 use futures_util::future::join_all;
 use weir_auth::Grant;
+use weir_cache::migrate;
 use weir_cache::resolve::Resolved;
 use weir_origin::{Gate, Traffic};
 use weir_store::{FlightError, Record, StoreError};
@@ -80,6 +81,10 @@ async fn fetch(
     }
     let place = own_place(shard, bucket, name).await?;
     room::note_prefetch(&place);
+    if !migrate::sources(place.cached_name(shard)).is_empty() {
+        // After a failure, the origin still has the object.
+        drop(Box::pin(moves::cached::for_job(shard, bucket, name, None)).await);
+    }
     match latest::state(shard, &place).await? {
         Resolved::Pending(..) | Resolved::Whole(_) => return Ok(Fetched::Cached),
         Resolved::Deleted => return Ok(Fetched::Missing),

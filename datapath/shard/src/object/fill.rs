@@ -27,7 +27,7 @@ const FLIGHTS_MAX: usize = 3;
 
 /// A job writes objects from this size on past the page cache, in bytes. The kernel's flushers are slower than many
 /// disks together, and the pages would displace those that clients read.
-const DIRECT_BYTES_MIN: u64 = 8 << 20;
+pub(crate) const DIRECT_BYTES_MIN: u64 = 8 << 20;
 
 /// Why an object is brought.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -12,8 +12,8 @@ use super::record::record_of;
 use super::{Link, LinkError};
 use crate::fail::Failure;
 use crate::http::fields::{
-    FILE_HEADER, HELD_CHECK, HELD_FORGET, HELD_HEADER, HELD_TAKE, MAP_HEADER, PART_HEADER, PARTS_HEADER,
-    RANGE_HEADER, RECORD_HEADER, RETRY_HEADER, UPLOAD_HEADER,
+    CACHED_HEADER, FILE_HEADER, HELD_CHECK, HELD_FORGET, HELD_HEADER, HELD_TAKE, MAP_HEADER, PART_HEADER,
+    PARTS_HEADER, RANGE_HEADER, RECORD_HEADER, RETRY_HEADER, UPLOAD_HEADER,
 };
 use crate::shard::Shard;
 use crate::there::There;
@@ -80,6 +80,11 @@ impl<'t> Taking<'t> {
     pub(crate) async fn take_range(&self, of: SlicedRange) -> Result<Option<Fetched<'t>>, Failure> {
         let range = format!("{} {} {}", of.size, of.range.start, of.range.len);
         Ok(self.fetch(vec![(RANGE_HEADER, range)]).await?.map(|(fetched, _)| fetched))
+    }
+
+    /// Fetches a part of a cached object. `None` if it is not there.
+    pub(crate) async fn take_cached(&self, part: String) -> Result<Option<(Fetched<'t>, Vec<u64>)>, Failure> {
+        self.fetch(vec![(CACHED_HEADER, part)]).await
     }
 
     /// Fetches a piece of an upload. `None` if the upload is not there.

@@ -2,6 +2,7 @@
 
 mod accept;
 mod blocks;
+mod cached;
 mod connection;
 pub mod hot;
 mod moves;

@@ -15,12 +15,13 @@ use super::promote;
 use crate::fail::Failure;
 use crate::http::answer::{Answer, add_field, start_head};
 use crate::http::fields::{
-    FILE_HEADER, HELD_CHECK, HELD_FORGET, PARTS_HEADER, RANGE_HEADER, RECORD_HEADER, RETRY_HEADER,
-    UPLOAD_HEADER,
+    CACHED_HEADER, FILE_HEADER, HELD_CHECK, HELD_FORGET, PARTS_HEADER, RANGE_HEADER, RECORD_HEADER,
+    RETRY_HEADER, UPLOAD_HEADER,
 };
 use crate::http::request::{Handled, Request};
 use crate::metrics::Op;
 use crate::object::get;
+use crate::object::moves::cached::Wanted;
 use crate::object::place::Place;
 use crate::object::remote_write;
 use crate::peers::record_text;
@@ -64,6 +65,14 @@ async fn held_object(request: &Request<'_>, conn: &Conn, held: &str) -> Result<D
     }
     if heeds_maps() && !moves::may_hand_over(&place.view, place.named()) {
         return Err(Failure::Behind);
+    }
+    if let Some(wanted) = head.header(CACHED_HEADER) {
+        let Some(wanted) = Wanted::parse(wanted).filter(|_| bucket.is_remote()) else {
+            return Ok(Done::Is(400));
+        };
+        return Ok(super::cached::serve(request, conn, place, wanted)
+            .await?
+            .map_or(Done::Is(404), Done::Sent));
     }
     if let Some(file) = head.header(FILE_HEADER) {
         return promote::serve(request, conn, &place, file).await.map(Done::Sent);

@@ -49,7 +49,7 @@ pub(crate) async fn objects(share: &Share<'_>, order: &CopyOrder) {
             }
             let copies_cached = order.from.is_remote() && !order.outside && !order.is_update();
             if copies_cached && share.goes_on() && share.owners_changed(mark) {
-                let why = "the owners changed meanwhile, and the cluster evicted cached objects that may not be \
+                let why = "the owners changed meanwhile, and the cluster may have evicted cached objects that were not \
                            copied yet: copy all objects, or prefetch them first";
                 share.progress.fail(why.into());
             }

@@ -28,6 +28,7 @@ pub(crate) mod evict;
 mod expire;
 mod index_shards;
 mod inventory;
+pub(crate) mod migrate;
 mod mirror;
 mod prefetch;
 pub(crate) mod promote;

@@ -33,7 +33,7 @@ pub(crate) async fn objects(share: &Share<'_>, order: &PrefetchOrder) {
     let mut mark = share.owners_mark();
     pass(share, order, true).await;
     let mut has_changed = share.owners_changed(mark);
-    // A name that gets a new owner loses its cached copy, so look at all names again.
+    // A name that gets a new owner may lose its cached copy, so look at all names again.
     while has_changed && share.goes_on() {
         mark = share.owners_mark();
         for of in to_repeat(share) {

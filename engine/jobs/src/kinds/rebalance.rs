@@ -2,7 +2,7 @@
 //!
 //! Each target walks over its own disks. It asks the owners of foreign objects to take them, in batches. An owner
 //! removes an object here once it has it. A part ends when no foreign objects are left, or when the owners change
-//! again and another rebalance begins.
+//! again and another rebalance begins. Cached objects follow the rules of [`super::migrate`].
 //!
 //! An object that cannot be moved at the moment is retried for as long as necessary. It stays readable,
 //! because its owner asks the holders for it. A damaged object cannot be moved at all. It stays here, and its
@@ -18,17 +18,17 @@ use parking_lot::Mutex;
 use weir_agreement::PeerCall;
 use weir_agreement::runtime::{self, Bug, injected};
 use weir_cluster::{ClusterView, Job};
-use weir_types::limits::{DAMAGED_KNOWN_MAX, JOB_OBJECTS_OF_DISK, MOVE_SECONDS_MAX};
+use weir_types::limits::{DAMAGED_KNOWN_MAX, MOVE_SECONDS_MAX};
 use weir_types::{Bucket, Error, ObjectName};
 use weir_work::Upload;
 use weir_work::peer::Errand;
 
+use super::migrate::Migrations;
 use crate::core::Core;
 use crate::runner::batch::{self, Due, Outcome};
 use crate::runner::parts::Progress;
 use crate::runner::rebalances::{is_unwanted, stop};
 use crate::runner::walk::{Walked, bytes_here, pages_here};
-use crate::runner::window;
 
 /// Backoff before objects that could not be moved are retried, from the first value to the last. It doubles
 /// after each round that moved nothing.
@@ -64,15 +64,26 @@ async fn objects(core: &Core, version: u64, progress: &Progress) {
     if injected(Bug::NothingLookedFor) {
         return;
     }
+    let current = || work.view();
+    let migrations = Migrations::new(core, progress, &current);
     while let Some(view) = work.view() {
         let moved = progress.done().objects;
         work.round.lock().begin();
         // A sync moves the objects and uploads of protected buckets.
         let is_protected = |bid| view.bmd.replicas().is_some_and(|replicas| replicas.has(bid));
-        for (bucket, _) in
-            view.bmd.iter().filter(|(bucket, info)| !is_protected(info.bid) && bucket.slices_of().is_none())
-        {
+        let buckets =
+            view.bmd.iter().filter(|(bucket, info)| !is_protected(info.bid) && bucket.slices_of().is_none());
+        let (remote, local): (Vec<_>, Vec<_>) =
+            buckets.map(|(bucket, _)| bucket).partition(|bucket| bucket.is_remote());
+        // Objects that no origin has go first.
+        for bucket in local {
             work.bucket(bucket).await;
+        }
+        for bucket in remote {
+            if let Err(error) = migrations.run(bucket, "").await {
+                work.leave(bucket, &error);
+            }
+            uploads(core, bucket, current, |what, why| work.leave(what, why)).await;
         }
         let Round { left, damaged, why, .. } = work.round.lock().clone();
         progress.leave(left, &why);
@@ -213,13 +224,8 @@ impl Work<'_> {
         }
         let pages = pages_here(self.core, bucket).take_while(|_| std::future::ready(self.view().is_some()));
         let pages = pages.map(|page| self.foreign(bucket, page));
-        if bucket.is_remote() {
-            let width = || self.progress.width(JOB_OBJECTS_OF_DISK * self.core.parts.pace.disks());
-            window::each(width, 0, pages, |_| 1, |due| self.evict(bucket, due)).await;
-        } else {
-            let ended = |due: Due, outcome: Outcome| self.ended(bucket, due, outcome);
-            batch::run(self.core, (bucket, &Errand::Own), pages, || self.view().is_some(), ended).await;
-        }
+        let ended = |due: Due, outcome: Outcome| self.ended(bucket, due, outcome);
+        batch::run(self.core, (bucket, &Errand::Own), pages, || self.view().is_some(), ended).await;
         uploads(self.core, bucket, || self.view(), |what, why| self.leave(what, why)).await;
     }
 
@@ -243,14 +249,6 @@ impl Work<'_> {
             }
         }
         foreign
-    }
-
-    /// Evicts a cached remote object. It need not move, because the new owner can fetch it from its origin.
-    async fn evict(&self, bucket: &Bucket, due: Due) {
-        if self.view().is_some() {
-            let evicted = self.core.backend.evict_object(bucket, &due.name).await;
-            self.ended(bucket, due, evicted.map(|_| 0).map_err(|error| error.to_string())).await;
-        }
     }
 
     async fn ended(&self, bucket: &Bucket, due: Due, outcome: Outcome) {

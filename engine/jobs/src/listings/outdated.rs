@@ -71,7 +71,14 @@ pub(super) async fn drop_copies(
     let (older, newer) = suspects.partition(|suspect| suspect.held.object.modified_ns < asked_ns);
     let (older, newer) = join(outdated(core, bucket, older), outdated(core, bucket, newer)).await;
     let mut at_targets: BTreeMap<_, Vec<ObjectName>> = BTreeMap::new();
+    let moving = core.view().ok().filter(|view| view.may_be_moving(bucket));
     for Suspect { name, held, .. } in older.into_iter().chain(newer) {
+        // The copy may be migrating to its owner.
+        if let Some(owner) = moving.as_ref().and_then(|view| view.owner(bucket, name.as_str()))
+            && owner.id.as_str() != &*held.place.target
+        {
+            at_targets.entry(owner.id.as_str().into()).or_default().push(name.clone());
+        }
         at_targets.entry(held.place.target.clone()).or_default().push(name);
     }
     for name in at_targets.values().flatten() {

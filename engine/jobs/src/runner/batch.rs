@@ -121,6 +121,9 @@ impl Sender<'_> {
                 return outcomes.into_iter().map(Some).collect();
             }
             Ok(_) => {}
+            Err(error) if matches!(self.errand, Errand::Migrate(_)) => {
+                return vec![Some(Err(error.to_string())); objects.len()];
+            }
             Err(error) => tracing::debug!("{owner} is asked for each name of a batch: {error}"),
         }
         let alone: Vec<_> = objects.iter().map(|due| self.send_alone(owner, due, view.index)).collect();
@@ -135,6 +138,7 @@ impl Sender<'_> {
         let call = match self.errand {
             Errand::Own => PeerCall::Own { bucket, name, index },
             Errand::Sync(at) => PeerCall::SyncReplicas { bucket, name, at: at.clone(), index },
+            Errand::Migrate(_) => return Some(Err(crate::gather::unexpected(owner).to_string())),
         };
         let answer = self.ask(owner, call, std::slice::from_ref(due)).await;
         Some(answer.map(|_| 0).map_err(|error| error.to_string()))
@@ -167,6 +171,11 @@ async fn carry_out(core: &Core, bucket: &Bucket, errand: &Errand, name: &ObjectN
         Errand::Own => {
             let taken = core.backend.own_object(bucket, name).await;
             taken.map(|bytes| bytes.inspect(|bytes| core.count_received(*bytes)).unwrap_or(0))
+        }
+        Errand::Migrate(holder) => {
+            let migrated = core.backend.migrate_object(bucket, name, Some(holder)).await;
+            migrated.iter().filter(|bytes| **bytes > 0).for_each(|bytes| core.count_received(*bytes));
+            migrated
         }
         Errand::Sync(at) => {
             // The owner's own object is no stray replica, but its own slice may be a stray one.

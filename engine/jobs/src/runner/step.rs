@@ -78,6 +78,11 @@ pub(crate) fn judged(outcome: Result<Outcome, Error>, map_changed: bool) -> Resu
 async fn carry_out(core: &Core, Step { job, bucket, name, what }: &Step) -> Result<Outcome, Error> {
     let backend = core.backend.as_ref();
     let views = core.raft.views()?;
+    let reads_cache = bucket.is_remote() && matches!(what, What::LookUp | What::Refresh(_) | What::Copy(_));
+    if reads_cache && views.load_full().may_be_moving(bucket) {
+        // After a failure, the origin still has the object.
+        drop(backend.migrate_object(bucket, name, None).await);
+    }
     if matches!(
         what,
         What::LookUp | What::Refresh(_) | What::Copy(_) | What::Remove | What::RemoveUnchanged(_)

@@ -1,5 +1,5 @@
-//! Prefetches the pinned prefixes after targets or disks have changed. Copies do not move with their names, and nobody
-//! knows which ones a lost disk had.
+//! Prefetches the pinned prefixes after targets or disks have changed. A migration may fail, and nobody
+//! knows which copies a lost disk had.
 //!
 //! Every target notes the same pins, and derives the same ID for each job. So a job begins once, whichever target fails.
 

@@ -8,7 +8,7 @@
 //! | `send` | takes the entries to the origin, and removes them |
 //! | `listing` | listings with the pending changes |
 //! | `cached` | listings and counts of the cached and the pending objects |
-//! | `copies` | drops the cached copies of former owners |
+//! | `copies` | migrates the cached copies of former owners |
 //! | `orders` | the operator's changes of a rule, and its end |
 //! | `outcomes` | flushes, discards, and the acceptance of a loss |
 
@@ -32,7 +32,7 @@ use weir_cluster::ClusterView;
 use weir_types::Error;
 use weir_types::limits::PENDING_WAIT_SECONDS_MAX;
 
-pub(crate) use copies::drop_foreign;
+pub(crate) use copies::migrate_foreign;
 pub use orders::PendingLimits;
 pub use outcomes::Discard;
 pub(crate) use rounds::answer;

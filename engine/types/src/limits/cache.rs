@@ -6,6 +6,16 @@ pub const MAX_AGE_SECONDS: u64 = 60;
 pub const OPENED_UNASKED_BYTES_MAX: u64 = 8 << 20;
 /// Seconds that a read waits for the origin if its copy may be served without an answer.
 pub const CHECK_PATIENCE_SECONDS: u64 = 5;
+/// Seconds without progress after which a new owner stops waiting for the previous owner's cached object.
+pub const MIGRATION_STALL_SECONDS: u64 = 3;
+/// Seconds for which it then sends that target no such request.
+pub const MIGRATION_BACKOFF_SECONDS: u64 = 5;
+/// Seconds of failures without a success, after which a target evicts an owner's cached objects. A restart takes less.
+pub const MIGRATION_RETRY_SECONDS: u64 = 20;
+/// Keys whose version a new owner remembers during a rebalance, in 13 MB. Beyond that it revalidates each migrating object.
+pub const MIGRATION_KEYS_MAX: usize = 1 << 18;
+/// Targets that a new owner asks for a cached object under write-back. The cluster state has no previous owners there.
+pub const MIGRATION_CANDIDATES_MAX: usize = 3;
 /// Seconds for which an origin counts as down after it has failed.
 pub const OUTAGE_SECONDS: u64 = 5;
 /// From this greatest age on, in seconds, the record of a copy gets each confirmation. Memory does not hold them that long.

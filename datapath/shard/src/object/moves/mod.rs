@@ -1,6 +1,7 @@
 //! Transport for objects that move to a new owner. [`weir_replicas::moves`] decides what to ask the former owners, and
-//! when. `uploads` takes uploads in progress in the same way.
+//! when. `uploads` takes uploads in progress in the same way, and `cached` the cached objects of remote buckets.
 
+pub mod cached;
 mod uploads;
 
 use weir_auth::Grant;
@@ -29,6 +30,7 @@ pub fn claim(bucket: Bucket, name: ObjectName, upload: Option<String>) -> Task<O
         let permit = grant.require(Access::GET, &bucket).map_err(Error::busy)?;
         let place = shard.own_place(shard.view(), &bucket, &name, permit).map_err(Error::busy)?;
         let owned = match &upload {
+            None if bucket.is_remote() => invalidate(shard, &place).await.map(|_| None),
             None => moves::take_over(&Moving { shard, place: &place }).await,
             Some(id) => own_upload(shard, &place, id).await.map(|()| None),
         };
@@ -48,6 +50,13 @@ pub async fn own(shard: &Shard, place: &Place) -> Result<(), Failure> {
 
 /// Deletes the copies of a remote object on all other targets.
 pub(crate) async fn drop_copies(shard: &Shard, place: &Place) -> Result<(), Failure> {
+    moves::drop_copies(&Moving { shard, place }).await.map(drop)
+}
+
+/// Like [`drop_copies`], and also stops a migration of the object. Call this before an eviction. Returns
+/// whether another target had a copy.
+pub(crate) async fn invalidate(shard: &Shard, place: &Place) -> Result<bool, Failure> {
+    weir_cache::migrate::invalidate(&shard.shared.cache, place.cached_name(shard));
     moves::drop_copies(&Moving { shard, place }).await
 }
 

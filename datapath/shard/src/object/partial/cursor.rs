@@ -1,6 +1,7 @@
 //! Reads a range of a remote object in order. Each stretch comes from the first of these that has it: a block on a disk,
-//! the whole copy that has replaced the blocks, a block that is arriving, the origin.
+//! the whole copy that has replaced the blocks, a previous owner, a block that is arriving, the origin.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use crate::fail::Failure;
 use crate::object::fill::Joined;
 use crate::object::opened::Opened;
 use crate::object::place::Place;
-use crate::object::{counts, flight_file, latest, room};
+use crate::object::{counts, flight_file, latest, moves, room};
 
 /// The most blocks of a gap that one request reads past the disks. The cursor looks for each of them first.
 const GAP_BLOCKS_MAX: u64 = 256;
@@ -63,6 +64,8 @@ pub(crate) struct Cursor {
     is_first: bool,
     /// The place of the last [`Step::File`], and its position in the object.
     last_file: Option<(Place, u64)>,
+    /// Whether a previous owner has sent bytes of the range.
+    is_migrating: Cell<bool>,
 }
 
 impl Cursor {
@@ -75,6 +78,7 @@ impl Cursor {
             is_clients,
             is_first: false,
             last_file: None,
+            is_migrating: Cell::new(false),
         }
     }
 
@@ -190,7 +194,13 @@ impl Cursor {
     /// Opens the source of the bytes at `at`.
     async fn stretch(&self, at: u64) -> Result<Stretch, Failure> {
         let (remote, number) = (&self.remote, at / CACHE_BLOCK_BYTES);
-        let Some(block) = remote.block(number) else { return self.origin(at).await };
+        let Some(block) = remote.block(number) else {
+            return match self.is_migrating.get() {
+                // The whole object may have arrived meanwhile.
+                true => Box::pin(self.without_block(at)).await,
+                false => self.origin(at).await,
+            };
+        };
         let Some((opened, again)) = open_block(&remote.shard, &block).await else {
             // Boxed: a warm read would hold the state of this future.
             return Box::pin(self.missing(at, block)).await;
@@ -234,6 +244,9 @@ impl Cursor {
         if let Some(whole) = self.whole().await {
             return Ok(whole);
         }
+        if let Some(stretch) = self.previous_owner(at).await {
+            return Ok(stretch);
+        }
         let joined = match self.ahead(number, true).filter(|_| remote.unread.borrow().is_none()) {
             Some(ahead) => download::request(remote, Some(number), ahead).await,
             None => None,
@@ -269,8 +282,23 @@ impl Cursor {
         is_whole.then(|| Stretch { source: source(), base: 0, end: self.end(), is_hit: true })
     }
 
+    /// The bytes from `at` to the end of their block, if they have not migrated yet. The rebalance stores them later.
+    async fn previous_owner(&self, at: u64) -> Option<Stretch> {
+        let Remote { shard, place, record, unread, .. } = &*self.remote;
+        if self.is_first || unread.borrow().is_some() {
+            return None;
+        }
+        let end = self.end().min((at / CACHE_BLOCK_BYTES + 1) * CACHE_BLOCK_BYTES);
+        let bytes = moves::cached::read(shard, place, record, ByteRange { start: at, len: end - at }).await?;
+        self.is_migrating.set(true);
+        Some(Stretch { source: Source::Origin(Feed::of_bytes(at, bytes)), base: 0, end, is_hit: false })
+    }
+
     /// The bytes from `at` up to the next cached block, straight from the origin.
     async fn origin(&self, at: u64) -> Result<Stretch, Failure> {
+        if let Some(stretch) = self.previous_owner(at).await {
+            return Ok(stretch);
+        }
         let (remote, mut end) = (&self.remote, self.end());
         if remote.id().is_some() {
             let mut number = at / CACHE_BLOCK_BYTES + 1;

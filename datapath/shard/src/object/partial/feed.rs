@@ -5,7 +5,8 @@ use weir_origin::{Chunks, OriginError, OriginStream};
 
 /// The unread bytes of an answer.
 pub(super) struct Feed {
-    chunks: Chunks,
+    /// `None` if `held` has all bytes.
+    chunks: Option<Chunks>,
     /// The rest of the last chunk.
     held: Bytes,
     /// Position of the next byte in the object.
@@ -16,17 +17,23 @@ pub(super) struct Feed {
 
 impl From<OriginStream> for Feed {
     fn from(OriginStream { chunks, range, .. }: OriginStream) -> Self {
-        Self { chunks, held: Bytes::new(), at: range.start, end: range.start + range.len }
+        Self { chunks: Some(chunks), held: Bytes::new(), at: range.start, end: range.start + range.len }
     }
 }
 
 impl Feed {
+    /// Bytes from position `at` on that a previous owner has sent in place of the origin.
+    pub(super) fn of_bytes(at: u64, held: Bytes) -> Self {
+        Self { chunks: None, at, end: at + held.len() as u64, held }
+    }
+
     /// The next bytes from position `from` on and before `until`. Earlier bytes are discarded. `None` if there are no
     /// such bytes.
     pub(super) async fn next(&mut self, from: u64, until: u64) -> Result<Option<Bytes>, OriginError> {
         while self.at < until.min(self.end) {
             if self.held.is_empty() {
-                self.held = self.chunks.next_chunk().await?.ok_or(OriginError::Stopped)?;
+                let chunks = self.chunks.as_mut().ok_or(OriginError::Stopped)?;
+                self.held = chunks.next_chunk().await?.ok_or(OriginError::Stopped)?;
             }
             let is_wanted = self.at >= from;
             let most = if is_wanted { until } else { from } - self.at;

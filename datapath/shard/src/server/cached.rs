@@ -1,0 +1,100 @@
+//! The holder's side of a migration: sends a cached object or its blocks to the new owner. It never asks the origin.
+
+use std::rc::Rc;
+
+use weir_conn::Conn;
+use weir_http::BodyLength;
+use weir_store::ListQuery;
+use weir_types::limits::{CACHE_BLOCK_BYTES, S3_PAGE_MAX};
+use weir_types::{BlocksId, ByteRange, block_count};
+
+use crate::fail::Failure;
+use crate::http::answer::{add_field, start_head};
+use crate::http::fields::{PARTS_HEADER, RECORD_HEADER};
+use crate::http::request::{Handled, Request};
+use crate::metrics::Op;
+use crate::object::get::{self, Outgoing};
+use crate::object::moves::cached::{Wanted, expect_disk};
+use crate::object::place::Place;
+use crate::object::{latest, opened, partial, version};
+use crate::peers::record_text;
+use crate::shard::Shard;
+
+/// Answers the owner. `None` if this target lacks the bytes.
+pub(super) async fn serve(
+    request: &Request<'_>,
+    conn: &Conn,
+    place: Place,
+    wanted: Wanted,
+) -> Result<Option<Handled>, Failure> {
+    let (shard, mut place) = (request.shard, Rc::new(place));
+    expect_disk(&place)?;
+    let (mut file, _) = match opened::open_record(shard, &place).await {
+        Err(error) if error.is_not_found() || error.is_damage() => return Ok(None),
+        found => found?,
+    };
+    let record = weir_cache::migrate::offered(&shard.shared.cache, place.digest(), file.object.record());
+    // The body is `first`, and then this range of the file.
+    let (mut first, mut range, mut parts) = (Vec::new(), ByteRange { start: 0, len: 0 }, 0);
+    match (wanted, record.partial()) {
+        (Wanted::Record, _) => {}
+        (Wanted::Whole, None) => {
+            let sizes = file.object.parts().await?;
+            first.extend(sizes.iter().flat_map(|size| size.to_le_bytes()));
+            (range, parts) = (file.object.all(), sizes.len());
+        }
+        (Wanted::Bitmap(id), Some(held)) if id == held => {
+            first = bitmap(shard, &place, id, record.size).await?
+        }
+        (Wanted::Range(id, of), None) if version::blocks_id(&place, &record) == Some(id) => range = of,
+        (Wanted::Range(id, of), Some(held)) if id == held => {
+            let name = id.name(&place.name, of.start / CACHE_BLOCK_BYTES);
+            place = Rc::new(place.block(shard, &place.bucket.blocks(), name)?);
+            expect_disk(&place)?;
+            let Some((block, _)) = partial::open_block(shard, &place).await else { return Ok(None) };
+            (file, range) = (block, ByteRange { start: of.start % CACHE_BLOCK_BYTES, ..of });
+        }
+        _ => return Ok(None),
+    }
+    if range.start + range.len > file.object.size() {
+        return Ok(None);
+    }
+    let mut bytes = Vec::with_capacity(1024 + first.len());
+    let mut head = start_head(&mut bytes, 200, &shard.date());
+    add_field(&mut head, RECORD_HEADER, record_text(&record));
+    add_field(&mut head, PARTS_HEADER, parts);
+    head.finish(BodyLength::Length(first.len() as u64 + range.len), request.keep);
+    bytes.append(&mut first);
+    let mut out = Outgoing::new(conn, bytes);
+    let sent = get::body(shard, &mut out, &file, false, range).await;
+    match &sent {
+        Ok(()) => out.flush().await?,
+        Err(Failure::Store(error)) => latest::discard(shard, &place, error).await,
+        Err(_) => {}
+    }
+    Ok(out.head_left().then_some(Handled { op: Op::Control, status: 200, broken: sent.is_err() }))
+}
+
+/// The body for [`Wanted::Bitmap`].
+async fn bitmap(shard: &Shard, place: &Place, id: BlocksId, size: u64) -> Result<Vec<u8>, Failure> {
+    let mut bitmap = vec![0u8; block_count(size).div_ceil(8) as usize];
+    for disk in &place.set().disks {
+        let mut after = Some(String::new());
+        while let Some(start_after) = after {
+            let (blocks, prefix) = (place.bucket.blocks(), id.prefix(&place.name));
+            let query = ListQuery { prefix, start_after, limit: S3_PAGE_MAX, ..ListQuery::default() };
+            let page = shard
+                .shared
+                .walker
+                .call(disk, move |volume| async move { volume.list(&blocks, &query).await });
+            let page = page.await??;
+            for (.., number) in page.rows.iter().filter_map(|row| BlocksId::of_name(row.name)) {
+                if let Some(byte) = bitmap.get_mut((number / 8) as usize) {
+                    *byte |= 1 << (number % 8);
+                }
+            }
+            after = page.next;
+        }
+    }
+    Ok(bitmap)
+}
