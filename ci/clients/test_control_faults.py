@@ -92,7 +92,7 @@ def test_a_node_is_unready_only_if_others_are_better_off(tmp_path):
         with leader.blocked(CONTROL, source=cache), cache.blocked(CONTROL):
             until("the node that is cut off is unready", lambda: probes(cache) == [503] * 3)
             assert any(f"{cache.address} get no lease" in each["problem"] for each in cache.top()["problems"])
-        cache.ready()
+        cache.ready().s3().head_bucket(Bucket="remote")
         with leader.frozen(), second.frozen():
             until("the leases end", lambda: probes(third)[2] == probes(cache)[2] == 503)
             for _ in range(12):
@@ -110,6 +110,7 @@ def test_a_node_is_unready_only_if_others_are_better_off(tmp_path):
 def test_a_hanging_origin_delays_no_other_bucket(tmp_path):
     with concurrent.futures.ThreadPoolExecutor(200) as pool, site(tmp_path) as at:
         host, *_ = at.start_weir()
+        host.s3().head_bucket(Bucket="remote")
         with at.origin_hanging():
             waiting = [pool.submit(host.ask, "GET", f"/s3/remote?prefix={number}") for number in range(200)]
             assert next(concurrent.futures.as_completed(waiting, HANG_SECONDS)).result().status == 503
