@@ -90,6 +90,10 @@ impl RaftNode {
         // On a slow disk, fewer proposals may stand between a failover and the log.
         let turns = if self.vitals().is_slow() { 2 } else { 1 };
         let turn = runtime::timeout(AGREE_MAX, peers_state.turns.acquire_many(turns)).await;
+        let begin = runtime::now();
+        while turn.is_ok() && runtime::since(begin) < AGREE_MAX && self.would_delay_failover(peers_state) {
+            runtime::sleep(LEADER_LOOK).await;
+        }
         if let Some(refusal) = self.refusal_to_begin(peers_state) {
             return refusal;
         }
@@ -112,6 +116,22 @@ impl RaftNode {
                 Proposed::Unknown("no quorum was reached in time; the change may still take effect".into())
             }
         }
+    }
+
+    /// Whether the state disk is slow, and protected keys are failing over or are about to.
+    fn would_delay_failover(&self, peers_state: &PeersState) -> bool {
+        let Some(view) = self.view().ok().filter(|_| self.vitals().is_slow()) else { return false };
+        let Some(replicas) = view.bmd.replicas() else { return false };
+        let now = self.vitals().awake();
+        view.smap
+            .targets
+            .values()
+            .any(|target| !target.holds_replicas() && replicas.has_all(target.id.as_str()))
+            || peers_state
+                .leading
+                .lock()
+                .as_ref()
+                .is_some_and(|leading| leading.monitor.misses_a_process(now))
     }
 
     /// Why this process can begin no change now.

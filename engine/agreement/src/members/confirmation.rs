@@ -22,7 +22,7 @@ const CONFIRM_MAX: Duration = Duration::from_millis(1000);
 /// After this long without answers from a quorum, the leader only probes the voters. Its requests may still arrive, and
 /// would keep them from electing another leader.
 const MUTE_AFTER: Duration = Duration::from_millis(1500);
-/// Pause after a failed attempt to give up the leadership. Leases are renewed meanwhile.
+/// Pause after an attempt to give up the leadership. Meanwhile the leader learns of its successor, or renews leases.
 const RESIGN_AGAIN: Duration = Duration::from_secs(10);
 
 impl RaftNode {
@@ -180,8 +180,8 @@ impl RaftNode {
         runtime::spawn(async move {
             if let Err(error) = node.hand_over(&successor).await {
                 tracing::warn!("cannot transfer leadership to {successor}: {error}");
-                runtime::sleep(RESIGN_AGAIN).await;
             }
+            runtime::sleep(RESIGN_AGAIN).await;
             node.peers_state().inspect(|peers_state| peers_state.resigning.store(false, Ordering::Relaxed));
         });
         true

@@ -32,7 +32,7 @@ pub struct PeersState {
     pub(crate) awaits_restore: AtomicBool,
     /// The voters to which Raft sends nothing, because no quorum answers this leader.
     pub(crate) muted: Mutex<BTreeSet<RaftId>>,
-    /// Whether this leader is transferring the leadership because of a fault of its own, or has just failed to.
+    /// Whether this leader is transferring the leadership because of a fault of its own, or has just tried to.
     pub(super) resigning: AtomicBool,
     /// Random number of this run of the process. It tells this run from earlier ones.
     pub(super) run_id: u64,

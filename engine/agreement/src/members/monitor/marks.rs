@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use weir_cluster::{ClusterView, Fault, Node, NodeFlags, NodeId, Role, Symptoms};
 
-use super::{GAP, Monitor, Watched};
+use super::{GAP, LAPSES, Monitor, Watched};
 use crate::members::leader_state::{AWAY_AFTER, LEASE};
 use crate::members::process::Process;
 use crate::raft::command::Command;
@@ -117,7 +117,7 @@ impl Monitor {
         marks
     }
 
-    /// For each process that is heard, its most severe fault that the cap allows to be marked.
+    /// For each process that is heard or stutters, its most severe fault that the cap allows to be marked.
     fn faults(&self, view: &ClusterView, leader: RaftId, now: Awake) -> Vec<(RaftId, Option<Fault>)> {
         let suspects = self.suspects(view, now);
         let heard = || {
@@ -143,7 +143,15 @@ impl Monitor {
                 None
             }
         };
-        heard().map(|(id, watched, node)| (id, fault(id, watched, node))).collect()
+        // Requests wait during a lapse, so the mark does not wait for its end.
+        let lapsed = self.all.iter().filter(|(_, watched)| {
+            !watched.is_heard(now)
+                && watched.lapses_at(now) >= LAPSES
+                && !self.is_leader_deaf(now)
+                && watched.main_node(view).is_some_and(|node| node.is_here() && can_spare(view, node))
+        });
+        let lapsed = lapsed.map(|(id, _)| (*id, Some(Fault::Lagging)));
+        lapsed.chain(heard().map(|(id, watched, node)| (id, fault(id, watched, node)))).collect()
     }
 }
 

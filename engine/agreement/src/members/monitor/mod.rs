@@ -34,9 +34,9 @@ const ONE_WAY_FOR: Duration = Duration::from_secs(2);
 /// A process that is behind, and applies nothing for this long, lags although it reports no cause.
 const STUCK_FOR: Duration = Duration::from_secs(10);
 /// A process stutters once it has been silent for a whole lease this many times in a row.
-const LAPSES: u32 = 3;
+const LAPSES: u32 = 2;
 /// A streak of this length ends a row of lapses.
-const LAPSES_FORGOTTEN: Duration = Duration::from_secs(20);
+const LAPSES_FORGOTTEN: Duration = Duration::from_secs(10);
 
 /// The leader's observations during one term.
 #[derive(Debug, Default)]
@@ -122,6 +122,13 @@ impl Watched {
         since.is_some_and(|since| self.heard_at().since(since) >= time)
     }
 
+    /// The lapses in a row, including one that is going on.
+    fn lapses_at(&self, now: Awake) -> u32 {
+        let Some(Streak { first, last }) = self.keepalives else { return 0 };
+        let before = if last.since(first) < LAPSES_FORGOTTEN { self.lapses } else { 0 };
+        before.saturating_add(u32::from(now.since(last) >= LEASE))
+    }
+
     fn is_deaf(&self) -> bool {
         self.has_shown(self.evidence.uncalled_since, ONE_WAY_FOR)
     }
@@ -178,13 +185,17 @@ impl Monitor {
         if std::mem::replace(&mut watched.run_id, run_id) != run_id {
             (watched.keepalives, watched.lapses) = (None, 0);
         }
-        if let Some(Streak { first, last }) = watched.keepalives {
-            let before = if last.since(first) < LAPSES_FORGOTTEN { watched.lapses } else { 0 };
-            watched.lapses = before.saturating_add(u32::from(now.since(last) >= LEASE));
-        }
+        watched.lapses = watched.lapses_at(now);
         if !watched.is_heard(now) {
-            watched.evidence = Evidence::default();
+            // A process that receives nothing waits for each keepalive's timeout, so its keepalives have gaps.
+            let is_recent = watched.keepalives.is_some_and(|streak| now.since(streak.last) < LEASE);
+            let uncalled_since = watched.evidence.uncalled_since.filter(|_| is_recent);
+            watched.evidence = Evidence { uncalled_since, ..Evidence::default() };
             watched.hold_down.restart(now);
+        }
+        if self.predecessor == Some(id) && watched.keepalives.is_none() && !watched.process.away {
+            // A deaf leader learns of its successor late. That must not postpone its mark.
+            watched.evidence.uncalled_since = Some(watched.tracked_at);
         }
         Streak::extend(&mut watched.keepalives, now);
         let old = &watched.evidence;
@@ -247,6 +258,11 @@ impl Monitor {
     /// Whether a process gets no lease, because it does not apply the log. Changes would wait for it forever.
     pub(super) fn is_stuck(&self, id: RaftId) -> bool {
         self.all.get(&id).is_some_and(Watched::is_stuck)
+    }
+
+    /// Whether the keepalives of an online process are overdue, so that a mark may follow.
+    pub(super) fn misses_a_process(&self, now: Awake) -> bool {
+        self.all.values().any(|watched| !watched.process.away && !watched.is_heard(now))
     }
 
     /// Whether a process that was marked for its silence may return.

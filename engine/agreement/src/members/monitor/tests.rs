@@ -131,6 +131,28 @@ fn the_previous_leader_is_marked_as_soon_as_its_lease_is_over() {
 }
 
 #[test]
+fn a_late_keepalive_of_a_deaf_previous_leader_does_not_postpone_its_mark() {
+    for (is_uncalled, expected) in [(true, ".l."), (false, "...")] {
+        let mut world = World::new(3);
+        world.monitor = Monitor { predecessor: Some(number(1)), ..Monitor::default() };
+        world.hosts[1].is_silent = true;
+        assert_eq!(world.pass(3), "...");
+        (world.hosts[1].is_silent, world.hosts[1].report.is_uncalled) = (false, is_uncalled);
+        assert_eq!(world.pass(1), expected);
+    }
+}
+
+#[test]
+fn a_deaf_process_is_marked_although_its_keepalives_have_gaps() {
+    let mut world = World::new(3);
+    world.hosts[1].report.is_uncalled = true;
+    for (is_silent, seconds, expected) in [(false, 1, "..."), (true, 2, "..."), (false, 1, ".l.")] {
+        world.hosts[1].is_silent = is_silent;
+        assert_eq!(world.pass(seconds), expected);
+    }
+}
+
+#[test]
 fn the_process_with_the_most_broken_links_is_marked_once_and_returns() {
     let check = |links: &[(usize, usize)], expected: &str| {
         let mut world = World::new(expected.len());
@@ -202,9 +224,10 @@ fn a_stuttering_process_is_marked_once() {
     let mut world = World::new(3);
     for round in 1..20 {
         world.hosts[1].is_silent = true;
-        world.pass(if round < 10 { 4 } else { 7 });
+        let expected = if round < LAPSES { "..." } else { ".l." };
+        assert_eq!(world.pass(if round < 10 { 4 } else { 7 }), expected);
         world.hosts[1].is_silent = false;
-        assert_eq!(world.pass(1), if round < LAPSES { "..." } else { ".l." });
+        assert_eq!(world.pass(1), expected);
     }
     assert_eq!((world.pass(8).as_str(), world.marks), ("...", 2));
 }
