@@ -135,7 +135,8 @@ def test_a_gateway_without_disks_and_peers_reads_from_the_origin_but_never_past_
         finish([*downloads, *open_downloads(via, where)[:2]])
         assert s3.head_object(**where)["ContentLength"] == len(LARGE)
         path = f"/v1/objects/remote/{where['Key']}?provider=aws"
-        assert [via.ask(method, path + more).status for method, more in (("HEAD", ""), ("GET", ""), ("GET", "&archpath=a"))] == [200, 200, 503]
+        assert [via.ask(method, path).status for method in ("HEAD", "GET")] == [200, 200]
+        assert via.ask("GET", path + "&archpath=a").status == 503
         with pytest.raises(ClientError, match="NoSuchKey"):
             s3.get_object(Bucket="remote", Key="absent")
         with pytest.raises(ClientError, match="ServiceUnavailable"):

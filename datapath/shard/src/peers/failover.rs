@@ -92,9 +92,10 @@ impl<'f> Failover<'f> {
 
     /// The same after a 503. An owner is asked again only if the cluster has changed.
     pub(crate) async fn after_refusal(&mut self) -> bool {
+        let pause = if self.has_changed(&self.shard.view()) { Duration::ZERO } else { VERDICT_WITHIN };
         self.take_stand_in()
             || self.has_replicas()
-                && self.wait(VERDICT_WITHIN).await
+                && self.wait(pause).await
                 && self.has_changed(&self.shard.view())
                 && self.take_owner()
     }
