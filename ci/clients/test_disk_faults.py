@@ -158,3 +158,19 @@ def test_no_mark_for_a_huge_object_or_a_full_cluster(tmp_path):
         until("the hosts refuse writes", lambda: set(statuses(leader, "PUT", "protected", b"new")) == {507})
         assert set(statuses(leader, "DELETE", "protected")) == {204}
         assert not any("its replicas fail over" in host.log() for host in hosts)
+
+
+@pytest.mark.big
+def test_a_stalled_disk_can_be_given_up_but_not_drained(tmp_path):
+    with site(tmp_path) as at:
+        host = WeirHost(at, disks=2).start().ready()
+        host.weir("create", "ais://plain")
+        path = host.disks[0].path / "weir"
+        with host.disks[0].frozen():
+            assert 503 in statuses(host, "PUT", "plain", b"late")
+            with pytest.raises(AssertionError, match="is stalled"):
+                host.weir("mountpath", "disable", path)
+            host.weir("mountpath", "disable", "--no-resilver", path)
+            write(host, "plain", b"last")
+        host.weir("mountpath", "enable", path)
+        assert has(host, "plain", b"last")

@@ -464,6 +464,8 @@ impl DiskManager {
                 tracing::error!("{} does not respond", disk.path.display());
             }
         }
+        let leaving = now.disks.iter().filter(|disk| !next.has(disk.id));
+        leaving.filter(|disk| disk.watch.is_stalled()).for_each(|disk| disk.mountpath.fence());
         self.disks.publish(next);
         Ok(())
     }

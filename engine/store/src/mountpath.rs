@@ -17,6 +17,8 @@ use crate::{
 
 /// The lower bits of a sequence number, which count within an epoch.
 const SEQUENCE_BITS: u32 = 40;
+/// Commit IDs that a fenced mountpath may still use: far more than the changes that its committer has admitted.
+const FENCED_IDS: u64 = 1 << 20;
 
 /// The source of commit IDs. All mountpaths of a node share one, so a later change gets a greater ID on any disk.
 #[derive(Debug)]
@@ -40,6 +42,12 @@ impl CommitClock {
     /// Sets the cluster map's version for future commits. A lower version is ignored.
     pub fn set_map_version(&self, version: u64) {
         self.map_version.fetch_max(version, Ordering::Relaxed);
+    }
+
+    /// A clock whose IDs lie between the earlier and the later ones of this clock.
+    fn split_off(&self) -> Self {
+        let sequence = self.sequence.fetch_add(FENCED_IDS, Ordering::Relaxed).into();
+        Self { map_version: self.map_version.load(Ordering::Relaxed).into(), sequence }
     }
 
     fn next(&self) -> CommitId {
@@ -116,6 +124,7 @@ pub struct Mountpath<F> {
     record_bytes_max: usize,
     options: MountpathOptions,
     poison: OnceLock<String>,
+    fenced: OnceLock<CommitClock>,
     closed: AtomicBool,
     verified: Verified,
     acknowledged: Acknowledged,
@@ -162,6 +171,7 @@ impl<F: Clone + Send + Sync + 'static> Mountpath<F> {
             record_bytes_max,
             options,
             poison: OnceLock::new(),
+            fenced: OnceLock::new(),
             closed: AtomicBool::new(false),
             verified: Verified::new(),
             acknowledged: Acknowledged::default(),
@@ -333,7 +343,13 @@ impl<F> Mountpath<F> {
     /// The next commit ID. It is greater than every earlier one, even after a restart, because the epoch is
     /// durable before its first use.
     pub fn next_commit(&self) -> CommitId {
-        self.options.clock.next()
+        self.fenced.get().unwrap_or(&self.options.clock).next()
+    }
+
+    /// Makes the changes that still hang on this mountpath older than all later ones on other disks. Call this before
+    /// its names go to those disks.
+    pub fn fence(&self) {
+        self.fenced.get_or_init(|| self.options.clock.split_off());
     }
 
     /// The ID of an upload that begins with this commit. Other nodes use the same sequence numbers, so the ID
@@ -371,5 +387,19 @@ impl<F> Mountpath<F> {
 
     pub(crate) fn note_verified(&self, commit: CommitId) {
         self.verified.insert(commit);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_late_commit_of_a_fenced_disk_is_older_than_those_after_the_fence() {
+        let clock = CommitClock::default();
+        let (before, fenced, after) = (clock.next(), clock.split_off(), clock.next());
+        clock.set_map_version(9);
+        let late = fenced.next();
+        assert!(before < late && late < after);
     }
 }
