@@ -68,8 +68,7 @@ async fn as_owner<T: Target>(owner: &Owner<'_, T>, change: Change<File<T>>) -> D
     if owner.peers.wait_for_hand_over().await? {
         return Ok(Outcome::Misplaced(Box::new(change)));
     }
-    owner.settle_doubt().await?;
-    if needs_object(&change) && !Box::pin(owner.recover()).await? {
+    if !owner.settle_doubt().await? || needs_object(&change) && !Box::pin(owner.recover()).await? {
         return Ok(Outcome::Misplaced(Box::new(change)));
     }
     let old_slices = owner.present_slices().await;

@@ -32,8 +32,14 @@ pub async fn confirm<T: Target>(
     };
     // Boxed: these paths are rare, and each read would hold the state of their futures.
     if may_differ && !injected(Bug::LeftStateShown) {
-        Box::pin(locked(target, named, async |owner| owner.settle_doubt().await)).await?;
+        Box::pin(settle(target, named)).await?;
         return Ok(false);
     }
     Ok(found.is_ok() || !Box::pin(missing::recover(target, named)).await?)
+}
+
+/// Completes a former owner's last change. Each further round needs a newer replica plan.
+async fn settle<T: Target>(target: &T, named: Named<'_>) -> Result<(), T::Error> {
+    while locked(target, named, async |owner| Ok(!owner.settle_doubt().await?)).await? {}
+    Ok(())
 }

@@ -18,7 +18,7 @@ use crate::{Named, Target};
 /// this, the first one does the work.
 pub async fn restore<T: Target>(target: &T, named: Named<'_>, bad: CommitId) -> Result<(), T::Error> {
     locked(target, named, async |owner| {
-        owner.settle_doubt().await?;
+        owner.settle_doubt().await?.then_some(()).ok_or_else(changed)?;
         match owner.present().await?.filter(|here| here.commit == bad || here.is_stub()) {
             Some(here) => owner.restore(&here).await.map(drop),
             None => Ok(()),

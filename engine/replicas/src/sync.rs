@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use weir_cluster::NodeId;
-use weir_store::{CustomChange, Durability, Outcome, Record, StoreError, Terms};
+use weir_store::{CommitId, CustomChange, Durability, Outcome, Record, StoreError, Terms};
 use weir_types::{CustomMeta, SlicesId};
 
 use crate::injected::{Bug, injected};
@@ -42,16 +42,28 @@ pub async fn sync<T: Target>(target: &T, named: Named<'_>, at: Option<&NodeId>) 
 
 impl<T: Target> Owner<'_, T> {
     /// Brings the other targets in sync with this owner, if a former owner may have left them with a
-    /// different state. No request may read or change the name before this call has finished.
-    pub(crate) async fn settle_doubt(&self) -> Result<(), T::Error> {
+    /// different state. No request may read or change the name before this call has returned `true`. `false` means
+    /// that the replica plan has changed meanwhile, and the caller must begin again.
+    pub(crate) async fn settle_doubt(&self) -> Result<bool, T::Error> {
         if !self.peers.name()?.may_differ(None) || injected(Bug::LeftStateShown) {
-            return Ok(());
+            return Ok(true);
         }
         let here = self.present().await?;
-        if self.peers.name()?.may_differ(here.map(|record| record.commit.map_version)) {
-            self.bring_in_sync().await?;
+        if !self.peers.name()?.may_differ(here.map(|record| record.commit.map_version))
+            || self.bring_in_sync().await.is_ok()
+        {
+            return Ok(true);
         }
-        Ok(())
+        // Another target may have failed too, as in the loss of a rack. Wait for its answer or its failover.
+        for to in &self.others {
+            if self.peers.insist(to, CommitId::default(), &Order::Look).await?.is_none() {
+                return Ok(false);
+            }
+        }
+        if self.peers.target.state().views.plan() != Some(self.peers.plan) {
+            return Ok(false);
+        }
+        self.bring_in_sync().await.map(|()| true)
     }
 
     /// Gives the other targets this node's state of the name: the object as it is here, whole or as a stub.
