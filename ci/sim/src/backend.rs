@@ -137,6 +137,16 @@ impl Objects for Node {
         self.run(async move |shard| moves::take_over(&shard.own_place(&key)?).await).await
     }
 
+    async fn migrate_object(
+        &self,
+        bucket: &Bucket,
+        name: &ObjectName,
+        holder: Option<&NodeId>,
+    ) -> Result<u64, Error> {
+        let (key, holder) = ((bucket.clone(), name.clone()), holder.cloned());
+        self.run(async move |shard| shard.own_place(&key)?.migrate(holder.as_ref()).await).await
+    }
+
     async fn own_upload(&self, _: &Bucket, _: &ObjectName, _: &str) -> Result<(), Error> {
         Ok(())
     }

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use weir_cache::Owner;
 use weir_cache::resolve::Extent;
+use weir_cache::{Owner, migrate};
 use weir_store::{Change, Record, StoreError};
 use weir_types::{Class, Classified as _, Upstream};
 
@@ -15,7 +15,7 @@ use crate::store::{Key, put};
 use crate::world::World;
 
 /// The blocks of each partial object.
-const BLOCKS: u64 = 3;
+pub(super) const BLOCKS: u64 = 3;
 
 fn below(count: u64) -> u64 {
     World::here().expect("a simulation runs").below(count)
@@ -33,11 +33,11 @@ impl RemoteKey<'_> {
         if in_ranges { Extent::Range } else { Extent::All }
     }
 
-    fn block_key(&self, header: &Record, number: u64) -> Option<Key> {
+    pub(super) fn block_key(&self, header: &Record, number: u64) -> Option<Key> {
         Some((self.place.key.0.blocks(), header.partial()?.name(self.name(), number)))
     }
 
-    /// Reads a block from the disk, or else from the origin. `None` if the origin has another version.
+    /// Reads a block from the disk, a previous owner, or else from the origin. `None` if the origin has another version.
     pub(super) async fn block(&self, header: &Record) -> Result<Option<u64>, StoreError> {
         let (store, number) = (&self.place.shard.store, below(BLOCKS));
         let key = self.block_key(header, number).expect("a header names its blocks");
@@ -48,6 +48,12 @@ impl RemoteKey<'_> {
                 "a block is of its header's version"
             );
             return Ok(Some(write_of(header)));
+        }
+        for holder in migrate::sources(self.place().1) {
+            if let Ok(Some(bytes)) = self.bytes_at(holder, header, Some(number)).await {
+                assert_eq!(bytes, bytes_of(write_of(header), number), "a block is of its header's version");
+                return Ok(Some(write_of(header)));
+            }
         }
         let write = match self.read_origin(Arc::default(), Some(header)).await.1 {
             Ok(there) => write_of(&there),

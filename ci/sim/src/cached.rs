@@ -57,7 +57,7 @@ pub(super) struct RemoteKey<'a> {
 }
 
 impl Place<'_> {
-    fn remote_key(&self, want: Want) -> Result<RemoteKey<'_>, StoreError> {
+    pub(super) fn remote_key(&self, want: Want) -> Result<RemoteKey<'_>, StoreError> {
         let bid = self.view.bmd.get(&self.key.0).ok_or(StoreError::Unavailable("it has no such bucket"))?.bid;
         Ok(RemoteKey { place: self, bid, demand: Demand { came: self.shard.cache.now(), want } })
     }
@@ -202,7 +202,7 @@ impl RemoteKey<'_> {
     }
 
     /// Commits a copy. The request goes on without one.
-    async fn store(&self, prepared: Prepared<File>, attrs: Attrs, flight: Option<Lead<File>>) {
+    pub(super) async fn store(&self, prepared: Prepared<File>, attrs: Attrs, flight: Option<Lead<File>>) {
         let ((bucket, name), terms) = (self.place.key.clone(), Terms::default());
         let put = Put { bucket, name, prepared, terms, attrs, flight, upload: None };
         drop(self.commit(Change::Put(Box::new(put))).await);

@@ -286,7 +286,15 @@ pub(super) fn unrest(cluster: &Cluster) -> Option<Wrong> {
             return Some(format!("{place} is at {}, the leader at {}", view.index, first.index));
         }
     }
-    if first.smap.len() != cluster.len() || !first.smap.gateways.values().all(weir_cluster::Node::is_here) {
+    let nodes = cluster.gateways + (0..cluster.len()).filter_map(|place| cluster.target(place)).count();
+    if first.smap.len() != nodes
+        || !first
+            .smap
+            .gateways
+            .values()
+            .chain(first.smap.targets.values())
+            .all(weir_cluster::Node::holds_replicas)
+    {
         return Some(format!("the map is {:?}", first.smap));
     }
     if first.smap.primary != leader.identity().gateway {

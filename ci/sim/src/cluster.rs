@@ -21,7 +21,7 @@ use crate::shard::Shard;
 use crate::sights::Sights;
 use crate::store::Disks;
 use crate::trace;
-use crate::world::{NOBODY, Place, World};
+use crate::world::{NOBODY, Place, World, has_failover};
 
 /// How long faults occur, in simulated time.
 const TROUBLE: Duration = Duration::from_secs(30);
@@ -31,7 +31,7 @@ const REST_MAX: Duration = Duration::from_secs(60);
 /// A process, running or not.
 pub(super) struct Process {
     pub(super) config: MemberConfig,
-    disk: Disk,
+    pub(super) disk: Disk,
     /// Its objects, if it is a target.
     pub(super) disks: Disks,
     /// Whether it has not been started yet.
@@ -200,13 +200,15 @@ impl Cluster {
 
     /// The target's ID, if the process is a target.
     pub(super) fn target(&self, place: Place) -> Option<&NodeId> {
-        (place >= self.gateways).then_some(self.processes[place].config.target.as_ref()?)
+        let config = &self.processes[place].config;
+        config.target.as_ref().filter(|_| config.roles != Roles::Gateway)
     }
 
     /// The disks of a target.
     pub(super) fn disks(&self, target: &NodeId) -> Option<&Disks> {
-        let mut targets = self.processes.iter().skip(self.gateways);
-        targets.find(|process| process.config.target.as_ref() == Some(target)).map(|process| &process.disks)
+        (0..self.len())
+            .find(|place| self.target(*place) == Some(target))
+            .map(|place| &self.processes[place].disks)
     }
 
     fn live(&mut self) -> Result<(), Wrong> {
@@ -341,6 +343,7 @@ impl Cluster {
 
     pub(super) fn make_peace(&mut self) {
         self.world.net.heal();
+        self.world.drives.heal();
         self.world.net.weather(0, 0);
         (0..self.len()).for_each(|place| self.world.stand(place, false));
         self.processes.iter_mut().for_each(|process| process.waits = false);
@@ -446,6 +449,10 @@ async fn begin(
     raft.settle(&config, runtime::now_ns()).await?;
     trace(format_args!("opens with the view of index {}", raft.view()?.index));
     shard.open();
+    if has_failover() {
+        World::spawn_here(shard.clone().monitor_links());
+        World::spawn_here(shard.clone().monitor_disk());
+    }
     let core = Core::begin(hub, &config, Default::default(), shard.cache.clone(), Arc::new(NoWeb));
     let mut life = life.lock();
     (life.shard, life.core) = (Some(shard), Some(core));

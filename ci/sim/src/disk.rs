@@ -2,10 +2,12 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use redb::StorageBackend;
+
+use crate::drives::Drive;
 
 /// The file. It outlives the processes that open it.
 #[derive(Clone, Default, Debug)]
@@ -16,6 +18,7 @@ struct Inner {
     bytes: Mutex<Bytes>,
     /// Number of the current run of the process. Earlier runs can no longer write.
     life: AtomicU64,
+    has_refused: AtomicBool,
 }
 
 #[derive(Default, Debug)]
@@ -45,8 +48,14 @@ impl Disk {
         Open { disk: self.clone(), life: self.0.life.load(Ordering::Relaxed) }
     }
 
+    /// Whether a write of the current run has failed for lack of space.
+    pub(super) fn has_refused(&self) -> bool {
+        self.0.has_refused.load(Ordering::Relaxed)
+    }
+
     /// Ends the current run. If `power` was lost too, everything after the last sync is undone.
     pub(super) fn died(&self, power: bool) {
+        self.0.has_refused.store(false, Ordering::Relaxed);
         self.0.life.fetch_add(1, Ordering::Relaxed);
         let bytes = &mut *self.0.bytes.lock();
         let undo = std::mem::take(&mut bytes.undo);
@@ -68,6 +77,15 @@ impl Open {
         let alive = self.disk.0.life.load(Ordering::Relaxed) == self.life;
         alive.then_some(()).ok_or_else(|| io::Error::other("the process is dead"))
     }
+
+    fn writable(&self) -> io::Result<()> {
+        self.alive()?;
+        if Drive::State.is_full() {
+            self.disk.0.has_refused.store(true, Ordering::Relaxed);
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        Ok(())
+    }
 }
 
 impl StorageBackend for Open {
@@ -85,7 +103,7 @@ impl StorageBackend for Open {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.alive()?;
+        self.writable()?;
         let bytes = &mut *self.disk.0.bytes.lock();
         let (was, len) = (bytes.now.len(), usize::try_from(len).unwrap());
         let rest = bytes.now.get(len..).unwrap_or_default().to_vec();
@@ -101,7 +119,7 @@ impl StorageBackend for Open {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.alive()?;
+        self.writable()?;
         let bytes = &mut *self.disk.0.bytes.lock();
         let at = usize::try_from(offset).unwrap();
         let place = bytes.now.get_mut(at..at + data.len()).ok_or(io::ErrorKind::UnexpectedEof)?;

@@ -15,9 +15,13 @@
 //! | `net` | messages between processes |
 //! | `disk` | a process's state file |
 //! | `store` | a target's disk, and its committer |
+//! | `drives` | hanging, full and slow devices below both |
+//! | `stalls` | notices a stalled or full data disk |
 //! | `content` | the bytes of objects |
 //! | `shard` | serves the requests of clients |
 //! | `wire` | requests about objects between processes |
+//! | `probes` | notices unreachable data ports |
+//! | `relay` | leads requests around a faulty owner |
 //! | `spread` | hot objects |
 //! | `origin` | the origin of a remote bucket |
 //! | `cached` | serves its objects |
@@ -36,6 +40,7 @@
 //! | `history` | changes of objects, and the answers that clients got |
 //! | `ledger` | changes of protected objects, and the answers that clients got |
 //! | `losses` | a protected bucket whose targets are killed, emptied and brought back |
+//! | `gray` | hosts that half work, and the liveness rules |
 //! | `scenarios` | scenarios with a fixed order of events |
 //! | `formats` | such scenarios for the finalization, and for abandoned removals of buckets |
 //! | `schemes` | such scenarios for buckets with slices |
@@ -52,24 +57,30 @@ mod clients;
 mod cluster;
 mod content;
 mod disk;
+mod drives;
 mod early;
 mod formats;
+mod gray;
 mod history;
 mod ledger;
 mod losses;
+mod migration;
 mod net;
 mod origin;
 mod outcomes;
 mod pending;
+mod probes;
 mod promises;
 mod races;
 mod readers;
+mod relay;
 mod savers;
 mod scenarios;
 mod schemes;
 mod shard;
 mod sights;
 mod spread;
+mod stalls;
 mod store;
 mod target;
 mod tests;

@@ -198,11 +198,11 @@ impl Cluster {
         self.pass(Duration::from_secs(1))?;
         self.kill(1, true);
         self.processes[1].disks = Default::default();
-        // Its keepalives arrive, so it is not marked away.
-        (0..self.len()).for_each(|other| self.world.net.cut(other, 1));
-        self.pass(Duration::from_secs(1))?;
-        self.start(1);
         self.kill(2, false);
+        // Its keepalives arrive, and protection bears no second mark. So it stays online.
+        (0..self.len()).for_each(|other| self.world.net.cut(other, 1));
+        self.pass(Duration::from_secs(3))?;
+        self.start(1);
         self.pass(2 * LOST_AFTER)?;
         self.make_peace();
         self.pass(LOST_AFTER)?;

@@ -22,6 +22,8 @@ pub(super) struct Net {
     listening: RefCell<BTreeMap<String, Listener>>,
     /// Pairs of processes whose messages are lost in this direction.
     cut: RefCell<BTreeSet<(Place, Place)>>,
+    /// Callers whose connections to one port of another process carry nothing. Calls in the other direction work.
+    blocked: RefCell<BTreeSet<(Place, Place, Port)>>,
     /// How many of 1000 messages are lost.
     loss: RefCell<u64>,
     /// How many of 1000 messages are delayed by up to [`LATE_MAX`].
@@ -32,6 +34,13 @@ pub(super) struct Net {
     lagging: RefCell<Option<(Place, Duration)>>,
     /// Number of messages sent so far.
     sent: RefCell<u64>,
+}
+
+/// The two ports at which a process listens for its peers.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Port {
+    Control,
+    Data,
 }
 
 /// The process that listens at an endpoint.
@@ -57,6 +66,10 @@ const LATE_MAX: Duration = Duration::from_millis(2500);
 
 /// How long a connection without an answer lasts before it breaks.
 const BREAKS_AFTER: Duration = Duration::from_secs(10);
+/// TCP's first retransmission timeout. Each further one is twice as long.
+const RETRANSMIT: Duration = Duration::from_millis(200);
+/// Retransmissions before a connection breaks. They take 25 s.
+const RETRANSMISSIONS: u32 = 7;
 
 impl Net {
     pub(super) fn listen(&self, endpoint: &str, listener: Listener) {
@@ -94,7 +107,24 @@ impl Net {
         self.cut.borrow_mut().insert((from, to));
     }
 
+    /// Loses the requests of one process to a port of another, and the answers to its earlier ones.
+    pub(super) fn block(&self, from: Place, to: Place, port: Port) {
+        self.blocked.borrow_mut().insert((from, to, port));
+    }
+
+    fn is_open(&self, from: Place, to: Place, port: Port) -> bool {
+        !self.blocked.borrow().contains(&(from, to, port))
+    }
+
+    /// The process whose data port at this endpoint accepts a new connection.
+    pub(super) fn connect(&self, from: Place, endpoint: &str) -> Option<Place> {
+        let to = self.listening.borrow().get(endpoint).filter(|there| there.shard.is_open())?.place;
+        let is_cut = [(from, to), (to, from)].iter().any(|way| self.cut.borrow().contains(way));
+        (!is_cut && self.is_open(from, to, Port::Data)).then_some(to)
+    }
+
     pub(super) fn heal(&self) {
+        self.blocked.borrow_mut().clear();
         self.cut.borrow_mut().clear();
     }
 
@@ -162,7 +192,7 @@ impl Transport for Link {
         Box::pin(async move {
             let (name, to) = (call.name(), to.to_owned());
             let body = call.encode(format).expect("a call can be written");
-            let answered = carry(at, move |there: Listener| async move {
+            let answered = carry(at, Port::Control, move |there: Listener| async move {
                 // The call is meant for the node that had this address before.
                 if to != NOT_KNOWN && !there.hub.raft.published().me().has(&to) {
                     return None;
@@ -186,6 +216,7 @@ impl Transport for Link {
 /// there is no simulation. A message in transit arrives even if its sender dies.
 pub(super) fn carry<A, F, Q>(
     endpoint: &str,
+    port: Port,
     question: Q,
 ) -> Option<impl Future<Output = Result<A, Lost>> + Send + use<A, F, Q>>
 where
@@ -197,23 +228,24 @@ where
     let (reply, answer) = oneshot::channel();
     let (from, endpoint) = (world.place(), endpoint.to_owned());
     let to = world.net.listener(&endpoint).map_or(NOBODY, |there| there.place);
-    let asker = Asker(Some(reply));
-    if let Some(takes) = world.fate(from, to) {
-        world.spawn_at(NOBODY, async move {
-            sleep(takes).await;
-            arrive(from, &endpoint, question, asker);
-        });
-    }
+    let is_tcp = port == Port::Data && world.has_failover.get();
+    let asker = Asker { reply: Some(reply), is_tcp };
+    let fate = move |world: &World| world.fate(from, to).filter(|_| world.net.is_open(from, to, port));
+    transmit(is_tcp, fate, move || arrive(from, &endpoint, port, question, asker));
     Some(async move { answer.await.unwrap_or(Err(Lost::CutOff)) })
 }
 
 /// The side that waits for an answer. If none comes, because a message is lost or the other process dies, the
 /// connection breaks after [`BREAKS_AFTER`].
-struct Asker<A: Send + 'static>(Option<oneshot::Sender<Result<A, Lost>>>);
+struct Asker<A: Send + 'static> {
+    reply: Option<oneshot::Sender<Result<A, Lost>>>,
+    /// Whether lost messages are sent again, and the death of the other process breaks the connection at once.
+    is_tcp: bool,
+}
 
 impl<A: Send + 'static> Asker<A> {
     fn tell(mut self, answer: Result<A, Lost>) {
-        if let Some(reply) = self.0.take() {
+        if let Some(reply) = self.reply.take() {
             // The requester may have stopped waiting.
             let _ = reply.send(answer);
         }
@@ -222,9 +254,10 @@ impl<A: Send + 'static> Asker<A> {
 
 impl<A: Send + 'static> Drop for Asker<A> {
     fn drop(&mut self) {
-        if let (Some(reply), Some(world)) = (self.0.take(), World::here()) {
+        if let (Some(reply), Some(world)) = (self.reply.take(), World::here()) {
+            let lasts = if self.is_tcp { USUAL_MAX } else { BREAKS_AFTER };
             world.spawn_at(NOBODY, async move {
-                sleep(BREAKS_AFTER).await;
+                sleep(lasts).await;
                 let _ = reply.send(Err(Lost::CutOff));
             });
         }
@@ -238,7 +271,7 @@ async fn sleep(time: Duration) {
     }
 }
 
-fn arrive<A, F, Q>(from: Place, endpoint: &str, question: Q, asker: Asker<A>)
+fn arrive<A, F, Q>(from: Place, endpoint: &str, port: Port, question: Q, asker: Asker<A>)
 where
     A: Send + 'static,
     F: Future<Output = A> + 'static,
@@ -250,11 +283,32 @@ where
     // A task of its own: it continues even if the requester stops waiting.
     world.spawn_at(to, async move {
         let answer = question(there).await;
-        let takes = World::here().and_then(|world| world.fate(to, from));
-        let (Some(takes), Some(world)) = (takes, World::here()) else { return };
-        world.spawn_at(NOBODY, async move {
+        let fate = move |world: &World| world.fate(to, from).filter(|_| world.net.is_open(from, to, port));
+        transmit(asker.is_tcp, fate, move || asker.tell(Ok(answer)));
+    });
+}
+
+/// Delivers a message after its delay. With `is_tcp`, a lost one is sent again, even if nobody waits for it any more.
+fn transmit(
+    is_tcp: bool,
+    fate: impl Fn(&World) -> Option<Duration> + 'static,
+    deliver: impl FnOnce() + 'static,
+) {
+    let Some(world) = World::here() else { return };
+    let mut takes = fate(&world);
+    if takes.is_none() && !is_tcp {
+        return;
+    }
+    world.spawn_at(NOBODY, async move {
+        for attempt in 0..RETRANSMISSIONS {
+            if takes.is_none() {
+                sleep(RETRANSMIT * (1 << attempt)).await;
+                takes = World::here().and_then(|world| fate(&world));
+            }
+        }
+        if let Some(takes) = takes {
             sleep(takes).await;
-            asker.tell(Ok(answer));
-        });
+            deliver();
+        }
     });
 }

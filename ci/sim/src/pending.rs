@@ -17,7 +17,7 @@ use crate::origin::{self, State};
 use crate::shard::{BODY_MAX, Found, Place};
 use crate::store::{Key, put};
 use crate::target::ThisTarget;
-use crate::world::{World, by_chance};
+use crate::world::by_chance;
 
 impl Place<'_> {
     fn queue(&self) -> Option<Arc<Queue>> {
@@ -39,8 +39,7 @@ impl RemoteKey<'_> {
         }
         let id = shard.cache.pending().new_id(name);
         runtime::sleep(by_chance(BODY_MAX / 4)).await;
-        let in_memory = World::here().is_some_and(|world| world.chance(700));
-        let prepared = content::prepare(&shard.store.volume, content::bytes_of(number), in_memory).await?;
+        let prepared = self.place.prepare(content::bytes_of(number)).await?;
         let new = New {
             id,
             name: name.name,

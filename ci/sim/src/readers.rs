@@ -68,6 +68,13 @@ pub(super) fn run_readers(seed: u64) -> Result<Outcome, Wrong> {
         .map_err(|wrong| format!("{rule:?}, {faults:?}: {wrong}"))
 }
 
+/// The same with owners that change in every run, so that copies and blocks migrate.
+pub(super) fn run_migrations(seed: u64) -> Result<Outcome, Wrong> {
+    let rule = [Rule::Default, Rule::Immutable, Rule::MaxAge, Rule::Stored][(seed % 4) as usize];
+    story(seed, |world| Cluster::of(world, 1, 3), |cluster| cluster.readers(rule, Faults::Owners))
+        .map_err(|wrong| format!("{rule:?}: {wrong}"))
+}
+
 impl Cluster {
     /// Starts the cluster, and gives it the bucket with its objects.
     pub(super) fn begin_remote(&mut self, rule: Rule, faults: Faults) -> Result<Sights, Wrong> {

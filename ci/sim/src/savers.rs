@@ -370,6 +370,9 @@ impl Cluster {
             self.watch(Duration::from_millis(500))?;
         }
         self.watch(LATE)?;
+        // Otherwise the newer copy would migrate to the owner.
+        self.evict(name);
+        self.watch(Duration::from_millis(500))?;
         self.drain()
     }
 
@@ -379,6 +382,8 @@ impl Cluster {
         origin::with(|origin, _| origin.refused_name = Some(first.clone()));
         self.change_now(&first, true)?;
         self.change_now(&second, true)?;
+        // A new owner sends nothing for this long, which would outlast the lease of the one that is cut off.
+        self.watch(LATE)?;
         let (former, next) =
             self.target(1).cloned().zip(self.target(2).cloned()).ok_or("they are no targets")?;
         self.order(NodeActionKind::StartMaintenance, &former);

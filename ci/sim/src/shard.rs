@@ -10,7 +10,9 @@ use parking_lot::Mutex;
 use weir_agreement::RaftNode;
 use weir_agreement::runtime;
 use weir_cache::{Cache, Proof};
+use weir_cluster::failover::Detector;
 use weir_cluster::{ClusterView, NodeId};
+use weir_replicas::admission::is_clients;
 use weir_replicas::moves::{self, Around, Passed};
 use weir_replicas::spread::Heat;
 use weir_replicas::{Arrival, Named, ReplicaState, Target as _};
@@ -18,12 +20,14 @@ use weir_store::sim::SimDisk;
 use weir_store::{Change, CommitId, CustomChange, Durability, Object, Outcome, StoreError, Terms};
 
 use crate::content;
+use crate::drives::Drive;
 use crate::history::History;
 use crate::ledger::Ledger;
+use crate::stalls::Wait;
 use crate::store::{Disks, File, Key, SYNC_MAX, Store, owner};
 use crate::target::ThisTarget;
 use crate::wire::{Reply, What};
-use crate::world::{World, by_chance};
+use crate::world::{by_chance, has_failover};
 
 /// Usual time limit for receiving a body.
 pub(super) const BODY_MAX: Duration = Duration::from_millis(100);
@@ -58,6 +62,7 @@ pub(super) struct Shard {
     pub(super) state: ReplicaState,
     pub(super) ledger: Ledger,
     pub(super) heat: Heat,
+    pub(super) detector: Mutex<Detector>,
     pub(super) cache: Arc<Cache>,
     /// By the commit of the copy.
     pub(super) proofs: Mutex<BTreeMap<CommitId, Proof>>,
@@ -90,8 +95,22 @@ impl Shard {
         let cache = Arc::new(Cache::new(runtime::now, runtime::now_ns(), usize::MAX).with_prices(prices));
         cache.pending().set_late(crate::savers::LATE);
         cache.guard().record_doubts_in(Box::new(disks.unanswered()));
-        let (heat, proofs, has_kept, open, stop_asked) = Default::default();
-        Self { raft, disks, store, state, ledger, heat, cache, proofs, has_kept, open, stop_asked, history }
+        let (heat, detector, proofs, has_kept, open, stop_asked) = Default::default();
+        Self {
+            raft,
+            disks,
+            store,
+            state,
+            ledger,
+            heat,
+            detector,
+            cache,
+            proofs,
+            has_kept,
+            open,
+            stop_asked,
+            history,
+        }
     }
 
     /// Accepts requests from now on.
@@ -212,6 +231,7 @@ impl Place<'_> {
 
     pub(super) async fn open_here(&self) -> Result<Object<SimDisk>, StoreError> {
         runtime::sleep(by_chance(SYNC_MAX)).await;
+        self.hold_error(self.shard.store.watch.wait(Wait::Read, Drive::Data.read()).await).await?;
         self.shard.store.volume.open(&self.key.0, &self.key.1).await
     }
 
@@ -233,9 +253,7 @@ impl Place<'_> {
         let change = match op {
             Op::Put(write) => {
                 runtime::sleep(by_chance(BODY_MAX)).await;
-                let in_memory = World::here().is_some_and(|world| world.chance(700));
-                let mut prepared =
-                    content::prepare(&self.shard.store.volume, content::bytes_of(write), in_memory).await?;
+                let mut prepared = self.prepare(content::bytes_of(write)).await?;
                 prepared.sent_early = crate::early::sent(&self.view, self.named(), write);
                 crate::store::put((bucket, name), prepared, content::attrs_of(write))
             }
@@ -255,6 +273,25 @@ impl Place<'_> {
 
     /// Changes the name: at its one disk, or with all its replicas.
     pub(super) async fn change(
+        &self,
+        target: ThisTarget<'_>,
+        change: Change<File>,
+        arrival: Option<&Arrival>,
+    ) -> Result<Outcome<File>, StoreError> {
+        let is_copy = self.key.0.is_remote();
+        if has_failover() && arrival.is_none() && is_clients(&change) && !is_copy {
+            self.shard.wait_for_lease().await?;
+        }
+        match self.commit(target, change, arrival).await {
+            Err(error) if is_copy && error.is_stall() => {
+                self.shard.cache.doubt_copy(self.named().digest);
+                Err(error)
+            }
+            done => self.hold_error(done).await,
+        }
+    }
+
+    async fn commit(
         &self,
         target: ThisTarget<'_>,
         mut change: Change<File>,

@@ -26,7 +26,9 @@ use weir_types::{Bucket, ObjectName};
 use crate::cached::Unanswered;
 use crate::checks::Wrong;
 use crate::content::{self, Form};
+use crate::drives::Drive;
 use crate::history::History;
+use crate::stalls::{DiskWatch, Wait};
 use crate::trace;
 use crate::world::{World, by_chance};
 
@@ -63,6 +65,7 @@ pub(super) struct Store {
     pub(super) volume: Volume<SimDisk>,
     /// The number of this run, from 1.
     pub(super) life: u64,
+    pub(super) watch: DiskWatch,
     queue: mpsc::UnboundedSender<Request<File>>,
 }
 
@@ -85,11 +88,12 @@ impl Disks {
         let mut committer = Committer::new(disk, mountpath);
         at_once(committer.recover()).expect("the disk is recovered");
         let (volume, (queue, requests)) = (committer.volume().clone(), mpsc::unbounded());
-        World::spawn_here(self.clone().commit_forever(committer, requests, views, history));
+        let watch = DiskWatch::default();
+        World::spawn_here(self.clone().commit_forever(committer, requests, views, history, watch.clone()));
         let on_disk = &mut *self.0.lock();
         on_disk.inventory = at_once(inventory(&volume));
         (on_disk.lives, on_disk.volume) = (on_disk.lives + 1, Some(volume.clone()));
-        Store { volume, life: on_disk.lives, queue }
+        Store { volume, life: on_disk.lives, watch, queue }
     }
 
     /// Notes the death of the process. A loss of power keeps any part of the writes that were not synced.
@@ -111,6 +115,7 @@ impl Disks {
         requests: mpsc::UnboundedReceiver<Request<File>>,
         views: Views,
         history: History,
+        watch: DiskWatch,
     ) {
         let mut batches = requests.ready_chunks(16);
         while let Some(batch) = batches.next().await {
@@ -125,11 +130,21 @@ impl Disks {
             let world = World::here().expect("a simulation runs");
             let is_protected = batch.iter().all(|request| request.combined.is_some());
             let calls = if is_protected { world.below(12) } else { 0 };
+            let writes = batch
+                .iter()
+                .any(|request| !matches!(request.change, Change::Barrier { .. } | Change::ColdBegin { .. }));
+            // A faulty disk must not let a short batch pass.
+            let calls = if Drive::Data.defect().is_some() { calls.min(1) } else { calls };
             {
                 let batch = batch.into_iter().map(|request| self.watched(request, &history)).collect();
                 let mut executed = pin!(committer.execute(batch));
                 if poll(executed.as_mut(), calls).is_none() {
                     runtime::sleep(by_chance(SYNC_MAX)).await;
+                    if writes {
+                        watch.set_committing(true);
+                        Drive::Data.write(true).await;
+                        watch.set_committing(false);
+                    }
                     at_once(executed);
                 }
             }
@@ -253,11 +268,15 @@ impl Store {
         combined: Option<CombinedChange>,
         now_ns: u64,
     ) -> Result<Outcome<File>, StoreError> {
+        self.watch.admit(Wait::Write)?;
         let (tell, told) = oneshot::channel();
         let reply = Box::new(move |result| drop(tell.send(result)));
         // If the committer has ended, the request is dropped, and `tell` with it.
         let _ = self.queue.unbounded_send(Request { change, combined, now_ns, reply });
-        told.await.map_err(|_| StoreError::Unavailable("the committer has ended"))?
+        self.watch
+            .wait(Wait::Write, told)
+            .await?
+            .map_err(|_| StoreError::Unavailable("the committer has ended"))?
     }
 }
 

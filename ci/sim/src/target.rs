@@ -7,7 +7,7 @@ use weir_agreement::runtime;
 use weir_cluster::{BucketProps, ClusterView, NodeId};
 use weir_replicas::moves::Mover;
 use weir_replicas::{
-    Answer, Changing, Message, Named, Order, ReplicaState, Site, Target, Undelivered, Verdict,
+    Answer, Changing, Message, NameGuard, Named, Order, ReplicaState, Site, Target, Undelivered, Verdict,
 };
 use weir_store::sim::SimDisk;
 use weir_store::{
@@ -19,6 +19,7 @@ use weir_types::checksum::Crc32c;
 use crate::content;
 use crate::ledger::Ledger;
 use crate::shard::{Op, Place, Shard, found};
+use crate::stalls::Wait;
 use crate::store::{File, Key, Store};
 use crate::wire::{Carried, Reply, What};
 
@@ -126,6 +127,11 @@ impl Target for ThisTarget<'_> {
         Ok(Site { holders: vec![disk], wanted: 1, anywhere: false, set: self.disk_set() })
     }
 
+    async fn lock(&self, named: Named<'_>) -> Result<NameGuard<'_>, StoreError> {
+        let guard = self.shard.state.locks.lock(named.digest).await;
+        self.shard.store.watch.admit(Wait::Write).map(|()| guard)
+    }
+
     fn disk_set(&self) -> u64 {
         1
     }
@@ -186,7 +192,7 @@ impl CopyHolder<SimDisk> for ThisDisk {
     }
 
     fn is_refusal(error: &StoreError) -> bool {
-        !error.is_io()
+        !error.is_io() && !error.is_stall()
     }
 }
 

@@ -12,13 +12,14 @@ use weir_replicas::Bug as OfObjects;
 use crate::Wrong;
 use crate::cluster::{Outcome, run};
 use crate::formats::{run_abandoned_removal, run_missed_finalization};
+use crate::gray::{run_gray, run_gray_mix};
 use crate::losses::{
     run_failure_during_sync, run_half_a_change, run_hand_over, run_last_replica, run_late_messages,
     run_losses, run_new_disk_unheard, run_new_disks, run_paused_owner, run_restarts,
 };
 use crate::outcomes::{run_discarded_move, run_lost_change, run_risky_writes};
 use crate::races::{run_late_opening, run_refusal_beside_listing, run_write_of_earlier_process};
-use crate::readers::run_readers;
+use crate::readers::{run_migrations, run_readers};
 use crate::savers::{run_late_request, run_return_with_a_copy, run_savers, run_unheard_hand_over};
 use crate::scenarios::{
     run_back_while_marked_away, run_back_while_removed, run_cut_while_a_bucket_goes,
@@ -230,7 +231,7 @@ fn a_follower_that_missed_the_finalization_keeps_added_fields() {
 #[test]
 #[ignore = "slow: cargo xtask ci"]
 fn the_same_seed_gives_the_same_trace() {
-    for story in [run, run_losses, run_readers] {
+    for story in [run, run_losses, run_readers, run_gray] {
         let outcomes = || [1, 2].map(|seed| story(seed).unwrap());
         let [first, second] = outcomes();
         assert_ne!(first, second);
@@ -447,6 +448,18 @@ injected! {
     finds_a_write_that_takes_effect_late OfCache::LostAnswerForgotten,
 }
 
+#[test]
+#[ignore = "slow: cargo xtask ci"]
+fn no_migrated_copy_hides_a_newer_version() {
+    run_random(run_migrations, 4);
+}
+
+injected! {
+    run_migrations:
+    finds_a_migrated_copy_that_counts_as_fresh OfCache::MigratedCountsAsFresh,
+    finds_a_copy_that_migrates_without_revalidation OfCache::MigratedUnchecked,
+}
+
 /// Number of seeds of the simulation of write-back in a normal test run.
 const SAVER_SEEDS: u64 = 10;
 
@@ -513,4 +526,42 @@ injected! {
     finds_a_repeated_request_that_takes_effect_late OfCache::NoWaitAfterLostAnswer,
     finds_a_stand_in_that_misses_a_pending_change OfCache::StandInMissesPending,
     finds_a_listing_that_reads_the_origin_first OfCache::OriginListedFirst,
+}
+
+#[test]
+#[ignore = "slow: cargo xtask ci"]
+fn gray_failure_of_one_part_fails_no_call() {
+    run_random(run_gray, 7);
+}
+
+#[test]
+#[ignore = "slow: cargo xtask ci"]
+fn gray_failures_of_several_parts_lose_nothing() {
+    run_random(run_gray_mix, 1);
+}
+
+/// Defines a test for each scenario: it holds, and fails with each of its bugs.
+macro_rules! gray_scenarios {
+    ($($test:ident $story:ident $($bug:ident)*,)*) => {$(
+        #[test]
+        #[ignore = "slow: cargo xtask night"]
+        fn $test() {
+            holds(crate::gray::scenarios::$story, 2);
+            $(finds_by(crate::gray::scenarios::$story, OfAgreement::$bug);)*
+        }
+    )*};
+}
+
+gray_scenarios! {
+    a_stalled_follower_blocks_no_change run_stalled_follower LeaseWithoutProgress,
+    a_stalled_leader_resigns run_stalled_leader StalledLeaderStays,
+    a_replaced_leader_is_not_confirmed run_unaware_leader OldLeaderConfirmed PromiseBroken,
+    slow_syncs_end_no_lease run_slow_syncs ConfirmedInQueue,
+    a_stuttering_follower_causes_no_election run_stuttering_follower NoPreVote,
+    a_deaf_leader_resigns run_deaf_leader DeafLeaderStays,
+    a_flapping_port_is_marked_once run_flapping_port NoHoldDown,
+    a_host_that_reaches_nobody_is_the_suspect run_accuser AccuserTrusted,
+    the_quorum_survives_a_rack run_lost_rack VotersInOneDomain,
+    marks_never_exceed_protection run_two_blocked_ports MarksUncapped,
+    a_paused_leader_blames_nobody run_paused_observer OwnPauseCounted,
 }

@@ -1,11 +1,13 @@
 //! Requests about objects between simulated processes. It stands for `datapath/shard/src/peers`, which sends them as
 //! HTTP.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use weir_agreement::runtime;
 use weir_cluster::NodeId;
+use weir_cluster::failover::Evidence;
 use weir_replicas::moves::{self, Mover};
 use weir_replicas::spread::{Part, Supply, Want};
 use weir_replicas::{Arrival, Received, Verdict};
@@ -15,17 +17,29 @@ use weir_types::limits::CATCH_UP_SECONDS_MAX;
 
 use crate::cached::Call;
 use crate::content;
-use crate::net::{Listener, carry};
+use crate::net::{Listener, Lost, Port, carry};
 use crate::readers::Served;
+use crate::relay::Request;
 use crate::shard::{BODY_MAX, Op, Place, Shard, Told, found};
 use crate::store::{File, Key, SYNC_MAX};
 use crate::target::ThisTarget;
-use crate::world::{World, by_chance};
+use crate::world::{World, by_chance, has_failover};
 
 /// After this long without an answer, the connection breaks. The other process may still carry the request out.
 const PATIENCE: Duration = Duration::from_secs(4);
 /// Pause between two checks of the log index by a process that is behind.
 const CATCH_UP_TICK: Duration = Duration::from_millis(5);
+/// Pause between two checks whether to go on waiting for an answer.
+pub(super) const LOOK: Duration = Duration::from_millis(250);
+
+/// Why a request has no answer.
+#[derive(Debug)]
+pub(super) enum Silence {
+    /// The target is marked offline, or has refused the connection.
+    Unsent,
+    /// The target may still carry the request out.
+    Unanswered,
+}
 
 /// A request from one process to another.
 struct Question {
@@ -43,12 +57,16 @@ pub(super) enum What {
     Request(Op),
     /// A request for a remote object, relayed to the owner.
     Remote(Call),
+    /// Either of them, relayed with failover.
+    Relayed(Request),
     /// A client's read, relayed by this keeper.
     ReadFor(NodeId),
     /// A keeper asks for the bytes of a hot object.
     Want(Want),
     /// A client's read, sent to a target that may hold the object.
     Read,
+    /// A new owner asks for a cached object, or for one of its blocks.
+    Cached(Option<u64>),
     /// Asks for the record of an object.
     Look,
     /// Asks for an object, or a range of it.
@@ -77,16 +95,29 @@ pub(super) enum Reply {
 }
 
 impl Place<'_> {
-    /// Asks another target about the name. Any failure there arrives as a 503 does: without its kind.
+    /// Asks another target about the name. Any failure there but a full disk arrives as a 503 does: without its kind.
     pub(super) async fn ask(&self, to: &NodeId, what: What) -> Result<Reply, StoreError> {
-        let failed = |why: &dyn std::fmt::Display| StoreError::Replicas(format!("{to}: {why}"));
-        let node = self.view.smap.targets.get(to).filter(|node| node.is_here());
-        let endpoint = node.ok_or_else(|| failed(&"it is marked away"))?.intra_control.authority();
+        match self.exchange(to, what, || self.shard.is_gone(to)).await {
+            Ok(reply @ (Ok(_) | Err(StoreError::NoSpace(_)))) => reply,
+            Ok(Err(error)) => Err(StoreError::Replicas(format!("{to}: {error}"))),
+            Err(silence) => Err(StoreError::Replicas(format!("{to}: {silence:?}"))),
+        }
+    }
+
+    /// Sends one request. With failover it waits until the caller `abandons` it, and otherwise for [`PATIENCE`].
+    pub(super) async fn exchange(
+        &self,
+        to: &NodeId,
+        what: What,
+        abandons: impl Fn() -> bool,
+    ) -> Result<Result<Reply, StoreError>, Silence> {
+        let node = self.view.smap.targets.get(to).filter(|node| node.is_here() || self.view.me.is(node));
+        let endpoint = node.ok_or(Silence::Unsent)?.intra_control.authority();
         let (key, index, version) = (self.key.clone(), self.view.index, self.view.smap.version);
         let question = Question { to: to.clone(), key, index, version, what };
         // A connection ends with the process at its other end.
         let run = World::here().and_then(|world| world.net.run_at(&endpoint));
-        let answered = carry(&endpoint, move |there: Listener| async move {
+        let answered = carry(&endpoint, Port::Data, move |there: Listener| async move {
             match run == Some(there.shard.store.life) {
                 true => Box::pin(there.shard.answer(question)).await,
                 false => Err(StoreError::Unavailable("the connection broke")),
@@ -94,9 +125,14 @@ impl Place<'_> {
         });
         let patience =
             if World::here().is_some_and(|world| world.breaks_early()) { SYNC_MAX } else { PATIENCE };
-        match runtime::timeout(patience, answered.expect("a simulation runs")).await {
-            Ok(Ok(reply)) => reply.map_err(|error| failed(&error)),
-            Ok(Err(_)) | Err(_) => Err(failed(&"it does not answer")),
+        let mut answered = pin!(answered.expect("a simulation runs"));
+        loop {
+            match runtime::timeout(if has_failover() { LOOK } else { patience }, &mut answered).await {
+                Ok(Ok(reply)) => return Ok(reply),
+                Ok(Err(Lost::Nobody)) => return Err(Silence::Unsent),
+                Err(_) if has_failover() && !abandons() => self.shard.note(to, Evidence::Suspected),
+                Ok(Err(Lost::CutOff)) | Err(_) => return Err(Silence::Unanswered),
+            }
         }
     }
 
@@ -111,8 +147,7 @@ impl Place<'_> {
         if record.is_stub() {
             return volume.stub(record, Vec::new()).await;
         }
-        let in_memory = World::here().is_some_and(|world| world.chance(700));
-        let prepared = content::prepare(volume, bytes, in_memory).await?;
+        let prepared = self.prepare(bytes).await?;
         assert_eq!(prepared.checksums, record.checksums, "the bytes are not those of the record");
         Ok(prepared)
     }
@@ -170,11 +205,13 @@ impl Shard {
         let reply = match what {
             What::Request(op) => return Ok(Reply::Told(self.serve(&key, op).await)),
             What::Remote(call) => return self.serve_remote(&key, call).await.map(Reply::Served),
+            What::Relayed(request) => return Box::pin(self.serve_relayed(&key, request)).await,
             What::ReadFor(keeper) => return Ok(Box::pin(place.offer(&keeper)).await),
             What::Want(want) => return Box::pin(place.supply(want)).await.map(Reply::Supplied),
             What::Change { plan, turn, carried } => {
                 return Box::pin(place.replicate(plan, turn, *carried)).await.map(Reply::Changed);
             }
+            What::Cached(block) => return place.give_cached(block).await.map(Reply::Object),
             What::Read => Reply::Read(found(place.read().await)?),
             What::Look => {
                 let object = match place.open_here().await {

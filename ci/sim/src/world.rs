@@ -20,6 +20,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use weir_agreement::runtime::{self, Simulation, Timer};
 
+use crate::drives::Drives;
 use crate::net::Net;
 use crate::origin::Origin;
 
@@ -53,9 +54,13 @@ pub(crate) struct World {
     timers_set: Cell<u64>,
     /// While this is set, [`by_chance`] makes no long pauses.
     pub(super) is_calm: Cell<bool>,
+    /// Whether processes watch their disks and links, and requests wait for leases and silent peers as at a node.
+    /// Without this, requests fail early, so that more of them meet each fault.
+    pub(super) has_failover: Cell<bool>,
     /// Message of the first task that panicked.
     panicked: RefCell<Option<String>>,
     pub(super) net: Net,
+    pub(super) drives: Drives,
     pub(super) origin: RefCell<Origin>,
 }
 
@@ -96,6 +101,10 @@ impl Simulation for World {
     fn random_byte(&self) -> u8 {
         self.draw().to_le_bytes()[3]
     }
+
+    fn disk_delay(&self, is_durable: bool) -> Option<BoxFuture<'static, ()>> {
+        self.drives.state_delay(self.place.get(), is_durable)
+    }
 }
 
 impl World {
@@ -115,8 +124,10 @@ impl World {
             timers: RefCell::default(),
             timers_set: Cell::default(),
             is_calm: Cell::default(),
+            has_failover: Cell::default(),
             panicked: RefCell::default(),
             net: Net::default(),
+            drives: Drives::default(),
             origin: RefCell::default(),
         });
         HERE.set(Some(world.clone()));
@@ -281,6 +292,11 @@ impl World {
         // Drop the tasks only when nothing of the world is borrowed, because they may wake others.
         drop(dead);
     }
+}
+
+/// See [`World::has_failover`].
+pub(super) fn has_failover() -> bool {
+    World::here().is_some_and(|world| world.has_failover.get())
 }
 
 /// A random time up to `max`, and occasionally up to 30 times as long.

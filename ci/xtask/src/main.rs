@@ -69,7 +69,7 @@ const HELP: &str = "usage: cargo xtask COMMAND
                         faults in a cluster of real processes under load: nodes die, join and leave, disks fail, the
                         network is partitioned. N rounds of each kind in random order. Default: 20. Above 2 it uses an
                         optimised build
-  simulate [--seeds N] [--from S]
+  simulate [--seeds N] [--from S] [--story NAME]
                         simulate the Raft group of several processes with N seeds from S on. Default: 10000 from 1 on
   fuzz [--seconds N] [TARGET...]
                         fuzz the parsers of requests, shards and records, each for N seconds. Default: 60. Needs a C++
@@ -134,7 +134,10 @@ fn main() -> ExitCode {
                 number("--operations", 0),
             );
         }
-        Some("simulate") => models::simulate(&mut steps, number("--seeds", 10_000), number("--from", 1)),
+        Some("simulate") => {
+            let story = flags::value(&arguments, "--story");
+            models::simulate(&mut steps, number("--seeds", 10_000), number("--from", 1), story);
+        }
         Some("fuzz") => fuzz::run(&mut steps, &arguments[1..], number("--seconds", 60)),
         Some("asan") => models::asan(&mut steps),
         Some("loom") => models::loom(&mut steps),

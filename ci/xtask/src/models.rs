@@ -5,6 +5,16 @@ use crate::steps::{self, Steps, cargo};
 
 /// From this number of seeds on, an optimised build of the simulation is worth its compile time.
 const OPTIMISED_SEEDS_MIN: u64 = 1000;
+/// The random stories of the simulation, and their tests.
+const STORIES: [(&str, &str); 7] = [
+    ("agreement", "tests::nothing"),
+    ("losses", "tests::losing"),
+    ("cache", "tests::programs"),
+    ("migration", "tests::no_migrated"),
+    ("write-back", "tests::the_origin_gets"),
+    ("gray", "tests::gray_failure_of_one"),
+    ("gray-mix", "tests::gray_failures_of_several"),
+];
 
 pub(crate) fn injected(steps: &mut Steps) {
     bugs_in_the_reactor(steps);
@@ -37,18 +47,15 @@ pub(crate) fn linearize(steps: &mut Steps, operations: u64) {
 }
 
 /// Runs the simulation. The ordinary tests run the seeds 1 to 10.
-pub(crate) fn simulate(steps: &mut Steps, seeds: u64, from: u64) {
+pub(crate) fn simulate(steps: &mut Steps, seeds: u64, from: u64, story: Option<&str>) {
     let speed: &[&str] = if seeds >= OPTIMISED_SEEDS_MIN { &["--profile", "simulate"] } else { &[] };
-    let test = [
-        "--lib",
-        "--",
-        "tests::nothing",
-        "tests::losing",
-        "tests::programs",
-        "tests::the_origin_gets",
-        "--include-ignored",
-        "--nocapture",
-    ];
+    let chosen = STORIES.iter().filter(|(name, _)| story.is_none_or(|story| story == *name));
+    let mut test = Vec::from_iter(chosen.map(|(_, test)| *test));
+    if test.is_empty() {
+        steps::say(&format!("--story: expected one of {:?}", STORIES.map(|(name, _)| name)));
+        std::process::exit(2);
+    }
+    test.splice(..0, ["--lib", "--", "--include-ignored", "--nocapture"]);
     let mut command = cargo(&[&["test", "-p", "weir-sim"], speed, &test].concat());
     command.env("WEIR_SIMULATE_SEEDS", seeds.to_string()).env("WEIR_SIMULATE_FROM", from.to_string());
     steps.command(&format!("simulation: {seeds} seeds from {from} on"), command);
