@@ -84,10 +84,12 @@ def test_a_pin_is_cached_again_when_a_target_has_left_and_when_it_has_joined(clu
     wait_for(lambda: cached_bytes() == 30 * 5000)
     target = min(json.loads(ask(port, "GET", "/v1/daemon?what=smap").body)["tmap"])
     for action in ("start-maintenance", "stop-maintenance"):
+        # Cached objects migrate, so only a missing one shows the prefetch.
+        assert tier.evict("pinned/00000000").status == 200
         origin.reset()
         assert ask(port, "PUT", "/v1/cluster", json.dumps({"action": action, "value": {"sid": target}}).encode()).status == 200
         wait_for(lambda: origin.counts()["get_total"] and ask(port, "GET", "/v1/cluster?what=running_all", b"{}").body in (b"[]", b"null"))
-        assert all("/pinned/" in name for name in origin.counts()["gets"])
+        assert list(origin.counts()["gets"]) == [f"{tier.bucket}/pinned/00000000"]
         with tier.counting() as seen:
             for number in range(30):
                 assert tier.s3("GET", f"pinned/{number:08}").status == 200

@@ -76,7 +76,7 @@ fn a_partial_object_is_not_cached_and_can_be_evicted() {
     assert_eq!(world.job(&post, "prefetch-listrange", json!({ "template": "p", "latest-ver": true })), 1);
     assert_eq!(world.ls(), ["here p1", "here p2", "origin whole"]);
 
-    // A rebalance finds the header of a partial object, and drops it.
+    // A rebalance migrates a partial object.
     world.origin.state().put("p3", &content(3, SIZE));
     touch(&world, "p3");
     let redirect = world.cluster.of(0, "GET /v1/objects/b/p3?provider=aws", &[], b"");
@@ -88,5 +88,7 @@ fn a_partial_object_is_not_cached_and_can_be_evicted() {
     let owner = map["tmap"].as_object().unwrap().values().find(owns).unwrap();
     let leave = json!({ "action": "start-maintenance", "value": { "sid": owner["daemon_id"] } });
     world.ok(0, "PUT /v1/cluster", leave.to_string().as_bytes());
-    until("the header is dropped", || (flags(&world, "p3") == 0).then_some(()));
+    let running = || world.ok(0, "GET /v1/cluster?what=running_all", b"{}").text();
+    until("the rebalance has ended", || (!running().contains("rebalance")).then_some(()));
+    assert_eq!(flags(&world, "p3"), PARTIAL);
 }
