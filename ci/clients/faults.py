@@ -78,8 +78,8 @@ def own_namespaces(base):
 
 
 @contextlib.contextmanager
-def background(work):
-    """Runs `work` in a thread, with an event that is set at the end of the block. Its exception fails the block."""
+def background(work, count=1):
+    """Runs `work` in `count` threads, with an event that is set at the end of the block. Its exception fails the block."""
     ended, errors = threading.Event(), []
 
     def guarded():
@@ -88,13 +88,15 @@ def background(work):
         except Exception as error:
             errors.append(error)
 
-    thread = threading.Thread(target=guarded, daemon=True)
-    thread.start()
+    threads = [threading.Thread(target=guarded, daemon=True) for _ in range(count)]
+    for thread in threads:
+        thread.start()
     try:
         yield
     finally:
         ended.set()
-        thread.join()
+        for thread in threads:
+            thread.join()
     if errors:
         raise errors[0]
 

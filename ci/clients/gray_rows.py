@@ -45,24 +45,33 @@ def together(*faults):
         yield
 
 
-def repeating(host, request, pause):
-    """An administrator sends `request(number)` again and again. The answers are not judged."""
+def repeating(host, method, request, pause, clients=1):
+    """Each client sends `request(number)` again and again. The answers are not judged."""
     def send(ended):
         for number in range(300):
             with contextlib.suppress(OSError, Closed):
-                host.ask("POST", *request(number), timeout=5)
+                host.ask(method, *request(number), timeout=5)
             if ended.wait(pause):
                 return
 
-    return background(send)
+    return background(send, clients)
 
 
-def with_new_buckets(host, fault, pause=10):
+def with_new_buckets(host, fault):
     """Some faults show only when the Raft log grows."""
     def creation(number):
         return f"/v1/buckets/new-{number}?provider=ais", {"action": "create-bck"}
 
-    return together(fault, repeating(host.site.hosts[CLIENT], creation, pause))
+    return together(fault, repeating(host.site.hosts[CLIENT], "POST", creation, 10))
+
+
+def full_state(host):
+    """The state file has free pages. Jobs with long lists of keys use them up within seconds."""
+    def eviction(_):
+        keys = [f"absent/{number}" + f"/{'k' * 200}" * 4 for number in range(40)]
+        return "/v1/buckets/remote?provider=aws", {"action": "evict-listrange", "value": {"objnames": keys}}
+
+    return together(host.state.full(), repeating(host.site.hosts[CLIENT], "DELETE", eviction, 1))
 
 
 def jobs_on_slow_syncs(host, seconds):
@@ -70,7 +79,7 @@ def jobs_on_slow_syncs(host, seconds):
     def prefetch(_):
         return "/v1/buckets/remote?provider=aws", {"action": "prefetch-listrange", "value": {"objnames": ["cached/00000000"]}}
 
-    return together(*(repeating(host, prefetch, 1) for _ in range(16)), *(each.state.slow_syncs(seconds) for each in host.site.hosts))
+    return together(repeating(host, "POST", prefetch, 1, 16), *(each.state.slow_syncs(seconds) for each in host.site.hosts))
 
 
 @contextlib.contextmanager
@@ -99,7 +108,7 @@ SINGLE = {
                     lambda host: host.blocked(PUBLIC, CONTROL, DATA, source=host.site.hosts[CLIENT]), applies_to_minio=True),
     "follower_dir_hangs": Row("follower's `dir` hangs, new buckets", lambda host: with_new_buckets(host, host.state.frozen())),
     "leader_dir_hangs": Row("leader's `dir` hangs, new buckets", lambda host: with_new_buckets(host, host.state.frozen()), LEADER),
-    "dir_full": Row("one `dir` full, new buckets", lambda host: with_new_buckets(host, host.state.full(), pause=0.1)),
+    "dir_full": Row("one `dir` full, jobs", full_state),
     "disk_writes_hang": Row("one disk's writes hang", lambda host: host.disk.frozen(), applies_to_minio=True),
     "disk_hangs": Row("one disk's reads and writes hang", lambda host: host.disk.hanging(), hosts=({}, {}, {"served": ["disk"]}),
                       applies_to_minio=True),
