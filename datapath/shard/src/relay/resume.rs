@@ -42,9 +42,7 @@ impl<'h> Relay<'_, 'h> {
             let is_stalled = seen.replace(progress.sent.get()) == seen
                 && peers::is_silent(self.request.shard, &self.there.owner)
                 && sys::is_quiet(&sock);
-            progress
-                .is_abandoned
-                .set(is_stalled && way.has_alternative() && self.extent(head, way).is_some());
+            progress.is_abandoned.set(is_stalled && way.has_alternative() && self.extent(head).is_some());
             progress.is_abandoned.get()
         };
         self.or_shut_down(&sock, gives_up, transfer).await
@@ -58,7 +56,7 @@ impl<'h> Relay<'_, 'h> {
         way: &mut Failover<'_>,
         mut failure: Failure,
     ) -> Result<(), Failure> {
-        let Some(extent) = self.extent(head, way) else { return Err(failure) };
+        let Some(extent) = self.extent(head) else { return Err(failure) };
         let mut tried = vec![self.there.clone()];
         for _ in 0..limits::RELAY_RESUMES_MAX {
             way.renew();
@@ -160,20 +158,19 @@ impl<'h> Relay<'_, 'h> {
     fn continues(&self, extent: &Extent, sent: u64, response: &Response<'_>, way: &Failover<'_>) -> bool {
         // The origin may give a pending object another ETag. The owner knows both, and has checked `If-Match`.
         let is_checked = self.is_s3() && extent.etag.is_some() && self.writes_back(way);
-        self.extent(response.link.conn.pending(), way).is_some_and(|next| {
+        self.extent(response.link.conn.pending()).is_some_and(|next| {
             extent.is_continued_by(sent, &next) && (is_checked || extent.has_version_of(&next))
         })
     }
 
     /// `None` if a response with this head cannot be resumed. The output of a transformer and members of archives cannot.
-    fn extent(&self, head: &[u8], way: &Failover<'_>) -> Option<Extent> {
+    fn extent(&self, head: &[u8]) -> Option<Extent> {
         let asked = &self.request.head;
         let is_derived = |(name, value): (&str, &str)| {
             !value.is_empty() && (name.starts_with("etl_") || name.starts_with("arch"))
         };
         let is_plain = !asked.query.split('&').filter_map(|pair| pair.split_once('=')).any(is_derived);
-        let is_origins = self.there.bucket.is_remote() && !self.writes_back(way);
-        Extent::of(head, self.is_s3() || is_origins)
+        Extent::of(head, self.is_s3() || self.there.bucket.is_remote())
             .filter(|_| asked.method == Method::Get && self.op == Op::Get && is_plain)
     }
 
