@@ -97,7 +97,8 @@ fn links(live: &Live, found: &mut Vec<Problem>) {
         if let Some(hosts) = data.get(id) {
             let problem = format!("{} cannot reach the data port of target {id} on {host}", listed(hosts));
             found.push(match target.state {
-                "away" => warning(problem, check(&target.data)),
+                // A silent target has probably just died, and is about to be marked.
+                "away" | "silent" => warning(problem, check(&target.data)),
                 _ => {
                     critical(problem + ", which is still in service: requests may fail", check(&target.data))
                 }
