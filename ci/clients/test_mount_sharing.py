@@ -110,12 +110,17 @@ def test_open_files_follow_the_rename_of_another_host(hosts):
 @pytest.mark.parametrize("hosts", ["remote"], indirect=True)
 def test_a_log_that_is_reopened_for_each_event_is_whole_on_another_host(hosts):
     one, two = hosts
+    (one / "run").mkdir()
     before = one.site.requests("put")
-    for count in range(1, 151):
-        with open(one / "events", "ab") as log:
+    for count in range(1, 171):
+        with open(one / "run/events", "ab") as log:
             log.write(b"e")
-        assert count % 50 or (two / "events").read_bytes() == b"e" * count
-    assert one.site.requests("put") - before < 75
+        assert count % 50 or (two / "run/events").read_bytes() == b"e" * count
+    assert one.site.requests("put") - before < 85
+    with one.site.mount(f"s3://{one.bucket}/run") as below:
+        assert os.listdir(below.dir) == ["events"], "a prefix may have a marker"
+    os.rename(two / "run", two / "done")
+    assert (two / "done/events").stat().st_size == 170
 
 
 def test_a_read_only_mount_finds_the_newest_directory_and_follows_a_log(hosts):

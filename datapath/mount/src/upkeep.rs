@@ -53,6 +53,7 @@ pub(crate) fn start(
     if mount.settings.staging.is_some() {
         every("logs", LOOK_EVERY, Box::new(|mount| mount.files.upload_due(false)))?;
         every("retries", LOOK_EVERY, Box::new(|mount| mount.files.upload_due(true)))?;
+        every("renames", REPORT_EVERY, Box::new(|mount| mount.files.poll_renames()))?;
         every("leases", REPORT_EVERY, Box::new(|mount| mount.files.renew_leases()))?;
         // The previous mount may still be ending when this one starts.
         every("adopt", ADOPT_EVERY, Box::new(adopt))?;

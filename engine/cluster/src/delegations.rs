@@ -8,8 +8,6 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// How long a silent holder delays the lookups of others.
-const TTL: Duration = Duration::from_secs(30);
 /// Delegations at one owner. Without one, a mount uploads on each `close`.
 const DELEGATIONS_MAX: usize = 4096;
 
@@ -25,22 +23,25 @@ struct Delegation {
 pub struct Delegations(Mutex<HashMap<u64, Delegation>>);
 
 impl Delegations {
+    /// How long a silent holder delays the lookups of others.
+    pub const TTL: Duration = Duration::from_secs(30);
+
     /// Grants or renews a delegation. Returns `false` if the mount must upload instead.
     pub fn grant(&self, key: u64, mount: u64, now: Instant) -> bool {
         let mut all = self.0.lock();
         if let Some(held) = all.get_mut(&key).filter(|held| now < held.expires) {
             let is_renewed = held.mount == mount && !held.is_recalled;
             if is_renewed {
-                held.expires = now + TTL;
+                held.expires = now + Self::TTL;
             }
             return is_renewed;
         }
         all.retain(|_, held| now < held.expires);
         let has_room = all.len() < DELEGATIONS_MAX;
-        all.extend(
-            has_room
-                .then_some((key, Delegation { mount, granted: now, expires: now + TTL, is_recalled: false })),
-        );
+        all.extend(has_room.then_some((
+            key,
+            Delegation { mount, granted: now, expires: now + Self::TTL, is_recalled: false },
+        )));
         has_room
     }
 

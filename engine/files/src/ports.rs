@@ -58,7 +58,7 @@ impl<'u> Upload<'u> {
 pub struct Allowance {
     /// The largest size that the quota allows, in bytes. `None` without a quota.
     pub room: Option<u64>,
-    /// The cluster's log index, which orders this moment with directory renames.
+    /// The log index of the bucket's last directory rename.
     pub index: Option<u64>,
 }
 
@@ -95,8 +95,8 @@ pub trait Cluster: Send + Sync {
     fn delegate(&self, path: &str, opened: Option<u64>) -> bool;
     /// Returns the delegation, if this mount has it. After a failure it expires.
     fn return_delegation(&self, path: &str);
-    /// After `EREMCHG`: the file's present path, and the present index.
-    fn moved_to(&self, path: &str, opened: u64) -> Result<(String, u64)>;
+    /// The new path of a file that was opened at this index, if it has moved, and the present index.
+    fn locate(&self, path: &str, opened: u64, retry: Retry) -> Result<(Option<String>, u64)>;
     /// Passes a range to `take`, piece by piece. Fails with `ESTALE` if those bytes are gone.
     fn download(
         &self,

@@ -25,10 +25,12 @@ pub const VERSION_HEADER: &str = "Weir-Version";
 pub const CHECK_HEADER: &str = "Weir-Check";
 /// In the response to that: the largest size that the quotas allow for the key, in bytes.
 pub const ROOM_HEADER: &str = "Weir-Room";
-/// In that response: the node's log index. In a later write or check: fails it with 410 if a directory above the key was renamed since.
+/// In that response: the log index of the bucket's last directory rename. In a later write or check: fails it with 410 if a directory above the key was renamed since.
 pub const OPENED_HEADER: &str = "Weir-Opened";
 /// In a 410: the new key, percent-encoded.
 pub const MOVED_HEADER: &str = "Weir-Moved-To";
+/// In the response to a lookup of a log that has just moved: its old key, percent-encoded, which may still have a delegation.
+pub const MOVED_FROM_HEADER: &str = "Weir-Moved-From";
 /// In a check: takes or renews the key's write delegation for the mount with this ID. 412 refuses it.
 pub const DELEGATE_HEADER: &str = "Weir-Delegate";
 /// In a check: returns that delegation.

@@ -1,9 +1,10 @@
 //! Orders a mount's request with those of other hosts: their directory renames, delegations and conditional changes.
 
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use weir_ais::{AisError, ObjectOp, mount};
+use weir_cluster::{Delegations, Job, RenameOrder};
 use weir_conn::Conn;
 use weir_shard::Op;
 use weir_shard::http::answer::Answer;
@@ -11,7 +12,8 @@ use weir_shard::http::body::Body;
 use weir_shard::http::request::Handled;
 use weir_shard::object::place::{KeyLock, Place};
 use weir_shard::object::remote_write::back;
-use weir_types::Access;
+use weir_store::Record;
+use weir_types::{Access, reserved};
 
 use super::Ais;
 use super::errors::Refusal;
@@ -20,6 +22,16 @@ use super::errors::Refusal;
 const RECALL_MAX: Duration = Duration::from_secs(5);
 /// Pause between two checks for that return.
 const RECALL_POLL: Duration = Duration::from_millis(10);
+
+fn renames(place: &Place) -> impl Iterator<Item = (&Job, &RenameOrder)> {
+    let all = place.view.jobs.iter().filter_map(|job| Some((&**job, job.order.renames_prefix()?)));
+    all.filter(|(_, rename)| rename.bucket == place.bucket)
+}
+
+/// The log index of the bucket's last directory rename, or 0.
+pub(super) fn last_rename(place: &Place) -> u64 {
+    renames(place).map(|(_, rename)| rename.copied_index).max().unwrap_or(0)
+}
 
 impl Ais<'_, '_> {
     /// Answers a mount's request at the key's owner.
@@ -72,9 +84,25 @@ impl Ais<'_, '_> {
             Some(key) => Ok(Some(
                 Answer::new(410)
                     .header(mount::MOVED_HEADER, utf8_percent_encode(&key, NON_ALPHANUMERIC).to_string())
-                    .header(mount::OPENED_HEADER, place.view.index.to_string()),
+                    .header(mount::OPENED_HEADER, last_rename(place).to_string()),
             )),
         }
+    }
+
+    /// The field that tells a lookup under which key a log's delegation may still be.
+    pub(super) fn moved_from(&self, place: &Place, record: &Record) -> Option<(String, String)> {
+        self.mount_field(mount::RECALL_HEADER).and(record.custom.get(reserved::LOG))?;
+        let since = UNIX_EPOCH.elapsed().ok()?.saturating_sub(Delegations::TTL);
+        let recent =
+            renames(place).filter(|(job, _)| job.ended_ns.is_some_and(|ns| Duration::from_nanos(ns) > since));
+        let moves = recent.filter_map(|(_, rename)| {
+            Some((
+                rename.copied_index,
+                [&rename.from, place.name.as_str().strip_prefix(&rename.to)?].concat(),
+            ))
+        });
+        let (_, key) = moves.max().filter(|(_, key)| self.grant.may_know(&place.bucket, key))?;
+        Some((mount::MOVED_FROM_HEADER.to_owned(), utf8_percent_encode(&key, NON_ALPHANUMERIC).to_string()))
     }
 
     /// The response for a check that takes or returns a delegation.

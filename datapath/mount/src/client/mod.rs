@@ -109,7 +109,8 @@ pub fn check(settings: &Settings) -> std::result::Result<Vec<String>, MountError
             MountError(failure.why)
         });
     client.follow(client.report_to(&client.endpoint, &[]).map_err(failed)?);
-    let of_names = match client.list("", &PageQuery { after: String::new(), names: 1 }, 0, Retry::Never) {
+    // The first key may be the directory's marker.
+    let of_names = match client.list("", &PageQuery { after: String::new(), names: 2 }, 0, Retry::Never) {
         Ok(page) => {
             let is_empty = page.is_void();
             let may_be_mistyped = settings.staging.is_none() && !settings.prefix.is_empty() && client.lists_all("");

@@ -14,8 +14,8 @@ use parking_lot::Mutex;
 use rustls::ClientConfig;
 use weir_ais::headers::names;
 use weir_ais::mount::{
-    CONDITIONS_HEADER, ETAG_HEADER, LOG_HEADER, MARK, MODIFIED_HEADER, MOVED_HEADER, OPENED_HEADER,
-    ORIGIN_HEADER, PASS_HEADER, ROOM_HEADER, SIZE_HEADER, SOURCE_ETAG_HEADER,
+    CONDITIONS_HEADER, ETAG_HEADER, LOG_HEADER, MARK, MODIFIED_HEADER, MOVED_FROM_HEADER, MOVED_HEADER,
+    OPENED_HEADER, ORIGIN_HEADER, PASS_HEADER, ROOM_HEADER, SIZE_HEADER, SOURCE_ETAG_HEADER,
 };
 use weir_http::{HeaderSlots, Method, Reply, parse_reply};
 
@@ -36,10 +36,11 @@ const SEND_BYTES: u64 = 256 << 10;
 const MESSAGE_BYTES_MAX: u64 = 32 << 20;
 
 /// The header fields that a mount reads.
-const FIELDS: [&str; 15] = [
+const FIELDS: [&str; 16] = [
     LOG_HEADER,
     ORIGIN_HEADER,
     ROOM_HEADER,
+    MOVED_FROM_HEADER,
     CONDITIONS_HEADER,
     OPENED_HEADER,
     MOVED_HEADER,

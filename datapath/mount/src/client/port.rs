@@ -4,7 +4,8 @@ use std::ops::Range;
 
 use percent_encoding::percent_decode_str;
 use weir_ais::mount::{
-    CHECK_HEADER, DELEGATE_HEADER, OPENED_HEADER, PROTOCOL, RECALL_HEADER, RETURN_HEADER, ROOM_HEADER,
+    CHECK_HEADER, DELEGATE_HEADER, MOVED_FROM_HEADER, OPENED_HEADER, PROTOCOL, RECALL_HEADER, RETURN_HEADER,
+    ROOM_HEADER,
 };
 use weir_files::{
     Allowance, Cluster, Errno, Expect, Failure, Page, PageQuery, Result, Retry, Source, Stored, Transfer,
@@ -20,12 +21,12 @@ use crate::ahead::PIECE_BYTES;
 type Field = (&'static str, String);
 
 impl Client {
-    fn head_with(&self, path: &str, field: Option<Field>, retry: Retry) -> Result<Option<Stored>> {
+    fn head_with(&self, path: &str, field: Option<Field>, retry: Retry) -> Result<Option<Answer>> {
         let mut call = self.about(Method::Head, path, &[]);
         call.fields.extend(field);
         match self.send(To::Owner(path), &call, &mut Tries::of(retry)) {
             Err(failure) if failure.errno == Errno::ENOENT => Ok(None),
-            answer => answer.map(|answer| Some(self.version(&answer, answer.length))),
+            answer => answer.map(Some),
         }
     }
 
@@ -39,6 +40,13 @@ impl Client {
         let mut call = self.about(Method::Head, path, &[]);
         call.fields.extend(fields.into_iter().chain([(CHECK_HEADER, size.to_string())]));
         self.send(To::Owner(path), &call, tries)
+    }
+
+    /// The path of a percent-encoded key.
+    fn path_of(&self, key: &str) -> Result<String> {
+        let key = percent_decode_str(key).decode_utf8_lossy();
+        let outside = || Failure::new(Errno::EXDEV, format!("it was moved out of the mount, to {key}"));
+        key.strip_prefix(&self.settings.prefix).map(str::to_owned).ok_or_else(outside)
     }
 
     fn id_in(&self, name: &'static str) -> Field {
@@ -64,11 +72,20 @@ impl Cluster for Client {
     }
 
     fn head(&self, path: &str, is_fresh: bool, retry: Retry) -> Result<Option<Stored>> {
-        self.head_with(path, is_fresh.then(|| ("Cache-Control", "no-cache".to_owned())), retry)
+        let answer =
+            self.head_with(path, is_fresh.then(|| ("Cache-Control", "no-cache".to_owned())), retry)?;
+        Ok(answer.map(|answer| self.version(&answer, answer.length)))
     }
 
     fn look_up(&self, path: &str) -> Result<Option<Stored>> {
-        self.head_with(path, Some(self.id_in(RECALL_HEADER)), Retry::Never)
+        let recall = |path: &str| self.head_with(path, Some(self.id_in(RECALL_HEADER)), Retry::Never);
+        let mut answer = recall(path)?;
+        if let Some(Ok(old)) =
+            answer.as_ref().and_then(|answer| answer.field(MOVED_FROM_HEADER)).map(|key| self.path_of(key))
+        {
+            answer = recall(&old).and_then(|_| recall(path))?;
+        }
+        Ok(answer.map(|answer| self.version(&answer, answer.length)))
     }
 
     fn delegate(&self, path: &str, since: Option<u64>) -> bool {
@@ -102,13 +119,15 @@ impl Cluster for Client {
         Ok(Allowance { room, index })
     }
 
-    fn moved_to(&self, path: &str, since: u64) -> Result<(String, u64)> {
-        let mut tries = Tries::default();
+    fn locate(&self, path: &str, since: u64, retry: Retry) -> Result<(Option<String>, u64)> {
+        let mut tries = Tries::of(retry);
         let answer = self.check_with(path, 0, opened(Some(since)), &mut tries);
-        let Some((key, index)) = tries.moved else { return answer.and(Err(Errno::ESTALE.into())) };
-        let key = percent_decode_str(&key).decode_utf8_lossy();
-        let outside = || Failure::new(Errno::EXDEV, format!("{path} was moved out of the mount, to {key}"));
-        Ok((key.strip_prefix(&self.settings.prefix).ok_or_else(outside)?.to_owned(), index))
+        match tries.moved {
+            Some((key, index)) => Ok((Some(self.path_of(&key)?), index)),
+            None => {
+                Ok((None, answer?.field(OPENED_HEADER).and_then(|index| index.parse().ok()).unwrap_or(since)))
+            }
+        }
     }
 
     fn create(&self, path: &str, token: u64) -> Result<Stored> {

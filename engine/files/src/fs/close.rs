@@ -35,6 +35,9 @@ impl FileSystem {
             Verdict::Salvage => self.store(node, Occasion::Once),
             Verdict::Lost => Err(Errno::ESTALE.into()),
             Verdict::Abandon => {
+                if draft.may_be_log() {
+                    drop(self.follow_rename(node, Retry::Never));
+                }
                 // The changes must go even if the signal ends this wait.
                 let _lock = self.lock_node(Mode::Exclusive, node);
                 Err(self.abandon_killed(node))

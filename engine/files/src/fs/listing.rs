@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use super::lookup::UNDATED_TTL;
 use super::{FileSystem, Named, Stat};
 use crate::path_locks::Mode;
 use crate::{Entry, Errno, Inode, Next, Outage, Page, PageQuery, ROOT, Reader, Result, Retry, Tree, path};
@@ -69,9 +70,8 @@ impl FileSystem {
     pub(super) fn date_dir(&self, node: u64) -> Result<()> {
         let mut dir = self.path_of(node)?;
         // Nobody compares the root with a sibling, and `mountpoint` must answer during an outage.
-        for depth in (0..DATED_DEPTH_MAX).filter(|_| node != ROOT) {
-            let cached = self.listings.lock().page_after(&dir, "", self.host.now_ns());
-            let page = cached.or_else(|query| self.fetch_page(&dir, &query, Retry::Never))?;
+        for depth in (0..DATED_DEPTH_MAX).filter(|_| node != ROOT && self.options.ttl.is_some()) {
+            let page = self.page_for_time(&dir)?;
             if depth == 0 && !self.options.is_writable {
                 self.note_page(&mut self.tree(), node, &page);
             }
@@ -83,11 +83,29 @@ impl FileSystem {
         Ok(())
     }
 
+    /// During an outage, a page of any age will do.
+    fn page_for_time(&self, dir: &str) -> Result<Arc<Page>> {
+        let (now_ns, cached) = (self.host.now_ns(), |at_ns| self.listings.lock().page_after(dir, "", at_ns));
+        let fetch = |query| {
+            if now_ns < self.undated_until_ns.load(Relaxed) {
+                return Err(Errno::EIO.into());
+            }
+            self.fetch_page(dir, &query, Retry::Never).inspect_err(|failure| {
+                if failure.outage.is_some_and(|outage| outage != Outage::Rename) {
+                    self.undated_until_ns.store(self.host.now_ns() + UNDATED_TTL.as_nanos() as u64, Relaxed);
+                }
+            })
+        };
+        cached(now_ns).or_else(fetch).or_else(|failure| cached(0).map_err(|_| failure))
+    }
+
     /// In a writable mount, fails with `ESTALE` if a directory is gone. Returns its first page, unless listings fail.
     pub(super) fn revalidate_dir(&self, node: u64) -> Result<Option<Arc<Page>>> {
         if !self.options.is_writable || self.with_inode(node, |dir| dir.is_removed)? {
             return Ok(None);
         }
+        // If a rename runs, the listing waits for it.
+        drop(self.follow_renames(&self.path_of(node)?, Retry::Never));
         let ([path], _lock) = self.lock(Mode::Lookup, || Ok([self.path_of(node)?]))?;
         let page = match self.first_page(&path, Retry::Never) {
             Ok(page) => page,

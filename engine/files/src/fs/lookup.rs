@@ -15,8 +15,8 @@ use crate::{
 
 /// How long listings must have failed before an old one may say that a directory is absent. A failover is over by then.
 const UNLISTED_MIN_NS: u64 = 10 * SECOND_NS;
-/// How long a read-only mount shows a directory without its time, after a listing has failed.
-const UNDATED_TTL: Duration = Duration::from_secs(5);
+/// How long no `stat` waits for a listing to get a directory's time, after one has failed.
+pub(super) const UNDATED_TTL: Duration = Duration::from_secs(30);
 
 /// The attributes of an inode.
 #[derive(Clone, Copy, Default, Debug)]
@@ -132,6 +132,7 @@ impl FileSystem {
     }
 
     fn look_up_now(&self, name: (u64, &[u8]), path: &str) -> Result<Named> {
+        self.follow_renames(path, Retry::Never)?;
         self.catch_up(path)?;
         let mut tree = self.tree();
         // This needs no lock, so that it does not wait for the file's upload.
@@ -255,7 +256,7 @@ impl FileSystem {
         let stored_ns = inode.stored.map_or(inode.modified_ns, |stored| stored.modified_ns);
         let ttl = match self.options.is_writable {
             // A directory's time takes a listing, which only `stat` is worth.
-            _ if inode.is_dir || inode.draft.is_some() => Duration::ZERO,
+            _ if inode.is_dir && self.options.ttl.is_some() || inode.draft.is_some() => Duration::ZERO,
             // An inode keeps its version unless it is a log, and the kernel asks again for the name.
             false if !inode.may_grow() || self.options.ttl.is_none() => FOREVER,
             _ => Duration::from_secs(1),

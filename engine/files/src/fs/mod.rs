@@ -108,6 +108,8 @@ pub struct FileSystem {
     listing_turns: Box<[Mutex<()>]>,
     /// Since when all listings have failed. `u64::MAX` after a success.
     unlisted_since_ns: AtomicU64,
+    /// Until then, the time of a directory is not worth a listing.
+    undated_until_ns: AtomicU64,
 }
 
 impl FileSystem {
@@ -136,6 +138,7 @@ impl FileSystem {
             listings: Mutex::new(Listings::new(lifetimes, options.listing_bytes_max)),
             listing_turns: (0..256).map(|_| Mutex::default()).collect(),
             unlisted_since_ns: u64::MAX.into(),
+            undated_until_ns: 0.into(),
             options,
             cluster,
             staging,

@@ -17,6 +17,11 @@ impl FileSystem {
     ) -> Result<()> {
         let paths = || Ok([self.path_in(from)?, self.path_in(to)?]);
         let [old, new] = paths()?;
+        // The kernel has just looked up a file, but it caches the names of directories.
+        let node = self.tree().named(&old).unwrap_or(0);
+        if self.with_inode(node, |inode| inode.is_dir).unwrap_or(false) {
+            self.follow_each(|_| true, Retry::UntilTimeout)?;
+        }
         // A free name is a way out for a failed upload, however many there are.
         let failed = self.failed_at(&old);
         if failed.is_none() || self.tree().named(&new).is_some() {
@@ -175,6 +180,21 @@ impl FileSystem {
         // `git clone` and `cp -l` mirror a tree, and need one inode for both names. After this error, git copies.
         if path::split(&from).1 == path::split(&to).1 {
             return Err(Errno::EPERM.into());
+        }
+        let (number, caller) =
+            (self.with_inode(node, |inode| inode.number)?, self.host.process_of(request.thread));
+        let writers = Vec::from_iter(
+            self.tree()
+                .handles
+                .values()
+                .filter(|handle| handle.node == node)
+                .filter_map(|handle| handle.writer),
+        );
+        if writers.into_iter().any(|writer| writer != caller && self.host.can_write(writer, number, None)) {
+            return Err(Failure::new(
+                Errno::EPERM,
+                format!("{from} cannot be linked while another process writes it"),
+            ));
         }
         if !self.cluster.is_upgraded() {
             return Err(Failure::new(Errno::EPERM, "a link needs `weir cluster finalize`"));

@@ -207,3 +207,25 @@ fn a_file_and_a_directory_do_not_both_get_a_name() {
     }
     assert!(bucket.lock().objects.keys().eq(["dir/", "file"]));
 }
+
+#[test]
+fn no_call_takes_a_moved_file_for_the_one_at_its_old_path() {
+    type Call = fn(&mut Kernel) -> crate::Result<()>;
+    let cases: [(Call, &str); 5] = [
+        (|host| host.save("top/run/f", "w", b"new"), "top/old/f"),
+        (|host| host.list("top/run").and_then(|_| host.remove("top/run")), "top/old/f"),
+        (|host| host.rename("top/run", "top/next"), "top/old/f"),
+        (|host| host.rename("top", "other"), "other/old/f"),
+        (|host| host.rename("top/old/f", "top/old/g"), "top/old/g"),
+    ];
+    for (call, expected) in cases {
+        let (bucket, [mut host, mut other]) = site(false);
+        host.make_dir("top").and(host.make_dir("top/run")).unwrap();
+        let handle = host.open("top/run/f", "x").unwrap();
+        host.write(handle, Some(0), b"moved").and(other.rename("top/run", "top/old")).unwrap();
+        other.make_dir("top/run").and(call(&mut host)).and(host.close(handle)).unwrap();
+        let bucket = bucket.lock();
+        let keys = bucket.objects.iter().filter(|(_, (bytes, _))| bytes == b"moved").map(|(key, _)| key);
+        assert_eq!(Vec::from_iter(keys), [expected]);
+    }
+}

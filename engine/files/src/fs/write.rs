@@ -5,7 +5,7 @@ use weir_types::limits::OBJECT_BYTES_MAX;
 use super::upload::Occasion;
 use super::{FileSystem, OpenFlags, Request};
 use crate::draft::Pattern;
-use crate::path_locks::Mode;
+use crate::path_locks::{Mode, PathLock};
 use crate::{Allowance, Draft, Errno, Failure, Freed, Inode, Result, Retry, path};
 
 /// A file grows by at most this many bytes between two checks of the quota and the permission.
@@ -39,7 +39,7 @@ impl FileSystem {
             && self.with_draft(node, |draft| draft.is_whole && offset == Some(draft.len)) != Some(true)
         {
             drop(lock);
-            lock = self.lock_node(Mode::Exclusive, node)?;
+            lock = self.lock_to_stage(node)?;
             self.prepare(node, u64::MAX)?;
         } else if offset.is_none() && !request.is_resent {
             self.drop_uploaded(node);
@@ -120,12 +120,20 @@ impl FileSystem {
     }
 
     fn resize(&self, node: u64, owner: Option<u64>, size: impl FnOnce(u64) -> u64) -> Result<()> {
-        let _lock = self.lock_node(Mode::Exclusive, node)?;
+        let _lock = self.lock_to_stage(node)?;
         let old = self.with_inode(node, Inode::size)?;
         let Some(size) = Some(size(old)).filter(|size| *size != old) else { return Ok(()) };
         self.prepare(node, size)?;
         let note = |draft: &mut Draft| draft.note_change(owner, Pattern::Random, size, &[]);
         self.change(node, size, note, |file| self.staging.resize(file, size))
+    }
+
+    /// Locks a file whose object may have to be downloaded, under that object's present key.
+    fn lock_to_stage(&self, node: u64) -> Result<Option<PathLock<'_>>> {
+        if self.with_draft(node, |draft| draft.is_whole) == Some(false) {
+            self.follow_rename(node, Retry::UntilTimeout)?;
+        }
+        self.lock_node(Mode::Exclusive, node)
     }
 
     /// Prepares a change that is no append. It must not mix with bytes that a program has already closed.

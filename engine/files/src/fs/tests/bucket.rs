@@ -165,8 +165,8 @@ impl Cluster for Link {
         self.0.lock().delegations.retain(|key, held| key != path || held.0 != self.1.id);
     }
 
-    fn moved_to(&self, path: &str, opened: u64) -> Result<(String, u64)> {
-        self.ask(|bucket| Ok((bucket.moved(path, Some(opened)).unwrap(), bucket.renames.len() as u64)))
+    fn locate(&self, path: &str, opened: u64, _: Retry) -> Result<(Option<String>, u64)> {
+        self.ask(|bucket| Ok((bucket.moved(path, Some(opened)), bucket.renames.len() as u64)))
     }
 
     fn download(
