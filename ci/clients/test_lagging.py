@@ -24,7 +24,8 @@ def test_a_lagging_host_blocks_no_change_serves_no_old_replica_and_returns(tmp_p
             until("the host knows of its mark", lambda: "has taken this node out of service" in faulty.log())
             assert healthy.ask("PUT", "/s3/second").status == 200
             assert healthy.ask("PUT", path, b"new").status == 200
-            assert faulty.ask("GET", path).status == 503
+            # It might have missed a revocation.
+            assert [faulty.ask("GET", target).status for target in (path, "/s3/plain", "/s3/remote/key", "/v1/users")] == [503] * 4
             assert faulty.metric("weir_raft_leads") == 0
             until("it is not ready", lambda: faulty.ask("GET", "/v1/health?prr=true").status == 503)
             term = healthy.metric("weir_raft_term")

@@ -141,6 +141,11 @@ pub enum Denied {
     /// The caller sends more requests than its rate allows.
     #[error("this user has exceeded its rate limit: try again in {0} s")]
     TooFast(u32),
+    /// The node knows that its users and policies may be outdated.
+    #[error(
+        "this node lags behind the Raft log and cannot check permissions: use another node, and see `weir top`"
+    )]
+    Lagging,
     /// The credential is valid but does not allow the operation.
     #[error(
         "access denied: {} may not {} here; use a key or token with that permission, or have it granted by `weir user set`",
@@ -195,6 +200,7 @@ impl Denied {
             Self::Skewed => (403, "RequestTimeTooSkewed"),
             Self::NoPayloadHash => (400, "MissingSecurityHeader"),
             Self::TooFast(_) => (503, "SlowDown"),
+            Self::Lagging => (503, "ServiceUnavailable"),
             Self::PayloadMode => (501, "NotImplemented"),
             Self::TokensOff
             | Self::Token
@@ -235,6 +241,7 @@ impl Denied {
             | Self::Peer => 403,
             Self::BadEscape => 400,
             Self::TooFast(_) => 429,
+            Self::Lagging => 503,
             _ => 401,
         }
     }
@@ -244,6 +251,9 @@ impl Classified for Denied {
     fn class(&self) -> Class {
         if let Self::TooFast(retry_s) = *self {
             return Class::Limited { retry_s };
+        }
+        if matches!(self, Self::Lagging) {
+            return Class::Unavailable;
         }
         Reason::Credential { status: self.ais_status(), code: self.s3().1 }.into()
     }

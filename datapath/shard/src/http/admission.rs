@@ -75,8 +75,17 @@ impl Request<'_> {
 
     fn count(&self, grant: Grant, now_ns: u64) -> Result<Grant, Denied> {
         self.note_caller(&grant);
+        if self.shard.view().health.is_lagging() && !self.is_monitoring() {
+            return Err(Denied::Lagging);
+        }
         self.shard.pace(&grant, now_ns)?;
         Ok(self.under_policies(grant))
+    }
+
+    /// Whether it only reads the state of nodes, which an operator needs from a faulty one too.
+    fn is_monitoring(&self) -> bool {
+        let paths = ["/metrics", PAGE, "/v1/health", "/v1/daemon", "/v1/cluster"];
+        self.head.method == Method::Get && !self.is_s3() && paths.contains(&self.head.path)
     }
 
     fn is_s3(&self) -> bool {
