@@ -73,6 +73,9 @@ impl Place {
     }
 }
 
+/// In a debug build, a shard's nested futures can exceed the default of 2 MiB. Untouched pages cost no memory.
+const STACK_BYTES: usize = 8 << 20;
+
 /// Starts a thread at its place.
 #[allow(clippy::disallowed_methods)]
 pub fn spawn<T: Send + 'static>(
@@ -80,7 +83,7 @@ pub fn spawn<T: Send + 'static>(
     place: Place,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<JoinHandle<T>> {
-    thread::Builder::new().name(name.into()).spawn(move || {
+    thread::Builder::new().name(name.into()).stack_size(STACK_BYTES).spawn(move || {
         place.enter();
         work()
     })
