@@ -81,6 +81,22 @@ def test_reads_of_a_hanging_disk_come_from_mirrors_and_the_origin(tmp_path):
 
 
 @pytest.mark.big
+def test_an_immutable_copy_is_not_served_after_a_stall_has_blocked_its_eviction(tmp_path):
+    with site(tmp_path) as at:
+        host = WeirHost(at).start().ready()
+        host.weir("cache", "set", "s3://remote", "--immutable")
+        at.origin.make("remote", "key", 3)
+        assert host.ask("GET", "/s3/remote/key").status == 200
+        at.origin.make("remote", "key", 7)
+        assert len(host.ask("GET", "/s3/remote/key").body) == 3
+        with host.disk.frozen():
+            assert host.ask("PUT", "/s3/remote/other", bytes(300_000)).status == 503
+            assert len(host.ask("GET", "/v1/objects/remote/key?provider=aws&latest-ver=true").body) == 7
+        until("the disk is back", lambda: host.metric("weir_disk_in_service") == 1)
+        assert len(host.ask("GET", "/s3/remote/key").body) == 7
+
+
+@pytest.mark.big
 def test_a_slow_disk_stays_in_service(tmp_path):
     with site(tmp_path) as at:
         host = WeirHost(at, served=["disk"]).start().ready()

@@ -138,6 +138,7 @@ fn may_skip_first(state: &DiskState, site: &Site<End>, named: Named<'_>) -> bool
         && site.wanted > 1
         && !site.anywhere
         && delay().is_none()
+        && state.are_even()
         && !first.was_interrupted(named.digest)
 }
 

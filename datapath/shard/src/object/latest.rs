@@ -147,8 +147,11 @@ pub async fn evict(shard: &Shard, place: &Place, old: &Record) -> Result<(), Fai
     }
     let evict = Change::Evict { bucket: place.bucket.clone(), name: place.name.clone() };
     match place.change(shard, evict).await.map_err(Failure::from) {
-        // The copy stays, and each read revalidates it.
-        Err(Failure::Store(StoreError::Stalled(_))) => Ok(()),
+        // The copy stays, and each read revalidates it, even under an immutable rule.
+        Err(Failure::Store(StoreError::Stalled(_))) => {
+            shard.shared.cache.guard().note_change(place.digest());
+            Ok(())
+        }
         Err(failure) if !failure.is_not_found() => Err(failure),
         _ => Ok(()),
     }

@@ -146,8 +146,7 @@ pub(crate) async fn is_up_since(shard: &Shard, node: &NodeId, since: Instant) ->
 
 /// Answers a probe. It counts in no metric, and delays no shutdown.
 pub(crate) async fn answer(shard: &Shard, conn: &Conn) -> Result<(), ConnError> {
-    let is_stalled = !shard.view().health.symptoms().stalled_disks.is_empty();
-    let uptime = if is_stalled { 0 } else { shard.shared.reports.started.elapsed().as_millis() };
+    let uptime = shard.shared.reports.started.elapsed().as_millis();
     Answer::new(200)
         .header(UPTIME_HEADER, uptime.to_string())
         .send(conn, Method::Head, &shard.date(), true)

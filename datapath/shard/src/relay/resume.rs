@@ -1,6 +1,6 @@
 //! Resumes the body of a relayed GET at another node.
 //!
-//! The client's own request goes there with the missing range, so that node checks the client's permission again. Its
+//! The client's own request goes there with the missing range, under the grant with which it was admitted. Its
 //! bytes count only if they are of the version that the client has begun to read. Any replica may send them, also without
 //! a quorum, because the owner has already shown that version.
 
