@@ -137,8 +137,7 @@ def host(start, tmp_path):
     node = start("guide", tokens=True, keys=[(KEY, SECRET)], mountpath_dirs=[disks / "0", disks / "1"])
     places = {"/var/lib/weir": node.state, "/etc/weir/weir.toml": node.config, "/disks": disks, "/etc/prometheus": tmp_path,
               "chown prometheus": f"chown {os.getuid()}"}
-    # Tokens with equal claims of the same second are equal, and the guide revokes one with the default lifetime.
-    yield node, Terminal(tmp_path, node.url, places, WEIR_TOKEN=node.token("--days", "7"))
+    yield node, Terminal(tmp_path, node.url, places, WEIR_TOKEN=node.token())
     node.stop()
 
 

@@ -127,7 +127,7 @@ pub fn generate_access_key() -> Result<(String, Secret), AuthError> {
     Ok(("WEIR".chars().chain(letters).collect(), Secret::new(secret)))
 }
 
-fn random(bytes: &mut [u8]) -> Result<(), AuthError> {
+pub(crate) fn random(bytes: &mut [u8]) -> Result<(), AuthError> {
     SystemRandom::new().fill(bytes).map_err(|_| AuthError::Random)
 }
 

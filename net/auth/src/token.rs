@@ -32,6 +32,9 @@ pub(crate) struct Claims {
     nbf: Option<Seconds>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     iat: Option<Seconds>,
+    /// A random ID. Tokens are revoked by their digest, so no two may be equal.
+    #[serde(skip_deserializing)]
+    jti: String,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     admin: bool,
     #[serde(default, deserialize_with = "or_null", skip_serializing_if = "Vec::is_empty")]
@@ -129,6 +132,8 @@ pub fn issue_token(
     if !(1..=SUBJECT_BYTES_MAX).contains(&subject.len()) {
         return Err(AuthError::Subject { got: subject.len() });
     }
+    let mut id = [0; 12];
+    crate::sealed::random(&mut id)?;
     let claims = Claims {
         sub: subject.to_owned(),
         iss: None,
@@ -136,6 +141,7 @@ pub fn issue_token(
         exp: Seconds(now.saturating_add(seconds)),
         nbf: None,
         iat: Some(Seconds(now)),
+        jti: hex::encode(id),
         admin: access == Access::ALL,
         clusters: match access {
             Access(0) => Vec::new(),

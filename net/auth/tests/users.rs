@@ -92,7 +92,8 @@ fn a_withdrawn_token_is_refused() {
         let request = format!("GET / HTTP/1.1\r\nHost: h\r\nAuthorization: Bearer {token}\r\n\r\n");
         admit(&gate, &request, DAY).map(drop)
     };
-    let [first, second] = [60, 61].map(|seconds| gate.issue("ann", Access::ALL, seconds, DAY).unwrap());
+    // Both have the same subject, permissions and times.
+    let [first, second] = [(); 2].map(|()| gate.issue("ann", Access::ALL, 60, DAY).unwrap());
     assert_eq!((ask(&first), ask(&second)), (Ok(()), Ok(())));
     users.replace(Directory::new([], [], [token_digest(&first)]));
     assert_eq!(ask(&first), Err(Refusal::Denied(Denied::TokenWithdrawn)));
