@@ -60,7 +60,7 @@ def prepare_calls(host):
 
 
 def probes(host):
-    return [host.ask("GET", f"/v1/health?{query}=true").status for query in ("in_service", "prr", "quorum")]
+    return [host.ask("GET", f"/v1/health?{query}=true").status for query in ("in_service", "serving", "prr")]
 
 
 @pytest.mark.parametrize("name", [name if name in IN_CI else pytest.param(name, marks=pytest.mark.big) for name in FAULTS])

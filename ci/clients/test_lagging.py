@@ -27,7 +27,7 @@ def test_a_lagging_host_blocks_no_change_serves_no_old_replica_and_returns(tmp_p
             # It might have missed a revocation.
             assert [faulty.ask("GET", target).status for target in (path, "/s3/plain", "/s3/remote/key", "/v1/users")] == [503] * 4
             assert faulty.metric("weir_raft_leads") == 0
-            until("it is not ready", lambda: faulty.ask("GET", "/v1/health?prr=true").status == 503)
+            until("it is not ready", lambda: faulty.ask("GET", "/v1/health?serving=true").status == 503)
             term = healthy.metric("weir_raft_term")
         assert faulty.ready().ask("GET", path).body == b"new"
         assert (healthy.metric("weir_raft_term"), faulty.restarts) == (term, 0)

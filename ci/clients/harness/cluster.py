@@ -75,7 +75,7 @@ class Cluster:
 
     def _knows_all(self, node, headers):
         try:
-            ready = once(node.port, "GET", "/v1/health?prr=true&quorum=true", headers=headers, timeout=2)
+            ready = once(node.port, "GET", "/v1/health?prr=true", headers=headers, timeout=2)
             answer = once(node.port, "GET", "/v1/daemon?what=smap", headers=headers, timeout=2)
         except OSError:
             return False

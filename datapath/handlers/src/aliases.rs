@@ -15,8 +15,8 @@ pub(crate) fn resolve<'h>(request: &Request<'h>) -> Option<Head<'h>> {
         (Method::Get, "/") if is_of_browser(&head) => (PAGE, ""),
         (Method::Get | Method::Head, "/minio/health/live") => health("")?,
         (Method::Get | Method::Head, "/minio/health/ready") => health("readiness=true")?,
-        (Method::Get | Method::Head, "/minio/health/cluster") => health("quorum=true")?,
-        (Method::Get | Method::Head, "/minio/health/cluster/read") => health("prr=true")?,
+        (Method::Get | Method::Head, "/minio/health/cluster") => health("prr=true")?,
+        (Method::Get | Method::Head, "/minio/health/cluster/read") => health("serving=true")?,
         _ => return None,
     };
     let is_signed = head.query.contains("X-Amz-") || head.query.contains("AWSAccessKeyId=");

@@ -374,10 +374,10 @@ pub enum HealthQuery {
     Alive,
     /// Whether the node is ready.
     Ready,
-    /// Whether the cluster has started, and clients should be sent to this node. The loss of the quorum does not end that.
+    /// Whether the cluster has started and its leader could start a rebalance.
     PrimaryReady,
-    /// Whether the cluster has started, and the node has contact with a quorum. AIS has no such query.
-    Quorum,
+    /// Whether clients should be sent to this node. That outlasts the loss of the quorum. AIS has no such query.
+    Serving,
     /// Whether the node does its full share of the work, so that the next node may restart. AIS has no such query.
     InService,
     /// Whether the node is the leader.

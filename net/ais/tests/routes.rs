@@ -223,7 +223,7 @@ fn everything_else() {
     let at = |method, path: &str, query: &str| route(method, path, query).map_err(|e| e.to_string());
     for (query, expected) in [
         ("", HealthQuery::Alive),
-        ("prr=true&quorum=true", HealthQuery::Quorum),
+        ("prr=true&serving=true", HealthQuery::Serving),
         ("prr=true", HealthQuery::PrimaryReady),
         ("readiness=true", HealthQuery::Ready),
         ("in_service=true", HealthQuery::InService),

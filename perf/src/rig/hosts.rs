@@ -72,7 +72,7 @@ impl HostsSpec<'_> {
         let token = command::run(Command::new(weir).args(["token", "--dir"]).arg(self.state(1)))?;
         let client = client.with_token(token.lines().next().unwrap_or_default());
         for (server, url) in servers.iter_mut().zip(&urls) {
-            let has_leader = || client.status(&format!("{url}/v1/health?prr=true&quorum=true")) == Some(200);
+            let has_leader = || client.status(&format!("{url}/v1/health?prr=true")) == Some(200);
             server.wait_ready(START_LIMIT, || has_leader() && targets(&client, url) == Some(urls.len()))?;
         }
         let access = (variable("AWS_ACCESS_KEY_ID")?, variable("AWS_SECRET_ACCESS_KEY")?);

@@ -260,7 +260,7 @@ impl Cluster {
 
     /// Whether a node reports that it is ready.
     pub fn is_ready(&self, i: usize) -> bool {
-        self.ask(i, "GET", "/v1/health?prr=true&quorum=true", b"").is_some_and(|answer| answer.status == 200)
+        self.ask(i, "GET", "/v1/health?prr=true", b"").is_some_and(|answer| answer.status == 200)
     }
 
     /// Waits until a node is ready.

@@ -250,7 +250,7 @@ fn without_a_majority_nothing_changes() {
             let request = format!("GET /v1/health?{query}=true");
             block_on(submit(member.handle(), &Gate::anonymous_loopback_only(), &request, "")).unwrap().status
         };
-        assert_eq!(["in_service", "prr", "quorum"].map(probe), [200, 200, 503]);
+        assert_eq!(["in_service", "serving", "prr"].map(probe), [200, 200, 503]);
     }
     cluster.start_all();
     cluster.until("leases are back", |_| true);

@@ -218,9 +218,9 @@ impl Client {
         answer.map_err(|e| ToolError::Protocol { what, expected: "text", got: e.to_string() })
     }
 
-    /// Asks the node once, without retries, whether it is ready for writes. Releases up to 0.4.0 read only `prr`.
+    /// Asks the node once, without retries, whether it is ready for writes.
     pub(crate) fn ready(&self) -> Result<(), ToolError> {
-        let url = format!("{}/v1/health?prr=true&quorum=true", self.endpoint);
+        let url = format!("{}/v1/health?prr=true", self.endpoint);
         let response = self.send_once(&Method::GET, &url, &[], &mut Payload::None)?;
         match response.status().is_success() {
             true => Ok(()),

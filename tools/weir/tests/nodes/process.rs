@@ -14,7 +14,7 @@ use super::{ask, until};
 /// The program of this build.
 pub(crate) const WEIR: &str = env!("CARGO_BIN_EXE_weir");
 /// The request that a node answers with 200 once it is ready.
-pub(crate) const READY: &str = "GET /v1/health?prr=true&quorum=true";
+pub(crate) const READY: &str = "GET /v1/health?prr=true";
 /// Flags of a node that shares its host with many others.
 pub(super) const LEAN: [&str; 3] = ["--no-pin", "--buffers", "128"];
 /// Variables that would give a node the cloud accounts of this host.

@@ -233,8 +233,7 @@ fn two_of_three_hosts_serve_every_object() {
         until("all hosts vote and are ready", || {
             ask(host.port, "GET /metrics", &[], b"")
                 .filter(|figures| figures.text().contains("weir_raft_voters 3"))?;
-            ask(host.port, "GET /v1/health?prr=true&quorum=true", &[], b"")
-                .filter(|ready| ready.status == 200)
+            ask(host.port, "GET /v1/health?prr=true", &[], b"").filter(|ready| ready.status == 200)
         });
     }
     // Half of the objects are cached.

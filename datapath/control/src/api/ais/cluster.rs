@@ -28,10 +28,10 @@ pub(super) fn probe(core: &ControlCore, query: HealthQuery) -> Option<Answer> {
     let passes = match query {
         HealthQuery::Alive => Ok(true),
         HealthQuery::Ready => Ok(core.backend.is_ready()),
-        HealthQuery::PrimaryReady => core.takes_clients(&view).map(|()| true),
+        HealthQuery::Serving => core.takes_clients(&view).map(|()| true),
         // A follower need not ask the leader: its own valid lease shows that a leader was active recently.
-        HealthQuery::Quorum if !core.raft.lease().holds(Instant::now()) => Ok(false),
-        HealthQuery::Quorum => core.is_current(&view).map(|()| true),
+        HealthQuery::PrimaryReady if !core.raft.lease().holds(Instant::now()) => Ok(false),
+        HealthQuery::PrimaryReady => core.is_current(&view).map(|()| true),
         HealthQuery::InService => core.in_service().map(|()| true),
         HealthQuery::IsPrimary => Ok(core.raft.would_lead(Instant::now())),
         HealthQuery::State { .. } => return None,

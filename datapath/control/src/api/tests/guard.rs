@@ -259,7 +259,7 @@ fn probes_pass_a_full_queue() {
     let _all = block_on(node.handle.shared.under_way.acquire_many(places)).unwrap();
     let status =
         |query| node.submit(&format!("GET /v1/health?{query}=true"), "").try_recv().unwrap().unwrap().status;
-    let probes = ["readiness", "prr", "quorum", "in_service"];
+    let probes = ["readiness", "serving", "prr", "in_service"];
     assert_eq!(probes.map(status), [200; 4]);
     node.memory.unready.store(true, std::sync::atomic::Ordering::Relaxed);
     assert_eq!(probes.map(status), [503; 4]);
