@@ -56,26 +56,8 @@ impl Rig {
         let (uuid, mut rules) = (ClusterUuid::generate(Default::default()), CacheRules::default());
         rules.set_default_max_age(Some(Duration::from_secs(60)));
         let gateway = Node::new(NodeId::new("gateway0").unwrap(), Role::Gateway, NetInfo::new("h", 1));
-        let view = ClusterView {
-            format: weir_cluster::Format::NEWEST,
-            index: 1,
-            smap: Arc::new(Smap::new(uuid.clone(), 0, gateway)),
-            bmd: Arc::new(Bmd::new(uuid)),
-            cache: Arc::new(rules),
-            config: Arc::default(),
-            config_version: 1,
-            config_updated_ns: 0,
-            jobs: Arc::default(),
-            etls: Arc::default(),
-            moving: None,
-            users: Arc::default(),
-            budgets: Arc::default(),
-            documents: Arc::default(),
-            write_back: Default::default(),
-            me: Arc::default(),
-            ledger: Arc::default(),
-            health: Arc::default(),
-        };
+        let smap = Smap::new(uuid.clone(), 0, gateway);
+        let view = ClusterView { cache: Arc::new(rules), ..ClusterView::new(smap, Bmd::new(uuid)) };
         let (cache, names) =
             (Cache::new(now, 1_700_000_000 * SECOND, spans_bytes), (0..names).map(name).collect());
         Self { cache, bucket, names, view, lease: Lease::forever(now()) }

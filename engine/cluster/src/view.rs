@@ -53,6 +53,30 @@ pub struct ClusterView {
 }
 
 impl ClusterView {
+    /// The first view of a cluster with these nodes and buckets, and with defaults for all else.
+    pub fn new(smap: Smap, bmd: Bmd) -> Self {
+        Self {
+            index: 1,
+            format: crate::Format::NEWEST,
+            smap: Arc::new(smap),
+            bmd: Arc::new(bmd),
+            config_version: 1,
+            config_updated_ns: 0,
+            moving: None,
+            config: Arc::default(),
+            jobs: Arc::default(),
+            etls: Arc::default(),
+            users: Arc::default(),
+            budgets: Arc::default(),
+            cache: Arc::default(),
+            write_back: Arc::default(),
+            documents: Arc::default(),
+            me: Arc::default(),
+            ledger: Arc::default(),
+            health: Arc::default(),
+        }
+    }
+
     /// Whether the cluster uses the tagged format, so that every node runs at least release 0.5.0. Until then,
     /// [added](weir_types::tagged::added) fields are dropped, and no node may send a new variant.
     pub fn is_finalized(&self) -> bool {

@@ -26,26 +26,7 @@ fn view(targets: usize, copies: u8) -> ClusterView {
     let mut replicas = Replicas::new((1..=targets).map(id).collect(), 1);
     replicas.protect(bmd.get(&bucket()).unwrap().bid, copies, true);
     bmd.set_replicas(Some(replicas));
-    ClusterView {
-        format: crate::Format::NEWEST,
-        index: 1,
-        smap: Arc::new(smap),
-        bmd: Arc::new(bmd),
-        config: Arc::default(),
-        config_version: 1,
-        config_updated_ns: 0,
-        jobs: Arc::default(),
-        etls: Arc::default(),
-        moving: None,
-        users: Arc::default(),
-        budgets: Arc::default(),
-        documents: Arc::default(),
-        write_back: Arc::default(),
-        cache: Arc::default(),
-        me: Arc::new(Me { gateway: Some(id(0)), target: None }),
-        ledger: Arc::default(),
-        health: Arc::default(),
-    }
+    ClusterView { me: Arc::new(Me { gateway: Some(id(0)), target: None }), ..ClusterView::new(smap, bmd) }
 }
 
 fn marked(view: &ClusterView, id: &NodeId, is_offline: bool) -> ClusterView {

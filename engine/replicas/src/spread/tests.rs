@@ -21,24 +21,8 @@ fn view(targets: usize) -> ClusterView {
     let mut smap = Smap::new(uuid.clone(), 0, node(NodeId::new("gateway0").unwrap(), Role::Gateway));
     (0..targets).for_each(|number| smap.put(node(id(number), Role::Target)));
     ClusterView {
-        format: weir_cluster::Format::NEWEST,
-        index: 1,
-        smap: Arc::new(smap),
-        bmd: Arc::new(Bmd::new(uuid)),
-        config: Arc::default(),
-        config_version: 1,
-        config_updated_ns: 0,
-        jobs: Arc::default(),
-        etls: Arc::default(),
-        moving: None,
-        users: Arc::default(),
-        budgets: Arc::default(),
-        documents: Arc::default(),
-        write_back: Default::default(),
-        cache: Arc::default(),
         me: Arc::new(Me { gateway: None, target: Some(id(0)) }),
-        ledger: Arc::default(),
-        health: Arc::default(),
+        ..ClusterView::new(smap, Bmd::new(uuid))
     }
 }
 
