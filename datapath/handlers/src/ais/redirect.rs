@@ -122,6 +122,21 @@ impl Ais<'_, '_> {
         }
     }
 
+    /// Has the owner of the destination make a copy. A peer's request is not relayed again.
+    pub(super) async fn relay_copy(
+        &self,
+        conn: &mut Conn,
+        body: &mut Body,
+        there: Box<There>,
+    ) -> Result<Handled, Refusal> {
+        if self.request.side == Side::Peers {
+            return Err(Failure::Place(PlaceError::Elsewhere(there)).into());
+        }
+        let (request, grant, there) = (self.request, &self.grant, &*there);
+        let relay = Relay { request, grant, there, op: Op::Copy, host_bucket: None, mode: Mode::Owner };
+        Ok(relay.serve(conn, body, Payload::Nothing).await?)
+    }
+
     /// Redirects the client to another target. The client sends the body to that target, too.
     pub(super) async fn redirect(
         &self,

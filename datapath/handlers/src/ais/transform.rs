@@ -5,10 +5,9 @@ use weir_conn::Conn;
 use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
 use weir_shard::http::request::Handled;
-use weir_shard::object::place::{Located, Place, PlaceError, There};
+use weir_shard::object::place::{Located, Place, There};
 use weir_shard::object::{source, transform};
-use weir_shard::relay::{Mode, Payload, Relay};
-use weir_shard::{Failure, Op, Side, Transforming};
+use weir_shard::{Op, Transforming};
 use weir_types::{Access, Bucket, ObjectName};
 
 use super::Ais;
@@ -50,19 +49,7 @@ impl Ais<'_, '_> {
                 stored.map_err(named)?;
                 self.answer(conn, Op::Copy, Answer::new(200)).await
             }
-            Located::There(there) if self.request.side == Side::Public => {
-                let (request, grant) = (self.request, &self.grant);
-                let relay = Relay {
-                    request,
-                    grant,
-                    there: &there,
-                    op: Op::Copy,
-                    host_bucket: None,
-                    mode: Mode::Owner,
-                };
-                Ok(relay.serve(conn, body, Payload::Nothing).await?)
-            }
-            Located::There(there) => Err(Failure::Place(PlaceError::Elsewhere(there)).into()),
+            Located::There(there) => self.relay_copy(conn, body, there).await,
         }
     }
 

@@ -9,12 +9,11 @@ use weir_shard::http::body::Body;
 use weir_shard::http::fields::NEED_HEADER;
 use weir_shard::http::request::Handled;
 use weir_shard::object::copies;
-use weir_shard::object::place::{Located, Place, PlaceError, There};
+use weir_shard::object::place::{Located, Place, There};
 use weir_shard::object::put;
 use weir_shard::object::remote_write::{self, RemoteWrite};
 use weir_shard::object::source::{Source, must_be_latest};
 use weir_shard::peers::{Wanted, have_copied};
-use weir_shard::relay::{Mode, Payload, Relay};
 use weir_shard::{Failure, Op, Side};
 use weir_store::{Attrs, Change, CommitId, CustomChange, Expected, Record, StoreError, Terms};
 use weir_types::{Access, Bucket, Checksum, ObjectName, reserved};
@@ -122,19 +121,7 @@ impl Ais<'_, '_> {
                 let (_, record) = self.copy_to(from, &to).await?;
                 self.answer_change(conn, Op::Copy, &to, Ok((Answer::new(200), record))).await
             }
-            Located::There(there) if self.request.side == Side::Public => {
-                let (request, grant) = (self.request, &self.grant);
-                let relay = Relay {
-                    request,
-                    grant,
-                    there: &there,
-                    op: Op::Copy,
-                    host_bucket: None,
-                    mode: Mode::Owner,
-                };
-                Ok(relay.serve(conn, body, Payload::Nothing).await?)
-            }
-            Located::There(there) => Err(Failure::Place(PlaceError::Elsewhere(there)).into()),
+            Located::There(there) => self.relay_copy(conn, body, there).await,
         }
     }
 
