@@ -29,10 +29,6 @@ use crate::handle::{Call, Message, Shared};
 use crate::users::Follower;
 use crate::{ControlConfig, ControlHandle, ControlRequest, api, peers};
 
-/// Size of a worker's stack. Without optimisation, each arm of a router reserves its own stack space for
-/// its future, and the total exceeds the default of 2 MiB. Pages that are never touched cost nothing.
-const STACK_BYTES: usize = 8 << 20;
-
 /// Threads for Raft's blocking work. The workers have at least as many for theirs.
 const BLOCKING_MAX: usize = 8;
 /// Threads for long or blocking work, for each worker. With one worker for four cores, they can use all cores.
@@ -110,7 +106,7 @@ fn runtimes(workers: usize) -> Result<(Runtime, Runtime), ControlError> {
     let workers = build(
         Builder::new_multi_thread()
             .thread_name("control-worker")
-            .thread_stack_size(STACK_BYTES)
+            .thread_stack_size(weir_threads::STACK_BYTES)
             .worker_threads(workers.max(1))
             .max_blocking_threads(BLOCKING_MAX.max(workers * BLOCKING_OF_WORKER)),
     )?;

@@ -73,8 +73,9 @@ impl Place {
     }
 }
 
-/// In a debug build, a shard's nested futures can exceed the default of 2 MiB. Untouched pages cost no memory.
-const STACK_BYTES: usize = 8 << 20;
+/// The stack of each thread, in bytes. Without optimisation, each arm of a router reserves its own stack space for its
+/// future, and the total can exceed the default of 2 MiB. Untouched pages cost no memory.
+pub const STACK_BYTES: usize = 8 << 20;
 
 /// Starts a thread at its place.
 #[allow(clippy::disallowed_methods)]
