@@ -153,9 +153,15 @@ impl Cache {
         if injected(Bug::TermIgnored) { 0 } else { term.began.load(order) }
     }
 
-    /// Has a key's copy revalidated before its next read, because a stalled disk has kept it from being checked or removed.
+    /// Has a key's copy revalidated before its next read, because a client may have seen a newer version: from a
+    /// stand-in, or past a stalled disk.
     pub fn doubt_copy(&self, digest: u64) {
         self.guard.signs().note(digest, self.now());
+    }
+
+    /// Like [`Self::doubt_copy`], for all keys.
+    pub fn doubt_all_copies(&self) {
+        self.guard.signs().note_all(self.now());
     }
 
     /// Notes that a client is about to get a page of the origin's listing, which tells about the names from `first` on for

@@ -19,8 +19,10 @@
 //! | a client's listing | gets a sign, and is removed by the lister | gets a sign | is forgotten | is replaced |
 //! | an event | gets a sign, and is checked | gets a sign | is forgotten | reads the write log |
 //! | a write through Weir | is removed | leaves no copy | is forgotten | reads the write log |
+//! | a stand-in's report | gets a sign, and is checked | gets a sign | gets a sign | is kept |
 //! | a new term | is checked | is checked | is forgotten | is read again |
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -112,6 +114,10 @@ pub fn judge(cache: &Cache, name: Name<'_>, demand: Demand, copy: &Record) -> Re
     let (view, lease_resumed) = (name.view.index, name.lease.resumed());
     let proof = Proof { view, lease_resumed, signs: signs.count(name.digest), ..Proof::default() };
     let mut need = rule.need(demand, copy);
+    let is_bypassed = rule.age != Age::Immutable && is_bypassed(name);
+    if is_bypassed {
+        need.unasked = came;
+    }
     let age = if let Age::Max(age) = rule.age { Some(age) } else { None };
     let term = if age.is_some() || rule.has_other_owners { cache.term_began(name).min(came) } else { 0 };
     if rule.has_other_owners {
@@ -143,7 +149,17 @@ pub fn judge(cache: &Cache, name: Name<'_>, demand: Demand, copy: &Record) -> Re
     let ends = age.map_or(Moment::MAX, |age| known.saturating_add(age));
     let until = watch.map_or(ends, |wish| wish.next_look(known).min(ends));
     // A sign after this request concerns the next one.
-    Ok(Proof { until: if sign.is_some_and(|sign| sign > known) { 0 } else { until }, ends, ..proof })
+    Ok(Proof {
+        until: if is_bypassed || sign.is_some_and(|sign| sign > known) { 0 } else { until },
+        ends,
+        ..proof
+    })
+}
+
+/// Whether this target is marked offline for a fault. Stand-ins then answer for it, and may be unable to report that.
+fn is_bypassed(Name { view, .. }: Name<'_>) -> bool {
+    let own = view.me.target.as_ref().and_then(|id| view.smap.targets.get(id));
+    own.is_some_and(|node| !node.is_here() && node.fault().is_some())
 }
 
 /// Even an immutable name changes by writes through the cluster, and a download may be older than one of them.
@@ -178,7 +194,7 @@ pub async fn check<O: Owner>(owner: &O, copy: &Record, due: Due) -> Result<Check
             count_check(cache, name, copy, &said);
             said
         });
-    match unless_down(owner, known >= need.in_outage, asked).await {
+    match unless_down(owner, known >= need.in_outage, pin!(asked)).await {
         None => Ok(Checked::Current),
         Some(Ok(there)) if is_same(copy, &there) => Ok(Checked::Current),
         // The caller that has asked may have failed to remove the copy.
@@ -204,7 +220,7 @@ pub async fn may_follow<O: Owner>(owner: &O, head: Said) -> Result<bool, O::Erro
         head if injected(Bug::DownloadTrusted) => Ok(head.map(|_| true)?),
         Ok(head) => match judge(cache, name, demand, &head) {
             Ok(_) => Ok(true),
-            Err(due) => Ok(matches!(check(owner, &head, due).await?, Checked::Current)),
+            Err(due) => Ok(matches!(Box::pin(check(owner, &head, due)).await?, Checked::Current)),
         },
         // The object may have appeared since that request, and a listing may have shown it.
         Err(error)
@@ -230,7 +246,7 @@ pub async fn metadata<O: Owner>(owner: &O) -> Result<Arc<Record>, O::Error> {
         Some((said, asked, need)) if asked >= need.unasked => said,
         Some((said, asked, need)) => {
             let new = once(cache, name, need.unasked, young, ask(owner, None));
-            unless_down(owner, asked >= need.in_outage, new).await.unwrap_or(said)
+            unless_down(owner, asked >= need.in_outage, pin!(new)).await.unwrap_or(said)
         }
         None => {
             let earliest = earliest_answer(cache, name, demand, rule.need_of_answer(demand, None), 0).unasked;
@@ -313,23 +329,26 @@ fn remembered(cache: &Cache, name: Name<'_>, demand: Demand) -> Option<(Said, Mo
 
 fn earliest_answer(cache: &Cache, name: Name<'_>, demand: Demand, need: Need, known: Moment) -> Need {
     let sign = cache.guard.signs().after(name.digest, known).unwrap_or(0);
-    Need { unasked: need.unasked.max(sign.min(demand.came)), ..need }
+    let earliest = if is_bypassed(name) { demand.came } else { sign.min(demand.came) };
+    Need { unasked: need.unasked.max(earliest), ..need }
 }
 
 /// Awaits an answer. If the caller `can_do_without`, the result is `None` when the origin is down or slow.
 async fn unless_down<O: Owner>(
     owner: &O,
     can_do_without: bool,
-    asked: impl Future<Output = Said>,
+    asked: impl Future<Output = Said> + Unpin,
 ) -> Option<Said> {
     if !can_do_without {
         return Some(asked.await);
     }
-    with_timeout(owner, asked).await.filter(|said| !said.as_ref().is_err_and(is_outage))
+    with_timeout(owner, asked).await.filter(|said| !said.as_ref().is_err_and(is_inconclusive))
 }
 
 /// Awaits a request to the origin. `None` if the origin is slow, or has failed a moment ago.
-pub async fn with_timeout<O: Owner, T>(owner: &O, asked: impl Future<Output = T>) -> Option<T> {
+///
+/// The caller pins the request, because each function that it passes through would hold another copy of its state.
+pub async fn with_timeout<O: Owner, T>(owner: &O, asked: impl Future<Output = T> + Unpin) -> Option<T> {
     let (cache, name, _) = owner.place();
     if cache.outages.spares(name, cache.now()) {
         return None;
@@ -345,9 +364,10 @@ pub async fn with_timeout<O: Owner, T>(owner: &O, asked: impl Future<Output = T>
 pub async fn ask<O: Owner>(owner: &O, copy: Option<&Record>) -> Said {
     let (cache, name, _) = owner.place();
     let question = Question::begin(cache, name, Arc::default());
-    let said = owner.ask(copy).await;
+    // Boxed: reads that need no request would hold the state of these futures too.
+    let said = Box::pin(owner.ask(copy)).await;
     question.remember(cache, name, copy, &said);
-    question.settle(owner, &said).await;
+    Box::pin(question.settle(owner, &said)).await;
     said
 }
 
@@ -404,7 +424,7 @@ impl Question {
         let Some(subject) = &self.subject else { return };
         let is_lasting = name.version.is_some_and(|version| version != weir_types::NULL_VERSION);
         match said {
-            Err(error) if is_outage(error) => {}
+            Err(error) if is_inconclusive(error) => {}
             Err(error) if !is_absent(error) || is_lasting => cache.answers.forget(name),
             _ if self.keep().is_some() => {
                 cache.answers.keep(name, subject.clone(), self.asked(), said.clone())
@@ -415,7 +435,8 @@ impl Question {
 
     fn note(&self, cache: &Cache, name: Name<'_>, known: Option<&Record>, said: &Said) {
         match said {
-            Err(error) if is_outage(error) => return cache.outages.note_failure(name, cache.now()),
+            Err(error) if error.is_local() => return,
+            Err(error) if error.class().is_outage() => return cache.outages.note_failure(name, cache.now()),
             _ => cache.outages.note_answer(name, cache.now()),
         }
         if let Some(there) = version_in(said) {
@@ -472,7 +493,9 @@ fn is_absent(error: &FlightError) -> bool {
 }
 
 /// Whether an error says nothing about the object. A refusal does: S3 hides from some keys that an object is gone.
-fn is_outage(error: &FlightError) -> bool {
-    let is_local = matches!(error, FlightError::Store(_) | FlightError::NoSpace | FlightError::Abandoned);
-    is_local || error.class().is_outage()
+fn is_inconclusive(error: &FlightError) -> bool {
+    error.is_local() || error.class().is_outage()
 }
+
+#[cfg(test)]
+mod tests;

@@ -25,6 +25,8 @@ struct Names {
     earlier: HashMap<u64, Moment>,
     /// Any name may have had a sign up to this time.
     forgotten: Moment,
+    /// The last sign of every name.
+    all: Moment,
 }
 
 impl Default for Signs {
@@ -49,6 +51,15 @@ impl Signs {
         self.slot(digest).store(now, Ordering::SeqCst);
     }
 
+    /// Notes a sign of every name.
+    pub(crate) fn note_all(&self, now: Moment) {
+        for digest in (0..SLOTS).map(|slot| slot << 32) {
+            let mut names = self.names.lock(digest);
+            names.all = names.all.max(now);
+            self.slot(digest).store(now.max(self.count(digest) + 1), Ordering::SeqCst);
+        }
+    }
+
     /// A number that changes with each sign of the name.
     pub(crate) fn count(&self, digest: u64) -> u64 {
         self.slot(digest).load(Ordering::SeqCst)
@@ -59,7 +70,7 @@ impl Signs {
         let of_slot = Some(self.count(digest)).filter(|sign| *sign > known)?;
         let names = self.names.lock(digest);
         let own = names.recent.get(&digest).or_else(|| names.earlier.get(&digest)).copied();
-        Some(own.unwrap_or(names.forgotten.min(of_slot))).filter(|sign| *sign > known)
+        Some(own.unwrap_or(names.forgotten.min(of_slot)).max(names.all)).filter(|sign| *sign > known)
     }
 }
 

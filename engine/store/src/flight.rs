@@ -302,6 +302,11 @@ impl From<&StoreError> for FlightError {
 }
 
 impl FlightError {
+    /// Whether the cause is in this node, and says nothing about the origin.
+    pub fn is_local(&self) -> bool {
+        matches!(self, Self::Store(_) | Self::NoSpace | Self::Abandoned)
+    }
+
     /// Wraps an origin's error for all followers of the flight.
     pub fn of_origin(error: impl Classified + std::fmt::Debug + Send + Sync + 'static) -> Self {
         Self::OriginFailed(OriginFailure(Arc::new(error)))

@@ -123,7 +123,7 @@ pub async fn from_holder<M: Migrator, T>(
     let silent = &cache.migrations.silent_until;
     let is_silent = silent.lock().get(holder).is_some_and(|until| cache.now() < *until);
     if !is_silent && !name.view.health.is_unreachable(holder) {
-        if let Some(response) = key.within(STALL, request).await {
+        if let Some(response) = key.within(STALL, Box::pin(request)).await {
             return response;
         }
         let (mut silent, now) = (silent.lock(), cache.now());
@@ -162,7 +162,7 @@ pub async fn for_job<M: Migrator>(key: &M, holder: Option<&NodeId>) -> Result<u6
             } else if here.partial().is_none() {
                 return Ok(0);
             } else if there.partial().is_some() {
-                return key.receive_blocks(holder, &here).await;
+                return Box::pin(key.receive_blocks(holder, &here)).await;
             }
         }
         match key.join_download().await? {
@@ -220,7 +220,7 @@ async fn run<M: Migrator>(
         version::stamp(&mut copy.custom, question.asked());
     }
     let migration = Migration { holder, copy, is_for_job, is_revalidated, question, place: (cache, name) };
-    if !key.receive(&migration, lead).await? {
+    if !Box::pin(key.receive(&migration, lead)).await? {
         return Ok(Migrated::Nothing);
     }
     // An invalidation during the commit has found nothing to remove. Its sign has kept readers from the copy.
@@ -248,7 +248,7 @@ async fn find<'h, M: Migrator>(
 
 /// The origin's present object. An outdated copy on this target is removed.
 async fn at_origin<M: Migrator>(key: &M, known: &Record) -> Result<Option<Arc<Record>>, FlightError> {
-    match read::with_timeout(key, read::ask(key, Some(known))).await {
+    match read::with_timeout(key, Box::pin(read::ask(key, Some(known)))).await {
         Some(Err(error)) if matches!(error.class(), Class::Absent(_)) => Ok(None),
         Some(said) => said.map(Some),
         None => Err(FlightError::Origin("it does not respond".into())),

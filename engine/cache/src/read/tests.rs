@@ -1,0 +1,54 @@
+use weir_cluster::{Fault, Me, NodeFlags};
+
+use super::*;
+use crate::testing::{Rig, pass, record};
+
+fn fresh_copy(rig: &Rig) -> Record {
+    rig.cache.term_began(rig.name(0));
+    let mut copy = record(1);
+    pass(1.0);
+    version::stamp(&mut copy.custom, rig.cache.now());
+    pass(1.0);
+    copy
+}
+
+fn proof(rig: &Rig, key: usize, copy: &Record) -> Option<Proof> {
+    judge(&rig.cache, rig.name(key), Demand { came: rig.cache.now(), want: Want::Usual }, copy).ok()
+}
+
+#[test]
+fn a_report_of_a_stand_in_ends_the_trust_in_earlier_copies() {
+    let rig = Rig::new();
+    rig.cache.doubt_copy(rig.name(2).digest);
+    let copy = fresh_copy(&rig);
+    let trusted = |copy| [0, 1, 2].map(|key| proof(&rig, key, copy).is_some());
+    rig.cache.doubt_copy(rig.name(0).digest);
+    assert_eq!(trusted(&copy), [false, true, true]);
+    let kept = proof(&rig, 1, &copy).unwrap();
+    rig.cache.doubt_all_copies();
+    assert!(!kept.is_renewable(&rig.cache, rig.name(1)));
+    assert_eq!(trusted(&copy), [false; 3]);
+    assert_eq!(trusted(&fresh_copy(&rig)), [true; 3]);
+}
+
+#[test]
+fn an_owner_that_is_marked_unreachable_revalidates_each_read() {
+    let mut rig = Rig::new().with_targets(1);
+    let id = rig.view.smap.targets.keys().next().unwrap().clone();
+    rig.view.me = Arc::new(Me { gateway: None, target: Some(id.clone()) });
+    assert!(proof(&rig, 0, &fresh_copy(&rig)).is_some());
+    for flag in [NodeFlags::AWAY, Fault::Unreachable.flag()] {
+        Arc::make_mut(&mut rig.view.smap).set_flags(id.as_str(), flag, NodeFlags::default());
+    }
+    assert!(proof(&rig, 0, &fresh_copy(&rig)).is_none());
+}
+
+#[test]
+fn a_local_error_is_no_outage_of_the_origin() {
+    for (error, expected) in [(FlightError::NoSpace, false), (FlightError::Origin("cut".into()), true)] {
+        let rig = Rig::new();
+        let (cache, name) = (&rig.cache, rig.name(0));
+        Question::begin(cache, name, Arc::default()).answered(cache, name, None, &Err(error));
+        assert_eq!(cache.outages.is_down(name, cache.now()), expected);
+    }
+}
