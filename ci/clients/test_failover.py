@@ -1,5 +1,6 @@
 """Requests that are in flight when their owner fails: downloads resume, and other requests are routed again (decision 101)."""
 
+import base64
 import contextlib
 import hashlib
 import http.client
@@ -8,16 +9,20 @@ import json
 import os
 import tarfile
 import urllib.request
+import zlib
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
-from faults import DATA, PUBLIC, site
+from faults import DATA, PUBLIC, WeirHost, site
 from harness.cluster import Cluster
+from harness.data import content
 from harness.hub import Hub
+from harness.losses import until
 
 # More than the sockets between an owner and a client can hold.
 LARGE = os.urandom(48 << 20)
+COLD = content("cold", 3 << 20)
 FAULTS = {"killed": lambda host: host.killed(), "frozen": lambda host: host.frozen(), "blocked": lambda host: host.blocked(DATA)}
 EACH_FAULT = ["blocked", pytest.param("killed", marks=pytest.mark.big), pytest.param("frozen", marks=pytest.mark.big)]
 
@@ -142,6 +147,83 @@ def test_a_gateway_without_disks_and_peers_reads_from_the_origin_but_never_past_
         with pytest.raises(ClientError, match="ServiceUnavailable"):
             s3.get_object(**pending)
         assert "panicked" not in via.log()
+
+
+def start_pair(at):
+    """Two hosts. Without protected buckets, the leader marks neither for a broken link or a stalled disk."""
+    hosts = [WeirHost(at).start().ready() for _ in range(2)]
+    hosts[0].weir("cluster", "wait", "--timeout", 120)
+    return hosts
+
+
+def open_cold(via, key, is_damaged, sum_kind="crc32"):
+    """Begins a download by the AIS API, because boto3 would verify the bytes itself."""
+    origin, summed = via.site.origin, COLD[is_damaged:]
+    sums = {"crc32": base64.b64encode(zlib.crc32(summed).to_bytes(4, "big")).decode(), "etag": hashlib.md5(summed).hexdigest()}
+    origin.make("remote", key, len(COLD), seed="cold", **{sum_kind: sums[sum_kind]})
+    body = open_ais(via, {"Bucket": "remote", "Key": key})
+    assert body.read(1000) == COLD[:1000]
+    return body, is_damaged
+
+
+def finish_cold(downloads):
+    for body, is_damaged in downloads:
+        with pytest.raises(http.client.IncompleteRead) if is_damaged else contextlib.nullcontext():
+            assert digest(body.read()) == digest(COLD[1000:])
+
+
+@pytest.mark.root
+@pytest.mark.parametrize("fault", ["killed", pytest.param("stalled", marks=pytest.mark.big)])
+def test_a_resumed_cold_download_is_verified(tmp_path, fault):
+    with site(tmp_path) as at:
+        via, owner = start_pair(at)
+        props = {"action": "set-bprops", "value": {"checksum": {"validate_cold_get": True}}}
+        assert via.ask("PATCH", "/v1/buckets/remote?provider=aws", props).status == 200
+        cases = [(owner.owned_key("remote", f"{kind}-{bad}-"), bad, kind) for kind in ("crc32", "etag") for bad in (False, True)]
+        at.origin.set(conn=256 << 10)
+        downloads = [open_cold(via, *case) for case in cases]
+        with owner.killed() if fault == "killed" else owner.disk.frozen():
+            at.origin.set(conn=0)
+            finish_cold(downloads)
+        assert at.origin.counts()["get_total"] >= 2 * len(cases)
+
+
+@pytest.mark.root
+@pytest.mark.big
+def test_a_download_with_a_wrong_checksum_is_not_resumed_beside_a_stalled_disk(tmp_path):
+    with site(tmp_path) as at:
+        via, owner = start_pair(at)
+        key = owner.owned_key("remote")
+        finish_cold([open_cold(via, key, True)])
+        with owner.disk.frozen():
+            assert owner.ask("PUT", f"/s3/remote/{owner.owned_key('remote', 'other-')}", bytes(300_000)).status == 503
+            finish_cold([open_cold(via, key, True)])
+        assert via.metric("weir_relay_resumes_total") == 0
+
+
+@pytest.mark.root
+def test_no_read_returns_to_an_older_version_than_a_stand_in_has_shown(tmp_path):
+    with site(tmp_path) as at:
+        via, owner = start_pair(at)
+        via.weir("cache", "set", "s3://remote", "--max-age", "1h")
+        read, headed, deleted, untouched = keys = [owner.owned_key("remote", f"{number}-") for number in range(4)]
+        for key in keys:
+            at.origin.make("remote", key, 3)
+            assert via.ask("GET", f"/s3/remote/{key}").status == 200
+            at.origin.make("remote", key, 7)
+        urllib.request.urlopen(urllib.request.Request(f"{at.origin.url}/remote/{deleted}", method="DELETE")).close()
+
+        def expect_new(host):
+            assert len(host.ask("GET", f"/s3/remote/{read}").body) == 7
+            assert host.ask("HEAD", f"/s3/remote/{headed}").header("content-length") == "7"
+            assert host.ask("GET", f"/s3/remote/{deleted}").status == 404
+
+        with owner.blocked(DATA):
+            expect_new(via)
+        until("the owner is reachable", lambda: "reachable again" in via.log())
+        expect_new(owner)
+        expect_new(via)
+        assert len(via.ask("GET", f"/s3/remote/{untouched}").body) == 3
 
 
 class Interrupted(io.BytesIO):

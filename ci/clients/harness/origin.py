@@ -42,7 +42,8 @@ DATE_ISO = "2025-03-04T05:06:07.000Z"
 class Object:
     """Bytes in memory, or a seed that makes them."""
 
-    def __init__(self, size, seed=None, body=None, version=None, etag=None):
+    def __init__(self, size, seed=None, body=None, version=None, etag=None, crc32=None):
+        self.crc32 = crc32
         self.size, self.seed, self.body, self.version, self.etag = size, seed, body, version, etag
         if etag:
             return
@@ -196,7 +197,8 @@ def control(state, what, params):
         names = state.buckets.setdefault(params["bucket"], Names())
         if "name" in params:
             name = params["name"]
-            made = Object(int(params["size"]), params.get("seed", name), version=params.get("version"), etag=params.get("etag"))
+            made = Object(int(params["size"]), params.get("seed", name), version=params.get("version"), etag=params.get("etag"),
+                          crc32=params.get("crc32"))
             names.update({f"{name}{i:08}": made for i in range(int(params["count"]))} if "count" in params else {name: made})
     elif what == "key":
         state.calls["keys"] += 1
@@ -349,6 +351,8 @@ async def serve_object(state, writer, method, bucket, key, headers):
     status = 206 if part else 200
     if part:
         tags.append(f"Content-Range: bytes {start}-{end - 1}/{o.size}")
+    elif o.crc32:
+        tags.append(f"x-amz-checksum-crc32: {o.crc32}")
     if state.fail and method == "GET":
         raise Reply(state.fail, "InternalError")
     length = end - start + (state.promise if method == "GET" else 0)

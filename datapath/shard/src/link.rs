@@ -1,6 +1,7 @@
 //! Connections to peers. They are opened when needed and kept for later requests. Their number is bounded,
 //! and a connection that the peer has closed is not used again.
 
+pub(crate) mod bypasses;
 mod reports;
 
 use std::cell::{Cell, RefCell};

@@ -75,7 +75,7 @@ impl Request<'_> {
 
     fn count(&self, grant: Grant, now_ns: u64) -> Result<Grant, Denied> {
         self.note_caller(&grant);
-        if self.shard.view().health.is_lagging() && !self.is_monitoring() {
+        if self.shard.shared.view.load().health.is_lagging() && !self.is_monitoring() {
             return Err(Denied::Lagging);
         }
         self.shard.pace(&grant, now_ns)?;

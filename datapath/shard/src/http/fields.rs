@@ -72,6 +72,10 @@ pub const REACHED_HEADER: &str = "weir-reached";
 pub(crate) const PROBE_PATH: &str = "/v1/probe";
 /// [`HELD_HEADER`] in a probe. Release 0.4.0 then refuses it on the shard, which proves as much as a success.
 pub(crate) const HELD_PROBE: &str = "probe";
+/// In a probe: the digests of the target's keys that stand-ins have read.
+pub(crate) const BYPASSED_HEADER: &str = "weir-bypassed";
+/// In the answer to a relayed GET: the body is compared with the origin's checksum only before its last bytes.
+pub(crate) const UNVERIFIED_HEADER: &str = "weir-unverified";
 /// In the answer to a probe: for how many milliseconds the process has served.
 pub(crate) const UPTIME_HEADER: &str = "weir-uptime";
 /// In a 503 of the S3 API: the cause is in the node and not in the origin, so another node may succeed.

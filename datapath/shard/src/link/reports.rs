@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use weir_cluster::NodeId;
 
 use super::Links;
+use super::bypasses::Bypasses;
 
 /// An observation about a peer.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,14 +29,15 @@ pub struct Reports {
     pub(crate) has_doubts: AtomicBool,
     /// The targets that are down, and since when.
     pub(crate) outages: ArcSwap<BTreeMap<NodeId, Instant>>,
+    pub(crate) bypasses: Bypasses,
     /// When this process began to serve.
     pub(crate) started: Instant,
 }
 
 impl Default for Reports {
     fn default() -> Self {
-        let (new, has_doubts, outages) = Default::default();
-        Self { new, has_doubts, outages, started: Instant::now() }
+        let (new, has_doubts, outages, bypasses) = Default::default();
+        Self { new, has_doubts, outages, bypasses, started: Instant::now() }
     }
 }
 

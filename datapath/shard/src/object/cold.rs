@@ -11,8 +11,8 @@ use weir_origin::{OriginError, OriginObject, OriginStream, OriginsHandle, Remote
 use weir_s3::flexible::{FlexibleKind, StoredChecksum};
 use weir_store::{Attrs, ContentHeaders, Etag, FlightError, FlightHead, Record, RemoteIdentity, VersionRule};
 use weir_types::{
-    Bucket, BucketName, CustomMeta, ObjectName, OriginKind, Provider, RESERVED_META_PREFIX, RangeSpec,
-    limits, reserved, tag_pairs,
+    Bucket, BucketName, Checksum, ChecksumKind, CustomMeta, ObjectName, OriginKind, Provider,
+    RESERVED_META_PREFIX, RangeSpec, limits, reserved, tag_pairs,
 };
 
 use crate::fail::Failure;
@@ -114,6 +114,7 @@ pub(crate) async fn read_origin(
     let (said, known) =
         (said(place, stream.as_ref().map(|stream| &stream.facts)), known.map(|(record, _)| record));
     question.answered(&shard.shared.cache, place.cached_name(shard), known, &said);
+    place.report_to_owner(shard).await;
     Ok(stream?)
 }
 
@@ -277,6 +278,28 @@ fn custom_of(place: &Place, facts: &OriginObject) -> CustomMeta {
     }
     facts.fields.clone().with_tags(facts.tags as usize).store_in(&mut custom);
     custom
+}
+
+/// The MD5 that the object must have, if the bucket asks for this check (`checksum.validate_cold_get`). A checksum that
+/// the origin states is always checked.
+pub(crate) fn md5_to_check(place: &Place, facts: &OriginObject) -> Option<Checksum> {
+    let is_asked = place.info().props.checksum.validate_cold_get && facts.checksum.is_none();
+    let stated = facts.stated_checksum.as_ref().filter(|(kind, _)| is_asked && *kind == ChecksumKind::Md5);
+    Checksum::from_hex(ChecksumKind::Md5, &stated?.1)
+}
+
+/// Whether a download of the whole object may be compared with a checksum. Records keep only the checksums of S3.
+pub(crate) fn may_have_checksum(place: &Place, record: &Record) -> bool {
+    // A checksum or an ETag of parts ends with `-N`.
+    let is_whole = |sum: &str| !sum.contains('-');
+    match place.bucket.origin_kind() {
+        None | Some(OriginKind::Web | OriginKind::Hdfs) => false,
+        Some(kind) if kind.speaks_s3() => {
+            record.custom.get(reserved::CHECKSUM).is_some_and(is_whole)
+                || place.info().props.checksum.validate_cold_get && is_whole(&record.etag_text())
+        }
+        Some(_) => true,
+    }
 }
 
 /// The origin's S3 checksum, in the form that the record stores. `None` if S3 clients could not read it.

@@ -149,7 +149,7 @@ impl Source {
     fn checksums(&self, place: &Place) -> Vec<Checksum> {
         let facts = self.facts();
         let unchecked = facts.checksum.clone().filter(|_| matches!(self, Self::Blocks(..)));
-        unchecked.into_iter().chain(md5_to_check(place, facts)).collect()
+        unchecked.into_iter().chain(cold::md5_to_check(place, facts)).collect()
     }
 
     async fn write(
@@ -266,12 +266,4 @@ fn blocks_of(source: &Source) -> Option<BlocksId> {
         Source::Origin(_) => None,
         Source::Blocks(_, remote) => remote.id(),
     }
-}
-
-/// The MD5 that the object must have, if the bucket asks for this check (`checksum.validate_cold_get`). A checksum that
-/// the origin states is always checked.
-fn md5_to_check(place: &Place, facts: &OriginObject) -> Option<Checksum> {
-    let is_asked = place.info().props.checksum.validate_cold_get && facts.checksum.is_none();
-    let stated = facts.stated_checksum.as_ref().filter(|(kind, _)| is_asked && *kind == ChecksumKind::Md5);
-    Checksum::from_hex(ChecksumKind::Md5, &stated?.1)
 }

@@ -176,11 +176,8 @@ pub(crate) fn flight_error(failure: &Failure) -> FlightError {
 
 /// Whether a flight failed because of this node. Then the origin may still have the object.
 pub(crate) fn is_of_this_node(failure: &Failure) -> bool {
-    let Failure::Store(error) = failure else { return false };
-    matches!(
-        error,
-        StoreError::Disk(_)
-            | StoreError::Stalled(_)
-            | StoreError::Flight(FlightError::NoSpace | FlightError::Abandoned | FlightError::Store(_))
-    )
+    match failure {
+        Failure::Store(StoreError::Flight(error)) => error.is_local(),
+        other => matches!(other, Failure::Store(StoreError::Disk(_) | StoreError::Stalled(_))),
+    }
 }

@@ -349,7 +349,7 @@ pub(crate) async fn from_replicas(shard: &Shard, place: &Place, bad: &Record) ->
     (opened.object.record().content_id() == bad.content_id()).then_some(opened)
 }
 
-async fn on_another_disk(shard: &Shard, place: &Place, bad: &Opened) -> Option<Rc<Opened>> {
+pub(crate) async fn on_another_disk(shard: &Shard, place: &Place, bad: &Opened) -> Option<Rc<Opened>> {
     if bad.object.record().copies < 2 {
         return None;
     }

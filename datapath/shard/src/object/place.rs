@@ -26,6 +26,7 @@ use crate::fail::Failure;
 pub use crate::fail::PlaceError;
 use crate::http::request::Request;
 use crate::object::cold;
+use crate::peers::stand_in;
 use crate::shard::Shard;
 pub use crate::there::There;
 
@@ -545,6 +546,11 @@ impl Shard {
         match self.own_place(view, bucket, name, permit.clone()) {
             Err(error) if error.may_pass() => {
                 Box::pin(self.wait_for_owner(bucket, name, permit.access())).await
+            }
+            Err(PlaceError::Elsewhere(_))
+                if bucket.is_remote() && self.shared.reports.bypasses.has_unreported() =>
+            {
+                Box::pin(stand_in::wait_for_report(self, bucket, name)).await;
             }
             Ok(_) if self.awaits_lease() && !restart::only_reads(permit.access()) => {
                 Box::pin(self.wait_for_lease()).await.map_err(weir_types::Error::from)?;

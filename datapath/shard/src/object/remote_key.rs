@@ -85,7 +85,7 @@ impl Owner for RemoteKey<'_> {
         let whole = copy.filter(|copy| is_of_ais && copy.partial().is_none() && cold::may_fetch(place));
         let etag = whole.and_then(|copy| copy.remote.as_ref()?.etag.clone());
         let said = match (self.downloads.filter(|_| !self.has_missed.get()), whole, etag) {
-            (Some(shard), Some(copy), Some(etag)) => self.download_unless(shard, copy, etag).await,
+            (Some(shard), Some(copy), Some(etag)) => Box::pin(self.download_unless(shard, copy, etag)).await,
             _ => match cold::origins(shard, place) {
                 Ok(origins) => Ok(cold::said(
                     place,
@@ -94,6 +94,7 @@ impl Owner for RemoteKey<'_> {
                 Err(failure) => Err(failure),
             },
         };
+        place.report_to_owner(shard).await;
         said.map_err(|failure| flight_error(&failure))?
     }
 

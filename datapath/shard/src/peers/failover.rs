@@ -1,6 +1,7 @@
 //! Leads one request from a faulty node to the next, by the rules of [`weir_cluster::failover`].
 
 use std::borrow::Cow;
+use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -55,7 +56,8 @@ impl<'f> Failover<'f> {
     /// Sends a request that changes nothing, until a node answers it.
     pub async fn read<T>(mut self, ask: impl AsyncFn(&There) -> Result<T, Failure>) -> Result<T, Failure> {
         loop {
-            let asked = unless(self.shard, &self.there.owner, || self.abandons(), ask(&self.there)).await;
+            let asked =
+                unless(self.shard, &self.there.owner, || self.abandons(), pin!(ask(&self.there))).await;
             let failure = match asked.unwrap_or_else(|error| Err(failed(&self.there, error))) {
                 Ok(answer) => return Ok(answer),
                 Err(failure) => failure,
@@ -148,6 +150,7 @@ impl<'f> Failover<'f> {
 
     fn take_stand_in(&mut self) -> bool {
         let Some(next) = self.stand_in() else { return false };
+        stand_in::report(self.shard, &next.bucket, self.name);
         self.failed.push(self.there.owner.clone());
         self.take(next);
         true

@@ -46,7 +46,7 @@ pub async fn while_here<T>(
     there: &There,
     answer: impl Future<Output = Result<T, LinkError>>,
 ) -> Result<T, LinkError> {
-    unless(shard, &there.owner, || is_gone(shard, &there.owner), answer).await?
+    unless(shard, &there.owner, || is_gone(shard, &there.owner), pin!(answer)).await?
 }
 
 /// Like [`while_here`], for a caller that has another source. It also gives up if this node cannot reach the peer.
@@ -55,17 +55,18 @@ pub async fn while_reachable<T>(
     there: &There,
     answer: impl Future<Output = Result<T, LinkError>>,
 ) -> Result<T, LinkError> {
-    unless(shard, &there.owner, || is_silent(shard, &there.owner), answer).await?
+    unless(shard, &there.owner, || is_silent(shard, &there.owner), pin!(answer)).await?
 }
 
-/// Awaits work that needs a peer, unless the caller gives up first.
+/// Awaits work that needs a peer, unless the caller gives up first. The caller pins the work, because each function
+/// that it passes through would hold another copy of its state.
 pub(crate) async fn unless<T>(
     shard: &Shard,
     peer: &NodeId,
     gives_up: impl FnMut() -> bool,
-    work: impl Future<Output = T>,
+    work: impl Future<Output = T> + Unpin,
 ) -> Result<T, LinkError> {
-    match select(pin!(work), pin!(watch(shard, peer, gives_up))).await {
+    match select(work, pin!(watch(shard, peer, gives_up))).await {
         Either::Left((done, _)) => Ok(done),
         Either::Right(_) => Err(LinkError::Away("contact with it was lost".into())),
     }

@@ -1,4 +1,6 @@
 //! Probes the data ports of targets for [`Detector`], and publishes its verdicts. One shard does this for the node.
+//!
+//! Probes also carry the reports of [`bypasses`].
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -12,14 +14,14 @@ use weir_cluster::NodeId;
 use weir_cluster::failover::{Detector, Evidence};
 use weir_conn::{Conn, ConnError, PeerConns};
 use weir_disks::committer::now_ns;
-use weir_http::{Framing, HttpError, Method, RequestHead};
+use weir_http::{Framing, Head, HttpError, Method, RequestHead};
 use weir_ring::sys;
 use weir_types::limits;
 
 use super::{Link, LinkError, data_address, field};
 use crate::http::answer::Answer;
-use crate::http::fields::{HELD_HEADER, HELD_PROBE, PROBE_PATH, UPTIME_HEADER};
-use crate::link::Report;
+use crate::http::fields::{BYPASSED_HEADER, HELD_HEADER, HELD_PROBE, PROBE_PATH, UPTIME_HEADER};
+use crate::link::{Report, bypasses};
 use crate::shard::Shard;
 
 const WITHIN: Duration = Duration::from_secs(limits::PROBE_SECONDS_MAX);
@@ -39,8 +41,7 @@ pub(crate) async fn run(shard: Rc<Shard>) {
         shard.handle.sleep(Duration::from_millis(limits::PROBE_TICK_MILLIS)).await;
         prober.take_reports();
         let now = shard.handle.now();
-        let due = prober.detector.borrow_mut().step(&shard.view(), now);
-        for target in due {
+        for target in prober.due(now) {
             let (own, id) = (prober.clone(), target.clone());
             let probe = async move { drop(own.shard.handle.timeout(WITHIN, own.probe(&id)).await) };
             if shard.handle.spawn(probe).is_err() {
@@ -57,6 +58,22 @@ pub(crate) async fn run(shard: Rc<Shard>) {
 }
 
 impl Prober {
+    fn due(&self, now: Instant) -> Vec<NodeId> {
+        let view = self.shard.view();
+        let mut due = self.detector.borrow_mut().step(&view, now);
+        for owner in self.shard.shared.reports.bypasses.due(|id| view.smap.targets.contains_key(id)) {
+            self.note(&owner, Evidence::Suspected);
+            // Reads wait for this report.
+            if !due.contains(&owner)
+                && !view.health.is_unreachable(&owner)
+                && due.len() < limits::PROBES_PER_TICK_MAX
+            {
+                due.push(owner);
+            }
+        }
+        due
+    }
+
     fn note(&self, target: &NodeId, evidence: Evidence) {
         self.detector.borrow_mut().note(target, evidence);
     }
@@ -81,7 +98,15 @@ impl Prober {
             Some((_, link)) => link,
             None => open(&self.shard, target, || self.note(target, Evidence::Connected)).await?,
         };
-        ask(&self.shard, target, &mut link).await?;
+        // Release 0.4.0 tells no uptime, and takes no reports.
+        let takes_reports = ask(&self.shard, target, &mut link, None).await?.is_some();
+        // The report precedes the verdict, which sends reads back to the target.
+        let bypasses = &self.shard.shared.reports.bypasses;
+        let (report, last) = bypasses.report(target);
+        for keys in report.iter().filter(|_| takes_reports) {
+            ask(&self.shard, target, &mut link, Some(keys)).await?;
+        }
+        bypasses.confirm(target, last);
         self.note(target, Evidence::Answered);
         self.idle.borrow_mut().insert(target.clone(), (self.shard.handle.now(), link));
         Ok(())
@@ -118,13 +143,21 @@ async fn open(shard: &Shard, target: &NodeId, connected: impl FnOnce()) -> Resul
 }
 
 /// Sends a probe. Any status will do. Returns the target's uptime, if it tells.
-async fn ask(shard: &Shard, target: &NodeId, link: &mut Link) -> Result<Option<Duration>, LinkError> {
+async fn ask(
+    shard: &Shard,
+    target: &NodeId,
+    link: &mut Link,
+    bypassed: Option<&str>,
+) -> Result<Option<Duration>, LinkError> {
     let (to, at_ms) = (target.as_str(), now_ns() / 1_000_000);
     let probe = RelayedRequest { to, method: Method::Head.as_str(), target: PROBE_PATH, index: 0, at_ms };
     let vouching = shard.shared.vouching.as_ref().ok_or(HttpError::Reply("this node has no join secret"))?;
     let mut out = Vec::with_capacity(512);
     let mut head = RequestHead::new(&mut out, Method::Head, PROBE_PATH, "", to)?;
     head.header(HELD_HEADER, HELD_PROBE)?;
+    if let Some(keys) = bypassed {
+        head.header(BYPASSED_HEADER, keys)?;
+    }
     for (name, value) in &vouching.fields(&Grant::of_job("probes", []), &probe, link.conn.proof_to_send()) {
         head.header(name, value)?;
     }
@@ -140,12 +173,20 @@ async fn ask(shard: &Shard, target: &NodeId, link: &mut Link) -> Result<Option<D
 /// Whether a node answers, and has been running since this time.
 pub(crate) async fn is_up_since(shard: &Shard, node: &NodeId, since: Instant) -> bool {
     let needed = since.elapsed();
-    let uptime = async { ask(shard, node, &mut open(shard, node, || ()).await?).await };
+    let uptime = async { ask(shard, node, &mut open(shard, node, || ()).await?, None).await };
     matches!(shard.handle.timeout(WITHIN, uptime).await, Ok(Ok(uptime)) if uptime.is_none_or(|up| up >= needed))
 }
 
 /// Answers a probe. It counts in no metric, and delays no shutdown.
-pub(crate) async fn answer(shard: &Shard, conn: &Conn) -> Result<(), ConnError> {
+pub(crate) async fn answer(shard: &Shard, conn: &Conn, head: &Head<'_>) -> Result<(), ConnError> {
+    if let Some((keys, vouching)) = head.header(BYPASSED_HEADER).zip(shard.shared.vouching.as_ref())
+        && vouching.take(head, now_ns() / 1_000_000, conn.proof_to_expect()).is_ok()
+    {
+        match bypasses::parse(keys) {
+            digests if digests.contains(&bypasses::ALL_KEYS) => shard.shared.cache.doubt_all_copies(),
+            digests => digests.into_iter().for_each(|digest| shard.shared.cache.doubt_copy(digest)),
+        }
+    }
     let uptime = shard.shared.reports.started.elapsed().as_millis();
     Answer::new(200)
         .header(UPTIME_HEADER, uptime.to_string())

@@ -32,6 +32,19 @@ pub(super) async fn pass(
     if left == 0 { Ok(()) } else { copy(client, peer, there, left, progress).await }
 }
 
+/// Drops the next `left` bytes from `peer`.
+pub(super) async fn skip(peer: &mut Conn, there: &There, mut left: u64) -> Result<(), Failure> {
+    while left > 0 {
+        if peer.pending().is_empty() {
+            peer.more(WITHIN, PIECE_BYTES).await.map_err(|error| failed(there, error.into()))?;
+        }
+        let bytes = left.min(peer.pending().len() as u64);
+        peer.consume(bytes as usize);
+        left -= bytes;
+    }
+    Ok(())
+}
+
 /// Receives each piece while the one before is sent.
 async fn copy(
     client: &Conn,

@@ -61,7 +61,6 @@ impl<'h> Relay<'_, 'h> {
             self.head(carried, waits, proof)
         };
         let first = (waits || carried == Carried::Nothing).then_some(within);
-        // Pinned here, because each function that it passes through would hold another copy of its state.
         let ask = pin!(shard.links.ask_with(&shard.handle, to, head, first, again));
         let (mut link, reply) = self.wait(&mut slot, abandons, ask).await?.map_err(|e| self.failed(e))?;
         let (reply, is_sent) = match reply {
@@ -76,7 +75,7 @@ impl<'h> Relay<'_, 'h> {
                     false => sending.await,
                 };
                 match sent? {
-                    Outcome::Sent => (self.wait(&mut slot, abandons, link.reply(within)).await?, true),
+                    Outcome::Sent => (self.wait(&mut slot, abandons, pin!(link.reply(within))).await?, true),
                     Outcome::Refused => (link.reply(LAST_WORDS).await, false),
                 }
             }
@@ -94,7 +93,7 @@ impl<'h> Relay<'_, 'h> {
         &self,
         slot: &mut Slot<'h>,
         abandons: &dyn Fn() -> bool,
-        work: impl Future<Output = T>,
+        work: impl Future<Output = T> + Unpin,
     ) -> Result<T, Failure> {
         let (shard, node, mut is_shed) = (self.request.shard, &self.there.owner, false);
         let gives_up = || {
@@ -115,7 +114,7 @@ impl<'h> Relay<'_, 'h> {
         &self,
         sock: &Fd,
         gives_up: impl FnMut() -> bool,
-        transfer: impl Future<Output = T>,
+        transfer: impl Future<Output = T> + Unpin,
     ) -> T {
         let guard = async {
             watch(self.request.shard, &self.there.owner, gives_up).await;
@@ -123,6 +122,6 @@ impl<'h> Relay<'_, 'h> {
             let _ = sys::shutdown(sock, Shutdown::Both);
             pending().await
         };
-        select(pin!(transfer), pin!(guard)).await.factor_first().0
+        select(transfer, pin!(guard)).await.factor_first().0
     }
 }

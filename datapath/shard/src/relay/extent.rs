@@ -7,7 +7,7 @@ use weir_types::ByteRange;
 #[derive(Debug)]
 pub(super) struct Extent {
     pub(super) range: ByteRange,
-    size: u64,
+    pub(super) size: u64,
     /// A strong ETag.
     pub(super) etag: Option<String>,
     /// The time of the commit, the version and the checksum, as the AIS API shows them. All replicas have the same.

@@ -38,7 +38,9 @@ use weir_types::ObjectName;
 use crate::fail::Failure;
 use crate::http::answer::{add_field, start_head};
 use crate::http::body::Body;
-use crate::http::fields::{FAILOVER_HEADER, HELD_HEADER, HELD_READ, KEEPER_HEADER, MAP_HEADER, OFFER_HEADER};
+use crate::http::fields::{
+    FAILOVER_HEADER, HELD_HEADER, HELD_READ, KEEPER_HEADER, MAP_HEADER, OFFER_HEADER, UNVERIFIED_HEADER,
+};
 use crate::http::request::{Handled, Request};
 use crate::http::streamed::framing;
 use crate::metrics::Op;
@@ -87,6 +89,8 @@ pub(crate) struct Progress {
     sent: Cell<u64>,
     /// Whether this node has ended the transfer, because its source was silent.
     is_abandoned: Cell<bool>,
+    /// Whether the response has [`UNVERIFIED_HEADER`].
+    is_unverified: bool,
 }
 
 impl Progress {
@@ -272,13 +276,16 @@ impl<'h> Relay<'_, 'h> {
         let bytes = reply
             .body_bytes(self.request.head.method)
             .ok_or_else(|| expected("expected the length of its body"))?;
-        let (mut head, progress) = (Vec::with_capacity(1024), &Progress::default());
+        let has_arrived = bytes <= (link.conn.pending().len() - reply.bytes()) as u64;
+        let is_unverified = !has_arrived && field(&link, &reply, UNVERIFIED_HEADER).is_some();
+        let (mut head, progress) =
+            (Vec::with_capacity(1024), &Progress { is_unverified, ..Progress::default() });
         self.write_head(&mut head, &link, &reply);
         let offer = field(&link, &reply, OFFER_HEADER)
             .map(|text| Offer::parse(text).ok_or_else(|| expected("expected an offer")))
             .transpose()?;
         link.conn.consume(reply.bytes());
-        let passed = if offer.is_none() && bytes <= link.conn.pending().len() as u64 {
+        let passed = if offer.is_none() && has_arrived {
             self.pass(conn, &mut link, &head, bytes, progress).await.map(|()| true)
         } else {
             // Boxed: each request would hold the state of this future.
@@ -372,8 +379,15 @@ impl<'h> Relay<'_, 'h> {
     fn write_head(&self, out: &mut Vec<u8>, link: &Link, reply: &Reply) -> BodyLength {
         let mut head = self.request.shard.with_date(|date| start_head(out, reply.status, date));
         for (name, value) in link.fields(reply) {
-            let own =
-                ["connection", "content-length", "date", "transfer-encoding", OFFER_HEADER, FAILOVER_HEADER];
+            let own = [
+                "connection",
+                "content-length",
+                "date",
+                "transfer-encoding",
+                OFFER_HEADER,
+                FAILOVER_HEADER,
+                UNVERIFIED_HEADER,
+            ];
             if !own.iter().any(|own| own.eq_ignore_ascii_case(name)) {
                 add_field(&mut head, name, value);
             }

@@ -3,8 +3,12 @@
 //! The client's own request goes there with the missing range, under the grant with which it was admitted. Its
 //! bytes count only if they are of the version that the client has begun to read. Any replica may send them, also without
 //! a quorum, because the owner has already shown that version.
+//!
+//! An origin's checksum covers only the whole object. So a cold download with one is requested from its first byte again,
+//! and this node drops the bytes that the client has.
 
 use std::cell::Cell;
+use std::pin::pin;
 use std::sync::atomic::Ordering;
 
 use weir_cluster::hrw;
@@ -16,7 +20,7 @@ use weir_types::{Access, ByteRange, limits};
 use super::exchange::{Attempt, Response};
 use super::extent::Extent;
 use super::head::Carried;
-use super::{Mode, Payload, Progress, Relay};
+use super::{Mode, Payload, Progress, Relay, counted};
 use crate::fail::Failure;
 use crate::http::body::Body;
 use crate::http::request::Request;
@@ -34,7 +38,7 @@ impl<'h> Relay<'_, 'h> {
         &self,
         (sock, head, progress): (Fd, &[u8], &Progress),
         way: &Failover<'_>,
-        transfer: impl Future<Output = T>,
+        transfer: impl Future<Output = T> + Unpin,
     ) -> T {
         let mut seen = None;
         let gives_up = || {
@@ -64,7 +68,8 @@ impl<'h> Relay<'_, 'h> {
                 break;
             }
             let sent = progress.sent.get();
-            let fields = self.fields_for(&extent, sent).map_err(|error| self.failed(error.into()))?;
+            let from = if progress.is_unverified { 0 } else { sent };
+            let fields = self.fields_for(&extent, from).map_err(|error| self.failed(error.into()))?;
             let (mut asked, pairs) = (fields.head(), self.request.head.query.split('&'));
             let query = Vec::from_iter(pairs.filter(|pair| !pair.starts_with("partNumber="))).join("&");
             // The copy has the client's own path, which a handler may have replaced.
@@ -72,7 +77,7 @@ impl<'h> Relay<'_, 'h> {
             let relay =
                 Relay { request: &Request { head: asked, ..*self.request }, mode: Mode::Resumed, ..*self };
             let Some((there, mut response)) =
-                relay.find_rest((conn, body), (&extent, sent), way, &mut tried).await?
+                relay.find_rest((conn, body), (&extent, from), way, &mut tried).await?
             else {
                 break;
             };
@@ -80,7 +85,10 @@ impl<'h> Relay<'_, 'h> {
             let (relay, link) = (Relay { there: &there, ..relay }, &mut response.link);
             link.conn.consume(response.reply.bytes());
             let (sock, unsent) = (link.conn.sock.clone(), if progress.has_head.get() { &[] } else { head });
-            let transfer = relay.pass(conn, link, unsent, extent.rest(sent).len, progress);
+            let transfer = pin!(async {
+                counted::skip(&mut link.conn, &there, sent - from).await?;
+                relay.pass(conn, link, unsent, extent.rest(sent).len, progress).await
+            });
             match relay.guarded((sock, head, progress), way, transfer).await {
                 Ok(()) => return Ok(()),
                 Err(next) => failure = next,
@@ -105,9 +113,12 @@ impl<'h> Relay<'_, 'h> {
         let ByteRange { start, len } = extent.rest(sent);
         let fields =
             SELECTORS.iter().fold(self.request.head.to_owned(), |all, name| all.head().without_field(name));
-        let fields = fields
-            .head()
-            .with_field("Range", &format!("bytes={start}-{}", (start + len).saturating_sub(1)))?;
+        let fields = match len == extent.size {
+            true => fields,
+            false => fields
+                .head()
+                .with_field("Range", &format!("bytes={start}-{}", (start + len).saturating_sub(1)))?,
+        };
         match extent.etag.as_ref().filter(|_| self.is_s3()) {
             Some(etag) => fields.head().with_field("If-Match", &format!("\"{etag}\"")),
             None => Ok(fields),

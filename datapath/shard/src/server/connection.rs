@@ -77,7 +77,7 @@ pub(crate) async fn connection<H: Handlers>(
             return Box::pin(secure::refuse(shard, &mut conn, 403, denied.to_string())).await;
         }
         if side == Side::Peers && parsed.path == PROBE_PATH && parsed.framing() == weir_http::Framing::None {
-            if Box::pin(probe::answer(shard, &conn)).await.is_err() {
+            if Box::pin(probe::answer(shard, &conn, &parsed)).await.is_err() {
                 return;
             }
             head.clear(&conn);

@@ -9,10 +9,10 @@ use weir_types::{ByteRange, limits};
 use super::out::Outgoing;
 use super::remote::rest_from_origin;
 use crate::fail::Failure;
-use crate::object::counts;
 use crate::object::flight_file::{self, is_of_this_node};
 use crate::object::partial::retried;
 use crate::object::place::Place;
+use crate::object::{cold, counts};
 use crate::shard::Shard;
 
 /// Size of the first piece that each reader of a flight gets, in bytes. It is small, so that all readers have
@@ -42,12 +42,16 @@ pub(super) async fn body(
     // A keeper's short request is part of a long read, and serves many clients.
     let len = if is_for_keeper { u64::MAX } else { range.len };
     if !is_near(ByteRange { len, ..range }, flight.written()) {
-        return rest_from_origin(shard, out, place, record, range).await;
+        return rest_from_origin(shard, out, place, record, range, false).await;
     }
     let followed = follow(out, place.volume().disk(), flight, record.size, range).await;
     counts::read(shard, place, 0, out.sent);
     match followed {
-        Err(failure) if is_of_this_node(&failure) => rest_from_origin(shard, out, place, record, range).await,
+        Err(failure) if is_of_this_node(&failure) => {
+            let ends_download = range.start + range.len == record.size && (range.start == 0 || is_for_keeper);
+            let verifies = ends_download && cold::may_have_checksum(place, record);
+            rest_from_origin(shard, out, place, record, range, verifies).await
+        }
         done => done.map_err(retried),
     }
 }

@@ -307,7 +307,7 @@ pub async fn send(
             Err(Failure::Store(error)) if cold::may_fetch(place) => {
                 Box::pin(async {
                     latest::discard(shard, place, &error).await;
-                    remote::rest_from_origin(shard, &mut out, place, &readable.record, range).await
+                    remote::rest_from_origin(shard, &mut out, place, &readable.record, range, false).await
                 })
                 .await
             }
@@ -342,7 +342,12 @@ pub async fn rest_of_copy(
     error: StoreError,
 ) -> Result<(), Failure> {
     tracing::warn!(bucket = %place.bucket, name = %place.name, "a copy cannot be read: {error}");
-    let Some(other) = opened::another(shard, place, bad).await else { return Err(error.into()) };
+    let other = match error.is_stall() && out.head_left() {
+        // A restore would only wait for the failover. The relaying node can resume at a replica before that.
+        true => opened::on_another_disk(shard, place, bad).await,
+        false => opened::another(shard, place, bad).await,
+    };
+    let Some(other) = other else { return Err(error.into()) };
     let rest = out.rest_of(range);
     body(shard, out, &other, false, rest).await
 }

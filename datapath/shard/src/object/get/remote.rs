@@ -197,19 +197,20 @@ async fn outside(shard: &Rc<Shard>, place: &Place) -> Result<Readable, Failure> 
 }
 
 /// Sends the part of `range` that is not sent yet from the origin, past this node's disks. Fails if the
-/// origin has another version.
+/// origin has another version. [`Cursor::at_origin`] explains `verifies`.
 pub(super) async fn rest_from_origin(
     shard: &Rc<Shard>,
     out: &mut Outgoing<'_>,
     place: &Place,
     record: &Record,
     range: ByteRange,
+    verifies: bool,
 ) -> Result<(), Failure> {
     let rest = out.rest_of(range);
     if rest.len > 0 && out.sent > 0 && record.remote.as_ref().is_none_or(|remote| remote.etag.is_none()) {
         return Err(partial::changed());
     }
-    body(shard, out, Remote::of(shard, place, record).cursor(rest).at_origin().await?).await
+    body(shard, out, Remote::of(shard, place, record).cursor(rest).at_origin(verifies).await?).await
 }
 
 /// Sends the range of a cursor.

@@ -82,9 +82,13 @@ impl Cursor {
         }
     }
 
-    /// Reads the range from the origin, even if the node has a copy.
-    pub(crate) async fn at_origin(mut self) -> Result<Self, Failure> {
-        if self.range.len > 0 {
+    /// Reads the range from the origin, even if the node has a copy. If it `verifies`, the origin sends the whole
+    /// object, because its checksum also covers the bytes before the range.
+    pub(crate) async fn at_origin(mut self, verifies: bool) -> Result<Self, Failure> {
+        if self.range.len > 0 && verifies {
+            let source = Source::Origin(self.remote.ask_whole().await.map_err(retried)?);
+            self.open.push_back(Stretch { source, base: 0, end: self.end(), is_hit: false });
+        } else if self.range.len > 0 {
             self.open.push_back(self.origin(self.at).await.map_err(retried)?);
         }
         Ok(self)

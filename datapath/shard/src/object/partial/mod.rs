@@ -71,7 +71,7 @@ impl Remote {
     /// The object of an answer that the node does not keep.
     pub(crate) fn passing(shard: &Rc<Shard>, place: &Place, stream: OriginStream) -> Rc<Self> {
         let record = cold::record_of(place, &cold::head_of(place, &stream.facts));
-        Self::new(shard, place, record, None, Some(Feed::from(stream)))
+        Self::new(shard, place, record, None, Some(Feed::verified(place, stream)))
     }
 
     fn new(
@@ -126,18 +126,26 @@ impl Remote {
     /// Asks the origin for a range of this version. If the origin has another one, the node's copy is dropped, and the
     /// error is [`OriginError::Changed`].
     async fn ask(&self, range: ByteRange) -> Result<Feed, Failure> {
+        let wanted = RangeSpec::From(range.start, Some(range.start + range.len - 1));
+        self.ask_as(range, Some(wanted)).await.map(Feed::from)
+    }
+
+    /// Like [`Self::ask`], for the whole object with its checksum.
+    async fn ask_whole(&self) -> Result<Feed, Failure> {
+        let stream = self.ask_as(ByteRange { start: 0, len: self.record.size }, None).await?;
+        Ok(Feed::verified(&self.place, stream))
+    }
+
+    async fn ask_as(&self, range: ByteRange, wanted: Option<RangeSpec>) -> Result<OriginStream, Failure> {
         let (shard, place) = (&self.shard, &self.place);
         let etag = self.record.remote.as_ref().and_then(|remote| remote.etag.as_deref());
-        let wanted = RangeSpec::From(range.start, Some(range.start + range.len - 1));
         let is_same = |stream: &OriginStream| {
             let now = cold::record_of(place, &cold::head_of(place, &stream.facts));
             stream.range == range && cold::is_same(&self.record, &now)
         };
         let question = cold::question(shard, place, Arc::default());
-        match cold::read_origin(shard, place, &question, Some(wanted), Some((&self.record, strong(etag))))
-            .await
-        {
-            Ok(stream) if is_same(&stream) => return Ok(Feed::from(stream)),
+        match cold::read_origin(shard, place, &question, wanted, Some((&self.record, strong(etag)))).await {
+            Ok(stream) if is_same(&stream) => return Ok(stream),
             Ok(_) | Err(Failure::Origin(OriginError::Changed { .. } | OriginError::Range { .. })) => {}
             Err(failure) if failure.is_not_found() => {}
             Err(failure) => return Err(failure),

@@ -50,6 +50,14 @@ impl Shard {
 }
 
 impl Place {
+    /// Call this after a response of the origin, before a client sees it. Only a stand-in has to report it.
+    pub(crate) async fn report_to_owner(&self, shard: &Shard) {
+        if self.stands_in() {
+            stand_in::report(shard, &self.bucket, &self.name);
+            Box::pin(stand_in::wait_for_report(shard, &self.bucket, &self.name)).await;
+        }
+    }
+
     /// An offline target that may have an upload of this protected name, and may be back in a moment.
     pub(crate) fn absent_holder(&self, shard: &Shard, view: &ClusterView) -> Option<NodeId> {
         view.witnessed(&self.bucket, self.name.as_str(), self.digest)?;

@@ -24,9 +24,10 @@ use weir_types::{Access, ByteRange, ObjectName};
 
 use super::extra::Extra;
 use crate::fail::Failure;
-use crate::http::fields::{KEEPER_HEADER, OFFER_HEADER};
+use crate::http::fields::{KEEPER_HEADER, OFFER_HEADER, UNVERIFIED_HEADER};
 use crate::http::request::Request;
 use crate::metrics::Op;
+use crate::object::cold;
 use crate::object::get::{self, Outgoing, Readable, SendFailure};
 use crate::object::place::{Place, PlaceError};
 use crate::peers::{self, Link};
@@ -78,9 +79,14 @@ async fn send_or_offer(
     conn: &mut Conn,
     place: &Place,
     readable: Readable,
-    (range, head): (ByteRange, Vec<u8>),
+    (range, mut head): (ByteRange, Vec<u8>),
 ) -> Result<bool, SendFailure> {
     let is_whole = range.len > 0 && range.len == readable.record.size;
+    let is_cold = !readable.is_warm() && !readable.is_local();
+    if is_whole && is_cold && request.side == Side::Peers && cold::may_have_checksum(place, &readable.record)
+    {
+        append_field(&mut head, UNVERIFIED_HEADER, "1");
+    }
     let keeper = request
         .head
         .header(KEEPER_HEADER)
@@ -124,8 +130,7 @@ async fn offer(
     (part, keeper, is_hot): (Part, &NodeId, bool),
     mut head: Vec<u8>,
 ) -> Result<bool, Failure> {
-    head.truncate(head.len().saturating_sub("\r\n".len()));
-    head.extend(format!("{OFFER_HEADER}: {part} {}\r\n\r\n", hex::encode(place.name.as_str())).as_bytes());
+    append_field(&mut head, OFFER_HEADER, &format!("{part} {}", hex::encode(place.name.as_str())));
     let (mut rest, mut most) = (part.range, FIRST_PIECE_BYTES);
     while let Some(twin) =
         readable.twin().filter(|_| !is_hot && !shard.shared.heat.offers_rest(&part, keeper))
@@ -147,6 +152,12 @@ async fn offer(
         get::send(shard, conn, place, readable, rest, Vec::new()).await.map_err(|failed| failed.error)?;
     }
     Ok(rest.len == 0)
+}
+
+/// Adds a field to a finished head.
+fn append_field(head: &mut Vec<u8>, name: &str, value: &str) {
+    head.truncate(head.len().saturating_sub("\r\n".len()));
+    [name, ": ", value, "\r\n\r\n"].iter().for_each(|text| head.extend(text.as_bytes()));
 }
 
 /// A range without its first bytes.
