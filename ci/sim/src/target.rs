@@ -42,6 +42,7 @@ impl<'t> ThisTarget<'t> {
         let (key, volume) = ((bucket, name), &self.shard.store.volume);
         let place = Place { shard: self.shard, view, key: &key };
         let carried = match order {
+            Order::Upload(..) => unreachable!("the simulation begins no upload"),
             Order::Look => return Ok(Answer::Record(place.look(&to).await?.map(Box::new))),
             Order::Fetch => return Ok(Answer::Fetched(place.fetch(&to).await?.map(Box::new))),
             Order::Read(range) => {

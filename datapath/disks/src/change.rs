@@ -95,7 +95,16 @@ pub async fn change(
     change: Change<RingFile>,
     arrival: Option<&Arrival>,
 ) -> Result<Outcome<RingFile>, CommitError> {
-    let (removes, is_delete) = (is_removal(&change), matches!(change, Change::Delete { .. }));
+    let removes = is_removal(&change);
+    // A cached copy needs no failover: the origin has its bytes.
+    let is_copy = named.bucket.is_remote()
+        && !matches!(
+            change,
+            Change::Delete { .. }
+                | Change::CreateUpload { .. }
+                | Change::AdoptUpload { .. }
+                | Change::PutPart { .. }
+        );
     // A stalled committer keeps the lead of a download, and so cannot end it.
     let flight = match &change {
         Change::Put(put) => put.flight.as_ref().map(|lead| lead.flight().clone()),
@@ -121,7 +130,9 @@ pub async fn change(
         let done = match state.views().spread(named.bucket) {
             (1, false) if !has_copies && arrival.is_none() => home.disk().commits.change(change).await,
             // An upload has no copies, and a target drops it when the name has another owner.
-            _ if matches!(change, Change::DropUpload { .. }) => home.disk().commits.change(change).await,
+            _ if arrival.is_none() && matches!(change, Change::DropUpload { .. }) => {
+                home.disk().commits.change(change).await
+            }
             _ => ThisTarget { volumes, state }.change(named, &home.set, change, arrival).await,
         };
         match done {
@@ -145,8 +156,6 @@ pub async fn change(
                     flight.outdated().store(true, Ordering::Release);
                     flight.break_off((&error).into());
                 }
-                // A cached copy needs no failover: the origin has its bytes.
-                let is_copy = named.bucket.is_remote() && !is_delete;
                 return Err(
                     if is_copy { error } else { faults::after_error(home, named, error).await }.into()
                 );
@@ -238,9 +247,9 @@ fn take_over<'a>(
                 let prepared = volume.take_over(prepared).await?;
                 Change::Put(Box::new(Put { bucket, name, prepared, terms, attrs, flight, upload }))
             }
-            Change::PutPart { bucket, name, upload, number, prepared, etag } => {
+            Change::PutPart { bucket, name, upload, number, prepared, etag, moved } => {
                 let prepared = volume.take_over(prepared).await?;
-                Change::PutPart { bucket, name, upload, number, prepared, etag }
+                Change::PutPart { bucket, name, upload, number, prepared, etag, moved }
             }
             other => other,
         })

@@ -259,6 +259,7 @@ async fn upload(
             number: part.number,
             prepared: to.volume.carry(&object).await?,
             etag: part.record.etag.clone(),
+            moved: Some(weir_store::Moved::of(&part.record)),
         };
         match to.commits.change(change).await? {
             Outcome::Misplaced(_) => return Err(CommitError::Overloaded),

@@ -271,7 +271,13 @@ fn a_thousand_parts_become_one_object_without_a_copy() {
     let before = used(&n);
     let (volume, bucket, object) = (n.volume(), bucket(), name("whole"));
     let (attrs, durability) = (Attrs::default(), Durability::Durable);
-    let create = Change::CreateUpload { bucket: bucket.clone(), name: object.clone(), attrs, durability };
+    let create = Change::CreateUpload {
+        bucket: bucket.clone(),
+        name: object.clone(),
+        attrs,
+        durability,
+        is_replicated: false,
+    };
     let Outcome::Upload(upload) = n.one(create).unwrap() else { panic!("not an upload") };
     let relaxed = WriteOptions { durability: Durability::Relaxed, ..written(None) };
     for number in 1..=PARTS {
@@ -281,7 +287,7 @@ fn a_thousand_parts_become_one_object_without_a_copy() {
         });
         let (bucket, name, upload) = (bucket.clone(), object.clone(), upload.clone());
         let prepared = prepared.unwrap();
-        n.one(Change::PutPart { bucket, name, upload, number, prepared, etag: None }).unwrap();
+        n.one(Change::PutPart { bucket, name, upload, number, prepared, etag: None, moved: None }).unwrap();
     }
     let choice: Vec<_> = (1..=PARTS).map(|number| PartChoice { number, etag: None }).collect();
     let begin = Instant::now();

@@ -106,7 +106,7 @@ pub fn is_clients<F>(change: &Change<F>) -> bool {
         Change::Delete { terms, .. } => terms.if_commit.is_none(),
         Change::SetCustom { .. }
         | Change::CreateUpload { .. }
-        | Change::PutPart { .. }
+        | Change::PutPart { moved: None, .. }
         | Change::AbortUpload { .. } => true,
         _ => false,
     }

@@ -17,6 +17,7 @@
 //! | `missing` | gives the owner an object whose file it has lost |
 //! | `full` | lets deletions free a target that has left the replica sets for lack of space |
 //! | `slices` | places, joins and removes the slices of large objects |
+//! | `uploads` | replicates open multipart uploads |
 //! | `port`, `peers` | the messages between targets, and their retries |
 //! | `moves` | takes an unprotected object over from its former owner |
 //! | `spread` | lets other nodes keep the blocks of hot objects |
@@ -44,6 +45,7 @@ pub mod spread;
 mod state;
 mod sync;
 mod target;
+pub mod uploads;
 
 pub use arrivals::{Arrival, Received};
 pub use change::change;

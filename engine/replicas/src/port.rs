@@ -6,6 +6,8 @@ use weir_cluster::{ClusterView, NodeId};
 use weir_store::{CommitId, Content, Prepared, Record, SlicedRange, StoreError};
 use weir_types::{Bucket, Error, ObjectName};
 
+use crate::uploads::Piece;
+
 /// A message about a protected name.
 pub struct Message<F> {
     /// The view under which the sender owns the name.
@@ -69,6 +71,8 @@ pub enum Order<F> {
     Fetch,
     /// Return a range of the object. The holder of a slice returns those bytes of the range that it has.
     Read(SlicedRange),
+    /// Copy a piece of the upload with this ID, as the owner has it when the message leaves.
+    Upload(String, Piece),
 }
 
 /// The answer of a target.
@@ -88,7 +92,8 @@ pub enum Answer<F> {
 pub enum Verdict {
     /// The change is durable there.
     Done,
-    /// A change of metadata found another commit ID there, or no object. Or [`Order::Keep`] found no such bytes.
+    /// A change of metadata found another commit ID there, or no object. Or [`Order::Keep`] found no such bytes, or
+    /// [`Order::Upload`] no upload for its part.
     Differs,
 }
 

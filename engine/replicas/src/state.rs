@@ -38,7 +38,7 @@ impl ReplicaState {
     }
 
     /// Fails while this node may own names whose objects it has lost.
-    pub(crate) fn refuse_after_loss(&self) -> Result<(), StoreError> {
+    pub fn refuse_after_loss(&self) -> Result<(), StoreError> {
         match self.unreported_loss() {
             None => Ok(()),
             Some(_) => Err(StoreError::Replicas(

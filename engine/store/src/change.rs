@@ -146,6 +146,13 @@ pub struct Moved {
     pub created_ns: u64,
 }
 
+impl Moved {
+    /// The identity that a copy of this object or part keeps.
+    pub fn of(record: &Record) -> Self {
+        Self { commit: record.commit, created_ns: record.created_ns }
+    }
+}
+
 impl Attrs {
     /// The metadata of an object that comes from another target.
     pub fn moved(record: &Record) -> Self {
@@ -156,7 +163,7 @@ impl Attrs {
             remote: record.remote.clone(),
             version: VersionRule::Set(record.version),
             modified_ns: Some(record.modified_ns),
-            moved: Some(Moved { commit: record.commit, created_ns: record.created_ns }),
+            moved: Some(Moved::of(record)),
         }
     }
 
@@ -319,6 +326,8 @@ pub enum Change<F> {
         attrs: UploadAttrs,
         /// The failures that the upload must survive.
         durability: Durability,
+        /// Whether it gets the ID of a [replicated upload](crate::is_replicated_upload).
+        is_replicated: bool,
     },
     /// Adopts an upload that began elsewhere, and keeps its ID. Its parts follow as normal parts. Durable.
     AdoptUpload {
@@ -345,6 +354,8 @@ pub enum Change<F> {
         prepared: Prepared<F>,
         /// Its ETag. `None`: derived from the commit ID.
         etag: Option<Etag>,
+        /// Set for a replica, and for a part from another disk. This target need not own the name then.
+        moved: Option<Moved>,
     },
     /// Removes an upload and its parts.
     AbortUpload {

@@ -71,7 +71,7 @@ pub use list::{CountQuery, Counted, ListQuery, ListedObject, Page, Row, Rows, Si
 pub use mirror::{Ahead, Copies, CopyHolder, Repaired, Replicate};
 pub use mountpath::{CommitClock, Mountpath, MountpathOptions, Stats};
 pub use moves::{Holder, move_object, remove_object};
-pub use multipart::{PartChoice, PartInfo, UploadInfo};
+pub use multipart::{PartChoice, PartInfo, UploadInfo, is_replicated_upload};
 pub use names::Names;
 pub use object::{Chunk, Chunks, Object, Piece};
 pub use path::{DiskPath, PathError};

@@ -354,10 +354,11 @@ impl<F> Mountpath<F> {
 
     /// The ID of an upload that begins with this commit. Other nodes use the same sequence numbers, so the ID
     /// starts with a digest of this node's ID. The upload keeps its ID wherever it moves.
-    pub(crate) fn upload_id(&self, commit: CommitId) -> String {
+    pub(crate) fn upload_id(&self, commit: CommitId, is_replicated: bool) -> String {
         let digest = weir_types::checksum::of(ChecksumKind::XxHash2, self.identity.node.as_bytes()).value;
         let node = digest.first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes));
-        CommitId { map_version: node, ..commit }.to_string()
+        let mark = if is_replicated { crate::multipart::REPLICATED } else { 0 };
+        CommitId { map_version: node, sequence: commit.sequence | mark }.to_string()
     }
 
     /// Notes a name's new record for listings, or that the name was removed.

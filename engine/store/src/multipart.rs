@@ -19,6 +19,14 @@ use crate::{
 /// Shared extents start and end at multiples of this, in bytes. Only the last one may end elsewhere.
 const CLONE_GRID: u64 = 4096;
 
+/// Marks the sequence number in the ID of a replicated upload. A node's epoch would reach this bit after 8 million starts.
+pub(crate) const REPLICATED: u64 = 1 << 63;
+
+/// Whether the upload with this ID is stored on every target of its name, and not only on the owner.
+pub fn is_replicated_upload(id: &str) -> bool {
+    crate::CommitId::parse(id.as_bytes()).is_some_and(|id| id.sequence & REPLICATED != 0)
+}
+
 /// A stored part.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PartInfo {
@@ -51,6 +59,14 @@ pub struct PartChoice {
 /// The file name of a part in the directory of its upload.
 pub(crate) fn part_file(number: u32) -> String {
     format!("{number:05}")
+}
+
+impl<D: Disk> Object<D> {
+    /// The crc32c of all bytes, computed from the checksums of the blocks.
+    pub async fn crc32c(&self) -> Result<u32, StoreError> {
+        let block_bytes = self.record().blocks.block_bytes();
+        Ok(Sums { size: self.size(), block_bytes, sums: self.sums().await? }.whole())
+    }
 }
 
 impl<D: Disk> Volume<D> {

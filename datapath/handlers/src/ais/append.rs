@@ -26,7 +26,7 @@ use weir_shard::object::remote_write::{self, RemoteWrite};
 use weir_shard::object::uploads::Seams;
 use weir_shard::object::{get, put, uploads};
 use weir_shard::{Failure, Op};
-use weir_store::{Attrs, Change, Expected, PartChoice, PartInfo, Prepared, StoreError, Terms, UploadInfo};
+use weir_store::{Attrs, Expected, PartChoice, PartInfo, Prepared, StoreError, Terms, UploadInfo};
 use weir_types::checksum::Hasher;
 use weir_types::limits::PARTS_MAX;
 use weir_types::{Access, ByteRange, Checksum, ChecksumKind, reserved};
@@ -132,7 +132,7 @@ impl Ais<'_, '_> {
         // retry of the flush fails.
         let _ = attrs.custom.set(reserved::APPENDED, handle.acknowledged());
         let id = handle.upload;
-        put::commit(shard, place, prepared, attrs, Terms::default(), Some(id)).await.map_err(named)?;
+        uploads::commit(shard, place, prepared, attrs, Terms::default(), id).await.map_err(named)?;
         self.answer(conn, Op::Put, Answer::new(200)).await
     }
 
@@ -235,7 +235,7 @@ impl Ais<'_, '_> {
         let record = get::head(self.request.shard, place).await;
         record.is_ok_and(|record| {
             let flushed = reserved::value(&record.custom, reserved::APPENDED);
-            record.upload.as_ref() == Some(&handle.upload) && flushed == Some(&handle.acknowledged())
+            uploads::upload_of(&record) == Some(&handle.upload) && flushed == Some(&handle.acknowledged())
         })
     }
 }
@@ -280,15 +280,7 @@ async fn add(
     let sum = prepared.checksum(DIGESTED).unwrap_or(Checksum::NONE);
     let mut next = handle.with_part(prepared.size, &sum);
     next.node = ais.request.shard.shared.identity.target.clone();
-    let change = Change::PutPart {
-        bucket: place.bucket.clone(),
-        name: place.name.clone(),
-        upload: handle.upload.clone(),
-        number: next.parts,
-        prepared,
-        etag: None,
-    };
-    place.change(ais.request.shard, change).await?;
+    uploads::put_part(ais.request.shard, place, &handle.upload, next.parts, prepared, None).await?;
     Ok(next)
 }
 

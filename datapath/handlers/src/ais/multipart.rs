@@ -9,7 +9,7 @@ use weir_shard::http::request::Handled;
 use weir_shard::object::place::Place;
 use weir_shard::object::uploads::Seams;
 use weir_shard::object::{put, remote_write, uploads};
-use weir_store::{Change, Expected, PartChoice};
+use weir_store::{Expected, PartChoice, is_replicated_upload};
 
 use super::Ais;
 use super::errors::{Refusal, about};
@@ -57,7 +57,7 @@ impl Ais<'_, '_> {
         };
         let (writer, outgoing) = received.map_err(named)?;
         let expected = Expected { size, checksums };
-        let prepared = writer.finish(&expected).await.map_err(|e| named(e.into()))?;
+        let prepared = place.or_failover(writer.finish(&expected).await).await.map_err(named)?;
         if prepared.size == 0 {
             return Err(empty_part(place, number));
         }
@@ -68,9 +68,7 @@ impl Ais<'_, '_> {
             }
             None => None,
         };
-        let (bucket, name) = (place.bucket.clone(), place.name.clone());
-        let change = Change::PutPart { bucket, name, upload, number, prepared, etag };
-        place.change(shard, change).await.map_err(|e| named(e.into()))?;
+        uploads::put_part(shard, place, &upload, number, prepared, etag).await.map_err(named)?;
         self.answer(conn, Op::Multipart, Answer::new(200)).await
     }
 
@@ -84,6 +82,13 @@ impl Ais<'_, '_> {
         let shard = self.request.shard;
         let named = |failure| about(failure, &self.node(), &place.bucket, &place.name);
         let terms = self.terms(place)?;
+        if is_replicated_upload(&id)
+            && let Some(record) = uploads::completed(shard, place, &id).await.map_err(named)?
+        {
+            return self
+                .answer_change(conn, Op::Multipart, place, Ok((Answer::new(200), Some(record))))
+                .await;
+        }
         let upload = uploads::info(shard, place, &id).await.map_err(named)?;
         let stored = uploads::parts(shard, place, &id).await.map_err(named)?;
         match (stored.len(), parts.len()) {
@@ -121,8 +126,8 @@ impl Ais<'_, '_> {
             return self.answer_change(conn, Op::Multipart, place, done).await;
         }
         let prepared = uploads::assemble(shard, place, &id, choice, Seams::Kept).await.map_err(named)?;
-        let done = put::commit(shard, place, prepared, attrs, terms, Some(id)).await;
-        self.answer_change(conn, Op::Multipart, place, done.map(|done| (Answer::new(200), Some(done.record))))
+        let done = uploads::commit(shard, place, prepared, attrs, terms, id).await;
+        self.answer_change(conn, Op::Multipart, place, done.map(|record| (Answer::new(200), Some(record))))
             .await
     }
 }

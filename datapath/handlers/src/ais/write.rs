@@ -60,7 +60,8 @@ impl Ais<'_, '_> {
         let (writer, mut transfers) =
             put::receive_object(shard, conn, body, place, &kinds).await.map_err(named)?;
         let expected = Expected { size, checksums: stated };
-        let prepared = put::finish(writer, &mut transfers, &expected).await.map_err(|e| named(e.into()))?;
+        let prepared =
+            place.or_failover(put::finish(writer, &mut transfers, &expected).await).await.map_err(named)?;
         attrs.etag = prepared.md5_etag();
         let committed = put::commit(shard, place, prepared, attrs, self.terms(place)?, None).await;
         if committed.is_ok() {

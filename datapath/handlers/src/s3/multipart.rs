@@ -1,22 +1,19 @@
 //! Multipart uploads.
 
 use weir_conn::Conn;
-use weir_disks::RingFile;
 use weir_s3::attrs::checksum_headers;
 use weir_s3::flexible::{ChecksumType, FlexibleKind, StoredChecksum, parts_to_text};
 use weir_s3::op::{CompleteUpload, CreateUpload, UploadPart, UploadPartCopy};
 use weir_s3::uploads::{ListParts, PartView, UploadView};
 use weir_s3::{multipart, render};
+use weir_shard::Op;
 use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
 use weir_shard::http::request::Handled;
 use weir_shard::object::place::Place;
 use weir_shard::object::uploads::Seams;
 use weir_shard::object::{put, remote_write, uploads};
-use weir_shard::{Failure, Op};
-use weir_store::{
-    Change, Etag, Expected, Outcome, PartChoice, PartInfo, Prepared, Record, StoreError, UploadInfo,
-};
+use weir_store::{Etag, Expected, PartChoice, Record, StoreError, UploadInfo, is_replicated_upload};
 use weir_types::limits::PART_CHECKSUMS_BYTES_MAX;
 use weir_types::{ChecksumKind, reserved};
 
@@ -85,7 +82,8 @@ impl S3<'_, '_> {
             None => (put::receive(shard, conn, body, place, place.durability(), &kinds).await?, None),
         };
         let trailers = body.aws_trailers()?;
-        let prepared = writer.finish(&Expected { size: plan.length, checksums: Vec::new() }).await?;
+        let expected = Expected { size: plan.length, checksums: Vec::new() };
+        let prepared = place.or_failover(writer.finish(&expected).await).await?;
         let checksum = plan.verify(prepared.size, &prepared.checksums, &trailers)?;
         let etag = match to_origin {
             Some(part) => {
@@ -93,7 +91,7 @@ impl S3<'_, '_> {
             }
             None => prepared.md5_etag(),
         };
-        let part = self.keep_part(place, op.upload_id, op.part, prepared, etag).await?;
+        let part = uploads::put_part(shard, place, &op.upload_id, op.part, prepared, etag).await?;
         let mut answer = Answer::new(200).header("etag", render::quoted(&part.record.etag_text()));
         for (name, value) in checksum_headers(checksum.as_slice(), None) {
             // S3 sends no checksum type for a part.
@@ -117,40 +115,19 @@ impl S3<'_, '_> {
         put::room(place, Some(range.len)).await?;
         let asked = uploads::checksum_of(&upload.record.custom);
         let kinds = part_kinds(place, asked.map(|(kind, _)| kind.kind()));
-        let prepared = source.copy_in(range, place, &kinds).await?;
+        let prepared = place.or_failover(source.copy_in(range, place, &kinds).await).await?;
         let etag = match remote_write::part_of(&upload, op.part) {
             Some(part) => {
                 Box::pin(remote_write::finish_part(self.request.shard, place, &prepared, None, part)).await?
             }
             None => prepared.md5_etag(),
         };
-        let part = self.keep_part(place, op.upload_id, op.part, prepared, etag).await?;
+        let part =
+            uploads::put_part(self.request.shard, place, &op.upload_id, op.part, prepared, etag).await?;
         let view = part_view(&part, asked.map(|(kind, _)| kind));
         let checksum = view.checksum.filter(|_| asked.is_some());
         let body = render::copy_part_result(&view.etag, view.mtime_ns, checksum.as_ref());
         self.answer(conn, Op::Multipart, Answer::new(200).body(XML, body)).await
-    }
-
-    async fn keep_part(
-        &self,
-        place: &Place,
-        upload: String,
-        number: u32,
-        prepared: Prepared<RingFile>,
-        etag: Option<Etag>,
-    ) -> Result<PartInfo, Refusal> {
-        let change = Change::PutPart {
-            bucket: place.bucket.clone(),
-            name: place.name.clone(),
-            upload,
-            number,
-            etag,
-            prepared,
-        };
-        match place.change(self.request.shard, change).await.map_err(Failure::from)? {
-            Outcome::Part(part) => Ok(part),
-            _ => Err(StoreError::Bug("the committer did not answer a part with its ETag").into()),
-        }
     }
 
     pub(super) async fn complete_upload(
@@ -162,15 +139,13 @@ impl S3<'_, '_> {
     ) -> Result<Handled, Refusal> {
         let document = self.document(conn, body, &op.body).await?;
         let named = weir_s3::documents::parse_complete(&document)?;
-        let upload = match self.upload(place, &op.upload_id).await {
-            Ok(upload) => upload,
-            // The client may have missed the answer to its first try. Completing the same upload again
-            // succeeds.
-            Err(refusal) => match self.completed_before(place, &op.upload_id).await {
-                Some(record) => return self.answer_completed(conn, place, &record).await,
-                None => return Err(refusal),
-            },
-        };
+        let upload = self.upload(place, &op.upload_id).await;
+        if (upload.is_err() || is_replicated_upload(&op.upload_id))
+            && let Some(record) = uploads::completed(self.request.shard, place, &op.upload_id).await?
+        {
+            return self.answer_completed(conn, place, &record).await;
+        }
+        let upload = upload?;
         let asked = uploads::checksum_of(&upload.record.custom);
         let stored = self.part_views(place, &op.upload_id, asked.map(|(kind, _)| kind)).await?;
         let parts = multipart::check_parts(&named, &stored)?;
@@ -213,9 +188,8 @@ impl S3<'_, '_> {
         let prepared =
             uploads::assemble(self.request.shard, place, &op.upload_id, choice, Seams::Kept).await?;
         let terms = terms(&op.conditions);
-        let committed =
-            put::commit(self.request.shard, place, prepared, attrs, terms, Some(op.upload_id)).await?;
-        self.answer_completed(conn, place, &committed.record).await
+        let record = uploads::commit(self.request.shard, place, prepared, attrs, terms, op.upload_id).await?;
+        self.answer_completed(conn, place, &record).await
     }
 
     async fn answer_completed(
@@ -229,14 +203,6 @@ impl S3<'_, '_> {
         let sum = facts.checksums.first();
         let body = render::complete_multipart(&self.location(), bucket, key, &facts.etag, sum);
         self.answer(conn, Op::Multipart, of_write(place, record).body(XML, body)).await
-    }
-
-    async fn completed_before(&self, place: &Place, id: &str) -> Option<Record> {
-        let shard = self.request.shard;
-        let (opened, _) = weir_shard::object::latest::in_cluster(shard, place).await.ok()??;
-        let record = opened.object.record().clone();
-        let upload = record.upload.as_deref().or(record.custom.get(reserved::COMPLETED));
-        (upload == Some(id)).then(|| (*record).clone())
     }
 
     pub(super) async fn abort_upload(

@@ -25,6 +25,9 @@ use super::facts::{attrs_in, terms};
 use super::versions::with_version;
 use crate::custom;
 
+/// AWS's SDKs send the same random value in all attempts of one call.
+const INVOCATION_HEADER: &str = "amz-sdk-invocation-id";
+
 impl S3<'_, '_> {
     pub(super) async fn put(
         &self,
@@ -42,13 +45,18 @@ impl S3<'_, '_> {
         let (writer, mut transfers) = put::receive_object(shard, conn, body, place, &kinds).await?;
         let trailers = body.aws_trailers()?;
         let expected = Expected { size: op.body.length, checksums: Vec::new() };
-        let prepared = put::finish(writer, &mut transfers, &expected).await?;
+        let prepared = place.or_failover(put::finish(writer, &mut transfers, &expected).await).await?;
         let checksum = op.body.verify(prepared.size, &prepared.checksums, &trailers)?;
         let etag = etag_kind(place).and_then(|_| prepared.md5_etag());
         let attrs = attrs_in(&op.attrs, checksum.as_ref(), etag)?;
-        let committed = put::commit(shard, place, prepared, attrs, terms(&op.conditions), None).await?;
+        let terms = terms(&op.conditions);
+        let token = (!terms.is_empty()).then(|| self.request.head.header(INVOCATION_HEADER)).flatten();
+        let record = match token {
+            Some(token) => Box::pin(put::commit_once(shard, place, prepared, attrs, terms, token)).await?,
+            None => put::commit(shard, place, prepared, attrs, terms, None).await?.record,
+        };
         transfers.end();
-        self.answer(conn, Op::Put, self.of_put(place, &committed.record, checksum.as_ref())).await
+        self.answer(conn, Op::Put, self.of_put(place, &record, checksum.as_ref())).await
     }
 
     /// The answer to a PUT that has stored this object.

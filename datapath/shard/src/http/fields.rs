@@ -51,7 +51,7 @@ pub(crate) const MAP_HEADER: &str = "weir-map";
 /// A holder adds this to a 503 whose cause passes by itself, such as a newer map or a lost lease. Damage does not.
 /// Holders of earlier releases never add it.
 pub(crate) const RETRY_HEADER: &str = "Retry-After";
-/// ID of the upload that an owner asks for.
+/// ID of the upload that an owner asks for or, with [`HELD_REPLICA`], changes.
 pub(crate) const UPLOAD_HEADER: &str = "weir-upload";
 /// Number of the part that an owner asks for. Without this field, the owner asks for the upload itself.
 pub(crate) const PART_HEADER: &str = "weir-part";

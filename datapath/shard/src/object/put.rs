@@ -1,15 +1,17 @@
 //! Writes an object: its body goes into a work file, then the committer gives the file its name.
 
+use std::sync::Arc;
+
 use futures_util::future::join;
-use weir_cluster::Quota;
+use weir_cluster::{Quota, hrw};
 use weir_conn::Conn;
 use weir_disks::faults::Wait;
 use weir_disks::{RingDisk, RingFile, uring::RingBuf};
 use weir_store::{
-    Attrs, Buffer as _, Change, Committed, Disk as _, Durability, Expected, Outcome, Prepared, Put,
+    Attrs, Buffer as _, Change, Committed, Disk as _, Durability, Expected, Outcome, Prepared, Put, Record,
     StoreError, Terms, WriteOptions, Writer,
 };
-use weir_types::{ChecksumKind, Error, Reason, limits};
+use weir_types::{ChecksumKind, Error, Reason, limits, reserved};
 
 use crate::fail::Failure;
 use crate::http::body::Body;
@@ -137,8 +139,11 @@ pub async fn receive(
     durability: Durability,
     kinds: &[ChecksumKind],
 ) -> Result<Writer<RingDisk>, Failure> {
-    let writer = place.volume().writer(&options(body.announced(), durability, kinds)).await?;
-    receive_into(shard, conn, body, place, writer, None, |_| {}).await
+    let received = async {
+        let writer = place.volume().writer(&options(body.announced(), durability, kinds)).await?;
+        receive_into(shard, conn, body, place, writer, None, |_| {}).await
+    };
+    place.or_failover(received.await).await
 }
 
 /// The transfers of a new object to other targets. Keep this until the object is committed.
@@ -279,6 +284,31 @@ pub async fn commit(
     match place.change(shard, Change::Put(Box::new(put))).await? {
         Outcome::Committed(committed) => Ok(committed),
         _ => Err(StoreError::Bug("the committer did not answer a commit with a commit").into()),
+    }
+}
+
+/// Like [`commit`], for a conditional PUT with an idempotency token. A retry succeeds if its condition fails only because
+/// an earlier attempt has stored the object.
+pub async fn commit_once(
+    shard: &Shard,
+    place: &Place,
+    prepared: Prepared<RingFile>,
+    mut attrs: Attrs,
+    terms: Terms,
+    token: &str,
+) -> Result<Arc<Record>, Failure> {
+    // A client that reuses a token for other bytes must still be refused.
+    let request = format!("{token} {} {}", prepared.size, prepared.crc32c);
+    let mark = format!("{:016x}", hrw::digest(request.as_bytes()));
+    // If the pair does not fit, a retry is refused, as at S3.
+    let _ = attrs.custom.set(reserved::CREATOR, mark.clone());
+    match commit(shard, place, prepared, attrs, terms, None).await {
+        Err(refusal @ Failure::Store(StoreError::Precondition { .. })) => match get::head(shard, place).await
+        {
+            Ok(record) if record.custom.get(reserved::CREATOR) == Some(&mark) => Ok(record),
+            _ => Err(refusal),
+        },
+        committed => Ok(committed?.record),
     }
 }
 

@@ -1,20 +1,23 @@
 //! Multipart uploads, for both APIs. The walker does the work that reads directories or assembles files.
 
+use std::sync::Arc;
+
 use weir_auth::Grant;
 use weir_cluster::hrw;
 use weir_disks::{RingDisk, RingFile};
+use weir_replicas::uploads::{Piece, wants_replicas};
 use weir_s3::flexible::{ChecksumType, FlexibleKind};
 use weir_store::{
-    Attrs, Change, Etag, Outcome, PartChoice, PartInfo, Prepared, Record, StoreError, UploadInfo,
-    VersionRule, WriteOptions,
+    Attrs, Change, Etag, Outcome, PartChoice, PartInfo, Prepared, Record, StoreError, Terms, UploadInfo,
+    VersionRule, WriteOptions, is_replicated_upload,
 };
 
 use crate::fail::Failure;
-use crate::object::moves;
 use crate::object::place::Place;
-use crate::object::room;
+use crate::object::replicas::uploads as replicas;
+use crate::object::{latest, moves, put, room};
 use crate::shard::Shard;
-use weir_types::reserved;
+use weir_types::{Classified as _, reserved};
 
 /// Whether an object remembers the sizes of the parts from which it was made.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -39,11 +42,34 @@ pub async fn create(shard: &Shard, place: &Place, attrs: Attrs) -> Result<String
         name: place.name.clone(),
         attrs,
         durability: place.durability(),
+        is_replicated: wants_replicas(&place.view, place.named()),
     };
     match place.change(shard, change).await? {
-        Outcome::Upload(id) => Ok(id),
+        Outcome::Upload(id) => replicas::replicate(shard, place, &id, Piece::Record).await.map(|()| id),
         _ => Err(StoreError::Bug("the committer did not answer an upload with its ID").into()),
     }
+}
+
+/// Stores a part, with its replicas.
+pub async fn put_part(
+    shard: &Shard,
+    place: &Place,
+    id: &str,
+    number: u32,
+    prepared: Prepared<RingFile>,
+    etag: Option<Etag>,
+) -> Result<PartInfo, Failure> {
+    let (bucket, name) = (place.bucket.clone(), place.name.clone());
+    let change = Change::PutPart { bucket, name, upload: id.to_owned(), number, prepared, etag, moved: None };
+    let Outcome::Part(part) = place.change(shard, change).await? else {
+        return Err(StoreError::Bug("the committer did not answer a part with its ETag").into());
+    };
+    if let Err(failure) = replicas::replicate(shard, place, id, Piece::Part(number)).await {
+        // The upload may have been aborted meanwhile.
+        here(shard, place, id).await?;
+        return Err(failure);
+    }
+    Ok(part)
 }
 
 /// Removes an upload, on whichever target it is.
@@ -52,24 +78,57 @@ pub async fn abort(shard: &Shard, place: &Place, upload: String) -> Result<(), F
     let change = Change::AbortUpload {
         bucket: place.bucket.clone(),
         name: place.name.clone(),
-        upload,
+        upload: upload.clone(),
         durability: place.durability(),
     };
     place.change(shard, change).await?;
-    Ok(())
+    replicas::remove(shard, place, &upload).await
+}
+
+/// The object, if it is the result of this upload. A client that has missed the answer repeats its completion.
+pub async fn completed(shard: &Shard, place: &Place, id: &str) -> Result<Option<Arc<Record>>, Failure> {
+    let record = match Box::pin(latest::in_cluster(shard, place)).await {
+        // A completion replaces a damaged object.
+        Err(failure) if !failure.is_temporary() => None,
+        found => found?.map(|(opened, _)| opened.object.record().clone()),
+    };
+    let record = record.filter(|record| upload_of(record) == Some(id));
+    if record.is_some() && is_replicated_upload(id) {
+        // A former owner may have failed before it removed the replicas.
+        if_open(Box::pin(abort(shard, place, id.to_owned())).await)?;
+    }
+    Ok(record)
+}
+
+/// The ID of the upload that made an object.
+pub fn upload_of(record: &Record) -> Option<&str> {
+    record.upload.as_deref().or(record.custom.get(reserved::COMPLETED))
+}
+
+/// Turns `NoSuchUpload` into `None`.
+pub(crate) fn if_open<T>(result: Result<T, Failure>) -> Result<Option<T>, Failure> {
+    match result {
+        Err(Failure::Store(StoreError::NoSuchUpload { .. })) => Ok(None),
+        other => other.map(Some),
+    }
 }
 
 /// The metadata of an upload of this name. First takes the upload from other targets that may hold it. Every
 /// request about an upload starts with this call.
 pub async fn info(shard: &Shard, place: &Place, id: &str) -> Result<UploadInfo, Failure> {
     moves::own_upload(shard, place, id).await?;
-    here(shard, place, id).await
+    place.or_failover(here(shard, place, id).await).await
 }
 
 /// The metadata of an upload that is on this target.
 pub(crate) async fn here(shard: &Shard, place: &Place, id: &str) -> Result<UploadInfo, Failure> {
     let place = place.again(shard, Some(id)).await?;
-    Ok(place.volume().upload(&place.bucket, &place.name, id).await?)
+    let found = place.volume().upload(&place.bucket, &place.name, id).await;
+    if found.is_err() && is_replicated_upload(id) {
+        // The upload may have been on a disk that has just failed.
+        shard.shared.walker.state().replicas.refuse_after_loss()?;
+    }
+    Ok(found?)
 }
 
 /// The parts of an upload, by number.
@@ -91,15 +150,20 @@ pub async fn assemble(
     seams: Seams,
 ) -> Result<Prepared<RingFile>, Failure> {
     let place = place.again(shard, Some(id)).await?;
-    match join(shard, &place, id, choice.clone(), seams).await {
+    let joined = match join(shard, &place, id, choice.clone(), seams).await {
         // The file system cannot share the parts' blocks, so the object needs their space a second time.
         Err(Failure::Store(StoreError::NoSpace(_))) => {
             let bytes = parts(shard, &place, id).await?.iter().map(|part| part.record.size).sum();
-            room::for_write(&place, bytes).await?;
+            // The parts of a remote object can go straight to its origin, so they need no failover.
+            match place.bucket.is_remote() {
+                true => room::for_write(&place, bytes).await?,
+                false => put::room_on_disk(&place, Some(bytes)).await?,
+            }
             join(shard, &place, id, choice, seams).await
         }
         joined => joined,
-    }
+    };
+    if place.bucket.is_remote() { joined } else { place.or_failover(joined).await }
 }
 
 async fn join(
@@ -121,6 +185,24 @@ async fn join(
         }
     };
     Ok(shard.shared.walker.assemble(place.disk(), work).await??)
+}
+
+/// Commits the assembled object of a local bucket, and ends its upload.
+pub async fn commit(
+    shard: &Shard,
+    place: &Place,
+    prepared: Prepared<RingFile>,
+    mut attrs: Attrs,
+    terms: Terms,
+    id: String,
+) -> Result<Arc<Record>, Failure> {
+    if is_replicated_upload(&id) {
+        // The replicas of an object lack `Record::upload`. If the pair does not fit, only this owner recognizes a retry.
+        let _ = attrs.custom.set(reserved::COMPLETED, id.clone());
+    }
+    let committed = put::commit(shard, place, prepared, attrs, terms, Some(id.clone())).await?;
+    replicas::remove_completed(shard, place, &id).await;
+    Ok(committed.record)
 }
 
 /// The completed object's metadata: the attributes from the creation of the upload, and the object's

@@ -35,7 +35,7 @@ pub(crate) struct UploadPiece<'u> {
 }
 
 impl UploadPiece<'_> {
-    fn fields(self) -> Vec<(&'static str, String)> {
+    pub(super) fn fields(self) -> Vec<(&'static str, String)> {
         let part = self.part.map(|number| (PART_HEADER, number.to_string()));
         part.into_iter().chain([(UPLOAD_HEADER, self.id.to_owned())]).collect()
     }

@@ -9,7 +9,7 @@ use weir_types::ObjectName;
 
 use super::fetch::{Asked, field, head_of, path_of, query_of};
 use super::record::record_text;
-use super::{LAST_WORDS, address, answer_within, failed, while_here};
+use super::{LAST_WORDS, UploadPiece, address, answer_within, failed, while_here};
 use crate::fail::Failure;
 use crate::fail::LinkError;
 use crate::http::fields::{
@@ -31,6 +31,8 @@ pub(crate) struct Replica<'r> {
     pub(crate) plan: u64,
     /// The number of the change.
     pub(crate) turn: CommitId,
+    /// Set if the change concerns a piece of an open upload, and not the object.
+    pub(crate) upload: Option<UploadPiece<'r>>,
 }
 
 /// The metadata of an object that is sent.
@@ -53,6 +55,11 @@ impl<'r> Replica<'r> {
     pub(crate) async fn set_custom(&self, over: CommitId, record: &Record) -> Result<Verdict, Failure> {
         let fields = vec![(RECORD_HEADER, record_text(record)), (OVER_HEADER, over.to_string())];
         self.at_once(Method::Put, fields, &[]).await
+    }
+
+    /// Whether the other target has the part with this commit ID.
+    pub(crate) async fn has_part(&self, commit: CommitId) -> Result<bool, Failure> {
+        Ok(self.at_once(Method::Get, vec![(OVER_HEADER, commit.to_string())], &[]).await? == Verdict::Done)
     }
 
     /// Sends a small object in one message.
@@ -104,6 +111,7 @@ impl<'r> Replica<'r> {
         body_bytes: u64,
     ) -> Result<(super::Address<'_>, Vec<u8>), Failure> {
         fields.push((TURN_HEADER, format!("{} {}", self.plan, self.turn)));
+        fields.extend(self.upload.into_iter().flat_map(UploadPiece::fields));
         head(self.shard, self.grant, (self.there, self.name), method, fields, body_bytes)
             .map_err(|e| self.failed(e))
     }

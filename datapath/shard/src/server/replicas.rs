@@ -7,6 +7,8 @@
 //! | 507 | the disk has no room |
 //! | 503 | the outcome is unknown: the owner retries |
 
+mod uploads;
+
 use std::pin::pin;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -25,7 +27,7 @@ use crate::http::answer::Answer;
 use crate::http::body::Body;
 use crate::http::fields::{
     CRC_HEADER, EARLY_HEADER, EARLY_SLICE, OVER_HEADER, PARTS_HEADER, RECORD_HEADER, TICKET_HEADER,
-    TURN_HEADER,
+    TURN_HEADER, UPLOAD_HEADER,
 };
 use crate::http::request::{Handled, Request};
 use crate::metrics::Op;
@@ -68,6 +70,11 @@ async fn make(request: &Request<'_>, conn: &mut Conn, body: &mut Body) -> Result
         return hold(request, conn, body, &place, kind).await;
     }
     let Some((plan, turn)) = head.header(TURN_HEADER).and_then(turn_of) else { return Ok(Answer::new(400)) };
+    if let Some(id) = head.header(UPLOAD_HEADER) {
+        return Box::pin(uploads::make(request, conn, body, (&place, id), (plan, turn)))
+            .await
+            .map(Answer::new);
+    }
     let arrival = Arrival::new(&shard.shared.walker.state().replicas, place.digest(), plan, turn);
     let record = head.header(RECORD_HEADER).and_then(record_of);
     let over = head.header(OVER_HEADER).and_then(|over| CommitId::parse(over.as_bytes()));

@@ -19,7 +19,7 @@ use futures_util::future::try_join_all;
 use weir_agreement::runtime::on_worker;
 use weir_agreement::{ControlError, PeerAnswer, PeerCall};
 use weir_cluster::{ClusterView, Fault, Node, NodeFlags, NodeId};
-use weir_store::{ListQuery, Row, Rows};
+use weir_store::{ListQuery, Row, Rows, is_replicated_upload};
 use weir_types::limits::PEER_UPLOADS_MAX;
 use weir_types::{Bucket, Error};
 use weir_work::peer::Part;
@@ -207,10 +207,14 @@ impl Core {
             let responds = |target: &Node| target.is_here() && target.fault() != Some(Fault::DiskStalled);
             targets.retain(|target| may_hold(&view, bucket, target) || (responds(target) && syncs(&view)));
             let asked = targets
-                .into_iter()
+                .iter()
                 .map(|target| self.until_failover(target, bucket, Box::pin(self.uploads_of(target, bucket))));
+            let mut found = try_join_all(asked).await?;
+            for (uploads, target) in found.iter_mut().zip(targets) {
+                uploads.retain(|upload| !is_replica(&view, bucket, upload, target));
+            }
             let is_first = all.is_empty();
-            all.push(try_join_all(asked).await?.concat());
+            all.push(found.concat());
             let now = self.view()?;
             let settled = [&view, &now].iter().all(|view| view.moving.is_none() && !syncs(view))
                 && !now.owners_changed(bucket, view.owners(bucket));
@@ -319,6 +323,13 @@ pub(crate) async fn page(
 ) -> Result<Vec<u8>, ControlError> {
     let page = backend.list_page(bucket, &part.into()).await?;
     wire::encode(page).map_err(|e| ControlError::Elsewhere(format!("a page: {e}")))
+}
+
+/// Whether `target` has only a replica of the upload. Listings ignore replicas, because the upload may have ended.
+fn is_replica(view: &ClusterView, bucket: &Bucket, upload: &Upload, target: &Node) -> bool {
+    is_replicated_upload(&upload.id)
+        && (bucket.is_remote() || view.bmd.is_protected(bucket))
+        && view.owner(bucket, upload.key.as_str()).is_some_and(|owner| owner.id != target.id)
 }
 
 /// This target's uploads that follow `after`, and whether more follow the returned ones.

@@ -17,7 +17,8 @@ use futures_util::StreamExt;
 use parking_lot::Mutex;
 use weir_agreement::PeerCall;
 use weir_agreement::runtime::{self, Bug, injected};
-use weir_cluster::{ClusterView, Job};
+use weir_cluster::{ClusterView, Job, hrw};
+use weir_store::is_replicated_upload;
 use weir_types::limits::{DAMAGED_KNOWN_MAX, MOVE_SECONDS_MAX};
 use weir_types::{Bucket, Error, ObjectName};
 use weir_work::Upload;
@@ -98,7 +99,7 @@ async fn objects(core: &Core, version: u64, progress: &Progress) {
     }
 }
 
-/// Moves this target's open uploads to the owners of their names, while `view` returns a view. They do not count as
+/// Moves this target's open uploads to their owners or syncs their replicas, while `view` returns a view. They do not count as
 /// objects. Calls `leave` with each upload that stays here, and the reason.
 pub(super) async fn uploads(
     core: &Core,
@@ -113,10 +114,22 @@ pub(super) async fn uploads(
     for Upload { key: name, id: upload, .. } in uploads {
         let Some(view) = view() else { return };
         let owner = view.owner(bucket, name.as_str());
-        if owner.is_some_and(|owner| view.me.is(owner)) {
+        let (is_own, what) =
+            (owner.is_some_and(|owner| view.me.is(owner)), format!("upload {upload} of {name}"));
+        let targets = view.witnessed(bucket, name.as_str(), hrw::object_digest(bucket, name.as_str()));
+        if let Some((targets, me)) = targets.zip(view.me.target.as_ref())
+            && is_replicated_upload(&upload)
+            && (is_own || !targets.is_wanted_at(me.as_str()))
+        {
+            // The owner updates the replicas, and a target outside the replica set removes its copy.
+            if let Err(error) = core.backend.own_upload(bucket, &name, &upload).await {
+                leave(&what, &error);
+            }
             continue;
         }
-        let what = format!("upload {upload} of {name}");
+        if is_own {
+            continue;
+        }
         let Some(owner) = owner.filter(|owner| owner.is_here()) else {
             leave(&what, &"its owner is offline");
             continue;

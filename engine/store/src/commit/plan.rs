@@ -9,6 +9,7 @@ use futures_util::poll;
 use weir_types::{Bucket, ObjectName};
 
 use super::step::{Action, Listed, Step};
+use super::upload::UploadId;
 use super::{Committer, Uploader};
 use crate::layout::BucketDirs;
 use crate::record::RECORD_XATTR;
@@ -105,14 +106,17 @@ impl<D: Disk> Committer<D> {
                 step.outcome = Some(Outcome::Settled);
                 Ok(step)
             }
-            Change::CreateUpload { bucket, name, attrs, durability } => {
-                self.plan_create_upload(bucket, name, attrs, None, durable(durability), now_ns).await
+            Change::CreateUpload { bucket, name, attrs, durability, is_replicated } => {
+                let id = UploadId::New { is_replicated };
+                self.plan_create_upload(bucket, name, attrs, id, durable(durability), now_ns).await
             }
             Change::AdoptUpload { bucket, name, upload, attrs } => {
-                self.plan_create_upload(bucket, name, attrs, Some(upload), true, now_ns).await
+                self.plan_create_upload(bucket, name, attrs, UploadId::Adopted(upload), true, now_ns).await
             }
-            Change::PutPart { bucket, name, upload, number, prepared, etag } => {
-                self.plan_part(bucket, name, &upload, number, prepared, etag, now_ns).await
+            Change::PutPart { bucket, name, upload, number, prepared, etag, moved } => {
+                let modified_ns = moved.map(|moved| moved.created_ns);
+                let attrs = Attrs { etag, modified_ns, moved, ..Attrs::default() };
+                self.plan_part(bucket, name, &upload, number, prepared, attrs, now_ns).await
             }
             Change::AbortUpload { bucket, name, upload, durability } => {
                 self.plan_abort(bucket, name, &upload, durable(durability)).await

@@ -13,7 +13,7 @@ use crate::volume::{Located, Look};
 use crate::work::WorkFile;
 use crate::writer::Body;
 use crate::{
-    Access, Attrs, CommitId, Disk, DiskError, DiskErrorKind, DiskPath, Durability, Etag, Flight, FlightError,
+    Access, Attrs, CommitId, Disk, DiskError, DiskErrorKind, DiskPath, Durability, Flight, FlightError,
     Outcome, PartInfo, Prepared, StoreError,
 };
 
@@ -22,32 +22,36 @@ const FLIGHTS_MAX: usize = COMMIT_QUEUE_MAX;
 
 type Planned<F> = Result<Step<F>, StoreError>;
 
+/// The ID that an upload gets on this mountpath.
+pub(super) enum UploadId {
+    New { is_replicated: bool },
+    Adopted(String),
+}
+
 impl<D: Disk> Committer<D> {
     pub(super) async fn plan_create_upload(
         &self,
         bucket: Bucket,
         name: ObjectName,
         attrs: Attrs,
-        known: Option<String>,
+        id: UploadId,
         durable: bool,
         now_ns: u64,
     ) -> Planned<D::File> {
-        let is_id = |id: &String| CommitId::parse(id.as_bytes()).is_some();
-        if let Some(id) = known.as_ref().filter(|id| !is_id(id)) {
-            return Err(StoreError::NoSuchUpload { id: id.clone() });
-        }
-        let others = match &known {
-            Some(id) => self.volume.upload_of_any(&bucket, id).await?.filter(|there| there.name != name),
-            None => None,
-        };
-        if let Some(there) = others {
-            return Err(StoreError::NoSuchUpload { id: there.id });
-        }
         let uploader = Uploader::of(&attrs.custom);
-        // An upload that moves here was admitted elsewhere. A refusal would hold up the job that moves it.
-        if known.is_none() {
-            self.uploads.admit(&uploader)?;
-        }
+        let is_new = match &id {
+            UploadId::New { .. } => self.uploads.admit(&uploader).map(|()| true)?,
+            // This upload was admitted elsewhere. A refusal for the limit would hold up the job that moves it.
+            UploadId::Adopted(id) => {
+                let absent = || StoreError::NoSuchUpload { id: id.clone() };
+                CommitId::parse(id.as_bytes()).ok_or_else(absent)?;
+                let there = self.volume.upload_of_any(&bucket, id).await?;
+                if there.as_ref().is_some_and(|there| there.name != name) {
+                    return Err(absent());
+                }
+                there.is_none()
+            }
+        };
         let durability = if durable { Durability::Durable } else { Durability::Relaxed };
         let disk = &self.volume.disk;
         let work = WorkFile::take(disk, self.mountpath(), false).await?;
@@ -63,7 +67,10 @@ impl<D: Disk> Committer<D> {
         )
         .await?;
         let commit = self.mountpath().next_commit();
-        let id = known.unwrap_or_else(|| self.mountpath().upload_id(commit));
+        let id = match id {
+            UploadId::New { is_replicated } => self.mountpath().upload_id(commit, is_replicated),
+            UploadId::Adopted(id) => id,
+        };
         let mut record = self.new_record(&prepared, &attrs, commit, now_ns);
         record.name = Some(name.clone());
         record.etag = attrs.etag.clone();
@@ -74,7 +81,7 @@ impl<D: Disk> Committer<D> {
         let mut step = self.file_step((&bucket, &name), prepared, &mut record, &dir, to, Vec::new()).await?;
         step.durable = durable;
         step.replaces(&dir, None, Some(&record));
-        step.uploads_more = Some((uploader, 1));
+        step.uploads_more = is_new.then_some((uploader, 1));
         step.outcome = Some(Outcome::Upload(id));
         Ok(step)
     }
@@ -87,7 +94,7 @@ impl<D: Disk> Committer<D> {
         upload: &str,
         number: u32,
         prepared: Prepared<D::File>,
-        etag: Option<Etag>,
+        attrs: Attrs,
         now_ns: u64,
     ) -> Planned<D::File> {
         if !(1..=PARTS_MAX).contains(&number) {
@@ -106,7 +113,6 @@ impl<D: Disk> Committer<D> {
             Look::Here(located) => Some(*located),
             Look::Absent | Look::Blocked => None,
         };
-        let attrs = Attrs { etag, ..Attrs::default() };
         let mut record = self.new_record(&prepared, &attrs, self.mountpath().next_commit(), now_ns);
         let durable = prepared.durability == Durability::Durable;
         let mut step = self.file_step((&bucket, &name), prepared, &mut record, &dir, to, Vec::new()).await?;

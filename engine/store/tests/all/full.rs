@@ -97,7 +97,13 @@ fn a_stalled_writer_holds_little_more_than_it_has_written() {
 fn one_user_leaves_room_for_the_uploads_of_others() {
     let begin = |user| {
         let attrs = Attrs { custom: pairs(&[(reserved::UPLOADER, user)]), ..Attrs::default() };
-        Change::CreateUpload { bucket: bucket("b"), name: name("o"), attrs, durability: Durability::Relaxed }
+        Change::CreateUpload {
+            bucket: bucket("b"),
+            name: name("o"),
+            attrs,
+            durability: Durability::Relaxed,
+            is_replicated: false,
+        }
     };
     let mut node = Node::fresh();
     let mut ids = Vec::new();

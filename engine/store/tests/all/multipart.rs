@@ -7,8 +7,8 @@ use std::sync::Arc;
 use crate::common::*;
 use weir_store::sim::{Crash, SimDisk, block_on};
 use weir_store::{
-    Attrs, Change, Durability, Expected, Flight, FlightError, FlightHead, Lead, Outcome, PartChoice,
-    StoreError, WriteOptions,
+    Attrs, Change, Durability, Expected, Flight, FlightError, FlightHead, Lead, Moved, Outcome, PartChoice,
+    StoreError, WriteOptions, is_replicated_upload,
 };
 use weir_types::{ChecksumKind, checksum};
 
@@ -248,4 +248,47 @@ fn an_upload_keeps_its_id_at_another_node() {
     let refused = adopt(&mut here, "other");
     assert!(matches!(refused, Err(StoreError::NoSuchUpload { .. })), "it took the place of an upload");
     here.put_part("b", "o", &ids[0], 1, b"kept").unwrap();
+}
+
+#[test]
+fn a_replica_of_an_upload_keeps_its_id_and_the_identity_of_its_parts() {
+    let (mut owner, mut replica) = (Node::fresh(), Node::fresh());
+    let [single, id] = [false, true].map(|is_replicated| {
+        let (attrs, durability) = (Attrs::default(), Durability::Durable);
+        match owner.one(Change::CreateUpload {
+            bucket: bucket("b"),
+            name: name("o"),
+            attrs,
+            durability,
+            is_replicated,
+        }) {
+            Ok(Outcome::Upload(id)) => id,
+            _ => panic!("not an upload"),
+        }
+    });
+    assert_eq!([&*single, &id, "", "../x"].map(is_replicated_upload), [false, true, false, false]);
+    let sent = owner.put_part("b", "o", &id, 1, b"bytes").unwrap().record;
+    let adopt = || Change::AdoptUpload {
+        bucket: bucket("b"),
+        name: name("o"),
+        upload: id.clone(),
+        attrs: Attrs::default(),
+    };
+    replica.one(adopt()).unwrap();
+    let prepared = replica.prepare(b"bytes", Durability::Durable).unwrap();
+    let (etag, moved) = (sent.etag.clone(), Some(Moved::of(&sent)));
+    let part = Change::PutPart {
+        bucket: bucket("b"),
+        name: name("o"),
+        upload: id.clone(),
+        number: 1,
+        prepared,
+        etag,
+        moved,
+    };
+    let Ok(Outcome::Part(part)) = replica.one(part) else { panic!("not a part") };
+    assert_eq!((Some(Moved::of(&part.record)), part.record.etag), (moved, sent.etag));
+    // Each sync repeats the adoption.
+    replica.one(adopt()).unwrap();
+    assert_eq!(replica.complete("b", "o", &id, &[1]).unwrap().record.size, 5);
 }

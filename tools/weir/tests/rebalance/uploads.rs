@@ -165,11 +165,13 @@ fn uploads_of_a_protected_bucket_go_on_when_targets_join_and_leave() {
         open
     };
     let mut open: Vec<Open> = (0..UPLOADS).map(begin).collect();
-    let is_at_owner =
-        |world: &World, upload: &Open| upload.holders(world) == [world.cluster.owner(BUCKET, &upload.name)];
+    let is_placed = |world: &World, upload: &Open| {
+        let holders = upload.holders(world);
+        holders.len() == 2 && holders.contains(&world.cluster.owner(BUCKET, &upload.name))
+    };
     let added = world.add();
     world.target(added, 0);
-    // Some uploads continue all the time, so their new owners must ask for them. The sync moves the others.
+    // Some uploads continue all the time, so their parts race with the sync.
     until("the new target owns names", || {
         for upload in &mut open[..4] {
             upload.listed(&world, 0);
@@ -178,15 +180,16 @@ fn uploads_of_a_protected_bucket_go_on_when_targets_join_and_leave() {
         open.iter().any(|upload| world.cluster.owner(BUCKET, &upload.name) == added).then_some(())
     });
     settled(&world.cluster);
-    assert!(open.iter().all(|upload| is_at_owner(&world, upload)));
+    assert!(open.iter().all(|upload| is_placed(&world, upload)));
     // A target that leaves is stopped as soon as the map has dropped it.
     let leaver = world.target(added, 0);
     assert_eq!(world.act("decommission-node", &leaver).status, 200);
     until("the target has left", || {
         world.json("GET /v1/cluster?what=smap", b"")?["tmap"].get(&leaver).is_none().then_some(())
     });
-    assert!(open.iter().all(|upload| is_at_owner(&world, upload)));
+    assert!(open.iter().all(|upload| is_placed(&world, upload)));
     open.iter().for_each(|upload| upload.complete(&world, 1));
+    assert!(open.iter().all(|upload| upload.holders(&world).is_empty()));
 }
 
 /// Completes uploads of one, two and three parts. Then has a target join, and another one leave.

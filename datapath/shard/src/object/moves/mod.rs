@@ -8,13 +8,14 @@ use weir_auth::Grant;
 use weir_cluster::{ClusterView, NodeId};
 use weir_disks::RingFile;
 use weir_replicas::moves::{self, Mover};
+use weir_replicas::uploads::has_replicas;
 use weir_replicas::{Named, ReplicaState};
 use weir_store::{Change, CommitId, Prepared, Record, StoreError};
 use weir_types::{Access, Bucket, Error, ObjectName};
 
 use crate::fail::Failure;
 use crate::object::place::{Place, There};
-use crate::object::source;
+use crate::object::{replicas, source};
 use crate::peers::Taking;
 use crate::shard::Shard;
 use crate::task::Task;
@@ -22,13 +23,18 @@ use crate::task::Task;
 pub(crate) use uploads::own as own_upload;
 
 /// Takes an object, or its upload with this ID, from the targets that may still hold it. This target must own the name.
-/// The result is the object's size in bytes, if this target took it.
+/// The result is the object's size in bytes, if this target took it. A replicated upload is synced instead, on any target.
 pub fn claim(bucket: Bucket, name: ObjectName, upload: Option<String>) -> Task<Option<u64>> {
     // After any failure another target may still hold the object, so the caller must retry.
     Task::new(async move |shard, _| {
         let grant = own_grant(&bucket);
         let permit = grant.require(Access::GET, &bucket).map_err(Error::busy)?;
-        let place = shard.own_place(shard.view(), &bucket, &name, permit).map_err(Error::busy)?;
+        let view = shard.view();
+        if let Some(id) = upload.as_ref().filter(|id| has_replicas(&view, Named::new(&bucket, &name), id)) {
+            let place = shard.place_under(view, &bucket, &name, permit).map_err(Error::busy)?;
+            return replicas::uploads::sync(shard, &place, id).await.map(|()| None).map_err(Error::busy);
+        }
+        let place = shard.own_place(view, &bucket, &name, permit).map_err(Error::busy)?;
         let owned = match &upload {
             None if bucket.is_remote() => invalidate(shard, &place).await.map(|_| None),
             None => moves::take_over(&Moving { shard, place: &place }).await,

@@ -1,4 +1,4 @@
-//! Moves uploads in progress to the new owner of their name, as objects are moved. An upload keeps its ID.
+//! Moves unreplicated uploads to the new owner of their name, as objects are moved. An upload keeps its ID.
 //!
 //! | step | the owner | dying here leaves |
 //! |---|---|---|
@@ -12,6 +12,7 @@
 
 use weir_cluster::hrw;
 use weir_disks::relocate;
+use weir_replicas::uploads::has_replicas;
 use weir_store::{Change, StoreError, UploadInfo};
 
 use super::own_grant;
@@ -24,6 +25,9 @@ use crate::shard::Shard;
 /// Takes the upload from all targets that may hold it. If none has it while a target restarts or has just failed, this waits for that
 /// target and then fails with 503: the client's next attempt finds the upload, whereas 404 would end it.
 pub(crate) async fn own(shard: &Shard, place: &Place, id: &str) -> Result<(), Failure> {
+    if has_replicas(&place.view, place.named(), id) {
+        return Ok(());
+    }
     take_from_holders(shard, place, id).await?;
     let Some(holder) = place.absent_holder(shard, &place.view) else { return Ok(()) };
     let here = Box::pin(uploads::here(shard, place, id)).await;
@@ -31,7 +35,7 @@ pub(crate) async fn own(shard: &Shard, place: &Place, id: &str) -> Result<(), Fa
         return Ok(());
     }
     place.wait_for_holder(shard).await;
-    let error = LinkError::Away("it may have the upload, and was offline".into());
+    let error = LinkError::Away("it may have the upload, and is offline or has a stalled disk".into());
     Err(Failure::Peer { node: format!("t[{holder}]"), error })
 }
 
@@ -87,7 +91,7 @@ async fn fetch_part(
     let etag = fetched.record().etag.clone();
     let prepared = source::receive_moved(fetched, place, Vec::new()).await?;
     let (bucket, name) = (place.bucket.clone(), place.name.clone());
-    let change = Change::PutPart { bucket, name, upload: id.to_owned(), number, prepared, etag };
+    let change = Change::PutPart { bucket, name, upload: id.to_owned(), number, prepared, etag, moved: None };
     place.take_in(shard, change).await?;
     Ok(())
 }

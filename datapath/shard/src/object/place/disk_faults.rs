@@ -25,6 +25,14 @@ impl Place {
         }
     }
 
+    /// Holds the error of a stalled or full disk until the key has failed over.
+    pub async fn or_failover<T>(&self, result: Result<T, impl Into<Failure>>) -> Result<T, Failure> {
+        match result {
+            Err(failure) => Err(self.after_failure(failure.into()).await),
+            Ok(done) => Ok(done),
+        }
+    }
+
     /// See [`faults::after_refusal`].
     pub(crate) async fn after_refusal(&self, bytes: u64) -> Result<(), StoreError> {
         faults::after_refusal(self.home(), self.named(), bytes).await

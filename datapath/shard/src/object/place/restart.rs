@@ -58,14 +58,15 @@ impl Place {
         }
     }
 
-    /// An offline target that may have an upload of this protected name, and may be back in a moment.
+    /// An offline or stalled target that may have an unreplicated upload of this protected name, and may be back in a moment.
     pub(crate) fn absent_holder(&self, shard: &Shard, view: &ClusterView) -> Option<NodeId> {
         view.witnessed(&self.bucket, self.name.as_str(), self.digest)?;
         let is_recent = |since| {
             shard.handle.now().saturating_duration_since(since).as_secs() < limits::UPLOAD_WAIT_SECONDS_MAX
         };
-        let has_just_failed =
-            |node: &&Node| !node.is_here() && shard.shared.reports.outage(&node.id).is_none_or(is_recent);
+        let has_just_failed = |node: &&Node| {
+            !node.has_responsive_disks() && shard.shared.reports.outage(&node.id).is_none_or(is_recent)
+        };
         let restarting = view.smap.targets.values().find(|node| node.is_restarting());
         restarting.or(view.smap.owner(self.digest).filter(has_just_failed)).map(|node| node.id.clone())
     }

@@ -1,7 +1,7 @@
 //! Multipart uploads of clients to remote buckets. Each upload exists twice: at the origin, and on this target, where
 //! its parts become the cached copy. The record of the local upload has the ID of the origin's upload.
 //!
-//! An upload that writes back exists only here.
+//! An upload that writes back exists only in the cluster.
 
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -23,7 +23,7 @@ use crate::http::body::Body;
 use crate::object::place::Place;
 use crate::object::remote_key::RemoteKey;
 use crate::object::uploads::{self, Seams};
-use crate::object::{cold, pending};
+use crate::object::{cold, pending, replicas};
 use crate::shard::Shard;
 
 /// Key of the reserved metadata that marks an upload whose origin keeps the flexible checksum too.
@@ -96,7 +96,7 @@ pub async fn begin_upload(
     created
 }
 
-/// Whether a new upload exists only on this target.
+/// Whether a new upload exists only in the cluster.
 async fn writes_back(shard: &Rc<Shard>, place: &Place, headers: &ObjectHeaders) -> Result<bool, Failure> {
     let Some(back) = back::Back::begin(shard, place)? else { return Ok(false) };
     let risk = back::risk(place, headers, &ChangeConditions::default(), false);
@@ -123,7 +123,7 @@ pub async fn admit_part(shard: &Rc<Shard>, place: &Place, bytes: Option<u64>) ->
     }
 }
 
-/// Completes an upload that exists only on this target, and writes the object as a PUT does. With [`Seams::Kept`], `attrs`
+/// Completes an upload that exists only in the cluster, and writes the object as a PUT does. With [`Seams::Kept`], `attrs`
 /// must have the ETag of these parts.
 pub async fn complete_here(
     shard: &Rc<Shard>,
@@ -246,9 +246,9 @@ pub async fn complete(
             Arc::new(cold::record_of(place, &weir_store::FlightHead { size: None, attrs }))
         }
     };
-    if record.upload.as_ref() != Some(&upload.id)
-        && let Err(failure) = uploads::abort(shard, place, upload.id.clone()).await
-    {
+    if record.upload.as_ref() == Some(&upload.id) {
+        replicas::uploads::remove_completed(shard, place, &upload.id).await;
+    } else if let Err(failure) = uploads::abort(shard, place, upload.id.clone()).await {
         tracing::debug!(name = %place.name, "the parts of an upload are left here: {failure}");
     }
     Ok(record)

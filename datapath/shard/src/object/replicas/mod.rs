@@ -2,6 +2,7 @@
 //! `server` applies the changes that other owners send. [`weir_replicas`] decides what to send, and when.
 
 mod early;
+pub(crate) mod uploads;
 
 use std::pin::pin;
 use std::rc::Rc;
@@ -11,11 +12,11 @@ use futures_util::future::{Either, select};
 use weir_auth::Grant;
 use weir_cluster::hrw;
 use weir_conn::full;
-use weir_disks::RingFile;
 use weir_disks::{Delivery, TargetPort};
+use weir_disks::{RingDisk, RingFile};
 use weir_replicas::{Answer, Message, Order, Undelivered, Verdict};
 use weir_ring::Sender;
-use weir_store::{Access as Way, CommitId, Content, Record, StoreError};
+use weir_store::{Access as Way, CommitId, Content, Object, Record, StoreError};
 use weir_types::{Access, Bucket, limits};
 
 use crate::fail::Failure;
@@ -74,7 +75,7 @@ async fn deliver(shard: &Shard, message: Message<RingFile>) -> Result<Answer<Rin
     let grant = grant_for(&bucket);
     let there = There { view: view.clone(), bucket: bucket.clone(), owner: to };
     let from = Taking { shard, grant: &grant, there: &there, name: &name };
-    let replica = Replica { shard, grant: &grant, there: &there, name: &name, plan, turn };
+    let replica = Replica { shard, grant: &grant, there: &there, name: &name, plan, turn, upload: None };
     let here = || {
         let permit = grant.require(Access::GET, &bucket);
         let permit = permit.map_err(|_| StoreError::Bug("a job lacks the permissions that it was given"))?;
@@ -90,6 +91,7 @@ async fn deliver(shard: &Shard, message: Message<RingFile>) -> Result<Answer<Rin
             fetched.close();
             return Ok(Answer::Bytes(Some(Box::new(read))));
         }
+        Order::Upload(id, piece) => Box::pin(uploads::send(replica, &here()?, &id, piece)).await?,
         Order::Remove => replica.remove().await?,
         Order::SetCustom { over, record } => replica.set_custom(over, &record).await?,
         Order::Put { record, content, crc32c, parts } => {
@@ -135,8 +137,18 @@ async fn put_own(
     if object.record().commit != commit {
         return Err(StoreError::Contended("the object changed while it was sent to another target").into());
     }
+    put_stored(replica, &object, record, None).await
+}
+
+/// Sends the bytes of a stored object or part. Every block is verified first.
+async fn put_stored(
+    replica: &Replica<'_>,
+    object: &Object<RingDisk>,
+    record: &Record,
+    crc32c: Option<u32>,
+) -> Result<Verdict, Failure> {
     let parts = object.parts().await?;
-    let sending = Sending { record, parts: &parts, crc32c: None };
+    let sending = Sending { record, parts: &parts, crc32c };
     if sending.record.is_stub() {
         return replica.put(sending, &[]).await;
     }

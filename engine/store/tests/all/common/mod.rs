@@ -249,8 +249,13 @@ impl Node {
 
     pub fn create_upload(&mut self, b: &str, n: &str) -> Got<String> {
         let attrs = Attrs { custom: pairs(&[("up", "load")]), ..Attrs::default() };
-        let change =
-            Change::CreateUpload { bucket: bucket(b), name: name(n), attrs, durability: Durability::Durable };
+        let change = Change::CreateUpload {
+            bucket: bucket(b),
+            name: name(n),
+            attrs,
+            durability: Durability::Durable,
+            is_replicated: false,
+        };
         match self.one(change)? {
             Outcome::Upload(id) => Ok(id),
             _ => panic!("not an upload"),
@@ -262,7 +267,7 @@ impl Node {
         let prepared = self.prepare_as(content, &options)?;
         let etag = prepared.md5_etag();
         let (bucket, name, upload) = (bucket(b), name(n), upload.to_owned());
-        match self.one(Change::PutPart { bucket, name, upload, number, prepared, etag })? {
+        match self.one(Change::PutPart { bucket, name, upload, number, prepared, etag, moved: None })? {
             Outcome::Part(part) => Ok(part),
             _ => panic!("not a part"),
         }

@@ -293,7 +293,8 @@ impl Oracle {
                 let prepared = node.prepare_as(&bytes(content, size), &options).ok()?;
                 let etag = prepared.md5_etag();
                 let (bucket, name) = (bucket(&upload.key.0), name(&upload.key.1));
-                let change = Change::PutPart { bucket, name, upload: upload.id?, number, prepared, etag };
+                let change =
+                    Change::PutPart { bucket, name, upload: upload.id?, number, prepared, etag, moved: None };
                 Some((change, of(slot, UploadStep::Part(number, content, size))))
             }
             Op::Complete(slot, numbers) => {

@@ -179,7 +179,9 @@ impl Client {
         for (number, part) in (1..).zip(whole.chunks(unit as usize)) {
             let prepared = self.prepare(part, Durability::Durable).await?;
             let (bucket, name, upload) = (self::bucket()?, ObjectName::new(name)?, upload.clone());
-            self.node.change(Change::PutPart { bucket, name, upload, number, prepared, etag: None }).await?;
+            self.node
+                .change(Change::PutPart { bucket, name, upload, number, prepared, etag: None, moved: None })
+                .await?;
             choice.push(PartChoice { number, etag: None });
         }
         let (bucket, object) = (bucket()?, ObjectName::new(name)?);
@@ -194,7 +196,11 @@ impl Client {
         let (bucket, name) = (bucket()?, ObjectName::new(name)?);
         let attrs = Attrs { custom: pairs(value)?, ..Attrs::default() };
         let durability = Durability::Durable;
-        match self.node.change(Change::CreateUpload { bucket, name, attrs, durability }).await? {
+        match self
+            .node
+            .change(Change::CreateUpload { bucket, name, attrs, durability, is_replicated: false })
+            .await?
+        {
             Outcome::Upload(id) => Ok(id),
             _ => Err("expected the ID of an upload".into()),
         }
