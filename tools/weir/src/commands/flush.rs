@@ -10,6 +10,7 @@ use clap_complete::engine::ArgValueCompleter;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use ureq::http::Method;
+use weir_types::limits::ORIGIN_DOUBT_SECONDS;
 
 use super::Context;
 use super::user::text;
@@ -27,6 +28,8 @@ const LOOK: Duration = Duration::from_millis(100);
 const ANSWER_MIN: Duration = Duration::from_secs(3);
 /// How long the cluster may fail to answer, as it does while a target is lost or a node restarts.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// After this long without progress or a known problem, the command explains the likely cause.
+const EXPLAIN_AFTER: Duration = Duration::from_secs(10);
 
 #[derive(Args, Debug)]
 #[command(after_help = "The command does not wait for changes that are acknowledged after it starts.")]
@@ -174,6 +177,7 @@ fn wait(
     let target =
         format!("{PATH}?bucket={bucket}&prefix={prefix}&until={}&since={since}", figure(first, "stamp"));
     let (mut rule, mut shown, mut answered, mut told) = (first.clone(), 0, Instant::now(), false);
+    let (mut last, mut advanced, mut explained) = ((0, 0), Instant::now(), false);
     loop {
         let left = figure(&rule, "bytes").saturating_sub(figure(&rule, "staged_bytes"));
         let done = figure(first, "bytes").saturating_sub(left).max(shown);
@@ -193,6 +197,14 @@ fn wait(
             )));
         } else if !problem.is_empty() && !std::mem::replace(&mut told, true) {
             context.output.note(&format!("{problem}. {}", printable(text(stuck, "action"))));
+        }
+        if std::mem::replace(&mut last, (changes, left)) != (changes, left) {
+            advanced = Instant::now();
+        } else if !told && advanced.elapsed() >= EXPLAIN_AFTER && !std::mem::replace(&mut explained, true) {
+            context.output.note(&format!(
+                "still waiting. After a failover or a restart, the next change of a pending key waits {ORIGIN_DOUBT_SECONDS} s, \
+                 so that a delayed request to the origin cannot overwrite it"
+            ));
         }
         std::thread::sleep(LOOK);
         let target = target.clone();
