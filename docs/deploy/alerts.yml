@@ -16,7 +16,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The cluster has no leader"
-          description: "The cluster is read-only until the gateways have a quorum. Start those that are offline."
+          description: "The cluster is read-only until the gateways have a quorum, and reads stop after stale_seconds. Start those that are offline."
       - alert: WeirNodeFaulty
         expr: max by (job, host, fault) (weir_node_fault) == 1
         for: 1m
@@ -30,7 +30,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} gets no lease from the leader"
-          description: "It refuses writes, and may serve stale data. Check the disk of its state directory, and the network between its control port and the leader's."
+          description: "It refuses writes, and soon reads too. Check the disk of its state directory, and the network between its control port and the leader's."
       - alert: WeirLinkBroken
         expr: weir_peer_unreachable == 1
         for: 1m

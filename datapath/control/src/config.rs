@@ -37,6 +37,8 @@ pub struct ControlConfig {
     pub openers: Vec<Opener>,
     /// Whether this process takes the nodes that had its address off the map.
     pub replaces_predecessors: bool,
+    /// How long this process admits clients without a lease; `None` for no limit.
+    pub stale_max: Option<std::time::Duration>,
     /// The identity provider by which people log in to the console.
     pub login: Option<Login>,
 }
@@ -67,6 +69,7 @@ impl ControlConfig {
             gate: Gate::anonymous_loopback_only(),
             openers: Vec::new(),
             replaces_predecessors: false,
+            stale_max: None,
             login: None,
         }
     }

@@ -1,19 +1,27 @@
-//! Finds out whether a process without a lease is alone with that. If other nodes have leases, clients are better off there.
+//! A process without a lease asks other nodes whether the cluster goes on without it. The answers decide whether it stays
+//! ready, admits clients, and serves keys that can fail over (decision 104).
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
+use tokio::net::TcpStream;
 use weir_agreement::runtime;
 use weir_ais::{NodeStatus, What};
-use weir_cluster::{ClusterView, Node, hrw};
+use weir_cluster::{ClusterView, Node, failover, hrw};
 
 use crate::core::ControlCore;
 use crate::page;
+use crate::service::NotInService;
 
 /// Pause between two rounds of questions. The leases of healthy nodes begin and end closer together than this.
 const ROUND: Duration = Duration::from_secs(1);
+/// How long a node may take to answer.
+const ANSWER_MAX: Duration = Duration::from_secs(2);
+/// How long a target's confirmation counts from its request. It outlasts two rounds that wait for a silent target.
+const CONFIRMED: Duration = Duration::from_secs(5);
 /// The gateways that a round asks, and as many targets.
 const ASKED_MAX: usize = 2;
 /// Rounds that must find this process cut off. One may be a race with the election of a leader.
@@ -32,8 +40,8 @@ struct Evidence {
 
 impl Evidence {
     /// Takes a round: whether each node that answered has a lease. Returns whether this process is cut off.
-    fn note(&mut self, leases: &[bool], lost_targets: usize) -> bool {
-        if leases.contains(&true) || leases.is_empty() && lost_targets >= LOST_TARGETS_MIN {
+    fn note(&mut self, leases: &[bool], is_isolated: bool) -> bool {
+        if leases.contains(&true) || leases.is_empty() && is_isolated {
             *self = Self { cut_off: self.cut_off.saturating_add(1), no_quorum: 0 };
         } else if !leases.is_empty() {
             self.no_quorum += 1;
@@ -45,36 +53,97 @@ impl Evidence {
     }
 }
 
-/// Keeps [`crate::service::Service`] current. It sends nothing while the process has a lease.
+/// Keeps [`crate::service::Service`] and the expiry of the view current. It sends nothing while the process has a lease.
 pub(crate) async fn watch_forever(core: Arc<ControlCore>) {
-    let mut evidence = Evidence::default();
+    let (mut suspicion, mut proof) = <(Evidence, Evidence)>::default();
     while let Ok(view) = core.view() {
-        let is_cut_off = if core.raft.lease().holds(Instant::now()) {
+        let (is_cut_off, is_proven) = if core.raft.lease().holds(Instant::now()) {
             // This notes that the replicas have settled, even if no probe asks at that time.
             let _ = core.in_service();
-            evidence = Evidence::default();
-            false
+            (suspicion, proof) = Default::default();
+            (false, false)
         } else {
-            let leases = leases_of_others(&core, &view).await;
-            evidence.note(&leases, view.health.symptoms().unreachable.len())
+            let others = some_others(&view);
+            let answers = join_all(others.iter().map(|node| status(&core, node)));
+            let (answers, is_isolated) = join(answers, seems_isolated(&view, &others)).await;
+            let leases = || answers.iter().flatten().map(has_lease);
+            (
+                suspicion.note(&Vec::from_iter(leases().map(|lease| lease != Some(false))), is_isolated),
+                proof.note(&Vec::from_iter(leases().flatten()), false),
+            )
         };
         core.service.is_cut_off.store(is_cut_off, Ordering::Relaxed);
+        let stale = core.raft.lease().stale_for(Instant::now());
+        let is_expired = stale.is_some_and(|stale| is_expired(stale, core.config.stale_max, is_proven));
+        if is_expired && !view.health.is_expired() {
+            tracing::error!("{}", NotInService::Expired);
+        }
+        view.health.set_expired(is_expired);
         runtime::sleep(ROUND).await;
     }
 }
 
-async fn leases_of_others(core: &ControlCore, view: &ClusterView) -> Vec<bool> {
-    let mut asked = Vec::new();
+/// Whether a process that has had no lease for `stale` must refuse clients. Others may get their leases first during a failover.
+fn is_expired(stale: Duration, stale_max: Option<Duration>, others_have_leases: bool) -> bool {
+    stale_max.is_some_and(|max| stale >= max) || others_have_leases && stale >= failover::WAIT_MAX
+}
+
+/// While this target has no lease, collects the evidence for [`ClusterView::is_ownership_confirmed`].
+pub(crate) async fn confirm_forever(core: Arc<ControlCore>) {
+    while let Some(view) = core.view().ok().filter(|view| view.me.target.is_some()) {
+        let asked = Instant::now();
+        // Most elections are over before all targets would ask each other.
+        let is_due = core.raft.lease().stale_for(asked).is_some_and(|stale| stale >= ROUND);
+        if let Some(replicas) = view.bmd.replicas().filter(|_| is_due) {
+            let is_asked = |node: &&Node| !view.me.is(node) && replicas.has_all(node.id.as_str());
+            let targets = Vec::from_iter(view.smap.targets.values().filter(is_asked));
+            let answers = join_all(targets.iter().map(|node| status(&core, node))).await;
+            let confirms = |status: &NodeStatus| {
+                has_lease(status) != Some(true)
+                    && status.smap_version.parse().is_ok_and(|version: u64| version <= view.smap.version)
+            };
+            let confirmed =
+                targets.iter().zip(answers).filter(|(_, answer)| answer.as_ref().is_some_and(confirms));
+            view.health
+                .set_confirmations(confirmed.map(|(node, _)| (node.id.clone(), asked + CONFIRMED)).collect());
+        }
+        runtime::sleep(ROUND.saturating_sub(asked.elapsed())).await;
+    }
+}
+
+fn some_others(view: &ClusterView) -> Vec<&Node> {
+    let mut picked = Vec::new();
     for nodes in [&view.smap.gateways, &view.smap.targets] {
         let is_other = |node: &&Node| node.is_here() && !node.is_cache() && !view.me.is(node);
         let others = nodes.values().filter(is_other).map(|node| (node.id.digest(), node));
-        for node in hrw::pick_many(others, u64::from_le_bytes(runtime::random()), ASKED_MAX) {
-            asked.push(page::ask::<NodeStatus>(core, node, What::NodeStatus, &[]));
-        }
+        picked.extend(hrw::pick_many(others, u64::from_le_bytes(runtime::random()), ASKED_MAX));
     }
-    // A node of release 0.4.0 does not say whether it has a lease, so it may have one.
-    let has_lease = |status: NodeStatus| status.health.is_none_or(|health| health.has_lease);
-    join_all(asked).await.into_iter().flatten().map(has_lease).collect()
+    picked
+}
+
+async fn status(core: &ControlCore, node: &Node) -> Option<NodeStatus> {
+    runtime::timeout(ANSWER_MAX, page::ask(core, node, What::NodeStatus, &[])).await.ok()?
+}
+
+/// `None` for a node of release 0.4.0, which does not say.
+fn has_lease(status: &NodeStatus) -> Option<bool> {
+    status.health.as_ref().map(|health| health.has_lease)
+}
+
+/// Whether this process should suspect itself if no node answers. In a small cluster without replicas it does not, because
+/// it can serve as many reads as the last host alive could.
+async fn seems_isolated(view: &ClusterView, others: &[&Node]) -> bool {
+    view.health.symptoms().unreachable.len() >= LOST_TARGETS_MIN
+        || view.bmd.replicas().is_some()
+            && !others.is_empty()
+            && !join_all(others.iter().map(|node| reaches_host(node))).await.contains(&true)
+}
+
+/// Whether the network leads to the node's host. Its kernel also responds for a process that is dead or frozen.
+async fn reaches_host(node: &Node) -> bool {
+    let connected = runtime::timeout(ANSWER_MAX, TcpStream::connect(node.intra_control.authority())).await;
+    connected
+        .is_ok_and(|result| result.err().is_none_or(|error| error.kind() == ErrorKind::ConnectionRefused))
 }
 
 #[cfg(test)]
@@ -82,23 +151,33 @@ mod tests {
     use super::*;
 
     /// Each round finds a lease (`+`), none (`-`), or nobody (`?`). An `x` is the verdict "cut off".
-    fn check(rounds: &str, lost_targets: usize, expected: &str) {
+    fn check(rounds: &str, is_isolated: bool, expected: &str) {
         let mut evidence = Evidence::default();
         let leases = |round| match round {
             '+' => vec![false, true],
             '-' => vec![false],
             _ => Vec::new(),
         };
-        let verdict = |round| if evidence.note(&leases(round), lost_targets) { 'x' } else { '.' };
+        let verdict = |round| if evidence.note(&leases(round), is_isolated) { 'x' } else { '.' };
         assert_eq!(String::from_iter(rounds.chars().map(verdict)), expected, "{rounds}");
     }
 
     #[test]
+    fn a_view_expires_at_its_limit_or_soon_after_others_have_leases() {
+        let expiry = |max: Option<u64>, others| {
+            (0..1000)
+                .find(|stale| is_expired(Duration::from_secs(*stale), max.map(Duration::from_secs), others))
+        };
+        assert_eq!([Some(5), Some(600), None].map(|max| expiry(max, false)), [Some(5), Some(600), None]);
+        assert_eq!([Some(5), Some(600), None].map(|max| expiry(max, true)), [Some(5), Some(15), Some(15)]);
+    }
+
+    #[test]
     fn a_node_is_cut_off_only_on_evidence() {
-        check("+----+", 9, "......");
-        check("????", 2, "....");
-        check("????", 3, ".xxx");
-        check("++????", 0, ".xxxxx");
-        check("+-+--+---", 0, "..xxxxxx.");
+        check("+----+", true, "......");
+        check("????", false, "....");
+        check("????", true, ".xxx");
+        check("++????", false, ".xxxxx");
+        check("+-+--+---", false, "..xxxxxx.");
     }
 }

@@ -68,6 +68,7 @@ impl ControlCore {
         core.figures.history.keep(&core);
         if core.raft.peers_state().is_some() {
             runtime::spawn(crate::contact::watch_forever(core.clone()));
+            runtime::spawn(crate::contact::confirm_forever(core.clone()));
         }
         crate::cache::events::follow_queues(&core.jobs);
         if core.config.replaces_predecessors {

@@ -1,6 +1,6 @@
 //! Decides whether this process is *in service*: on the map, caught up, and with its share of the replicas.
 //!
-//! Kubernetes and systemd wait for this state before they restart the next node. The loss of the quorum does not end it: all
+//! Kubernetes and systemd wait for this state before they restart the next node. The loss of the quorum does not end it at once: all
 //! nodes would leave their load balancer together, although they serve reads. But no process enters it without a quorum.
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,6 +23,11 @@ pub enum NotInService {
     /// It has no lease, and other nodes probably have.
     #[error("this node has lost contact with the leader, or lags behind it")]
     CutOff,
+    /// It has had no lease for so long that it refuses clients.
+    #[error(
+        "this node refuses clients, because it has had no contact with a quorum for too long to check permissions"
+    )]
+    Expired,
     /// The map lacks one of its nodes, or marks one as away.
     #[error("the cluster map does not show this node as online")]
     NotOnMap,
@@ -63,6 +68,7 @@ impl ControlCore {
             _ if !self.backend.is_ready() => Err(NotInService::NotListening),
             _ if view.health.is_lagging() => Err(NotInService::CutOff),
             None => Err(NotInService::NoLease),
+            Some(over) if !over.is_zero() && view.health.is_expired() => Err(NotInService::Expired),
             Some(over) if !over.is_zero() && self.service.is_cut_off.load(Ordering::Relaxed) => {
                 Err(NotInService::CutOff)
             }

@@ -52,6 +52,8 @@ pub struct NodeConfig {
     pub join_cluster: String,
     /// Whether this node takes a node off the map that is away and had its `intra_control` address, once that loses nothing.
     pub replace_predecessor: bool,
+    /// Seconds for which a node without a lease admits clients by the permissions that it knows. 0 sets no limit.
+    pub stale_seconds: u64,
     /// File with the secret that all nodes of the cluster share. It has at least 16 bytes.
     pub join_secret: PathBuf,
     /// TLS between nodes: `off`; `on`, which still accepts plain connections; or `required`.
@@ -147,6 +149,7 @@ impl Default for NodeConfig {
             seeds: Vec::new(),
             join_cluster: String::new(),
             replace_predecessor: false,
+            stale_seconds: 600,
             join_secret: PathBuf::new(),
             intra_tls: weir_auth::IntraTls::Off,
             gateway_id: String::new(),

@@ -427,7 +427,15 @@ pub(crate) fn control_config(config: &NodeConfig) -> Result<ControlConfig, NodeE
     };
     let (openers, replaces_predecessors) = (keys::openers(config)?, config.replace_predecessor);
     let login = config.auth.providers.iter().find_map(crate::ProviderConfig::login);
-    Ok(ControlConfig { peers, openers, replaces_predecessors, login, ..ControlConfig::new(member) })
+    let stale_max = (config.stale_seconds > 0).then(|| Duration::from_secs(config.stale_seconds));
+    Ok(ControlConfig {
+        peers,
+        openers,
+        replaces_predecessors,
+        stale_max,
+        login,
+        ..ControlConfig::new(member)
+    })
 }
 
 pub(crate) fn origins(config: &NodeConfig, sizes: limits::Sizes) -> Result<Origins, NodeError> {

@@ -143,7 +143,8 @@ pub enum Denied {
     TooFast(u32),
     /// The node knows that its users and policies may be outdated.
     #[error(
-        "this node lags behind the Raft log and cannot check permissions: use another node, and see `weir top`"
+        "this node cannot check permissions, because it lags behind the Raft log or has lost the quorum for too long: \
+         use another node, and see `weir top`"
     )]
     Lagging,
     /// The credential is valid but does not allow the operation.

@@ -47,7 +47,7 @@ fn leases(live: &Live) -> Option<Problem> {
     if !live.cluster.has_leader && (with(true).next().is_none() || with(false).next().is_none()) {
         return Some(critical(
             "The gateways have no quorum: the cluster is read-only, and the state shown may be stale".into(),
-            "Start the other gateways. If they run, check the network between their control ports",
+            "Start the other gateways before reads stop too (`stale_seconds`). If they run, check the network between their control ports",
         ));
     }
     let hosts =
@@ -55,7 +55,10 @@ fn leases(live: &Live) -> Option<Problem> {
     (!hosts.is_empty()).then(|| {
         let stale = if live.cluster.has_leader { "" } else { ". The state shown may be stale too" };
         critical(
-            format!("Nodes on {} get no lease from the leader: they refuse writes, and may serve stale data{stale}", listed(&hosts)),
+            format!(
+                "Nodes on {} get no lease from the leader: they refuse writes, and soon reads too{stale}",
+                listed(&hosts)
+            ),
             "Check the disk of `dir` there, and the network between their control port and the leader's",
         )
     })

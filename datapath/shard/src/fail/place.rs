@@ -23,6 +23,11 @@ pub enum PlaceError {
     /// This target owns the name, but it is marked away. Another one may take the name over.
     #[error("this target is marked offline, and its objects may fail over to another target: try again")]
     MarkedAway,
+    /// This target owns the name by its view, but it has no lease, and cannot rule out a failover.
+    #[error(
+        "this target has lost contact with the quorum, and a replica may have a newer version of the object: use another node"
+    )]
+    Unconfirmed,
     /// Every target is in maintenance, or there is none.
     #[error("no target is in service")]
     NoTarget,
@@ -38,7 +43,9 @@ impl Classified for PlaceError {
             Self::Cluster(error) => error.class(),
             Self::Lookup(error) => error.class.clone(),
             Self::Masked => Reason::Forbidden.into(),
-            Self::Elsewhere(_) | Self::MarkedAway | Self::NoTarget | Self::NoDisk => Class::Unavailable,
+            Self::Elsewhere(_) | Self::MarkedAway | Self::Unconfirmed | Self::NoTarget | Self::NoDisk => {
+                Class::Unavailable
+            }
         }
     }
 }

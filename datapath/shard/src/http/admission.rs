@@ -75,11 +75,16 @@ impl Request<'_> {
 
     fn count(&self, grant: Grant, now_ns: u64) -> Result<Grant, Denied> {
         self.note_caller(&grant);
-        if self.shard.shared.view.load().health.is_lagging() && !self.is_monitoring() {
+        if self.may_miss_revocations() && !self.is_monitoring() {
             return Err(Denied::Lagging);
         }
         self.shard.pace(&grant, now_ns)?;
         Ok(self.under_policies(grant))
+    }
+
+    fn may_miss_revocations(&self) -> bool {
+        let health = &self.shard.shared.view.load().health;
+        health.is_lagging() || health.is_expired() && !self.shard.shared.lease.holds(self.began)
     }
 
     /// Whether it only reads the state of nodes, which an operator needs from a faulty one too.

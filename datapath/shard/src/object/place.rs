@@ -547,6 +547,7 @@ impl Shard {
             Err(error) if error.may_pass() => {
                 Box::pin(self.wait_for_owner(bucket, name, permit.access())).await
             }
+            Ok(place) if self.shared.lease.holds(self.handle.now()) => return Ok(place),
             Err(PlaceError::Elsewhere(_))
                 if bucket.is_remote() && self.shared.reports.bypasses.has_unreported() =>
             {
@@ -555,9 +556,12 @@ impl Shard {
             Ok(_) if self.awaits_lease() && !restart::only_reads(permit.access()) => {
                 Box::pin(self.wait_for_lease()).await.map_err(weir_types::Error::from)?;
             }
-            placed => return placed,
+            Ok(_) => Box::pin(self.wait_for_confirmation(bucket, name)).await,
+            Err(error) => return Err(error),
         }
-        self.own_place(self.view(), bucket, name, permit)
+        let is_confirmed = self.is_ownership_confirmed(bucket, name);
+        let place = self.own_place(self.view(), bucket, name, permit)?;
+        if is_confirmed { Ok(place) } else { Err(PlaceError::Unconfirmed) }
     }
 
     /// Makes the place of an object that this target owns under `view`. Ignores the bucket's access mask.

@@ -47,6 +47,20 @@ impl Shard {
         failover::awaits_lease(&self.shared.lease, self.handle.now())
     }
 
+    /// Whether a key that this target owns by its view cannot have failed over.
+    pub(crate) fn is_ownership_confirmed(&self, bucket: &Bucket, name: &ObjectName) -> bool {
+        let now = self.handle.now();
+        self.shared.lease.holds(now) || self.view().is_ownership_confirmed(bucket, name.as_str(), now)
+    }
+
+    /// Lets a read wait until [that](Self::is_ownership_confirmed) holds, for as long as a write would wait for a lease.
+    pub(crate) async fn wait_for_confirmation(&self, bucket: &Bucket, name: &ObjectName) {
+        self.wait_while(failover::WAIT_MAX, |_| {
+            self.awaits_lease() && !self.is_ownership_confirmed(bucket, name)
+        })
+        .await;
+    }
+
     /// Lets a write wait for this node's lease. If none comes, the committer refuses the write.
     pub(crate) async fn wait_for_lease(&self) -> Result<(), StoreError> {
         let before = self.view();

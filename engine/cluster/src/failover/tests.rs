@@ -47,6 +47,20 @@ fn verdict(evidence: &[Evidence], tick: Duration) -> Option<u32> {
 }
 
 #[test]
+fn an_owner_without_a_lease_needs_the_recent_word_of_all_other_witnesses() {
+    let check = |copies, others: &[usize], age: u32| {
+        let (mut view, now) = (view(3, copies), Instant::now());
+        view.me = Arc::new(Me { gateway: None, target: Some(id(1)) });
+        view.health.set_confirmations(others.iter().map(|other| (id(*other), now + TICK)).collect());
+        let key = (0..99).map(|key| key.to_string()).find(|key| view.is_own(&bucket(), key)).unwrap();
+        view.is_ownership_confirmed(&bucket(), &key, now + TICK * age)
+    };
+    assert!(check(1, &[], 0) && check(3, &[2, 3], 0));
+    assert!(!check(2, &[], 0) && !check(3, &[2], 0) && !check(3, &[2, 3], 1));
+    assert_ne!(check(2, &[2], 0), check(2, &[3], 0));
+}
+
+#[test]
 fn only_silence_makes_a_target_unreachable() {
     use Evidence::{Answered, Connected, Progressed, Suspected};
     assert_eq!(verdict(&[], TICK), Some(15), "a blocked port");

@@ -1,0 +1,62 @@
+"""A host that clients reach, and other hosts do not, serves no replaced object, and soon admits no client."""
+
+import pytest
+from faults import CONTROL, OUTSIDE, site
+from harness.losses import until
+
+pytestmark = [pytest.mark.root, pytest.mark.big]
+
+
+def isolated(host):
+    return host.dropping(f"ip saddr != {OUTSIDE}")
+
+
+def probes(host):
+    return [host.ask("GET", f"/v1/health?{query}=true").status for query in ("in_service", "serving", "prr")]
+
+
+@pytest.mark.parametrize("place", [0, 2], ids=["leader", "follower"])
+def test_an_isolated_host_serves_no_key_that_has_failed_over(tmp_path, place):
+    with site(tmp_path) as at:
+        hosts = at.start_weir()
+        healthy, faulty = hosts[1], hosts[place]
+        healthy.weir("cache", "set", "s3://remote/back/", "--write-back")
+
+        def owned(name, places=(("protected", ""), ("remote", "back/"))):
+            return [f"/s3/{bucket}/{faulty.owned_key(bucket, prefix + name)}" for bucket, prefix in places]
+
+        replaced, deleted, created = owned("replaced"), owned("deleted"), owned("created")
+        unmoved = owned("unmoved", [("plain", ""), ("remote", "")])
+        for path in replaced + deleted + unmoved:
+            assert healthy.ask("PUT", path, b"old").status == 200
+            assert faulty.ask("GET", path).body == b"old"
+        with isolated(faulty):
+            for path in replaced + created:
+                until("the key has failed over", lambda path=path: healthy.ask("PUT", path, b"new").status == 200)
+            assert [healthy.ask("DELETE", path).status for path in deleted] == [204] * 2
+            assert [faulty.ask(method, path).status for method in ("GET", "HEAD") for path in replaced + deleted + created] == [503] * 12
+            assert [faulty.ask("GET", path).status for path in ("/s3/protected", "/s3/remote?prefix=back/")] == [503] * 2
+            assert [faulty.ask("GET", path).body for path in unmoved] == [b"old"] * 2
+            until("it is unready", lambda: probes(faulty) == [503] * 3)
+        assert [faulty.ready().ask("GET", path).body for path in replaced + created] == [b"new"] * 4
+
+
+@pytest.mark.parametrize("knows_of_quorum", [False, True])
+def test_a_host_without_a_lease_stops_accepting_a_revoked_key(tmp_path, knows_of_quorum):
+    with site(tmp_path) as at:
+        leader, _, faulty = at.start_weir([{}, {}, {"stale_seconds": 0 if knows_of_quorum else 5}])
+        s3 = faulty.s3(retries=False)
+
+        def status():
+            try:
+                return s3.head_bucket(Bucket="plain")["ResponseMetadata"]["HTTPStatusCode"]
+            except s3.exceptions.ClientError as error:
+                return error.response["ResponseMetadata"]["HTTPStatusCode"]
+
+        assert status() == 200
+        with leader.blocked(CONTROL, source=faulty), faulty.blocked(CONTROL) if knows_of_quorum else isolated(faulty):
+            leader.weir("key", "rm", at.key[0])
+            until("it refuses clients", lambda: status() == 503)
+            assert probes(faulty) == [503] * 3 and faulty.top()["problems"]
+        faulty.ready()
+        assert status() == 403
