@@ -10,6 +10,7 @@ import time
 import zlib
 
 from faults import background
+from gray_download import Download
 from harness import data
 
 # The bucket of each kind of object. The kind is also the prefix of its keys.
@@ -83,14 +84,40 @@ class Register:
         return answer
 
 
+class Upload:
+    """A multipart upload that has its first part."""
+
+    def __init__(self, s3, bucket, key, **options):
+        self.s3, self.place, self.parts = s3, {"Bucket": bucket, "Key": key}, {}
+        self.named = self.place | {"UploadId": s3.create_multipart_upload(**self.place, **options)["UploadId"]}
+        self.send(1, data.content(key, 5 * data.MIB))
+
+    def send(self, number, body):
+        self.parts[number] = self.s3.upload_part(**self.named, PartNumber=number, Body=body)["ETag"], body
+
+    def complete(self, **conditions):
+        parts = [{"PartNumber": number, "ETag": etag} for number, (etag, _) in self.parts.items()]
+        return self.s3.complete_multipart_upload(**self.named, MultipartUpload={"Parts": parts}, **conditions)
+
+    def get(self):
+        answer = self.s3.get_object(**self.place)
+        if answer["Body"].read() != b"".join(body for _, body in self.parts.values()):
+            raise WrongBytes("expected the bytes of the parts")
+        return answer
+
+    def finish(self):
+        self.send(len(self.parts) + 1, data.content("last", SIZES[1]))
+        return self.complete()
+
+
 class Job:
     """Stores its objects when it is created, and makes calls within `running`."""
 
     def __init__(self, host, kinds):
-        self.origin, self.kinds = host.site.origin, kinds
+        self.host, self.origin, self.kinds = host, host.site.origin, kinds
         # A client has one retry quota, which the expected failures of plain objects would use up for all kinds.
         self.s3 = {kind: host.s3() for kind in kinds}
-        self.calls, self.downloads, self.rounds = [], [], 0
+        self.calls, self.downloads, self.uploads, self.rounds = [], [], [], 0
         self.pool = concurrent.futures.ThreadPoolExecutor(CALLS_IN_FLIGHT_MAX)
         self.registers = {kind: [Register(kind, number) for number in range(KEYS)] for kind in kinds if kind not in STEADY}
         for kind, registers in self.registers.items():
@@ -113,17 +140,26 @@ class Job:
             self.s3[kind].get_object(Bucket="remote", Key=key)["Body"].read()
         else:
             self.s3[kind].put_object(Bucket=BUCKETS[kind], Key=key, Body=data.content("download", DOWNLOAD_BYTES))
-        self.downloads.append((kind, key))
+        self.downloads.append((kind, key, Download(self.host, BUCKETS[kind], key)))
+
+    def begin_upload(self, kind, key):
+        self.uploads.append((kind, key, Upload(self.s3[kind], BUCKETS[kind], key)))
+
+    def finish_uploads(self):
+        for kind, key, upload in self.uploads:
+            self._begin(kind, f"PUT {key} in parts", upload.finish)
 
     def open_downloads(self):
         """Requests the large objects, and returns a function that begins to read their bodies."""
-        def finish(answer):
-            if answer["Body"].read() != data.content("download", DOWNLOAD_BYTES):
+        def finish(download):
+            if download.step() != expected:
                 raise WrongBytes("expected the bytes of the download")
-            return answer
+            return {}
 
-        opened = [(kind, key, self.s3[kind].get_object(Bucket=BUCKETS[kind], Key=key)) for kind, key in self.downloads]
-        return lambda: [self._begin(kind, f"GET {key}", finish, answer) for kind, key, answer in opened]
+        expected = data.md5(data.content("download", DOWNLOAD_BYTES))
+        for _, _, download in self.downloads:
+            download.step()
+        return lambda: [self._begin(kind, f"GET {key}", finish, download) for kind, key, download in self.downloads]
 
     def _begin(self, kind, what, send, *arguments, **options):
         call, began = Call(kind, what.startswith(("PUT", "DELETE")), what, time.time()), time.monotonic()
@@ -173,6 +209,8 @@ class Job:
         for kind, registers in self.registers.items():
             for register in registers:
                 self._begin(kind, f"GET {register.place['Key']} at the end", register.get, self.s3[kind]).result()
+        for kind, key, upload in self.uploads:
+            self._begin(kind, f"GET {key} at the end", upload.get).result()
         self.pool.shutdown()
 
     def summary(self):

@@ -133,12 +133,15 @@ ROWS = SINGLE | DOUBLE
 
 
 def weir_job(at, row, kinds=tuple(BUCKETS)):
-    """Starts the hosts of a row, and prepares a job whose downloads come from the faulty host."""
+    """Starts the hosts of a row, and prepares a job whose downloads come from the faulty host. Each host owns open uploads."""
     hosts = at.start_weir(row.hosts)
     hosts[LEADER].weir("cache", "set", "s3://remote/back/", "--write-back")
     job = Job(hosts[CLIENT], kinds)
     for kind in sorted({"cached", "protected"} & set(kinds)):
         job.store_download(kind, hosts[row.faulty].owned_key(BUCKETS[kind], f"{kind}/download-"))
+    for kind in sorted(set(row.writes) & set(WRITES) & set(kinds)):
+        for host in hosts:
+            job.begin_upload(kind, host.owned_key(BUCKETS[kind], f"{kind}/upload-"))
     hosts[LEADER].lead()
     return job
 

@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from faults import PUBLIC, WeirHost, site
 from harness.losses import until
+from harness.wire import Closed
 
 pytestmark = pytest.mark.root
 
@@ -78,6 +79,30 @@ def test_reads_of_a_hanging_disk_come_from_mirrors_and_the_origin(tmp_path):
             assert set(statuses(host, "PUT", "mirrored", b"refused")) == {503}
         until("the disk is back", lambda: host.metric("weir_disk_in_service") == 2)
         assert has(host, "mirrored", body)
+
+
+@pytest.mark.big
+def test_a_mirror_that_is_out_of_sync_does_not_stand_in_for_a_hanging_disk(tmp_path):
+    with site(tmp_path) as at:
+        host, new = WeirHost(at, disks=2, served=["disk"]).start().ready(), os.urandom(1_500_000)
+        host.weir("create", "-p", "mirror.enabled=true", "-p", "mirror.copies=2", "ais://mirrored")
+
+        def set_policy(mode):
+            change = {"action": "set-bprops", "value": {"write_policy": {"data": mode}}}
+            assert host.ask("PATCH", "/v1/buckets/mirrored?provider=ais", change).status == 200
+
+        write(host, "mirrored", b"old")
+        set_policy("delayed")
+        with host.disks[1].frozen():
+            changed = [key for key, status in zip(KEYS, statuses(host, "PUT", "mirrored", new), strict=True) if status == 200]
+            set_policy("immediate")
+            with host.disks[0].hanging():
+                # This read may break off after its head, when the disk is found to be stalled.
+                with contextlib.suppress(Closed, http.client.IncompleteRead):
+                    host.ask("GET", f"/s3/mirrored/{changed[0]}")
+                assert set(each(lambda key: host.ask("GET", f"/s3/mirrored/{key}").status, changed)) == {503}
+        until("the disks are back", lambda: host.metric("weir_disk_in_service") == 2)
+        assert has(host, "mirrored", new, changed)
 
 
 @pytest.mark.big

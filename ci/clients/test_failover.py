@@ -241,7 +241,7 @@ class Interrupted(io.BytesIO):
 
 @pytest.mark.root
 @pytest.mark.big
-def test_a_large_put_fails_over_and_a_multipart_upload_waits_for_its_owner(tmp_path):
+def test_a_large_put_and_a_multipart_upload_fail_over(tmp_path):
     with site(tmp_path) as at, ThreadPoolExecutor() as pool:
         _, via, owner = at.start_weir()
         s3, where = via.s3(), {"Bucket": "protected", "Key": owner.owned_key("protected")}

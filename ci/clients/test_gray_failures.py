@@ -43,6 +43,7 @@ def test_a_fault_fails_no_call_is_named_and_ends_by_itself(tmp_path, name):
             read_downloads = job.open_downloads()
             with row.fault(faulty):
                 read_downloads()
+                job.finish_uploads()
                 if row.is_named:
                     problems = until("weir top names the host", lambda: problems_of(healthy.top(), faulty))
                     assert all(problem["action"] for problem in problems)

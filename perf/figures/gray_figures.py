@@ -101,6 +101,7 @@ def measure(server, name, base):
             with row.fault(faulty), background(watch):
                 began = time.strftime("%T", time.gmtime())
                 read_downloads()
+                job.finish_uploads()
                 time.sleep(FAULT_SECONDS)
             result["returned"] = seconds_until(lambda: has_returned(at), lambda seconds: seconds > RETURN_SECONDS_MAX)
             time.sleep(MARGIN_SECONDS)
@@ -146,7 +147,7 @@ def measure_all(server, version, names, base):
 
 
 def test_weir(tmp_path):
-    rows = measure_all("weir", run(binary(), "--version"), CHOSEN, tmp_path)
+    rows = measure_all("weir", ", ".join(run(binary(), "--version").splitlines()), CHOSEN, tmp_path)
     missed = [name for name, row in rows.items() if row["misses"]]
     assert not missed, f"{missed} missed the promise: the logs are in {tmp_path}"
 

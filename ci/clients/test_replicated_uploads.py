@@ -1,0 +1,115 @@
+"""Open multipart uploads outlive their owner (decision 105), and a retry recognizes its own conditional write."""
+
+import os
+from urllib.parse import urlsplit
+
+import pytest
+from botocore.exceptions import ClientError
+from faults import site
+from gray_calls import Upload
+from harness.losses import until
+
+pytestmark = [pytest.mark.root, pytest.mark.big]
+
+SLICED = ["-p", "ec.enabled=true", "-p", "ec.objsize_limit=0", "-p", "ec.data_slices=2", "-p", "ec.parity_slices=1"]
+
+
+def copies(at, upload):
+    pattern = f"@*/{upload.place['Bucket']}/%mu/{upload.named['UploadId']}"
+    return sum(any(host.disk.path.rglob(pattern)) for host in at.hosts)
+
+
+def listed(s3, bucket):
+    return sorted(upload["Key"] for upload in s3.list_multipart_uploads(Bucket=bucket).get("Uploads", []))
+
+
+@pytest.mark.parametrize("bucket", ["protected", "sliced", "remote"])
+def test_uploads_go_on_without_their_owner_and_after_its_return(tmp_path, bucket):
+    with site(tmp_path) as at:
+        leader, via, owner, *_ = at.start_weir([{}] * (4 if bucket == "sliced" else 3))
+        if bucket == "sliced":
+            leader.weir("create", *SLICED, "ais://sliced")
+        leader.weir("cache", "set", "s3://remote", "--write-back")
+        s3, exclusive = via.s3(), {} if bucket == "remote" else {"IfNoneMatch": "*"}
+        *keys, late_key = (owner.owned_key(bucket, f"{number}-") for number in range(5))
+        early, completed, aborted, changed = (Upload(s3, bucket, key, Metadata={"step": "7"}) for key in keys)
+        etag = early.complete(**exclusive)["ETag"]
+        assert (copies(at, early), copies(at, changed), listed(s3, bucket)) == (0, 2, keys[1:])
+        with owner.killed():
+            completed.finish()
+            assert s3.head_object(**completed.place)["Metadata"] == {"step": "7"}
+            # Once a remote object is at its origin, only the owner's cached copy names the upload.
+            assert bucket == "remote" or early.complete(**exclusive)["ETag"] == etag
+            s3.abort_multipart_upload(**aborted.named)
+            changed.send(1, os.urandom(5 << 20))
+            changed.send(2, b"")
+            late = Upload(s3, bucket, late_key)
+        owner.ready()
+        assert listed(s3, bucket) == [keys[3], late_key]
+        until("the sync has ended", lambda: via.metric("weir_replicas_settled") == 1, 120)
+        assert [copies(at, upload) for upload in (completed, aborted, changed, late)] == [0, 0, 2, 2]
+        with pytest.raises(ClientError, match="NoSuchUpload"):
+            aborted.finish()
+        assert [part["ETag"] for part in s3.list_parts(**changed.named)["Parts"]] == [etag for etag, _ in changed.parts.values()]
+        changed.complete()
+        late.finish()
+        for upload in early, completed, changed, late:
+            upload.get()
+        assert (copies(at, changed), copies(at, late), listed(s3, bucket)) == (0, 0, [])
+
+
+def test_an_append_goes_on_without_its_owner(tmp_path):
+    with site(tmp_path) as at:
+        _, via, owner = at.start_weir()
+        s3, place = via.s3(), {"Bucket": "protected", "Key": owner.owned_key("protected")}
+
+        def ask(query, body):
+            answer = via.ask("PUT", f"/v1/objects/protected/{place['Key']}?provider=ais&append_type={query}", body)
+            if answer.status == 307:
+                url = urlsplit(answer.header("location"))
+                answer = next(host for host in at.hosts if host.address == url.hostname).ask("PUT", f"{url.path}?{url.query}", body)
+            assert answer.status == 200, answer.body
+            return answer.header("ais-append-handle", "")
+
+        s3.put_object(**place, Body=b"one ")
+        handle = ask("append", b"two ")
+        with owner.killed():
+            assert s3.get_object(**place)["Body"].read() == b"one "
+            handle = ask(f"append&append_handle={handle}", b"three")
+            for _ in range(2):
+                ask(f"flush&append_handle={handle}", b"")
+            assert s3.get_object(**place)["Body"].read() == b"one two three"
+
+
+def test_an_unreplicated_upload_waits_for_a_stalled_disk(tmp_path):
+    with site(tmp_path) as at:
+        leader, via, owner = at.start_weir()
+        leader.weir("create", "-p", "ec.enabled=true", "-p", "ec.objsize_limit=-1", "-p", "ec.parity_slices=1",
+                    "-p", "write_policy.data=delayed", "ais://delayed")
+        upload = Upload(via.s3(), "delayed", owner.owned_key("delayed"))
+        assert copies(at, upload) == 1
+        with owner.disk.frozen():
+            upload.s3.put_object(**upload.place, Body=bytes(300_000))
+            assert via.ask("GET", "/s3/delayed/{Key}?uploadId={UploadId}".format(**upload.named)).status == 503
+        upload.finish()
+        upload.get()
+
+
+def test_the_retry_of_a_conditional_put_succeeds_at_the_next_owner(tmp_path):
+    with site(tmp_path) as at:
+        _, via, owner = at.start_weir()
+
+        def put(token, body, **request):
+            s3 = via.s3()
+            s3.meta.events.register("before-send", lambda request, **_: request.headers.update({"amz-sdk-invocation-id": token}))
+            return s3.put_object(Bucket="protected", Body=body, **request)["ETag"]
+
+        lock, state = owner.owned_key("protected", "lock-"), owner.owned_key("protected", "state-")
+        requests = [{"Key": lock, "IfNoneMatch": "*"}, {"Key": state, "IfMatch": put("first", b"old", Key=state)}]
+        etags = [put("mine", b"new", **request) for request in requests]
+        with owner.killed():
+            assert [put("mine", b"new", **request) for request in requests] == etags
+            for request in requests:
+                for token, body in ("theirs", b"new"), ("mine", b"two"):
+                    with pytest.raises(ClientError, match="PreconditionFailed"):
+                        put(token, body, **request)
