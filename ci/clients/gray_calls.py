@@ -10,7 +10,6 @@ import time
 import zlib
 
 from faults import background
-from gray_download import Download
 from harness import data
 
 # The bucket of each kind of object. The kind is also the prefix of its keys.
@@ -114,7 +113,7 @@ class Job:
     """Stores its objects when it is created, and makes calls within `running`."""
 
     def __init__(self, host, kinds):
-        self.host, self.origin, self.kinds = host, host.site.origin, kinds
+        self.origin, self.kinds = host.site.origin, kinds
         # A client has one retry quota, which the expected failures of plain objects would use up for all kinds.
         self.s3 = {kind: host.s3() for kind in kinds}
         self.calls, self.downloads, self.uploads, self.rounds = [], [], [], 0
@@ -140,7 +139,7 @@ class Job:
             self.s3[kind].get_object(Bucket="remote", Key=key)["Body"].read()
         else:
             self.s3[kind].put_object(Bucket=BUCKETS[kind], Key=key, Body=data.content("download", DOWNLOAD_BYTES))
-        self.downloads.append((kind, key, Download(self.host, BUCKETS[kind], key)))
+        self.downloads.append((kind, key))
 
     def begin_upload(self, kind, key):
         self.uploads.append((kind, key, Upload(self.s3[kind], BUCKETS[kind], key)))
@@ -151,15 +150,13 @@ class Job:
 
     def open_downloads(self):
         """Requests the large objects, and returns a function that begins to read their bodies."""
-        def finish(download):
-            if download.step() != expected:
+        def finish(answer):
+            if answer["Body"].read() != data.content("download", DOWNLOAD_BYTES):
                 raise WrongBytes("expected the bytes of the download")
-            return {}
+            return answer
 
-        expected = data.md5(data.content("download", DOWNLOAD_BYTES))
-        for _, _, download in self.downloads:
-            download.step()
-        return lambda: [self._begin(kind, f"GET {key}", finish, download) for kind, key, download in self.downloads]
+        opened = [(kind, key, self.s3[kind].get_object(Bucket=BUCKETS[kind], Key=key)) for kind, key in self.downloads]
+        return lambda: [self._begin(kind, f"GET {key}", finish, answer) for kind, key, answer in opened]
 
     def _begin(self, kind, what, send, *arguments, **options):
         call, began = Call(kind, what.startswith(("PUT", "DELETE")), what, time.time()), time.monotonic()
