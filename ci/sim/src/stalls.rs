@@ -150,6 +150,12 @@ impl Place<'_> {
             !view.has_failed_over(me) && (is_expected || !view.smap.targets[me].holds_replicas())
         };
         self.shard.wait_while(Duration::from_secs(DISK_FAILOVER_SECONDS_MAX), is_due).await;
-        if self.shard.current().has_failed_over(me) { Err(StoreError::NotOwner) } else { result }
+        match fault {
+            _ if self.shard.current().has_failed_over(me) => Err(StoreError::NotOwner),
+            Fault::DiskFull if !Drive::Data.is_full() => {
+                Err(StoreError::Unavailable("it was full a moment ago"))
+            }
+            _ => result,
+        }
     }
 }

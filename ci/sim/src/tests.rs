@@ -540,6 +540,12 @@ fn gray_failures_of_several_parts_lose_nothing() {
     run_random(run_gray_mix, 1);
 }
 
+#[test]
+#[ignore = "slow: cargo xtask night"]
+fn a_briefly_full_disk_fails_no_write() {
+    holds(crate::gray::scenarios::run_briefly_full_disk, 8);
+}
+
 /// Defines a test for each scenario: it holds, and fails with each of its bugs.
 macro_rules! gray_scenarios {
     ($($test:ident $story:ident $($bug:ident)*,)*) => {$(

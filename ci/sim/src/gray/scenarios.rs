@@ -45,6 +45,16 @@ pub(crate) fn run_flapping_port(seed: u64) -> Result<Outcome, Wrong> {
     of_three(seed, Kind::FlappingPort, false)
 }
 
+/// A disk is full so briefly that no mark comes.
+pub(crate) fn run_briefly_full_disk(seed: u64) -> Result<Outcome, Wrong> {
+    let (kind, repair) = (Kind::Disk(Drive::Data, Defect::Full), Duration::from_millis(700));
+    story(
+        seed,
+        |world| Cluster::of_hosts(world, 3, 3),
+        |cluster| Run::begin(cluster)?.single_fault(kind, false, Some(repair)),
+    )
+}
+
 /// A follower reports all others as unreachable.
 pub(crate) fn run_accuser(seed: u64) -> Result<Outcome, Wrong> {
     of_three(seed, Kind::Mute(&[Port::Data]), false)

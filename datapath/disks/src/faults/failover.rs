@@ -11,6 +11,7 @@ use weir_ring::Handle;
 use weir_store::{Disk as _, StoreError};
 use weir_types::limits::DISK_FAILOVER_SECONDS_MAX;
 
+use super::space::has_room;
 use crate::Rare;
 use crate::change::Home;
 
@@ -36,6 +37,7 @@ pub fn after_error<'a>(home: &'a Home, named: Named<'a>, error: StoreError) -> R
 }
 
 /// Notes that `bytes` did not fit on the key's disks. Fails with `NotOwner` once the key has failed over because of that.
+/// Fails with `Unavailable` if the disk gets room first, because clients do not retry a 507.
 #[inline(never)]
 pub fn after_refusal<'a>(home: &'a Home, named: Named<'a>, bytes: u64) -> Rare<'a, Result<(), StoreError>> {
     Box::pin(async move {
@@ -45,9 +47,13 @@ pub fn after_refusal<'a>(home: &'a Home, named: Named<'a>, bytes: u64) -> Rare<'
         }
         let copies = view.bmd.get(named.bucket).map_or(1, |info| info.props.copies());
         let mut disks = home.set().holders(named.digest, copies);
-        match disks.find(|disk| disk.watch.note_refusal(&view.config.space, disk.mountpath.space(), bytes)) {
-            Some(full) => wait(home, named, Fault::DiskFull, || full.watch.is_newly_full()).await,
-            None => Ok(()),
+        let marks = &view.config.space;
+        let full = disks.find(|disk| disk.watch.note_refusal(marks, disk.mountpath.space(), bytes));
+        let Some(full) = full else { return Ok(()) };
+        wait(home, named, Fault::DiskFull, || full.watch.is_newly_full()).await?;
+        match has_room(marks, full.mountpath.space(), bytes) {
+            false => Ok(()),
+            true => Err(StoreError::Unavailable("it was full a moment ago: try again")),
         }
     })
 }

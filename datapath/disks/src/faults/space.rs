@@ -40,9 +40,13 @@ impl DiskWatch {
 
     /// Ends the shortage if the disk has room again.
     pub(super) fn review_space(&self, marks: &Watermarks, space: Space) {
-        let has_room = marks.fill(space.used, space.total()) == Fill::Room && !lacks_inodes(marks, space);
-        self.shortage.lock().take_if(|shortage| has_room && shortage.bytes <= space.free);
+        self.shortage.lock().take_if(|shortage| has_room(marks, space, shortage.bytes));
     }
+}
+
+/// Whether the disk is down to `space.highwm`, and `bytes` fit.
+pub(super) fn has_room(marks: &Watermarks, space: Space, bytes: u64) -> bool {
+    marks.fill(space.used, space.total()) == Fill::Room && !lacks_inodes(marks, space) && bytes <= space.free
 }
 
 /// Whether the disk should not take over the replicas of another target.
