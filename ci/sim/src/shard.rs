@@ -214,7 +214,9 @@ impl Place<'_> {
             Box::pin(self.write(op)).await
         };
         match found(done)? {
-            None if was_here || self.is_outdated() => Err(StoreError::Unavailable("it may have moved away")),
+            None if was_here || moves::may_have_left(&self.view, &*self.shard.view()?, self.named()) => {
+                Err(StoreError::Unavailable("it may have moved away"))
+            }
             done => Ok(done),
         }
     }

@@ -325,6 +325,13 @@ impl<'r> Protected<'r> {
         }
     }
 
+    /// Whether one witness has owned the name all the time since an earlier state. Only a sync can give a name back.
+    pub fn has_kept_owner(&self, earlier: &Protected<'_>) -> bool {
+        self.replicas.synced == earlier.replicas.synced
+            && !self.witnesses().is_empty()
+            && self.owner() == earlier.owner()
+    }
+
     /// Whether nobody knows the current state of the name. All its targets were lost, and the last one is gone
     /// or has lost objects. The owner then asks every target, and the greatest commit counts.
     pub fn is_unsure(&self) -> bool {

@@ -87,6 +87,18 @@ pub fn refuse_new_map(asked: &ClusterView, now: &ClusterView) -> Result<(), Stor
     if now.smap.version == asked.smap.version { Ok(()) } else { Err(StoreError::NotOwner) }
 }
 
+/// Whether an object that a request has missed here may have moved away since its view `asked`. The failure of another
+/// target changes the map several times, but takes no protected object from its owner.
+pub fn may_have_left(asked: &ClusterView, now: &ClusterView, named: Named<'_>) -> bool {
+    let Named { bucket, name, digest } = named;
+    let has_stayed = || {
+        let both = now.bmd.protected(bucket, digest).zip(asked.bmd.protected(bucket, digest));
+        both.is_some_and(|(now, asked)| now.has_kept_owner(&asked))
+            && now.is_own_digest(bucket, name.as_str(), digest)
+    };
+    now.smap.version != asked.smap.version && !has_stayed()
+}
+
 /// Whether a holder may tell about its object, or give it up. A target that owns the name must not: the asker knows an
 /// older map. Afterwards the holder waits for the changes that began while it owned the name.
 pub fn may_hand_over(view: &ClusterView, named: Named<'_>) -> bool {

@@ -403,16 +403,20 @@ impl Place {
         Some(There { view, bucket: self.bucket.clone(), owner })
     }
 
-    /// Whether the cluster map has changed since the place was made. Then an object that is missing here may
-    /// have moved away.
+    /// Whether the cluster map has changed since the place was made.
     pub fn is_outdated(&self, shard: &Shard) -> bool {
         shard.shared.view.load().smap.version != self.view.smap.version
+    }
+
+    /// See [`moves::may_have_left`].
+    pub fn may_have_left(&self, shard: &Shard) -> bool {
+        moves::may_have_left(&self.view, &shard.shared.view.load(), self.named())
     }
 
     /// Whether an object that is missing here may be on another target. It may have moved since the place was made, or
     /// the sender may have chosen this target by an outdated map.
     pub fn may_be_elsewhere(&self, request: &Request<'_>) -> bool {
-        self.is_outdated(request.shard) || request.asker_is_behind()
+        self.may_have_left(request.shard) || request.asker_is_behind()
     }
 
     /// Whether the place was made under the current view and the current disk set.

@@ -45,6 +45,18 @@ fn names_of_a_lost_target_belong_to_the_next_until_a_sync_has_ended() {
 }
 
 #[test]
+fn an_owner_that_was_lost_and_has_returned_has_not_kept_its_names() {
+    let mut replicas = Replicas::new(set(&[1, 2, 3]), 5);
+    replicas.protect(1, 2, true);
+    let before = replicas.clone();
+    let kept = |now: &Replicas| names(now, |name| name.has_kept_owner(&before.of(1, name.digest).unwrap()));
+    replicas.lose(&id(1), 6);
+    assert_eq!(kept(&replicas), names(&before, |name| name.owner() != Some(&id(1))));
+    replicas.synced(7, 8);
+    assert!(kept(&replicas).is_empty());
+}
+
+#[test]
 fn the_last_one_lost_owns_a_name_until_it_is_given_up() {
     let mut replicas = Replicas::new(set(&[1, 2, 3]), 5);
     replicas.protect(1, 2, true);

@@ -150,7 +150,7 @@ pub(super) async fn read(
         moves::own(shard, &place).await.map_err(MemberError::from)?;
         part = part_of(shard, &place, item, batch).await;
     }
-    if is_missing(&part) && place.is_outdated(shard) {
+    if is_missing(&part) && place.may_have_left(shard) {
         return Err(MemberError::from(Failure::Behind).into());
     }
     let part = part?;
