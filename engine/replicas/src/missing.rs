@@ -13,7 +13,7 @@ use weir_cluster::NodeId;
 use weir_store::{CommitId, Durability, Record, StoreError, Terms};
 use weir_types::limits;
 
-use crate::owner::{Owner, locked};
+use crate::owner::{Owner, locked_until_done};
 use crate::peers::Peers;
 use crate::sync::There;
 use crate::target::is_damage;
@@ -43,10 +43,10 @@ pub(crate) async fn recover<T: Target>(target: &T, named: Named<'_>) -> Result<b
     if peers.survivor(&looks.into_iter().flatten().collect())?.is_none() {
         return Ok(false);
     }
-    let taken = locked(target, named, async |owner| match owner.is_missing().await {
-        true => owner.bring_in_sync().await,
+    let taken = locked_until_done(target, named, async |owner| match owner.is_missing().await {
+        true => owner.insist_on_sync().await,
         // A PUT was in progress, or another reader came first.
-        false => Ok(()),
+        false => Ok(true),
     });
     taken.await.map(|()| true)
 }
@@ -67,10 +67,7 @@ impl<T: Target> Owner<'_, T> {
             };
             there.push((from, found));
         }
-        if self.peers.survivor(&there)?.is_some() {
-            self.bring_in_sync().await?;
-        }
-        Ok(true)
+        Ok(self.peers.survivor(&there)?.is_none() || self.insist_on_sync().await?)
     }
 
     /// Whether this target has no file of the object that it can open.

@@ -56,6 +56,21 @@ pub(crate) async fn locked<T: Target, R: Default>(
     }
 }
 
+/// Like [`locked`], for a reader. Begins again if a new replica plan has interrupted `work`, which then fails or
+/// returns `false`.
+pub(crate) async fn locked_until_done<T: Target>(
+    target: &T,
+    named: Named<'_>,
+    work: impl AsyncFn(&Owner<'_, T>) -> Result<bool, T::Error>,
+) -> Result<(), T::Error> {
+    let is_interrupted = async |owner: &Owner<'_, T>| match work(owner).await {
+        Err(_) if owner.peers.is_outdated() => Ok(true),
+        done => done.map(|is_done| !is_done),
+    };
+    while locked(target, named, &is_interrupted).await? {}
+    Ok(())
+}
+
 /// The length of the queue, if the bucket answers a PUT before the other targets have it. A sync must find every
 /// acknowledged change, so no PUT is delayed while a sync is due.
 pub(crate) fn replicas_after(view: &ClusterView, bucket: &Bucket) -> Option<usize> {

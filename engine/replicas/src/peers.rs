@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
-use weir_cluster::{ClusterView, NodeId, Protected};
+use weir_cluster::{ClusterView, Node, NodeId, Protected};
 use weir_store::{CommitId, DiskError, DiskErrorKind, Prepared, Record, SlicedRange, StoreError};
 use weir_types::{Class, Error, limits};
 
@@ -65,6 +65,17 @@ impl<'p, T: Target> Peers<'p, T> {
 
     pub(crate) fn is_me(&self, id: &NodeId) -> bool {
         self.view.me.target.as_ref() == Some(id)
+    }
+
+    /// Whether the replica plan has changed since the view.
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.target.state().views.plan() != Some(self.plan)
+    }
+
+    /// Whether the replica plan already does without a target that cannot answer.
+    fn has_left(&self, id: &NodeId) -> bool {
+        self.view.has_failed_over(id)
+            && !self.view.smap.targets.get(id).is_some_and(Node::has_responsive_disks)
     }
 
     /// Waits while a former owner may still answer reads of the name. Returns `true` if it had to wait. In that case
@@ -156,10 +167,12 @@ impl<'p, T: Target> Peers<'p, T> {
                 Err(Undelivered::Failed(why)) if why.is_temporary() => why,
                 Err(why) => return Err(undelivered(to, why)),
             };
-            if self.target.state().views.plan() != Some(self.plan) {
+            if self.is_outdated() {
                 return Ok(None);
             }
-            if self.target.now() >= give_up {
+            // A stopped sync may still name a target that has failed over. No new plan would end that wait, and
+            // requests need the name's lock.
+            if self.target.now() >= give_up || self.has_left(to) {
                 return Err(failed(to, &why.message));
             }
             self.target.sleep(AGAIN).await;
@@ -168,6 +181,9 @@ impl<'p, T: Target> Peers<'p, T> {
 
     /// Sends one message. Gives up after [`CUT_OFF`] without a lease: a target that is cut off from the cluster never
     /// learns that the receiver is away, or that its own names have another owner.
+    ///
+    /// Also gives up under a new replica plan. A former and a new owner each hold their own lock of the name, and their
+    /// messages wait for the other's lock.
     pub(crate) async fn send(
         &self,
         to: &NodeId,
@@ -183,6 +199,9 @@ impl<'p, T: Target> Peers<'p, T> {
                 target.sleep(CUT_OFF / 4).await;
                 if target.state().views.load().is_some_and(|now| has_stalled(&now, to)) {
                     return Error::unavailable("one of its disks is stalled");
+                }
+                if self.is_outdated() {
+                    return Error::unavailable("the replica plan has changed");
                 }
             }
             Error::new(Class::Blocked, "this target has lost contact with the cluster")

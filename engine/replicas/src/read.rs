@@ -4,7 +4,7 @@ use weir_cluster::ClusterView;
 use weir_store::{CommitId, StoreError};
 
 use crate::injected::{Bug, injected};
-use crate::owner::locked;
+use crate::owner::locked_until_done;
 use crate::{Named, Target, missing};
 
 /// Checks the result of opening a name under `view`: the commit ID of the object, or the error. Returns `false` if the
@@ -32,14 +32,8 @@ pub async fn confirm<T: Target>(
     };
     // Boxed: these paths are rare, and each read would hold the state of their futures.
     if may_differ && !injected(Bug::LeftStateShown) {
-        Box::pin(settle(target, named)).await?;
+        Box::pin(locked_until_done(target, named, async |owner| owner.settle_doubt().await)).await?;
         return Ok(false);
     }
     Ok(found.is_ok() || !Box::pin(missing::recover(target, named)).await?)
-}
-
-/// Completes a former owner's last change. Each further round needs a newer replica plan.
-async fn settle<T: Target>(target: &T, named: Named<'_>) -> Result<(), T::Error> {
-    while locked(target, named, async |owner| Ok(!owner.settle_doubt().await?)).await? {}
-    Ok(())
 }

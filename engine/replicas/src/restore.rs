@@ -8,7 +8,7 @@ use weir_store::{
     Access, Attrs, CommitId, Object, Outcome, Prepared, Put, Record, SlicedRange, StoreError, Terms,
 };
 
-use crate::owner::{Owner, locked};
+use crate::owner::{Owner, locked_until_done};
 use crate::slices::Slices;
 use crate::sync::changed;
 use crate::target::File;
@@ -17,11 +17,11 @@ use crate::{Named, Target};
 /// Restores the object if it is a stub, or if it still has the damaged commit `bad`. If several readers call
 /// this, the first one does the work.
 pub async fn restore<T: Target>(target: &T, named: Named<'_>, bad: CommitId) -> Result<(), T::Error> {
-    locked(target, named, async |owner| {
+    locked_until_done(target, named, async |owner| {
         owner.settle_doubt().await?.then_some(()).ok_or_else(changed)?;
         match owner.present().await?.filter(|here| here.commit == bad || here.is_stub()) {
-            Some(here) => owner.restore(&here).await.map(drop),
-            None => Ok(()),
+            Some(here) => owner.restore(&here).await.map(|_| true),
+            None => Ok(true),
         }
     })
     .await

@@ -49,18 +49,24 @@ impl<T: Target> Owner<'_, T> {
             return Ok(true);
         }
         let here = self.present().await?;
-        if !self.peers.name()?.may_differ(here.map(|record| record.commit.map_version))
-            || self.bring_in_sync().await.is_ok()
-        {
+        if !self.peers.name()?.may_differ(here.map(|record| record.commit.map_version)) {
             return Ok(true);
         }
-        // Another target may have failed too, as in the loss of a rack. Wait for its answer or its failover.
+        self.insist_on_sync().await
+    }
+
+    /// Like [`Self::bring_in_sync`], for a client's request: waits until each target answers or fails over. Returns
+    /// `false` if the replica plan has changed meanwhile.
+    pub(crate) async fn insist_on_sync(&self) -> Result<bool, T::Error> {
+        if self.bring_in_sync().await.is_ok() {
+            return Ok(true);
+        }
         for to in &self.others {
             if self.peers.insist(to, CommitId::default(), &Order::Look).await?.is_none() {
                 return Ok(false);
             }
         }
-        if self.peers.target.state().views.plan() != Some(self.peers.plan) {
+        if self.peers.is_outdated() {
             return Ok(false);
         }
         self.bring_in_sync().await.map(|()| true)
