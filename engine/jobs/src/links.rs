@@ -23,6 +23,9 @@ const STEP: Duration = Duration::from_millis(250);
 const PROBE_STEPS: u32 = 6;
 /// A broken link is forgotten if no request has needed it for this long.
 const UNUSED_MAX: Duration = Duration::from_secs(60);
+/// Any running process answers this at once. [`PeerCall::Who`] would count as a call of the leader, and so hide that the
+/// leader cannot reach the target.
+const PING: PeerCall = PeerCall::Applied { index: 0 };
 
 type Sent = Result<PeerAnswer, PeerError>;
 
@@ -108,7 +111,7 @@ impl Links {
         while let Some(target) = raft.view().ok().and_then(|view| view.smap.targets.get(&id).cloned()) {
             let route = if answers(ping(&raft, &target)).await {
                 Route::Direct
-            } else if answers(through_leader(&raft, &target, &PeerCall::Who, TARGET_MAX)).await {
+            } else if answers(through_leader(&raft, &target, &PING, TARGET_MAX)).await {
                 Route::ThroughLeader
             } else {
                 Route::SilentSince(runtime::now())
@@ -144,7 +147,7 @@ fn may_repeat(call: &PeerCall) -> bool {
         PeerCall::Listing(call) => {
             !matches!(**call, ListingCall::Span(_) | ListingCall::DestroyInventory { .. })
         }
-        PeerCall::Pending(call) => matches!(call.what, PendingQuestion::Page(_) | PendingQuestion::Sums(_)),
+        PeerCall::Pending(call) => !matches!(call.what, PendingQuestion::Retry),
         _ => false,
     }
 }
@@ -158,7 +161,7 @@ async fn answers(probe: impl Future<Output = Sent>) -> bool {
     let mut probe = pin!(probe);
     for _ in 0..PROBE_STEPS {
         if let Ok(answer) = runtime::timeout(STEP, &mut probe).await {
-            return matches!(answer, Ok(PeerAnswer::Who(_)));
+            return matches!(answer, Ok(PeerAnswer::Done));
         }
     }
     false
@@ -172,7 +175,7 @@ async fn direct(raft: &RaftNode, to: &Node, call: &PeerCall, within: Duration) -
 /// Runs on the control thread, because Raft shares the connection.
 async fn ping(raft: &RaftNode, target: &Node) -> Sent {
     let (own, target) = (raft.clone(), target.clone());
-    let sent = async move { direct(&own, &target, &PeerCall::Who, TARGET_MAX).await };
+    let sent = async move { direct(&own, &target, &PING, TARGET_MAX).await };
     raft.thread().run(Box::pin(sent)).await.map_err(unsent)?
 }
 
@@ -194,7 +197,7 @@ pub(crate) async fn forward(raft: &RaftNode, to: &NodeId, call: &[u8]) -> Sent {
         view.smap.targets.get(to).ok_or_else(|| unsent(format!("the leader knows no target {to}")))?;
     let call = PeerCall::decode(call).map_err(unsent)?;
     match call {
-        PeerCall::Who => ping(raft, target).await,
+        PeerCall::Applied { index: 0 } => ping(raft, target).await,
         _ if may_forward(&call) => direct(raft, target, &call, TARGET_MAX).await,
         _ => Err(unsent(format!("the request {} cannot be forwarded", call.name()))),
     }

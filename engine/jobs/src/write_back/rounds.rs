@@ -3,6 +3,7 @@
 //! Answers count only if they are all of one replica plan. Each name then has exactly one owner among the targets that
 //! have answered, so no entry is missed.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
@@ -124,7 +125,17 @@ impl Core {
         let (bucket, prefix, state) = (bucket.clone(), prefix.to_owned(), (epoch.plan, rule.changed));
         let call =
             PeerCall::Pending(Box::new(PendingCall { bucket, prefix, index: view.index, state, what }));
-        let answer = match self.unless_away(target, self.ask(target, call, PATIENCE + LOOK)).await? {
+        let mut asked = pin!(self.unless_away(target, self.ask(target, call, PATIENCE + LOOK)));
+        let answer = loop {
+            if let Ok(answer) = runtime::timeout(LOOK, &mut asked).await {
+                break answer?;
+            }
+            // The call may have been lost while this process was cut off. Requests under the new plan wait behind it.
+            if Epoch::of(&*self.view()?, &rule.entries) != Some(epoch) {
+                return Err(owners_changing());
+            }
+        };
+        let answer = match answer {
             PeerAnswer::Page(bytes) => tagged::decode_either(&bytes).ok(),
             _ => None,
         };
@@ -142,7 +153,7 @@ pub(crate) async fn answer(core: &Core, call: PendingCall) -> Result<Vec<u8>, Co
     let view = core.view()?;
     let (rule, epoch) = rule_of(&view, &call.bucket, &call.prefix)?;
     if call.state != (epoch.plan, rule.changed) && !injected(Bug::RoundAcrossPlans) {
-        return Err(Error::unavailable("the owners of pending changes are changing").into());
+        return Err(owners_changing().into());
     }
     let answer = match call.what {
         PendingQuestion::Sums(until) => encoded(&view, &pending.sums(&queue, &view, until).await?),
@@ -175,6 +186,10 @@ pub(crate) async fn answer(core: &Core, call: PendingCall) -> Result<Vec<u8>, Co
         return Err(Error::unavailable("pending changes may have just been lost").into());
     }
     answer
+}
+
+fn owners_changing() -> Error {
+    Error::unavailable("the owners of pending changes are changing")
 }
 
 fn encoded(view: &ClusterView, answer: &impl Serialize) -> Result<Vec<u8>, ControlError> {
