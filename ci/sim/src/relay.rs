@@ -89,12 +89,17 @@ impl Shard {
         }
     }
 
-    /// Waits for a failover that is due, and at the owner for the lease that a write needs.
+    /// Waits for a failover that is due, and at the owner for its lease.
     async fn wait_for_owner(&self, key: &Key, request: Request) -> Result<(), StoreError> {
         if !self.place(key)?.is_own() {
             self.wait_while(WAIT_MAX, |view| self.awaits_failover(view, key)).await;
         } else if !request.is_read() {
             self.wait_for_lease().await?;
+        } else if has_successor(&self.current(), &key.0, key.1.as_str()) {
+            // The worst case of decision 104: no replica confirms the ownership.
+            let lease = self.raft.lease();
+            self.wait_while(WAIT_MAX, |_| failover::awaits_lease(lease, runtime::now())).await;
+            lease.holds(runtime::now()).then_some(()).ok_or(StoreError::NoLease)?;
         }
         Ok(())
     }
