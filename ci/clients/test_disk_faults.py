@@ -3,7 +3,7 @@
 import contextlib
 import http.client
 import os
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
 from faults import PUBLIC, WeirHost, site
@@ -183,6 +183,19 @@ def test_deletions_bring_a_full_target_back(tmp_path, bucket):
         each(lambda key: s3.delete_object(Bucket=bucket, Key=key), keys)
         settle(healthy)
         assert has(healthy, bucket, b"small")
+
+
+@pytest.mark.big
+def test_a_disk_that_gets_room_before_its_mark_fails_no_write(tmp_path):
+    with site(tmp_path) as at, ThreadPoolExecutor(len(KEYS)) as pool:
+        healthy, faulty, _ = at.start_weir()
+        s3, body = healthy.s3(), bytes(1 << 20)
+        with faulty.disk.full():
+            writes = [pool.submit(s3.put_object, Bucket="protected", Key=key, Body=body) for key in KEYS]
+            # A full disk is reported after 0.75 s.
+            wait(writes, timeout=0.6)
+        assert [write.exception() for write in writes] == [None] * len(KEYS)
+        assert has(healthy, "protected", body)
 
 
 @pytest.mark.big
