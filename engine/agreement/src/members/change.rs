@@ -26,6 +26,9 @@ const ASK_MAX: Duration = Duration::from_secs(1);
 const ASK_AGAIN: Duration = Duration::from_millis(50);
 /// How long a change may wait for its turn, and how long Raft may then take to commit it.
 const AGREE_MAX: Duration = Duration::from_secs(4);
+/// How long a change yields to a failover on a slow disk: longer than the silence before the mark, plus its commit. Raft
+/// stores all queued entries before it applies any, so even a later entry delays the failover.
+const YIELD_MAX: Duration = Duration::from_secs(8);
 
 impl RaftNode {
     /// Commits the command through the leader, wherever it is. When this resolves, every live node has
@@ -87,11 +90,14 @@ impl RaftNode {
         if let Some(refusal) = self.refusal_to_begin(peers_state) {
             return refusal;
         }
-        // On a slow disk, fewer proposals may stand between a failover and the log.
-        let turns = if self.vitals().is_slow() { 2 } else { 1 };
-        let turn = runtime::timeout(AGREE_MAX, peers_state.turns.acquire_many(turns)).await;
+        let turn = async {
+            let turn = peers_state.turns.acquire().await;
+            // The disk may have become slow during that wait.
+            (turn, peers_state.slow_turns.acquire_many(self.vitals().is_slow().into()).await)
+        };
+        let turn = runtime::timeout(AGREE_MAX, turn).await;
         let begin = runtime::now();
-        while turn.is_ok() && runtime::since(begin) < AGREE_MAX && self.would_delay_failover(peers_state) {
+        while turn.is_ok() && runtime::since(begin) < YIELD_MAX && self.would_delay_failover(peers_state) {
             runtime::sleep(LEADER_LOOK).await;
         }
         if let Some(refusal) = self.refusal_to_begin(peers_state) {
@@ -119,7 +125,7 @@ impl RaftNode {
     }
 
     /// Whether the state disk is slow, and protected keys are failing over or are about to.
-    fn would_delay_failover(&self, peers_state: &PeersState) -> bool {
+    pub(super) fn would_delay_failover(&self, peers_state: &PeersState) -> bool {
         let Some(view) = self.view().ok().filter(|_| self.vitals().is_slow()) else { return false };
         let Some(replicas) = view.bmd.replicas() else { return false };
         let now = self.vitals().awake();

@@ -125,7 +125,10 @@ impl RaftNode {
         let is_marked = self.view().is_ok_and(|view| {
             view.smap.gateways.values().any(|node| node.id.digest() == candidate && !node.is_here())
         });
-        let grants = self.time_without_leader() >= if is_marked { MARKED_AFTER } else { PROMISE }
+        // On a slow disk, its voters time out before they hear of its victory.
+        let has_won = self.vitals().ballot.lock().is_taking_office(self.raft_id(), self.vitals().awake());
+        let grants = !has_won
+            && self.time_without_leader() >= if is_marked { MARKED_AFTER } else { PROMISE }
             && request.last_log_id >= self.last_log_id()
             && !self.vitals().is_stalled();
         if grants {

@@ -84,7 +84,8 @@ impl RaftNode {
     async fn tend(&self, peers_state: &PeersState) {
         let (Ok(view), Some(me)) = (self.view(), peers_state.nodes.first()) else { return };
         let all: Vec<Process> = processes(&view.smap);
-        if view.smap.primary != me.id && view.smap.gateways.contains_key(&me.id) {
+        let is_new_primary = view.smap.primary != me.id && view.smap.gateways.contains_key(&me.id);
+        if is_new_primary && !self.would_delay_failover(peers_state) {
             self.change(Command::SetPrimary { gateway: me.id.clone() }).await;
         }
         // The leader sends no keepalives, so it corrects its own entries. It may have been marked away before
@@ -101,7 +102,7 @@ impl RaftNode {
             leading.keep_only(&others, now);
             leading.marks(&view, self.raft_id(), now, self.vitals().awake())
         };
-        self.commit_marks(marks).await;
+        self.commit_marks(peers_state, marks).await;
         // The failover goes first, because requests wait for it.
         let Ok(view) = self.view() else { return };
         self.tend_replicas(peers_state, &view, &others).await;
@@ -113,13 +114,18 @@ impl RaftNode {
     }
 
     /// Waits for the marks until the term ends. After a timeout, the next round would judge the cap without them.
-    async fn commit_marks(&self, marks: Vec<Mark>) {
+    async fn commit_marks(&self, peers_state: &PeersState, marks: Vec<Mark>) {
         marks.iter().for_each(log_mark);
         let commands = marks.into_iter().flat_map(|mark| mark.commands);
         let writes: Vec<_> = commands.map(|command| self.write(command)).collect();
         let (term, mut written) = (self.term_led(), pin!(join_all(writes)));
         while term.is_some() && self.term_led() == term {
             if let Ok(results) = runtime::timeout(TEND, &mut written).await {
+                let last = results.iter().flatten().map(|applied| applied.index).max();
+                let index = last.unwrap_or_else(|| self.progress().last_log);
+                if let Some(leading) = peers_state.leading.lock().as_mut() {
+                    leading.note_marked(index);
+                }
                 let errors = results.into_iter().filter_map(Result::err);
                 return errors.for_each(|error| tracing::warn!("the map is not changed: {error}"));
             }

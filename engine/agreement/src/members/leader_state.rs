@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use weir_cluster::{ClusterView, Node};
+use weir_cluster::{ClusterView, Node, NodeId};
 use weir_types::limits::LEASE_MILLIS;
 
 use super::monitor::{Mark, Monitor};
@@ -51,6 +51,8 @@ pub(crate) struct LeaderState {
     /// Like `quorum_at`, but also while the leader has not applied the inherited log.
     pub(super) counted: Option<Instant>,
     pub(super) monitor: Monitor,
+    /// The silent processes whose marks are being committed. They get no lease, because their keys fail over with the mark.
+    fenced: Vec<NodeId>,
 }
 
 #[derive(Debug)]
@@ -115,6 +117,7 @@ impl LeaderState {
             voters: BTreeMap::new(),
             counted: None,
             monitor: Monitor::default(),
+            fenced: Vec::new(),
         }
     }
 
@@ -194,6 +197,7 @@ impl LeaderState {
         may: bool,
         now: Instant,
     ) -> Option<Duration> {
+        let may = may && !self.fenced.iter().any(|fenced| fenced.as_str() == id);
         let has_all = self.has_all(applied);
         let heard = self
             .heard
@@ -275,7 +279,15 @@ impl LeaderState {
         let mut monitor = std::mem::take(&mut self.monitor);
         let marks = monitor.marks(view, leader, |id| now < self.lent_until(id.as_str()), awake);
         self.monitor = monitor;
+        self.fenced.extend(marks.iter().filter(|mark| mark.is_silent).map(|mark| mark.process.id.clone()));
         marks
+    }
+
+    /// Notes that the last [marks](Self::marks) are in the log up to `index`. Later leases require that index.
+    pub(super) fn note_marked(&mut self, index: u64) {
+        if !std::mem::take(&mut self.fenced).is_empty() {
+            self.answered(index);
+        }
     }
 
     /// Forgets processes that are not in `all`, and joining processes that fell silent.
@@ -287,8 +299,6 @@ impl LeaderState {
 
 #[cfg(test)]
 mod tests {
-    use weir_cluster::NodeId;
-
     use super::*;
 
     fn process(id: &str) -> Process {
@@ -298,6 +308,19 @@ mod tests {
 
     fn behind(leading: &LeaderState, all: &[Process], index: u64, now: Instant) -> Vec<String> {
         leading.behind(all, index, now).iter().map(|b| b.process.id.to_string()).collect()
+    }
+
+    #[test]
+    fn a_process_that_returns_during_its_failover_gets_no_lease_before_it_knows() {
+        let now = Instant::now();
+        let mut leading = LeaderState::new(2, 10, now);
+        leading.confirmed(now);
+        leading.fenced.push(process("target01").id);
+        assert_eq!(leading.hear("target01", (10, 1), 10, true, now), None);
+        assert_eq!(leading.hear("target02", (10, 1), 10, true, now), Some(LEASE));
+        leading.note_marked(11);
+        assert_eq!(leading.hear("target01", (10, 1), 11, true, now), None);
+        assert_eq!(leading.hear("target01", (11, 1), 11, true, now), Some(LEASE));
     }
 
     #[test]

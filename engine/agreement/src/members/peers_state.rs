@@ -54,6 +54,8 @@ pub struct PeersState {
     pub(crate) removing: tokio::sync::Mutex<()>,
     /// A proposal holds one of these while it waits for Raft.
     pub(super) turns: Semaphore,
+    /// A second limit while the state disk is slow, so that fewer proposals stand between a failover and the log.
+    pub(super) slow_turns: Semaphore,
     /// Whether a change of the voters is in progress.
     pub(super) voting: AtomicBool,
     /// Notified when a lease arrives.
@@ -93,6 +95,7 @@ impl PeersState {
             adding: tokio::sync::Mutex::default(),
             removing: tokio::sync::Mutex::default(),
             turns: Semaphore::new(PROPOSALS_AT_ONCE_MAX),
+            slow_turns: Semaphore::new(PROPOSALS_AT_ONCE_MAX / 2),
             voting: AtomicBool::new(false),
             lent: Notify::new(),
             refused: Mutex::default(),

@@ -12,6 +12,8 @@ use crate::runtime::{Bug, injected};
 
 /// How long a voter casts no vote after it has confirmed a leader. It equals Raft's own wait after a heartbeat.
 pub(crate) const PROMISE: Duration = Duration::from_millis(1200);
+/// How long the winner of an election may take to store its vote and its first entry, before which it calls nobody.
+const TAKES_OFFICE: Duration = Duration::from_secs(3);
 
 /// This process's knowledge of votes and leaders. Unlike Raft's metrics, it is current while Raft waits for the disk.
 #[derive(Default, Debug)]
@@ -57,6 +59,12 @@ impl Ballot {
         self.promised_until.filter(|_| !vote.committed)?.checked_duration_since(now)
     }
 
+    /// Whether this process, `own`, has just won an election, and has not been confirmed yet.
+    pub(crate) fn is_taking_office(&self, own: RaftId, awake: Awake) -> bool {
+        self.leader() == Some(own)
+            && self.voted_at.is_some_and(|at| self.led_at < at && awake.since(at) < TAKES_OFFICE)
+    }
+
     /// The leader of the greatest vote, if it has won its election.
     pub(crate) fn leader(&self) -> Option<RaftId> {
         self.vote.committed.then_some(self.vote.leader_id.node_id)
@@ -66,6 +74,20 @@ impl Ballot {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_winner_takes_office_until_its_first_confirmation_or_a_timeout() {
+        let (now, at, mut ballot) = (Instant::now(), |s| Awake(Duration::from_secs(s)), Ballot::default());
+        ballot.cast(Vote::new(3, 1), now, at(1));
+        assert!(!ballot.is_taking_office(1, at(1)), "a candidate");
+        ballot.cast(Vote::new_committed(3, 1), now, at(2));
+        assert_eq!(
+            [(1, 4), (2, 4), (1, 5)].map(|(own, s)| ballot.is_taking_office(own, at(s))),
+            [true, false, false]
+        );
+        ballot.confirm(ballot.vote, now, at(3));
+        assert!(!ballot.is_taking_office(1, at(4)));
+    }
 
     #[test]
     fn a_vote_waits_for_the_promise_and_ends_the_confirmations() {

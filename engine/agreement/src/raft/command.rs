@@ -277,6 +277,12 @@ pub enum Command {
         /// The next phase.
         phase: weir_cluster::RenamePhase,
     },
+    /// Marks the nodes of a silent process offline, and applies [`Command::LoseReplicas`] to its target. The process must
+    /// hold no lease, and must get none before it has applied this entry.
+    FailOver {
+        /// The nodes. Those that have left the map are skipped.
+        nodes: Vec<NodeId>,
+    },
 }
 
 impl Command {

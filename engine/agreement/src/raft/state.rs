@@ -56,6 +56,9 @@ impl State {
     /// Applies `command`, which is log entry `index`. A refusal changes nothing but the index.
     pub fn apply(&mut self, index: u64, command: Command) -> Result<Applied, Refused> {
         self.advance(index);
+        if let Command::FailOver { nodes } = command {
+            return Ok(self.fail_over(index, nodes));
+        }
         let before = self.view.as_ref().map(|view| (view.smap.clone(), view.bmd.clone()));
         let renames = self.view.as_ref().map(copies::renames).unwrap_or_default();
         let running = self.view.as_ref().map(sorts::running).unwrap_or_default();
@@ -85,6 +88,21 @@ impl State {
             }
         }
         Ok(Applied { index, bucket: bucket.map(Box::new) })
+    }
+
+    fn fail_over(&mut self, index: u64, nodes: Vec<NodeId>) -> Applied {
+        for node in nodes {
+            let mark =
+                Command::SetFlags { node: node.clone(), set: NodeFlags::AWAY, clear: NodeFlags::FAULTS };
+            if self.apply(index, mark).is_ok()
+                && self.view().is_some_and(|view| view.smap.targets.contains_key(&node))
+            {
+                let lost = self
+                    .apply(index, Command::LoseReplicas { node, has_lost_data: false, has_mirrors: false });
+                assert!(lost.is_ok(), "a formed cluster refuses no loss");
+            }
+        }
+        Applied { index, bucket: None }
     }
 
     fn carry_out(&mut self, index: u64, command: Command) -> Result<Option<BucketInfo>, Refused> {

@@ -12,7 +12,7 @@ use crate::runtime::{self, Bug, injected};
 const GAP_MAX: Duration = Duration::from_millis(300);
 /// The state disk hangs if a write is pending, and none has finished for this long.
 const STALLED_AFTER: Duration = Duration::from_secs(3);
-/// The state disk is slow if its last sync took this long.
+/// The state disk is slow if a recent sync took this long.
 const SLOW_SYNC: Duration = Duration::from_millis(200);
 
 /// A reading of a clock that stops while the control thread does not run. A process that was frozen or starved of CPU
@@ -44,7 +44,8 @@ struct Writes {
     pending: usize,
     /// When a write last finished, or began on an idle disk.
     progress_at: Awake,
-    last_sync: Duration,
+    /// The longest recent sync. It fades over several syncs, because a slow disk finishes some of them quickly.
+    recent_sync: Duration,
 }
 
 /// A write of the state file. It is pending until this is dropped.
@@ -84,7 +85,7 @@ impl Vitals {
 
     /// Whether the state disk syncs slowly.
     pub(crate) fn is_slow(&self) -> bool {
-        self.writes.lock().last_sync >= SLOW_SYNC
+        self.writes.lock().recent_sync >= SLOW_SYNC
     }
 }
 
@@ -94,9 +95,26 @@ impl Drop for PendingWrite<'_> {
         let now = self.vitals.clock.lock().1;
         let mut writes = self.vitals.writes.lock();
         if self.is_durable {
-            writes.last_sync = now.since(writes.progress_at);
+            writes.recent_sync = now.since(writes.progress_at).max(writes.recent_sync * 3 / 4);
         }
         writes.pending -= 1;
         writes.progress_at = now;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_quick_sync_does_not_make_a_disk_fast() {
+        let vitals = Vitals::default();
+        let sync = |millis| {
+            vitals.writes.lock().pending += 1;
+            vitals.clock.lock().1.0 += Duration::from_millis(millis);
+            drop(PendingWrite { vitals: &vitals, is_durable: true });
+            vitals.is_slow()
+        };
+        assert_eq!([1, 400, 1, 1, 1].map(sync), [false, true, true, true, false]);
     }
 }

@@ -163,7 +163,15 @@ impl Watched {
 
     fn mark_silent(&self, view: &ClusterView, now: Awake) -> Option<Mark> {
         let keeps_fault = now.since(self.heard_at()) < FAULT_KEPT;
-        self.mark(view, true, None, |node| (!keeps_fault || !is_held(node)).then_some(NodeFlags::AWAY))
+        let is_meant = |node: &Node| !keeps_fault || !is_held(node);
+        let mut mark = self.mark(view, true, None, |node| is_meant(node).then_some(NodeFlags::AWAY))?;
+        if view.is_finalized() && self.main_node(view).is_some_and(Node::is_here) {
+            // Each log entry costs a sync at the leader, and then one at a follower.
+            let nodes =
+                self.process.nodes.iter().filter(|id| view.smap.node(id.as_str()).is_some_and(is_meant));
+            mark.commands = vec![Command::FailOver { nodes: nodes.cloned().collect() }];
+        }
+        Some(mark)
     }
 
     fn mark_fault(

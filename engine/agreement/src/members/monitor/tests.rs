@@ -119,7 +119,12 @@ fn silence_is_noticed_after_the_lease_and_is_no_broken_link() {
     assert_eq!(world.pass(4), "...");
     let later = Awake(world.now.0 + 4 * STEP);
     assert!(world.monitor.marks(world.state.view().unwrap(), number(0), |_| true, later).is_empty());
+    let before = world.index;
     assert_eq!(world.pass(1), "..s");
+    let view = world.state.view().unwrap();
+    assert!(!view.bmd.replicas().unwrap().has_all(node(Role::Target, 2).id.as_str()));
+    assert!(!view.smap.gateways[&node(Role::Gateway, 2).id].is_here());
+    assert_eq!(world.index, before + 1, "the failover takes one log entry");
 }
 
 #[test]
