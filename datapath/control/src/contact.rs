@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use futures_util::future::{join, join_all};
+use futures_util::future::join_all;
 use tokio::net::TcpStream;
 use weir_agreement::runtime;
 use weir_ais::{NodeStatus, What};
@@ -64,8 +64,8 @@ pub(crate) async fn watch_forever(core: Arc<ControlCore>) {
             (false, false)
         } else {
             let others = some_others(&view);
-            let answers = join_all(others.iter().map(|node| status(&core, node)));
-            let (answers, is_isolated) = join(answers, seems_isolated(&view, &others)).await;
+            let answers = join_all(others.iter().map(|node| status(&core, node))).await;
+            let is_isolated = answers.iter().all(Option::is_none) && seems_isolated(&view, &others).await;
             let leases = || answers.iter().flatten().map(has_lease);
             (
                 suspicion.note(&Vec::from_iter(leases().map(|lease| lease != Some(false))), is_isolated),
@@ -141,7 +141,7 @@ async fn seems_isolated(view: &ClusterView, others: &[&Node]) -> bool {
 
 /// Whether the network leads to the node's host. Its kernel also responds for a process that is dead or frozen.
 async fn reaches_host(node: &Node) -> bool {
-    let connected = runtime::timeout(ANSWER_MAX, TcpStream::connect(node.intra_control.authority())).await;
+    let connected = runtime::timeout(ROUND, TcpStream::connect(node.intra_control.authority())).await;
     connected
         .is_ok_and(|result| result.err().is_none_or(|error| error.kind() == ErrorKind::ConnectionRefused))
 }
