@@ -279,7 +279,8 @@ impl LeaderState {
         let mut monitor = std::mem::take(&mut self.monitor);
         let marks = monitor.marks(view, leader, |id| now < self.lent_until(id.as_str()), awake);
         self.monitor = monitor;
-        self.fenced.extend(marks.iter().filter(|mark| mark.is_silent).map(|mark| mark.process.id.clone()));
+        let silent = marks.iter().filter(|mark| mark.is_silent && !injected(Bug::AwayHasNoLease));
+        self.fenced.extend(silent.map(|mark| mark.process.id.clone()));
         marks
     }
 
