@@ -11,6 +11,7 @@ import shutil
 import signal
 import socket
 import subprocess
+import tarfile
 import threading
 
 import pytest
@@ -152,6 +153,24 @@ def test_an_open_finds_the_present_version_although_the_listing_is_old(site):
             assert (mount / name).read_bytes() == data.content("second", size), name
             assert (mount / name).stat().st_size == size
         assert error(open, mount / "gone") == "ENOENT"
+
+
+@pytest.mark.parametrize("flags", [[], ["--file-mode", "640"]], ids=["plain", "modes"])
+def test_tarfile_truncates_no_file_that_was_replaced_after_the_listing(site, tmp_path, flags):
+    names = [f"{n:02}" for n in range(20)]
+    bucket = filled(site, dict.fromkeys(names, 3))
+    with site.mount(bucket, "--ttl", "1h", *flags) as mount, tarfile.open(tmp_path / "all.tar", "w") as archive:
+        assert sorted(os.listdir(mount.dir)) == names
+        for name in names[:3]:
+            put(site, bucket, name, "second", 15)
+        archive.add(mount / "00")
+        # After a scan, `stat` comes from the cache.
+        assert sum((mount / name).stat().st_size for name in names[3:]) == 51
+        assert error(archive.add, mount / "01") == "EAGAIN"
+        archive.add(mount / "01")
+        assert [member.size for member in archive] == [15, 15]
+        assert sum((mount / name).stat().st_size for name in names[3:]) == 51
+        assert len((mount / "02").read_bytes()) == 15
 
 
 @needs_passthrough

@@ -123,19 +123,22 @@ def test_a_log_that_is_reopened_for_each_event_is_whole_on_another_host(hosts):
     assert (two / "done/events").stat().st_size == 170
 
 
-def test_a_read_only_mount_finds_the_newest_directory_and_follows_a_log(hosts):
+@pytest.mark.parametrize("log", ["train.log", "metrics.csv"])
+def test_a_read_only_mount_finds_the_newest_directory_and_follows_a_log(hosts, log):
     one, steps = hosts[0], ["500", "1500", "1000"]
-    for name in ["500/state/0/weights", "1500/weights", "1000/state/weights", "train.log"]:
+    for name in ["500/state/0/weights", "1500/weights", "1000/state/weights", log]:
         one.put(name, b"1")
+    with one.site.mount(one.bucket, "--immutable") as mount:
+        assert max(steps, key=lambda step: (mount / step).stat().st_mtime_ns) == "1000"
     for node in one.site.nodes:
         with one.site.mount(one.bucket, beside=node) as mount:
             assert sorted(reversed(steps), key=lambda step: (mount / step).stat().st_mtime_ns) == steps
-            old = (mount / "train.log").read_bytes()
-            with open(mount / "train.log", "rb", 0) as tail:
+            old = (mount / log).read_bytes()
+            with open(mount / log, "rb", 0) as tail:
                 assert tail.read() == old
-                one.shell("printf 2 >>train.log")
+                one.shell(f"printf 2 >>{log}")
                 assert until("the new line", tail.read) == b"2"
-        one.put("train.log", b"1")
+        one.put(log, b"1")
 
 
 def test_readers_follow_an_open_log_which_keeps_its_metadata(hosts):

@@ -57,6 +57,18 @@ impl Host for Linux {
         std::thread::sleep(time);
     }
 
+    fn in_parallel(&self, count: usize, work: &(dyn Fn(usize) + Sync)) {
+        let caller = process::CALLER.get();
+        std::thread::scope(|scope| {
+            for index in 0..count {
+                drop(std::thread::Builder::new().spawn_scoped(scope, move || {
+                    process::CALLER.set(caller);
+                    work(index);
+                }));
+            }
+        });
+    }
+
     fn is_interrupted(&self, is_outage: bool) -> bool {
         process::is_interrupted(is_outage)
     }

@@ -2,7 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Draft, Entry, Expect, Handle, LogId, Source, Stored, Version};
+use crate::{Draft, Entry, Expect, Handle, LogId, Source, Stored, Version, path};
+
+/// Loggers save a table's header and first rows, and then append. A table of more bytes is data, or already a log.
+const NEW_TABLE_BYTES_MAX: u64 = 64 << 10;
 
 /// A file or a directory.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
@@ -58,6 +61,8 @@ pub struct Use {
     pub wants_pages: bool,
     /// The bytes that its closed handles have read by requests.
     pub read_bytes: u64,
+    /// The thread that has last opened it for reading.
+    pub(crate) opener: Option<u32>,
     /// When a node was last asked whether the file has grown.
     pub(crate) checked_ns: u64,
     /// When the token bucket for its uploads is full again.
@@ -115,7 +120,8 @@ impl Inode {
 
     /// Whether readers should expect appends, and so bypass passthrough and the page cache.
     pub(crate) fn may_grow(&self) -> bool {
-        self.log.is_some() || crate::path::is_log_name(&self.path)
+        let is_new_table = path::is_table_name(&self.path) && self.size() <= NEW_TABLE_BYTES_MAX;
+        self.log.is_some() || path::is_log_name(&self.path) || is_new_table
     }
 
     /// The size of the content in bytes.

@@ -130,11 +130,16 @@ impl Listings {
         // A page that this call has fetched may have ended between its start and the key.
         let short = self.newest(dir, Excluded(key), |page| page.asked_ns >= now_ns && !page.reaches(key));
         let after = path::before(key).max(short.and_then(|page| page.until()).unwrap_or_default().to_owned());
-        match (is_large, now_ns < self.crowded_until_ns) {
+        match (is_large, self.is_crowded(now_ns)) {
             (_, true) => PageQuery { after, names: CROWDED_PAGE_NAMES },
             (true, _) => PageQuery { after, names: PAGE_NAMES },
             _ => PageQuery { after: String::new(), names: PAGE_NAMES },
         }
+    }
+
+    /// Whether current pages were dropped lately for lack of memory.
+    pub(crate) fn is_crowded(&self, now_ns: u64) -> bool {
+        now_ns < self.crowded_until_ns
     }
 
     fn newest(

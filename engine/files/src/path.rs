@@ -34,6 +34,11 @@ pub(crate) fn is_log_name(path: &str) -> bool {
         || split(path).1.starts_with("events.out.tfevents.")
 }
 
+/// Whether the name is that of a text file with one record on each line.
+pub(crate) fn is_table_name(path: &str) -> bool {
+    [".csv", ".tsv", ".jsonl", ".ndjson"].iter().any(|suffix| path.ends_with(suffix))
+}
+
 /// The key of a directory's marker, with which all its keys begin.
 pub fn marker(dir: &str) -> String {
     format!("{dir}/")

@@ -147,6 +147,8 @@ pub trait Host: Send + Sync {
     fn random(&self) -> u64;
     /// Blocks the thread.
     fn sleep(&self, time: Duration);
+    /// Runs optional work for each index below `count`, on behalf of this thread's caller, and waits for it.
+    fn in_parallel(&self, count: usize, work: &(dyn Fn(usize) + Sync));
     /// Whether a signal ends the wait of the program that this thread serves. A handled signal does so only in an outage.
     fn is_interrupted(&self, is_outage: bool) -> bool;
     /// Logs a failure that no program gets.

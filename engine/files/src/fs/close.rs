@@ -1,5 +1,7 @@
 //! `close` and `fsync`. After a `close`, a file is in the cluster or in the backlog.
 
+use std::cell::Cell;
+
 use super::FileSystem;
 use super::upload::Occasion;
 use crate::draft::{Closer, Role, Verdict};
@@ -67,6 +69,7 @@ impl FileSystem {
             // This file may announce that a log is complete.
             self.upload_deferred();
         }
+        let is_kept = Cell::new(false);
         self.with_current_path(node, || {
             if self.defer(node) {
                 return Ok(());
@@ -77,10 +80,15 @@ impl FileSystem {
                 return Err(self.abandon_killed(node));
             }
             self.keep_failed(node, &failure);
+            is_kept.set(true);
             Err(failure)
         })
-        // The lock or the new path may have failed.
-        .inspect_err(|failure| self.keep_failed(node, failure))
+        .inspect_err(|failure| {
+            // The lock may have failed.
+            if !is_kept.get() {
+                self.keep_failed(node, failure);
+            }
+        })
     }
 
     /// Drops the changes, and gives the name back to the object that it had.

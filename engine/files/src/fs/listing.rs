@@ -1,19 +1,14 @@
-//! Lists directories, and derives their times. A listing is complete, or it fails.
+//! Lists directories. A listing is complete, or it fails.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::lookup::UNDATED_TTL;
 use super::{FileSystem, Named, Stat};
 use crate::path_locks::Mode;
 use crate::{Entry, Errno, Inode, Next, Outage, Page, PageQuery, ROOT, Reader, Result, Retry, Tree, path};
 
 /// The offsets of `.` and `..`.
 const DOTS: [&str; 2] = [".", ".."];
-/// The least step of a directory's time, in nanoseconds. Programs keep times in floating point.
-const STEP_NS: u64 = 1000;
-/// The most listings for the time of one directory.
-const DATED_DEPTH_MAX: usize = 4;
 
 /// Takes the names of a directory.
 pub trait Names {
@@ -50,53 +45,6 @@ impl FileSystem {
             self.listings.lock().add(path, page.clone());
         }
         Ok(page)
-    }
-
-    /// Takes a directory's time from its first page. A deletion leaves no time, so it advances that by the least step.
-    pub(super) fn note_page(&self, tree: &mut Tree, node: u64, page: &Page) {
-        let digest = page.digest();
-        tree.edit(node, |dir| {
-            let has_changed = dir.using.digest.replace(digest).is_some_and(|last| last != digest);
-            dir.modified_ns = match dir.modified_ns {
-                0 if has_changed && page.newest_ns == 0 => self.host.wall_ns(),
-                last_ns => page.newest_ns.max(last_ns + if has_changed { STEP_NS } else { 0 }),
-            };
-            dir.is_made &= page.is_void();
-            dir.using.keys = if page.has_marker { u32::MAX } else { page.count() as u32 };
-        });
-    }
-
-    /// Takes a directory's time from listings within their TTL. One without files gets that of its last subdirectory.
-    pub(super) fn date_dir(&self, node: u64) -> Result<()> {
-        let mut dir = self.path_of(node)?;
-        // Nobody compares the root with a sibling, and `mountpoint` must answer during an outage.
-        for depth in (0..DATED_DEPTH_MAX).filter(|_| node != ROOT && self.options.ttl.is_some()) {
-            let page = self.page_for_time(&dir)?;
-            if depth == 0 && !self.options.is_writable {
-                self.note_page(&mut self.tree(), node, &page);
-            }
-            self.tree().edit(node, |dir| dir.modified_ns = dir.modified_ns.max(page.newest_ns));
-            let last = page.keys_after("").last().and_then(|key| key.strip_suffix('/'));
-            let Some(name) = last.filter(|_| page.newest_ns == 0) else { break };
-            dir = path::join(&dir, name);
-        }
-        Ok(())
-    }
-
-    /// During an outage, a page of any age will do.
-    fn page_for_time(&self, dir: &str) -> Result<Arc<Page>> {
-        let (now_ns, cached) = (self.host.now_ns(), |at_ns| self.listings.lock().page_after(dir, "", at_ns));
-        let fetch = |query| {
-            if now_ns < self.undated_until_ns.load(Relaxed) {
-                return Err(Errno::EIO.into());
-            }
-            self.fetch_page(dir, &query, Retry::Never).inspect_err(|failure| {
-                if failure.outage.is_some_and(|outage| outage != Outage::Rename) {
-                    self.undated_until_ns.store(self.host.now_ns() + UNDATED_TTL.as_nanos() as u64, Relaxed);
-                }
-            })
-        };
-        cached(now_ns).or_else(fetch).or_else(|failure| cached(0).map_err(|_| failure))
     }
 
     /// In a writable mount, fails with `ESTALE` if a directory is gone. Returns its first page, unless listings fail.

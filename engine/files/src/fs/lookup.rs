@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::dir_times::UNDATED_TTL;
 use super::{FOREVER, FileSystem, ROUNDS_MAX, SECOND_NS};
 use crate::path_locks::Mode;
 use crate::{
@@ -15,8 +16,6 @@ use crate::{
 
 /// How long listings must have failed before an old one may say that a directory is absent. A failover is over by then.
 const UNLISTED_MIN_NS: u64 = 10 * SECOND_NS;
-/// How long no `stat` waits for a listing to get a directory's time, after one has failed.
-pub(super) const UNDATED_TTL: Duration = Duration::from_secs(30);
 
 /// The attributes of an inode.
 #[derive(Clone, Copy, Default, Debug)]
@@ -223,8 +222,12 @@ impl FileSystem {
 
     /// The attributes of an inode. After `ESTALE`, the kernel looks the name up again.
     pub fn stat(&self, node: u64, thread: u32) -> Result<Stat> {
+        let mut ttl_min = Duration::ZERO;
         if !self.with_inode(node, |inode| inode.is_dir)? {
             self.follow(node);
+            if self.caches_attributes() {
+                ttl_min = self.revalidate_attributes(node, thread)?;
+            }
         } else if !self.options.is_writable {
             let ttl = self
                 .date_dir(node)
@@ -243,6 +246,7 @@ impl FileSystem {
                 || self.options.is_writable && inode.stored.is_some()
         };
         self.with_inode(node, |inode| is_valid(inode).then(|| self.stat_of(inode)))?
+            .map(|stat| Stat { ttl: stat.ttl.max(ttl_min), ..stat })
             .ok_or_else(|| Errno::ESTALE.into())
     }
 
@@ -256,7 +260,8 @@ impl FileSystem {
         let stored_ns = inode.stored.map_or(inode.modified_ns, |stored| stored.modified_ns);
         let ttl = match self.options.is_writable {
             // A directory's time takes a listing, which only `stat` is worth.
-            _ if inode.is_dir && self.options.ttl.is_some() || inode.draft.is_some() => Duration::ZERO,
+            _ if inode.is_dir || inode.draft.is_some() => Duration::ZERO,
+            _ if self.caches_attributes() => self.attribute_ttl(inode),
             // An inode keeps its version unless it is a log, and the kernel asks again for the name.
             false if !inode.may_grow() || self.options.ttl.is_none() => FOREVER,
             _ => Duration::from_secs(1),

@@ -8,7 +8,8 @@
 //! | file | its part |
 //! |---|---|
 //! | `lookup` | the meaning and the attributes of a name, also during an outage |
-//! | `listing` | reads directories |
+//! | `attribute_cache` | when a read-only mount revalidates them |
+//! | `listing`, `dir_times` | read directories, and derive their times |
 //! | `names`, `rename` | create, delete and move names |
 //! | `moved` | follows the directory renames of other hosts |
 //! | `versions` | when an inode takes a new version, and when it is replaced |
@@ -17,8 +18,10 @@
 //! | `leases` | the locks that span hosts |
 //! | `backlog` | uploads in the background, and keeps failed ones |
 
+mod attribute_cache;
 mod backlog;
 mod close;
+mod dir_times;
 mod leases;
 mod listing;
 mod lookup;
@@ -102,6 +105,7 @@ pub struct FileSystem {
     reserved: Mutex<HashMap<u32, (String, u64)>>,
     /// When each thread's open was sent back for a new version. The kernel retries only once.
     retried: Mutex<HashMap<u32, u64>>,
+    recent: Mutex<attribute_cache::RecentCalls>,
     /// The first pages that `opendir` has fetched and nobody has read, by the directory and the thread.
     opened: Mutex<HashMap<(u64, u32), Arc<Page>>>,
     /// Lookups that need the same page take turns.
@@ -110,6 +114,8 @@ pub struct FileSystem {
     unlisted_since_ns: AtomicU64,
     /// Until then, the time of a directory is not worth a listing.
     undated_until_ns: AtomicU64,
+    /// The last directory whose time has taken a listing.
+    last_dated: Mutex<Option<String>>,
 }
 
 impl FileSystem {
@@ -131,7 +137,7 @@ impl FileSystem {
                 (draft.len, draft.modified_ns) = (staging.size(draft.file), host.wall_ns());
             }
         }
-        let (locks, reserved, retried, opened) = Default::default();
+        let (locks, reserved, retried, opened, recent, last_dated) = Default::default();
         Self {
             leases: Mutex::new(leases::Leases::of(&tree)),
             tree: Mutex::new(tree),
@@ -147,6 +153,8 @@ impl FileSystem {
             reserved,
             retried,
             opened,
+            recent,
+            last_dated,
         }
     }
 
@@ -159,6 +167,7 @@ impl FileSystem {
     pub fn expire(&self) {
         let now_ns = self.host.now_ns();
         self.listings.lock().trim(now_ns);
+        self.recent.lock().expire(now_ns);
         self.opened.lock().retain(|_, page| now_ns < page.asked_ns + SECOND_NS);
         self.retried.lock().retain(|_, at_ns| now_ns < *at_ns + SECOND_NS);
         self.reserved.lock().retain(|_, (_, until_ns)| now_ns < *until_ns);

@@ -78,7 +78,7 @@ impl FileSystem {
     }
 
     /// Whether an open needs no request. One that a rename has overtaken goes on, because the kernel retries only once.
-    fn is_trusted(&self, inode: &Inode) -> bool {
+    pub(super) fn is_trusted(&self, inode: &Inode) -> bool {
         let using = inode.using;
         let has_bytes =
             if inode.backing.is_some() { using.handles == using.passed } else { using.has_all_pages };
@@ -104,8 +104,12 @@ impl FileSystem {
             let trust = self.options.ttl.unwrap_or(TRUST_MAX).min(TRUST_MAX);
             tree.using(node).ok_or(Errno::ESTALE)?.trusted_until_ns = now_ns + trust.as_nanos() as u64;
         }
-        tree.using(node).ok_or(Errno::ESTALE)?.checked_ns = now_ns;
+        let using = tree.using(node).ok_or(Errno::ESTALE)?;
+        (using.checked_ns, using.opener) = (now_ns, Some(request.thread));
         let inode = tree.get(node).ok_or(Errno::ESTALE)?;
+        if self.caches_attributes() {
+            self.expect_shown_size(inode, request.thread)?;
+        }
         let (using, size, mut backing) = (inode.using, inode.size(), inode.backing);
         let is_changing = using.writers > 0 || inode.may_grow() && self.options.ttl.is_some();
         if seen.is_some()

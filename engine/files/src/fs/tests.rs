@@ -3,6 +3,7 @@
 mod bucket;
 mod host;
 mod kernel;
+mod read_only;
 mod seeded;
 
 use std::sync::Arc;

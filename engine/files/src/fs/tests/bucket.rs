@@ -32,6 +32,8 @@ pub(super) struct Bucket {
     pub(super) fault: Option<Fault>,
     /// The number of uploads, and the bytes that have passed in either direction.
     pub(super) traffic: (u64, u64),
+    /// The number of requests.
+    pub(super) requests: u64,
     tokens: BTreeSet<(String, u64)>,
     clock: u64,
     /// The holder of each delegation, and whether it is recalled.
@@ -93,6 +95,7 @@ fn outage() -> Failure {
 impl Link {
     fn ask<T>(&self, work: impl FnOnce(&mut Bucket) -> Result<T>) -> Result<T> {
         let mut bucket = self.0.lock();
+        bucket.requests += 1;
         if bucket.fault == Some(Fault::Outage) { Err(outage()) } else { work(&mut bucket) }
     }
 

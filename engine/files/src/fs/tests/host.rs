@@ -11,6 +11,7 @@ use crate::*;
 #[derive(Default)]
 pub(super) struct Machine {
     pub(super) id: u64,
+    pub(super) is_read_only: bool,
     pub(super) clock: AtomicU64,
     pub(super) is_killing: AtomicBool,
     pub(super) log: Mutex<Vec<u8>>,
@@ -65,6 +66,10 @@ impl Host for Machine {
 
     fn sleep(&self, time: Duration) {
         self.clock.fetch_add(time.as_nanos() as u64, Relaxed);
+    }
+
+    fn in_parallel(&self, count: usize, work: &(dyn Fn(usize) + Sync)) {
+        (0..count).for_each(work);
     }
 
     fn is_interrupted(&self, is_outage: bool) -> bool {

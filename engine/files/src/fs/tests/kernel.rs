@@ -34,7 +34,7 @@ fn start(link: &Arc<Link>) -> FileSystem {
     let (host, ttl) = (&link.1, Some(Duration::from_secs(60)));
     let options = Options {
         id: host.id,
-        is_writable: true,
+        is_writable: !host.is_read_only,
         ttl,
         prefix_bytes: 0,
         listing_bytes_max: 1 << 20,
@@ -49,10 +49,11 @@ fn start(link: &Arc<Link>) -> FileSystem {
 
 impl Kernel {
     pub(super) fn new(bucket: &Arc<Mutex<Bucket>>, number: u64) -> Self {
-        let link = Arc::new(Link(
-            bucket.clone(),
-            Arc::new(Machine { id: number, clock: (number << 56).into(), ..Machine::default() }),
-        ));
+        Self::on(bucket, Machine { id: number, clock: (number << 56).into(), ..Machine::default() })
+    }
+
+    pub(super) fn on(bucket: &Arc<Mutex<Bucket>>, machine: Machine) -> Self {
+        let link = Arc::new(Link(bucket.clone(), Arc::new(machine)));
         Self { files: start(&link), link }
     }
 
@@ -102,6 +103,11 @@ impl Kernel {
         } else {
             Ok(Some(self.name(path)?.1).filter(|node| *node != 0).ok_or(Errno::ENOENT)?)
         }
+    }
+
+    pub(super) fn stat(&self, path: &str) -> Result<Stat> {
+        let attempt = || self.files.stat(self.node(path)?, 1);
+        attempt().or_else(|_| attempt())
     }
 
     /// The modes are those of `fopen`.

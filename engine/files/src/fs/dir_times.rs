@@ -1,0 +1,99 @@
+//! Derives the time of a directory from listings. Programs sort checkpoints by it.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use super::FileSystem;
+use crate::{Errno, Outage, Page, ROOT, Result, Retry, Tree, path};
+
+/// How long no `stat` waits for a listing to get a directory's time, after one has failed.
+pub(super) const UNDATED_TTL: Duration = Duration::from_secs(30);
+/// The least step of a directory's time, in nanoseconds. Programs keep times in floating point.
+const STEP_NS: u64 = 1000;
+/// The most listings for the time of one directory.
+const DATED_DEPTH_MAX: usize = 4;
+/// Directories that are listed in parallel for a program that walks through their parent.
+const PREFETCHED_MAX: usize = 32;
+
+impl FileSystem {
+    /// Takes a directory's time from its first page. A deletion leaves no time, so it advances that by the least step.
+    pub(super) fn note_page(&self, tree: &mut Tree, node: u64, page: &Page) {
+        let digest = page.digest();
+        tree.edit(node, |dir| {
+            let has_changed = dir.using.digest.replace(digest).is_some_and(|last| last != digest);
+            dir.modified_ns = match dir.modified_ns {
+                0 if has_changed && page.newest_ns == 0 => self.host.wall_ns(),
+                last_ns => page.newest_ns.max(last_ns + if has_changed { STEP_NS } else { 0 }),
+            };
+            dir.is_made &= page.is_void();
+            dir.using.keys = if page.has_marker { u32::MAX } else { page.count() as u32 };
+        });
+    }
+
+    /// Takes a directory's time from listings within their TTL.
+    pub(super) fn date_dir(&self, node: u64) -> Result<()> {
+        // Nobody compares the root with a sibling, and `mountpoint` must answer during an outage.
+        if node == ROOT {
+            return Ok(());
+        }
+        let dir = self.path_of(node)?;
+        if !self.options.is_writable {
+            self.prefetch_siblings(&dir);
+        }
+        let page = self.page_for_time(&dir)?;
+        if !self.options.is_writable {
+            self.note_page(&mut self.tree(), node, &page);
+        }
+        let newest_ns = self.newest_ns(dir, page)?;
+        self.tree().edit(node, |dir| dir.modified_ns = dir.modified_ns.max(newest_ns));
+        Ok(())
+    }
+
+    /// A directory without files has the time of its last subdirectory.
+    fn newest_ns(&self, mut dir: String, mut page: Arc<Page>) -> Result<u64> {
+        for _ in 1..DATED_DEPTH_MAX {
+            let last = page.keys_after("").last().and_then(|key| key.strip_suffix('/'));
+            let Some(name) = last.filter(|_| page.newest_ns == 0) else { break };
+            dir = path::join(&dir, name);
+            page = self.page_for_time(&dir)?;
+        }
+        Ok(page.newest_ns)
+    }
+
+    /// From the second uncached directory of one parent on, lists the following ones too.
+    fn prefetch_siblings(&self, dir: &str) {
+        let (now_ns, (parent, name), listings) = (self.host.now_ns(), path::split(dir), self.listings.lock());
+        let is_uncached = |dir: &str| listings.page_after(dir, "", now_ns).is_err();
+        if !is_uncached(dir) || listings.is_crowded(now_ns) || now_ns < self.undated_until_ns.load(Relaxed) {
+            return;
+        }
+        let last = self.last_dated.lock().replace(dir.to_owned());
+        let is_walk = last.is_some_and(|last| last != dir && path::split(&last).0 == parent);
+        let Some(page) = listings.page_after(parent, name, now_ns).ok().filter(|_| is_walk) else { return };
+        let siblings =
+            page.keys_after(name).filter_map(|key| Some(path::join(parent, key.strip_suffix('/')?)));
+        let wanted = Vec::from_iter(siblings.filter(|dir| is_uncached(dir)).take(PREFETCHED_MAX));
+        drop(listings);
+        self.host.in_parallel(wanted.len(), &|at| {
+            let dir = wanted[at].clone();
+            drop(self.page_for_time(&dir).and_then(|page| self.newest_ns(dir, page)));
+        });
+    }
+
+    /// During an outage, a page of any age will do.
+    fn page_for_time(&self, dir: &str) -> Result<Arc<Page>> {
+        let (now_ns, cached) = (self.host.now_ns(), |at_ns| self.listings.lock().page_after(dir, "", at_ns));
+        let fetch = |query| {
+            if now_ns < self.undated_until_ns.load(Relaxed) {
+                return Err(Errno::EIO.into());
+            }
+            self.fetch_page(dir, &query, Retry::Never).inspect_err(|failure| {
+                if failure.outage.is_some_and(|outage| outage != Outage::Rename) {
+                    self.undated_until_ns.store(self.host.now_ns() + UNDATED_TTL.as_nanos() as u64, Relaxed);
+                }
+            })
+        };
+        cached(now_ns).or_else(fetch).or_else(|failure| cached(0).map_err(|_| failure))
+    }
+}
