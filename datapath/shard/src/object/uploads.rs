@@ -44,10 +44,16 @@ pub async fn create(shard: &Shard, place: &Place, attrs: Attrs) -> Result<String
         durability: place.durability(),
         is_replicated: wants_replicas(&place.view, place.named()),
     };
-    match place.change(shard, change).await? {
-        Outcome::Upload(id) => replicas::replicate(shard, place, &id, Piece::Record).await.map(|()| id),
-        _ => Err(StoreError::Bug("the committer did not answer an upload with its ID").into()),
+    let Outcome::Upload(id) = place.change(shard, change).await? else {
+        return Err(StoreError::Bug("the committer did not answer an upload with its ID").into());
+    };
+    if let Err(failure) = replicas::replicate(shard, place, &id, Piece::Record).await {
+        // No client learns the ID. A sync removes the replicas, so the response does not wait for them again.
+        let _changing = shard.shared.walker.state().replicas.out_of_sync.change();
+        drop(abort_here(shard, place, id).await);
+        return Err(failure);
     }
+    Ok(id)
 }
 
 /// Stores a part, with its replicas.
@@ -75,14 +81,16 @@ pub async fn put_part(
 /// Removes an upload, on whichever target it is.
 pub async fn abort(shard: &Shard, place: &Place, upload: String) -> Result<(), Failure> {
     moves::own_upload(shard, place, &upload).await?;
-    let change = Change::AbortUpload {
-        bucket: place.bucket.clone(),
-        name: place.name.clone(),
-        upload: upload.clone(),
-        durability: place.durability(),
-    };
-    place.change(shard, change).await?;
-    replicas::remove(shard, place, &upload).await
+    let was_open = if_open(abort_here(shard, place, upload.clone()).await)?;
+    // An earlier attempt may have removed only the owner's copy.
+    replicas::remove(shard, place, &upload).await?;
+    was_open.ok_or_else(|| StoreError::NoSuchUpload { id: upload }.into())
+}
+
+async fn abort_here(shard: &Shard, place: &Place, upload: String) -> Result<(), Failure> {
+    let (bucket, name, durability) = (place.bucket.clone(), place.name.clone(), place.durability());
+    place.change(shard, Change::AbortUpload { bucket, name, upload, durability }).await?;
+    Ok(())
 }
 
 /// The object, if it is the result of this upload. A client that has missed the answer repeats its completion.
