@@ -114,6 +114,7 @@ impl FileSystem {
     /// Notes an `open`. Fails if the thread's `stat` has shown a smaller version. Any prefix of a log is one of its versions.
     pub(super) fn expect_shown_size(&self, inode: &Inode, thread: u32) -> Result<()> {
         let (path, at_ns) = (inode.path(), self.host.now_ns());
+        self.retried.lock().remove(&thread);
         let open = LastCall { path: path.into(), at_ns, is_open: true, ..LastCall::default() };
         let last = self.recent.lock().threads.insert(thread, open).filter(|last| last.path == path);
         match last.and_then(|last| last.cached_size) {
