@@ -95,8 +95,8 @@ impl RaftNode {
             // The disk may have become slow during that wait.
             (turn, peers_state.slow_turns.acquire_many(self.vitals().is_slow().into()).await)
         };
-        let turn = runtime::timeout(AGREE_MAX, turn).await;
         let begin = runtime::now();
+        let turn = runtime::timeout(AGREE_MAX, turn).await;
         while turn.is_ok() && runtime::since(begin) < YIELD_MAX && self.would_delay_failover(peers_state) {
             runtime::sleep(LEADER_LOOK).await;
         }
