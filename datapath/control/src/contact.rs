@@ -1,15 +1,17 @@
 //! A process without a lease asks other nodes whether the cluster goes on without it. The answers decide whether it stays
 //! ready, admits clients, and serves keys that can fail over (decision 104).
 
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 use weir_agreement::runtime;
-use weir_ais::{NodeStatus, What};
+use weir_ais::{NodeHealth, What};
 use weir_cluster::{ClusterView, Node, failover, hrw};
 
 use crate::core::ControlCore;
@@ -30,6 +32,22 @@ const ROUNDS_TO_LEAVE: u32 = 2;
 const ROUNDS_TO_RETURN: u32 = 3;
 /// A process that reaches nobody, and has lost this many targets, suspects itself. With fewer it may be the last host alive.
 const LOST_TARGETS_MIN: usize = 3;
+
+/// The fields of a node's status that these questions need. The others cost a look at each disk.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct LeaseStatus {
+    smap_version: String,
+    health: Option<NodeHealth>,
+}
+
+impl LeaseStatus {
+    /// The body of a request for only these fields. A node of release 0.4.0 ignores it.
+    pub(crate) const SELECTOR: &[u8] = b"lease";
+
+    pub(crate) fn of(core: &ControlCore, view: &ClusterView) -> Self {
+        Self { smap_version: view.smap.version.to_string(), health: Some(core.health(view)) }
+    }
+}
 
 /// The findings since the lease ended.
 #[derive(Default)]
@@ -90,6 +108,7 @@ fn is_expired(stale: Duration, stale_max: Option<Duration>, others_have_leases: 
 
 /// While this target has no lease, collects the evidence for [`ClusterView::is_ownership_confirmed`].
 pub(crate) async fn confirm_forever(core: Arc<ControlCore>) {
+    let mut confirmed = BTreeMap::new();
     while let Some(view) = core.view().ok().filter(|view| view.me.target.is_some()) {
         let asked = Instant::now();
         // Most elections are over before all targets would ask each other.
@@ -98,14 +117,20 @@ pub(crate) async fn confirm_forever(core: Arc<ControlCore>) {
             let is_asked = |node: &&Node| !view.me.is(node) && replicas.has_all(node.id.as_str());
             let targets = Vec::from_iter(view.smap.targets.values().filter(is_asked));
             let answers = join_all(targets.iter().map(|node| status(&core, node))).await;
-            let confirms = |status: &NodeStatus| {
+            let confirms = |status: &LeaseStatus| {
                 has_lease(status) != Some(true)
                     && status.smap_version.parse().is_ok_and(|version: u64| version <= view.smap.version)
             };
-            let confirmed =
-                targets.iter().zip(answers).filter(|(_, answer)| answer.as_ref().is_some_and(confirms));
-            view.health
-                .set_confirmations(confirmed.map(|(node, _)| (node.id.clone(), asked + CONFIRMED)).collect());
+            // A late answer does not revoke the last one.
+            confirmed.retain(|_, until| asked < *until);
+            for (node, answer) in targets.iter().zip(answers) {
+                match answer.as_ref().map(confirms) {
+                    Some(true) => _ = confirmed.insert(node.id.clone(), asked + CONFIRMED),
+                    Some(false) => _ = confirmed.remove(&node.id),
+                    None => {}
+                }
+            }
+            view.health.set_confirmations(confirmed.clone());
         }
         runtime::sleep(ROUND.saturating_sub(asked.elapsed())).await;
     }
@@ -121,12 +146,12 @@ fn some_others(view: &ClusterView) -> Vec<&Node> {
     picked
 }
 
-async fn status(core: &ControlCore, node: &Node) -> Option<NodeStatus> {
-    runtime::timeout(ANSWER_MAX, page::ask(core, node, What::NodeStatus, &[])).await.ok()?
+async fn status(core: &ControlCore, node: &Node) -> Option<LeaseStatus> {
+    runtime::timeout(ANSWER_MAX, page::ask(core, node, What::NodeStatus, LeaseStatus::SELECTOR)).await.ok()?
 }
 
 /// `None` for a node of release 0.4.0, which does not say.
-fn has_lease(status: &NodeStatus) -> Option<bool> {
+fn has_lease(status: &LeaseStatus) -> Option<bool> {
     status.health.as_ref().map(|health| health.has_lease)
 }
 

@@ -149,7 +149,7 @@ impl Default for NodeConfig {
             seeds: Vec::new(),
             join_cluster: String::new(),
             replace_predecessor: false,
-            stale_seconds: 600,
+            stale_seconds: 3600,
             join_secret: PathBuf::new(),
             intra_tls: weir_auth::IntraTls::Off,
             gateway_id: String::new(),

@@ -17,6 +17,7 @@ use weir_work::percent;
 
 use super::{Answer, error, etl, host, jobs, json};
 use crate::api::{map_json, space};
+use crate::contact::LeaseStatus;
 use crate::core::ControlCore;
 use crate::disks::mountpaths_json;
 use crate::log::LogTail;
@@ -40,6 +41,7 @@ pub(super) async fn about(core: &ControlCore, id: &NodeId, what: What, body: &[u
         What::SysInfo if find(&view, id)?.role == Role::Target => json(&sys_info(core).await?),
         What::SysInfo => json(&sys_info(core).await?.mem_cpu),
         What::NodeStats => json(&stats(core, &view, id).await?),
+        What::NodeStatus if body == LeaseStatus::SELECTOR => json(&LeaseStatus::of(core, &view)),
         What::NodeStatus => json(&status(core, &view, id).await?),
         What::Metrics => {
             let tracker = tracker(core, Role::Target);
