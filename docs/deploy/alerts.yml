@@ -53,7 +53,7 @@ groups:
           summary: "{{ $labels.mountpath }} of {{ $labels.instance }} hangs"
           description: "Check the device and dmesg on its host. The disk returns by itself. Otherwise run weir mountpath disable, and replace it."
       - alert: WeirDiskOut
-        expr: weir_disk_in_service == 0
+        expr: weir_disk_in_service == 0 unless weir_disk_stalled == 1
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.mountpath }} of {{ $labels.instance }} is out of service"

@@ -28,7 +28,7 @@ FAULTS = {
     "WeirNoLease": {"weir_has_lease": "0+0"},
     "WeirLinkBroken": {'weir_peer_unreachable{host="b",port="data"}': "1+0"},
     "WeirQuorumAtRisk": {'weir_quorum_at_risk{domain="rack1"}': "1+0"},
-    "WeirDiskStalled": {"weir_disk_stalled": "1+0"},
+    "WeirDiskStalled": {"weir_disk_stalled": "1+0", "weir_disk_in_service": "0+0"},
     "WeirDiskOut": {"weir_disk_in_service": "0+0"},
     "WeirDiskEmptied": {"weir_disks_emptied_total": "1+0", "weir_uptime_seconds": "60+0"},
     "WeirDiskRefusesWrites": {"weir_disk_fill": "2+0"},
