@@ -173,6 +173,15 @@ def test_tarfile_truncates_no_file_that_was_replaced_after_the_listing(site, tmp
         assert len((mount / "02").read_bytes()) == 15
 
 
+def test_stat_shows_the_new_version_of_an_open_file_and_fstat_the_old_one(site):
+    bucket = filled(site, {"file": 3})
+    with site.mount(bucket, "--ttl", "1h") as mount, open(mount / "file", "rb") as old:
+        put(site, bucket, "file", "second", 15)
+        assert subprocess.check_output(["stat", "-c%s", "-"], stdin=old) == b"3\n"
+        until("the new size", lambda: (mount / "file").stat().st_size == 15)
+        assert os.fstat(old.fileno()).st_size == 3
+
+
 @needs_passthrough
 def test_a_cache_node_keeps_whole_files_of_every_size_and_hands_them_over(site):
     sizes = {"tiny": 3000, "small": 100_000, "medium": 3 * MIB + 1, "large": 65 * MIB}

@@ -4,9 +4,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Draft, Entry, Expect, Handle, LogId, Source, Stored, Version, path};
 
-/// Loggers save a table's header and first rows, and then append. A table of more bytes is data, or already a log.
-const NEW_TABLE_BYTES_MAX: u64 = 64 << 10;
-
 /// A file or a directory.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Inode {
@@ -120,8 +117,7 @@ impl Inode {
 
     /// Whether readers should expect appends, and so bypass passthrough and the page cache.
     pub(crate) fn may_grow(&self) -> bool {
-        let is_new_table = path::is_table_name(&self.path) && self.size() <= NEW_TABLE_BYTES_MAX;
-        self.log.is_some() || path::is_log_name(&self.path) || is_new_table
+        self.log.is_some() || path::is_log_name(&self.path)
     }
 
     /// The size of the content in bytes.

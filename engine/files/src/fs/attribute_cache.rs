@@ -7,6 +7,8 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use xxhash_rust::xxh3::xxh3_64;
+
 use super::{FileSystem, SECOND_NS};
 use crate::{Entry, Errno, Failure, Inode, Result, Retry};
 
@@ -20,12 +22,18 @@ const COST_NS: [u64; 2] = [SECOND_NS / 10, 40 * SECOND_NS];
 const BURST_NS: u64 = 10 * SECOND_NS;
 /// The TTL of attributes that were just validated. It covers the `fstat` calls of one `open`.
 const VALIDATED_TTL: Duration = Duration::from_millis(1);
+/// A request for attributes so soon after the thread's `open` is its `fstat`.
+const FSTAT_WITHIN_NS: u64 = SECOND_NS / 100;
+/// Longer than an `open` waits for the cluster.
+const OPEN_MAX_NS: u64 = 600 * SECOND_NS;
 
 /// A thread's last `stat` or `open`.
 #[derive(Default)]
 struct LastCall {
     path: String,
     at_ns: u64,
+    /// Whether an `open` of the path has begun since.
+    is_opening: bool,
     is_open: bool,
     /// The size that `stat` has shown without revalidating it.
     cached_size: Option<u64>,
@@ -38,14 +46,20 @@ struct LastCall {
 /// The calls of the last second, and the budget.
 #[derive(Default)]
 pub(super) struct RecentCalls {
-    threads: HashMap<u32, LastCall>,
+    threads: HashMap<(u32, u64), LastCall>,
     /// When the token bucket is full again.
     refilled_ns: u64,
 }
 
 impl RecentCalls {
     pub(super) fn expire(&mut self, now_ns: u64) {
-        self.threads.retain(|_, last| now_ns < last.at_ns + SECOND_NS);
+        self.threads
+            .retain(|_, last| now_ns < last.at_ns + if last.is_opening { OPEN_MAX_NS } else { SECOND_NS });
+    }
+
+    /// All threads of other PID namespaces have the ID 0, so only their paths tell them apart.
+    fn last(&mut self, thread: u32, path: &str) -> &mut LastCall {
+        self.threads.entry((thread, if thread == 0 { xxh3_64(path.as_bytes()) } else { 0 })).or_default()
     }
 }
 
@@ -62,53 +76,73 @@ impl FileSystem {
     }
 
     /// Revalidates a file for `stat` if the budget allows, and returns the least TTL of its attributes.
-    /// An outdated inode loses its name.
     pub(super) fn revalidate_attributes(&self, node: u64, thread: u32) -> Result<Duration> {
         let (inode, now_ns) = (self.with_inode(node, Inode::clone)?, self.host.now_ns());
-        let (using, is_retry) = (inode.using, self.retried.lock().contains_key(&thread));
-        let mut recent = self.recent.lock();
-        let has_budget = recent.refilled_ns < now_ns + BURST_NS;
-        let last = recent.threads.entry(thread).or_default();
-        let is_same_path = last.path == inode.path();
-        let is_opener = using.opener == Some(thread) || is_same_path && last.is_open;
-        if using.handles > 0 && is_opener || self.is_trusted(&inode) || !inode.is_named() {
+        let (path, using) = (inode.path(), inode.using);
+        let opened_ns = Some(self.recent.lock().last(thread, path))
+            .and_then(|last| (last.is_open && last.path == path).then_some(last.at_ns));
+        let is_fstat = using.handles > 0 && opened_ns.is_some_and(|at_ns| now_ns < at_ns + FSTAT_WITHIN_NS);
+        if is_fstat || self.is_trusted(&inode) || !inode.is_named() {
             return Ok(VALIDATED_TTL);
         }
+        // The kernel sends the same request for a descriptor, which must keep its version.
+        let is_by_path = using.handles == 0 || self.host.is_stat_by_path(thread, inode.number);
+        let is_opener = using.opener == Some(thread) || opened_ns.is_some();
+        if !is_by_path && is_opener {
+            return Ok(VALIDATED_TTL);
+        }
+        // A program that polls a file expects it to change.
+        let is_poll = is_opener && now_ns < using.checked_ns + SECOND_NS;
+        if self.note_stat(&inode, thread, is_poll) && is_by_path {
+            return self.revalidate_size(node, &inode, thread);
+        }
+        Ok(Duration::ZERO)
+    }
+
+    /// Notes that the thread gets a cached size. Returns whether a request should revalidate it.
+    fn note_stat(&self, inode: &Inode, thread: u32, is_poll: bool) -> bool {
+        let (now_ns, is_retry) = (self.host.now_ns(), self.retried.lock().contains_key(&thread));
+        let mut recent = self.recent.lock();
+        let has_budget = recent.refilled_ns < now_ns + BURST_NS;
+        let last = recent.last(thread, inode.path());
+        let is_same_path = last.path == inode.path();
         if is_retry && is_same_path && (last.is_repeated || last.cached_size.is_none() && !last.is_open) {
-            return Ok(Duration::ZERO);
+            return false;
         }
         *last = LastCall {
             path: inode.path().into(),
             at_ns: now_ns,
-            is_open: false,
             cached_size: Some(inode.size()),
             is_repeated: is_same_path && last.cached_size == Some(inode.size()),
             unopened: last.unopened.saturating_add((!is_same_path).into()),
+            ..LastCall::default()
         };
-        // A program that polls a file expects it to change.
-        let is_poll = is_opener && now_ns < using.checked_ns + SECOND_NS;
-        if using.handles > 0 || !is_poll && (!has_budget || last.unopened > UNOPENED_MAX) {
-            return Ok(Duration::ZERO);
-        }
-        drop(recent);
-        Ok(if self.revalidate_size(node, &inode, thread) { VALIDATED_TTL } else { Duration::ZERO })
+        !last.is_repeated && (is_poll || has_budget && last.unopened <= UNOPENED_MAX)
     }
 
-    /// Returns whether the cluster has answered.
-    fn revalidate_size(&self, node: u64, inode: &Inode, thread: u32) -> bool {
+    /// After `ESTALE`, the kernel looks the name up again.
+    fn revalidate_size(&self, node: u64, inode: &Inode, thread: u32) -> Result<Duration> {
         let began_ns = self.host.now_ns();
         let found = self.cluster.head(inode.path(), false, Retry::Never);
         let (now_ns, mut tree, mut recent) = (self.host.now_ns(), self.tree(), self.recent.lock());
         let cost_ns = ((now_ns - began_ns) * TIME_PARTS).clamp(COST_NS[0], COST_NS[1]);
         recent.refilled_ns = recent.refilled_ns.clamp(now_ns, now_ns + BURST_NS) + cost_ns;
-        let Ok(Some(stored)) = found else { return false };
+        let Ok(Some(stored)) = found else { return Ok(Duration::ZERO) };
+        recent.last(thread, inode.path()).cached_size = None;
         if stored.version.size != inode.size() && !self.advance(&mut tree, node, &stored) {
             self.note(inode.path(), Some(Entry::File(stored.version)));
             tree.edit(node, Inode::unname);
             self.retried.lock().insert(thread, now_ns);
+            return Err(Errno::ESTALE.into());
         }
-        recent.threads.entry(thread).and_modify(|last| (last.cached_size, last.is_repeated) = (None, false));
-        true
+        Ok(VALIDATED_TTL)
+    }
+
+    /// Keeps the thread's last `stat` on record while its `open` waits for the cluster.
+    pub(super) fn note_opening(&self, inode: &Inode, thread: u32) {
+        let mut recent = self.recent.lock();
+        let last = recent.last(thread, inode.path());
+        last.is_opening = last.cached_size.is_some() && last.path == inode.path();
     }
 
     /// Notes an `open`. Fails if the thread's `stat` has shown a smaller version. Any prefix of a log is one of its versions.
@@ -116,8 +150,8 @@ impl FileSystem {
         let (path, at_ns) = (inode.path(), self.host.now_ns());
         self.retried.lock().remove(&thread);
         let open = LastCall { path: path.into(), at_ns, is_open: true, ..LastCall::default() };
-        let last = self.recent.lock().threads.insert(thread, open).filter(|last| last.path == path);
-        match last.and_then(|last| last.cached_size) {
+        let last = std::mem::replace(self.recent.lock().last(thread, path), open);
+        match last.cached_size.filter(|_| last.path == path) {
             Some(shown) if shown < inode.size() && inode.log.is_none() => Err(Failure::new(
                 Errno::EAGAIN,
                 format!(

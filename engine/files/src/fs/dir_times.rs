@@ -61,20 +61,26 @@ impl FileSystem {
         Ok(page.newest_ns)
     }
 
-    /// From the second uncached directory of one parent on, lists the following ones too.
+    /// If a program asks for two uncached directories in the order of their listing, lists the following ones too.
     fn prefetch_siblings(&self, dir: &str) {
-        let (now_ns, (parent, name), listings) = (self.host.now_ns(), path::split(dir), self.listings.lock());
+        let (now_ns, (parent, _), listings) = (self.host.now_ns(), path::split(dir), self.listings.lock());
         let is_uncached = |dir: &str| listings.page_after(dir, "", now_ns).is_err();
         if !is_uncached(dir) || listings.is_crowded(now_ns) || now_ns < self.undated_until_ns.load(Relaxed) {
             return;
         }
-        let last = self.last_dated.lock().replace(dir.to_owned());
-        let is_walk = last.is_some_and(|last| last != dir && path::split(&last).0 == parent);
-        let Some(page) = listings.page_after(parent, name, now_ns).ok().filter(|_| is_walk) else { return };
+        let Some(last) = self.last_dated.lock().replace(dir.to_owned()) else { return };
+        let (last_parent, name) = path::split(&last);
+        let Some(page) = listings.page_after(parent, name, now_ns).ok().filter(|_| last_parent == parent)
+        else {
+            return;
+        };
         let siblings =
             page.keys_after(name).filter_map(|key| Some(path::join(parent, key.strip_suffix('/')?)));
         let wanted = Vec::from_iter(siblings.filter(|dir| is_uncached(dir)).take(PREFETCHED_MAX));
         drop(listings);
+        if wanted.first().is_none_or(|next| next != dir) {
+            return;
+        }
         self.host.in_parallel(wanted.len(), &|at| {
             let dir = wanted[at].clone();
             drop(self.page_for_time(&dir).and_then(|page| self.newest_ns(dir, page)));

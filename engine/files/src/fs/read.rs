@@ -4,13 +4,17 @@ use std::ops::Range;
 use std::time::Duration;
 
 use super::upload::Occasion;
-use super::{FileSystem, ROUNDS_MAX, Request};
+use super::{FileSystem, ROUNDS_MAX, Request, SECOND_NS};
 use crate::path_locks::Mode;
-use crate::{Errno, Handle, Inode, Result, Source, Stored, Use};
+use crate::{Errno, Handle, Inode, Result, Source, Stored, Use, Version, path};
 
 /// The longest time for which an open needs no request. A revoked permission takes effect after it, and the node's evictor
 /// learns that the file is in use.
 const TRUST_MAX: Duration = Duration::from_secs(600);
+/// A table of more bytes is data, or already a log.
+const NEW_TABLE_BYTES_MAX: u64 = 64 << 10;
+/// So is an older one: a day.
+const NEW_TABLE_AGE_MAX_NS: u64 = 86_400 * SECOND_NS;
 
 /// Begins to get the bytes of a file that is being opened.
 pub trait Fetcher {
@@ -39,6 +43,8 @@ impl FileSystem {
         }
         if self.options.is_writable {
             self.place_appends(node)?;
+        } else if self.caches_attributes() {
+            self.with_inode(node, |inode| self.note_opening(inode, request.thread))?;
         }
         for _ in 0..ROUNDS_MAX {
             self.wait_for_writer(node);
@@ -85,6 +91,15 @@ impl FileSystem {
         has_bytes && (inode.is_named() || inode.is_removed) && self.host.now_ns() < using.trusted_until_ns
     }
 
+    /// Loggers save a table's header and first rows, and then append. A passed file would not show that.
+    fn is_new_table(&self, inode: &Inode) -> bool {
+        let is_new = |stored: Version| {
+            stored.size <= NEW_TABLE_BYTES_MAX
+                && self.host.wall_ns() < stored.modified_ns.saturating_add(NEW_TABLE_AGE_MAX_NS)
+        };
+        self.options.ttl.is_some() && path::is_table_name(inode.path()) && inode.stored.is_some_and(is_new)
+    }
+
     /// Chooses the way, and adds the handle. `None` if the inode has changed since `epoch`.
     fn add_reader(
         &self,
@@ -115,6 +130,7 @@ impl FileSystem {
         if seen.is_some()
             && using.handles == 0
             && !is_changing
+            && !self.is_new_table(inode)
             && let Some(new) = fetcher.backing(backing.is_some())
         {
             backing = Some(new);
