@@ -14,12 +14,14 @@ use crate::{Entry, Errno, Failure, Inode, Result, Retry};
 
 /// A thread that calls `stat` for more files without opening one is scanning a directory.
 const UNOPENED_MAX: u32 = 4;
+/// A thread that returns to a file within so many opens is polling it, and expects it to change.
+const POLLED_FILES_MAX: usize = 8;
 /// Revalidation may take one of this many parts of the time.
 const TIME_PARTS: u64 = 50;
 /// The least and the most that one request takes out of the token bucket.
 const COST_NS: [u64; 2] = [SECOND_NS / 10, 40 * SECOND_NS];
 /// The size of that bucket.
-const BURST_NS: u64 = 10 * SECOND_NS;
+const BURST_NS: u64 = 3 * SECOND_NS;
 /// The TTL of attributes that were just validated. It covers the `fstat` calls of one `open`.
 const VALIDATED_TTL: Duration = Duration::from_millis(1);
 /// A request for attributes so soon after the thread's `open` is its `fstat`.
@@ -41,6 +43,8 @@ struct LastCall {
     is_repeated: bool,
     /// Calls of `stat` since the last `open`.
     unopened: u32,
+    /// The digests of the paths of its latest opens.
+    opened: [u64; POLLED_FILES_MAX],
 }
 
 /// The calls of the last second, and the budget.
@@ -91,16 +95,14 @@ impl FileSystem {
         if !is_by_path && is_opener {
             return Ok(VALIDATED_TTL);
         }
-        // A program that polls a file expects it to change.
-        let is_poll = is_opener && now_ns < using.checked_ns + SECOND_NS;
-        if self.note_stat(&inode, thread, is_poll) && is_by_path {
+        if self.note_stat(&inode, thread) && is_by_path {
             return self.revalidate_size(node, &inode, thread);
         }
         Ok(Duration::ZERO)
     }
 
     /// Notes that the thread gets a cached size. Returns whether a request should revalidate it.
-    fn note_stat(&self, inode: &Inode, thread: u32, is_poll: bool) -> bool {
+    fn note_stat(&self, inode: &Inode, thread: u32) -> bool {
         let (now_ns, is_retry) = (self.host.now_ns(), self.retried.lock().contains_key(&thread));
         let mut recent = self.recent.lock();
         let has_budget = recent.refilled_ns < now_ns + BURST_NS;
@@ -115,8 +117,10 @@ impl FileSystem {
             cached_size: Some(inode.size()),
             is_repeated: is_same_path && last.cached_size == Some(inode.size()),
             unopened: last.unopened.saturating_add((!is_same_path).into()),
+            opened: last.opened,
             ..LastCall::default()
         };
+        let is_poll = last.opened.contains(&xxh3_64(last.path.as_bytes()));
         !last.is_repeated && (is_poll || has_budget && last.unopened <= UNOPENED_MAX)
     }
 
@@ -149,8 +153,13 @@ impl FileSystem {
     pub(super) fn expect_shown_size(&self, inode: &Inode, thread: u32) -> Result<()> {
         let (path, at_ns) = (inode.path(), self.host.now_ns());
         self.retried.lock().remove(&thread);
-        let open = LastCall { path: path.into(), at_ns, is_open: true, ..LastCall::default() };
-        let last = std::mem::replace(self.recent.lock().last(thread, path), open);
+        let mut recent = self.recent.lock();
+        let last = recent.last(thread, path);
+        let mut opened = last.opened;
+        opened.rotate_right(1);
+        opened[0] = xxh3_64(path.as_bytes());
+        let open = LastCall { path: path.into(), at_ns, is_open: true, opened, ..LastCall::default() };
+        let last = std::mem::replace(last, open);
         match last.cached_size.filter(|_| last.path == path) {
             Some(shown) if shown < inode.size() && inode.log.is_none() => Err(Failure::new(
                 Errno::EAGAIN,

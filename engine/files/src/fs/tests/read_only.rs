@@ -29,7 +29,7 @@ fn stat_and_open_agree_or_the_open_fails() {
         bucket.lock().put(name, vec![0; 2], None);
         archive(&mut host, name)
     }));
-    assert_eq!((&outcomes[..100], outcomes[299]), (&[Ok(2); 100][..], Err(Errno::EAGAIN)));
+    assert_eq!((&outcomes[..30], outcomes[299]), (&[Ok(2); 30][..], Err(Errno::EAGAIN)));
     assert!(names.iter().all(|name| archive(&mut host, name) == Ok(2)));
 }
 
@@ -47,6 +47,15 @@ fn a_scan_stays_cached() {
     let (bucket, host, names) = mounted("");
     assert!(names.iter().all(|name| host.stat(name).unwrap().size == 1));
     assert_eq!(bucket.lock().requests, 4);
+}
+
+#[test]
+fn short_epochs_stay_within_the_budget() {
+    let (bucket, mut host, names) = mounted("");
+    for name in names.iter().cycle().take(900) {
+        archive(&mut host, name).unwrap();
+    }
+    assert_eq!(bucket.lock().requests, 2 * 900 + 31, "each open and each read takes one");
 }
 
 #[test]
