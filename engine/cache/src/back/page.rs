@@ -39,7 +39,7 @@ pub struct PendingPage {
 pub struct Overlaid {
     /// It may be empty although more names follow.
     pub page: RemotePage,
-    /// Its common prefixes that may have lost their last object. The caller must look into each.
+    /// Its common prefixes that may have no object. The caller must look into each.
     pub thinned: Vec<String>,
     /// If more names follow, they begin after this one.
     pub until: Option<String>,
@@ -103,8 +103,15 @@ impl PendingPage {
         let of_origin = origin.last().filter(|_| origin.more).map(str::to_owned);
         let objects = origin.entries.into_iter().map(|entry| (entry.name.to_string(), entry));
         let (all, until) = self.merge(objects, origin.common_prefixes, of_origin, limit);
-        let thinned =
-            all.keys().filter(|key| self.items.get(*key) == Some(&Item::Thinned)).cloned().collect();
+        let is_thinned = |(key, row): &(&String, &Merged<'_, _>)| match self.items.get(*key) {
+            Some(item) => *item == Item::Thinned,
+            // While MinIO stores or deletes an object, it may list the object's key as a common prefix.
+            None => {
+                matches!(row, Merged::Prefix)
+                    && key.strip_suffix('/').is_some_and(|key| self.items.contains_key(key))
+            }
+        };
+        let thinned = all.iter().filter(is_thinned).map(|(key, _)| key.clone()).collect();
         let mut page = RemotePage { more: until.is_some(), ..RemotePage::default() };
         for (key, row) in all {
             match row {

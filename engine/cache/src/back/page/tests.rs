@@ -83,3 +83,14 @@ fn a_listing_of_the_cache_has_pending_objects_and_no_pending_deletions() {
         (rows.collect(), page.next.clone())
     });
 }
+
+#[test]
+fn a_prefix_with_the_key_of_a_pending_change_must_be_verified() {
+    let changes = [("gone", Item::Deleted), ("new", Item::Object(Stored { size: 1, etag: "e".into() }, 1))];
+    let pending = PendingPage::of(changes.into_iter(), &ListQuery { limit: 9, ..ListQuery::default() });
+    let common_prefixes = ["gone/", "new/", "other/"].map(String::from).into();
+    assert_eq!(
+        pending.over(RemotePage { common_prefixes, ..RemotePage::default() }, 9).thinned,
+        ["gone/", "new/"]
+    );
+}
