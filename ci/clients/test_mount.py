@@ -155,31 +155,24 @@ def test_an_open_finds_the_present_version_although_the_listing_is_old(site):
         assert error(open, mount / "gone") == "ENOENT"
 
 
-@pytest.mark.parametrize("flags", [[], ["--file-mode", "640"]], ids=["plain", "modes"])
-def test_tarfile_truncates_no_file_that_was_replaced_after_the_listing(site, tmp_path, flags):
-    names = [f"{n:02}" for n in range(20)]
-    bucket = filled(site, dict.fromkeys(names, 3))
-    with site.mount(bucket, "--ttl", "1h", *flags) as mount, tarfile.open(tmp_path / "all.tar", "w") as archive:
-        assert sorted(os.listdir(mount.dir)) == names
-        for name in names[:3]:
-            put(site, bucket, name, "second", 15)
-        archive.add(mount / "00")
-        # After a scan, `stat` comes from the cache.
-        assert sum((mount / name).stat().st_size for name in names[3:]) == 51
-        assert error(archive.add, mount / "01") == "EAGAIN"
-        archive.add(mount / "01")
-        assert [member.size for member in archive] == [15, 15]
-        assert sum((mount / name).stat().st_size for name in names[3:]) == 51
-        assert len((mount / "02").read_bytes()) == 15
-
-
-def test_stat_shows_the_new_version_of_an_open_file_and_fstat_the_old_one(site):
-    bucket = filled(site, {"file": 3})
-    with site.mount(bucket, "--ttl", "1h") as mount, open(mount / "file", "rb") as old:
-        put(site, bucket, "file", "second", 15)
-        assert subprocess.check_output(["stat", "-c%s", "-"], stdin=old) == b"3\n"
-        until("the new size", lambda: (mount / "file").stat().st_size == 15)
-        assert os.fstat(old.fileno()).st_size == 3
+@pytest.mark.parametrize("flags", [["--ttl", "1h"], ["--ttl", "1h", "--file-mode", "640"], ["--immutable"]], ids=["plain", "modes", "immutable"])
+@pytest.mark.parametrize("old", [3, 256 << 10, 2 * MIB + 1])
+def test_only_a_program_that_truncates_a_replaced_file_gets_an_error(site, tmp_path, flags, old):
+    commands = {"tar": "tar c tar | tar xO", "cat": "cat cat", "dd": "dd if=dd bs=4M count=1"}
+    names, new = ["tarfile", "copy", "start", *commands], data.content("second", old + 1000)
+    bucket = filled(site, dict.fromkeys(names, old))
+    with site.mount(bucket, *flags, beside=site.nodes[1]) as mount, tarfile.open(tmp_path / "all.tar", "w") as archive:
+        for name in names:
+            assert (mount / name).stat().st_size == old
+            put(site, bucket, name, "second", len(new))
+        assert error(archive.add, mount / "tarfile") == "ESTALE"
+        archive.add(mount / "tarfile")
+        assert archive.getmembers()[-1].size == len(new)
+        assert shutil.copyfile(mount / "copy", tmp_path / "copy").read_bytes() == new
+        with open(mount / "start", "rb") as file:
+            assert file.read(old - 1) == new[: old - 1]
+        for command in commands.values():
+            assert subprocess.check_output(["bash", "-o", "pipefail", "-c", command], cwd=mount.dir) == new, command
 
 
 @needs_passthrough

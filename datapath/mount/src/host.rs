@@ -116,10 +116,6 @@ impl Host for Linux {
         Status::of(thread).is_killed()
     }
 
-    fn is_stat_by_path(&self, thread: u32, number: u64) -> bool {
-        process::is_stat_by_path(thread, number)
-    }
-
     fn can_write(&self, thread: u32, number: u64, descriptor: Option<u32>) -> bool {
         process::can_write(thread, number, descriptor)
     }

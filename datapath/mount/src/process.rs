@@ -10,8 +10,6 @@ use weir_files::Request;
 
 /// Descriptors of one process that a `close` looks through.
 const DESCRIPTORS_MAX: usize = 8192;
-/// A request can arrive before its thread sleeps, and only a sleeping thread shows its system call.
-const RUNNING_POLLS_MAX: usize = 1000;
 /// The position of the exit status among the fields of `stat` that follow the program's name.
 const EXIT_STATUS_FIELD: usize = 49;
 
@@ -62,7 +60,7 @@ impl Status {
     }
 
     fn field(&self, name: &str) -> Option<&str> {
-        field(&self.1, name)
+        self.1.lines().find_map(|line| Some(line.strip_prefix(name)?.trim()))
     }
 
     /// The ID of its process, or 0.
@@ -100,38 +98,12 @@ impl Status {
     }
 }
 
-fn field<'t>(text: &'t str, name: &str) -> Option<&'t str> {
-    text.lines().find_map(|line| Some(line.strip_prefix(name)?.trim()))
-}
-
-fn inode_number(fdinfo: &str) -> Option<u64> {
-    field(fdinfo, "ino:")?.parse().ok()
-}
-
-/// See [`weir_files::Host::is_stat_by_path`]. It needs the permission to trace the thread.
-pub(crate) fn is_stat_by_path(thread: u32, number: u64) -> bool {
-    let mut call = String::new();
-    for _ in 0..RUNNING_POLLS_MAX {
-        call = fs::read_to_string(format!("/proc/{thread}/syscall")).unwrap_or_default();
-        if !call.starts_with("running") {
-            break;
-        }
-        std::thread::sleep(std::time::Duration::from_micros(100));
-    }
-    let mut words = call.split(" 0x");
-    let is_stat = matches!(words.next().map(str::parse), Some(Ok(libc::SYS_newfstatat | libc::SYS_statx)));
-    let base = words.next().filter(|_| is_stat).and_then(|word| u64::from_str_radix(word, 16).ok());
-    base.map(|register| register as i32).is_some_and(|base| {
-        let info = || fs::read_to_string(format!("/proc/{thread}/fdinfo/{base}")).unwrap_or_default();
-        base == libc::AT_FDCWD || inode_number(&info()).is_some_and(|own| own != number)
-    })
-}
-
 /// Whether a thread has a descriptor that can write the file with this `st_ino`.
 pub(crate) fn can_write(thread: u32, number: u64, descriptor: Option<u32>) -> bool {
     let is_of_file = |info: String| {
-        let flags = field(&info, "flags:").and_then(|flags| i32::from_str_radix(flags, 8).ok());
-        inode_number(&info) == Some(number)
+        let field = |name| info.lines().find_map(|line| Some(line.strip_prefix(name)?.trim()));
+        let flags = field("flags:").and_then(|flags| i32::from_str_radix(flags, 8).ok());
+        field("ino:").and_then(|ino| ino.parse().ok()) == Some(number)
             && flags.is_some_and(|flags| flags & libc::O_ACCMODE != libc::O_RDONLY)
     };
     if let Some(descriptor) = descriptor {

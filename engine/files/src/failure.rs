@@ -5,7 +5,6 @@
 #[allow(missing_docs, reason = "each is the error of that name in errno(3)")]
 pub enum Errno {
     EACCES,
-    EAGAIN,
     EBADF,
     EDQUOT,
     EEXIST,

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Draft, Entry, Expect, Handle, LogId, Source, Stored, Version, path};
+use crate::{Draft, Entry, Expect, Handle, LogId, Source, Stored, Version};
 
 /// A file or a directory.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
@@ -58,8 +58,6 @@ pub struct Use {
     pub wants_pages: bool,
     /// The bytes that its closed handles have read by requests.
     pub read_bytes: u64,
-    /// The thread that has last opened it for reading.
-    pub(crate) opener: Option<u32>,
     /// When a node was last asked whether the file has grown.
     pub(crate) checked_ns: u64,
     /// When the token bucket for its uploads is full again.
@@ -117,7 +115,7 @@ impl Inode {
 
     /// Whether readers should expect appends, and so bypass passthrough and the page cache.
     pub(crate) fn may_grow(&self) -> bool {
-        self.log.is_some() || path::is_log_name(&self.path)
+        self.log.is_some() || crate::path::is_log_name(&self.path)
     }
 
     /// The size of the content in bytes.

@@ -31,6 +31,7 @@ mod path_locks;
 mod ports;
 mod reader;
 mod tree;
+mod truncation;
 
 use serde::{Deserialize, Serialize};
 
@@ -47,6 +48,7 @@ pub use page::Page;
 pub use ports::{Allowance, Cluster, Host, Retry, Staging, Transfer, Upload};
 pub use reader::{Next, Reader};
 pub use tree::{Freed, Handle, ROOT, Tree};
+pub use truncation::TruncationGuard;
 
 /// One content of an object.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]

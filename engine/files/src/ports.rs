@@ -167,8 +167,6 @@ pub trait Host: Send + Sync {
     fn parent_of(&self, thread: u32) -> u32;
     /// Whether a signal is ending a thread's process.
     fn is_killed(&self, thread: u32) -> bool;
-    /// Whether a thread is known to wait in a `stat` that names the file with this `st_ino` by a path.
-    fn is_stat_by_path(&self, thread: u32, number: u64) -> bool;
     /// Whether a thread can write the file with this `st_ino`: by the given descriptor, or else by any.
     fn can_write(&self, thread: u32, number: u64, descriptor: Option<u32>) -> bool;
 }

@@ -108,7 +108,9 @@ impl Mount {
             Call::Open { flags } if flags & (libc::O_ACCMODE | libc::O_TRUNC) == libc::O_RDONLY => {
                 Ok(done.opened(&self.open_to_read(node, caller)?))
             }
-            Call::Flush { handle, owner } => files.flush(handle, owner, thread).map(|()| done),
+            Call::Flush { handle, owner } => {
+                files.flush(handle, owner, thread).and(self.check_reads(node, handle)).map(|()| done)
+            }
             Call::Sync { handle } => files.sync(handle).map(|()| done),
             Call::Release { handle } => {
                 self.release(node, handle);

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::SystemTime;
 
 use parking_lot::Mutex;
-use weir_files::{FileSystem, Modes, Named, Options, Stat};
+use weir_files::{FileSystem, Modes, Named, Options, Stat, TruncationGuard};
 use weir_fuse::Attributes;
 
 use crate::ahead::{Ahead, PIECE_BYTES};
@@ -28,6 +28,10 @@ const BLOCK_BYTES: u32 = 256 << 10;
 /// The same for a large file, of which a program may want only a sample.
 const SAMPLE_BLOCK_BYTES: u32 = 128 << 10;
 
+fn block_bytes(size: u64) -> u32 {
+    if size > PIECE_BYTES { SAMPLE_BLOCK_BYTES } else { BLOCK_BYTES }
+}
+
 /// A mounted bucket, as one worker serves it.
 pub(crate) struct Mount {
     pub(crate) settings: Settings,
@@ -37,6 +41,8 @@ pub(crate) struct Mount {
     pub(crate) ahead: Arc<Ahead>,
     /// The handles that read by requests.
     pub(crate) readings: Mutex<HashMap<u64, Arc<Mutex<Reading>>>>,
+    /// The guards of some of them.
+    guards: Mutex<HashMap<u64, TruncationGuard>>,
     /// The inodes that have a backing file, in the order in which they got it.
     pub(crate) backed: Mutex<VecDeque<u64>>,
     /// The abilities that were agreed with the kernel.
@@ -76,6 +82,7 @@ impl Mount {
             abilities: host.state.abilities().into(),
             may_pass: true.into(),
             readings: Mutex::default(),
+            guards: Mutex::default(),
             waiters: Mutex::default(),
             started_ns,
             settings,
@@ -102,7 +109,7 @@ impl Mount {
             // For a directory, 1 tells `find` that the number says nothing about its children.
             links: u32::from(!stat.is_removed),
             owner: self.settings.owner,
-            block_bytes: if stat.size > PIECE_BYTES { SAMPLE_BLOCK_BYTES } else { BLOCK_BYTES },
+            block_bytes: block_bytes(stat.size),
             lifetime: stat.ttl,
         }
     }

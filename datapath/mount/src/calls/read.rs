@@ -16,7 +16,7 @@ use weir_ais::mount::Pass;
 use weir_files::{Fetcher, Inode, Request, Result, Source, Stored, Use, Version, Way};
 use weir_fuse::{Opened, ability};
 
-use super::{BLOCK_BYTES, Mount};
+use super::{BLOCK_BYTES, Mount, block_bytes};
 use crate::ahead::{PIECE_BYTES, Piece, Stream};
 use crate::client::Handed;
 use crate::counts::Count;
@@ -114,6 +114,10 @@ impl Mount {
                 return Ok(Opened { backing: Some(id), ..opened });
             }
             Way::Changing => Opened { is_direct: true, ..opened },
+            Way::Guarded(guard) => {
+                self.guards.lock().insert(request.id, guard);
+                Opened { is_direct: true, closes_silently: false, ..opened }
+            }
             Way::Fetched(using) => {
                 counts.add(if using.has_all_pages { Count::CachedOpens } else { Count::FetchedOpens }, 1);
                 let is_cached = using.wants_pages || using.handles > 0 || !self.can(ability::DIRECT_MAPS);
@@ -131,6 +135,11 @@ impl Mount {
     }
 
     pub(super) fn read(&self, handle: u64, range: Range<u64>, is_for_pages: bool) -> Result<Bytes> {
+        let range = match self.guards.lock().get_mut(&handle) {
+            // The kernel takes a short read of pages for the end of the file.
+            Some(guard) if !is_for_pages => guard.read(range, block_bytes),
+            _ => range,
+        };
         self.files.read(handle, range, |source, range| {
             // A writer, or a handle of an earlier worker, gets its state here.
             let shared =
@@ -161,8 +170,15 @@ impl Mount {
         })
     }
 
+    /// Fails the `close` of a program that has truncated its copy of the file.
+    pub(super) fn check_reads(&self, node: u64, handle: u64) -> Result<()> {
+        let guard = self.guards.lock().get(&handle).copied();
+        guard.map_or(Ok(()), |guard| guard.check(self.files.tree().get(node).map_or("", Inode::path)))
+    }
+
     /// Ends a handle, and learns from its reads how to open the file next time.
     pub(super) fn release(&self, node: u64, handle: u64) {
+        self.guards.lock().remove(&handle);
         let reading = self.readings.lock().remove(&handle);
         let wanted = reading.and_then(|reading| {
             let Reading { bytes: (bytes, for_pages), is_here, .. } = *reading.lock();

@@ -222,12 +222,8 @@ impl FileSystem {
 
     /// The attributes of an inode. After `ESTALE`, the kernel looks the name up again.
     pub fn stat(&self, node: u64, thread: u32) -> Result<Stat> {
-        let mut ttl_min = Duration::ZERO;
         if !self.with_inode(node, |inode| inode.is_dir)? {
             self.follow(node);
-            if self.caches_attributes() {
-                ttl_min = self.revalidate_attributes(node, thread)?;
-            }
         } else if !self.options.is_writable {
             let ttl = self
                 .date_dir(node)
@@ -246,7 +242,6 @@ impl FileSystem {
                 || self.options.is_writable && inode.stored.is_some()
         };
         self.with_inode(node, |inode| is_valid(inode).then(|| self.stat_of(inode)))?
-            .map(|stat| Stat { ttl: stat.ttl.max(ttl_min), ..stat })
             .ok_or_else(|| Errno::ESTALE.into())
     }
 
@@ -261,9 +256,8 @@ impl FileSystem {
         let ttl = match self.options.is_writable {
             // A directory's time takes a listing, which only `stat` is worth.
             _ if inode.is_dir || inode.draft.is_some() => Duration::ZERO,
-            _ if self.caches_attributes() => self.attribute_ttl(inode),
             // An inode keeps its version unless it is a log, and the kernel asks again for the name.
-            false if !inode.may_grow() || self.options.ttl.is_none() => FOREVER,
+            false if !(inode.may_grow() || self.is_new_table(inode)) || self.options.ttl.is_none() => FOREVER,
             _ => Duration::from_secs(1),
         };
         Stat {

@@ -8,7 +8,6 @@
 //! | file | its part |
 //! |---|---|
 //! | `lookup` | the meaning and the attributes of a name, also during an outage |
-//! | `attribute_cache` | when a read-only mount revalidates them |
 //! | `listing`, `dir_times` | read directories, and derive their times |
 //! | `names`, `rename` | create, delete and move names |
 //! | `moved` | follows the directory renames of other hosts |
@@ -18,7 +17,6 @@
 //! | `leases` | the locks that span hosts |
 //! | `backlog` | uploads in the background, and keeps failed ones |
 
-mod attribute_cache;
 mod backlog;
 mod close;
 mod dir_times;
@@ -60,6 +58,8 @@ const SECOND_NS: u64 = 1_000_000_000;
 const ABSENCE_MAX: Duration = Duration::from_secs(5);
 /// The TTL of facts that never change. The kernel takes no longer one.
 const FOREVER: Duration = Duration::from_secs(365 * 86_400);
+/// Longer than an `open` waits for the cluster.
+const OPEN_MAX_NS: u64 = 600 * SECOND_NS;
 /// Times that a call begins again, because others keep changing its file.
 const ROUNDS_MAX: usize = 32;
 
@@ -105,7 +105,8 @@ pub struct FileSystem {
     reserved: Mutex<HashMap<u32, (String, u64)>>,
     /// When each thread's open was sent back for a new version. The kernel retries only once.
     retried: Mutex<HashMap<u32, u64>>,
-    recent: Mutex<attribute_cache::RecentCalls>,
+    /// The cached size of each file that such an open has found larger, and when, by the thread and the path.
+    outgrown: Mutex<HashMap<(u32, String), (u64, u64)>>,
     /// The first pages that `opendir` has fetched and nobody has read, by the directory and the thread.
     opened: Mutex<HashMap<(u64, u32), Arc<Page>>>,
     /// Lookups that need the same page take turns.
@@ -137,7 +138,7 @@ impl FileSystem {
                 (draft.len, draft.modified_ns) = (staging.size(draft.file), host.wall_ns());
             }
         }
-        let (locks, reserved, retried, opened, recent, last_dated) = Default::default();
+        let (locks, reserved, retried, opened, outgrown, last_dated) = Default::default();
         Self {
             leases: Mutex::new(leases::Leases::of(&tree)),
             tree: Mutex::new(tree),
@@ -153,7 +154,7 @@ impl FileSystem {
             reserved,
             retried,
             opened,
-            recent,
+            outgrown,
             last_dated,
         }
     }
@@ -167,7 +168,7 @@ impl FileSystem {
     pub fn expire(&self) {
         let now_ns = self.host.now_ns();
         self.listings.lock().trim(now_ns);
-        self.recent.lock().expire(now_ns);
+        self.outgrown.lock().retain(|_, (_, at_ns)| now_ns < *at_ns + OPEN_MAX_NS);
         self.opened.lock().retain(|_, page| now_ns < page.asked_ns + SECOND_NS);
         self.retried.lock().retain(|_, at_ns| now_ns < *at_ns + SECOND_NS);
         self.reserved.lock().retain(|_, (_, until_ns)| now_ns < *until_ns);

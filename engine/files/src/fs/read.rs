@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::upload::Occasion;
 use super::{FileSystem, ROUNDS_MAX, Request, SECOND_NS};
 use crate::path_locks::Mode;
-use crate::{Errno, Handle, Inode, Result, Source, Stored, Use, Version, path};
+use crate::{Errno, Handle, Inode, Result, Source, Stored, TruncationGuard, Use, Version, path};
 
 /// The longest time for which an open needs no request. A revoked permission takes effect after it, and the node's evictor
 /// learns that the file is in use.
@@ -29,6 +29,8 @@ pub trait Fetcher {
 pub enum Way {
     /// By requests, past the page cache, because the file is changing.
     Changing,
+    /// The same, because the program may rely on an outdated size.
+    Guarded(TruncationGuard),
     /// From this backing file of so many bytes.
     Passed(i32, u64),
     /// By requests. The inode's use before this open tells whether the page cache pays.
@@ -43,8 +45,6 @@ impl FileSystem {
         }
         if self.options.is_writable {
             self.place_appends(node)?;
-        } else if self.caches_attributes() {
-            self.with_inode(node, |inode| self.note_opening(inode, request.thread))?;
         }
         for _ in 0..ROUNDS_MAX {
             self.wait_for_writer(node);
@@ -84,7 +84,7 @@ impl FileSystem {
     }
 
     /// Whether an open needs no request. One that a rename has overtaken goes on, because the kernel retries only once.
-    pub(super) fn is_trusted(&self, inode: &Inode) -> bool {
+    fn is_trusted(&self, inode: &Inode) -> bool {
         let using = inode.using;
         let has_bytes =
             if inode.backing.is_some() { using.handles == using.passed } else { using.has_all_pages };
@@ -92,7 +92,7 @@ impl FileSystem {
     }
 
     /// Loggers save a table's header and first rows, and then append. A passed file would not show that.
-    fn is_new_table(&self, inode: &Inode) -> bool {
+    pub(super) fn is_new_table(&self, inode: &Inode) -> bool {
         let is_new = |stored: Version| {
             stored.size <= NEW_TABLE_BYTES_MAX
                 && self.host.wall_ns() < stored.modified_ns.saturating_add(NEW_TABLE_AGE_MAX_NS)
@@ -119,17 +119,15 @@ impl FileSystem {
             let trust = self.options.ttl.unwrap_or(TRUST_MAX).min(TRUST_MAX);
             tree.using(node).ok_or(Errno::ESTALE)?.trusted_until_ns = now_ns + trust.as_nanos() as u64;
         }
-        let using = tree.using(node).ok_or(Errno::ESTALE)?;
-        (using.checked_ns, using.opener) = (now_ns, Some(request.thread));
+        tree.using(node).ok_or(Errno::ESTALE)?.checked_ns = now_ns;
         let inode = tree.get(node).ok_or(Errno::ESTALE)?;
-        if self.caches_attributes() {
-            self.expect_shown_size(inode, request.thread)?;
-        }
+        let guard = self.truncation_guard(inode, request.thread);
         let (using, size, mut backing) = (inode.using, inode.size(), inode.backing);
         let is_changing = using.writers > 0 || inode.may_grow() && self.options.ttl.is_some();
         if seen.is_some()
             && using.handles == 0
             && !is_changing
+            && guard.is_none()
             && !self.is_new_table(inode)
             && let Some(new) = fetcher.backing(backing.is_some())
         {
@@ -139,10 +137,11 @@ impl FileSystem {
         // The kernel wants all handles of an inode to agree on passthrough.
         let backing = backing.filter(|_| using.handles == using.passed);
         tree.open(request.id, Handle { node, writer: None, is_passed: backing.is_some() });
-        Ok(Some(match backing {
-            Some(id) => Way::Passed(id, size),
-            None if is_changing => Way::Changing,
-            None => Way::Fetched(using),
+        Ok(Some(match (backing, guard) {
+            (Some(id), _) => Way::Passed(id, size),
+            (None, Some(guard)) => Way::Guarded(guard),
+            _ if is_changing => Way::Changing,
+            _ => Way::Fetched(using),
         }))
     }
 

@@ -3,7 +3,6 @@
 mod bucket;
 mod host;
 mod kernel;
-mod read_only;
 mod seeded;
 
 use std::sync::Arc;
@@ -229,4 +228,17 @@ fn no_call_takes_a_moved_file_for_the_one_at_its_old_path() {
         let keys = bucket.objects.iter().filter(|(_, (bytes, _))| bytes == b"moved").map(|(key, _)| key);
         assert_eq!(Vec::from_iter(keys), [expected]);
     }
+}
+
+#[test]
+fn a_walk_in_a_read_only_mount_waits_once_for_many_directories() {
+    let (bucket, mut waits) = (Arc::<Mutex<Bucket>>::default(), 0);
+    (100..400).for_each(|step| drop(bucket.lock().put(&format!("{step}/shard/weights"), vec![0], None)));
+    let host = Kernel::on(&bucket, host::Machine { is_read_only: true, ..Default::default() });
+    for (time, name) in (1..).zip(host.list("").unwrap()) {
+        let before = bucket.lock().requests;
+        assert_eq!(host.files.stat(host.node(&name).unwrap(), 1).unwrap().modified_ns, time);
+        waits += u32::from(bucket.lock().requests > before);
+    }
+    assert_eq!((waits, bucket.lock().requests), (11, 601));
 }

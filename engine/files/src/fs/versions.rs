@@ -2,7 +2,9 @@
 
 use super::{FileSystem, SECOND_NS};
 use crate::path_locks::Mode;
-use crate::{Draft, Entry, Errno, Expect, Failure, Inode, Outage, Result, Retry, Stored, Tree};
+use crate::{
+    Draft, Entry, Errno, Expect, Failure, Inode, Outage, Result, Retry, Stored, Tree, TruncationGuard,
+};
 
 impl FileSystem {
     /// Returns whether an inode stands for this object, after it has grown to it if it can.
@@ -42,6 +44,7 @@ impl FileSystem {
     ) -> Result<()> {
         let inode = tree.get(node).ok_or(Errno::ESTALE)?;
         let (path, is_named, is_idle) = (inode.path().to_owned(), inode.is_named(), inode.using.handles == 0);
+        let cached_size = inode.size();
         // An origin may list another ETag than its reads show.
         if inode.read_tag.is_none() && self.cluster.is_remote() && inode.size() == stored.version.size {
             tree.edit(node, |inode| inode.read_tag = Some(stored.version.tag));
@@ -54,6 +57,9 @@ impl FileSystem {
             stored.version.modified_ns = self.host.wall_ns();
         }
         self.note(&path, Some(Entry::File(stored.version)));
+        if !self.options.is_writable && (1..stored.version.size).contains(&cached_size) {
+            self.outgrown.lock().entry((thread, path.clone())).or_insert((cached_size, self.host.now_ns()));
+        }
         let is_retry = self.retried.lock().insert(thread, self.host.now_ns()).is_some();
         if !is_idle || is_named && !is_retry {
             tree.edit(node, Inode::unname);
@@ -67,6 +73,12 @@ impl FileSystem {
         self.host.extend(node, stored.version.size);
         self.host.invalidate(node);
         Ok(())
+    }
+
+    /// A guard if this thread's open has found more bytes than `stat` showed until then.
+    pub(super) fn truncation_guard(&self, inode: &Inode, thread: u32) -> Option<TruncationGuard> {
+        let (cached_size, _) = self.outgrown.lock().remove(&(thread, inode.path().to_owned()))?;
+        TruncationGuard::new(cached_size, inode.size())
     }
 
     /// If the object is gone, takes the inode's name, and has the kernel look it up again.

@@ -106,10 +106,6 @@ impl Host for Machine {
         self.is_killing.load(Relaxed)
     }
 
-    fn is_stat_by_path(&self, _: u32, _: u64) -> bool {
-        true
-    }
-
     fn can_write(&self, _: u32, _: u64, _: Option<u32>) -> bool {
         false
     }

@@ -105,11 +105,6 @@ impl Kernel {
         }
     }
 
-    pub(super) fn stat(&self, path: &str) -> Result<Stat> {
-        let attempt = || self.files.stat(self.node(path)?, 1);
-        attempt().or_else(|_| attempt())
-    }
-
     /// The modes are those of `fopen`.
     pub(super) fn open(&mut self, path: &str, mode: &str) -> Result<u64> {
         let flags = OpenFlags { truncates: mode == "w", appends: mode == "a", is_exclusive: mode == "x" };
