@@ -1,6 +1,7 @@
 //! Leads a client's request around a faulty owner, by the rules of [`weir_cluster::failover`]. It stands for
 //! `Shard::place`, `Relay::route` and `Failover` in `datapath/shard`, and has their steps and times.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -145,8 +146,9 @@ struct Failover<'f> {
 impl Failover<'_> {
     async fn relay(mut self) -> Result<Reply, StoreError> {
         loop {
-            let asked =
-                self.place.exchange(&self.node, What::Relayed(self.request), || self.abandons()).await;
+            let saw_outage = Cell::new(false);
+            let abandons = || self.abandons() || self.request.is_read() && self.should_resend(&saw_outage);
+            let asked = self.place.exchange(&self.node, What::Relayed(self.request), abandons).await;
             let goes_on = match &asked {
                 Ok(Ok(_) | Err(StoreError::NoSpace(_))) => false,
                 Ok(Err(_)) | Err(Silence::Unanswered) if !self.request.is_read() => {
@@ -169,6 +171,17 @@ impl Failover<'_> {
         shard.is_gone(&self.node)
             || view.health.is_unreachable(&self.node) && self.stand_in().is_some()
             || is_lost && self.has_replicas() && self.has_moved(&view)
+    }
+
+    fn should_resend(&self, saw_outage: &Cell<bool>) -> bool {
+        let (shard, now) = (self.place.shard, runtime::now());
+        let is_unreachable = shard.current().health.is_unreachable(&self.node);
+        saw_outage.replace(is_unreachable)
+            && !is_unreachable
+            && self.has_replicas()
+            && self.retries < RETRIES_MAX
+            && now + VERDICT_WITHIN < self.give_up
+            && may_have_quorum(shard.raft.lease(), now + VERDICT_WITHIN)
     }
 
     async fn after_silence(&mut self) -> bool {

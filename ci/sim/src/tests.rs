@@ -546,6 +546,13 @@ fn a_briefly_full_disk_fails_no_write() {
     holds(crate::gray::scenarios::run_briefly_full_disk, 8);
 }
 
+/// A replica returns just before its mark, while the owner's lookup of a missing key waits in TCP's backoff.
+#[test]
+#[ignore = "slow: cargo xtask night"]
+fn a_read_is_resent_after_an_outage_without_failover() {
+    run_gray(30968).unwrap_or_else(|wrong| panic!("{wrong}"));
+}
+
 /// Defines a test for each scenario: it holds, and fails with each of its bugs.
 macro_rules! gray_scenarios {
     ($($test:ident $story:ident $($bug:ident)*,)*) => {$(

@@ -97,7 +97,24 @@ pub(super) enum Reply {
 impl Place<'_> {
     /// Asks another target about the name. Any failure there but a full disk arrives as a 503 does: without its kind.
     pub(super) async fn ask(&self, to: &NodeId, what: What) -> Result<Reply, StoreError> {
-        match self.exchange(to, what, || self.shard.is_gone(to)).await {
+        let again = match &what {
+            What::Look => Some(What::Look),
+            What::Fetch(range) => Some(What::Fetch(*range)),
+            What::Cached(block) => Some(What::Cached(*block)),
+            _ => None,
+        };
+        let (may_resend, mut saw_outage, mut is_back) = (again.is_some(), false, false);
+        let gives_up = || {
+            let is_unreachable = self.shard.current().health.is_unreachable(to);
+            saw_outage |= is_unreachable;
+            is_back = may_resend && saw_outage && !is_unreachable;
+            is_back || self.shard.is_gone(to)
+        };
+        let mut asked = self.exchange(to, what, gives_up).await;
+        if let Some(what) = again.filter(|_| is_back) {
+            asked = self.exchange(to, what, || self.shard.is_gone(to)).await;
+        }
+        match asked {
             Ok(reply @ (Ok(_) | Err(StoreError::NoSpace(_)))) => reply,
             Ok(Err(error)) => Err(StoreError::Replicas(format!("{to}: {error}"))),
             Err(silence) => Err(StoreError::Replicas(format!("{to}: {silence:?}"))),
@@ -109,7 +126,7 @@ impl Place<'_> {
         &self,
         to: &NodeId,
         what: What,
-        abandons: impl Fn() -> bool,
+        mut abandons: impl FnMut() -> bool,
     ) -> Result<Result<Reply, StoreError>, Silence> {
         let node = self.view.smap.targets.get(to).filter(|node| node.is_here() || self.view.me.is(node));
         let endpoint = node.ok_or(Silence::Unsent)?.intra_control.authority();

@@ -1,6 +1,7 @@
 //! Leads one request from a faulty node to the next, by the rules of [`weir_cluster::failover`].
 
 use std::borrow::Cow;
+use std::cell::Cell;
 use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -40,13 +41,16 @@ pub struct Failover<'f> {
     failed: Vec<NodeId>,
     retries: u32,
     give_up: Instant,
+    /// Whether the node has been unreachable during this attempt.
+    saw_outage: Cell<bool>,
 }
 
 impl<'f> Failover<'f> {
     /// Begins at the owner, or at a stand-in if the owner is known to be down.
     pub fn new(shard: &'f Shard, owner: &'f There, name: &'f ObjectName, intent: Intent) -> Self {
         let (there, give_up) = (Cow::Borrowed(owner), shard.handle.now() + WAIT_MAX);
-        let mut this = Self { shard, name, intent, there, failed: Vec::new(), retries: 0, give_up };
+        let (failed, saw_outage) = (Vec::new(), Cell::new(false));
+        let mut this = Self { shard, name, intent, there, failed, retries: 0, give_up, saw_outage };
         if owner.bucket.is_remote() && owner.node().is_none_or(|node| is_down(&owner.view, node)) {
             this.take_stand_in();
         }
@@ -56,8 +60,8 @@ impl<'f> Failover<'f> {
     /// Sends a request that changes nothing, until a node answers it.
     pub async fn read<T>(mut self, ask: impl AsyncFn(&There) -> Result<T, Failure>) -> Result<T, Failure> {
         loop {
-            let asked =
-                unless(self.shard, &self.there.owner, || self.abandons(), pin!(ask(&self.there))).await;
+            let abandons = || self.abandons() || self.should_resend();
+            let asked = unless(self.shard, &self.there.owner, abandons, pin!(ask(&self.there))).await;
             let failure = match asked.unwrap_or_else(|error| Err(failed(&self.there, error))) {
                 Ok(answer) => return Ok(answer),
                 Err(failure) => failure,
@@ -80,6 +84,19 @@ impl<'f> Failover<'f> {
         is_gone(self.shard, node)
             || is_silent(self.shard, node) && self.stand_in().is_some()
             || is_lost() && !is_restarting() && self.has_replicas() && self.has_moved(&view)
+    }
+
+    /// Whether to send a read again, because an outage of its owner has ended without a failover. TCP's backoff can
+    /// delay the first attempt for as long again as the outage took. That attempt is kept unless a retry is possible.
+    pub(crate) fn should_resend(&self) -> bool {
+        let now = self.shard.handle.now();
+        let is_unreachable = self.shard.view().health.is_unreachable(&self.there.owner);
+        self.saw_outage.replace(is_unreachable)
+            && !is_unreachable
+            && self.has_replicas()
+            && self.retries < RETRIES_MAX
+            && now + VERDICT_WITHIN < self.give_up
+            && may_have_quorum(&self.shard.shared.lease, now + VERDICT_WITHIN)
     }
 
     /// Whether another node could serve the key.
@@ -165,5 +182,6 @@ impl<'f> Failover<'f> {
     fn take(&mut self, next: There) {
         FAILOVERS.fetch_add(1, Ordering::Relaxed);
         self.there = Cow::Owned(next);
+        self.saw_outage.set(false);
     }
 }

@@ -1,6 +1,7 @@
 //! Reads an object of another node to copy it: its metadata, then its bytes. The request is an AIS GET, and
 //! the owner adds the object's record to the answer.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
@@ -13,7 +14,7 @@ use weir_store::{Record, StoreError};
 use weir_types::{Bucket, BucketName, ByteRange, Deleted, Error, ObjectName, RangeError, Reason, limits};
 
 use super::record::record_of;
-use super::{Failover, Intent, LAST_WORDS, address, answer_within, failed, while_here};
+use super::{Failover, Intent, LAST_WORDS, address, answer_within, failed, is_gone, unless, while_here};
 use crate::fail::Failure;
 use crate::fail::LinkError;
 use crate::http::answer::Answer;
@@ -404,10 +405,26 @@ pub(crate) async fn ask(
 ) -> Result<(Link, Reply), Failure> {
     let failed = |error| failed(there, error);
     let to = address(there).map_err(failed)?;
-    let head = head_of(shard, grant, there, asked, &to.0.to_string()).map_err(|e| failed(e.into()))?;
     let again = matches!(asked.method, Method::Get | Method::Head);
-    let asking = shard.links.ask(&shard.handle, to, &head, Some(answer_within(&asked.query)), again);
-    let (link, reply) = while_here(shard, there, asking).await.map_err(failed)?;
+    let mut may_resend = again;
+    let (link, reply) = loop {
+        let head = head_of(shard, grant, there, asked, &to.0.to_string()).map_err(|e| failed(e.into()))?;
+        let asking =
+            pin!(shard.links.ask(&shard.handle, to, &head, Some(answer_within(&asked.query)), again));
+        let (mut saw_outage, mut is_back) = (false, false);
+        // After an outage a read is resent once, because TCP's backoff could double its wait.
+        let gives_up = || {
+            let is_unreachable = shard.view().health.is_unreachable(&there.owner);
+            saw_outage |= is_unreachable;
+            is_back = may_resend && saw_outage && !is_unreachable;
+            is_back || is_gone(shard, &there.owner)
+        };
+        let answer = unless(shard, &there.owner, gives_up, asking).await;
+        if !is_back {
+            break answer.map_err(failed)?.map_err(failed)?;
+        }
+        may_resend = false;
+    };
     let reply = reply.ok_or_else(|| failed(HttpError::Reply("expected a response").into()))?;
     Ok((link, reply))
 }

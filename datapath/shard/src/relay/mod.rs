@@ -194,7 +194,10 @@ impl<'h> Relay<'_, 'h> {
     ) -> Result<Response<'h>, Failure> {
         let (carried, is_spent) = (carried(body, payload), &Cell::new(false));
         loop {
-            let attempt = Attempt { carried, abandons: &|| way.abandons(), is_spent };
+            let abandons = &|| {
+                way.abandons() || is_read(self.request.head.method) && !is_spent.get() && way.should_resend()
+            };
+            let attempt = Attempt { carried, abandons, is_spent };
             let asked = Relay { there: &way.there, ..*self }.exchange(conn, body, attempt).await;
             if !asked.as_ref().map_or_else(stand_in::is_unanswered, |response| self.is_refused(response)) {
                 return asked;
