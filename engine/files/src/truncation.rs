@@ -46,7 +46,7 @@ impl TruncationGuard {
 
     /// The result of `close`.
     pub fn check(&self, path: &str) -> Result<()> {
-        let Self { cached_size, size, position } = *self;
+        let Self { cached_size, size, position, .. } = *self;
         if position != Some(cached_size) {
             return Ok(());
         }
