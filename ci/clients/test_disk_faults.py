@@ -3,10 +3,11 @@
 import contextlib
 import http.client
 import os
+import time
 from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
-from faults import PUBLIC, WeirHost, site
+from faults import PUBLIC, WeirHost, run, site
 from harness.losses import until
 from harness.wire import Closed
 
@@ -63,6 +64,25 @@ def test_a_frozen_disk_leaves_the_other_one_its_buffers_and_workers(tmp_path):
         until("the disk is back", lambda: host.metric("weir_disk_in_service") == 2)
         write(host, "plain", b"last")
         assert has(host, "plain", b"last")
+
+
+@pytest.mark.big
+def test_a_write_during_a_hanging_journal_commit_blocks_no_io_thread(tmp_path):
+    with site(tmp_path) as at, ThreadPoolExecutor() as pool:
+        host = WeirHost(at, served=["disk"], shards=1).start().ready()
+        host.weir("create", "ais://plain")
+        with contextlib.closing(http.client.HTTPSConnection(host.address, PUBLIC, timeout=20, context=at.tls)) as put:
+            put.request("PUT", "/s3/plain/key", bytes(9 << 20), {"Authorization": f"Bearer {at.token}", "Content-Length": str(10 << 20)})
+            files = host.disk.path / "weir/%wk"
+            [work] = until("the work file has its size", lambda: [file for file in files.iterdir() if file.stat().st_size == 10 << 20])
+            with host.disk.hanging():
+                # ext4 locks the file's inode block while it writes the block to its journal.
+                os.utime(work)
+                pool.submit(run, "sync", work)
+                time.sleep(0.5)
+                put.send(bytes(1 << 20))
+                answer = put.getresponse()
+                assert answer.status == 503 and b"is stalled" in answer.read()
 
 
 @pytest.mark.big

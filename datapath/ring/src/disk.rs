@@ -10,7 +10,7 @@ use std::rc::Rc;
 
 use weir_types::limits::DISK_CALLS_MAX;
 
-use crate::backend::FileOp;
+use crate::backend::{FileOp, Request};
 use crate::core::Core;
 use crate::op::{Completion, Held, Kind, Memory, Operation};
 use crate::socket::count_and_buf;
@@ -63,6 +63,7 @@ impl OpenHow {
 pub struct DiskRing {
     core: Rc<Core>,
     ring: usize,
+    offloads_writes: bool,
 }
 
 /// Finishes an operation that filled a buffer. The buffer's length becomes the offset plus the received
@@ -78,7 +79,12 @@ pub(crate) fn filled(mut completion: Completion) -> (io::Result<usize>, Buf) {
 
 impl DiskRing {
     pub(crate) fn new(core: Rc<Core>, ring: usize) -> DiskRing {
-        DiskRing { core, ring }
+        DiskRing { core, ring, offloads_writes: false }
+    }
+
+    /// Sets whether this handle's writes start on a kernel worker, for a file system that may block their submission.
+    pub fn offload_writes(&mut self, on: bool) {
+        self.offloads_writes = on;
     }
 
     /// Whether this ring uses registered buffers for pool buffers.
@@ -187,7 +193,9 @@ impl DiskRing {
         let fd = file.as_raw_fd();
         let entry = FileOp::Write { fd, pointer, len, offset, flags, registered: self.registered(&buf) };
         let held = Held { fds: [Some(file.clone()), None], buf: Some(buf), ..Held::default() };
-        self.core.start(self.ring, FINITE, held, |_| entry, count_and_buf)
+        let request = if self.offloads_writes { Request::Offloaded(entry) } else { entry.into() };
+        let kind = Kind { worker: self.offloads_writes, ..FINITE };
+        self.core.start(self.ring, kind, held, |_| request, count_and_buf)
     }
 
     /// Makes a file's data durable, with all its metadata. With `datasync`, only the metadata that is needed

@@ -7,10 +7,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use futures_util::FutureExt as _;
-use weir_ring::{Buf, DiskRing, Operation};
+use weir_ring::{Buf, DiskRing, Operation, sys};
 
 use super::{RingDisk, Role};
 use crate::faults::{DiskWatch, Wait};
+
+/// The type of XFS in statfs(2).
+const XFS_MAGIC: i64 = 0x5846_5342;
 
 /// The cause of an `io::Error` for a stalled disk, with its mountpath.
 #[derive(Debug, thiserror::Error)]
@@ -22,6 +25,9 @@ impl RingDisk {
     pub(crate) fn watch_with(&mut self, watch: Arc<DiskWatch>) {
         let inner = Rc::get_mut(&mut self.0).expect("a new disk has no clones");
         inner.watch = matches!(inner.role, Role::Shard { .. }).then_some(watch);
+        // ext4 waits for its journal to update a file's mtime, even in a non-blocking write. XFS defers to a worker.
+        let is_xfs = || sys::statfs(&inner.root).is_ok_and(|space| space.magic == XFS_MAGIC);
+        inner.ring.offload_writes(inner.watch.is_some() && !is_xfs());
     }
 
     /// Fails if the disk takes no new operation of this kind.

@@ -89,7 +89,9 @@ impl Ring {
             // SAFETY: as above.
             (Backend::Epoll(poller), Request::Socket(op)) => unsafe { poller.push(op, user_data) },
             // SAFETY: as above.
-            (Backend::Threads(pool), Request::File(op)) => unsafe { pool.push(op, user_data) },
+            (Backend::Threads(pool), Request::File(op) | Request::Offloaded(op)) => unsafe {
+                pool.push(op, user_data)
+            },
             // A blocking call cannot be interrupted, and ends by itself.
             (Backend::Threads(_), Request::Socket(SocketOp::Cancel { .. })) => return,
             _ => unreachable!("{request:?} on the wrong kind of ring"),

@@ -47,6 +47,8 @@ unsafe impl Send for FileOp {}
 pub(crate) enum Request {
     Socket(SocketOp),
     File(FileOp),
+    /// The kernel makes no first attempt on the submitting thread.
+    Offloaded(FileOp),
 }
 
 impl From<SocketOp> for Request {
@@ -68,6 +70,7 @@ impl Request {
         match self {
             Self::Socket(op) => op.entry(),
             Self::File(op) => op.entry(),
+            Self::Offloaded(op) => op.entry().flags(squeue::Flags::ASYNC),
         }
     }
 }
