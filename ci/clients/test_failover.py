@@ -14,11 +14,12 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
-from faults import DATA, PUBLIC, WeirHost, site
+from faults import DATA, PUBLIC, WeirHost, run, site
 from harness.cluster import Cluster
 from harness.data import content
 from harness.hub import Hub
 from harness.losses import until
+from harness.mount import Mount, needs_fuse
 
 # More than the sockets between an owner and a client can hold.
 LARGE = os.urandom(48 << 20)
@@ -272,3 +273,21 @@ def test_a_download_from_the_hub_outlives_its_owner(tmp_path):
         for node in cluster.nodes:
             node.kill9()
         hub.shutdown()
+
+
+@pytest.mark.root
+@pytest.mark.big
+@needs_fuse
+def test_a_mount_leaves_an_offline_target_whose_gateway_stays_in_the_map(tmp_path):
+    with site(tmp_path) as at, ThreadPoolExecutor() as pool:
+        first, _, owner = at.start_weir()
+        key, body = owner.owned_key("protected"), os.urandom(1 << 20)
+        environment = {"WEIR_ENDPOINT": first.url, "AIS_CLIENT_CA": at.ca, "WEIR_TOKEN": at.token}
+        with Mount("ais://protected", tmp_path / "mount", "--write", "--no-passthrough", environment=environment) as mount:
+            until("the mount has probed the owner", lambda: run("ss", "-Htn", "state", "established", "dst", owner.address))
+            with open(mount / key, "wb", buffering=0) as file:
+                file.write(body)
+                # To others, this looks like I/O threads that hang.
+                with owner.blocked(PUBLIC, DATA):
+                    pool.submit(os.fsync, file.fileno()).result(30)
+                    assert first.ask("GET", f"/s3/protected/{key}").body == body

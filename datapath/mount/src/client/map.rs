@@ -36,6 +36,17 @@ impl Map {
     fn peers(&self) -> impl Iterator<Item = &Arc<Peer>> {
         self.gateways.iter().chain(self.targets.iter().filter_map(|(_, peer)| peer.as_ref()))
     }
+
+    /// The nodes that `new` lacks, and those whose target it shows as offline. The gateway at such a target's URL may
+    /// stay in the map although its I/O threads hang.
+    fn lost_in(&self, new: &Self) -> impl Iterator<Item = &Arc<Peer>> {
+        let stay = HashSet::<_>::from_iter(new.peers().map(|peer| &peer.name));
+        let offline = new.targets.iter().filter(|(_, peer)| peer.is_none());
+        let offline = HashSet::<_>::from_iter(offline.map(|(digest, _)| digest));
+        let marked = self.targets.iter().filter(move |(digest, _)| offline.contains(digest));
+        let gone = self.peers().filter(move |peer| !stay.contains(&peer.name));
+        gone.chain(marked.filter_map(|(_, peer)| peer.as_ref()))
+    }
 }
 
 impl Client {
@@ -129,8 +140,7 @@ impl Client {
         let targets =
             told.targets.iter().map(|(digest, url)| (*digest, url.as_ref().and_then(&mut peer))).collect();
         let new = Map { told, gateways, targets };
-        let stay = HashSet::<_>::from_iter(new.peers().map(|peer| &peer.name));
-        map.peers().filter(|peer| !stay.contains(&peer.name)).for_each(|peer| peer.fail_over());
+        map.lost_in(&new).for_each(|peer| peer.fail_over());
         *map = Arc::new(new);
     }
 
@@ -221,7 +231,16 @@ fn refusal(server: &str, reason: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::refusal;
+    use super::{Map, Peer, refusal};
+
+    #[test]
+    fn an_offline_target_is_lost_once_although_its_gateway_stays() {
+        let peer = Peer::of_url("http://h:1", None).unwrap();
+        let map = |targets| Map { gateways: vec![peer.clone()], targets, ..Map::default() };
+        let [online, offline, drained] = [vec![(1, Some(peer.clone()))], vec![(1, None)], vec![]].map(map);
+        assert_eq!([&online, &offline, &drained].map(|new| online.lost_in(new).count()), [0, 1, 0]);
+        assert_eq!([&online, &offline, &Map::default()].map(|new| offline.lost_in(new).count()), [0, 0, 1]);
+    }
 
     #[test]
     fn only_a_release_without_mounts_needs_an_upgrade() {
