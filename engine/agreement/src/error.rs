@@ -49,9 +49,6 @@ pub enum ControlError {
     /// There is no majority or no leader. Either nothing was changed, or the outcome is unknown.
     #[error("no consensus: {0}")]
     NoAgreement(String),
-    /// A target cannot carry out a request at present.
-    #[error("{0}")]
-    Unavailable(String),
     /// Another node failed to carry out a request.
     #[error("{0}")]
     Elsewhere(String),
@@ -76,7 +73,7 @@ impl Classified for ControlError {
             Self::Refused(refused) => refused.class(),
             Self::Cluster(error) => error.class(),
             Self::Backend(error) => error.class.clone(),
-            Self::NoAgreement(_) | Self::Unavailable(_) => Class::Unavailable,
+            Self::NoAgreement(_) => Class::Unavailable,
             Self::Overloaded => Class::Busy,
             Self::Stopped => Class::Blocked,
             Self::State { .. }

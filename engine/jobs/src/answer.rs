@@ -223,7 +223,7 @@ impl Core {
             _ => self.hub().answer(call).await,
         };
         match answer {
-            PeerAnswer::Failed(why) => Err(ControlError::Unavailable(format!("{name} at {target}: {why}"))),
+            PeerAnswer::Failed(why) => Err(ControlError::NoAgreement(format!("{name} at {target}: {why}"))),
             answer => Ok(answer),
         }
     }
