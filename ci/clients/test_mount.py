@@ -155,7 +155,7 @@ def test_an_open_finds_the_present_version_although_the_listing_is_old(site):
         assert error(open, mount / "gone") == "ENOENT"
 
 
-@pytest.mark.parametrize("flags", [["--ttl", "1h"], ["--ttl", "1h", "--file-mode", "640"], ["--immutable"]], ids=["plain", "modes", "immutable"])
+@pytest.mark.parametrize("flags", [["--ttl=1h"], ["--ttl=1h", "--file-mode", "640"], ["--immutable"]], ids=["plain", "modes", "immutable"])
 @pytest.mark.parametrize("old", [3, 256 << 10, 2 * MIB + 1])
 def test_only_a_program_that_truncates_a_replaced_file_gets_an_error(site, tmp_path, flags, old):
     commands = {"tar": "tar c tar | tar xO", "cat": "cat cat", "dd": "dd if=dd bs=4M count=1"}
