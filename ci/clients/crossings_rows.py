@@ -130,11 +130,11 @@ def open_uploads(s):
         part = s.must("PUT", f"/s3/{bucket.name}/{name}?partNumber=1&uploadId={upload}", content)
         uploads[name] = upload, part.header("etag"), s.owner(name, bucket.name)
     yield lambda: s.call("GET", f"/s3/{bucket.name}?uploads")
-    # Only its owner has the parts of an open upload. If they are lost, the completion says so.
+    # Without protection, only its owner has the parts of an open upload. If they are lost, the completion says so.
     for name, (upload, etag, owner) in uploads.items():
         parts = f"<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part></CompleteMultipartUpload>"
         answer = s.ask("POST", f"/s3/{bucket.name}/{name}?uploadId={upload}", parts.encode())
-        if s.is_lost and owner is s.victim:
+        if s.is_lost and owner is s.victim and not s.is_protected:
             assert b"NoSuchUpload" in answer.body, answer
         else:
             assert b"<ETag>" in answer.body and s.must("GET", bucket.object(name)).body == SHARDS[name], answer
