@@ -18,7 +18,7 @@ HEAP_BYTES_MAX = 32 * MIB
 class Shard:
     """An object of the origin: a tar whose samples are made when they are read."""
 
-    size, etag, version = SHARD_BYTES, "shard", None
+    size, etag, version, crc32 = SHARD_BYTES, "shard", None, None
     image = contents.png(1).ljust(SAMPLE_BYTES - 3 * 512, b"\0")
 
     def bytes(self, at, length):
