@@ -1,8 +1,10 @@
 //! A running job stops when its caller loses a permission, and only then.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use serde_json::json;
 use weir_agreement::Command;
 use weir_auth::{Credentials, Gate, Secret, SharedDirectory, TrustedNetwork, token_digest};
@@ -15,9 +17,11 @@ use super::{Node, action, block_on};
 /// The method and action of each kind of job.
 const KINDS: [(&str, &str); 3] = [("DELETE", "delete-listrange"), ("POST", "copy-bck"), ("POST", "move-bck")];
 
-/// The token of a user. By the node's clock it has long expired, which must not stop a job.
+/// The one token of a user. By the node's clock it has long expired, which must not stop a job.
 fn token(node: &Node, user: &str) -> String {
-    node.gate.issue(user, Access(0), 3600, 1_000_000).unwrap()
+    static ISSUED: Mutex<BTreeMap<String, String>> = Mutex::new(BTreeMap::new());
+    let issue = || node.gate.issue(user, Access(0), 3600, 1_000_000).unwrap();
+    ISSUED.lock().entry(user.into()).or_insert_with(issue).clone()
 }
 
 fn send(node: &Node, user: &str, line: &str, body: &str) -> String {
