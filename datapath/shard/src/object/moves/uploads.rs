@@ -61,14 +61,10 @@ async fn take(shard: &Shard, place: &Place, from: &Taking<'_>, id: &str) -> Resu
     };
     let record = fetched.record().clone();
     fetched.close();
-    match uploads::here(shard, place, id).await {
-        Ok(_) => {}
-        Err(Failure::Store(StoreError::NoSuchUpload { .. })) => {
-            let (bucket, name, upload) = (place.bucket.clone(), place.name.clone(), id.to_owned());
-            let attrs = relocate::attrs_of(&UploadInfo { id: upload.clone(), name: name.clone(), record });
-            place.take_in(shard, Change::AdoptUpload { bucket, name, upload, attrs }).await?;
-        }
-        Err(failure) => return Err(failure),
+    if uploads::if_open(uploads::here(shard, place, id).await)?.is_none() {
+        let (bucket, name, upload) = (place.bucket.clone(), place.name.clone(), id.to_owned());
+        let attrs = relocate::attrs_of(&UploadInfo { id: upload.clone(), name: name.clone(), record });
+        place.take_in(shard, Change::AdoptUpload { bucket, name, upload, attrs }).await?;
     }
     let have = uploads::parts(shard, place, id).await?;
     for number in numbers.into_iter().filter_map(|number| u32::try_from(number).ok()) {
