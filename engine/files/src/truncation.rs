@@ -45,7 +45,7 @@ impl TruncationGuard {
     }
 
     /// The result of `close`.
-    pub fn check(&self, path: &str) -> Result<()> {
+    pub(crate) fn check(&self, path: &str) -> Result<()> {
         let Self { cached_size, size, position, .. } = *self;
         if position != Some(cached_size) {
             return Ok(());

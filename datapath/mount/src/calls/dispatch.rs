@@ -109,7 +109,7 @@ impl Mount {
                 Ok(done.opened(&self.open_to_read(node, caller)?))
             }
             Call::Flush { handle, owner } => {
-                files.flush(handle, owner, thread).and(self.check_reads(node, handle)).map(|()| done)
+                files.flush(handle, owner, thread).and(self.check_reads(node, handle, thread)).map(|()| done)
             }
             Call::Sync { handle } => files.sync(handle).map(|()| done),
             Call::Release { handle } => {

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::SystemTime;
 
 use parking_lot::Mutex;
-use weir_files::{FileSystem, Modes, Named, Options, Stat, TruncationGuard};
+use weir_files::{FileSystem, Modes, Named, Options, Stat};
 use weir_fuse::Attributes;
 
 use crate::ahead::{Ahead, PIECE_BYTES};
@@ -41,8 +41,6 @@ pub(crate) struct Mount {
     pub(crate) ahead: Arc<Ahead>,
     /// The handles that read by requests.
     pub(crate) readings: Mutex<HashMap<u64, Arc<Mutex<Reading>>>>,
-    /// The guards of some of them.
-    guards: Mutex<HashMap<u64, TruncationGuard>>,
     /// The inodes that have a backing file, in the order in which they got it.
     pub(crate) backed: Mutex<VecDeque<u64>>,
     /// The abilities that were agreed with the kernel.
@@ -82,7 +80,6 @@ impl Mount {
             abilities: host.state.abilities().into(),
             may_pass: true.into(),
             readings: Mutex::default(),
-            guards: Mutex::default(),
             waiters: Mutex::default(),
             started_ns,
             settings,

@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use parking_lot::Mutex;
 use weir_ais::mount::Pass;
-use weir_files::{Fetcher, Inode, Request, Result, Source, Stored, Use, Version, Way};
+use weir_files::{Fetcher, Inode, Request, Result, Source, Stored, TruncationGuard, Use, Version, Way};
 use weir_fuse::{Opened, ability};
 
 use super::{BLOCK_BYTES, Mount, block_bytes};
@@ -35,6 +35,7 @@ pub(crate) struct Reading {
     is_here: bool,
     /// Bytes that the kernel has asked for, and those of them that were for the page cache.
     bytes: (u64, u64),
+    guard: Option<TruncationGuard>,
 }
 
 /// The body of an answer.
@@ -107,6 +108,7 @@ impl Mount {
         let mut opening = Opening { mount: self, node, file: None, whole: None, is_here: false };
         let (opened, counts) =
             (Opened { handle: request.id, closes_silently: true, ..Opened::default() }, &self.client.counts);
+        let mut guard = None;
         let opened = match self.files.open_to_read(node, request, &mut opening)? {
             Way::Passed(id, size) => {
                 counts.add(Count::PassedOpens, 1);
@@ -114,8 +116,8 @@ impl Mount {
                 return Ok(Opened { backing: Some(id), ..opened });
             }
             Way::Changing => Opened { is_direct: true, ..opened },
-            Way::Guarded(guard) => {
-                self.guards.lock().insert(request.id, guard);
+            Way::Guarded(new) => {
+                guard = Some(new);
                 Opened { is_direct: true, closes_silently: false, ..opened }
             }
             Way::Fetched(using) => {
@@ -124,22 +126,30 @@ impl Mount {
                 Opened { is_direct: !is_cached, keeps_pages: !using.has_old_pages, ..opened }
             }
         };
-        self.readings.lock().insert(request.id, self.new_reading(opening.whole, opening.is_here));
+        let reading = self.new_reading(opening.whole, opening.is_here);
+        reading.lock().guard = guard;
+        self.readings.lock().insert(request.id, reading);
         Ok(opened)
     }
 
     fn new_reading(&self, whole: Option<(Version, Arc<Piece>)>, is_here: bool) -> Arc<Mutex<Reading>> {
         let (version, piece) = whole.unzip();
         let stream = Stream::new(self.ahead.clone(), piece);
-        Arc::new(Mutex::new(Reading { stream, version: version.unwrap_or_default(), is_here, bytes: (0, 0) }))
+        Arc::new(Mutex::new(Reading {
+            stream,
+            version: version.unwrap_or_default(),
+            is_here,
+            bytes: (0, 0),
+            guard: None,
+        }))
     }
 
     pub(super) fn read(&self, handle: u64, range: Range<u64>, is_for_pages: bool) -> Result<Bytes> {
-        let range = match self.guards.lock().get_mut(&handle) {
-            // The kernel takes a short read of pages for the end of the file.
-            Some(guard) if !is_for_pages => guard.read(range, block_bytes),
-            _ => range,
-        };
+        // The kernel takes a short read of pages for the end of the file.
+        let reading = self.readings.lock().get(&handle).filter(|_| !is_for_pages).cloned();
+        let range = reading
+            .and_then(|reading| Some(reading.lock().guard.as_mut()?.read(range.clone(), block_bytes)))
+            .unwrap_or(range);
         self.files.read(handle, range, |source, range| {
             // A writer, or a handle of an earlier worker, gets its state here.
             let shared =
@@ -171,14 +181,14 @@ impl Mount {
     }
 
     /// Fails the `close` of a program that has truncated its copy of the file.
-    pub(super) fn check_reads(&self, node: u64, handle: u64) -> Result<()> {
-        let guard = self.guards.lock().get(&handle).copied();
-        guard.map_or(Ok(()), |guard| guard.check(self.files.tree().get(node).map_or("", Inode::path)))
+    pub(super) fn check_reads(&self, node: u64, handle: u64, thread: u32) -> Result<()> {
+        let reading = self.readings.lock().get(&handle).cloned();
+        let guard = reading.and_then(|reading| reading.lock().guard);
+        guard.map_or(Ok(()), |guard| self.files.close_guarded(node, thread, &guard))
     }
 
     /// Ends a handle, and learns from its reads how to open the file next time.
     pub(super) fn release(&self, node: u64, handle: u64) {
-        self.guards.lock().remove(&handle);
         let reading = self.readings.lock().remove(&handle);
         let wanted = reading.and_then(|reading| {
             let Reading { bytes: (bytes, for_pages), is_here, .. } = *reading.lock();

@@ -45,7 +45,8 @@ use weir_types::limits::OBJECT_NAME_BYTES_MAX;
 
 use crate::path_locks::{Mode, PathLock, PathLocks};
 use crate::{
-    Cluster, Draft, Entry, Errno, Host, Inode, Lifetimes, Listings, Page, Result, Staging, Tree, path,
+    Cluster, Draft, Entry, Errno, Failure, Host, Inode, Lifetimes, Listings, Page, Result, Staging, Tree,
+    path,
 };
 pub use listing::Names;
 pub use lookup::{Named, Stat};
@@ -107,6 +108,8 @@ pub struct FileSystem {
     retried: Mutex<HashMap<u32, u64>>,
     /// The cached size of each file that such an open has found larger, and when, by the thread and the path.
     outgrown: Mutex<HashMap<(u32, String), (u64, u64)>>,
+    /// The path and the error of each thread's last truncated copy, and when it closed that file.
+    truncated: Mutex<HashMap<u32, (String, Failure, u64)>>,
     /// The first pages that `opendir` has fetched and nobody has read, by the directory and the thread.
     opened: Mutex<HashMap<(u64, u32), Arc<Page>>>,
     /// Lookups that need the same page take turns.
@@ -138,7 +141,7 @@ impl FileSystem {
                 (draft.len, draft.modified_ns) = (staging.size(draft.file), host.wall_ns());
             }
         }
-        let (locks, reserved, retried, opened, outgrown, last_dated) = Default::default();
+        let (locks, reserved, retried, opened, outgrown, truncated, last_dated) = Default::default();
         Self {
             leases: Mutex::new(leases::Leases::of(&tree)),
             tree: Mutex::new(tree),
@@ -155,6 +158,7 @@ impl FileSystem {
             retried,
             opened,
             outgrown,
+            truncated,
             last_dated,
         }
     }
@@ -169,6 +173,7 @@ impl FileSystem {
         let now_ns = self.host.now_ns();
         self.listings.lock().trim(now_ns);
         self.outgrown.lock().retain(|_, (_, at_ns)| now_ns < *at_ns + OPEN_MAX_NS);
+        self.truncated.lock().retain(|_, (.., at_ns)| now_ns < *at_ns + OPEN_MAX_NS);
         self.opened.lock().retain(|_, page| now_ns < page.asked_ns + SECOND_NS);
         self.retried.lock().retain(|_, at_ns| now_ns < *at_ns + SECOND_NS);
         self.reserved.lock().retain(|_, (_, until_ns)| now_ns < *until_ns);

@@ -43,6 +43,7 @@ impl FileSystem {
         if request.is_resent {
             self.tree().close(request.id);
         }
+        self.report_truncation(node, request.thread)?;
         if self.options.is_writable {
             self.place_appends(node)?;
         }

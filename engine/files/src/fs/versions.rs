@@ -81,6 +81,25 @@ impl FileSystem {
         TruncationGuard::new(cached_size, inode.size())
     }
 
+    /// Fails the `close` of a thread that has truncated its copy of a file.
+    pub fn close_guarded(&self, node: u64, thread: u32, guard: &TruncationGuard) -> Result<()> {
+        let path = self.with_inode(node, |inode| inode.path().to_owned())?;
+        let Err(failure) = guard.check(&path) else { return Ok(()) };
+        // All threads outside the mount's PID namespace have the ID 0.
+        if thread != 0 {
+            self.truncated.lock().insert(thread, (path, failure.clone(), self.host.now_ns()));
+        }
+        Err(failure)
+    }
+
+    /// Reports that error again at the thread's next open, unless that is a retry: many programs ignore `close`.
+    pub(super) fn report_truncation(&self, node: u64, thread: u32) -> Result<()> {
+        let Some((path, failure, _)) = self.truncated.lock().remove(&thread) else { return Ok(()) };
+        let is_retry = self.with_inode(node, |inode| inode.path() == path).unwrap_or(false);
+        // The kernel would hide `ESTALE` by a retry of its own.
+        if is_retry { Ok(()) } else { Err(Failure::new(Errno::EIO, failure.why)) }
+    }
+
     /// If the object is gone, takes the inode's name, and has the kernel look it up again.
     pub(super) fn unless_gone(&self, node: u64, failure: Failure) -> Failure {
         if failure.errno != Errno::ENOENT {
