@@ -1,5 +1,7 @@
 """A host that clients reach, and other hosts do not, serves no replaced object, and soon admits no client."""
 
+import contextlib
+
 import pytest
 from faults import CONTROL, OUTSIDE, site
 from harness.losses import until
@@ -39,6 +41,50 @@ def test_an_isolated_host_serves_no_key_that_has_failed_over(tmp_path, place):
             assert [faulty.ask("GET", path).body for path in unmoved] == [b"old"] * 2
             until("it is unready", lambda: probes(faulty) == [503] * 3)
         assert [faulty.ready().ask("GET", path).body for path in replaced + created] == [b"new"] * 4
+
+
+def test_a_removed_host_serves_no_outdated_remote_object(tmp_path):
+    with site(tmp_path) as at:
+        healthy, _, faulty = at.start_weir()
+        healthy.weir("cache", "set", "s3://remote/fixed", "--immutable")
+        paths = [f"/s3/remote/{faulty.owned_key('remote', prefix)}" for prefix in ("replaced", "fixed", "deleted")]
+        s3 = faulty.s3(retries=False)
+
+        def read(path):
+            """Repeats the read on one connection, so that the node keeps the object open."""
+            return {s3.get_object(Bucket="remote", Key=path.split("/")[-1])["Body"].read() for _ in range(4)}
+
+        for path in paths:
+            assert healthy.ask("PUT", path, b"old").status == 200 and read(path) == {b"old"}
+        with isolated(faulty):
+            until("it is offline", lambda: healthy.ask("GET", "/v1/daemon?what=smap").body.count(b"silent_since") == 2)
+            healthy.weir("cluster", "remove", "--lost", faulty.address)
+            for path in paths[:2]:
+                until("the key has moved", lambda path=path: healthy.ask("PUT", path, b"new").status == 200)
+                assert read(path) == {b"new"}
+            assert healthy.ask("DELETE", paths[2]).status == 204
+            assert [faulty.ask(method, paths[2]).status for method in ("HEAD", "GET")] == [404] * 2
+
+
+def test_a_holder_that_regains_the_quorum_keeps_its_promise(tmp_path):
+    with site(tmp_path) as at:
+        gateway, holder, owner = at.start_weir([{}, {"role": "target"}, {"role": "target"}])
+        spare = next(node for node in gateway.top()["nodes"] if node["role"] == "target" and gateway.address in node["address"])
+        gateway.weir("cluster", "maintenance", spare["id"])
+        gateway.weir("cluster", "wait", "--timeout", 60)
+        key, s3 = owner.owned_key("protected"), owner.s3(retries=False)
+        path = f"/s3/protected/{key}"
+        assert holder.ask("PUT", path, b"old").status == 200
+        with owner.dropping(f"ip saddr {gateway.address}"), contextlib.ExitStack() as shifted:
+            # The owner must be lost first, and the holder must not learn of that.
+            until("the owner has no lease", lambda: probes(owner)[2] == 503)
+            with holder.dropping(f"ip saddr {gateway.address}"):
+                for _ in range(4):
+                    assert s3.get_object(Bucket="protected", Key=key)["Body"].read() == b"old"
+                shifted.enter_context(isolated(owner))
+            until("the key has failed over", lambda: holder.ask("PUT", path, b"new").status == 200)
+            with pytest.raises(s3.exceptions.ClientError, match="lost contact"):
+                s3.get_object(Bucket="protected", Key=key)
 
 
 @pytest.mark.parametrize("knows_of_quorum", [False, True])

@@ -1,7 +1,6 @@
 //! A process without a lease asks other nodes whether the cluster goes on without it. The answers decide whether it stays
 //! ready, admits clients, and serves keys that can fail over (decision 104).
 
-use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 use weir_agreement::runtime;
 use weir_ais::{NodeHealth, What};
-use weir_cluster::{ClusterView, Node, failover, hrw};
+use weir_cluster::{ClusterView, Node, NodeId, failover, hrw};
 
 use crate::core::ControlCore;
 use crate::page;
@@ -22,8 +21,8 @@ use crate::service::NotInService;
 const ROUND: Duration = Duration::from_secs(1);
 /// How long a node may take to answer.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
-/// How long a target's confirmation counts from its request. It outlasts two rounds that wait for a silent target.
-const CONFIRMED: Duration = Duration::from_secs(5);
+/// How long a target may take to promise. A promise outlasts two rounds that wait for a silent target.
+const PROMISE_WAIT_MAX: Duration = Duration::from_millis(1400);
 /// The gateways that a round asks, and as many targets.
 const ASKED_MAX: usize = 2;
 /// Rounds that must find this process cut off. One may be a race with the election of a leader.
@@ -36,7 +35,6 @@ const LOST_TARGETS_MIN: usize = 3;
 /// The fields of a node's status that these questions need. The others cost a look at each disk.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct LeaseStatus {
-    smap_version: String,
     health: Option<NodeHealth>,
 }
 
@@ -45,7 +43,27 @@ impl LeaseStatus {
     pub(crate) const SELECTOR: &[u8] = b"lease";
 
     pub(crate) fn of(core: &ControlCore, view: &ClusterView) -> Self {
-        Self { smap_version: view.smap.version.to_string(), health: Some(core.health(view)) }
+        Self { health: Some(core.health(view)) }
+    }
+}
+
+/// The body of a status request with which an owner asks for a [promise](ClusterView::promise). The response is a
+/// boolean. A node of release 0.4.0 sends its status instead, and so promises nothing.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct PromiseRequest {
+    owner: NodeId,
+    map_version: u64,
+}
+
+impl PromiseRequest {
+    /// Returns whether this process promises. With a lease it does not, because the owner's keys are about to fail over.
+    pub(crate) fn grant(&self, core: &ControlCore) -> bool {
+        let allowing = || core.view().ok().filter(|view| view.may_promise(&self.owner, self.map_version));
+        let Some(view) = allowing().filter(|_| !core.raft.lease().holds(Instant::now())) else {
+            return false;
+        };
+        view.promise(&self.owner, Instant::now());
+        allowing().is_some()
     }
 }
 
@@ -108,31 +126,25 @@ fn is_expired(stale: Duration, stale_max: Option<Duration>, others_have_leases: 
 
 /// While this target has no lease, collects the evidence for [`ClusterView::is_ownership_confirmed`].
 pub(crate) async fn confirm_forever(core: Arc<ControlCore>) {
-    let mut confirmed = BTreeMap::new();
-    while let Some(view) = core.view().ok().filter(|view| view.me.target.is_some()) {
+    while let Ok(view) = core.view() {
+        let Some(owner) = view.me.target.clone() else { return };
         let asked = Instant::now();
         // Most elections are over before all targets would ask each other.
         let is_due = core.raft.lease().stale_for(asked).is_some_and(|stale| stale >= ROUND);
-        if let Some(replicas) = view.bmd.replicas().filter(|_| is_due) {
-            let is_asked = |node: &&Node| !view.me.is(node) && replicas.has_all(node.id.as_str());
-            let targets = Vec::from_iter(view.smap.targets.values().filter(is_asked));
-            let answers = join_all(targets.iter().map(|node| status(&core, node))).await;
-            let confirms = |status: &LeaseStatus| {
-                has_lease(status) != Some(true)
-                    && status.smap_version.parse().is_ok_and(|version: u64| version <= view.smap.version)
-            };
-            // A late answer does not revoke the last one.
-            confirmed.retain(|_, until| asked < *until);
-            for (node, answer) in targets.iter().zip(answers) {
-                match answer.as_ref().map(confirms) {
-                    Some(true) => _ = confirmed.insert(node.id.clone(), asked + CONFIRMED),
-                    Some(false) => _ = confirmed.remove(&node.id),
-                    None => {}
-                }
-            }
-            view.health.set_confirmations(confirmed.clone());
+        if is_due && view.bmd.replicas().is_some() {
+            let request = PromiseRequest { owner, map_version: view.smap.version };
+            let others = view.smap.targets.values().filter(|node| !view.me.is(node));
+            join_all(others.map(|node| ask_for_promise(&core, &view, node, &request))).await;
         }
         runtime::sleep(ROUND.saturating_sub(asked.elapsed())).await;
+    }
+}
+
+async fn ask_for_promise(core: &ControlCore, view: &ClusterView, node: &Node, request: &PromiseRequest) {
+    let (body, asked) = (serde_json::to_vec(request).unwrap_or_default(), Instant::now());
+    let answer = page::ask(core, node, What::NodeStatus, &body);
+    if let Ok(Some(true)) = runtime::timeout(PROMISE_WAIT_MAX, answer).await {
+        view.note_promise(&node.id, asked);
     }
 }
 

@@ -67,6 +67,9 @@ impl ControlCore {
         runtime::spawn(api::enforce_forever(core.clone()));
         core.figures.history.keep(&core);
         if core.raft.peers_state().is_some() {
+            if let Ok(view) = core.view() {
+                view.inherit_promises(core.started);
+            }
             runtime::spawn(crate::contact::watch_forever(core.clone()));
             runtime::spawn(crate::contact::confirm_forever(core.clone()));
         }

@@ -117,6 +117,14 @@ impl Cache {
         self.time.now()
     }
 
+    /// Whether this process has lacked a lease at or after this time. It may then have been removed from the cluster, and
+    /// another target may have written the key.
+    #[inline]
+    pub(crate) fn lacks_lease(&self, name: Name<'_>, since: Moment) -> bool {
+        let since = self.time.began.0 + std::time::Duration::from_nanos(since.saturating_sub(self.started()));
+        name.lease.stale_since(since, since).is_some()
+    }
+
     /// When this process started.
     pub(crate) fn started(&self) -> Moment {
         self.time.began.1

@@ -114,7 +114,11 @@ pub fn judge(cache: &Cache, name: Name<'_>, demand: Demand, copy: &Record) -> Re
     let (view, lease_resumed) = (name.view.index, name.lease.resumed());
     let proof = Proof { view, lease_resumed, signs: signs.count(name.digest), ..Proof::default() };
     let mut need = rule.need(demand, copy);
-    let is_bypassed = rule.age != Age::Immutable && is_bypassed(name);
+    let lacks_lease = cache.lacks_lease(name, came);
+    if lacks_lease {
+        need.in_outage = came;
+    }
+    let is_bypassed = lacks_lease || rule.age != Age::Immutable && is_bypassed(name);
     if is_bypassed {
         need.unasked = came;
     }
@@ -328,6 +332,9 @@ fn remembered(cache: &Cache, name: Name<'_>, demand: Demand) -> Option<(Said, Mo
 }
 
 fn earliest_answer(cache: &Cache, name: Name<'_>, demand: Demand, need: Need, known: Moment) -> Need {
+    if cache.lacks_lease(name, demand.came) {
+        return Need { unasked: demand.came, in_outage: demand.came };
+    }
     let sign = cache.guard.signs().after(name.digest, known).unwrap_or(0);
     let earliest = if is_bypassed(name) { demand.came } else { sign.min(demand.came) };
     Need { unasked: need.unasked.max(earliest), ..need }

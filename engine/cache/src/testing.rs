@@ -38,7 +38,7 @@ pub(crate) struct Rig {
     /// In rising order, with their digests.
     pub(crate) names: Vec<(ObjectName, u64)>,
     pub(crate) view: ClusterView,
-    lease: Lease,
+    pub(crate) lease: Lease,
 }
 
 impl Rig {

@@ -3,16 +3,15 @@
 //! The data path records its observations here. Keepalives carry them to the leader, which alone decides whether a node
 //! leaves service. Reads use them at once, also without a quorum.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use serde::{Deserialize, Serialize};
-use weir_types::Bucket;
 
-use crate::{ClusterView, Node, NodeFlags, NodeId, hrw};
+use crate::promises::Promises;
+use crate::{Node, NodeFlags, NodeId};
 
 /// Why the leader has taken a running node out of service, or out of the replica sets.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -83,8 +82,7 @@ pub struct Health {
     symptoms: ArcSwap<Symptoms>,
     is_lagging: AtomicBool,
     is_expired: AtomicBool,
-    /// The targets that know of no failover that this process has missed, and until when their word counts.
-    confirmations: ArcSwap<BTreeMap<NodeId, Instant>>,
+    pub(crate) promises: Promises,
 }
 
 impl Health {
@@ -122,12 +120,6 @@ impl Health {
         self.is_expired.store(is_expired, Ordering::Relaxed);
     }
 
-    /// Replaces the evidence for [`ClusterView::is_ownership_confirmed`]: the targets that have neither a lease nor a
-    /// newer map, and until when that counts.
-    pub fn set_confirmations(&self, confirmations: BTreeMap<NodeId, Instant>) {
-        self.confirmations.store(Arc::new(confirmations));
-    }
-
     /// Changes the symptoms. `change` runs again if another thread changed them meanwhile.
     pub fn update(&self, change: impl Fn(&mut Symptoms)) {
         self.symptoms.rcu(|old| {
@@ -135,19 +127,6 @@ impl Health {
             change(&mut new);
             new
         });
-    }
-}
-
-impl ClusterView {
-    /// Whether an owner without a lease may serve the key: every target that could take it over has just confirmed that
-    /// it has not (decision 104).
-    pub fn is_ownership_confirmed(&self, bucket: &Bucket, key: &str, now: Instant) -> bool {
-        let confirmations = self.health.confirmations.load();
-        let confirms = |id: &NodeId| {
-            self.me.target.as_ref() == Some(id) || confirmations.get(id).is_some_and(|until| now < *until)
-        };
-        let key = self.witnessed(bucket, key, hrw::object_digest(bucket, key));
-        key.is_none_or(|key| key.witnesses().iter().all(|id| confirms(id)))
     }
 }
 

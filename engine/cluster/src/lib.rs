@@ -42,6 +42,7 @@ mod node_request;
 mod on_demand;
 mod owners;
 mod prefetch_order;
+mod promises;
 mod promote_order;
 mod rename_order;
 mod replicas;

@@ -162,6 +162,12 @@ impl Replicas {
         self.members.contains(target) && !self.lost.iter().any(|lost| lost.as_str() == target)
     }
 
+    /// The members that were lost since the last sync.
+    #[inline]
+    pub(crate) fn lost(&self) -> &[NodeId] {
+        &self.lost
+    }
+
     /// Number of members that were lost since the last sync.
     pub fn lost_count(&self) -> usize {
         self.lost.len()

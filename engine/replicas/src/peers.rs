@@ -81,11 +81,13 @@ impl<'p, T: Target> Peers<'p, T> {
     /// Waits while a former owner may still answer reads of the name. Returns `true` if it had to wait. In that case
     /// `self` is out of date.
     pub(crate) async fn wait_for_hand_over(&self) -> Result<bool, StoreError> {
-        if !self.view.bmd.is_handing_over() || injected(Bug::HandOverSkipped) {
+        let must_wait =
+            |view: &ClusterView| view.bmd.is_handing_over() || view.is_bound_by_promise(|| self.target.now());
+        if !must_wait(&self.view) || injected(Bug::HandOverSkipped) {
             return Ok(false);
         }
         let give_up = self.target.now() + PATIENCE;
-        while self.target.state().views.load().is_some_and(|view| view.bmd.is_handing_over()) {
+        while self.target.state().views.load().is_some_and(|view| must_wait(&view)) {
             if self.target.now() >= give_up {
                 return Err(StoreError::Replicas(
                     "not every node knows the new owners yet: try again".into(),

@@ -551,7 +551,7 @@ impl Shard {
             Err(error) if error.may_pass() => {
                 Box::pin(self.wait_for_owner(bucket, name, permit.access())).await
             }
-            Ok(place) if self.shared.lease.holds(self.handle.now()) => return Ok(place),
+            Ok(place) if self.is_undisputed(&place.view) => return Ok(place),
             Err(PlaceError::Elsewhere(_))
                 if bucket.is_remote() && self.shared.reports.bypasses.has_unreported() =>
             {
@@ -563,9 +563,12 @@ impl Shard {
             Ok(_) => Box::pin(self.wait_for_confirmation(bucket, name)).await,
             Err(error) => return Err(error),
         }
+        let is_write = !restart::only_reads(permit.access());
+        let is_promised = |view: &ClusterView| is_write && self.is_promised(view, bucket, name);
+        Box::pin(self.wait_while(weir_cluster::failover::WAIT_MAX, is_promised)).await;
         let is_confirmed = self.is_ownership_confirmed(bucket, name);
         let place = self.own_place(self.view(), bucket, name, permit)?;
-        if is_confirmed { Ok(place) } else { Err(PlaceError::Unconfirmed) }
+        if is_confirmed && !is_promised(&place.view) { Ok(place) } else { Err(PlaceError::Unconfirmed) }
     }
 
     /// Makes the place of an object that this target owns under `view`. Ignores the bucket's access mask.

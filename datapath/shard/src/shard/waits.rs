@@ -47,6 +47,19 @@ impl Shard {
         failover::awaits_lease(&self.shared.lease, self.handle.now())
     }
 
+    /// Whether no other target can be serving the keys that this one owns by `view`.
+    #[inline]
+    pub(crate) fn is_undisputed(&self, view: &ClusterView) -> bool {
+        let now = self.handle.now();
+        self.shared.lease.holds(now) && !view.is_bound_by_promise(|| now)
+    }
+
+    /// Whether a former owner may still serve the key on this target's promise. Replication checks that too, but some
+    /// writes of write-back keys go straight to the origin.
+    pub(crate) fn is_promised(&self, view: &ClusterView, bucket: &Bucket, name: &ObjectName) -> bool {
+        view.is_bound_by_promise(|| self.handle.now()) && view.write_back.of(bucket, name.as_str()).is_some()
+    }
+
     /// Whether a key that this target owns by its view cannot have failed over.
     pub(crate) fn is_ownership_confirmed(&self, bucket: &Bucket, name: &ObjectName) -> bool {
         let now = self.handle.now();

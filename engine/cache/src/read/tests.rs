@@ -44,6 +44,22 @@ fn an_owner_that_is_marked_unreachable_revalidates_each_read() {
 }
 
 #[test]
+fn an_owner_without_a_lease_serves_no_copy_without_the_origin() {
+    for ttl in [None, Some(Duration::from_secs(60)), Some(weir_cluster::IMMUTABLE)] {
+        let (mut rig, now) = (Rig::new(), crate::testing::now());
+        Arc::make_mut(&mut rig.view.cache).set_default_max_age(ttl);
+        rig.lease = weir_cluster::Lease::none(now);
+        rig.lease.extend(now, now + Duration::from_secs(3));
+        let copy = fresh_copy(&rig);
+        assert!(proof(&rig, 0, &copy).is_some());
+        pass(1.0);
+        let came = rig.cache.now();
+        let due = judge(&rig.cache, rig.name(0), Demand { came, want: Want::Usual }, &copy).err();
+        assert_eq!(due.map(|due| due.need), Some(Need { unasked: came, in_outage: came }));
+    }
+}
+
+#[test]
 fn a_local_error_is_no_outage_of_the_origin() {
     for (error, expected) in [(FlightError::NoSpace, false), (FlightError::Origin("cut".into()), true)] {
         let rig = Rig::new();

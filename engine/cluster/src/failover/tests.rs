@@ -51,13 +51,54 @@ fn an_owner_without_a_lease_needs_the_recent_word_of_all_other_witnesses() {
     let check = |copies, others: &[usize], age: u32| {
         let (mut view, now) = (view(3, copies), Instant::now());
         view.me = Arc::new(Me { gateway: None, target: Some(id(1)) });
-        view.health.set_confirmations(others.iter().map(|other| (id(*other), now + TICK)).collect());
+        others.iter().for_each(|other| view.note_promise(&id(*other), now));
         let key = (0..99).map(|key| key.to_string()).find(|key| view.is_own(&bucket(), key)).unwrap();
         view.is_ownership_confirmed(&bucket(), &key, now + TICK * age)
     };
     assert!(check(1, &[], 0) && check(3, &[2, 3], 0));
-    assert!(!check(2, &[], 0) && !check(3, &[2], 0) && !check(3, &[2, 3], 1));
+    assert!(!check(2, &[], 0) && !check(3, &[2], 0) && !check(3, &[2, 3], 30));
     assert_ne!(check(2, &[2], 0), check(2, &[3], 0));
+}
+
+/// The view of one of three targets, after a change of the replica sets.
+fn view_at(target: usize, change: impl FnOnce(&mut Replicas)) -> ClusterView {
+    let mut view = view(3, 3);
+    let mut replicas = view.bmd.replicas().unwrap().clone();
+    change(&mut replicas);
+    Arc::make_mut(&mut view.bmd).set_replicas(Some(replicas));
+    ClusterView { me: Arc::new(Me { gateway: None, target: Some(id(target)) }), ..view }
+}
+
+#[test]
+fn a_promise_delays_only_the_failover_of_its_owner_and_survives_a_restart() {
+    let now = Instant::now();
+    let bound_ticks = |lost: &[usize], has_restarted| {
+        let view = view_at(2, |all| lost.iter().for_each(|lost| _ = all.lose(&id(*lost), 9)));
+        assert_eq!(view.may_promise(&id(1), view.smap.version), !lost.contains(&1));
+        assert!(!view.may_promise(&id(1), view.smap.version - 1));
+        if has_restarted {
+            view.inherit_promises(now)
+        } else {
+            view.promise(&id(1), now)
+        }
+        (0..99).filter(|tick| view.is_bound_by_promise(|| now + TICK * *tick)).count()
+    };
+    let losses = [&[][..], &[1], &[2], &[3]];
+    assert_eq!(losses.map(|lost| bound_ticks(lost, false)), [0, 30, 0, 0]);
+    assert_eq!(losses.map(|lost| bound_ticks(lost, true)), [0, 30, 0, 30]);
+}
+
+#[test]
+fn an_owner_without_a_lease_allows_for_a_sync_that_has_ended() {
+    let served = |wanted: &[usize], promised: &[usize]| {
+        let (view, now) =
+            (view_at(1, |all| all.want(wanted.iter().copied().map(id).collect())), Instant::now());
+        promised.iter().for_each(|other| view.note_promise(&id(*other), now));
+        let own = (0..99).map(|key| key.to_string()).filter(|key| view.is_own(&bucket(), key));
+        own.filter(|key| view.is_ownership_confirmed(&bucket(), key, now)).count()
+    };
+    assert_eq!((served(&[2, 3], &[2, 3]), served(&[1, 4], &[2, 3])), (0, 0));
+    assert!((1..served(&[1, 2, 3], &[2, 3])).contains(&served(&[1, 4], &[2, 3, 4])));
 }
 
 #[test]

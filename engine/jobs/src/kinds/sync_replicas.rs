@@ -54,6 +54,10 @@ pub(crate) async fn run(core: &Core, plan: u64, progress: &Progress) {
     let [first, longest] = AGAIN;
     let mut rest = first;
     while let Some(view) = work.view() {
+        if view.is_bound_by_promise(runtime::now) {
+            runtime::sleep(first).await;
+            continue;
+        }
         let done = progress.done().objects;
         *work.left.lock() = (0, String::new());
         work.round(&view).await;

@@ -215,6 +215,10 @@ fn remove_lost(context: &Context, name: &str) -> Result<(), ToolError> {
 
 /// Lets a person at a terminal think again before lost nodes are given up.
 pub(crate) fn confirm_loss(output: crate::output::Output) -> Result<(), ToolError> {
+    output.note(
+        "warning: make sure that the lost host is stopped. If it is only cut off, it serves its old ais:// objects to \
+         the clients that reach it, for up to stale_seconds",
+    );
     let question = "If this node is a target, each ais:// bucket without ec.enabled loses the objects that it has. Remove it?";
     match output.ask(question)? {
         Some(false) => Err(ToolError::Usage("nothing was removed".into())),

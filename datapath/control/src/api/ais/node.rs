@@ -17,7 +17,7 @@ use weir_work::percent;
 
 use super::{Answer, error, etl, host, jobs, json};
 use crate::api::{map_json, space};
-use crate::contact::LeaseStatus;
+use crate::contact::{LeaseStatus, PromiseRequest};
 use crate::core::ControlCore;
 use crate::disks::mountpaths_json;
 use crate::log::LogTail;
@@ -42,7 +42,10 @@ pub(super) async fn about(core: &ControlCore, id: &NodeId, what: What, body: &[u
         What::SysInfo => json(&sys_info(core).await?.mem_cpu),
         What::NodeStats => json(&stats(core, &view, id).await?),
         What::NodeStatus if body == LeaseStatus::SELECTOR => json(&LeaseStatus::of(core, &view)),
-        What::NodeStatus => json(&status(core, &view, id).await?),
+        What::NodeStatus => match serde_json::from_slice::<PromiseRequest>(body) {
+            Ok(request) => json(&request.grant(core)),
+            Err(_) => json(&status(core, &view, id).await?),
+        },
         What::Metrics => {
             let tracker = tracker(core, Role::Target);
             json(&tracker.keys().map(|name| (name, metric_kind(name))).collect::<BTreeMap<_, _>>())
