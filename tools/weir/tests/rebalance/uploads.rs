@@ -192,6 +192,25 @@ fn uploads_of_a_protected_bucket_go_on_when_targets_join_and_leave() {
     assert!(open.iter().all(|upload| upload.holders(&world).is_empty()));
 }
 
+/// Checks that each object is on its owner's disk already. A small one arrives in the journal, and gets its file later.
+fn assert_at_owners(world: &World, objects: &[Open]) {
+    let mut journaled = Vec::new();
+    for Open { name, parts, .. } in objects {
+        let disk = world.dir.path().join(format!("n{}/mp1", world.cluster.owner(BUCKET, name)));
+        let (file, bytes) = (disk.join(format!("@ais/{BUCKET}/%ob/{name}")), &parts[0].1);
+        let is_in_segment = |number| {
+            let segment = std::fs::read(disk.join(format!(".weir/journal-{number}"))).unwrap();
+            segment.windows(bytes.len()).any(|window| window == bytes)
+        };
+        if !file.exists() {
+            assert!((0..2).any(is_in_segment), "{} is not in the journal either", file.display());
+            println!("{name} is only in the journal");
+            journaled.push(file);
+        }
+    }
+    until("each object has its file", || journaled.iter().all(|file| file.exists()).then_some(()));
+}
+
 /// Completes uploads of one, two and three parts. Then has a target join, and another one leave.
 fn move_completed(mut world: World, rest: fn(&World, usize)) {
     let complete = |number: usize| {
@@ -204,14 +223,12 @@ fn move_completed(mut world: World, rest: fn(&World, usize)) {
     };
     let objects: Vec<Open> = (0..UPLOADS).map(complete).collect();
     let check = |world: &World| {
+        assert_at_owners(world, &objects);
         for object in &objects {
             for (at, (_, bytes)) in object.parts.iter().enumerate() {
                 let got = of(world, 0, &format!("GET {}?partNumber={}", object.path(), at + 1), b"");
                 assert!(got.status == 206 && got.body == *bytes, "part {} of {}", at + 1, object.name);
             }
-            let owner = world.cluster.owner(BUCKET, &object.name);
-            let file = format!("n{owner}/mp1/@ais/{BUCKET}/%ob/{}", object.name);
-            assert!(world.dir.path().join(&file).exists(), "{file}");
         }
     };
     let added = world.add();
