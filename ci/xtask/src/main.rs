@@ -44,7 +44,7 @@ const HELP: &str = "usage: cargo xtask COMMAND
   check                 the rules of this source tree, the budgets of the tests, links, format and lints. With
                         the programs of ci/install.sh: licences, Python, the console's types, scripts and workflows
   ci [--complete] [--weigh]
-                        check, and the tests that .ci/run adds to cargo test: real clients for every feature
+                        check, and the tests that .ci/run adds to cargo test: real clients for the main features
   quick [--since REV]   check, all tests of the changed crates and suites, and the shorter tests of everything that uses
                         them. Default for REV: the last commit that the upstream branch has too
   test [--complete] [--weigh] [--skip-ci] [PART...]

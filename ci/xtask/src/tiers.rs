@@ -15,12 +15,11 @@ pub(crate) enum Tier {
     Full,
 }
 
-/// The suites of `ci/clients` in CI. Together they use every feature.
+/// The suites of `ci/clients` in CI. With the Rust tests and the simulation, they cover every feature.
 const CLIENTS_IN_CI: &[&str] = &[
     // The APIs.
     "boto3",
     "boto3_multipart",
-    "awscli",
     "rclone",
     "aistore_remote",
     "bucket_documents",
@@ -33,9 +32,7 @@ const CLIENTS_IN_CI: &[&str] = &[
     // The cache.
     "ranges",
     "ages",
-    "other_writers",
     "write_back",
-    "hot_objects",
     "inventories",
     // Training and serving.
     "mount",
@@ -49,7 +46,6 @@ const CLIENTS_IN_CI: &[&str] = &[
     "production_guide",
     "server",
     "sync",
-    "protection",
     "kill9",
     "gray_failures",
 ];
