@@ -11,6 +11,7 @@ from harness.losses import until
 
 pytestmark = [pytest.mark.root, pytest.mark.big]
 
+DELAYED = ["-p", "ec.enabled=true", "-p", "ec.objsize_limit=-1", "-p", "ec.parity_slices=1", "-p", "write_policy.data=delayed"]
 SLICED = ["-p", "ec.enabled=true", "-p", "ec.objsize_limit=0", "-p", "ec.data_slices=2", "-p", "ec.parity_slices=1"]
 
 
@@ -58,16 +59,67 @@ def test_uploads_go_on_without_their_owner_and_after_its_return(tmp_path, bucket
         assert (copies(at, changed), copies(at, late), listed(s3, bucket)) == (0, 0, [])
 
 
+def ask_owner(at, via, method, path, body):
+    answer = via.ask(method, path, body)
+    if answer.status != 307:
+        return answer
+    url = urlsplit(answer.header("location"))
+    return next(host for host in at.hosts if host.address == url.hostname).ask(method, f"{url.path}?{url.query}", body)
+
+
+def directory(hosts, upload):
+    (found,) = (path for host in hosts for path in host.disk.path.rglob(f"%mu/{upload.named['UploadId']}"))
+    return found
+
+
+def test_a_returning_owner_completes_no_upload_with_an_outdated_part(tmp_path):
+    damages = {
+        "corrupt": lambda path: (path / "00001").write_bytes(b"bad"),
+        "truncated": lambda path: os.truncate(path / "00001", 1),
+        "missing": lambda path: (path / "00001").unlink(),
+        "part-record": lambda path: os.setxattr(path / "00001", "user.weir", b"junk"),
+        "upload-record": lambda path: os.setxattr(path / "upload", "user.weir", b"junk"),
+        "healthy": lambda path: None,
+    }
+    with site(tmp_path) as at:
+        leader, via, owner = at.start_weir()
+        uploads = {kind: Upload(via.s3(), "protected", owner.owned_key("protected", kind)) for kind in damages}
+        replicas = {kind: directory([leader, via], upload) for kind, upload in uploads.items()}
+        with owner.killed():
+            for kind, upload in uploads.items():
+                upload.send(1, b"new")
+                damages[kind](replicas[kind])
+        owner.ready()
+        until("the sync has ended", lambda: via.metric("weir_replicas_settled") == 1, 240)
+        order = b'{"action": "mpt-complete", "value": [{"part-number": 1}]}'
+        path = "/v1/objects/protected/{Key}?provider=ais&uploadId={UploadId}"
+        got = {kind: ask_owner(at, via, "POST", path.format(**upload.named), order).status for kind, upload in uploads.items()}
+        assert got == dict.fromkeys(damages, 404) | {"missing": 400, "healthy": 200}
+        uploads["healthy"].get()
+
+
+def test_a_sync_aborts_an_unreplicated_upload_that_cannot_move(tmp_path):
+    with site(tmp_path) as at:
+        leader, via, owner = at.start_weir()
+        leader.weir("create", *DELAYED, "ais://delayed")
+        s3, key = via.s3(), owner.owned_key("delayed")
+        with owner.killed():
+            upload = Upload(s3, "delayed", key)
+            os.truncate(directory([leader, via], upload) / "00001", 1)
+        owner.ready()
+        until("the sync has ended", lambda: via.metric("weir_replicas_settled") == 1, 240)
+        assert copies(at, upload) == 0
+        with pytest.raises(ClientError, match="NoSuchUpload"):
+            upload.complete()
+
+
 def test_an_append_goes_on_without_its_owner(tmp_path):
     with site(tmp_path) as at:
         _, via, owner = at.start_weir()
         s3, place = via.s3(), {"Bucket": "protected", "Key": owner.owned_key("protected")}
 
         def ask(query, body):
-            answer = via.ask("PUT", f"/v1/objects/protected/{place['Key']}?provider=ais&append_type={query}", body)
-            if answer.status == 307:
-                url = urlsplit(answer.header("location"))
-                answer = next(host for host in at.hosts if host.address == url.hostname).ask("PUT", f"{url.path}?{url.query}", body)
+            answer = ask_owner(at, via, "PUT", f"/v1/objects/protected/{place['Key']}?provider=ais&append_type={query}", body)
             assert answer.status == 200, answer.body
             return answer.header("ais-append-handle", "")
 
@@ -84,8 +136,7 @@ def test_an_append_goes_on_without_its_owner(tmp_path):
 def test_an_unreplicated_upload_waits_for_a_stalled_disk(tmp_path):
     with site(tmp_path) as at:
         leader, via, owner = at.start_weir()
-        leader.weir("create", "-p", "ec.enabled=true", "-p", "ec.objsize_limit=-1", "-p", "ec.parity_slices=1",
-                    "-p", "write_policy.data=delayed", "ais://delayed")
+        leader.weir("create", *DELAYED, "ais://delayed")
         upload = Upload(via.s3(), "delayed", owner.owned_key("delayed"))
         assert copies(at, upload) == 1
         with owner.disk.frozen():

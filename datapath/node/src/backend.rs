@@ -581,6 +581,13 @@ impl Cleanup for NodeBackend {
         cleanup::keep_house(&self.disks.now().disks).await
     }
 
+    async fn drop_upload(&self, bucket: &Bucket, name: &ObjectName, id: &str) -> Result<(), Error> {
+        for disk in cleanup::usable(&self.disks.now().disks) {
+            cleanup::drop_upload(&disk, bucket, name.clone(), id.to_owned()).await?;
+        }
+        Ok(())
+    }
+
     async fn drop_uploads(
         &self,
         bucket: &Bucket,

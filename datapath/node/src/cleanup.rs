@@ -159,7 +159,12 @@ pub(crate) async fn drop_uploads(
 }
 
 /// Drops an upload. Returns whether it was still there.
-async fn drop_upload(disk: &Disk, bucket: &Bucket, name: ObjectName, upload: String) -> Result<bool, Error> {
+pub(crate) async fn drop_upload(
+    disk: &Disk,
+    bucket: &Bucket,
+    name: ObjectName,
+    upload: String,
+) -> Result<bool, Error> {
     match disk
         .commits
         .change(Change::DropUpload { bucket: bucket.clone(), name, upload, map_version: None })
@@ -172,7 +177,7 @@ async fn drop_upload(disk: &Disk, bucket: &Bucket, name: ObjectName, upload: Str
 }
 
 /// The disks that accept changes.
-fn usable(disks: &[Disk]) -> Vec<Disk> {
+pub(crate) fn usable(disks: &[Disk]) -> Vec<Disk> {
     disks.iter().filter(|disk| disk.mountpath.poisoned().is_none()).cloned().collect()
 }
 

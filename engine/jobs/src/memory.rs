@@ -538,6 +538,11 @@ impl Cleanup for Memory {
         Ok(())
     }
 
+    async fn drop_upload(&self, _: &Bucket, _: &ObjectName, id: &str) -> Result<(), Error> {
+        self.uploads.lock().retain(|upload| upload.id != id);
+        Ok(())
+    }
+
     async fn drop_uploads(&self, _: &Bucket, _: &weir_work::UploadTest<'_>) -> Result<usize, Error> {
         Ok(0)
     }

@@ -11,6 +11,7 @@ use weir_types::Bucket;
 use crate::arrivals::Arrivals;
 use crate::injected::{Bug, injected};
 use crate::missing::Undone;
+use crate::uploads::SyncedUploads;
 use crate::{NameLocks, OutOfSync};
 
 /// The state of a target that all changes of its names share. Clones share it.
@@ -27,6 +28,8 @@ pub struct ReplicaState {
     pub loss: OutOfSync,
     /// Whether that loss may include all copies of a mirrored object. It is marked before `loss`.
     pub mirror_loss: OutOfSync,
+    /// The open uploads that need no further sync.
+    pub synced_uploads: SyncedUploads,
     pub(crate) arrivals: Arrivals,
     pub(crate) undone: Undone,
 }

@@ -95,13 +95,12 @@ impl<D: Disk> Volume<D> {
         self.upload_in(&BucketDirs::of(bucket)?.uploads.join(id)?, id).await
     }
 
+    /// An upload with a damaged record counts as absent. It can never complete, and an error would hide all other uploads.
     async fn upload_in(&self, dir: &DiskPath, id: &str) -> Result<Option<UploadInfo>, StoreError> {
-        let path = dir.join(UPLOAD_FILE)?;
-        let Look::Here(located) = self.locate_at(path.clone(), Access::Buffered).await? else {
+        let Look::Here(located) = self.locate_at(dir.join(UPLOAD_FILE)?, Access::Buffered).await? else {
             return Ok(None);
         };
-        let error = |error| StoreError::Record { path: path.to_string(), error };
-        let Some(record) = located.record.transpose().map_err(error)? else { return Ok(None) };
+        let Some(Ok(record)) = located.record else { return Ok(None) };
         Ok(record.name.clone().map(|name| UploadInfo { id: id.to_owned(), name, record }))
     }
 

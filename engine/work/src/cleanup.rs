@@ -31,6 +31,9 @@ pub trait Cleanup: Send + Sync {
     /// since `since_ns`. Returns the size of each.
     async fn drop_idle_appends(&self, bucket: &Bucket, since_ns: u64) -> Result<Vec<u64>, Error>;
 
+    /// Drops this target's copy of an upload or an append, if it has one.
+    async fn drop_upload(&self, bucket: &Bucket, name: &ObjectName, id: &str) -> Result<(), Error>;
+
     /// Drops the multipart uploads of a bucket that have ended. Appends stay. Returns their number.
     async fn drop_uploads(&self, bucket: &Bucket, has_ended: &UploadTest<'_>) -> Result<usize, Error>;
 }

@@ -57,7 +57,8 @@ pub trait Objects: Send + Sync {
         Ok(0)
     }
 
-    /// Moves an open upload of the object here if another target still holds it.
+    /// Moves an open upload of the object here if another target still holds it. For a replicated upload, does this
+    /// target's part of a sync instead.
     async fn own_upload(&self, bucket: &Bucket, name: &ObjectName, id: &str) -> Result<(), Error>;
 
     /// Whether the bucket holds no object. Open multipart uploads do not count.

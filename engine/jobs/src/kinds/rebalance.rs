@@ -100,46 +100,45 @@ async fn objects(core: &Core, version: u64, progress: &Progress) {
 }
 
 /// Moves this target's open uploads to their owners or syncs their replicas, while `view` returns a view. They do not count as
-/// objects. Calls `leave` with each upload that stays here, and the reason.
+/// objects. Calls `leave` with each upload that failed, and the reason. Returns the unreplicated ones among them.
 pub(super) async fn uploads(
     core: &Core,
     bucket: &Bucket,
     view: impl Fn() -> Option<Arc<ClusterView>>,
     leave: impl Fn(&dyn Display, &dyn Display),
-) {
-    let uploads = match core.backend.uploads(bucket).await {
-        Ok(uploads) => uploads,
-        Err(error) => return leave(bucket, &error),
-    };
-    for Upload { key: name, id: upload, .. } in uploads {
-        let Some(view) = view() else { return };
-        let owner = view.owner(bucket, name.as_str());
-        let (is_own, what) =
-            (owner.is_some_and(|owner| view.me.is(owner)), format!("upload {upload} of {name}"));
-        let targets = view.witnessed(bucket, name.as_str(), hrw::object_digest(bucket, name.as_str()));
-        if let Some((targets, me)) = targets.zip(view.me.target.as_ref())
-            && is_replicated_upload(&upload)
-            && (is_own || !targets.is_wanted_at(me.as_str()))
-        {
-            // The owner updates the replicas, and a target outside the replica set removes its copy.
-            if let Err(error) = core.backend.own_upload(bucket, &name, &upload).await {
-                leave(&what, &error);
+) -> Vec<Upload> {
+    let mut unmoved = Vec::new();
+    let uploads = core.backend.uploads(bucket).await.inspect_err(|error| leave(bucket, error));
+    for upload in uploads.unwrap_or_default() {
+        let Some(view) = view() else { break };
+        let Upload { key: name, id, .. } = &upload;
+        let has_replicas = is_replicated_upload(id)
+            && view.witnessed(bucket, name.as_str(), hrw::object_digest(bucket, name.as_str())).is_some();
+        let done = async {
+            if has_replicas {
+                core.backend.own_upload(bucket, name, id).await?;
             }
-            continue;
-        }
-        if is_own {
-            continue;
-        }
-        let Some(owner) = owner.filter(|owner| owner.is_here()) else {
-            leave(&what, &"its owner is offline");
-            continue;
+            ask_owner(core, &view, bucket, &upload).await
         };
-        // After a timeout the owner continues, and the next round checks the upload again.
-        let within = Duration::from_secs(MOVE_SECONDS_MAX);
-        let call = PeerCall::OwnUpload { bucket: bucket.clone(), name, upload, index: view.index };
-        if let Err(error) = core.ask(owner, call, within).await {
-            leave(&what, &error);
+        if let Err(error) = done.await {
+            leave(&format!("upload {id} of {name}"), &error);
+            unmoved.extend((!has_replicas).then_some(upload));
         }
+    }
+    unmoved
+}
+
+/// Has the owner take or sync an upload, unless this target is the owner.
+async fn ask_owner(core: &Core, view: &ClusterView, bucket: &Bucket, upload: &Upload) -> Result<(), Error> {
+    match view.owner(bucket, upload.key.as_str()) {
+        Some(owner) if view.me.is(owner) => Ok(()),
+        Some(owner) if owner.is_here() => {
+            let (bucket, name, upload) = (bucket.clone(), upload.key.clone(), upload.id.clone());
+            let call = PeerCall::OwnUpload { bucket, name, upload, index: view.index };
+            // After a timeout the owner continues, and the next round checks the upload again.
+            core.ask(owner, call, Duration::from_secs(MOVE_SECONDS_MAX)).await.map(drop).map_err(Error::busy)
+        }
+        _ => Err(Error::unavailable("its owner is offline")),
     }
 }
 

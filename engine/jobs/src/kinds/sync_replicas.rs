@@ -29,7 +29,7 @@ use weir_store::{CommitId, ListQuery, ListedObject};
 use weir_types::limits::SLICED_BYTES_MIN;
 use weir_types::{Bucket, Error, ObjectName, SlicesId};
 use weir_work::peer::Errand;
-use weir_work::{Backend, LocalPage};
+use weir_work::{Backend, LocalPage, Upload};
 
 use super::rebalance;
 use crate::core::Core;
@@ -40,7 +40,7 @@ use crate::write_back;
 
 /// Backoff between rounds, from the first value to the last. It doubles after a round without progress.
 const AGAIN: [Duration; 2] = [Duration::from_millis(300), Duration::from_secs(5)];
-/// Number of rounds that try to move the open uploads. A damaged upload must not keep the sync from ending.
+/// Number of rounds that try to move an unreplicated upload before it is aborted. A damaged one must not keep the sync from ending.
 const UPLOAD_ROUNDS: usize = 20;
 /// Fewest passes after which a scrub reports the objects that it could not compare.
 const SCRUB_PASSES: usize = 3;
@@ -167,8 +167,8 @@ impl Work<'_> {
         }
     }
 
-    /// Moves the open uploads of protected buckets to the owners of their names. An owner stops asking other targets
-    /// for uploads when the sync has ended.
+    /// Returns when each open upload here is synced, moved or aborted. After the sync this target may own the key, and
+    /// would complete any other upload with outdated parts.
     async fn uploads(&self) {
         let [mut rest, longest] = AGAIN;
         for round in 1.. {
@@ -176,22 +176,37 @@ impl Work<'_> {
             let has_witnesses =
                 |bucket| view.bmd.is_protected(bucket) || !view.write_back.rules(bucket).is_empty();
             for (bucket, _) in view.bmd.iter().filter(|(bucket, _)| has_witnesses(bucket)) {
-                rebalance::uploads(self.core, bucket, || self.view(), |what, why| self.leave(what, why))
-                    .await;
+                let unmoved =
+                    rebalance::uploads(self.core, bucket, || self.view(), |what, why| self.leave(what, why))
+                        .await;
+                if round >= UPLOAD_ROUNDS {
+                    self.abort_uploads(bucket, unmoved).await;
+                }
             }
             let (left, why) = std::mem::take(&mut *self.left.lock());
             self.progress.leave(left, &why);
             if left == 0 {
                 return;
             }
-            if round == UPLOAD_ROUNDS {
-                let why =
-                    format!("{left} open uploads were not moved, and their clients must begin again: {why}");
-                tracing::error!("{why}");
-                return self.progress.explain(why);
-            }
             runtime::sleep(rest).await;
             rest = (rest * 2).min(longest);
+        }
+    }
+
+    async fn abort_uploads(&self, bucket: &Bucket, uploads: Vec<Upload>) {
+        for Upload { key, id, .. } in uploads {
+            if self.view().is_none() {
+                return;
+            }
+            match async { self.core.backend.cleanup()?.drop_upload(bucket, &key, &id).await }.await {
+                Ok(()) => {
+                    let why =
+                        format!("aborted upload {id} of {bucket}/{key}, which could not move to its owner");
+                    tracing::error!("{why}; the first failure was: {}", self.left.lock().1);
+                    self.progress.explain(why);
+                }
+                Err(error) => tracing::warn!("upload {id} of {bucket}/{key} is not aborted yet: {error}"),
+            }
         }
     }
 

@@ -1,9 +1,10 @@
 //! Transport for the replicas of open uploads. [`weir_replicas::uploads`] decides what to send.
 
+use weir_cluster::hrw;
 use weir_disks::ThisTarget;
 use weir_replicas::uploads::{self as protocol, Piece};
 use weir_replicas::{Arrival, Verdict};
-use weir_store::{Change, CommitId, StoreError, is_replicated_upload};
+use weir_store::{Change, CommitId, DiskErrorKind, StoreError, is_replicated_upload};
 
 use super::put_stored;
 use crate::fail::Failure;
@@ -40,14 +41,43 @@ pub(crate) async fn remove_completed(shard: &Shard, place: &Place, id: &str) {
 /// removes its copy.
 pub(crate) async fn sync(shard: &Shard, place: &Place, id: &str) -> Result<(), Failure> {
     if !place.is_own() {
-        let Place { view, bucket, name, .. } = place;
-        let targets = view.witnessed(bucket, name.as_str(), place.digest()).zip(view.me.target.as_ref());
-        let is_surplus = targets.is_some_and(|(targets, me)| !targets.is_wanted_at(me.as_str()));
-        let plan = view.bmd.replicas().filter(|_| is_surplus).ok_or(StoreError::NotOwner)?.plan;
-        let state = &shard.shared.walker.state().replicas;
-        let arrival = Arrival::new(state, Piece::Record.digest(id), plan, CommitId::default());
-        return drop_here(shard, place, id, &arrival).await;
+        return drop_if_surplus(shard, place, id).await;
     }
+    // Each target that has the upload asks for its sync. The first request does the work for all.
+    let state = &shard.shared.walker.state().replicas;
+    let _lock = state.locks.lock(hrw::digest(id.as_bytes())).await;
+    let plan = shard.view().bmd.replicas().ok_or(StoreError::NotOwner)?.plan;
+    if uploads::if_open(uploads::here(shard, place, id).await)?.is_none() {
+        return replicate(shard, place, id, Piece::Record).await;
+    }
+    if state.synced_uploads.contains(plan, id) {
+        return Ok(());
+    }
+    replicate(shard, place, id, Piece::Reset).await?;
+    let mut sent = send_missing(shard, place, id).await;
+    if sent.as_ref().is_err_and(is_damage) {
+        // A part also lacks its sidecar if a client has just replaced it.
+        sent = send_missing(shard, place, id).await;
+    }
+    match sent {
+        Err(damage) if is_damage(&damage) => {
+            tracing::error!(bucket = %place.bucket, name = %place.name, "aborting the damaged upload {id}: {damage}");
+            uploads::if_open(uploads::abort(shard, place, id.to_owned()).await).map(drop)
+        }
+        sent => sent.map(|()| state.synced_uploads.insert(plan, id)),
+    }
+}
+
+/// Whether a part on this target is damaged, or lacks its sidecar.
+fn is_damage(failure: &Failure) -> bool {
+    match failure {
+        Failure::Store(StoreError::Disk(error)) => error.kind == DiskErrorKind::NotFound,
+        Failure::Store(error) => error.is_damage(),
+        _ => false,
+    }
+}
+
+async fn send_missing(shard: &Shard, place: &Place, id: &str) -> Result<(), Failure> {
     replicate(shard, place, id, Piece::Record).await?;
     for part in uploads::if_open(uploads::parts(shard, place, id).await)?.unwrap_or_default() {
         replicate(shard, place, id, Piece::PartIfMissing(part.number)).await?;
@@ -55,8 +85,14 @@ pub(crate) async fn sync(shard: &Shard, place: &Place, id: &str) -> Result<(), F
     Ok(())
 }
 
-/// Removes this target's replica, unless the replica plan has changed.
-async fn drop_here(shard: &Shard, place: &Place, id: &str, arrival: &Arrival) -> Result<(), Failure> {
+/// Removes this target's copy if the target is outside the replica set, unless the replica plan has changed.
+async fn drop_if_surplus(shard: &Shard, place: &Place, id: &str) -> Result<(), Failure> {
+    let Place { view, bucket, name, .. } = place;
+    let targets = view.witnessed(bucket, name.as_str(), place.digest()).zip(view.me.target.as_ref());
+    let is_surplus = targets.is_some_and(|(targets, me)| !targets.is_wanted_at(me.as_str()));
+    let Some(replicas) = view.bmd.replicas().filter(|_| is_surplus) else { return Ok(()) };
+    let state = &shard.shared.walker.state().replicas;
+    let arrival = &Arrival::new(state, Piece::Record.digest(id), replicas.plan, CommitId::default());
     let place = place.again(shard, Some(id)).await?;
     let (bucket, name) = (place.bucket.clone(), place.name.clone());
     let change = Change::DropUpload { bucket, name, upload: id.to_owned(), map_version: None };
@@ -66,6 +102,9 @@ async fn drop_here(shard: &Shard, place: &Place, id: &str, arrival: &Arrival) ->
 /// Sends this owner's current state of a piece.
 pub(super) async fn send(to: Replica<'_>, place: &Place, id: &str, piece: Piece) -> Result<Verdict, Failure> {
     let about = |part| Replica { upload: Some(UploadPiece { id, part }), ..to };
+    if piece == Piece::Reset {
+        return about(None).remove().await;
+    }
     let (Piece::Part(number) | Piece::PartIfMissing(number)) = piece else {
         return match uploads::if_open(uploads::here(to.shard, place, id).await)? {
             Some(upload) => {
