@@ -1,13 +1,15 @@
 //! Leads a client's request around a faulty owner, by the rules of [`weir_cluster::failover`]. It stands for
 //! `Shard::place`, `Relay::route` and `Failover` in `datapath/shard`, and has their steps and times.
 
-use std::cell::Cell;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use weir_agreement::runtime;
 use weir_cache::back::may_stand_in;
-use weir_cluster::failover::{self, Evidence, WAIT_MAX, has_successor, is_down, may_have_quorum};
+use weir_cluster::failover::{
+    self, Evidence, OutageWatch, RetryBudget, VERDICT_WITHIN, WAIT_MAX, has_successor, is_down,
+    may_have_quorum,
+};
 use weir_cluster::{ClusterView, Node, NodeId};
 use weir_store::{FlightError, StoreError};
 
@@ -19,10 +21,6 @@ use crate::{content, origin};
 
 /// How often a waiting request looks at the cluster's state.
 const POLL: Duration = Duration::from_millis(40);
-/// Within this time after a failed request, the probes or the cluster map show whether its owner is down.
-const VERDICT_WITHIN: Duration = Duration::from_millis(2500);
-/// Times that a request goes to an owner again.
-const RETRIES_MAX: u32 = 12;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Request {
@@ -54,9 +52,9 @@ impl Shard {
         if place.view.me.is(owner) {
             return self.serve_here(key, request).await;
         }
-        let (node, is_down, give_up) =
-            (owner.id.clone(), is_down(&place.view, owner), runtime::now() + WAIT_MAX);
-        let mut way = Failover { place, request, node, failed: Vec::new(), retries: 0, give_up };
+        let (node, is_down, budget) =
+            (owner.id.clone(), is_down(&place.view, owner), RetryBudget::new(runtime::now()));
+        let mut way = Failover { place, request, node, failed: Vec::new(), budget };
         if is_down {
             way.take_stand_in();
         }
@@ -139,15 +137,14 @@ struct Failover<'f> {
     request: Request,
     node: NodeId,
     failed: Vec<NodeId>,
-    retries: u32,
-    give_up: Instant,
+    budget: RetryBudget,
 }
 
 impl Failover<'_> {
     async fn relay(mut self) -> Result<Reply, StoreError> {
         loop {
-            let saw_outage = Cell::new(false);
-            let abandons = || self.abandons() || self.request.is_read() && self.should_resend(&saw_outage);
+            let outage = OutageWatch::default();
+            let abandons = || self.abandons() || self.request.is_read() && self.should_resend(&outage);
             let asked = self.place.exchange(&self.node, What::Relayed(self.request), abandons).await;
             let goes_on = match &asked {
                 Ok(Ok(_) | Err(StoreError::NoSpace(_))) => false,
@@ -173,15 +170,11 @@ impl Failover<'_> {
             || is_lost && self.has_replicas() && self.has_moved(&view)
     }
 
-    fn should_resend(&self, saw_outage: &Cell<bool>) -> bool {
-        let (shard, now) = (self.place.shard, runtime::now());
-        let is_unreachable = shard.current().health.is_unreachable(&self.node);
-        saw_outage.replace(is_unreachable)
-            && !is_unreachable
+    fn should_resend(&self, outage: &OutageWatch) -> bool {
+        let shard = self.place.shard;
+        outage.has_recovered(&shard.current(), &self.node)
             && self.has_replicas()
-            && self.retries < RETRIES_MAX
-            && now + VERDICT_WITHIN < self.give_up
-            && may_have_quorum(shard.raft.lease(), now + VERDICT_WITHIN)
+            && self.budget.allows_resend(shard.raft.lease(), runtime::now())
     }
 
     async fn after_silence(&mut self) -> bool {
@@ -196,7 +189,7 @@ impl Failover<'_> {
 
     async fn delay_failure(&mut self) {
         if self.has_replicas() {
-            self.give_up = runtime::now() + WAIT_MAX;
+            self.budget = RetryBudget::new(runtime::now());
             self.wait(VERDICT_WITHIN).await;
         }
     }
@@ -210,7 +203,7 @@ impl Failover<'_> {
         let is_hopeless =
             || shard.is_gone(&self.node) || !may_have_quorum(shard.raft.lease(), runtime::now());
         shard.wait_while(pause, |view| !self.has_moved(view) && !is_due(view) && !is_hopeless()).await;
-        let left = self.give_up.saturating_duration_since(runtime::now());
+        let left = self.budget.time_left(runtime::now());
         shard.wait_while(left, is_due).await
             && (self.has_moved(&shard.current()) || !left.is_zero() && !is_hopeless())
     }
@@ -244,10 +237,9 @@ impl Failover<'_> {
     }
 
     fn take_owner(&mut self) -> bool {
-        self.retries += 1;
         self.place.view = self.place.shard.current();
         let Some(Node { id, .. }) = owner(&self.place.view, self.place.key) else { return false };
         self.node = id.clone();
-        self.retries <= RETRIES_MAX
+        self.budget.take_retry()
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use weir_agreement::runtime;
 use weir_cluster::NodeId;
-use weir_cluster::failover::Evidence;
+use weir_cluster::failover::{Evidence, OutageWatch};
 use weir_replicas::moves::{self, Mover};
 use weir_replicas::spread::{Part, Supply, Want};
 use weir_replicas::{Arrival, Received, Verdict};
@@ -103,11 +103,9 @@ impl Place<'_> {
             What::Cached(block) => Some(What::Cached(*block)),
             _ => None,
         };
-        let (may_resend, mut saw_outage, mut is_back) = (again.is_some(), false, false);
+        let (may_resend, outage, mut is_back) = (again.is_some(), OutageWatch::default(), false);
         let gives_up = || {
-            let is_unreachable = self.shard.current().health.is_unreachable(to);
-            saw_outage |= is_unreachable;
-            is_back = may_resend && saw_outage && !is_unreachable;
+            is_back = may_resend && outage.has_recovered(&self.shard.current(), to);
             is_back || self.shard.is_gone(to)
         };
         let mut asked = self.exchange(to, what, gives_up).await;

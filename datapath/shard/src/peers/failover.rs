@@ -1,12 +1,13 @@
 //! Leads one request from a faulty node to the next, by the rules of [`weir_cluster::failover`].
 
 use std::borrow::Cow;
-use std::cell::Cell;
 use std::pin::pin;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use weir_cluster::failover::{WAIT_MAX, has_successor, is_down, may_have_quorum};
+use weir_cluster::failover::{
+    OutageWatch, RetryBudget, VERDICT_WITHIN, has_successor, is_down, may_have_quorum,
+};
 use weir_cluster::{ClusterView, NodeId};
 use weir_types::ObjectName;
 
@@ -16,11 +17,6 @@ use crate::link::Report;
 use crate::metrics::FAILOVERS;
 use crate::shard::Shard;
 use crate::there::There;
-
-/// Within this time after a failed request, the probes or the cluster map show whether its owner is down.
-const VERDICT_WITHIN: Duration = Duration::from_millis(2500);
-/// Times that a request goes to an owner again. Their pauses together outlast [`VERDICT_WITHIN`].
-const RETRIES_MAX: u32 = 12;
 
 /// The nodes that can answer a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -39,18 +35,16 @@ pub struct Failover<'f> {
     /// The node to ask.
     pub(crate) there: Cow<'f, There>,
     failed: Vec<NodeId>,
-    retries: u32,
-    give_up: Instant,
-    /// Whether the node has been unreachable during this attempt.
-    saw_outage: Cell<bool>,
+    budget: RetryBudget,
+    outage: OutageWatch,
 }
 
 impl<'f> Failover<'f> {
     /// Begins at the owner, or at a stand-in if the owner is known to be down.
     pub fn new(shard: &'f Shard, owner: &'f There, name: &'f ObjectName, intent: Intent) -> Self {
-        let (there, give_up) = (Cow::Borrowed(owner), shard.handle.now() + WAIT_MAX);
-        let (failed, saw_outage) = (Vec::new(), Cell::new(false));
-        let mut this = Self { shard, name, intent, there, failed, retries: 0, give_up, saw_outage };
+        let (there, budget) = (Cow::Borrowed(owner), RetryBudget::new(shard.handle.now()));
+        let (failed, outage) = Default::default();
+        let mut this = Self { shard, name, intent, there, failed, budget, outage };
         if owner.bucket.is_remote() && owner.node().is_none_or(|node| is_down(&owner.view, node)) {
             this.take_stand_in();
         }
@@ -86,17 +80,11 @@ impl<'f> Failover<'f> {
             || is_lost() && !is_restarting() && self.has_replicas() && self.has_moved(&view)
     }
 
-    /// Whether to send a read again, because an outage of its owner has ended without a failover. TCP's backoff can
-    /// delay the first attempt for as long again as the outage took. That attempt is kept unless a retry is possible.
+    /// Whether to send a read again, because an outage of its owner has ended without a failover.
     pub(crate) fn should_resend(&self) -> bool {
-        let now = self.shard.handle.now();
-        let is_unreachable = self.shard.view().health.is_unreachable(&self.there.owner);
-        self.saw_outage.replace(is_unreachable)
-            && !is_unreachable
+        self.outage.has_recovered(&self.shard.view(), &self.there.owner)
             && self.has_replicas()
-            && self.retries < RETRIES_MAX
-            && now + VERDICT_WITHIN < self.give_up
-            && may_have_quorum(&self.shard.shared.lease, now + VERDICT_WITHIN)
+            && self.budget.allows_resend(&self.shard.shared.lease, self.shard.handle.now())
     }
 
     /// Whether another node could serve the key.
@@ -122,14 +110,14 @@ impl<'f> Failover<'f> {
     /// Delays the failure of a write that cannot be sent again, until the client's own retry can succeed.
     pub(crate) async fn delay_failure(&mut self) {
         if self.has_replicas() {
-            self.give_up = self.shard.handle.now() + WAIT_MAX;
+            self.budget = RetryBudget::new(self.shard.handle.now());
             self.wait(VERDICT_WITHIN).await;
         }
     }
 
     /// Renews the budget, because the request has made progress.
     pub(crate) fn renew(&mut self) {
-        (self.give_up, self.retries) = (self.shard.handle.now() + WAIT_MAX, 0);
+        self.budget = RetryBudget::new(self.shard.handle.now());
         self.failed.clear();
     }
 
@@ -142,7 +130,7 @@ impl<'f> Failover<'f> {
         let is_hopeless =
             || is_gone(shard, owner) || !may_have_quorum(&shard.shared.lease, shard.handle.now());
         shard.wait_while(pause, |view| !self.has_moved(view) && !is_due(view) && !is_hopeless()).await;
-        let left = self.give_up.saturating_duration_since(shard.handle.now());
+        let left = self.budget.time_left(shard.handle.now());
         shard.wait_while(left, is_due).await
             && (self.has_moved(&shard.view()) || !left.is_zero() && !is_hopeless())
     }
@@ -174,14 +162,13 @@ impl<'f> Failover<'f> {
     }
 
     fn take_owner(&mut self) -> bool {
-        self.retries += 1;
         let owner = There::of(self.shard.view(), &self.there.bucket, self.name);
-        owner.filter(|_| self.retries <= RETRIES_MAX).map(|owner| self.take(owner)).is_some()
+        owner.filter(|_| self.budget.take_retry()).map(|owner| self.take(owner)).is_some()
     }
 
     fn take(&mut self, next: There) {
         FAILOVERS.fetch_add(1, Ordering::Relaxed);
         self.there = Cow::Owned(next);
-        self.saw_outage.set(false);
+        self.outage = OutageWatch::default();
     }
 }

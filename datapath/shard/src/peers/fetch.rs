@@ -7,6 +7,7 @@ use std::time::Duration;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
 use weir_ais::Pipeline;
 use weir_auth::{Grant, RelayedRequest};
+use weir_cluster::failover::OutageWatch;
 use weir_disks::committer::now_ns;
 use weir_etl::EtlError;
 use weir_http::{Framing, HttpError, Method, Reply, RequestHead};
@@ -411,12 +412,9 @@ pub(crate) async fn ask(
         let head = head_of(shard, grant, there, asked, &to.0.to_string()).map_err(|e| failed(e.into()))?;
         let asking =
             pin!(shard.links.ask(&shard.handle, to, &head, Some(answer_within(&asked.query)), again));
-        let (mut saw_outage, mut is_back) = (false, false);
-        // After an outage a read is resent once, because TCP's backoff could double its wait.
+        let (outage, mut is_back) = (OutageWatch::default(), false);
         let gives_up = || {
-            let is_unreachable = shard.view().health.is_unreachable(&there.owner);
-            saw_outage |= is_unreachable;
-            is_back = may_resend && saw_outage && !is_unreachable;
+            is_back = may_resend && outage.has_recovered(&shard.view(), &there.owner);
             is_back || is_gone(shard, &there.owner)
         };
         let answer = unless(shard, &there.owner, gives_up, asking).await;

@@ -9,19 +9,29 @@
 //! No rule lets a replica answer before the failover, because it may hold a write that was never acknowledged.
 
 mod detector;
+mod retry;
 #[cfg(test)]
 mod tests;
 
 use std::time::{Duration, Instant};
 
 use weir_types::Bucket;
-use weir_types::limits::{FAILOVER_NODES_MAX, FAILOVER_WAIT_SECONDS_MAX, LEASE_WAIT_SECONDS_MAX};
+use weir_types::limits::{
+    FAILOVER_NODES_MAX, FAILOVER_WAIT_SECONDS_MAX, LEASE_MILLIS, LEASE_WAIT_SECONDS_MAX,
+};
 
 use crate::{ClusterView, Lease, Node, NodeId, hrw};
 pub use detector::{Detector, Evidence};
+pub use retry::{OutageWatch, RetryBudget, VERDICT_WITHIN};
 
 /// The longest wait for a failover.
 pub const WAIT_MAX: Duration = Duration::from_secs(FAILOVER_WAIT_SECONDS_MAX);
+
+/// An owner that neither a stand-in nor the leader can call for this long has lost its lease, or knows that it is lagging.
+pub const OWNER_SILENCE_MAX: Duration = Duration::from_millis(LEASE_MILLIS + 1000);
+
+/// In a stand-in's report, in place of a digest: all keys.
+pub const ALL_KEYS: u64 = 0;
 
 /// Whether a node is marked offline, or does not answer this process.
 pub fn is_down(view: &ClusterView, node: &Node) -> bool {

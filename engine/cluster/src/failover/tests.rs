@@ -181,3 +181,20 @@ fn a_read_tries_a_bounded_number_of_stand_ins() {
     view.health.update(|symptoms| symptoms.unreachable = ranked.iter().cloned().collect());
     assert_eq!([next(1, true), next(1, false)], [Some(&id(0)), None]);
 }
+
+#[test]
+fn a_read_is_resent_after_an_outage_only_if_a_retry_can_follow() {
+    let (view, watch, start) = (view(1, 1), OutageWatch::default(), Instant::now());
+    let look = |is_down: bool| {
+        view.health.update(|symptoms| symptoms.unreachable = BTreeSet::from_iter(is_down.then(|| id(1))));
+        watch.has_recovered(&view, &id(1))
+    };
+    assert_eq!([false, true, true, false, false].map(look), [false, false, false, true, false]);
+    let (mut budget, held, late) = (RetryBudget::new(start), Lease::forever(start), start + WAIT_MAX - TICK);
+    assert!(!budget.allows_resend(&held, late));
+    assert!(!RetryBudget::new(late).allows_resend(&Lease::none(start), late));
+    while budget.allows_resend(&held, start) {
+        assert!(budget.take_retry());
+    }
+    assert!(!budget.take_retry());
+}
