@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
-from faults import DATA, PUBLIC, WeirHost, run, site
+from faults import CONTROL, DATA, PUBLIC, WeirHost, run, site
 from harness.cluster import Cluster
 from harness.data import content
 from harness.hub import Hub
@@ -191,6 +191,34 @@ def test_a_resumed_cold_download_is_verified(tmp_path, fault):
 
 @pytest.mark.root
 @pytest.mark.big
+@pytest.mark.parametrize("fault", ["killed", "stalled"])
+def test_a_resumed_cold_download_fails_if_only_its_first_read_was_damaged(tmp_path, fault):
+    with site(tmp_path) as at:
+        via, owner = start_pair(at)
+        # An owner sends a long body in pieces, and leaves a hot one to the relaying node.
+        cases = [(size, readers, seed) for size, readers in ((3 << 20, 1), (33 << 20, 1), (9 << 20, 6)) for seed in ("cold", "damaged")]
+        keys, downloads = [owner.owned_key("remote", f"{size}-{seed}-") for size, _, seed in cases], []
+        at.origin.set(conn=256 << 10)
+        for key, (size, readers, seed) in zip(keys, cases, strict=True):
+            data = content("cold", size)
+            stated = {"etag": "same", "crc32": base64.b64encode(zlib.crc32(data).to_bytes(4, "big")).decode()}
+            at.origin.make("remote", key, size, seed=seed, **stated)
+            for _ in range(readers):
+                body = open_ais(via, {"Bucket": "remote", "Key": key})
+                assert (body.read(1000) == data[:1000]) == (seed == "cold")
+                downloads.append((body, seed, digest(data[1000:])))
+            at.origin.make("remote", key, size, seed="cold", **stated)
+        with owner.killed() if fault == "killed" else owner.disk.frozen():
+            at.origin.set(conn=0)
+            for body, seed, expected in downloads:
+                with pytest.raises(http.client.IncompleteRead) if seed == "damaged" else contextlib.nullcontext():
+                    assert digest(body.read()) == expected
+        assert "before the download was resumed" in via.log() + owner.log()
+        assert via.metric("weir_extra_sent_bytes_total") > 0
+
+
+@pytest.mark.root
+@pytest.mark.big
 def test_a_download_with_a_wrong_checksum_is_not_resumed_beside_a_stalled_disk(tmp_path):
     with site(tmp_path) as at:
         via, owner = start_pair(at)
@@ -221,10 +249,36 @@ def test_no_read_returns_to_an_older_version_than_a_stand_in_has_shown(tmp_path)
 
         with owner.blocked(DATA):
             expect_new(via)
+            expect_new(owner)
         until("the owner is reachable", lambda: "reachable again" in via.log())
         expect_new(owner)
         expect_new(via)
         assert len(via.ask("GET", f"/s3/remote/{untouched}").body) == 3
+
+
+@pytest.mark.root
+@pytest.mark.big
+@pytest.mark.parametrize("fault", ["link", "inbound", "isolated"])
+def test_reads_are_monotonic_if_the_stand_in_cannot_call_the_owner(tmp_path, fault):
+    with site(tmp_path) as at, contextlib.ExitStack() as faults:
+        # The leader is no target, so `via` is the stand-in.
+        via, owner, leader, _ = (WeirHost(at, role=role).start().ready() for role in ("both", "target", "gateway", "gateway"))
+        via.weir("cluster", "wait", "--timeout", 120)
+        until("the gateways vote", lambda: via.metric("weir_raft_voters") == 3)
+        leader.lead()
+        via.weir("cache", "set", "s3://remote", "--max-age", "1h")
+        key = owner.owned_key("remote")
+        at.origin.make("remote", key, 3)
+        assert [len(owner.ask("GET", f"/s3/remote/{key}").body) for _ in range(4)] == [3] * 4
+        faults.enter_context(owner.blocked(CONTROL, DATA, source=via if fault == "link" else None))
+        if fault == "isolated":
+            faults.enter_context(owner.mute())
+        for size in 7, 9:
+            at.origin.make("remote", key, size)
+            assert len(via.ask("GET", f"/s3/remote/{key}").body) == size
+            answer = owner.ask("GET", f"/s3/remote/{key}")
+            # A lagging node refuses clients.
+            assert len(answer.body) == size or (fault, answer.status) == ("inbound", 503)
 
 
 class Interrupted(io.BytesIO):

@@ -85,6 +85,10 @@ impl ControlCore {
         match call {
             PeerCall::About { node, what, body } => api::told(self, &node, what, &body).await,
             PeerCall::ChangeMountpath(change) => api::told_change(self, &change).await,
+            PeerCall::Bypassed(digests) => {
+                self.config.cache.note_bypassed(&digests);
+                PeerAnswer::Done
+            }
             call => self.hub().answer(call).await,
         }
     }

@@ -32,6 +32,7 @@ pub(crate) enum Call {
     Propose(Command, oneshot::Sender<Result<Applied, ControlError>>),
     FindRemote(Bucket, oneshot::Sender<Result<BucketInfo, ControlError>>),
     SetPrimary(NodeId, oneshot::Sender<Result<(), ControlError>>),
+    ReportBypassed(NodeId, Vec<u64>, oneshot::Sender<Result<bool, ControlError>>),
     PrepareToStop(oneshot::Sender<Result<(), ControlError>>),
     FindName(BucketName, oneshot::Sender<Result<Option<(Bucket, BucketInfo)>, ControlError>>),
 }
@@ -158,6 +159,12 @@ impl ControlHandle {
     /// Removes a bucket from the metadata. The caller must delete its data.
     pub async fn destroy_bucket(&self, bucket: Bucket) -> Result<BucketInfo, ControlError> {
         self.propose(Command::DestroyBucket { bucket, bid: None }).await?.into_bucket()
+    }
+
+    /// Has an owner revalidate the keys with these digests. Returns `false` if it is dead or stays silent.
+    pub async fn report_bypassed(&self, owner: NodeId, digests: Vec<u64>) -> Result<bool, ControlError> {
+        let (reply, answer) = oneshot::channel();
+        self.call(Call::ReportBypassed(owner, digests, reply), answer).await
     }
 
     /// Makes a gateway the leader. Resolves when it leads.

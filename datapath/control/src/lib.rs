@@ -10,6 +10,7 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod api;
+mod bypasses;
 mod cache;
 mod certificate;
 mod config;

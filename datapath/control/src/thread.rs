@@ -264,6 +264,9 @@ async fn carry_out(core: Arc<ControlCore>, call: Call, permit: OwnedSemaphorePer
             core.raft.prepare_to_stop().await;
             let _ = reply.send(Ok(()));
         }
+        Call::ReportBypassed(owner, digests, reply) => {
+            let _ = reply.send(crate::bypasses::report(&core, &owner, digests).await);
+        }
         Call::FindRemote(bucket, reply) => {
             let _ = reply.send(core.bucket(&bucket, false).await);
         }

@@ -4,6 +4,7 @@ use futures_channel::oneshot;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use weir_agreement::ControlError;
+use weir_cluster::NodeId;
 use weir_control::{ControlHandle, ControlRequest, ControlResponse};
 use weir_shard::{ControlCall, ControlOp, ControlPort, ControlReply};
 use weir_types::{Absent, Bucket, BucketName, Class, Classified, Error, Reason};
@@ -34,6 +35,11 @@ impl ControlPort for Port {
     fn adopt_bucket(&self, bucket: Bucket) -> BoxFuture<'static, Result<bool, Error>> {
         let control = self.0.clone();
         async move { unless_absent(control.add_remote_bucket(bucket).await.map(|_| true)) }.boxed()
+    }
+
+    fn report_bypassed(&self, owner: NodeId, digests: Vec<u64>) -> BoxFuture<'static, Result<bool, Error>> {
+        let control = self.0.clone();
+        async move { Ok(control.report_bypassed(owner, digests).await?) }.boxed()
     }
 
     fn find_bucket(&self, name: BucketName) -> BoxFuture<'static, Result<Option<Bucket>, Error>> {

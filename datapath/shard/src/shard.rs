@@ -84,6 +84,8 @@ pub trait ControlPort: Send + Sync {
     fn submit(&self, call: ControlCall) -> Option<BoxFuture<'static, Option<ControlReply>>>;
     /// Adds a bucket that exists at its origin to the cluster. Yields `false` if the origin does not have it.
     fn adopt_bucket(&self, bucket: Bucket) -> BoxFuture<'static, Result<bool, Error>>;
+    /// Has an owner revalidate the keys with these digests. Yields `false` if it is dead or stays silent.
+    fn report_bypassed(&self, owner: NodeId, digests: Vec<u64>) -> BoxFuture<'static, Result<bool, Error>>;
     /// The bucket that an S3 bucket name stands for. Asks the origins if the cluster does not know it.
     fn find_bucket(&self, name: BucketName) -> BoxFuture<'static, Result<Option<Bucket>, Error>>;
 }

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use weir_cluster::{ClusterView, Lease};
+use weir_cluster::{ClusterView, Lease, failover};
 use weir_types::{Bucket, CacheTally, ObjectName};
 
 use crate::answers::Answers;
@@ -165,6 +165,14 @@ impl Cache {
     /// stand-in, or past a stalled disk.
     pub fn doubt_copy(&self, digest: u64) {
         self.guard.signs().note(digest, self.now());
+    }
+
+    /// Takes a stand-in's report of the keys that it has read.
+    pub fn note_bypassed(&self, digests: &[u64]) {
+        match digests.contains(&failover::ALL_KEYS) {
+            true => self.doubt_all_copies(),
+            false => digests.iter().for_each(|digest| self.doubt_copy(*digest)),
+        }
     }
 
     /// Like [`Self::doubt_copy`], for all keys.

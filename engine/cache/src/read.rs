@@ -160,10 +160,10 @@ pub fn judge(cache: &Cache, name: Name<'_>, demand: Demand, copy: &Record) -> Re
     })
 }
 
-/// Whether this target is marked offline for a fault. Stand-ins then answer for it, and may be unable to report that.
+/// Whether this target is marked offline. Stand-ins then answer for it without waiting for their reports.
 fn is_bypassed(Name { view, .. }: Name<'_>) -> bool {
     let own = view.me.target.as_ref().and_then(|id| view.smap.targets.get(id));
-    own.is_some_and(|node| !node.is_here() && node.fault().is_some())
+    own.is_some_and(|node| !node.is_here())
 }
 
 /// Even an immutable name changes by writes through the cluster, and a download may be older than one of them.

@@ -80,7 +80,9 @@ impl PeerService {
             | PeerCall::Elect
             | PeerCall::Lead { .. } => self.raft.answer(call).await,
             // The owner of the API answers these requests before they come here, once it has started.
-            PeerCall::About { .. } | PeerCall::ChangeMountpath(_) => return Err(starting()),
+            PeerCall::About { .. } | PeerCall::ChangeMountpath(_) | PeerCall::Bypassed(_) => {
+                return Err(starting());
+            }
             PeerCall::Stop => {
                 backend.request_stop();
                 PeerAnswer::Done

@@ -8,6 +8,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::future::{Either, select};
 use parking_lot::Mutex;
 use weir_agreement::{PeerAnswer, PeerCall, PeerError, RaftNode, runtime};
 use weir_cluster::{Node, NodeId};
@@ -99,6 +100,18 @@ impl Links {
         through_leader(raft, target, call, within).await
     }
 
+    /// Sends a request directly and through the leader at once, because its caller has no time for probes. Returns
+    /// whether the target has carried it out.
+    pub async fn deliver(raft: &RaftNode, target: &Node, call: &PeerCall, within: Duration) -> bool {
+        assert!(may_repeat(call), "the target may get the request twice");
+        let is_done = |sent: Sent| matches!(sent, Ok(PeerAnswer::Done));
+        let forwarded = pin!(through_leader(raft, target, call, within));
+        match select(pin!(direct(raft, target, call, within)), forwarded).await {
+            Either::Left((first, other)) => is_done(first) || is_done(other.await),
+            Either::Right((first, other)) => is_done(first) || is_done(other.await),
+        }
+    }
+
     fn doubt(&self, raft: &RaftNode, target: &NodeId) {
         self.0.lock().entry(target.clone()).or_insert_with(|| {
             runtime::spawn(self.clone().probe(raft.clone(), target.clone()));
@@ -143,6 +156,7 @@ fn may_repeat(call: &PeerCall) -> bool {
         | PeerCall::RemoveData(_)
         | PeerCall::DropCopies(_)
         | PeerCall::Applied { .. }
+        | PeerCall::Bypassed(_)
         | PeerCall::Space => true,
         PeerCall::Listing(call) => {
             !matches!(**call, ListingCall::Span(_) | ListingCall::DestroyInventory { .. })

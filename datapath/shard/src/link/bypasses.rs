@@ -1,4 +1,4 @@
-//! The keys that stand-ins have read from their origins, until probes have reported them to their owners.
+//! The keys that stand-ins have read from their origins, until their owners have been told.
 //!
 //! A stand-in may show a newer version than the owner has cached. So the owner revalidates a reported key.
 
@@ -7,13 +7,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use weir_cluster::NodeId;
+use weir_cluster::failover::ALL_KEYS;
 
 /// Unreported keys of one owner. Beyond them, the owner revalidates all its keys.
 const KEYS_MAX: usize = 8192;
 /// Keys in one probe. They take a quarter of the largest head.
 const KEYS_OF_PROBE_MAX: usize = 480;
-/// In place of a digest: all keys.
-pub(crate) const ALL_KEYS: u64 = 0;
 
 /// The reads of each owner's keys have rising numbers.
 #[derive(Default)]
@@ -29,6 +28,8 @@ struct Reads {
     unreported: BTreeMap<u64, u64>,
     last: u64,
     reported: u64,
+    /// Whether the last report found the owner dead or silent.
+    is_silent: bool,
 }
 
 impl Bypasses {
@@ -55,8 +56,17 @@ impl Bypasses {
         unreported.get(&digest).max(unreported.get(&ALL_KEYS)).copied()
     }
 
-    pub(crate) fn is_reported(&self, owner: &NodeId, read: u64) -> bool {
-        self.owners.lock().get(owner).is_none_or(|reads| reads.reported >= read)
+    /// Whether the owner may still serve an older version than this read has found.
+    pub(crate) fn is_pending(&self, owner: &NodeId, read: u64) -> bool {
+        self.owners.lock().get(owner).is_some_and(|reads| reads.reported < read && !reads.is_silent)
+    }
+
+    /// Notes that a report has found the owner dead or silent. Its keys stay, for its return.
+    pub(crate) fn note_silence(&self, owner: &NodeId, last: u64) {
+        if let Some(reads) = self.owners.lock().get_mut(owner) {
+            // A probe may have delivered the same report.
+            reads.is_silent = reads.reported < last;
+        }
     }
 
     /// The owners that need a report. Forgets those that have left the cluster.
@@ -69,22 +79,25 @@ impl Bypasses {
         due
     }
 
-    /// The header values that report an owner's keys, one for each probe, and the number for [`Self::confirm`].
-    pub(crate) fn report(&self, owner: &NodeId) -> (Vec<String>, u64) {
-        let copy = |reads: &Reads| {
-            (Vec::from_iter(reads.unreported.keys().map(|key| key.to_be_bytes())), reads.last)
-        };
-        let (digests, last) = self.owners.lock().get(owner).map(copy).unwrap_or_default();
-        (digests.chunks(KEYS_OF_PROBE_MAX).map(|some| hex::encode(some.as_flattened())).collect(), last)
+    /// The digests of an owner's unreported keys, and the number for [`Self::confirm`].
+    pub(crate) fn report(&self, owner: &NodeId) -> (Vec<u64>, u64) {
+        let copy = |reads: &Reads| (Vec::from_iter(reads.unreported.keys().copied()), reads.last);
+        self.owners.lock().get(owner).map(copy).unwrap_or_default()
     }
 
-    /// Notes that the owner has answered all probes of a report.
+    /// Notes that the owner has received a whole report.
     pub(crate) fn confirm(&self, owner: &NodeId, last: u64) {
         if let Some(reads) = self.owners.lock().get_mut(owner) {
-            reads.reported = reads.reported.max(last);
+            (reads.reported, reads.is_silent) = (reads.reported.max(last), false);
             reads.unreported.retain(|_, read| *read > last);
         }
     }
+}
+
+/// The header values that carry these digests, one for each probe.
+pub(crate) fn encode(digests: &[u64]) -> impl Iterator<Item = String> {
+    let bytes = |some: &[u64]| Vec::from_iter(some.iter().flat_map(|digest| digest.to_be_bytes()));
+    digests.chunks(KEYS_OF_PROBE_MAX).map(bytes).map(hex::encode)
 }
 
 /// The digests in a header value.
@@ -97,15 +110,29 @@ mod tests {
     use super::*;
 
     #[test]
+    fn reads_wait_for_a_silent_owner_again_once_it_answers() {
+        let (all, owner) = (Bypasses::default(), &NodeId::new("node0001").unwrap());
+        all.note(owner, 7);
+        assert!(all.is_pending(owner, 1));
+        all.note_silence(owner, 1);
+        all.note(owner, 8);
+        assert_eq!((all.is_pending(owner, 2), all.report(owner)), (false, (vec![7, 8], 2)));
+        all.confirm(owner, 1);
+        assert!(all.is_pending(owner, 2));
+        all.note_silence(owner, 1);
+        assert!(all.is_pending(owner, 2), "the silence is older than the answer");
+    }
+
+    #[test]
     fn no_read_is_lost_during_a_report_or_beyond_the_bound() {
         let (all, owner) = (Bypasses::default(), &NodeId::new("node0001").unwrap());
-        let keys = || Vec::from_iter(all.report(owner).0.iter().flat_map(|text| parse(text)));
+        let keys = || Vec::from_iter(encode(&all.report(owner).0).flat_map(|text| parse(&text)));
         (1..=1000).for_each(|digest| all.note(owner, digest));
         assert_eq!(keys(), Vec::from_iter(1..=1000));
         let (read, (_, last)) = (all.unreported(owner, 7).unwrap(), all.report(owner));
         all.note(owner, 7);
         all.confirm(owner, last);
-        assert_eq!((all.is_reported(owner, read), all.unreported(owner, 8), keys()), (true, None, vec![7]));
+        assert_eq!((all.is_pending(owner, read), all.unreported(owner, 8), keys()), (false, None, vec![7]));
         (0..KEYS_MAX as u64).for_each(|digest| all.note(owner, 100 + digest));
         assert_eq!((keys(), all.unreported(owner, 7).is_some()), (vec![ALL_KEYS], true));
         all.confirm(owner, all.report(owner).1);

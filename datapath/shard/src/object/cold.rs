@@ -114,7 +114,7 @@ pub(crate) async fn read_origin(
     let (said, known) =
         (said(place, stream.as_ref().map(|stream| &stream.facts)), known.map(|(record, _)| record));
     question.answered(&shard.shared.cache, place.cached_name(shard), known, &said);
-    place.report_to_owner(shard).await;
+    place.report_to_owner(shard).await?;
     Ok(stream?)
 }
 

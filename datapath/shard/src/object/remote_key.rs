@@ -94,8 +94,7 @@ impl Owner for RemoteKey<'_> {
                 Err(failure) => Err(failure),
             },
         };
-        place.report_to_owner(shard).await;
-        said.map_err(|failure| flight_error(&failure))?
+        place.report_to_owner(shard).await.and(said).map_err(|failure| flight_error(&failure))?
     }
 
     async fn remove(&self, old: &Record) -> Result<(), Failure> {

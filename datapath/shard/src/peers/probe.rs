@@ -1,9 +1,9 @@
 //! Probes the data ports of targets for [`Detector`], and publishes its verdicts. One shard does this for the node.
 //!
-//! Probes also carry the reports of [`bypasses`].
+//! Probes also carry the reports of [`bypasses`]. The control core sends each report too, in case the data port is blocked.
 
 use std::cell::RefCell;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,7 +18,7 @@ use weir_http::{Framing, Head, HttpError, Method, RequestHead};
 use weir_ring::sys;
 use weir_types::limits;
 
-use super::{Link, LinkError, data_address, field};
+use super::{Link, LinkError, data_address, field, stand_in};
 use crate::http::answer::Answer;
 use crate::http::fields::{BYPASSED_HEADER, HELD_HEADER, HELD_PROBE, PROBE_PATH, UPTIME_HEADER};
 use crate::link::{Report, bypasses};
@@ -31,11 +31,14 @@ struct Prober {
     detector: RefCell<Detector>,
     /// One idle connection to each target. A late probe still has it, so the next probe tests a new connection.
     idle: RefCell<HashMap<NodeId, (Instant, Link)>>,
+    /// The owners to which the control core is sending a report.
+    reporting: RefCell<HashSet<NodeId>>,
 }
 
 /// Probes until the shard ends.
 pub(crate) async fn run(shard: Rc<Shard>) {
-    let prober = Rc::new(Prober { shard, detector: RefCell::default(), idle: RefCell::default() });
+    let (detector, idle, reporting) = Default::default();
+    let prober = Rc::new(Prober { shard, detector, idle, reporting });
     let shard = &prober.shard;
     loop {
         shard.handle.sleep(Duration::from_millis(limits::PROBE_TICK_MILLIS)).await;
@@ -58,11 +61,14 @@ pub(crate) async fn run(shard: Rc<Shard>) {
 }
 
 impl Prober {
-    fn due(&self, now: Instant) -> Vec<NodeId> {
+    fn due(self: &Rc<Self>, now: Instant) -> Vec<NodeId> {
         let view = self.shard.view();
         let mut due = self.detector.borrow_mut().step(&view, now);
         for owner in self.shard.shared.reports.bypasses.due(|id| view.smap.targets.contains_key(id)) {
             self.note(&owner, Evidence::Suspected);
+            if view.is_finalized() && stand_in::needs_reports(&view.smap.targets[&owner]) {
+                self.report_by_control(&owner);
+            }
             // Reads wait for this report.
             if !due.contains(&owner)
                 && !view.health.is_unreachable(&owner)
@@ -72,6 +78,26 @@ impl Prober {
             }
         }
         due
+    }
+
+    fn report_by_control(self: &Rc<Self>, owner: &NodeId) {
+        let (own, id) = (self.clone(), owner.clone());
+        let send = async move {
+            let (control, bypasses) = (&own.shard.shared.control, &own.shard.shared.reports.bypasses);
+            let (digests, last) = bypasses.report(&id);
+            match control.report_bypassed(id.clone(), digests).await {
+                Ok(true) => bypasses.confirm(&id, last),
+                Ok(false) => {
+                    bypasses.note_silence(&id, last);
+                    own.shard.handle.sleep(Duration::from_millis(limits::PROBE_INTERVAL_MILLIS)).await;
+                }
+                Err(error) => tracing::debug!("cannot report failed-over reads to {id}: {error}"),
+            }
+            own.reporting.borrow_mut().remove(&id);
+        };
+        if self.reporting.borrow_mut().insert(owner.clone()) && self.shard.handle.spawn(send).is_err() {
+            self.reporting.borrow_mut().remove(owner);
+        }
     }
 
     fn note(&self, target: &NodeId, evidence: Evidence) {
@@ -103,8 +129,8 @@ impl Prober {
         // The report precedes the verdict, which sends reads back to the target.
         let bypasses = &self.shard.shared.reports.bypasses;
         let (report, last) = bypasses.report(target);
-        for keys in report.iter().filter(|_| takes_reports) {
-            ask(&self.shard, target, &mut link, Some(keys)).await?;
+        for keys in bypasses::encode(&report).filter(|_| takes_reports) {
+            ask(&self.shard, target, &mut link, Some(&keys)).await?;
         }
         bypasses.confirm(target, last);
         self.note(target, Evidence::Answered);
@@ -182,10 +208,7 @@ pub(crate) async fn answer(shard: &Shard, conn: &Conn, head: &Head<'_>) -> Resul
     if let Some((keys, vouching)) = head.header(BYPASSED_HEADER).zip(shard.shared.vouching.as_ref())
         && vouching.take(head, now_ns() / 1_000_000, conn.proof_to_expect()).is_ok()
     {
-        match bypasses::parse(keys) {
-            digests if digests.contains(&bypasses::ALL_KEYS) => shard.shared.cache.doubt_all_copies(),
-            digests => digests.into_iter().for_each(|digest| shard.shared.cache.doubt_copy(digest)),
-        }
+        shard.shared.cache.note_bypassed(&bypasses::parse(keys));
     }
     let uptime = shard.shared.reports.started.elapsed().as_millis();
     Answer::new(200)

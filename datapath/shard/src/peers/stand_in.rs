@@ -1,21 +1,23 @@
 //! Chooses the *stand-in*: the node that reads a remote object from its origin while the owner is away.
 //!
 //! A stand-in ignores its disks and keeps nothing, so it is right whatever the owner does meanwhile. Nodes therefore
-//! need not agree on it, and need not wait until the owner is marked away. A target that a peer asks for a remote
+//! need not agree on it, and need no quorum. A target that a peer asks for a remote
 //! object of another owner always stands in. Changes of the name still need the owner.
 
 use std::time::Duration;
 
-use weir_cluster::{ClusterView, Features, NodeId, failover, hrw};
-use weir_types::{Bucket, ObjectName};
+use weir_cluster::{ClusterView, Features, Node, NodeId, failover, hrw};
+use weir_types::{Bucket, Error, ObjectName};
 
 use super::{LinkError, is_reachable};
 use crate::fail::Failure;
 use crate::shard::Shard;
 use crate::there::There;
 
-/// The longest wait of a read for a report to the owner. A healthy owner has it after one step of the prober.
-const REPORT_WAIT_MAX: Duration = Duration::from_millis(500);
+/// The longest wait for a probe to deliver a report. A healthy owner has it after one step of the prober.
+const PROBE_WAIT_MAX: Duration = Duration::from_millis(500);
+/// The longest wait for the control core to deliver a report, or to find the owner silent.
+const REPORT_WAIT_MAX: Duration = failover::OWNER_SILENCE_MAX.saturating_add(Duration::from_secs(2));
 
 /// Whether an object may have a stand-in.
 pub fn is_allowed(view: &ClusterView, bucket: &Bucket, name: &ObjectName) -> bool {
@@ -61,14 +63,42 @@ pub(crate) fn report(shard: &Shard, bucket: &Bucket, name: &ObjectName) {
     }
 }
 
-/// Waits until the owner has this node's [`report`] of a key, unless it is down.
+/// Whether an owner may still trust its cache. One that is marked for a fault may hold a lease, and not know of the mark.
+pub(super) fn needs_reports(owner: &Node) -> bool {
+    owner.is_here() || owner.fault().is_some()
+}
+
+/// Waits a moment until the owner has this node's [`report`] of a key, unless it is down.
 pub(crate) async fn wait_for_report(shard: &Shard, bucket: &Bucket, name: &ObjectName) {
-    let (bypasses, digest) = (&shard.shared.reports.bypasses, hrw::object_digest(bucket, name.as_str()));
-    if let Some(owner) = shard.view().owner_of(bucket, name.as_str(), digest)
-        && let Some(read) = bypasses.unreported(&owner.id, digest)
-    {
-        let is_due =
-            |view: &ClusterView| !bypasses.is_reported(&owner.id, read) && !failover::is_down(view, owner);
-        shard.wait_while(REPORT_WAIT_MAX, is_due).await;
+    wait(shard, (bucket, name), PROBE_WAIT_MAX, failover::is_down).await;
+}
+
+/// Reports a key that this node has read from its origin, and waits until the owner can serve no older version: it has the
+/// report, or it revalidates every read because it is marked offline or has no lease.
+pub(crate) async fn fence_owner(shard: &Shard, bucket: &Bucket, name: &ObjectName) -> Result<(), Failure> {
+    report(shard, bucket, name);
+    if !shard.view().is_finalized() {
+        wait_for_report(shard, bucket, name).await;
+    } else if !wait(shard, (bucket, name), REPORT_WAIT_MAX, |_, owner| !needs_reports(owner)).await {
+        return Err(Error::unavailable("cannot report a failed-over read to the key's owner").into());
     }
+    Ok(())
+}
+
+/// Waits while a key's report is pending, unless its owner `is_exempt`. Returns `false` if it gives up.
+async fn wait(
+    shard: &Shard,
+    (bucket, name): (&Bucket, &ObjectName),
+    most: Duration,
+    is_exempt: fn(&ClusterView, &Node) -> bool,
+) -> bool {
+    let (bypasses, digest) = (&shard.shared.reports.bypasses, hrw::object_digest(bucket, name.as_str()));
+    let view = shard.view();
+    let Some(Node { id, .. }) = view.owner_of(bucket, name.as_str(), digest) else { return true };
+    let Some(read) = bypasses.unreported(id, digest) else { return true };
+    let is_due = |view: &ClusterView| {
+        bypasses.is_pending(id, read)
+            && view.smap.targets.get(id).is_some_and(|owner| !is_exempt(view, owner))
+    };
+    shard.wait_while(most, is_due).await
 }

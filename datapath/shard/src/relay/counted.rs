@@ -9,11 +9,12 @@ use weir_types::limits;
 
 use super::{PIECE_BYTES, Progress, failed};
 use crate::fail::Failure;
+use crate::object::get::PrefixSum;
 use crate::object::place::There;
 
 const WITHIN: Duration = Duration::from_secs(limits::STALL_SECONDS_MAX);
 
-/// Passes on `left` bytes from `peer` as they arrive, inside the kernel if both connections allow that.
+/// Passes on `left` bytes from `peer` as they arrive, inside the kernel if they are verified and both connections allow that.
 pub(super) async fn pass(
     client: &Conn,
     peer: &Conn,
@@ -22,8 +23,9 @@ pub(super) async fn pass(
     mut left: u64,
     progress: &Progress,
 ) -> Result<(), Failure> {
-    while let Some(spliced) =
-        peer.splice(client, pipe, left, WITHIN).await.map_err(|e| failed(there, e.into()))?
+    while progress.unverified.is_none()
+        && let Some(spliced) =
+            peer.splice(client, pipe, left, WITHIN).await.map_err(|e| failed(there, e.into()))?
     {
         left -= spliced.bytes as u64;
         progress.add(spliced.bytes as u64);
@@ -32,17 +34,20 @@ pub(super) async fn pass(
     if left == 0 { Ok(()) } else { copy(client, peer, there, left, progress).await }
 }
 
-/// Drops the next `left` bytes from `peer`.
-pub(super) async fn skip(peer: &mut Conn, there: &There, mut left: u64) -> Result<(), Failure> {
+/// Drops the bytes that the client has from a second read of an unverified body. Fails if they differ.
+pub(super) async fn skip(peer: &mut Conn, there: &There, progress: &Progress) -> Result<(), Failure> {
+    let Some(sent) = &progress.unverified else { return Ok(()) };
+    let (mut left, second) = (progress.sent.get(), PrefixSum::default());
     while left > 0 {
         if peer.pending().is_empty() {
             peer.more(WITHIN, PIECE_BYTES).await.map_err(|error| failed(there, error.into()))?;
         }
         let bytes = left.min(peer.pending().len() as u64);
+        second.update(peer.pending().get(..bytes as usize).unwrap_or_default());
         peer.consume(bytes as usize);
         left -= bytes;
     }
-    Ok(())
+    Ok(sent.verify(&second)?)
 }
 
 /// Receives each piece while the one before is sent.
@@ -63,7 +68,7 @@ async fn copy(
     let (mut piece, mut other) = (receive(None, left).await?, None);
     loop {
         left -= piece.0 as u64;
-        progress.add(piece.0 as u64);
+        progress.add_bytes(piece.1.get(..piece.0).unwrap_or_default());
         if left == 0 {
             other.into_iter().for_each(spare::give_back);
             return send(piece).await.map(spare::give_back);

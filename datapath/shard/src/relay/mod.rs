@@ -7,7 +7,7 @@
 //! client <- here: head and body as they come  <- [answer]                            <- owner
 //! ```
 //!
-//! Bodies stay inside the kernel unless this process must decode, decrypt or encrypt them. A relay holds a bounded
+//! Bodies stay inside the kernel unless this process must hash, decode, decrypt or encrypt them. A relay holds a bounded
 //! number of bytes, so a slow receiver slows the sender. If the owner fails, the request goes to the node that its key
 //! fails over to, and a broken body is resumed there. Without such a node the client gets 503, or a closed connection.
 //! So the client never gets wrong bytes, and never 404 for a node that is away.
@@ -24,6 +24,7 @@ pub mod spread;
 
 use std::borrow::Cow;
 use std::cell::Cell;
+use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
 use weir_auth::{Grant, Proof, RelayedRequest};
@@ -44,6 +45,7 @@ use crate::http::fields::{
 use crate::http::request::{Handled, Request};
 use crate::http::streamed::framing;
 use crate::metrics::Op;
+use crate::object::get::PrefixSum;
 use crate::object::moves::Moving;
 use crate::object::place::{Place, There};
 use crate::peers::{Failover, Intent, Link, LinkError, PIECE_BYTES, failed, field, is_gone, stand_in};
@@ -89,11 +91,19 @@ pub(crate) struct Progress {
     sent: Cell<u64>,
     /// Whether this node has ended the transfer, because its source was silent.
     is_abandoned: Cell<bool>,
-    /// Whether the response has [`UNVERIFIED_HEADER`].
-    is_unverified: bool,
+    /// The sent bytes, if the response has [`UNVERIFIED_HEADER`].
+    unverified: Option<Rc<PrefixSum>>,
+    /// Whether this node has sent bytes of a hot object in place of the owner.
+    has_own_bytes: Cell<bool>,
 }
 
 impl Progress {
+    /// Like [`Self::add`], for bytes that pass through this process.
+    fn add_bytes(&self, bytes: &[u8]) {
+        self.unverified.iter().for_each(|sum| sum.update(bytes));
+        self.add(bytes.len() as u64);
+    }
+
     /// Counts bytes of the body, which follow the head.
     fn add(&self, bytes: u64) {
         self.has_head.set(true);
@@ -281,8 +291,10 @@ impl<'h> Relay<'_, 'h> {
             .ok_or_else(|| expected("expected the length of its body"))?;
         let has_arrived = bytes <= (link.conn.pending().len() - reply.bytes()) as u64;
         let is_unverified = !has_arrived && field(&link, &reply, UNVERIFIED_HEADER).is_some();
-        let (mut head, progress) =
-            (Vec::with_capacity(1024), &Progress { is_unverified, ..Progress::default() });
+        let (mut head, progress) = (
+            Vec::with_capacity(1024),
+            &Progress { unverified: is_unverified.then(Rc::default), ..Progress::default() },
+        );
         self.write_head(&mut head, &link, &reply);
         let offer = field(&link, &reply, OFFER_HEADER)
             .map(|text| Offer::parse(text).ok_or_else(|| expected("expected an offer")))
@@ -349,9 +361,10 @@ impl<'h> Relay<'_, 'h> {
         progress: &Progress,
     ) -> Result<(), Failure> {
         let at_hand = link.conn.pending().len().min(usize::try_from(bytes).unwrap_or(usize::MAX));
-        conn.send_in_turn(head, link.conn.pending().get(..at_hand).unwrap_or_default()).await?;
+        let first = link.conn.pending().get(..at_hand).unwrap_or_default();
+        conn.send_in_turn(head, first).await?;
+        progress.add_bytes(first);
         link.conn.consume(at_hand);
-        progress.add(at_hand as u64);
         let pipe = &self.request.shard.links.pipe;
         match bytes - at_hand as u64 {
             0 => Ok(()),

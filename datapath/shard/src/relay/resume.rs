@@ -5,7 +5,7 @@
 //! a quorum, because the owner has already shown that version.
 //!
 //! An origin's checksum covers only the whole object. So a cold download with one is requested from its first byte again,
-//! and this node drops the bytes that the client has.
+//! and this node compares the bytes that the client has by their CRC.
 
 use std::cell::Cell;
 use std::pin::pin;
@@ -68,7 +68,7 @@ impl<'h> Relay<'_, 'h> {
                 break;
             }
             let sent = progress.sent.get();
-            let from = if progress.is_unverified { 0 } else { sent };
+            let from = if progress.unverified.is_some() { 0 } else { sent };
             let fields = self.fields_for(&extent, from).map_err(|error| self.failed(error.into()))?;
             let (mut asked, pairs) = (fields.head(), self.request.head.query.split('&'));
             let query = Vec::from_iter(pairs.filter(|pair| !pair.starts_with("partNumber="))).join("&");
@@ -86,7 +86,7 @@ impl<'h> Relay<'_, 'h> {
             link.conn.consume(response.reply.bytes());
             let (sock, unsent) = (link.conn.sock.clone(), if progress.has_head.get() { &[] } else { head });
             let transfer = pin!(async {
-                counted::skip(&mut link.conn, &there, sent - from).await?;
+                counted::skip(&mut link.conn, &there, progress).await?;
                 relay.pass(conn, link, unsent, extent.rest(sent).len, progress).await
             });
             match relay.guarded((sock, head, progress), way, transfer).await {
@@ -104,7 +104,10 @@ impl<'h> Relay<'_, 'h> {
             return false;
         }
         // A healthy node breaks a download off if it does not match the origin's checksum. The client must see that.
+        // It also does so if its disk fails after this node has sent bytes. One verified read tells the two apart.
+        let needs_comparison = progress.has_own_bytes.take() && progress.unverified.is_some();
         progress.is_abandoned.take()
+            || needs_comparison
             || !bucket.is_remote()
             || !probe::is_up_since(shard, owner, self.request.began).await
     }

@@ -213,6 +213,8 @@ pub enum PeerCall {
     Confirm(Vote),
     /// To a voter: whether it would grant this vote. [`PeerAnswer::Is`] has the answer.
     PreVote(VoteRequest<RaftId>),
+    /// To a target: revalidate the keys with these digests, because a stand-in has read them from their origins.
+    Bypassed(Vec<u64>),
 }
 
 impl PeerCall {
@@ -256,6 +258,7 @@ impl PeerCall {
             Self::Confirm(_) => "confirm",
             Self::PreVote(_) => "pre-vote",
             Self::Forward { .. } => "forward",
+            Self::Bypassed(_) => "bypassed",
         }
     }
 

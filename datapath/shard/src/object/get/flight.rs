@@ -6,6 +6,7 @@ use weir_disks::{RingDisk, RingFile};
 use weir_store::{Flight, Record};
 use weir_types::{ByteRange, limits};
 
+use super::PrefixSum;
 use super::out::Outgoing;
 use super::remote::rest_from_origin;
 use crate::fail::Failure;
@@ -28,6 +29,15 @@ const AHEAD_BYTES_MIN: u64 = 1 << 20;
 /// A range never waits if more bytes than this are missing before it. At 100 MB/s they take more than a second.
 const AHEAD_BYTES_MAX: u64 = 128 << 20;
 
+/// A reader of a flight.
+#[derive(Clone, Default)]
+pub(super) struct Follower {
+    /// A keeper's short request is part of a long read, and serves many clients.
+    pub(super) is_for_keeper: bool,
+    /// If the range may be part of a whole download: the first bytes of that, as far as this reader and its twins sent them.
+    pub(super) sent: Option<Rc<PrefixSum>>,
+}
+
 /// Sends `range` of an object that is arriving. The bytes come from the work file. They come from the origin
 /// if the range is far ahead, or if this node cannot store the object.
 pub(super) async fn body(
@@ -37,23 +47,23 @@ pub(super) async fn body(
     flight: &Flight<RingFile>,
     record: &Record,
     range: ByteRange,
-    is_for_keeper: bool,
+    Follower { is_for_keeper, sent }: Follower,
 ) -> Result<(), Failure> {
-    // A keeper's short request is part of a long read, and serves many clients.
+    let is_verified = (sent.is_some() || range.len == record.size) && cold::may_have_checksum(place, record);
+    let ends_download = is_verified && range.start + range.len == record.size;
+    out.sum = is_verified.then(|| sent.unwrap_or_default()).filter(|sent| sent.bytes() == range.start);
     let len = if is_for_keeper { u64::MAX } else { range.len };
-    if !is_near(ByteRange { len, ..range }, flight.written()) {
-        return rest_from_origin(shard, out, place, record, range, false).await;
-    }
-    let followed = follow(out, place.volume().disk(), flight, record.size, range).await;
-    counts::read(shard, place, 0, out.sent);
-    match followed {
-        Err(failure) if is_of_this_node(&failure) => {
-            let ends_download = range.start + range.len == record.size && (range.start == 0 || is_for_keeper);
-            let verifies = ends_download && cold::may_have_checksum(place, record);
-            rest_from_origin(shard, out, place, record, range, verifies).await
+    if ends_download && !is_for_keeper || is_near(ByteRange { len, ..range }, flight.written()) {
+        let followed = follow(out, place.volume().disk(), flight, record.size, range).await;
+        counts::read(shard, place, 0, out.sent);
+        // If a keeper has sent earlier bytes, only that node can compare them with a second read.
+        let may_resume = !ends_download || out.sum.is_some();
+        if !(may_resume && followed.as_ref().is_err_and(is_of_this_node)) {
+            return followed.map_err(retried);
         }
-        done => done.map_err(retried),
     }
+    let sent = out.sum.take_if(|_| ends_download);
+    rest_from_origin(shard, out, place, record, range, sent.as_deref()).await
 }
 
 /// Whether to wait for a range when the first `written` bytes of its object have arrived.

@@ -5,6 +5,7 @@ mod choose;
 mod flight;
 mod memory;
 mod out;
+mod prefix;
 mod reading;
 mod remote;
 mod sendfile;
@@ -30,7 +31,9 @@ use crate::object::remote_key::RemoteKey;
 use crate::object::{cold, counts, flight_file, room};
 use crate::shard::Shard;
 use choose::{Facts, Strategy, Transport, choose};
+use flight::Follower;
 pub use out::Outgoing;
+pub(crate) use prefix::PrefixSum;
 pub use reading::choose_way;
 pub use whole::{Whole, open_whole};
 
@@ -49,8 +52,8 @@ enum Source {
         /// Whether this shard remembers an earlier read of the object.
         again: bool,
     },
-    /// A download, and whether a keeper reads it.
-    Flight(Arc<Flight<RingFile>>, bool),
+    /// A download, and its reader.
+    Flight(Arc<Flight<RingFile>>, Follower),
     /// Blocks and the origin. The object's header is there if it has one.
     Remote(Box<Cursor>, Option<Rc<Opened>>),
     /// A pending change: its object, and the place of that in the internal bucket.
@@ -123,11 +126,20 @@ impl Readable {
         }
     }
 
+    /// Notes that this reader and its twins together send the whole object.
+    pub(crate) fn expect_whole(&mut self) {
+        if let Source::Flight(_, follower) = &mut self.source {
+            follower.sent = Some(Rc::default());
+        }
+    }
+
     /// Another reader of the same version. `None` if the bytes come from blocks, which are fetched for one range.
     pub(crate) fn twin(&self) -> Option<Self> {
         let source = match &self.source {
             Source::Local { opened, again } => Source::Local { opened: opened.clone(), again: *again },
-            Source::Flight(flight, _) => Source::Flight(flight.clone(), true),
+            Source::Flight(flight, follower) => {
+                Source::Flight(flight.clone(), Follower { is_for_keeper: true, ..follower.clone() })
+            }
             Source::Remote(..) | Source::Pending(_) => return None,
         };
         Some(Self { record: self.record.clone(), source, is_warm: self.is_warm })
@@ -166,8 +178,8 @@ pub(crate) async fn open_for_keeper(
     range: Option<RangeSpec>,
 ) -> Result<Readable, Failure> {
     let mut readable = open_key(shard, place, false, range).await?;
-    if let Source::Flight(_, is_for_keeper) = &mut readable.source {
-        *is_for_keeper = true;
+    if let Source::Flight(_, follower) = &mut readable.source {
+        *follower = Follower { is_for_keeper: true, sent: Some(Rc::default()) };
     }
     Ok(readable)
 }
@@ -307,15 +319,14 @@ pub async fn send(
             Err(Failure::Store(error)) if cold::may_fetch(place) => {
                 Box::pin(async {
                     latest::discard(shard, place, &error).await;
-                    remote::rest_from_origin(shard, &mut out, place, &readable.record, range, false).await
+                    remote::rest_from_origin(shard, &mut out, place, &readable.record, range, None).await
                 })
                 .await
             }
             done => done,
         },
-        Source::Flight(flight, is_for_keeper) => {
-            Box::pin(flight::body(shard, &mut out, place, &flight, &readable.record, range, is_for_keeper))
-                .await
+        Source::Flight(flight, follower) => {
+            Box::pin(flight::body(shard, &mut out, place, &flight, &readable.record, range, follower)).await
         }
         Source::Remote(cursor, _) => {
             // The caller may have chosen another range after it saw the metadata.
@@ -385,7 +396,9 @@ async fn of_file(
 ) -> Result<(), Failure> {
     let mut rest = range;
     while rest.len > 0 {
-        match choose(facts(shard, opened, again, rest)) {
+        let mut facts = facts(shard, opened, again, rest);
+        facts.transport.sendfile &= out.sum.is_none();
+        match choose(facts) {
             Strategy::Memory => {
                 let content = opened.object.content().map(AsRef::as_ref).unwrap_or_default();
                 return memory::send(out, content, rest).await;

@@ -1,11 +1,13 @@
 //! An answer that is being sent. Its head is sent together with the first bytes of the body.
 
 use std::ops::Range;
+use std::rc::Rc;
 
 use weir_conn::{BULK_BYTES_MIN, Conn};
 use weir_disks::uring::RingBuf;
 use weir_types::ByteRange;
 
+use super::PrefixSum;
 use crate::fail::Failure;
 
 /// The state of an answer that is being sent.
@@ -14,12 +16,14 @@ pub struct Outgoing<'c> {
     head: Option<Vec<u8>>,
     /// Bytes of the body that are sent.
     pub sent: u64,
+    /// Takes the sent bytes, if they are not verified yet.
+    pub(crate) sum: Option<Rc<PrefixSum>>,
 }
 
 impl<'c> Outgoing<'c> {
     /// An answer that begins with this head.
     pub fn new(conn: &'c Conn, head: Vec<u8>) -> Self {
-        Self { conn, head: Some(head), sent: 0 }
+        Self { conn, head: Some(head), sent: 0, sum: None }
     }
 
     /// Gives the head back, for another sender.
@@ -34,7 +38,7 @@ impl<'c> Outgoing<'c> {
 
     /// An answer whose head is already sent.
     pub fn headless(conn: &'c Conn) -> Self {
-        Self { conn, head: None, sent: 0 }
+        Self { conn, head: None, sent: 0, sum: None }
     }
 
     /// Whether the client may have received the head.
@@ -42,9 +46,14 @@ impl<'c> Outgoing<'c> {
         self.head.is_none()
     }
 
+    fn add_to_sum(&self, bytes: &[u8]) {
+        self.sum.iter().for_each(|sum| sum.update(bytes));
+    }
+
     /// Sends the next bytes of the body.
     pub(crate) async fn send(&mut self, buf: RingBuf, range: Range<usize>) -> Result<(), Failure> {
         let len = range.len() as u64;
+        self.add_to_sum(buf.get(range.clone()).unwrap_or_default());
         let mut left = range;
         if len > BULK_BYTES_MIN as u64 {
             self.head_alone().await?;
@@ -71,6 +80,7 @@ impl<'c> Outgoing<'c> {
     ) -> Result<bool, Failure> {
         self.head_alone().await?;
         let len = range.len() as u64;
+        self.add_to_sum(buf.get(range.clone()).unwrap_or_default());
         let copied = self.conn.send_zero_copy(buf.0, range).await?;
         self.sent += len;
         Ok(copied)
@@ -79,6 +89,7 @@ impl<'c> Outgoing<'c> {
     /// Sends as many bytes as the socket takes at once straight from `bytes`. Only the rest is copied to a buffer.
     pub async fn send_bytes(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         let head = self.head.take().unwrap_or_default();
+        self.add_to_sum(bytes);
         self.conn.send_two(&head, bytes).await?;
         self.sent += bytes.len() as u64;
         Ok(())

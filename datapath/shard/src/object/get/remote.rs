@@ -18,7 +18,7 @@ use weir_store::{FlightError, Record, StoreError};
 use weir_types::{ByteRange, Classified, EntryId, RangeSpec, limits};
 
 use super::out::Outgoing;
-use super::{Readable, Source, local, of_file};
+use super::{Follower, PrefixSum, Readable, Source, local, of_file};
 use crate::fail::Failure;
 use crate::object::fill::{self, Started};
 use crate::object::latest::{self, Found, State};
@@ -154,9 +154,11 @@ async fn by_flight(
         }
     };
     match head.map_err(Failure::from) {
-        Ok(record) => {
-            Ok(Look::Open(Readable { record, source: Source::Flight(flight, false), is_warm: false }))
-        }
+        Ok(record) => Ok(Look::Open(Readable {
+            record,
+            source: Source::Flight(flight, Follower::default()),
+            is_warm: false,
+        })),
         // The flight made a header, or its leader went away.
         Err(Failure::Store(StoreError::Flight(FlightError::Abandoned))) => Ok(Look::Again),
         Err(failure) if flight_file::is_of_this_node(&failure) => {
@@ -197,20 +199,20 @@ async fn outside(shard: &Rc<Shard>, place: &Place) -> Result<Readable, Failure> 
 }
 
 /// Sends the part of `range` that is not sent yet from the origin, past this node's disks. Fails if the
-/// origin has another version. [`Cursor::at_origin`] explains `verifies`.
+/// origin has another version. [`Cursor::at_origin`] explains `sent`.
 pub(super) async fn rest_from_origin(
     shard: &Rc<Shard>,
     out: &mut Outgoing<'_>,
     place: &Place,
     record: &Record,
     range: ByteRange,
-    verifies: bool,
+    sent: Option<&PrefixSum>,
 ) -> Result<(), Failure> {
     let rest = out.rest_of(range);
     if rest.len > 0 && out.sent > 0 && record.remote.as_ref().is_none_or(|remote| remote.etag.is_none()) {
         return Err(partial::changed());
     }
-    body(shard, out, Remote::of(shard, place, record).cursor(rest).at_origin(verifies).await?).await
+    body(shard, out, Remote::of(shard, place, record).cursor(rest).at_origin(sent).await?).await
 }
 
 /// Sends the range of a cursor.

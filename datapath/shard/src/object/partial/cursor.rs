@@ -17,6 +17,7 @@ use super::progress::BlockRead;
 use super::{Remote, download, open_block};
 use crate::fail::Failure;
 use crate::object::fill::Joined;
+use crate::object::get::PrefixSum;
 use crate::object::opened::Opened;
 use crate::object::place::Place;
 use crate::object::{counts, flight_file, latest, moves, room};
@@ -82,11 +83,17 @@ impl Cursor {
         }
     }
 
-    /// Reads the range from the origin, even if the node has a copy. If it `verifies`, the origin sends the whole
-    /// object, because its checksum also covers the bytes before the range.
-    pub(crate) async fn at_origin(mut self, verifies: bool) -> Result<Self, Failure> {
-        if self.range.len > 0 && verifies {
-            let source = Source::Origin(self.remote.ask_whole().await.map_err(retried)?);
+    /// Reads the range from the origin, even if the node has a copy. With the bytes that were `sent` before the range,
+    /// the origin sends the whole object, because its checksum also covers those. Fails if they differ.
+    pub(crate) async fn at_origin(mut self, sent: Option<&PrefixSum>) -> Result<Self, Failure> {
+        if let Some(sent) = sent.filter(|_| self.range.len > 0) {
+            let (mut feed, second) =
+                (self.remote.ask_whole().await.map_err(retried)?, Box::<PrefixSum>::default());
+            while let Some(bytes) = feed.next(0, self.at).await? {
+                second.update(&bytes);
+            }
+            sent.verify(&second)?;
+            let source = Source::Origin(feed);
             self.open.push_back(Stretch { source, base: 0, end: self.end(), is_hit: false });
         } else if self.range.len > 0 {
             self.open.push_back(self.origin(self.at).await.map_err(retried)?);

@@ -6,6 +6,7 @@ use weir_cluster::{ClusterView, Node, NodeId, failover, hrw};
 use weir_types::{Access, Bucket, ObjectName, limits};
 
 use super::{Place, PlaceError};
+use crate::fail::Failure;
 use crate::peers::stand_in;
 use crate::shard::Shard;
 
@@ -51,11 +52,11 @@ impl Shard {
 
 impl Place {
     /// Call this after a response of the origin, before a client sees it. Only a stand-in has to report it.
-    pub(crate) async fn report_to_owner(&self, shard: &Shard) {
+    pub(crate) async fn report_to_owner(&self, shard: &Shard) -> Result<(), Failure> {
         if self.stands_in() {
-            stand_in::report(shard, &self.bucket, &self.name);
-            Box::pin(stand_in::wait_for_report(shard, &self.bucket, &self.name)).await;
+            Box::pin(stand_in::fence_owner(shard, &self.bucket, &self.name)).await?;
         }
+        Ok(())
     }
 
     /// An offline or stalled target that may have an unreplicated upload of this protected name, and may be back in a moment.

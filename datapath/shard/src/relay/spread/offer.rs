@@ -78,7 +78,7 @@ async fn send_or_offer(
     request: &Request<'_>,
     conn: &mut Conn,
     place: &Place,
-    readable: Readable,
+    mut readable: Readable,
     (range, mut head): (ByteRange, Vec<u8>),
 ) -> Result<bool, SendFailure> {
     let is_whole = range.len > 0 && range.len == readable.record.size;
@@ -86,6 +86,7 @@ async fn send_or_offer(
     if is_whole && is_cold && request.side == Side::Peers && cold::may_have_checksum(place, &readable.record)
     {
         append_field(&mut head, UNVERIFIED_HEADER, "1");
+        readable.expect_whole();
     }
     let keeper = request
         .head
@@ -205,7 +206,8 @@ pub(crate) async fn take(
             return Ok(true);
         }
     }
-    let sent = send_own(relay, conn, &offer, head).await?;
+    let sent = send_own(relay, conn, &offer, (head, progress)).await?;
+    progress.has_own_bytes.set(sent > 0);
     progress.add(sent);
     // The client may have all its bytes although the owner is gone.
     let is_open = link.conn.send_two(&sent.to_le_bytes(), &[]).await.is_ok();
@@ -216,8 +218,14 @@ pub(crate) async fn take(
 }
 
 /// Sends as many of the offered bytes as this node can get, and returns their number.
-async fn send_own(relay: &Relay<'_, '_>, conn: &Conn, offer: &Offer, head: Vec<u8>) -> Result<u64, Failure> {
+async fn send_own(
+    relay: &Relay<'_, '_>,
+    conn: &Conn,
+    offer: &Offer,
+    (head, progress): (Vec<u8>, &Progress),
+) -> Result<u64, Failure> {
     let (shard, there, mut out) = (relay.request.shard, relay.there, Outgoing::new(conn, head));
+    out.sum.clone_from(&progress.unverified);
     let sent = async {
         let permit = relay.grant.require_object(Access::GET, &there.bucket, offer.name.as_str());
         let permit = permit.map_err(|_| PlaceError::Masked)?;
