@@ -73,3 +73,11 @@ pub use write_log::{LoggedWrite, OriginWrites, WriteLog, WriteOutcome, WritesCur
 
 /// With this header field, a client of the AIS API has a gateway relay its request for an object instead of redirecting it.
 pub const RELAY_HEADER: &str = "weir-relay";
+/// The prefix of each session token that a cluster issues.
+pub const SESSION_TOKEN_PREFIX: &str = "WS1.";
+/// In a request: the version of the cluster map by which the client chose this node. It asks for the next two fields.
+pub const ROUTE_HEADER: &str = "weir-route";
+/// In a response: the version of the node's cluster map, if the client's is older.
+pub const MAP_HEADER: &str = "weir-map";
+/// In a response with status 421: the ID of the target at which to repeat the GET, without [`ROUTE_HEADER`].
+pub const HOT_HEADER: &str = "weir-hot";

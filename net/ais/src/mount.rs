@@ -57,6 +57,10 @@ pub const ORIGIN_HEADER: &str = "Weir-Origin";
 pub const PROTOCOL: u32 = 2;
 /// `POST` to this path and a bucket's name reports [`COUNTS`] in the query, and gets a [`MountMap`].
 pub const PATH: &str = "/v1/mounts/";
+/// In that query: the version of the caller's map. If the node has the same, its response lists no nodes.
+pub const KNOWN_PARAMETER: &str = "known";
+/// The value that matches every version.
+pub const KNOWN_ANY: &str = "any";
 
 /// The figures that a mount reports, each with its description. The metric is `weir_mount_NAME_total`.
 pub const COUNTS: [(&str, &str); 9] = [
@@ -127,6 +131,9 @@ pub struct Unsaved {
 pub struct MountMap {
     /// The cluster's ID.
     pub cluster: String,
+    /// The version of the cluster map. Release 0.4.0 sends none.
+    #[serde(default)]
+    pub version: u64,
     /// The bucket that has the objects: the one that was named, or its `backend_bck`.
     pub bucket: Option<Bucket>,
     /// The URLs of the gateways.
@@ -143,15 +150,30 @@ pub struct MountMap {
 
 impl MountMap {
     /// The map for a bucket.
-    pub fn of(view: &ClusterView, bucket: Bucket) -> Self {
+    pub fn of(view: &ClusterView, bucket: Bucket, query: &Query<'_>) -> Self {
+        let brief = Self {
+            cluster: view.smap.uuid.to_string(),
+            version: view.smap.version,
+            bucket: Some(bucket),
+            protocol: if view.is_finalized() { PROTOCOL } else { 0 },
+            ..Self::default()
+        };
+        if query
+            .get(KNOWN_PARAMETER)
+            .is_some_and(|known| known == KNOWN_ANY || known.parse() == Ok(brief.version))
+        {
+            return brief;
+        }
         let url = |node: &Node| node.is_here().then(|| node.public.to_string());
         Self {
-            cluster: view.smap.uuid.to_string(),
-            bucket: Some(bucket),
             gateways: view.smap.gateways.values().filter(|node| !node.is_cache()).filter_map(url).collect(),
             targets: view.smap.active_targets().map(|node| (node.id.digest(), url(node))).collect(),
-            protocol: if view.is_finalized() { PROTOCOL } else { 0 },
-            space: None,
+            ..brief
         }
+    }
+
+    /// Whether it lists no nodes.
+    pub fn is_brief(&self) -> bool {
+        self.gateways.is_empty() && self.targets.is_empty()
     }
 }

@@ -142,6 +142,11 @@ impl ChunkDecoder {
         }
     }
 
+    /// Bytes of the current chunk that are not taken yet. A caller may read them past the decoder.
+    pub fn data_left(&self) -> u64 {
+        if let State::Data { left } = self.state { left } else { 0 }
+    }
+
     /// Whether the whole body, including the trailers, was read.
     pub fn done(&self) -> bool {
         self.state == State::End

@@ -18,7 +18,7 @@ use crate::sigv4::{AccessKeys, keyed};
 use crate::{Denied, Directory, Secret, TokenDigest};
 
 /// The beginning of a session's token, with the version of its form. No JSON Web Token begins like this.
-const START: &str = "WS1.";
+const START: &str = weir_types::SESSION_TOKEN_PREFIX;
 /// The beginning of a session's access key ID.
 const ID_START: &str = "WEIRS";
 /// Bytes of the HMAC in the ID. The ID proves that the token is genuine.
