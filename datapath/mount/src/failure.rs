@@ -2,7 +2,9 @@
 
 use std::io;
 
-use weir_files::{Errno, Failure};
+use weir_ais::mount::ORIGIN_HEADER;
+use weir_client::Error;
+use weir_files::{Errno, Failure, Outage};
 
 /// Why a mount does not start, or ends.
 #[derive(Debug, thiserror::Error)]
@@ -16,8 +18,22 @@ impl MountError {
     }
 }
 
-/// A node's refusal.
-pub(crate) fn of_status(status: u16, why: String) -> Failure {
+/// A request that has failed.
+pub(crate) fn of_request(error: Error) -> Failure {
+    let why = error.to_string();
+    match error {
+        Error::Refused { status: 423, .. } => Failure::of_outage(Outage::Rename, why),
+        _ if error.is_temporary() => {
+            Failure::of_outage(error.header(ORIGIN_HEADER).map_or(Outage::Cluster, |_| Outage::Origin), why)
+        }
+        Error::Refused { status, .. } => of_status(status, why),
+        Error::Changed(_) => Failure::new(Errno::ESTALE, why),
+        Error::Cancelled => Failure::new(Errno::EINTR, why),
+        _ => Failure::new(Errno::EIO, why),
+    }
+}
+
+fn of_status(status: u16, why: String) -> Failure {
     let errno = match status {
         400 => Errno::EINVAL,
         403 if why.contains("quota") => Errno::EDQUOT,

@@ -16,7 +16,7 @@
 //! | `state.rs` | writes each change of the tree to the memory file |
 //! | `upkeep.rs` | reports to the cluster, and keeps the tables within their limits |
 //! | `process.rs` | finds out how a calling process is doing |
-//! | `client/` | the requests to nodes |
+//! | `client/` | the calls of the mount protocol, on `weir_client` |
 
 mod ahead;
 mod attach;
@@ -38,7 +38,7 @@ pub use attach::{Attached, attach};
 pub use client::check;
 pub use failure::MountError;
 pub use recovery::{claim_staging, release_staging};
-pub use settings::{Credential, MEMORY_BYTES_MIN, Settings};
+pub use settings::{MEMORY_BYTES_MIN, Settings};
 pub use state::new_state;
 pub use supervise::{Ended, Programs, supervise};
 pub use upkeep::forward_notices;

@@ -1,24 +1,15 @@
 //! The settings of a mount.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::ClientConfig;
+use weir_client::Profile;
 use weir_types::Bucket;
 
 /// The smallest budget of memory, in bytes.
 pub const MEMORY_BYTES_MIN: u64 = 32 << 20;
 /// Memory of an inode with a usual path, and of its records in the log, in bytes.
 const INODE_BYTES: u64 = 1024;
-
-/// One user's key or token.
-pub trait Credential: Send + Sync {
-    /// Appends the header lines that admit a request. `path` and `query` have their canonical form.
-    fn sign(&self, out: &mut Vec<u8>, method: &str, host: &str, path: &str, query: &str);
-    /// Reads the credential again, in case it was replaced.
-    fn renew(&self);
-}
 
 /// How a bucket is mounted.
 #[derive(Clone)]
@@ -27,12 +18,8 @@ pub struct Settings {
     pub bucket: Bucket,
     /// The beginning of the names in the mount: empty, or with a slash at its end.
     pub prefix: String,
-    /// The URL of a node.
-    pub endpoint: String,
-    /// The settings for HTTPS, if that URL has it.
-    pub tls: Option<Arc<ClientConfig>>,
-    /// The caller of all requests.
-    pub credential: Arc<dyn Credential>,
+    /// The cluster, and the caller of all requests.
+    pub profile: Profile,
     /// The socket of a node on this host.
     pub socket: Option<PathBuf>,
     /// A directory of this mount alone for the files that are being written. `None` for a read-only mount.

@@ -49,7 +49,7 @@ pub(crate) fn start(
             report(mount);
         }),
     )?;
-    every("probe", REPORT_EVERY, Box::new(|mount| mount.client.probe_others()))?;
+    every("probe", REPORT_EVERY, Box::new(|mount| mount.client.tend()))?;
     if mount.settings.staging.is_some() {
         every("logs", LOOK_EVERY, Box::new(|mount| mount.files.upload_due(false)))?;
         every("retries", LOOK_EVERY, Box::new(|mount| mount.files.upload_due(true)))?;

@@ -1,18 +1,14 @@
 //! Fetches the pages of directories.
 
+use std::time::{SystemTime, UNIX_EPOCH};
+
 use serde_json::json;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
-use weir_ais::{LsoEntry, LsoFlags, LsoRes};
+use weir_ais::{LsoEntry, LsoFlags, LsoRes, RFC3339_LAYOUT};
+use weir_client::{Method, Request, Tries};
 use weir_files::{Cluster as _, Errno, Failure, Page, PageQuery, Result, Version};
-use weir_http::Method;
 
-use super::peer::{Body, Call};
-use super::{Client, To, Tries};
+use super::Client;
 use crate::counts::Count;
-
-/// RFC 3339 with nanoseconds, as a layout of Go.
-const TIME_FORMAT: &str = "2006-01-02T15:04:05.999999999Z07:00";
 
 impl Client {
     pub(super) fn prefix_of(&self, dir: &str) -> String {
@@ -34,14 +30,12 @@ impl Client {
             "pagesize": query.names,
             "props": if is_remote { "name,size,atime,custom" } else { "name,size,atime" },
             "flags": LsoFlags::NO_RECURSION.0.to_string(),
-            "time_format": TIME_FORMAT,
+            "time_format": RFC3339_LAYOUT,
         }});
-        let (order, path) = (order.to_string(), format!("/v1/buckets/{}", self.settings.bucket.name));
-        let call = Call { body: Body::Bytes(order.as_bytes()), ..self.call(Method::Get, path, &[]) };
-        let page: LsoRes =
-            serde_json::from_slice(&self.fetch(To::Gateway, &call, tries)?).map_err(|error| {
-                Failure::new(Errno::EIO, format!("expected a listing of {prefix:?}: {error}"))
-            })?;
+        let request = Request::bucket(Method::Get, &self.settings.bucket).json(&order);
+        let page: LsoRes = serde_json::from_slice(&self.fetch(&request, tries)?).map_err(|error| {
+            Failure::new(Errno::EIO, format!("expected a listing of {prefix:?}: {error}"))
+        })?;
         let until = match page.continuation_token.as_str() {
             "" => None,
             token => {
@@ -66,15 +60,13 @@ impl Client {
 }
 
 fn version(row: &LsoEntry, is_remote: bool) -> Version {
-    let nanos = |time: OffsetDateTime| u64::try_from(time.unix_timestamp_nanos()).unwrap_or(0);
-    let here = OffsetDateTime::parse(&row.atime, &Rfc3339).map_or(0, nanos);
-    if !is_remote {
-        return Version::of_cluster(row.size, here);
+    let nanos = |time: Option<SystemTime>| time?.duration_since(UNIX_EPOCH).ok()?.as_nanos().try_into().ok();
+    match is_remote {
+        true => Version::of_origin(
+            row.size,
+            nanos(row.modified()).unwrap_or(0),
+            row.origin_etag().unwrap_or_default(),
+        ),
+        false => Version::of_cluster(row.size, nanos(row.stored()).unwrap_or(0)),
     }
-    // The origin's keys come first in the text `[source:aws ETag:... LastModified:... GMT]`.
-    let after = |key| row.custom.split_once(key).map(|(_, rest)| rest);
-    let etag = after(" ETag:").and_then(|rest| rest.split([' ', ']']).next());
-    let date = after(" LastModified:").and_then(|rest| rest.split_inclusive("GMT").next());
-    let there = date.and_then(|date| httpdate::parse_http_date(date).ok());
-    Version::of_origin(row.size, there.map_or(here, |time| nanos(time.into())), etag.unwrap_or_default())
 }

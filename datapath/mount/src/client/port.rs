@@ -4,42 +4,32 @@ use std::ops::Range;
 
 use percent_encoding::percent_decode_str;
 use weir_ais::mount::{
-    CHECK_HEADER, DELEGATE_HEADER, MOVED_FROM_HEADER, OPENED_HEADER, PROTOCOL, RECALL_HEADER, RETURN_HEADER,
-    ROOM_HEADER,
+    CHECK_HEADER, DELEGATE_HEADER, MOVED_FROM_HEADER, MOVED_HEADER, OPENED_HEADER, PROTOCOL, RECALL_HEADER,
+    RETURN_HEADER, ROOM_HEADER,
 };
+use weir_client::{Method, Request, Response, Tries};
 use weir_files::{
     Allowance, Cluster, Errno, Expect, Failure, Page, PageQuery, Result, Retry, Source, Stored, Transfer,
     Upload,
 };
-use weir_http::Method;
 
-use super::peer::Answer;
 use super::write::opened;
-use super::{Client, To, Tries};
+use super::{Client, tries_of};
 use crate::ahead::PIECE_BYTES;
+use crate::failure::of_request;
 
 type Field = (&'static str, String);
 
 impl Client {
-    fn head_with(&self, path: &str, field: Option<Field>, retry: Retry) -> Result<Option<Answer>> {
-        let mut call = self.about(Method::Head, path, &[]);
-        call.fields.extend(field);
-        match self.send(To::Owner(path), &call, &mut Tries::of(retry)) {
+    fn head_with(&self, path: &str, field: Option<Field>, retry: Retry) -> Result<Option<Response>> {
+        match self.send(&self.about(Method::Head, path).headers(field), &mut tries_of(retry)) {
             Err(failure) if failure.errno == Errno::ENOENT => Ok(None),
             answer => answer.map(Some),
         }
     }
 
-    fn check_with(
-        &self,
-        path: &str,
-        size: u64,
-        fields: impl IntoIterator<Item = Field>,
-        tries: &mut Tries,
-    ) -> Result<Answer> {
-        let mut call = self.about(Method::Head, path, &[]);
-        call.fields.extend(fields.into_iter().chain([(CHECK_HEADER, size.to_string())]));
-        self.send(To::Owner(path), &call, tries)
+    fn check_of(&self, path: &str, size: u64, fields: impl IntoIterator<Item = Field>) -> Request<'_> {
+        self.about(Method::Head, path).headers(fields).header(CHECK_HEADER, size)
     }
 
     /// The path of a percent-encoded key.
@@ -56,7 +46,7 @@ impl Client {
 
 impl Cluster for Client {
     fn is_remote(&self) -> bool {
-        self.map.read().told.bucket.as_ref().unwrap_or(&self.settings.bucket).is_remote()
+        self.told.read().bucket.as_ref().unwrap_or(&self.settings.bucket).is_remote()
     }
 
     fn lists_all(&self, dir: &str) -> bool {
@@ -64,37 +54,39 @@ impl Cluster for Client {
     }
 
     fn is_upgraded(&self) -> bool {
-        self.map.read().told.protocol >= PROTOCOL
+        self.told.read().protocol >= PROTOCOL
     }
 
     fn list(&self, dir: &str, query: &PageQuery, asked_ns: u64, retry: Retry) -> Result<Page> {
-        self.list_with(dir, query, asked_ns, &mut Tries::of(retry))
+        self.list_with(dir, query, asked_ns, &mut tries_of(retry))
     }
 
     fn head(&self, path: &str, is_fresh: bool, retry: Retry) -> Result<Option<Stored>> {
         let answer =
             self.head_with(path, is_fresh.then(|| ("Cache-Control", "no-cache".to_owned())), retry)?;
-        Ok(answer.map(|answer| self.version(&answer, answer.length)))
+        Ok(answer.map(|answer| self.version(&answer.headers, answer.length.unwrap_or(0))))
     }
 
     fn look_up(&self, path: &str) -> Result<Option<Stored>> {
         let recall = |path: &str| self.head_with(path, Some(self.id_in(RECALL_HEADER)), Retry::Never);
         let mut answer = recall(path)?;
-        if let Some(Ok(old)) =
-            answer.as_ref().and_then(|answer| answer.field(MOVED_FROM_HEADER)).map(|key| self.path_of(key))
+        if let Some(Ok(old)) = answer
+            .as_ref()
+            .and_then(|answer| answer.headers.get(MOVED_FROM_HEADER))
+            .map(|key| self.path_of(key))
         {
             answer = recall(&old).and_then(|_| recall(path))?;
         }
-        Ok(answer.map(|answer| self.version(&answer, answer.length)))
+        Ok(answer.map(|answer| self.version(&answer.headers, answer.length.unwrap_or(0))))
     }
 
     fn delegate(&self, path: &str, since: Option<u64>) -> bool {
         let fields = opened(since).into_iter().chain([self.id_in(DELEGATE_HEADER)]);
-        self.is_upgraded() && self.check_with(path, 0, fields, &mut Tries::of(Retry::Never)).is_ok()
+        self.is_upgraded() && self.send(&self.check_of(path, 0, fields), &mut Tries::single()).is_ok()
     }
 
     fn return_delegation(&self, path: &str) {
-        drop(self.check_with(path, 0, [self.id_in(RETURN_HEADER)], &mut Tries::of(Retry::Never)));
+        drop(self.send(&self.check_of(path, 0, [self.id_in(RETURN_HEADER)]), &mut Tries::single()));
     }
 
     fn download(
@@ -114,19 +106,18 @@ impl Cluster for Client {
         if !self.is_upgraded() {
             return Ok(Allowance::default());
         }
-        let answer = self.check_with(path, size, None, &mut Tries::of(retry))?;
-        let [room, index] = [ROOM_HEADER, OPENED_HEADER].map(|name| answer.field(name)?.parse().ok());
+        let answer = self.send(&self.check_of(path, size, None), &mut tries_of(retry))?;
+        let [room, index] = [ROOM_HEADER, OPENED_HEADER].map(|name| answer.headers.parsed(name));
         Ok(Allowance { room, index })
     }
 
     fn locate(&self, path: &str, since: u64, retry: Retry) -> Result<(Option<String>, u64)> {
-        let mut tries = Tries::of(retry);
-        let answer = self.check_with(path, 0, opened(Some(since)), &mut tries);
-        match tries.moved {
-            Some((key, index)) => Ok((Some(self.path_of(&key)?), index)),
-            None => {
-                Ok((None, answer?.field(OPENED_HEADER).and_then(|index| index.parse().ok()).unwrap_or(since)))
-            }
+        match self.cluster.send_with(&self.check_of(path, 0, opened(Some(since))), &mut tries_of(retry)) {
+            Ok(answer) => Ok((None, answer.headers.parsed(OPENED_HEADER).unwrap_or(since))),
+            Err(error) => match (error.header(MOVED_HEADER), error.header(OPENED_HEADER).map(str::parse)) {
+                (Some(key), Some(Ok(index))) => Ok((Some(self.path_of(key)?), index)),
+                _ => Err(of_request(error)),
+            },
         }
     }
 

@@ -4,12 +4,12 @@ use std::ops::Range;
 use std::os::fd::OwnedFd;
 
 use weir_ais::mount::{PASS_HEADER, Pass, READ_HERE, SIZE_HEADER, VERSION_HEADER};
-use weir_files::{Cluster as _, Errno, Failure, Outage, Result, Retry, Source, Stored};
-use weir_http::Method;
+use weir_client::{Method, To};
+use weir_files::{Cluster as _, Errno, Failure, Result, Retry, Source, Stored};
 
-use super::peer::Answer;
-use super::{Client, To, Tries};
+use super::{Client, tries_of};
 use crate::counts::Count;
+use crate::failure::of_request;
 
 /// The answer of the node on this host to a request for a file.
 pub(crate) enum Handed {
@@ -21,112 +21,90 @@ pub(crate) enum Handed {
     Nothing,
 }
 
-/// A range of an object that is arriving. If the answer breaks off, another request gets the rest.
+/// A range of an object that is arriving.
 pub(crate) struct Download<'c> {
     client: &'c Client,
-    /// The object as the first answer has shown it.
-    source: Source,
-    rest: Range<u64>,
-    answer: Option<Answer>,
-    tries: Tries,
+    /// `None` if the object has become too short for the range.
+    bytes: Option<weir_client::Download<'c>>,
 }
 
 impl Client {
     /// Asks the node on this host for the file of an object.
     pub(crate) fn ask_for_file(&self, source: &Source, pass: Pass) -> Handed {
         let Some(local) = self.local() else { return Handed::Nothing };
-        let mut call = self.about(Method::Get, &source.path, &[]);
-        call.fields.push((VERSION_HEADER, format!("{} {}", source.version.size, source.version.tag)));
-        call.fields.push((PASS_HEADER, pass.as_str().to_owned()));
-        let Ok(mut answer) = local.ask(&call, &*self.settings.credential, &mut false) else {
-            return Handed::Nothing;
-        };
-        match (answer.file.take(), answer.field(SIZE_HEADER).and_then(|size| size.parse().ok())) {
-            (Some(file), Some(size)) => Handed::File(file, self.version(&answer, size)),
-            _ if answer.field(PASS_HEADER) == Some(READ_HERE) => Handed::ReadHere,
-            _ => {
-                drop(answer.bytes());
-                Handed::Nothing
-            }
+        let request = self
+            .about(Method::Get, &source.path)
+            .header(VERSION_HEADER, format!("{} {}", source.version.size, source.version.tag))
+            .header(PASS_HEADER, pass.as_str())
+            .to(To::Only(local.clone()));
+        let without_file =
+            |pass: Option<&str>| if pass == Some(READ_HERE) { Handed::ReadHere } else { Handed::Nothing };
+        match self.cluster.send_with(&request, &mut tries_of(Retry::Never)) {
+            Ok(mut response) => match response.file.take().zip(response.headers.parsed(SIZE_HEADER)) {
+                Some((file, size)) => Handed::File(file, self.version(&response.headers, size)),
+                None => without_file(response.headers.get(PASS_HEADER)),
+            },
+            Err(error) => without_file(error.header(PASS_HEADER)),
         }
     }
 
     /// Begins to read a range of whichever version the object has. Returns that version too.
     pub(crate) fn begin(&self, expected: &Source, range: Range<u64>) -> Result<(Download<'_>, Stored)> {
-        let (source, tries) = (expected.clone(), Tries::default());
-        let mut download = Download { client: self, source, rest: range, answer: None, tries };
-        let stored = download.ask()?;
-        (download.source.version, download.source.log) = (stored.version, stored.log);
-        Ok((download, stored))
+        let (bytes, stored) = self.request_range(expected, range)?;
+        let source = Source { version: stored.version, log: stored.log, ..expected.clone() };
+        Ok((self.pinned(bytes, source), stored))
     }
 
     /// Begins to read a range of this version.
     pub(crate) fn read(&self, source: &Source, range: Range<u64>) -> Result<Download<'_>> {
-        let (source, tries) = (source.clone(), Tries::default());
-        let mut download = Download { client: self, source, rest: range, answer: None, tries };
-        download.ask_for_same().map(|()| download)
-    }
-}
-
-impl Download<'_> {
-    /// Requests the rest, and returns the version that it is of.
-    fn ask(&mut self) -> Result<Stored> {
-        let (client, Source { path, version, is_here, log }) = (self.client, &self.source);
-        let mut call = client.about(Method::Get, path, &[]);
-        let is_whole = self.rest == (0..version.size) && (log.is_none() || version.size == 0);
-        call.fields.extend(
-            (!is_whole).then(|| ("Range", format!("bytes={}-{}", self.rest.start, self.rest.end - 1))),
-        );
-        let to = if *is_here { To::Here(path) } else { To::Owner(path) };
-        let answer = match client.send(to, &call, &mut self.tries) {
-            // The object has become shorter than the range.
-            Err(failure) if failure.errno == Errno::ESTALE => {
-                return Ok(client.head(path, false, Retry::UntilTimeout)?.ok_or(Errno::ENOENT)?);
+        match self.request_range(source, range) {
+            Ok((bytes @ Some(_), stored)) if stored.contains(source) => {
+                Ok(self.pinned(bytes, source.clone()))
             }
-            answer => answer?,
-        };
-        let of_range = || answer.field("Content-Range")?.rsplit_once('/')?.1.parse().ok();
-        let size = if is_whole { Some(answer.length) } else { of_range() };
-        let size =
-            size.ok_or_else(|| Failure::new(Errno::EIO, format!("{path}: expected a range, and got none")))?;
-        let version = client.version(&answer, size);
-        self.answer = Some(answer);
-        Ok(version)
-    }
-
-    fn ask_for_same(&mut self) -> Result<()> {
-        match self.ask() {
-            Ok(version) if version.contains(&self.source) && self.answer.is_some() => Ok(()),
             Err(failure) if failure.errno != Errno::ENOENT => Err(failure),
             _ => Err(Failure::new(
                 Errno::ESTALE,
-                format!("{} was replaced or deleted while it was open", self.source.path),
+                format!("{} was replaced or deleted while it was open", source.path),
             )),
         }
     }
 
-    /// Fills `room` with the next bytes.
-    pub(crate) fn fill(&mut self, mut room: &mut [u8]) -> Result<()> {
-        self.client.counts.add(Count::ReadBytes, room.len() as u64);
-        while !room.is_empty() {
-            match self.answer.as_mut().map(|answer| answer.receive(room)) {
-                Some(Ok(len)) => {
-                    room = &mut room[len..];
-                    self.rest.start += len as u64;
-                    if len > 0 {
-                        self.tries.backoff.note_progress();
-                    }
-                }
-                Some(Err(error)) => {
-                    self.answer = None;
-                    self.tries.pause(
-                        Outage::Cluster,
-                        format!("the read of {} broke off: {error}", self.source.path),
-                    )?;
-                }
-                None => self.ask_for_same()?,
-            }
+    fn request_range(
+        &self,
+        source: &Source,
+        range: Range<u64>,
+    ) -> Result<(Option<weir_client::Download<'_>>, Stored)> {
+        let Source { path, version, is_here, log } = source;
+        let mut request = self.about(Method::Get, path);
+        if let Some(local) = self.local().filter(|_| *is_here) {
+            request = request.to(To::Near(local.clone(), &self.settings.bucket, self.name(path).into()));
         }
-        Ok(())
+        let is_whole = range == (0..version.size) && (log.is_none() || version.size == 0);
+        match self.cluster.download(request, (!is_whole).then_some(range)).map_err(of_request) {
+            Ok(bytes) => {
+                let stored = self.version(bytes.headers(), bytes.version().size);
+                Ok((Some(bytes), stored))
+            }
+            // The object has become shorter than the range.
+            Err(failure) if failure.errno == Errno::ESTALE => {
+                Ok((None, self.head(path, false, Retry::UntilTimeout)?.ok_or(Errno::ENOENT)?))
+            }
+            Err(failure) => Err(failure),
+        }
+    }
+
+    fn pinned<'c>(&'c self, bytes: Option<weir_client::Download<'c>>, source: Source) -> Download<'c> {
+        let bytes = bytes.map(|bytes| {
+            bytes.continued_by(move |now, headers| self.version(headers, now.size).contains(&source))
+        });
+        Download { client: self, bytes }
+    }
+}
+
+impl Download<'_> {
+    /// Fills `room` with the next bytes.
+    pub(crate) fn fill(&mut self, room: &mut [u8]) -> Result<()> {
+        self.client.counts.add(Count::ReadBytes, room.len() as u64);
+        self.bytes.as_mut().ok_or(Errno::ESTALE)?.fill(room).map_err(of_request)
     }
 }

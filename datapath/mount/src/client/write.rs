@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use serde_json::json;
 use weir_ais::mount::{APPEND_HEADER, KEEP_HEADER, LOG_HEADER, OPENED_HEADER};
+use weir_client::{Body, Method, Tries};
 use weir_files::{Errno, Expect, Failure, Result, Retry, Stored, Upload};
-use weir_http::Method;
 use weir_types::limits::PARTS_MAX;
 
-use super::peer::{Body, Call};
-use super::{Client, To, Tries};
+use super::{Client, tries_of};
 use crate::counts::Count;
 use crate::failure::of_staging;
 use crate::process::CALLER;
@@ -51,7 +50,7 @@ pub(super) fn opened(index: Option<u64>) -> Option<(&'static str, String)> {
 
 impl Client {
     pub(super) fn store(&self, upload: &Upload<'_>, retry: Retry) -> Result<Stored> {
-        let (mut tries, mut uploads) = (Tries::of(retry), 1);
+        let (mut tries, mut uploads) = (tries_of(retry), 1);
         let has_parts = upload.range.end - upload.range.start > SINGLE_BYTES_MAX;
         assert!(!has_parts || upload.offset == 0, "an append is one request");
         loop {
@@ -60,38 +59,33 @@ impl Client {
                 false => self.put(upload, upload.range.clone(), &[], &mut tries),
             };
             let Err(failure) = sent else { return sent };
+            let end = |failure| Failure { may_have_effect: tries.may_have_effect, ..failure };
             match failure.errno {
                 Errno::EINVAL | Errno::ENOENT if has_parts && uploads < UPLOADS_MAX => uploads += 1,
                 Errno::ENOENT if matches!(upload.expect, Expect::Etag(_)) => {
-                    return Err(tries.end(Errno::ESTALE.into()));
+                    return Err(end(Errno::ESTALE.into()));
                 }
-                Errno::ENOENT => return Err(tries.end(Failure::new(Errno::EIO, failure.why))),
-                _ => return Err(tries.end(failure)),
+                Errno::ENOENT => return Err(end(Failure::new(Errno::EIO, failure.why))),
+                _ => return Err(end(failure)),
             }
         }
     }
 
     fn send_in_parts(&self, upload: &Upload<'_>, retry: Retry, tries: &mut Tries) -> Result<Stored> {
         let (path, size) = (upload.path, upload.range.end - upload.range.start);
-        let begin = json!({ "action": "mpt-upload" }).to_string();
-        let call = Call {
-            body: Body::Bytes(begin.as_bytes()),
-            fields: fields(upload),
-            ..self.about(Method::Post, path, &[])
-        };
-        let id =
-            String::from_utf8_lossy(&self.fetch(To::Owner(path), &call, &mut Tries::of(retry))?).into_owned();
+        let begin =
+            self.about(Method::Post, path).headers(fields(upload)).json(&json!({ "action": "mpt-upload" }));
+        let id = String::from_utf8_lossy(&self.fetch(&begin, &mut tries_of(retry))?).into_owned();
         (upload.note_id)(Some(&id));
         let stored = self.send_parts(upload, &id).and_then(|count| {
             let parts = Vec::from_iter((1..=count).map(|number| json!({ "part-number": number })));
-            let order = json!({ "action": "mpt-complete", "value": parts }).to_string();
-            let call = Call {
-                body: Body::Bytes(order.as_bytes()),
-                patience: patience(size),
-                fields: Vec::from_iter(opened(upload.opened)),
-                ..self.about(Method::Post, path, &[("uploadId", &id)])
-            };
-            Ok(self.version(&self.send_if(path, call, &upload.expect, tries)?, size))
+            let request = self
+                .about(Method::Post, path)
+                .query("uploadId", &id)
+                .headers(opened(upload.opened))
+                .json(&json!({ "action": "mpt-complete", "value": parts }))
+                .timeout(patience(size));
+            Ok(self.version(&self.send_if(request, &upload.expect, tries)?.headers, size))
         });
         if stored.is_err() {
             self.abort_upload(path, &id);
@@ -111,15 +105,11 @@ impl Client {
         let (len, file) = (range.end - range.start, self.staging.file(upload.file).map_err(of_staging)?);
         let (fields, expect) =
             if part.is_empty() { (fields(upload), &upload.expect) } else { (Vec::new(), &Expect::Any) };
-        let call = Call {
-            body: Body::File(&file, range),
-            fields,
-            patience: patience(upload.offset + len),
-            ..self.about(Method::Put, upload.path, part)
-        };
-        let answer = self.send_if(upload.path, call, expect, tries)?;
+        let request = self.about(Method::Put, upload.path).headers(fields).body(Body::File(&file, range));
+        let request = part.iter().fold(request, |request, (name, value)| request.query(name, value));
+        let answer = self.send_if(request.timeout(patience(upload.offset + len)), expect, tries)?;
         self.counts.add(Count::WrittenBytes, len);
-        Ok(self.version(&answer, upload.offset + len))
+        Ok(self.version(&answer.headers, upload.offset + len))
     }
 
     /// Returns the number of parts.
@@ -151,11 +141,8 @@ impl Client {
 
     /// Ends a multipart upload without an object. If that fails, the job `cleanup` removes it.
     pub(super) fn abort_upload(&self, path: &str, id: &str) {
-        let order = json!({ "action": "mpt-abort" }).to_string();
-        let call = Call {
-            body: Body::Bytes(order.as_bytes()),
-            ..self.about(Method::Delete, path, &[("uploadId", id)])
-        };
-        drop(self.send(To::Owner(path), &call, &mut Tries { is_single: true, ..Tries::default() }));
+        let request =
+            self.about(Method::Delete, path).query("uploadId", id).json(&json!({ "action": "mpt-abort" }));
+        drop(self.send(&request, &mut Tries::single()));
     }
 }

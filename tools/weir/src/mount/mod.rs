@@ -2,7 +2,6 @@
 //!
 //! Each of these processes gets its [`Plan`] in a variable, the FUSE device as its input, and the state as its output.
 
-mod credential;
 pub(crate) mod fstab;
 mod plan;
 mod processes;

@@ -2,15 +2,12 @@
 //! needs a default.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use weir_client::{Profile, Sources};
 use weir_mount::{Attached, Settings};
 
-use super::credential::Renewed;
-use crate::cli::Common;
-use crate::client::tls;
 use crate::error::ToolError;
 use crate::uri::Uri;
 
@@ -43,19 +40,18 @@ impl Plan {
         Attached { dir: self.dir.clone(), device: self.device.clone() }
     }
 
+    pub(super) fn sources(&self) -> Sources {
+        let Self { endpoint, token, credentials, .. } = self.clone();
+        Sources { endpoint, token, file: credentials, ..Sources::default() }
+    }
+
     /// Reads the credential and the certificates.
     pub(super) fn settings(&self) -> Result<Settings, ToolError> {
         let Uri { bucket, name } = self.source.parse().map_err(ToolError::Usage)?;
-        let common =
-            Common { endpoint: self.endpoint.clone(), token: self.token.clone(), ..Common::default() };
-        let credential = Renewed::new(common, self.credentials.clone())?;
-        let (endpoint, variables) = (credential.endpoint()?, credential.variables()?);
         Ok(Settings {
             bucket,
             prefix: if name.is_empty() { name } else { name + "/" },
-            tls: endpoint.starts_with("https:").then(|| tls::config_of(&variables)).transpose()?,
-            endpoint,
-            credential: Arc::new(credential),
+            profile: Profile::find(self.sources())?,
             socket: self.socket.clone(),
             staging: self.staging.clone(),
             lifetime: self.lifetime,

@@ -4,16 +4,12 @@
 use std::path::Path;
 
 use percent_encoding::{percent_decode_str, utf8_percent_encode};
-use ureq::http::Method;
+use weir_client::{Client, Method, Options, Profile, QUERY, Request, Sources, Uri};
 use weir_types::hub::{KINDS, Revision, is_commit};
 
-use super::credential::Renewed;
 use super::plan::Plan;
-use crate::cli::Common;
-use crate::client::{Client, Payload};
 use crate::error::ToolError;
 use crate::output::Output;
-use crate::uri::{QUERY, Uri};
 
 /// Refuses `--write` for a read-only origin, and replaces a branch or tag of the hub in `plan.source` with its commit.
 pub(super) fn pin(plan: &mut Plan) -> Result<(), ToolError> {
@@ -24,9 +20,7 @@ pub(super) fn pin(plan: &mut Plan) -> Result<(), ToolError> {
         return Err(ToolError::Call(format!("{scheme}:// origins are read-only: mount without --write")));
     }
     if let Some((revision, directory)) = revision_of(&source)? {
-        let common =
-            Common { endpoint: plan.endpoint.clone(), token: plan.token.clone(), ..Common::default() };
-        let commit = resolve(&Renewed::new(common, plan.credentials.clone())?.client()?, &revision)?;
+        let commit = resolve(&client(plan.sources())?, &revision)?;
         plan.source = format!("{}/{}@{commit}{directory}", source.bucket, revision.id);
     } else if has_repositories(&source) {
         Output { json: false }
@@ -38,11 +32,15 @@ pub(super) fn pin(plan: &mut Plan) -> Result<(), ToolError> {
 /// Asks the cluster whether a source exists for the caller in a file of credentials.
 pub(crate) fn look_up(source: &str, credentials: &Path) -> Result<(), ToolError> {
     let source: Uri = source.parse().map_err(ToolError::Usage)?;
-    let client = Renewed::new(Common::default(), Some(credentials.to_owned()))?.client()?;
+    let client = client(Sources { file: Some(credentials.to_owned()), ..Sources::default() })?;
     match revision_of(&source)? {
         Some((revision, _)) => resolve(&client, &revision).map(drop),
-        None => client.bucket_props(&source.bucket).map(drop),
+        None => Ok(client.send(&Request::bucket(Method::Head, &source.bucket)).map(drop)?),
     }
+}
+
+fn client(sources: Sources) -> Result<Client, ToolError> {
+    Ok(Client::of(Profile::find(sources)?, Options::command()))
 }
 
 fn has_repositories(source: &Uri) -> bool {
@@ -68,25 +66,24 @@ fn resolve(client: &Client, revision: &Revision) -> Result<String, ToolError> {
     let Revision { kind, id, name } = revision;
     let what = format!("hf://{kind}/{}", revision.top());
     let target = format!("/v1/hf/api/{kind}/{id}/auth-check/{}", utf8_percent_encode(name, QUERY));
-    let answer =
-        match client.send(Method::GET, &target, &[(weir_types::RELAY_HEADER, "mount".into())], Payload::None)
-        {
-            // A commit needs neither the hub nor permission for the whole repository.
-            Err(ToolError::Refused { status, .. }) if status != 404 && is_commit(name) => {
-                return Ok(name.clone());
-            }
-            Err(ToolError::Refused { status, message }) => {
-                let advice = match status {
-                    403 => format!("; mount a commit, or use a key that may read hf://{kind}/{id}@"),
-                    404 if name == "refs" => "; write the slashes of a revision as %2F".into(),
-                    _ => String::new(),
-                };
-                let message = format!("cannot resolve {what} to a commit: {message}{advice}");
-                return Err(ToolError::Refused { status, message });
-            }
-            answer => answer?,
-        };
-    match answer.headers().get("x-repo-commit").and_then(|value| value.to_str().ok()).unwrap_or_default() {
+    let request = Request::new(Method::Get, target).header(weir_types::RELAY_HEADER, "mount");
+    let answer = match client.send(&request).map_err(ToolError::from) {
+        // A commit needs neither the hub nor permission for the whole repository.
+        Err(ToolError::Refused { status, .. }) if status != 404 && is_commit(name) => {
+            return Ok(name.clone());
+        }
+        Err(ToolError::Refused { status, message }) => {
+            let advice = match status {
+                403 => format!("; mount a commit, or use a key that may read hf://{kind}/{id}@"),
+                404 if name == "refs" => "; write the slashes of a revision as %2F".into(),
+                _ => String::new(),
+            };
+            let message = format!("cannot resolve {what} to a commit: {message}{advice}");
+            return Err(ToolError::Refused { status, message });
+        }
+        answer => answer?,
+    };
+    match answer.headers.get("x-repo-commit").unwrap_or_default() {
         commit if is_commit(commit) => Ok(commit.to_owned()),
         other => Err(ToolError::Protocol { what, expected: "a commit", got: format!("{other:?}") }),
     }
