@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use crate::output::printable;
 
@@ -61,6 +62,24 @@ pub(crate) enum ToolError {
     /// The node does not start.
     #[error("{0}")]
     Node(String),
+}
+
+impl From<weir_client::Error> for ToolError {
+    fn from(error: weir_client::Error) -> Self {
+        use weir_client::Error;
+        let owned = |error: Arc<io::Error>| io::Error::new(error.kind(), error);
+        match error {
+            Error::Unreachable { node, error } | Error::Broken { node, error } => {
+                Self::Unreachable { endpoint: node, got: format!("io: {error}") }
+            }
+            Error::Handshake { node, got } => Self::Handshake { endpoint: node, got: format!("io: {got}") },
+            Error::Refused { status, message, .. } => Self::Refused { status, message: printable(&message) },
+            Error::Protocol { what, expected, got } => Self::Protocol { what, expected, got },
+            Error::File { path, error } => Self::File { path, error: owned(error) },
+            Error::Source(error) => Self::Source(owned(error)),
+            Error::Config(_) | Error::Changed(_) | Error::Cancelled => Self::Usage(error.to_string()),
+        }
+    }
 }
 
 impl ToolError {

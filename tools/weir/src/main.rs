@@ -1,9 +1,8 @@
 //! The one binary: `weir serve` and `weir playground` run a node, every other command is a client of one.
 //!
-//! Each command is one file in `commands/`: its flags, its requests to the AIS API, and its output.
+//! Each command is one file in `commands/`: its flags, its calls of `weir_client`, and its output.
 
 mod cli;
-mod client;
 mod commands;
 mod complete;
 mod csi;

@@ -10,9 +10,12 @@ use weir_node::{AccessKey, NodeConfig, Open, parse_address, read_configs};
 use weir_types::CorsRule;
 
 use self::data_dir::DataDir;
-use crate::commands::{Variables, env};
+use crate::commands::env;
 use crate::error::ToolError;
 use crate::{logging, node};
+
+/// Gives the first of some variables that is set and not empty.
+type Variables = dyn Fn(&[&str]) -> Option<String>;
 
 /// The names of each variable: Weir's, MinIO's, and those of its older releases.
 const USER: [&str; 3] = ["WEIR_ROOT_USER", "MINIO_ROOT_USER", "MINIO_ACCESS_KEY"];

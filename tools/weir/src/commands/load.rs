@@ -4,12 +4,12 @@ use std::ffi::OsString;
 use std::sync::Arc;
 
 use clap::{Args, Parser};
+use weir_client::{Client, Variables};
 use weir_load::cli::LoadCli;
 use weir_load::{AccessKey, LoadError, Surroundings, Verdict};
 
 use super::env;
 use crate::cli::Common;
-use crate::client::{Client, tls};
 use crate::error::ToolError;
 use crate::output::Output;
 
@@ -45,7 +45,7 @@ struct Environment;
 
 impl Surroundings for Environment {
     fn tls(&self) -> Result<Arc<rustls::ClientConfig>, LoadError> {
-        tls::config().map_err(|error| LoadError::Usage(error.to_string()))
+        Variables::of_environment().tls().map_err(|error| LoadError::Usage(error.to_string()))
     }
 
     fn access_key_id(&self) -> Option<String> {
@@ -58,10 +58,15 @@ impl Surroundings for Environment {
         token: Option<&str>,
         key: Option<&AccessKey>,
     ) -> Result<Vec<String>, LoadError> {
-        let spread = Client::new(url, token.map(str::to_owned))
-            .and_then(|client| client.signing(key.cloned()).spread());
+        let key = key.cloned().map(|AccessKey { id, secret, session, .. }| weir_client::AccessKey {
+            id,
+            secret,
+            session,
+        });
+        let spread =
+            Client::new(url, token.map(str::to_owned)).and_then(|client| client.signing(key).spread());
         let advice = "it needs permission to read all buckets; without that, name each node with --endpoint";
-        let (nodes, left_out) = spread.map_err(|error| match error {
+        let (nodes, left_out) = spread.map_err(|error| match ToolError::from(error) {
             ToolError::Refused { status: 403, .. } => LoadError::Usage(format!("--spread: {advice}")),
             error => LoadError::Usage(format!("--spread: {error}")),
         })?;
@@ -73,7 +78,9 @@ impl Surroundings for Environment {
 impl From<LoadError> for ToolError {
     fn from(error: LoadError) -> Self {
         match error {
-            LoadError::Unreachable { endpoint, error } => tls::failure(endpoint, &error, &error),
+            LoadError::Unreachable { endpoint, error } => {
+                weir_client::Error::unanswered(&endpoint, error).into()
+            }
             LoadError::File { path, error } => Self::File { path, error },
             error => Self::Usage(error.to_string()),
         }

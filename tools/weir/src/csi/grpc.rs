@@ -7,8 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use h2::RecvStream;
 use h2::server::SendResponse;
+use http::{HeaderMap, Request, Response};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use ureq::http::{HeaderMap, Request, Response};
 
 /// The largest request, in bytes. A Secret has at most 1 MiB.
 const MESSAGE_BYTES_MAX: usize = 4 << 20;

@@ -37,7 +37,7 @@ fn text(called: &str, endpoints: &[String], dir: &Path, origins: &[String]) -> S
     let place = if called.contains('/') && !called.starts_with('/') { ", from this directory" } else { "" };
     // The commands need `WEIR_ENDPOINT` only if the node is not at the default address.
     let named =
-        if url == crate::client::ENDPOINT_DEFAULT { "" } else { &format!("export WEIR_ENDPOINT={url}\n  ") };
+        if url == weir_client::ENDPOINT_DEFAULT { "" } else { &format!("export WEIR_ENDPOINT={url}\n  ") };
     let (bucket, object) =
         if origins.is_empty() { (sample::BUCKET, sample::name(0)) } else { ("YOUR-BUCKET", "OBJECT".into()) };
     let dir = dir.display();
