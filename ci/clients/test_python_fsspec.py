@@ -1,0 +1,195 @@
+"""The fsspec file system against three hosts with HTTPS and keys."""
+
+import gc
+import gzip
+import multiprocessing
+import pickle
+import sys
+import uuid
+
+import fsspec
+import pytest
+import weir
+from harness.data import content
+from harness.mount_site import Site
+
+MIB = 1 << 20
+# More than one part.
+LARGE = content(1, 16 * MIB + 5)
+AWKWARD = ["a b+c%20#?ü", "x[1]", "x1", "star*/in", "starry", "both", "both/below", "gap//deep/er", "url/s3://b/k", "@at", "q?"]
+
+pytestmark = pytest.mark.filterwarnings("error::pytest.PytestUnraisableExceptionWarning")
+
+
+@pytest.fixture(scope="module")
+def site(scratch, origin):
+    origin.make("fsspec-remote")
+    with Site(scratch("fsspec"), origins=[origin.url]) as site:
+        site.weir("create", "ais://data")
+        yield site
+
+
+@pytest.fixture
+def fs(site):
+    return fsspec.filesystem("weir", credentials=site.credentials("root"))
+
+
+@pytest.fixture
+def root(request):
+    return f"{getattr(request, 'param', 'ais/data')}/{uuid.uuid4()}"
+
+
+local_and_remote = pytest.mark.parametrize("root", ["ais/data", "s3/fsspec-remote"], indirect=True)
+
+
+def test_paths_above_the_keys(fs):
+    fs.pipe("ais://data/top", b"1")
+    assert fs.cat("weir://ais/data/top") == b"1" and fs.modified("ais/data/top").year > 2000
+    assert "ais" in fs.ls("", detail=False) and fs.glob("ais/d*") == ["ais/data"]
+    assert fs.isdir("ais/data") and not fs.exists("ais/missing") and not fs.exists("ais/data/to")
+    with pytest.raises(OSError, match="PROVIDER/BUCKET/KEY"):
+        fs.open("weir://data/top")
+    with pytest.raises(ValueError, match="within buckets"):
+        fs.rm("ais", recursive=True)
+    with pytest.raises(TypeError, match="endpoint_url"):
+        fsspec.filesystem("weir", endpoint_url=fs.client.endpoint)
+
+
+@local_and_remote
+def test_awkward_keys_and_directory_markers(fs, root):
+    def files(directory):
+        return {f"{root}/{directory}/{key}": key.encode() for key in AWKWARD}
+
+    fs.pipe(files("a"))
+    fs.client.write(f"{root}/a/empty/".replace("/", "://", 1), b"")
+    assert fs.find(root) == fs.find(root, maxdepth=9) == sorted(files("a"))
+    assert sum(len(names) for _, _, names in fs.walk(root)) == len(AWKWARD)
+    assert fs.cat(list(files("a"))) == files("a") and fs.cat(f"{root}/a/x[1]") == b"x[1]"
+    fs.mv(f"{root}/a", f"{root}/b", recursive=True)
+    assert fs.cat(root, recursive=True) == files("b") and fs.ls(f"{root}/b/empty") == [] and not fs.exists(f"{root}/a")
+    fs.rm(f"{root}/b/x[1]")
+    assert fs.glob(f"{root}/b/x*") == [f"{root}/b/x1"]
+    with pytest.raises(OSError, match="not empty"):
+        fs.rm(root)
+    fs.rm(root, recursive=True)
+    assert not fs.exists(root)
+
+
+def test_a_move_deletes_only_what_it_has_copied(fs, root):
+    fs.pipe(files := {f"{root}/a/x": b"1", f"{root}/a/a/x": b"2"})
+    fs.mv(f"{root}/a/x", f"weir://{root}/a/x")
+    fs.mv(f"{root}/a/x", f"{root}/a/")
+    for call, destination in (fs.mv, f"{root}/a/a"), (fs.mv, "ais/missing/a"), (fs.copy, "ais/missing/a"):
+        with pytest.raises(OSError):
+            call(f"{root}/a/", destination, recursive=True)
+    assert fs.cat(root, recursive=True) == files
+    fs.mv(f"{root}/a/", f"{root}/b/", recursive=True, maxdepth=1)
+    assert sorted(fs.cat(root, recursive=True).values()) == [b"1", b"2"]
+
+
+def test_a_denial_is_no_missing_file(site, fs, root):
+    fs.pipe({f"{root}/open/a": b"1", f"{root}/secret/a": b"2"})
+    site.add("guest", "--read", f"{root}/open/".replace("/", "://", 1))
+    guest = fsspec.filesystem("weir", credentials=site.credentials("guest"))
+    assert guest.cat(f"{root}/open", recursive=True) == guest.cat(f"{root}/open/*") == {f"{root}/open/a": b"1"}
+    for call in guest.exists, guest.isfile, guest.isdir, guest.find, guest.cat, guest.touch, guest.rm, lambda path: list(guest.walk(path)):
+        with pytest.raises(PermissionError):
+            call(f"{root}/secret/a")
+
+
+def test_ranges_come_in_batches(site, fs, root):
+    fs.pipe(files := {f"{root}/{number}": content(number, 100) for number in range(3)})
+    bounds = [None, 0, 7, 100, 200, -1, -200]
+    ranges = [(path, start, end) for path in files for start in bounds for end in bounds]
+    before = site.requests("get")
+    assert fs.cat_ranges(*zip(*ranges, strict=True)) == [files[path][start:end] for path, start, end in ranges]
+    assert fs.cat([*files, f"{root}/missing"], on_error="omit") == files
+    assert site.requests("get") - before <= 6
+    assert [type(result) for result in fs.cat_ranges([f"{root}/missing", f"{root}/0"], -1, None)] == [FileNotFoundError, bytes]
+    with pytest.raises(FileNotFoundError, match="missing"):
+        fs.cat([*files, f"{root}/missing"])
+
+
+@local_and_remote
+def test_an_open_file_reads_one_version(fs, root):
+    fs.pipe(root, b"old\n" * 9999)
+    with fs.open(root, block_size=16) as file:
+        assert file.readline() == b"old\n"
+        saved = pickle.dumps(file)
+        assert pickle.loads(saved).read() == b"old\n" * 9998
+        fs.pipe(root, b"new\n" * 9999)
+        for read in file.read, pickle.loads(saved).read, lambda: file.readinto(bytearray(9999)):
+            with pytest.raises(weir.ChangedError):
+                read()
+
+
+def test_a_forked_child_reads_but_leaves_an_upload_to_its_parent(fs, root):
+    def child():
+        assert fs.cat(f"{root}/a") == reading.read() == b"1"
+        with pytest.raises(OSError, match="another process"):
+            writing.close()
+        writing.discard()
+
+    fs.pipe(f"{root}/a", b"1")
+    with fs.open(f"{root}/a") as reading, fs.open(f"{root}/b", "wb") as writing:
+        writing.write(LARGE)
+        (process := multiprocessing.get_context("fork").Process(target=child)).start()
+        process.join()
+        assert process.exitcode == 0 and not fs.exists(f"{root}/b")
+    assert fs.open(f"{root}/b").readinto(room := bytearray(len(LARGE) + 1)) == len(LARGE) and room[:-1] == LARGE
+
+
+@pytest.mark.parametrize("compression", [None, "gzip"])
+@pytest.mark.parametrize("mode, data", [("wb", b"new"), ("wt", "new")])
+@pytest.mark.parametrize("by_url", [False, True])
+def test_only_a_file_that_is_closed_without_an_error_appears(fs, root, monkeypatch, by_url, mode, data, compression):
+    def opened():
+        if by_url:
+            return fsspec.open(f"weir://{root}", mode, compression, **fs.storage_options)
+        return fs.open(root, mode, compression=compression)
+
+    fs.pipe(root, b"old")
+    for cause, raised in (KeyboardInterrupt, KeyboardInterrupt), (SystemExit, OSError):
+        with pytest.raises(raised, match="not written"), opened() as file:
+            file.write(data)
+            raise cause
+    reports = []
+    monkeypatch.setattr(sys, "unraisablehook", lambda report: reports.append(str(report.exc_value)))
+    opened().__enter__().write(data)
+    gc.collect()
+    assert any("never closed" in report for report in reports) and fs.cat(root) == b"old"
+    try:
+        raise MemoryError
+    except MemoryError:
+        with opened() as file:
+            file.write(data)
+    assert (gzip.decompress if compression else bytes)(fs.cat(root)) == b"new"
+
+
+def test_a_failed_part_fails_all_later_calls(site, fs):
+    file = fs.open("ais/later/a", "wb")
+    with pytest.raises(FileNotFoundError):
+        file.write(LARGE)
+    site.weir("create", "ais://later")
+    for call in lambda: file.write(b"rest"), file.close:
+        with pytest.raises(OSError, match="not written"):
+            call()
+    assert fs.ls("ais/later") == []
+
+
+@pytest.mark.parametrize("size", [1, len(LARGE)])
+def test_the_loser_of_an_exclusive_write_leaves_nothing(site, fs, root, size):
+    with pytest.raises(FileExistsError), fs.open(root, "xb") as file:
+        file.write(LARGE[:size])
+        fs.pipe(root, b"first")
+    assert fs.cat(root) == b"first" and b"<Upload>" not in site.must("GET", "/s3/data?uploads").body
+
+
+def test_transactions(fs, root):
+    with pytest.raises(KeyError), fs.transaction:
+        fs.pipe(root, b"1")
+        raise KeyError
+    with fs.transaction:
+        fs.pipe(root, b"2")
+        assert not fs.exists(root)
+    assert fs.cat(root) == b"2"

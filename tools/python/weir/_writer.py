@@ -1,0 +1,163 @@
+"""A file that becomes an object when the program closes it without an error. Any other end discards it, and says so."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import io
+import os
+import sys
+import threading
+import traceback
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING, Any
+
+from weir._native import Client, Upload
+
+if TYPE_CHECKING:
+    from _typeshed import ReadableBuffer
+
+PART_BYTES_MIN = 16 << 20
+PART_BYTES_MAX = 4 << 30
+# Parts double in size after this many, so that the 10,000 parts of an upload hold any object.
+PARTS_PER_SIZE = 1000
+
+
+class Parts(io.RawIOBase):
+    """Uploads bytes in parts, or with one request if they are less than a part."""
+
+    def __init__(self, client: Client, uri: str, part_bytes: int, exclusive: bool) -> None:
+        self.uri = uri
+        self._client, self._part_bytes, self._exclusive = client, max(part_bytes, PART_BYTES_MIN), exclusive
+        self._buffer, self._count, self._is_aborted = bytearray(), 0, False
+        self._upload: Upload | None = None
+
+    def writable(self) -> bool:
+        return True
+
+    def write(self, data: ReadableBuffer, /) -> int:
+        view = memoryview(data)
+        rest = view.cast("B") if view.nbytes else b""
+        while rest and not self._is_aborted:
+            size = min(self._part_bytes << self._count // PARTS_PER_SIZE, PART_BYTES_MAX)
+            room = size - len(self._buffer)
+            self._buffer += rest[:room]
+            rest = rest[room:]
+            if len(self._buffer) == size:
+                self._upload = self._upload or self._client.upload(self.uri, exclusive=self._exclusive)
+                self._upload.write(self._buffer)
+                self._buffer, self._count = bytearray(), self._count + 1
+        return view.nbytes
+
+    def publish(self) -> None:
+        if not self._upload:
+            self._client.write(self.uri, self._buffer, exclusive=self._exclusive)
+        else:
+            if self._buffer:
+                self._upload.write(self._buffer)
+            self._upload.complete()
+        self._buffer, self._upload = bytearray(), None
+
+    def abort(self) -> None:
+        upload, self._upload, self._buffer, self._is_aborted = self._upload, None, bytearray(), True
+        if upload:
+            # The cluster's cleanup job removes an upload that remains.
+            with contextlib.suppress(OSError):
+                upload.abort()
+
+
+class Writer(io.BufferedIOBase):
+    """Without `autocommit`, the object appears only at the `commit` that follows `close`."""
+
+    mode = "wb"
+
+    def __init__(self, parts: Parts, autocommit: bool) -> None:
+        self._parts, self._autocommit = parts, autocommit
+        self._stream: Any = parts
+        self._offset, self._lock, self._pid = 0, threading.RLock(), os.getpid()
+        self._is_pending, self._is_dropped = True, False
+        # An exception handler or a finalizer may write a file of its own, such as an emergency checkpoint.
+        self._handled, self._is_of_finalizer = sys.exception(), _in_finalizer()
+
+    def compress(self, codec: Callable[..., Any]) -> None:
+        with self._step():
+            self._stream = codec(self._parts, mode="w")
+
+    def writable(self) -> bool:
+        return True
+
+    def tell(self) -> int:
+        return self._offset
+
+    def write(self, data: ReadableBuffer, /) -> int:
+        if self.closed:
+            raise ValueError(f"write to a closed file: {self._parts.uri}")
+        with self._step():
+            self._stream.write(data)
+            self._offset += (size := memoryview(data).nbytes)
+            return size
+
+    def close(self) -> None:
+        if self.closed or self._is_dropped or _in_finalizer() and not self._is_of_finalizer:
+            return
+        super().close()
+        # Text wrappers, `fsspec.open`, pandas and pyarrow close a file after an exception without passing that on.
+        if (error := sys.exception()) and error is not self._handled:
+            self.discard()
+            if isinstance(error, GeneratorExit | StopIteration) or isinstance(error, SystemExit) and not error.code:
+                raise self._unwritten(f"it was closed during {error!r}")
+            # If the exception is propagating, raising it again changes nothing. If it was caught, the loss must not be silent.
+            error.add_note(f"{self._parts.uri} was not written, because it was closed during this exception")
+            raise error
+        with self._step():
+            self._stream.close()
+        if self._autocommit:
+            self.commit()
+
+    def commit(self) -> None:
+        with self._step():
+            if not self.closed:
+                raise self._unwritten("it was committed before it was closed")
+            self._parts.publish()
+            self._is_pending = False
+
+    def discard(self) -> None:
+        super().close()
+        self._abort()
+
+    def _dealloc_warn(self, _: object) -> None:
+        """A text wrapper calls this if it is garbage-collected, and then `close`."""
+        self._is_dropped = True
+
+    def __del__(self) -> None:
+        if self._is_pending and self._pid == os.getpid():
+            self.discard()
+            # Python prints this, whatever the warning filters are.
+            raise self._unwritten("it was never committed" if not self._autocommit else "it was never closed")
+
+    @contextlib.contextmanager
+    def _step(self) -> Iterator[None]:
+        """After a step has failed, all later ones fail too, because the object would have a gap."""
+        if self._pid != os.getpid():
+            raise self._unwritten("another process opened it")
+        with self._lock:
+            if not self._is_pending:
+                raise self._unwritten("an earlier call failed or ended it")
+            try:
+                yield
+            except BaseException:
+                self._abort()
+                raise
+
+    def _abort(self) -> None:
+        self._is_pending = False
+        if self._pid == os.getpid():
+            self._parts.abort()
+
+    def _unwritten(self, reason: str) -> OSError:
+        return OSError(errno.ECANCELED, f"the file was not written, because {reason}", self._parts.uri)
+
+
+def _in_finalizer() -> bool:
+    """Writers such as pyarrow's `ParquetWriter` close their file in `__del__`, even if the program has crashed halfway."""
+    return any(frame.f_code.co_name == "__del__" for frame, _ in traceback.walk_stack(sys._getframe()))

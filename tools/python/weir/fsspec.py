@@ -1,0 +1,368 @@
+"""The fsspec file system `weir://PROVIDER/BUCKET/KEY`. It caches no listings, and takes no error for a missing file."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+import re
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime
+from glob import has_magic
+from typing import Any, TypeVar
+
+from fsspec.compression import compr
+from fsspec.core import get_compression
+from fsspec.spec import AbstractBufferedFile, AbstractFileSystem
+from fsspec.utils import stringify_path
+
+from weir import Client, Info, Item
+from weir._writer import Parts, Writer
+
+__all__ = ["WeirFile", "WeirFileSystem"]
+
+# Requests in flight for calls that have no batch. Each may wait for an origin.
+THREADS_MAX = 16
+# A provider, an optional namespace and a bucket, and then the key.
+PATH = re.compile(r"([^/]+/(?:[@#][^/]*/)?[^/@#][^/]*)/?(.*)", re.DOTALL)
+
+Entry = dict[str, Any]
+T = TypeVar("T")
+
+
+class WeirFileSystem(AbstractFileSystem):
+    """The buckets of a cluster. It takes the arguments of `weir.Client`, and `s3://data/x` is its path `s3/data/x`."""
+
+    protocol = "weir"
+
+    def __init__(
+        self, *, endpoint: str | None = None, token: str | None = None, credentials: str | os.PathLike[str] | None = None, **options: Any
+    ) -> None:
+        # Ignoring an option of s3fs, such as `key` or `endpoint_url`, would select another user or cluster.
+        if unknown := options.keys() - {"asynchronous", "auto_mkdir", "use_listings_cache", "listings_expiry_time", "max_paths"}:
+            raise TypeError(f"expected the options endpoint, token or credentials, got {', '.join(sorted(unknown))}")
+        super().__init__(**options)
+        self.client = Client(endpoint, token=token, credentials=credentials)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _unpickle, (type(self), self.storage_options, self.client.endpoint)
+
+    @classmethod
+    def _strip_protocol(cls, path: Any) -> Any:
+        if isinstance(path, list):
+            return [cls._strip_protocol(one) for one in path]
+        return re.sub(r"^(\w+)://", r"\1/", stringify_path(path).removeprefix("weir://")).strip("/")
+
+    # Metadata
+
+    def info(self, path: str, **_: Any) -> Entry:
+        path = self._strip_protocol(path)
+        try:
+            return _entry(path, self.client.stat(_uri(path)))
+        except IsADirectoryError:
+            if not any(self._list(path, limit=1)) and path and not PATH.match(path):
+                raise _error(errno.ENOENT, path) from None
+        except (FileNotFoundError, PermissionError):
+            # A permission for the prefix `a/` does not cover the key `a`.
+            if not any(self._list(path, limit=1)):
+                raise
+        return _entry(path)
+
+    def exists(self, path: str, **_: Any) -> bool:
+        return self._type(path) is not None
+
+    def isfile(self, path: str) -> bool:
+        return self._type(path) == "file"
+
+    def isdir(self, path: str) -> bool:
+        return self._type(path) == "directory"
+
+    def modified(self, path: str) -> datetime:
+        return datetime.fromtimestamp(self.info(path).get("mtime", 0), UTC)
+
+    def _type(self, path: str) -> str | None:
+        try:
+            return str(self.info(path)["type"])
+        except FileNotFoundError:
+            return None
+
+    # Listings
+
+    def ls(self, path: str, detail: bool = True, **_: Any) -> list[Any]:
+        path = self._strip_protocol(path)
+        entries = list(self._below(path, 1)) or [entry for entry in [self.info(path)] if entry["type"] == "file"]
+        return entries if detail else [entry["name"] for entry in entries]
+
+    def find(self, path: str, maxdepth: int | None = None, withdirs: bool = False, detail: bool = False, **_: Any) -> Any:
+        path, entries = self._strip_protocol(path), []
+        with contextlib.suppress(FileNotFoundError):
+            entries.append(self.info(path))
+        if entries:
+            entries += self._below(path, maxdepth)
+        # An object takes precedence over a directory of the same name.
+        entries.sort(key=lambda entry: (entry["name"], entry["type"] == "file"))
+        found = {entry["name"]: entry for entry in entries if entry["name"] and (withdirs or entry["type"] == "file")}
+        return found if detail else list(found)
+
+    def walk(self, path: str, maxdepth: int | None = None, topdown: bool = True, on_error: Any = None, **options: Any) -> Any:
+        return super().walk(path, maxdepth, topdown, on_error or _raise_unless_missing, **options)
+
+    def expand_path(self, path: Any, recursive: bool = False, maxdepth: int | None = None, **_: Any) -> list[str]:
+        return sorted(self._expand(path, recursive, maxdepth))
+
+    def _expand(self, paths: Any, recursive: bool = False, maxdepth: int | None = None) -> dict[str, Entry]:
+        """The paths that arguments select. An existing path is never a pattern, so `rm("a[1]")` spares `a1`."""
+        found: dict[str, Entry] = {}
+        for path in map(self._strip_protocol, [paths] if isinstance(paths, str | os.PathLike) else paths):
+            if has_magic(path) and (has_magic(_split(path)[0]) or not self.exists(path)):
+                found |= (matches := self.glob(path, maxdepth=maxdepth, detail=True))
+                for name, entry in matches.items():
+                    if recursive and maxdepth != 1 and entry["type"] == "directory":
+                        found |= self.find(name, maxdepth and maxdepth - 1, withdirs=True, detail=True)
+            else:
+                found |= self.find(path, maxdepth, withdirs=True, detail=True) if recursive else {path: {"type": None}}
+        if paths and not found:
+            raise _error(errno.ENOENT, paths)
+        return found
+
+    def _below(self, path: str, depth: int | None) -> Iterator[Entry]:
+        """The files and directories below a path. Without a depth, one listing finds all those of a bucket."""
+        if depth is not None and depth < 1:
+            raise ValueError("maxdepth must be at least 1")
+        is_flat, seen = depth is None and bool(PATH.match(path)), {path}
+        for name, info in self._list(path, recursive=is_flat):
+            parent, _, base = name.rpartition("/")
+            if base:
+                yield _entry(name, info)
+            while parent not in seen:
+                seen.add(parent)
+                # No path can name the directory in the middle of `a//b`, so its entries count as those of `a`.
+                has_name = not parent.endswith("/")
+                if has_name:
+                    yield _entry(parent)
+                if not is_flat and (left := depth and depth - has_name) != 0:
+                    yield from self._below(parent, left)
+                parent = parent.rpartition("/")[0]
+
+    def _list(self, path: str, recursive: bool = True, limit: int = 0) -> Iterator[tuple[str, Info | None]]:
+        """The rows of a listing by their paths. Those of directories and of their markers end with a slash."""
+        if not PATH.match(path):
+            child = re.compile(re.escape(path and path + "/") + "[^/]+")
+            names = {found[0] for uri in self.client.buckets() if (found := child.match(self._strip_protocol(uri)))}
+            yield from ((name + "/", None) for name in sorted(names))
+            return
+        bucket, token = _split(path)[0], ""
+        while True:
+            page, token = self.client.list_page(path.replace("/", "://", 1) + "/", recursive=recursive, token=token, limit=limit)
+            yield from ((f"{bucket}/{info.key}", info) for info in page)
+            if not token:
+                return
+
+    # Reads
+
+    def cat_file(self, path: str, start: int | None = None, end: int | None = None, **_: Any) -> Any:
+        return self.cat_ranges([path], start, end, on_error="raise")[0]
+
+    def cat(self, path: Any, recursive: bool = False, on_error: str = "raise", **options: Any) -> Any:
+        paths = [name for name, entry in self._expand(path, recursive, options.get("maxdepth")).items() if entry["type"] != "directory"]
+        if isinstance(path, str | os.PathLike) and paths == [self._strip_protocol(path)]:
+            return self.cat_file(paths[0], **options)
+        contents = self.cat_ranges(paths, options.get("start"), options.get("end"), on_error=on_error)
+        return {name: content for name, content in zip(paths, contents, strict=True) if on_error == "return" or isinstance(content, bytes)}
+
+    def cat_ranges(
+        self, paths: list[str], starts: Any, ends: Any, max_gap: int | None = None, on_error: str = "return", **_: Any
+    ) -> list[bytes | OSError]:
+        """Reads with one batch for each owner. All ranges of a path come from one version."""
+        uris = [_uri(self._strip_protocol(path)) for path in paths]
+        starts, ends = (bounds if isinstance(bounds, Collection) else [bounds] * len(uris) for bounds in (starts, ends))
+        ranges, counts = list(zip(uris, starts, ends, strict=True)), Counter(uris)
+        pinned = {uri for uri, start, end in ranges if counts[uri] > 1 or min(start or 0, end or 0) < 0}
+        infos = dict(zip(pinned, _in_parallel(self._try_stat, pinned), strict=True))
+        items = [_item(uri, start, end, infos.get(uri)) for uri, start, end in ranges]
+        reads = iter(self.client.try_read_many([item for item in items if isinstance(item, Item)]))
+        results = [next(reads) if isinstance(item, Item) else item for item in items]
+        for result in results:
+            if on_error == "raise" and isinstance(result, OSError):
+                raise result
+        return [result if isinstance(result, OSError) else bytes(result) for result in results]
+
+    def _try_stat(self, uri: str) -> Info | OSError:
+        try:
+            return self.client.stat(uri)
+        except OSError as error:
+            return error
+
+    # Files
+
+    def open(
+        self, path: str, mode: str = "rb", block_size: Any = None, cache_options: Any = None, compression: str | None = None, **options: Any
+    ) -> Any:
+        if mode not in ("wb", "xb") or not (codec := get_compression(stringify_path(path), compression)):
+            return super().open(path, mode, block_size, cache_options, compression, **options)
+        # fsspec would return the compressor, which leaves closing the file to the garbage collector.
+        file = super().open(path, mode, block_size, **options)
+        file.compress(compr[codec])
+        return file
+
+    def _open(
+        self, path: str, mode: str = "rb", block_size: Any = None, autocommit: bool = True, exclusive: bool = False, **options: Any
+    ) -> WeirFile | Writer:
+        path = self._strip_protocol(path)
+        if mode == "rb":
+            return WeirFile(self, path, block_size=block_size, **options)
+        if mode not in ("wb", "xb"):
+            raise NotImplementedError(f"{path}: expected the mode r, w or x, got {mode!r}: an object can only be replaced as a whole")
+        uri, exclusive = _uri(path), exclusive or mode == "xb"
+        # This only fails early. The write has a precondition too.
+        if exclusive and isinstance(self._try_stat(uri), Info):
+            raise _error(errno.EEXIST, path)
+        return Writer(Parts(self.client, uri, block_size if isinstance(block_size, int) else 0, exclusive), autocommit)
+
+    def pipe_file(self, path: str, value: Any, mode: str = "overwrite", **options: Any) -> None:
+        super().pipe_file(path, value, exclusive=mode == "create", **options)
+
+    def put_file(self, *arguments: Any, mode: str = "overwrite", **options: Any) -> None:
+        super().put_file(*arguments, exclusive=mode == "create", **options)
+
+    # Copies and deletions
+
+    def cp_file(self, path1: str, path2: str, plan: list[Any] | None = None, **_: Any) -> None:
+        pair = self._strip_protocol(path1), self._strip_protocol(path2)
+        if plan is None:
+            self._copy_pair(pair)
+        else:
+            plan.append(pair)
+
+    def copy(
+        self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, on_error: str | None = None, **_: Any
+    ) -> None:
+        # By default, fsspec's recursive copy would ignore even a missing destination bucket.
+        super().copy(path1, path2, recursive, maxdepth, on_error or "raise")
+
+    def mv(self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, **_: Any) -> None:
+        """Deletes exactly the objects that it has copied, and only after all copies have succeeded."""
+        if self._strip_protocol(path1) == self._strip_protocol(path2):
+            return
+        plan: list[tuple[str, str]] = []
+        super().copy(path1, path2, recursive, maxdepth, plan=plan)
+        if not plan:
+            raise _error(errno.EISDIR, path1)
+        plan = [(source, destination) for source, destination in plan if source != destination]
+        if len({path for pair in plan for path in pair}) < 2 * len(plan):
+            raise OSError(errno.EINVAL, "the move would overwrite one of its own files", path1)
+        _in_parallel(self._delete, [source for source in _in_parallel(self._copy_pair, plan) if source])
+
+    def _copy_pair(self, pair: tuple[str, str]) -> str | None:
+        """Copies an object, or the marker of a directory if it has one. Returns the path of what it has copied."""
+        for source, destination in pair, (pair[0] + "/", pair[1] + "/"):
+            try:
+                self.client.copy(_uri(source), _uri(destination))
+                return source
+            except (FileNotFoundError, IsADirectoryError, PermissionError):
+                if source == pair[0] and not self.isdir(source):
+                    raise
+        return None
+
+    def rm_file(self, path: str) -> None:
+        self.client.delete(_uri(self._strip_protocol(path)))
+
+    def rmdir(self, path: str) -> None:
+        path = self._strip_protocol(path)
+        if self.isfile(path):
+            raise _error(errno.ENOTDIR, path)
+        if any(name != path + "/" for name, _ in self._list(path, limit=2)):
+            raise _error(errno.ENOTEMPTY, path)
+        self._delete(path + "/")
+
+    def rm(self, path: Any, recursive: bool = False, maxdepth: int | None = None) -> None:
+        def remove(name: str) -> None:
+            if (found[name]["type"] or self.info(name)["type"]) == "file":
+                self._delete(name)
+            elif not recursive:
+                self.rmdir(name)
+            elif _split(name)[1]:
+                self._delete(name + "/")
+
+        found = self._expand(path, recursive, maxdepth)
+        if not path and path != [] or not all(map(PATH.match, found)):
+            raise ValueError(f"expected paths within buckets, got {path!r}")
+        _in_parallel(remove, found)
+
+    def _delete(self, path: str) -> None:
+        with contextlib.suppress(FileNotFoundError):
+            self.client.delete(_uri(path))
+
+
+class WeirFile(AbstractBufferedFile):
+    """Reads the version that was current at `open`, also after pickling. Once that is replaced, reads raise `ChangedError`."""
+
+    def __init__(self, fs: WeirFileSystem, path: str, size: int | None = None, entry: Entry | None = None, **options: Any) -> None:
+        self._uri = _uri(path)
+        self.details = entry or _entry(path, fs.client.stat(self._uri))
+        # fsspec pickles the options that it does not know.
+        super().__init__(fs, path, entry=self.details, **options)
+
+    def _fetch_range(self, start: int, end: int) -> bytes:
+        return bytes(self.fs.client.read(Item(self._uri, start=start, end=end, version=self.details["version"])))
+
+    def readinto(self, buffer: Any) -> int:
+        view = memoryview(buffer)
+        size: int = min(view.nbytes, self.size - self.tell())
+        if self.closed or size <= self.blocksize:
+            return int(super().readinto(buffer))
+        self.fs.client.read_into(self._uri, view.cast("B")[:size], offset=self.tell(), version=self.details["version"])
+        self.seek(size, os.SEEK_CUR)
+        return size
+
+    def readuntil(self, char: bytes = b"\n", blocks: int | None = None) -> Any:
+        # fsspec would copy a whole block for each line.
+        return super().readuntil(char, blocks or (4096 if len(char) == 1 else None))
+
+
+def _unpickle(cls: type[WeirFileSystem], options: dict[str, Any], endpoint: str) -> WeirFileSystem:
+    """As for a client, the receiver uses the credentials of its own environment, but the sender's cluster."""
+    fs = cls(**options)
+    return fs if fs.client.endpoint == endpoint else cls(**options | {"endpoint": endpoint})
+
+
+def _split(path: str) -> tuple[str, str]:
+    """The path of the bucket, and the key."""
+    return (found[1], found[2]) if (found := PATH.match(path)) else (path, "")
+
+
+def _uri(path: str) -> str:
+    if not _split(path)[1]:
+        raise IsADirectoryError(errno.EISDIR, "expected weir://PROVIDER/BUCKET/KEY, as in weir://s3/data/x.bin", path)
+    return path.replace("/", "://", 1)
+
+
+def _entry(path: str, info: Info | None = None) -> Entry:
+    if info is None:
+        return {"name": path, "type": "directory", "size": 0}
+    return {"name": path, "type": "file", "size": info.size, "mtime": info.modified_ns / 1e9, "version": info.version}
+
+
+def _item(uri: str, start: int | None, end: int | None, info: Info | OSError | None) -> Item | OSError:
+    if not isinstance(info, Info):
+        return info or Item(uri, start=start or 0, end=end)
+    start, end, _ = slice(start, end).indices(info.size)
+    return Item(uri, start=start, end=end, version=info.version)
+
+
+def _error(number: int, path: object) -> OSError:
+    return OSError(number, os.strerror(number), path)
+
+
+def _raise_unless_missing(error: OSError) -> None:
+    if not isinstance(error, FileNotFoundError):
+        raise error
+
+
+def _in_parallel(work: Callable[[Any], T], items: Collection[Any]) -> list[T]:
+    if len(items) < 2:
+        return list(map(work, items))
+    with ThreadPoolExecutor(THREADS_MAX) as pool:
+        return list(pool.map(work, items))
