@@ -73,8 +73,11 @@ fn source(name: &str, text: &str) -> Vec<String> {
                 }
             }
         }
-        if !name.starts_with("datapath/ring/") && has_word(&code, "unsafe") {
-            find("unsafe is allowed only in datapath/ring".into());
+        if !name.starts_with("datapath/ring/")
+            && name != "tools/python/src/buffer.rs"
+            && has_word(&code, "unsafe")
+        {
+            find("unsafe is allowed only in datapath/ring and tools/python/src/buffer.rs".into());
         }
         in_tests |= code.trim_start().starts_with("#[cfg(test)]");
         if in_tests {

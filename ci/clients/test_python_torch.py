@@ -1,0 +1,238 @@
+"""`weir.torch` in real loaders, against hosts with HTTPS and keys."""
+
+import datetime
+import gzip
+import io
+import itertools
+import multiprocessing
+import os
+import pickle
+import re
+import tarfile
+import zipfile
+
+import pytest
+from harness.cluster import Member
+from harness.data import content
+from harness.losses import until
+from harness.mount_site import Site
+from harness.ports import free_port
+from harness.team import TOKEN_KEY
+
+torch = pytest.importorskip("torch", reason="needs PyTorch: cargo xtask test runs it")
+import weir
+from weir.torch import DataLoader, Dataset
+
+KEYS = [f"{number:03}" for number in range(101)]
+
+
+@pytest.fixture(scope="module")
+def site(scratch, origin):
+    with Site(scratch("python-torch"), origins=[origin.url]) as site:
+        yield site
+
+
+@pytest.fixture(scope="module")
+def client(site):
+    return weir.Client(credentials=site.credentials("root"))
+
+
+@pytest.fixture
+def bucket(site):
+    return f"ais://{site.bucket()}"
+
+
+@pytest.fixture(scope="module")
+def dataset(site, client):
+    return filled(client, f"ais://{site.bucket()}", shards=True)
+
+
+def tar(files, form=tarfile.PAX_FORMAT):
+    """A file is its name, and its content or the type and target of a link."""
+    with tarfile.open(fileobj=(out := io.BytesIO()), mode="w", format=form) as archive:
+        for name, body in files:
+            member = tarfile.TarInfo(name)
+            if isinstance(body, tuple):
+                (member.type, member.linkname), body = body, b""
+            member.size = len(body)
+            archive.addfile(member, io.BytesIO(body))
+    return out.getvalue()
+
+
+def verified_key(sample):
+    assert sample["data"] == sample["__key__"].encode() * 2000
+    return sample["__key__"]
+
+
+def filled(client, bucket, shards, keys=KEYS):
+    objects = [(key, key.encode() * 2000) for key in keys]
+    if shards:
+        objects = [(f"{at:02}.tar", tar((f"{key}.data", body) for key, body in objects[at::18])) for at in range(18)]
+    for key, body in objects:
+        client.write(f"{bucket}/{key}", body)
+    return Dataset(bucket, shards=shards, client=client, transform=verified_key, prefetch_bytes=100_000)
+
+
+def job(dataset, ranks, batch_size, **options):
+    place = {"world_size": ranks, "fingerprint": dataset.fingerprint}
+    return [DataLoader(pickle.loads(pickle.dumps(dataset)), batch_size, True, rank=rank, **place, **options) for rank in range(ranks)]
+
+
+def consume(loaders, steps=None):
+    """Steps all ranks together, as DDP does."""
+    return [key for batches in itertools.islice(zip(*loaders, strict=True), steps) for batch in batches for key in batch]
+
+
+@pytest.mark.parametrize(("context", "persistent"), [("fork", False), ("fork", True), ("spawn", True)])
+def test_workers_do_not_change_the_order(dataset, context, persistent):
+    alone = DataLoader(dataset, 8, True)
+    first, second = consume([alone]), consume([alone])
+    assert sorted(first) == sorted(second) == KEYS and first != second
+    next(iter(alone))  # Workers inherit a running prefetch.
+    loader = DataLoader(dataset, 8, True, num_workers=2, multiprocessing_context=context, persistent_workers=persistent)
+    assert consume([loader], 3) == first[:24]
+    state = loader.state_dict()
+    assert [consume([loader]), consume([loader])] == [first, second]
+    loader.load_state_dict(state)
+    loader.set_epoch(0)
+    assert [consume([loader]), consume([loader])] == [first[24:], second]
+
+
+def test_all_ranks_get_a_last_batch_or_an_error(dataset):
+    assert sorted(consume(job(dataset, 4, 5))) == KEYS
+    assert len(set(consume(job(dataset, 4, 6, drop_last=True)))) == 96
+    with pytest.raises(ValueError, match="would hang DDP"):
+        consume(job(dataset, 4, 1))
+    assert sorted(key for loader in job(dataset, 4, 1, uneven=True) for key in consume([loader])) == KEYS
+
+
+def test_a_checkpoint_in_the_last_step_repeats_nothing(dataset):
+    loader = DataLoader(dataset, 60)
+    consume([loader], 2)
+    loader.load_state_dict(loader.state_dict())
+    assert (list(loader), loader.epoch) == ([], 1)
+
+
+@pytest.mark.parametrize("workers", [0, 1])
+def test_the_plain_loader_collates_raw_samples_of_an_origin(origin, client, workers):
+    for seed in range(3):
+        origin.make(f"raw{workers}", f"train/{seed}", 500, seed=seed)
+    dataset = Dataset(f"s3://raw{workers}/train", client=client)
+    (batch,) = torch.utils.data.DataLoader(torch.utils.data.Subset(dataset, [-1, 0]), 2, num_workers=workers)
+    assert (batch["__key__"], batch["data"]) == (["train/2", "train/0"], [content(2, 500), content(0, 500)])
+    assert Dataset(f"s3://raw{workers}/train/{{0..2}}", client=client).fingerprint == dataset.fingerprint
+
+
+def test_uncached_shards_are_fetched(site, origin, client):
+    origin.make("shards")
+    filled(client, "s3://shards", shards=True)
+    site.weir("evict", "-r", "s3://shards/")
+    assert sorted(consume([DataLoader(Dataset("s3://shards", shards=True, client=client, transform=verified_key), 50)])) == KEYS
+
+
+@pytest.mark.parametrize("form", [tarfile.GNU_FORMAT, tarfile.PAX_FORMAT])
+def test_shards_as_people_make_them(client, bucket, form):
+    long, large = "v1.0/" + "ü" * 90, content(1, 2 << 20)
+    files = [("./", (tarfile.DIRTYPE, "")), ("./a.JPEG", b"old"), ("./._a.JPEG", b"mac"), (f"{long}.seg.png", large), ("README", b"")]
+    files += [("./a.cls", b""), ("b.txt", b"b"), ("c.txt", (tarfile.LNKTYPE, "b.txt")), ("./a.JPEG", b"new")]
+    client.write(f"{bucket}/0.tar", tar(files, form))
+    client.write(f"{bucket}/0_stats.json", b"{}")
+    with zipfile.ZipFile(out := io.BytesIO(), "w", zipfile.ZIP_DEFLATED) as archive:
+        archive.writestr("a.txt", b"zip" * 99)
+    client.write(f"{bucket}/1.zip", out.getvalue())
+    with pytest.warns(match="belong to no sample, such as .*0.tar/README"):
+        samples = [(sample.pop("__url__")[-3:], sample.pop("__key__"), sample) for sample in Dataset(bucket, shards=True, client=client)]
+    assert samples == [("tar", "a", {"JPEG": b"new", "cls": b""}), ("tar", "b", {"txt": b"b"}), ("tar", "c", {"txt": b"b"}),
+                       ("tar", long, {"seg.png": large}), ("zip", "a", {"txt": b"zip" * 99})]
+
+
+def test_a_sample_may_span_pages_of_members(client, bucket):
+    client.write(f"{bucket}/0.tar", tar((f"{number:04}.{kind}", b"%d" % number) for kind in "ab" for number in range(2100)))
+    dataset = Dataset(bucket, shards=True, client=client)
+    assert (len(dataset), dataset[-1]["a"].decode(), int(dataset[-1]["b"])) == (2100, "2099", 2099)
+
+
+def test_unusable_shards_are_named(client, bucket):
+    good = tar([("a.txt", b"a"), ("b.txt", bytes(5000))])
+    cases = [("a.tar.gz", gzip.compress(good), "no random access"), ("cut.tar", good[:3000], ""), ("text.tar", b"text" * 999, "")]
+    cases += [("b.tar", gzip.compress(good), "no random access"), ("link.tar", tar([("a.txt", (tarfile.SYMTYPE, "b"))]), "symbolic link")]
+    for at, (name, body, why) in enumerate(cases):
+        client.write(f"{bucket}/{at}/good.tar", good), client.write(f"{bucket}/{at}/{name}", body)
+        with pytest.raises((OSError, ValueError), match=f"(?=.*{name}).*{why}"):
+            Dataset(f"{bucket}/{at}/", shards=True, client=client)
+    with pytest.raises(FileNotFoundError, match="5/good.tar"):
+        Dataset(bucket + "/{0..5}/good.tar", shards=True, client=client)
+
+
+def test_a_changed_dataset_fails_loudly(client, bucket, tmp_path):
+    loader = DataLoader(filled(client, bucket, False, KEYS[:6]), 2, num_workers=1)
+    Dataset(bucket, client=client, index_dir=tmp_path)
+    client.write(f"{bucket}/004", bytes(6000))
+    with pytest.raises(weir.ChangedError, match=f"{bucket}/004"):
+        list(loader)
+    assert loader.state_dict()["position"] == 4
+    with pytest.raises(weir.ChangedError, match="the checkpoint"):
+        DataLoader(Dataset(bucket, client=client)).load_state_dict(loader.state_dict())
+    DataLoader(Dataset(bucket, client=client, index_dir=tmp_path)).load_state_dict(loader.state_dict())
+    client.delete(f"{bucket}/001")
+    with pytest.raises(FileNotFoundError, match=f"{bucket}/001"):
+        list(loader)
+
+
+def run_rank(rank, store, client, bucket):
+    os.environ["GLOO_SOCKET_IFNAME"] = "lo"
+    torch.distributed.init_process_group("gloo", f"file://{store}", datetime.timedelta(seconds=120), 2, rank)
+    dataset, errors = Dataset(bucket, client=client, transform=verified_key), []
+    keys = consume([DataLoader(dataset, 2, True)])
+    for other, seed in (Dataset(f"{bucket}/00{{{rank}..5}}", client=client), 0), (dataset, rank):
+        try:
+            list(DataLoader(other, 2, True, seed=seed))
+        except (weir.ChangedError, ValueError) as error:
+            errors.append(type(error).__name__)
+    torch.distributed.barrier()
+    return keys, errors, os.fstat(dataset._index.fileno()).st_ino
+
+
+def test_ranks_share_one_index_and_notice_their_differences(client, bucket, tmp_path):
+    filled(client, bucket, False, KEYS[:9])
+    with multiprocessing.get_context("fork").Pool(2) as pool:
+        keys, errors, inodes = zip(*pool.starmap(run_rank, [(rank, tmp_path / "store", client, bucket) for rank in (0, 1)]), strict=True)
+    assert (sorted(sum(keys, [])), sorted(sum(errors, [])), len(set(inodes))) == (KEYS[:9], ["ChangedError", "ValueError"], 1)
+
+
+def test_read_into_takes_any_dtype(client, bucket):
+    client.write(f"{bucket}/weights", body := bytes([0, 1, 1] * 40))
+    for dtype, shape in itertools.product([torch.bfloat16, torch.float8_e4m3fn, torch.complex64, torch.bool], [(), (0,), (2, 3)]):
+        tensor = torch.empty(shape, dtype=dtype, requires_grad=dtype == torch.bfloat16)
+        assert client.read_into(f"{bucket}/weights", tensor, offset=1) == tensor.nbytes
+        assert bytes(tensor.untyped_storage()) == body[1:1 + tensor.nbytes]
+    with pytest.raises(ValueError, match="contiguous"):
+        client.read_into(f"{bucket}/weights", torch.empty(2, 3).T)
+
+
+def join(site):
+    seeds = [re.search(r'intra_control = "(.*)"', node.config.read_text())[1] for node in site.nodes]
+    node = Member(site.base / "joiner", "target", seeds, site.base / "secret", (free_port(), free_port()), **site.options)
+    (node.state / "token.key").touch(0o600)
+    (node.state / "token.key").write_text(TOKEN_KEY)
+    site.nodes.append(node)
+    node.start()
+    until("the join", lambda: site.run("ls", "--endpoint", node.url).returncode == 0)
+
+
+@pytest.mark.parametrize("shards", [False, True])
+def test_an_epoch_beside_a_killed_host_a_join_and_a_resume(scratch, shards):
+    with Site(scratch("python-losses")) as site:
+        bucket = "ais://" + site.bucket("ec.enabled=true", "ec.data_slices=1", "ec.parity_slices=1")
+        before = job(filled(weir.Client(credentials=site.credentials("root")), bucket, shards), 2, 2, num_workers=1)
+        running = list(map(iter, before))
+        seen = consume(running, 2)
+        site.nodes[0].kill9()  # It is also the endpoint.
+        seen += consume(running, 10)
+        join(site)
+        seen += consume(running, 6)
+        client = weir.Client(site.nodes[1].url, token=site.tokens["root"], credentials=site.credentials("root"))
+        after = job(Dataset(bucket, shards=shards, client=client, transform=verified_key), 3, 3)
+        for loader in after:
+            loader.load_state_dict(before[1].state_dict())
+        assert sorted(seen + consume(after)) == KEYS

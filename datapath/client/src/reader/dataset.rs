@@ -1,0 +1,141 @@
+//! Lists the samples of a dataset into an index. It holds one page of objects and a few shards at a time.
+
+use std::io::Write;
+
+use weir_types::Template;
+
+use super::parallel::THREADS_MAX;
+use super::shard::{is_clutter, is_shard};
+use super::{Failure, IndexWriter, Info, Item, Location, Part, Sample, Version, parse};
+use crate::{Client, Error, Uri};
+
+/// Named objects that are looked up in one round.
+const LOOKUPS_MAX: usize = 1024;
+
+/// The definition of a dataset.
+pub struct Dataset {
+    /// Directories, objects, or templates of either. Each must match an object.
+    pub uris: Vec<String>,
+    /// Whether the objects are archives of samples.
+    pub has_shards: bool,
+    /// If there are any, they select among the objects of a directory.
+    pub suffixes: Vec<String>,
+}
+
+impl Dataset {
+    /// Writes the index. Returns its fingerprint, and a warning if members were left out.
+    pub fn list(&self, client: &Client, out: impl Write) -> Result<(u64, Option<String>), Failure> {
+        let mut lister =
+            Lister { dataset: self, client, index: IndexWriter::new(out), shards: Vec::new(), skipped: None };
+        let mut uris = self.uris.iter().flat_map(|uri| expand(uri)).map(|uri| parse(&uri)).peekable();
+        while uris.peek().is_some() {
+            lister.add_uris(uris.by_ref().take(LOOKUPS_MAX).collect::<Result<_, _>>()?)?;
+        }
+        lister.add_shards()?;
+        let warning = lister
+            .skipped
+            .map(|(count, first)| format!("{count} members belong to no sample, such as {first}"));
+        Ok((lister.index.finish().map_err(Failure::of_index)?, warning))
+    }
+
+    fn selects(&self, key: &str) -> bool {
+        let is_wanted = match self.suffixes.is_empty() {
+            true => !self.has_shards || is_shard(key),
+            false => self.suffixes.iter().any(|suffix| key.ends_with(suffix)),
+        };
+        is_wanted && !is_clutter(key)
+    }
+}
+
+fn expand(uri: &str) -> impl Iterator<Item = String> {
+    let template = Template::parse(uri);
+    let count = template.as_ref().map_or(1, Template::count);
+    (0..count)
+        .map(move |number| template.as_ref().map_or_else(|| uri.into(), |template| template.name(number)))
+}
+
+struct Lister<'a, W: Write> {
+    dataset: &'a Dataset,
+    client: &'a Client,
+    index: IndexWriter<W>,
+    /// The shards whose members are listed next.
+    shards: Vec<(Uri, Version)>,
+    /// The number of members that were left out, and the first.
+    skipped: Option<(usize, String)>,
+}
+
+impl<W: Write> Lister<'_, W> {
+    fn add_uris(&mut self, uris: Vec<Uri>) -> Result<(), Failure> {
+        let client = self.client;
+        let is_directory = |uri: &Uri| uri.name.is_empty() || uri.name.ends_with('/');
+        let found =
+            client.map_in_parallel(&uris, |uri| (!is_directory(uri)).then(|| client.info(uri)).transpose());
+        for (uri, found) in uris.into_iter().zip(found) {
+            let absence = match found {
+                Ok(Some(info)) => self.add_object(&uri, info).map(|()| None)?,
+                Ok(None) => (!self.add_directory(&uri)?)
+                    .then(|| Error::refused(404, "the directory has no matching object")),
+                // A caller who may read only below `train/` is denied the key `train`.
+                Err(error) if matches!(error.status(), Some(403 | 404)) => (!self
+                    .add_directory(&Uri { name: format!("{}/", uri.name), ..uri.clone() })?)
+                .then_some(error),
+                Err(error) => Some(error),
+            };
+            absence.map_or(Ok(()), Err).map_err(Failure::of(Item::from(uri)))?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether the directory has an object of the dataset.
+    fn add_directory(&mut self, directory: &Uri) -> Result<bool, Failure> {
+        let (dataset, mut token, mut has_objects) = (self.dataset, String::new(), false);
+        loop {
+            let page = self.client.info_page(directory, true, &token, 0);
+            let (objects, next) = page.map_err(Failure::of(Item::from(directory.clone())))?;
+            for info in objects.into_iter().filter(|info| !info.is_dir && dataset.selects(&info.key)) {
+                self.add_object(directory, info)?;
+                has_objects = true;
+            }
+            if next.is_empty() {
+                return Ok(has_objects);
+            }
+            token = next;
+        }
+    }
+
+    fn add_object(&mut self, within: &Uri, info: Info) -> Result<(), Failure> {
+        let uri = format!("{}/{}", within.bucket, info.key);
+        let object = || Uri { bucket: within.bucket.clone(), name: info.key };
+        let Some(version) = info.version else {
+            return self.add_object(within, self.client.info(&object()).map_err(Failure::of(uri))?);
+        };
+        if self.dataset.has_shards {
+            self.shards.push((object(), version));
+            return if self.shards.len() == THREADS_MAX { self.add_shards() } else { Ok(()) };
+        }
+        let parts = vec![Part { extension: "data".into(), size: info.size, location: Location::Object }];
+        self.index
+            .push(&Sample { uri, version: version.0, stem: String::new(), parts })
+            .map_err(Failure::of_index)
+    }
+
+    fn add_shards(&mut self) -> Result<(), Failure> {
+        let client = self.client;
+        let listed = client.map_in_parallel(&self.shards, |(shard, version)| {
+            client.samples_in(&Item { version: Some(*version), ..shard.clone().into() })
+        });
+        for ((shard, Version(version)), grouped) in self.shards.drain(..).zip(listed) {
+            let uri = Item::from(shard).to_string();
+            let grouped = grouped.map_err(Failure::of(&uri))?;
+            if let Some(first) = grouped.skipped.first() {
+                self.skipped.get_or_insert_with(|| (0, format!("{uri}/{first}"))).0 += grouped.skipped.len();
+            }
+            for (stem, parts) in grouped.samples {
+                self.index
+                    .push(&Sample { uri: uri.clone(), version, stem, parts })
+                    .map_err(Failure::of_index)?;
+            }
+        }
+        Ok(())
+    }
+}

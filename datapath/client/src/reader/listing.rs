@@ -1,0 +1,87 @@
+//! Finds the versions of objects, in the form to which a direct batch pins its items.
+
+use std::time::UNIX_EPOCH;
+
+use weir_ais::{EntryFlags, LsoEntry, LsoFlags, LsoRes};
+
+use super::Version;
+use crate::api::ListQuery;
+use crate::{Client, Result, Uri};
+
+/// An object, or a directory in a listing.
+#[derive(Clone, Debug)]
+pub struct Info {
+    /// Its key.
+    pub key: String,
+    /// Its size in bytes.
+    pub size: u64,
+    /// Whether it is a directory.
+    pub is_dir: bool,
+    /// The time of its last change in nanoseconds since 1970, or 0.
+    pub modified_ns: u64,
+    /// Its version. `None` only in a listing that does not tell it.
+    pub version: Option<Version>,
+}
+
+impl Client {
+    /// Looks up an object.
+    pub fn info(&self, Uri { bucket, name }: &Uri) -> Result<Info> {
+        let crate::Version { size, etag, modified_ns } = self.head_object(bucket, name)?;
+        let etag = if self.owners(bucket)?.bucket().is_remote() { &etag } else { "" };
+        Ok(Info {
+            key: name.clone(),
+            size,
+            is_dir: false,
+            modified_ns,
+            version: Some(Version::of(etag, size, modified_ns)),
+        })
+    }
+
+    /// One page of the keys that begin with `prefix`, and the next token, which is empty at the end.
+    pub fn info_page(
+        &self,
+        prefix: &Uri,
+        is_recursive: bool,
+        token: &str,
+        limit: u64,
+    ) -> Result<(Vec<Info>, String)> {
+        let flags = if is_recursive { LsoFlags::default() } else { LsoFlags::NO_RECURSION };
+        let page = self.listing_page(prefix, flags, token, limit)?;
+        let is_remote = self.owners(&prefix.bucket)?.bucket().is_remote();
+        let info = |row: LsoEntry| {
+            let modified = row.modified().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+            let modified_ns = modified.map_or(0, |time| time.as_nanos() as u64);
+            // Listings have no ETag of a local object, and no exact time of a remote one.
+            let etag = if is_remote { row.origin_etag() } else { Some("") };
+            let version = etag.map(|etag| Version::of(etag, row.size, modified_ns));
+            Info {
+                is_dir: row.flags.has(EntryFlags::DIR),
+                key: row.name,
+                size: row.size,
+                modified_ns,
+                version,
+            }
+        };
+        Ok((page.entries.into_iter().map(info).collect(), page.continuation_token))
+    }
+
+    pub(super) fn listing_page(
+        &self,
+        Uri { bucket, name }: &Uri,
+        flags: LsoFlags,
+        token: &str,
+        page_size: u64,
+    ) -> Result<LsoRes> {
+        // The node strips one trailing `*`, which would otherwise be the key's own.
+        self.list_page(
+            bucket,
+            &ListQuery { prefix: format!("{name}*"), flags, page_size, ..ListQuery::with_times() },
+            token,
+        )
+    }
+}
+
+/// Whether a response shows the pinned version, of a remote object or of a local one.
+pub(super) fn has_version(got: &crate::Version, pinned: Version) -> bool {
+    [&*got.etag, ""].into_iter().any(|etag| Version::of(etag, got.size, got.modified_ns) == pinned)
+}

@@ -1,0 +1,116 @@
+//! Shares memory with Python by the buffer protocol. This is the crate's only file with `unsafe` code.
+
+#![allow(unsafe_code, reason = "the buffer protocol passes raw pointers")]
+
+use std::ffi::c_int;
+use std::slice;
+use std::sync::atomic::{AtomicPtr, Ordering::Relaxed};
+
+use pyo3::buffer::PyUntypedBuffer;
+use pyo3::exceptions::PyValueError;
+use pyo3::ffi;
+use pyo3::prelude::*;
+use pyo3::types::{PyBytes, PyMemoryView, PyString};
+use weir_client::reader;
+
+const HUGE_PAGE_BYTES: usize = 2 << 20;
+
+/// Received bytes. Each view holds a reference to the buffer, so the memory is reused only after the last view.
+#[pyclass(frozen, sequence, module = "weir")]
+pub(crate) struct Buffer {
+    /// Python may write through this pointer, so Rust makes no further reference to the bytes.
+    start: AtomicPtr<u8>,
+    len: usize,
+    _owner: reader::Buffer,
+}
+
+impl From<reader::Buffer> for Buffer {
+    fn from(mut owner: reader::Buffer) -> Self {
+        Self { len: owner.len(), start: owner.as_mut_ptr().into(), _owner: owner }
+    }
+}
+
+#[pymethods]
+impl Buffer {
+    /// Views are writable, as `torch.frombuffer` expects.
+    unsafe fn __getbuffer__(this: Bound<'_, Self>, view: *mut ffi::Py_buffer, flags: c_int) -> PyResult<()> {
+        let (start, len) = (this.get().start.load(Relaxed).cast(), this.get().len.cast_signed());
+        // SAFETY: Python passes a valid `view`. The call stores a reference to `this` in it, which keeps the `len` bytes
+        // at `start` allocated.
+        match unsafe { ffi::PyBuffer_FillInfo(view, this.as_ptr(), start, len, 0, flags) } {
+            0 => Ok(()),
+            _ => Err(PyErr::fetch(this.py())),
+        }
+    }
+
+    fn __len__(&self) -> usize {
+        self.len
+    }
+
+    fn __getitem__<'py>(this: &Bound<'py, Self>, at: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
+        PyMemoryView::from(this.as_any())?.get_item(at)
+    }
+
+    fn __eq__(this: &Bound<'_, Self>, other: &Bound<'_, PyAny>) -> PyResult<bool> {
+        PyMemoryView::from(this.as_any())?.eq(other)
+    }
+
+    fn __reduce__<'py>(this: &Bound<'py, Self>) -> PyResult<(Bound<'py, PyAny>, (Bound<'py, PyAny>,))> {
+        let bytes = this.py().get_type::<PyBytes>().into_any();
+        bytes.call1((this,)).map(|copy| (bytes, (copy,)))
+    }
+
+    fn __repr__(&self) -> String {
+        format!("<weir.Buffer of {} bytes>", self.len)
+    }
+
+    #[pyo3(signature = (encoding = "utf-8", errors = "strict"))]
+    fn decode<'py>(this: &Bound<'py, Self>, encoding: &str, errors: &str) -> PyResult<Bound<'py, PyAny>> {
+        this.py().get_type::<PyString>().call1((this, encoding, errors))
+    }
+}
+
+/// The contiguous memory of a Python object. As with `socket.recv_into`, the program must leave it alone during the call.
+pub(crate) struct Lent(PyUntypedBuffer);
+
+impl Lent {
+    pub(crate) fn of(object: &Bound<'_, PyAny>) -> PyResult<Self> {
+        let view = PyUntypedBuffer::get(object)?;
+        if !view.is_c_contiguous() || view.format() == c"O" {
+            return Err(PyValueError::new_err("expected a C-contiguous buffer of plain data"));
+        }
+        Ok(Self(view))
+    }
+
+    pub(crate) fn bytes(&self) -> &[u8] {
+        match self.0.len_bytes() {
+            0 => &[],
+            // SAFETY: the exporter keeps these contiguous bytes in place until the view is dropped.
+            len => unsafe { slice::from_raw_parts(self.0.buf_ptr().cast(), len) },
+        }
+    }
+
+    /// The memory, for a caller that will overwrite all of it.
+    pub(crate) fn room(&mut self) -> PyResult<&mut [u8]> {
+        if self.0.readonly() {
+            return Err(PyValueError::new_err("expected a writable buffer"));
+        }
+        let room: &mut [u8] = match self.0.len_bytes() {
+            0 => &mut [],
+            // SAFETY: as in `bytes`, and the exporter allows writes.
+            len => unsafe { slice::from_raw_parts_mut(self.0.buf_ptr().cast(), len) },
+        };
+        prefer_huge_pages(room);
+        Ok(room)
+    }
+}
+
+/// A new tensor has no pages yet, and faulting them in one by one costs more than decrypting into them.
+fn prefer_huge_pages(room: &mut [u8]) {
+    let unaligned = room.as_ptr().align_offset(HUGE_PAGE_BYTES).min(room.len());
+    let pages = room[unaligned..].as_chunks_mut::<HUGE_PAGE_BYTES>().0.as_flattened_mut();
+    if !pages.is_empty() {
+        // SAFETY: the range is borrowed, and this advice changes neither its content nor its validity.
+        unsafe { libc::madvise(pages.as_mut_ptr().cast(), pages.len(), libc::MADV_HUGEPAGE) };
+    }
+}

@@ -1,0 +1,220 @@
+//! The calls of `weir.Client`.
+
+use std::path::{self, PathBuf};
+
+use pyo3::IntoPyObjectExt as _;
+use pyo3::exceptions::PyValueError;
+use pyo3::prelude::*;
+use weir_client::reader::{self, Failure, Version, parse};
+use weir_client::{Options, Profile, Sources, Uri, api};
+
+use crate::buffer::{Buffer, Lent};
+use crate::call::{call, exception};
+
+#[pyclass(frozen, subclass, module = "weir._native")]
+pub(crate) struct Client(pub(crate) weir_client::Client);
+
+#[pymethods]
+impl Client {
+    #[new]
+    #[pyo3(signature = (endpoint = None, *, token = None, credentials = None))]
+    fn new(endpoint: Option<String>, token: Option<String>, credentials: Option<PathBuf>) -> PyResult<Self> {
+        let file = credentials.map(path::absolute).transpose()?;
+        let profile = Profile::find(Sources { endpoint, token, file, ..Sources::default() });
+        let profile = profile.map_err(Failure::of("weir.Client")).map_err(exception)?;
+        Ok(Self(weir_client::Client::of(profile, Options::direct())))
+    }
+
+    #[getter]
+    fn endpoint(&self) -> &str {
+        self.0.endpoint()
+    }
+
+    fn read(&self, py: Python<'_>, item: Bound<'_, PyAny>) -> PyResult<Buffer> {
+        self.read_each(py, &[item])?.remove(0)
+    }
+
+    fn read_many(&self, py: Python<'_>, items: Vec<Bound<'_, PyAny>>) -> PyResult<Vec<Buffer>> {
+        self.read_each(py, &items)?.into_iter().collect()
+    }
+
+    fn try_read_many(&self, py: Python<'_>, items: Vec<Bound<'_, PyAny>>) -> PyResult<Vec<Py<PyAny>>> {
+        let object = |read: PyResult<Buffer>| {
+            read.map_or_else(|error| error.into_py_any(py), |content| content.into_py_any(py))
+        };
+        self.read_each(py, &items)?.into_iter().map(object).collect()
+    }
+
+    #[pyo3(signature = (uri, out, *, offset = 0, version = None))]
+    fn read_into(
+        &self,
+        py: Python<'_>,
+        uri: &str,
+        out: &Bound<'_, PyAny>,
+        offset: u64,
+        version: Option<u64>,
+    ) -> PyResult<usize> {
+        let mut out = Lent::of(out)?;
+        let room = out.room()?;
+        self.about(py, uri, |client, uri| client.read_into(uri, version.map(Version), offset, room))?;
+        Ok(room.len())
+    }
+
+    fn stat(&self, py: Python<'_>, uri: &str) -> PyResult<Info> {
+        self.about(py, uri, |client, uri| client.info(uri)).map(Info::from)
+    }
+
+    #[pyo3(signature = (uri, *, recursive = true, token = "", limit = 0))]
+    fn list_page(
+        &self,
+        py: Python<'_>,
+        uri: &str,
+        recursive: bool,
+        token: &str,
+        limit: u64,
+    ) -> PyResult<(Vec<Info>, String)> {
+        let (page, next) =
+            self.about(py, uri, |client, uri| client.info_page(uri, recursive, token, limit))?;
+        Ok((page.into_iter().map(Info::from).collect(), next))
+    }
+
+    fn buckets(&self, py: Python<'_>) -> PyResult<Vec<String>> {
+        let buckets =
+            call(py, &self.0, |client| client.buckets(None).map_err(Failure::of(client.endpoint())))?;
+        Ok(buckets.iter().map(ToString::to_string).collect())
+    }
+
+    fn create_bucket(&self, py: Python<'_>, uri: &str) -> PyResult<()> {
+        self.about(py, uri, |client, uri| match client.create_bucket(&uri.bucket, &Default::default()) {
+            Err(error) if error.status() == Some(409) => {
+                client.bucket_props(&uri.bucket).map(drop).map_err(|_| error)
+            }
+            created => created,
+        })
+    }
+
+    #[pyo3(signature = (uri, data, *, exclusive = false))]
+    fn write(&self, py: Python<'_>, uri: &str, data: &Bound<'_, PyAny>, exclusive: bool) -> PyResult<()> {
+        let data = Lent::of(data)?;
+        self.about(py, uri, |client, uri| {
+            client.write_object(&uri.bucket, &uri.name, data.bytes(), exclusive)
+        })
+    }
+
+    #[pyo3(signature = (uri, *, exclusive = false))]
+    fn upload(&self, py: Python<'_>, uri: String, exclusive: bool) -> PyResult<Upload> {
+        let upload = self.about(py, &uri, |client, uri| client.create_upload(&uri.bucket, &uri.name))?;
+        Ok(Upload { client: Self(self.0.clone()), uri, upload, parts: 0, is_exclusive: exclusive })
+    }
+
+    fn delete(&self, py: Python<'_>, uri: &str) -> PyResult<()> {
+        self.about(py, uri, |client, uri| client.delete_object(&uri.bucket, &uri.name))
+    }
+
+    fn copy(&self, py: Python<'_>, source: &str, destination: &str) -> PyResult<()> {
+        let to = parse(destination).map_err(exception)?;
+        self.about(py, source, |client, from| {
+            client.copy_object((&from.bucket, &from.name), (&to.bucket, &to.name), true)
+        })
+    }
+}
+
+impl Client {
+    /// Runs a call whose errors name this URI.
+    fn about<T: Send>(
+        &self,
+        py: Python<'_>,
+        uri: &str,
+        work: impl FnOnce(&weir_client::Client, &Uri) -> weir_client::Result<T> + Send,
+    ) -> PyResult<T> {
+        call(py, &self.0, |client| work(client, &parse(uri)?).map_err(Failure::of(uri)))
+    }
+
+    fn read_each(&self, py: Python<'_>, items: &[Bound<'_, PyAny>]) -> PyResult<Vec<PyResult<Buffer>>> {
+        let item = |item: &Bound<'_, PyAny>| match item.cast::<Item>() {
+            Ok(item) => Ok(item.get().0.clone()),
+            Err(_) => parse(item.extract()?).map(reader::Item::from).map_err(exception),
+        };
+        let items = items.iter().map(item).collect::<PyResult<Vec<_>>>()?;
+        let reads = call(py, &self.0, |client| Ok(client.read_many(&items)))?.into_iter().zip(&items);
+        Ok(reads
+            .map(|(read, item)| read.map(Buffer::from).map_err(Failure::of(item)).map_err(exception))
+            .collect())
+    }
+}
+
+#[pyclass(frozen, module = "weir")]
+pub(crate) struct Item(reader::Item);
+
+#[pymethods]
+impl Item {
+    #[new]
+    #[pyo3(signature = (uri, *, member = None, start = 0, end = None, version = None))]
+    fn new(
+        uri: &str,
+        member: Option<String>,
+        start: u64,
+        end: Option<u64>,
+        version: Option<u64>,
+    ) -> PyResult<Self> {
+        if member.as_deref() == Some("") {
+            return Err(PyValueError::new_err(format!("{uri}: the name of the member is empty")));
+        }
+        let range = (start > 0 || end.is_some()).then(|| start..end.unwrap_or(u64::MAX));
+        Ok(Self(reader::Item {
+            member,
+            range,
+            version: version.map(Version),
+            ..parse(uri).map_err(exception)?.into()
+        }))
+    }
+
+    fn __repr__(&self) -> String {
+        format!("<weir.Item of {}>", self.0)
+    }
+}
+
+#[pyclass(frozen, get_all, module = "weir")]
+pub(crate) struct Info {
+    key: String,
+    size: u64,
+    is_dir: bool,
+    modified_ns: u64,
+    version: Option<u64>,
+}
+
+impl From<reader::Info> for Info {
+    fn from(reader::Info { key, size, is_dir, modified_ns, version }: reader::Info) -> Self {
+        Self { key, size, is_dir, modified_ns, version: version.map(|version| version.0) }
+    }
+}
+
+#[pyclass(module = "weir._native")]
+pub(crate) struct Upload {
+    client: Client,
+    uri: String,
+    upload: api::Upload,
+    parts: u32,
+    is_exclusive: bool,
+}
+
+#[pymethods]
+impl Upload {
+    fn write(&mut self, py: Python<'_>, part: &Bound<'_, PyAny>) -> PyResult<()> {
+        // A part that fails leaves a gap, so the upload cannot complete without it.
+        self.parts += 1;
+        let part = Lent::of(part)?;
+        self.client
+            .about(py, &self.uri, |client, _| self.upload.through(client).put_part(self.parts, part.bytes()))
+    }
+
+    fn complete(&self, py: Python<'_>) -> PyResult<()> {
+        self.client.about(py, &self.uri, |client, _| {
+            self.upload.through(client).complete(self.parts, self.is_exclusive)
+        })
+    }
+
+    fn abort(&self, py: Python<'_>) -> PyResult<()> {
+        self.client.about(py, &self.uri, |client, _| self.upload.through(client).abort())
+    }
+}
