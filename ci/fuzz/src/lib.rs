@@ -4,6 +4,7 @@
 //! A target fails by a panic. Streaming parsers must also give the same result however their input is cut into pieces.
 //! `cargo xtask fuzz` runs the targets under libFuzzer.
 
+mod batches;
 mod bodies;
 mod credentials;
 mod disks;
@@ -69,6 +70,7 @@ pub const TARGETS: &[Target] = &[
     target("regexp", words::regexp, words::regexps, limits::REQUEST_LINE_BYTES_MAX, words::costly_regexps),
     target("xml", bodies::xml, bodies::documents, limits::XML_BYTES_MAX, bodies::costly_xml),
     target("json", bodies::json, bodies::messages, limits::CONTROL_BODY_BYTES_MAX, bodies::costly_json),
+    target("batch", batches::message, batches::messages, limits::CONTROL_BODY_BYTES_MAX, batches::costly),
     target("yaml", bodies::yaml, bodies::definitions, limits::ETL_MESSAGE_BYTES_MAX, bodies::costly_yaml),
     target(
         "document",

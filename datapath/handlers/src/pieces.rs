@@ -54,13 +54,11 @@ async fn read_all(shard: &Rc<Shard>, pieces: &[PieceOf], what: ReadWhat) -> Vec<
 
 fn request_of<'p>(pieces: impl Iterator<Item = &'p PieceOf>, latest: bool) -> BatchRequest {
     let item = |piece: &PieceOf| BatchItem {
-        bucket: piece.bucket.clone(),
-        object: piece.object.clone(),
         archpath: piece.member.clone(),
         range: piece.range.map(|range| ItemRange { start: range.start, len: Some(range.len) }),
-        opaque: None,
         version: piece.version.clone(),
         crc32c: piece.crc32c,
+        ..BatchItem::whole(piece.bucket.clone(), piece.object.clone())
     };
     BatchRequest { items: pieces.map(item).collect(), skips_errors: true, latest, ..BatchRequest::default() }
 }

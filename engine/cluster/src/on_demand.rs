@@ -54,6 +54,20 @@ pub struct BatchCounts {
     pub members: Amount,
 }
 
+impl BatchCounts {
+    /// Adds the sums of one batch. All shards share these counters, so they are not written for each item.
+    pub fn add(&self, batch: &Self) {
+        for (sum, more) in self.counters().into_iter().zip(batch.counters()) {
+            sum.fetch_add(more.load(Relaxed), Relaxed);
+        }
+    }
+
+    fn counters(&self) -> [&AtomicU64; 7] {
+        let Self { sent, failed, missing, objects, members } = self;
+        [sent, failed, missing, &objects.count, &objects.bytes, &members.count, &members.bytes]
+    }
+}
+
 /// A number of things and their size.
 #[derive(Default, Debug)]
 pub struct Amount {

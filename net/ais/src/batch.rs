@@ -8,6 +8,7 @@ use weir_http::{Method, percent_decode};
 use weir_types::{Bucket, ObjectName, Provider, RangeError};
 
 use crate::archive::member_path;
+use crate::direct::Version;
 use crate::query::{self, parse_uname};
 use crate::{AisError, Cname, Marker, Query};
 
@@ -64,6 +65,12 @@ pub struct ItemRange {
 }
 
 impl ItemRange {
+    /// The part of the range that lies within an item of `size` bytes.
+    pub fn clip(self, size: u64) -> weir_types::ByteRange {
+        let start = self.start.min(size);
+        weir_types::ByteRange { start, len: self.len.unwrap_or(u64::MAX).min(size - start) }
+    }
+
     /// Resolves the range for an item of `size` bytes. Unlike a `Range` header, it must not reach past the item's end.
     pub fn resolve(self, size: u64) -> Result<weir_types::ByteRange, RangeError> {
         let outside = RangeError::Unsatisfiable { size };
@@ -82,21 +89,32 @@ pub struct BatchItem {
     pub object: ObjectName,
     /// Path of a member, as the client sent it, if the object is an archive and a member is asked for.
     pub archpath: Option<String>,
+    /// Whether that path is exactly the member's name. AIS clients may put the archive's name before it.
+    pub is_verbatim: bool,
     /// The wanted range of the object or of the member; `None` for all of it.
     pub range: Option<ItemRange>,
     /// Text that the client wants back.
     pub opaque: Option<String>,
     /// The version that the object must still have. Only jobs ask for one.
     pub version: Option<String>,
-    /// The crc32c of the requested range of the object. Only jobs set this field.
+    /// The same, in a direct batch.
+    pub pinned: Option<Version>,
+    /// The crc32c of the requested range of the object. Only jobs and direct batches set this field.
     pub crc32c: Option<u32>,
 }
 
 impl BatchItem {
+    /// A whole object, of any version.
+    pub fn whole(bucket: Arc<Bucket>, object: ObjectName) -> Self {
+        let (archpath, is_verbatim, range, opaque, version, pinned, crc32c) = Default::default();
+        Self { bucket, object, archpath, is_verbatim, range, opaque, version, pinned, crc32c }
+    }
+
     /// The path of the member within the archive.
     pub fn member(&self) -> Option<&str> {
+        let path = self.archpath.as_deref()?;
         // The path was validated when the request was parsed.
-        self.archpath.as_deref().map(|path| member_path(path, &self.object).unwrap_or(path))
+        Some(if self.is_verbatim { path } else { member_path(path, &self.object).unwrap_or(path) })
     }
 
     /// The item's name in the archive. `bare` leaves out the bucket, and `found` says whether the item could be read.
@@ -135,8 +153,10 @@ pub struct BatchRequest {
     pub bare_names: bool,
     /// Send only the archive, without a description of its items (`strm`).
     pub streamed: bool,
-    /// Compare cached copies with their origins first, except for items that name a version. Only jobs ask for it.
+    /// Compare cached copies with their origins first, except for items that name a version.
     pub latest: bool,
+    /// Whether the client chose this node by its map, and can read a hot object from another one.
+    pub is_routed: bool,
 }
 
 /// An item as JSON. Nodes send it to each other, too.
@@ -334,7 +354,7 @@ impl ItemJson {
         };
         let (bucket, opaque) = (buckets.shared(bucket), given(self.opaque));
         let (version, crc32c) = (given(self.weir_version), self.weir_crc32c);
-        Ok(BatchItem { bucket, object, archpath, range, opaque, version, crc32c })
+        Ok(BatchItem { archpath, range, opaque, version, crc32c, ..BatchItem::whole(bucket, object) })
     }
 }
 

@@ -15,9 +15,11 @@ mod browse;
 mod bucket_action;
 mod budgets;
 mod cache;
+mod cache_json;
 mod class;
 mod cluster_action;
 mod copy_action;
+pub mod direct;
 mod documents;
 mod download;
 mod error;
@@ -29,6 +31,7 @@ mod jobs;
 mod json_fields;
 mod list;
 mod list_msg;
+pub mod live;
 mod message;
 pub mod mount;
 mod mountpath_action;
@@ -60,13 +63,14 @@ pub use archive_action::BucketPut;
 pub use batch::{BatchItem, BatchOut, BatchRequest, BatchResponse, BatchRoute, ItemRange};
 pub use browse::{BrowseOp, CachedPart, EntriesQuery, EntryJson, Names};
 pub use bucket_action::{BucketDelete, BucketGet, BucketPatch, BucketPost};
-pub use budgets::{BudgetsOp, QuotaJson, RateJson};
-pub use cache::{CacheOp, CacheOrder, CacheRuleJson, WriteBackOrder};
-pub use cluster_action::{ClusterPut, DaemonPut};
+pub use budgets::{BudgetsOp, QuotaJson, QuotaMsg, RateJson, RateMsg};
+pub use cache::{CacheOp, CacheOrder, CacheRuleJson, CacheRuleMsg, DefaultTtlMsg, WriteBackOrder};
+pub use cache_json::{CacheBucketJson, CacheJson, Cached, DefaultTtlJson, FeesJson, FiguresJson};
+pub use cluster_action::{ClusterPut, DaemonPut, FinalizedJson};
 pub use documents::S3SettingsJson;
 pub use download::*;
 pub use error::{AisError, Cname, Unsupported};
-pub use etl::{EtlMessage, EtlOp, EtlProblem, read_pipeline};
+pub use etl::{EtlDetails, EtlInfo, EtlLog, EtlMessage, EtlObjectError, EtlOp, EtlProblem, read_pipeline};
 pub use head_props::HeadProps;
 pub use headers::{ChunkFacts, EcFacts, HeaderSink, Location, ObjectFacts, PutHeaders};
 pub use inventory::{INVENTORY_HEADER, INVENTORY_NAME_HEADER, InventoryInfo, InventoryMsg};
@@ -86,24 +90,27 @@ pub use op::{
     AisOp, BucketQuery, BucketScope, GetArgs, HeadArgs, HeadSummary, HealthQuery, ObjectOp, Presence,
 };
 pub use pending::{
-    ChangeJson, ChangesJson, DiscardJson, PendingAction, PendingJson, PendingOrder, PendingQuery, StuckJson,
-    WriteBackJson,
+    ChangeJson, ChangesJson, DiscardJson, PendingAction, PendingJson, PendingMsg, PendingOrder, PendingQuery,
+    StuckJson, WriteBackJson, WriteBacksJson,
 };
 pub use promote_action::{ObjectsPost, PromoteMsg};
 pub use query::Query;
 pub use redirect::{Redirect, RedirectBase};
 pub use render::{CONTENT_JSON, CONTENT_MSGPACK, Where, accepts_msgpack, json};
 pub use route::{claims, route};
-pub use settings_json::{Document, assignments, settings_json};
+pub use settings_json::{Document, assignments, read_settings, settings_json};
 pub use shapes::{
-    BckJson, HostNet, LocalConfig, NetJson, NsJson, SmapJson, SnodeJson, TestPaths, bmd_json, bprops_json,
-    cluster_config_json, node_config_json,
+    BckJson, HostNet, LocalConfig, NetJson, NsJson, RemoteClusterJson, RemoteClustersJson, SmapJson,
+    SnodeJson, TestPaths, bmd_json, bprops_json, cluster_config_json, node_config_json,
 };
 pub use sort::{SortOp, SortSpec};
 pub use sort_info::{SortEnd, SortInfo};
 pub use summary::{BucketSummary, ObjectCount, ObjectSize, ShardSummary, SummaryMsg, TotalSize};
-pub use times::rfc3339;
-pub use users::{KeyJson, KeyOrder, NewKeyJson, Right, UserJson, UsersOp, UsersOrder, rights, rules};
+pub use times::{RFC3339_LAYOUT, rfc3339};
+pub use users::{
+    KeyJson, KeyMsg, KeyOrder, NewKeyJson, Right, RotateMsg, TokenList, UserJson, UserMsg, UsersOp,
+    UsersOrder, rights, rules,
+};
 pub use weir_cluster::{NodeAction, NodeActionKind, Pipeline, What};
 
 /// The AIS version whose API this crate implements. The `ais` command line compares this version with its

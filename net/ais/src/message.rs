@@ -54,6 +54,11 @@ impl MessageSize {
         2 * self.bytes + self.objects.min(self.bytes / ITEM_TEXT_BYTES_MIN) * ITEM_BYTES
     }
 
+    /// The same for the request of a direct batch, whose shortest item has four bytes.
+    pub fn as_direct_batch(self) -> usize {
+        2 * self.bytes + crate::direct::ITEMS_MAX.min(self.bytes / 4) * ITEM_BYTES
+    }
+
     /// Refuses a text whose tree would take too much memory. The error calls the text `what`.
     pub fn check(self, what: &str) -> Result<(), AisError> {
         if self.tree_bytes() <= MESSAGE_TREE_BYTES_MAX {

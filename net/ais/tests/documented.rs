@@ -59,6 +59,9 @@ fn served(request: &str, action: &str) -> Outcome {
     let (method, target) = request.split_once(' ').expect("a method and a target");
     let method = Method::parse(method).expect("a method");
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    if method == Method::Post && [weir_ais::direct::PATH, weir_ais::direct::MEMBERS_PATH].contains(&path) {
+        return Outcome::Served;
+    }
     if BatchRoute::claims(path) {
         return outcome(BatchRoute::read(method, path, query));
     }

@@ -80,15 +80,7 @@ impl Ais<'_, '_> {
                 // Ask for one more member than the page has room for. It shows whether the archive continues
                 // on the next page.
                 let range = Some(ItemRange { start, len: Some(room as u64 + 1) });
-                items.push(BatchItem {
-                    bucket: bucket.clone(),
-                    object: name,
-                    archpath: None,
-                    range,
-                    opaque: None,
-                    version: None,
-                    crc32c: None,
-                });
+                items.push(BatchItem { range, ..BatchItem::whole(bucket.clone(), name) });
             }
             let all = (0..items.len()).collect();
             let request = Rc::new(BatchRequest { items, ..BatchRequest::default() });
@@ -139,7 +131,7 @@ impl Ais<'_, '_> {
 /// failure ends the listing, because the archive would look as if it had no members.
 fn files_of(archive: &LsoEntry, read: Result<Vec<u8>, Unread>) -> Result<Option<Vec<u8>>, AisError> {
     match read {
-        Err(Unread { why: Why::Failed | Why::Elsewhere, text }) => {
+        Err(Unread { why: Why::Failed | Why::Elsewhere, text, .. }) => {
             let what = format!("the members of {:?} cannot be listed: {text}", archive.name);
             Err(AisError::Unavailable { what, retry_s: 1 })
         }

@@ -27,7 +27,7 @@ mod transform;
 mod write;
 
 use weir_ais::mount::{CHECK_HEADER, KEEP_HEADER};
-use weir_ais::{AisError, AisOp, BatchRoute, ObjectOp, Where};
+use weir_ais::{AisError, AisOp, ObjectOp, Where};
 use weir_auth::{BodyRule, Grant};
 use weir_conn::{Conn, ConnError, Scarce};
 use weir_http::Method;
@@ -68,7 +68,7 @@ pub(crate) async fn serve(
         return refuse(request, conn, Op::Control, error.into()).await;
     }
     let ais = Ais { request, grant };
-    if BatchRoute::claims(head.path) {
+    if batch::claims(head.path) {
         if let Err(error) = ais.expect_authenticated_body() {
             return refuse(request, conn, Op::Get, error.into()).await;
         }

@@ -1,8 +1,10 @@
-//! Lists the files of an archive by name, as listings show them. Each name appears once, and members that cannot be
-//! read appear too.
+//! Lists the files of an archive, including those that cannot be read.
+
+use std::borrow::Cow;
 
 use futures_channel::oneshot;
-use weir_archive::Entry;
+use weir_ais::direct::{Address, Member, MemberPage, PAGE_MEMBERS_MAX};
+use weir_archive::{Entry, Format};
 use weir_store::StoreError;
 
 use super::{Archive, MemberError, Slot};
@@ -14,8 +16,41 @@ const STEP: usize = 4096;
 type File = (Vec<u8>, u64);
 
 impl Archive {
+    /// The encoded [`MemberPage`] that begins at member number `first`.
+    pub(crate) async fn page(mut self, first: u64) -> Result<Vec<u8>, MemberError> {
+        let mut ended = self.all().await;
+        if self.fail_over(ended.as_ref().err()).await {
+            ended = self.all().await;
+        }
+        ended?;
+        let (index, format) = (self.members.index(), self.members.format());
+        let first = usize::try_from(first).unwrap_or(usize::MAX);
+        let end = first.saturating_add(PAGE_MEMBERS_MAX).min(index.len());
+        let row = |number: usize| {
+            let entry = index.get(number).filter(Entry::is_listed)?;
+            let name = String::from_utf8_lossy(entry.name);
+            Some(match format {
+                _ if !entry.is_file() => (name, Address::Unreadable, entry),
+                Format::Tar | Format::TfRecord | Format::MsgPack => {
+                    (name, Address::Offset(entry.data), entry)
+                }
+                // Only its number identifies a record.
+                _ if format.records().is_some() => (Cow::from(number.to_string()), Address::Name, entry),
+                _ => (name, index.current(number).map_or(Address::Unreadable, |_| Address::Name), entry),
+            })
+        };
+        let rows: Vec<_> = (first..end).filter_map(row).collect();
+        let members = rows.iter().map(|&(ref name, address, Entry { size, crc32c, .. })| Member {
+            name,
+            address,
+            size,
+            crc32c,
+        });
+        Ok(MemberPage { members: members.collect(), next: (end < index.len()).then_some(end as u64) }.write())
+    }
+
     /// The files in the order of their names, from number `first` on and at most `most` of them, as
-    /// [`encode`] writes them.
+    /// [`encode`] writes them. Each name appears once.
     pub(crate) async fn files(&self, first: u64, most: Option<u64>) -> Result<Vec<u8>, MemberError> {
         self.all().await?;
         let (mut files, mut at) = (Vec::<File>::new(), 0);

@@ -1,6 +1,6 @@
 //! Finds the members of an archive once, and shares the result among all requests.
 //!
-//! A large archive has a stored index, in which one read finds a member. Otherwise one task reads the
+//! A large archive has a stored index, in which one read finds a member. A hot one is loaded into memory. Otherwise one task reads the
 //! archive's headers, fills an index in memory, and stores it. Requests wait for the end of the task, because a later
 //! member may have the same name, and because the checksum of a compressed archive comes last. The task reads small
 //! members on the way, so that each gets a checksum.
@@ -27,6 +27,11 @@ use super::{MemberError, Slot, Unpacked, bytes_of, first_bytes};
 /// Interval at which a waiting scan checks whether the shard is below its limit of concurrent scans.
 const TURN_TICK: Duration = Duration::from_millis(5);
 
+/// A stored index is hot after this many lookups for each page of its list. They have then cost as much as loading it.
+const HOT_LOOKUPS_PER_PAGE: u64 = 2;
+/// Pages of the largest list that is loaded because it is hot. Each takes about 4 KiB of memory.
+const HOT_PAGES_MAX: u64 = 1024;
+
 /// The members of one archive, as far as they are known.
 pub(crate) struct Members {
     /// The format that the name or the client states.
@@ -34,6 +39,8 @@ pub(crate) struct Members {
     /// The scan corrects this if the first bytes show another format.
     format: Cell<Format>,
     stored: Cell<Option<Head>>,
+    /// Number of lookups in the stored index.
+    lookups: Cell<u64>,
     /// Whether a task has begun to fill `index`.
     has_task: Cell<bool>,
     index: RefCell<Index>,
@@ -94,6 +101,7 @@ impl Members {
                 stated: format,
                 format: Cell::new(format),
                 stored: Cell::new(None),
+                lookups: Cell::new(0),
                 has_task: Cell::new(false),
                 index: RefCell::new(Index::new(limits::SHARD_INDEX_BYTES_MAX)),
                 ended: RefCell::default(),
@@ -104,7 +112,7 @@ impl Members {
             members
         });
         if members.stored.get().is_none() && !members.has_task.get() {
-            members.stored.set(opened.object.index_head(format).await);
+            members.stored.set(Box::pin(opened.object.index_head(format)).await);
         }
         members
     }
@@ -150,7 +158,12 @@ impl Members {
     ) -> Result<Entry<'static>, MemberError> {
         let place: Option<usize> = self.format().records().and_then(|_| path.parse().ok());
         if let Some(head) = self.stored.get().filter(|_| place.is_none() && self.ended.borrow().is_none()) {
-            match opened.object.find_member(self.format(), head, path.as_bytes()).await {
+            let (lookups, pages) = (self.lookups.replace(self.lookups.get() + 1), head.list().end);
+            if pages <= HOT_PAGES_MAX && lookups == pages * HOT_LOOKUPS_PER_PAGE {
+                self.fill(shard, opened)?;
+            }
+            // Boxed: each lookup in memory would hold the state of this future.
+            match Box::pin(opened.object.find_member(self.format(), head, path.as_bytes())).await {
                 Some(found) => return found.ok_or(MemberError::Missing),
                 None => self.stored.set(None),
             }

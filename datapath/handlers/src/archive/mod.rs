@@ -7,10 +7,12 @@
 mod file;
 pub(crate) mod kept;
 mod list;
+mod loaded;
 mod members;
 mod pack;
 mod part;
 mod select;
+mod source;
 mod stream;
 mod threads;
 mod together;
@@ -20,21 +22,23 @@ use std::rc::Rc;
 
 use weir_archive::tar::{BLOCK_BYTES, Dialect};
 use weir_archive::{ArchiveError, Codec, Entry, Format, Kind, Unreadable, zip};
-use weir_shard::object::get::{self, Seekable};
-use weir_shard::object::opened::{self, Opened};
+use weir_shard::object::get;
+use weir_shard::object::opened::Opened;
 use weir_shard::object::partial::Pieces;
 use weir_shard::object::place::{Place, PlaceError};
 use weir_shard::peers::LinkError;
 use weir_shard::{Failure, Shard};
 use weir_store::{CommitId, Record, StoreError};
-use weir_types::{Absent, ByteRange, Class, Classified, RangeSpec, Reason, limits};
+use weir_types::{Absent, ByteRange, Class, Classified, Reason, limits};
 
 pub(crate) use file::{Aligned, ArchiveFile, Commit, Old, commit};
 pub(crate) use list::decode as decode_files;
+pub(crate) use loaded::{HEADROOM, Loaded, Segment};
 pub(crate) use members::Members;
 pub(crate) use pack::Packing;
 use part::Content;
 pub(crate) use part::{Part, Unsent};
+pub(crate) use source::Source;
 use threads::Slot;
 pub(crate) use together::Together;
 use unpack::Unpacked;
@@ -95,31 +99,19 @@ pub(crate) struct Archive {
     opened: Rc<Opened>,
     again: bool,
     members: Rc<Members>,
-    /// For a remote archive: counts the reads of its members.
-    counted: Option<(Seekable, Place)>,
+    source: Rc<Source>,
 }
 
 /// Opens an archive. A remote one is fetched first, if the node can keep it. `mime` is the type that the
 /// client states, or empty.
 pub(crate) async fn open(shard: &Rc<Shard>, place: &Place, mime: &str) -> Result<Archive, MemberError> {
-    let name = place.name.as_str();
-    let stated = Format::of(mime, name)?.or_else(|| Format::of_shard(name));
+    // An unknown format is reported before the archive is downloaded.
+    Format::of(mime, place.name.as_str())?;
     let found = get::open_seekable(shard, place, None).await?;
-    let (opened, again) = (found.opened.clone(), found.again);
-    let format = match stated {
-        Some(format) => format,
-        None => {
-            let first = first_bytes(&opened).await?;
-            Format::refuse_foreign(&first)?;
-            Format::of_magic(&first).ok_or_else(|| ArchiveError::Unrecognized { name: name.into() })?
-        }
-    };
-    let members = Members::of(shard, &opened, format).await;
-    let counted = place.bucket.is_remote().then(|| (found, place.clone()));
-    Ok(Archive { shard: shard.clone(), opened, again, members, counted })
+    Archive::of(shard, Source::new(place.clone(), found), mime).await
 }
 
-/// Opens an archive, and finds a member that can be read. Falls back to another copy of a damaged object.
+/// Opens an archive, and finds a member that can be read.
 pub(crate) async fn open_member(
     shard: &Rc<Shard>,
     place: &Place,
@@ -127,42 +119,8 @@ pub(crate) async fn open_member(
     path: &str,
 ) -> Result<(Archive, Entry<'static>), MemberError> {
     let mut archive = open(shard, place, mime).await?;
-    let mut found = archive.members.find(shard, &archive.opened, path).await;
-    if matches!(found, Err(MemberError::Failure(Failure::Store(_))))
-        && let Some(copy) = Box::pin(opened::another(shard, place, &archive.opened)).await
-    {
-        archive.members = Members::of(shard, &copy, archive.members.format()).await;
-        found = archive.members.find(shard, &copy, path).await;
-        archive.opened = copy;
-    }
-    let entry = found?;
-    match entry.kind {
-        Kind::Unreadable(why) => Err(MemberError::Unreadable(path.into(), why)),
-        _ if entry.is_file() => Ok((archive, entry)),
-        _ => Err(MemberError::Missing),
-    }
-}
-
-/// Opens an object, or a range of it. `wanted` gets the size of the object and returns the range. `sum` is the
-/// crc32c of that range, if it is known. `expected` is the range as far as it is known without the size.
-pub(crate) async fn object(
-    shard: &Rc<Shard>,
-    place: &Place,
-    expected: Option<RangeSpec>,
-    wanted: impl FnOnce(u64) -> Result<ByteRange, MemberError>,
-    sum: Option<u32>,
-) -> Result<Part, MemberError> {
-    let found = get::open_seekable(shard, place, expected).await?;
-    let ByteRange { start, len: size } = wanted(found.opened.object.size())?;
-    found.count(shard, place, size);
-    Ok(Part {
-        opened: found.opened,
-        again: found.again,
-        content: Content::Range(start),
-        size,
-        sum,
-        check: None,
-    })
+    let entry = archive.find(path).await?;
+    Ok((archive, entry))
 }
 
 /// Reads and verifies a range into memory.
@@ -189,6 +147,44 @@ pub(crate) fn version_of(record: &Record) -> String {
 }
 
 impl Archive {
+    /// An open object as an archive. `mime` is the type that the client states, or empty.
+    pub(crate) async fn of(shard: &Rc<Shard>, source: Rc<Source>, mime: &str) -> Result<Self, MemberError> {
+        let (name, opened) = (source.place.name.as_str(), source.found.opened.clone());
+        let format = match Format::of(mime, name)?.or_else(|| Format::of_shard(name)) {
+            Some(format) => format,
+            None => {
+                let first = Box::pin(first_bytes(&opened)).await?;
+                Format::refuse_foreign(&first)?;
+                Format::of_magic(&first).ok_or_else(|| ArchiveError::Unrecognized { name: name.into() })?
+            }
+        };
+        let members = Members::of(shard, &opened, format).await;
+        Ok(Self { shard: shard.clone(), opened, again: source.found.again, members, source })
+    }
+
+    /// Finds a member that can be read.
+    pub(crate) async fn find(&mut self, path: &str) -> Result<Entry<'static>, MemberError> {
+        let mut found = self.members.find(&self.shard, &self.opened, path).await;
+        if self.fail_over(found.as_ref().err()).await {
+            found = self.members.find(&self.shard, &self.opened, path).await;
+        }
+        let entry = found?;
+        match entry.kind {
+            Kind::Unreadable(why) => Err(MemberError::Unreadable(path.into(), why)),
+            _ if entry.is_file() => Ok(entry),
+            _ => Err(MemberError::Missing),
+        }
+    }
+
+    /// Switches to another copy if an error says that this one cannot be read. Returns whether it did.
+    async fn fail_over(&mut self, error: Option<&MemberError>) -> bool {
+        let Some(MemberError::Failure(Failure::Store(why))) = error else { return false };
+        let Some(copy) = self.source.replacement(&self.shard, &self.opened, why).await else { return false };
+        self.members = Members::of(&self.shard, &copy, self.members.format()).await;
+        self.opened = copy;
+        true
+    }
+
     /// Waits until all members are in memory. Returns where the end mark of a tar begins.
     async fn all(&self) -> Result<u64, MemberError> {
         self.members.all(&self.shard, &self.opened).await
@@ -290,9 +286,7 @@ impl Archive {
             }
             (_, None) => range(entry.data),
         };
-        if let Some((found, place)) = &self.counted {
-            found.count(&self.shard, place, wanted.len);
-        }
+        self.source.found.count(&self.shard, &self.source.place, wanted.len);
         let sum = entry.crc32c.filter(|_| wanted.len == entry.size);
         let check = zip::Check::of(entry).filter(|_| wanted.len == entry.size).map(Box::new);
         Ok(Part { opened, again, content, size: wanted.len, sum, check })

@@ -1,12 +1,12 @@
 //! The bytes of an object or of a member, ready to be sent or read.
 
-use std::ops::Range;
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use weir_archive::{ArchiveError, Codec, zip};
-use weir_conn::Conn;
-use weir_disks::uring::{Residency, RingBuf};
+use weir_conn::{Conn, spare};
+use weir_disks::uring::Residency;
+use weir_ring::sys;
 use weir_shard::object::get::{self, Outgoing, Readable, SendFailure};
 use weir_shard::object::opened::{self, Opened};
 use weir_shard::object::partial::Pieces;
@@ -17,7 +17,7 @@ use weir_types::{ByteRange, limits};
 
 use super::together::Held;
 use super::unpack::{self, Unpacked};
-use super::{MemberError, Slot, bytes_of};
+use super::{HEADROOM, Loaded, MemberError, Segment, Slot};
 
 /// Size of a page of the page cache, in bytes. Direct reads are aligned to it.
 const PAGE_BYTES: u64 = 4096;
@@ -58,11 +58,6 @@ impl Part {
         self.size
     }
 
-    /// The version of the object.
-    pub(crate) fn version(&self) -> String {
-        super::version_of(self.opened.object.record())
-    }
-
     /// Takes the bytes from the unpacked member instead of its compressed archive.
     pub(super) fn read_from(&mut self, member: Rc<Held>) {
         if let Content::Packed { from, .. } = self.content
@@ -72,40 +67,64 @@ impl Part {
         }
     }
 
-    /// Whether the bytes are in a file of this node as they are, and not in the page cache. The part must not be empty.
-    pub(crate) fn needs_disk(&self) -> bool {
-        let file = self.opened.object.file().zip(self.plain());
-        file.is_some_and(|(file, range)| file.residency(range.start, range.len) != Residency::Whole)
+    /// Whether the page cache has the bytes. `None` unless they are in a file of this node as they are. The part must
+    /// not be empty.
+    pub(crate) fn is_in_page_cache(&self) -> Option<bool> {
+        let (file, range) = self.opened.object.file().zip(self.plain())?;
+        Some(file.residency(range.start, range.len) == Residency::Whole)
     }
 
-    /// Reads all bytes into memory. Call it for small parts only.
-    pub(crate) async fn load(&self, shard: &Rc<Shard>, place: &Place) -> Result<Vec<u8>, MemberError> {
-        if let Some((buf, bytes)) = self.alone(shard, place).await {
-            return Ok(buf.get(bytes).unwrap_or_default().to_vec());
+    /// Reads all bytes into memory, from another copy if this one is damaged. Call it for small parts only.
+    pub(crate) async fn load(
+        &self,
+        shard: &Rc<Shard>,
+        source: &super::Source,
+    ) -> Result<Loaded, MemberError> {
+        if let Some(segment) = self.alone(shard, source.stored_at()).await {
+            return Ok(vec![segment]);
         }
-        if let Content::Range(start) = self.content {
-            let range = ByteRange { start, len: self.size };
-            match self.size > limits::BATCH_SMALL_BYTES_MAX {
-                // Like a GET, this may bring an object that is read again into the page cache.
-                true => get::choose_way_of(shard, &self.opened, self.again, range)?,
-                false => get::choose_way(&self.opened, range)?,
+        // Boxed: each member with a checksum would hold the state of these futures.
+        match Box::pin(self.load_blocks(shard)).await {
+            Err(MemberError::Failure(Failure::Store(why))) => {
+                let opened = source.replacement(shard, &self.opened, &why).await.ok_or(why)?;
+                let copy = Self { opened, content: self.content.clone(), check: self.check.clone(), ..*self };
+                Box::pin(copy.load_blocks(shard)).await
             }
-            let bytes = match bytes_of(&self.opened, range).await {
-                Err(error) => match Box::pin(opened::another(shard, place, &self.opened)).await {
-                    Some(copy) => bytes_of(&copy, range).await?,
-                    None => return Err(error.into()),
-                },
-                Ok(bytes) => bytes,
-            };
-            self.check.clone().map_or(Ok(()), |mut check| check.feed(&bytes))?;
-            return Ok(bytes);
+            loaded => loaded,
         }
-        let slot = if matches!(self.content, Content::Held(..)) { None } else { Some(Slot::short().await?) };
-        let (mut reader, mut all) = (self.reader_with(shard, slot)?, Vec::new());
-        while let Some(piece) = reader.next().await? {
-            all.extend_from_slice(&piece);
+    }
+
+    /// Reads all bytes into memory, and verifies them by the object's checksum blocks.
+    async fn load_blocks(&self, shard: &Rc<Shard>) -> Result<Loaded, MemberError> {
+        let mut loaded = Loaded::new();
+        let Content::Range(start) = self.content else {
+            let slot =
+                if matches!(self.content, Content::Held(..)) { None } else { Some(Slot::short().await?) };
+            let mut reader = self.reader_with(shard, slot)?;
+            while let Some(mut piece) = reader.next().await? {
+                piece.shrink_to_fit();
+                loaded.push(Segment::Copied(piece));
+            }
+            return Ok(loaded);
+        };
+        let range = ByteRange { start, len: self.size };
+        match self.size > limits::BATCH_SMALL_BYTES_MAX {
+            // Like a GET, this may bring an object that is read again into the page cache.
+            true => get::choose_way_of(shard, &self.opened, self.again, range)?,
+            false => get::choose_way(&self.opened, range)?,
         }
-        Ok(all)
+        let (mut pieces, mut check, mut end) = (Pieces::of(&self.opened, range), self.check.clone(), 0);
+        while let Some(piece) = pieces.next().await? {
+            check.as_mut().map_or(Ok(()), |check| check.feed(piece.bytes()))?;
+            end += piece.bytes().len() as u64;
+            loaded.push(Segment::keep(shard.handle.buffers(), piece.buf.0, piece.from..piece.to));
+        }
+        if end < self.size {
+            return Err(ArchiveError::Truncated { end, expected: self.size }.into());
+        }
+        // An empty member has no piece.
+        check.filter(|_| end == 0).map_or(Ok(()), |mut check| check.feed(&[]))?;
+        Ok(loaded)
     }
 
     /// Reads the bytes piece by piece.
@@ -162,8 +181,9 @@ impl Part {
         place: &Place,
         head: Vec<u8>,
     ) -> Result<(), Unsent> {
-        if let Some((buf, bytes)) = self.alone(shard, place).await {
-            let sent = conn.send_two(&head, buf.get(bytes).unwrap_or_default()).await;
+        if let Some(segment) = self.alone(shard, place).await {
+            let sent = conn.send_two(&head, &segment).await;
+            segment.recycle();
             shard.metrics.bytes_out.fetch_add(self.size, Relaxed);
             return sent.map_err(|error| Unsent { error: Failure::from(error).into(), head_left: true });
         }
@@ -216,22 +236,32 @@ impl Part {
     /// Reads only the pages that hold a small member, and verifies the member by its own checksum. The checksum blocks
     /// that cover it may be many times as large. `None` if the member has no checksum, is in memory already, or fails
     /// the check. The caller then takes the normal read path.
-    async fn alone(&self, shard: &Shard, place: &Place) -> Option<(RingBuf, Range<usize>)> {
+    async fn alone(&self, shard: &Shard, place: &Place) -> Option<Segment> {
         let Content::Range(start) = self.content else { return None };
         let (sum, file) = (self.sum?, self.opened.object.file()?);
         if self.size == 0 || self.size > limits::MEMBER_CHECKED_BYTES_MAX {
             return None;
         }
         let range = ByteRange { start, len: self.size };
-        get::choose_way_of_member(shard, &self.opened, self.again, range).ok()?;
+        let is_cached = get::choose_way_of_member(shard, &self.opened, self.again, range).ok()?;
+        let size = self.size as usize;
+        let is_whole = |bytes: &[u8]| weir_archive::crc32c(bytes) == sum;
+        if is_cached && self.size <= limits::BATCH_SMALL_BYTES_MAX {
+            // One system call costs less than an operation of the ring, and needs no alignment.
+            let (mut buf, bytes) = (spare::take(HEADROOM + size), HEADROOM..HEADROOM + size);
+            if sys::pread_cached(file.fd(), &mut buf[bytes.clone()], start).is_ok_and(|read| read == size) {
+                return is_whole(&buf[bytes.clone()]).then_some(Segment::InPlace(buf, bytes, None));
+            }
+            spare::give_back(buf);
+        }
         let offset = start - start % PAGE_BYTES;
         let len = (start + self.size).next_multiple_of(PAGE_BYTES) - offset;
-        let (buf, read) = place.volume().disk().read_new(file, offset, len as usize).await.ok()?;
+        // Boxed: each member in the page cache would hold the state of this future.
+        let (buf, read) = Box::pin(place.volume().disk().read_new(file, offset, len as usize)).await.ok()?;
         read.ok()?;
         let from = (start - offset) as usize;
-        let bytes = from..from + self.size as usize;
-        let is_whole = buf.get(bytes.clone()).is_some_and(|bytes| weir_archive::crc32c(bytes) == sum);
-        is_whole.then_some((buf, bytes))
+        is_whole(buf.get(from..from + size)?)
+            .then(|| Segment::keep(shard.handle.buffers(), buf.0, from..from + size))
     }
 }
 

@@ -111,6 +111,16 @@ pub fn pread(file: &impl AsFd, bytes: &mut [u8], offset: u64) -> io::Result<usiz
     Ok(nix::sys::uio::pread(file, bytes, signed(offset)?)?)
 }
 
+/// Like [`pread`], but fails or reads less instead of waiting for the disk. The file must not use direct I/O. Some file
+/// systems always fail.
+pub fn pread_cached(file: &impl AsFd, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
+    note("pread");
+    let piece = libc::iovec { iov_base: bytes.as_mut_ptr().cast(), iov_len: bytes.len() };
+    let (fd, offset) = (file.as_fd().as_raw_fd(), signed(offset)?);
+    // SAFETY: the call reads one iovec and writes only the bytes that it points to. Both outlive the call.
+    retry_count(|| unsafe { libc::preadv2(fd, &raw const piece, 1, offset, libc::RWF_NOWAIT) as i64 })
+}
+
 /// Like [`pread`], into several pieces of memory in turn.
 pub fn preadv(file: &impl AsFd, pieces: &mut [io::IoSliceMut<'_>], offset: u64) -> io::Result<usize> {
     note("pread");

@@ -18,6 +18,7 @@ use weir_http::Method;
 use weir_types::limits::{AUDIT_DETAIL_BYTES_MAX, AUDIT_QUEUE_BYTES_MAX, AUDIT_STRANGERS_MAX};
 
 use crate::http::request::{Handled, Request};
+use crate::metrics::Op;
 use crate::shard::Side;
 
 /// Query parameters that are logged. The others may be credentials.
@@ -163,7 +164,9 @@ impl AuditQueue {
     /// Logs an answered request, if it is of a kind that is audited.
     pub(crate) fn note(&self, request: &Request<'_>, handled: &Handled, took: Duration) {
         let caller = request.trail.caller.borrow();
-        if request.side == Side::Peers || !self.wants(request.head.method, handled.status, caller.is_some()) {
+        // A direct batch is a POST that only reads.
+        let method = if handled.op == Op::Get { Method::Get } else { request.head.method };
+        if request.side == Side::Peers || !self.wants(method, handled.status, caller.is_some()) {
             return;
         }
         let now_ns = now_ns();
@@ -182,7 +185,7 @@ impl AuditQueue {
         let reads = matches!(method, Method::Get | Method::Head | Method::Options);
         let is_refused = matches!(status, 401 | 403 | 429) || !is_known;
         match self.audited {
-            _ if matches!(status, 301 | 307) => false,
+            _ if matches!(status, 301 | 307 | 421) => false,
             Audited::All => true,
             Audited::Changes => !reads || is_refused,
         }

@@ -55,7 +55,7 @@ pub async fn choose(shard: &Shard, owner: &There, name: &ObjectName) -> Option<T
 }
 
 /// Has the owner revalidate a key that a stand-in reads. Both the stand-in and the node that chose it call this.
-pub(crate) fn report(shard: &Shard, bucket: &Bucket, name: &ObjectName) {
+pub fn report(shard: &Shard, bucket: &Bucket, name: &ObjectName) {
     let (view, digest) = (shard.view(), hrw::object_digest(bucket, name.as_str()));
     match view.owner_of(bucket, name.as_str(), digest) {
         Some(owner) if !view.me.is(owner) => shard.shared.reports.bypasses.note(&owner.id, digest),

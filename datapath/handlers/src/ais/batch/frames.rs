@@ -1,12 +1,61 @@
 //! The stream of items that an owner sends to the target that assembles a batch. Each item has a head of 16
-//! bytes, then its content or the reason why there is none.
+//! bytes, then its content or the reason why there is none. A direct batch has its own heads, also between nodes.
 
-use super::item::Why;
+use std::ops::Deref;
+
+use weir_ais::direct::{self, Status};
+
+use super::item::{Found, Identity, Mode, Outcome, Why};
 
 /// Size of a head in bytes.
 pub(super) const HEAD_BYTES: usize = 16;
 /// Longest reason in bytes. A longer one is cut.
-pub(super) const REASON_BYTES_MAX: usize = 1024;
+const REASON_BYTES_MAX: usize = direct::TEXT_BYTES_MAX;
+
+/// An encoded head, in the format of its batch.
+pub(super) enum Head {
+    GetBatch([u8; HEAD_BYTES]),
+    Direct([u8; direct::Frame::BYTES]),
+}
+
+impl Head {
+    /// The head for item `number`.
+    pub(super) fn of(mode: Mode, number: usize, Outcome { found, object }: &Outcome) -> Self {
+        let frame = match (found, mode.is_direct()) {
+            (Ok(found), true) => return Self::direct(number, Status::Ok, found.size(), *object),
+            (Err(unread), true) => {
+                return Self::direct(number, unread.status, unread.reason().len() as u64, *object);
+            }
+            (Ok(Found::Size(size)), false) => Frame::Size(*size),
+            (Ok(found), false) => Frame::Content(found.size()),
+            (Err(unread), false) => Frame::Unread(unread.why, unread.reason().len()),
+        };
+        Self::GetBatch(frame.head(number))
+    }
+
+    fn direct(number: usize, status: Status, len: u64, Identity { version, size }: Identity) -> Self {
+        Self::Direct(direct::Frame { item: number as u32, status, len, version, size }.write())
+    }
+}
+
+impl Deref for Head {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        match self {
+            Self::GetBatch(bytes) => bytes,
+            Self::Direct(bytes) => bytes,
+        }
+    }
+}
+
+/// The head which says that this node still works on item `number`.
+pub(super) fn heartbeat(mode: Mode, number: usize) -> Head {
+    match mode.is_direct() {
+        true => Head::direct(number, Status::Wait, 0, Identity::default()),
+        false => Head::GetBatch(Frame::Wait.head(0)),
+    }
+}
 
 /// The data behind a head.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -27,7 +76,7 @@ const WAIT: u32 = 17;
 
 impl Frame {
     /// The head for item `number`.
-    pub(super) fn head(self, number: usize) -> [u8; HEAD_BYTES] {
+    fn head(self, number: usize) -> [u8; HEAD_BYTES] {
         let (kind, size) = match self {
             Self::Content(size) => (CONTENT, size),
             Self::Size(size) => (SIZE, size),

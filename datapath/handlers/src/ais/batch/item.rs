@@ -1,16 +1,12 @@
-//! Reads one item of a batch that this node owns.
+//! The data that a batch asks for about an item, and the outcome.
 
 use std::rc::Rc;
 
-use weir_ais::BatchItem;
-use weir_archive::ArchiveError;
-use weir_shard::object::moves;
-use weir_shard::object::place::Place;
-use weir_shard::object::{cold, get, latest};
-use weir_shard::{Failure, Shard};
-use weir_types::{Absent, ByteRange, Class, Classified, Error, RangeError, RangeSpec, Reason, limits};
+use weir_ais::direct::{self, Status, Version};
+use weir_store::Record;
+use weir_types::{Absent, Class, Classified, Error, RangeError, Reason, limits};
 
-use crate::archive::{self, MemberError, Part, Together};
+use crate::archive::{Loaded, MemberError, Part, Segment, Source};
 
 /// The data that a request asks for about each of its items.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -27,13 +23,17 @@ pub(crate) enum Mode {
     Unpacked,
     /// The number of files in their indexes, as 8 bytes. Empty for an archive that lacks its index.
     Indexed,
+    /// Their bytes, for a direct batch.
+    Direct,
+    /// A page of their members, for a direct batch.
+    DirectMembers,
 }
 
 impl Mode {
-    /// The name of the mode in requests between nodes. Empty for [`Mode::Content`].
+    /// The name of the mode in requests between nodes. Empty if the path implies it.
     pub(super) fn as_str(self) -> &'static str {
         match self {
-            Self::Content => "",
+            Self::Content | Self::Direct | Self::DirectMembers => "",
             Self::Sizes => "sizes",
             Self::Members => "members",
             Self::Entries => "entries",
@@ -46,14 +46,72 @@ impl Mode {
         let all = [Self::Content, Self::Sizes, Self::Members, Self::Entries, Self::Unpacked, Self::Indexed];
         all.into_iter().find(|mode| mode.as_str() == text)
     }
+
+    /// The path of a request in this mode.
+    pub(super) fn path(self) -> &'static str {
+        match self {
+            Self::Direct => direct::PATH,
+            Self::DirectMembers => direct::MEMBERS_PATH,
+            _ => "/v1/ml/moss",
+        }
+    }
+
+    /// The mode of the direct batches at a path.
+    pub(super) fn direct_at(path: &str) -> Option<Self> {
+        [Self::Direct, Self::DirectMembers].into_iter().find(|mode| mode.path() == path)
+    }
+
+    /// Whether requests and responses have the format of direct batches, also between nodes.
+    pub(super) fn is_direct(self) -> bool {
+        matches!(self, Self::Direct | Self::DirectMembers)
+    }
+
+    /// Whether it asks about the bytes that an item names, and not about the item's whole archive.
+    pub(super) fn reads_items(self) -> bool {
+        matches!(self, Self::Content | Self::Sizes | Self::Direct)
+    }
+
+    /// The largest item that is complete in memory before its first byte is sent, so that it can still fail or fail over.
+    pub(super) fn loaded_bytes_max(self) -> u64 {
+        if self.is_direct() { direct::OBJECT_BYTES_MAX } else { limits::BATCH_SMALL_BYTES_MAX }
+    }
+}
+
+/// The result of reading an item.
+pub(super) struct Outcome {
+    pub(super) found: Result<Found, Unread>,
+    /// Its object. Only a direct batch learns this from other nodes.
+    pub(super) object: Identity,
+}
+
+impl From<Unread> for Outcome {
+    fn from(unread: Unread) -> Self {
+        Self { found: Err(unread), object: Identity::default() }
+    }
+}
+
+/// The version of an object, and its size in bytes.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Identity {
+    pub(super) version: Version,
+    pub(super) size: u64,
+}
+
+impl Identity {
+    pub(super) fn of(record: &Record) -> Self {
+        let size = record.size;
+        // A client must be able to compute the version from a listing, which has no ETag of a local object.
+        let etag = if record.remote.is_some() { record.etag_text() } else { String::new() };
+        Self { version: Version::of(&etag, size, record.last_modified_ns()), size }
+    }
 }
 
 /// An item that can be sent.
 pub(crate) enum Found {
     /// The bytes of an item that was read ahead, or a list of members, in memory.
-    Bytes(Vec<u8>),
+    Bytes(Loaded),
     /// A large item, which is read while it is sent.
-    Part(Box<(Part, Place)>),
+    Part(Box<Part>, Rc<Source>),
     /// Only its size was asked for.
     Size(u64),
     /// A large item of another node. Its bytes come next in that node's stream.
@@ -63,14 +121,20 @@ pub(crate) enum Found {
 impl Found {
     pub(crate) fn size(&self) -> u64 {
         match self {
-            Self::Bytes(bytes) => bytes.len() as u64,
-            Self::Part(part) => part.0.size(),
+            Self::Bytes(segments) => segments.iter().map(|segment| segment.len() as u64).sum(),
+            Self::Part(part, _) => part.size(),
             Self::Size(size) | Self::Arriving(size) => *size,
         }
     }
 }
 
-/// Why an item cannot be read.
+impl From<Vec<u8>> for Found {
+    fn from(bytes: Vec<u8>) -> Self {
+        Self::Bytes(vec![Segment::Copied(bytes)])
+    }
+}
+
+/// Why an item of a get-batch or a job cannot be read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u32)]
 pub(crate) enum Why {
@@ -92,25 +156,48 @@ pub(crate) enum Why {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Unread {
     pub(crate) why: Why,
+    /// The reason as a direct batch reports it.
+    pub(super) status: Status,
     pub(crate) text: String,
+}
+
+impl Unread {
+    pub(super) fn new(why: Why, text: String) -> Self {
+        let status = match why {
+            Why::Missing => Status::Missing,
+            Why::Range | Why::Damaged => Status::Damaged,
+            Why::Failed => Status::Temporary,
+            Why::Elsewhere => Status::Elsewhere,
+            Why::Forbidden => Status::Denied,
+        };
+        Self { why, status, text }
+    }
+
+    /// An item of a direct batch.
+    pub(super) fn direct(status: Status, text: String) -> Self {
+        Self { why: if status == Status::Elsewhere { Why::Elsewhere } else { Why::Failed }, status, text }
+    }
+
+    /// As much of the text as a frame may have.
+    pub(super) fn reason(&self) -> &[u8] {
+        &self.text.as_bytes()[..self.text.floor_char_boundary(direct::TEXT_BYTES_MAX)]
+    }
 }
 
 impl From<MemberError> for Unread {
     fn from(error: MemberError) -> Self {
-        let why = match error.class() {
-            _ if error.is_elsewhere() => Why::Elsewhere,
+        let (class, text) = (error.class(), error.to_string());
+        let status = Status::of(&class);
+        let why = match class {
+            _ if error.is_elsewhere() => return Self::new(Why::Elsewhere, text),
             Class::Absent(Absent::Object(_)) => Why::Missing,
             Class::Refused(Reason::Range(_)) => Why::Range,
-            Class::Refused(
-                Reason::Forbidden
-                | Reason::Credential { status: 403, .. }
-                | Reason::ByOrigin { status: 401 | 403, .. },
-            ) => Why::Forbidden,
+            _ if status == Status::Denied => Why::Forbidden,
             Class::Refused(Reason::Invalid | Reason::ByOrigin { .. }) | Class::Damaged => Why::Damaged,
             // A job may leave out an item for the reasons above. It must not for any other.
             _ => Why::Failed,
         };
-        Self { why, text: error.to_string() }
+        Self { why, status, text }
     }
 }
 
@@ -124,112 +211,5 @@ impl From<Unread> for Error {
             Why::Failed | Why::Elsewhere => Class::Unavailable,
         };
         Self { class, message: unread.text }
-    }
-}
-
-/// Reads the data that `mode` asks for from an item. `batch` has the other items, and the number of this one.
-pub(super) async fn read(
-    shard: &Rc<Shard>,
-    place: Place,
-    item: &BatchItem,
-    batch: (&Together<'_>, usize),
-    mode: Mode,
-) -> Result<Found, Unread> {
-    if !matches!(mode, Mode::Content | Mode::Sizes) {
-        return of_archive(shard, place, item, mode).await;
-    }
-    if mode == Mode::Sizes && item.member().is_none() && cold::may_fetch(&place) {
-        // Only the size is wanted, so the object is not downloaded.
-        let size = latest::record(shard, &place).await.map_err(MemberError::from)?.size;
-        return Ok(Found::Size(wanted_of(item, size)?.len));
-    }
-    let batch = Some(batch).filter(|_| mode == Mode::Content);
-    let mut part = part_of(shard, &place, item, batch).await;
-    if is_missing(&part) && !place.holders().is_empty() {
-        // Another target may still hold the object.
-        moves::own(shard, &place).await.map_err(MemberError::from)?;
-        part = part_of(shard, &place, item, batch).await;
-    }
-    if is_missing(&part) && place.may_have_left(shard) {
-        return Err(MemberError::from(Failure::Behind).into());
-    }
-    let part = part?;
-    if mode == Mode::Sizes {
-        return Ok(Found::Size(part.size()));
-    }
-    ready(shard, place, part).await
-}
-
-/// Loads a small part into memory. A large one is left to be read while it is sent.
-async fn ready(shard: &Rc<Shard>, place: Place, part: Part) -> Result<Found, Unread> {
-    if part.size() > limits::BATCH_SMALL_BYTES_MAX {
-        return Ok(Found::Part(Box::new((part, place))));
-    }
-    Ok(Found::Bytes(part.load(shard, &place).await?))
-}
-
-/// Reads the data that `mode` asks for from a whole archive.
-async fn of_archive(shard: &Rc<Shard>, place: Place, item: &BatchItem, mode: Mode) -> Result<Found, Unread> {
-    if !place.holders().is_empty() && get::head(shard, &place).await.is_err_and(|error| error.is_not_found())
-    {
-        // Another target may still hold the object.
-        moves::own(shard, &place).await.map_err(MemberError::from)?;
-    }
-    let archive = archive::open(shard, &place, "").await?;
-    let (first, most) = item.range.map_or((0, None), |range| (range.start, range.len));
-    if mode == Mode::Members {
-        return Ok(Found::Bytes(archive.files(first, most).await?));
-    }
-    if mode == Mode::Indexed {
-        return Ok(Found::Bytes(
-            archive.indexed_files().await?.into_iter().flat_map(u64::to_le_bytes).collect(),
-        ));
-    }
-    if mode == Mode::Entries {
-        return Ok(Found::Bytes(archive.entries(first, most).await?));
-    }
-    let part = archive.without_compression().await?;
-    ready(shard, place, part).await
-}
-
-fn is_missing(part: &Result<Part, MemberError>) -> bool {
-    matches!(part, Err(MemberError::Failure(failure)) if failure.is_not_found())
-}
-
-/// The wanted range of an object or a member of this size.
-fn wanted_of(item: &BatchItem, size: u64) -> Result<ByteRange, MemberError> {
-    match item.range {
-        Some(range) => range.resolve(size).map_err(|error| MemberError::from(Failure::from(error))),
-        None => Ok(ByteRange { start: 0, len: size }),
-    }
-}
-
-/// The range of an item as far as it is known without the object's size.
-fn expected_of(item: &BatchItem) -> Option<RangeSpec> {
-    let last = |start: u64, len: u64| start.saturating_add(len.saturating_sub(1));
-    item.range.map(|range| RangeSpec::From(range.start, range.len.map(|len| last(range.start, len))))
-}
-
-async fn part_of(
-    shard: &Rc<Shard>,
-    place: &Place,
-    item: &BatchItem,
-    batch: Option<(&Together<'_>, usize)>,
-) -> Result<Part, MemberError> {
-    let wanted = |size| wanted_of(item, size);
-    let part = match item.member() {
-        None => archive::object(shard, place, expected_of(item), wanted, item.crc32c).await?,
-        Some(member) => {
-            let (archive, entry) = archive::open_member(shard, place, "", member).await?;
-            let mut part = archive.part(&entry, wanted(entry.size)?).await?;
-            if let Some((together, number)) = batch {
-                together.supply(number, &archive, &mut part).await;
-            }
-            part
-        }
-    };
-    match item.version.as_ref().is_some_and(|version| *version != part.version()) {
-        true => Err(ArchiveError::Damaged { what: "the object was changed meanwhile", at: 0 }.into()),
-        false => Ok(part),
     }
 }

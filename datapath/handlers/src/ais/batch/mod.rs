@@ -12,9 +12,12 @@
 
 mod ahead;
 mod archive;
+mod direct;
 mod frames;
 mod give;
 mod item;
+mod out;
+mod reads;
 mod sources;
 mod stream;
 mod window;
@@ -30,8 +33,6 @@ use weir_ais::{
 use weir_archive::Format;
 use weir_cluster::{Node, NodeId, OnDemand};
 use weir_conn::Conn;
-use weir_http::BodyLength;
-use weir_shard::http::answer::{add_field, start_head};
 use weir_shard::http::body::Body;
 use weir_shard::http::request::Handled;
 use weir_shard::object::place::{PlaceError, There};
@@ -42,8 +43,9 @@ use weir_types::{Access, Error};
 
 use super::Ais;
 use super::errors::Refusal;
-use archive::{ArchiveOut, Chunks};
+use archive::ArchiveOut;
 pub(crate) use item::{Mode, Unread, Why};
+use out::Out;
 pub(crate) use sources::Sources;
 
 /// Status of the redirect. Clients send the request body again after 307, but not after the 301 of an object's GET.
@@ -52,10 +54,18 @@ const REDIRECT: u16 = 307;
 /// Sizes of the items, or why they cannot be read.
 type Known = Vec<Result<u64, Unread>>;
 
+/// Whether a path is that of a get-batch or of a direct batch.
+pub(super) fn claims(path: &str) -> bool {
+    BatchRoute::claims(path) || Mode::direct_at(path).is_some()
+}
+
 impl Ais<'_, '_> {
-    /// Serves a get-batch request.
+    /// Serves a batch of either kind.
     pub(super) async fn batch(&self, conn: &mut Conn, body: &mut Body) -> Result<Handled, Refusal> {
         let head = &self.request.head;
+        if let Some(mode) = Mode::direct_at(head.path) {
+            return self.direct_batch(conn, body, mode).await;
+        }
         let route = BatchRoute::read(head.method, head.path, head.query)?;
         let shard = self.request.shard;
         let view = shard.view();
@@ -64,12 +74,8 @@ impl Ais<'_, '_> {
             admit_direct(head.method, route.marker.as_ref(), auth, &self.node())?;
         }
         let message = self.message_of(conn, body, weir_ais::MessageSize::as_batch).await?;
-        let latest =
-            self.request.side == Side::Peers && Query::parse(head.query)?.get(sources::LATEST).is_some();
-        let request =
-            Rc::new(BatchRequest { latest, ..BatchRequest::read(&message, route.bucket.as_ref())? });
+        let request = BatchRequest::read(&message, route.bucket.as_ref())?;
         if self.request.side == Side::Peers {
-            self.request.caught_up().await?;
             let mode = Query::parse(head.query)?.get(sources::MODE).unwrap_or_default();
             let unknown = || AisError::Bad(format!("get-batch: unknown mode {mode:?}"));
             let mode = Mode::parse(&mode).ok_or_else(unknown)?;
@@ -86,7 +92,7 @@ impl Ais<'_, '_> {
                 let there = self.assembler(&request).await?;
                 self.redirect(conn, Op::Get, &there, gateway.as_str(), REDIRECT).await
             }
-            _ => self.assemble(conn, request).await,
+            _ => self.assemble(conn, Rc::new(request)).await,
         }
     }
 
@@ -146,24 +152,12 @@ impl Ais<'_, '_> {
             false => None,
         };
         let id = random_id();
-        let mut head = Vec::with_capacity(512);
-        let mut fields = start_head(&mut head, 200, &self.request.shard.date());
-        self.request.add_own_fields(&mut fields);
         let boundary = random_id() + &random_id();
-        match request.streamed {
-            true => add_field(&mut fields, "Content-Type", format.content_type()),
-            false => {
-                add_field(&mut fields, "Content-Type", format_args!("multipart/mixed; boundary={boundary}"));
-            }
-        }
-        let chunked = self.request.head.minor > 0;
-        let (length, keep) = match chunked {
-            true => (BodyLength::Chunked, self.request.keep.into()),
-            // HTTP/1.0 has no chunks, so closing the connection ends the answer.
-            false => (BodyLength::Absent, false),
+        let mut out = match request.streamed {
+            true => Out::to_client(self.request, conn, format.content_type()),
+            false => Out::to_client(self.request, conn, &format!("multipart/mixed; boundary={boundary}")),
         };
-        fields.finish(length, keep);
-        let mut out = Chunks::new(conn, head, chunked, &self.request.shard.metrics.bytes_out);
+        let chunked = out.is_chunked();
         if !request.streamed {
             let parts =
                 before_archive(&request, known.as_deref().unwrap_or_default(), &id, &boundary, format);
@@ -209,7 +203,7 @@ impl Ais<'_, '_> {
 
     async fn send_items(
         &self,
-        out: Chunks<'_>,
+        out: Out<'_>,
         request: &Rc<BatchRequest>,
         known: Option<Known>,
         format: Format,
@@ -229,7 +223,7 @@ impl Ais<'_, '_> {
                 return Err(weir_store::StoreError::GivenUp("a user stopped the job of the batch").into());
             }
             if is_readable(&number) {
-                let next = archive.flush_while(sources.next(number)).await?;
+                let next = archive.wait(sources.next(number)).await?;
                 let expected = size_of(number);
                 match next {
                     // The client was told another size.
@@ -240,7 +234,7 @@ impl Ais<'_, '_> {
                             .map_or(&jobs.batches.objects, |_| &jobs.batches.members)
                             .add(found.size());
                         let name = item.name(request.bare_names, true);
-                        archive.member(shard, &name, found, (&mut sources, number)).await?;
+                        archive.member(&name, found, (&mut sources, number)).await?;
                         continue;
                     }
                     Err(unread) if !request.skips_errors || expected.is_some() => {

@@ -3,28 +3,28 @@
 //!
 //! If a stream breaks, the items that have not arrived are planned again under the current cluster map. Protected items wait for their failover. A node
 //! that is marked away cannot give its other items. A node that restarts or does not answer is given up after a bounded time.
-//! This target stands in for such a node's remote items, and reads them from their origins.
+//! This target stands in for such a node's remote items, and reads them from their origins. A gateway asks a target to.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use futures_channel::mpsc;
-use futures_util::StreamExt as _;
 use futures_util::future::join_all;
-use weir_ais::{BatchItem, BatchRequest};
+use weir_ais::{BatchItem, BatchRequest, direct};
 use weir_auth::Grant;
-use weir_cluster::{ClusterView, NodeId, failover};
+use weir_cluster::{ClusterView, NodeId, failover, hrw};
 use weir_conn::ConnError;
 use weir_shard::object::place::There;
 use weir_shard::peers;
 use weir_shard::peers::stand_in;
 use weir_shard::{Failure, Shard};
 use weir_store::StoreError;
-use weir_types::limits;
+use weir_types::{Bucket, ObjectName, limits};
 
-use super::ahead::{Next, Role, ahead};
-use super::item::{Found, Mode, Unread, Why};
+use super::ahead::Ahead;
+use super::item::{Found, Mode, Outcome, Unread, Why};
+use super::out::Out;
+use super::reads::Role;
 use super::stream::Stream;
 use crate::archive;
 
@@ -36,6 +36,8 @@ pub(super) const LATEST: &str = "latest";
 pub(super) const FORBIDDEN: &str = "forbidden";
 /// Query parameter by which a node says that it reuses the connection. Nodes of earlier releases do not.
 pub(super) const KEEP: &str = "keep";
+/// Query parameter of a direct batch between nodes that stands for [`Role::StandIn`].
+pub(super) const STAND_IN: &str = "stand-in";
 
 /// Pause before items are planned again.
 const AGAIN: Duration = Duration::from_millis(100);
@@ -65,7 +67,7 @@ pub(crate) struct Sources<'s> {
 enum Reader<'v> {
     Nobody,
     Here(Role),
-    Owner(&'v NodeId),
+    There(&'v NodeId, Role),
     /// The replica that is about to take over from this owner.
     Successor(&'v NodeId),
 }
@@ -78,7 +80,7 @@ struct Source {
 
 enum Feed {
     /// This node.
-    Here(mpsc::Receiver<Next>),
+    Here(Ahead),
     /// Another owner.
     There(There, Result<Box<Stream>, String>),
     /// No node yet, and why.
@@ -128,11 +130,11 @@ impl<'s> Sources<'s> {
                     Reader::Nobody => Feed::Gone("no target is in service".into()),
                     Reader::Here(role) => this.here(&items, role),
                     Reader::Successor(owner) => Feed::Postponed(format!("t[{owner}] is down")),
-                    Reader::Owner(owner) => {
+                    Reader::There(owner, role) => {
                         let bucket = items.front().and_then(|number| this.request.items.get(*number));
                         let bucket = (*bucket?.bucket).clone();
                         let there = There { view: view.clone(), bucket, owner: owner.clone() };
-                        this.there(there, &items).await
+                        this.there(there, &items, role).await
                     }
                 };
                 Some(Source { feed, items })
@@ -152,28 +154,42 @@ impl<'s> Sources<'s> {
         let bucket = view.behind(&item.bucket);
         let Some(owner) = view.owner(&bucket, item.object.as_str()) else { return Reader::Nobody };
         let is_away = failover::is_down(view, owner) || self.silent.contains(&owner.id);
-        // Only the owner knows whether an archive has a stored index.
-        let can_stand_in = view.me.target.is_some() && self.mode != Mode::Indexed;
         if view.me.target.as_ref() == Some(&owner.id) {
             Reader::Here(Role::Owner)
-        } else if is_away && can_stand_in && stand_in::is_allowed(view, &bucket, &item.object) {
-            Reader::Here(Role::StandIn)
+        } else if is_away && let Some(reader) = self.stand_in(view, &bucket, &item.object) {
+            reader
         } else if is_away && self.shard.awaits_failover(view, &bucket, &item.object) {
             Reader::Successor(&owner.id)
         } else {
-            Reader::Owner(&owner.id)
+            Reader::There(&owner.id, Role::Owner)
         }
+    }
+
+    /// The target that reads a remote object whose owner is away.
+    fn stand_in<'v>(&self, view: &'v ClusterView, bucket: &Bucket, name: &ObjectName) -> Option<Reader<'v>> {
+        // Only the owner knows whether an archive has a stored index.
+        if self.mode == Mode::Indexed || !stand_in::is_allowed(view, bucket, name) {
+            return None;
+        }
+        if view.me.target.is_some() {
+            return Some(Reader::Here(Role::StandIn));
+        }
+        let digest = hrw::object_digest(bucket, name.as_str());
+        let target =
+            failover::stand_in(view, digest, &self.silent, false).filter(|_| self.mode.is_direct())?;
+        stand_in::report(self.shard, bucket, name);
+        Some(Reader::There(target, Role::StandIn))
     }
 
     fn here(&self, items: &VecDeque<usize>, role: Role) -> Feed {
         let numbers = items.iter().copied().collect();
-        match ahead(self.shard, self.grant, self.request.clone(), numbers, self.mode, role) {
+        match Ahead::begin(self.shard, self.grant, self.request.clone(), numbers, self.mode, role) {
             Ok(items) => Feed::Here(items),
             Err(failure) => Feed::Gone(failure.to_string()),
         }
     }
 
-    async fn there(&self, there: There, items: &VecDeque<usize>) -> Feed {
+    async fn there(&self, there: There, items: &VecDeque<usize>, role: Role) -> Feed {
         if there.node().is_some_and(|node| node.is_restarting()) {
             return Feed::There(there, Err("it is restarting".into()));
         }
@@ -181,10 +197,25 @@ impl<'s> Sources<'s> {
             return Feed::Gone(format!("t[{}] is offline", there.owner));
         }
         let wanted = items.iter().filter_map(|number| self.request.items.get(*number));
-        let body = BatchRequest::body_of(wanted);
-        let latest = if self.request.latest { format!("&{LATEST}=true") } else { String::new() };
-        let query = format!("{MODE}={}{latest}&{FORBIDDEN}=true&{KEEP}=true", self.mode.as_str());
-        let open = std::pin::pin!(Stream::open(self.shard, self.grant, &there, (items.len(), &body), &query));
+        let body = match self.mode.is_direct() {
+            true => direct::Request::write(wanted.map(direct::Item::from)),
+            false => BatchRequest::body_of(wanted),
+        };
+        let flags = [
+            (LATEST, self.request.latest),
+            (FORBIDDEN, true),
+            (KEEP, true),
+            (STAND_IN, role == Role::StandIn),
+        ];
+        let mut query = format!("{MODE}={}", self.mode.as_str());
+        query.extend(flags.iter().filter(|(_, is_set)| *is_set).flat_map(|(name, _)| ["&", name, "=true"]));
+        let open = std::pin::pin!(Stream::open(
+            self.shard,
+            self.grant,
+            &there,
+            (items.len(), &body),
+            (self.mode, &query)
+        ));
         let stream = peers::while_reachable(self.shard, &there, open).await;
         Feed::There(there.clone(), stream.map(Box::new).map_err(|error| error.to_string()))
     }
@@ -192,34 +223,41 @@ impl<'s> Sources<'s> {
     /// The next item. Items must be taken in order, and the content of an arriving one must be read before
     /// the next is taken.
     pub(crate) async fn next(&mut self, number: usize) -> Result<Found, Unread> {
+        self.outcome(number).await.found
+    }
+
+    /// Like [`Sources::next`], with the version of the item's object.
+    pub(super) async fn outcome(&mut self, number: usize) -> Outcome {
         loop {
             let at = self.of.get(number).copied().unwrap_or_default();
             let Some(source) = self.sources.get_mut(at) else {
-                return Err(failed("the item was not planned".into()));
+                return failed("the item was not planned".into()).into();
             };
             let taken = match &mut source.feed {
-                Feed::Gone(why) => return Err(failed(why.clone())),
+                Feed::Gone(why) => return failed(why.clone()).into(),
                 Feed::Postponed(why) => Err(why.clone()),
-                Feed::Here(items) => match items.next().await {
-                    Some((_, found)) => Ok(found),
-                    None => Err("this node's reads ended".to_owned()),
-                },
+                Feed::Here(items) => {
+                    items.next(self.shard).await.ok_or_else(|| "this node's reads ended".to_owned())
+                }
                 Feed::There(there, Ok(stream)) => {
-                    let arrived = peers::while_reachable(self.shard, there, stream.next()).await;
+                    // Boxed: each local item would hold the state of this future.
+                    let arrived = Box::pin(peers::while_reachable(self.shard, there, stream.next())).await;
                     arrived.map_err(|error| format!("t[{}]: {error}", there.owner))
                 }
                 Feed::There(there, Err(error)) => Err(format!("t[{}]: {error}", there.owner)),
             };
-            if matches!(taken, Ok(Err(Unread { why: Why::Elsewhere, .. }))) {
+            if matches!(taken, Ok(Outcome { found: Err(Unread { why: Why::Elsewhere, .. }), .. })) {
                 // Only this item fails then. The other items of its source can be read.
                 self.waits_for_moves &=
                     self.failing_since.is_none_or(|since| self.shard.handle.now() - since <= RECOVERY);
             }
             match taken {
-                Ok(Err(Unread { why: Why::Elsewhere, text })) if self.waits_for_moves => {
-                    self.again(at, text).await
+                Ok(Outcome { found: Err(Unread { why: Why::Elsewhere, text, .. }), .. })
+                    if self.waits_for_moves =>
+                {
+                    Box::pin(self.again(at, text)).await
                 }
-                Err(error) => self.again(at, error).await,
+                Err(error) => Box::pin(self.again(at, error)).await,
                 Ok(found) => {
                     source.items.pop_front();
                     self.failing_since = None;
@@ -250,8 +288,7 @@ impl<'s> Sources<'s> {
             }
             _ => self.shard.handle.sleep(AGAIN).await,
         }
-        // Boxed: this path is rare.
-        Box::pin(self.add(items)).await;
+        self.add(items).await;
     }
 
     /// Reads the next item into memory. Fails if it has more than `most` bytes. A [`Found::Size`] is returned
@@ -272,7 +309,22 @@ impl<'s> Sources<'s> {
         read.await.map_err(|error| failed(error.to_string()))?;
         match size <= most {
             true => Ok(all),
-            false => Err(Unread { why: Why::Range, text: format!("{size} bytes: expected at most {most}") }),
+            false => Err(Unread::new(Why::Range, format!("{size} bytes: expected at most {most}"))),
+        }
+    }
+
+    /// Like [`Sources::pass_on`], but without a copy where the bytes are sent as they are.
+    pub(super) async fn send(
+        &mut self,
+        number: usize,
+        found: Found,
+        out: &mut Out<'_>,
+    ) -> Result<(), Failure> {
+        match found {
+            Found::Arriving(_) => {
+                Box::pin(self.pass_on(number, found, async |bytes| out.write(bytes).await)).await
+            }
+            found => out.content(found).await,
         }
     }
 
@@ -284,13 +336,16 @@ impl<'s> Sources<'s> {
         mut to: impl AsyncFnMut(&[u8]) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         match found {
-            Found::Bytes(bytes) => {
-                for piece in bytes.chunks(limits::IO_BUFFER_BYTES) {
-                    to(piece).await?;
+            Found::Bytes(segments) => {
+                for segment in segments {
+                    for piece in segment.chunks(limits::IO_BUFFER_BYTES) {
+                        to(piece).await?;
+                    }
+                    segment.recycle();
                 }
             }
-            Found::Part(part) => {
-                let mut reader = part.0.reader(self.shard)?;
+            Found::Part(part, _) => {
+                let mut reader = part.reader(self.shard)?;
                 while let Some(bytes) = reader.next().await.map_err(archive::failure)? {
                     to(&bytes).await?;
                 }
@@ -319,5 +374,5 @@ impl Drop for Sources<'_> {
 }
 
 fn failed(text: String) -> Unread {
-    Unread { why: Why::Failed, text }
+    Unread::new(Why::Failed, text)
 }

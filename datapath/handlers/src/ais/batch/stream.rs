@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use weir_ais::direct::{self, Status};
 use weir_auth::{Grant, RelayedRequest};
 use weir_conn::ConnError;
 use weir_disks::committer::now_ns;
@@ -14,17 +15,18 @@ use weir_shard::peers::{self, Link, LinkError};
 use weir_shard::{Failure, Shard};
 use weir_types::limits;
 
-use super::frames::{Frame, HEAD_BYTES};
-use super::item::{Found, Unread};
+use super::frames::Frame;
+use super::item::{Found, Identity, Mode, Outcome, Unread};
 
-const PATH: &str = "/v1/ml/moss";
 /// Bytes to receive at a time. A usual image fits, and the shard keeps such buffers for reuse.
 const INBOX_BYTES: usize = 128 << 10;
 const WITHIN: Duration = Duration::from_secs(limits::STALL_SECONDS_MAX);
+const MALFORMED: HttpError = HttpError::Reply("expected the head of the next item");
 
 /// One request for items, and its answer.
 pub(super) struct Stream {
     link: Link,
+    mode: Mode,
     /// Whether the owner keeps the connection open. `None` until the head of the answer is read.
     keeps: Option<bool>,
     /// Number of items that were asked for.
@@ -42,13 +44,14 @@ impl Stream {
         grant: &Grant,
         there: &There,
         (items, body): (usize, &[u8]),
-        query: &str,
+        (mode, query): (Mode, &str),
     ) -> Result<Self, LinkError> {
         let link = peers::connect(shard, there).await?;
-        let target = format!("{PATH}?{query}");
+        let (method, path) = (if mode.is_direct() { Method::Post } else { Method::Get }, mode.path());
+        let target = format!("{path}?{query}");
         let passed = RelayedRequest {
             to: there.owner.as_str(),
-            method: Method::Get.as_str(),
+            method: method.as_str(),
             target: &target,
             index: there.view.index,
             at_ms: now_ns() / 1_000_000,
@@ -60,13 +63,13 @@ impl Stream {
             .map(|vouching| vouching.fields(grant, &passed, weir_auth::Proof::Mac));
         let vouched = vouched.ok_or(HttpError::Reply("this node has no join secret"))?;
         let mut head = Vec::with_capacity(1024);
-        let mut fields = RequestHead::new(&mut head, Method::Get, PATH, query, &link.to.to_string())?;
+        let mut fields = RequestHead::new(&mut head, method, path, query, &link.to.to_string())?;
         for (name, value) in &vouched {
             fields.header(name, value)?;
         }
         fields.finish(Framing::Length(body.len() as u64), false);
         link.conn.send_two(&head, body).await?;
-        Ok(Self { link, keeps: None, items, arrived: 0, left: 0 })
+        Ok(Self { link, mode, keeps: None, items, arrived: 0, left: 0 })
     }
 
     /// Keeps the connection for other requests if the whole answer is read.
@@ -78,7 +81,7 @@ impl Stream {
 
     /// The next item. A small one is received completely, so that it can still come from another node if this
     /// stream breaks.
-    pub(super) async fn next(&mut self) -> Result<Result<Found, Unread>, LinkError> {
+    pub(super) async fn next(&mut self) -> Result<Outcome, LinkError> {
         if self.keeps.is_none() {
             let reply = self.link.reply(WITHIN).await?;
             if reply.status != 200 {
@@ -87,28 +90,56 @@ impl Stream {
             self.link.conn.consume(reply.bytes());
             self.keeps = Some(reply.keep_alive);
         }
-        let found = loop {
-            self.fill(HEAD_BYTES).await?;
-            let head = self.link.conn.pending().first_chunk().and_then(Frame::read);
-            let head = head.filter(|(number, frame)| *number == self.arrived || *frame == Frame::Wait);
-            let (_, frame) = head.ok_or(HttpError::Reply("expected the head of the next item"))?;
-            self.link.conn.consume(HEAD_BYTES);
-            break match frame {
-                Frame::Wait => continue,
-                Frame::Size(size) => Ok(Found::Size(size)),
-                Frame::Content(size) if size > limits::BATCH_SMALL_BYTES_MAX => {
-                    self.left = size;
-                    Ok(Found::Arriving(size))
-                }
-                Frame::Content(size) => Ok(Found::Bytes(self.take(size as usize).await?)),
-                Frame::Unread(why, len) => {
-                    let text = String::from_utf8_lossy(&self.take(len).await?).into_owned();
-                    Err(Unread { why, text })
-                }
-            };
+        loop {
+            let next = if self.mode.is_direct() { self.direct_frame().await? } else { self.frame().await? };
+            if let Some(next) = next {
+                self.arrived += 1;
+                return Ok(next);
+            }
+        }
+    }
+
+    /// Reads a frame of a get-batch. `None` for a heartbeat.
+    async fn frame(&mut self) -> Result<Option<Outcome>, LinkError> {
+        let head = Frame::read(&self.head().await?);
+        let head = head.filter(|(number, frame)| *number == self.arrived || *frame == Frame::Wait);
+        let found = match head.ok_or(MALFORMED)?.1 {
+            Frame::Wait => return Ok(None),
+            Frame::Size(size) => Ok(Found::Size(size)),
+            Frame::Content(size) => Ok(self.content(size).await?),
+            Frame::Unread(why, len) => Err(Unread::new(why, self.text(len).await?)),
         };
-        self.arrived += 1;
-        Ok(found)
+        Ok(Some(Outcome { found, object: Identity::default() }))
+    }
+
+    /// The same for a direct batch.
+    async fn direct_frame(&mut self) -> Result<Option<Outcome>, LinkError> {
+        let head = direct::Frame::read(&self.head().await?, self.arrived);
+        let direct::Frame { status, len, version, size, .. } = head.map_err(|_| MALFORMED)?;
+        let found = match status {
+            Status::Ok => Ok(self.content(len).await?),
+            _ => Err(Unread::direct(status, self.text(len as usize).await?)),
+        };
+        Ok((status != Status::Wait).then_some(Outcome { found, object: Identity { version, size } }))
+    }
+
+    async fn head<const N: usize>(&mut self) -> Result<[u8; N], LinkError> {
+        self.fill(N).await?;
+        let head = *self.link.conn.pending().first_chunk().ok_or(MALFORMED)?;
+        self.link.conn.consume(N);
+        Ok(head)
+    }
+
+    async fn content(&mut self, size: u64) -> Result<Found, ConnError> {
+        if size <= self.mode.loaded_bytes_max() {
+            return self.take(size as usize).await.map(Found::from);
+        }
+        self.left = size;
+        Ok(Found::Arriving(size))
+    }
+
+    async fn text(&mut self, len: usize) -> Result<String, ConnError> {
+        Ok(String::from_utf8_lossy(&self.take(len).await?).into_owned())
     }
 
     /// Passes the bytes of a [`Found::Arriving`] to `to`, as they come.

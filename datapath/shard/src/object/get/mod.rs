@@ -20,7 +20,7 @@ use weir_cache::resolve::{Extent, Lookup, Resolved};
 use weir_conn::Conn;
 use weir_disks::{RingFile, uring::Residency};
 use weir_store::{Flight, Record, StoreError};
-use weir_types::{ByteRange, RangeSpec, limits};
+use weir_types::{ByteRange, Classified as _, RangeSpec, limits};
 
 use crate::fail::Failure;
 use crate::object::latest;
@@ -215,6 +215,29 @@ pub struct Seekable {
 }
 
 impl Seekable {
+    /// The place of the stored bytes of the object that was opened at `place`.
+    pub fn stored_at<'p>(&'p self, place: &'p Place) -> &'p Place {
+        self.entry.as_deref().unwrap_or(place)
+    }
+
+    /// The same version after a read of `bad` has failed: on another disk, from its replicas, or at its origin.
+    pub async fn replacement(
+        &self,
+        shard: &Rc<Shard>,
+        place: &Place,
+        bad: &Opened,
+        why: &StoreError,
+    ) -> Option<Rc<Opened>> {
+        let place = self.stored_at(place);
+        let copy = opened::another(shard, place, bad).await;
+        let is_of_disk = bad.remote().is_none() && (why.is_stall() || !why.is_temporary());
+        if copy.is_some() || !is_of_disk || !cold::may_fetch(place) {
+            return copy;
+        }
+        latest::discard(shard, place, why).await;
+        Some(Opened::through(place, Remote::of(shard, place, bad.object.record()), None))
+    }
+
     /// Counts a client's read of this many bytes.
     pub fn count(&self, shard: &Shard, place: &Place, bytes: u64) {
         if self.opened.remote().is_none() {
@@ -231,20 +254,27 @@ pub async fn open_seekable(
     range: Option<RangeSpec>,
 ) -> Result<Seekable, Failure> {
     place.expect_disk()?;
-    let Readable { record, source, is_warm } = open(shard, place, range).await?;
-    let (opened, again) = match source {
-        Source::Pending(entry) => {
-            let opened = entry.0.opened().ok_or(StoreError::Bug("an entry is on this node"))?.clone();
-            return Ok(Seekable { opened, again: false, is_warm, entry: Some(Box::new(entry.1)) });
-        }
-        Source::Local { .. } if record.is_stub() => {
-            Box::pin(opened::restored(shard, place, record.commit)).await?
-        }
-        Source::Local { opened, again } => (opened, again),
-        Source::Remote(cursor, header) => (Opened::through(place, cursor.give_back(), header), false),
-        Source::Flight(flight, _) => Box::pin(after_flight(shard, place, &flight, &record)).await?,
-    };
-    Ok(Seekable { opened, again, is_warm, entry: None })
+    open(shard, place, range).await?.into_seekable(shard, place).await
+}
+
+impl Readable {
+    /// The second step of [`open_seekable`], for a caller that first looks at the metadata.
+    pub async fn into_seekable(self, shard: &Rc<Shard>, place: &Place) -> Result<Seekable, Failure> {
+        let Self { record, source, is_warm } = self;
+        let (opened, again) = match source {
+            Source::Pending(entry) => {
+                let opened = entry.0.opened().ok_or(StoreError::Bug("an entry is on this node"))?.clone();
+                return Ok(Seekable { opened, again: false, is_warm, entry: Some(Box::new(entry.1)) });
+            }
+            Source::Local { .. } if record.is_stub() => {
+                Box::pin(opened::restored(shard, place, record.commit)).await?
+            }
+            Source::Local { opened, again } => (opened, again),
+            Source::Remote(cursor, header) => (Opened::through(place, cursor.give_back(), header), false),
+            Source::Flight(flight, _) => Box::pin(after_flight(shard, place, &flight, &record)).await?,
+        };
+        Ok(Seekable { opened, again, is_warm, entry: None })
+    }
 }
 
 async fn after_flight(
@@ -422,14 +452,15 @@ pub fn choose_way_of(shard: &Shard, opened: &Opened, again: bool, range: ByteRan
 }
 
 /// Like [`choose_way_of`], for a member that is read without the blocks around it. The reads of other members then do not
-/// bring a large one into the page cache.
+/// bring a large one into the page cache. Returns whether the page cache has the member.
 pub fn choose_way_of_member(
     shard: &Shard,
     opened: &Opened,
     again: bool,
     range: ByteRange,
-) -> Result<(), Failure> {
-    take_way(opened, facts_of(shard, opened, again, range, true))
+) -> Result<bool, Failure> {
+    let known = facts_of(shard, opened, again, range, true);
+    take_way(opened, known).map(|()| known.residency == Residency::Whole)
 }
 
 fn take_way(opened: &Opened, known: Facts) -> Result<(), Failure> {
