@@ -12,10 +12,10 @@ use weir_work::{Backend, DiskCounters, MountpathFacts};
 /// A target's mountpaths by state, in the form that AIS clients read. The additional field `why` has the
 /// reason for each mountpath that is out of service. AIS clients ignore fields that they do not know.
 pub(crate) fn mountpaths_json(facts: Vec<MountpathFacts>) -> Value {
-    let (mut out, mut why) = (Mountpaths::default(), serde_json::Map::new());
+    let mut out = Mountpaths::default();
     for MountpathFacts { path, disabled, leaving, .. } in facts {
         if let Some(reason) = disabled {
-            why.insert(path.clone(), reason.into());
+            out.why.insert(path.clone(), reason);
             out.disabled.push(path);
         } else if leaving {
             out.waiting_dd.push(path);
@@ -23,11 +23,7 @@ pub(crate) fn mountpaths_json(facts: Vec<MountpathFacts>) -> Value {
             out.available.push(path);
         }
     }
-    let mut json = json!(out);
-    if let Some(fields) = json.as_object_mut().filter(|_| !why.is_empty()) {
-        fields.insert("why".into(), why.into());
-    }
-    json
+    json!(out)
 }
 
 /// An earlier reading must be at least this old, or the rates are too inaccurate.

@@ -23,7 +23,7 @@ pub enum BudgetsOp {
 }
 
 /// A quota in a list.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuotaJson {
     /// The bucket, as in `ais://data`.
     pub bucket: String,
@@ -39,23 +39,34 @@ pub struct QuotaJson {
     pub used_objects: u64,
 }
 
-/// A rate in a list, or a new one.
+/// A rate in a list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct RateJson {
     /// The user.
     pub user: String,
     /// Requests per second.
+    pub requests: u32,
+}
+
+/// The body of [`BudgetsOp::SetRate`].
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RateMsg {
+    /// The user.
+    pub user: String,
+    /// Requests per second. `None` removes the limit.
     pub requests: Option<u32>,
 }
 
-#[derive(Deserialize)]
+/// The body of [`BudgetsOp::SetQuota`]. Without limits it removes the quota.
+#[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct QuotaMsg {
-    bucket: String,
+#[allow(missing_docs, reason = "docs/reference/api.md describes the fields")]
+pub struct QuotaMsg {
+    pub bucket: String,
     /// A number, or a size such as `10TiB`.
-    bytes: Option<Value>,
-    objects: Option<u64>,
+    pub bytes: Option<Value>,
+    pub objects: Option<u64>,
 }
 
 /// Recognises a request to `/v1/quotas` or `/v1/rates`.
@@ -78,7 +89,7 @@ impl BudgetsOp {
         Ok(match self {
             Self::Quotas | Self::Rates => None,
             Self::SetRate => {
-                let RateJson { user, requests } = json(body)?;
+                let RateMsg { user, requests } = json(body)?;
                 Some(BudgetsChange::SetRate { user, requests })
             }
             Self::SetQuota => {

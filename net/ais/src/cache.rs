@@ -30,16 +30,18 @@ pub enum CacheOp {
     ActOnPending,
 }
 
-#[derive(Deserialize)]
+/// The body of [`CacheOp::SetDefault`].
+#[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct DefaultMsg {
-    max_age: String,
+#[allow(missing_docs, reason = "docs/reference/api.md describes the fields")]
+pub struct DefaultTtlMsg {
+    pub max_age: String,
 }
 
 impl CacheOp {
     /// Reads the body of [`CacheOp::SetDefault`]. The word `none` stands for no limit.
     pub fn default_in(body: &[u8]) -> Result<Option<Duration>, AisError> {
-        let DefaultMsg { max_age } = json(body)?;
+        let DefaultTtlMsg { max_age } = json(body)?;
         (max_age != "none").then(|| duration(&max_age)).transpose()
     }
 }
@@ -69,24 +71,25 @@ pub struct WriteBackOrder {
 }
 
 /// A rule in an answer. Settings that the rule does not state are left out.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(missing_docs, reason = "docs/reference/api.md describes the fields")]
 pub struct CacheRuleJson {
-    prefix: String,
+    pub prefix: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pin: Option<bool>,
+    pub pin: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pinned_bytes: Option<u64>,
+    pub pinned_bytes: Option<u64>,
     /// For a pin: the bytes with its prefix that are cached.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cached_bytes: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    budget: Option<u64>,
+    pub budget: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    no_cache: Option<bool>,
+    pub no_cache: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    max_age: Option<String>,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    immutable: bool,
+    pub max_age: Option<String>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub immutable: bool,
 }
 
 impl From<&CacheRule> for CacheRuleJson {
@@ -104,28 +107,30 @@ impl From<&CacheRule> for CacheRuleJson {
     }
 }
 
-#[derive(Deserialize)]
+/// A [`CacheOrder`] as clients write it.
+#[derive(Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct RuleMsg {
-    bucket: String,
+#[allow(missing_docs, reason = "docs/reference/api.md describes the fields")]
+pub struct CacheRuleMsg {
+    pub bucket: String,
     #[serde(default)]
-    prefix: String,
-    pin: Option<bool>,
+    pub prefix: String,
+    pub pin: Option<bool>,
     /// A number, or a size such as `10TiB`. So is `size`.
-    budget: Option<Value>,
-    no_cache: Option<bool>,
-    max_age: Option<String>,
+    pub budget: Option<Value>,
+    pub no_cache: Option<bool>,
+    pub max_age: Option<String>,
     /// Takes the place of `max_age`.
-    immutable: Option<bool>,
-    metadata_ttl: Option<String>,
-    size: Option<Value>,
-    write_back: Option<bool>,
-    max_pending: Option<Value>,
-    max_pending_changes: Option<u64>,
-    pending_replicas: Option<u8>,
+    pub immutable: Option<bool>,
+    pub metadata_ttl: Option<String>,
+    pub size: Option<Value>,
+    pub write_back: Option<bool>,
+    pub max_pending: Option<Value>,
+    pub max_pending_changes: Option<u64>,
+    pub pending_replicas: Option<u8>,
     /// Names of the settings to remove.
     #[serde(default)]
-    unset: Vec<String>,
+    pub unset: Vec<String>,
 }
 
 /// Recognises a request to `/v1/cache`.
@@ -148,7 +153,7 @@ pub(crate) fn route(method: Method, rest: &str, query: &Query<'_>) -> Result<Cac
 impl CacheOrder {
     /// Reads a request's body.
     pub fn read(body: &[u8]) -> Result<Self, AisError> {
-        let msg: RuleMsg = json(body)?;
+        let msg: CacheRuleMsg = json(body)?;
         if msg.immutable == Some(false) {
             return Err(AisError::Bad(
                 r#"immutable cannot be false: expected a max_age, or "unset": ["immutable"]"#.into(),

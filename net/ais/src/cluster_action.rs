@@ -1,7 +1,8 @@
 //! Reads the action message of a request to the cluster or to a node into a typed action.
 
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use weir_cluster::{ClusterConfig, ConfigPatch};
+use weir_cluster::{ClusterConfig, ConfigPatch, Format};
 
 use crate::error::Unsupported;
 use crate::settings_json::assignments;
@@ -61,6 +62,15 @@ impl ClusterPut {
             _ => return Err(msg.unknown("PUT cluster")),
         })
     }
+}
+
+/// The response to [`ClusterPut::Finalize`].
+#[derive(Debug, Serialize, Deserialize)]
+pub struct FinalizedJson {
+    /// `false` if the cluster was finalized already.
+    pub changed: bool,
+    /// The cluster's format.
+    pub format: Format,
 }
 
 /// The action of a PUT to one node.

@@ -211,6 +211,11 @@ pub struct Snap {
 }
 
 impl Snap {
+    /// Whether this part of the job has ended.
+    pub fn has_ended(&self) -> bool {
+        self.end_time != NEVER
+    }
+
     /// A job of `kind` that started at `start_ns` (nanoseconds since 1970). `end_ns` is set once it has
     /// ended.
     pub fn new(id: &str, kind: &str, start_ns: u64, end_ns: Option<u64>) -> Self {

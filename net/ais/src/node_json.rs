@@ -232,6 +232,9 @@ pub struct Mountpaths {
     pub waiting_dd: Vec<String>,
     /// Out of service.
     pub disabled: Vec<String>,
+    /// Weir's addition: the reason for each mountpath that is out of service.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub why: BTreeMap<String, String>,
 }
 
 /// One mountpath's space.

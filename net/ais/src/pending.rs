@@ -37,8 +37,23 @@ pub struct PendingOrder {
     pub accepts_loss: Option<bool>,
 }
 
+/// A [`PendingOrder`] as clients write it.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[allow(missing_docs, reason = "the fields are those of PendingOrder")]
+pub struct PendingMsg {
+    pub bucket: String,
+    #[serde(default)]
+    pub prefix: String,
+    pub action: PendingAction,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub exact: bool,
+    pub until: Option<u64>,
+    pub accepts_loss: Option<bool>,
+}
+
 /// The actions on pending changes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PendingAction {
     /// Try the failed ones again at once.
@@ -53,9 +68,16 @@ pub enum PendingAction {
     Discard,
 }
 
-/// A rule with write-back in an answer.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct WriteBackJson {
+/// The response to a [`PendingQuery`] or a [`PendingOrder`].
+#[derive(Debug, Serialize, Deserialize)]
+pub struct WriteBacksJson<D = DiscardJson> {
+    /// The rules that have keys with the request's prefix.
+    pub write_back: Vec<WriteBackJson<D>>,
+}
+
+/// A rule with write-back in an answer. `D` lets a client keep the JSON of a discard.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WriteBackJson<D = DiscardJson> {
     /// The remote bucket.
     pub bucket: String,
     /// The rule's prefix.
@@ -68,13 +90,13 @@ pub struct WriteBackJson {
     pub pending_replicas: u8,
     /// Whether the rule takes no new changes.
     pub ending: bool,
-    /// The log index of the cluster state from before the figures.
-    pub index: u64,
+    /// The log index of the cluster state from before the figures. Release 0.4.0 lacks it.
+    pub index: Option<u64>,
     /// Set while acknowledged changes may be lost.
     pub loss: Option<StuckJson>,
     /// The effect of a discard, in the response to one.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub discard: Option<DiscardJson>,
+    pub discard: Option<D>,
     /// The figures. `None` if some target does not answer.
     pub pending: Option<PendingJson>,
     /// Why there are no figures.
@@ -83,7 +105,7 @@ pub struct WriteBackJson {
 }
 
 /// The pending changes of a rule.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PendingJson {
     /// Their number.
     pub changes: u64,
@@ -104,7 +126,7 @@ pub struct PendingJson {
 }
 
 /// The effect of a discard on one rule.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiscardJson {
     /// The greatest stamp that it covers.
     pub until: u64,
@@ -117,7 +139,7 @@ pub struct DiscardJson {
 }
 
 /// Some pending changes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangesJson {
     /// Their number.
     pub changes: u64,
@@ -128,7 +150,7 @@ pub struct ChangesJson {
 }
 
 /// One pending change.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeJson {
     /// The object key.
     pub key: String,
@@ -137,7 +159,7 @@ pub struct ChangeJson {
 }
 
 /// A change that its origin has not taken.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StuckJson {
     /// The name of the object, and the cause.
     pub problem: String,
@@ -164,22 +186,18 @@ impl PendingQuery {
     }
 }
 
+impl PendingMsg {
+    /// An action on all pending changes under a prefix.
+    pub fn new(bucket: &Bucket, prefix: &str, action: PendingAction) -> Self {
+        let (bucket, prefix) = (bucket.to_string(), prefix.to_owned());
+        Self { bucket, prefix, action, exact: false, until: None, accepts_loss: None }
+    }
+}
+
 impl PendingOrder {
     /// Reads a request's body.
     pub fn read(body: &[u8]) -> Result<Self, AisError> {
-        #[derive(Deserialize)]
-        #[serde(deny_unknown_fields)]
-        struct Msg {
-            bucket: String,
-            #[serde(default)]
-            prefix: String,
-            action: PendingAction,
-            #[serde(default)]
-            exact: bool,
-            until: Option<u64>,
-            accepts_loss: Option<bool>,
-        }
-        let Msg { bucket: name, prefix, action, exact, until, accepts_loss } = json(body)?;
+        let PendingMsg { bucket: name, prefix, action, exact, until, accepts_loss } = json(body)?;
         Ok(Self { bucket: bucket(&name)?, prefix, action, exact, until, accepts_loss })
     }
 }

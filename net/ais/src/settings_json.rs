@@ -49,6 +49,23 @@ pub fn settings_json(settings: &dyn Settings) -> Map<String, Value> {
     root
 }
 
+/// The inverse of [`settings_json`]. It ignores unknown names, but a missing setting is an error, not its default.
+pub fn read_settings<T: Settings + Default>(section: &Value) -> Result<T, AisError> {
+    let (mut settings, mut given, mut missing) = (T::default(), Vec::new(), None);
+    flatten("", section, &mut given)?;
+    settings.walk("", &mut |name, default| {
+        if default != Scalar::Section && given.iter().all(|(other, _)| other != name) {
+            missing.get_or_insert_with(|| AisError::Bad(format!("missing setting {name:?}")));
+        }
+    });
+    for (name, text) in &given {
+        if let Some(expected) = settings.set(name, text).err().filter(|expected| !expected.is_empty()) {
+            return Err(AisError::Bad(format!("invalid {name:?}: expected {expected}, got {text:?}")));
+        }
+    }
+    missing.map_or(Ok(settings), Err)
+}
+
 /// Sections come before their members, so every parent exists.
 fn insert(root: &mut Map<String, Value>, name: &str, value: Value) {
     match name.split_once('.') {

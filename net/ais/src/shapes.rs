@@ -37,6 +37,18 @@ pub struct BckJson {
     pub namespace: NsJson,
 }
 
+impl BckJson {
+    /// The bucket in a response. `None` if its provider or its name is invalid.
+    pub fn parse(&self) -> Option<Bucket> {
+        let NsJson { uuid, name } = self.namespace.clone();
+        Some(Bucket {
+            provider: Provider::parse(&self.provider)?,
+            namespace: Namespace { uuid, name },
+            name: BucketName::new(self.name.as_str()).ok()?,
+        })
+    }
+}
+
 impl From<&Bucket> for BckJson {
     fn from(b: &Bucket) -> Self {
         let Namespace { uuid, name } = b.namespace.clone();
@@ -65,7 +77,7 @@ pub(crate) fn bucket_json(value: &Value) -> Result<Bucket, AisError> {
 }
 
 /// One endpoint.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct NetJson {
     /// Host.
     pub node_ip_addr: String,
@@ -82,7 +94,7 @@ impl From<&NetInfo> for NetJson {
 }
 
 /// A node (AIS: Snode).
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "AIS's fields, as of weir_cluster::Node")]
 pub struct SnodeJson {
     pub public_net: NetJson,
@@ -94,6 +106,9 @@ pub struct SnodeJson {
     pub pub_extra: Vec<NetJson>,
     pub flags: u64,
     pub id_digest: u64,
+    /// Weir's addition, in a map: since when the node is offline (RFC 3339).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub silent_since: Option<String>,
 }
 
 impl From<&Node> for SnodeJson {
@@ -107,12 +122,13 @@ impl From<&Node> for SnodeJson {
             pub_extra: n.public_extra.iter().map(Into::into).collect(),
             flags: n.flags.of_ais(),
             id_digest: n.id.digest(),
+            silent_since: None,
         }
     }
 }
 
 /// The cluster map.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "AIS's fields, as of weir_cluster::Smap")]
 pub struct SmapJson {
     pub uuid: String,
@@ -122,6 +138,24 @@ pub struct SmapJson {
     pub proxy_si: Option<SnodeJson>,
     pub pmap: BTreeMap<String, SnodeJson>,
     pub tmap: BTreeMap<String, SnodeJson>,
+    /// Weir's addition: the nodes that have a key for `intra_tls`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub nodes_with_keys: Vec<String>,
+    /// Weir's addition: whether an upgrade awaits `weir cluster finalize`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_finalize: bool,
+}
+
+impl SmapJson {
+    /// All nodes with their IDs, the gateways first.
+    pub fn nodes(&self) -> impl Iterator<Item = (&String, &SnodeJson)> {
+        self.pmap.iter().chain(&self.tmap)
+    }
+
+    /// Whether the node with this ID is the leader.
+    pub fn is_leader(&self, id: &str) -> bool {
+        self.proxy_si.as_ref().is_some_and(|leader| leader.daemon_id == id)
+    }
 }
 
 impl From<&Smap> for SmapJson {
@@ -134,8 +168,32 @@ impl From<&Smap> for SmapJson {
             proxy_si: s.primary_node().map(Into::into),
             pmap: nodes(&s.gateways),
             tmap: nodes(&s.targets),
+            ..Self::default()
         }
     }
+}
+
+/// The response to `what=remote`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct RemoteClustersJson {
+    /// The attached clusters.
+    #[serde(rename = "a")]
+    pub clusters: Vec<RemoteClusterJson>,
+    /// AIS's version of the list; always 1.
+    pub ver: u64,
+}
+
+/// An attached cluster.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct RemoteClusterJson {
+    /// Its name in this cluster.
+    pub alias: String,
+    /// Its map as Weir or AIStore sent it. `None` if it does not respond.
+    pub smap: Option<Value>,
+    /// The URL that responds, or else the first one.
+    pub url: Option<String>,
+    /// Its ID, or `defunct` if it has never responded.
+    pub uuid: String,
 }
 
 /// A bucket's properties and its identity (AIS: Bprops).

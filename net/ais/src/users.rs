@@ -1,7 +1,7 @@
 //! Requests about the cluster's users and their access keys. AIS keeps users in a server of its own, so these paths
 //! and messages are Weir's. Only the list of withdrawn tokens is AIS's.
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use weir_http::{Method, percent_decode};
 use weir_types::limits::RULES_MAX;
 use weir_types::{Access, Bucket, BucketName, Namespace, Provider, Rule, Scope};
@@ -86,21 +86,22 @@ pub struct Right {
     pub on: String,
 }
 
-/// A user in a list.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct UserJson {
+/// A user in a list. `K` lets a client keep the JSON of each key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UserJson<K = KeyJson> {
     /// Name.
     pub name: String,
     /// When the user was added.
     pub created: String,
     /// Rights of the user.
+    #[serde(deserialize_with = "listed_rights")]
     pub rights: Vec<Right>,
     /// The user's keys.
-    pub keys: Vec<KeyJson>,
+    pub keys: Vec<K>,
 }
 
 /// A key in a list, without its secret.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyJson {
     /// Access key ID.
     pub id: String,
@@ -112,12 +113,12 @@ pub struct KeyJson {
     /// Whether it has ended.
     pub ended: bool,
     /// Rights of the key, if it has fewer than its user.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "listed_rights", skip_serializing_if = "Option::is_none")]
     pub rights: Option<Vec<Right>>,
 }
 
 /// A new key. No other answer has the secret.
-#[derive(Clone, PartialEq, Eq, Serialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewKeyJson {
     /// Access key ID.
     pub id: String,
@@ -128,33 +129,51 @@ pub struct NewKeyJson {
     pub ends: Option<String>,
 }
 
-#[derive(Deserialize)]
+/// The body of [`UsersOp::Add`] and [`UsersOp::Set`].
+#[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct UserMsg {
-    rights: Vec<Right>,
+#[allow(missing_docs, reason = "docs/reference/api.md describes the fields")]
+pub struct UserMsg {
+    pub rights: Vec<Right>,
 }
 
-#[derive(Deserialize)]
+/// The body of [`UsersOp::AddKey`].
+#[derive(Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct KeyMsg {
-    user: String,
-    rights: Option<Vec<Right>>,
-    days: Option<u64>,
-    id: Option<String>,
-    secret: Option<String>,
+#[allow(missing_docs, reason = "docs/reference/api.md describes the fields")]
+pub struct KeyMsg {
+    pub user: String,
+    pub rights: Option<Vec<Right>>,
+    pub days: Option<u64>,
+    pub id: Option<String>,
+    pub secret: Option<String>,
 }
 
-#[derive(Deserialize, Default)]
+/// The body of [`UsersOp::RotateKey`].
+#[derive(Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-struct RotateMsg {
-    days: Option<u64>,
-    kept_days: Option<u64>,
+#[allow(missing_docs, reason = "docs/reference/api.md describes the fields")]
+pub struct RotateMsg {
+    pub days: Option<u64>,
+    pub kept_days: Option<u64>,
 }
 
 /// AIS's list of withdrawn tokens. It has more fields, which only matter between its own nodes.
-#[derive(Deserialize)]
-struct TokenList {
-    tokens: Vec<String>,
+#[derive(Serialize, Deserialize)]
+#[allow(missing_docs, reason = "docs/reference/api.md describes the fields")]
+pub struct TokenList {
+    pub tokens: Vec<String>,
+}
+
+/// Reads the rights in a response. Unlike those in a request, they may have the fields of a later release.
+fn listed_rights<'de, D: Deserializer<'de>, T: From<Vec<Right>>>(from: D) -> Result<T, D::Error> {
+    #[derive(Deserialize)]
+    struct Listed {
+        allow: Vec<String>,
+        on: String,
+    }
+    let rights = Vec::deserialize(from)?.into_iter().map(|Listed { allow, on }| Right { allow, on });
+    Ok(Vec::from_iter(rights).into())
 }
 
 /// Recognises a request below `/v1/users` or `/v1/keys`. `rest` is the path after that.

@@ -14,7 +14,7 @@ use std::pin::pin;
 
 pub(crate) use ais::{PrefixCounts, enforce_forever, told, told_change};
 pub(crate) use documents::doubts;
-pub(crate) use map_json::map_json;
+pub(crate) use map_json::{map_json, silent_since};
 
 use bytes::Bytes;
 use weir_auth::{Grant, Principal};

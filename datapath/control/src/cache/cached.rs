@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use weir_agreement::{ControlError, runtime};
+use weir_ais::Cached;
 use weir_cluster::ClusterView;
 use weir_store::{CountQuery, ListQuery};
 use weir_types::limits::{LIST_PAGE_MAX, PEER_COUNT_MAX};
@@ -21,26 +21,6 @@ use crate::core::ControlCore;
 const PAUSE_FACTOR: u32 = 50;
 /// Longest wait for a count. A count that takes less is repeated for each caller who waits.
 const WAIT_MAX: Duration = Duration::from_secs(1);
-
-/// The cached part of one remote bucket.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct Cached {
-    /// Objects that are cached whole.
-    pub(crate) cached_objects: u64,
-    /// Objects of which only some blocks are cached.
-    pub(crate) partial_objects: u64,
-    /// Bytes of the whole objects and of the blocks. Mirrored copies count once.
-    pub(crate) cached_bytes: u64,
-}
-
-impl std::ops::AddAssign for Cached {
-    fn add_assign(&mut self, more: Self) {
-        self.cached_objects = self.cached_objects.saturating_add(more.cached_objects);
-        self.partial_objects = self.partial_objects.saturating_add(more.partial_objects);
-        self.cached_bytes = self.cached_bytes.saturating_add(more.cached_bytes);
-    }
-}
 
 /// The result of a count.
 pub(super) struct Count {

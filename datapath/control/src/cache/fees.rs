@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use serde::Serialize;
+use weir_ais::FeesJson;
 use weir_cluster::CacheRules;
 use weir_types::{Bucket, CacheCounts, OriginKind, Prices};
 
@@ -14,38 +14,23 @@ const ADVISED_USD_MIN: f64 = 1.0;
 /// An operator who has set such a TTL has followed the advice.
 const LONG_TTL: Duration = Duration::from_secs(3600);
 
-/// Fees in US dollars at list prices, since each node started.
-#[derive(Clone, PartialEq, Debug, Serialize)]
-pub(crate) struct Fees {
-    /// For all requests to the origin.
-    spent_usd: f64,
-    /// The part of `spent_usd` for revalidation.
-    revalidation_usd: f64,
-    /// The price of the reads that the cache has served, less `revalidation_usd`. It may be negative.
-    saved_usd: f64,
-    advice: Option<String>,
-}
-
-impl Fees {
-    /// `None` if the bucket's kind of origin charges no fees.
-    pub(crate) fn of(bucket: &Bucket, counts: &CacheCounts, rules: &CacheRules) -> Option<Self> {
-        let Prices { read, list, write } = Prices::of(bucket.origin_kind()?)?;
-        let usd = |items: &[(u64, u32)]| {
-            items.iter().map(|(count, price)| *count as f64 * f64::from(*price)).sum::<f64>() / 1e9
-        };
-        let spent_usd =
-            usd(&[(counts.origin_reads, read), (counts.origin_lists, list), (counts.origin_writes, write)]);
-        let revalidation_usd = usd(&[(counts.revalidation_reads, read), (counts.revalidation_lists, list)]);
-        let hits_usd = usd(&[(counts.hit_requests, read)]);
-        let is_costly = counts.revalidation_reads.saturating_add(counts.revalidation_lists)
-            >= ADVISED_REQUESTS_MIN
-            && revalidation_usd >= (hits_usd * ADVISED_SHARE_MIN).min(ADVISED_USD_MIN);
-        let mut ttls =
-            rules.rules(bucket).iter().filter_map(|rule| rule.max_age).chain(rules.default_max_age());
-        let advice = (is_costly && ttls.all(|ttl| ttl < LONG_TTL))
-            .then(|| advice(bucket, counts.revalidation_changes));
-        Some(Self { spent_usd, revalidation_usd, saved_usd: hits_usd - revalidation_usd, advice })
-    }
+/// `None` if the bucket's kind of origin charges no fees.
+pub(crate) fn estimate_fees(bucket: &Bucket, counts: &CacheCounts, rules: &CacheRules) -> Option<FeesJson> {
+    let Prices { read, list, write } = Prices::of(bucket.origin_kind()?)?;
+    let usd = |items: &[(u64, u32)]| {
+        items.iter().map(|(count, price)| *count as f64 * f64::from(*price)).sum::<f64>() / 1e9
+    };
+    let spent_usd =
+        usd(&[(counts.origin_reads, read), (counts.origin_lists, list), (counts.origin_writes, write)]);
+    let revalidation_usd = usd(&[(counts.revalidation_reads, read), (counts.revalidation_lists, list)]);
+    let hits_usd = usd(&[(counts.hit_requests, read)]);
+    let is_costly = counts.revalidation_reads.saturating_add(counts.revalidation_lists)
+        >= ADVISED_REQUESTS_MIN
+        && revalidation_usd >= (hits_usd * ADVISED_SHARE_MIN).min(ADVISED_USD_MIN);
+    let mut ttls = rules.rules(bucket).iter().filter_map(|rule| rule.max_age).chain(rules.default_max_age());
+    let advice =
+        (is_costly && ttls.all(|ttl| ttl < LONG_TTL)).then(|| advice(bucket, counts.revalidation_changes));
+    Some(FeesJson { spent_usd, revalidation_usd, saved_usd: hits_usd - revalidation_usd, advice })
 }
 
 fn advice(bucket: &Bucket, changes: u64) -> String {
@@ -84,7 +69,7 @@ mod tests {
                 revalidation_lists: 2000,
                 ..CacheCounts::default()
             };
-            Fees::of(&bucket, &counts, &rules)
+            estimate_fees(&bucket, &counts, &rules)
         };
         let aws = fees(Provider::Aws, 50_000, 0, 60).unwrap();
         assert_eq!([aws.spent_usd, aws.revalidation_usd, aws.saved_usd], [0.015, 0.01, 0.01]);

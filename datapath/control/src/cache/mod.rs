@@ -8,10 +8,11 @@ mod pins;
 mod report;
 
 use serde::{Deserialize, Serialize};
+use weir_ais::{Cached, FiguresJson};
 use weir_types::CacheCounts;
 
-pub(crate) use cached::{Cached, LastCount};
-pub(crate) use fees::Fees;
+pub(crate) use cached::LastCount;
+pub(crate) use fees::estimate_fees;
 pub(crate) use pins::pin_sizes;
 pub(crate) use report::{OriginProblems, Question, Report, of_cluster, of_process};
 
@@ -24,18 +25,9 @@ pub(crate) struct Figures {
     pub(crate) counts: CacheCounts,
 }
 
-/// A bucket's figures as clients get them.
-#[derive(Clone, Debug, Serialize)]
-pub(crate) struct FiguresJson {
-    #[serde(flatten)]
-    figures: Figures,
-    /// The share of the bytes read that came from the cache, from 0 to 1. `None` before the first read.
-    hit_rate: Option<f64>,
-}
-
 impl From<Figures> for FiguresJson {
-    fn from(figures: Figures) -> Self {
-        let (hit, missed) = (figures.counts.hit_bytes as f64, figures.counts.missed_bytes as f64);
-        Self { figures, hit_rate: (hit + missed > 0.0).then(|| hit / (hit + missed)) }
+    fn from(Figures { cached, counts }: Figures) -> Self {
+        let (hit, missed) = (counts.hit_bytes as f64, counts.missed_bytes as f64);
+        Self { cached, counts, hit_rate: (hit + missed > 0.0).then(|| hit / (hit + missed)) }
     }
 }

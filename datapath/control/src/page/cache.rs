@@ -2,23 +2,16 @@
 
 use std::cmp::Reverse;
 
-use serde::Serialize;
+use weir_ais::live::CacheRow;
 use weir_cluster::ClusterView;
 
-use crate::cache::{self, Figures, FiguresJson, OriginProblems, Question};
+use crate::cache::{self, Figures, OriginProblems, Question};
 use crate::core::ControlCore;
 
 /// Most buckets that the page shows. `weir cache` shows all.
 const BUCKETS_MAX: usize = 20;
 /// If the count of the cached objects is older, the page waits a moment for a new one.
 const COUNT_SECONDS_MAX: u64 = 60;
-
-#[derive(Serialize, Debug)]
-pub(super) struct CacheRow {
-    bucket: String,
-    #[serde(flatten)]
-    figures: FiguresJson,
-}
 
 /// The remote buckets with the most bytes read, and then those with the most bytes cached. Also returns the problems
 /// with origins.

@@ -1,8 +1,9 @@
 //! Warns if the loss of one host could take all replicas of a protected object.
 
+use weir_ais::live::Problem;
 use weir_cluster::{ClusterView, Hosts};
 
-use super::problems::{Problem, warning};
+use super::problems::warning;
 
 /// Most hosts that a warning names.
 const NAMED_MAX: usize = 5;

@@ -5,19 +5,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use weir_ais::NodeHealth;
+use weir_ais::live::{DiskRow, DiskState, NodeRow, NodeState, Problem};
 use weir_cluster::{Fault, NodeId};
 
-use super::live::{DiskRow, Live, NodeRow};
-use super::problems::{Problem, critical, warning};
+use super::live::Live;
+use super::problems::{critical, warning};
 
 /// Most hosts that one problem names.
 const NAMED_MAX: usize = 5;
 
 /// Gives a disk the state that its target reports.
 pub(super) fn with_symptoms(disk: DiskRow, target: &NodeRow) -> DiskRow {
-    match target.health.as_ref().filter(|_| disk.state != "out").map(|health| &health.symptoms) {
-        Some(symptoms) if symptoms.stalled_disks.contains(&disk.path) => DiskRow { state: "stalled", ..disk },
-        Some(symptoms) if symptoms.full_disks.contains(&disk.path) => DiskRow { state: "full", ..disk },
+    match target.health.as_ref().filter(|_| disk.state != DiskState::Out).map(|health| &health.symptoms) {
+        Some(symptoms) if symptoms.stalled_disks.contains(&disk.path) => {
+            DiskRow { state: DiskState::Stalled, ..disk }
+        }
+        Some(symptoms) if symptoms.full_disks.contains(&disk.path) => {
+            DiskRow { state: DiskState::Full, ..disk }
+        }
         _ => disk,
     }
 }
@@ -94,14 +99,14 @@ fn links(live: &Live, found: &mut Vec<Problem>) {
     let data = reporters(live, |health| &health.symptoms.unreachable);
     let control = reporters(live, |health| &health.broken_control_links);
     // Nobody reaches a target that is simply down.
-    for target in live.nodes.iter().filter(|node| node.state != "away" || node.fault.is_some()) {
+    for target in live.nodes.iter().filter(|node| node.state != NodeState::Away || node.fault.is_some()) {
         let (id, host) = (target.id.as_str(), &target.host);
         let check = |port: &str| format!("Check the firewall and the network path from there to {port}");
         if let Some(hosts) = data.get(id) {
             let problem = format!("{} cannot reach the data port of target {id} on {host}", listed(hosts));
             found.push(match target.state {
                 // A silent target has probably just died, and is about to be marked.
-                "away" | "silent" => warning(problem, check(&target.data)),
+                NodeState::Away | NodeState::Silent => warning(problem, check(&target.data)),
                 _ => {
                     critical(problem + ", which is still in service: requests may fail", check(&target.data))
                 }
@@ -124,7 +129,7 @@ fn reporters<'l, T: IntoIterator<Item = &'l NodeId>>(
 ) -> BTreeMap<&'l str, BTreeSet<&'l str>> {
     let mut all = BTreeMap::<_, BTreeSet<_>>::new();
     // A node that reaches nobody must not make all others look faulty.
-    for node in live.nodes.iter().filter(|node| node.state != "away") {
+    for node in live.nodes.iter().filter(|node| node.state != NodeState::Away) {
         for target in node.health.iter().flat_map(&targets) {
             all.entry(target.as_str()).or_default().insert(node.host.as_str());
         }
@@ -142,6 +147,8 @@ fn listed(hosts: &BTreeSet<&str>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use weir_ais::live::NodeRole;
+
     use super::*;
 
     /// Changes a healthy cluster of three hosts, and expects one problem for each pair of a text and a remedy.
@@ -151,15 +158,15 @@ mod tests {
             host: format!("h{n}"),
             control: format!("h{n}:8081"),
             data: format!("h{n}:8082"),
-            role: "target",
-            state: "ok",
+            role: NodeRole::Target,
+            state: NodeState::Ok,
             health: Some(NodeHealth { has_lease: true, ..NodeHealth::default() }),
             ..NodeRow::default()
         };
         let mut live = Live { nodes: (0..3).map(node).collect(), ..Live::default() };
         live.cluster.has_leader = true;
         change(&mut live);
-        let disk = DiskRow { path: "/d".into(), state: "ok", ..DiskRow::default() };
+        let disk = DiskRow { path: "/d".into(), state: DiskState::Ok, ..DiskRow::default() };
         live.disks.push(with_symptoms(disk, &live.nodes[2]));
         let found = Vec::from_iter(super::super::problems::find(&live).iter().map(|one| format!("{one:?}")));
         assert_eq!(found.len(), expected.len(), "{found:?}");
@@ -179,10 +186,10 @@ mod tests {
     #[test]
     fn a_mark_has_its_cause_and_no_advice_to_remove_the_host() {
         for (fault, state, remedy) in [
-            (Fault::Lagging, "away", "h2:8081"),
-            (Fault::Unreachable, "away", "h2:8082"),
-            (Fault::DiskStalled, "degraded", "replace"),
-            (Fault::DiskFull, "degraded", "Free space"),
+            (Fault::Lagging, NodeState::Away, "h2:8081"),
+            (Fault::Unreachable, NodeState::Away, "h2:8082"),
+            (Fault::DiskStalled, NodeState::Degraded, "replace"),
+            (Fault::DiskFull, NodeState::Degraded, "Free space"),
         ] {
             check(
                 |live| (live.nodes[2].fault, live.nodes[2].state) = (Some(fault), state),
@@ -199,7 +206,7 @@ mod tests {
         check(blocked, &[("h0, h1 cannot reach the data port", "h2:8082")]);
         let dead = |live: &mut Live| {
             blocked(live);
-            live.nodes[2].state = "away";
+            live.nodes[2].state = NodeState::Away;
         };
         check(dead, &[("is offline", "Start its process")]);
         check(|live| health(live, 1).broken_control_links.push(third()), &[("h1 cannot", "h2:8081")]);

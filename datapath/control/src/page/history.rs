@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use parking_lot::Mutex;
-use serde::Serialize;
 use weir_agreement::runtime;
+use weir_ais::live::Series;
 use weir_ais::{NodeStats, What};
 use weir_cluster::NodeId;
 use weir_types::CacheCounts;
@@ -25,7 +25,7 @@ const STEP_SECONDS: u64 = 10;
 const STEPS_MAX: usize = 360;
 
 /// Request counters of a target or of the cluster: totals since startup, or their growth in one step.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(super) struct Work {
     pub(super) gets: u64,
     pub(super) puts: u64,
@@ -103,35 +103,6 @@ struct Kept {
     last: BTreeMap<NodeId, Work>,
     /// The last step of each target.
     by_target: BTreeMap<NodeId, Work>,
-}
-
-/// The history as the page gets it: one number for each step, the oldest first.
-#[derive(Serialize, Default, Debug)]
-pub(super) struct Series {
-    step_seconds: u64,
-    /// When the last step ended, in seconds since 1970.
-    ended: u64,
-    gets: Vec<u64>,
-    puts: Vec<u64>,
-    errors: Vec<u64>,
-    get_bytes: Vec<u64>,
-    put_bytes: Vec<u64>,
-    /// Average time of a request in microseconds; `null` in steps without requests.
-    get_micros: Vec<Option<u64>>,
-    put_micros: Vec<Option<u64>>,
-    /// Bytes from origins.
-    origin_bytes: Vec<u64>,
-    /// The share of the remote bytes read that the cache had; `null` in steps without such reads.
-    hit_percent: Vec<Option<u64>>,
-}
-
-impl Series {
-    /// The numbers of failed requests and of all requests in the last `steps` steps.
-    pub(super) fn errors_and_requests(&self, steps: usize) -> (u64, u64) {
-        let sum = |of: &[u64]| of.iter().rev().take(steps).sum::<u64>();
-        let errors = sum(&self.errors);
-        (errors, errors + sum(&self.gets) + sum(&self.puts))
-    }
 }
 
 impl History {

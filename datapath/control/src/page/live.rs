@@ -5,18 +5,18 @@ use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
 use futures_util::future::{join, join_all, join4};
-use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 use weir_agreement::{PeerAnswer, PeerCall, runtime};
-use weir_ais::{CapacityWithDisks, NodeHealth, NodeStateFlags, NodeStatus, Snap, What, rfc3339};
-use weir_cluster::{Bmd, ClusterView, Fault, Fill, Job, Node, NodeFlags, Role};
+use weir_ais::live::{
+    CacheRow, CertificateState, ClusterRow, DiskRow, DiskState, JobRow, JobState, LiveJson, NodeRole,
+    NodeRow, NodeState, Problem, Series,
+};
+use weir_ais::{CapacityWithDisks, Mountpaths, NodeStateFlags, NodeStatus, Snap, What, rfc3339};
+use weir_cluster::{Bmd, ClusterView, Fill, Job, Node, NodeFlags, Role};
 use weir_types::{Bucket, Provider};
 
-use super::cache::{self, CacheRow};
-use super::history::Series;
-use super::problems::{self, Problem};
-use crate::api::map_json;
+use super::{cache, problems};
+use crate::api::silent_since;
 use crate::core::ControlCore;
 
 /// How long a node may take to answer. A node that is slower than this is shown without its figures.
@@ -27,8 +27,8 @@ const ENDED_MAX: usize = 20;
 /// Most doubts about documents that the page shows.
 const DOUBTS_MAX: usize = 20;
 
-/// All data that the page shows. Programs read it too, so the field names must not change.
-#[derive(Serialize, Default, Debug)]
+/// The rows of a [`LiveJson`], and the further facts from which its problems follow.
+#[derive(Default, Debug)]
 pub(super) struct Live {
     pub(super) cluster: ClusterRow,
     pub(super) nodes: Vec<NodeRow>,
@@ -37,132 +37,20 @@ pub(super) struct Live {
     pub(super) cache: Vec<CacheRow>,
     pub(super) write_back: Vec<weir_ais::WriteBackJson>,
     /// The causes by URL. The page shows them among the problems.
-    #[serde(skip)]
     pub(super) origins: crate::cache::OriginProblems,
     /// Each remote bucket that an `ais://` bucket of its name hides from S3 clients. The page shows them among the problems.
-    #[serde(skip)]
     pub(super) hidden: Vec<Bucket>,
     /// The doubts about the documents of buckets. The page shows them among the problems.
-    #[serde(skip)]
     pub(super) doubts: Vec<(Bucket, String)>,
     /// The buckets that lose objects with a disk.
-    #[serde(skip)]
     pub(super) unprotected: Vec<Bucket>,
     /// The protected buckets, each with the number of targets that it may lose.
-    #[serde(skip)]
     pub(super) protected: Vec<(Bucket, i64)>,
     /// The page shows it among the problems.
-    #[serde(skip)]
     pub(super) domain_risk: Option<Problem>,
     /// The failure domain whose loss would take the quorum. The page shows it among the problems.
-    #[serde(skip)]
     pub(super) quorum_domain: Option<String>,
     pub(super) history: Series,
-    pub(super) problems: Vec<Problem>,
-}
-
-#[derive(Serialize, Default, Debug)]
-pub(super) struct ClusterRow {
-    pub(super) uuid: String,
-    pub(super) version: &'static str,
-    /// RFC 3339.
-    pub(super) time: String,
-    pub(super) buckets: usize,
-    /// Whether a majority of the gateways confirms a leader, so that this node can accept changes.
-    pub(super) has_leader: bool,
-    /// Whether an upgrade awaits `weir cluster finalize`.
-    pub(super) needs_finalize: bool,
-    /// The share of the disks that a rebuild may fill, in percent. `None` without protected buckets.
-    pub(super) rebuild_percent_max: Option<i64>,
-}
-
-#[derive(Serialize, Default, Clone, Debug)]
-pub(super) struct NodeRow {
-    pub(super) id: String,
-    pub(super) role: &'static str,
-    pub(super) address: String,
-    /// Its name, or its address if it has none.
-    pub(super) host: String,
-    /// Disks that it has found empty and taken in again since its start.
-    pub(super) emptied_disks: u64,
-    /// Whether it runs on epoll instead of io_uring.
-    pub(super) io_fallback: bool,
-    /// The failure domain of a target; empty for none.
-    pub(super) domain: String,
-    /// `ok`, `away`, `silent` (did not answer this time), `maintenance`, `leaving`, or `degraded` (holds no replicas).
-    pub(super) state: &'static str,
-    /// The fault for which the leader has marked it.
-    #[serde(serialize_with = "fault_name")]
-    pub(super) fault: Option<Fault>,
-    /// Its own report. The page shows it among the problems.
-    #[serde(skip)]
-    pub(super) health: Option<NodeHealth>,
-    /// `host:port` of its control listener, which identifies its process.
-    #[serde(skip)]
-    pub(super) control: String,
-    /// `host:port` of its data listener.
-    #[serde(skip)]
-    pub(super) data: String,
-    /// RFC 3339: since when the node is away.
-    pub(super) away_since: Option<String>,
-    pub(super) leads: bool,
-    /// `ended`, `refused` or `ends soon`, if its certificate needs attention.
-    pub(super) certificate: Option<&'static str>,
-    pub(super) uptime_seconds: u64,
-    /// Processor time of its process since the start, in percent of one core.
-    pub(super) cpu_percent: f64,
-    pub(super) memory_bytes: u64,
-    pub(super) gets_per_second: u64,
-    pub(super) puts_per_second: u64,
-    pub(super) get_bytes_per_second: u64,
-    pub(super) put_bytes_per_second: u64,
-    /// A cache node is a gateway without a vote.
-    #[serde(skip)]
-    pub(super) is_cache: bool,
-    /// The figures that mounts have reported to it since its start, by the names of [`weir_ais::mount::COUNTS`].
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(super) mounts: BTreeMap<&'static str, u64>,
-    /// The mounts that report unsaved files to it, each with its user. The page shows them among the problems.
-    #[serde(skip)]
-    pub(super) unsaved: Vec<(String, weir_ais::mount::Unsaved)>,
-}
-
-#[derive(Serialize, Default, Clone, Debug)]
-pub(super) struct DiskRow {
-    pub(super) node: String,
-    pub(super) host: String,
-    pub(super) path: String,
-    /// `ok`, `high` (above `space.highwm`), `full` (above `space.out_of_space`), `stalled`, `leaving` or `out`.
-    pub(super) state: &'static str,
-    /// Why it is out of service.
-    pub(super) why: Option<String>,
-    pub(super) used_bytes: u64,
-    pub(super) total_bytes: u64,
-    pub(super) used_percent: i32,
-    pub(super) devices: Vec<String>,
-    /// Utilisation of the busiest device below the mountpath, in percent.
-    pub(super) busy_percent: i64,
-    pub(super) read_bytes_per_second: i64,
-    pub(super) written_bytes_per_second: i64,
-}
-
-#[derive(Serialize, Default, Clone, Debug)]
-pub(crate) struct JobRow {
-    pub(super) id: String,
-    pub(super) kind: String,
-    pub(super) buckets: String,
-    pub(super) started: String,
-    pub(super) ended: Option<String>,
-    pub(super) objects: u64,
-    pub(super) bytes: u64,
-    /// `runs`, `done`, `stopped` or `failed`.
-    pub(super) state: &'static str,
-    /// The job's error, or a message about objects that the job could not process yet.
-    pub(super) message: Option<String>,
-}
-
-fn fault_name<S: serde::Serializer>(fault: &Option<Fault>, to: S) -> Result<S::Ok, S::Error> {
-    fault.map(Fault::as_str).serialize(to)
 }
 
 /// Sends a node one of the `what=` queries of AIS's clients. `None` if the node does not answer in time.
@@ -180,8 +68,8 @@ pub(crate) async fn ask<T: DeserializeOwned>(
 }
 
 /// Asks all nodes at once.
-pub(super) async fn gather(core: &ControlCore) -> Live {
-    let Ok(view) = core.view() else { return Live::default() };
+pub(super) async fn gather(core: &ControlCore) -> LiveJson {
+    let Ok(view) = core.view() else { return LiveJson::default() };
     let all = view.smap.gateways.values().chain(view.smap.targets.values());
     let nodes = join_all(all.map(|node| node_row(core, &view, node)));
     let disks = join_all(
@@ -203,7 +91,7 @@ pub(super) async fn gather(core: &ControlCore) -> Live {
     }
     let cluster = ClusterRow {
         uuid: view.smap.uuid.to_string(),
-        version: env!("CARGO_PKG_VERSION"),
+        version: env!("CARGO_PKG_VERSION").into(),
         time: rfc3339(runtime::now_ns()),
         buckets: view
             .bmd
@@ -221,10 +109,10 @@ pub(super) async fn gather(core: &ControlCore) -> Live {
             Some(rows) => {
                 all_disks.extend(rows.into_iter().map(|disk| super::faults::with_symptoms(disk, node)))
             }
-            None => node.state = "silent",
+            None => node.state = NodeState::Silent,
         }
     }
-    let mut live = Live {
+    let live = Live {
         cluster,
         nodes,
         disks: all_disks,
@@ -243,10 +131,10 @@ pub(super) async fn gather(core: &ControlCore) -> Live {
         domain_risk: super::domains::risk(&view),
         quorum_domain: core.raft.quorum_domain(),
         history: core.figures.history.series(),
-        problems: Vec::new(),
     };
-    live.problems = problems::find(&live);
-    live
+    let problems = problems::find(&live);
+    let Live { cluster, nodes, disks, jobs, cache, write_back, history, .. } = live;
+    LiveJson { cluster, nodes, disks, jobs, cache, write_back, history, problems }
 }
 
 fn doubts(view: &ClusterView) -> Vec<(Bucket, String)> {
@@ -273,20 +161,17 @@ async fn node_row(core: &ControlCore, view: &ClusterView, node: &Node) -> NodeRo
         false => None,
     };
     let state = match () {
-        () if !node.is_here() => "away",
-        () if status.is_none() => "silent",
-        () if node.flags.any(NodeFlags::DECOMMISSION) => "leaving",
-        () if node.flags.any(NodeFlags::MAINTENANCE) => "maintenance",
-        () if node.fault().is_some() => "degraded",
-        () => "ok",
+        () if !node.is_here() => NodeState::Away,
+        () if status.is_none() => NodeState::Silent,
+        () if node.flags.any(NodeFlags::DECOMMISSION) => NodeState::Leaving,
+        () if node.flags.any(NodeFlags::MAINTENANCE) => NodeState::Maintenance,
+        () if node.fault().is_some() => NodeState::Degraded,
+        () => NodeState::Ok,
     };
-    let map = map_json(core.raft.published().absences(), &view.smap, view.format);
-    let part = if node.role == Role::Gateway { "pmap" } else { "tmap" };
-    let since = map.get(part).and_then(|nodes| nodes.get(node.id.as_str())?.get("silent_since")?.as_str());
     let mut row = NodeRow {
         id: node.id.to_string(),
         // Use Weir's term, not AIS's "proxy", so that the page matches Weir's documentation.
-        role: if node.role == Role::Gateway { "gateway" } else { "target" },
+        role: if node.role == Role::Gateway { NodeRole::Gateway } else { NodeRole::Target },
         domain: view.smap.domains.stated(node.id.as_str()).to_owned(),
         address: node.public.to_string(),
         host: node.host().to_owned(),
@@ -294,7 +179,7 @@ async fn node_row(core: &ControlCore, view: &ClusterView, node: &Node) -> NodeRo
         fault: node.fault(),
         control: node.intra_control.authority(),
         data: node.intra_data.authority(),
-        away_since: since.map(str::to_owned),
+        away_since: silent_since(core.raft.published().absences(), node),
         leads: node.id == view.smap.primary,
         is_cache: node.is_cache(),
         ..NodeRow::default()
@@ -306,13 +191,14 @@ async fn node_row(core: &ControlCore, view: &ClusterView, node: &Node) -> NodeRo
         // A process with both roles has one set of figures.
         if node.role != Role::Gateway || view.smap.targets.values().all(|target| target.public != node.public)
         {
-            let count = |(name, _)| Some((name, *status.stats.tracker.get(&format!("mount.{name}"))?));
+            let count =
+                |(name, _)| Some((String::from(name), *status.stats.tracker.get(&format!("mount.{name}"))?));
             row.mounts = weir_ais::mount::COUNTS.into_iter().filter_map(count).collect();
         }
         let alerts = [
-            (NodeStateFlags::CERTIFICATE_EXPIRED, "ended"),
-            (NodeStateFlags::CERTIFICATE_INVALID, "refused"),
-            (NodeStateFlags::CERTIFICATE_ENDS_SOON, "ends soon"),
+            (NodeStateFlags::CERTIFICATE_EXPIRED, CertificateState::Expired),
+            (NodeStateFlags::CERTIFICATE_INVALID, CertificateState::Refused),
+            (NodeStateFlags::CERTIFICATE_ENDS_SOON, CertificateState::ExpiresSoon),
         ];
         row.certificate =
             alerts.into_iter().find(|(flag, _)| status.cluster.flags.any(*flag)).map(|(_, is)| is);
@@ -326,19 +212,20 @@ async fn node_row(core: &ControlCore, view: &ClusterView, node: &Node) -> NodeRo
 
 async fn disk_rows(core: &ControlCore, view: &ClusterView, target: &Node) -> Option<Vec<DiskRow>> {
     let space = ask::<CapacityWithDisks>(core, target, What::Disk, &[]);
-    let states = ask::<Value>(core, target, What::Mountpaths, &[]);
+    let states = ask::<Mountpaths>(core, target, What::Mountpaths, &[]);
     let (Some(space), Some(states)) = join(space, states).await else { return None };
     let mut rows = Vec::new();
-    for (list, state) in [("available", "ok"), ("waiting_dd", "leaving"), ("disabled", "out")] {
-        for path in states.get(list).and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str)
-        {
-            let why = states.get("why").and_then(|why| why.get(path)?.as_str());
+    let Mountpaths { available, waiting_dd, disabled, why } = &states;
+    for (paths, state) in
+        [(available, DiskState::Ok), (waiting_dd, DiskState::Leaving), (disabled, DiskState::Out)]
+    {
+        for path in paths {
             let mut row = DiskRow {
                 node: target.id.to_string(),
                 host: target.host().to_owned(),
                 path: path.to_owned(),
                 state,
-                why: why.map(str::to_owned),
+                why: why.get(path).cloned(),
                 ..DiskRow::default()
             };
             if let Some(mountpath) = space.capacity.mountpaths.get(path) {
@@ -346,8 +233,8 @@ async fn disk_rows(core: &ControlCore, view: &ClusterView, target: &Node) -> Opt
                     (mountpath.used, mountpath.used.saturating_add(mountpath.avail));
                 (row.used_percent, row.devices) = (mountpath.pct_used, mountpath.disks.clone());
                 row.state = match view.config.space.fill(row.used_bytes, row.total_bytes) {
-                    Fill::High if state == "ok" => "high",
-                    Fill::Out if state == "ok" => "full",
+                    Fill::High if state == DiskState::Ok => DiskState::High,
+                    Fill::Out if state == DiskState::Ok => DiskState::Full,
                     _ => state,
                 };
             }
@@ -398,12 +285,14 @@ fn job_row(job: &Job, snaps: &[Snap]) -> JobRow {
         (None, bucket) => bucket.map(ToString::to_string).unwrap_or_default(),
     };
     let (state, message) = match (job.runs(), job.stopped.as_deref(), job.error()) {
-        (true, ..) => ("runs", snaps.iter().map(|snap| snap.ctlmsg.as_str()).find(|left| !left.is_empty())),
+        (true, ..) => {
+            (JobState::Running, snaps.iter().map(|snap| snap.ctlmsg.as_str()).find(|left| !left.is_empty()))
+        }
         // Its error says which of the two directories is complete.
-        (false, _, Some(error)) if job.order.renames_prefix().is_some() => ("failed", Some(error)),
-        (false, Some(why), _) => ("stopped", Some(why)),
-        (false, None, Some(error)) => ("failed", Some(error)),
-        (false, None, None) => ("done", None),
+        (false, _, Some(error)) if job.order.renames_prefix().is_some() => (JobState::Failed, Some(error)),
+        (false, Some(why), _) => (JobState::Stopped, Some(why)),
+        (false, None, Some(error)) => (JobState::Failed, Some(error)),
+        (false, None, None) => (JobState::Done, None),
     };
     let (objects, bytes) = match job.runs() {
         true => snaps.iter().map(|snap| &snap.stats).fold((0, 0), |(objects, bytes), stats| {

@@ -23,6 +23,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde_json::json;
 use weir_ais::AisOp;
+use weir_ais::live::PATH;
 use weir_types::{Access, ChecksumKind, checksum};
 
 use crate::api::Asked;
@@ -30,10 +31,8 @@ use crate::core::ControlCore;
 use crate::{ControlConfig, ControlOp, ControlResponse};
 
 pub(crate) use history::History;
-pub(crate) use live::{JobRow, ask, job_rows};
+pub(crate) use live::{ask, job_rows};
 
-/// The path of the state.
-const PATH: &str = "/metrics/live";
 const JSON: &str = "application/json";
 /// The state is gathered at most this often, however many people look at it.
 const FRESH: Duration = Duration::from_secs(1);

@@ -1,6 +1,6 @@
 //! Problems that the state of the cluster shows, and what to do about them.
 
-use serde::Serialize;
+use weir_ais::live::{CertificateState, DiskState, JobState, NodeRole, NodeState, Problem, Severity};
 use weir_types::Bucket;
 use weir_work::BY_COMMAND;
 
@@ -15,22 +15,12 @@ const REQUESTS_MIN: u64 = 100;
 /// Most mounts with unsaved files that are named.
 const MOUNTS_MAX: usize = 20;
 
-/// A problem, in words for people.
-#[derive(Serialize, PartialEq, Eq, Clone, Debug)]
-pub(super) struct Problem {
-    /// `critical` where clients get errors or data is in danger, otherwise `warning`.
-    severity: &'static str,
-    problem: String,
-    /// A command, or a sentence.
-    action: String,
-}
-
 pub(super) fn critical(problem: String, action: impl Into<String>) -> Problem {
-    Problem { severity: "critical", problem, action: action.into() }
+    Problem { severity: Severity::Critical, problem, action: action.into() }
 }
 
 pub(super) fn warning(problem: String, action: impl Into<String>) -> Problem {
-    Problem { severity: "warning", problem, action: action.into() }
+    Problem { severity: Severity::Warning, problem, action: action.into() }
 }
 
 /// All problems, the critical ones first.
@@ -77,7 +67,7 @@ pub(super) fn find(live: &Live) -> Vec<Problem> {
     found.extend(room_for_loss(live));
     jobs(live, &mut found);
     errors(live, &mut found);
-    found.sort_by_key(|problem| problem.severity);
+    found.sort_by_key(|problem| problem.severity != Severity::Critical);
     found
 }
 
@@ -151,18 +141,18 @@ fn nodes(live: &Live, found: &mut Vec<Problem>) {
         let named = format!("{id} on {}", node.host);
         match (node.state, node.role) {
             // The module `faults` has the cause, and another remedy.
-            ("away", _) if node.fault.is_some() => {}
-            ("away", "target") => found.push(critical(
+            (NodeState::Away, _) if node.fault.is_some() => {}
+            (NodeState::Away, NodeRole::Target) => found.push(critical(
                 format!(
                     "Target {named} is offline since {since}: its objects in local buckets return 503 unless they are replicated or erasure-coded. Reads of remote objects fail over to other targets"
                 ),
                 format!("Start its process, or bring its pod back. If it runs, check its network and the disk of its `dir`. Only if its disks are lost for good: weir cluster remove --lost {id}"),
             )),
-            ("away", _) => found.push(warning(
+            (NodeState::Away, _) => found.push(warning(
                 format!("Gateway {named} is offline since {since}"),
                 format!("Start its process. If the host is lost: weir cluster remove --lost {id}"),
             )),
-            ("silent", _) => found.push(warning(
+            (NodeState::Silent, _) => found.push(warning(
                 format!("Node {named} does not respond in time"),
                 format!("Check its host, the network path to {}, and its log: weir logs {id}", node.control),
             )),
@@ -178,17 +168,17 @@ fn nodes(live: &Live, found: &mut Vec<Problem>) {
         let replace =
             "Run weir certificate renew there, or replace the files that [tls] names. It needs no restart";
         found.extend(node.certificate.map(|state| match state {
-            "ended" => {
+            CertificateState::Expired => {
                 critical(format!("The certificate of {named} has expired: clients refuse it"), replace)
             }
-            "refused" => warning(
+            CertificateState::Refused => warning(
                 format!("Node {named} refuses the files of its certificate, or they are not valid yet"),
                 format!("weir logs {id} --errors"),
             ),
             _ => warning(format!("The certificate of {named} expires within two weeks"), replace),
         }));
     }
-    let gateways = live.nodes.iter().filter(|node| node.role == "gateway" && !node.is_cache).count();
+    let gateways = live.nodes.iter().filter(|node| node.role == NodeRole::Gateway && !node.is_cache).count();
     if gateways == 2 {
         found.push(warning(
             "Two gateways: if either goes offline, the cluster loses quorum and becomes read-only".into(),
@@ -202,23 +192,23 @@ fn disks(live: &Live, found: &mut Vec<Problem>) {
         let (path, node) = (&disk.path, &disk.node);
         let named = format!("{node} on {}", disk.host);
         match (disk.state, disk.why.as_deref()) {
-            ("out", Some(BY_COMMAND)) => found.push(warning(
+            (DiskState::Out, Some(BY_COMMAND)) => found.push(warning(
                 format!("Disk {path} of {named} was taken out of service"),
                 format!("weir mountpath enable {path} --node {node}"),
             )),
-            ("out", why) => found.push(critical(
+            (DiskState::Out, why) => found.push(critical(
                 format!("Disk {path} of {named} has failed: {}", why.unwrap_or("unknown reason")),
                 format!("If the disk is healthy: weir mountpath enable {path} --node {node}. Otherwise replace it"),
             )),
-            ("stalled", _) => found.push(critical(
+            (DiskState::Stalled, _) => found.push(critical(
                 format!("Disk {path} of {named} hangs: it completes no I/O"),
                 format!("Check the device and dmesg on that host. The disk returns by itself. Otherwise replace it: weir mountpath disable {path} --node {node}"),
             )),
-            ("full", _) => found.push(critical(
+            (DiskState::Full, _) => found.push(critical(
                 format!("Disk {path} of {named} is full ({} %): it refuses writes", disk.used_percent),
                 "Delete objects, evict remote ones (weir evict -r s3://BUCKET), or add a disk (weir mountpath attach)",
             )),
-            ("high", _) => found.push(warning(
+            (DiskState::High, _) => found.push(warning(
                 format!("Disk {path} of {named} is nearly full ({} %)", disk.used_percent),
                 "Delete objects, evict remote ones (weir evict -r s3://BUCKET), or add a disk (weir mountpath attach)",
             )),
@@ -248,7 +238,7 @@ fn emptied_together(live: &Live) -> Option<Problem> {
 fn room_for_loss(live: &Live) -> Option<Problem> {
     let percent = u64::try_from(live.cluster.rebuild_percent_max?).ok()?;
     let (mut used, mut sizes) = (0, std::collections::BTreeMap::<&str, u64>::new());
-    for disk in live.disks.iter().filter(|disk| disk.state != "out") {
+    for disk in live.disks.iter().filter(|disk| disk.state != DiskState::Out) {
         used += disk.used_bytes;
         *sizes.entry(&disk.node).or_default() += disk.total_bytes;
     }
@@ -262,17 +252,17 @@ fn jobs(live: &Live, found: &mut Vec<Problem>) {
     for job in &live.jobs {
         let (id, kind, message) = (&job.id, &job.kind, job.message.as_deref().unwrap_or_default());
         match job.state {
-            "failed" => {
+            JobState::Failed => {
                 found
                     .push(warning(format!("Job {kind} {id} failed: {message}"), format!("weir job ls {id}")));
             }
-            "runs" if !message.is_empty() && kind == "rename-prefix" => found.push(warning(
+            JobState::Running if !message.is_empty() && kind == "rename-prefix" => found.push(warning(
                 format!("Job {kind} {id} cannot finish, and mounts wait for its directories: {message}"),
                 format!(
                     "Fix the cause, and the job continues. To give up and unlock them: weir job stop {id}"
                 ),
             )),
-            "runs" if !message.is_empty() => found.push(warning(
+            JobState::Running if !message.is_empty() => found.push(warning(
                 format!("Job {kind} {id} cannot finish: {message}"),
                 format!("Objects that cannot be moved are retried. Follow them: weir job ls {id}"),
             )),
@@ -293,9 +283,9 @@ fn errors(live: &Live, found: &mut Vec<Problem>) {
 
 #[cfg(test)]
 mod tests {
+    use weir_ais::live::{ClusterRow, DiskRow, JobRow, NodeRow};
     use weir_types::{BucketName, Provider};
 
-    use super::super::live::{ClusterRow, DiskRow, JobRow, NodeRow};
     use super::*;
 
     fn well() -> Live {
@@ -307,49 +297,53 @@ mod tests {
         let check = |live: Live, severity: &str, problem: &str, action: &str| {
             let found = find(&live);
             assert_eq!(found.len(), 1, "{found:?}");
-            assert_eq!(found[0].severity, severity);
+            assert_eq!(found[0].severity.as_str(), severity);
             assert!(found[0].problem.contains(problem) && found[0].action.contains(action), "{found:?}");
         };
         assert_eq!(find(&well()), []);
         check(Live::default(), "critical", "quorum", "gateways");
         let node = |role, state| NodeRow { id: "n1".into(), role, state, ..NodeRow::default() };
         let nodes = |nodes| Live { nodes, ..well() };
-        check(nodes(vec![node("target", "away")]), "critical", "503", "--lost n1");
-        check(nodes(vec![node("gateway", "away")]), "warning", "Gateway n1", "--lost n1");
-        check(nodes(vec![node("target", "silent")]), "warning", "in time", "weir logs n1");
+        check(nodes(vec![node(NodeRole::Target, NodeState::Away)]), "critical", "503", "--lost n1");
+        check(nodes(vec![node(NodeRole::Gateway, NodeState::Away)]), "warning", "Gateway n1", "--lost n1");
+        check(nodes(vec![node(NodeRole::Target, NodeState::Silent)]), "warning", "in time", "weir logs n1");
         check(
-            nodes(vec![node("gateway", "ok"), node("gateway", "ok")]),
+            nodes(vec![node(NodeRole::Gateway, NodeState::Ok), node(NodeRole::Gateway, NodeState::Ok)]),
             "warning",
             "Two gateways",
             "--role gateway",
         );
-        let cache = NodeRow { is_cache: true, ..node("gateway", "ok") };
-        assert_eq!(find(&nodes(vec![node("gateway", "ok"), cache])), []);
+        let cache = NodeRow { is_cache: true, ..node(NodeRole::Gateway, NodeState::Ok) };
+        assert_eq!(find(&nodes(vec![node(NodeRole::Gateway, NodeState::Ok), cache])), []);
         let emptied = |count| Live {
-            nodes: (0..count).map(|_| NodeRow { emptied_disks: 1, ..node("target", "ok") }).collect(),
+            nodes: (0..count)
+                .map(|_| NodeRow { emptied_disks: 1, ..node(NodeRole::Target, NodeState::Ok) })
+                .collect(),
             protected: vec![(Bucket::global(Provider::Ais, BucketName::new("kept").unwrap()), 1)],
             ..well()
         };
         assert_eq!(find(&emptied(1)), []);
         check(emptied(2), "warning", "ais://kept may be gone", "Compare");
-        let certified = |state| nodes(vec![NodeRow { certificate: Some(state), ..node("target", "ok") }]);
-        check(certified("ended"), "critical", "certificate of n1", "[tls]");
-        check(certified("refused"), "warning", "refuses the files", "weir logs n1");
-        check(certified("ends soon"), "warning", "two weeks", "[tls]");
+        let certified = |state| {
+            nodes(vec![NodeRow { certificate: Some(state), ..node(NodeRole::Target, NodeState::Ok) }])
+        };
+        check(certified(CertificateState::Expired), "critical", "certificate of n1", "[tls]");
+        check(certified(CertificateState::Refused), "warning", "refuses the files", "weir logs n1");
+        check(certified(CertificateState::ExpiresSoon), "warning", "two weeks", "[tls]");
         let disk = |state, why: Option<&str>| {
             let why = why.map(str::to_owned);
             Live { disks: vec![DiskRow { path: "/d".into(), state, why, ..DiskRow::default() }], ..well() }
         };
-        check(disk("out", Some("EIO")), "critical", "EIO", "replace");
-        check(disk("out", Some(BY_COMMAND)), "warning", "taken out", "weir mountpath enable /d");
-        check(disk("full", None), "critical", "refuses writes", "weir evict");
-        check(disk("high", None), "warning", "nearly full", "weir mountpath attach");
+        check(disk(DiskState::Out, Some("EIO")), "critical", "EIO", "replace");
+        check(disk(DiskState::Out, Some(BY_COMMAND)), "warning", "taken out", "weir mountpath enable /d");
+        check(disk(DiskState::Full, None), "critical", "refuses writes", "weir evict");
+        check(disk(DiskState::High, None), "warning", "nearly full", "weir mountpath attach");
         let job = |state, message: &str| {
             let message = Some(message.to_owned());
             Live { jobs: vec![JobRow { id: "j1".into(), state, message, ..JobRow::default() }], ..well() }
         };
-        check(job("failed", "no disk"), "warning", "no disk", "weir job ls j1");
-        check(job("runs", "2 left"), "warning", "2 left", "weir job ls j1");
+        check(job(JobState::Failed, "no disk"), "warning", "no disk", "weir job ls j1");
+        check(job(JobState::Running, "2 left"), "warning", "2 left", "weir job ls j1");
     }
 
     #[test]

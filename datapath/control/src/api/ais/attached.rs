@@ -1,9 +1,9 @@
 //! Attaches other clusters, whose buckets are then remote buckets here: `ais://@alias/bucket`.
 
 use futures_util::future::join_all;
-use serde_json::{Value, json};
+use serde_json::Value;
 use weir_agreement::{Command, runtime};
-use weir_ais::{AisError, AisOp, BucketScope};
+use weir_ais::{AisError, AisOp, BucketScope, RemoteClusterJson, RemoteClustersJson};
 use weir_cluster::{ClusterView, ConfigPatch};
 use weir_types::{Bucket, Class, Error, Namespace, OriginKind, Provider, Reason};
 
@@ -79,12 +79,20 @@ pub(super) async fn show(core: &ControlCore, view: &ClusterView) -> ControlRespo
     let rows = known.clusters.keys().map(|alias| async move {
         for url in known.urls(alias) {
             if let Ok(map) = map(core, url).await {
-                return json!({ "alias": alias, "uuid": map["uuid"], "url": url, "smap": map });
+                let uuid = map["uuid"].as_str().unwrap_or_default().into();
+                return RemoteClusterJson {
+                    alias: alias.clone(),
+                    uuid,
+                    url: Some(url.into()),
+                    smap: Some(map),
+                };
             }
         }
-        json!({ "alias": alias, "uuid": known.uuid(alias).unwrap_or("defunct"), "url": known.urls(alias).next(), "smap": null })
+        let (uuid, url) =
+            (known.uuid(alias).unwrap_or("defunct").into(), known.urls(alias).next().map(Into::into));
+        RemoteClusterJson { alias: alias.clone(), uuid, url, smap: None }
     });
-    super::json(&json!({ "a": join_all(rows).await, "ver": 1 }))
+    super::json(&RemoteClustersJson { clusters: join_all(rows).await, ver: 1 })
 }
 
 /// Lists the buckets of the origins that have an alias, including buckets that this cluster has not used yet.

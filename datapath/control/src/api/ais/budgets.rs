@@ -7,7 +7,7 @@ use weir_cluster::ClusterView;
 /// The quotas with their usage, or the rates.
 pub(super) fn listed(view: &ClusterView, op: BudgetsOp) -> Value {
     if matches!(op, BudgetsOp::Rates | BudgetsOp::SetRate) {
-        let rate = |(user, requests): (&str, u32)| RateJson { user: user.into(), requests: Some(requests) };
+        let rate = |(user, requests): (&str, u32)| RateJson { user: user.into(), requests };
         return json!(view.budgets.rates().map(rate).collect::<Vec<_>>());
     }
     let positive = |n: i64| u64::try_from(n).unwrap_or(0);

@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Serialize;
 use serde_json::json;
 use weir_agreement::Command;
-use weir_ais::{AisError, CacheOp, CacheOrder, CacheRuleJson, WriteBackJson, WriteBackOrder};
+use weir_ais::{
+    AisError, CacheBucketJson, CacheJson, CacheOp, CacheOrder, CacheRuleJson, DefaultTtlJson, WriteBackJson,
+    WriteBackOrder,
+};
 use weir_auth::Grant;
 use weir_cluster::units::print_duration;
 use weir_cluster::{CacheChange, CacheRule, ClusterView, Edit};
@@ -15,49 +17,30 @@ use weir_types::{Access, Bucket};
 use super::node::on_worker;
 use super::{Answer, behind, error, on_bucket};
 use crate::api::Asked;
-use crate::cache::{self, Fees, FiguresJson, Question};
+use crate::cache::{self, Question};
 use crate::core::ControlCore;
 
-/// A bucket in an answer.
-#[derive(Serialize)]
-struct Row {
-    bucket: String,
-    /// Only for callers who may list the whole bucket.
-    #[serde(flatten)]
-    figures: Option<FiguresJson>,
-    /// Only with the figures, and if the origin charges fees.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    fees: Option<Fees>,
-    metadata_ttl: Option<String>,
-    rules: Vec<CacheRuleJson>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    write_back: Vec<WriteBackJson>,
-}
-
-impl Row {
-    /// A bucket with the rules for the names that the caller may list. `pins` has the cached bytes of pins, if they were counted.
-    fn of(
-        view: &ClusterView,
-        bucket: &Bucket,
-        grant: &Grant,
-        pins: &BTreeMap<(Bucket, String), u64>,
-    ) -> Self {
-        let shown = |rule: &CacheRule| {
-            let mut shown = CacheRuleJson::from(rule);
-            shown.cached_bytes =
-                pins.get(&(bucket.clone(), rule.prefix.clone())).copied().filter(|_| rule.pin == Some(true));
-            shown
-        };
-        let may_see =
-            |rule: &&CacheRule| grant.require_below(Access::LIST_OBJECTS, bucket, &rule.prefix).is_ok();
-        Self {
-            bucket: bucket.to_string(),
-            figures: None,
-            fees: None,
-            write_back: Vec::new(),
-            metadata_ttl: view.cache.metadata_ttl(bucket).map(print_duration),
-            rules: view.cache.rules(bucket).iter().filter(may_see).map(shown).collect(),
-        }
+/// A bucket with the rules for the names that the caller may list. `pins` has the cached bytes of pins, if they were counted.
+fn bucket_json(
+    view: &ClusterView,
+    bucket: &Bucket,
+    grant: &Grant,
+    pins: &BTreeMap<(Bucket, String), u64>,
+) -> CacheBucketJson {
+    let shown = |rule: &CacheRule| {
+        let mut shown = CacheRuleJson::from(rule);
+        shown.cached_bytes =
+            pins.get(&(bucket.clone(), rule.prefix.clone())).copied().filter(|_| rule.pin == Some(true));
+        shown
+    };
+    let may_see = |rule: &&CacheRule| grant.require_below(Access::LIST_OBJECTS, bucket, &rule.prefix).is_ok();
+    CacheBucketJson {
+        bucket: bucket.to_string(),
+        figures: None,
+        fees: None,
+        write_back: Vec::new(),
+        metadata_ttl: view.cache.metadata_ttl(bucket).map(print_duration),
+        rules: view.cache.rules(bucket).iter().filter(may_see).map(shown).collect(),
     }
 }
 
@@ -70,7 +53,7 @@ pub(super) async fn answer(core: &ControlCore, op: CacheOp, asked: &Asked<'_>) -
             let _permit = asked.grant.require_cluster(Access::ADMIN).map_err(AisError::of)?;
             let age = CacheOp::default_in(&asked.body)?;
             core.raft.propose(Command::SetMaxAge(age)).await.map_err(error::of)?;
-            Ok(super::json(&json!({ "default_max_age": age.map(print_duration) })))
+            Ok(super::json(&DefaultTtlJson { default_max_age: age.map(print_duration) }))
         }
         CacheOp::Events => events(core, asked).await,
         CacheOp::Pending(query) => super::pending::show(core, query, asked).await,
@@ -118,7 +101,10 @@ async fn set(core: &ControlCore, order: CacheOrder, asked: &Asked<'_>) -> Answer
     set_write_back(core, &bucket, &prefix, back).await?;
     let view = core.view().map_err(error::of)?;
     let write_back = write_backs(core, &view, &[bucket.clone()].into(), &asked.grant).await;
-    Ok(super::json(&Row { write_back, ..Row::of(&view, &bucket, &asked.grant, &BTreeMap::new()) }))
+    Ok(super::json(&CacheBucketJson {
+        write_back,
+        ..bucket_json(&view, &bucket, &asked.grant, &BTreeMap::new())
+    }))
 }
 
 /// Whether a change sets something, or removes a setting that exists.
@@ -183,18 +169,18 @@ async fn show(core: &ControlCore, bucket: Option<Bucket>, asked: &Asked<'_>) -> 
         let row = |bucket: &Bucket| {
             let figures = sums.buckets.get(bucket).copied().unwrap_or_default();
             let figures = grant.require(Access::LIST_OBJECTS, bucket).is_ok().then_some(figures);
-            let fees = figures.and_then(|figures| Fees::of(bucket, &figures.counts, &view.cache));
+            let fees = figures.and_then(|figures| cache::estimate_fees(bucket, &figures.counts, &view.cache));
             let figures = figures.map(Into::into);
             let name = bucket.to_string();
             let write_back = pending.iter().filter(|rule| rule.bucket == name).cloned().collect();
-            Row { figures, fees, write_back, ..Row::of(&view, bucket, &grant, &sums.pins) }
+            CacheBucketJson { figures, fees, write_back, ..bucket_json(&view, bucket, &grant, &sums.pins) }
         };
-        super::json(&json!({
-            "buckets": Vec::from_iter(buckets.iter().map(row)),
-            "default_max_age": view.cache.default_max_age().map(print_duration),
-            "missing_targets": sums.missing,
-            "counting_targets": sums.counting,
-            "counted_seconds_ago": sums.counted_seconds_ago,
+        super::json(&json!(CacheJson {
+            buckets: Vec::from_iter(buckets.iter().map(row)),
+            default_max_age: Some(view.cache.default_max_age().map(print_duration)),
+            missing_targets: sums.missing,
+            counting_targets: sums.counting,
+            counted_seconds_ago: sums.counted_seconds_ago,
         }))
     })
     .await

@@ -105,7 +105,7 @@ pub(super) async fn change(
         ClusterPut::Node(action) => return members::act(core, &action).await,
         ClusterPut::Finalize => {
             let changed = core.raft.finalize().await.map_err(error::of)?;
-            return Ok(json(&serde_json::json!({ "format": core.raft.format(), "changed": changed })));
+            return Ok(json(&weir_ais::FinalizedJson { changed, format: core.raft.format() }));
         }
         ClusterPut::Shutdown => return members::shutdown(core).await,
         ClusterPut::Unsupported(what) => return Err(what.into()),

@@ -3,6 +3,7 @@
 use serde_json::json;
 use weir_ais::{
     AisError, ChangeJson, ChangesJson, DiscardJson, PendingAction, PendingOrder, PendingQuery, WriteBackJson,
+    WriteBacksJson,
 };
 use weir_cache::back::{Changes, Flush, expect_whole_loss};
 use weir_cluster::{ClusterView, DiscardScope, WriteBack, WriteBackEdit};
@@ -31,7 +32,7 @@ pub(super) async fn show(core: &ControlCore, query: PendingQuery, asked: &Asked<
         .iter()
         .try_for_each(|flush| flush.expect_complete(&view, &bucket, &query.prefix))
         .map_err(error::of)?;
-    Ok(super::json(&json!({ "write_back": rows })))
+    Ok(super::json(&json!(WriteBacksJson { write_back: rows })))
 }
 
 /// Carries out an action, and answers as [`show`] does. A discard answers with the figures from before.
@@ -70,7 +71,7 @@ pub(super) async fn act(core: &ControlCore, order: PendingOrder, asked: &Asked<'
                 .map(|rule| shown(&now, &bucket, rule, Ok(sums), Some(&asked.grant))),
         );
     }
-    Ok(super::json(&json!({ "write_back": rows })))
+    Ok(super::json(&json!(WriteBacksJson { write_back: rows })))
 }
 
 async fn discard(

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use serde::Serialize;
 use serde_json::json;
+use weir_ais::live::JobRow;
 use weir_ais::{AisError, BrowseOp};
 use weir_cluster::{Job, JobOrder, Selection};
 use weir_types::{Access, Bucket};
@@ -15,7 +16,7 @@ use weir_types::{Access, Bucket};
 use super::{Answer, behind, below, bucket, error, on_mask, own_jobs};
 use crate::api::Asked;
 use crate::core::ControlCore;
-use crate::page::{JobRow, job_rows};
+use crate::page::job_rows;
 
 pub(crate) use usage::PrefixCounts;
 

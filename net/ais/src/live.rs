@@ -1,0 +1,274 @@
+//! The state of the cluster that the console and `weir top` show. Programs read it too, so its names must not change.
+//!
+//! A field has a default only if an earlier release lacks it, so an incomplete report does not parse as a healthy one.
+
+#![allow(missing_docs, reason = "the names of the figures include their units")]
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use weir_cluster::Fault;
+
+use crate::{FiguresJson, NodeHealth, WriteBackJson};
+
+/// A GET of this path that accepts JSON returns a [`LiveJson`].
+pub const PATH: &str = "/metrics/live";
+
+/// The whole report.
+#[derive(Serialize, Deserialize, Default, Debug)]
+pub struct LiveJson {
+    pub cluster: ClusterRow,
+    pub nodes: Vec<NodeRow>,
+    pub disks: Vec<DiskRow>,
+    /// The running jobs come first.
+    pub jobs: Vec<JobRow>,
+    /// The busiest remote buckets come first.
+    #[serde(default)]
+    pub cache: Vec<CacheRow>,
+    #[serde(default)]
+    pub write_back: Vec<WriteBackJson>,
+    pub history: Series,
+    /// The critical problems come first.
+    pub problems: Vec<Problem>,
+}
+
+#[derive(Serialize, Deserialize, Default, Debug)]
+pub struct ClusterRow {
+    pub uuid: String,
+    pub version: String,
+    /// RFC 3339.
+    pub time: String,
+    pub buckets: usize,
+    /// Whether a majority of the gateways confirms a leader, so that this node can accept changes.
+    pub has_leader: bool,
+    /// Whether an upgrade awaits `weir cluster finalize`.
+    #[serde(default)]
+    pub needs_finalize: bool,
+    /// The share of the disks that a rebuild may fill, in percent. `None` without protected buckets.
+    pub rebuild_percent_max: Option<i64>,
+}
+
+/// The skipped fields are set only in the node that gathers the report.
+#[derive(Serialize, Deserialize, Default, Clone, Debug)]
+pub struct NodeRow {
+    pub id: String,
+    pub role: NodeRole,
+    pub address: String,
+    /// Its name, or its address if it has none.
+    #[serde(default)]
+    pub host: String,
+    /// Disks that it has found empty and taken in again since its start.
+    #[serde(default)]
+    pub emptied_disks: u64,
+    /// Whether it runs on epoll instead of io_uring.
+    #[serde(default)]
+    pub io_fallback: bool,
+    /// The failure domain of a target; empty for none.
+    pub domain: String,
+    pub state: NodeState,
+    /// The fault for which the leader has marked it.
+    #[serde(default, serialize_with = "write_fault", deserialize_with = "read_fault")]
+    pub fault: Option<Fault>,
+    /// Its own report. The page shows it among the problems.
+    #[serde(skip)]
+    pub health: Option<NodeHealth>,
+    /// `host:port` of its control listener, which identifies its process.
+    #[serde(skip)]
+    pub control: String,
+    /// `host:port` of its data listener.
+    #[serde(skip)]
+    pub data: String,
+    /// RFC 3339: since when the node is away.
+    pub away_since: Option<String>,
+    pub leads: bool,
+    /// Set if its certificate needs attention.
+    pub certificate: Option<CertificateState>,
+    pub uptime_seconds: u64,
+    /// Processor time of its process since the start, in percent of one core.
+    pub cpu_percent: f64,
+    pub memory_bytes: u64,
+    pub gets_per_second: u64,
+    pub puts_per_second: u64,
+    pub get_bytes_per_second: u64,
+    pub put_bytes_per_second: u64,
+    /// A cache node is a gateway without a vote.
+    #[serde(skip)]
+    pub is_cache: bool,
+    /// The figures that mounts have reported to it since its start, by the names of [`crate::mount::COUNTS`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub mounts: BTreeMap<String, u64>,
+    /// The mounts that report unsaved files to it, each with its user. The page shows them among the problems.
+    #[serde(skip)]
+    pub unsaved: Vec<(String, crate::mount::Unsaved)>,
+}
+
+#[derive(Serialize, Deserialize, Default, Clone, Debug)]
+pub struct DiskRow {
+    pub node: String,
+    #[serde(default)]
+    pub host: String,
+    pub path: String,
+    pub state: DiskState,
+    /// Why it is out of service.
+    pub why: Option<String>,
+    pub used_bytes: u64,
+    pub total_bytes: u64,
+    pub used_percent: i32,
+    pub devices: Vec<String>,
+    /// Utilisation of the busiest device below the mountpath, in percent.
+    pub busy_percent: i64,
+    pub read_bytes_per_second: i64,
+    pub written_bytes_per_second: i64,
+}
+
+#[derive(Serialize, Deserialize, Default, Clone, Debug)]
+pub struct JobRow {
+    pub id: String,
+    pub kind: String,
+    pub buckets: String,
+    pub started: String,
+    pub ended: Option<String>,
+    pub objects: u64,
+    pub bytes: u64,
+    pub state: JobState,
+    /// The job's error, or a message about objects that the job could not process yet.
+    pub message: Option<String>,
+}
+
+#[derive(Serialize, Deserialize, Debug)]
+pub struct CacheRow {
+    pub bucket: String,
+    #[serde(flatten)]
+    pub figures: FiguresJson,
+}
+
+/// The history as the page gets it: one number for each step, the oldest first.
+#[derive(Serialize, Deserialize, Default, Debug)]
+pub struct Series {
+    pub step_seconds: u64,
+    /// When the last step ended, in seconds since 1970.
+    pub ended: u64,
+    pub gets: Vec<u64>,
+    pub puts: Vec<u64>,
+    pub errors: Vec<u64>,
+    pub get_bytes: Vec<u64>,
+    pub put_bytes: Vec<u64>,
+    /// Average time of a request in microseconds; `null` in steps without requests.
+    pub get_micros: Vec<Option<u64>>,
+    pub put_micros: Vec<Option<u64>>,
+    /// Bytes from origins.
+    #[serde(default)]
+    pub origin_bytes: Vec<u64>,
+    /// The share of the remote bytes read that the cache had; `null` in steps without such reads.
+    #[serde(default)]
+    pub hit_percent: Vec<Option<u64>>,
+}
+
+impl Series {
+    /// The numbers of failed requests and of all requests in the last `steps` steps.
+    pub fn errors_and_requests(&self, steps: usize) -> (u64, u64) {
+        let sum = |of: &[u64]| of.iter().rev().take(steps).sum::<u64>();
+        let errors = sum(&self.errors);
+        (errors, errors + sum(&self.gets) + sum(&self.puts))
+    }
+}
+
+/// A problem, in words for people.
+#[derive(Serialize, Deserialize, PartialEq, Eq, Clone, Debug)]
+pub struct Problem {
+    pub severity: Severity,
+    pub problem: String,
+    /// A command, or a sentence.
+    pub action: String,
+}
+
+/// Declares enums whose JSON form is one word. A word that only a later release knows parses as `Unknown`.
+macro_rules! word_enums {
+    ($($name:ident { $($(#[$doc:meta])* $variant:ident = $word:literal,)* })*) => {$(
+        #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+        pub enum $name {
+            $($(#[$doc])* $variant,)*
+            #[default]
+            Unknown,
+        }
+
+        impl $name {
+            pub fn as_str(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $word,)*
+                    Self::Unknown => "unknown",
+                }
+            }
+        }
+
+        impl Serialize for $name {
+            fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+                to.serialize_str(self.as_str())
+            }
+        }
+
+        impl<'de> Deserialize<'de> for $name {
+            fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+                Ok(match String::deserialize(from)?.as_str() {
+                    $($word => Self::$variant,)*
+                    _ => Self::Unknown,
+                })
+            }
+        }
+    )*};
+}
+
+word_enums! {
+    NodeRole {
+        Gateway = "gateway",
+        Target = "target",
+    }
+    NodeState {
+        Ok = "ok",
+        /// The leader has marked the node offline.
+        Away = "away",
+        /// The node did not respond for this report.
+        Silent = "silent",
+        Maintenance = "maintenance",
+        Leaving = "leaving",
+        /// The target holds no replicas.
+        Degraded = "degraded",
+    }
+    CertificateState {
+        Expired = "ended",
+        Refused = "refused",
+        ExpiresSoon = "ends soon",
+    }
+    DiskState {
+        Ok = "ok",
+        /// Above `space.highwm`.
+        High = "high",
+        /// Above `space.out_of_space`.
+        Full = "full",
+        Stalled = "stalled",
+        Leaving = "leaving",
+        /// Out of service.
+        Out = "out",
+    }
+    JobState {
+        Running = "runs",
+        Done = "done",
+        Stopped = "stopped",
+        Failed = "failed",
+    }
+    Severity {
+        /// Clients get errors, or data is in danger.
+        Critical = "critical",
+        Warning = "warning",
+    }
+}
+
+fn write_fault<S: Serializer>(fault: &Option<Fault>, to: S) -> Result<S::Ok, S::Error> {
+    fault.map(Fault::as_str).serialize(to)
+}
+
+/// A fault that only a later release knows still shows in the node's state, and among the problems.
+fn read_fault<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Fault>, D::Error> {
+    let name = Option::<String>::deserialize(from)?;
+    Ok(Fault::ALL.into_iter().find(|fault| name.as_deref() == Some(fault.as_str())))
+}
