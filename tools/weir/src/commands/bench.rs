@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde_json::json;
+use weir_client::{AccessKey, Client};
 use weir_load::bench::{Bench, Dirs, Room, Settings, Target};
 use weir_load::cli::Time;
 use weir_load::{Api, Bytes, Endpoint};
@@ -14,7 +15,6 @@ use weir_types::{Bucket, BucketName, Provider};
 
 use super::token_of;
 use crate::cli::Common;
-use crate::client::Client;
 use crate::error::ToolError;
 use crate::interrupt;
 use crate::output::Output;
@@ -169,6 +169,12 @@ fn cluster(
     let is_secure = Endpoint::resolve(endpoint.trim())?.is_secure;
     let key = super::key_of_environment().filter(|_| args.s3 || (is_secure && token.is_none()));
     let client = Client::new(endpoint, token)?.signing(key.clone());
+    let key = key.map(|AccessKey { id, secret, session }| weir_load::AccessKey {
+        id,
+        secret,
+        session,
+        region: "us-east-1".into(),
+    });
     let (api, urls) = match args.s3 || key.is_some() {
         true => {
             let (nodes, left_out) = client.spread().map_err(with_rights)?;
@@ -188,7 +194,7 @@ fn cluster(
             api,
             access_key: key.clone(),
             bucket: bucket.name.to_string(),
-            token: client.token().filter(|_| key.is_none()).map(str::to_owned),
+            token: client.token().filter(|_| key.is_none()),
             disks,
             pid: None,
         };
@@ -205,8 +211,8 @@ fn cluster(
 }
 
 /// Adds to a refusal which rights the benchmark needs.
-fn with_rights(error: ToolError) -> ToolError {
-    match error {
+fn with_rights(error: impl Into<ToolError>) -> ToolError {
+    match error.into() {
         ToolError::Refused { status: status @ (401 | 403), message } => {
             let advice = "the benchmark creates buckets, so it needs a token of `weir token`, or the key of a user with --admin";
             ToolError::Refused { status, message: format!("{message}; {advice}") }

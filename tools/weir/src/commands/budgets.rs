@@ -2,12 +2,10 @@
 
 use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCompleter;
-use serde_json::{Value, json};
-use ureq::http::Method;
+use serde_json::json;
+use weir_ais::{QuotaMsg, RateMsg};
 
 use super::Context;
-use super::user::text;
-use crate::client::Payload;
 use crate::complete;
 use crate::error::ToolError;
 use crate::output::{printable, size, table};
@@ -70,21 +68,6 @@ pub(crate) struct RateRmArgs {
     users: Vec<String>,
 }
 
-/// Sends a change. The answer has no body.
-fn put(context: &Context, path: &str, body: &Value) -> Result<(), ToolError> {
-    context.client.send(Method::PUT, path, &[], Payload::Json(body)).map(drop)
-}
-
-fn listed(context: &Context, path: &str) -> Result<Vec<Value>, ToolError> {
-    match context.client.json(Method::GET, path, Payload::None)? {
-        Value::Array(all) => Ok(all),
-        other => {
-            let got = other.to_string().chars().take(200).collect();
-            Err(ToolError::Protocol { what: path.into(), expected: "an array", got })
-        }
-    }
-}
-
 pub(crate) fn quota(context: &Context, command: QuotaCommand) -> Result<(), ToolError> {
     match command {
         QuotaCommand::Set(QuotaArgs { bucket, bytes, objects }) => {
@@ -95,30 +78,29 @@ pub(crate) fn quota(context: &Context, command: QuotaCommand) -> Result<(), Tool
                 );
                 return Err(ToolError::Usage(text));
             }
-            let quota = json!({ "bucket": bucket.0.to_string(), "bytes": bytes, "objects": objects });
-            put(context, "/v1/quotas", &quota)?;
+            let quota = QuotaMsg { bucket: bucket.0.to_string(), bytes: bytes.map(Into::into), objects };
+            context.client.set_quota(&quota)?;
             context.output.result(&quota, |out| writeln!(out, "{} has a quota", bucket.0))
         }
         QuotaCommand::Rm(QuotaRmArgs { buckets }) => {
             let names: Vec<String> = buckets.iter().map(|bucket| bucket.0.to_string()).collect();
             for name in &names {
-                put(context, "/v1/quotas", &json!({ "bucket": name }))?;
+                context.client.set_quota(&QuotaMsg { bucket: name.clone(), bytes: None, objects: None })?;
             }
             removed(context, &names)
         }
         QuotaCommand::Ls => {
-            let quotas = listed(context, "/v1/quotas")?;
+            let quotas = context.client.quotas()?;
             context.output.result(&quotas, |out| {
                 let mut table = table(["bucket", "size", "of", "objects", "of"]);
                 for quota in &quotas {
-                    let number = |field| quota.get(field).and_then(Value::as_u64);
                     let or_any = |text: Option<String>| text.unwrap_or_else(|| "any".into());
                     table.add_row([
-                        printable(text(quota, "bucket")),
-                        size(number("used_bytes").unwrap_or(0)),
-                        or_any(number("bytes").map(size)),
-                        number("used_objects").unwrap_or(0).to_string(),
-                        or_any(number("objects").map(|n| n.to_string())),
+                        printable(&quota.bucket),
+                        size(quota.used_bytes),
+                        or_any(quota.bytes.map(size)),
+                        quota.used_objects.to_string(),
+                        or_any(quota.objects.map(|n| n.to_string())),
                     ]);
                 }
                 writeln!(out, "{table}")
@@ -130,25 +112,24 @@ pub(crate) fn quota(context: &Context, command: QuotaCommand) -> Result<(), Tool
 pub(crate) fn rate(context: &Context, command: RateCommand) -> Result<(), ToolError> {
     match command {
         RateCommand::Set(RateArgs { user, requests }) => {
-            let rate = json!({ "user": user, "requests": requests });
-            put(context, "/v1/rates", &rate)?;
-            context.output.result(&rate, |out| {
-                writeln!(out, "{} may send {requests} requests per second", printable(&user))
+            let rate = RateMsg { user, requests: Some(requests) };
+            context.client.set_rate(&rate)?;
+            context.output.result(&json!(rate), |out| {
+                writeln!(out, "{} may send {requests} requests per second", printable(&rate.user))
             })
         }
         RateCommand::Rm(RateRmArgs { users }) => {
             for user in &users {
-                put(context, "/v1/rates", &json!({ "user": user, "requests": null }))?;
+                context.client.set_rate(&RateMsg { user: user.clone(), requests: None })?;
             }
             removed(context, &users)
         }
         RateCommand::Ls => {
-            let rates = listed(context, "/v1/rates")?;
+            let rates = context.client.rates()?;
             context.output.result(&rates, |out| {
                 let mut table = table(["user", "requests per second"]);
                 for rate in &rates {
-                    let requests = rate.get("requests").and_then(Value::as_u64).unwrap_or(0);
-                    table.add_row([printable(text(rate, "user")), requests.to_string()]);
+                    table.add_row([printable(&rate.user), rate.requests.to_string()]);
                 }
                 writeln!(out, "{table}")
             })

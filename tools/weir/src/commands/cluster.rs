@@ -11,8 +11,8 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand, ValueEnum};
 use clap_complete::engine::ArgValueCompleter;
 use serde::Serialize;
-use serde_json::{Value, json};
-use ureq::http::Method;
+use serde_json::json;
+use weir_ais::{NetJson, NodeActionKind, SmapJson};
 use weir_node::parse_address;
 
 pub(crate) use members::{Member, lost_with};
@@ -20,7 +20,6 @@ pub(crate) use rest::{unrest, until};
 
 use super::Context;
 use super::flush::warn_of_pending;
-use crate::client::{Client, Payload};
 use crate::complete;
 use crate::error::ToolError;
 
@@ -154,29 +153,24 @@ pub(crate) fn run(context: &Context, command: ClusterCommand) -> Result<(), Tool
     match command {
         ClusterCommand::Add(args) => add(context, args),
         ClusterCommand::SetPrimary(args) => {
-            let path = format!("/v1/cluster/proxy/{}", args.node);
-            context.client.send(Method::PUT, &path, &[], Payload::None)?;
-            tell(context, &args.node, "leads the cluster", "")
+            context.client.set_leader(&args.node)?;
+            tell(context, &args.node, "leads the cluster", None)
         }
-        ClusterCommand::Maintenance(args) => {
-            let value = json!({ "sid": args.node, "skip_rebalance": args.no_rebalance });
-            match args.stop {
-                true => act(context, "stop-maintenance", &args.node, value, "is back from maintenance"),
-                false => act(context, "start-maintenance", &args.node, value, "is in maintenance"),
-            }
+        ClusterCommand::Maintenance(MaintenanceArgs { node, stop, no_rebalance }) => {
+            let (kind, outcome) = match stop {
+                true => (NodeActionKind::StopMaintenance, "is back from maintenance"),
+                false => (NodeActionKind::StartMaintenance, "is in maintenance"),
+            };
+            tell(context, &node, outcome, context.client.act_on_node(&node, kind, no_rebalance)?)
         }
-        ClusterCommand::Remove(RemoveArgs { node, lost: false }) => {
-            act(context, "decommission-node", &node, json!({ "sid": node }), "leaves the cluster")
-        }
+        ClusterCommand::Remove(RemoveArgs { node, lost: false }) => decommission(context, &node),
         ClusterCommand::Remove(RemoveArgs { node, lost: true }) => remove_lost(context, &node),
         ClusterCommand::Wait { timeout } => rest::wait(context, timeout),
         ClusterCommand::Finalize(args) => finalize(context, args.force),
         ClusterCommand::Stop(args) => {
             warn_of_pending(context);
-            let path = "/v1/cluster";
-            let body = json!({ "action": "shutdown-node", "value": { "sid": args.node } });
-            context.client.send(Method::PUT, path, &[], Payload::Json(&body))?;
-            tell(context, &args.node, "stops, and stays on the map", "")
+            context.client.act_on_node(&args.node, NodeActionKind::Shutdown, false)?;
+            tell(context, &args.node, "stops, and stays on the map", None)
         }
         ClusterCommand::Shutdown(args) => shutdown(context, args.force),
         ClusterCommand::Backup(args) => recovery::backup(context, &args),
@@ -192,12 +186,11 @@ fn finalize(context: &Context, force: bool) -> Result<(), ToolError> {
     {
         return Err(ToolError::Usage("the cluster was not finalized".into()));
     }
-    let result =
-        context.client.json(Method::PUT, "/v1/cluster", Payload::Json(&json!({ "action": "finalize" })))?;
-    let state = if result["changed"] == true { "is" } else { "was already" };
+    let result = context.client.finalize()?;
+    let state = if result.changed { "is" } else { "was already" };
     context
         .output
-        .result(&result, |out| writeln!(out, "the cluster {state} finalized at format {}", result["format"]))
+        .result(&result, |out| writeln!(out, "the cluster {state} finalized at format {}", result.format.0))
 }
 
 /// Takes a node off the map, or else the nodes that were lost with the host of this name.
@@ -208,7 +201,10 @@ fn remove_lost(context: &Context, name: &str) -> Result<(), ToolError> {
         false => vec![name.to_owned()],
     };
     confirm_loss(context.output)?;
-    ids.iter().try_for_each(|id| act(context, "rm-unsafe", id, json!({ "sid": id }), "is off the map"))?;
+    for id in &ids {
+        let job = context.client.act_on_node(id, NodeActionKind::RemoveUnsafe, false)?;
+        tell(context, id, "is off the map", job)?;
+    }
     warn_of_pending(context);
     Ok(())
 }
@@ -237,7 +233,7 @@ fn add(context: &Context, args: AddArgs) -> Result<(), ToolError> {
             ToolError::Usage(format!("expected a port with {ports} more after it: {}", args.listen))
         })
     };
-    let map = map(&context.client)?;
+    let map = context.client.cluster_map()?;
     let node = NewNode {
         role: args.role,
         intra_control: args.intra_control.map_or_else(|| after(1), Ok)?,
@@ -245,15 +241,13 @@ fn add(context: &Context, args: AddArgs) -> Result<(), ToolError> {
         dir: args.dir,
         listen: args.listen,
         seeds: seeds(&map)?,
-        join_cluster: id(&map)?,
+        join_cluster: map.uuid.clone(),
         join_secret: args.join_secret,
         intra_tls: intra_tls(&map),
         mountpaths: args.mountpath,
     };
     let mut text = toml::to_string(&node).map_err(|error| ToolError::Usage(error.to_string()))?;
-    let remote = context.client.json(Method::GET, "/v1/daemon?what=backends", Payload::None)?;
-    if matches!(node.role, NewRole::Target | NewRole::Both)
-        && remote.as_array().is_some_and(|providers| !providers.is_empty())
+    if matches!(node.role, NewRole::Target | NewRole::Both) && !context.client.remote_providers()?.is_empty()
     {
         text.push_str(ORIGINS);
     }
@@ -265,35 +259,17 @@ fn add(context: &Context, args: AddArgs) -> Result<(), ToolError> {
 }
 
 /// The strictest `intra_tls` with which a new node can talk to all nodes of a map. `None` if no node encrypts.
-fn intra_tls(map: &Value) -> Option<&'static str> {
-    let with_keys = map.get("nodes_with_keys")?.as_array()?.len();
-    let nodes: usize =
-        ["pmap", "tmap"].iter().filter_map(|part| Some(map.get(part)?.as_object()?.len())).sum();
-    Some(if with_keys >= nodes { "required" } else { "on" })
-}
-
-/// The cluster map, as the connected node has it.
-pub(crate) fn map(client: &Client) -> Result<Value, ToolError> {
-    client.json(Method::GET, "/v1/daemon?what=smap", Payload::None)
-}
-
-/// The ID of a map's cluster.
-pub(crate) fn id(map: &Value) -> Result<String, ToolError> {
-    let missing =
-        || ToolError::Protocol { what: "the cluster map".into(), expected: "a UUID", got: "none".into() };
-    map.get("uuid").and_then(Value::as_str).map(str::to_owned).ok_or_else(missing)
+fn intra_tls(map: &SmapJson) -> Option<&'static str> {
+    let with_keys = map.nodes_with_keys.len();
+    (with_keys > 0).then(|| if with_keys >= map.nodes().count() { "required" } else { "on" })
 }
 
 /// The addresses at which other nodes reach the gateways of a map.
-pub(crate) fn seeds(map: &Value) -> Result<Vec<String>, ToolError> {
-    let of = |node: &Value, net: &str| {
-        let url = node.pointer(&format!("/{net}/direct_url")).and_then(Value::as_str)?;
-        Some(url.split_once("://").map_or(url, |(_, authority)| authority).to_owned())
-    };
-    let gateways = map.pointer("/pmap").and_then(Value::as_object).into_iter().flatten();
-    let seeds = gateways.filter_map(|(_, node)| {
-        let control = of(node, "intra_control_net")?;
-        (Some(&control) != of(node, "public_net").as_ref()).then_some(control)
+pub(crate) fn seeds(map: &SmapJson) -> Result<Vec<String>, ToolError> {
+    let authority = |net: &NetJson| net.direct_url.rsplit("://").next().unwrap_or_default().to_owned();
+    let seeds = map.pmap.values().filter_map(|node| {
+        let control = authority(&node.intra_control_net);
+        (control != authority(&node.public_net)).then_some(control)
     });
     let seeds: Vec<String> = seeds.collect();
     match seeds.is_empty() {
@@ -311,20 +287,18 @@ fn shutdown(context: &Context, force: bool) -> Result<(), ToolError> {
     if !force && context.output.ask(question)? == Some(false) {
         return Err(ToolError::Usage("nothing was stopped".into()));
     }
-    let body = json!({ "action": "shutdown", "value": null });
-    context.client.send(Method::PUT, "/v1/cluster", &[], Payload::Json(&body))?;
+    context.client.shut_down()?;
     context.output.result(&json!({ "outcome": "stops" }), |out| {
         writeln!(out, "all nodes stop; start their processes again, in any order, and the cluster is back")
     })
 }
 
-/// Sends an action on a node to the cluster. Returns the ID of the rebalance, if the action starts one.
-fn act(context: &Context, action: &str, node: &str, value: Value, outcome: &str) -> Result<(), ToolError> {
-    let map = map(&context.client)?;
-    let body = json!({ "action": action, "value": value });
-    let job = context.client.begin(Method::PUT, "/v1/cluster", &body)?.unwrap_or_default();
-    tell(context, node, outcome, &job)?;
-    if let Some(since) = silent_since(&map, node).filter(|_| action == "decommission-node") {
+fn decommission(context: &Context, node: &str) -> Result<(), ToolError> {
+    let map = context.client.cluster_map()?;
+    let job = context.client.act_on_node(node, NodeActionKind::Decommission, false)?;
+    tell(context, node, "leaves the cluster", job)?;
+    if let Some(since) = map.pmap.get(node).or(map.tmap.get(node)).and_then(|node| node.silent_since.as_ref())
+    {
         eprintln!(
             "{node} has been offline since {since}, and its objects move when it is back. If it is lost: \
              weir cluster remove --lost {node}"
@@ -333,18 +307,12 @@ fn act(context: &Context, action: &str, node: &str, value: Value, outcome: &str)
     Ok(())
 }
 
-/// The time at which the cluster lost contact with a node; `None` while it has contact.
-fn silent_since<'m>(map: &'m Value, node: &str) -> Option<&'m str> {
-    let nodes = ["pmap", "tmap"].into_iter().filter_map(|part| map.get(part)?.get(node));
-    nodes.filter_map(|node| node.get("silent_since")?.as_str()).next()
-}
-
 /// Prints the outcome of a command, and the job that it began, if any.
-fn tell(context: &Context, node: &str, outcome: &str, job: &str) -> Result<(), ToolError> {
-    let value = json!({ "node": node, "outcome": outcome, "job": (!job.is_empty()).then_some(job) });
+fn tell(context: &Context, node: &str, outcome: &str, job: Option<String>) -> Result<(), ToolError> {
+    let value = json!({ "node": node, "outcome": outcome, "job": job });
     context.output.result(&value, |out| {
         writeln!(out, "{node} {outcome}")?;
-        if !job.is_empty() {
+        if let Some(job) = &job {
             writeln!(out, "objects move by rebalance {job}: `weir wait {job}` waits for its end")?;
         }
         Ok(())
@@ -353,10 +321,19 @@ fn tell(context: &Context, node: &str, outcome: &str, job: &str) -> Result<(), T
 
 #[cfg(test)]
 mod tests {
+    use weir_ais::SnodeJson;
+
     use super::*;
 
-    fn gateway(public: &str, control: &str) -> Value {
-        json!({"public_net": {"direct_url": public}, "intra_control_net": {"direct_url": control}})
+    /// A map of the gateways `g1`, `g2` and so on, by their public and control URLs.
+    fn gateways(urls: &[(&str, &str)]) -> SmapJson {
+        let net = |url: &str| NetJson { direct_url: url.into(), ..NetJson::default() };
+        let nodes = urls.iter().map(|(public, control)| SnodeJson {
+            public_net: net(public),
+            intra_control_net: net(control),
+            ..SnodeJson::default()
+        });
+        SmapJson { pmap: (1..).map(|n| format!("g{n}")).zip(nodes).collect(), ..SmapJson::default() }
     }
 
     #[test]
@@ -388,12 +365,9 @@ mod tests {
 
     #[test]
     fn a_new_node_asks_all_gateways() {
-        let map = json!({"pmap": {
-            "p1": gateway("http://h1:8080", "http://h1:8081"),
-            "p2": gateway("https://h2:8080", "https://h2:8081"),
-        }});
+        let map = gateways(&[("http://h1:8080", "http://h1:8081"), ("https://h2:8080", "https://h2:8081")]);
         assert_eq!(seeds(&map).unwrap(), ["h1:8081", "h2:8081"]);
-        let alone = json!({"pmap": {"p1": gateway("http://h1:8080", "http://h1:8080")}});
+        let alone = gateways(&[("http://h1:8080", "http://h1:8080")]);
         assert!(matches!(seeds(&alone), Err(ToolError::Usage(_))));
     }
 }

@@ -2,19 +2,15 @@
 
 use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCompleter;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use serde_json::{Map, Value, json};
-use ureq::http::Method;
+use serde_json::{Map, Value};
+use weir_ais::Document;
+use weir_cluster::ClusterConfig;
 
 use super::Context;
 use super::settings::{self, Settings};
-use crate::client::Payload;
 use crate::complete;
 use crate::error::ToolError;
 use crate::output::{printable, table};
-
-/// Read-only members of the configuration document.
-const FACTS: [&str; 4] = ["uuid", "lastupdate_time", "config_version", "ext"];
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum ConfigCommand {
@@ -58,9 +54,10 @@ pub(crate) fn run(context: &Context, command: ConfigCommand) -> Result<(), ToolE
 
 /// The settings of the cluster.
 pub(crate) fn read(context: &Context) -> Result<Settings, ToolError> {
-    let document = context.client.json(Method::GET, "/v1/daemon?what=cluster_config", Payload::None)?;
-    let mut settings = Settings::of(&document);
-    settings.0.retain(|(name, _)| !FACTS.contains(&name.split('.').next().unwrap_or_default()));
+    let mut settings = Settings::of(&context.client.config()?);
+    settings
+        .0
+        .retain(|(name, _)| !ClusterConfig::SHOWN.contains(&name.split('.').next().unwrap_or_default()));
     Ok(settings)
 }
 
@@ -81,11 +78,9 @@ fn show(context: &Context, names: &[String]) -> Result<(), ToolError> {
 fn set(context: &Context, new: Vec<(String, Value)>) -> Result<(), ToolError> {
     let before = read(context)?;
     let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-    let escaped = |text: &str| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
-    let pairs: Vec<_> =
-        new.iter().map(|(name, value)| format!("{}={}", escaped(name), escaped(&text(value)))).collect();
-    let target = format!("/v1/cluster/set-config?{}", pairs.join("&"));
-    context.client.send(Method::PUT, &target, &[], Payload::None)?;
+    context
+        .client
+        .set_config(&Vec::from_iter(new.iter().map(|(name, value)| (name.as_str(), text(value)))))?;
     let names: Vec<_> = new.into_iter().map(|(name, _)| name).collect();
     settings::changes(context, &before, &read(context)?, &names, None)
 }
@@ -96,7 +91,6 @@ fn reset(context: &Context, force: bool) -> Result<(), ToolError> {
         return Err(ToolError::Usage("nothing was changed".into()));
     }
     let before = read(context)?;
-    let body = json!({ "action": "reset-config", "value": null });
-    context.client.send(Method::PUT, "/v1/cluster", &[], Payload::Json(&body))?;
+    context.client.reset_config()?;
     settings::changes(context, &before, &read(context)?, &[], None)
 }

@@ -7,21 +7,19 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use serde_json::{Value, json};
-use ureq::http::Method;
+use serde_json::json;
+use weir_ais::{PendingAction, PendingMsg};
+use weir_client::Client;
+use weir_client::api::Backlog;
 use weir_types::limits::ORIGIN_DOUBT_SECONDS;
 
 use super::Context;
-use super::user::text;
-use crate::client::{Client, Payload};
 use crate::complete;
 use crate::error::ToolError;
 use crate::output::{printable, size};
 use crate::progress::Progress;
 use crate::uri::Uri;
 
-const PATH: &str = "/v1/cache/pending";
 /// Pause between two questions.
 const LOOK: Duration = Duration::from_millis(100);
 /// The time that an answer gets even after the deadline.
@@ -58,29 +56,28 @@ pub(crate) struct FlushArgs {
 }
 
 pub(crate) fn run(context: &Context, args: &FlushArgs) -> Result<(), ToolError> {
-    let (bucket, prefix) = (args.uri.bucket.to_string(), &args.uri.name);
+    let (bucket, prefix) = (&args.uri.bucket, &args.uri.name);
     let (place, began) = (printable(&format!("{bucket}/{prefix}")), Instant::now());
     let deadline = args.timeout.and_then(|seconds| began.checked_add(Duration::from_secs(seconds)));
     if args.discard {
         return discard::run(context, args, deadline);
     }
     let action = match args {
-        FlushArgs { resume: true, .. } => "resume",
-        FlushArgs { accept_loss: true, .. } => "accept_loss",
-        _ => "retry",
+        FlushArgs { resume: true, .. } => PendingAction::Resume,
+        FlushArgs { accept_loss: true, .. } => PendingAction::AcceptLoss,
+        _ => PendingAction::Retry,
     };
-    let rules = act(context, deadline, json!({ "bucket": bucket, "prefix": prefix, "action": action }))?;
+    let rules = act(context, deadline, PendingMsg::new(bucket, prefix, action))?;
     if rules.is_empty() {
         context.output.note(&format!("{place} has no write-back, so no change waits for its origin"));
     }
     // The figures are those of whole rules.
-    let wider = rules.iter().map(|rule| text(rule, "prefix")).find(|rule| rule.len() < prefix.len());
+    let wider = rules.iter().map(|rule| &rule.prefix).find(|rule| rule.len() < prefix.len());
     let place = wider.map_or(place, |rule| printable(&format!("{bucket}/{rule}")));
-    let sum = |name| rules.iter().map(|rule| figure(rule, name)).sum::<u64>();
-    let (changes, bytes) = (sum("changes"), sum("bytes"));
+    let changes: u64 = rules.iter().map(|rule| rule.pending.changes).sum();
+    let bytes = rules.iter().map(|rule| rule.pending.bytes).sum();
     let progress = Progress::start(&place, bytes, !context.output.json);
-    let waited =
-        rules.iter().try_for_each(|rule| wait(context, (&bucket, prefix), rule, &progress, deadline));
+    let waited = rules.iter().try_for_each(|rule| wait(context, &args.uri, rule, &progress, deadline));
     progress.end();
     waited?;
     let seconds = began.elapsed().as_secs_f64();
@@ -104,51 +101,45 @@ pub(crate) fn run(context: &Context, args: &FlushArgs) -> Result<(), ToolError> 
 /// Warns of pending changes, and of those that may be lost, for a command that stops or removes nodes.
 pub(super) fn warn_of_pending(context: &Context) {
     let deadline = Some(Instant::now() + 2 * ANSWER_MIN);
-    let Ok(all) = ask(context, deadline, |client| client.json(Method::GET, "/v1/cache", Payload::None))
-    else {
-        return;
+    let all = match ask(context, deadline, |client| client.cache(None)) {
+        Ok(all) => all,
+        Err(error @ ToolError::Protocol { .. }) => {
+            return context.output.note(&format!("warning: the pending changes are unknown: {error}"));
+        }
+        Err(_) => return,
     };
-    let buckets = all["buckets"].as_array().into_iter().flatten();
-    for rule in buckets.flat_map(|bucket| bucket["write_back"].as_array().into_iter().flatten()) {
-        let (place, loss) = (format!("{}/{}", text(rule, "bucket"), text(rule, "prefix")), &rule["loss"]);
+    for rule in all.buckets.iter().flat_map(|bucket| &bucket.write_back) {
+        let place = format!("{}/{}", rule.bucket, rule.prefix);
         let keep = format!("keep the cluster's disks until `weir flush {place}` succeeds");
-        let warning = match rule["pending"]["changes"].as_u64() {
-            _ if loss.is_object() => format!("{}. {}", text(loss, "problem"), text(loss, "action")),
-            Some(0) => continue,
-            Some(count) => format!(
-                "{place} has {count} pending with {} that its origin lacks: {keep}",
-                size(figure(rule, "bytes"))
+        let warning = match (&rule.loss, &rule.pending) {
+            (Some(loss), _) => format!("{}. {}", loss.problem, loss.action),
+            (None, Some(pending)) if pending.changes == 0 => continue,
+            (None, Some(pending)) => format!(
+                "{place} has {} pending with {} that its origin lacks: {keep}",
+                pending.changes,
+                size(pending.bytes)
             ),
-            None => format!("{place} may have pending changes: {keep}"),
+            (None, None) => format!("{place} may have pending changes: {keep}"),
         };
         context.output.note(&format!("warning: {}", printable(&warning)));
     }
 }
 
 /// Sends an action, and returns the rules in the response.
-fn act(context: &Context, deadline: Option<Instant>, order: Value) -> Result<Vec<Value>, ToolError> {
-    rules(ask(context, deadline, move |client| client.json(Method::POST, PATH, Payload::Json(&order)))?)
-}
-
-/// A response without figures must not pass for one without pending changes.
-fn rules(answer: Value) -> Result<Vec<Value>, ToolError> {
-    let rules = answer["write_back"]
-        .as_array()
-        .filter(|all| all.iter().all(|rule| rule["pending"]["changes"].is_u64()));
-    let expected = "the number of pending changes";
-    rules.cloned().ok_or_else(|| ToolError::Protocol { what: PATH.into(), expected, got: "none".into() })
+fn act(context: &Context, deadline: Option<Instant>, order: PendingMsg) -> Result<Vec<Backlog>, ToolError> {
+    ask(context, deadline, move |client| client.act_on_pending(&order))
 }
 
 /// Makes a call, and stops waiting for it at the deadline.
-fn ask(
+fn ask<T: Send + 'static>(
     context: &Context,
     deadline: Option<Instant>,
-    call: impl FnOnce(&Client) -> Result<Value, ToolError> + Send + 'static,
-) -> Result<Value, ToolError> {
-    let Some(deadline) = deadline else { return call(&context.client) };
+    call: impl FnOnce(&Client) -> weir_client::Result<T> + Send + 'static,
+) -> Result<T, ToolError> {
+    let Some(deadline) = deadline else { return Ok(call(&context.client)?) };
     let ((tell, told), client) = (mpsc::channel(), context.client.clone());
     #[expect(clippy::disallowed_methods, reason = "a command has no plan of CPUs")]
-    std::thread::spawn(move || drop(tell.send(call(&client))));
+    std::thread::spawn(move || drop(tell.send(call(&client).map_err(ToolError::from))));
     let silent = || {
         ToolError::Pending(
             "timed out, and the cluster does not say what is pending: see `weir show cluster`".into(),
@@ -158,37 +149,29 @@ fn ask(
         .map_err(|_| silent())?
 }
 
-fn figure(rule: &Value, name: &str) -> u64 {
-    rule["pending"][name].as_u64().unwrap_or(0)
-}
-
 /// Waits until the origin has the changes that a rule had in its `first` answer.
 fn wait(
     context: &Context,
-    (bucket, prefix): (&str, &str),
-    first: &Value,
+    uri: &Uri,
+    first: &Backlog,
     progress: &Progress,
     deadline: Option<Instant>,
 ) -> Result<(), ToolError> {
-    // The longer prefix names only this rule, and the caller has its rights there.
-    let prefix = std::cmp::max_by_key(prefix, text(first, "prefix"), |prefix| prefix.len());
-    let [bucket, prefix] = [bucket, prefix].map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC));
-    let since = first["index"].as_u64().unwrap_or(u64::MAX);
-    let target =
-        format!("{PATH}?bucket={bucket}&prefix={prefix}&until={}&since={since}", figure(first, "stamp"));
-    let (mut rule, mut shown, mut answered, mut told) = (first.clone(), 0, Instant::now(), false);
+    let (mut pending, mut shown, mut answered, mut told) = (first.pending.clone(), 0, Instant::now(), false);
     let (mut last, mut advanced, mut explained) = ((0, 0), Instant::now(), false);
     loop {
-        let left = figure(&rule, "bytes").saturating_sub(figure(&rule, "staged_bytes"));
-        let done = figure(first, "bytes").saturating_sub(left).max(shown);
+        let left = pending.bytes.saturating_sub(pending.staged_bytes);
+        let done = first.pending.bytes.saturating_sub(left).max(shown);
         progress.add(usize::try_from(done - shown).unwrap_or(0));
         shown = done;
-        let (changes, stuck) = (figure(&rule, "changes"), &rule["pending"]["stuck"]);
-        let problem = printable(text(stuck, "problem").trim_end_matches('.'));
+        let (changes, stuck) = (pending.changes, pending.stuck.as_ref());
+        let [problem, action] = stuck
+            .map_or(["", ""], |stuck| [stuck.problem.trim_end_matches('.'), &stuck.action])
+            .map(printable);
         if changes == 0 {
             return Ok(());
-        } else if stuck["lasting"] == true {
-            return Err(ToolError::Pending(format!("{problem}. {}", printable(text(stuck, "action")))));
+        } else if stuck.is_some_and(|stuck| stuck.lasting) {
+            return Err(ToolError::Pending(format!("{problem}. {action}")));
         } else if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
             let why = if problem.is_empty() { problem } else { format!("; {problem}") };
             return Err(ToolError::Pending(format!(
@@ -196,7 +179,7 @@ fn wait(
                 size(left)
             )));
         } else if !problem.is_empty() && !std::mem::replace(&mut told, true) {
-            context.output.note(&format!("{problem}. {}", printable(text(stuck, "action"))));
+            context.output.note(&format!("{problem}. {action}"));
         }
         if std::mem::replace(&mut last, (changes, left)) != (changes, left) {
             advanced = Instant::now();
@@ -207,9 +190,10 @@ fn wait(
             ));
         }
         std::thread::sleep(LOOK);
-        let target = target.clone();
-        match ask(context, deadline, move |client| client.json(Method::GET, &target, Payload::None)) {
-            Ok(answer) => (rule, answered) = (rules(answer)?.pop().unwrap_or_default(), Instant::now()),
+        let (uri, first) = (uri.clone(), first.clone());
+        match ask(context, deadline, move |client| client.still_pending(&uri.bucket, &uri.name, &first)) {
+            Ok(Some(rest)) => (pending, answered) = (rest, Instant::now()),
+            Ok(None) => return Ok(()),
             Err(error) if error.may_pass() && answered.elapsed() < SILENCE_MAX => {}
             Err(error) => return Err(error),
         }

@@ -2,14 +2,12 @@
 
 use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCompleter;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use serde_json::{Value, json};
-use ureq::http::Method;
+use serde_json::json;
+use weir_ais::{KeyMsg, NewKeyJson, RotateMsg};
+use weir_client::api::Json;
 
 use super::Context;
 use super::rights::{self, Rights};
-use super::user::{all, text};
-use crate::client::Payload;
 use crate::complete;
 use crate::error::ToolError;
 use crate::output::{printable, table};
@@ -73,12 +71,12 @@ pub(crate) fn run(context: &Context, command: KeyCommand) -> Result<(), ToolErro
         KeyCommand::Create(args) => create(context, args),
         KeyCommand::Ls(args) => ls(context, args.user.as_deref()),
         KeyCommand::Rotate(args) => {
-            let body = json!({ "days": args.days, "kept_days": args.keep });
-            print(context, &context.client.json(Method::POST, &target(&args.id), Payload::Json(&body))?)
+            let body = RotateMsg { days: args.days, kept_days: Some(args.keep) };
+            print(context, &context.client.rotate_key(&args.id, &body)?)
         }
         KeyCommand::Rm(args) => {
             for id in &args.ids {
-                context.client.send(Method::DELETE, &target(id), &[], Payload::None)?;
+                context.client.revoke_key(id)?;
             }
             context.output.result(&json!({ "removed": args.ids }), |out| {
                 args.ids.iter().try_for_each(|id| writeln!(out, "removed {}", printable(id)))
@@ -87,57 +85,44 @@ pub(crate) fn run(context: &Context, command: KeyCommand) -> Result<(), ToolErro
     }
 }
 
-fn target(id: &str) -> String {
-    format!("/v1/keys/{}", utf8_percent_encode(id, NON_ALPHANUMERIC))
-}
-
 fn create(context: &Context, args: CreateArgs) -> Result<(), ToolError> {
-    let mut body = json!({ "user": args.user, "days": args.days });
-    if !args.rights.are_none() {
-        body["rights"] = args.rights.json();
-    }
+    let rights = (!args.rights.are_none()).then(|| args.rights.list());
+    let mut body = KeyMsg { user: args.user, rights, days: args.days, ..KeyMsg::default() };
     if let Some(id) = args.id {
         // Other users of the host can read the arguments of a command, but not its environment.
         let secret = std::env::var("WEIR_KEY_SECRET").map_err(|_| {
             ToolError::Usage("--id: expected the secret of the key in the variable WEIR_KEY_SECRET".into())
         })?;
-        (body["id"], body["secret"]) = (id.into(), secret.into());
+        (body.id, body.secret) = (Some(id), Some(secret));
     }
-    print(context, &context.client.json(Method::POST, "/v1/keys", Payload::Json(&body))?)
+    print(context, &context.client.create_key(&body)?)
 }
 
 /// Prints a new key in the form that shells and S3 clients take.
-fn print(context: &Context, key: &Value) -> Result<(), ToolError> {
+fn print(context: &Context, key: &Json<NewKeyJson>) -> Result<(), ToolError> {
     context.output.result(key, |out| {
-        writeln!(out, "AWS_ACCESS_KEY_ID={}", printable(text(key, "id")))?;
-        writeln!(out, "AWS_SECRET_ACCESS_KEY={}", printable(text(key, "secret")))
+        writeln!(out, "AWS_ACCESS_KEY_ID={}", printable(&key.id))?;
+        writeln!(out, "AWS_SECRET_ACCESS_KEY={}", printable(&key.secret))
     })
 }
 
 fn ls(context: &Context, of: Option<&str>) -> Result<(), ToolError> {
-    let users = all(context)?;
-    let mut keys = Vec::new();
-    for user in users.iter().filter(|user| of.is_none_or(|of| text(user, "name") == of)) {
-        for key in user.get("keys").and_then(Value::as_array).into_iter().flatten() {
-            let mut key = key.clone();
-            key["user"] = text(user, "name").into();
-            keys.push(key);
-        }
-    }
-    context.output.result(&keys, |out| {
+    let mut users = context.client.users()?;
+    users.retain(|user| of.is_none_or(|of| user.name == of));
+    let keys = || users.iter().flat_map(|user| user.keys.iter().map(move |key| (user.name.as_str(), key)));
+    let with_users = keys().map(|(user, key)| {
+        let mut key = key.raw().clone();
+        key["user"] = user.into();
+        key
+    });
+    context.output.result(&Vec::from_iter(with_users), |out| {
         let mut table = table(["key", "user", "created", "expires", "permissions"]);
-        for key in &keys {
-            let day = |field| text(key, field).get(..10).unwrap_or("never").to_owned();
-            let has_ended = key.get("ended").and_then(Value::as_bool).unwrap_or(false);
-            let ends = if has_ended { format!("{} (ended)", day("ends")) } else { day("ends") };
-            let rights = key.get("rights").map_or("all of the user".into(), rights::shown);
-            table.add_row([
-                printable(text(key, "id")),
-                printable(text(key, "user")),
-                day("created"),
-                ends,
-                rights,
-            ]);
+        for (user, key) in keys() {
+            let day = |time: &str| String::from_iter(time.chars().take(10));
+            let ends =
+                key.ends.as_deref().map_or("never".into(), day) + if key.ended { " (ended)" } else { "" };
+            let rights = key.rights.as_deref().map_or("all of the user".into(), rights::shown);
+            table.add_row([printable(&key.id), printable(user), day(&key.created), ends, rights]);
         }
         writeln!(out, "{table}")
     })

@@ -8,11 +8,10 @@ use std::time::Duration;
 
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
-use serde_json::{Value, json};
-use ureq::http::Method;
+use serde_json::json;
+use weir_client::api::LogLevel;
 
 use super::Context;
-use crate::client::Payload;
 use crate::complete;
 use crate::error::ToolError;
 
@@ -74,23 +73,13 @@ fn last(text: &str, lines: usize) -> &str {
     text.get(from..).unwrap_or_default()
 }
 
-fn target(args: &LogsArgs) -> (String, Vec<(&'static str, String)>) {
-    let severity = if args.errors { "error" } else { "info" };
-    match &args.node {
-        Some(node) => {
-            (format!("/v1/reverse/daemon?what=log&severity={severity}"), vec![("Ais-Node-Id", node.clone())])
-        }
-        None => (format!("/v1/daemon?what=log&severity={severity}"), Vec::new()),
-    }
+fn level(args: &LogsArgs) -> LogLevel {
+    if args.errors { LogLevel::Error } else { LogLevel::Info }
 }
 
 /// Reads the log, starting at byte offset `from`.
 fn read(context: &Context, args: &LogsArgs, from: usize) -> Result<String, ToolError> {
-    let (target, headers) = target(args);
-    let target = format!("{target}&offset={from}");
-    let mut answer = context.client.send(Method::GET, &target, &headers, Payload::None)?;
-    let text = answer.body_mut().with_config().lossy_utf8(true).read_to_string();
-    text.map_err(|e| ToolError::Protocol { what: target, expected: "the text of a log", got: e.to_string() })
+    Ok(context.client.log(args.node.as_deref(), level(args), from)?)
 }
 
 /// Prints log lines. With `--json`, each line is a separate JSON object, because a followed log has no end.
@@ -106,12 +95,7 @@ fn print(context: &Context, text: &str) -> Result<(), ToolError> {
 fn save(context: &Context, args: &LogsArgs, dir: PathBuf) -> Result<(), ToolError> {
     let nodes = match &args.node {
         Some(node) => vec![node.clone()],
-        None => {
-            let map = context.client.json(Method::GET, "/v1/daemon?what=smap", Payload::None)?;
-            let nodes =
-                ["pmap", "tmap"].into_iter().filter_map(|part| map.get(part).and_then(Value::as_object));
-            nodes.flatten().map(|(id, _)| id.clone()).collect()
-        }
+        None => context.client.cluster_map()?.nodes().map(|(id, _)| id.clone()).collect(),
     };
     fs::create_dir_all(&dir).map_err(ToolError::file(&dir))?;
     let (mut saved, mut failed) = (Vec::new(), Vec::new());
@@ -137,16 +121,7 @@ fn archive(
     node: &str,
     dir: &std::path::Path,
 ) -> Result<PathBuf, ToolError> {
-    let severity = if args.errors { "error" } else { "info" };
-    let target = format!("/v1/reverse/daemon?what=log&all=true&severity={severity}");
-    let headers = [("Ais-Node-Id", node.to_owned())];
-    let mut answer = context.client.send(Method::GET, &target, &headers, Payload::None)?;
-    let bytes = answer.body_mut().read_to_vec();
-    let bytes = bytes.map_err(|e| ToolError::Protocol {
-        what: target,
-        expected: "an archive",
-        got: e.to_string(),
-    })?;
+    let bytes = context.client.log_archive(node, level(args))?;
     // Valid IDs have only letters and digits. Replace other characters, so that no name can lead out of the directory.
     let name: String = node
         .chars()

@@ -5,12 +5,12 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use serde_json::{Value, json};
-use ureq::http::Method;
+use serde::Serialize;
+use serde_json::json;
+use weir_ais::{Capacity, Mountpaths, Snap};
+use weir_client::api::MountpathAction::{self, Attach, Check, Detach, Disable, Enable};
 
 use super::Context;
-use crate::client::Payload;
 use crate::error::ToolError;
 use crate::output::{printable, size};
 
@@ -85,35 +85,22 @@ pub(crate) fn run(context: &Context, command: MountpathCommand) -> Result<(), To
     match command {
         MountpathCommand::List(args) => list(context, args.node.as_deref()),
         MountpathCommand::Attach(args) => {
-            let label = args
-                .label
-                .map(|label| format!("?mountpath_label={}", utf8_percent_encode(&label, NON_ALPHANUMERIC)));
-            change(context, Method::PUT, "attach-mp", &args.change, &label.unwrap_or_default())
+            change(context, &args.change, Attach { label: args.label.as_deref() })
         }
-        MountpathCommand::Enable(args) => change(context, Method::POST, "enable-mp", &args, ""),
-        MountpathCommand::Detach(args) => {
-            change(context, Method::DELETE, "detach-mp", &args.change, how(args.no_resilver))
-        }
+        MountpathCommand::Enable(args) => change(context, &args, Enable),
+        MountpathCommand::Detach(args) => change(context, &args.change, Detach { drain: !args.no_resilver }),
         MountpathCommand::Disable(args) => {
-            change(context, Method::POST, "disable-mp", &args.change, how(args.no_resilver))
+            change(context, &args.change, Disable { drain: !args.no_resilver })
         }
-        MountpathCommand::Check(args) => {
-            let target = target(context, args.node.as_deref(), &args.path)?;
-            send(context, Method::POST, "fshc-mp", &target, &args.path, "")?;
-            tell(context, &args.path, "is being checked: `weir mountpath list` shows the outcome")
+        MountpathCommand::Check(CheckArgs { path, node }) => {
+            change(context, &ChangeArgs { path, node, no_wait: true }, Check)
         }
     }
 }
 
-fn how(no_resilver: bool) -> &'static str {
-    if no_resilver { "?dntres=true" } else { "" }
-}
-
 /// IDs of the targets on the map.
 fn targets(context: &Context) -> Result<Vec<String>, ToolError> {
-    let map = context.client.json(Method::GET, "/v1/daemon?what=smap", Payload::None)?;
-    let targets = map.pointer("/tmap").and_then(Value::as_object);
-    Ok(targets.into_iter().flatten().map(|(id, _)| id.clone()).collect())
+    Ok(context.client.cluster_map()?.tmap.keys().cloned().collect())
 }
 
 /// The target that the user names, or else the only one, or the only one with the mountpath `path`.
@@ -124,8 +111,8 @@ fn target(context: &Context, node: Option<&str>, path: &str) -> Result<String, T
     let all = targets(context)?;
     // A target that does not answer may have the path too.
     let has_path = |target: &str| {
-        let states = about(context, target, "mountpaths", Payload::None).ok()?;
-        Some(["available", "waiting_dd", "disabled"].iter().any(|state| lists(&states, state, path)))
+        let Mountpaths { available, waiting_dd, disabled, .. } = context.client.mountpaths(target).ok()?;
+        Some([available, waiting_dd, disabled].iter().flatten().any(|known| known == path))
     };
     let possible: Vec<_> =
         all.iter().map(|id| (id, has_path(id))).filter(|(_, has)| *has != Some(false)).collect();
@@ -135,34 +122,22 @@ fn target(context: &Context, node: Option<&str>, path: &str) -> Result<String, T
     }
 }
 
-/// A target's answer to a query about itself.
-fn about(context: &Context, target: &str, what: &str, body: Payload<'_>) -> Result<Value, ToolError> {
-    let path = format!("/v1/reverse/daemon?what={what}");
-    let headers = [("Ais-Node-Id", target.to_owned())];
-    let mut response = context.client.send(Method::GET, &path, &headers, body)?;
-    response.body_mut().read_json().map_err(|e| ToolError::Protocol {
-        what: path,
-        expected: "JSON",
-        got: e.to_string(),
-    })
-}
-
 fn list(context: &Context, node: Option<&str>) -> Result<(), ToolError> {
     let nodes = match node {
         Some(node) => vec![node.to_owned()],
         None => targets(context)?,
     };
-    let mut all = serde_json::Map::new();
+    let mut all = BTreeMap::new();
     for node in nodes {
-        let states = about(context, &node, "mountpaths", Payload::None)?;
-        let space = about(context, &node, "disk", Payload::None)?;
+        let states = context.client.mountpaths(&node)?;
+        let space = context.client.capacity(&node)?;
         all.insert(node, rows(&states, &space));
     }
-    context.output.result(&Value::Object(all.clone()), |out| {
+    context.output.result(&all, |out| {
         let headings = ["target", "mountpath", "label", "state", "used %", "free", "disks"];
         let mut table = crate::output::table(headings);
         for (node, paths) in &all {
-            for (path, row) in paths.as_object().into_iter().flatten() {
+            for (path, row) in paths {
                 table.add_row(cells(node, path, row));
             }
         }
@@ -170,67 +145,53 @@ fn list(context: &Context, node: Option<&str>) -> Result<(), ToolError> {
     })
 }
 
+/// A mountpath in the JSON output. One that is out of service has no space. Byte counts are strings, as in AIS.
+#[derive(Serialize)]
+struct Row {
+    avail: Option<String>,
+    disks: Option<Vec<String>>,
+    label: Option<String>,
+    pct_used: Option<i32>,
+    state: &'static str,
+    used: Option<String>,
+    why: Option<String>,
+}
+
 /// The mountpaths of a target with their state and space, by path.
-fn rows(states: &Value, space: &Value) -> Value {
-    let mut paths = BTreeMap::new();
-    for (state, word) in
-        [("available", "in service"), ("waiting_dd", "leaving"), ("disabled", "out of service")]
-    {
-        for path in states.get(state).and_then(Value::as_array).into_iter().flatten() {
-            let Some(path) = path.as_str() else { continue };
-            let space = space.pointer("/mountpaths").and_then(|all| all.get(path));
-            let field = |name: &str| space.and_then(|s| s.get(name)).cloned().unwrap_or(Value::Null);
-            let row = json!({
-                "state": word,
-                "why": states.get("why").and_then(|why| why.get(path)),
-                "label": field("mountpath_label"),
-                "used": field("used"),
-                "avail": field("avail"),
-                "pct_used": field("pct_used"),
-                "disks": field("disks"),
-            });
-            paths.insert(path.to_owned(), row);
+fn rows(states: &Mountpaths, capacity: &Capacity) -> BTreeMap<String, Row> {
+    let (Mountpaths { available, waiting_dd, disabled, why }, mut rows) = (states, BTreeMap::new());
+    for (paths, state) in [(available, "in service"), (waiting_dd, "leaving"), (disabled, "out of service")] {
+        for path in paths {
+            let space = capacity.mountpaths.get(path);
+            let row = Row {
+                avail: space.map(|space| space.avail.to_string()),
+                disks: space.map(|space| space.disks.clone()),
+                label: space.map(|space| space.mountpath_label.clone()),
+                pct_used: space.map(|space| space.pct_used),
+                state,
+                used: space.map(|space| space.used.to_string()),
+                why: why.get(path).cloned(),
+            };
+            rows.insert(path.clone(), row);
         }
     }
-    json!(paths)
+    rows
 }
 
 /// A mountpath's line of the table.
-fn cells(node: &str, path: &str, row: &Value) -> [String; 7] {
-    let text = |name: &str| match row.get(name) {
-        Some(Value::String(text)) => text.clone(),
-        Some(Value::Array(names)) => names.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(" "),
-        Some(Value::Null) | None => String::new(),
-        Some(other) => other.to_string(),
-    };
-    let state = match text("why") {
-        why if why.is_empty() => text("state"),
-        why => format!("{}: {}", text("state"), printable(&why)),
-    };
-    let free = text("avail").parse().map(size).unwrap_or_default();
+fn cells(node: &str, path: &str, row: &Row) -> [String; 7] {
     [
         node.to_owned(),
         printable(path),
-        printable(&text("label")),
-        state,
-        text("pct_used"),
-        free,
-        text("disks"),
+        row.label.as_deref().map(printable).unwrap_or_default(),
+        match row.why.as_deref() {
+            None | Some("") => row.state.into(),
+            Some(why) => format!("{}: {}", row.state, printable(why)),
+        },
+        row.pct_used.map(|percent| percent.to_string()).unwrap_or_default(),
+        row.avail.as_ref().and_then(|bytes| bytes.parse().ok()).map(size).unwrap_or_default(),
+        row.disks.as_deref().unwrap_or_default().join(" "),
     ]
-}
-
-fn send(
-    context: &Context,
-    method: Method,
-    action: &str,
-    target: &str,
-    path: &str,
-    query: &str,
-) -> Result<(), ToolError> {
-    let body = json!({ "action": action, "value": path });
-    let headers = [("Ais-Node-Id", target.to_owned())];
-    let to = format!("/v1/reverse/daemon/mountpaths{query}");
-    context.client.send(method, &to, &headers, Payload::Json(&body)).map(drop)
 }
 
 /// Prints the outcome of a command.
@@ -240,111 +201,74 @@ fn tell(context: &Context, path: &str, outcome: &str) -> Result<(), ToolError> {
         .result(&json!({ "mountpath": path, "outcome": outcome }), |out| writeln!(out, "{path} {outcome}"))
 }
 
-fn change(
-    context: &Context,
-    method: Method,
-    action: &str,
-    args: &ChangeArgs,
-    query: &str,
-) -> Result<(), ToolError> {
-    let target = target(context, args.node.as_deref(), &args.path)?;
-    let before = about(context, &target, "mountpaths", Payload::None)?;
-    if action == "enable-mp" && lists(&before, "available", &args.path) {
-        return tell(context, &args.path, "is in service already");
+fn change(context: &Context, args: &ChangeArgs, action: MountpathAction<'_>) -> Result<(), ToolError> {
+    let (client, path) = (&context.client, &args.path);
+    let target = target(context, args.node.as_deref(), path)?;
+    if action == Enable && client.mountpaths(&target)?.available.contains(path) {
+        return tell(context, path, "is in service already");
     }
-    let earlier = Resilver::last(context, &target)?;
-    send(context, method, action, &target, &args.path, query)?;
-    let moves = query != how(true);
-    if moves && !args.no_wait {
-        let stays = matches!(action, "attach-mp" | "enable-mp");
-        wait(context, &target, &args.path, stays, &earlier)?;
+    if args.no_wait || matches!(action, Detach { drain: false } | Disable { drain: false }) {
+        client.act_on_mountpath(&target, path, action)?;
+    } else {
+        let earlier = client.last_resilver(&target)?.filter(Snap::has_ended).map(|snap| snap.id);
+        client.act_on_mountpath(&target, path, action)?;
+        wait(context, &target, path, matches!(action, Attach { .. } | Enable), earlier.as_deref())?;
     }
-    tell(context, &args.path, outcome(action, moves, args.no_wait))
+    tell(context, path, outcome(action, args.no_wait))
 }
 
 /// The state of a mountpath after the command, in words that follow its path.
-fn outcome(action: &str, moves: bool, no_wait: bool) -> &'static str {
-    match (action, moves) {
-        ("detach-mp", false) => "is detached. Objects that were only there are lost to the cluster",
-        ("disable-mp", false) => {
+fn outcome(action: MountpathAction<'_>, no_wait: bool) -> &'static str {
+    match action {
+        Check => "is being checked: `weir mountpath list` shows the outcome",
+        Detach { drain: false } => "is detached. Objects that were only there are lost to the cluster",
+        Disable { drain: false } => {
             "is out of service. Its objects answer 503 until `weir mountpath enable`. Its cached copies of remote \
              objects are dropped, because they may be outdated by then"
         }
-        ("detach-mp" | "disable-mp", true) if no_wait => {
+        Detach { .. } | Disable { .. } if no_wait => {
             "is being emptied: `weir mountpath list` shows when it has left"
         }
-        ("detach-mp", true) => "is detached and not in use any more: it can be unmounted",
-        ("disable-mp", true) => "is empty and out of service",
-        (_, _) if no_wait => "is in service, and objects move to it: `weir show job resilver`",
-        (_, _) => "is in service",
+        Detach { drain: true } => "is detached and not in use any more: it can be unmounted",
+        Disable { drain: true } => "is empty and out of service",
+        Attach { .. } | Enable if no_wait => {
+            "is in service, and objects move to it: `weir show job resilver`"
+        }
+        Attach { .. } | Enable => "is in service",
     }
 }
 
-/// Whether a target lists the mountpath `path` under this state.
-fn lists(states: &Value, state: &str, path: &str) -> bool {
-    let paths = states.get(state).and_then(Value::as_array);
-    paths.is_some_and(|paths| paths.iter().any(|p| p == path))
-}
-
 /// Waits until a mountpath is in service, or out of it, and the target's resilver has ended. Prints the progress
-/// meanwhile.
+/// meanwhile. `earlier` is the ID of a resilver that ended before this change.
 fn wait(
     context: &Context,
     target: &str,
     path: &str,
     stays: bool,
-    earlier: &Resilver,
+    earlier: Option<&str>,
 ) -> Result<(), ToolError> {
     let mut told = None;
     loop {
         // A resilver begins a moment after the change that needs it.
         sleep(LOOK);
-        let states = about(context, target, "mountpaths", Payload::None)?;
-        let there = lists(&states, "available", path) == stays && !lists(&states, "waiting_dd", path);
-        let now = Resilver::last(context, target)?;
-        // Ignore a resilver that ended before this change.
-        let is_ours = now.id != earlier.id || !earlier.ended;
-        if is_ours && context.progress && told.as_ref() != Some(&now.moved) {
-            eprintln!("moved {} objects, {} bytes", now.moved.0, now.moved.1);
-            told = Some(now.moved);
-        }
-        match (now.ended, now.error) {
-            (true, Some(error)) if is_ours => {
-                return Err(ToolError::Refused { status: 500, message: printable(&error) });
+        let states = context.client.mountpaths(target)?;
+        let lists = |paths: &[String]| paths.iter().any(|known| known == path);
+        if let Some(snap) =
+            context.client.last_resilver(target)?.filter(|snap| Some(snap.id.as_str()) != earlier)
+        {
+            let moved = (snap.stats.loc_objs, snap.stats.loc_bytes);
+            if context.progress && told.replace(moved) != Some(moved) {
+                eprintln!("moved {} objects, {} bytes", moved.0, moved.1);
             }
-            (true, _) if there => return Ok(()),
-            _ => {}
+            if !snap.has_ended() {
+                continue;
+            }
+            if !snap.err.is_empty() {
+                return Err(ToolError::Refused { status: 500, message: printable(&snap.err) });
+            }
         }
-    }
-}
-
-/// A target's part of its last resilver.
-#[derive(Debug, PartialEq, Eq)]
-struct Resilver {
-    /// The job's ID; empty if the target has run no resilver.
-    id: String,
-    ended: bool,
-    error: Option<String>,
-    /// Objects and bytes.
-    moved: (String, String),
-}
-
-impl Resilver {
-    fn last(context: &Context, target: &str) -> Result<Self, ToolError> {
-        let snaps = about(context, target, "qryxstats", Payload::Json(&json!({ "kind": "resilver" })))?;
-        let snaps = snaps.get(target).and_then(Value::as_array).cloned().unwrap_or_default();
-        let begun = |snap: &Value| snap.get("start-time").and_then(Value::as_str).map(str::to_owned);
-        Ok(Self::of(&snaps.into_iter().max_by_key(begun).unwrap_or_default()))
-    }
-
-    fn of(snap: &Value) -> Self {
-        let text = |path: &str| snap.pointer(path).and_then(Value::as_str);
-        let count = |path: &str| text(path).unwrap_or("0").to_owned();
-        Self {
-            id: text("/id").unwrap_or_default().to_owned(),
-            ended: text("/end-time").is_none_or(|time| !time.starts_with("0001")),
-            error: text("/err").filter(|error| !error.is_empty()).map(str::to_owned),
-            moved: (count("/stats/loc-objs"), count("/stats/loc-bytes")),
+        if lists(&states.available) == stays && !lists(&states.waiting_dd) {
+            return Ok(());
         }
     }
 }
@@ -357,21 +281,16 @@ mod tests {
     fn a_disk_out_of_service_says_why() {
         let states = json!({ "available": ["/d/0"], "waiting_dd": [], "disabled": ["/d/1"],
             "why": { "/d/1": "no identity\u{1b}" } });
-        let space =
-            json!({ "mountpaths": { "/d/0": { "avail": "566231040", "pct_used": 7, "disks": ["sda"] } } });
-        let rows = rows(&states, &space);
+        let space = weir_ais::CapacityMountpath {
+            avail: 540 << 20,
+            pct_used: 7,
+            disks: vec!["sda".into()],
+            ..Default::default()
+        };
+        let rows =
+            rows(&serde_json::from_value(states).unwrap(), &Capacity::new([("/d/0".into(), space)].into()));
         let cells = |path: &str| cells("t", path, &rows[path]).join("|");
         assert_eq!(cells("/d/0"), "t|/d/0||in service|7|540.0 MiB|sda");
         assert_eq!(cells("/d/1"), "t|/d/1||out of service: no identity\\u{1b}|||");
-    }
-
-    #[test]
-    fn a_resilver_is_read() {
-        let none = Resilver::of(&Value::Null);
-        assert!(none.ended && none.id.is_empty());
-        let runs = json!({ "id": "r1", "end-time": "0001-01-01T00:00:00Z", "err": "",
-            "stats": { "loc-objs": "5", "loc-bytes": "70" } });
-        let moved = ("5".to_owned(), "70".to_owned());
-        assert_eq!(Resilver::of(&runs), Resilver { id: "r1".into(), ended: false, error: None, moved });
     }
 }

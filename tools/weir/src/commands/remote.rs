@@ -2,10 +2,9 @@
 
 use clap::Subcommand;
 use serde_json::json;
-use ureq::http::Method;
+use weir_ais::RemoteClusterJson;
 
 use super::Context;
-use crate::client::Payload;
 use crate::error::ToolError;
 use crate::output::printable;
 
@@ -29,34 +28,25 @@ pub(crate) enum RemoteCommand {
 }
 
 pub(crate) fn run(context: &Context, command: RemoteCommand) -> Result<(), ToolError> {
-    let change = |action: &str, alias: &str, url: String| {
-        let headers = [("Ais-Remote-Ais-Alias", alias.to_owned()), ("Ais-Remote-Ais-Url", url)];
-        context
-            .client
-            .send(Method::PUT, &format!("/v1/cluster/{action}?what=remote"), &headers, Payload::None)
-            .map(drop)
-    };
     match command {
         RemoteCommand::Attach { alias, urls } => {
-            urls.into_iter().try_for_each(|url| change("attach", &alias, url))?
+            urls.iter().try_for_each(|url| context.client.attach_cluster(&alias, url))?
         }
-        RemoteCommand::Detach { alias } => change("detach", &alias, String::new())?,
+        RemoteCommand::Detach { alias } => context.client.detach_cluster(&alias)?,
         RemoteCommand::Ls => {}
     }
-    let all = context.client.json(Method::GET, "/v1/cluster?what=remote", Payload::None)?;
-    let rows = all["a"].as_array().into_iter().flatten().map(|row| {
-        let state = if row["smap"].is_null() { "offline" } else { "online" };
-        json!({ "alias": row["alias"], "state": state, "uuid": row["uuid"], "url": row["url"] })
-    });
-    let rows: Vec<_> = rows.collect();
-    context.output.result(&json!(rows), |out| {
-        if rows.is_empty() {
+    let all = context.client.remote_clusters()?;
+    let state = |one: &RemoteClusterJson| if one.smap.is_some() { "online" } else { "offline" };
+    let rows = all
+        .iter()
+        .map(|one| json!({ "alias": one.alias, "state": state(one), "uuid": one.uuid, "url": one.url }));
+    context.output.result(&Vec::from_iter(rows), |out| {
+        if all.is_empty() {
             writeln!(out, "no cluster is attached")?;
         }
-        rows.iter().try_for_each(|row| {
-            let [alias, state, url] =
-                ["alias", "state", "url"].map(|name| printable(row[name].as_str().unwrap_or_default()));
-            writeln!(out, "ais://@{alias} is {state} at {url}")
+        all.iter().try_for_each(|one| {
+            let url = printable(one.url.as_deref().unwrap_or_default());
+            writeln!(out, "ais://@{} is {} at {url}", printable(&one.alias), state(one))
         })
     })
 }

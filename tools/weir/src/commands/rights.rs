@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 use clap::Args;
-use serde_json::{Value, json};
+use weir_ais::Right;
 
 use crate::output::printable;
 use crate::uri::Uri;
@@ -67,24 +67,24 @@ impl Rights {
     }
 
     /// The rights as the cluster reads them.
-    pub(crate) fn json(&self) -> Value {
-        let right = |allow: Value, on: &Place| json!({ "allow": allow, "on": on.0 });
-        let everything = self.admin.then(|| right(json!(["admin"]), &Place("*".into())));
-        let read = self.read.iter().map(|on| right(json!(["read", "list"]), on));
-        let write = self.write.iter().map(|on| right(json!(["write", "delete"]), on));
-        let single = self.allow.iter().map(|Single(words, on)| right(json!(words), on));
+    pub(crate) fn list(&self) -> Vec<Right> {
+        let right = |allow: &[&str], on: &Place| Right {
+            allow: allow.iter().map(ToString::to_string).collect(),
+            on: on.0.clone(),
+        };
+        let everything = self.admin.then(|| right(&["admin"], &Place("*".into())));
+        let read = self.read.iter().map(|on| right(&["read", "list"], on));
+        let write = self.write.iter().map(|on| right(&["write", "delete"], on));
+        let single =
+            self.allow.iter().map(|Single(words, on)| Right { allow: words.clone(), on: on.0.clone() });
         everything.into_iter().chain(read).chain(write).chain(single).collect()
     }
 }
 
 /// Rights in a cell of a table.
-pub(crate) fn shown(rights: &Value) -> String {
-    let right = |right: &Value| {
-        let words =
-            right.get("allow").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
-        let on = right.get("on").and_then(Value::as_str).unwrap_or_default();
-        format!("{}={}", words.collect::<Vec<_>>().join(","), printable(on))
-    };
-    let all: Vec<String> = rights.as_array().into_iter().flatten().map(right).collect();
+pub(crate) fn shown(rights: &[Right]) -> String {
+    let all = Vec::from_iter(
+        rights.iter().map(|Right { allow, on }| format!("{}={}", allow.join(","), printable(on))),
+    );
     if all.is_empty() { "none".into() } else { all.join(" ") }
 }

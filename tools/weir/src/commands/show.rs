@@ -7,13 +7,13 @@ use std::time::{Duration, SystemTime};
 use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCompleter;
 use serde_json::{Value, json};
-use ureq::http::Method;
+use weir_ais::SnodeJson;
+use weir_cluster::NodeFlags;
 use weir_types::Access;
 
 use super::job::seconds;
 use super::settings::Settings;
 use super::{Context, parallel};
-use crate::client::Payload;
 use crate::complete;
 use crate::error::ToolError;
 use crate::output::table;
@@ -51,41 +51,38 @@ pub(crate) fn run(context: &Context, command: ShowCommand) -> Result<(), ToolErr
 const LOOKS: usize = 16;
 
 fn cluster(context: &Context) -> Result<(), ToolError> {
-    let map = context.client.json(Method::GET, "/v1/daemon?what=smap", Payload::None)?;
+    let map = context.client.cluster_map()?;
     if context.output.json {
         return context.output.result(&map, |_| Ok(()));
     }
-    let nodes = |key| map.pointer(key).and_then(Value::as_object).into_iter().flatten();
     // The map still lists a node that is away, because the node returns with its objects.
     let away = Mutex::new(BTreeSet::new());
-    let ids = nodes("/pmap").chain(nodes("/tmap")).map(|(id, _)| Ok(id));
+    let ids = map.nodes().map(|(id, _)| Ok(id));
     parallel::run(LOOKS, ids, |id| {
-        if !context.client.answers(id) {
+        if !context.client.responds(id) {
             away.lock().unwrap_or_else(PoisonError::into_inner).insert(id.clone());
         }
         Ok(0)
     })?;
     let away = away.into_inner().unwrap_or_else(PoisonError::into_inner);
-    let text = |v: &Value, path: &str| v.pointer(path).and_then(Value::as_str).unwrap_or("").to_owned();
-    let primary = text(&map, "/proxy_si/daemon_id");
     context.output.result(&map, |out| {
-        writeln!(out, "cluster {}, map version {}", text(&map, "/uuid"), text(&map, "/version"))?;
+        writeln!(out, "cluster {}, map version {}", map.uuid, map.version)?;
         let mut table = table(["role", "node", "address", "state"]);
-        for (key, role) in [("/pmap", "gateway"), ("/tmap", "target")] {
-            for (id, node) in nodes(key) {
-                let state = state(node, *id == primary, away.contains(id));
-                table.add_row([role, id, &text(node, "/public_net/direct_url"), &state]);
+        for (nodes, role) in [(&map.pmap, "gateway"), (&map.tmap, "target")] {
+            for (id, node) in nodes {
+                let state = state(node, map.is_leader(id), away.contains(id));
+                table.add_row([role, id, &node.public_net.direct_url, &state]);
             }
         }
         writeln!(out, "{table}")
     })?;
-    if map["needs_finalize"] == true {
+    if map.needs_finalize {
         context.output.note(
             "the upgrade is not finalized: when every node runs the new release and you will not roll back, run \
              `weir cluster finalize`",
         );
     }
-    if !context.client.is_led() {
+    if context.client.lacks_leader() {
         context.output.note(
             "this node has no contact with a leader: the map may be stale, and the cluster is read-only until \
              the gateways have a quorum",
@@ -95,16 +92,13 @@ fn cluster(context: &Context) -> Result<(), ToolError> {
 }
 
 /// Describes a node's role and state. The text is empty for an ordinary node in service.
-fn state(node: &Value, is_primary: bool, is_away: bool) -> String {
-    const NON_ELECTABLE: u64 = 1;
-    const MAINTENANCE: u64 = 4;
-    const DECOMMISSION: u64 = 8;
-    const MOVED: u64 = 16;
-    let flags = node.get("flags").and_then(Value::as_u64).unwrap_or_default();
-    let rests = flags & MAINTENANCE != 0 && flags & DECOMMISSION == 0;
+fn state(node: &SnodeJson, is_primary: bool, is_away: bool) -> String {
+    let flags = NodeFlags(node.flags);
+    let is_drained = flags.any(NodeFlags::MAINTENANCE_REBALANCED);
+    let rests = flags.any(NodeFlags::MAINTENANCE) && !flags.any(NodeFlags::DECOMMISSION);
     // The map does not yet mark a node that has just died, and a gateway without a leader marks none. `is_away` covers
     // these nodes, because they fail the probe.
-    let since = node.get("silent_since").and_then(Value::as_str);
+    let since = node.silent_since.as_deref();
     // Scripts match `away` and `primary`, so those words stay in front.
     let away = format!(
         "away{} (offline)",
@@ -112,10 +106,10 @@ fn state(node: &Value, is_primary: bool, is_away: bool) -> String {
     );
     let words = [
         (is_primary, "primary (leader)"),
-        (flags & NON_ELECTABLE != 0, "cache"),
-        (flags & DECOMMISSION != 0, "leaving"),
-        (rests && flags & MOVED == 0, "in maintenance"),
-        (rests && flags & MOVED != 0, "in maintenance: its objects have moved, it can be stopped"),
+        (flags.any(NodeFlags::NON_ELECTABLE), "cache"),
+        (flags.any(NodeFlags::DECOMMISSION), "leaving"),
+        (rests && !is_drained, "in maintenance"),
+        (rests && is_drained, "in maintenance: its objects have moved, it can be stopped"),
         (is_away || since.is_some(), &away),
     ];
     words.iter().filter(|(holds, _)| *holds).map(|(_, word)| *word).collect::<Vec<_>>().join(", ")
@@ -176,7 +170,7 @@ mod tests {
     #[test]
     fn states_are_told_in_words() {
         let check = |flags, primary, away, expected: &str| {
-            assert_eq!(state(&json!({ "flags": flags }), primary, away), expected);
+            assert_eq!(state(&SnodeJson { flags, ..SnodeJson::default() }, primary, away), expected);
         };
         check(0, false, false, "");
         check(0, true, false, "primary (leader)");
@@ -184,7 +178,7 @@ mod tests {
         check(4, false, true, "in maintenance, away (offline)");
         check(20, false, false, "in maintenance: its objects have moved, it can be stopped");
         check(8 | 4, false, false, "leaving");
-        let node = json!({ "flags": 0, "silent_since": "2026-12-18T04:00:00Z" });
+        let node = SnodeJson { silent_since: Some("2026-12-18T04:00:00Z".into()), ..SnodeJson::default() };
         assert_eq!(state(&node, false, true), "away since 2026-12-18 04:00:00 UTC (offline)");
     }
 

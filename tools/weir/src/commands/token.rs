@@ -6,14 +6,12 @@ use std::{fs, io};
 
 use clap::{Args, Subcommand};
 use serde_json::json;
-use ureq::http::Method;
 use weir_auth::{Secret, issue_token};
 use weir_types::Access;
 use weir_types::limits::TOKEN_SECONDS_MAX;
 
 use super::Context;
 use crate::cli::Common;
-use crate::client::Payload;
 use crate::error::ToolError;
 use crate::output::Output;
 
@@ -77,8 +75,8 @@ fn revoke(context: &Context, args: RevokeArgs) -> Result<(), ToolError> {
         }
     }
     let tokens = tokens.iter().map(|token| token.trim_start_matches('\u{feff}').trim());
-    let tokens: Vec<&str> = tokens.filter(|token| !token.is_empty()).collect();
-    context.client.send(Method::DELETE, "/v1/tokens", &[], Payload::Json(&json!({ "tokens": tokens })))?;
+    let tokens = Vec::from_iter(tokens.filter(|token| !token.is_empty()).map(str::to_owned));
+    context.client.revoke_tokens(&tokens)?;
     context
         .output
         .result(&json!({ "revoked": tokens.len() }), |out| writeln!(out, "revoked {}", tokens.len()))
@@ -87,11 +85,6 @@ fn revoke(context: &Context, args: RevokeArgs) -> Result<(), ToolError> {
 /// A token with all rights for some minutes, by the key in a node's directory.
 pub(crate) fn of_operator(dir: &std::path::Path) -> Result<String, ToolError> {
     Ok(signed(&dir.join("token.key"), "operator", Access::ALL, 600)?.0)
-}
-
-/// A token with all rights by the key in this file. It outlasts a command that waits for days.
-pub(super) fn for_a_command(key_file: &std::path::Path) -> Result<String, ToolError> {
-    Ok(signed(key_file, "operator", Access::ALL, 7 * 24 * 3600)?.0)
 }
 
 /// A token that is signed by the key in this file, and the time at which it expires.

@@ -7,17 +7,15 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use clap::Args;
-use serde_json::Value;
-use ureq::http::Method;
+use comfy_table::Table;
+use weir_ais::live::{LiveJson, NodeRole, NodeRow, NodeState};
+use weir_ais::mount::COUNTS;
 
 use super::Context;
 use super::job::seconds;
-use crate::client::{Client, Payload};
 use crate::error::ToolError;
 use crate::output::{printable, size, table};
 
-/// Path of the live page. Programs get the page's data from it.
-const TARGET: &str = "/metrics/live";
 /// How long the node may take. It waits only a few seconds for the other nodes.
 const ANSWER_MAX: Duration = Duration::from_secs(15);
 /// Jobs that are shown; the node sends the running ones first.
@@ -46,7 +44,7 @@ pub(crate) fn run(context: &Context, args: &TopArgs) -> Result<(), ToolError> {
     }
     let client = context.client.waiting(ANSWER_MAX);
     if args.once || context.output.json || !io::stdout().is_terminal() {
-        let live = look(&client)?;
+        let live = client.live()?;
         return context.output.result(&live, |out| write!(out, "{}", text(&live, WIDTH)));
     }
     loop {
@@ -54,7 +52,7 @@ pub(crate) fn run(context: &Context, args: &TopArgs) -> Result<(), ToolError> {
             Some((width, height)) => (usize::from(width.0), usize::from(height.0)),
             None => (WIDTH, usize::MAX),
         };
-        let page = match look(&client) {
+        let page = match client.live().map_err(ToolError::from) {
             Ok(live) => text(&live, width),
             Err(error) if error.may_pass() => format!("{error}\n"),
             Err(error) => return Err(error),
@@ -72,21 +70,10 @@ pub(crate) fn run(context: &Context, args: &TopArgs) -> Result<(), ToolError> {
     }
 }
 
-/// The data of the live page.
-pub(crate) fn look(client: &Client) -> Result<Value, ToolError> {
-    let headers = [("accept", "application/json".to_owned())];
-    let mut answer = client.send(Method::GET, TARGET, &headers, Payload::None)?;
-    answer.body_mut().read_json().map_err(|e| ToolError::Protocol {
-        what: TARGET.into(),
-        expected: "the cluster state in JSON (is this a Weir node of a current release?)",
-        got: e.to_string(),
-    })
-}
-
 /// The fallback costs only CPU time, so it is not among the problems.
-fn fallback_note(nodes: &[Value]) -> Option<String> {
-    let affected = Vec::from_iter(nodes.iter().filter(|node| node["io_fallback"] == true));
-    let first = printable(affected.first()?["id"].as_str()?);
+fn fallback_note(nodes: &[NodeRow]) -> Option<String> {
+    let affected = Vec::from_iter(nodes.iter().filter(|node| node.io_fallback));
+    let first = printable(&affected.first()?.id);
     Some(format!(
         "\nNOTE: {} of {} nodes use the epoll fallback, which takes more CPU time\n  \
          io_uring needs Linux 6.1, and a seccomp profile that allows it\n  \
@@ -97,139 +84,139 @@ fn fallback_note(nodes: &[Value]) -> Option<String> {
 }
 
 /// The whole page.
-fn text(live: &Value, width: usize) -> String {
-    let mut out = String::new();
-    let word = |value: &Value, path: &str| {
-        printable(value.pointer(path).and_then(Value::as_str).unwrap_or_default())
-    };
-    let number = |value: &Value, name: &str| value.get(name).and_then(Value::as_u64).unwrap_or(0);
-    let list = |name: &str| live.get(name).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
-    let hosts = BTreeSet::from_iter(list("nodes").iter().map(|node| word(node, "/host"))).len();
-    // Writing to a String cannot fail.
-    let _ = writeln!(
-        out,
-        "cluster {}  {} nodes on {hosts} host{}  {} buckets  {}",
-        word(live, "/cluster/uuid"),
-        list("nodes").len(),
+fn text(live: &LiveJson, width: usize) -> String {
+    let hosts = BTreeSet::from_iter(live.nodes.iter().map(|node| &node.host)).len();
+    let mut out = format!(
+        "cluster {}  {} nodes on {hosts} host{}  {} buckets  {}\n",
+        printable(&live.cluster.uuid),
+        live.nodes.len(),
         if hosts == 1 { "" } else { "s" },
-        live.pointer("/cluster/buckets").and_then(Value::as_u64).unwrap_or(0),
-        seconds(&word(live, "/cluster/time")),
+        live.cluster.buckets,
+        seconds(&printable(&live.cluster.time)),
     );
-    if list("problems").is_empty() {
-        let has_evidence =
-            live["problems"].is_array() && live["cluster"]["has_leader"] == true && !list("nodes").is_empty();
-        out.push_str(if has_evidence {
-            "all well\n"
-        } else {
-            "health unknown: the node's report is incomplete\n"
+    if live.problems.is_empty() {
+        out.push_str(match live.cluster.has_leader && !live.nodes.is_empty() {
+            true => "all well\n",
+            false => "health unknown: the node's report is incomplete\n",
         });
     }
-    for problem in list("problems") {
+    // Writing to a String cannot fail.
+    for problem in &live.problems {
         let _ =
-            writeln!(out, "\n{}: {}", word(problem, "/severity").to_uppercase(), word(problem, "/problem"));
-        let _ = writeln!(out, "  {}", word(problem, "/action"));
+            writeln!(out, "\n{}: {}", problem.severity.as_str().to_uppercase(), printable(&problem.problem));
+        let _ = writeln!(out, "  {}", printable(&problem.action));
     }
-    out.push_str(&fallback_note(list("nodes")).unwrap_or_default());
-    out.push('\n');
-    let step = live.pointer("/history/step_seconds").and_then(Value::as_u64).unwrap_or(1).max(1);
-    let series = |name: &str| -> Vec<Option<u64>> {
-        let values = live.pointer(&format!("/history/{name}")).and_then(Value::as_array);
-        values.into_iter().flatten().map(Value::as_u64).collect()
-    };
-    let speed = |bytes: u64| format!("{}/s", size(bytes / step));
-    let rate = |count: u64| format!("{}/s", count / step);
-    type Show<'s> = &'s dyn Fn(u64) -> String;
-    let lines: [(&str, &str, Show<'_>); 8] = [
-        ("read", "get_bytes", &speed),
-        ("written", "put_bytes", &speed),
-        ("reads", "gets", &rate),
-        ("writes", "puts", &rate),
-        ("read time", "get_micros", &time),
-        ("write time", "put_micros", &time),
-        ("hit rate", "hit_percent", &|percent| format!("{percent} %")),
-        ("from origin", "origin_bytes", &speed),
-    ];
-    // The last two lines are for remote buckets.
-    for (title, name, show) in lines.into_iter().take(if list("cache").is_empty() { 6 } else { 8 }) {
-        let values = series(name);
-        let now = values.last().copied().flatten().map_or("-".into(), show);
-        let most = values.iter().flatten().max().copied().map_or("-".into(), show);
-        let plot = plot(&values, width.saturating_sub(45).clamp(10, 90));
-        let _ = writeln!(out, "{title:<12}{plot}  {now:>12}  max {most}");
-    }
-    let mut nodes = table(["node", "role", "state", "up", "memory", "reads", "writes", "host"]);
-    for node in list("nodes") {
-        let leads = if node.get("leads") == Some(&true.into()) { ", leader" } else { "" };
-        let work = |count: &str, bytes: &str| match word(node, "/role").as_str() {
-            "target" => format!("{}/s, {}/s", number(node, count), size(number(node, bytes))),
-            _ => String::new(),
-        };
-        nodes.add_row([
-            word(node, "/id"),
-            word(node, "/role") + leads,
-            match word(node, "/state").as_str() {
-                "away" if node["fault"].is_string() => format!("offline ({})", word(node, "/fault")),
-                "away" => "offline".to_owned(),
-                "silent" => "unreachable".to_owned(),
-                other => other.to_owned(),
-            },
-            age(number(node, "uptime_seconds")),
-            size(number(node, "memory_bytes")),
-            work("gets_per_second", "get_bytes_per_second"),
-            work("puts_per_second", "put_bytes_per_second"),
-            word(node, "/host"),
-        ]);
-    }
-    let mut disks = table(["disk", "node", "state", "used", "of", "busy", "read", "written", "host"]);
-    for disk in list("disks") {
-        let io = |name: &str| format!("{}/s", size(number(disk, name)));
-        disks.add_row([
-            word(disk, "/path"),
-            word(disk, "/node"),
-            word(disk, "/state"),
-            format!("{} %", number(disk, "used_percent")),
-            size(number(disk, "total_bytes")),
-            format!("{} %", number(disk, "busy_percent")),
-            io("read_bytes_per_second"),
-            io("written_bytes_per_second"),
-            word(disk, "/host"),
-        ]);
-    }
-    let mut jobs = table(["job", "kind", "buckets", "state", "objects", "started"]);
-    for job in list("jobs").iter().take(JOBS_MAX) {
-        jobs.add_row([
-            word(job, "/id"),
-            word(job, "/kind"),
-            word(job, "/buckets"),
-            word(job, "/state"),
-            format!("{} ({})", number(job, "objects"), size(number(job, "bytes"))),
-            seconds(&word(job, "/started")),
-        ]);
-    }
-    out.push_str(&mounts(list("nodes")));
-    let cache = super::cache::figures(list("cache").get(..BUCKETS_MAX).unwrap_or(list("cache")));
-    for (rows, table) in [("cache", cache), ("nodes", nodes), ("disks", disks), ("jobs", jobs)] {
-        if !list(rows).is_empty() {
+    out.extend(fallback_note(&live.nodes));
+    let _ = write!(out, "\n{}{}", history(live, width), mounts(&live.nodes));
+    let cache = live.cache.iter().take(BUCKETS_MAX).map(|row| (&row.bucket, Some(&row.figures)));
+    for table in [super::cache::figures(cache), nodes(live), disks(live), jobs(live)] {
+        if !table.is_empty() {
             let _ = writeln!(out, "\n{table}");
         }
     }
     out
 }
 
-/// The figures of all mounts, since the start of the nodes that they report to. Empty if there are none.
-fn mounts(nodes: &[Value]) -> String {
-    let sum = |name: &str| {
-        nodes.iter().filter_map(|node| node.get("mounts")?.get(name)?.as_u64()).fold(0, u64::saturating_add)
+/// A sparkline for each figure of the last hour.
+fn history(LiveJson { history, cache, .. }: &LiveJson, width: usize) -> String {
+    let step = history.step_seconds.max(1);
+    let all = |values: &[u64]| Vec::from_iter(values.iter().copied().map(Some));
+    let speed = |bytes: u64| format!("{}/s", size(bytes / step));
+    let rate = |count: u64| format!("{}/s", count / step);
+    let mut out = String::new();
+    let mut line = |title: &str, values: &[Option<u64>], show: &dyn Fn(u64) -> String| {
+        let now = values.last().copied().flatten().map_or("-".into(), show);
+        let most = values.iter().flatten().max().copied().map_or("-".into(), show);
+        let plot = plot(values, width.saturating_sub(45).clamp(10, 90));
+        let _ = writeln!(out, "{title:<12}{plot}  {now:>12}  max {most}");
     };
-    let [passed, cached, fetched] = ["passed_opens", "cached_opens", "fetched_opens"].map(sum);
-    let [read, written, errors] = ["read_bytes", "written_bytes", "errors"].map(sum);
+    line("read", &all(&history.get_bytes), &speed);
+    line("written", &all(&history.put_bytes), &speed);
+    line("reads", &all(&history.gets), &rate);
+    line("writes", &all(&history.puts), &rate);
+    line("read time", &history.get_micros, &time);
+    line("write time", &history.put_micros, &time);
+    if !cache.is_empty() {
+        line("hit rate", &history.hit_percent, &|percent| format!("{percent} %"));
+        line("from origin", &all(&history.origin_bytes), &speed);
+    }
+    out
+}
+
+fn nodes(live: &LiveJson) -> Table {
+    let mut table = table(["node", "role", "state", "up", "memory", "reads", "writes", "host"]);
+    for node in &live.nodes {
+        let work = |count: u64, bytes: u64| match node.role {
+            NodeRole::Target => format!("{count}/s, {}/s", size(bytes)),
+            _ => String::new(),
+        };
+        table.add_row([
+            printable(&node.id),
+            format!("{}{}", node.role.as_str(), if node.leads { ", leader" } else { "" }),
+            match (node.state, node.fault) {
+                (NodeState::Away, Some(fault)) => format!("offline ({})", fault.as_str()),
+                (NodeState::Away, None) => "offline".into(),
+                (NodeState::Silent, _) => "unreachable".into(),
+                (state, _) => state.as_str().into(),
+            },
+            age(node.uptime_seconds),
+            size(node.memory_bytes),
+            work(node.gets_per_second, node.get_bytes_per_second),
+            work(node.puts_per_second, node.put_bytes_per_second),
+            printable(&node.host),
+        ]);
+    }
+    table
+}
+
+fn disks(live: &LiveJson) -> Table {
+    let mut table = table(["disk", "node", "state", "used", "of", "busy", "read", "written", "host"]);
+    let speed = |bytes: i64| format!("{}/s", size(bytes.unsigned_abs()));
+    for disk in &live.disks {
+        table.add_row([
+            printable(&disk.path),
+            printable(&disk.node),
+            disk.state.as_str().into(),
+            format!("{} %", disk.used_percent),
+            size(disk.total_bytes),
+            format!("{} %", disk.busy_percent),
+            speed(disk.read_bytes_per_second),
+            speed(disk.written_bytes_per_second),
+            printable(&disk.host),
+        ]);
+    }
+    table
+}
+
+fn jobs(live: &LiveJson) -> Table {
+    let mut table = table(["job", "kind", "buckets", "state", "objects", "started"]);
+    for job in live.jobs.iter().take(JOBS_MAX) {
+        table.add_row([
+            printable(&job.id),
+            printable(&job.kind),
+            printable(&job.buckets),
+            job.state.as_str().into(),
+            format!("{} ({})", job.objects, size(job.bytes)),
+            seconds(&printable(&job.started)),
+        ]);
+    }
+    table
+}
+
+/// The figures of all mounts, since the start of the nodes that they report to. Empty if there are none.
+fn mounts(nodes: &[NodeRow]) -> String {
+    let sum = |name: &str| {
+        nodes.iter().filter_map(|node| node.mounts.get(name).copied()).fold(0, u64::saturating_add)
+    };
+    let [passed, cached, fetched, passed_bytes, read, written, errors, ..] =
+        COUNTS.map(|(name, _)| sum(name));
     if [passed, cached, fetched, written, errors] == [0; 5] {
         return String::new();
     }
     format!(
         "\nmounts      opens: {passed} passed through ({}), {cached} from memory, {fetched} fetched\n            \
          {} read, {} written, {errors} errors\n",
-        size(sum("passed_bytes")),
+        size(passed_bytes),
         size(read),
         size(written),
     )
@@ -271,7 +258,7 @@ fn age(seconds: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use weir_ais::live::{Problem, Severity};
 
     use super::*;
 
@@ -286,23 +273,40 @@ mod tests {
 
     #[test]
     fn all_is_well_only_by_a_complete_report() {
-        let whole = json!({ "cluster": { "has_leader": true }, "problems": [], "nodes": [{ "id": "t1" }] });
-        assert!(text(&whole, 80).contains("all well"));
-        for missing in ["cluster", "problems", "nodes"] {
-            let mut live = whole.clone();
-            live[missing] = Value::Null;
-            assert!(text(&live, 80).contains("health unknown"), "{missing}");
+        for (has_leader, nodes, verdict) in
+            [(true, 1, "all well"), (false, 1, "health unknown"), (true, 0, "health unknown")]
+        {
+            let mut live = LiveJson { nodes: vec![NodeRow::default(); nodes], ..LiveJson::default() };
+            live.cluster.has_leader = has_leader;
+            assert!(text(&live, 80).contains(verdict), "{has_leader} {nodes}");
         }
     }
 
     #[test]
+    fn each_figure_of_the_mounts_has_its_place() {
+        let names = "passed_opens passed_bytes cached_opens fetched_opens read_bytes written_bytes errors";
+        let node =
+            NodeRow { mounts: names.split(' ').map(String::from).zip(1..).collect(), ..NodeRow::default() };
+        assert_eq!(String::from_iter(mounts(&[node]).matches(char::is_numeric)), "1234567");
+    }
+
+    #[test]
     fn the_page_has_problems_first() {
-        let live = json!({
-            "cluster": { "uuid": "u", "time": "2026-12-22T22:14:43.5Z", "buckets": 2 },
-            "problems": [{ "severity": "critical", "problem": "a disk\u{1b}", "action": "replace it" }],
-            "history": { "step_seconds": 10, "get_bytes": [0, 20480], "get_micros": [null, 1500] },
-            "nodes": [{ "id": "t1", "role": "target", "state": "ok", "uptime_seconds": 7300, "gets_per_second": 5 }],
-        });
+        let problem = Problem {
+            severity: Severity::Critical,
+            problem: "a disk\u{1b}".into(),
+            action: "replace it".into(),
+        };
+        let node = NodeRow {
+            role: NodeRole::Target,
+            uptime_seconds: 7300,
+            gets_per_second: 5,
+            ..NodeRow::default()
+        };
+        let mut live = LiveJson { problems: vec![problem], nodes: vec![node], ..LiveJson::default() };
+        (live.cluster.time, live.cluster.buckets) = ("2026-12-22T22:14:43.5Z".into(), 2);
+        live.history.step_seconds = 10;
+        (live.history.get_bytes, live.history.get_micros) = (vec![0, 20480], vec![None, Some(1500)]);
         let text = text(&live, 80);
         for part in [
             "2 buckets  2026-12-22 22:14:43 UTC",

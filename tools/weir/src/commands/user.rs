@@ -2,13 +2,10 @@
 
 use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCompleter;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use serde_json::{Value, json};
-use ureq::http::Method;
+use serde_json::json;
 
 use super::Context;
 use super::rights::{self, Rights};
-use crate::client::Payload;
 use crate::complete;
 use crate::error::ToolError;
 use crate::output::{printable, table};
@@ -43,12 +40,18 @@ pub(crate) struct RmArgs {
 
 pub(crate) fn run(context: &Context, command: UserCommand) -> Result<(), ToolError> {
     match command {
-        UserCommand::Add(args) => set(context, Method::POST, &args),
-        UserCommand::Set(args) => set(context, Method::PUT, &args),
+        UserCommand::Add(args) => {
+            context.client.add_user(&args.name, &args.rights.list())?;
+            tell(context, &args)
+        }
+        UserCommand::Set(args) => {
+            context.client.set_user(&args.name, &args.rights.list())?;
+            tell(context, &args)
+        }
         UserCommand::Ls => ls(context),
         UserCommand::Rm(args) => {
             for name in &args.names {
-                context.client.send(Method::DELETE, &target(name), &[], Payload::None)?;
+                context.client.remove_user(name)?;
             }
             context.output.result(&json!({ "removed": args.names }), |out| {
                 args.names.iter().try_for_each(|name| writeln!(out, "removed {}", printable(name)))
@@ -57,30 +60,8 @@ pub(crate) fn run(context: &Context, command: UserCommand) -> Result<(), ToolErr
     }
 }
 
-/// All users with their keys.
-pub(crate) fn all(context: &Context) -> Result<Vec<Value>, ToolError> {
-    match context.client.json(Method::GET, "/v1/users", Payload::None)? {
-        Value::Array(users) => Ok(users),
-        other => {
-            let got = other.to_string().chars().take(200).collect();
-            Err(ToolError::Protocol { what: "list of users".into(), expected: "an array", got })
-        }
-    }
-}
-
-/// The text of a field; empty if there is none.
-pub(crate) fn text<'v>(value: &'v Value, field: &str) -> &'v str {
-    value.get(field).and_then(Value::as_str).unwrap_or_default()
-}
-
-pub(crate) fn target(name: &str) -> String {
-    format!("/v1/users/{}", utf8_percent_encode(name, NON_ALPHANUMERIC))
-}
-
-fn set(context: &Context, method: Method, args: &SetArgs) -> Result<(), ToolError> {
-    let rights = args.rights.json();
-    let body = json!({ "rights": rights });
-    context.client.send(method, &target(&args.name), &[], Payload::Json(&body))?;
+fn tell(context: &Context, args: &SetArgs) -> Result<(), ToolError> {
+    let rights = args.rights.list();
     let user = json!({ "name": args.name, "rights": rights });
     context
         .output
@@ -88,13 +69,11 @@ fn set(context: &Context, method: Method, args: &SetArgs) -> Result<(), ToolErro
 }
 
 fn ls(context: &Context) -> Result<(), ToolError> {
-    let users = all(context)?;
+    let users = context.client.users()?;
     context.output.result(&users, |out| {
         let mut table = table(["user", "keys", "permissions"]);
         for user in &users {
-            let keys = user.get("keys").and_then(Value::as_array).map_or(0, Vec::len);
-            let rights = rights::shown(user.get("rights").unwrap_or(&Value::Null));
-            table.add_row([printable(text(user, "name")), keys.to_string(), rights]);
+            table.add_row([printable(&user.name), user.keys.len().to_string(), rights::shown(&user.rights)]);
         }
         writeln!(out, "{table}")
     })

@@ -18,7 +18,6 @@ use super::inherited::Inherited;
 use super::joining::Joining;
 use super::service;
 use crate::commands::env;
-use crate::commands::user::text;
 use crate::error::ToolError;
 use crate::output::{Output, shell_word};
 
@@ -42,11 +41,16 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    pub(super) fn new(answers: &Answers) -> Result<Self, ToolError> {
+    pub(super) fn new(answers: &Answers, redirected: &[weir_auth::Network]) -> Result<Self, ToolError> {
         let random = || hex::encode(rand::random::<[u8; 32]>());
         let mut settings =
             Table::from_iter([("seeds".into(), vec![answers.intra_control().to_string()].into())]);
         settings.extend(origin(answers).map(|origin| ("origins".into(), vec![origin].into())));
+        if !redirected.is_empty() {
+            let networks = Vec::from_iter(redirected.iter().map(ToString::to_string));
+            settings
+                .insert("redirect".into(), Table::from_iter([("networks".into(), networks.into())]).into());
+        }
         let authority = Pair::of_new_authority().map_err(of_certificate)?;
         Ok(Self {
             authority,
@@ -277,12 +281,16 @@ impl Files {
     }
 
     /// Writes the variables with which S3 clients use this key.
-    pub(super) fn write_client(&self, answers: &Answers, key: &serde_json::Value) -> Result<(), ToolError> {
+    pub(super) fn write_client(
+        &self,
+        answers: &Answers,
+        key: &weir_ais::NewKeyJson,
+    ) -> Result<(), ToolError> {
         let variables = [
             ("AWS_ENDPOINT_URL", answers.endpoint()),
             ("AWS_CA_BUNDLE", self.at(AUTHORITY).to_string_lossy().into_owned()),
-            ("AWS_ACCESS_KEY_ID", text(key, "id").into()),
-            ("AWS_SECRET_ACCESS_KEY", text(key, "secret").into()),
+            ("AWS_ACCESS_KEY_ID", key.id.clone()),
+            ("AWS_SECRET_ACCESS_KEY", key.secret.clone()),
         ];
         let lines = variables.map(|(name, value)| format!("export {name}={}\n", shell_word(&value))).concat();
         create(&self.at(CLIENT), lines + "unset AWS_SESSION_TOKEN\n", PRIVATE)

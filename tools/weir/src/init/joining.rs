@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use weir_client::Client;
 use weir_node::{ANY_CLUSTER, NodeConfig};
 
 use super::files::{AUTHORITY, CONFIG};
-use crate::client::Client;
 use crate::commands::cluster::Member;
 use crate::commands::{cluster, token};
 use crate::error::ToolError;
@@ -97,8 +97,8 @@ impl Joining {
         });
         let public = public.ok_or_else(|| ToolError::Usage("expected HOST:PORT".into()))?;
         let client = Client::trusting(&public, token.into(), &copy.join(AUTHORITY))?.waiting(ANSWER_MAX);
-        let map = cluster::map(&client)?;
-        let cluster = cluster::id(&map)?;
+        let map = client.cluster_map()?;
+        let cluster = map.uuid.clone();
         if ![ANY_CLUSTER, &cluster].contains(&self.cluster.as_str()) {
             return Err(ToolError::Usage(format!("it is in cluster {cluster}: expected {}", self.cluster)));
         }

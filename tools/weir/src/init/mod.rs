@@ -17,12 +17,12 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use serde_json::{Value, json};
-use ureq::http::Method;
+use serde_json::json;
+use weir_ais::{CacheRuleMsg, KeyMsg, NewKeyJson, NodeActionKind, Right};
+use weir_client::Client;
 use weir_node::{NodeConfig, NodeError};
 
 use crate::cli::Common;
-use crate::client::{Client, Payload};
 use crate::commands::rights::{self, Rights};
 use crate::commands::{cluster, token};
 use crate::error::ToolError;
@@ -62,6 +62,10 @@ pub(crate) struct InitArgs {
     /// is one minute
     #[arg(long, requires = "bucket")]
     immutable: bool,
+    /// A network whose clients reach every host directly, as in 10.0.0.0/8; may be repeated. S3 clients there are
+    /// redirected to the owners of large objects, if they support it. Joining hosts inherit this
+    #[arg(long = "redirect-network", value_name = "CIDR", conflicts_with = "join")]
+    redirect_networks: Vec<weir_auth::Network>,
     /// The first user. Without permission flags, it may read --bucket, or all buckets if none is given
     #[arg(long, value_name = "NAME", default_value = "reader", conflicts_with = "join")]
     user: String,
@@ -107,7 +111,7 @@ pub(crate) fn run(common: &Common, args: &InitArgs) -> Result<(), ToolError> {
     }
     let mut shared = match args.join.as_ref().zip(joining.as_ref()) {
         Some((copy, joining)) => Shared::read(copy, joining, &files)?,
-        None => Shared::new(&answers)?,
+        None => Shared::new(&answers, &args.redirect_networks)?,
     };
     output.notes(&shared.inherited.warnings);
     let text = files.configuration(&answers, &shared)?;
@@ -129,20 +133,24 @@ pub(crate) fn run(common: &Common, args: &InitArgs) -> Result<(), ToolError> {
     };
     if let Some((gateway, members)) = lost {
         for member in members {
-            member.undergo(&gateway.waiting(READY_MAX), "rm-unsafe")?;
+            member.undergo(&gateway.waiting(READY_MAX), NodeActionKind::RemoveUnsafe)?;
             output.note(&format!("{member} was removed from the cluster"));
         }
     }
     written.keep();
-    let result = json!({ "config": files.at(files::CONFIG), "endpoint": answers.endpoint(), "user": first });
-    output.result(&result, |out| out.write_all(next_steps(&answers, &files, first.as_ref()).as_bytes()))
+    let first = first.as_deref().map(|rights| (args.user.as_str(), rights));
+    let user = first.map(
+        |(name, rights)| json!({ "name": name, "rights": rights, "environment": files.at(files::CLIENT) }),
+    );
+    let result = json!({ "config": files.at(files::CONFIG), "endpoint": answers.endpoint(), "user": user });
+    output.result(&result, |out| out.write_all(next_steps(&answers, &files, first).as_bytes()))
 }
 
 fn of_node(error: NodeError) -> ToolError {
     ToolError::Node(error.to_string())
 }
 
-/// Runs the node until it has the first user, and writes the user's key into a file. Returns the user.
+/// Runs the node until it has the first user, and writes the user's key into a file. Returns the user's rights.
 ///
 /// This start creates the cluster. Its ID goes into the configuration, so that no later start creates a second one.
 fn first_user(
@@ -151,10 +159,10 @@ fn first_user(
     files: &Files,
     shared: &mut Shared,
     config: NodeConfig,
-) -> Result<Value, ToolError> {
+) -> Result<Vec<Right>, ToolError> {
     let rights = match args.rights.are_none() {
-        true => Rights::to_read(answers.bucket.as_ref()).json(),
-        false => args.rights.json(),
+        true => Rights::to_read(answers.bucket.as_ref()).list(),
+        false => args.rights.list(),
     };
     let token = token::of_operator(&config.dir)?;
     let client = Client::trusting(&format!("https://{}", config.listen), token, &files.at(files::AUTHORITY))?;
@@ -162,31 +170,32 @@ fn first_user(
     let node = node::Running::start(config).map_err(of_node)?;
     let made = add_user(&client, &args.user, &rights).and_then(|key| {
         if let Some(bucket) = answers.bucket.as_ref().filter(|_| answers.is_immutable) {
-            let rule = json!({ "bucket": bucket.to_string(), "immutable": true });
-            client.json(Method::PUT, "/v1/cache", Payload::Json(&rule))?;
+            let rule =
+                CacheRuleMsg { bucket: bucket.to_string(), immutable: Some(true), ..CacheRuleMsg::default() };
+            client.set_cache_rule(&rule)?;
         }
-        Ok((key, cluster::map(&client)?))
+        Ok((key, client.cluster_map()?))
     });
     node.stop();
     let (key, map) = made?;
-    shared.bind_to(cluster::id(&map)?);
+    shared.bind_to(map.uuid.clone());
     files.rewrite(&files.configuration(answers, shared)?)?;
     files.write_client(answers, &key)?;
-    Ok(json!({ "name": args.user, "rights": rights, "environment": files.at(files::CLIENT) }))
+    Ok(rights)
 }
 
 /// Adds a user with a key, and returns the key.
-fn add_user(client: &Client, name: &str, rights: &Value) -> Result<Value, ToolError> {
+fn add_user(client: &Client, name: &str, rights: &[Right]) -> Result<NewKeyJson, ToolError> {
     let begun = Instant::now();
-    while client.ready().is_err_and(|error| error.may_pass()) && begun.elapsed() < READY_MAX {
+    while client.ready().is_err_and(|error| ToolError::from(error).may_pass()) && begun.elapsed() < READY_MAX
+    {
         std::thread::sleep(Duration::from_millis(50));
     }
-    let target = crate::commands::user::target(name);
-    client.send(Method::POST, &target, &[], Payload::Json(&json!({ "rights": rights })))?;
-    client.json(Method::POST, "/v1/keys", Payload::Json(&json!({ "user": name })))
+    client.add_user(name, rights)?;
+    Ok(client.create_key(&KeyMsg { user: name.into(), ..KeyMsg::default() })?.into_inner())
 }
 
-fn next_steps(answers: &Answers, files: &Files, user: Option<&Value>) -> String {
+fn next_steps(answers: &Answers, files: &Files, user: Option<(&str, &[Right])>) -> String {
     let path = |name: &str| shell_word(&files.at(name).to_string_lossy());
     let (config, authority, endpoint) = (path(files::CONFIG), path(files::AUTHORITY), answers.endpoint());
     let mut text = format!(
@@ -203,15 +212,15 @@ fn next_steps(answers: &Answers, files: &Files, user: Option<&Value>) -> String 
              weir cache unset {bucket} --immutable\n"
         );
     }
-    if let Some(user) = user {
+    if let Some((name, rights)) = user {
         let bucket =
             answers.bucket.as_ref().map(|bucket| format!(" s3://{}", bucket.name)).unwrap_or_default();
         text += &format!(
             "\nRead as the user {} ({}). Clients on other hosts need a copy of {} and {}:\n  . {}\n  aws s3 ls{bucket}\n\n\
              Add a host. Copy {} to it as first-host, and delete the copy afterwards:\n  \
              weir init --join first-host --host HOST --disk DIR\n",
-            user["name"].as_str().unwrap_or_default(),
-            rights::shown(&user["rights"]),
+            name,
+            rights::shown(rights),
             files::CLIENT,
             files::AUTHORITY,
             path(files::CLIENT),

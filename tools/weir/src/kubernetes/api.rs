@@ -1,12 +1,10 @@
 //! The few requests to the API server of Kubernetes that the jobs need, with the service account of their pod.
 
-use std::io::{Cursor, Read};
 use std::path::Path;
 
 use serde_json::{Value, json};
-use ureq::http::Method;
+use weir_client::{Body, Client, Method, Request};
 
-use crate::client::{Client, Payload};
 use crate::commands::env;
 use crate::error::ToolError;
 
@@ -51,8 +49,9 @@ impl Api {
     }
 
     /// The kubelet replaces the token every hour, so each request reads it.
-    fn client(&self) -> Result<Client, ToolError> {
-        Client::trusting(&self.endpoint, account_file("token")?, &Path::new(ACCOUNT).join("ca.crt"))
+    fn send(&self, request: &Request<'_>) -> Result<Value, ToolError> {
+        let (token, authority) = (account_file("token")?, Path::new(ACCOUNT).join("ca.crt"));
+        Ok(Client::trusting(&self.endpoint, token, &authority)?.json(request)?)
     }
 
     fn path(&self, Kind(group, plural): Kind) -> String {
@@ -61,12 +60,12 @@ impl Api {
 
     /// A host, which Kubernetes calls a node.
     pub(super) fn host(&self, name: &str) -> Result<Value, ToolError> {
-        self.client()?.json(Method::GET, &format!("/api/v1/nodes/{name}"), Payload::None)
+        self.send(&Request::new(Method::Get, format!("/api/v1/nodes/{name}")))
     }
 
     /// `None` if there is no such object.
     pub(super) fn get(&self, kind: Kind, name: &str) -> Result<Option<Value>, ToolError> {
-        match self.client()?.json(Method::GET, &format!("{}/{name}", self.path(kind)), Payload::None) {
+        match self.send(&Request::new(Method::Get, format!("{}/{name}", self.path(kind)))) {
             Err(error) if error.is_absence() => Ok(None),
             found => found.map(Some),
         }
@@ -75,13 +74,13 @@ impl Api {
     /// The objects that have these labels. Labels need no escapes.
     pub(super) fn list(&self, kind: Kind, labels: &str) -> Result<Vec<Value>, ToolError> {
         let target = format!("{}?labelSelector={}", self.path(kind), labels.replace('=', "%3D"));
-        let mut list = self.client()?.json(Method::GET, &target, Payload::None)?;
+        let mut list = self.send(&Request::new(Method::Get, target))?;
         Ok(list["items"].as_array_mut().map(std::mem::take).unwrap_or_default())
     }
 
     /// Returns `false`, and changes nothing, if the object exists.
     pub(super) fn create(&self, kind: Kind, object: &Value) -> Result<bool, ToolError> {
-        match self.client()?.send(Method::POST, &self.path(kind), &[], Payload::Json(object)) {
+        match self.send(&Request::new(Method::Post, self.path(kind)).json(object)) {
             Err(ToolError::Refused { status: 409, .. }) => Ok(false),
             made => made.map(|_| true),
         }
@@ -89,13 +88,10 @@ impl Api {
 
     /// Changes the fields that `patch` names. `null` removes a field.
     pub(super) fn patch(&self, kind: Kind, name: &str, patch: &Value) -> Result<(), ToolError> {
-        let text = patch.to_string();
-        let mut open = || Ok(Box::new(Cursor::new(text.clone())) as Box<dyn Read>);
-        let (headers, body) = (
-            [("content-type", "application/merge-patch+json".into())],
-            Payload::Open(&mut open, Some(text.len() as u64)),
-        );
-        self.client()?.send(Method::PATCH, &format!("{}/{name}", self.path(kind)), &headers, body).map(drop)
+        let request = Request::new(Method::Patch, format!("{}/{name}", self.path(kind)))
+            .header("content-type", "application/merge-patch+json")
+            .body(Body::Bytes(patch.to_string().into_bytes().into()));
+        self.send(&request).map(drop)
     }
 
     /// Deletes exactly this object, and no later one of its name. The pods of a StatefulSet stay.
@@ -103,7 +99,7 @@ impl Api {
         let policy = if kind.1 == STATEFUL_SETS.1 { "Orphan" } else { "Background" };
         let options = json!({ "preconditions": { "uid": meta(object, "uid") }, "propagationPolicy": policy });
         let target = format!("{}/{}", self.path(kind), meta(object, "name"));
-        match self.client()?.send(Method::DELETE, &target, &[], Payload::Json(&options)) {
+        match self.send(&Request::new(Method::Delete, target).json(&options)) {
             Ok(_) | Err(ToolError::Refused { status: 404 | 409, .. }) => Ok(()),
             Err(error) => Err(error),
         }

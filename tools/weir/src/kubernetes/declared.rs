@@ -6,15 +6,14 @@ use std::collections::BTreeMap;
 
 use clap::Parser as _;
 use serde_json::{Value, json};
-use ureq::http::Method;
+use weir_ais::KeyMsg;
 
 use super::api::{CONFIG_MAPS, SECRETS, meta};
 use super::plan::{DeclaredBucket, DeclaredUser};
 use super::pods::ROLES;
 use super::{OUTPUT, Release};
 use crate::cli::{Cli, Command};
-use crate::client::Payload;
-use crate::commands::{Context, bucket, cache, cluster, create, env, user};
+use crate::commands::{Context, bucket, cache, create, env, user};
 use crate::error::ToolError;
 
 impl Release {
@@ -30,7 +29,7 @@ impl Release {
             Err(_) if plan.has_own_tls && declares_nothing => return Ok(None),
             context => context?,
         };
-        self.bind_to(&cluster::id(&cluster::map(&context.client)?)?)?;
+        self.bind_to(&context.client.cluster_map()?.uuid)?;
         plan.buckets.iter().try_for_each(|bucket| make_bucket(&context, bucket))?;
         plan.users.iter().try_for_each(|user| self.make_user(&context, user))?;
         for rule in &plan.cache_rules {
@@ -57,28 +56,24 @@ impl Release {
     }
 
     fn make_user(&self, context: &Context, declared: &DeclaredUser) -> Result<(), ToolError> {
-        let known = user::all(context)?.into_iter().find(|known| known["name"] == declared.name);
+        let known = context.client.users()?.into_iter().find(|known| known.name == declared.name);
         run(
             context,
             &["user", if known.is_some() { "set" } else { "add" }, &declared.name],
             flags(&declared.rights),
         )?;
         let Some(name) = &declared.secret_name else { return Ok(()) };
-        let has_key =
-            known.is_some_and(|known| known["keys"].as_array().is_some_and(|keys| !keys.is_empty()));
+        let has_key = known.is_some_and(|known| !known.keys.is_empty());
         let exists = self.api.get(SECRETS, name)?.is_some();
         let mut data = json!({ "AWS_ENDPOINT_URL": self.plan.endpoint });
         if let Some(authority) = env(&["AIS_CLIENT_CA"]).and_then(|file| std::fs::read_to_string(file).ok()) {
             data["ca.crt"] = authority.into();
         }
         if !exists || !has_key {
-            let key = context.client.json(
-                Method::POST,
-                "/v1/keys",
-                Payload::Json(&json!({ "user": declared.name })),
-            )?;
+            let key =
+                context.client.create_key(&KeyMsg { user: declared.name.clone(), ..KeyMsg::default() })?;
             (data["AWS_ACCESS_KEY_ID"], data["AWS_SECRET_ACCESS_KEY"]) =
-                (key["id"].clone(), key["secret"].clone());
+                (key.id.as_str().into(), key.secret.as_str().into());
             OUTPUT.note(&format!("the Secret {name} gets a new key of {}", declared.name));
         }
         let secret = json!({ "metadata": { "name": name }, "stringData": data });
@@ -103,7 +98,7 @@ fn make_bucket(
         Ok(_) if !properties.is_empty() => {
             run(context, &["bucket", "props", "set", name], settings().collect())
         }
-        other => other.map(drop),
+        other => Ok(other.map(drop)?),
     }
 }
 

@@ -1,16 +1,15 @@
 //! Refuses values that would lose data, before anything is changed.
 
 use serde_json::Value;
-use ureq::http::Method;
+use weir_ais::live::{DiskRow, DiskState};
+use weir_client::api::Redundancy;
 use weir_types::Provider;
 
 use super::Release;
 use super::api::{CLAIMS, meta};
 use super::pods::{ROLES, Role, number};
-use crate::client::Payload;
 use crate::commands::cluster::Member;
-use crate::commands::user::text;
-use crate::commands::{Context, summary, top};
+use crate::commands::{Context, summary};
 use crate::error::ToolError;
 use crate::output::size;
 
@@ -19,7 +18,7 @@ pub(super) fn refused<T>(why: String) -> Result<T, ToolError> {
 }
 
 fn lacks_volume(claim: &Value) -> bool {
-    text(&claim["spec"], "volumeName").is_empty()
+    claim["spec"]["volumeName"].as_str().is_none_or(str::is_empty)
 }
 
 impl Release {
@@ -57,7 +56,9 @@ impl Release {
         let mounts = &set["spec"]["template"]["spec"]["containers"][0]["volumeMounts"];
         for (at, path) in self.plan.disks.iter().enumerate() {
             let own = mounts.as_array().into_iter().flatten().find(|one| one["name"] == format!("disk-{at}"));
-            if let Some(had) = own.map(|mount| text(mount, "mountPath")).filter(|had| had != path) {
+            if let Some(had) =
+                own.map(|mount| mount["mountPath"].as_str().unwrap_or_default()).filter(|had| had != path)
+            {
                 return refused(format!(
                     "targetSpec.mounts has {path} in the place of {had}: keep the paths and their order, and append new disks"
                 ));
@@ -109,12 +110,12 @@ impl Release {
                 "{member} is offline, so objects or the quorum might be lost: bring it back first"
             ));
         }
-        let live = top::look(&context.client)?;
-        for disk in live["disks"].as_array().into_iter().flatten().filter(|disk| disk["state"] == "out") {
-            if let Some(member) = leaving.iter().find(|member| member.id == text(disk, "node")) {
+        let live = context.client.live()?;
+        for disk in live.disks.iter().filter(|disk| disk.state == DiskState::Out) {
+            if let Some(member) = leaving.iter().find(|member| member.id == disk.node) {
                 return refused(format!(
                     "the disk {} of {member} is out of service, so its objects cannot move: enable it, or give it up",
-                    text(disk, "path")
+                    disk.path
                 ));
             }
         }
@@ -122,25 +123,23 @@ impl Release {
             one.is_target && !one.is_in_maintenance() && leaving.iter().all(|gone| gone.id != one.id)
         };
         match leaving.iter().any(|member| member.is_target) {
-            true => check_targets(context, &live, &Vec::from_iter(all.iter().filter(stays))),
+            true => check_targets(context, &live.disks, &Vec::from_iter(all.iter().filter(stays))),
             false => Ok(()),
         }
     }
 }
 
 /// Refuses targets that are too few for the replicas of a bucket, or too small for all objects.
-fn check_targets(context: &Context, live: &Value, staying: &[&Member]) -> Result<(), ToolError> {
+fn check_targets(context: &Context, disks: &[DiskRow], staying: &[&Member]) -> Result<(), ToolError> {
     let client = &context.client;
     let mut needed = 0;
     for bucket in client.buckets(Some(Provider::Ais))?.iter().filter(|bucket| !bucket.is_remote()) {
-        let props = client.bucket_props(bucket)?;
-        if !text(&props["backend_bck"], "name").is_empty() {
+        let Redundancy { ec, mirror, has_backend } = Redundancy::of(&client.bucket_props(bucket)?)?;
+        if has_backend {
             continue;
         }
-        let count = |section: &str, field: &str| {
-            props[section][field].as_u64().filter(|_| props[section]["enabled"] == true)
-        };
-        let replicas = count("ec", "parity_slices").unwrap_or(0) + 1;
+        let replicas = if ec.enabled { ec.parity_slices.unsigned_abs() + 1 } else { 1 };
+        let copies = if mirror.enabled { mirror.copies.unsigned_abs() } else { 1 };
         if replicas > staying.len() as u64 {
             let remain = staying.len();
             return refused(format!(
@@ -148,13 +147,11 @@ fn check_targets(context: &Context, live: &Value, staying: &[&Member]) -> Result
             ));
         }
         // Slices take less, but become whole replicas if too few targets remain.
-        needed += summary::bytes_of(context, bucket)? * replicas * count("mirror", "copies").unwrap_or(1);
+        needed += summary::bytes_of(context, bucket)? * replicas * copies;
     }
-    let config = client.json(Method::GET, "/v1/daemon?what=cluster_config", Payload::None)?;
-    let disks = live["disks"].as_array().into_iter().flatten();
-    let own = disks.filter(|disk| staying.iter().any(|member| member.id == text(disk, "node")));
-    let total: u64 = own.filter_map(|disk| disk["total_bytes"].as_u64()).sum();
-    let room = total / 100 * config["space"]["highwm"].as_u64().unwrap_or(100);
+    let own = disks.iter().filter(|disk| staying.iter().any(|member| member.id == disk.node));
+    let total: u64 = own.map(|disk| disk.total_bytes).sum();
+    let room = total / 100 * client.watermarks()?.highwm.unsigned_abs();
     match needed <= room {
         true => Ok(()),
         false => refused(format!(

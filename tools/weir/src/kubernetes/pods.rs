@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use serde_json::Value;
+use weir_client::Client;
 
 use super::Release;
 use super::api::{CLAIMS, PODS, STATEFUL_SETS, meta};
 use crate::cli::Common;
-use crate::client::Client;
 use crate::commands::{Context, env, token_of};
 use crate::error::ToolError;
 
@@ -112,7 +112,7 @@ impl Release {
             let client = Client::new(&url, token.clone())?;
             match client.waiting(READY_MAX).ready() {
                 Ok(()) => return Ok(Context { client, output: super::OUTPUT, progress: false }),
-                Err(error) => failure = error,
+                Err(error) => failure = error.into(),
             }
         }
         Err(failure)

@@ -10,12 +10,12 @@
 //! Until step 4, a larger size takes the node back with all that it has. Only claims with the mark `done` are ever deleted.
 
 use serde_json::{Value, json};
-use ureq::http::Method;
+use weir_ais::NodeActionKind::{RemoveUnsafe, StartMaintenance, StopMaintenance};
+use weir_client::Client;
 
 use super::api::{CLAIMS, PODS, STATEFUL_SETS, meta};
 use super::pods::{ROLES, Role, number};
 use super::{OUTPUT, Release, until};
-use crate::client::{Client, Payload};
 use crate::commands::cluster::{Member, unrest};
 use crate::error::ToolError;
 
@@ -81,12 +81,12 @@ impl Release {
                 match members.first() {
                     None if is_drained(claim) => self.delete_volumes(role, number(claim))?,
                     _ if is_wanted => {
-                        members.iter().try_for_each(|member| member.undergo(&client, "stop-maintenance"))?;
+                        members.iter().try_for_each(|member| member.undergo(&client, StopMaintenance))?;
                         self.mark(&pod, None)?;
                     }
                     Some(member) if is_drained(claim) && member.is_in_maintenance() => {
                         if member.is_away {
-                            member.undergo(&client, "rm-unsafe")?;
+                            member.undergo(&client, RemoveUnsafe)?;
                         }
                         // Kubernetes does not end the pod while another one lacks a disk.
                         self.delete_pod(role, number(claim))?;
@@ -146,12 +146,12 @@ fn drain_further(client: &Client, all: &[Member], leaving: &[Member]) -> Result<
         let may_lead =
             |one: &&Member| !one.is_target && !one.is_cache() && leaving.iter().all(|gone| gone.id != one.id);
         if let Some(next) = all.iter().find(may_lead) {
-            client.send(Method::PUT, &format!("/v1/cluster/proxy/{}", next.id), &[], Payload::None)?;
+            client.set_leader(&next.id)?;
             return Ok(Some(format!("{next} becomes the leader")));
         }
     }
     if let Some(member) = leaving.iter().find(|member| !member.is_in_maintenance()) {
-        member.undergo(client, "start-maintenance")?;
+        member.undergo(client, StartMaintenance)?;
         return Ok(Some(format!("{member} enters maintenance")));
     }
     if let Some(why) = unrest(client)? {
@@ -161,10 +161,5 @@ fn drain_further(client: &Client, all: &[Member], leaving: &[Member]) -> Result<
         return Ok(None);
     };
     // Rebalances may be switched off or stopped. None begins if every object is at its owner.
-    let begun = client.begin(
-        Method::PUT,
-        "/v1/cluster",
-        &json!({ "action": "start", "value": { "kind": "rebalance" } }),
-    )?;
-    Ok(begun.map(|job| format!("rebalance {job} moves the objects of {holder}")))
+    Ok(client.rebalance()?.map(|job| format!("rebalance {job} moves the objects of {holder}")))
 }

@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use weir_client::Client;
 use weir_load::bench::{Bench, Dir};
 use weir_node::NodeConfig;
 
-use crate::client::Client;
 use crate::error::ToolError;
 
 /// Longest wait for the node to become ready. Its first start writes a journal on each disk.

@@ -4,13 +4,9 @@ use std::io::{self, Write};
 
 use clap::{ArgGroup, Args};
 use clap_complete::engine::ArgValueCompleter;
-use serde_json::{Value, json};
-use ureq::http::Method;
+use weir_ais::{CacheBucketJson, CacheRuleJson, CacheRuleMsg, WriteBackJson};
 
-use super::PATH;
-use crate::client::Payload;
 use crate::commands::Context;
-use crate::commands::user::text;
 use crate::complete;
 use crate::error::ToolError;
 use crate::output::{printable, size, table};
@@ -93,25 +89,22 @@ pub(super) struct UnsetArgs {
 pub(super) fn set(context: &Context, args: &SetArgs) -> Result<(), ToolError> {
     let either = |yes: bool, no: bool| (yes || no).then_some(yes);
     let Uri { bucket, name } = &args.uri;
-    let mut order = json!({
-        "bucket": bucket.to_string(), "prefix": name,
-        "pin": either(args.pin, args.no_pin), "no_cache": either(args.no_cache, args.cache),
-        "budget": args.budget, "max_age": args.max_age, "metadata_ttl": args.metadata_ttl, "size": args.size,
-    });
-    // Earlier releases refuse keys that they do not know.
-    if args.immutable {
-        order["immutable"] = true.into();
-    }
-    let of_write_back = [
-        ("write_back", json!(args.write_back.then_some(true))),
-        ("max_pending", json!(args.max_pending)),
-        ("max_pending_changes", json!(args.max_pending_changes)),
-        ("pending_replicas", json!(args.pending_replicas)),
-    ];
-    of_write_back
-        .into_iter()
-        .filter(|(_, value)| !value.is_null())
-        .for_each(|(key, value)| order[key] = value);
+    let order = CacheRuleMsg {
+        bucket: bucket.to_string(),
+        prefix: name.clone(),
+        pin: either(args.pin, args.no_pin),
+        no_cache: either(args.no_cache, args.cache),
+        budget: args.budget.as_deref().map(Into::into),
+        max_age: args.max_age.clone(),
+        immutable: args.immutable.then_some(true),
+        metadata_ttl: args.metadata_ttl.clone(),
+        size: args.size.as_deref().map(Into::into),
+        write_back: args.write_back.then_some(true),
+        max_pending: args.max_pending.as_deref().map(Into::into),
+        max_pending_changes: args.max_pending_changes,
+        pending_replicas: args.pending_replicas,
+        unset: Vec::new(),
+    };
     let answer = change(context, &order)?;
     if let Some(at) = name.find(['*', '?', '{', '[']) {
         let (name, before) = (printable(name), printable(&name[..at]));
@@ -121,10 +114,8 @@ pub(super) fn set(context: &Context, args: &SetArgs) -> Result<(), ToolError> {
         ));
     }
     if args.pin {
-        let place = printable(&format!("{}/{name}", text(&answer, "bucket")));
-        let is_empty =
-            |rule: &Value| text(rule, "prefix") == name && rule["pinned_bytes"].as_u64().unwrap_or(0) == 0;
-        if answer["rules"].as_array().into_iter().flatten().any(is_empty) {
+        let place = printable(&format!("{}/{name}", answer.bucket));
+        if answer.rules.iter().any(|rule| rule.prefix == *name && rule.pinned_bytes == Some(0)) {
             context.output.note(&format!(
                 "warning: the origin has no data below {place}: check the prefix with `weir ls`"
             ));
@@ -142,34 +133,37 @@ pub(super) fn unset(context: &Context, args: &UnsetArgs) -> Result<(), ToolError
     let all =
         !(args.pin || args.budget || args.no_cache || args.max_age || args.metadata_ttl || args.write_back);
     // Earlier releases refuse settings that they do not know.
-    let has_write_back = || {
-        let rules =
-            super::read(context, Some(bucket)).map(|answer| answer["buckets"][0]["write_back"].clone());
-        rules
-            .unwrap_or_default()
-            .as_array()
-            .is_some_and(|rules| rules.iter().any(|rule| text(rule, "prefix") == name))
+    let has_write_back = || match context.client.cache(Some(bucket)) {
+        Ok(cache) => {
+            Ok(cache.buckets.iter().flat_map(|row| &row.write_back).any(|rule| rule.prefix == *name))
+        }
+        // The change itself reports a wrong bucket or a missing permission.
+        Err(error) if matches!(error.status(), Some(400..=404)) => Ok(false),
+        Err(error) => Err(error),
     };
     let settings = [
         ("pin", all || args.pin),
         ("budget", all || args.budget),
         ("no_cache", all || args.no_cache),
         ("max_age", all || args.max_age),
-        ("write_back", args.write_back || all && has_write_back()),
+        ("write_back", args.write_back || all && has_write_back()?),
         ("metadata_ttl", (all && name.is_empty()) || args.metadata_ttl),
     ];
-    let unset = Vec::from_iter(settings.into_iter().filter_map(|(setting, goes)| goes.then_some(setting)));
-    change(context, &json!({ "bucket": bucket.to_string(), "prefix": name, "unset": unset })).map(drop)
+    let unset =
+        Vec::from_iter(settings.into_iter().filter(|(_, goes)| *goes).map(|(setting, _)| setting.into()));
+    let order =
+        CacheRuleMsg { bucket: bucket.to_string(), prefix: name.clone(), unset, ..CacheRuleMsg::default() };
+    change(context, &order).map(drop)
 }
 
 /// Sends a change, and prints the rules that the bucket has then.
-fn change(context: &Context, order: &Value) -> Result<Value, ToolError> {
-    let bucket = context.client.json(Method::PUT, PATH, Payload::Json(order))?;
+fn change(context: &Context, order: &CacheRuleMsg) -> Result<CacheBucketJson, ToolError> {
+    let bucket = context.client.set_cache_rule(order)?;
     context.output.result(&bucket, |out| match rows(&bucket).is_empty() {
-        true => writeln!(out, "{} has no cache rules", printable(text(&bucket, "bucket"))),
+        true => writeln!(out, "{} has no cache rules", printable(&bucket.bucket)),
         false => print(out, rows(&bucket)),
     })?;
-    Ok(bucket)
+    Ok(bucket.into_inner())
 }
 
 /// Prints the rows of [`rows`] as a table.
@@ -178,26 +172,19 @@ pub(super) fn print(out: &mut dyn Write, rows: Vec<[String; 2]>) -> io::Result<(
 }
 
 /// The place and the settings of each rule of a bucket.
-pub(super) fn rows(bucket: &Value) -> Vec<[String; 2]> {
-    let name = text(bucket, "bucket");
-    let mut rows = Vec::new();
-    for rule in bucket["rules"].as_array().into_iter().flatten() {
-        let place = match text(rule, "prefix") {
-            "" => name.to_owned(),
-            prefix => format!("{name}/{prefix}"),
-        };
-        rows.push([place, settings(rule)]);
-    }
-    for rule in bucket["write_back"].as_array().into_iter().flatten() {
-        let prefix = text(rule, "prefix");
-        let place = if prefix.is_empty() { name.to_owned() } else { format!("{name}/{prefix}") };
+pub(super) fn rows(bucket: &CacheBucketJson) -> Vec<[String; 2]> {
+    let name = &bucket.bucket;
+    let place = |prefix: &str| if prefix.is_empty() { name.clone() } else { format!("{name}/{prefix}") };
+    let mut rows = Vec::from_iter(bucket.rules.iter().map(|rule| [place(&rule.prefix), settings(rule)]));
+    for rule in &bucket.write_back {
+        let place = place(&rule.prefix);
         match rows.iter_mut().find(|[other, _]| *other == place) {
             Some([_, settings]) => settings.push_str(&format!(", {}", write_back(rule))),
             None => rows.push([place, write_back(rule)]),
         }
     }
     rows.sort();
-    if let Some(ttl) = bucket["metadata_ttl"].as_str() {
+    if let Some(ttl) = &bucket.metadata_ttl {
         match rows.first_mut().filter(|[place, _]| place == name) {
             Some([_, settings]) => settings.push_str(&format!(", metadata-ttl {ttl}")),
             None => rows.insert(0, [name.to_owned(), format!("metadata-ttl {ttl}")]),
@@ -207,50 +194,48 @@ pub(super) fn rows(bucket: &Value) -> Vec<[String; 2]> {
 }
 
 /// The limits of a rule with write-back, and its pending changes.
-fn write_back(rule: &Value) -> String {
-    let (number, pending) = (|of: &Value, name: &str| of[name].as_u64().unwrap_or(0), &rule["pending"]);
-    let state = match pending["changes"].as_u64() {
-        _ if rule["loss"].is_object() => "changes may be lost".to_owned(),
+fn write_back(rule: &WriteBackJson) -> String {
+    let state = match &rule.pending {
+        _ if rule.loss.is_some() => "changes may be lost".to_owned(),
         None => "pending changes unknown".to_owned(),
-        Some(0) => "nothing pending".to_owned(),
-        Some(changes) => format!(
-            "{changes} pending with {}, oldest {} s",
-            size(number(pending, "bytes")),
-            number(pending, "oldest_seconds")
+        Some(pending) if pending.changes == 0 => "nothing pending".to_owned(),
+        Some(pending) => format!(
+            "{} pending with {}, oldest {} s",
+            pending.changes,
+            size(pending.bytes),
+            pending.oldest_seconds
         ),
     };
-    if rule["ending"] == true {
+    if rule.ending {
         return format!("write-back ends ({state})");
     }
     format!(
         "write-back ({state}), max-pending {}, max-pending-changes {}, pending-replicas {}",
-        size(number(rule, "max_pending")),
-        number(rule, "max_pending_changes"),
-        number(rule, "pending_replicas")
+        size(rule.max_pending),
+        rule.max_pending_changes,
+        rule.pending_replicas
     )
 }
 
 /// The reasons why the origin of a bucket does not get its pending changes.
-pub(super) fn problems(bucket: &Value) -> impl Iterator<Item = String> {
-    bucket["write_back"].as_array().into_iter().flatten().filter_map(|rule| {
-        let stuck = if rule["loss"].is_object() { &rule["loss"] } else { &rule["pending"]["stuck"] };
-        let problem =
-            stuck["problem"].as_str().map(|problem| format!("{problem}. {}", text(stuck, "action")));
-        problem.or_else(|| rule["error"].as_str().map(str::to_owned)).map(|problem| printable(&problem))
+pub(super) fn problems(bucket: &CacheBucketJson) -> impl Iterator<Item = String> {
+    bucket.write_back.iter().filter_map(|rule| {
+        let stuck = rule.loss.as_ref().or_else(|| rule.pending.as_ref()?.stuck.as_ref());
+        let problem = stuck.map(|stuck| format!("{}. {}", stuck.problem, stuck.action));
+        problem.or_else(|| rule.error.clone()).map(|problem| printable(&problem))
     })
 }
 
 /// The settings of a rule, named as the flags that set them.
-fn settings(rule: &Value) -> String {
-    let cached =
-        rule["cached_bytes"].as_u64().map(|bytes| format!(", {} cached", size(bytes))).unwrap_or_default();
-    let pin = format!("pin ({}{cached})", size(rule["pinned_bytes"].as_u64().unwrap_or(0)));
+fn settings(rule: &CacheRuleJson) -> String {
+    let cached = rule.cached_bytes.map(|bytes| format!(", {} cached", size(bytes))).unwrap_or_default();
+    let pin = format!("pin ({}{cached})", rule.pinned_bytes.map_or("size unknown".into(), size));
     let all = [
-        rule["pin"].as_bool().map(|is_pinned| if is_pinned { pin } else { "no-pin".into() }),
-        rule["budget"].as_u64().map(|bytes| format!("budget {}", size(bytes))),
-        rule["no_cache"].as_bool().map(|never| if never { "no-cache" } else { "cache" }.into()),
-        rule["max_age"].as_str().map(|time| format!("max-age {time}")),
-        (rule["immutable"] == true).then(|| "immutable".into()),
+        rule.pin.map(|is_pinned| if is_pinned { pin } else { "no-pin".into() }),
+        rule.budget.map(|bytes| format!("budget {}", size(bytes))),
+        rule.no_cache.map(|never| if never { "no-cache" } else { "cache" }.into()),
+        rule.max_age.as_ref().map(|time| format!("max-age {time}")),
+        rule.immutable.then(|| "immutable".into()),
     ];
     Vec::from_iter(all.into_iter().flatten()).join(", ")
 }

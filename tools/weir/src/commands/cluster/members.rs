@@ -1,15 +1,10 @@
 //! The nodes of a cluster map, and the hosts by which people know them.
 
-use serde_json::{Value, json};
-use ureq::http::{Method, Uri};
+use weir_ais::{NetJson, NodeActionKind, SmapJson, SnodeJson};
+use weir_client::Client;
+use weir_cluster::NodeFlags;
 
-use crate::client::Client;
-use crate::commands::user::text;
 use crate::error::ToolError;
-
-const MAINTENANCE: u64 = 4;
-const MOVED: u64 = 16;
-const NON_ELECTABLE: u64 = 1;
 
 /// A node of the map.
 #[derive(Clone, Debug)]
@@ -20,33 +15,27 @@ pub(crate) struct Member {
     pub(crate) leads: bool,
     /// The hosts of its addresses for clients and for control requests.
     hosts: [String; 2],
-    flags: u64,
+    flags: NodeFlags,
 }
 
 impl Member {
     /// All nodes of the map that the connected node has, the targets first.
     pub(crate) fn all(client: &Client) -> Result<Vec<Self>, ToolError> {
-        Ok(Self::of_map(&super::map(client)?))
+        let map = client.cluster_map()?;
+        Ok(Self::of_map(&map))
     }
 
-    fn of_map(map: &Value) -> Vec<Self> {
-        let read = |is_target: bool, id: &String, node: &Value| {
-            let host = |net: &str| {
-                let url: Option<Uri> = text(&node[net], "direct_url").parse().ok();
-                url.as_ref().and_then(Uri::host).unwrap_or_default().trim_matches(['[', ']']).to_owned()
-            };
-            Self {
-                id: id.clone(),
-                is_target,
-                is_away: node.get("silent_since").is_some(),
-                leads: text(&map["proxy_si"], "daemon_id") == id,
-                hosts: ["public_net", "intra_control_net"].map(host),
-                flags: node["flags"].as_u64().unwrap_or(0),
-            }
+    fn of_map(map: &SmapJson) -> Vec<Self> {
+        let host = |net: &NetJson| net.node_ip_addr.trim_matches(['[', ']']).to_owned();
+        let read = |(id, node): (&String, &SnodeJson)| Self {
+            id: id.clone(),
+            is_target: map.tmap.contains_key(id),
+            is_away: node.silent_since.is_some(),
+            leads: map.is_leader(id),
+            hosts: [&node.public_net, &node.intra_control_net].map(host),
+            flags: NodeFlags(node.flags),
         };
-        let nodes = |part: &str| map[part].as_object().into_iter().flatten();
-        let targets = nodes("tmap").map(|(id, node)| read(true, id, node));
-        targets.chain(nodes("pmap").map(|(id, node)| read(false, id, node))).collect()
+        map.tmap.iter().chain(&map.pmap).map(read).collect()
     }
 
     /// Whether the node has this address or name. The first part of a name is enough, such as the name of a pod.
@@ -57,23 +46,22 @@ impl Member {
     }
 
     pub(crate) fn is_in_maintenance(&self) -> bool {
-        self.flags & MAINTENANCE != 0
+        self.flags.any(NodeFlags::MAINTENANCE)
     }
 
     /// Whether it is in maintenance, and a rebalance has moved its objects away.
     pub(crate) fn is_drained(&self) -> bool {
-        self.is_in_maintenance() && self.flags & MOVED != 0
+        self.is_in_maintenance() && self.flags.any(NodeFlags::MAINTENANCE_REBALANCED)
     }
 
     pub(crate) fn is_cache(&self) -> bool {
-        self.flags & NON_ELECTABLE != 0
+        self.flags.any(NodeFlags::NON_ELECTABLE)
     }
 
     /// Has the cluster carry out one of AIS's actions on this node.
-    pub(crate) fn undergo(&self, client: &Client, action: &str) -> Result<(), ToolError> {
-        client
-            .begin(Method::PUT, "/v1/cluster", &json!({ "action": action, "value": { "sid": self.id } }))
-            .map(drop)
+    pub(crate) fn undergo(&self, client: &Client, action: NodeActionKind) -> Result<(), ToolError> {
+        client.act_on_node(&self.id, action, false)?;
+        Ok(())
     }
 }
 
@@ -110,11 +98,16 @@ mod tests {
 
     #[test]
     fn a_host_is_found_by_its_names_and_addresses() {
-        let node = |public: &str, control: &str| json!({ "public_net": { "direct_url": public }, "intra_control_net": { "direct_url": control } });
-        let mut lost = node("https://weir1.example.com:8080", "http://[fd00::1]:8081");
-        lost["silent_since"] = "2026-01-01T00:00:00Z".into();
-        let new = node("https://weir1.example.com:8080", "http://10.0.0.2:8081");
-        let all = Member::of_map(&json!({ "pmap": { "g1": lost, "g2": new }, "tmap": { "t1": lost } }));
+        let net = |host: &str| NetJson { node_ip_addr: host.into(), ..NetJson::default() };
+        let node = |control| SnodeJson {
+            public_net: net("weir1.example.com"),
+            intra_control_net: net(control),
+            ..SnodeJson::default()
+        };
+        let lost = SnodeJson { silent_since: Some("2026-01-01T00:00:00Z".into()), ..node("fd00::1") };
+        let pmap = [("g1".into(), lost.clone()), ("g2".into(), node("10.0.0.2"))].into();
+        let all =
+            Member::of_map(&SmapJson { pmap, tmap: [("t1".into(), lost)].into(), ..SmapJson::default() });
         let ids =
             |host| lost_with(&all, host).map(|lost| Vec::from_iter(lost.into_iter().map(|member| member.id)));
         for host in ["weir1", "WEIR1.example.com", "fd00::1"] {

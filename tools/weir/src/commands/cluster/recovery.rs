@@ -5,10 +5,8 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde_json::json;
-use ureq::http::Method;
 use weir_node::{AllowedGaps, NodeError, SAVED_BYTES_MAX};
 
-use crate::client::Payload;
 use crate::commands::Context;
 use crate::error::ToolError;
 use crate::logging;
@@ -44,11 +42,10 @@ pub(crate) struct RestoreArgs {
 }
 
 pub(super) fn backup(context: &Context, args: &BackupArgs) -> Result<(), ToolError> {
-    let (path, mut bytes) = ("/v1/cluster/backup", Vec::new());
-    let answer = context.client.send(Method::GET, path, &[], Payload::None)?;
-    let read = answer.into_body().into_reader().take(SAVED_BYTES_MAX).read_to_end(&mut bytes);
+    let mut bytes = Vec::new();
+    let read = context.client.backup()?.take(SAVED_BYTES_MAX).read_to_end(&mut bytes);
     read.map_err(|e| ToolError::Protocol {
-        what: format!("GET {path}"),
+        what: "GET /v1/cluster/backup".into(),
         expected: "a backup",
         got: e.to_string(),
     })?;

@@ -3,11 +3,11 @@
 use std::time::{Duration, Instant};
 
 use serde_json::json;
+use weir_ais::live::{DiskState, JobState, NodeState};
+use weir_client::Client;
 
 use super::Member;
-use crate::client::Client;
-use crate::commands::user::text;
-use crate::commands::{Context, top};
+use crate::commands::Context;
 use crate::error::ToolError;
 use crate::output::Output;
 
@@ -16,29 +16,36 @@ const LOOK: Duration = Duration::from_secs(1);
 
 /// The first reason why the cluster is not at rest. Nodes in maintenance and cache nodes may be away.
 pub(crate) fn unrest(client: &Client) -> Result<Option<String>, ToolError> {
-    let (members, live) = (Member::all(client)?, top::look(client)?);
-    let list = |name: &str| live[name].as_array().into_iter().flatten();
-    if live["cluster"]["has_leader"] != true {
+    let (members, live) = (Member::all(client)?, client.live()?);
+    if !live.cluster.has_leader {
         return Ok(Some("the gateways have no quorum".into()));
     }
-    let is_silent = |member: &Member| {
-        list("nodes").any(|node| text(node, "id") == member.id && node["state"] == "silent")
+    // A node that the report lacks is not known to respond.
+    let responds = |member: &Member| {
+        live.nodes.iter().any(|node| node.id == member.id && node.state != NodeState::Silent)
     };
-    if let Some(disk) = list("disks").find(|disk| disk["state"] == "stalled") {
-        return Ok(Some(format!("the disk {} on {} hangs", text(disk, "path"), text(disk, "host"))));
+    if let Some(disk) = live.disks.iter().find(|disk| disk.state == DiskState::Stalled) {
+        return Ok(Some(format!("the disk {} on {} hangs", disk.path, disk.host)));
     }
     let mut needed = members.iter().filter(|member| !member.is_cache() && !member.is_in_maintenance());
-    if let Some(member) = needed.find(|member| member.is_away || is_silent(member)) {
+    if let Some(member) = needed.find(|member| member.is_away || !responds(member)) {
         return Ok(Some(format!("{member} does not respond")));
     }
-    if let Some(job) = list("jobs").find(|job| job["state"] == "runs" && job["kind"] == "rebalance") {
-        let (id, obstacle) = (text(job, "id"), text(job, "message"));
+    if let Some(job) = live.jobs.iter().find(|job| job.state == JobState::Running && job.kind == "rebalance")
+    {
+        let (id, obstacle) = (&job.id, job.message.as_deref().unwrap_or_default());
         return Ok(Some(match obstacle {
             "" => format!("rebalance {id} runs"),
             _ => format!("rebalance {id} cannot finish: {obstacle}"),
         }));
     }
-    let metrics = client.text("/metrics")?;
+    if live.nodes.iter().any(|node| node.state == NodeState::Unknown)
+        || live.disks.iter().any(|disk| disk.state == DiskState::Unknown)
+        || live.jobs.iter().any(|job| job.state == JobState::Unknown && job.ended.is_none())
+    {
+        return Ok(Some("a node, disk or job is in a state that only a later release knows".into()));
+    }
+    let metrics = client.metrics()?;
     let value = |name: &str| {
         metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse::<usize>().ok())
     };
