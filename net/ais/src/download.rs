@@ -175,6 +175,13 @@ fn parse(body: &[u8]) -> Result<Value, AisError> {
     crate::message::tree(body, "download request")
 }
 
+/// The response to a [`DownloadStart`].
+#[derive(Debug, Serialize, Deserialize)]
+pub struct DownloadStarted {
+    /// The job's ID.
+    pub id: String,
+}
+
 /// Selects download jobs (AIS: `AdminBody`).
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct DownloadQuery {
@@ -286,7 +293,7 @@ impl DownloadPart {
 }
 
 /// A job as `/v1/download` shows it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "AIS's fields")]
 pub struct DownloadJob {
     pub id: String,

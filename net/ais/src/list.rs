@@ -1,6 +1,10 @@
 //! One page of an object listing, written as msgpack or JSON.
 
+use std::time::SystemTime;
+
 use serde::{Deserialize, Serialize};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 use weir_types::{Checksum, CustomMeta};
 
 use crate::times::go_format;
@@ -53,6 +57,11 @@ impl EntryFlags {
     pub const PARTIAL: Self = Self(1 << 14);
     /// The object's owner did not answer, so the object may be cached or not. AIS does not use this bit.
     pub const UNKNOWN: Self = Self(1 << 15);
+
+    /// Whether any bit of `flag` is set.
+    pub fn has(self, flag: Self) -> bool {
+        self.0 & flag.0 != 0
+    }
 
     fn is_zero(&self) -> bool {
         self.0 == 0
@@ -131,7 +140,7 @@ impl LsoEntry {
     /// The entry with the requested properties. A directory has only a name and flags.
     pub fn new(facts: &EntryFacts<'_>, shown: &Shown<'_>) -> Self {
         let mut entry = Self { name: facts.name.to_owned(), flags: facts.flags, ..Self::default() };
-        if facts.flags.0 & EntryFlags::DIR.0 != 0 {
+        if facts.flags.has(EntryFlags::DIR) {
             return entry;
         }
         if shown.size {
@@ -156,6 +165,27 @@ impl LsoEntry {
             entry.copies = facts.copies;
         }
         entry
+    }
+
+    /// The time in `atime`, if the listing asked for [`crate::RFC3339_LAYOUT`].
+    pub fn stored(&self) -> Option<SystemTime> {
+        OffsetDateTime::parse(&self.atime, &Rfc3339).ok().map(Into::into)
+    }
+
+    /// The time of the last change: the origin's if the entry has it, and otherwise [`Self::stored`].
+    pub fn modified(&self) -> Option<SystemTime> {
+        let date = self.custom_after("LastModified:").and_then(|rest| rest.split_inclusive("GMT").next());
+        date.and_then(|date| httpdate::parse_http_date(date).ok()).or_else(|| self.stored())
+    }
+
+    /// The ETag of a remote object.
+    pub fn origin_etag(&self) -> Option<&str> {
+        self.custom_after(" ETag:")?.split([' ', ']']).next()
+    }
+
+    /// The text after a key. The origin's keys come first, so the user's metadata cannot hide them.
+    fn custom_after(&self, key: &str) -> Option<&str> {
+        Some(self.custom.split_once(key)?.1)
     }
 
     /// The fields to write, with their msgpack keys.
@@ -312,6 +342,7 @@ mod tests {
             flags: EntryFlags(64 | 8192),
         };
         assert_eq!(all, expected);
+        assert_eq!(all.origin_etag(), Some("e"));
         let name = LsoEntry::new(&facts, &msg("name").shown());
         assert_eq!(name, LsoEntry { name: "o".into(), flags: expected.flags, ..LsoEntry::default() });
         let dir = EntryFacts { flags: EntryFlags::DIR, ..facts };

@@ -40,6 +40,13 @@ impl LsoFlags {
     }
 }
 
+impl std::ops::BitOr for LsoFlags {
+    type Output = Self;
+    fn bitor(self, other: Self) -> Self {
+        Self(self.0 | other.0)
+    }
+}
+
 /// A listing request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LsoMsg {

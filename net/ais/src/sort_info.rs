@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use weir_cluster::{SortOrder, SortPhase, SortReaction, SortReport};
 
 use crate::list::number_text;
@@ -21,7 +21,7 @@ pub struct SortEnd {
 }
 
 /// A job, or the part of one target.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "AIS's fields")]
 pub struct SortInfo {
     pub id: String,
@@ -47,12 +47,12 @@ pub struct SortInfo {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub plan: Option<PlanInfo>,
     /// The input that the sort left out, by kind. AIS does not show it.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub left_out: BTreeMap<&'static str, LeftOut>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub left_out: BTreeMap<String, LeftOut>,
 }
 
 /// The work of a job.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "AIS's fields")]
 pub struct SortMetrics {
     pub local_extraction: Extraction,
@@ -65,7 +65,7 @@ pub struct SortMetrics {
     pub archived: bool,
 }
 
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "AIS's fields")]
 pub struct Phase {
     pub started_time: String,
@@ -75,7 +75,7 @@ pub struct Phase {
     pub finished: bool,
 }
 
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "AIS's fields")]
 pub struct Extraction {
     #[serde(flatten)]
@@ -94,7 +94,7 @@ pub struct Extraction {
     pub extracted_to_disk_size: u64,
 }
 
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "AIS's fields")]
 pub struct Sorting {
     #[serde(flatten)]
@@ -103,7 +103,7 @@ pub struct Sorting {
     pub recv_stats: TimeStats,
 }
 
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "AIS's fields")]
 pub struct Creation {
     #[serde(flatten)]
@@ -117,7 +117,7 @@ pub struct Creation {
 }
 
 /// Times of messages between targets. Weir sends none, but clients expect the fields.
-#[derive(Debug, Clone, Default, Serialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "AIS's fields")]
 pub struct TimeStats {
     #[serde(with = "number_text")]
@@ -133,7 +133,7 @@ pub struct TimeStats {
 }
 
 /// The new shards.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct PlanInfo {
     /// Their number.
     pub shards: u64,
@@ -144,7 +144,7 @@ pub struct PlanInfo {
 }
 
 /// A new shard.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct PlannedInfo {
     /// Name of the object.
     pub name: String,
@@ -188,8 +188,9 @@ impl SortInfo {
         let warned = gaps.clone().filter(|(kind, _)| order.reactions.to(**kind) != SortReaction::Ignore);
         let warnings =
             warned.map(|(_, gaps)| gaps.to_string()).chain(report.notes.warnings.clone()).collect();
-        let left_out =
-            gaps.filter_map(|(kind, gaps)| Some((kind.as_str(), LeftOut::of(gaps.clone())?))).collect();
+        let left_out = gaps
+            .filter_map(|(kind, gaps)| Some((kind.as_str().into(), LeftOut::of(gaps.clone())?)))
+            .collect();
         Self {
             id: id.to_owned(),
             src_bck: (&order.from).into(),

@@ -4,6 +4,8 @@ use time::OffsetDateTime;
 
 /// The default layout of access times in listings (Go's RFC822).
 pub(crate) const RFC822: &str = "02 Jan 06 15:04 MST";
+/// The layout of RFC 3339 with nanoseconds.
+pub const RFC3339_LAYOUT: &str = "2006-01-02T15:04:05.999999999Z07:00";
 /// The end time of something that has not ended: Go's zero time. The Python SDK compares it as a string.
 pub(crate) const NEVER: &str = "0001-01-01T00:00:00Z";
 
@@ -113,7 +115,7 @@ fn token_text(t: &OffsetDateTime, token: &str) -> String {
 
 /// RFC 3339, with as many digits of the nanoseconds as needed.
 pub fn rfc3339(ns: u64) -> String {
-    go_format(ns, "2006-01-02T15:04:05.999999999Z07:00")
+    go_format(ns, RFC3339_LAYOUT)
 }
 
 /// The form of the cluster map's creation time.

@@ -4,6 +4,7 @@
 mod message;
 mod pod;
 mod problem;
+mod responses;
 
 use weir_cluster::Pipeline;
 use weir_http::{Method, percent_decode};
@@ -12,6 +13,7 @@ use weir_types::limits::{ETL_ARGS_BYTES_MAX, ETL_STAGES_MAX};
 use crate::{AisError, AisOp, Query};
 pub use message::EtlMessage;
 pub use problem::EtlProblem;
+pub use responses::{EtlDetails, EtlInfo, EtlLog, EtlObjectError};
 
 /// A request to `/v1/etl`.
 #[derive(Debug, Clone, PartialEq, Eq)]

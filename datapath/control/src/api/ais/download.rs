@@ -5,7 +5,7 @@ use std::sync::Arc;
 use weir_agreement::Command;
 use weir_ais::{
     ALLOW_PRIVATE, AisError, DownloadCounts, DownloadError, DownloadJob, DownloadOp, DownloadPart,
-    DownloadQuery, DownloadStart, Unsupported, What,
+    DownloadQuery, DownloadStart, DownloadStarted, Unsupported, What,
 };
 use weir_archive::Pattern;
 use weir_cluster::{
@@ -59,7 +59,7 @@ async fn start(core: &ControlCore, asked: &Asked<'_>) -> Answer {
         DownloadStart::Links(order) => JobOrder::Download(Box::new(checked(core, *order, asked).await?)),
     };
     jobs::start_as(core, id.clone(), order, asked).await?;
-    Ok(json(&serde_json::json!({ "id": id.as_str() })))
+    Ok(json(&DownloadStarted { id: id.to_string() }))
 }
 
 /// Checks the rights for a download. Creates a missing bucket, as AIS does.

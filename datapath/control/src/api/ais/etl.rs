@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use weir_agreement::{Command, runtime};
-use weir_ais::{AisError, EtlMessage, EtlOp, EtlProblem, What};
+use weir_ais::{AisError, EtlDetails, EtlInfo, EtlLog, EtlMessage, EtlObjectError, EtlOp, EtlProblem, What};
 use weir_cluster::{Etl, EtlChange, EtlOrder, EtlStage, EtlState, JobId, JobOrder, NodeId, Role};
 use weir_types::Access;
 
@@ -204,14 +204,14 @@ async fn list(core: &ControlCore) -> Answer {
     let row = |(name, etl): (&str, &Arc<Etl>)| {
         let sum =
             |of: fn(&Told) -> u64| told.iter().filter_map(|(_, told)| told.get(name).map(of)).sum::<u64>();
-        json!({
-            "id": name,
-            "stage": etl.stage.as_str(),
-            "xaction_id": etl.run.as_str(),
-            "obj_count": sum(|told| told.objects),
-            "in_bytes": sum(|told| told.in_bytes),
-            "out_bytes": sum(|told| told.out_bytes),
-        })
+        EtlInfo {
+            id: name.into(),
+            stage: etl.stage.as_str().into(),
+            xaction_id: etl.run.to_string(),
+            obj_count: sum(|told| told.objects),
+            in_bytes: sum(|told| told.in_bytes),
+            out_bytes: sum(|told| told.out_bytes),
+        }
     };
     Ok(super::json(&view.etls.iter().map(row).collect::<Vec<_>>()))
 }
@@ -221,14 +221,8 @@ async fn show(core: &ControlCore, name: &str, job: String) -> Answer {
     let question = Question { name: Some(name.to_owned()), log: false, job: Some(job) };
     let told = ask(core, others::here(core, Role::Target)?, &question).await;
     let errors = told.into_iter().flat_map(|(_, told)| told).flat_map(|(_, told)| told.errors);
-    let errors =
-        errors.map(|(object, text, status)| json!({ "obj_name": object, "msg": text, "ecode": status }));
-    let errors: Vec<Value> = errors.collect();
-    let mut answer = json!({ "init_msg": shown(message.document()) });
-    if !errors.is_empty() {
-        answer["obj_errors"] = errors.into();
-    }
-    Ok(super::json(&answer))
+    let obj_errors = errors.map(|(obj_name, msg, ecode)| EtlObjectError { ecode, msg, obj_name }).collect();
+    Ok(super::json(&EtlDetails { init_msg: shown(message.document()), obj_errors }))
 }
 
 /// A transformer's definition in the form shown to clients. An environment variable without a value gets an
@@ -257,7 +251,7 @@ async fn logs(core: &ControlCore, name: &str, target: Option<String>) -> Answer 
     let question = Question { name: Some(name.to_owned()), log: true, job: None };
     let logs = ask(core, targets, &question).await.into_iter();
     let logs = logs.flat_map(|(id, told)| told.into_values().map(move |told| (id.clone(), told.log)));
-    let logs: Vec<Value> = logs.map(|(id, log)| json!({ "target_id": id.as_str(), "logs": log })).collect();
+    let logs = Vec::from_iter(logs.map(|(id, logs)| EtlLog { logs, target_id: id.to_string() }));
     Ok(super::json(&logs))
 }
 
