@@ -142,9 +142,3 @@ pub fn enter_sandbox(stage: &str) -> String {
     let _ = weir_ring::sys::set_time_slice(TIME_SLICE);
     weir_etl::enter(stage)
 }
-
-/// Decodes text that the API's JSON carries in base64. Bytes that are not valid UTF-8 are replaced.
-pub fn from_base64(text: &str) -> String {
-    let bytes = base64::engine::general_purpose::STANDARD.decode(text).unwrap_or_default();
-    String::from_utf8_lossy(&bytes).into_owned()
-}

@@ -51,7 +51,7 @@ pub use config::{
 };
 pub use config_file::{join as merge_config, parse_address, read_config, read_configs};
 pub use error::NodeError;
-pub use etl::{TryEtl, enter_sandbox, etl_definition, etl_of_code, from_base64, try_etl};
+pub use etl::{TryEtl, enter_sandbox, etl_definition, etl_of_code, try_etl};
 pub use location::Location;
 pub use mounts::point_of;
 pub use node::Node;

@@ -11,11 +11,12 @@ use std::io::{self, Write};
 use clap::Args;
 use clap_complete::engine::{CompletionCandidate, PathCompleter, ValueCompleter};
 use serde_json::Value;
-use ureq::http::Method;
+use weir_ais::{EntryFlags, LsoFlags};
+use weir_client::Client;
+use weir_client::api::{Jobs, ListQuery};
 
 use crate::cli::Common;
-use crate::client::{Client, ListAsk, Payload, Which};
-use crate::commands::{Context, config, settings::Settings, user};
+use crate::commands::{Context, config, settings::Settings};
 use crate::error::ToolError;
 use crate::uri::Uri;
 
@@ -73,7 +74,7 @@ fn context() -> Option<Context> {
 }
 
 /// Sends a query to the node. `None` if it fails.
-fn asked<T>(ask: impl FnOnce(&Client) -> Result<T, ToolError>) -> Option<T> {
+fn asked<T>(ask: impl FnOnce(&Client) -> weir_client::Result<T>) -> Option<T> {
     ask(&context()?.client).ok()
 }
 
@@ -89,16 +90,16 @@ pub(crate) fn uris(current: &OsStr) -> Vec<CompletionCandidate> {
     let Some(Uri { bucket, name }) = uri.filter(|uri| uri.bucket.to_string().len() < current.len()) else {
         return buckets(current);
     };
-    let ask = ListAsk {
+    let ask = ListQuery {
         prefix: name,
         props: "name,size".into(),
-        flags: ListAsk::NO_RECURSION,
-        ..ListAsk::default()
+        flags: LsoFlags::NO_RECURSION,
+        ..ListQuery::default()
     };
     let entries =
         asked(|client| client.objects(&bucket, ask).take(OFFERED_MAX).collect::<Result<Vec<_>, _>>());
     let names = entries.unwrap_or_default().into_iter().map(|entry| {
-        let slash = if entry.dir && !entry.name.ends_with('/') { "/" } else { "" };
+        let slash = if entry.flags.has(EntryFlags::DIR) && !entry.name.ends_with('/') { "/" } else { "" };
         (format!("{bucket}/{}{slash}", entry.name), String::new())
     });
     fitting(current, names)
@@ -144,36 +145,32 @@ fn named(current: &OsStr, settings: Option<Settings>, sign: &str) -> Vec<Complet
 
 /// IDs of nodes.
 pub(crate) fn nodes(current: &OsStr) -> Vec<CompletionCandidate> {
-    let map =
-        asked(|client| client.json(Method::GET, "/v1/daemon?what=smap", Payload::None)).unwrap_or_default();
-    let of = |part: &'static str, role: &'static str| {
-        let nodes = map.get(part).and_then(Value::as_object).into_iter().flatten();
-        nodes.map(move |(id, _)| (id.clone(), role.to_owned()))
+    let Some(map) = context().and_then(|context| context.client.cluster_map().ok()) else {
+        return Vec::new();
     };
-    fitting(current, of("pmap", "gateway").chain(of("tmap", "target")))
+    let role = |id| if map.tmap.contains_key(id) { "target" } else { "gateway" };
+    fitting(current, map.nodes().map(|(id, _)| (id.clone(), role(id).to_owned())))
 }
 
 /// Names of users.
 pub(crate) fn users(current: &OsStr) -> Vec<CompletionCandidate> {
-    let users = context().and_then(|context| user::all(&context).ok()).unwrap_or_default();
-    fitting(current, users.iter().map(|user| (user::text(user, "name").to_owned(), String::new())))
+    let users = context().and_then(|context| context.client.users().ok()).unwrap_or_default();
+    fitting(current, users.iter().map(|user| (user.name.clone(), String::new())))
 }
 
 /// Access key IDs of users.
 pub(crate) fn keys(current: &OsStr) -> Vec<CompletionCandidate> {
-    let users = context().and_then(|context| user::all(&context).ok()).unwrap_or_default();
-    let of = |user: &Value| {
-        let keys = user.get("keys").and_then(Value::as_array).cloned().unwrap_or_default();
-        let name = user::text(user, "name").to_owned();
-        keys.into_iter().map(move |key| (user::text(&key, "id").to_owned(), name.clone()))
-    };
-    fitting(current, users.iter().flat_map(of))
+    let users = context().and_then(|context| context.client.users().ok()).unwrap_or_default();
+    fitting(
+        current,
+        users.iter().flat_map(|user| user.keys.iter().map(|key| (key.id.clone(), user.name.clone()))),
+    )
 }
 
 /// IDs of jobs that run, then kinds of jobs.
 pub(crate) fn jobs(current: &OsStr) -> Vec<CompletionCandidate> {
-    let parts = asked(|client| client.job_parts(Which::All)).unwrap_or_default();
-    let running = parts.into_values().flatten().filter(|part| !part.is_over());
+    let parts = asked(|client| client.job_parts(Jobs::All)).unwrap_or_default();
+    let running = parts.into_values().flatten().filter(|part| !part.has_ended());
     let mut found = fitting(current, running.map(|part| (part.id, part.kind)));
     found.dedup_by(|a, b| a.get_value() == b.get_value());
     found.extend(kinds(current));

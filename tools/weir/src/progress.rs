@@ -1,7 +1,7 @@
 //! Progress of long transfers, on a terminal only.
 
 use std::cell::Cell;
-use std::io::{self, IsTerminal, Read, Write};
+use std::io::{self, IsTerminal, Write};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -41,42 +41,6 @@ impl Progress {
         if let Some(bar) = &self.0 {
             bar.finish_and_clear();
         }
-    }
-}
-
-/// Counts and hashes the bytes that are read or written through it.
-pub(crate) struct Counted<T> {
-    pub(crate) inner: T,
-    pub(crate) progress: Progress,
-    pub(crate) hasher: weir_types::checksum::Hasher,
-    pub(crate) bytes: u64,
-}
-
-impl<T> Counted<T> {
-    fn note(&mut self, bytes: &[u8]) {
-        self.progress.add(bytes.len());
-        self.bytes += bytes.len() as u64;
-        self.hasher.update(bytes);
-    }
-}
-
-impl<T: Read> Read for Counted<T> {
-    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        let n = self.inner.read(buf)?;
-        self.note(buf.get(..n).unwrap_or_default());
-        Ok(n)
-    }
-}
-
-impl<T: Write> Write for Counted<T> {
-    fn write(&mut self, buf: &[u8]) -> io::Result<usize> {
-        let n = self.inner.write(buf)?;
-        self.note(buf.get(..n).unwrap_or_default());
-        Ok(n)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.inner.flush()
     }
 }
 

@@ -2,15 +2,16 @@
 
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
-use serde_json::{Value, json};
-use ureq::http::Method;
+use weir_client::api::ArchiveJob;
+use weir_cluster::Selection;
+use weir_types::Bucket;
 
 use super::Context;
-use super::jobs::{Waiting, bucket_json};
+use super::jobs::Waiting;
 use crate::complete;
 use crate::error::ToolError;
 use crate::template;
-use crate::uri::{ObjectUri, Uri, bucket_target};
+use crate::uri::{ObjectUri, Uri};
 
 /// The members have the order of the arguments.
 #[derive(Args, Debug)]
@@ -36,18 +37,18 @@ pub(crate) struct ArchiveArgs {
 pub(crate) fn run(context: &Context, mut args: ArchiveArgs) -> Result<(), ToolError> {
     let Some(to) = args.uris.pop() else { return Ok(()) };
     let archive = ObjectUri::new(&to.bucket, &to.name).map_err(ToolError::Usage)?;
-    let (bucket, mut value) = selection(&args.uris, args.recursive)?;
-    value["archname"] = archive.name.as_str().into();
-    value["tobck"] = bucket_json(&archive.bucket);
-    value["aate"] = args.append.into();
-    value["bnonly"] = args.base_names.into();
-    let body = json!({ "action": "archive", "value": value });
-    let job = context.client.begin(Method::PUT, &bucket, &body)?;
-    args.waiting.follow(context, job.as_deref(), "archived")
+    let (bucket, objects) = selection(&args.uris, args.recursive)?;
+    let job = ArchiveJob {
+        bucket: &archive.bucket,
+        key: archive.name.as_str(),
+        append: args.append,
+        base_names: args.base_names,
+    };
+    args.waiting.follow(context, Some(&context.client.archive_objects(bucket, &objects, &job)?), "archived")
 }
 
-/// The bucket, and the selection of its objects in the form of AIS's messages.
-fn selection(uris: &[Uri], recursive: bool) -> Result<(String, Value), ToolError> {
+/// The bucket, and the selection of its objects.
+fn selection(uris: &[Uri], recursive: bool) -> Result<(&Bucket, Selection), ToolError> {
     let wrong = |what: &str| ToolError::Usage(what.into());
     let first = uris.first().ok_or_else(|| wrong("expected objects before the archive"))?;
     if uris.iter().any(|uri| uri.bucket != first.bucket) {
@@ -55,16 +56,16 @@ fn selection(uris: &[Uri], recursive: bool) -> Result<(String, Value), ToolError
     }
     let is_set = |uri: &Uri| recursive || template::is_template(&uri.name);
     let value = match uris {
-        [uri] if is_set(uri) => json!({ "template": uri.name }),
+        [uri] if is_set(uri) => Selection::Template(uri.name.clone()),
         _ if uris.iter().any(is_set) => {
             return Err(wrong("expected one template or prefix at a time: add more with --append"));
         }
         _ if uris.iter().any(|uri| uri.name.is_empty()) => {
             return Err(wrong("expected BUCKET/OBJECT; -r archives the whole bucket"));
         }
-        _ => json!({ "objnames": uris.iter().map(|uri| &uri.name).collect::<Vec<_>>() }),
+        _ => Selection::Names(uris.iter().map(|uri| uri.name.clone()).collect()),
     };
-    Ok((bucket_target(&first.bucket), value))
+    Ok((&first.bucket, value))
 }
 
 #[cfg(test)]
@@ -73,14 +74,14 @@ mod tests {
 
     #[test]
     fn selections() {
-        let check = |uris: &[&str], recursive, expected: Option<Value>| {
+        let check = |uris: &[&str], recursive, expected: Option<Selection>| {
             let uris: Vec<Uri> = uris.iter().map(|uri| uri.parse().unwrap()).collect();
             assert_eq!(selection(&uris, recursive).ok().map(|(_, value)| value), expected, "{uris:?}");
         };
-        check(&["ais://b/x", "ais://b/a"], false, Some(json!({ "objnames": ["x", "a"] })));
-        check(&["ais://b/{1..3}"], false, Some(json!({ "template": "{1..3}" })));
-        check(&["ais://b/d/"], true, Some(json!({ "template": "d/" })));
-        check(&["ais://b"], true, Some(json!({ "template": "" })));
+        check(&["ais://b/x", "ais://b/a"], false, Some(Selection::Names(vec!["x".into(), "a".into()])));
+        check(&["ais://b/{1..3}"], false, Some(Selection::Template("{1..3}".into())));
+        check(&["ais://b/d/"], true, Some(Selection::Template("d/".into())));
+        check(&["ais://b"], true, Some(Selection::Template("".into())));
         check(&["ais://b"], false, None);
         check(&["ais://b/x", "ais://c/x"], false, None);
         check(&["ais://b/x", "ais://b/{1..3}"], false, None);

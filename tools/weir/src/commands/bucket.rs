@@ -2,8 +2,7 @@
 
 use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCompleter;
-use serde_json::{Value, json};
-use ureq::http::Method;
+use serde_json::Value;
 use weir_types::DocumentKind;
 
 use super::documents::{self, DocumentCommand};
@@ -11,7 +10,7 @@ use super::settings::{self, Settings};
 use super::{Context, show};
 use crate::complete;
 use crate::error::ToolError;
-use crate::uri::{BucketUri, bucket_target};
+use crate::uri::BucketUri;
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum BucketCommand {
@@ -77,31 +76,17 @@ pub(crate) fn run(context: &Context, command: BucketCommand) -> Result<(), ToolE
 }
 
 fn props(context: &Context, command: PropsCommand) -> Result<(), ToolError> {
-    match command {
-        PropsCommand::Show(args) => show::bucket(context, &args),
-        PropsCommand::Set(args) => {
-            let before = Settings::of(&context.client.bucket_props(&args.bucket.0)?);
-            let names: Vec<_> = args.props.iter().map(|(name, _)| name.clone()).collect();
-            patch(context, &args.bucket, "set-bprops", settings::nested(args.props)?, &before, &names)
-        }
-        PropsCommand::Reset(args) => {
-            let before = Settings::of(&context.client.bucket_props(&args.bucket.0)?);
-            patch(context, &args.bucket, "reset-bprops", Value::Null, &before, &[])
-        }
-    }
-}
-
-fn patch(
-    context: &Context,
-    BucketUri(bucket): &BucketUri,
-    action: &str,
-    value: Value,
-    before: &Settings,
-    names: &[String],
-) -> Result<(), ToolError> {
-    let body = json!({ "action": action, "value": value });
-    // A change of the number of copies begins a job.
-    let job = context.client.begin(Method::PATCH, &bucket_target(bucket), &body)?;
-    let after = Settings::of(&context.client.bucket_props(bucket)?);
-    settings::changes(context, before, &after, names, job.as_deref())
+    let (BucketUri(bucket), changes) = match command {
+        PropsCommand::Show(args) => return show::bucket(context, &args),
+        PropsCommand::Set(args) => (args.bucket, Some(args.props)),
+        PropsCommand::Reset(args) => (args.bucket, None),
+    };
+    let before = Settings::of(&context.client.bucket_props(&bucket)?);
+    let names = Vec::from_iter(changes.iter().flatten().map(|(name, _)| name.clone()));
+    let job = match changes {
+        Some(changes) => context.client.set_bucket_props(&bucket, settings::nested(changes)?)?,
+        None => context.client.reset_bucket_props(&bucket)?,
+    };
+    let after = Settings::of(&context.client.bucket_props(&bucket)?);
+    settings::changes(context, &before, &after, &names, job.as_deref())
 }

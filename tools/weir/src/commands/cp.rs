@@ -2,19 +2,19 @@
 
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use serde_json::{Value, json};
-use ureq::http::Method;
+use serde_json::json;
+use weir_ais::{EntryFlags, LsoFlags};
+use weir_client::api::{CopyJob, ListQuery};
+use weir_cluster::Selection;
 use weir_types::Bucket;
 
-use super::jobs::{Waiting, bucket_json};
+use super::jobs::Waiting;
 use super::{Context, absent, parallel};
-use crate::client::{ListAsk, Payload};
 use crate::complete;
 use crate::error::ToolError;
 use crate::output::printable;
 use crate::template;
-use crate::uri::{ObjectUri, Uri, bucket_target};
+use crate::uri::{ObjectUri, Uri};
 
 /// Single objects that are copied at once.
 const AT_ONCE: usize = 8;
@@ -54,15 +54,13 @@ struct Follow {
 }
 
 impl Follow {
-    /// Adds the flags `--latest` and `--sync` to the value of an action.
-    fn add(self, value: Value) -> Value {
-        match value {
-            Value::Object(mut fields) => {
-                fields.insert("latest-ver".into(), self.latest.into());
-                fields.insert("synchronize".into(), self.sync.into());
-                Value::Object(fields)
-            }
-            other => other,
+    fn job<'a>(self, from: &'a Uri, to: &'a Uri) -> CopyJob<'a> {
+        CopyJob {
+            from: &from.bucket,
+            to: &to.bucket,
+            prepend: &to.name,
+            latest: self.latest,
+            sync: self.sync,
         }
     }
 }
@@ -92,7 +90,7 @@ pub(crate) fn copy(context: &Context, mut args: CpArgs) -> Result<(), ToolError>
             true => matching(context, from, &to, args.follow)?,
             false => bucket(context, from, &to, (args.origin, args.follow))?,
         };
-        args.waiting.follow(context, job.as_deref(), "copied")?;
+        args.waiting.follow(context, Some(&job), "copied")?;
     }
     Ok(())
 }
@@ -103,15 +101,11 @@ fn bucket(
     from: &Uri,
     to: &Uri,
     (origin, follow): (bool, Follow),
-) -> Result<Option<String>, ToolError> {
-    let presence = if origin { "&presence=0" } else { "" };
-    let target = format!("{}&bck_to={}{presence}", bucket_target(&from.bucket), uname(&to.bucket, ""));
-    let value = follow.add(json!({ "prefix": from.name, "prepend": to.name }));
-    let body = json!({ "action": "copy-bck", "value": value });
+) -> Result<String, ToolError> {
     // Count before the job begins, because a job with `--latest` replaces cached objects.
     let copies_cached = !origin && from.bucket != to.bucket && has_origin(context, &from.bucket);
     let left_out = copies_cached.then(|| uncached(context, from, follow)).flatten();
-    let job = context.client.begin(Method::POST, &target, &body)?;
+    let job = context.client.copy_bucket(&follow.job(from, to), &from.name, origin)?;
     if let Some(left_out) = left_out {
         context.output.note(&format!("{}; --all copies them too", printable(&left_out)));
     }
@@ -120,31 +114,30 @@ fn bucket(
 
 /// Whether the bucket is remote, or stands for a remote one.
 fn has_origin(context: &Context, bucket: &Bucket) -> bool {
-    let has_backend =
-        |props: Value| props["backend_bck"]["name"].as_str().is_some_and(|name| !name.is_empty());
-    bucket.is_remote() || context.client.bucket_props(bucket).is_ok_and(has_backend)
+    bucket.is_remote() || matches!(context.client.backend_of(bucket), Ok(Some(_)))
 }
 
 /// Says how many objects below a prefix are not cached. `None` if all are.
 fn uncached(context: &Context, from: &Uri, follow: Follow) -> Option<String> {
     // Any other listing would drop the changed copies, which the job is to bring up to date.
-    let compares = if follow.latest || follow.sync { ListAsk::DIFF } else { 0 };
-    let ask = ListAsk {
+    let compares = if follow.latest || follow.sync { LsoFlags::DIFF } else { LsoFlags::default() };
+    let ask = ListQuery {
         prefix: from.name.clone(),
         props: "name,size".into(),
-        flags: ListAsk::NO_DIRS | compares,
-        ..ListAsk::default()
+        flags: LsoFlags::NO_DIRS | compares,
+        ..ListQuery::default()
     };
     let mut entries = context.client.objects(&from.bucket, ask);
     let (mut count, mut first) = (0, None);
     for entry in entries.by_ref().take(COUNTED_MAX) {
         match entry {
-            Ok(entry) if entry.cached => {}
+            Ok(entry) if entry.flags.has(EntryFlags::CACHED) => {}
             Ok(entry) => {
                 count += 1;
                 first.get_or_insert(entry.name);
             }
             Err(error) => {
+                let error = ToolError::from(error);
                 return Some(format!("left out the objects that are not cached, uncounted: {error}"));
             }
         }
@@ -160,11 +153,8 @@ fn uncached(context: &Context, from: &Uri, follow: Follow) -> Option<String> {
 }
 
 /// Copies the objects that a template stands for.
-fn matching(context: &Context, from: &Uri, to: &Uri, follow: Follow) -> Result<Option<String>, ToolError> {
-    let value = json!({ "template": from.name, "tobck": bucket_json(&to.bucket), "prepend": to.name });
-    let value = follow.add(value);
-    let body = json!({ "action": "copy-listrange", "value": value });
-    context.client.begin(Method::POST, &bucket_target(&from.bucket), &body)
+fn matching(context: &Context, from: &Uri, to: &Uri, follow: Follow) -> Result<String, ToolError> {
+    Ok(context.client.copy_objects(&follow.job(from, to), &Selection::Template(from.name.clone()))?)
 }
 
 /// Copies objects one by one. [`named`] gives the name of each copy.
@@ -183,12 +173,14 @@ fn objects(
     let total = parallel::run(AT_ONCE, from.into_iter().map(Ok), |uri| {
         let source = ObjectUri::new(&uri.bucket, &uri.name).map_err(ToolError::Usage)?;
         let copy = ObjectUri::new(&to.bucket, &named(to, &uri.name)).map_err(ToolError::Usage)?;
-        let latest = if follow.latest || follow.sync { "&latest-ver=true" } else { "" };
-        let to = uname(&copy.bucket, copy.name.as_str());
-        let target = format!("{}&object_to={to}{latest}", source.target());
-        let copied = context.client.send(Method::PUT, &target, &[], Payload::None);
-        copied.map_err(|error| absent(context, &uri, error))?;
-        Ok(context.client.head(&copy)?.size)
+        let key = copy.name.as_str();
+        let copied = context.client.copy_object(
+            (&source.bucket, source.name.as_str()),
+            (&to.bucket, key),
+            follow.latest || follow.sync,
+        );
+        copied.map_err(|error| absent(context, &uri, error.into()))?;
+        Ok(context.client.object_props(&to.bucket, key, None)?.size)
     })?;
     total.print(context.output, "copied")
 }
@@ -202,33 +194,19 @@ fn named(to: &Uri, name: &str) -> String {
     }
 }
 
-/// The uname of a bucket or an object, for use in a query.
-fn uname(bucket: &Bucket, object: &str) -> String {
-    let space = &bucket.namespace;
-    let name =
-        format!("{}/@{}#{}/{}/{object}", bucket.provider.as_str(), space.uuid, space.name, bucket.name);
-    utf8_percent_encode(&name, NON_ALPHANUMERIC).to_string()
-}
-
 pub(crate) fn rename(context: &Context, args: MvArgs) -> Result<(), ToolError> {
     let MvArgs { from, to, waiting } = args;
     let whole = |uri: &Uri| printable(&format!("{}/{}", uri.bucket, uri.name));
     match (from.name.is_empty(), to.name.is_empty()) {
         (true, true) => {
-            let target = format!("{}&bck_to={}", bucket_target(&from.bucket), uname(&to.bucket, ""));
-            let job = context.client.begin(
-                Method::POST,
-                &target,
-                &json!({ "action": "move-bck", "value": null }),
-            )?;
-            waiting.follow(context, job.as_deref(), &format!("renamed {} to {}:", from.bucket, to.bucket))
+            let job = context.client.rename_bucket(&from.bucket, &to.bucket)?;
+            waiting.follow(context, Some(&job), &format!("renamed {} to {}:", from.bucket, to.bucket))
         }
         (false, false) if from.bucket == to.bucket => {
             let source = ObjectUri::new(&from.bucket, &from.name).map_err(ToolError::Usage)?;
             let name = named(&to, &from.name);
-            let body = json!({ "action": "rename-obj", "name": name });
-            let renamed = context.client.send(Method::POST, &source.target(), &[], Payload::Json(&body));
-            renamed.map_err(|error| absent(context, &from, error))?;
+            let renamed = context.client.rename_object(&source.bucket, source.name.as_str(), &name);
+            renamed.map_err(|error| absent(context, &from, error.into()))?;
             let name = printable(&format!("{}/{name}", to.bucket));
             context.output.result(&json!({ "from": whole(&from), "to": name }), |out| {
                 writeln!(out, "renamed to {name}")
@@ -263,7 +241,5 @@ mod tests {
         check("ais://b", "d/x", "x");
         check("ais://b/new/", "d/x", "new/x");
         check("ais://b/new", "d/x", "new");
-        let to: Uri = "s3://b/o 1".parse().unwrap();
-        assert_eq!(uname(&to.bucket, &to.name), "aws%2F%40%23%2Fb%2Fo%201");
     }
 }

@@ -27,7 +27,7 @@ pub(crate) fn run(context: &Context, args: CreateArgs) -> Result<(), ToolError> 
     let props = if args.props.is_empty() { Value::Null } else { settings::nested(args.props)? };
     for BucketUri(bucket) in &args.buckets {
         match context.client.create_bucket(bucket, &props) {
-            Err(ToolError::Refused { status: 409, .. }) if args.exists_ok => {}
+            Err(error) if args.exists_ok && error.status() == Some(409) => {}
             other => other?,
         }
     }

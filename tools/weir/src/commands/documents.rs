@@ -9,14 +9,12 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCompleter;
 use serde_json::{Value, json};
-use ureq::http::Method;
 use weir_types::DocumentKind;
 
 use super::{Context, settings};
-use crate::client::Payload;
 use crate::complete;
 use crate::error::ToolError;
-use crate::uri::{BucketUri, bucket_query};
+use crate::uri::BucketUri;
 
 /// Most bytes that are read of a file. The node refuses far less.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -79,26 +77,18 @@ pub(crate) fn run(context: &Context, kind: DocumentKind, command: &DocumentComma
     let (DocumentCommand::Show(of) | DocumentCommand::Rm(of) | DocumentCommand::Set(SetArgs { of, .. })) =
         command;
     let (bucket, (what, _)) = (&of.bucket.0, names(kind));
-    let target = format!("/v1/documents/{}/{}?{}", bucket.name, kind.as_str(), bucket_query(bucket));
     let done = match command {
         DocumentCommand::Show(_) => {
-            return show(context, &context.client.text(&target)?, &format!("{bucket} has no {what}"));
+            return show(
+                context,
+                &context.client.document(bucket, kind)?,
+                &format!("{bucket} has no {what}"),
+            );
         }
-        DocumentCommand::Rm(_) => {
-            context.client.send(Method::DELETE, &target, &[], Payload::None).map(|_| "removed")
-        }
+        DocumentCommand::Rm(_) => context.client.remove_document(bucket, kind).map(|()| "removed"),
         DocumentCommand::Set(args) => {
-            let body = body(kind, &args.document)?;
-            let mut open = || Ok(Box::new(std::io::Cursor::new(body.clone())) as _);
-            let answer = context.client.send(
-                Method::PUT,
-                &target,
-                &[],
-                Payload::Open(&mut open, Some(body.len() as u64)),
-            )?;
-            let warnings =
-                answer.headers().get_all("weir-warning").iter().filter_map(|text| text.to_str().ok());
-            warnings.for_each(|text| context.output.note(text));
+            let warnings = context.client.set_document(bucket, kind, &body(kind, &args.document)?)?;
+            warnings.iter().for_each(|text| context.output.note(text));
             Ok("set")
         }
     }?;
@@ -169,19 +159,15 @@ fn read(source: &str) -> Result<String, ToolError> {
 
 pub(crate) fn s3(context: &Context, command: S3Command) -> Result<(), ToolError> {
     let now = match command {
-        S3Command::Show => context.client.json(Method::GET, "/v1/s3", Payload::None)?,
+        S3Command::Show => context.client.s3_settings()?,
         S3Command::Set(args) => {
             let typed = |(name, value): (String, Value)| {
                 (name, value.as_str().and_then(|text| text.parse().ok()).unwrap_or(value))
             };
-            context.client.json(
-                Method::PUT,
-                "/v1/s3",
-                Payload::Json(&args.settings.into_iter().map(typed).collect()),
-            )?
+            context.client.set_s3_settings(&args.settings.into_iter().map(typed).collect())?
         }
     };
-    context.output.result(&now, |out| {
-        now.as_object().into_iter().flatten().try_for_each(|(name, value)| writeln!(out, "{name} = {value}"))
-    })
+    context
+        .output
+        .result(&now, |out| now.iter().try_for_each(|(name, value)| writeln!(out, "{name} = {value}")))
 }

@@ -6,12 +6,10 @@ use std::time::Duration;
 
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
-use serde_json::{Value, json};
-use ureq::http::Method;
+use serde_json::json;
+use weir_ais::{DownloadCounts, DownloadError, DownloadPart};
 
 use super::Context;
-use super::jobs::bucket_json;
-use crate::client::Payload;
 use crate::complete;
 use crate::error::ToolError;
 use crate::output::printable;
@@ -50,23 +48,7 @@ pub(crate) fn run(context: &Context, mut args: DownloadArgs) -> Result<(), ToolE
         ToolError::Call(format!("invalid value for the destination, the last argument: {why}"))
     })?;
     let objects = objects(&args.urls, &to)?;
-    let mut body = json!({ "bucket": bucket_json(&to.bucket), "limits": { "connections": args.connections.unwrap_or(0) } });
-    match objects.iter().next() {
-        Some((name, url)) if objects.len() == 1 => {
-            (body["type"], body["object_name"], body["link"]) =
-                ("single".into(), name.as_str().into(), url.as_str().into());
-        }
-        _ => (body["type"], body["objects"]) = ("multi".into(), json!(objects)),
-    }
-    let private = args.allow_private.then(|| ("dload-allow-private-egress", "true".to_owned()));
-    let headers: Vec<_> = private.into_iter().collect();
-    let mut answer = context.client.send(Method::POST, "/v1/download", &headers, Payload::Json(&body))?;
-    let answer: Value = answer.body_mut().read_json().map_err(|e| ToolError::Protocol {
-        what: "POST /v1/download".into(),
-        expected: "the ID of a download",
-        got: e.to_string(),
-    })?;
-    let id = answer.get("id").and_then(Value::as_str).unwrap_or_default().to_owned();
+    let id = context.client.start_download(&to.bucket, &objects, args.connections, args.allow_private)?;
     if args.no_wait {
         return context.output.result(&json!({ "download": id }), |out| {
             writeln!(out, "download {id} has begun: `weir job ls download` shows how far it is")
@@ -117,38 +99,29 @@ fn objects(urls: &[String], to: &Uri) -> Result<BTreeMap<String, String>, ToolEr
 fn wait(context: &Context, id: &str, allows_gaps: bool) -> Result<(), ToolError> {
     let bar = Parts::start(context.progress, "objects");
     loop {
-        let state = context.client.json(Method::GET, "/v1/download", Payload::Json(&json!({ "id": id })))?;
-        let count = |name: &str| state.get(name).and_then(Value::as_u64).unwrap_or(0);
-        let (done, failed, all) = (count("finished_cnt"), count("error_cnt"), count("scheduled_cnt"));
-        let flag = |name: &str| state.get(name).and_then(Value::as_bool).unwrap_or(false);
+        let job = context.client.download_status(id)?;
+        let DownloadCounts { finished: done, errors: failed, scheduled: all, all_dispatched, .. } =
+            job.part.counts;
         bar.show(
             usize::try_from(done + failed).unwrap_or(0),
             usize::try_from(all).unwrap_or(0),
             format!("download {id}"),
         );
-        if flag("aborted") {
+        if job.aborted {
             return Err(ToolError::Job { id: id.to_owned(), state: "aborted".into() });
         }
-        if flag("all_dispatched") && done + failed >= all {
+        if all_dispatched && done + failed >= all {
             bar.end();
-            return outcome(context, id, &state, (done, failed, count("skipped_cnt")), allows_gaps);
+            return outcome(context, id, &job.part, allows_gaps);
         }
         sleep(LOOK);
     }
 }
 
-fn outcome(
-    context: &Context,
-    id: &str,
-    state: &Value,
-    (done, failed, skipped): (u64, u64, u64),
-    allows_gaps: bool,
-) -> Result<(), ToolError> {
-    let errors = state.get("download_errors").and_then(Value::as_array).into_iter().flatten();
-    let text =
-        |error: &Value, name: &str| printable(error.get(name).and_then(Value::as_str).unwrap_or_default());
-    let errors: Vec<_> =
-        errors.map(|e| ToolError::Usage(format!("{}: {}", text(e, "name"), text(e, "error")))).collect();
+fn outcome(context: &Context, id: &str, work: &DownloadPart, allows_gaps: bool) -> Result<(), ToolError> {
+    let DownloadCounts { finished: done, errors: failed, skipped, .. } = work.counts;
+    let shown = |DownloadError { name, error }: &DownloadError| printable(&format!("{name}: {error}"));
+    let errors = Vec::from_iter(work.errors.iter().map(shown).map(ToolError::Usage));
     let mut value = json!({ "download": id, "objects": done, "skipped": skipped, "failed": failed });
     // Gaps that are not allowed are named in the error.
     let allowed: Vec<String> = errors.iter().filter(|_| allows_gaps).map(ToString::to_string).collect();

@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
-use serde_json::{Value, json};
-use ureq::http::Method;
+use serde_json::json;
+use weir_ais::SortInfo;
+use weir_client::api::SortJob;
 
 use super::Context;
-use super::jobs::bucket_json;
-use crate::client::Payload;
 use crate::complete;
 use crate::error::ToolError;
 use crate::output::{printable, size, table};
@@ -88,23 +87,17 @@ impl DsortArgs {
 }
 
 /// The texts of the warnings, and of the gaps that no flag allows.
-fn complaints<'t>(args: &DsortArgs, targets: &'t [Value]) -> (Vec<&'t str>, Vec<&'t str>) {
+fn complaints<'t>(args: &DsortArgs, targets: &'t [SortInfo]) -> (Vec<&'t str>, Vec<&'t str>) {
     let reactions = args.reactions();
-    let kinds = targets.iter().filter_map(|target| target.get("left_out")?.as_object()).flatten();
+    let kinds = targets.iter().flat_map(|target| &target.left_out);
     let refused = kinds.filter(|(kind, _)| !args.allow_gaps && !reactions.contains_key(kind.as_str()));
-    let refused: Vec<&str> = refused.filter_map(|(_, gaps)| gaps.get("text")?.as_str()).collect();
-    let warnings = targets.iter().flat_map(|target| texts(target, "warnings"));
+    let refused: Vec<&str> = refused.map(|(_, gaps)| gaps.text.as_str()).collect();
+    let warnings = targets.iter().flat_map(|target| &target.metrics.warnings).map(String::as_str);
     (warnings.filter(|warning| !refused.contains(warning)).collect(), refused)
 }
 
-/// The warnings or the errors in a target's status.
-fn texts<'t>(target: &'t Value, name: &str) -> Vec<&'t str> {
-    let texts = target.get("Metrics").and_then(|metrics| metrics.get(name)?.as_array());
-    texts.into_iter().flatten().filter_map(Value::as_str).collect()
-}
-
 pub(crate) fn run(context: &Context, args: &DsortArgs) -> Result<(), ToolError> {
-    let id = context.client.begin(Method::POST, "/v1/sort", &spec(args)?)?.unwrap_or_default();
+    let id = context.client.start_sort(&spec(args)?)?;
     if args.no_wait {
         return context.output.result(&json!({ "job": id }), |out| {
             writeln!(
@@ -114,26 +107,23 @@ pub(crate) fn run(context: &Context, args: &DsortArgs) -> Result<(), ToolError> 
         });
     }
     let targets = wait(context, &id)?;
-    let plan = targets.iter().find_map(|target| target.get("plan")).cloned().unwrap_or_default();
-    let number = |name: &str| plan.get(name).and_then(Value::as_u64).unwrap_or(0);
-    let (shards, bytes) = (number("shards"), number("bytes"));
+    let plan = targets.iter().find_map(|target| target.plan.as_ref());
+    let (shards, bytes) = plan.map_or((0, 0), |plan| (plan.shards, plan.bytes));
     let samples: u64 =
-        targets.iter().map(|target| count(target, "local_extraction", "extracted_record_count")).sum();
+        targets.iter().map(|target| target.metrics.local_extraction.extracted_record_count).sum();
     let (warnings, refused) = complaints(args, &targets);
-    let left_out = targets.iter().find_map(|target| target.get("left_out"));
+    let left_out = targets.iter().map(|target| &target.left_out).find(|kinds| !kinds.is_empty());
     let value = json!({ "job": id, "samples": samples, "shards": shards, "bytes": bytes, "plan": plan,
         "warnings": warnings, "left_out": left_out });
     context.output.result(&value, |out| {
         let verb = if args.dry_run { "would go" } else { "went" };
         writeln!(out, "{samples} samples {verb} into {shards} shards, {}", size(bytes))?;
         warnings.iter().try_for_each(|warning| writeln!(out, "{}", printable(warning)))?;
-        let first = plan.get("first").and_then(Value::as_array).filter(|_| args.dry_run);
+        let first = plan.map(|plan| &plan.first).filter(|_| args.dry_run);
         let Some(first) = first.filter(|first| !first.is_empty()) else { return Ok(()) };
         let mut table = table(["shard", "samples", "bytes"]);
         for shard in first {
-            let number = |name: &str| shard.get(name).and_then(Value::as_u64).unwrap_or(0);
-            let name = shard.get("name").and_then(Value::as_str).unwrap_or_default();
-            table.add_row([printable(name), number("samples").to_string(), size(number("bytes"))]);
+            table.add_row([printable(&shard.name), shard.samples.to_string(), size(shard.bytes)]);
         }
         writeln!(out, "{table}")?;
         match shards.saturating_sub(first.len() as u64) {
@@ -148,21 +138,19 @@ pub(crate) fn run(context: &Context, args: &DsortArgs) -> Result<(), ToolError> 
     Err(ToolError::Job { id, state })
 }
 
-/// The specification of the sort in AIS's JSON.
-fn spec(args: &DsortArgs) -> Result<Value, ToolError> {
+/// The specification of the sort.
+fn spec(args: &DsortArgs) -> Result<SortJob<'_>, ToolError> {
     if args.to.name.is_empty() && args.key_map.is_none() {
         return Err(ToolError::Usage(format!(
             "{}: expected names for the new shards, as in {}/train-{{0000..9999}}.tar",
             args.to.bucket, args.to.bucket
         )));
     }
-    let mut algorithm = match args.by.as_str() {
-        "name" => json!({ "kind": "alphanumeric" }),
-        kind @ ("md5" | "shuffle" | "none") => json!({ "kind": kind }),
+    let (kind, content) = match args.by.as_str() {
+        "name" => ("alphanumeric", None),
+        kind @ ("md5" | "shuffle" | "none") => (kind, None),
         content => match content.rsplit_once(':') {
-            Some((extension, kind)) if extension.starts_with('.') => {
-                json!({ "kind": "content", "extension": extension, "content_key_type": kind })
-            }
+            Some((extension, kind)) if extension.starts_with('.') => ("content", Some((extension, kind))),
             _ => {
                 return Err(ToolError::Usage(format!(
                     "--by {content:?}: expected name, md5, shuffle, none, or an extension with a type, as in .cls:int"
@@ -170,47 +158,36 @@ fn spec(args: &DsortArgs) -> Result<Value, ToolError> {
             }
         },
     };
-    algorithm["decreasing"] = args.decreasing.into();
-    algorithm["seed"] = args.seed.map(|seed| seed.to_string()).unwrap_or_default().into();
-    Ok(json!({
-        "input_bck": bucket_json(&args.from.bucket),
-        "input_format": { "template": args.from.name },
-        "output_bck": bucket_json(&args.to.bucket),
-        "output_format": args.to.name,
-        "output_shard_size": args.size.as_deref().unwrap_or_default(),
-        "algorithm": algorithm,
-        "ekm_file": args.key_map.as_deref().unwrap_or_default(),
-        "dry_run": args.dry_run,
-        "Config": args.reactions(),
-        "description": format!("{}/{}", args.from.bucket, args.from.name),
-    }))
-}
-
-/// Reads the counter `name` of one phase from a target's status. AIS sends numbers as text.
-fn count(target: &Value, phase: &str, name: &str) -> u64 {
-    let number = target.get("Metrics").and_then(|metrics| metrics.get(phase)?.get(name)?.as_str());
-    number.and_then(|text| text.parse().ok()).unwrap_or(0)
+    Ok(SortJob {
+        from: &args.from,
+        to: &args.to,
+        shard_size: args.size.as_deref().unwrap_or_default(),
+        kind,
+        content,
+        decreasing: args.decreasing,
+        seed: args.seed,
+        key_map: args.key_map.as_deref().unwrap_or_default(),
+        reactions: args.reactions(),
+        dry_run: args.dry_run,
+    })
 }
 
 /// Waits for the end of the sort. Returns the final status of each target.
-fn wait(context: &Context, id: &str) -> Result<Vec<Value>, ToolError> {
+fn wait(context: &Context, id: &str) -> Result<Vec<SortInfo>, ToolError> {
     let bar = Parts::start(context.progress, "shards");
     loop {
-        let targets = context.client.json(Method::GET, &format!("/v1/sort?uuid={id}"), Payload::None)?;
-        let targets: Vec<Value> =
-            targets.as_object().map(|targets| targets.values().cloned().collect()).unwrap_or_default();
-        let sum = |phase, name| targets.iter().map(|target| count(target, phase, name)).sum::<u64>();
-        let (read, created) =
-            (sum("local_extraction", "extracted_count"), sum("shard_creation", "created_count"));
-        let all = sum("shard_creation", "to_create");
+        let targets = Vec::from_iter(context.client.sort_status(id)?.into_values());
+        let sum = |of: fn(&SortInfo) -> u64| targets.iter().map(of).sum::<u64>();
+        let read = sum(|target| target.metrics.local_extraction.extracted_count);
+        let created = sum(|target| target.metrics.shard_creation.created_count);
+        let all = sum(|target| target.metrics.shard_creation.to_create);
         let text =
             if all > 0 { format!("dsort {id}  creating") } else { format!("dsort {id}  {read} shards read") };
         let number = |n: u64| usize::try_from(n).unwrap_or(usize::MAX);
         bar.show(number(created), number(all), text);
-        let is_set = |name: &str| targets.iter().any(|target| target.get(name) == Some(&Value::Bool(true)));
-        if is_set("archived") {
+        if let Some(target) = targets.iter().find(|target| target.archived) {
             bar.end();
-            let state = targets.first().map(|target| texts(target, "errors").join("; ")).unwrap_or_default();
+            let state = target.metrics.errors.join("; ");
             return if state.is_empty() {
                 Ok(targets)
             } else {
@@ -235,15 +212,15 @@ mod tests {
 
     #[test]
     fn specifications() {
-        let of = |line: &str| spec(&Line::parse_from(line.split(' ')).args);
-        let got = of("dsort ais://a/s-{0..9}.tar ais://b/n-%03d.tgz --size 1GiB --by .left.cls:int --seed 7")
-            .unwrap();
-        assert_eq!(got["input_format"], json!({ "template": "s-{0..9}.tar" }));
-        assert_eq!(got["algorithm"]["extension"], ".left.cls");
+        let parse = |line: &str| Line::parse_from(line.split(' ')).args;
+        let args =
+            parse("dsort ais://a/s-{0..9}.tar ais://b/n-%03d.tgz --size 1GiB --by .left.cls:int --seed 7");
+        let got = spec(&args).unwrap();
         assert_eq!(
-            (&got["algorithm"]["content_key_type"], &got["algorithm"]["seed"]),
-            (&json!("int"), &json!("7"))
+            (&*got.from.name, got.content, got.seed),
+            ("s-{0..9}.tar", Some((".left.cls", "int")), Some(7))
         );
+        let of = |line: &str| spec(&parse(line)).map(drop);
         assert!(of("dsort ais://a ais://b").is_err() && of("dsort ais://a ais://b/%d --by cls").is_err());
         assert!(of("dsort ais://a ais://b --key-map ais://a/map.json --size 1MB").is_ok());
     }

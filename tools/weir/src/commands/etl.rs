@@ -1,24 +1,22 @@
 //! Transformers (ETL): programs that turn objects into other bytes.
 
-use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand, ValueHint};
 use clap_complete::engine::ArgValueCompleter;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use serde_json::{Value, json};
-use ureq::http::Method;
+use serde_json::json;
+use weir_client::Client;
+use weir_client::api::TransformJob;
 
 use super::Context;
 use super::jobs::Waiting;
 use super::save::is_stdout;
-use crate::client::Payload;
 use crate::complete;
 use crate::error::ToolError;
 use crate::output::size;
-use crate::uri::{BucketUri, ObjectUri, bucket_target};
+use crate::uri::{BucketUri, ObjectUri};
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum EtlCommand {
@@ -174,25 +172,17 @@ pub(crate) fn run(
         EtlCommand::Try(args) => try_file(&args),
         EtlCommand::Init(args) => init(&context()?, &args),
         EtlCommand::Ls => list(&context()?),
-        EtlCommand::Start(args) => change(&context()?, Method::POST, &args.name, "/start", "started"),
-        EtlCommand::Stop(args) => change(&context()?, Method::POST, &args.name, "/stop", "stopped"),
+        EtlCommand::Start(args) => change(&context()?, Client::start_etl, &args.name, "started"),
+        EtlCommand::Stop(args) => change(&context()?, Client::stop_etl, &args.name, "stopped"),
         EtlCommand::Rm(args) => {
             let context = context()?;
-            args.names.iter().try_for_each(|name| change(&context, Method::DELETE, name, "", "removed"))
+            args.names.iter().try_for_each(|name| change(&context, Client::remove_etl, name, "removed"))
         }
         EtlCommand::Logs(args) => logs(&context()?, &args),
         EtlCommand::Errors(args) => errors(&context()?, &args),
         EtlCommand::Get(args) => get(&context()?, &args),
         EtlCommand::Bucket(args) => bucket(&context()?, &args),
     }
-}
-
-fn encoded(text: &str) -> String {
-    utf8_percent_encode(text, NON_ALPHANUMERIC).to_string()
-}
-
-fn path_of(name: &str, more: &str) -> String {
-    format!("/v1/etl/{}{more}", encoded(name))
 }
 
 impl Definition {
@@ -249,7 +239,7 @@ fn init(context: &Context, args: &InitArgs) -> Result<(), ToolError> {
         }
     }
     all.iter().try_for_each(|document| {
-        context.client.send(Method::PUT, "/v1/etl", &[], Payload::Json(document))?;
+        context.client.define_etl(document)?;
         let name = document["name"].as_str().unwrap_or_default();
         context.output.result(&json!({ "etl": name }), |out| writeln!(out, "etl {name} runs"))
     })
@@ -268,55 +258,36 @@ fn documents(text: &str) -> Vec<&str> {
 }
 
 fn list(context: &Context) -> Result<(), ToolError> {
-    let etls = context.client.json(Method::GET, "/v1/etl", Payload::None)?;
+    let etls = context.client.etls()?;
     context.output.result(&etls, |out| {
-        for etl in etls.as_array().into_iter().flatten() {
-            let text = |name: &str| etl[name].as_str().unwrap_or_default().to_owned();
-            let bytes = |name: &str| size(etl[name].as_u64().unwrap_or(0));
-            let (id, stage, objects) = (text("id"), text("stage"), etl["obj_count"].as_u64().unwrap_or(0));
-            writeln!(
-                out,
-                "{id}  {stage}  {objects} objects, {} in, {} out",
-                bytes("in_bytes"),
-                bytes("out_bytes")
-            )?;
-        }
-        Ok(())
+        etls.iter().try_for_each(|etl| {
+            let (read, written) = (size(etl.in_bytes), size(etl.out_bytes));
+            writeln!(out, "{}  {}  {} objects, {read} in, {written} out", etl.id, etl.stage, etl.obj_count)
+        })
     })
 }
 
-fn change(context: &Context, method: Method, name: &str, action: &str, done: &str) -> Result<(), ToolError> {
-    context.client.send(method, &path_of(name, action), &[], Payload::None)?;
+fn change(
+    context: &Context,
+    call: fn(&Client, &str) -> weir_client::Result<()>,
+    name: &str,
+    done: &str,
+) -> Result<(), ToolError> {
+    call(&context.client, name)?;
     context.output.result(&json!({ "etl": name, "state": done }), |out| writeln!(out, "{done} etl {name}"))
 }
 
 fn logs(context: &Context, args: &LogsArgs) -> Result<(), ToolError> {
-    let node = args.node.as_ref().map(|node| format!("/{}", encoded(node))).unwrap_or_default();
-    let mut logs =
-        context.client.json(Method::GET, &path_of(&args.name, &format!("/logs{node}")), Payload::None)?;
-    for entry in logs.as_array_mut().into_iter().flatten() {
-        let text = weir_node::from_base64(entry["logs"].as_str().unwrap_or_default());
-        entry["logs"] = text.into();
-    }
+    let logs = context.client.etl_logs(&args.name, args.node.as_deref())?;
     context.output.result(&logs, |out| {
-        for entry in logs.as_array().into_iter().flatten() {
-            let text = |name: &str| entry[name].as_str().unwrap_or_default();
-            writeln!(out, "--- t[{}]\n{}", text("target_id"), text("logs").trim_end())?;
-        }
-        Ok(())
+        logs.iter().try_for_each(|log| writeln!(out, "--- t[{}]\n{}", log.target_id, log.logs.trim_end()))
     })
 }
 
 fn errors(context: &Context, args: &ErrorsArgs) -> Result<(), ToolError> {
-    let query = args.job.as_ref().map(|job| format!("?uuid={}", encoded(job))).unwrap_or_default();
-    let shown = context.client.json(Method::GET, &path_of(&args.name, &query), Payload::None)?;
-    let errors = shown.get("obj_errors").cloned().unwrap_or_else(|| json!([]));
+    let errors = context.client.etl_errors(&args.name, args.job.as_deref())?;
     context.output.result(&errors, |out| {
-        for error in errors.as_array().into_iter().flatten() {
-            let text = |name: &str| error[name].as_str().unwrap_or_default();
-            writeln!(out, "{}: {}", text("obj_name"), text("msg"))?;
-        }
-        Ok(())
+        errors.iter().try_for_each(|error| writeln!(out, "{}: {}", error.obj_name, error.msg))
     })
 }
 
@@ -333,12 +304,9 @@ fn stages(text: &str) -> Vec<&str> {
 }
 
 fn get(context: &Context, args: &GetArgs) -> Result<(), ToolError> {
-    let stages = stages(&args.pipeline);
-    let (first, more) = stages.split_first().unwrap_or((&"", &[]));
-    let (first, more, given) = (encoded(first), encoded(&more.join(",")), encoded(&args.args));
-    let target = format!("{}&etl_name={first}&etl_pipeline={more}&etl_args={given}", args.object.target());
-    let mut response = context.client.send(Method::GET, &target, &[], Payload::None)?;
-    let mut body = response.body_mut().as_reader();
+    let ObjectUri { bucket, name } = &args.object;
+    let mut body =
+        context.client.get_transformed(bucket, name.as_str(), &stages(&args.pipeline), &args.args)?;
     match args.out.as_ref().filter(|path| !is_stdout(path)) {
         Some(path) => {
             let mut out = File::create(path).map_err(ToolError::file(path))?;
@@ -350,19 +318,17 @@ fn get(context: &Context, args: &GetArgs) -> Result<(), ToolError> {
 }
 
 fn bucket(context: &Context, args: &BucketArgs) -> Result<(), ToolError> {
-    let stages = stages(&args.pipeline);
-    let (first, more) = stages.split_first().unwrap_or((&"", &[]));
-    let ext: BTreeMap<_, _> = args.ext.iter().cloned().collect();
-    let value = json!({ "id": first, "pipeline": more, "prefix": args.prefix, "prepend": args.prepend,
-        "ext": ext, "dry_run": args.dry_run, "coer": args.continue_on_error });
-    let to = &args.to.0;
-    let space = &to.namespace;
-    let uname = format!("{}/@{}#{}/{}/", to.provider.as_str(), space.uuid, space.name, to.name);
-    let presence = if args.cached { "" } else { "&presence=0" };
-    let target = format!("{}&bck_to={}{presence}", bucket_target(&args.from.0), encoded(&uname));
-    let body: Value = json!({ "action": "etl-bck", "value": value });
-    let job = context.client.begin(Method::POST, &target, &body)?;
-    args.waiting.follow(context, job.as_deref(), "transformed")
+    let job = TransformJob {
+        from: &args.from.0,
+        to: &args.to.0,
+        stages: &stages(&args.pipeline),
+        prepend: &args.prepend,
+        extensions: args.ext.iter().cloned().collect(),
+        dry_run: args.dry_run,
+        continue_on_error: args.continue_on_error,
+    };
+    let id = context.client.transform_bucket(&job, &args.prefix, !args.cached)?;
+    args.waiting.follow(context, Some(&id), "transformed")
 }
 
 #[cfg(test)]

@@ -3,9 +3,9 @@
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde_json::json;
+use weir_ais::LsoFlags;
 
 use super::{Context, parallel, rm};
-use crate::client::ListAsk;
 use crate::complete;
 use crate::error::ToolError;
 use crate::uri::Uri;
@@ -36,14 +36,16 @@ pub(crate) fn run(context: &Context, args: EvictArgs) -> Result<(), ToolError> {
         objects.extend(rm::objects(
             context,
             uri,
-            args.recursive.then_some(ListAsk::CACHED | ListAsk::PARTIAL),
+            args.recursive.then_some(LsoFlags::CACHED | LsoFlags::PARTIAL),
         )?);
     }
     let items = objects.into_iter().map(Ok);
-    let total = parallel::run(args.jobs, items, |uri| match context.client.evict(&uri) {
-        // The object is not cached, but it may still exist at the origin.
-        Err(error) if error.is_missing_object() => Err(ToolError::Usage(format!("{uri} is not cached"))),
-        evicted => evicted.map(|()| 0),
+    let total = parallel::run(args.jobs, items, |uri| {
+        match context.client.evict_object(&uri.bucket, uri.name.as_str()) {
+            // The object is not cached, but it may still exist at the origin.
+            Err(error) if error.is_missing_object() => Err(ToolError::Usage(format!("{uri} is not cached"))),
+            evicted => Ok(evicted.map(|()| 0)?),
+        }
     })?;
     context
         .output

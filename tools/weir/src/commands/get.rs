@@ -8,12 +8,13 @@ use std::path::{Component, Path, PathBuf};
 
 use clap::{Args, ValueHint};
 use clap_complete::engine::ArgValueCompleter;
+use weir_ais::LsoFlags;
+use weir_client::api::ListQuery;
 use weir_types::{Bucket, RangeSpec};
 
 use super::filter::Filter;
 use super::save::{is_stdout, save};
-use super::{Context, absent, parallel};
-use crate::client::ListAsk;
+use super::{Context, absent, parallel, transfer};
 use crate::complete;
 use crate::error::ToolError;
 use crate::output::printable;
@@ -100,10 +101,10 @@ fn arguments(args: &mut GetArgs) -> Result<(Vec<Uri>, Option<PathBuf>), ToolErro
 
 fn stdout(context: &Context, args: &GetArgs, uri: &Uri) -> Result<(), ToolError> {
     let object = object(&uri.bucket, &uri.name)?;
-    let opened = context.client.open(&object, args.range.as_deref());
+    let opened = transfer::open(&context.client, &object, args.range.as_deref());
     let download = opened.map_err(|error| absent(context, uri, error))?;
-    let progress = Progress::start(&uri.name, download.facts.size, context.progress);
-    let copied = download.copy(io::stdout().lock(), args.range.is_none(), &progress);
+    let progress = Progress::start(&uri.name, download.size, context.progress);
+    let copied = download.copy(io::stdout().lock(), &progress);
     progress.end();
     copied.map(drop)
 }
@@ -133,10 +134,10 @@ fn one(
         None => below(Path::new("."), base)?,
     };
     parallel::run(1, [Ok(())].into_iter(), |()| {
-        let opened = context.client.open(&object, args.range.as_deref());
+        let opened = transfer::open(&context.client, &object, args.range.as_deref());
         let download = opened.map_err(|error| absent(context, uri, error))?;
-        let progress = Progress::start(base, download.facts.size, context.progress);
-        let saved = save(&path, |file| download.copy(file, args.range.is_none(), &progress));
+        let progress = Progress::start(base, download.size, context.progress);
+        let saved = save(&path, |file| download.copy(file, &progress));
         progress.end();
         saved
     })
@@ -168,8 +169,8 @@ fn many(context: &Context, args: &GetArgs, uris: &[Uri], dir: &Path) -> Result<p
     let total = parallel::run(args.jobs, items, |item| {
         let (object, place) = item?;
         if is_device {
-            let download = context.client.open(&object, None)?;
-            return save(dir, |file| download.copy(file, true, &progress));
+            let download = transfer::open(&context.client, &object, None)?;
+            return save(dir, |file| download.copy(file, &progress));
         }
         let path = dir.join(place);
         // S3 clients mark an empty directory with an object whose name ends with a slash.
@@ -179,8 +180,8 @@ fn many(context: &Context, args: &GetArgs, uris: &[Uri], dir: &Path) -> Result<p
         if let Some(parent) = path.parent() {
             fs::create_dir_all(parent).map_err(ToolError::file(parent))?;
         }
-        let download = context.client.open(&object, None)?;
-        save(&path, |file| download.copy(file, true, &progress))
+        let download = transfer::open(&context.client, &object, None)?;
+        save(&path, |file| download.copy(file, &progress))
     });
     progress.end();
     total
@@ -199,11 +200,11 @@ impl Plan {
 
     /// Adds all objects whose names begin with the URI's prefix.
     fn prefix(&mut self, context: &Context, uri: &Uri, args: &GetArgs) -> Result<(), ToolError> {
-        let ask = ListAsk {
+        let ask = ListQuery {
             prefix: uri.name.clone(),
             props: "name,size".into(),
-            flags: ListAsk::NO_DIRS,
-            ..ListAsk::default()
+            flags: LsoFlags::NO_DIRS,
+            ..ListQuery::default()
         };
         let mut is_empty = true;
         for entry in context.client.objects(&uri.bucket, ask) {

@@ -3,8 +3,9 @@
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde_json::Value;
+use weir_client::api::Redundancy;
 
-use super::Context;
+use super::{Context, transfer};
 use crate::complete;
 use crate::error::ToolError;
 use crate::output::{printable, size};
@@ -18,7 +19,7 @@ pub(crate) struct HeadArgs {
 }
 
 pub(crate) fn run(context: &Context, args: HeadArgs) -> Result<(), ToolError> {
-    let facts = context.client.head(&args.uri)?;
+    let facts = transfer::head(&context.client, &args.uri)?;
     // The user may lack the right to see the bucket's properties.
     let props = context.client.bucket_props(&args.uri.bucket).unwrap_or_default();
     context.output.result(&facts, |out| {
@@ -47,7 +48,7 @@ pub(crate) fn run(context: &Context, args: HeadArgs) -> Result<(), ToolError> {
 
 /// The protection that a bucket's properties ask for, in words. `None` without any.
 pub(super) fn protection(props: &Value) -> Option<String> {
-    let ec = props.get("ec").filter(|ec| ec.get("enabled") == Some(&Value::Bool(true)))?;
-    let losses = ec.get("parity_slices")?.as_u64()?;
+    let ec = Redundancy::of(props).ok()?.ec;
+    let losses = ec.enabled.then_some(ec.parity_slices)?;
     Some(format!("on other targets too, so that {losses} may be lost. `weir scrub` verifies that"))
 }

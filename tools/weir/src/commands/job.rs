@@ -1,5 +1,7 @@
 //! Shows jobs, and waits for them.
 
+pub(super) mod report;
+
 use std::collections::BTreeMap;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -7,13 +9,15 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde_json::json;
+use weir_ais::{JobStatus, Snap};
+use weir_client::api::Jobs;
 
 use super::Context;
-use crate::client::{Part, Status, Tally, Which};
 use crate::complete;
 use crate::error::ToolError;
 use crate::output::{printable, size, table};
 use crate::progress::Parts;
+use report::Tally;
 
 /// Interval for polling a job.
 const LOOK: Duration = Duration::from_millis(200);
@@ -46,20 +50,20 @@ pub(crate) struct WaitArgs {
 }
 
 /// Parts by target.
-type ByTarget = BTreeMap<String, Vec<Part>>;
+type ByTarget = BTreeMap<String, Vec<Snap>>;
 
 /// The parts of one job on all targets.
 struct Whole<'p> {
-    parts: Vec<(&'p str, &'p Part)>,
+    parts: Vec<(&'p str, &'p Snap)>,
 }
 
 pub(crate) fn show(context: &Context, args: &ShowJobArgs) -> Result<(), ToolError> {
     let parts = match &args.job {
-        None => context.client.job_parts(Which::All)?,
+        None => context.client.job_parts(Jobs::All)?,
         // Try the argument as a job's ID first, and then as a kind.
-        Some(text) => match context.client.job_parts(Which::Id(text)) {
+        Some(text) => match context.client.job_parts(Jobs::Id(text)) {
             Err(error) if error.is_absence() => {
-                let of_kind = context.client.job_parts(Which::Kind(text));
+                let of_kind = context.client.job_parts(Jobs::Kind(text));
                 return jobs(context, &of_kind?, args.all);
             }
             found => return targets(context, text, &found?),
@@ -72,7 +76,7 @@ pub(crate) fn show(context: &Context, args: &ShowJobArgs) -> Result<(), ToolErro
 fn jobs(context: &Context, parts: &ByTarget, all: bool) -> Result<(), ToolError> {
     let mut jobs: BTreeMap<(&str, &str), Whole<'_>> = BTreeMap::new();
     for (target, part) in parts.iter().flat_map(|(target, parts)| parts.iter().map(move |p| (target, p))) {
-        let whole = jobs.entry((&part.started, &part.id)).or_insert_with(|| Whole { parts: Vec::new() });
+        let whole = jobs.entry((&part.start_time, &part.id)).or_insert_with(|| Whole { parts: Vec::new() });
         whole.parts.push((target, part));
     }
     jobs.retain(|_, job| all || !job.is_over());
@@ -93,19 +97,22 @@ fn jobs(context: &Context, parts: &ByTarget, all: bool) -> Result<(), ToolError>
 /// The part of each target in one job.
 fn targets(context: &Context, id: &str, parts: &ByTarget) -> Result<(), ToolError> {
     let status = context.client.job_status(id)?;
-    context.output.result(&json!({ "status": status, "targets": parts }), |out| {
+    let targets =
+        parts.iter().map(|(target, parts)| (target, Vec::from_iter(parts.iter().map(report::part_json))));
+    let value = json!({ "status": report::status_json(&status), "targets": BTreeMap::from_iter(targets) });
+    context.output.result(&value, |out| {
         let headings = ["target", "objects", "bytes", "sent", "received", "started", "ended", "state"];
         let mut table = table(headings);
         for (target, part) in parts.iter().flat_map(|(target, parts)| parts.iter().map(move |p| (target, p)))
         {
-            let ended = part.ended().map(seconds).unwrap_or_default();
-            let state = state(part.is_over(), part.aborted, &part.err, &part.left);
-            let (done, started) = (part.done(), seconds(&part.started));
-            let [sent, received] = [part.sent(), part.received()].map(tally);
+            let ended = if part.has_ended() { seconds(&part.end_time) } else { String::new() };
+            let state = state(part.has_ended(), part.aborted, &part.err, &part.ctlmsg);
+            let (done, started) = (Tally::done(part), seconds(&part.start_time));
+            let [sent, received] = [Tally::sent(part), Tally::received(part)].map(tally);
             let (objects, bytes) = (done.objects.to_string(), size(done.bytes));
             table.add_row([target.clone(), objects, bytes, sent, received, started, ended, state]);
         }
-        let buckets = parts.values().flatten().map(Part::buckets).next().unwrap_or_default();
+        let buckets = parts.values().flatten().map(report::buckets).next().unwrap_or_default();
         writeln!(out, "{} {id} {}", status.kind, printable(&buckets))?;
         writeln!(out, "{table}")?;
         status.left_out.iter().try_for_each(|left_out| writeln!(out, "{}", printable(&left_out.text)))
@@ -120,7 +127,7 @@ pub(crate) fn wait(context: &Context, args: &WaitArgs) -> Result<(), ToolError> 
         ended.push(wait_for(context, id, until, false)?);
     }
     let value = ended.iter().map(|(status, done)| {
-        json!({ "id": status.id, "kind": status.kind, "objects": done.objects, "bytes": done.bytes,
+        json!({ "id": status.uuid, "kind": status.kind, "objects": done.objects, "bytes": done.bytes,
             "aborted": status.aborted, "error": status.err, "left_out": status.left_out })
     });
     let value: Vec<_> = value.collect();
@@ -128,7 +135,7 @@ pub(crate) fn wait(context: &Context, args: &WaitArgs) -> Result<(), ToolError> 
         for (status, Tally { objects, bytes }) in &ended {
             let state = state(true, status.aborted, &status.err, "");
             let state = with_gaps(state, status.left_out.as_ref().map_or(0, |left_out| left_out.count));
-            writeln!(out, "{} {}: {objects} objects, {}: {state}", status.kind, status.id, size(*bytes))?;
+            writeln!(out, "{} {}: {objects} objects, {}: {state}", status.kind, status.uuid, size(*bytes))?;
             if let Some(left_out) =
                 status.left_out.as_ref().filter(|_| args.allow_gaps && status.err.is_empty())
             {
@@ -137,8 +144,8 @@ pub(crate) fn wait(context: &Context, args: &WaitArgs) -> Result<(), ToolError> 
         }
         Ok(())
     })?;
-    ended.iter().try_for_each(|(status, _)| status.expect_no_error())?;
-    ended.iter().try_for_each(|(status, _)| status.expect_no_gaps(args.allow_gaps))
+    ended.iter().try_for_each(|(status, _)| report::expect_no_error(status))?;
+    ended.iter().try_for_each(|(status, _)| report::expect_no_gaps(status, args.allow_gaps))
 }
 
 /// Waits until a job has ended, and returns its status and its totals. `lines` prints lines of progress if there is no
@@ -148,14 +155,14 @@ pub(super) fn wait_for(
     id: &str,
     until: Option<Instant>,
     lines: bool,
-) -> Result<(Status, Tally), ToolError> {
+) -> Result<(JobStatus, Tally), ToolError> {
     let bar = Parts::start(context.progress, "targets").or_lines(lines);
     let (mut away_since, mut ended_since) = (None, None);
     loop {
         let is_late = until.is_some_and(|until| Instant::now() >= until);
         match look(context, id, &bar) {
             // A target may learn a moment later that the job has ended. Its counts are complete only from then on.
-            Ok((status, done, is_whole)) if status.ended_ns != 0 => {
+            Ok((status, done, is_whole)) if status.end_time != 0 => {
                 let since = *ended_since.get_or_insert_with(Instant::now);
                 if is_whole || is_late || since.elapsed() > LEARN_MAX {
                     bar.end();
@@ -180,19 +187,19 @@ pub(super) fn wait_for(
 }
 
 /// The status of a job, its work so far, and whether all targets say that their parts are over.
-fn look(context: &Context, id: &str, bar: &Parts) -> Result<(Status, Tally, bool), ToolError> {
+fn look(context: &Context, id: &str, bar: &Parts) -> Result<(JobStatus, Tally, bool), ToolError> {
     let status = context.client.job_status(id).map_err(|error| match error.is_absence() {
         true => ToolError::Usage(format!("no job {id}: `weir show job --all` lists them")),
-        false => error,
+        false => error.into(),
     })?;
     // The status above comes from the job's record. Only the targets know the progress of their parts, so ask them.
-    let parts = match context.client.job_parts(Which::Id(id)) {
+    let parts = match context.client.job_parts(Jobs::Id(id)) {
         Err(error) if error.is_absence() => ByTarget::new(),
         parts => parts?,
     };
     let all = || parts.values().flatten();
-    let done: Tally = all().map(Part::done).sum();
-    let over = all().filter(|part| part.is_over()).count();
+    let done: Tally = all().map(Tally::done).sum();
+    let over = all().filter(|part| part.has_ended()).count();
     let text = format!("{} {id}  {} objects  {}", status.kind, done.objects, size(done.bytes));
     bar.show(over, all().count(), text);
     Ok((status, done, over == all().count()))
@@ -200,42 +207,43 @@ fn look(context: &Context, id: &str, bar: &Parts) -> Result<(Status, Tally, bool
 
 impl Whole<'_> {
     fn is_over(&self) -> bool {
-        self.parts.iter().all(|(_, part)| part.is_over())
+        self.parts.iter().all(|(_, part)| part.has_ended())
     }
 
     fn done(&self) -> Tally {
-        self.parts.iter().map(|(_, part)| part.done()).sum()
+        self.parts.iter().map(|(_, part)| Tally::done(part)).sum()
     }
 
-    fn first(&self) -> Option<&Part> {
+    fn first(&self) -> Option<&Snap> {
         self.parts.first().map(|(_, part)| *part)
     }
 
     fn state(&self) -> String {
         let aborted = self.parts.iter().any(|(_, part)| part.aborted);
-        let said = |of: fn(&Part) -> &str| {
+        let said = |of: fn(&Snap) -> &str| {
             self.parts.iter().map(|(_, part)| of(part)).find(|text| !text.is_empty()).unwrap_or_default()
         };
         let gaps = self.parts.iter().filter_map(|(_, part)| Some(part.left_out.as_ref()?.count)).sum();
-        with_gaps(state(self.is_over(), aborted, said(|part| &part.err), said(|part| &part.left)), gaps)
+        with_gaps(state(self.is_over(), aborted, said(|part| &part.err), said(|part| &part.ctlmsg)), gaps)
     }
 
     fn row(&self) -> [String; 7] {
-        let text = |of: &dyn Fn(&Part) -> String| self.first().map(of).unwrap_or_default();
+        let text = |of: &dyn Fn(&Snap) -> String| self.first().map(of).unwrap_or_default();
         let done = self.done();
         [
             text(&|part| part.id.clone()),
             text(&|part| part.kind.clone()),
-            printable(&text(&Part::buckets)),
+            printable(&text(&report::buckets)),
             done.objects.to_string(),
             size(done.bytes),
-            text(&|part| seconds(&part.started)),
+            text(&|part| seconds(&part.start_time)),
             self.state(),
         ]
     }
 
     fn value(&self) -> serde_json::Value {
-        let targets: BTreeMap<_, _> = self.parts.iter().copied().collect();
+        let targets: BTreeMap<_, _> =
+            self.parts.iter().map(|(target, part)| (target, report::part_json(part))).collect();
         let done = self.done();
         json!({ "id": self.first().map(|p| &p.id), "kind": self.first().map(|p| &p.kind),
             "objects": done.objects, "bytes": done.bytes, "state": self.state(), "targets": targets })

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCompleter;
-use serde_json::{Value, json};
-use ureq::http::Method;
-use weir_types::Bucket;
+use serde_json::json;
+use weir_ais::StartMsg;
+use weir_client::api::Jobs;
 
+use super::job::report;
 use super::{Context, job};
-use crate::client::{Payload, Which};
 use crate::complete;
 use crate::error::ToolError;
 use crate::output::{printable, size};
@@ -79,13 +79,6 @@ pub(crate) fn run(context: &Context, command: JobCommand) -> Result<(), ToolErro
     }
 }
 
-/// A bucket in the JSON form of the AIS API.
-pub(super) fn bucket_json(bucket: &Bucket) -> Value {
-    let space = &bucket.namespace;
-    json!({ "name": bucket.name.as_str(), "provider": bucket.provider.as_str(),
-        "namespace": { "uuid": space.uuid, "name": space.name } })
-}
-
 /// Starts a job of this kind. Returns its ID, or `None` if there is nothing to do.
 pub(super) fn begin(
     context: &Context,
@@ -93,13 +86,12 @@ pub(super) fn begin(
     buckets: &[BucketUri],
     node: Option<&str>,
 ) -> Result<Option<String>, ToolError> {
-    let mut value = json!({ "kind": kind, "node": node.unwrap_or_default() });
-    match buckets {
-        [] => {}
-        [one] => value["bck"] = bucket_json(&one.0),
-        several => value["buckets"] = several.iter().map(|bucket| bucket_json(&bucket.0)).collect(),
-    }
-    context.client.begin(Method::PUT, "/v1/cluster", &json!({ "action": "start", "value": value }))
+    let buckets = buckets.iter().map(|bucket| bucket.0.clone()).collect();
+    Ok(context.client.start_job(&StartMsg {
+        kind: kind.into(),
+        buckets,
+        node: node.unwrap_or_default().into(),
+    })?)
 }
 
 fn start(context: &Context, args: &StartArgs) -> Result<(), ToolError> {
@@ -125,12 +117,12 @@ impl Waiting {
             });
         }
         let (status, done) = job::wait_for(context, id, None, self.progress)?;
-        status.expect_no_error()?;
+        report::expect_no_error(&status)?;
         let mut value =
             json!({ "job": id, "kind": status.kind, "objects": done.objects, "bytes": done.bytes });
         // The job has ended well, also if a target cannot be asked for its explanation.
-        let parts = context.client.job_parts(Which::Id(id)).unwrap_or_default().into_values().flatten();
-        let notes: BTreeSet<String> = parts.map(|part| part.left).filter(|note| !note.is_empty()).collect();
+        let parts = context.client.job_parts(Jobs::Id(id)).unwrap_or_default().into_values().flatten();
+        let notes: BTreeSet<String> = parts.map(|part| part.ctlmsg).filter(|note| !note.is_empty()).collect();
         if !notes.is_empty() {
             value["notes"] = json!(notes);
         }
@@ -146,35 +138,31 @@ impl Waiting {
             }
             notes.iter().try_for_each(|note| writeln!(out, "{note}"))
         })?;
-        status.expect_no_gaps(self.allow_gaps)
+        report::expect_no_gaps(&status, self.allow_gaps)
     }
 }
 
 fn stop(context: &Context, args: &StopArgs) -> Result<(), ToolError> {
     // Try the argument as a job's ID first, and then as a kind.
-    let (parts, which) = match context.client.job_parts(Which::Id(&args.job)) {
+    let (parts, which) = match context.client.job_parts(Jobs::Id(&args.job)) {
         Err(error) if error.is_absence() => {
             let of_kind =
-                context.client.job_parts(Which::Kind(&args.job)).map_err(|error| match error.is_absence() {
+                context.client.job_parts(Jobs::Kind(&args.job)).map_err(|error| match error.is_absence() {
                     true => {
                         ToolError::Usage(format!("no job or kind {}: `weir job ls` lists the jobs", args.job))
                     }
-                    false => error,
+                    false => error.into(),
                 });
-            (of_kind?, json!({ "kind": args.job }))
+            (of_kind?, Jobs::Kind(&args.job))
         }
-        found => (found?, json!({ "id": args.job })),
+        found => (found?, Jobs::Id(&args.job)),
     };
-    let mut value = which;
-    if let Some(BucketUri(bucket)) = &args.bucket {
-        value["bck"] = bucket_json(bucket);
-    }
     let is_meant =
         |buckets: String| args.bucket.as_ref().is_none_or(|bucket| buckets == bucket.0.to_string());
-    let running = parts.into_values().flatten().filter(|part| !part.is_over() && is_meant(part.buckets()));
+    let running =
+        parts.into_values().flatten().filter(|part| !part.has_ended() && is_meant(report::buckets(part)));
     let running: BTreeSet<(String, String)> = running.map(|part| (part.kind, part.id)).collect();
-    let body = json!({ "action": "stop", "value": value });
-    context.client.send(Method::PUT, "/v1/cluster", &[], Payload::Json(&body))?;
+    context.client.stop_jobs(which, args.bucket.as_ref().map(|bucket| &bucket.0))?;
     let ids: Vec<_> = running.iter().map(|(_, id)| id).collect();
     context.output.result(&json!({ "stopped": ids }), |out| {
         if running.is_empty() {

@@ -1,20 +1,23 @@
 //! `weir ls`: lists buckets, or the objects of a bucket.
 
+mod entry;
+
 use std::io::{self, IsTerminal};
 
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
-use ureq::http::Method;
+use weir_ais::LsoFlags;
 use weir_archive::Format;
+use weir_client::api::ListQuery;
 use weir_types::{Bucket, Provider};
 
 use super::Context;
 use super::filter::Filter;
-use crate::client::{Entry, ListAsk, Payload};
 use crate::complete;
 use crate::error::ToolError;
 use crate::output::{Lines, printable, size};
-use crate::uri::{ObjectUri, Uri};
+use crate::uri::Uri;
+use entry::Entry;
 
 /// Number of table rows that are printed together, with common column widths.
 const ROWS: usize = 1000;
@@ -114,19 +117,19 @@ impl Property {
 
 pub(crate) fn run(context: &Context, args: LsArgs) -> Result<(), ToolError> {
     let Some(uri) = &args.uri else { return buckets(context, args.provider) };
-    let flag = |set: bool, bit: u64| if set { bit } else { 0 };
+    let flag = |set: bool, bit: LsoFlags| if set { bit } else { LsoFlags::default() };
     let props: Vec<Property> = args.props.iter().copied().flatten().copied().collect();
     let shown = match args.long {
-        true => ListAsk::with_times(),
-        false => ListAsk { props: asked(&args.props, &props), ..ListAsk::default() },
+        true => ListQuery::with_times(),
+        false => ListQuery { props: asked(&args.props, &props), ..ListQuery::default() },
     };
-    let ask = ListAsk {
+    let ask = ListQuery {
         prefix: uri.name.clone(),
         start_after: args.start_after,
-        flags: flag(args.members, ListAsk::MEMBERS)
-            | flag(args.cached, ListAsk::CACHED)
-            | flag(args.no_recursion, ListAsk::NO_RECURSION)
-            | flag(args.diff, ListAsk::DIFF | ListAsk::NO_DIRS),
+        flags: flag(args.members, LsoFlags::ARCH_DIR)
+            | flag(args.cached, LsoFlags::CACHED)
+            | flag(args.no_recursion, LsoFlags::NO_RECURSION)
+            | flag(args.diff, LsoFlags::DIFF | LsoFlags::NO_DIRS),
         ..shown
     };
     let mut lines = context.output.list();
@@ -134,7 +137,8 @@ pub(crate) fn run(context: &Context, args: LsArgs) -> Result<(), ToolError> {
         let is_taken = |entry: &Entry| args.filter.takes(uri.relative(&entry.name));
         entry.as_ref().map_or(true, |entry| is_taken(entry) && (!args.diff || entry.changed || entry.gone))
     };
-    let entries = context.client.objects(&uri.bucket, ask).filter(differs);
+    let entries =
+        context.client.objects(&uri.bucket, ask).map(|entry| Ok(Entry::from(entry?))).filter(differs);
     let entries = entries.take(args.limit.unwrap_or(usize::MAX));
     let (mut closed, mut first_closed) = (0, None);
     let entries = entries.inspect(|entry| {
@@ -171,8 +175,7 @@ fn why_closed(context: &Context, bucket: &Bucket, archive: &Entry) -> String {
     if !archive.cached {
         return format!("{name} is not cached. `weir prefetch` fetches it");
     }
-    let Ok(object) = ObjectUri::new(bucket, &archive.name) else { return name };
-    match context.client.send(Method::GET, &format!("{}&archpath=%3F", object.target()), &[], Payload::None) {
+    match context.client.get_object(bucket, &archive.name, Some("?"), None).map_err(ToolError::from) {
         Err(ToolError::Refused { status: 400, message }) => message,
         _ => name,
     }
@@ -224,7 +227,7 @@ fn long_line(entry: &Entry, remote: bool) -> String {
     let text = |at: time::OffsetDateTime| {
         format!("{} {:02}:{:02}:{:02}", at.date(), at.hour(), at.minute(), at.second())
     };
-    let changed = entry.modified().map(|at| text(at.into())).unwrap_or_default();
+    let changed = entry.modified.map(|at| text(at.into())).unwrap_or_default();
     format!(
         "{changed:19}{}",
         line(&Entry { atime: String::new(), custom: String::new(), ..entry.clone() }, remote)

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
-use serde_json::{Value, json};
-use ureq::http::Method;
+use weir_client::{Method, Request};
+use weir_cluster::Selection;
 
 use super::jobs::Waiting;
 use super::{Context, prefetch_hub};
 use crate::complete;
 use crate::error::ToolError;
 use crate::template;
-use crate::uri::{Uri, bucket_target};
+use crate::uri::Uri;
 
 /// Objects that are here already are not fetched again.
 #[derive(Args, Debug)]
@@ -32,15 +32,15 @@ pub(crate) struct PrefetchArgs {
 }
 
 pub(crate) fn run(context: &Context, args: PrefetchArgs) -> Result<(), ToolError> {
-    // Names of one bucket are fetched by one job.
-    let mut names: BTreeMap<String, Vec<&str>> = BTreeMap::new();
-    let mut orders: Vec<(String, Value)> = Vec::new();
+    // Names of one bucket are fetched by one job. These jobs run in the order of their URLs.
+    let mut names: BTreeMap<_, Vec<String>> = BTreeMap::new();
+    let mut orders = Vec::new();
     for uri in &args.uris {
         if let Some(revision) = prefetch_hub::revision(uri).filter(|_| !args.recursive) {
             prefetch_hub::run(context, uri, &revision, &args.waiting)?;
             continue;
         }
-        let target = bucket_target(&uri.bucket);
+        let url = Request::bucket(Method::Post, &uri.bucket).to_string();
         match (
             args.recursive || uri.name.ends_with('/') || template::is_template(&uri.name),
             uri.name.as_str(),
@@ -51,16 +51,14 @@ pub(crate) fn run(context: &Context, args: PrefetchArgs) -> Result<(), ToolError
                     uri.bucket
                 )));
             }
-            (false, name) => names.entry(target).or_default().push(name),
-            (true, template) => orders.push((target, json!({ "template": template }))),
+            (false, name) => names.entry((url, &uri.bucket)).or_default().push(name.into()),
+            (true, template) => orders.push((&uri.bucket, Selection::Template(template.into()))),
         }
     }
-    orders.extend(names.into_iter().map(|(target, names)| (target, json!({ "objnames": names }))));
-    for (target, mut value) in orders {
-        value["latest-ver"] = args.latest.into();
-        let body = json!({ "action": "prefetch-listrange", "value": value });
-        let job = context.client.begin(Method::POST, &target, &body)?;
-        args.waiting.follow(context, job.as_deref(), "fetched")?;
+    orders.extend(names.into_iter().map(|((_, bucket), names)| (bucket, Selection::Names(names))));
+    for (bucket, objects) in orders {
+        let job = context.client.prefetch_objects(bucket, &objects, args.latest)?;
+        args.waiting.follow(context, Some(&job), "fetched")?;
     }
     Ok(())
 }

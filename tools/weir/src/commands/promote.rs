@@ -2,14 +2,13 @@
 
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
-use serde_json::json;
-use ureq::http::Method;
+use weir_ais::PromoteMsg;
 
 use super::Context;
 use super::jobs::Waiting;
 use crate::complete;
 use crate::error::ToolError;
-use crate::uri::{Uri, bucket_target};
+use crate::uri::Uri;
 
 /// The targets read the files themselves, from the directories that `promote_dirs` of their configuration allows.
 #[derive(Args, Debug)]
@@ -36,11 +35,14 @@ pub(crate) struct PromoteArgs {
 }
 
 pub(crate) fn run(context: &Context, args: PromoteArgs) -> Result<(), ToolError> {
-    let PromoteArgs { path, uri, .. } = &args;
-    let value = json!({ "tid": args.node.as_deref().unwrap_or_default(), "src": path, "obj": uri.name, "rcr": args.recursive,
-        "ovw": args.overwrite, "dls": args.delete_source });
-    let target = bucket_target(&uri.bucket).replacen("/v1/buckets/", "/v1/objects/", 1);
-    let body = json!({ "action": "promote", "name": path, "value": value });
-    let job = context.client.begin(Method::POST, &target, &body)?;
+    let files = PromoteMsg {
+        node: args.node.unwrap_or_default(),
+        source: args.path,
+        object: args.uri.name,
+        recursive: args.recursive,
+        overwrite: args.overwrite,
+        delete_source: args.delete_source,
+    };
+    let job = context.client.promote(&args.uri.bucket, &files)?;
     args.waiting.follow(context, job.as_deref(), "promoted")
 }

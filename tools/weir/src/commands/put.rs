@@ -10,8 +10,7 @@ use clap_complete::engine::ArgValueCompleter;
 use super::content::Content;
 use super::filter::Filter;
 use super::walk::{Found, Local, Walk};
-use super::{Context, parallel};
-use crate::client::Headers;
+use super::{Context, parallel, transfer};
 use crate::complete;
 use crate::error::ToolError;
 use crate::output::printable;
@@ -218,7 +217,7 @@ pub(super) fn file(
     context: &Context,
     path: &Path,
     uri: &ObjectUri,
-    headers: Headers<'_>,
+    headers: &[(&str, String)],
     progress: &Progress,
 ) -> Result<u64, ToolError> {
     let failed = |error| ToolError::File { path: path.to_owned(), error };
@@ -227,7 +226,7 @@ pub(super) fn file(
         false => Content::open(path),
     };
     let content = content.map_err(failed)?;
-    match context.client.put(uri, headers, &mut || content.reader(), content.size(), progress) {
+    match transfer::put(&context.client, uri, headers, &|| content.reader(), content.size(), progress) {
         Err(ToolError::Source(error)) => Err(failed(error)),
         stored => stored,
     }

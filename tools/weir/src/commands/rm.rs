@@ -5,9 +5,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde_json::json;
+use weir_ais::LsoFlags;
+use weir_client::api::ListQuery;
 
 use super::{Context, absent, parallel};
-use crate::client::ListAsk;
 use crate::complete;
 use crate::error::ToolError;
 use crate::output::printable;
@@ -37,7 +38,7 @@ pub(crate) struct RmArgs {
 pub(crate) fn run(context: &Context, args: RmArgs) -> Result<(), ToolError> {
     let mut objects = Vec::new();
     for uri in &args.uris {
-        let found = self::objects(context, uri, args.recursive.then_some(0))?;
+        let found = self::objects(context, uri, args.recursive.then(LsoFlags::default))?;
         if found.is_empty() {
             context.output.note(&format!("no object key begins with {}/{}", uri.bucket, uri.name));
         }
@@ -54,14 +55,14 @@ pub(crate) fn run(context: &Context, args: RmArgs) -> Result<(), ToolError> {
     }
     let missing = AtomicUsize::new(0);
     let total = parallel::run(args.jobs, objects.into_iter().map(Ok), |object| {
-        match context.client.delete(&object) {
+        match context.client.delete_object(&object.bucket, object.name.as_str()) {
             Err(error) if args.force && error.is_absence() => {
                 missing.fetch_add(1, Ordering::Relaxed);
                 Ok(0)
             }
             Err(error) => {
                 let uri = Uri { bucket: object.bucket.clone(), name: object.name.to_string() };
-                Err(absent(context, &uri, error))
+                Err(absent(context, &uri, error.into()))
             }
             Ok(()) => Ok(0),
         }
@@ -106,14 +107,14 @@ fn neighbours<'o>(prefix: &str, found: &'o [ObjectUri]) -> Option<(usize, &'o Ob
 pub(super) fn objects(
     context: &Context,
     uri: &Uri,
-    recursive: Option<u64>,
+    recursive: Option<LsoFlags>,
 ) -> Result<Vec<ObjectUri>, ToolError> {
     let names = if let Some(flags) = recursive {
-        let ask = ListAsk {
+        let ask = ListQuery {
             prefix: uri.name.clone(),
             props: "name".into(),
-            flags: ListAsk::NO_DIRS | flags,
-            ..ListAsk::default()
+            flags: LsoFlags::NO_DIRS | flags,
+            ..ListQuery::default()
         };
         let entries = context.client.objects(&uri.bucket, ask);
         entries.map(|e| e.map(|e| e.name)).collect::<Result<Vec<_>, _>>()?

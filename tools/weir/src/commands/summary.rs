@@ -1,23 +1,16 @@
 //! `weir summary`: counts the objects of buckets, and adds up their sizes.
 
-use std::thread::sleep;
-use std::time::Duration;
-
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde_json::{Value, json};
-use ureq::http::{Method, StatusCode};
+use weir_ais::BucketSummary;
 
 use super::Context;
-use crate::client::Payload;
+use super::job::report;
 use crate::complete;
 use crate::error::ToolError;
 use crate::output::{size, table};
-use crate::uri::{Uri, bucket_target};
-
-/// First and longest interval for polling a count. It starts short, because most buckets are small.
-const LOOK_MIN: Duration = Duration::from_millis(20);
-const LOOK_MAX: Duration = Duration::from_secs(1);
+use crate::uri::Uri;
 
 #[derive(Args, Debug)]
 pub(crate) struct SummaryArgs {
@@ -42,14 +35,16 @@ struct Row {
 
 pub(crate) fn run(context: &Context, args: SummaryArgs) -> Result<(), ToolError> {
     let rows = match args.uris.as_slice() {
-        [] => count(context, "/v1/buckets", "", args.origin)?
+        [] => context
+            .client
+            .summaries(None, "", args.origin)?
             .iter()
             .map(|found| Row::read(found, None))
             .collect(),
         uris => {
             let mut rows = Vec::with_capacity(uris.len());
             for uri in uris {
-                let found = count(context, &bucket_target(&uri.bucket), &uri.name, args.origin)?;
+                let found = context.client.summaries(Some(&uri.bucket), &uri.name, args.origin)?;
                 rows.extend(found.iter().map(|found| Row::read(found, Some(uri))));
             }
             rows
@@ -89,59 +84,23 @@ pub(crate) fn run(context: &Context, args: SummaryArgs) -> Result<(), ToolError>
 
 /// The bytes of a bucket's objects at their owners.
 pub(crate) fn bytes_of(context: &Context, bucket: &weir_types::Bucket) -> Result<u64, ToolError> {
-    Ok(count(context, &bucket_target(bucket), "", false)?
-        .iter()
-        .map(|found| Row::read(found, None).bytes)
-        .sum())
-}
-
-/// Asks the cluster to count objects and their sizes, and waits for the result.
-fn count(context: &Context, target: &str, prefix: &str, origin: bool) -> Result<Vec<Value>, ToolError> {
-    let ask = |id: &str| {
-        let value = json!({ "uuid": id, "prefix": prefix, "cached": !origin, "present": true });
-        let body = json!({ "action": "summary-bck", "value": value });
-        let mut answer = context.client.send(Method::GET, target, &[], Payload::Json(&body))?;
-        let (status, text) = (answer.status(), answer.body_mut().read_to_string());
-        let wrong = |got: String| ToolError::Protocol { what: target.to_owned(), expected: "a summary", got };
-        Ok::<_, ToolError>((status, text.map_err(|e| wrong(e.to_string()))?))
-    };
-    let (_, id) = ask("")?;
-    let id = id.trim().trim_matches('"').to_owned();
-    let mut look = LOOK_MIN;
-    loop {
-        sleep(look);
-        look = (look * 2).min(LOOK_MAX);
-        let (status, text) = ask(&id)?;
-        if status == StatusCode::OK {
-            return serde_json::from_str(&text).map_err(|e| ToolError::Protocol {
-                what: target.to_owned(),
-                expected: "a summary",
-                got: e.to_string(),
-            });
-        }
-    }
+    Ok(context.client.summaries(Some(bucket), "", false)?.iter().map(|found| found.total.present).sum())
 }
 
 impl Row {
-    fn read(found: &Value, uri: Option<&Uri>) -> Self {
-        let text = |path: &str| found.pointer(path).and_then(Value::as_str).unwrap_or_default();
-        let number = |path: &str| match found.pointer(path) {
-            Some(Value::String(text)) => text.parse().unwrap_or(0),
-            other => other.and_then(Value::as_u64).unwrap_or(0),
-        };
-        let scheme = if text("/provider") == "aws" { "s3" } else { text("/provider") };
+    fn read(found: &BucketSummary, uri: Option<&Uri>) -> Self {
         let name = match uri {
             Some(uri) if uri.name.is_empty() => uri.bucket.to_string(),
             Some(uri) => format!("{}/{}", uri.bucket, uri.name),
-            None => format!("{scheme}://{}", text("/name")),
+            None => report::bucket(&found.bucket),
         };
         Self {
             name,
-            objects: number("/ObjCount/obj_count_present"),
-            bytes: number("/TotalSize/size_all_present_objs"),
-            on_disk: number("/TotalSize/size_on_disk"),
-            origin: (number("/ObjCount/obj_count_remote"), number("/TotalSize/size_all_remote_objs")),
-            sizes: ["min", "avg", "max"].map(|which| number(&format!("/ObjSize/obj_{which}_size"))),
+            objects: found.objects.present,
+            bytes: found.total.present,
+            on_disk: found.total.on_disk,
+            origin: (found.objects.remote, found.total.remote),
+            sizes: [found.sizes.min, found.sizes.avg, found.sizes.max],
         }
     }
 
@@ -161,7 +120,10 @@ mod tests {
     fn a_summary_is_read() {
         let found = json!({ "name": "b", "provider": "aws", "ObjCount": { "obj_count_present": "3", "obj_count_remote": "4" },
             "ObjSize": { "obj_min_size": 1, "obj_avg_size": 2, "obj_max_size": 5 },
-            "TotalSize": { "size_on_disk": "12", "size_all_present_objs": "8", "size_all_remote_objs": "9" } });
+            "TotalSize": { "size_on_disk": "12", "size_all_present_objs": "8", "size_all_remote_objs": "9",
+                "total_disks_size": "99" },
+            "used_pct": 12, "is_present": true });
+        let found = serde_json::from_value(found).unwrap();
         let row = Row::read(&found, None);
         assert_eq!((row.name.as_str(), row.objects, row.bytes, row.on_disk), ("s3://b", 3, 8, 12));
         assert_eq!((row.origin, row.sizes), ((4, 9), [1, 2, 5]));

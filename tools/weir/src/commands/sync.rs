@@ -12,13 +12,14 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde_json::json;
+use weir_ais::LsoFlags;
+use weir_client::api::ListQuery;
 
 use super::content::Stamp;
 use super::filter::Filter;
 use super::get::below;
 use super::walk::Walk;
-use super::{Context, parallel, put};
-use crate::client::ListAsk;
+use super::{Context, parallel, put, transfer};
 use crate::complete;
 use crate::error::ToolError;
 use crate::output::{printable, size};
@@ -186,11 +187,11 @@ impl<'s> Sides<'s> {
             );
             return Err(ToolError::Usage(text));
         }
-        let ask = ListAsk {
+        let ask = ListQuery {
             prefix: prefix.clone(),
-            flags: ListAsk::NO_DIRS,
+            flags: LsoFlags::NO_DIRS,
             is_fresh: true,
-            ..ListAsk::with_times()
+            ..ListQuery::with_times()
         };
         let (mut objects, mut is_empty) = (Tree::new(), true);
         for entry in self.context.client.objects(bucket, ask) {
@@ -210,9 +211,13 @@ impl<'s> Sides<'s> {
     fn explain_empty_source(&self) -> Result<(), ToolError> {
         let Uri { bucket, name } = &self.uri;
         match ObjectUri::new(bucket, name.trim_end_matches('/')) {
-            Ok(object) if self.context.client.exists_now(&object).unwrap_or(false) => Err(ToolError::Usage(
-                format!("{object} is one object, and no prefix: read it with `weir get`"),
-            )),
+            Ok(object)
+                if self.context.client.exists_now(&object.bucket, object.name.as_str()).unwrap_or(false) =>
+            {
+                Err(ToolError::Usage(format!(
+                    "{object} is one object, and no prefix: read it with `weir get`"
+                )))
+            }
             _ => {
                 self.context.output.note(&printable(&format!("{bucket}/{name} has no objects")));
                 Ok(())
@@ -258,7 +263,7 @@ impl<'s> Sides<'s> {
     fn download(&self, name: &str, state: &State, progress: &Progress) -> Result<u64, ToolError> {
         let object = self.object(name)?;
         Directory(self.dir).write(name, |file| {
-            let bytes = self.context.client.open(&object, None)?.copy(file, true, progress)?;
+            let bytes = transfer::open(&self.context.client, &object, None)?.copy(file, progress)?;
             state.time.map_or(Ok(()), |time| file.set_modified(time)).map_err(ToolError::Output)?;
             Ok(bytes)
         })
@@ -275,11 +280,14 @@ impl<'s> Sides<'s> {
 
     fn delete(&self, name: &str) -> Result<(), ToolError> {
         if self.is_upload {
-            return self.context.client.delete(&self.object(name)?);
+            return Ok(self
+                .context
+                .client
+                .delete_object(&self.uri.bucket, self.object(name)?.name.as_str())?);
         }
         // An origin's listing may be incomplete, or lag behind its objects.
         if let Some(object) = self.object(name).ok().filter(|object| object.bucket.is_remote())
-            && self.context.client.exists_now(&object)?
+            && self.context.client.exists_now(&object.bucket, object.name.as_str())?
         {
             return Err(ToolError::Usage(format!(
                 "{object} exists, although its origin has not listed it: its file stays"

@@ -14,13 +14,11 @@ use std::time::{Duration, Instant};
 
 use rand::Rng;
 use rand::distr::Alphanumeric;
-use serde_json::Value;
-use ureq::http::Method;
+use weir_client::Client;
 use weir_node::StopSignals;
 use weir_types::limits::VOTERS_MAX;
 
 use super::{PlaygroundArgs, READY_MAX, make};
-use crate::client::{Client, Payload};
 use crate::error::ToolError;
 use crate::serve::NOT_TAKEN;
 
@@ -194,15 +192,14 @@ impl Drop for Cluster {
 
 /// Gateways and targets on a node's map.
 fn known(client: &Client) -> Result<(usize, usize), ToolError> {
-    let map = client.json(Method::GET, "/v1/daemon?what=smap", Payload::None)?;
-    let count = |name: &str| map.get(name).and_then(Value::as_object).map_or(0, serde_json::Map::len);
-    Ok((count("pmap"), count("tmap")))
+    let map = client.cluster_map()?;
+    Ok((map.pmap.len(), map.tmap.len()))
 }
 
 /// Whether all gateways are voters, or all but one if their number is even. A gateway becomes a voter a moment after it
 /// appears on the map.
 fn vote(client: &Client, gateways: usize) -> Result<bool, ToolError> {
-    let figures = client.text("/metrics")?;
+    let figures = client.metrics()?;
     let voters = format!("weir_raft_voters {}", ((gateways - 1) | 1).min(VOTERS_MAX));
     Ok(figures.lines().any(|line| line == voters))
 }

@@ -16,9 +16,9 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use nix::sys::resource::{Resource, getrlimit};
+use weir_client::Client;
 use weir_node::{NodeConfig, OriginConfig, StopSignals};
 
-use crate::client::Client;
 use crate::error::ToolError;
 use crate::{logging, node, output, serve};
 
@@ -171,7 +171,7 @@ fn ready(client: &Client) -> Result<(), ToolError> {
     loop {
         match client.ready() {
             Ok(()) => return Ok(()),
-            Err(error) if begin.elapsed() > READY_MAX => return Err(error),
+            Err(error) if begin.elapsed() > READY_MAX => return Err(error.into()),
             Err(_) => std::thread::sleep(Duration::from_millis(5)),
         }
     }

@@ -10,12 +10,12 @@ use rand::Rng;
 use rand::distr::Alphanumeric;
 use serde_json::json;
 use weir_auth::{Secret, issue_token};
+use weir_client::Client;
 use weir_node::{AccessKey, AuthConfig, NodeConfig, NodeError};
 use weir_types::{Access, Bucket, BucketName, Provider};
 
 use super::{make, sample};
-use crate::client::Client;
-use crate::commands::{parallel, walk};
+use crate::commands::{parallel, transfer, walk};
 use crate::error::ToolError;
 use crate::node::Running;
 use crate::progress::Progress;
@@ -114,8 +114,8 @@ fn store_sample(client: &Client) -> Result<(), ToolError> {
     let stored = parallel::run(JOBS, (0..sample::SHARDS).map(Ok), |n| {
         let uri = ObjectUri::new(&bucket, &sample::name(n)).map_err(ToolError::Node)?;
         let content = sample::content(n);
-        let mut open = || Ok(Box::new(Cursor::new(content.clone())) as _);
-        client.put(&uri, &[], &mut open, Some(sample::SHARD_BYTES), &progress)
+        let open = || Ok(Box::new(Cursor::new(content.clone())) as _);
+        transfer::put(client, &uri, &[], &open, Some(sample::SHARD_BYTES), &progress)
     });
     stored.map(drop)
 }
@@ -132,8 +132,8 @@ fn store_files(client: &Client, root: &Path) -> Result<(), ToolError> {
         let files = found.failed.into_iter().map(Err).chain(found.files.into_iter().map(Ok));
         parallel::run(JOBS, files, |file: walk::Local| {
             let uri = ObjectUri::new(&bucket, &file.name).map_err(ToolError::Node)?;
-            let mut open = || fs::File::open(&file.path).map(|file| Box::new(file) as _);
-            client.put(&uri, &[], &mut open, Some(file.bytes), &progress)
+            let open = || fs::File::open(&file.path).map(|file| Box::new(file) as _);
+            transfer::put(client, &uri, &[], &open, Some(file.bytes), &progress)
         })?;
     }
     Ok(())

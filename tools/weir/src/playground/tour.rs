@@ -6,11 +6,11 @@ use std::io;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+use weir_client::Client;
 use weir_types::{Bucket, BucketName, Provider};
 
 use super::sample;
-use crate::client::Client;
-use crate::commands::parallel;
+use crate::commands::{parallel, transfer};
 use crate::error::ToolError;
 use crate::output::{size, speed};
 use crate::progress::Progress;
@@ -49,7 +49,10 @@ pub(super) fn run(client: &Client, dir: &Path) -> Result<(), ToolError> {
 
 fn measure(client: &Client) -> Result<Figures, ToolError> {
     let range_seconds = Some((footers(client)?, footers(client)?));
-    (0..sample::SHARDS).try_for_each(|n| client.evict(&uri(n)?))?;
+    for n in 0..sample::SHARDS {
+        let ObjectUri { bucket, name } = uri(n)?;
+        client.evict_object(&bucket, name.as_str())?;
+    }
     let cold = read(client)?;
     let warm = read(client)?;
     if (cold.objects, cold.bytes) != (warm.objects, warm.bytes) {
@@ -69,7 +72,7 @@ fn uri(n: u64) -> Result<ObjectUri, ToolError> {
 /// Reads the end of every shard, one after the other. Returns the mean time of a read in seconds.
 fn footers(client: &Client) -> Result<f64, ToolError> {
     let (range, progress) = (format!("bytes=-{FOOTER_BYTES}"), Progress::start("sample", 0, false));
-    let read = |n| client.open(&uri(n)?, Some(&range))?.copy(io::sink(), false, &progress);
+    let read = |n| transfer::open(client, &uri(n)?, Some(&range))?.copy(io::sink(), &progress);
     Ok(parallel::run(1, (0..sample::SHARDS).map(Ok), read)?.seconds / sample::SHARDS as f64)
 }
 
@@ -78,7 +81,7 @@ fn read(client: &Client) -> Result<parallel::Total, ToolError> {
     let progress = Progress::start("sample", 0, false);
     parallel::run(JOBS, (0..sample::SHARDS).map(Ok), |n| {
         let uri = uri(n)?;
-        let bytes = client.open(&uri, None)?.copy(io::sink(), true, &progress)?;
+        let bytes = transfer::open(client, &uri, None)?.copy(io::sink(), &progress)?;
         match bytes {
             sample::SHARD_BYTES => Ok(bytes),
             other => {

@@ -5,7 +5,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use crate::client::Entry;
+use weir_ais::LsoEntry;
 
 const KEY: &str = "mtime";
 
@@ -24,7 +24,7 @@ impl State {
         Self { size, time, of_file: None }
     }
 
-    pub(super) fn of_object(entry: &Entry) -> Self {
+    pub(super) fn of_object(entry: &LsoEntry) -> Self {
         Self { size: entry.size, time: entry.modified(), of_file: file_time(&entry.custom) }
     }
 
