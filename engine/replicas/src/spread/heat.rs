@@ -7,12 +7,14 @@
 //! If several ranks read a dataset in the same order, each object is hot for a moment. Its copies are then rarely read
 //! again. So the owner stops offering small objects while their copies would cost more than they save.
 
-use std::collections::HashMap;
+use std::cmp::Reverse;
+use std::collections::{BinaryHeap, HashMap};
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use weir_cluster::{ClusterView, Node, NodeId, hrw};
+use weir_cluster::failover::is_down;
+use weir_cluster::{ClusterView, Node, NodeId};
 use weir_types::limits::{CACHE_BLOCK_BYTES, NODES_MAX};
 use weir_types::{BlocksId, ByteRange};
 
@@ -20,7 +22,9 @@ use super::Part;
 
 /// Reads of the same bytes that make an object hot. Two may be a retry, or a download and its check.
 const READS_MIN: u64 = 3;
-/// A hot object has at least one of this many parts of the bytes that other nodes ask the owner for.
+/// Readers of the same bytes for each target to which the owner sends clients, so that every copy is used again.
+const READERS_PER_SERVER: u64 = 2;
+/// A hot object has at least one of this many parts of the bytes that the table hears of.
 const TRAFFIC_PARTS: u64 = 16;
 /// The reads of an object are forgotten after this time without another one.
 const IDLE_MAX: Duration = Duration::from_secs(60);
@@ -37,7 +41,7 @@ const WASTE_BYTES_MAX: i64 = 32 << 20;
 /// Bytes that copies have saved count against later waste, up to this many. All nodes may need a new object at once.
 const SAVED_BYTES_MAX: i64 = 1 << 30;
 
-/// The reads that other nodes have brought to this owner. All its threads share the table.
+/// The reads at this owner that another node could serve. All its threads share the table.
 pub struct Heat {
     /// The bytes of all reads so far. The number wraps around.
     traffic: AtomicU64,
@@ -59,8 +63,10 @@ struct Reads {
     is_hot: bool,
     /// In the order of their first read. So an earlier keeper has more blocks.
     keepers: Vec<NodeId>,
-    /// The number of clients that gateways have sent to each target.
-    redirected: HashMap<NodeId, u64>,
+    /// How often the cells that were read at all were read, on average.
+    readers: u64,
+    /// The targets to which the owner sends clients, each with its number of reads. The owner is one of them.
+    servers: BinaryHeap<Reverse<(u64, NodeId)>>,
     /// The bytes of a small object that each node has needed since it got hot, by the digest of the node's ID.
     needed: HashMap<u64, u64>,
 }
@@ -93,28 +99,21 @@ impl Heat {
             .is_some_and(|reads| reads.position(relay).is_some())
     }
 
-    /// Notes a read that a gateway is about to redirect. Returns the target that should serve it: the one with the fewest
-    /// such clients. A target without blocks counts as having one more, so that a few clients make few copies.
+    /// Notes a read whose client can be sent to any target. Returns the target that should serve it.
     pub fn server(&self, view: &ClusterView, part: &Part, now: Instant) -> Option<NodeId> {
         let owner = view.me.target.as_ref()?;
-        self.note(part, now, |reads| {
-            let may_serve = |node: &&Node| node.id == *owner || reads.is_hot && node.is_here();
-            let load = |node: &&Node| {
-                // The owner has had the first client, about which no gateway asked.
-                let clients = reads
-                    .redirected
-                    .get(&node.id)
-                    .map_or(1, |clients| clients + u64::from(node.id == *owner));
-                (
-                    clients,
-                    !reads.redirected.contains_key(&node.id),
-                    hrw::weight(node.id.digest(), part.id.halves().1),
-                )
-            };
-            let server = view.smap.active_targets().filter(may_serve).min_by_key(load)?.id.clone();
-            *reads.redirected.entry(server.clone()).or_default() += 1;
-            Some(if server == *owner || self.weigh(reads, part, &server) { server } else { owner.clone() })
-        })
+        let is_up = |id: &NodeId| {
+            view.smap.targets.get(id).is_some_and(|node| node.is_active() && !is_down(view, node))
+        };
+        let chosen = self.note(part, now, |reads| {
+            if reads.is_hot {
+                reads.add_server(view, owner);
+            }
+            let server = (0..reads.servers.len()).find_map(|_| reads.next_server().filter(is_up))?;
+            // A read that does go to another target is weighed when that target relays it.
+            (server == *owner || self.pays(part) || self.weigh(reads, part, &server)).then_some(server)
+        });
+        Some(chosen.unwrap_or_else(|| owner.clone()))
     }
 
     /// The keeper from which `asker` takes a stripe of blocks, or `None` for the owner.
@@ -170,7 +169,7 @@ impl Heat {
         });
         let at = set.iter().position(|reads| reads.id == part.id).unwrap_or_else(|| {
             if set.len() == WAYS {
-                set.sort_unstable_by_key(|reads| std::cmp::Reverse(reads.bytes));
+                set.sort_unstable_by_key(|reads| Reverse(reads.bytes));
                 set.pop();
             }
             set.push(Reads::new(part.id, traffic, now));
@@ -183,8 +182,19 @@ impl Heat {
 
 impl Reads {
     fn new(id: BlocksId, traffic_before: u64, last: Instant) -> Self {
-        let (cells, keepers, redirected, needed) = Default::default();
-        Self { id, traffic_before, bytes: 0, last, cells, is_hot: false, keepers, redirected, needed }
+        let (cells, keepers, servers, needed) = Default::default();
+        Self {
+            id,
+            traffic_before,
+            bytes: 0,
+            last,
+            cells,
+            is_hot: false,
+            keepers,
+            readers: 0,
+            servers,
+            needed,
+        }
     }
 
     fn add(&mut self, part: &Part, now: Instant) {
@@ -195,8 +205,34 @@ impl Reads {
         }
         let cells: u64 = self.cells.iter().map(|bits| u64::from(bits.count_ones())).sum();
         (self.bytes, self.last) = (self.bytes.saturating_add(len), now);
+        self.readers = self.bytes / cells.saturating_mul(cell_bytes).min(part.size).max(1);
         // Readers that go on to new bytes must not cool the object down.
-        self.is_hot |= self.bytes / READS_MIN >= cells.saturating_mul(cell_bytes).min(part.size);
+        self.is_hot |= self.readers >= READS_MIN;
+    }
+
+    /// Adds a server if the present ones have enough readers. Each object takes the targets from another position on.
+    fn add_server(&mut self, view: &ClusterView, owner: &NodeId) {
+        if self.servers.is_empty() {
+            self.servers.push(Reverse((READS_MIN, owner.clone())));
+        }
+        let (count, targets) = (self.servers.len(), &view.smap.targets);
+        let fewest = self.servers.peek().map_or(0, |Reverse((reads, _))| *reads);
+        if count < targets.len()
+            && self.readers > count as u64 * READERS_PER_SERVER
+            && fewest >= READERS_PER_SERVER
+        {
+            let position = (self.id.halves().1 as usize / 2 + count) % (targets.len() - 1);
+            let next = targets.keys().filter(|id| *id != owner).nth(position);
+            self.servers.extend(next.map(|id| Reverse((fewest.saturating_sub(READS_MIN), id.clone()))));
+        }
+    }
+
+    /// Counts a read for the server with the fewest, and returns that server.
+    fn next_server(&mut self) -> Option<NodeId> {
+        let mut first = self.servers.peek_mut()?;
+        let Reverse((reads, server)) = &mut *first;
+        *reads += 1;
+        Some(server.clone())
     }
 
     /// The position of a keeper, which is added if it is new. `None` if the list is full.

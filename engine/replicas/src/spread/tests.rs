@@ -124,6 +124,20 @@ fn redirected_clients_are_spread_evenly() {
 }
 
 #[test]
+fn the_servers_follow_the_readers_and_not_the_ranges() {
+    let (heat, mut view, now) = (Heat::default(), view(100), Instant::now());
+    let read = |view: &ClusterView, ranges: std::ops::Range<u64>| {
+        let parts = ranges.flat_map(|range| [part(1, 1024 * MIB, range * 8 * MIB, 8 * MIB); 8]);
+        std::collections::BTreeSet::from_iter(parts.map(|part| heat.server(view, &part, now).unwrap()))
+    };
+    let mut servers = read(&view, 0..64);
+    assert_eq!(servers.len(), 4);
+    let offline = servers.pop_last().unwrap();
+    Arc::make_mut(&mut view.smap).set_flags(offline.as_str(), NodeFlags::AWAY, NodeFlags::default());
+    assert_eq!(read(&view, 64..128), servers);
+}
+
+#[test]
 fn a_request_is_read_as_it_was_written() {
     for asker in [None, Some(id(2))] {
         let want = Want { part: part(1, 10, 2, 8), owner: id(1), asker };
