@@ -9,7 +9,7 @@ pub(crate) struct Answer {
     pub(crate) body: Body,
     /// Whether the server closes the connection after this answer.
     pub(crate) close: bool,
-    /// Where a redirect points to.
+    /// Where a redirect points to. With status 421, it is the ID of a target.
     pub(crate) location: Option<String>,
     /// Bytes of the head.
     pub(crate) head_bytes: usize,
@@ -70,7 +70,7 @@ pub(crate) fn read(bytes: &[u8]) -> Result<Option<Answer>, String> {
             chunked = value().to_ascii_lowercase().contains("chunked");
         } else if is("connection") {
             close = value().to_ascii_lowercase().contains("close");
-        } else if is("location") {
+        } else if is("location") || is(weir_types::HOT_HEADER) {
             location = Some(value().into_owned());
         }
     }

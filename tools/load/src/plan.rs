@@ -14,6 +14,7 @@ use weir_types::{BucketName, ObjectName, Provider};
 use crate::endpoint::Endpoint;
 use crate::error::LoadError;
 use crate::names::{NAMES_MAX, Order, push_name};
+use crate::owners::Owners;
 use crate::sign::AccessKey;
 use crate::size::Sizes;
 
@@ -67,10 +68,19 @@ impl Api {
     }
 }
 
+/// How S3 requests avoid the relay between the nodes of a Weir cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Route {
+    /// Ask each object's owner, by the cluster map. Name a remote bucket as s3://NAME.
+    Owner,
+    /// Ask to be redirected, which the nodes must allow in redirect.networks.
+    Follow,
+}
+
 /// A bucket as the command line names it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct BucketArg {
-    /// The provider. Only the AIS API uses it.
+    /// The provider. Only the AIS API and [`Route::Owner`] use it.
     pub provider: String,
     /// Its name; empty where the API has no buckets.
     pub name: String,
@@ -104,6 +114,10 @@ pub struct Plan {
     pub api: Api,
     /// The servers. A hash of an object's name selects one of them.
     pub endpoints: Vec<Endpoint>,
+    /// How S3 requests reach their owners, if not by a relay.
+    pub route: Option<Route>,
+    /// With [`Route::Owner`]: selects the server instead of the hash.
+    pub owners: Option<Owners>,
     /// The bucket; unused by plain HTTP.
     pub bucket: BucketArg,
     /// Sizes of objects. `None` accepts answers of any length.
@@ -197,6 +211,9 @@ impl Plan {
         }
         if self.api != Api::Ais && self.gateway.is_some() {
             return usage("--direct needs the AIS API".into());
+        }
+        if self.api != Api::S3 && self.route.is_some() {
+            return usage("--route needs --api s3".into());
         }
         let writes = matches!(self.mode, Mode::Put | Mode::Mixed(_)) || self.prefill.is_some();
         if (writes || self.verify || matches!(self.mode, Mode::Range(_))) && self.sizes.is_none() {

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::endpoint::Endpoint;
 use crate::names::push_number;
-use crate::plan::{Api, Plan};
+use crate::plan::{Api, Plan, Route};
 use crate::sign::Signer;
 
 /// Percent-encodes a path as signatures define it: all characters except the unreserved ones and the slash.
@@ -39,6 +39,8 @@ pub(crate) struct Target {
     pub(crate) path: Vec<u8>,
     /// The query, without the question mark.
     pub(crate) query: Vec<u8>,
+    /// Whether another server has sent the request here.
+    pub(crate) is_redirected: bool,
 }
 
 /// Writes the heads of one thread's requests.
@@ -49,6 +51,8 @@ pub(crate) struct Requests {
     query: Vec<u8>,
     /// Header lines of every request.
     fixed: Vec<u8>,
+    /// The header line of [`Plan::route`], for a request that is not redirected yet.
+    route: String,
     signer: Option<Signer>,
     api: Api,
     bucket: String,
@@ -72,6 +76,13 @@ impl Requests {
             endpoints: plan.endpoints.clone(),
             query: object_query(plan, now).into_bytes(),
             fixed,
+            route: match (&plan.owners, plan.route) {
+                (Some(owners), _) => format!("{}: {}\r\n", weir_types::ROUTE_HEADER, owners.version),
+                (None, Some(Route::Follow)) => {
+                    format!("User-Agent: weir-load/{}\r\n", env!("CARGO_PKG_VERSION"))
+                }
+                (None, _) => String::new(),
+            },
             signer: plan.access_key.clone().map(Signer::new),
             api: plan.api,
             bucket: match plan.api {
@@ -92,6 +103,7 @@ impl Requests {
             None => push_number(&mut target.path, number),
         }
         target.query.clone_from(&self.query);
+        target.is_redirected = false;
     }
 
     /// The head of a request for an object.
@@ -101,6 +113,9 @@ impl Requests {
             Ask::Put(_) | Ask::PutExpecting(_) | Ask::PutNowhere => "PUT",
         };
         self.begin(out, method, target);
+        if !target.is_redirected {
+            push(out, &self.route);
+        }
         match ask {
             Ask::Get => {}
             Ask::Range(first, last) => push(out, &format!("Range: bytes={first}-{last}\r\n")),
@@ -148,6 +163,20 @@ impl Requests {
             self.begin(out, "GET", target);
             push(out, "\r\n");
         }
+    }
+
+    /// The request for the cluster map, which is the last one on its connection.
+    pub(crate) fn map(&self, from: &Endpoint) -> Vec<u8> {
+        let (bucket, mut out) = (&self.plan.bucket, Vec::new());
+        let target = Target {
+            authority: from.authority.clone(),
+            path: format!("/v1/mounts/{}", bucket.name).into(),
+            query: format!("provider={}", bucket.provider).into(),
+            is_redirected: false,
+        };
+        self.begin(&mut out, "POST", &target);
+        push(&mut out, "Content-Length: 0\r\nConnection: close\r\n\r\n");
+        out
     }
 
     fn begin(&self, out: &mut Vec<u8>, method: &str, target: &Target) {

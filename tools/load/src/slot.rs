@@ -114,7 +114,11 @@ impl Slot {
         self.name.clear();
         self.shared.plan.push_name(&mut self.name, number);
         let endpoints = self.shared.plan.endpoints.len();
-        let at = if endpoints > 1 { (xxh3_64(&self.name) % endpoints as u64) as usize } else { 0 };
+        let at = match &self.shared.plan.owners {
+            Some(owners) => owners.of(&self.name),
+            None if endpoints > 1 => (xxh3_64(&self.name) % endpoints as u64) as usize,
+            None => 0,
+        };
         self.expected = 0;
         let outcome = match operation {
             Operation::Put(_) => self.put(at, number).await,
@@ -150,6 +154,16 @@ impl Slot {
             if answer.is_redirect() {
                 role.inspect(|role| role.set(role.get().redirects()));
                 address = self.follow(conn, &answer).await?;
+                continue;
+            }
+            if let (421, Some(owners), Some(id)) = (answer.status, &shared.plan.owners, &answer.location) {
+                // The object is hot, and its owner names another target for this read.
+                role.inspect(|role| role.set(Role::TakesItsOwn));
+                conn.body(answer.body, Sink::Nowhere).await?;
+                self.keep(conn, &answer);
+                let named = owners.position(id).unwrap_or(at);
+                shared.requests.object(&mut self.target, named, number);
+                (address, self.target.is_redirected) = (self.address(named)?, true);
                 continue;
             }
             if !answer.is_success() {
@@ -323,6 +337,8 @@ impl Slot {
             FailureKind::Redirect.with(format!("expected a Location with the same scheme, got {got:?}"))
         };
         let location = answer.location.as_deref().ok_or_else(|| nowhere(""))?;
+        // The query may hold a ticket, which belongs in no message.
+        let (location, query) = location.split_once('?').unwrap_or((location, ""));
         // A redirect from HTTPS to HTTP would send the credential unencrypted.
         let split = endpoint::split(location)
             .ok()
@@ -330,8 +346,12 @@ impl Slot {
         let (is_secure, authority, path) = split.ok_or_else(|| nowhere(location))?;
         let address = endpoint::lookup(authority, is_secure)
             .map_err(|e| FailureKind::Redirect.with(format!("{location}: {e}")))?;
-        let (path, query) = path.split_once('?').unwrap_or((path, ""));
-        self.target = Target { authority: authority.to_owned(), path: path.into(), query: query.into() };
+        self.target = Target {
+            authority: authority.to_owned(),
+            path: path.into(),
+            query: query.into(),
+            is_redirected: true,
+        };
         Ok(address)
     }
 

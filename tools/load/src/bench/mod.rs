@@ -256,6 +256,8 @@ impl Bench {
             mode: if work.kind == Kind::Get { Mode::Get } else { Mode::Put },
             api: target.api,
             endpoints: target.endpoints.clone(),
+            route: None,
+            owners: None,
             bucket: BucketArg { provider: "ais".into(), name: target.bucket.clone() },
             sizes: Some(Sizes::Fixed(work.size)),
             connections,

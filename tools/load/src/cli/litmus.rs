@@ -86,6 +86,7 @@ impl LitmusArgs {
         LoadArgs {
             endpoint,
             spread: false,
+            route: None,
             api: self.api,
             bucket: Some(self.bucket.clone()),
             size: Some(self.size.clone()),

@@ -13,7 +13,8 @@ use crate::content::COMPRESSIBLE_MAX;
 use crate::endpoint::Endpoint;
 use crate::error::LoadError;
 use crate::names::{Order, read_names};
-use crate::plan::{Api, BucketArg, Mode, Plan};
+use crate::owners::Owners;
+use crate::plan::{Api, BucketArg, Mode, Plan, Route};
 use crate::sign::AccessKey;
 use crate::size::{Bytes, Sizes};
 
@@ -76,6 +77,9 @@ pub struct LoadArgs {
     /// Spread the object keys over all nodes of the cluster that --endpoint belongs to
     #[arg(long, conflicts_with = "direct")]
     pub spread: bool,
+    /// How S3 requests avoid the relay between the nodes of a Weir cluster
+    #[arg(long, value_enum)]
+    pub route: Option<Route>,
     /// The API to use
     #[arg(long, value_enum, default_value = "ais")]
     pub api: Api,
@@ -235,6 +239,8 @@ impl LoadArgs {
             mode,
             api: self.api,
             endpoints,
+            route: self.route,
+            owners: None,
             bucket: self.bucket.clone().unwrap_or_default(),
             sizes: self.size.clone(),
             connections: self.connections,
@@ -266,6 +272,7 @@ impl LoadArgs {
             server_pids: common.server_pid.clone(),
         }
         .checked()
+        .and_then(|plan| if self.route == Some(Route::Owner) { Owners::discover(plan) } else { Ok(plan) })
     }
 }
 
