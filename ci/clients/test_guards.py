@@ -18,6 +18,7 @@ import hashlib
 import json
 import random
 import re
+import struct
 import urllib.parse
 import zlib
 
@@ -29,12 +30,15 @@ from harness.hub import Hub
 from harness.losses import until
 from harness.origin import Origin
 from harness.stage import tar
+from harness.wire import once
 
 pytest.importorskip("boto3")
 from harness.team import TOKEN_KEY, Team, refusal  # noqa: E402
 
 MARK, HIDDEN = b"CLASSIFIED", "secret/undercover.tar"
-GUARDED, PLAIN = tar({"CLASSIFIED.txt": MARK}), tar({"plain.txt": b"plain"})
+# Reads from 128 KiB on are redirected.
+GUARDED, PLAIN = tar({"CLASSIFIED.txt": MARK + bytes(128 << 10)}), tar({"plain.txt": b"plain"})
+LARGE = tar({"plain.txt": bytes(128 << 10)})
 SUMS = [hashlib.md5(GUARDED).hexdigest().encode(), base64.b64encode(zlib.crc32(GUARDED).to_bytes(4, "big"))]
 BURSTS, SEEDS = (40, [0]) if data.SHORT else (200, range(5))
 # `s3` is the name for S3 clients, and `real` that of the bucket with the objects.
@@ -80,11 +84,11 @@ def team(scratch):
     origin, hub = Origin(), Hub()
     for bucket in REMOTE:
         origin.make(bucket)
-    for name, content in (("org/closed", GUARDED), ("org/open", PLAIN)):
+    for name, content in (("org/closed", GUARDED), ("org/open", LARGE)):
         hub.add(name, {"a.tar": content})
     transforms = {"enable": True, "commands": True, "workers": 1}
     cluster = Cluster(scratch("guards"), hosts=5, mountpaths=1, shards=1, tokens=True, token_key=TOKEN_KEY,
-                      origins=[origin.url], etl=transforms)
+                      origins=[origin.url], etl=transforms, redirect={"networks": ["127.0.0.0/8"]})
     hub.name_in(*cluster.nodes)
     try:
         cluster.start()
@@ -144,6 +148,7 @@ class Eve:
         self.caller = "session" if place.real == "lake" else "eve"
         self.name, self.handles, self.history, self.done = "", [], [], collections.Counter()
         bid = int(json.loads(team.must("HEAD", f"/v1/buckets/{place.name}?{query(place)}").header("ais-bucket-props"))["bid"])
+        self.tickets = []
         self.internal = [Place(f"{bid:016x}", "ais", "weir-slices", "", "")]
 
     def ask(self, method, target, body=None, **headers):
@@ -151,6 +156,9 @@ class Eve:
         if isinstance(body, bytes) and body.startswith(b"<"):
             fields.append(("Content-MD5", data.content_md5(body)))
         answer = self.team.ask(self.caller, method, target, body, fields, node=self.chance.randrange(len(self.team.nodes)))
+        return self.judge(answer, method, target, body, headers)
+
+    def judge(self, answer, method, target, body, headers):
         self.history.append(f"{method} {target} {headers}: {answer.status}")
         self.done[answer.status] += 1
         seen = answer.body + str(answer.headers).encode()
@@ -185,6 +193,45 @@ class Eve:
         item = {"objname": self.name, "bucket": self.place.name, "provider": self.place.provider}
         self.ask("GET", "/v1/ml/moss/own", {"in": [item], **manner})
 
+    def try_direct_batch(self):
+        def text(value):
+            return struct.pack("<H", len(value)) + value.encode()
+
+        named = text(urllib.parse.unquote(uname(self.place))) + text(self.name)
+        # An open object comes first, whose permit must serve no other item. Then the object, a member and a range.
+        items = [b"\1" + text("ais/@#/own/") + text("public.tar"), b"\1" + named, b"\3" + named + text("CLASSIFIED.txt"),
+                 b"\5" + named + struct.pack("<QQ", 0, 1024)]
+        for path, asked in (("/v1/ml/direct", items), ("/v1/ml/direct/members", items[:2])):
+            answer = self.team.ask(self.caller, "POST", path, b"".join(asked), node=self.chance.randrange(len(self.team.nodes)))
+            assert answer.status == 200, answer
+            frames, rest = [], answer.body
+            while rest:
+                _, status, length, version, size = struct.unpack_from("<IIQQQ", rest)
+                frames += [(status, version, size, rest[32:32 + length])] * (status != 102)
+                rest = rest[32 + length:]
+            assert len(frames) == len(asked) and frames[0][0] == 200, frames
+            assert self.name != HIDDEN or {frame[:3] for frame in frames[1:]} == {(403, 0, 0)}, frames
+            # An error may repeat the names that the user has sent.
+            answer.body = b"".join(content for status, _, _, content in frames if status == 200)
+            self.judge(answer, "POST", path, self.name, {})
+
+    def take_ticket(self, name):
+        """Keeps a redirect for an object that the user may read at this moment. A session with a policy gets none."""
+        self.team.must("PUT", f"/s3/{self.place.real}/{name}", LARGE)
+        fields = [("Authorization", f"Bearer {self.team.tokens['eve']}"), ("User-Agent", "rclone/1")]
+        for node in self.team.nodes[:2] if self.caller == "eve" else []:
+            if location := once(node.port, "GET", f"/s3/{self.place.s3}/{name}", None, fields).header("location"):
+                self.tickets.append(urllib.parse.urlsplit(location))
+
+    def try_tickets(self):
+        self.s3("GET", User_Agent="rclone/1")
+        self.s3("GET", weir_route="1")
+        for ticket in self.tickets[-3:]:
+            other = f"/s3/{self.place.s3}/{self.name}"
+            for method, path in (("GET", ticket.path), ("GET", other), ("DELETE", other)):
+                answer = self.judge(once(ticket.port, method, f"{path}?{ticket.query}"), method, path, None, "with a ticket")
+                assert answer.status == 403 or (method, path) == ("GET", ticket.path), answer
+
     def try_list(self):
         prefix = self.chance.choice(["", "s", "secret/", "open/"])
         self.ask("GET", f"/s3/{self.place.s3}?prefix={prefix}&{self.chance.choice(['list-type=2', 'versions', 'uploads'])}")
@@ -198,7 +245,7 @@ class Eve:
 
     def try_hub(self):
         repository = self.chance.choice(["org/closed", "org/open"])
-        self.ask("GET", f"/v1/hf/{repository}/{self.chance.choice(['resolve', 'raw'])}/main/a.tar")
+        self.ask("GET", f"/v1/hf/{repository}/{self.chance.choice(['resolve', 'raw'])}/main/a.tar", User_Agent="hf_hub/1")
         self.ask("GET", f"/v1/objects/models/{repository}/a.tar?namespace=@hf")
 
     def try_write(self):
@@ -311,9 +358,11 @@ def test_no_sequence_shows_or_changes_a_guarded_object(team, kind, seed):
     for name, content in kept.items():
         team.must("PUT", f"/s3/{place.real}/{name}", content)
     sort_beside(team, eve)
+    eve.take_ticket("open/large.tar")
     for _ in range(BURSTS):
         name = chance.choice([*kept, "open/a.tar", *["tagged/a.tar"] * 2 * has_tags])
         if name.startswith("tagged"):
+            eve.take_ticket(name)
             team.must("PUT", f"/s3/{place.real}/{name}", GUARDED, [("x-amz-tagging", "secret=yes")])
         eve.burst(name)
         if name in kept:
@@ -327,6 +376,7 @@ def test_no_sequence_shows_or_changes_a_guarded_object(team, kind, seed):
             eve.ask("GET", f"/s3/{bucket}/{name}")
             assert bucket == "own" or b"public" not in team.must("GET", f"/s3/{bucket}/{name}?tagging").body, name
     assert {name: team.must("GET", f"/s3/{place.real}/{name}").body for name in kept} == kept
+    assert eve.tickets or not has_tags
     assert eve.done[200] > BURSTS and eve.done[403] > BURSTS, eve.done
 
 

@@ -35,10 +35,10 @@ def on_disk(directory):
 class Site:
     """Three hosts that trust loopback as the user `lab`."""
 
-    def __init__(self, base):
+    def __init__(self, base, **more):
         self.hub, self.base, self.count = Hub(), base, 0
         auth = {"tokens": True, "trusted_networks": [{"network": "127.0.0.0/8", "user": "lab", "access": "read"}]}
-        self.cluster = Cluster(base, hosts=3, token_key="a key for the tokens of this test", mountpaths=1, shards=2, auth=auth)
+        self.cluster = Cluster(base, hosts=3, token_key="a key for the tokens of this test", mountpaths=1, shards=2, auth=auth, **more)
         self.hub.name_in(*self.cluster.nodes)
         self.cluster.start()
         self.admin = self.cluster.nodes[0].token()
@@ -91,6 +91,25 @@ def site(scratch):
 def hub(site):
     site.hub.reset()
     return site.hub
+
+
+@pytest.mark.usefixtures("site")
+def test_the_client_follows_redirects_unless_it_needs_its_own_token(scratch):
+    site = Site(scratch("redirecting"), redirect={"networks": ["127.0.0.0/8"]}, audit={"log": "all"})
+    try:
+        for name, tokens in (("org/gated", {"hf_ann"}), ("org/public", None)):
+            site.hub.add(name, own(name), tokens=tokens)
+            # The weights get hot, so their readers leave the first node even if it is the owner.
+            assert all(site.download(name, token="hf_ann") == own(name) for _ in range(6))
+
+        def elsewhere():
+            return "".join(path.read_text() for node in site.cluster.nodes[1:] for path in node.state.glob("audit/*"))
+
+        wait_for(lambda: "org/public/resolve" in elsewhere())
+        assert "org/gated" not in elsewhere()
+    finally:
+        for node in site.cluster.nodes:
+            node.kill9()
 
 
 def test_32_cold_clients_cost_the_hub_each_file_once(site, hub):

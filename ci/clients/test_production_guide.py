@@ -157,6 +157,14 @@ def test_init_takes_disks_as_people_type_them_and_asks_again(hosts, disks):
     assert re.findall(r"/disks/(\d)", (host.base / "etc/weir/weir.toml").read_text()) == ["0", "1"]
 
 
+def test_init_redirects_only_the_networks_that_it_is_given(hosts):
+    init = FIRST.splitlines()[0]
+    assert "10.0.0.0/8" in hosts[0].shell(f"{init} --redirect-network 10.0.0.1/8").stderr
+    for host, flags in zip(hosts[:2], ("--redirect-network 10.0.0.0/8", ""), strict=True):
+        host.run(f"{init} {flags}")
+        assert ('[redirect]\nnetworks = ["10.0.0.0/8"]' in (host.base / "etc/weir/weir.toml").read_text()) == bool(flags)
+
+
 def test_init_tells_how_to_undo_an_immutable_bucket(hosts):
     first = hosts[0]
     said = first.run(FIRST.splitlines()[0] + " --immutable\nsystemctl enable --now weir\n")

@@ -54,7 +54,8 @@ class Wire:
 
     def request(self, method, target, body=None, headers=()):
         """Sends one request and reads its answer; reconnects after an answer that closes."""
-        lines = [b"%s %s HTTP/1.1" % (raw(method), raw(target)), b"Host: 127.0.0.1:%d" % self.port]
+        lines = [b"%s %s HTTP/1.1" % (raw(method), raw(target))]
+        lines += [b"Host: 127.0.0.1:%d" % self.port] * ("Host" not in dict(headers))
         lines += [b"%s: %s" % (raw(k), raw(v)) for k, v in headers]
         if body is not None:
             lines.append(b"Content-Length: %d" % len(body))

@@ -23,6 +23,7 @@ VERSIONS = ["1.25", "1.30", "1.37"]
 KEYS = {"auth": {"accessKeys": [{"id": "trainer", "secret": "a long secret"}]}}
 VALUES = {
     "defaults": {},
+    "redirects": {"redirect": {"networks": ["10.244.0.0/16", "fd00::/8"]}},
     "everything": {
         **KEYS,
         "imagePullSecrets": [{"name": "registry"}],

@@ -27,11 +27,11 @@ impl<E> Refusal<E> {
     pub(crate) fn unless_sent(
         request: &Request<'_>,
         status: u16,
-        sent: Result<Op, SendFailure>,
+        sent: Result<Handled, SendFailure>,
         refusal: impl FnOnce(Failure) -> Self,
     ) -> Result<Handled, Self> {
         match sent {
-            Ok(op) => Ok(Handled { op, status, broken: false }),
+            Ok(handled) => Ok(handled),
             Err(failed) if failed.head_left => {
                 failed.error.log_cut(&request.id_text());
                 Err(Self::Broken { status })

@@ -113,6 +113,8 @@ pub struct NodeConfig {
     pub tls: Option<TlsConfig>,
     /// Credentials. Without any, the node accepts anonymous requests, and only on loopback.
     pub auth: AuthConfig,
+    /// The clients of the S3 and hub APIs that may be redirected.
+    pub redirect: weir_auth::Redirects,
     /// The audit log.
     pub audit: AuditConfig,
     /// The transformers that administrators may run on this node.
@@ -176,6 +178,7 @@ impl Default for NodeConfig {
             http_proxy: false,
             tls: None,
             auth: AuthConfig::default(),
+            redirect: weir_auth::Redirects::default(),
             audit: AuditConfig::default(),
             etl: EtlConfig::default(),
             origins: Vec::new(),

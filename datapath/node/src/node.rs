@@ -226,6 +226,7 @@ impl Node {
             identity: Identity { gateway: identity.gateway, target: identity.target },
             drain: Drain::default(),
             pause_max: Duration::from_secs(config.pause_seconds),
+            redirects: config.redirect.clone(),
             http_proxy: config.http_proxy,
             disks_encrypted: config.disks_encrypted,
             default_cors: config.default_cors.clone(),

@@ -92,7 +92,7 @@ fn add(counter: &AtomicU64, more: u64) {
 }
 
 fn is_redirect(status: u16) -> bool {
-    matches!(status, 301 | 302 | 307 | 308)
+    matches!(status, 301 | 302 | 307 | 308 | 421)
 }
 
 /// Answers of this process that were ended because their client took no bytes.

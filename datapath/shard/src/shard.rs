@@ -187,6 +187,8 @@ pub struct Shared {
     pub pause_max: Duration,
     /// Base domain of virtual-hosted S3 requests. Empty if there is none.
     pub s3_domain: String,
+    /// The clients of the S3 and hub APIs that may be redirected.
+    pub redirects: weir_auth::Redirects,
     /// Whether the operator has stated that the disks are encrypted.
     pub disks_encrypted: bool,
     /// The CORS rule of buckets that have none of their own.

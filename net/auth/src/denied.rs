@@ -138,6 +138,9 @@ pub enum Denied {
         limits::PEER_SKEW_SECONDS_MAX
     )]
     Peer,
+    /// The ticket of a redirect is not for this read, or is too old.
+    #[error("the ticket in this URL has expired, or is for another read: repeat the original request")]
+    Ticket,
     /// The caller sends more requests than its rate allows.
     #[error("this user has exceeded its rate limit: try again in {0} s")]
     TooFast(u32),
@@ -184,6 +187,7 @@ impl Denied {
             | Self::CrossSite
             | Self::ForeignHost
             | Self::Peer
+            | Self::Ticket
             | Self::ByPolicy(..)
             | Self::BySession(..)
             | Self::Unmapped(_)
@@ -239,6 +243,7 @@ impl Denied {
             | Self::NotLoopback
             | Self::CrossSite
             | Self::ForeignHost
+            | Self::Ticket
             | Self::Peer => 403,
             Self::BadEscape => 400,
             Self::TooFast(_) => 429,

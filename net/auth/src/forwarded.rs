@@ -35,6 +35,11 @@ pub(crate) fn is_only_for(head: &Head<'_>, is_trusted: impl Fn(IpAddr) -> bool) 
     }
 }
 
+/// Whether the request shows any sign of a proxy. A bare `proxy_pass` of nginx adds no header, but speaks HTTP/1.0.
+pub(crate) fn has_proxy(head: &Head<'_>) -> bool {
+    head.minor == 0 || !is_only_for(head, |_| false)
+}
+
 /// Parses an address, which may have quotation marks, brackets and a port.
 fn address(node: &str) -> Option<IpAddr> {
     let node = node.trim().trim_matches('"');

@@ -12,14 +12,12 @@ use crate::gate::{fits, name_of, unchained};
 use crate::grant::Principal;
 use crate::rights::Rights;
 use crate::sigv4::AccessKeys;
-use crate::{AuthError, Denied, Grant, forwarded};
+use crate::{AuthError, Denied, Grant, Network, forwarded};
 
 /// A network whose requests need no credential. They count as requests of one user.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TrustedNetwork {
-    address: IpAddr,
-    /// Number of leading bits that all addresses of the network share.
-    prefix: u8,
+    network: Network,
     user: Arc<str>,
     /// The rights of requests from the network. `None` means the rights that the cluster gives `user`.
     access: Option<Access>,
@@ -48,40 +46,16 @@ impl TrustedNetwork {
     /// Reads a network such as `10.0.0.0/8`. Requests from it count as requests of `user`. They have the rights
     /// `access`, or else those of the cluster's user with this name.
     pub fn new(network: &str, user: &str, access: Option<Access>) -> Result<Self, AuthError> {
-        let bad = || AuthError::Network { got: network.to_owned() };
-        let (address, prefix) = network.split_once('/').ok_or_else(bad)?;
-        let address: IpAddr = address.parse().map_err(|_| bad())?;
-        let prefix: u8 = prefix.parse().map_err(|_| bad())?;
-        let bits = if address.is_ipv4() { 32 } else { 128 };
-        // A prefix length of 0, or an address with bits set after the prefix, is a mistake.
-        if !(1..=bits).contains(&prefix) || masked(address, prefix) != address || user.is_empty() {
-            return Err(bad());
-        }
-        Ok(Self { address, prefix, user: user.into(), access })
+        // A prefix length of 0 is a mistake.
+        let parsed = network.parse::<Network>().ok().filter(|parsed| parsed.prefix > 0 && !user.is_empty());
+        let network = parsed.ok_or_else(|| AuthError::Network { got: network.to_owned() })?;
+        Ok(Self { network, user: user.into(), access })
     }
 
     /// Whether its clients gain nothing by counting as clients of `other`.
     fn covers(&self, other: &Self) -> bool {
         let is_superset = self.access.zip(other.access).is_some_and(|(own, other)| own.allows(other));
         self.user == other.user && (self.access == other.access || is_superset)
-    }
-
-    fn has(&self, peer: IpAddr) -> bool {
-        peer.is_ipv4() == self.address.is_ipv4() && masked(peer, self.prefix) == self.address
-    }
-}
-
-/// The address with all bits behind the prefix cleared.
-pub(crate) fn masked(address: IpAddr, prefix: u8) -> IpAddr {
-    match address {
-        IpAddr::V4(v4) => {
-            let mask = u32::MAX.checked_shl(32 - u32::from(prefix)).unwrap_or(0);
-            IpAddr::V4((v4.to_bits() & mask).into())
-        }
-        IpAddr::V6(v6) => {
-            let mask = u128::MAX.checked_shl(128 - u32::from(prefix)).unwrap_or(0);
-            IpAddr::V6((v6.to_bits() & mask).into())
-        }
     }
 }
 
@@ -130,7 +104,7 @@ impl Exempt {
 
     /// The first network with this address, and its number.
     fn network_of(&self, address: IpAddr) -> Option<(usize, &TrustedNetwork)> {
-        self.networks.iter().enumerate().find(|(_, network)| network.has(address.to_canonical()))
+        self.networks.iter().enumerate().find(|(_, trusted)| trusted.network.contains(address))
     }
 
     /// Refuses requests that a browser in the network sends for a web page of another site.

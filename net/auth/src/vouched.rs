@@ -23,6 +23,8 @@ pub const INDEX_HEADER: &str = "weir-index";
 /// Name of the query parameter that carries the voucher in a redirect: the gateway's signed statement and the grant.
 /// The statement also covers the log index, which is a parameter of its own.
 const VOUCHER: &str = "u";
+/// The same for the ticket in a redirect of the S3 or hub API, with its equals sign.
+const TICKET: &str = "weir-ticket=";
 
 /// Makes and checks signed grants for one process.
 #[derive(Clone, Debug)]
@@ -135,10 +137,23 @@ impl Vouching {
     /// The voucher: a query parameter that the client carries to the target of a redirect. It is valid only for this
     /// request at this target, and expires after the allowed clock skew (`PEER_SKEW_SECONDS_MAX`).
     pub fn voucher(&self, grant: &Grant, passed: &RelayedRequest<'_>) -> String {
+        format!("{VOUCHER}={}", self.seal(grant, passed, |text| content(text, passed.index)))
+    }
+
+    /// The target of `read` with a ticket: a voucher that is also bound to the range in `head`.
+    pub fn with_ticket(&self, grant: &Grant, read: &RelayedRequest<'_>, head: &Head<'_>) -> String {
+        let separator = if read.target.contains('?') { '&' } else { '?' };
+        format!(
+            "{}{separator}{TICKET}{}",
+            read.target,
+            self.seal(grant, read, |text| ticket_content(text, head))
+        )
+    }
+
+    fn seal(&self, grant: &Grant, passed: &RelayedRequest<'_>, content: impl Fn(&str) -> Vec<u8>) -> String {
         // The target sees the client's request, and gathers its facts itself.
         let text = encode(grant, None);
-        let proof = self.sign(passed, &content(&text, passed.index));
-        format!("{VOUCHER}={}.{text}", BASE64.encode(proof))
+        format!("{}.{text}", BASE64.encode(self.sign(passed, &content(&text))))
     }
 
     /// Checks a request that arrived at a listener for peers.
@@ -160,7 +175,14 @@ impl Vouching {
         // The gateway appended the voucher, so it is the last parameter.
         let (target, voucher) = head.target.rsplit_once(['?', '&'])?;
         let voucher = voucher.strip_prefix(VOUCHER)?.strip_prefix('=')?;
-        Some(self.take_voucher(head, target, voucher, index, now_ms))
+        Some(self.take_voucher(head, target, voucher, |text| content(text, index), now_ms))
+    }
+
+    /// Checks a request by its ticket.
+    pub fn take_ticket(&self, head: &Head<'_>, now_ms: u64) -> Result<Grant, Denied> {
+        let (target, ticket) = split_ticket(head).ok_or(Denied::Ticket)?;
+        let taken = self.take_voucher(head, target, ticket, |text| ticket_content(text, head), now_ms);
+        taken.map_err(|denied| if denied == Denied::Peer { Denied::Ticket } else { denied })
     }
 
     fn take_voucher(
@@ -168,19 +190,13 @@ impl Vouching {
         head: &Head<'_>,
         target: &str,
         voucher: &str,
-        index: u64,
+        content: impl Fn(&str) -> Vec<u8>,
         now_ms: u64,
     ) -> Result<Grant, Denied> {
         let (proof, text) = voucher.split_once('.').ok_or(Denied::Peer)?;
         let proof = BASE64.decode(proof).ok().and_then(|bytes| String::from_utf8(bytes).ok());
         let proof = proof.ok_or(Denied::Peer)?;
-        expect_member(self.verifier.verify(
-            &proof,
-            head.method.as_str(),
-            target,
-            &content(text, index),
-            now_ms,
-        ))?;
+        expect_member(self.verifier.verify(&proof, head.method.as_str(), target, &content(text), now_ms))?;
         let (grant, source, _) = decode(text, unchained(head)?)?;
         // The client may follow the redirect a minute after it got it. Its credential may have been withdrawn meanwhile,
         // or its rights changed.
@@ -224,6 +240,23 @@ fn expect_member(sender: Result<Peer, PeerDenied>) -> Result<(), Denied> {
 
 fn content(text: &str, index: u64) -> Vec<u8> {
     format!("grant {text} {index}").into_bytes()
+}
+
+/// Its first word keeps a ticket from passing for a voucher, or for the request of a node.
+fn ticket_content(text: &str, head: &Head<'_>) -> Vec<u8> {
+    format!("ticket {text} {}", head.header("range").unwrap_or_default()).into_bytes()
+}
+
+/// Whether the request follows a redirect of the S3 or hub API. Its ticket is then its only credential.
+pub fn has_ticket(head: &Head<'_>) -> bool {
+    !head.query.is_empty() && split_ticket(head).is_some()
+}
+
+/// The target without the last parameter of its query, and the ticket in that parameter.
+fn split_ticket<'h>(head: &Head<'h>) -> Option<(&'h str, &'h str)> {
+    let query = head.target.split_once('?')?.1;
+    let last = query.rsplit('&').next()?;
+    Some((head.target.get(..head.target.len() - last.len() - 1)?, last.strip_prefix(TICKET)?))
 }
 
 fn encode(grant: &Grant, facts: Option<&Facts>) -> String {
@@ -457,6 +490,35 @@ mod tests {
         ] {
             assert_eq!(take(&request, now).unwrap_err(), Denied::Peer, "{request}");
         }
+    }
+
+    #[test]
+    fn a_ticket_is_for_one_read_at_one_target_for_a_minute() {
+        fn with_head<T>(text: &str, run: impl FnOnce(&Head<'_>) -> T) -> T {
+            let mut slots = HeaderSlots::default();
+            run(&parse_head(text.as_bytes(), &mut slots).unwrap().unwrap().0)
+        }
+        let node = |id| vouching("0123456789abcdef", [id]);
+        let get = |target: &str| format!("GET {target} HTTP/1.1\r\nHost: h\r\nRange: bytes=0-9\r\n\r\n");
+        let read = RelayedRequest { method: "GET", ..passed("/b/o?x=1") };
+        let good = get(&with_head(&get("/"), |head| node("p1p1p1p1").with_ticket(&grant(), &read, head)));
+        let take =
+            |text: &str, id, now_ms| with_head(text, |head| node(id).take_ticket(head, now_ms).map(drop));
+        assert_eq!(take(&good, "t1t1t1t1", NOW), Ok(()));
+        assert_eq!(take(&good, "t2t2t2t2", NOW), Err(Denied::Ticket));
+        assert_eq!(take(&good, "t1t1t1t1", NOW + 61_000), Err(Denied::Ticket));
+        for (from, to) in [
+            ("GET", "DELETE"),
+            ("/o", "/p"),
+            ("x=1", "acl"),
+            ("1&", "1?"),
+            ("=0-9", "=0-"),
+            ("Range", "Other"),
+        ] {
+            assert_eq!(take(&good.replacen(from, to, 1), "t1t1t1t1", NOW), Err(Denied::Ticket), "{to}");
+        }
+        let as_voucher = |head: &Head<'_>| node("t1t1t1t1").take_redirected(head, 7, NOW).unwrap().map(drop);
+        assert_eq!(with_head(&good.replace(TICKET, "u="), as_voucher), Err(Denied::Peer));
     }
 
     #[test]

@@ -74,7 +74,7 @@ impl Ais<'_, '_> {
         if status == 200 && !args.latest {
             hot::note(self.request, Dialect::Ais, place, &readable);
         }
-        let sent = spread::answer(self.request, conn, place, readable, selected, head).await;
+        let sent = spread::answer(self.request, conn, place, readable, selected, (status, head)).await;
         Refusal::unless_sent(self.request, status, sent, named)
     }
 

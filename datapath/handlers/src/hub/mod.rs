@@ -31,6 +31,7 @@ use weir_shard::http::body::Body;
 use weir_shard::http::fields::LENT_HEADER;
 use weir_shard::http::request::{HUB_PATH, Handled, Request};
 use weir_shard::{Op, Side};
+use weir_types::hub::Readers;
 
 use errors::{HubError, Refusal};
 pub use route::{Call, route};
@@ -81,6 +82,12 @@ async fn admit_and_answer(
         Call::Access if request.is_of_mount() => hub.resolved(&revision).await?,
         _ => hub.readable(&revision).await?,
     };
+    // A client does not send its token for the hub to the destination of a redirect.
+    let follower = request
+        .follower_of(&hub.grant)
+        .filter(|_| hub.token.is_none() || head.readers == Readers::All)
+        .cloned();
+    let hub = Hub { request: &Request { follower: follower.as_ref(), ..*request }, ..hub };
     match call {
         Call::File(path) => hub.file(conn, body, (&revision, &head), &path).await,
         Call::Raw(path) => hub.raw(conn, body, (&revision, &head), &path).await,

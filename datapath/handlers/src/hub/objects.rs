@@ -236,6 +236,7 @@ impl Hub<'_, '_> {
         }
         // HTTP lets a server ignore a range that it cannot read.
         let asked = head.header("range").and_then(|range| RangeSpec::parse(range).ok());
+        place.set_counted(weir_auth::has_ticket(head));
         let readable = get::open(shard, place, asked).await?;
         let size = readable.record.size;
         let range = asked
@@ -249,7 +250,7 @@ impl Hub<'_, '_> {
             shown.as_deref(),
             BodyLength::Length(range.len),
         );
-        let sent = spread::answer(self.request, conn, place, readable, range, head).await;
+        let sent = spread::answer(self.request, conn, place, readable, range, (status, head)).await;
         Refusal::unless_sent(self.request, status, sent, Refusal::from)
     }
 }

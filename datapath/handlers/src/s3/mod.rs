@@ -97,6 +97,8 @@ async fn serve_admitted(
             false => NewTags::These(op.tags().map(Tags::to_text).unwrap_or_default()),
         });
     }
+    let follower = request.follower_of(&grant).cloned();
+    let request = &Request { follower: follower.as_ref(), ..*request };
     let s3 = S3 { request, grant };
     let (kind, fate) = match &op {
         S3Op::Object { op, .. } => nature(op),

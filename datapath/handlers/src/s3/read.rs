@@ -51,6 +51,7 @@ impl S3<'_, '_> {
         get: &GetObject,
     ) -> Result<Handled, Refusal> {
         let shard = self.request.shard;
+        place.set_counted(weir_auth::has_ticket(&self.request.head));
         let mut part = None;
         if place.bucket.is_remote() && may_send_nothing(get) {
             // Boxed: otherwise each connection would hold the state of this future.
@@ -93,7 +94,7 @@ impl S3<'_, '_> {
             None => self.object_head(get, &facts, &readable.record, &selection, end),
         };
         let status = if selection.partial { 206 } else { 200 };
-        let sent = spread::answer(self.request, conn, place, readable, selection.range, head).await;
+        let sent = spread::answer(self.request, conn, place, readable, selection.range, (status, head)).await;
         Refusal::unless_sent(self.request, status, sent, Refusal::from)
     }
 

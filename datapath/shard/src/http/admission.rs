@@ -1,6 +1,6 @@
 //! Admits a request: the gate checks its credential, and the grant is put under the policies of buckets.
 
-use weir_auth::{Arrival, Denied, Facts, Grant};
+use weir_auth::{Arrival, Denied, Facts, Grant, has_ticket};
 use weir_disks::committer::now_ns;
 use weir_http::Method;
 use weir_s3::form::Signed;
@@ -27,12 +27,45 @@ impl Request<'_> {
                 None => received.grant,
             });
         }
+        if has_ticket(&self.head) {
+            return self.admit_ticket(now_ns);
+        }
         let arrival = self.arrival(now_ns);
         let grant = shard
             .gate
             .admit(&self.head, &arrival)
             .or_else(|denied| self.admit_by_settings(denied, &arrival))?;
         self.count(grant, now_ns)
+    }
+
+    fn admit_ticket(&self, now_ns: u64) -> Result<Grant, Denied> {
+        // Under a bucket's host name, the ticket's path would name another object.
+        let vouching = self.shard.shared.vouching.as_ref().filter(|_| !self.is_virtual_hosted());
+        let grant = vouching.ok_or(Denied::Ticket)?.take_ticket(&self.head, now_ns / 1_000_000)?;
+        self.count(grant, now_ns)
+    }
+
+    /// The value for [`Request::follower`] in a request of the S3 or hub API.
+    pub fn follower_of<'g>(&self, grant: &'g Grant) -> Option<&'g Grant> {
+        let view = self.follows_redirects().then(|| self.shard.view())?;
+        let stays = !view.is_finalized()
+            || view.me.ids().filter_map(|id| view.smap.node(id.as_str())).any(|node| node.is_cache())
+            // The policy may not fit into a URL.
+            || grant.session_policy().is_some()
+            // Each use of a ticket counts, so the read would count twice.
+            || view.budgets.rate(grant.principal().name()).is_some()
+            // Some clients set this header when they follow, which could change the verdict.
+            || view.documents.tested().is_some_and(|tested| tested.contains("referer"));
+        (!stays).then_some(grant)
+    }
+
+    pub(crate) fn follows_redirects(&self) -> bool {
+        self.side == Side::Public && self.shard.shared.redirects.apply_to(&self.head, self.peer.ip())
+    }
+
+    /// Whether this node is fit to have clients sent to it.
+    pub(crate) fn takes_more_clients(&self) -> bool {
+        self.shard.shared.lease.holds(self.began) && !self.shard.is_draining() && !self.may_miss_revocations()
     }
 
     /// Like [`Request::admit`], for the PUT that a form stands for.

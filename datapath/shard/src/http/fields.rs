@@ -22,6 +22,8 @@ pub(crate) const NODE_HEADER: &str = "weir-node";
 pub(crate) const KEEPER_HEADER: &str = "weir-keeper";
 /// In the answer to such a GET: the bytes that the owner leaves to that node, and the object's name in hex.
 pub(crate) const OFFER_HEADER: &str = "weir-offer";
+/// In a relayed GET: the client follows redirects, so the owner may name a target instead of sending the bytes.
+pub(crate) const FOLLOWER_HEADER: &str = "weir-follower";
 /// In a request for an object of the hub: the client's token for the hub.
 pub const LENT_HEADER: &str = "weir-lent-token";
 /// With [`HELD_REPLICA`]: the number of the replica plan under which the owner sent the change, and the

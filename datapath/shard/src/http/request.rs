@@ -48,6 +48,8 @@ pub struct Request<'r> {
     pub trail: &'r Trail,
     /// Header fields that every answer to it has, such as those of CORS.
     pub more_fields: Option<&'r FieldLines>,
+    /// The client's grant, if the client may be redirected with a ticket for it.
+    pub follower: Option<&'r Grant>,
 }
 
 /// Whether another request may follow on the connection. An answer evaluates this when it finishes its head,
@@ -100,14 +102,27 @@ impl Request<'_> {
 
     /// Whether the `Host` field names the bucket.
     pub fn is_virtual_hosted(&self) -> bool {
-        let domain = &self.shard.shared.s3_domain;
-        !domain.is_empty()
-            && self.head.host().is_some_and(|host| {
-                let host = host.rsplit_once(':').map_or(host, |(h, _)| h);
-                let Some(dot) = host.len().checked_sub(domain.len() + 1) else { return false };
-                let tail = host.get(dot..).and_then(|tail| tail.strip_prefix('.'));
-                tail.is_some_and(|tail| tail.eq_ignore_ascii_case(domain))
-            })
+        !self.shard.shared.s3_domain.is_empty()
+            && self.head.host().is_some_and(|host| self.names_bucket(host))
+    }
+
+    /// Whether a host is in the domain of virtual-hosted requests.
+    pub(crate) fn names_bucket(&self, host: &str) -> bool {
+        let (domain, host) = (&self.shard.shared.s3_domain, host.rsplit_once(':').map_or(host, |(h, _)| h));
+        let Some(dot) = host.len().checked_sub(domain.len() + 1) else { return false };
+        let tail = host.get(dot..).and_then(|tail| tail.strip_prefix('.'));
+        !domain.is_empty() && tail.is_some_and(|tail| tail.eq_ignore_ascii_case(domain))
+    }
+
+    /// The version of the cluster map by which the client has chosen this node.
+    pub(crate) fn routed_by(&self) -> Option<u64> {
+        self.head.header(weir_types::ROUTE_HEADER).filter(|_| self.side == Side::Public)?.parse().ok()
+    }
+
+    /// The version of this node's map, if the client routes by an older one.
+    fn newer_map(&self) -> Option<u64> {
+        let known = self.routed_by()?;
+        Some(self.shard.shared.view.load().smap.version).filter(|own| *own > known)
     }
 
     /// Counts the request towards its caller's rate limit, although [`Request::admit`] did not make its grant.
@@ -166,10 +181,13 @@ impl Request<'_> {
         self.shard.shared.lease.stale_since(self.began, Instant::now()).map(|over| over.as_millis())
     }
 
-    /// Adds [`Request::more_fields`] to an answer.
+    /// Adds [`Request::more_fields`] to an answer, and tells a client if its map is old.
     pub(crate) fn add_more_fields(&self, head: &mut ResponseHead<'_>) {
         if let Some(lines) = self.more_fields {
             head.lines(lines);
+        }
+        if let Some(version) = self.newer_map() {
+            add_field(head, weir_types::MAP_HEADER, version);
         }
     }
 
@@ -203,6 +221,9 @@ impl Request<'_> {
                 .flat_map(FieldLines::iter)
                 .map(|(name, value)| (name.into(), value.into())),
         );
+        answer
+            .headers
+            .extend(self.newer_map().map(|version| (weir_types::MAP_HEADER.into(), version.to_string())));
         if answer.close {
             self.close_after_answer();
         }

@@ -32,6 +32,13 @@ pub fn is_always_asked(place: &Place) -> bool {
     place.bucket.is_remote() && place.info().props.versioning.follows_origin()
 }
 
+/// Whether the same read would ask the origin again, however soon it came.
+pub(crate) fn revalidates_each_time(place: &Place) -> bool {
+    let has_no_ttl =
+        || place.policy().max_age.or(place.view.cache.default_max_age()).is_some_and(|ttl| ttl.is_zero());
+    is_always_asked(place) || place.bucket.is_remote() && (place.demand().want != Want::Usual || has_no_ttl())
+}
+
 /// Resolves a key of any bucket. A local bucket has the whole object, or the key counts as deleted.
 pub(crate) async fn resolve(key: &RemoteKey<'_>, lookup: Lookup) -> Result<State, Failure> {
     if key.place.bucket.is_remote() {

@@ -69,6 +69,8 @@ pub struct Place {
     has_asked: Cell<bool>,
     /// Whether a mount has sent the request.
     is_of_mount: Cell<bool>,
+    /// Whether the evictor knows of the read already. A second count would make one pass look like reuse.
+    pub(crate) is_counted: Cell<bool>,
 }
 
 /// The locks that a request holds across a commit, in the order in which it takes them.
@@ -175,6 +177,11 @@ impl Place {
         self.demand.get()
     }
 
+    /// Says whether the read has been here before its redirect.
+    pub fn set_counted(&self, is_counted: bool) {
+        self.is_counted.set(is_counted);
+    }
+
     /// Makes the reads at this place at least as strict as `want`.
     pub fn raise(&self, want: Want) {
         self.demand.update(|demand| Demand { want: demand.want.max(want), ..demand });
@@ -253,6 +260,7 @@ impl Place {
             demand: self.demand.clone(),
             has_asked: Cell::new(false),
             is_of_mount: Cell::new(false),
+            is_counted: Cell::new(false),
             token: None,
             version: None,
             judged_tags: None,
@@ -633,6 +641,7 @@ impl Shard {
             home,
             role,
             demand: Cell::new(Demand { came, want: Want::Usual }),
+            is_counted: Cell::new(false),
             has_asked: Cell::new(false),
             is_of_mount: Cell::new(false),
             token: None,

@@ -48,7 +48,7 @@ pub(crate) async fn for_write(place: &Place, bytes: u64) -> Result<(), Failure> 
 /// Notes a read of an object, a cached copy or a block.
 #[inline]
 pub(crate) fn note_read(_shard: &Shard, place: &Place) {
-    if place.object().0.is_remote() {
+    if place.object().0.is_remote() && !place.is_counted.get() {
         place.disk().room.note_read(named(place));
     }
 }

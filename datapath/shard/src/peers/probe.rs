@@ -18,11 +18,12 @@ use weir_http::{Framing, Head, HttpError, Method, RequestHead};
 use weir_ring::sys;
 use weir_types::limits;
 
-use super::{Link, LinkError, data_address, field, stand_in};
+use super::{LOOK, Link, LinkError, connect, data_address, field, keep, stand_in};
 use crate::http::answer::Answer;
 use crate::http::fields::{BYPASSED_HEADER, HELD_HEADER, HELD_PROBE, PROBE_PATH, UPTIME_HEADER};
 use crate::link::{Report, bypasses};
 use crate::shard::Shard;
+use crate::there::There;
 
 const WITHIN: Duration = Duration::from_secs(limits::PROBE_SECONDS_MAX);
 
@@ -201,6 +202,17 @@ pub(crate) async fn is_up_since(shard: &Shard, node: &NodeId, since: Instant) ->
     let needed = since.elapsed();
     let uptime = async { ask(shard, node, &mut open(shard, node, || ()).await?, None).await };
     matches!(shard.handle.timeout(WITHIN, uptime).await, Ok(Ok(uptime)) if uptime.is_none_or(|up| up >= needed))
+}
+
+/// Whether a target answers a probe before a request would count as slow. If not, the prober goes on with it.
+pub(crate) async fn answers_promptly(shard: &Shard, there: &There) -> bool {
+    let probe = async {
+        let mut link = connect(shard, there).await?;
+        ask(shard, &there.owner, &mut link, None).await.map(|_| keep(shard, link))
+    };
+    let has_answered = matches!(shard.handle.timeout(LOOK, probe).await, Ok(Ok(())));
+    shard.links.report(there.owner.as_str(), if has_answered { Report::Answered } else { Report::Slow });
+    has_answered
 }
 
 /// Answers a probe. It counts in no metric, and delays no shutdown.

@@ -4,15 +4,15 @@
 //! and signature of the body. It adds the fields with which this node vouches for the request.
 
 use crate::http::fields::{
-    FILE_HEADER, HELD_HEADER, KEEPER_HEADER, MAP_HEADER, NEED_HEADER, PART_HEADER, UPLOAD_HEADER,
-    VERSION_HEADER,
+    FILE_HEADER, FOLLOWER_HEADER, HELD_HEADER, KEEPER_HEADER, MAP_HEADER, NEED_HEADER, PART_HEADER,
+    UPLOAD_HEADER, VERSION_HEADER,
 };
 use weir_auth::{GRANT_HEADER, INDEX_HEADER, PEER_HEADER};
 use weir_http::{Framing, Head, HttpError, RequestHead};
 
 /// Fields that are not passed on. They belong to the connection, the framing or the credential, or are set
 /// only by nodes. `Date` is left out because no node reads it.
-const SETTLED: [&str; 25] = [
+const SETTLED: [&str; 26] = [
     "host",
     "connection",
     "keep-alive",
@@ -36,6 +36,7 @@ const SETTLED: [&str; 25] = [
     PART_HEADER,
     FILE_HEADER,
     KEEPER_HEADER,
+    FOLLOWER_HEADER,
     VERSION_HEADER,
     NEED_HEADER,
 ];

@@ -15,6 +15,7 @@
 mod body;
 mod chunks;
 mod counted;
+pub(crate) mod divert;
 mod exchange;
 mod extent;
 mod head;
@@ -34,13 +35,14 @@ use weir_disks::committer::now_ns;
 use weir_http::{BodyLength, HttpError, Method, Reply};
 pub use weir_replicas::moves::Around;
 use weir_replicas::moves::{Passed, ask_around};
-use weir_types::ObjectName;
+use weir_types::{HOT_HEADER, ObjectName};
 
 use crate::fail::Failure;
 use crate::http::answer::{add_field, start_head};
 use crate::http::body::Body;
 use crate::http::fields::{
-    FAILOVER_HEADER, HELD_HEADER, HELD_READ, KEEPER_HEADER, MAP_HEADER, OFFER_HEADER, UNVERIFIED_HEADER,
+    FAILOVER_HEADER, FOLLOWER_HEADER, HELD_HEADER, HELD_READ, KEEPER_HEADER, MAP_HEADER, OFFER_HEADER,
+    UNVERIFIED_HEADER,
 };
 use crate::http::request::{Handled, Request};
 use crate::http::streamed::framing;
@@ -48,7 +50,9 @@ use crate::metrics::Op;
 use crate::object::get::PrefixSum;
 use crate::object::moves::Moving;
 use crate::object::place::{Place, There};
-use crate::peers::{Failover, Intent, Link, LinkError, PIECE_BYTES, failed, field, is_gone, stand_in};
+use crate::peers::{
+    Failover, Intent, Link, LinkError, PIECE_BYTES, failed, field, is_gone, keep_after, stand_in,
+};
 use exchange::{Attempt, Response};
 use head::{Carried, To};
 use spread::Offer;
@@ -190,8 +194,30 @@ impl<'h> Relay<'_, 'h> {
         conn.holds(Scarce::Relays);
         let mut way = Failover::new(self.request.shard, self.there, name, intent);
         let response = self.route(conn, body, payload, &mut way).await?;
+        if response.reply.status == divert::MISDIRECTED && self.request.follower.is_some() {
+            return Box::pin(self.redirect(conn, body, response, name)).await;
+        }
         let there = way.there.clone();
         Relay { there: &there, ..*self }.answer(conn, body, response, Some(&mut way)).await
+    }
+
+    /// Redirects the client to the target that the owner has named, or else relays its GET after all.
+    async fn redirect(
+        &self,
+        conn: &mut Conn,
+        body: &mut Body,
+        Response { link, reply, slot, .. }: Response<'_>,
+        name: &ObjectName,
+    ) -> Result<Handled, Failure> {
+        let named = field(&link, &reply, HOT_HEADER).and_then(|id| NodeId::new(id).ok());
+        keep_after(self.request.shard, link, &reply);
+        drop(slot);
+        let to = named.map(|owner| There { owner, ..self.there.clone() });
+        if let Some(answer) = to.and_then(|to| divert::redirect(self.request, &to)) {
+            return Ok(self.request.answer(conn, self.op, answer).await?);
+        }
+        let relay = Relay { request: &Request { follower: None, ..*self.request }, ..*self };
+        relay.serve_with_failover(conn, body, Payload::Nothing, (name, Intent::Read)).await
     }
 
     /// Sends the request along its way, until a node's answer is final.
@@ -260,6 +286,7 @@ impl<'h> Relay<'_, 'h> {
             && matches!(carried, Carried::Nothing | Carried::Bytes(0))
         {
             vouched.extend(spread::keeper(&self.there.view).map(|node| (KEEPER_HEADER, node.id.to_string())));
+            vouched.extend(request.follower.map(|_| (FOLLOWER_HEADER, "1".to_owned())));
         }
         let mut out = Vec::with_capacity(2048);
         head::write(

@@ -101,6 +101,7 @@ pub(crate) async fn connection<H: Handlers>(
             keep,
             trail: &trail,
             more_fields: None,
+            follower: None,
         };
         let busy = shard.busy();
         // The fast path cannot mark an answer as stale, so it runs only while the node has a lease.

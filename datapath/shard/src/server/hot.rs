@@ -12,7 +12,7 @@ use weir_http::{BodyLength, Framing, Head, Method, ResponseHead};
 use weir_types::Access;
 use weir_types::limits::SPREAD_BYTES_MIN;
 
-use crate::http::fields::KEEPER_HEADER;
+use crate::http::fields::{FOLLOWER_HEADER, KEEPER_HEADER};
 use crate::http::ids::REQUEST_ID;
 use crate::http::request::{Handled, Request};
 use crate::metrics::Op;
@@ -20,11 +20,11 @@ use crate::object::opened::{self, Dialect, Opened};
 use crate::object::place::Place;
 use crate::object::routes::{Route, unmarked};
 use crate::object::{counts, get, room};
-use crate::relay::spread;
+use crate::relay::{divert, spread};
 use crate::shard::Side;
 
 /// Request fields that do not affect the answer to an admitted GET, or only choose its [`Dialect`].
-const PLAIN_FIELDS: [&str; 19] = [
+const PLAIN_FIELDS: [&str; 20] = [
     "host",
     "user-agent",
     "accept",
@@ -44,10 +44,11 @@ const PLAIN_FIELDS: [&str; 19] = [
     "amz-sdk-invocation-id",
     "amz-sdk-request",
     weir_types::RELAY_HEADER,
+    weir_types::ROUTE_HEADER,
 ];
 
 /// Fields that a peer adds to a relayed request. The gate reads the first three.
-const PEERS_FIELDS: [&str; 4] = [PEER_HEADER, GRANT_HEADER, INDEX_HEADER, KEEPER_HEADER];
+const PEERS_FIELDS: [&str; 5] = [PEER_HEADER, GRANT_HEADER, INDEX_HEADER, KEEPER_HEADER, FOLLOWER_HEADER];
 
 /// Serves a request if it qualifies. Returns `None` if it does not; then nothing was sent.
 pub(crate) async fn serve(request: &Request<'_>, conn: &Conn) -> Option<Result<Handled, ConnError>> {
@@ -65,6 +66,7 @@ pub fn note(request: &Request<'_>, dialect: Dialect, place: &Place, readable: &g
         && !place.stands_in()
         && !place.writes_back()
         && !target.contains("versionId")
+        && !weir_auth::has_ticket(&request.head)
     {
         request.shard.routes.borrow_mut().note(target, dialect, place);
     }
@@ -111,7 +113,9 @@ fn find(request: &Request<'_>) -> Option<Hit> {
     }
     // Other nodes may have to take the readers of a large object.
     if opened.object.size() >= SPREAD_BYTES_MIN
-        && (request.head.header(KEEPER_HEADER).is_some() || index == 0 && spread::may_send_on(request))
+        && (request.head.header(KEEPER_HEADER).is_some()
+            || index == 0 && spread::may_send_on(request)
+            || divert::is_possible(request, &route.place))
         || spread::is_for_cache_node(request, &route.place)
     {
         return None;
@@ -215,5 +219,6 @@ fn write_head(out: &mut Vec<u8>, request: &Request<'_>, hit: &Hit) {
     if hit.varies {
         let _ = head.header("Vary", "Origin");
     }
+    request.add_more_fields(&mut head);
     head.finish(BodyLength::Length(hit.opened.object.size()), request.keep);
 }

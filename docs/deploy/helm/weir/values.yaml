@@ -78,6 +78,11 @@ service:
   type: ClusterIP
   annotations: {}
 
+# Redirects large GETs of S3 clients to the targets: docs/reference/routing.md.
+redirect:
+  # The pod network, as in [10.244.0.0/16]. With a NodePort or LoadBalancer, outside clients can appear to come from it.
+  networks: []
+
 tls:
   enabled: false      # HTTPS for clients
   # A Secret with tls.crt, tls.key and ca.crt, as cert-manager makes it. The nodes reload it without a restart.

@@ -9,8 +9,8 @@ use weir_types::policy::{Action, Condition, Key, Test};
 use weir_types::tag_pairs;
 
 use super::{Case, NewTags, Truth};
+use crate::network::masked;
 use crate::rights::Touched;
-use crate::trusted::masked;
 
 /// The values of a fact. Empty if the request does not have it.
 type Values<'v> = Vec<Cow<'v, str>>;

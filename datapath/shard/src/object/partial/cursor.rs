@@ -222,7 +222,7 @@ impl Cursor {
             .flatten();
         let is_hit = ahead.is_none();
         // The download of a block counts as its first read, also if it came ahead of its reader.
-        if self.is_clients && is_hit {
+        if self.is_clients && is_hit && !remote.place.is_counted.get() {
             room::note_read(&remote.shard, &block);
         }
         if !is_hit {

@@ -20,6 +20,7 @@ use weir_auth::Grant;
 use weir_cluster::{ClusterView, Node};
 use weir_types::{Access, Bucket};
 
+pub use super::divert::divert;
 pub use offer::answer;
 pub(crate) use offer::{Offer, is_for_cache_node, take};
 pub use redirect::{may_send_on, server};

@@ -25,13 +25,13 @@ use weir_types::{Access, ByteRange, ObjectName};
 use super::extra::Extra;
 use crate::fail::Failure;
 use crate::http::fields::{KEEPER_HEADER, OFFER_HEADER, UNVERIFIED_HEADER};
-use crate::http::request::Request;
+use crate::http::request::{Handled, Request};
 use crate::metrics::Op;
 use crate::object::cold;
 use crate::object::get::{self, Outgoing, Readable, SendFailure};
 use crate::object::place::{Place, PlaceError};
 use crate::peers::{self, Link};
-use crate::relay::{Progress, Relay};
+use crate::relay::{Progress, Relay, divert};
 use crate::shard::{Shard, Side};
 
 /// A read of at least this many bytes can move to the keeper after it has begun.
@@ -56,20 +56,28 @@ impl Offer {
 }
 
 /// Answers a client's read with a head and `range` of the object, as [`get::send`] does. The node that relays the read may
-/// send the bytes of a hot object. Returns the operation that the request counts as.
+/// send the bytes of a hot object. A client that can go to another target may be sent there instead.
 pub async fn answer(
     request: &Request<'_>,
     conn: &mut Conn,
     place: &Place,
     readable: Readable,
     range: ByteRange,
-    head: Vec<u8>,
-) -> Result<Op, SendFailure> {
+    (status, head): (u16, Vec<u8>),
+) -> Result<Handled, SendFailure> {
+    if range.len >= SPREAD_BYTES_MIN
+        && !conn.is_local
+        && divert::is_possible(request, place)
+        && let Some(response) = Box::pin(divert::response(request, place, &readable, range)).await
+    {
+        let sent = Box::pin(request.answer(conn, Op::Get, response)).await;
+        return sent.map_err(|error| SendFailure { error: error.into(), head_left: true });
+    }
     let op = if readable.is_warm() { Op::Get } else { Op::ColdGet };
     readable.count(request.shard, place, range.len);
     let is_left = send_or_offer(request, conn, place, readable, (range, head)).await?;
     // Such a request lasts as long as its client reads, which says nothing about this node's speed.
-    Ok(if is_left { Op::Control } else { op })
+    Ok(Handled { op: if is_left { Op::Control } else { op }, status, broken: false })
 }
 
 /// Like [`get::send`], but leaves the bytes of a hot object to the node that relays the read. Returns whether that node

@@ -22,6 +22,11 @@
   replace_predecessor = true
   mountpaths = [{{ range $i, $mount := .spec.mounts }}{{ if $i }}, {{ end }}{{ $mount.path | toJson }}{{ end }}]
   {{- end }}
+  {{- with ($values.redirect | default dict).networks }}
+
+  [redirect]
+  networks = {{ toJson . }}
+  {{- end }}
   {{- if $values.tls.enabled }}
 
   [tls]

@@ -1,5 +1,5 @@
 {{- include "weir.defaults" . -}}
-# For clients: any gateway answers. The AIS API redirects them to the targets' own addresses, the S3 API does not.
+# For clients: any gateway answers. The AIS API redirects them to the targets' own addresses, the S3 API only with redirect.networks.
 apiVersion: v1
 kind: Service
 metadata:
