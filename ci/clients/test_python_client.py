@@ -1,11 +1,13 @@
 """`weir.Client` against three hosts with HTTPS and keys."""
 
 import contextlib
+import http.server
 import multiprocessing
 import os
 import pickle
 import signal
 import socket
+import struct
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -118,6 +120,30 @@ def test_children_read_beside_the_threads_of_their_parent(client, bucket):
             child.join(120)
             assert child.exitcode == 0
     parent.result()
+
+
+def test_a_broken_batch_continues_with_its_remaining_items():
+    def frame(item, status, body=b""):
+        return struct.pack("<IIQ16x", item, status, len(body)) + body
+
+    class Node(http.server.BaseHTTPRequestHandler):
+        def do_POST(self):
+            body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            if "/direct" not in self.path:
+                answer = b"by GET" if self.command == "GET" else b'{"cluster": "c", "gateways": [], "targets": []}'
+            elif b"first" in body:
+                answer = frame(0, 102) + frame(0, 200, b"one") + frame(1, 503) + frame(2, 200, b"cut short")[:-3]
+            else:
+                answer = frame(0, 200, b"three")
+            self.wfile.write(b"HTTP/1.0 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(answer), answer))
+
+        do_GET = do_POST
+
+    with http.server.HTTPServer(("127.0.0.1", 0), Node) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        got = weir.Client(f"http://127.0.0.1:{server.server_port}").read_many([f"ais://data/{key}" for key in ("first", "busy", "last")])
+        server.shutdown()
+    assert got == [b"one", b"by GET", b"three"]
 
 
 def test_ctrl_c_ends_a_wait():

@@ -75,7 +75,8 @@ pub(crate) struct Lent(PyUntypedBuffer);
 
 impl Lent {
     pub(crate) fn of(object: &Bound<'_, PyAny>) -> PyResult<Self> {
-        let view = PyUntypedBuffer::get(object)?;
+        // A memoryview supplies the strides that exporters such as ctypes omit.
+        let view = PyUntypedBuffer::get(PyMemoryView::from(object)?.as_any())?;
         if !view.is_c_contiguous() || view.format() == c"O" {
             return Err(PyValueError::new_err("expected a C-contiguous buffer of plain data"));
         }

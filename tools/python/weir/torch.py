@@ -99,7 +99,7 @@ class Dataset(torch.utils.data.Dataset[Any]):
         return {**vars(self), "_index": _index.Handle.of(self._index), "_ahead": {}}
 
     def __setstate__(self, state: dict[str, Any]) -> None:
-        vars(self).update(state)
+        self.__dict__.update(state)
         self._index = state["_index"].open() or self._list()
         self._expect(state["_index"].fingerprint, "the pickled dataset")
 
@@ -176,6 +176,13 @@ class DataLoader(torch.utils.data.DataLoader[Any]):
     """
 
     dataset: Dataset
+    # Where a pass begins, and how far the loop has come.
+    _start: int
+    _position: int
+    # Whether the loop has the epoch's last batch. Some loops never exhaust their iterator.
+    _is_complete: bool
+    # Identifies the only iterator that may advance the position.
+    _pass: object
 
     def __init__(
         self,
@@ -202,7 +209,7 @@ class DataLoader(torch.utils.data.DataLoader[Any]):
         super().__init__(dataset, batch_sampler=self._sampler, **options)
         self._size, self._seed, self._drops, self._uneven = batch_size, seed if shuffle else None, drop_last, uneven
         self._seek(0, 0)
-        self._peers = _Peers(self._ranks) if self._ranks > 1 and _has_group() else None
+        self._peers = _Peers(self._ranks) if self._ranks > 1 and fingerprint is None and _has_group() else None
         if fingerprint is not None:
             dataset._expect(fingerprint, "the loader's argument")
         elif self._peers:
@@ -233,7 +240,7 @@ class DataLoader(torch.utils.data.DataLoader[Any]):
         """This rank's batches in a whole epoch."""
         return _batch_count(self._plan(0))
 
-    def __iter__(self) -> Iterator[Any]:  # type: ignore[override]
+    def __iter__(self) -> Iterator[Any]:  # type: ignore[override, unused-ignore]
         if self._is_complete:
             self._seek(self._epoch + 1, 0)
         plan = self._plan(self._start)
@@ -244,12 +251,14 @@ class DataLoader(torch.utils.data.DataLoader[Any]):
     def _run(self, plan: _Plan, this_pass: object) -> Iterator[Any]:
         schedule, count = Schedule(*plan), _batch_count(plan)
         self._sampler.plan = plan
+        if self._peers and count == 0:
+            self._peers.agree(plan)
         for received, batch in enumerate(super().__iter__(), 1):
             if self._pass is not this_pass:
                 raise RuntimeError("this iterator is stale: the loader has begun another pass, epoch or position")
             # A look at the first batch, which one rank may take alone, does not count as a pass.
             if self._peers and received == min(2, count):
-                self._peers.agree(f"(seed, epoch) {plan.shuffle}, positions {plan.positions} and batch size {plan.batch_size}")
+                self._peers.agree(plan)
             self._position, self._is_complete = schedule.position(received), received == count
             yield batch
         if self._pass is this_pass:
@@ -288,10 +297,11 @@ class _Peers:
         first: bytes = dist.distributed_c10d._get_default_store().compare_set(f"{self._prefix}/{name}", "", value)
         return first.decode()
 
-    def agree(self, plan: str) -> None:
+    def agree(self, plan: _Plan) -> None:
+        own = f"(seed, epoch) {plan.shuffle}, positions {plan.positions} and batch size {plan.batch_size}"
         self._passes += 1
-        if (other := self.first(str(self._passes), plan)) != plan:
-            raise ValueError(f"this rank has {plan}, but another has {other}. All ranks need the same arguments and the same state")
+        if (other := self.first(str(self._passes), own)) != own:
+            raise ValueError(f"this rank has {own}, but another has {other}. All ranks need the same arguments and the same state")
 
 
 def _has_group() -> bool:

@@ -28,7 +28,7 @@ pub struct Prefetch {
     is_dropped: Arc<AtomicBool>,
     budget: u64,
     unread: Samples,
-    /// Each with its cost.
+    /// Each with its share of the budget.
     loading: VecDeque<(u64, Receiver<Window>)>,
     ready: vec::IntoIter<Result<Loaded, Failure>>,
 }
@@ -106,6 +106,33 @@ fn wait(window: &Receiver<Window>, waiter: &Client) -> Window {
         match window.recv_timeout(TICK) {
             Err(RecvTimeoutError::Timeout) => waiter.check_cancelled().map_err(Failure::of("prefetch"))?,
             window => return window.expect("a prefetch thread has panicked"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{IndexWriter, Location, Part};
+    use super::*;
+
+    #[test]
+    fn the_budget_bounds_the_samples_that_are_read_ahead() {
+        let file = tempfile::tempfile().unwrap();
+        let mut writer = IndexWriter::new(&file);
+        let parts = vec![Part {
+            extension: "data".into(),
+            location: Location::Object,
+            size: 10_000 - PART_OVERHEAD_BYTES,
+        }];
+        writer
+            .push(&Sample { uri: "ais://data/key".into(), version: 0, stem: String::new(), parts })
+            .unwrap();
+        writer.finish().unwrap();
+        let (index, (client, _)) = (Arc::new(Index::open(file).unwrap()), crate::mock::node(Vec::new()));
+        for (budget, windows, samples) in [(0, 1, 1), (25_000, 2, 2), (310_000, 3, 30), (1 << 30, 1, 100)] {
+            let mut prefetch = Prefetch::new(&client, index.clone(), [0; 100].into_iter(), budget);
+            prefetch.take(0, &client).unwrap();
+            assert_eq!((prefetch.loading.len(), 100 - prefetch.unread.by_ref().count()), (windows, samples));
         }
     }
 }

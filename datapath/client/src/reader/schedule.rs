@@ -62,7 +62,7 @@ impl Schedule {
         loop {
             let (mut left, mut right) = (position >> bits, position & mask);
             for round in 0..ROUNDS {
-                let input = [round << 32 | right, epoch, seed].map(u64::to_le_bytes);
+                let input = [(round << 32 | right).to_le_bytes(), epoch.to_le_bytes(), seed.to_le_bytes()];
                 (left, right) = (right, left ^ (xxh3_64_with_seed(input.as_flattened(), 0) & mask));
             }
             position = left << bits | right;
