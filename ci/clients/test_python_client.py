@@ -46,10 +46,11 @@ def fill(client, bucket, sizes):
 
 def test_items_of_all_kinds_come_in_order(client, bucket):
     objects = fill(client, bucket, [0, 1, 4096, 110_000, MIB, MIB + 1, 3 * MIB])
-    client.write(f"{bucket}/s.tar", b"".join(tar(["a.jpg"], 700)))
+    client.write(f"{bucket}/s.tar", b"".join(tar(["a.jpg", "s.tar/a.jpg"], 700)))
     ranges = [(0, None), (0, 0), (1, 5), (7, 3), (4000, None), (100, 2 * MIB), (9 * MIB, None), (9 * MIB, 20 * MIB)]
     cases = [*objects.items(), *((weir.Item(uri, start=a, end=b), body[a:b]) for uri, body in objects.items() for a, b in ranges)]
     cases += [(weir.Item(f"{bucket}/s.tar", member="a.jpg", start=a, end=b), sample("a.jpg", 700)[a:b]) for a, b in ranges]
+    cases += [(weir.Item(f"{bucket}/s.tar", member="s.tar/a.jpg"), sample("s.tar/a.jpg", 700))]
     assert client.read_many([item for item, _ in cases]) == [body for _, body in cases]
     assert client.read_many([]) == []
 

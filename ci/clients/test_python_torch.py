@@ -92,6 +92,7 @@ def test_workers_do_not_change_the_order(dataset, context, persistent):
     loader = DataLoader(dataset, 8, True, num_workers=2, multiprocessing_context=context, persistent_workers=persistent)
     assert consume([loader], 3) == first[:24]
     state = loader.state_dict()
+    loader.set_epoch(0)
     assert [consume([loader]), consume([loader])] == [first, second]
     loader.load_state_dict(state)
     loader.set_epoch(0)
@@ -109,8 +110,25 @@ def test_all_ranks_get_a_last_batch_or_an_error(dataset):
 def test_a_checkpoint_in_the_last_step_repeats_nothing(dataset):
     loader = DataLoader(dataset, 60)
     consume([loader], 2)
-    loader.load_state_dict(loader.state_dict())
+    loader.load_state_dict(state := loader.state_dict())
+    assert (loader.epoch, len(list(loader))) == (1, 2)
+    loader.load_state_dict(state)
+    loader.set_epoch(0)
     assert (list(loader), loader.epoch) == ([], 1)
+
+
+def test_abandoned_passes_get_new_samples(dataset):
+    loader = DataLoader(dataset, 8, True)
+    look, *firsts = (tuple(consume([loader], steps)[:8]) for steps in (1, 2, 2, 1, 1))
+    assert look == firsts[0] and len(set(firsts)) == 4
+
+
+def test_overlapping_uris_are_refused(client, bucket):
+    filled(client, bucket, False, ["a/1", "a/b/1", "ab/1"])
+    assert len(Dataset([f"{bucket}/a", f"{bucket}/ab"], client=client)) == 3
+    for keys in ("a", "a/"), ("a/b", "a"), ("", "a/1"), ("a/1", "a/{1..1}"):
+        with pytest.raises(ValueError, match="overlaps"):
+            Dataset([f"{bucket}/{key}" for key in keys], client=client)
 
 
 @pytest.mark.parametrize("workers", [0, 1])
@@ -224,14 +242,15 @@ def join(site):
 def test_an_epoch_beside_a_killed_host_a_join_and_a_resume(scratch, shards):
     with Site(scratch("python-losses")) as site:
         bucket = "ais://" + site.bucket("ec.enabled=true", "ec.data_slices=1", "ec.parity_slices=1")
-        before = job(filled(weir.Client(credentials=site.credentials("root")), bucket, shards), 2, 2, num_workers=1)
+        client = weir.Client(credentials=site.credentials("root"))
+        before = job(filled(client, bucket, shards), 2, 2, num_workers=1)
         running = list(map(iter, before))
         seen = consume(running, 2)
         site.nodes[0].kill9()  # It is also the endpoint.
         seen += consume(running, 10)
         join(site)
         seen += consume(running, 6)
-        client = weir.Client(site.nodes[1].url, token=site.tokens["root"], credentials=site.credentials("root"))
+        client = pickle.loads(pickle.dumps(client))  # As in a spawned worker.
         after = job(Dataset(bucket, shards=shards, client=client, transform=verified_key), 3, 3)
         for loader in after:
             loader.load_state_dict(before[1].state_dict())

@@ -146,6 +146,28 @@ impl Client {
         self.adopt(bucket, told);
     }
 
+    /// The map, for [`Client::import_map`] in another process. That process can then start while the endpoint is down.
+    pub fn export_map(&self) -> Option<Vec<u8>> {
+        let (map, url) = (self.shared.maps.nodes.load(), |node: &Node| node.url().to_owned());
+        let named = map.bucket.as_ref()?;
+        let told = MountMap {
+            cluster: map.cluster.clone(),
+            version: map.version,
+            bucket: self.shared.maps.buckets.load().get(named).map(|placement| placement.bucket.clone()),
+            gateways: map.gateways.iter().map(url).collect(),
+            targets: map.targets.iter().map(|(digest, node)| (*digest, node.as_ref().map(url))).collect(),
+            ..MountMap::default()
+        };
+        Some(weir_ais::json(&(named, told)))
+    }
+
+    /// Follows an exported map. Without a readable one, the endpoint supplies the map as usual.
+    pub fn import_map(&self, exported: &[u8]) {
+        if let Ok((bucket, told)) = serde_json::from_slice(exported) {
+            self.follow(&bucket, &told);
+        }
+    }
+
     /// Refreshes the map soon.
     pub(crate) fn doubt_map(&self) {
         let maps = &self.shared.maps;

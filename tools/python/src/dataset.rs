@@ -50,6 +50,14 @@ impl Index {
         format!("{:016x}", self.index.fingerprint)
     }
 
+    /// A rank that shares another's index has sent no request yet, but its workers need a map to fail over.
+    fn load_map(&self, py: Python<'_>, client: &Client) -> PyResult<()> {
+        let uri = self.index.sample(0)?.uri;
+        call(py, &client.0, |client| {
+            client.owners(&reader::parse(&uri)?.bucket).map(drop).map_err(reader::Failure::of(&uri))
+        })
+    }
+
     fn fileno(&self) -> RawFd {
         self.fd
     }

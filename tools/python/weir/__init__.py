@@ -36,7 +36,7 @@ class Client(_native.Client):
         self._identity = hashlib.sha256(repr((self._arguments, variables)).encode()).hexdigest()
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return _unpickle, (self._arguments, self.endpoint)
+        return _unpickle, (self._arguments, self.endpoint), self.__getstate__()
 
     def read_into(self, uri: str, out: WriteableBuffer | Tensor, *, offset: int = 0, version: int | None = None) -> int:
         """Fills a buffer, an array or a CPU tensor of any dtype from one version of an object, and returns its size in bytes."""

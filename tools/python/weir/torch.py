@@ -75,6 +75,7 @@ class Dataset(torch.utils.data.Dataset[Any]):
         self._index = self._list()
         if not self._index:
             raise ValueError(f"expected samples in {self._source.uris[:3]}, but found none")
+        self._index.load_map(self._source.client)
         # At most one prefetch, under the process, the plan and the step that it serves next.
         self._ahead: dict[tuple[int, _Plan, int], Prefetch] = {}
 
@@ -179,8 +180,8 @@ class DataLoader(torch.utils.data.DataLoader[Any]):
     # Where a pass begins, and how far the loop has come.
     _start: int
     _position: int
-    # Whether the loop has the epoch's last batch. Some loops never exhaust their iterator.
-    _is_complete: bool
+    # Whether a pass has used this epoch, so that the next pass takes the next epoch.
+    _is_used: bool
     # Identifies the only iterator that may advance the position.
     _pass: object
 
@@ -209,6 +210,9 @@ class DataLoader(torch.utils.data.DataLoader[Any]):
         super().__init__(dataset, batch_sampler=self._sampler, **options)
         self._size, self._seed, self._drops, self._uneven = batch_size, seed if shuffle else None, drop_last, uneven
         self._seek(0, 0)
+        # The position of a loaded epoch that no pass has used yet, and whether the next batch may be only a look.
+        self._loaded: dict[int, int] = {}
+        self._may_peek = True
         self._peers = _Peers(self._ranks) if self._ranks > 1 and fingerprint is None and _has_group() else None
         if fingerprint is not None:
             dataset._expect(fingerprint, "the loader's argument")
@@ -219,12 +223,12 @@ class DataLoader(torch.utils.data.DataLoader[Any]):
 
     @property
     def epoch(self) -> int:
-        """The current epoch. It advances after each complete pass."""
+        """The current epoch. Each pass, complete or not, has its own."""
         return self._epoch
 
     def set_epoch(self, epoch: int) -> None:
         """Selects the epoch of the next pass. A loaded position in that epoch stays."""
-        self._seek(epoch, self._start if epoch == self._epoch and not self._is_complete else 0)
+        self._seek(epoch, self._loaded.get(epoch, 0))
 
     def state_dict(self) -> dict[str, Any]:
         """The job's position after the batches that the loop has received. It is the same on all ranks."""
@@ -233,15 +237,16 @@ class DataLoader(torch.utils.data.DataLoader[Any]):
     def load_state_dict(self, state: Mapping[str, Any]) -> None:
         """Makes the next pass continue from `state`, with any batch size and any number of ranks and workers."""
         self.dataset._expect(state["fingerprint"], "the checkpoint")
-        self._seed = state["seed"]
-        self._seek(state["epoch"], state["position"])
+        epoch, position = state["epoch"], state["position"]
+        self._seed, self._loaded, self._may_peek = state["seed"], {epoch: position}, True
+        self.set_epoch(epoch if Schedule(*self._plan(position)).steps() else epoch + 1)
 
     def __len__(self) -> int:
         """This rank's batches in a whole epoch."""
         return _batch_count(self._plan(0))
 
     def __iter__(self) -> Iterator[Any]:  # type: ignore[override, unused-ignore]
-        if self._is_complete:
+        if self._is_used:
             self._seek(self._epoch + 1, 0)
         plan = self._plan(self._start)
         self._check(plan)
@@ -256,17 +261,19 @@ class DataLoader(torch.utils.data.DataLoader[Any]):
         for received, batch in enumerate(super().__iter__(), 1):
             if self._pass is not this_pass:
                 raise RuntimeError("this iterator is stale: the loader has begun another pass, epoch or position")
-            # A look at the first batch, which one rank may take alone, does not count as a pass.
+            # A look at the first batch, which one rank may take alone, is not compared.
             if self._peers and received == min(2, count):
                 self._peers.agree(plan)
-            self._position, self._is_complete = schedule.position(received), received == count
+            if received == count or not self._may_peek:
+                self._is_used, self._loaded = True, {}
+            self._position, self._may_peek = schedule.position(received), False
             yield batch
         if self._pass is this_pass:
             self._seek(self._epoch + 1, 0)
 
     def _seek(self, epoch: int, position: int) -> None:
         self._epoch, self._start, self._position = epoch, position, position
-        self._is_complete, self._pass = False, object()
+        self._is_used, self._pass = False, object()
 
     def _plan(self, start: int) -> _Plan:
         samples = len(self.dataset)

@@ -1,8 +1,10 @@
 //! Lists the samples of a dataset into an index. It holds one page of objects and a few shards at a time.
 
+use std::collections::HashMap;
 use std::io::Write;
 
 use weir_types::Template;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::parallel::THREADS_MAX;
 use super::shard::{is_clutter, is_shard};
@@ -25,8 +27,14 @@ pub struct Dataset {
 impl Dataset {
     /// Writes the index. Returns its fingerprint, and a warning if members were left out.
     pub fn list(&self, client: &Client, out: impl Write) -> Result<(u64, Option<String>), Failure> {
-        let mut lister =
-            Lister { dataset: self, client, index: IndexWriter::new(out), shards: Vec::new(), skipped: None };
+        let mut lister = Lister {
+            dataset: self,
+            client,
+            index: IndexWriter::new(out),
+            shards: Vec::new(),
+            skipped: None,
+            claims: HashMap::new(),
+        };
         let mut uris = self.uris.iter().flat_map(|uri| expand(uri)).map(|uri| parse(&uri)).peekable();
         while uris.peek().is_some() {
             lister.add_uris(uris.by_ref().take(LOOKUPS_MAX).collect::<Result<_, _>>()?)?;
@@ -62,6 +70,8 @@ struct Lister<'a, W: Write> {
     shards: Vec<(Uri, Version)>,
     /// The number of members that were left out, and the first.
     skipped: Option<(usize, String)>,
+    /// The digests of the named URIs (true), and of the directories above them (false).
+    claims: HashMap<u64, bool>,
 }
 
 impl<W: Write> Lister<'_, W> {
@@ -72,7 +82,9 @@ impl<W: Write> Lister<'_, W> {
             client.map_in_parallel(&uris, |uri| (!is_directory(uri)).then(|| client.info(uri)).transpose());
         for (uri, found) in uris.into_iter().zip(found) {
             let absence = match found {
-                Ok(Some(info)) => self.add_object(&uri, info).map(|()| None)?,
+                Ok(Some(info)) => {
+                    self.claim(&uri).and_then(|()| self.add_object(&uri, info)).map(|()| None)?
+                }
                 Ok(None) => (!self.add_directory(&uri)?)
                     .then(|| Error::refused(404, "the directory has no matching object")),
                 // A caller who may read only below `train/` is denied the key `train`.
@@ -86,8 +98,24 @@ impl<W: Write> Lister<'_, W> {
         Ok(())
     }
 
+    /// Refuses a URI that equals, contains or lies within an earlier one.
+    fn claim(&mut self, uri: &Uri) -> Result<(), Failure> {
+        let text = format!("{}/{}", uri.bucket, uri.name);
+        let digest = |len: usize| xxh3_64(&text.as_bytes()[..len]);
+        let mut above = text.match_indices('/').map(|(at, _)| at + 1).filter(|len| *len < text.len());
+        if above.any(|len| *self.claims.entry(digest(len)).or_default())
+            || self.claims.insert(digest(text.len()), true).is_some()
+        {
+            return Err(Failure::of(&text)(Error::Config(
+                "it overlaps an earlier URI, so samples would come twice".into(),
+            )));
+        }
+        Ok(())
+    }
+
     /// Returns whether the directory has an object of the dataset.
     fn add_directory(&mut self, directory: &Uri) -> Result<bool, Failure> {
+        self.claim(directory)?;
         let (dataset, mut token, mut has_objects) = (self.dataset, String::new(), false);
         loop {
             let page = self.client.info_page(directory, true, &token, 0);

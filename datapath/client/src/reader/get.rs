@@ -61,7 +61,8 @@ impl Client {
         let Uri { bucket, name } = &item.object;
         let mut request = Request::object(Method::Get, bucket, name);
         if let Some(member) = &item.member {
-            request = request.query("archpath", member);
+            // The node strips one leading `KEY/`, which would otherwise be the member's own.
+            request = request.query("archpath", format!("{name}/{member}"));
         }
         if let Some(id) = replica
             && let Some(node) = self.owners(bucket)?.target(id)
