@@ -10,7 +10,7 @@ use weir_types::limits::PARTS_MAX;
 
 use super::objects::{WRITE_TIMEOUT, writing};
 use super::{action, missing};
-use crate::{Body, Client, Method, Request, Result};
+use crate::{Body, Client, Method, Request, Result, Retry};
 
 /// A node gets another second for each this many bytes that it joins.
 const JOIN_BYTES_PER_SECOND: u64 = 10 << 20;
@@ -42,7 +42,7 @@ impl Client {
 
     /// Begins a multipart upload.
     pub fn create_upload(&self, bucket: &Bucket, key: &str) -> Result<Upload> {
-        let request = Request::object(Method::Post, bucket, key).json(&action("mpt-upload", Value::Null));
+        let request = Request::object(Method::Post, bucket, key).begin_upload();
         let id = self.text(&request.idempotent())?;
         if id.is_empty() {
             return Err(missing(&format!("{bucket}/{key}"), "an upload ID"));
@@ -66,25 +66,49 @@ impl Upload {
     /// Sends a part. Numbers begin at 1.
     pub fn put_part(&self, number: u32, bytes: &[u8]) -> Result<()> {
         self.sent_bytes.fetch_add(bytes.len() as u64, Relaxed);
-        let request = self.request(Method::Put).query("partNumber", number);
+        let request = self.request(Method::Put).part(&self.id, number.into());
         self.client.execute(&request.body(Body::Bytes(bytes.into())).idempotent())
     }
 
     /// Makes the object from this many parts. If it `is_exclusive`, an existing object gives 412.
     pub fn complete(&self, parts: u32, is_exclusive: bool) -> Result<()> {
-        let parts = (1..=parts).map(|number| json!({ "part-number": number })).collect();
         let timeout =
             WRITE_TIMEOUT + Duration::from_secs(self.sent_bytes.load(Relaxed) / JOIN_BYTES_PER_SECOND);
-        let request = self.request(Method::Post).timeout(timeout).json(&action("mpt-complete", parts));
+        let request = self.request(Method::Post).timeout(timeout).complete_upload(&self.id, parts.into());
         if is_exclusive { self.client.execute_if_absent(request) } else { self.client.execute(&request) }
     }
 
-    /// Discards the parts.
+    /// Discards the parts. It makes one short attempt, because it often follows an outage or Ctrl-C.
     pub fn abort(&self) -> Result<()> {
-        self.client.execute(&self.request(Method::Delete).json(&action("mpt-abort", Value::Null)))
+        let request = self.request(Method::Delete).abort_upload(&self.id);
+        self.client.retrying(Retry::Never).execute(&request.timeout(Duration::from_secs(5)))
     }
 
     fn request(&self, method: Method) -> Request<'_> {
-        writing(method, &self.bucket, &self.key).query("uploadId", &self.id)
+        writing(method, &self.bucket, &self.key)
+    }
+}
+
+/// The steps of an upload, for callers that add their own headers and conditions.
+impl Request<'_> {
+    /// Makes the POST of an object begin an upload. The response is its ID.
+    pub fn begin_upload(self) -> Self {
+        self.json(&action("mpt-upload", Value::Null))
+    }
+
+    /// Makes a PUT send a part.
+    pub fn part(self, id: &str, number: u64) -> Self {
+        self.query("uploadId", id).query("partNumber", number)
+    }
+
+    /// Makes a POST join this many parts.
+    pub fn complete_upload(self, id: &str, parts: u64) -> Self {
+        let parts = (1..=parts).map(|number| json!({ "part-number": number })).collect();
+        self.query("uploadId", id).json(&action("mpt-complete", parts))
+    }
+
+    /// Makes a DELETE discard the parts.
+    pub fn abort_upload(self, id: &str) -> Self {
+        self.query("uploadId", id).json(&action("mpt-abort", Value::Null))
     }
 }

@@ -2,13 +2,13 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use serde_json::json;
-use weir_ais::{LsoEntry, LsoFlags, LsoRes, RFC3339_LAYOUT};
-use weir_client::{Method, Request, Tries};
-use weir_files::{Cluster as _, Errno, Failure, Page, PageQuery, Result, Version};
+use weir_ais::{LsoEntry, LsoFlags};
+use weir_client::api::ListQuery;
+use weir_files::{Cluster as _, Errno, Failure, Page, PageQuery, Result, Retry, Version};
 
 use super::Client;
 use crate::counts::Count;
+use crate::failure::of_request;
 
 impl Client {
     pub(super) fn prefix_of(&self, dir: &str) -> String {
@@ -20,22 +20,23 @@ impl Client {
         dir: &str,
         query: &PageQuery,
         asked_ns: u64,
-        tries: &mut Tries,
+        retry: Retry,
     ) -> Result<Page> {
         let (prefix, is_remote) = (self.prefix_of(dir), self.is_remote());
-        let order = json!({ "action": "list", "value": {
-            "prefix": prefix,
-            // The token of a page is the name after which it starts.
-            "continuation_token": if query.after.is_empty() { String::new() } else { [&*prefix, &query.after].concat() },
-            "pagesize": query.names,
-            "props": if is_remote { "name,size,atime,custom" } else { "name,size,atime" },
-            "flags": LsoFlags::NO_RECURSION.0.to_string(),
-            "time_format": RFC3339_LAYOUT,
-        }});
-        let request = Request::bucket(Method::Get, &self.settings.bucket).json(&order);
-        let page: LsoRes = serde_json::from_slice(&self.fetch(&request, tries)?).map_err(|error| {
-            Failure::new(Errno::EIO, format!("expected a listing of {prefix:?}: {error}"))
-        })?;
+        let listing = ListQuery {
+            prefix: prefix.clone(),
+            props: if is_remote { "name,size,atime,custom" } else { "name,size,atime" }.into(),
+            flags: LsoFlags::NO_RECURSION,
+            page_size: query.names as u64,
+            ..ListQuery::with_times()
+        };
+        // The token of a page is the name after which it starts.
+        let token = if query.after.is_empty() { String::new() } else { [&*prefix, &query.after].concat() };
+        let cluster = match retry {
+            Retry::Never => &self.cluster.retrying(weir_client::Retry::Never),
+            Retry::UntilTimeout => &self.cluster,
+        };
+        let page = cluster.list_page(&self.settings.bucket, &listing, &token).map_err(of_request)?;
         let until = match page.continuation_token.as_str() {
             "" => None,
             token => {

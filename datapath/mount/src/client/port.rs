@@ -58,7 +58,7 @@ impl Cluster for Client {
     }
 
     fn list(&self, dir: &str, query: &PageQuery, asked_ns: u64, retry: Retry) -> Result<Page> {
-        self.list_with(dir, query, asked_ns, &mut tries_of(retry))
+        self.list_with(dir, query, asked_ns, retry)
     }
 
     fn head(&self, path: &str, is_fresh: bool, retry: Retry) -> Result<Option<Stored>> {

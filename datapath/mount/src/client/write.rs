@@ -4,7 +4,6 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use serde_json::json;
 use weir_ais::mount::{APPEND_HEADER, KEEP_HEADER, LOG_HEADER, OPENED_HEADER};
 use weir_client::{Body, Method, Tries};
 use weir_files::{Errno, Expect, Failure, Result, Retry, Stored, Upload};
@@ -56,7 +55,7 @@ impl Client {
         loop {
             let sent = match has_parts {
                 true => self.send_in_parts(upload, retry, &mut tries),
-                false => self.put(upload, upload.range.clone(), &[], &mut tries),
+                false => self.put(upload, upload.range.clone(), None, &mut tries),
             };
             let Err(failure) = sent else { return sent };
             let end = |failure| Failure { may_have_effect: tries.may_have_effect, ..failure };
@@ -73,17 +72,14 @@ impl Client {
 
     fn send_in_parts(&self, upload: &Upload<'_>, retry: Retry, tries: &mut Tries) -> Result<Stored> {
         let (path, size) = (upload.path, upload.range.end - upload.range.start);
-        let begin =
-            self.about(Method::Post, path).headers(fields(upload)).json(&json!({ "action": "mpt-upload" }));
+        let begin = self.about(Method::Post, path).headers(fields(upload)).begin_upload();
         let id = String::from_utf8_lossy(&self.fetch(&begin, &mut tries_of(retry))?).into_owned();
         (upload.note_id)(Some(&id));
         let stored = self.send_parts(upload, &id).and_then(|count| {
-            let parts = Vec::from_iter((1..=count).map(|number| json!({ "part-number": number })));
             let request = self
                 .about(Method::Post, path)
-                .query("uploadId", &id)
                 .headers(opened(upload.opened))
-                .json(&json!({ "action": "mpt-complete", "value": parts }))
+                .complete_upload(&id, count)
                 .timeout(patience(size));
             Ok(self.version(&self.send_if(request, &upload.expect, tries)?.headers, size))
         });
@@ -94,19 +90,19 @@ impl Client {
         stored
     }
 
-    /// Sends all of an upload, or the part that `part` names.
+    /// Sends all of an upload, or the part with this upload ID and number.
     fn put(
         &self,
         upload: &Upload<'_>,
         range: Range<u64>,
-        part: &[(&str, &str)],
+        part: Option<(&str, u64)>,
         tries: &mut Tries,
     ) -> Result<Stored> {
         let (len, file) = (range.end - range.start, self.staging.file(upload.file).map_err(of_staging)?);
         let (fields, expect) =
-            if part.is_empty() { (fields(upload), &upload.expect) } else { (Vec::new(), &Expect::Any) };
+            if part.is_none() { (fields(upload), &upload.expect) } else { (Vec::new(), &Expect::Any) };
         let request = self.about(Method::Put, upload.path).headers(fields).body(Body::File(&file, range));
-        let request = part.iter().fold(request, |request, (name, value)| request.query(name, value));
+        let request = if let Some((id, number)) = part { request.part(id, number) } else { request };
         let answer = self.send_if(request.timeout(patience(upload.offset + len)), expect, tries)?;
         self.counts.add(Count::WrittenBytes, len);
         Ok(self.version(&answer.headers, upload.offset + len))
@@ -123,10 +119,8 @@ impl Client {
             if at >= count {
                 return Ok(());
             }
-            let (range, number) =
-                (start + at * part_bytes..end.min(start + (at + 1) * part_bytes), (at + 1).to_string());
-            let sent =
-                self.put(upload, range, &[("partNumber", &number), ("uploadId", id)], &mut Tries::default());
+            let range = start + at * part_bytes..end.min(start + (at + 1) * part_bytes);
+            let sent = self.put(upload, range, Some((id, at + 1)), &mut Tries::default());
             sent.inspect_err(|_| next.store(count, Relaxed))?;
         };
         std::thread::scope(|scope| {
@@ -141,8 +135,7 @@ impl Client {
 
     /// Ends a multipart upload without an object. If that fails, the job `cleanup` removes it.
     pub(super) fn abort_upload(&self, path: &str, id: &str) {
-        let request =
-            self.about(Method::Delete, path).query("uploadId", id).json(&json!({ "action": "mpt-abort" }));
+        let request = self.about(Method::Delete, path).abort_upload(id);
         drop(self.send(&request, &mut Tries::single()));
     }
 }
