@@ -4,7 +4,10 @@ import gc
 import gzip
 import multiprocessing
 import pickle
+import signal
+import subprocess
 import sys
+import threading
 import uuid
 
 import fsspec
@@ -87,6 +90,47 @@ def test_a_move_deletes_only_what_it_has_copied(fs, root):
     assert sorted(fs.cat(root, recursive=True).values()) == [b"1", b"2"]
 
 
+def test_a_move_between_two_names_of_an_object_keeps_it(site, fs):
+    fs.pipe("s3/fsspec-remote/same", b"1")
+    for alias in "aws/fsspec-remote", "ais/" + site.bucket("backend_bck.name=fsspec-remote", "backend_bck.provider=aws"):
+        fs.mv("s3/fsspec-remote/same", f"{alias}/same")
+        assert fs.cat(f"{alias}/same") == b"1"
+
+
+def test_a_move_takes_the_origins_current_version(fs, origin):
+    for number in range(4):
+        fs.pipe(path := f"s3/fsspec-remote/stale{number}", b"old")
+        origin.make("fsspec-remote", f"stale{number}", 99)
+        fs.mv(path, f"ais/data/moved{number}")
+        assert fs.size(f"ais/data/moved{number}") == 99 and not fs.exists(path)
+
+
+def test_a_move_keeps_a_source_that_was_replaced_meanwhile(fs, root, monkeypatch):
+    fs.pipe(root, b"old")
+    copy = fs.client.copy
+    monkeypatch.setattr(fs.client, "copy", lambda *uris: (copy(*uris), fs.pipe(root, b"new"))[0])
+    with pytest.raises(weir.ChangedError):
+        fs.mv(root, root + "2")
+    assert fs.cat(root) == b"new"
+
+
+@pytest.mark.parametrize("error", [KeyboardInterrupt, ConnectionError])
+def test_a_parallel_call_does_not_wait_for_hung_requests(fs, root, monkeypatch, error):
+    def stat(_):
+        if first.acquire(blocking=False):
+            if error is ConnectionError:
+                raise error
+            signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+        released.wait()
+
+    first, released, handler = threading.Lock(), threading.Event(), signal.signal(signal.SIGINT, signal.default_int_handler)
+    monkeypatch.setattr(fs.client, "stat", stat)
+    with pytest.raises(error):
+        fs.cat_ranges([f"{root}/{number}" for number in range(40)], -1, None)
+    released.set()
+    signal.signal(signal.SIGINT, handler)
+
+
 def test_a_denial_is_no_missing_file(site, fs, root):
     fs.pipe({f"{root}/open/a": b"1", f"{root}/secret/a": b"2"})
     site.add("guest", "--read", f"{root}/open/".replace("/", "://", 1))
@@ -154,6 +198,7 @@ def test_only_a_file_that_is_closed_without_an_error_appears(fs, root, monkeypat
             file.write(data)
             raise cause
     reports = []
+    monkeypatch.setattr("weir._writer._fail_at_exit", lambda: None)
     monkeypatch.setattr(sys, "unraisablehook", lambda report: reports.append(str(report.exc_value)))
     opened().__enter__().write(data)
     gc.collect()
@@ -164,6 +209,15 @@ def test_only_a_file_that_is_closed_without_an_error_appears(fs, root, monkeypat
         with opened() as file:
             file.write(data)
     assert (gzip.decompress if compression else bytes)(fs.cat(root)) == b"new"
+    with pytest.raises(OSError, match="never closed"):
+        fs.touch(root)
+
+
+@pytest.mark.parametrize("code", ["json.dump(1, fs.open(path, 'w'))", "file = fs.open(path, 'wb')"])
+def test_a_lost_file_fails_the_process(site, root, code):
+    start = f"import fsspec, json; path = {root!r}; fs = fsspec.filesystem('weir', credentials='{site.credentials('root')}'); "
+    done = subprocess.run([sys.executable, "-c", start + code], capture_output=True, text=True)
+    assert done.returncode == 1 and "never closed" in done.stderr
 
 
 def test_a_failed_part_fails_all_later_calls(site, fs):

@@ -68,6 +68,8 @@ def test_a_library_that_fails_halfway_publishes_nothing(fs, monkeypatch):
     with pytest.raises(ZeroDivisionError), pyarrow.parquet.ParquetWriter("ais/libraries/half/a", table.schema, fs) as writer:
         writer.write(table)
         raise ZeroDivisionError
+    monkeypatch.setattr("weir._writer._fail_at_exit", lambda: None)
+    monkeypatch.setattr("weir._writer._losses", [])
     monkeypatch.setattr(sys, "unraisablehook", (reports := []).append)
     pyarrow.parquet.ParquetWriter("ais/libraries/half/a", table.schema, fs).write(table)
     assert "never closed" in str(reports[0].exc_value)

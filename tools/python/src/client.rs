@@ -30,6 +30,14 @@ impl Client {
         self.0.endpoint()
     }
 
+    fn __getstate__(&self) -> Option<Vec<u8>> {
+        self.0.export_map()
+    }
+
+    fn __setstate__(&self, map: &[u8]) {
+        self.0.import_map(map);
+    }
+
     fn read(&self, py: Python<'_>, item: Bound<'_, PyAny>) -> PyResult<Buffer> {
         self.read_each(py, &[item])?.remove(0)
     }
@@ -107,14 +115,25 @@ impl Client {
         Ok(Upload { client: Self(self.0.clone()), uri, upload, parts: 0, is_exclusive: exclusive })
     }
 
-    fn delete(&self, py: Python<'_>, uri: &str) -> PyResult<()> {
-        self.about(py, uri, |client, uri| client.delete_object(&uri.bucket, &uri.name))
+    #[pyo3(signature = (uri, *, etag = None))]
+    fn delete(&self, py: Python<'_>, uri: &str, etag: Option<&str>) -> PyResult<()> {
+        self.about(py, uri, |client, uri| match etag {
+            Some(etag) => client.delete_if_match(&uri.bucket, &uri.name, etag),
+            None => client.delete_object(&uri.bucket, &uri.name),
+        })
     }
 
-    fn copy(&self, py: Python<'_>, source: &str, destination: &str) -> PyResult<()> {
+    fn copy(&self, py: Python<'_>, source: &str, destination: &str) -> PyResult<String> {
         let to = parse(destination).map_err(exception)?;
         self.about(py, source, |client, from| {
-            client.copy_object((&from.bucket, &from.name), (&to.bucket, &to.name), true)
+            client.copy_current((&from.bucket, &from.name), (&to.bucket, &to.name))
+        })
+    }
+
+    fn _backing_bucket(&self, py: Python<'_>, uri: &str) -> PyResult<String> {
+        self.about(py, uri, |client, uri| {
+            let map = client.fetch_map(&client.gateway()?, &uri.bucket, &[])?;
+            Ok(map.bucket.as_ref().unwrap_or(&uri.bucket).to_string())
         })
     }
 }

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import contextlib
+import ctypes
 import errno
+import functools
 import io
 import os
 import sys
@@ -21,6 +23,12 @@ PART_BYTES_MIN = 16 << 20
 PART_BYTES_MAX = 4 << 30
 # Parts double in size after this many, so that the 10,000 parts of an upload hold any object.
 PARTS_PER_SIZE = 1000
+
+# A finalizer cannot raise. So the next `open` for writing raises the loss of a file, and the process exits with status 1.
+_losses: list[OSError] = []
+_libc = ctypes.CDLL(None)
+# Unlike `atexit`, this runs after Python has finalized everything else.
+_fail_at_exit = functools.partial(_libc["__cxa_atexit"], _libc["_exit"], ctypes.c_void_p(1), None)
 
 
 class Parts(io.RawIOBase):
@@ -78,6 +86,9 @@ class Writer(io.BufferedIOBase):
         self._is_pending, self._is_dropped = True, False
         # An exception handler or a finalizer may write a file of its own, such as an emergency checkpoint.
         self._handled, self._is_of_finalizer = sys.exception(), _in_finalizer()
+        if _losses and not self._handled:
+            self.discard()
+            raise _losses.pop()
 
     def compress(self, codec: Callable[..., Any]) -> None:
         with self._step():
@@ -130,10 +141,13 @@ class Writer(io.BufferedIOBase):
         self._is_dropped = True
 
     def __del__(self) -> None:
+        """Publishing here could replace an object with half a file: Python hides from a finalizer whether an exception caused it."""
         if self._is_pending and self._pid == os.getpid():
             self.discard()
+            _fail_at_exit()
+            _losses[:] = [self._unwritten("it was never closed: use `with`" if self._autocommit else "it was never committed")]
             # Python prints this, whatever the warning filters are.
-            raise self._unwritten("it was never committed" if not self._autocommit else "it was never closed")
+            raise _losses[0]
 
     @contextlib.contextmanager
     def _step(self) -> Iterator[None]:

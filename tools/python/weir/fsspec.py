@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import functools
 import os
+import queue
 import re
-from collections import Counter
+import threading
+from collections import Counter, deque
 from collections.abc import Callable, Collection, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 from glob import has_magic
 from typing import Any, TypeVar
@@ -47,7 +49,12 @@ class WeirFileSystem(AbstractFileSystem):
         self.client = Client(endpoint, token=token, credentials=credentials)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return _unpickle, (type(self), self.storage_options, self.client.endpoint)
+        return _unpickle, (type(self), self.storage_options, self.client.endpoint), self.client.__getstate__()
+
+    def __setstate__(self, cluster_map: bytes) -> None:
+        # The sender's map allows a failover from the start. A cached instance may have a newer one.
+        if not self.client.__getstate__():
+            self.client.__setstate__(cluster_map)
 
     @classmethod
     def _strip_protocol(cls, path: Any) -> Any:
@@ -192,7 +199,8 @@ class WeirFileSystem(AbstractFileSystem):
     def _try_stat(self, uri: str) -> Info | OSError:
         try:
             return self.client.stat(uri)
-        except OSError as error:
+        except (FileNotFoundError, PermissionError) as error:
+            # Any other error ends the call, because each further path would wait out the same outage.
             return error
 
     # Files
@@ -243,24 +251,31 @@ class WeirFileSystem(AbstractFileSystem):
         super().copy(path1, path2, recursive, maxdepth, on_error or "raise")
 
     def mv(self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, **_: Any) -> None:
-        """Deletes exactly the objects that it has copied, and only after all copies have succeeded."""
+        """Deletes exactly the versions that it has copied, and only after all copies have succeeded."""
         if self._strip_protocol(path1) == self._strip_protocol(path2):
             return
         plan: list[tuple[str, str]] = []
         super().copy(path1, path2, recursive, maxdepth, plan=plan)
         if not plan:
             raise _error(errno.EISDIR, path1)
-        plan = [(source, destination) for source, destination in plan if source != destination]
-        if len({path for pair in plan for path in pair}) < 2 * len(plan):
-            raise OSError(errno.EINVAL, "the move would overwrite one of its own files", path1)
-        _in_parallel(self._delete, [source for source in _in_parallel(self._copy_pair, plan) if source])
+        backing_bucket = functools.cache(self.client._backing_bucket)
 
-    def _copy_pair(self, pair: tuple[str, str]) -> str | None:
-        """Copies an object, or the marker of a directory if it has one. Returns the path of what it has copied."""
+        def identity(path: str) -> tuple[str, str]:
+            """A bucket can have several names, such as `s3/data`, `aws/data` and that of a bucket with a `backend_bck`."""
+            bucket, key = _split(path)
+            return backing_bucket(bucket.replace("/", "://", 1)), key
+
+        plan = [(source, destination) for source, destination in plan if identity(source) != identity(destination)]
+        if len({identity(path) for pair in plan for path in pair}) < 2 * len(plan):
+            raise OSError(errno.EINVAL, "the move would overwrite one of its own files", path1)
+        etags = dict(filter(None, _in_parallel(self._copy_pair, plan)))
+        _in_parallel(lambda uri: self.client.delete(uri, etag=etags[uri]), etags)
+
+    def _copy_pair(self, pair: tuple[str, str]) -> tuple[str, str] | None:
+        """Copies an object, or the marker of a directory if it has one. Returns the URI and the ETag of what it has copied."""
         for source, destination in pair, (pair[0] + "/", pair[1] + "/"):
             try:
-                self.client.copy(_uri(source), _uri(destination))
-                return source
+                return _uri(source), self.client.copy(_uri(source), _uri(destination))
             except (FileNotFoundError, IsADirectoryError, PermissionError):
                 if source == pair[0] and not self.isdir(source):
                     raise
@@ -362,7 +377,29 @@ def _raise_unless_missing(error: OSError) -> None:
 
 
 def _in_parallel(work: Callable[[Any], T], items: Collection[Any]) -> list[T]:
+    """Ends at the first error or Ctrl-C. An executor would wait for its threads, which may be retrying through an outage."""
     if len(items) < 2:
         return list(map(work, items))
-    with ThreadPoolExecutor(THREADS_MAX) as pool:
-        return list(pool.map(work, items))
+    waiting = deque(enumerate(items))
+    results: dict[int, T] = {}
+    outcomes: queue.SimpleQueue[BaseException | None] = queue.SimpleQueue()
+
+    def run() -> None:
+        with contextlib.suppress(IndexError):
+            while True:
+                at, item = waiting.popleft()
+                try:
+                    results[at] = work(item)
+                    outcomes.put(None)
+                except BaseException as error:
+                    outcomes.put(error)
+
+    try:
+        for _ in range(min(len(items), THREADS_MAX)):
+            threading.Thread(target=run, daemon=True).start()
+        for _ in items:
+            if error := outcomes.get():
+                raise error
+    finally:
+        waiting.clear()
+    return [results[at] for at in range(len(items))]

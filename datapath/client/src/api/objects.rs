@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::json;
-use weir_ais::mount::CONDITIONS_HEADER;
+use weir_ais::mount::{CONDITIONS_HEADER, SOURCE_ETAG_HEADER};
 use weir_types::{Bucket, Checksum};
 
 use super::ObjectProps;
@@ -73,6 +73,26 @@ impl Client {
     pub fn copy_object(&self, from: (&Bucket, &str), to: (&Bucket, &str), latest: bool) -> Result<()> {
         let request = writing(Method::Put, from.0, from.1).query("object_to", to.0.uname(to.1)).idempotent();
         self.execute(&if latest { request.query("latest-ver", true) } else { request })
+    }
+
+    /// Copies the current version of an object, and returns its ETag for [`Client::delete_if_match`].
+    pub fn copy_current(&self, from: (&Bucket, &str), to: (&Bucket, &str)) -> Result<String> {
+        // Release 0.4.0 does not name the version that it has copied.
+        let head = Request::object(Method::Head, from.0, from.1).headers([no_cache()]);
+        let before = Version::of(&self.send(&head)?)?;
+        let request = writing(Method::Put, from.0, from.1).query("object_to", to.0.uname(to.1));
+        let response = self.send(&request.query("latest-ver", true).idempotent())?;
+        Ok(response.headers.get(SOURCE_ETAG_HEADER).map_or(before.etag, str::to_owned))
+    }
+
+    /// Deletes an object unless it is gone. Another ETag gives [`Error::Changed`].
+    pub fn delete_if_match(&self, bucket: &Bucket, key: &str, etag: &str) -> Result<()> {
+        let request = Request::object(Method::Delete, bucket, key).header("If-Match", format!("\"{etag}\""));
+        match self.send_conditional(request.idempotent(), &mut Tries::default()) {
+            Err(error) if error.is_missing_object() => Ok(()),
+            Err(error) if error.status() == Some(412) => Err(Error::Changed(format!("{bucket}/{key}"))),
+            response => response.map(drop),
+        }
     }
 
     /// Renames an object within an `ais://` bucket.

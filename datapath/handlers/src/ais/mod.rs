@@ -317,14 +317,14 @@ impl Ais<'_, '_> {
             }
             ObjectOp::Append { handle } => Box::pin(self.append(conn, body, place, handle)).await,
             ObjectOp::Flush { handle } => Box::pin(self.flush(conn, body, place, handle)).await,
-            ObjectOp::Copy { to, name, .. } if self.request.is_of_mount() => {
-                Box::pin(self.copy_file(conn, place, &to, &name)).await
-            }
             ObjectOp::Copy { to, name, latest } => {
                 if latest {
                     self.refresh(place).await?;
                 }
-                Box::pin(self.copy(conn, body, place, &to, &name)).await
+                match self.request.is_of_mount() {
+                    true => Box::pin(self.copy_file(conn, place, &to, &name)).await,
+                    false => Box::pin(self.copy(conn, body, place, &to, &name)).await,
+                }
             }
             ObjectOp::Delete { upload } => Box::pin(self.delete(conn, body, place, upload)).await,
             ObjectOp::Patch { replace } => Box::pin(self.patch(conn, body, place, replace)).await,
