@@ -63,6 +63,7 @@ if [ ${#missing[@]} -gt 0 ]; then
     "${as_root[@]}" apt-get update -q
     DEBIAN_FRONTEND=noninteractive "${as_root[@]}" apt-get install -y -q --no-install-recommends "${missing[@]}"
 fi
+python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { echo "expected Python 3.11 or newer, for tools/python" >&2; exit 2; }
 
 # Makes a directory below target/ with these packages, unless it has them. The channel may be unreachable for a moment.
 from_conda() {

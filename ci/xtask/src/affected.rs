@@ -17,6 +17,8 @@ const BUDGET: Duration = Duration::from_secs(200);
 const FIRST: [&str; 2] = ["ci/sim:", "ci/clients/test_boto3.py"];
 /// The crate of the program that all suites outside the crates run.
 const PROGRAM: &str = "tools/weir";
+/// The beginnings of the suites that import the Python package.
+const PACKAGE_USERS: [&str; 2] = ["ci/clients/test_python_", "ci/clients/test_training_guide"];
 
 /// The changed files, and the crates that they can affect.
 #[derive(Debug)]
@@ -109,7 +111,10 @@ impl Change {
     fn can_affect(&self, test: &str) -> bool {
         let place = place_of(test);
         let runs_program = !self.crates.contains(place) || place == "tools/chaos";
-        self.affected.contains(place) || runs_program && self.affected.contains(PROGRAM)
+        let imports_package = PACKAGE_USERS.iter().any(|start| place.starts_with(start));
+        self.affected.contains(place)
+            || imports_package && self.affected.contains("tools/python")
+            || runs_program && self.affected.contains(PROGRAM)
     }
 }
 

@@ -104,7 +104,7 @@ pub(crate) fn check(
         }
     }
     let lints = manifest.get("lints").and_then(|l| l.get("workspace")).and_then(toml::Value::as_bool);
-    if lints != Some(true) && dir != "datapath/ring" {
+    if lints != Some(true) && !["datapath/ring", "tools/python"].contains(&dir) {
         findings.push(format!("{dir}/Cargo.toml: expected the workspace's lints"));
     }
     findings

@@ -45,13 +45,14 @@ impl Environment {
             "test_training_guide.py"
             | "test_checkpoint_guide.py"
             | "test_range_readers.py"
+            | "test_redirect_clients.py"
             | "test_programs_beside_writers.py" => &[Self::Training],
             "test_hub.py" | "test_hub_programs.py" | "test_serving_guide.py" | "test_mount_programs.py" => {
                 &[Self::Hub]
             }
             "test_cloud_emulators.py" => &[Self::Emulators],
             "test_mount_savers.py" | "test_write_back_savers.py" => &[Self::Savers],
-            "test_mount_jobs.py" => &[Self::Jobs],
+            "test_mount_jobs.py" | "test_python_torch.py" | "test_python_libraries.py" => &[Self::Jobs],
             "test_platforms.py" => &[Self::Platforms],
             _ => &[Self::Newer],
         }
@@ -122,12 +123,16 @@ pub(crate) fn usual_pytest(steps: &mut Steps) -> Option<PathBuf> {
 fn command(pytest: &Path, shards: &str) -> Command {
     let mut command = program(pytest, &[]);
     command.env("WEIR_BIN", Build::asked().binary("weir")).env("WEIR_SHARDS", shards);
+    command.env("PYTHONPATH", python::package());
     command
 }
 
-/// Builds the programs that the suites start.
+/// Builds the programs that the suites start, and the package that they import.
 pub(crate) fn build(steps: &mut Steps) {
     Build::asked().make(steps, &["weir", "weir-faultdisk"]);
+    if let Some(pytest) = usual_pytest(steps) {
+        python::install_package(steps, &pytest);
+    }
 }
 
 /// Creates the environments.

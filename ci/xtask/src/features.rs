@@ -1,4 +1,5 @@
-//! Checks that `cargo playground` and the tests compile each shared dependency with the same features.
+//! Checks that `cargo playground` and the tests compile each shared dependency with the same features, and that
+//! neither it nor `cargo test` builds the Python package.
 
 use std::collections::BTreeSet;
 
@@ -8,6 +9,11 @@ use crate::steps::cargo;
 pub(crate) fn run() -> Vec<String> {
     let compare = || {
         let (playground, tests) = (packages(&["--edges=no-dev"])?, packages(&["--workspace"])?);
+        if packages(&[])?.iter().any(|package| package.starts_with("pyo3")) {
+            return Err(
+                "a default member uses pyo3: the README's commands must not build the Python package".into(),
+            );
+        }
         let differs = |package| {
             format!(
                 "the tests need more features than {package}, and would build it again: add them to ci/features/Cargo.toml"

@@ -4,14 +4,24 @@
 use crate::steps::{Steps, program, runs, tracked};
 
 /// Each linter: its subject, its program, its arguments, and patterns of files to append to the arguments.
-const LINTERS: [(&str, &str, &[&str], &[&str]); 6] = [
+const LINTERS: [(&str, &str, &[&str], &[&str]); 7] = [
     ("licences, bans and sources", "cargo-deny", &["--locked", "check", "bans", "licenses", "sources"], &[]),
-    ("Python programs", "ruff", &["check", "--no-cache", "--config", "ci/ruff.toml"], &["*.py"]),
+    ("Python programs", "ruff", &["check", "--no-cache", "--config", "ci/ruff.toml"], &["*.py", "*.pyi"]),
     (
         "types of Python programs that ship",
         "mypy",
         &["--cache-dir=target/mypy", "--ignore-missing-imports"],
         &["datapath/*.py"],
+    ),
+    (
+        "types of the Python package",
+        "mypy",
+        &[
+            "--cache-dir=target/mypy/package",
+            "--config-file=tools/python/pyproject.toml",
+            "tools/python/weir",
+        ],
+        &[],
     ),
     ("types of the console", "tsc", &["--project", "datapath/control/src/page/console/jsconfig.json"], &[]),
     ("shell scripts", "shellcheck", &[], &["*.sh", ".ci/run", "docs/deploy/image/*"]),

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::steps::{Steps, program, root, runs, target};
+use crate::steps::{Steps, builder, program, root, runs, target};
 
 /// Installs packages in up to three attempts, because the package index may be unreachable for a moment.
 const INSTALL: &str = "for pause in 10 30 0; do \"$0\" install --quiet --no-compile --disable-pip-version-check -r \"$1\" 2>&1 && \
@@ -52,4 +52,18 @@ pub(crate) fn pytest_on(
     }
     // This file is written last, so an environment whose installation was interrupted is created again.
     std::fs::write(&made, wanted).ok().map(|()| pytest)
+}
+
+/// The directory with the package `weir`. One build serves all environments, because it uses Python's stable ABI.
+pub(crate) fn package() -> PathBuf {
+    target().join("python")
+}
+
+/// Installs the package with the pip and the maturin beside `pytest`. The profile `dev` reuses crates of the tests' build.
+pub(crate) fn install_package(steps: &mut Steps, pytest: &Path) {
+    const PIP: &str = ". \"$0\" && rm -rf \"$1\" && pip install --quiet --disable-pip-version-check --no-index \
+                       --no-build-isolation --target \"$1\" tools/python/ 2>&1";
+    let mut pip = builder("sh", &["-c", PIP]);
+    pip.arg(pytest.with_file_name("activate")).arg(package()).env("MATURIN_PEP517_ARGS", "--profile dev");
+    steps.command("the Python package", pip);
 }

@@ -154,7 +154,12 @@ pub(crate) fn runs(name: impl AsRef<std::ffi::OsStr>, arguments: &[&str]) -> boo
 }
 
 pub(crate) fn cargo(arguments: &[&str]) -> Command {
-    let mut command = program(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()), arguments);
+    builder(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()), arguments)
+}
+
+/// Cargo, or a program that runs it.
+pub(crate) fn builder(name: impl AsRef<std::ffi::OsStr>, arguments: &[&str]) -> Command {
+    let mut command = program(name, arguments);
     // Remove the variables that `cargo xtask` sets for this program, because the build script of `ring` reads them.
     // Otherwise each switch between xtask and plain cargo would recompile half of the workspace.
     for (name, _) in std::env::vars_os() {

@@ -41,6 +41,9 @@ const CLIENTS_IN_CI: &[&str] = &[
     "hub",
     "datasets",
     "etl",
+    "python_client",
+    "python_fsspec",
+    "python_route",
     // Operations.
     "guide",
     "production_guide",
