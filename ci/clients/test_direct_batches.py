@@ -77,7 +77,7 @@ class Bucket:
         samples, start = [], 0
         while True:
             [frame] = self.read([self.item(shard, span=(start, 0))], path=direct.MEMBERS)
-            assert frame.status == 200, frame
+            assert frame.status == 200 and len(frame.body) <= 128 << 10, frame
             start, members = direct.page(frame.body)
             samples += [(name, how and self.item(shard, version=frame.version, **how)) for name, how in members]
             if not start:
@@ -110,6 +110,7 @@ def test_each_item_has_its_own_outcome(world, kind):
             item("f10000", span=(9990, 100)): FILES["f10000"][9990:], item("f1", span=(5, 5)): b"", item("f0", span=(0, 5)): b"",
             item("large", span=(1, 2**64 - 1)): large[1:], item("large", span=(7, 0)): b"", item("large"): 303,
             item("s.tar", member="m", span=(3, 9)): b"ber", item("f10000", member="m"): 422, item("f1", version=1): 412,
+            item("f1", crc=1): 422, item("f10000", span=(1, 99), crc=1): 422, item("large", span=(1, MIB), crc=1): 422,
             **{item(key): body for key, body in FILES.items()},
         })
         [whole, part] = bucket.read([item("large"), item("large", span=(0, 1))])
@@ -133,7 +134,7 @@ def test_listed_members_are_read_until_their_shard_changes(world, shard):
 
 
 def test_a_long_shard_has_pages_and_a_hot_index(world):
-    files = {f"{number}.bin": b"%05d" % number * 300 for number in range(4200)}
+    files = {f"{number:090}.bin": b"%05d" % number * 300 for number in range(4200)}
     bucket = Bucket(world, "plain", {"s.tar": tar(files)})
     names = random.Random(1).sample(list(files), 600)
     bucket.expect({bucket.item("s.tar", member=name): files.get(name, 404) for name in [*names, "absent"]}, nodes=[0])
@@ -178,8 +179,9 @@ def test_cold_items_are_fetched_in_parallel_and_revalidated(world, monkeypatch):
     monkeypatch.setattr(Passage, "do_GET", together)
     bucket.expect({bucket.item(f"k{number}"): b"old" for number in range(12)})
     assert not barrier.broken
-    for key in "k1", "new":
+    for key in "k0", "k1", "new":
         bucket.put(key, b"new")
+    bucket.expect({bucket.item("k0"): b"new"}, headers=[("Cache-Control", "no-cache")])
     # Equal bytes have equal ETags. A client that knows the newer version makes the owner revalidate.
     [new] = bucket.read([bucket.item("new")])
     until("the new version", lambda: bucket.read([bucket.item("k1", version=new.version)]) == [new], 30)

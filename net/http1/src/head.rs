@@ -144,10 +144,14 @@ impl<'b> Head<'b> {
     /// Whether this is a read that wants no stored answer without a check at the origin (RFC 9111, 5.2.1). In a write, the
     /// field is metadata of the object.
     pub fn refuses_caches(&self) -> bool {
+        matches!(self.method, Method::Get | Method::Head) && self.has_no_cache()
+    }
+
+    /// Whether `Cache-Control` has `no-cache` or its equivalent, whatever the method.
+    pub fn has_no_cache(&self) -> bool {
         let refuses =
             |rule: &str| ["no-cache", "max-age=0"].iter().any(|word| rule.trim().eq_ignore_ascii_case(word));
-        matches!(self.method, Method::Get | Method::Head)
-            && self.header("cache-control").is_some_and(|rules| rules.split(',').any(refuses))
+        self.header("cache-control").is_some_and(|rules| rules.split(',').any(refuses))
     }
 
     /// A copy with one more header line at its end. The line cannot change framing or connection, because

@@ -6,11 +6,16 @@ use futures_channel::oneshot;
 use weir_ais::direct::{Address, Member, MemberPage, PAGE_MEMBERS_MAX};
 use weir_archive::{Entry, Format};
 use weir_store::StoreError;
+use weir_types::limits;
 
 use super::{Archive, MemberError, Slot};
 
 /// Names to handle before the shard's other tasks get a turn. Longer lists are sorted on a thread.
 const STEP: usize = 4096;
+/// A page of members ends after this many bytes, so that it fits into the memory of a batch's small item.
+const PAGE_BYTES: usize = limits::BATCH_SMALL_BYTES_MAX as usize - 2 * limits::MEMBER_NAME_BYTES_MAX;
+/// The most bytes of a member in a page, without its name.
+const ROW_BYTES: usize = 23;
 
 /// A file with its size in bytes.
 type File = (Vec<u8>, u64);
@@ -25,7 +30,13 @@ impl Archive {
         ended?;
         let (index, format) = (self.members.index(), self.members.format());
         let first = usize::try_from(first).unwrap_or(usize::MAX);
-        let end = first.saturating_add(PAGE_MEMBERS_MAX).min(index.len());
+        let (mut end, mut bytes) = (first, 0);
+        while end - first < PAGE_MEMBERS_MAX
+            && bytes < PAGE_BYTES
+            && let Some(entry) = index.get(end)
+        {
+            (end, bytes) = (end + 1, bytes + ROW_BYTES + entry.name.len());
+        }
         let row = |number: usize| {
             let entry = index.get(number).filter(Entry::is_listed)?;
             let name = String::from_utf8_lossy(entry.name);

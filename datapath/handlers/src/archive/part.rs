@@ -122,6 +122,17 @@ impl Part {
         if end < self.size {
             return Err(ArchiveError::Truncated { end, expected: self.size }.into());
         }
+        let crc32c = || match &loaded[..] {
+            [only] => weir_archive::crc32c(only),
+            all => weir_archive::crc32c(&all.iter().map(|segment| &**segment).collect::<Vec<_>>().concat()),
+        };
+        if self.sum.is_some_and(|sum| sum != crc32c()) {
+            return Err(ArchiveError::Damaged {
+                what: "the range does not have the expected crc32c",
+                at: start,
+            }
+            .into());
+        }
         // An empty member has no piece.
         check.filter(|_| end == 0).map_or(Ok(()), |mut check| check.feed(&[]))?;
         Ok(loaded)

@@ -43,7 +43,7 @@ impl Ais<'_, '_> {
             return Err(Failure::from(Error::new(Reason::Unsupported, why)).into());
         }
         let is_routed = head.header(weir_types::ROUTE_HEADER).is_some();
-        let request = Rc::new(BatchRequest { is_routed, ..request });
+        let request = Rc::new(BatchRequest { latest: head.has_no_cache(), is_routed, ..request });
         let out = Out::to_client(self.request, conn, direct::CONTENT_TYPE);
         let (broken, counts) = (!out.is_chunked(), BatchCounts::default());
         let mut status = 200;

@@ -111,7 +111,9 @@ impl<'b> Reads<'b> {
     /// Opens an item's object, unless its metadata already decides the outcome.
     async fn open(&self, item: &'b BatchItem) -> Result<ControlFlow<Outcome, Open>, Failure> {
         let (shard, place) = (self.shard, self.place(item).await?);
-        if self.request.latest && item.version.is_none() {
+        if self.request.latest && self.mode.is_direct() {
+            place.raise(weir_shard::Want::NoCache);
+        } else if self.request.latest && item.version.is_none() {
             source::refresh(shard, &place).await?;
         }
         if self.mode == Mode::Sizes && item.member().is_none() && cold::may_fetch(&place) {

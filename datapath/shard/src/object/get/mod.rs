@@ -234,7 +234,10 @@ impl Seekable {
         if copy.is_some() || !is_of_disk || !cold::may_fetch(place) {
             return copy;
         }
-        latest::discard(shard, place, why).await;
+        // Several items may read `bad`, and the key may have a healthy copy again by now.
+        if head(shard, place).await.is_ok_and(|now| now.commit == bad.object.record().commit) {
+            latest::discard(shard, place, why).await;
+        }
         Some(Opened::through(place, Remote::of(shard, place, bad.object.record()), None))
     }
 
