@@ -9,10 +9,10 @@ It needs `nginx` and two idle cores, takes seven minutes, and runs only by name.
 import contextlib
 import json
 import os
-import pathlib
 import re
 import shlex
 import subprocess
+import time
 
 import pytest
 from harness.figures import say
@@ -49,8 +49,8 @@ class Servers:
         self.pids, self.flags, self.environment = pids, flags, environment
 
     def cpu_seconds(self):
-        fields = (pathlib.Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split() for pid in self.pids)
-        return sum(int(each[11]) + int(each[12]) for each in fields) / os.sysconf("SC_CLK_TCK")
+        # This is Linux's ID of another process's CPU clock.
+        return sum(time.clock_gettime(~pid << 3 | 2) for pid in self.pids)
 
     def load(self, mode, size, prefix, *flags, connections=None):
         """The CPU time of the servers for each request, in microseconds."""
@@ -63,13 +63,14 @@ class Servers:
         return (self.cpu_seconds() - before) / (report["requests"] + report["unfinished"] / 2) * 1e6
 
 
-def cluster(running, weir, home, hosts, flags=(), cpus=SERVER_CPU):
+def cluster(running, weir, home, hosts, flags=(), cpus=SERVER_CPU, init_flags=()):
     port, first, pids, urls = free_port(3), home / "1/etc", [], []
     for number in range(1, hosts + 1):
         own, address = home / str(number), f"127.0.53.{number}"
         (own / "disk").mkdir(parents=True)
         places = ["--disk", own / "disk", "--config-dir", own / "etc", "--dir", own / "state"]
-        command = [weir, "init", "--host", address, "--port", str(port), *places, *(["--join", first] if pids else ["--admin"])]
+        role = ["--join", first] if pids else ["--admin", *init_flags]
+        command = [weir, "init", "--host", address, "--port", str(port), *places, *role]
         subprocess.run(command, check=True, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
         pids.append(serve(running, weir, "serve", "--config", own / "etc/weir.toml", *flags, cpus=cpus))
         urls.append(f"https://{address}:{port}")
@@ -79,6 +80,14 @@ def cluster(running, weir, home, hosts, flags=(), cpus=SERVER_CPU):
     subprocess.run([weir, "create", "ais://data"], env=as_admin, check=True, stdout=subprocess.DEVNULL)
     client = dict(shlex.split(line)[0].split("=", 1) for line in re.findall("export (.*)", (first / "client.env").read_text()))
     return Servers(pids, ["--api", "s3", "--bucket", "data", "--endpoint", ",".join(urls)], {**os.environ, **client})
+
+
+def nginx(running, home, objects, etc, environment):
+    port = free_port()
+    (home / "nginx.conf").write_text(NGINX.format(home=home, port=port, objects=objects, etc=etc))
+    pid = serve(running, program("nginx"), "-c", home / "nginx.conf")
+    wait_for((home / "pid").exists)
+    return Servers([pid], ["--api", "http", "--endpoint", f"https://127.0.53.1:{port}"], environment)
 
 
 @pytest.fixture(scope="module")
@@ -91,12 +100,9 @@ def contenders(tmp_path_factory):
             for size, (names, _) in SETS.items():
                 each.load("put", size, "", "--operations", str(names))
         # nginx serves the files of the single node. It checks no signature.
-        port, objects = free_port(), home / "now1/1/disk/@ais/data/%ob"
+        objects = home / "now1/1/disk/@ais/data/%ob"
         wait_for(lambda: len(os.listdir(objects)) == sum(names for names, _ in SETS.values()))
-        (home / "nginx.conf").write_text(NGINX.format(home=home, port=port, objects=objects, etc=home / "now1/1/etc"))
-        pid = serve(running, program("nginx"), "-c", home / "nginx.conf")
-        wait_for((home / "pid").exists)
-        made["nginx", 1] = Servers([pid], ["--api", "http", "--endpoint", f"https://127.0.53.1:{port}"], made["now", 1].environment)
+        made["nginx", 1] = nginx(running, home, objects, home / "now1/1/etc", made["now", 1].environment)
         yield made
 
 

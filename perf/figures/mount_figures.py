@@ -15,6 +15,7 @@ import time
 import pytest
 from harness import data
 from harness.authority import Authority
+from harness.figures import bar_chart
 from harness.losses import until
 from harness.mount import Mount, needs_fuse
 from harness.node import ROOT, Node, binary, weir
@@ -135,18 +136,6 @@ def ratios(seconds, case, baseline):
     return [own / min(theirs) for own, *theirs in zip(seconds[case], *others, strict=False)]
 
 
-def plot(rows):
-    parts = [f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 720 {50 + 24 * len(rows)}" font-family="sans-serif" font-size="12">',
-             '<rect width="100%" height="100%" fill="white"/>',
-             '<text x="10" y="20">CPU time of all processes for a file of 100 KB, in µs</text>']
-    for number, (name, micros) in enumerate(rows):
-        y, width = 34 + 24 * number, micros / max(value for _, value in rows) * 440
-        parts.append(f'<text x="210" y="{y + 13}" text-anchor="end">{name}</text>'
-                     f'<text x="{226 + width:.0f}" y="{y + 13}">{micros:,.0f}</text>'
-                     f'<rect x="220" y="{y}" width="{width:.1f}" height="18" fill="{"#0072b2" if "Weir" in name else "#999999"}"/>')
-    return "\n".join([*parts, "</svg>\n"])
-
-
 def write_report(seconds):
     def cost(case, each):
         return statistics.median(seconds[case]) * each
@@ -169,7 +158,7 @@ def write_report(seconds):
     versions = "; ".join((done.stdout or done.stderr).splitlines()[0].split(" (")[0] for done in versions)
     commit = subprocess.run(["git", "-C", ROOT, "rev-parse", "--short", "HEAD"], capture_output=True, text=True).stdout.strip()
     REPORT.mkdir(exist_ok=True)
-    (REPORT / "small.svg").write_text(plot(bars))
+    (REPORT / "small.svg").write_text(bar_chart("CPU time of all processes for a file of 100 KB, in µs", bars))
     (REPORT / "data.json").write_text(json.dumps({case: [round(each, 5) for each in values] for case, values in seconds.items()}) + "\n")
     newline = "\n"
     (REPORT / "report.md").write_text(f"""# Reads through a mount
