@@ -66,7 +66,7 @@ class Dataset(torch.utils.data.Dataset[Any]):
         suffixes: str | Iterable[str] = (),
         transform: Callable[[dict[str, Any]], Any] | None = None,
         client: Client | None = None,
-        prefetch_bytes: int = 48 << 20,
+        prefetch_bytes: int = 32 << 20,
         index_dir: str | os.PathLike[str] | None = None,
     ) -> None:
         self.transform, self.prefetch_bytes = transform, prefetch_bytes

@@ -78,7 +78,8 @@ impl<W: Write> IndexWriter<W> {
 /// A numbered list of samples.
 pub struct Index {
     file: File,
-    table: u64,
+    /// In memory, it halves the system calls of a lookup, and takes half a byte for each sample.
+    table: Vec<u64>,
     /// The number of samples.
     pub samples: u64,
     /// A digest of the names, versions and order of all samples.
@@ -89,34 +90,41 @@ impl Index {
     /// Opens a file that an [`IndexWriter`] has finished.
     pub fn open(file: File) -> io::Result<Self> {
         let trailer = file.metadata()?.len().checked_sub(32).ok_or_else(damaged)?;
-        match words(&file, trailer)? {
-            [table, samples, fingerprint, MAGIC] if table < trailer => {
-                Ok(Self { file, table, samples, fingerprint })
-            }
-            _ => Err(damaged()),
+        let [start, samples, fingerprint, MAGIC] = words(&file, trailer, 4)?[..] else {
+            return Err(damaged());
+        };
+        let len = samples.div_ceil(BLOCK_SAMPLES).max(1) + 1;
+        if trailer.checked_sub(start) != Some(len * 8) {
+            return Err(damaged());
         }
+        let table = words(&file, start, len as usize)?;
+        let is_intact = table.is_sorted() && table.last() == Some(&start);
+        is_intact.then_some(Self { file, table, samples, fingerprint }).ok_or_else(damaged)
     }
 
     /// Looks up a sample. `number` must be below [`Index::samples`].
     pub fn sample(&self, number: u64) -> io::Result<Sample> {
         assert!(number < self.samples, "sample {number} of {}", self.samples);
-        let [start, end] = words(&self.file, self.table + number / BLOCK_SAMPLES * 8)?;
-        let len = end.checked_sub(start).filter(|_| end <= self.table).ok_or_else(damaged)?;
-        let mut packed = vec![0; len as usize];
+        let block = (number / BLOCK_SAMPLES) as usize;
+        let (start, end) = (self.table[block], self.table[block + 1]);
+        let mut packed = vec![0; (end - start) as usize];
         self.file.read_exact_at(&mut packed, start)?;
         let decode = || {
             let block = lz4_flex::decompress_size_prepended(&packed).ok()?;
-            let samples: Vec<&[u8]> = postcard::from_bytes(&block).ok()?;
-            postcard::from_bytes(samples.get((number % BLOCK_SAMPLES) as usize)?).ok()
+            let (_count, mut rest) = postcard::take_from_bytes::<usize>(&block).ok()?;
+            for _ in 0..number % BLOCK_SAMPLES {
+                rest = postcard::take_from_bytes::<&[u8]>(rest).ok()?.1;
+            }
+            postcard::from_bytes(postcard::from_bytes(rest).ok()?).ok()
         };
         decode().ok_or_else(damaged)
     }
 }
 
-fn words<const N: usize>(file: &File, offset: u64) -> io::Result<[u64; N]> {
-    let mut words = [[0; 8]; N];
+fn words(file: &File, offset: u64, count: usize) -> io::Result<Vec<u64>> {
+    let mut words = vec![[0; 8]; count];
     file.read_exact_at(words.as_flattened_mut(), offset)?;
-    Ok(words.map(u64::from_le_bytes))
+    Ok(words.into_iter().map(u64::from_le_bytes).collect())
 }
 
 fn damaged() -> io::Error {
@@ -162,7 +170,7 @@ mod tests {
             assert!(
                 (0..index.samples).map(|number| index.sample(number).unwrap()).eq((0..count).map(sample))
             );
-            index.file.set_len(index.table + 9).unwrap();
+            index.file.set_len(index.table.last().unwrap() + 9).unwrap();
             assert!(Index::open(index.file).is_err());
         }
     }

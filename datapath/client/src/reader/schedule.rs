@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// Rounds of the Feistel network. Saved positions depend on the permutation, so it must never change.
+/// Rounds of the Feistel network, an even number. Saved positions depend on the permutation, so it must never change.
 const ROUNDS: u64 = 12;
 /// Narrower halves would make the shuffle of a tiny dataset visibly uneven.
 const HALF_BITS_MIN: u32 = 4;
@@ -54,18 +54,21 @@ impl Schedule {
         positions.step_by(self.ranks as usize).map(|position| self.sample(position)).collect()
     }
 
-    /// Permutes without a table: a Feistel network over a power of four, repeated until its result is in range.
+    /// Permutes without a table: a Feistel network over a power of two, repeated until its result is in range.
     fn sample(&self, mut position: u64) -> u64 {
         let Some((seed, epoch)) = self.shuffle else { return position };
-        let bits = (self.samples.ilog2() / 2 + 1).max(HALF_BITS_MIN);
-        let mask = (1 << bits) - 1;
+        let bits = (self.samples.ilog2() + 1).max(2 * HALF_BITS_MIN);
+        let right_bits = bits / 2;
+        // The halves may differ by a bit, and change places in each round.
+        let masks = [bits - right_bits, right_bits].map(|bits| (1 << bits) - 1);
         loop {
-            let (mut left, mut right) = (position >> bits, position & mask);
+            let (mut left, mut right) = (position >> right_bits, position & masks[1]);
             for round in 0..ROUNDS {
                 let input = [(round << 32 | right).to_le_bytes(), epoch.to_le_bytes(), seed.to_le_bytes()];
-                (left, right) = (right, left ^ (xxh3_64_with_seed(input.as_flattened(), 0) & mask));
+                let noise = xxh3_64_with_seed(input.as_flattened(), 0) & masks[round as usize % 2];
+                (left, right) = (right, left ^ noise);
             }
-            position = left << bits | right;
+            position = left << right_bits | right;
             if position < self.samples {
                 return position;
             }
