@@ -15,7 +15,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 #[derive(Default, Debug)]
 pub struct Backoff {
     /// Their number.
-    pub failures: u32,
+    failures: u32,
     /// Since when it waits, and whether that is for a rename.
     since: Option<(u64, bool)>,
 }
@@ -29,10 +29,5 @@ impl Backoff {
         let pause = (Duration::from_millis(10) * self.failures.saturating_pow(2)).min(PAUSE_MAX);
         self.failures += 1;
         (waited_ns <= if is_rename { RENAME_TIMEOUT_NS } else { TIMEOUT_NS }).then_some(pause)
-    }
-
-    /// Restarts the timeout.
-    pub fn note_progress(&mut self) {
-        self.since = None;
     }
 }
