@@ -41,6 +41,8 @@ const CLIENTS_IN_CI: &[&str] = &[
     "hub",
     "datasets",
     "etl",
+    "direct_batches",
+    "redirects",
     "python_client",
     "python_fsspec",
     "python_route",
