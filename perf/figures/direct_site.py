@@ -90,7 +90,7 @@ class Site:
 def site(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Site]:
     with contextlib.ExitStack() as running:
         servers = cluster(running, binary(), tmp_path, 3, init_flags=["--redirect-network", "127.0.0.0/8"])
-        trust = dict.fromkeys(["SSL_CERT_FILE", "REQUESTS_CA_BUNDLE"], str(tmp_path / "1/etc/ca.crt"))
+        trust = dict.fromkeys(["SSL_CERT_FILE", "REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE"], str(tmp_path / "1/etc/ca.crt"))
         for name, value in (servers.environment | trust | {"AWS_REGION": "us-east-1", "AWS_EC2_METADATA_DISABLED": "true"}).items():
             monkeypatch.setenv(name, value)
         token = subprocess.check_output([binary(), "token", "--dir", tmp_path / "1/state"], text=True).strip()

@@ -27,7 +27,7 @@ from PIL import Image
 from torch.utils.data import DataLoader
 
 REPORT = ROOT / "perf/reports/loaders"
-SHARDS, MEMBERS, ROUNDS = 16, 128, 3
+SHARDS, MEMBERS, ROUNDS = 32, 128, 3
 SAMPLES = SHARDS * MEMBERS
 PEERS = ["torch", "s3torchconnector", "webdataset", "litdata", "aistore"]
 
