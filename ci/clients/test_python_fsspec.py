@@ -78,6 +78,27 @@ def test_awkward_keys_and_directory_markers(fs, root):
     assert not fs.exists(root)
 
 
+@pytest.mark.parametrize("keys", [("x//y", "x/y"), ("/a", "a"), ("./a", "a"), ("p", "p/q"), ("a", "d/../e")])
+@pytest.mark.parametrize("root", ["s3/fsspec-remote"], indirect=True)
+def test_keys_that_a_disk_cannot_hold(fs, root, tmp_path, keys):
+    fs.pipe({f"{root}/a/{key}": key.encode() for key in keys})
+    with pytest.raises((OSError, ValueError), match=f"{root}/a/{keys[1]}"):
+        fs.get(f"{root}/a", str(tmp_path), recursive=True)
+    assert not list(tmp_path.iterdir())
+    fs.copy(f"{root}/a", f"{root}/b", recursive=True)
+    fs.mv(f"{root}/b", f"{root}/c", recursive=True)
+    assert fs.cat(root, recursive=True) == {f"{root}/{directory}/{key}": key.encode() for directory in "ac" for key in keys}
+
+
+def test_no_copy_overwrites_one_of_its_own_files(fs, root, tmp_path):
+    fs.pipe(files := {f"{root}/f": b"1", f"{root}/z/f": b"2"})
+    fs.get(list(files), local := [f"{tmp_path}/f", f"{tmp_path}/z/f"])
+    for call, sources, to in (fs.get, [*files], tmp_path), (fs.put, local, root), (fs.copy, [*files], root), (fs.copy, root + "/", root):
+        with pytest.raises(OSError, match="the same path"):
+            call(sources, f"{to}/z/", recursive=True)
+    assert fs.cat(root, recursive=True) == files
+
+
 def test_a_move_deletes_only_what_it_has_copied(fs, root):
     fs.pipe(files := {f"{root}/a/x": b"1", f"{root}/a/a/x": b"2"})
     fs.mv(f"{root}/a/x", f"weir://{root}/a/x")

@@ -1,5 +1,6 @@
 """pandas, pyarrow and PyTorch on `weir://` URLs."""
 
+import subprocess
 import sys
 
 import fsspec
@@ -74,3 +75,12 @@ def test_a_library_that_fails_halfway_publishes_nothing(fs, monkeypatch):
     pyarrow.parquet.ParquetWriter("ais/libraries/half/a", table.schema, fs).write(table)
     assert "never closed" in str(reports[0].exc_value)
     assert fs.find(f"{ROOT}/half") == []
+
+
+def test_a_crash_does_not_publish_a_compressed_stream(fs):
+    code = """import fsspec, pyarrow
+stream = pyarrow.CompressedOutputStream(fsspec.filesystem('weir').open('ais/libraries/half.gz', 'wb'), 'gzip')
+stream.write(b'half')
+1 / 0"""
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True)
+    assert done.returncode == 1 and "ZeroDivisionError" in done.stderr and not fs.exists(f"{ROOT}/half.gz")

@@ -155,6 +155,25 @@ def test_an_owner_that_hangs_or_dies_costs_only_time(site, origin, monkeypatch):
     until("the owner's return", lambda: source(late, "data", other) and source(late, "routed", key) == node.port)
 
 
+@pytest.mark.parametrize("fault", [signal.SIGKILL, signal.SIGSTOP])
+def test_the_loss_of_the_endpoint_costs_only_time(scratch, origin, monkeypatch, fault):
+    monkeypatch.setattr("weir._route.SILENCE_SECONDS_MAX", 5)
+    origin.make("routed")
+    origin.make("unseen", "a", 3)
+    with Site(scratch(f"route-{fault}"), origins=[origin.url]) as site:
+        s3, node, first = routed(site), site.nodes[0], weir.Client(credentials=site.credentials("root"))
+        reaches(s3, "routed", key := stored(site, node, "routed"), node)
+        first.read(f"s3://routed/{key}")
+        os.kill(node.pid, fault)
+        assert source(s3, "routed", key) != node.port
+        assert bytes(weir.Client(credentials=site.credentials("root")).read(f"s3://routed/{key}")) == b"content"
+        # A renewed certificate makes a new router.
+        os.utime(site.trust["AIS_CLIENT_CA"])
+        assert source(s3, "routed", key) != node.port
+        assert s3.head_object(Bucket="unseen", Key="a")["ContentLength"] == 3
+        node.kill9()
+
+
 def test_twelve_hosts_keep_their_connections(scratch, caplog):
     with Site(scratch("route-twelve"), hosts=12, gateways=1) as site:
         s3, bucket = routed(site), site.bucket()

@@ -168,6 +168,21 @@ impl Client {
         }
     }
 
+    /// Gives a new client a map if another one of its endpoint has one, and tells whether that is so. The other's map
+    /// serves only if the endpoint is down, because the endpoint may lead to another cluster by now.
+    pub fn start_from(&self, other: &Self) -> bool {
+        let bucket = other.shared.maps.nodes.load().bucket.clone();
+        let Some(bucket) = bucket.filter(|_| other.endpoint() == self.endpoint()) else { return false };
+        match self.fetch_map(&self.shared.endpoint, &bucket, &[]) {
+            Ok(told) => self.follow(&bucket, &told),
+            Err(Error::Unreachable { .. } | Error::Refused { status: 502..=504, .. }) => {
+                self.import_map(&other.export_map().unwrap_or_default())
+            }
+            Err(_) => {}
+        }
+        true
+    }
+
     /// Refreshes the map soon.
     pub(crate) fn doubt_map(&self) {
         let maps = &self.shared.maps;

@@ -38,6 +38,10 @@ impl Client {
         self.0.import_map(map);
     }
 
+    fn _start_from(&self, py: Python<'_>, other: &Self) -> PyResult<bool> {
+        call(py, &self.0, |client| Ok(client.start_from(&other.0)))
+    }
+
     fn read(&self, py: Python<'_>, item: Bound<'_, PyAny>) -> PyResult<Buffer> {
         self.read_each(py, &[item])?.remove(0)
     }

@@ -12,10 +12,14 @@ pub(crate) struct Router(Client);
 #[pymethods]
 impl Router {
     #[new]
-    fn new(variables: Vec<(String, String)>) -> PyResult<Self> {
+    fn new(py: Python<'_>, variables: Vec<(String, String)>, previous: Option<&Self>) -> PyResult<Self> {
         let profile = Profile::find(Sources { variables, ..Sources::default() });
         let profile = profile.map_err(Failure::of("weir.route")).map_err(exception)?;
-        Ok(Self(Client::of(profile, Options::direct())))
+        let client = Client::of(profile, Options::direct());
+        if let Some(previous) = previous {
+            call(py, &client, |client| Ok(client.start_from(&previous.0)))?;
+        }
+        Ok(Self(client))
     }
 
     #[pyo3(signature = (uri, target = None))]
@@ -27,6 +31,22 @@ impl Router {
             let node = node.filter(|node| client.reaches(node));
             Ok(node.map(|node| Node { client: self.0.clone(), node, map_version: owners.version() }))
         })
+    }
+
+    fn standby(&self, py: Python<'_>) -> PyResult<Option<Node>> {
+        let node = call(py, &self.0, |client| client.gateway().map_err(Failure::of(client.endpoint())))?;
+        Ok((node.url() != self.0.endpoint()).then(|| Node { client: self.0.clone(), node, map_version: 0 }))
+    }
+
+    fn doubt_endpoint(&self) {
+        doubt_endpoint(&self.0);
+    }
+}
+
+/// Other gateways take the endpoint's place until it has responded to a probe.
+fn doubt_endpoint(client: &Client) {
+    if let Ok(endpoint) = client.node(client.endpoint()) {
+        client.note_failure(&endpoint);
     }
 }
 
@@ -51,5 +71,7 @@ impl Node {
 
     fn note_failure(&self) {
         self.client.note_failure(&self.node);
+        // The endpoint may be another name of the same host.
+        doubt_endpoint(&self.client);
     }
 }

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import os
 import sys
+import weakref
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from weir import _native
@@ -18,6 +19,8 @@ __all__ = ["Buffer", "ChangedError", "Client", "Info", "Item", "route"]
 __version__ = _native.VERSION
 
 _S3 = TypeVar("_S3")
+# The clients of this process, from the oldest on. With their maps, a new one can start while its endpoint is down.
+_clients: weakref.WeakValueDictionary[int, Client] = weakref.WeakValueDictionary()
 
 
 class Client(_native.Client):
@@ -34,6 +37,10 @@ class Client(_native.Client):
         variables = sorted(pair for pair in os.environ.items() if pair[0].startswith(("AWS_", "WEIR_", "AIS_")))
         # Clients with the same identity see the same objects.
         self._identity = hashlib.sha256(repr((self._arguments, variables)).encode()).hexdigest()
+        for reference in reversed(_clients.valuerefs()):
+            if (other := reference()) and self._start_from(other):
+                break
+        _clients[id(self)] = self
 
     def __reduce__(self) -> tuple[Any, ...]:
         return _unpickle, (self._arguments, self.endpoint), self.__getstate__()

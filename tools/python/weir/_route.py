@@ -1,7 +1,8 @@
 """Sends the reads of a botocore client to the owners of their objects.
 
 A request stays as botocore has signed it, including its `Host`, and only takes another connection. If that gives no
-definite response, botocore sends the same request to its endpoint, with all of its retries left.
+definite response, botocore sends the same request to its endpoint, with all of its retries left. While the endpoint is
+down, another gateway takes its place.
 """
 
 import contextlib
@@ -26,6 +27,8 @@ from weir._native import Node, Router
 
 # The longest silence of an owner. By then the cluster has marked a hung host offline, so the endpoint fails over at once.
 SILENCE_SECONDS_MAX = 10
+# Gateways that one attempt asks while the endpoint is down.
+STANDBYS_MAX = 2
 # The pause after a failed attempt to resolve a bucket's name.
 RESOLVE_PAUSE_SECONDS = 60
 # Buckets whose URIs are remembered.
@@ -45,8 +48,10 @@ def install(client: Any) -> None:
         warnings.warn(f"weir.route has no effect, because the client reaches {endpoint} through a proxy", stacklevel=3)
         return
     hooks = Hooks(client)
-    for operation in "GetObject", "HeadObject":
-        for event, hook in ("before-parameter-build", hooks.begin), ("before-send", hooks.send):
+    relayed: dict[str, object] = {"before-send": hooks.relay, "response-received": hooks.end}
+    routed = {**relayed, "before-parameter-build": hooks.begin, "before-send": hooks.send}
+    for operation, events in ("GetObject", routed), ("HeadObject", routed), ("HeadBucket", relayed):
+        for event, hook in events.items():
             client.meta.events.register_last(f"{event}.s3.{operation}", hook, unique_id=f"weir.{event}.{operation}")
 
 
@@ -64,7 +69,7 @@ class Hooks:
         self._call.params = params
 
     def send(self, request: Any, **_: object) -> Any:
-        """The response of the owner or of a hot replica. `None` leaves the request to botocore."""
+        """The response of the owner, a hot replica or a gateway. `None` leaves the request to botocore."""
         params = self._call.params
         node = self._find(params)
         response = node and self._ask(node, request, {"Weir-Route": str(node.map_version)})
@@ -72,10 +77,23 @@ class Hooks:
             node = self._find(params, response.headers.get("Weir-Hot", ""))
             response = node and self._ask(node, request, {})
         if not node or not response or response.status_code not in DEFINITE:
-            return None
+            return self.relay(request)
         if request.method == "GET" and response.status_code < 300 and all(name in response.headers for name in ("ETag", "Content-Length")):
             response.raw = self._resumable(response, node, params)
         return response
+
+    def relay(self, request: Any, **_: object) -> Any:
+        """The response of another gateway, if the endpoint is down. botocore treats any status as the endpoint's."""
+        for _attempt in range(STANDBYS_MAX):
+            if not self._router or not (node := self._router[1].standby()):
+                break
+            if response := self._ask(node, request, {}):
+                return response
+        return None
+
+    def end(self, exception: Exception | None, **_: object) -> None:
+        if exception and self._router:
+            self._router[1].doubt_endpoint()
 
     def _ask(self, node: Node, request: Any, headers: dict[str, str]) -> Any:
         if self._session[0] != os.getpid():
@@ -110,8 +128,8 @@ class Hooks:
 
     def _find(self, params: dict[str, Any], target: str | None = None) -> Node | None:
         try:
-            bucket = self._resolve(params["Bucket"])
-            return self._current_router().find(f"{bucket}/{params['Key']}", target) if bucket else None
+            router, bucket = self._current_router(), self._resolve(params["Bucket"])
+            return router.find(f"{bucket}/{params['Key']}", target) if bucket else None
         except (BotoCoreError, ClientError, FileNotFoundError, ValueError) as error:
             log.info("not routing a read of the bucket %s: %s", params["Bucket"], error)
             return None
@@ -139,7 +157,8 @@ class Hooks:
             variables.update(dict.fromkeys(["WEIR_ENDPOINT", "AWS_ENDPOINT_URL"], self._client.meta.endpoint_url))
             variables.update(zip(["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"], key, strict=False))
             variables.update(zip(["AIS_CLIENT_CA", "AIS_CRT", "AIS_CRT_KEY"], files, strict=True), AIS_SKIP_VERIFY_CRT=not session._verify)
-            self._router = identity, Router([(name, str(value or "")) for name, value in variables.items()])
+            previous = self._router[1] if self._router else None
+            self._router = identity, Router([(name, str(value or "")) for name, value in variables.items()], previous)
         return self._router[1]
 
 

@@ -174,4 +174,5 @@ class Writer(io.BufferedIOBase):
 
 def _in_finalizer() -> bool:
     """Writers such as pyarrow's `ParquetWriter` close their file in `__del__`, even if the program has crashed halfway."""
-    return any(frame.f_code.co_name == "__del__" for frame, _ in traceback.walk_stack(sys._getframe()))
+    # A native destructor has no frame. But after an uncaught exception, it runs when the interpreter ends.
+    return sys.is_finalizing() or any(frame.f_code.co_name == "__del__" for frame, _ in traceback.walk_stack(sys._getframe()))

@@ -5,16 +5,19 @@ from __future__ import annotations
 import contextlib
 import errno
 import functools
+import itertools
 import os
 import queue
 import re
 import threading
 from collections import Counter, deque
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from datetime import UTC, datetime
 from glob import has_magic
+from pathlib import Path
 from typing import Any, TypeVar
 
+from fsspec.callbacks import DEFAULT_CALLBACK
 from fsspec.compression import compr
 from fsspec.core import get_compression
 from fsspec.spec import AbstractBufferedFile, AbstractFileSystem
@@ -147,7 +150,8 @@ class WeirFileSystem(AbstractFileSystem):
                 seen.add(parent)
                 # No path can name the directory in the middle of `a//b`, so its entries count as those of `a`.
                 has_name = not parent.endswith("/")
-                if has_name:
+                # The nodes refuse to list `a/.` and `a/..`, so a recursive call gets only their files.
+                if has_name and not (is_flat and {".", ".."} & set(parent.split("/"))):
                     yield _entry(parent)
                 if not is_flat and (left := depth and depth - has_name) != 0:
                     yield from self._below(parent, left)
@@ -232,10 +236,40 @@ class WeirFileSystem(AbstractFileSystem):
     def pipe_file(self, path: str, value: Any, mode: str = "overwrite", **options: Any) -> None:
         super().pipe_file(path, value, exclusive=mode == "create", **options)
 
-    def put_file(self, *arguments: Any, mode: str = "overwrite", **options: Any) -> None:
-        super().put_file(*arguments, exclusive=mode == "create", **options)
+    # Copies and deletions. With a `plan`, fsspec only pairs sources with destinations, which are checked before any write.
 
-    # Copies and deletions
+    def put_file(self, lpath: Any, rpath: str, *more: Any, mode: str = "overwrite", plan: list[Any] | None = None, **options: Any) -> None:
+        if plan is None:
+            super().put_file(lpath, rpath, *more, exclusive=mode == "create", **options)
+        else:
+            plan.append((lpath, self._strip_protocol(rpath)))
+
+    def put(
+        self, lpath: Any, rpath: Any, recursive: bool = False, callback: Any = DEFAULT_CALLBACK, maxdepth: int | None = None, **options: Any
+    ) -> None:
+        plan: list[tuple[str, str]] = []
+        super().put(lpath, rpath, recursive, maxdepth=maxdepth, plan=plan)
+        _refuse_clashes(plan, os.path.isfile)
+        super().put(*_unzip(plan), callback=callback, **options)
+
+    def get_file(self, rpath: str, lpath: Any = None, *more: Any, plan: list[Any] | None = None, **options: Any) -> None:
+        if plan is None:
+            super().get_file(rpath, lpath, *more, **options)
+        else:
+            plan.append((self._strip_protocol(rpath), lpath))
+
+    def get(
+        self, rpath: Any, lpath: Any, recursive: bool = False, callback: Any = DEFAULT_CALLBACK, maxdepth: int | None = None, **options: Any
+    ) -> None:
+        plan: list[tuple[str, Any]] = []
+        super().get(rpath, lpath, recursive, maxdepth=maxdepth, plan=plan)
+        local = [(source, Path(path)) for source, path in plan if isinstance(path, str | os.PathLike)]
+        for source, path in local:
+            if ".." in path.parts and ".." in source.split("/"):
+                raise ValueError(f"{source}: the '..' in this key would place its copy in another directory")
+        local = [(source, path.resolve()) for source, path in local]
+        _refuse_clashes(local, self.isfile, ((source, parent) for source, path in local for parent in path.parents))
+        super().get(*_unzip(plan), callback=callback, **options)
 
     def cp_file(self, path1: str, path2: str, plan: list[Any] | None = None, **_: Any) -> None:
         pair = self._strip_protocol(path1), self._strip_protocol(path2)
@@ -247,8 +281,11 @@ class WeirFileSystem(AbstractFileSystem):
     def copy(
         self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, on_error: str | None = None, **_: Any
     ) -> None:
+        plan: list[tuple[str, str]] = []
+        super().copy(path1, path2, recursive, maxdepth, plan=plan)
+        _refuse_clashes(plan, self.isfile, ((source, source) for source, _ in plan))
         # By default, fsspec's recursive copy would ignore even a missing destination bucket.
-        super().copy(path1, path2, recursive, maxdepth, on_error or "raise")
+        super().copy(*_unzip(plan), on_error=on_error or "raise")
 
     def mv(self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, **_: Any) -> None:
         """Deletes exactly the versions that it has copied, and only after all copies have succeeded."""
@@ -365,6 +402,26 @@ def _item(uri: str, start: int | None, end: int | None, info: Info | OSError | N
         return info or Item(uri, start=start or 0, end=end)
     start, end, _ = slice(start, end).indices(info.size)
     return Item(uri, start=start, end=end, version=info.version)
+
+
+def _unzip(plan: list[tuple[str, T]]) -> tuple[list[str], list[T]]:
+    return [source for source, _ in plan], [destination for _, destination in plan]
+
+
+def _refuse_clashes(plan: list[tuple[str, T]], is_file: Callable[[str], bool], needs: Iterable[tuple[str, T]] = ()) -> None:
+    """Fails if the destination of a file is also that of another source, or a path that another source `needs`."""
+    users: dict[T, set[str]] = {destination: set() for _, destination in plan}
+    for source, path in itertools.chain(plan, needs):
+        if path in users:
+            users[path].add(source)
+
+    def check(pair: tuple[str, T]) -> None:
+        source, path = pair
+        if is_file(source):
+            other = min(users[path] - {source})
+            raise OSError(errno.EINVAL, f"nothing was copied, because {source!r} and {other!r} need the same path", str(path))
+
+    _in_parallel(check, [(source, path) for source, path in plan if len(users[path]) > 1])
 
 
 def _error(number: int, path: object) -> OSError:
