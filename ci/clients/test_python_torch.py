@@ -8,6 +8,7 @@ import multiprocessing
 import os
 import pickle
 import re
+import subprocess
 import tarfile
 import zipfile
 
@@ -180,6 +181,32 @@ def test_unusable_shards_are_named(client, bucket):
             Dataset(f"{bucket}/{at}/", shards=True, client=client)
     with pytest.raises(FileNotFoundError, match="5/good.tar"):
         Dataset(bucket + "/{0..5}/good.tar", shards=True, client=client)
+
+
+def test_shards_that_lost_members_are_named(client, bucket):
+    good = tar((f"{key}.txt", b"1" * 512) for key in KEYS)
+    linked = tar([("a.txt", b"a"), ("b.txt", (tarfile.LNKTYPE, "a.txt"))])
+    cases = [b"", bytes(1 << 16), good[:4096], good[:4096] + bytes(512), good + good, linked + good]
+    holes = [(0, len(good)), (50_000, len(good)), (0, 1024), (4096, 45_056), (4096, 45_700), (99 * 1024, 100 * 1024 + 600)]
+    cases += [good[:start] + bytes(end - start) + good[end:] for start, end in holes]
+    for at, body in enumerate(cases):
+        client.write(f"{bucket}/{at}.tar", body)
+        with pytest.raises(OSError, match=f"(?=.*/{at}.tar).*damaged archive"):
+            Dataset(f"{bucket}/{at}.tar", shards=True, client=client)
+
+
+@pytest.mark.parametrize("form", ["gnu", "pax"])
+def test_padding_links_and_directories_are_no_damage(client, bucket, tmp_path, form):
+    (tmp_path / "a.txt").write_bytes(bytes(3000))
+    (tmp_path / "empty").mkdir()
+    long = "c" * 200 + ".txt"
+    for name in "b.txt", long:
+        os.link(tmp_path / "a.txt", tmp_path / name)
+    for blocks in 1, 20, 126, 2048:
+        command = ["tar", "-cf-", f"-b{blocks}", f"--format={form}", "a.txt", "b.txt", "empty", long]
+        client.write(f"{bucket}/{blocks}.tar", subprocess.check_output(command, cwd=tmp_path))
+    client.write(f"{bucket}/none.tar", tar([]))
+    assert len(Dataset(bucket, shards=True, client=client)) == 12
 
 
 def test_a_changed_dataset_fails_loudly(client, bucket, tmp_path):

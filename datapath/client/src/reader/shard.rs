@@ -12,6 +12,8 @@ use crate::{Client, Error, Result, Tries};
 
 /// The longest wait for a node that fetches a whole shard before it responds.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(600);
+/// The zeros that end a tar.
+const END_MARKER: [u8; 1024] = [0; 1024];
 /// The extensions of tars in which reading one member means decompressing all before it.
 const COMPRESSED: [&str; 10] =
     [".tar.gz", ".tgz", ".tar.lz4", ".tar.zst", ".tar.zstd", ".tzst", ".tar.bz2", ".tbz2", ".tar.xz", ".txz"];
@@ -103,7 +105,7 @@ impl Client {
 
     /// For a cluster without direct batches. Its listing has the shard first, and then its members without offsets.
     fn samples_by_listing(&self, shard: &Item) -> Result<Grouped> {
-        let (mut grouped, mut token, mut is_archive) = (Grouped::default(), String::new(), false);
+        let (mut grouped, mut token, mut size) = (Grouped::default(), String::new(), None);
         // Only a cached shard lists its members. A request for any member fetches the shard.
         if self.owners(&shard.object.bucket)?.bucket().is_remote() {
             drop(
@@ -115,7 +117,9 @@ impl Client {
         loop {
             let page = self.listing_page(&shard.object, LsoFlags::ARCH_DIR, &token, 0)?;
             for row in &page.entries {
-                is_archive |= row.name == shard.object.name && row.flags.has(EntryFlags::ARCHIVE);
+                if row.name == shard.object.name && row.flags.has(EntryFlags::ARCHIVE) {
+                    size = Some(row.size);
+                }
                 if let Some(name) =
                     row.name.strip_prefix(&inside).filter(|_| row.flags.has(EntryFlags::IN_ARCHIVE))
                 {
@@ -128,8 +132,9 @@ impl Client {
             }
         }
         // The listing tells neither a denial from damage, nor the version of the members. A read does.
-        self.get_item(&Item { range: Some(0..0), ..shard.clone() }, None)?;
-        if is_archive {
+        let range = size.map_or(0..0, |size| size.saturating_sub(END_MARKER.len() as u64)..size);
+        let tail = self.get_item(&Item { range: Some(range), ..shard.clone() }, None)?;
+        if size.is_some() && (!has_extension(&shard.object.name, &[".tar"]) || tail[..] == END_MARKER) {
             Ok(grouped)
         } else {
             Err(Error::refused(422, "expected an intact tar or zip archive"))

@@ -11,7 +11,7 @@ use weir_types::limits;
 use super::{Archive, MemberError, Slot};
 
 /// Names to handle before the shard's other tasks get a turn. Longer lists are sorted on a thread.
-const STEP: usize = 4096;
+pub(super) const STEP: usize = 4096;
 /// A page of members ends after this many bytes, so that it fits into the memory of a batch's small item.
 const PAGE_BYTES: usize = limits::BATCH_SMALL_BYTES_MAX as usize - 2 * limits::MEMBER_NAME_BYTES_MAX;
 /// The most bytes of a member in a page, without its name.
@@ -21,11 +21,15 @@ const ROW_BYTES: usize = 23;
 type File = (Vec<u8>, u64);
 
 impl Archive {
-    /// The encoded [`MemberPage`] that begins at member number `first`.
+    /// The encoded [`MemberPage`] that begins at member number `first`. The first page fails if members were lost.
     pub(crate) async fn page(mut self, first: u64) -> Result<Vec<u8>, MemberError> {
-        let mut ended = self.all().await;
+        let check = async |this: &Self| match first {
+            0 => Box::pin(this.expect_intact()).await,
+            _ => this.all().await.map(drop),
+        };
+        let mut ended = check(&self).await;
         if self.fail_over(ended.as_ref().err()).await {
-            ended = self.all().await;
+            ended = check(&self).await;
         }
         ended?;
         let (index, format) = (self.members.index(), self.members.format());

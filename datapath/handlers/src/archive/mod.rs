@@ -5,6 +5,7 @@
 //! unpacks. A whole member of a zip archive is compared with its CRC-32 on the way.
 
 mod file;
+mod intact;
 pub(crate) mod kept;
 mod list;
 mod loaded;
