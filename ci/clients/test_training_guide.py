@@ -17,6 +17,7 @@ pytest.importorskip("aistore")
 MAKE, *EXAMPLES = guide.examples_of("test_training_guide")
 # The name of each example, and a pattern of its output.
 PRINTED = {
+    "quick_start": r"(100 samples, such as sample \d+\n?){4}",
     "shards": r"(?s).*shard-0\.tar/0000\.cls.*sample 7.*archived 2 objects.*400 .*",
     "webdataset": "400 samples",
     "shard_reader": "400 samples",
@@ -45,12 +46,12 @@ def url(cluster):
     run(cluster.url, *MAKE)
     yield cluster.url
     Bucket(cluster.url, "train").destroy()
-    run(cluster.url, "sh", "if weir ls | grep -q ais://loose; then weir rmb ais://loose; fi")
+    run(cluster.url, "sh", "for b in ais://loose ais://texts; do if weir ls | grep -q $b; then weir rmb $b; fi; done")
 
 
 @pytest.mark.parametrize("example, printed", list(zip(EXAMPLES, PRINTED.values(), strict=True)), ids=list(PRINTED))
 def test_example(url, example, printed):
-    for library in re.findall(r"^(?:import|from) (\w+)", example[1], re.M):
+    for library in re.findall(r"^(?:import|from) (?:weir\.)?(\w+)", example[1], re.M):
         if not importlib.util.find_spec(library):
             pytest.skip(f"this environment has no {library}")
     assert re.fullmatch(printed, run(url, *example))

@@ -13,8 +13,8 @@ FILES = ("toml", "yaml", "ini", "json", "go")
 # for all examples that it gets, so a new example in one of its sections either runs or fails that test.
 SECTIONS = {
     "test_production_guide": ("start", ["Production setup", "Administration", "Adding hosts"]),
-    "test_training_guide": ("training", ["Creating shards", "Packing and shuffling shards", "WebDataset", "PyTorch with the AIStore SDK",
-                                         "PyTorch with Amazon's S3 connector", "Lhotse", "TensorFlow"]),
+    "test_training_guide": ("training", ["Creating shards", "Quick start", "Packing and shuffling shards", "WebDataset",
+                                         "PyTorch with the AIStore SDK", "PyTorch with Amazon's S3 connector", "Lhotse", "TensorFlow"]),
     "test_serving_guide": ("training", ["Caching the Hugging Face Hub"]),
     "test_mount_programs": ("mount", ["Reading and writing"]),
     "test_checkpoint_guide": ("checkpoints", None),
