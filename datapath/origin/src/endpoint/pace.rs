@@ -230,7 +230,9 @@ impl Pace {
             // The origin's limit is unknown, or has dropped sharply. If requests were counted for less than a period,
             // the limit may be far above `taken`.
             None => {
-                let is_known = self.taken[1] > 0 || now.saturating_duration_since(self.period) >= PERIOD;
+                // The same holds just after a limit was set, because the refused requests are still backing off.
+                let is_counted = self.taken[1] > 0 || now.saturating_duration_since(self.period) >= PERIOD;
+                let is_known = is_counted && (self.rate.is_none() || now > self.settled + UNUSED_MAX);
                 self.growth = if is_known { GROWTH_MAX / BRAKE } else { GROWTH_MAX };
                 taken
             }

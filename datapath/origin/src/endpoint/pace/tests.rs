@@ -160,6 +160,17 @@ fn an_origin_that_was_down_is_not_held_back() {
 }
 
 #[test]
+fn the_lull_after_a_refused_burst_is_not_taken_for_the_limit() {
+    let begin = Instant::now();
+    let (mut pace, at) = (Pace::new(begin), |second| begin + Duration::from_secs(second));
+    assert!((0..60).all(|_| pace.leave(begin, begin)));
+    pace.refuse(begin, Duration::ZERO);
+    assert!([1, 2, 3].into_iter().all(|second| pace.leave(at(second), at(second))));
+    pace.refuse(at(3), Duration::ZERO);
+    assert_eq!((pace.rate, pace.growth), (Some(RATE_MIN), GROWTH_MAX));
+}
+
+#[test]
 fn a_limit_that_no_request_waits_for_ends() {
     let begin = Instant::now();
     let mut pace = Pace::new(begin);
