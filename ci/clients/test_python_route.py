@@ -41,6 +41,12 @@ def routed(site, user="root", path="", **config):
     return weir.route(s3)
 
 
+def halt(node, fault):
+    """Waits until the signal has reached all threads. Until then, the node can still respond."""
+    os.kill(node.pid, fault)
+    os.waitid(os.P_PID, node.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+
+
 def port_of(url):
     return urllib.parse.urlsplit(url).port
 
@@ -140,7 +146,7 @@ def test_an_owner_that_hangs_or_dies_costs_only_time(site, origin, monkeypatch):
         reaches(s3, "routed", key, node)
     resumed, replaced = (streaming.get_object(Bucket="routed", Key=large, Range="bytes=5-")["Body"] for _ in range(2))
     assert resumed.read(10) == body[5:15]
-    os.kill(node.pid, signal.SIGSTOP)
+    halt(node, signal.SIGSTOP)
     assert source(waiting, "routed", key) != node.port
     node.kill9()
     assert source(late, "routed", key) != node.port
@@ -164,7 +170,7 @@ def test_the_loss_of_the_endpoint_costs_only_time(scratch, origin, monkeypatch, 
         s3, node, first = routed(site), site.nodes[0], weir.Client(credentials=site.credentials("root"))
         reaches(s3, "routed", key := stored(site, node, "routed"), node)
         first.read(f"s3://routed/{key}")
-        os.kill(node.pid, fault)
+        halt(node, fault)
         assert source(s3, "routed", key) != node.port
         assert bytes(weir.Client(credentials=site.credentials("root")).read(f"s3://routed/{key}")) == b"content"
         # A renewed certificate makes a new router.
