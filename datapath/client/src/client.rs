@@ -50,11 +50,7 @@ impl Options {
 
     /// For a program that reads much, and should survive the loss of a node.
     pub fn direct() -> Self {
-        Self {
-            routing: Routing::Map,
-            retry: Retry::For(Duration::from_secs(60)),
-            timeout: Duration::from_secs(20),
-        }
+        Self { routing: Routing::Map, retry: Retry::UntilTimeout, timeout: Duration::from_secs(20) }
     }
 }
 

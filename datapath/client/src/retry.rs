@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use weir_types::Backoff;
+
 use crate::wire::TICK;
 use crate::{Client, Error, Result};
 
@@ -9,10 +11,6 @@ use crate::{Client, Error, Result};
 const BUSY_TRIES_MAX: u32 = 4;
 /// The longest pause that a busy node may ask for.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(10);
-/// The longest pause during an outage.
-const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// How long a request waits for a locked key (423). A directory rename holds the lock while it copies all bytes.
-const LOCKED_MAX: Duration = Duration::from_secs(3600);
 
 /// Which failures are retried.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -21,9 +19,9 @@ pub enum Retry {
     Never,
     /// 429 and 503, a few times.
     WhenBusy,
-    /// All temporary ones, for this long without progress. But an endpoint that has never responded is probably wrong, so
+    /// All temporary ones, as [`Backoff`] says. But an endpoint that has never responded is probably wrong, so
     /// its failure is final.
-    For(Duration),
+    UntilTimeout,
 }
 
 /// The failed attempts of one call.
@@ -34,8 +32,8 @@ pub struct Tries {
     pub(crate) failures: u32,
     /// Overrides the client's rule.
     retry: Option<Retry>,
-    /// Since when the call has failed, and whether the cause is a lock.
-    since: Option<(Instant, bool)>,
+    first_failure: Option<Instant>,
+    backoff: Backoff,
 }
 
 impl Tries {
@@ -46,7 +44,7 @@ impl Tries {
 
     /// Restarts the time limit.
     pub fn note_progress(&mut self) {
-        self.since = None;
+        self.backoff.note_progress();
     }
 
     /// Counts a temporary failure, and returns the pause before the next attempt if there is one.
@@ -60,12 +58,8 @@ impl Tries {
                 let is_busy = matches!(error.status(), Some(429 | 503));
                 (is_busy && self.failures < BUSY_TRIES_MAX).then_some(pause.min(RETRY_AFTER_MAX))
             }
-            Retry::For(limit) => {
-                let is_locked = error.status() == Some(423);
-                self.since.take_if(|(_, was_locked)| *was_locked != is_locked);
-                let waited = now - self.since.get_or_insert((now, is_locked)).0;
-                let pause = Duration::from_millis(10) * (self.failures - 1).saturating_pow(2);
-                (waited <= if is_locked { LOCKED_MAX } else { limit }).then_some(pause.min(PAUSE_MAX))
+            Retry::UntilTimeout => {
+                self.backoff.next(error.status() == Some(423), now - *self.first_failure.get_or_insert(now))
             }
         }
     }
@@ -102,7 +96,7 @@ mod tests {
             let (mut tries, error, start) = (Tries::default(), Error::refused(status, ""), Instant::now());
             (0..).map_while(|second| tries.next(retry, &error, start + Duration::from_secs(second))).count()
         };
-        let rules = [Retry::Never, Retry::WhenBusy, Retry::For(Duration::from_secs(60))];
+        let rules = [Retry::Never, Retry::WhenBusy, Retry::UntilTimeout];
         assert_eq!(rules.map(|rule| retries(rule, 503)), [0, 3, 61]);
         assert_eq!(rules.map(|rule| retries(rule, 502)), [0, 0, 61]);
         assert_eq!(rules.map(|rule| retries(rule, 423)), [0, 0, 3601]);

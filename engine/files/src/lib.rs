@@ -15,7 +15,6 @@
 //! Times with the suffix `_ns` that are not times of change come from the caller's monotonic clock.
 //! [Decision 91](../../../docs/decisions/0091-mount.md) has the reasons.
 
-mod backoff;
 mod draft;
 mod failure;
 mod flocks;
@@ -35,7 +34,6 @@ mod truncation;
 
 use serde::{Deserialize, Serialize};
 
-pub use backoff::Backoff;
 pub use draft::Draft;
 pub use failure::{Errno, Failure, Outage, Result};
 pub use fs::{Fetcher, FileSystem, Named, Names, OpenFlags, Options, Request, Stat, TreeGuard, Way, Write};

@@ -8,7 +8,7 @@ use crate::{Expect, Failure, Freed, LogId, Page, PageQuery, Result, Source, Stor
 /// Whether a request is retried during an outage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Retry {
-    /// As [`Backoff`](crate::Backoff) says.
+    /// As [`Backoff`](weir_types::Backoff) says.
     UntilTimeout,
     /// No: the caller has a fallback, or retries by itself.
     Never,

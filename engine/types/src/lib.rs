@@ -12,6 +12,7 @@ macro_rules! variants {
 }
 
 mod access;
+mod backoff;
 mod blocks;
 mod bucket;
 mod cache_counts;
@@ -45,6 +46,7 @@ mod versions;
 mod write_log;
 
 pub use access::Access;
+pub use backoff::Backoff;
 pub use blocks::{BlocksId, block_count, blocks_of_bytes, bytes_of_blocks};
 pub use bucket::{Bucket, BucketName, BucketNameError, Namespace, Provider, SORT_ID_PREFIX};
 pub use cache_counts::{CacheCounts, CacheTally};

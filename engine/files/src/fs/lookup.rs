@@ -11,7 +11,7 @@ use super::dir_times::UNDATED_TTL;
 use super::{FOREVER, FileSystem, ROUNDS_MAX, SECOND_NS};
 use crate::path_locks::Mode;
 use crate::{
-    Backoff, Entry, Errno, Failure, Found, Inode, Outage, Page, PageQuery, Result, Retry, Stored, Tree, path,
+    Entry, Errno, Failure, Found, Inode, Outage, Page, PageQuery, Result, Retry, Stored, Tree, path,
 };
 
 /// How long listings must have failed before an old one may say that a directory is absent. A failover is over by then.
@@ -60,7 +60,7 @@ impl FileSystem {
             Err(failure) if failure.errno == Errno::EILSEQ => return Err(Errno::ENOENT.into()),
             path => path?,
         };
-        let mut backoff = Backoff::default();
+        let mut backoff = weir_types::Backoff::default();
         loop {
             match (!self.options.is_writable).then(|| self.look_up_listed(&path)) {
                 Some(Err(Failure { outage: Some(_), .. })) | None => {}
@@ -70,9 +70,9 @@ impl FileSystem {
                 Err(failure) => failure,
                 named => return named,
             };
-            self.host.sleep(
-                failure.outage.and_then(|outage| backoff.next(outage, self.host.now_ns())).ok_or(failure)?,
-            );
+            let now = Duration::from_nanos(self.host.now_ns());
+            let pause = failure.outage.and_then(|outage| backoff.next(outage == Outage::Rename, now));
+            self.host.sleep(pause.ok_or(failure)?);
             if self.host.is_interrupted(true) {
                 return Err(Errno::EINTR.into());
             }
