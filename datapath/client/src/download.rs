@@ -5,9 +5,8 @@ use std::ops::Range;
 
 use weir_ais::headers::names::ATIME;
 use weir_ais::mount::{ETAG_HEADER, MODIFIED_HEADER};
-use weir_types::Bucket;
 
-use crate::{Client, Error, Headers, Method, Request, Response, Result, To, Tries};
+use crate::{Client, Error, Headers, Request, Response, Result, To, Tries};
 
 /// One content of an object.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -62,26 +61,6 @@ impl Client {
         let (response, rest) = self.request_range(&request, range, &mut tries)?;
         let version = Version::of(&response)?;
         Ok(Download { client: self, request, response, version, continues: None, rest, tries })
-    }
-
-    /// Fills `room` with the bytes of this version from `offset` on.
-    pub fn read_at(
-        &self,
-        bucket: &Bucket,
-        key: &str,
-        version: &Version,
-        offset: u64,
-        room: &mut [u8],
-    ) -> Result<()> {
-        if room.is_empty() {
-            return Ok(());
-        }
-        let range = offset..offset.saturating_add(room.len() as u64);
-        match self.download(Request::object(Method::Get, bucket, key), Some(range)) {
-            Ok(mut download) if download.version.is_same(version) => download.fill(room),
-            Err(error) if !is_gone(&error) => Err(error),
-            _ => Err(Error::Changed(format!("{bucket}/{key}"))),
-        }
     }
 
     fn request_range(

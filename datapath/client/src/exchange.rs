@@ -153,7 +153,9 @@ impl Attempt<'_, '_> {
                         Some(_) => out.extend(&piece[..len]),
                         None if len == 0 => out.extend(LAST_CHUNK),
                         None => {
-                            out.extend([format!("{len:x}\r\n").as_bytes(), &piece[..len], CHUNK_END].concat())
+                            weir_http::write_chunk_head(&mut out, len);
+                            out.extend(&piece[..len]);
+                            out.extend(CHUNK_END);
                         }
                     }
                     if len == 0 {

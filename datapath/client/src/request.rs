@@ -7,14 +7,14 @@ use std::io::{self, Read};
 use std::ops::Range;
 use std::time::Duration;
 
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::{AsciiSet, utf8_percent_encode};
 use serde::Serialize;
 use weir_types::Bucket;
 
 use crate::{Error, Method, Node, Result};
 
 /// The characters to escape in a query.
-pub const QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+pub const QUERY: &AsciiSet = weir_types::URL_ENCODED;
 /// The characters to escape in a path.
 pub const PATH: &AsciiSet = &QUERY.remove(b'/');
 

@@ -145,7 +145,7 @@ fn named(current: &OsStr, settings: Option<Settings>, sign: &str) -> Vec<Complet
 
 /// IDs of nodes.
 pub(crate) fn nodes(current: &OsStr) -> Vec<CompletionCandidate> {
-    let Some(map) = context().and_then(|context| context.client.cluster_map().ok()) else {
+    let Some(map) = asked(Client::cluster_map) else {
         return Vec::new();
     };
     let role = |id| if map.tmap.contains_key(id) { "target" } else { "gateway" };
@@ -154,13 +154,13 @@ pub(crate) fn nodes(current: &OsStr) -> Vec<CompletionCandidate> {
 
 /// Names of users.
 pub(crate) fn users(current: &OsStr) -> Vec<CompletionCandidate> {
-    let users = context().and_then(|context| context.client.users().ok()).unwrap_or_default();
+    let users = asked(Client::users).unwrap_or_default();
     fitting(current, users.iter().map(|user| (user.name.clone(), String::new())))
 }
 
 /// Access key IDs of users.
 pub(crate) fn keys(current: &OsStr) -> Vec<CompletionCandidate> {
-    let users = context().and_then(|context| context.client.users().ok()).unwrap_or_default();
+    let users = asked(Client::users).unwrap_or_default();
     fitting(
         current,
         users.iter().flat_map(|user| user.keys.iter().map(|key| (key.id.clone(), user.name.clone()))),

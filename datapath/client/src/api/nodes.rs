@@ -135,7 +135,8 @@ impl Client {
 /// A request to the node with this ID, or else to the node at the endpoint.
 fn to_node(method: Method, node: Option<&str>, rest: &str) -> Request<'static> {
     match node {
-        Some(id) => Request::new(method, format!("/v1/reverse/daemon{rest}")).header("Ais-Node-Id", id),
+        Some(id) => Request::new(method, format!("/v1/reverse/daemon{rest}"))
+            .header(weir_ais::headers::names::NODE_ID, id),
         None => Request::new(method, format!("/v1/daemon{rest}")),
     }
 }
