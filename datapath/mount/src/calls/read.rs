@@ -145,15 +145,18 @@ impl Mount {
     }
 
     pub(super) fn read(&self, handle: u64, range: Range<u64>, is_for_pages: bool) -> Result<Bytes> {
+        let known = self.readings.lock().get(&handle).cloned();
         // The kernel takes a short read of pages for the end of the file.
-        let reading = self.readings.lock().get(&handle).filter(|_| !is_for_pages).cloned();
-        let range = reading
+        let range = known
+            .as_ref()
+            .filter(|_| !is_for_pages)
             .and_then(|reading| Some(reading.lock().guard.as_mut()?.read(range.clone(), block_bytes)))
             .unwrap_or(range);
         self.files.read(handle, range, |source, range| {
             // A writer, or a handle of an earlier worker, gets its state here.
-            let shared =
-                self.readings.lock().entry(handle).or_insert_with(|| self.new_reading(None, false)).clone();
+            let shared = known.clone().unwrap_or_else(|| {
+                self.readings.lock().entry(handle).or_insert_with(|| self.new_reading(None, false)).clone()
+            });
             let (len, mut reading) = (range.end - range.start, shared.lock());
             if !std::mem::replace(&mut reading.version, source.version).is_same(&source.version) {
                 reading.stream = Stream::new(self.ahead.clone(), None);
