@@ -122,9 +122,10 @@ impl Part {
         if end < self.size {
             return Err(ArchiveError::Truncated { end, expected: self.size }.into());
         }
-        let crc32c = || match &loaded[..] {
-            [only] => weir_archive::crc32c(only),
-            all => weir_archive::crc32c(&all.iter().map(|segment| &**segment).collect::<Vec<_>>().concat()),
+        let crc32c = || {
+            let mut sum = weir_types::checksum::Crc32c::default();
+            loaded.iter().for_each(|segment| sum.update(segment));
+            sum.finish()
         };
         if self.sum.is_some_and(|sum| sum != crc32c()) {
             return Err(ArchiveError::Damaged {
