@@ -18,13 +18,12 @@ import hashlib
 import json
 import random
 import re
-import struct
 import urllib.parse
 import zlib
 
 import pytest
 from etl_calls import shell
-from harness import data
+from harness import data, direct
 from harness.cluster import Cluster
 from harness.hub import Hub
 from harness.losses import until
@@ -194,25 +193,19 @@ class Eve:
         self.ask("GET", "/v1/ml/moss/own", {"in": [item], **manner})
 
     def try_direct_batch(self):
-        def text(value):
-            return struct.pack("<H", len(value)) + value.encode()
+        def item(**part):
+            return direct.item(self.place.name, self.name, provider=self.place.provider, namespace=self.place.namespace, **part)
 
-        named = text(urllib.parse.unquote(uname(self.place))) + text(self.name)
         # An open object comes first, whose permit must serve no other item. Then the object, a member and a range.
-        items = [b"\1" + text("ais/@#/own/") + text("public.tar"), b"\1" + named, b"\3" + named + text("CLASSIFIED.txt"),
-                 b"\5" + named + struct.pack("<QQ", 0, 1024)]
-        for path, asked in (("/v1/ml/direct", items), ("/v1/ml/direct/members", items[:2])):
+        items = [direct.item("own", "public.tar"), item(), item(member="CLASSIFIED.txt"), item(span=(0, 1024))]
+        for path, asked in ((direct.PATH, items), (direct.MEMBERS, items[:2])):
             answer = self.team.ask(self.caller, "POST", path, b"".join(asked), node=self.chance.randrange(len(self.team.nodes)))
             assert answer.status == 200, answer
-            frames, rest = [], answer.body
-            while rest:
-                _, status, length, version, size = struct.unpack_from("<IIQQQ", rest)
-                frames += [(status, version, size, rest[32:32 + length])] * (status != 102)
-                rest = rest[32 + length:]
-            assert len(frames) == len(asked) and frames[0][0] == 200, frames
-            assert self.name != HIDDEN or {frame[:3] for frame in frames[1:]} == {(403, 0, 0)}, frames
+            frames = direct.frames(answer.body)
+            assert len(frames) == len(asked) and frames[0].status == 200, frames
+            assert self.name != HIDDEN or {(frame.status, frame.version, frame.size) for frame in frames[1:]} == {(403, 0, 0)}, frames
             # An error may repeat the names that the user has sent.
-            answer.body = b"".join(content for status, _, _, content in frames if status == 200)
+            answer.body = b"".join(frame.body for frame in frames if frame.status == 200)
             self.judge(answer, "POST", path, self.name, {})
 
     def take_ticket(self, name):

@@ -3,11 +3,10 @@
 import itertools
 import json
 import signal
-import struct
 import urllib.parse
 
 import pytest
-from harness import data
+from harness import data, direct
 from harness.hub import Hub
 from harness.losses import until
 from harness.node import ORIGIN_KEYS
@@ -161,8 +160,8 @@ def test_a_hot_object_comes_from_all_nodes(team, route, headers, first):
 
 def test_a_batch_gets_both_hints(team):
     path, owner = stored(team)
-    item = b"\1" + b"".join(struct.pack("<H", len(text)) + text.encode() for text in ("ais/@#/data/", path.removeprefix("/data/")))
-    answers = [team.must("POST", "/v1/ml/direct", item, [("weir-route", 0)], node=owner) for _ in range(9)]
+    item = direct.item("data", path.removeprefix("/data/"))
+    answers = [team.must("POST", direct.PATH, item, [("weir-route", 0)], node=owner) for _ in range(9)]
     assert all(answer.header("weir-map") for answer in answers)
     assert {owner if (rest := answer.body[32:]) == CONTENT else node_of(team, rest.decode()) for answer in answers} == {0, 1, 2}
 

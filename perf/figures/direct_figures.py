@@ -14,8 +14,9 @@ import subprocess
 import pytest
 import torch
 import weir.torch
-from direct_site import BATCH, measure, provenance, site, tar  # noqa: F401
+from direct_site import BATCH, measure, provenance, site  # noqa: F401
 from harness.node import ROOT, binary
+from harness.stage import tar
 from https_figures import CLIENT_CPU, ROUNDS, nginx
 from obstore.store import S3Store
 
@@ -47,7 +48,7 @@ def fill(site):
             site.put(key, os.urandom(size))
     for directory, (count, size) in MEMBERS.items():
         keys, members = [f"{directory}/{n:03}.tar" for n in range(SHARDS)], [f"{n:04}.bin" for n in range(count)]
-        samples[directory], shard = [(key, member) for key in keys for member in members], tar((name, os.urandom(size)) for name in members)
+        samples[directory], shard = [(key, member) for key in keys for member in members], tar({name: os.urandom(size) for name in members})
         for key in keys:
             site.put(key, shard)
     for directory, some in samples.items():

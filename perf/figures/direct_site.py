@@ -1,15 +1,13 @@
 """The cluster and the data that direct_figures.py and loader_figures.py measure."""
 
 import contextlib
-import io
 import os
 import pathlib
 import platform
 import resource
 import subprocess
-import tarfile
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -40,14 +38,6 @@ def measure(servers: Servers, work: Callable[[], int]) -> Cost:
     before = clocks()
     samples = work()
     return Cost(*((end - start) / samples * 1e6 for start, end in zip(before, clocks(), strict=True)))
-
-
-def tar(members: Iterable[tuple[str, bytes]]) -> bytes:
-    with tarfile.open(fileobj=(body := io.BytesIO()), mode="w") as archive:
-        for name, content in members:
-            (member := tarfile.TarInfo(name)).size = len(content)
-            archive.addfile(member, io.BytesIO(content))
-    return body.getvalue()
 
 
 def provenance() -> str:

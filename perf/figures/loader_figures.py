@@ -19,9 +19,10 @@ import s3torchconnector
 import torch
 import webdataset
 import weir.torch
-from direct_site import BATCH, measure, provenance, site, tar  # noqa: F401
+from direct_site import BATCH, measure, provenance, site  # noqa: F401
 from harness.figures import bar_chart
 from harness.node import ROOT
+from harness.stage import tar
 from litdata.streaming import Cache
 from PIL import Image
 from torch.utils.data import DataLoader
@@ -52,7 +53,7 @@ def fill(site):
         site.put(f"objects/{n}.jpg", content)
         chunks[n] = content
     for shard in range(SHARDS):
-        site.put(f"shards/{shard}.tar", tar((f"{n}.jpg", images[n]) for n in range(shard * MEMBERS, (shard + 1) * MEMBERS)))
+        site.put(f"shards/{shard}.tar", tar({f"{n}.jpg": images[n] for n in range(shard * MEMBERS, (shard + 1) * MEMBERS)}))
     chunks.done()
     chunks.merge()
     for path in (site.home / "chunks").iterdir():

@@ -14,10 +14,10 @@ class Frame(NamedTuple):
     size: int
 
 
-def item(bucket, key, member=None, span=None, version=None, crc=None, provider="ais"):
+def item(bucket, key, member=None, span=None, version=None, crc=None, provider="ais", namespace=""):
     """`span` is a start and a length."""
     flags = 1 + sum(2 << at for at, field in enumerate((member, span, version, crc)) if field is not None)
-    texts = [text.encode() for text in (f"{provider}/@#/{bucket}/", key, member) if text is not None]
+    texts = [text.encode() for text in (f"{provider}/@#{namespace}/{bucket}/", key, member) if text is not None]
     numbers = [*((number, 8) for number in span or ()), (version, 8), (crc, 4)]
     return b"".join([bytes([flags]), *(struct.pack("<H", len(text)) + text for text in texts),
                      *(number.to_bytes(size, "little") for number, size in numbers if number is not None)])
