@@ -159,7 +159,7 @@ def test_an_open_finds_the_present_version_although_the_listing_is_old(site):
 @pytest.mark.parametrize("old", [3, 256 << 10, 2 * MIB + 1])
 def test_only_a_program_that_truncates_a_replaced_file_gets_an_error(site, tmp_path, flags, old):
     commands = {"tar": "tar c tar | tar xO", "cat": "cat cat", "dd": "dd if=dd bs=4M count=1"}
-    names, new = ["tarfile", "unclosed", "copy", "start", *commands], data.content("second", old + 1000)
+    names, new = ["tarfile", "unclosed", "unbuffered", "copy", "start", *commands], data.content("second", old + 1000)
     bucket = filled(site, dict.fromkeys(names, old))
     with site.mount(bucket, *flags, beside=site.nodes[1]) as mount, tarfile.open(tmp_path / "all.tar", "w") as archive:
         for name in names:
@@ -170,6 +170,10 @@ def test_only_a_program_that_truncates_a_replaced_file_gets_an_error(site, tmp_p
         assert archive.getmembers()[-1].size == len(new)
         archive.addfile(archive.gettarinfo(mount / "unclosed"), open(mount / "unclosed", "rb"))  # noqa: SIM115
         assert error(open, mount / "tarfile") == "EIO"
+        if old % 512:
+            with open(mount / "unbuffered", "rb", buffering=0) as file:
+                assert len(file.read(old - 1)) == old - 1
+                assert error(file.read, 1) == "ESTALE"
         assert shutil.copyfile(mount / "copy", tmp_path / "copy").read_bytes() == new
         with open(mount / "start", "rb") as file:
             assert file.read(old - 1) == new[: old - 1]

@@ -2,11 +2,14 @@
 //!
 //! The kernel answers `stat` from its cache, so only the reads show whether a program relies on that size. Buffered I/O reads
 //! ahead, but retries a short read. So its reads end before the last byte of the old size, and again after it. A program that
-//! asks for that byte, and never for the next, has read exactly the old size.
+//! asks for that byte, and never for the next, has read exactly the old size. An unbuffered read that ends there fails at once.
 
 use std::ops::Range;
 
 use crate::{Errno, Failure, Result};
+
+/// A read of a multiple of this many bytes may end at the old size by chance.
+const BUFFER_UNIT: u64 = 512;
 
 /// Watches the reads of one handle.
 #[derive(Clone, Copy, Debug)]
@@ -32,28 +35,31 @@ impl TruncationGuard {
 
     /// Notes a read, and returns the range to answer it with. Buffered I/O reads `st_blksize`, which `block_bytes` gives for a size.
     /// No other read is shortened, because its program may take that for the end of the file.
-    pub fn read(&mut self, mut range: Range<u64>, block_bytes: impl Fn(u64) -> u32) -> Range<u64> {
-        let is_sequential = self.position == Some(range.start);
-        let is_block = range.end - range.start == u64::from(block_bytes(self.size)) && range.end != self.size;
+    pub fn read(&mut self, mut range: Range<u64>, block_bytes: impl Fn(u64) -> u32) -> Result<Range<u64>> {
+        let (is_sequential, len) = (self.position == Some(range.start), range.end - range.start);
+        let is_block = len == u64::from(block_bytes(self.size)) && range.end != self.size;
         if is_sequential && (is_block || range.end == self.buffer_end) {
             self.buffer_end = range.end;
             let stops = [self.cached_size - 1, self.cached_size].into_iter();
             range.end = stops.filter(|stop| *stop > range.start).fold(range.end, u64::min);
+        } else if is_sequential && range.end == self.cached_size && len % BUFFER_UNIT != 0 {
+            return Err(self.failure("the file"));
         }
         self.position = is_sequential.then_some(range.end);
-        range
+        Ok(range)
     }
 
     /// The result of `close`.
     pub(crate) fn check(&self, path: &str) -> Result<()> {
-        let Self { cached_size, size, position, .. } = *self;
-        if position != Some(cached_size) {
-            return Ok(());
-        }
+        if self.position == Some(self.cached_size) { Err(self.failure(path)) } else { Ok(()) }
+    }
+
+    fn failure(&self, path: &str) -> Failure {
+        let Self { cached_size, size, .. } = *self;
         let why = format!(
             "{path} was replaced, and a program has read only its old size: {cached_size} of {size} bytes"
         );
-        Err(Failure::new(Errno::ESTALE, why))
+        Failure::new(Errno::ESTALE, why)
     }
 }
 
@@ -70,7 +76,7 @@ mod tests {
                 let (mut guard, mut at) = (TruncationGuard::new(old, 50).unwrap(), 0);
                 while at < wanted {
                     let filled = if keeps_buffer { at % u64::from(BLOCK) } else { 0 };
-                    at = guard.read(at..at + u64::from(BLOCK) - filled, |_| BLOCK).end;
+                    at = guard.read(at..at + u64::from(BLOCK) - filled, |_| BLOCK).unwrap().end;
                 }
                 assert_eq!(guard.check("f").is_err(), wanted == old, "{wanted} of {old}");
             }
@@ -79,11 +85,25 @@ mod tests {
 
     #[test]
     fn other_reads_keep_their_length() {
-        for (size, range, fails) in
-            [(20, 0..5, true), (20, 0..99, false), (20, 1..9, false), (20, 1..5, false), (8, 0..8, false)]
-        {
-            let mut guard = TruncationGuard::new(5, size).unwrap();
-            assert_eq!((guard.read(range.clone(), |_| BLOCK), guard.check("f").is_err()), (range, fails));
+        for (old, size, range, fails) in [
+            (512, 600, 0..512, true),
+            (5, 20, 0..99, false),
+            (5, 20, 1..9, false),
+            (5, 20, 1..5, false),
+            (5, 8, 0..8, false),
+        ] {
+            let mut guard = TruncationGuard::new(old, size).unwrap();
+            assert_eq!(guard.read(range.clone(), |_| BLOCK).unwrap(), range);
+            assert_eq!(guard.check("f").is_err(), fails);
+        }
+    }
+
+    #[test]
+    fn an_unbuffered_read_of_the_old_size_fails_and_so_does_its_retry() {
+        let mut guard = TruncationGuard::new(517, 600).unwrap();
+        guard.read(0..512, |_| BLOCK).unwrap();
+        for _ in 0..2 {
+            assert_eq!(guard.read(512..517, |_| BLOCK).unwrap_err().errno, Errno::ESTALE);
         }
     }
 }

@@ -151,7 +151,7 @@ impl Mount {
             .as_ref()
             .filter(|_| !is_for_pages)
             .and_then(|reading| Some(reading.lock().guard.as_mut()?.read(range.clone(), block_bytes)))
-            .unwrap_or(range);
+            .unwrap_or(Ok(range))?;
         self.files.read(handle, range, |source, range| {
             // A writer, or a handle of an earlier worker, gets its state here.
             let shared = known.clone().unwrap_or_else(|| {
