@@ -37,8 +37,8 @@ const PLACES: &[(&str, &[&str], &str)] = &[
 ];
 
 /// The modules of `datapath/shard`, from the top down. Each may use only those after it.
-const SHARD_LAYERS: [&str; 9] =
-    ["server", "relay", "object", "peers", "http", "task", "shard", "link", "fail"];
+const SHARD_LAYERS: [&str; 10] =
+    ["server", "relay", "object", "peers", "http", "task", "shard", "link", "records", "fail"];
 
 /// Tests that need a program of their own. The first replaces the allocator, and the second is built only for loom.
 const APART: [&str; 2] = ["datapath/node/tests/allocations.rs", "datapath/ring/tests/loom_mailbox.rs"];

@@ -72,8 +72,13 @@ impl ControlCore {
             }
             runtime::spawn(crate::contact::watch_forever(core.clone()));
             runtime::spawn(crate::contact::confirm_forever(core.clone()));
+            runtime::spawn(crate::usage_copies::send_forever(core.jobs.clone()));
+            runtime::spawn(crate::membership::confirm_forever(core.clone()));
         }
         crate::cache::events::follow_queues(&core.jobs);
+        if core.raft.peers_state().is_some() && core.config.member.roles.may_vote() {
+            runtime::spawn(crate::predecessors::expire_forever(core.jobs.clone()));
+        }
         if core.config.replaces_predecessors {
             runtime::spawn(crate::predecessors::remove_forever(core.jobs.clone()));
         }

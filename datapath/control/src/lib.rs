@@ -9,6 +9,7 @@
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
+mod activity;
 mod api;
 mod bypasses;
 mod cache;
@@ -20,6 +21,7 @@ mod disks;
 mod download;
 mod handle;
 mod log;
+mod membership;
 mod metrics_text;
 mod mounts;
 mod page;
@@ -29,6 +31,7 @@ mod request;
 mod service;
 mod sessions;
 mod thread;
+mod usage_copies;
 mod users;
 
 pub use certificate::{CERTIFICATE_SOON_SECONDS, Certificate, CertificateFacts};

@@ -20,6 +20,7 @@ use weir_origin::OriginsHandle;
 use weir_ring::Sender;
 use weir_shard::object::moves;
 use weir_shard::object::{copies, fetch, latest, promote, transform};
+use weir_shard::records::Recorder;
 use weir_shard::{Inbound, PromoteDirs, PromoteError, ShardMetrics, Task};
 use weir_store::{Change, Counted, Durability, ListQuery, Record, Terms, UploadInfo, Watch};
 use weir_types::{Bucket, Error, ObjectName, OriginKind, Provider};
@@ -45,6 +46,7 @@ pub(crate) struct NodeBackend {
     pub(crate) origins: OriginsHandle,
     pub(crate) cache: Arc<weir_cache::Cache>,
     pub(crate) metrics: Vec<Arc<ShardMetrics>>,
+    pub(crate) recorder: Arc<Recorder>,
     pub(crate) ready: Arc<AtomicBool>,
     /// Channels to the shards. `turn` decides which shard gets the next task.
     pub(crate) shards: Vec<Sender<Inbound>>,
@@ -156,6 +158,10 @@ impl Backend for NodeBackend {
 
     fn entries(&self) -> Result<&dyn weir_work::Entries, Error> {
         Ok(self)
+    }
+
+    fn records(&self) -> Result<&dyn weir_work::Records, Error> {
+        Ok(&*self.recorder)
     }
 
     fn queues(&self) -> Option<&dyn Queues> {
@@ -379,7 +385,7 @@ impl Host for NodeBackend {
     }
 
     fn metrics_text(&self) -> String {
-        metrics::text(&self.metrics, &self.disks.now(), self.emptied.load(Ordering::Relaxed))
+        metrics::text(&self.metrics, &self.recorder, &self.disks.now(), self.emptied.load(Ordering::Relaxed))
     }
 
     fn request_stop(&self) {

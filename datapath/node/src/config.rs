@@ -52,6 +52,10 @@ pub struct NodeConfig {
     pub join_cluster: String,
     /// Whether this node takes a node off the map that is away and had its `intra_control` address, once that loses nothing.
     pub replace_predecessor: bool,
+    /// Whether this target's disks end with its host. That makes the cluster a pure cache, which replaces lost targets.
+    pub ephemeral: bool,
+    /// Whether this target accepts and redirects the object requests of AIS clients, as a gateway does.
+    pub serve_clients: bool,
     /// Seconds for which a node without a lease admits clients by the permissions that it knows. 0 sets no limit.
     pub stale_seconds: u64,
     /// File with the secret that all nodes of the cluster share. It has at least 16 bytes.
@@ -104,6 +108,8 @@ pub struct NodeConfig {
     pub drain_seconds: u64,
     /// How long a client may take no byte of an answer, in seconds. A shortage of buffers or connections ends a pause sooner.
     pub pause_seconds: u64,
+    /// A request is logged if it takes this many milliseconds more than its bytes need at 10 MB/s. 0 turns that off.
+    pub slow_request_ms: u64,
     /// Base domain of virtual-hosted S3 requests (`bucket.<domain>`). If empty, only path-style requests
     /// work.
     pub s3_domain: String,
@@ -151,6 +157,8 @@ impl Default for NodeConfig {
             seeds: Vec::new(),
             join_cluster: String::new(),
             replace_predecessor: false,
+            ephemeral: false,
+            serve_clients: false,
             stale_seconds: 3600,
             join_secret: PathBuf::new(),
             intra_tls: weir_auth::IntraTls::Off,
@@ -174,6 +182,7 @@ impl Default for NodeConfig {
             domain: String::new(),
             drain_seconds: 10,
             pause_seconds: weir_types::limits::PAUSE_SECONDS_MAX,
+            slow_request_ms: 1000,
             s3_domain: String::new(),
             http_proxy: false,
             tls: None,
@@ -219,6 +228,9 @@ impl NodeConfig {
         let bad = |place: &str, got: String| Err(NodeError::Config { place: place.into(), got });
         if self.dir.as_os_str().is_empty() {
             return bad("dir", "nothing; expected a directory for the node's state".into());
+        }
+        if self.ephemeral && self.role != Roles::Target {
+            return bad("ephemeral", format!("true for role {}; expected role target", self.role.as_str()));
         }
         if self.mountpaths.is_empty() == self.role.has_disks() {
             let got = format!("{} directories for role {}", self.mountpaths.len(), self.role.as_str());

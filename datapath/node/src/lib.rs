@@ -16,6 +16,7 @@ mod disk_thread;
 mod doubt_file;
 mod error;
 mod etl;
+mod fingerprints;
 mod first_buckets;
 mod health;
 mod issuers;
@@ -41,6 +42,7 @@ mod registry;
 mod signals;
 mod starting_shard;
 mod strays;
+mod usage;
 pub mod x509;
 
 pub use certificates::certificates as read_certificates;

@@ -9,6 +9,7 @@ use weir_disks::{Disk, DiskSet};
 use weir_http::prometheus::Kind::{self, Counter, Gauge, Untyped};
 use weir_http::prometheus::Metrics;
 use weir_origin::OriginsHandle;
+use weir_shard::records::Recorder;
 use weir_shard::{Op, ShardMetrics, render_metrics};
 use weir_work::{CacheTraffic, NodeLoad};
 
@@ -66,13 +67,15 @@ pub(crate) fn cache_traffic(shards: &[Arc<ShardMetrics>], origins: &OriginsHandl
     origins.counts().add_to(&mut sums.buckets);
     sums.all.origin_bytes += origins.stats().bytes;
     sums.silent_origins = origins.silent();
+    sums.failing_origins = origins.failing();
     sums.unauthenticated_origins = origins.unauthenticated();
 }
 
 /// The metrics of the shards and of a disk set, in Prometheus's text format.
-pub(crate) fn text(shards: &[Arc<ShardMetrics>], set: &DiskSet, emptied: u64) -> String {
+pub(crate) fn text(shards: &[Arc<ShardMetrics>], recorder: &Recorder, set: &DiskSet, emptied: u64) -> String {
     let mut out = Metrics::default();
     render_metrics(&mut out, shards);
+    recorder.render(&mut out);
     type Figure = (&'static str, Kind, &'static str, fn(&Disk) -> u64);
     let figures: [Figure; 10] = [
         ("weir_disk_size_bytes", Gauge, "Bytes of the disk, in use and free.", |d| {
@@ -143,7 +146,12 @@ mod tests {
     /// Checks names, types and help texts by the rules of `promtool check metrics`.
     #[test]
     fn names_follow_prometheus() {
-        let text = text(&[Arc::default()], &DiskSet::new(1, Vec::new(), Vec::new(), true), 0);
+        let text = text(
+            &[Arc::default()],
+            &Recorder::new("node".into(), 0, Default::default()),
+            &DiskSet::new(1, Vec::new(), Vec::new(), true),
+            0,
+        );
         let types: Vec<(&str, &str)> =
             text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' ')).collect();
         assert!(types.len() > 20, "{types:?}");

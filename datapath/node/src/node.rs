@@ -16,6 +16,7 @@ use weir_etl::Transformers;
 use weir_origin::{Call, Origins, OriginsConfig};
 use weir_ring::{mailbox, sys};
 use weir_shard::object::replicas::ReplicaPort;
+use weir_shard::records::Recorder;
 use weir_shard::{Drain, Identity, Loads, PromoteDirs, ShardConfig, ShardMetrics, Shared};
 use weir_store::BootId;
 use weir_threads::Place;
@@ -33,6 +34,7 @@ use crate::port::Port;
 use crate::registry::Registry;
 use crate::signals::StopSignals;
 use crate::starting_shard::{StartingShard, shard_error};
+use crate::usage::UsageThread;
 use crate::{NodeConfig, NodeError, OriginConfig, cluster_https, etl, kernel_tls, keys, preflight};
 
 /// The subdirectory of the node's directory that records uploads in progress at origins.
@@ -41,6 +43,8 @@ const UPLOADS: &str = "origin-uploads";
 pub(crate) const STATE_DIR: &str = "control";
 /// The file in the node's directory that records writes without an answer from their origin.
 const DOUBTS: &str = "origin-doubts";
+/// The subdirectory with the daily totals.
+const USAGE: &str = "usage";
 /// The time that a stop may take after open requests have ended or timed out.
 const STOP_MAX: Duration = Duration::from_secs(1);
 /// Time limit for the node's parts to end when the node restarts itself. If a part takes longer, the node's locks are
@@ -64,6 +68,7 @@ pub struct Node {
     _certificates: Option<Certificates>,
     _issuers: Option<Issuers>,
     _audit: Option<AuditWriter>,
+    usage: UsageThread,
     stop_signals: StopSignals,
     _locks: ProcessLocks,
 }
@@ -154,6 +159,10 @@ impl Node {
         let promote = PromoteDirs::new(&config.promote_dirs);
         let transformers = etl::transformers(&config);
         let metrics: Vec<_> = (0..plan.threads.shards()).map(|_| Arc::new(ShardMetrics::default())).collect();
+        let id = if config.role.has_target() { &identity.target } else { &identity.gateway };
+        let slow = Duration::from_millis(config.slow_request_ms);
+        let recorder = Arc::new(Recorder::new(id.to_string(), metrics.len(), slow));
+        let usage = UsageThread::start(config.dir.join(USAGE), recorder.clone())?;
         let ready = Arc::new(AtomicBool::new(false));
         let (senders, inbound): (Vec<_>, Vec<_>) =
             metrics.iter().map(|_| mailbox(limits::HANDOVER_QUEUE_MAX)).unzip();
@@ -164,6 +173,7 @@ impl Node {
             origins: origins.handle(),
             cache: cache.clone(),
             metrics: metrics.clone(),
+            recorder: recorder.clone(),
             ready: ready.clone(),
             shards: senders.clone(),
             turn: AtomicUsize::default(),
@@ -190,7 +200,9 @@ impl Node {
         }
         starting.iter().try_for_each(StartingShard::until_it_listens)?;
         let gate = issuers::widen(keys::gate(&config, &identity, &users)?, &config, issuers.as_ref())?;
+        let gate = gate.with_proxies(config.auth.trusted_proxies.clone());
         control_config.gate = gate.clone();
+        control_config.fingerprints = crate::fingerprints::of(&config)?;
         let control = Control::start(control_config, Arc::new(backend)).map_err(control_error)?;
         closed.heed(control.views(), control.lease(), disks.clone());
         walker.port.state().views().heed(control.views(), control.lease());
@@ -222,11 +234,13 @@ impl Node {
             walker: walker.port.clone(),
             loads: Loads::new(metrics.len()),
             metrics,
+            recorder,
             inbound: senders,
             identity: Identity { gateway: identity.gateway, target: identity.target },
             drain: Drain::default(),
             pause_max: Duration::from_secs(config.pause_seconds),
             redirects: config.redirect.clone(),
+            serves_clients: config.serve_clients,
             http_proxy: config.http_proxy,
             disks_encrypted: config.disks_encrypted,
             default_cors: config.default_cors.clone(),
@@ -247,6 +261,7 @@ impl Node {
             _certificates: certificates,
             _issuers: issuers,
             _audit: audit,
+            usage,
             stop_signals,
             _locks: locks,
             config,
@@ -319,7 +334,9 @@ impl Node {
             shared.disks.close_by(end - STOP_MAX / 4);
             shared.drain.begin(drain);
         }
-        let Self { shards, control, disk_manager, walker, origins, transformers, _locks: locks, .. } = self;
+        let Self {
+            shards, control, disk_manager, walker, origins, transformers, usage, _locks: locks, ..
+        } = self;
         // The order matters: each part has channels to the parts after it, and those end when the channels
         // are closed.
         let in_time = [
@@ -335,6 +352,7 @@ impl Node {
             ends_by("walker", end - STOP_MAX / 8, move || {
                 walker.into_iter().for_each(|walker| joined("walker", walker.join()));
             }),
+            ends_by("daily totals", end, move || joined("usage", usage.join())),
         ];
         if in_time.contains(&false) {
             // Threads still use the disks. Keep the locks, so that no other node can take the disks before
@@ -418,6 +436,7 @@ pub(crate) fn control_config(config: &NodeConfig) -> Result<ControlConfig, NodeE
     };
     let member = MemberConfig {
         domain: config.domain.clone(),
+        is_ephemeral: config.ephemeral,
         roles: config.role,
         intent: config.intent()?,
         gateway: id("gateway_id", &config.gateway_id)?,
@@ -426,7 +445,8 @@ pub(crate) fn control_config(config: &NodeConfig) -> Result<ControlConfig, NodeE
         intra_data: intra(&config.advertise.intra_data, config.intra_data),
         ..MemberConfig::new(config.dir.join(STATE_DIR), public.clone())
     };
-    let (openers, replaces_predecessors) = (keys::openers(config)?, config.replace_predecessor);
+    let (openers, replaces_predecessors) =
+        (keys::openers(config)?, config.replace_predecessor || config.ephemeral);
     let login = config.auth.providers.iter().find_map(crate::ProviderConfig::login);
     let stale_max = (config.stale_seconds > 0).then(|| Duration::from_secs(config.stale_seconds));
     Ok(ControlConfig {

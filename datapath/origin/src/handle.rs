@@ -12,6 +12,7 @@ use futures_channel::oneshot;
 use futures_util::FutureExt;
 use weir_threads::Place;
 use weir_types::limits::{ORIGIN_CALLS_WAITING_MAX, ORIGIN_RANGE_BYTES};
+use weir_types::meter::{self, Cause, Meter};
 use weir_types::{Bucket, ObjectName, OriginKind, Provider, RangeSpec, VersionsPage, VersionsQuery};
 
 use crate::backend::{Accepts, Backend, Clients, Kinds, Listed};
@@ -110,7 +111,10 @@ impl<T> Future for Call<T> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         match &mut self.0 {
-            Ok(receiver) => receiver.poll_unpin(cx).map(|answer| answer.unwrap_or(Err(OriginError::Stopped))),
+            Ok(receiver) => match receiver.poll_unpin(cx) {
+                Poll::Ready(answer) => Poll::Ready(answer.unwrap_or(Err(OriginError::Stopped))),
+                Poll::Pending => meter::blocked(Cause::Origin, ""),
+            },
             Err(refusal) => Poll::Ready(Err(refusal.take().unwrap_or(OriginError::Stopped))),
         }
     }
@@ -333,6 +337,11 @@ impl OriginsHandle {
         self.shared.kinds.silent()
     }
 
+    /// The URLs of the origins that returned server errors to their last requests, with the statuses.
+    pub fn failing(&self) -> std::collections::BTreeMap<String, String> {
+        self.shared.kinds.shared.problems.failing.now()
+    }
+
     /// The URLs of the origins for which this node has no valid credentials, with the causes.
     pub fn unauthenticated(&self) -> std::collections::BTreeMap<String, String> {
         self.shared.kinds.shared.problems.unauthenticated.now()
@@ -377,6 +386,7 @@ impl OriginsHandle {
         if waiting >= shared.calls_max {
             return Call(Err(Some(OriginError::Busy { waiting })));
         }
+        meter::with(Meter::note_origin_call);
         let (mut sender, receiver) = oneshot::channel();
         let threads = &shared.kinds.shared.threads;
         let runtime = if spreads { threads.next() } else { threads.near() };

@@ -10,6 +10,7 @@ use futures_channel::{mpsc, oneshot};
 use futures_util::{Stream, StreamExt};
 use sha2::{Digest as _, Sha256};
 use weir_types::limits::ORIGIN_CHUNK_BYTES_MAX;
+use weir_types::meter::{self, Cause};
 use weir_types::{ByteRange, RangeSpec};
 
 use crate::{OriginError, OriginObject};
@@ -94,12 +95,13 @@ impl Stream for Chunks {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let item = match self.receiver.poll_next_unpin(cx) {
-            Poll::Pending => return Poll::Pending,
+            Poll::Pending => return meter::blocked(Cause::Origin, ""),
             Poll::Ready(item) => item,
         };
         match item {
             Some(Ok(chunk)) => {
                 self.left -= chunk.len() as u64;
+                meter::with(|meter| meter.facts.own.origin_bytes += chunk.len() as u64);
                 self.demand.taken.fetch_add(chunk.len() as u64, Ordering::Relaxed);
                 if self.left == 0 {
                     self.alive = None;

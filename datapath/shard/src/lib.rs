@@ -15,6 +15,7 @@
 //! | `task` | work from other threads |
 //! | `shard` | the state of a shard |
 //! | `link` | the pool of connections to other nodes |
+//! | `records` | the records of requests |
 //! | `fail` | errors |
 //!
 //! A shard owns its connections, buffers and rings. The only mutable state that it shares with other shards
@@ -33,6 +34,7 @@ mod link;
 mod metrics;
 pub mod object;
 pub mod peers;
+pub mod records;
 pub mod relay;
 mod server;
 mod shard;

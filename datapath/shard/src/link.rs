@@ -300,6 +300,7 @@ impl Link {
         let end = self.conn.handle.now() + within;
         loop {
             if let Some(reply) = parse_reply(self.conn.pending(), &mut self.slots)? {
+                crate::records::peer::read_response(self.fields(&reply));
                 return Ok(reply);
             }
             let left = end.saturating_duration_since(self.conn.handle.now());

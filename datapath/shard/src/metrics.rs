@@ -42,6 +42,10 @@ impl Op {
         (Self::Multipart, "multipart"),
         (Self::Control, "control"),
     ];
+
+    pub(crate) fn name(self) -> &'static str {
+        Self::ALL[self as usize].1
+    }
 }
 
 /// Upper bounds of the classes of the latency histogram, in microseconds. They range from an object in memory to a
@@ -91,7 +95,7 @@ fn add(counter: &AtomicU64, more: u64) {
     counter.store(counter.load(Relaxed).wrapping_add(more), Relaxed);
 }
 
-fn is_redirect(status: u16) -> bool {
+pub(crate) fn is_redirect(status: u16) -> bool {
     matches!(status, 301 | 302 | 307 | 308 | 421)
 }
 
@@ -223,6 +227,12 @@ impl Default for ShardMetrics {
 }
 
 impl ShardMetrics {
+    /// Counts bytes of a response's body, also in the record of its request.
+    pub fn record_sent(&self, bytes: u64) {
+        add(&self.bytes_out, bytes);
+        crate::records::note::sent(bytes);
+    }
+
     /// Counts one answered request. The bytes of its body were added to `bytes_out` just before.
     pub fn record(&self, op: Op, status: u16, took: Duration) {
         let (m, nanos) = (&self.ops[op as usize], took.as_nanos() as u64);

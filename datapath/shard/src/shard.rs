@@ -1,5 +1,6 @@
 //! The state that a shard's requests use. It holds the caches of the layers above, but calls none of them.
 
+mod metered;
 mod own;
 mod repeats;
 mod tickets;
@@ -37,6 +38,7 @@ use crate::metrics::ShardMetrics;
 use crate::object::opened::OpenCache;
 use crate::object::partial::Partials;
 use crate::object::routes::Routes;
+use crate::records::Recorder;
 use repeats::Repeats;
 pub(crate) use tickets::Ticket;
 use tickets::Tickets;
@@ -176,6 +178,8 @@ pub struct Shared {
     pub loads: Loads,
     /// Counters of each shard.
     pub metrics: Vec<Arc<ShardMetrics>>,
+    /// The records of requests.
+    pub recorder: Arc<Recorder>,
     /// Sends messages to each shard.
     pub inbound: Vec<Sender<Inbound>>,
     /// The node's IDs.
@@ -189,6 +193,8 @@ pub struct Shared {
     pub s3_domain: String,
     /// The clients of the S3 and hub APIs that may be redirected.
     pub redirects: weir_auth::Redirects,
+    /// See [`Shard::front`].
+    pub serves_clients: bool,
     /// Whether the operator has stated that the disks are encrypted.
     pub disks_encrypted: bool,
     /// The CORS rule of buckets that have none of their own.
@@ -292,6 +298,11 @@ fn loopback(shared: Arc<Shared>) -> Loopback {
 }
 
 impl Shard {
+    /// The ID under which this process redirects AIS clients. `None` for a target that expects them to ask a gateway.
+    pub fn front<'v>(&self, view: &'v ClusterView) -> Option<&'v NodeId> {
+        view.me.gateway.as_ref().or(view.me.target.as_ref().filter(|_| self.shared.serves_clients))
+    }
+
     pub(crate) fn new(config: &ShardConfig, handle: &Handle, shared: Arc<Shared>, volumes: Volumes) -> Self {
         let (index, reading) = (config.index, config.reading);
         let route_bytes = reading.hot_bytes / 8;

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use futures_channel::oneshot;
 use futures_util::FutureExt as _;
 use futures_util::future::Shared;
+use weir_types::meter::{self, Cause};
 
 use crate::answers::Subject;
 use crate::cache::{Cache, Moment, Name};
@@ -47,7 +48,7 @@ pub(crate) async fn once(
             }
         };
         // If the other caller went away before its result, the loop takes over.
-        match running.await {
+        match meter::waiting(Cause::Origin, "", running).await {
             Ok(said) if began >= earliest || injected(Bug::EarlierCheckJoined) => return said,
             _ => {}
         }

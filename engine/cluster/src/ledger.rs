@@ -161,6 +161,13 @@ impl Ledger {
         Err(((batch - pace.credit) / allowed).ceil().clamp(1.0, 60.0) as u32)
     }
 
+    /// Gives a caller one request of its rate back.
+    pub fn refund(&self, caller: &str) {
+        if let Some(pace) = self.callers.lock().get_mut(caller) {
+            pace.credit += 1.0;
+        }
+    }
+
     /// The number of requests of each caller since the last call of this function.
     pub fn take_asked(&self) -> BTreeMap<String, u32> {
         let mut callers = self.callers.lock();

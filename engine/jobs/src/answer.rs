@@ -128,6 +128,10 @@ impl PeerService {
                 let answer = links::forward(&self.raft, &to, &call).await;
                 answer.unwrap_or_else(|error| PeerAnswer::Failed(error.to_string()))
             }
+            PeerCall::StoreDays(copies) => {
+                backend.records()?.store_days(copies);
+                PeerAnswer::Done
+            }
             PeerCall::Space => PeerAnswer::Space(backend.mountpaths().await?),
             PeerCall::Own { bucket, name, index } => {
                 self.raft.await_applied(index).await?;

@@ -11,6 +11,7 @@ use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
 
+use weir_types::meter;
 use weir_types::{Absent, Class, Classified, Upstream};
 
 use crate::writer::Body;
@@ -345,7 +346,7 @@ where
             state.waiters
         });
         state.wakers.insert(key, cx.waker().clone());
-        Poll::Pending
+        meter::blocked(meter::Cause::Download, "")
     }
 }
 

@@ -19,6 +19,7 @@ mod names;
 mod origins;
 mod sizes;
 mod tls;
+mod usage;
 mod write_back;
 
 pub use access::*;
@@ -39,6 +40,7 @@ pub use names::*;
 pub use origins::*;
 pub use sizes::*;
 pub use tls::*;
+pub use usage::*;
 pub use write_back::*;
 
 /// Longest object name in bytes. S3 sets this limit; it holds for both APIs.
@@ -200,8 +202,8 @@ pub const SIGNATURE_SKEW_SECONDS_MAX: u64 = 15 * 60;
 pub const PRESIGNED_SECONDS_MAX: u64 = 7 * 24 * 3600;
 /// Seconds that a bearer token may be valid: 90 days, as in AIS's AuthN.
 pub const TOKEN_SECONDS_MAX: u64 = 90 * 24 * 3600;
-/// Bytes of one bearer token.
-pub const TOKEN_BYTES_MAX: usize = 8 << 10;
+/// Bytes of one bearer token, as for `WebIdentityToken` in STS. It fits into [`HEAD_BYTES_MAX`].
+pub const TOKEN_BYTES_MAX: usize = 20_000;
 /// Shortest key for tokens in bytes. HS256 is only as strong as its key.
 pub const TOKEN_KEY_BYTES_MIN: usize = 16;
 

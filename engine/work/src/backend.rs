@@ -34,6 +34,11 @@ pub trait Backend: Objects + Repairs + Host + 'static {
         Err(unsupported("write-back"))
     }
 
+    /// The records of requests.
+    fn records(&self) -> Result<&dyn crate::Records, Error> {
+        Err(unsupported("recording requests"))
+    }
+
     /// The queues with the events of origins.
     fn queues(&self) -> Option<&dyn Queues> {
         None

@@ -13,6 +13,7 @@ mod mountpaths;
 mod objects;
 pub mod peer;
 mod pieces;
+mod records;
 mod remote;
 mod repairs;
 mod state;
@@ -30,6 +31,7 @@ pub use mountpaths::{
 };
 pub use objects::{LocalPage, Objects, Place, Read, Upload};
 pub use pieces::{Contents, MakeCall, Missing, ReadCall, ReadWhat};
+pub use records::Records;
 pub use remote::{FetchReport, Queues, Remote, RemoteEntry, RemoteOrigin, RemotePage, RemoteQuery};
 pub use repairs::Repairs;
 pub use state::KeyState;

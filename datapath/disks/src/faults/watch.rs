@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use slab::Slab;
 use weir_store::{DiskSample, Stall, StoreError};
 use weir_types::limits::{DISK_MARK_TICKS, DISK_SUSPECT_TICKS};
+use weir_types::meter::{self, Cause};
 
 use super::space::Shortage;
 
@@ -141,7 +142,7 @@ impl DiskWatch {
                     entry = Some(Entry(stripe, stripe.0.lock().insert(Waiter { wait, since, waker })));
                 }
             }
-            Poll::Pending
+            meter::blocked(Cause::Disk, &self.path)
         })
     }
 

@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use weir_ring::{Fd, sys};
 use weir_types::limits;
+use weir_types::meter::{self, Cause};
 
 /// Transfers up to this size are not limited, in bytes.
 const SMALL_BYTES_MAX: usize = 64 << 10;
@@ -204,12 +205,12 @@ impl<'r> Future for Wait<'r> {
             None => {
                 self.ticket = Some(state.first + state.waiting.len() as u64);
                 state.waiting.push_back(Some((bytes, cx.waker().clone())));
-                return Poll::Pending;
+                return meter::blocked(Cause::Disk, "");
             }
             Some(ticket) => {
                 if let Some(place) = state.place(ticket) {
                     *place = Some((bytes, cx.waker().clone()));
-                    return Poll::Pending;
+                    return meter::blocked(Cause::Disk, "");
                 }
             }
         }

@@ -16,6 +16,7 @@ use std::sync::atomic::AtomicBool;
 use weir_ring::{DiskRing, Fd, Handle, sys};
 use weir_store::{Access, DirEntry, Disk, DiskError, DiskErrorKind, DiskPath, EntryKind, FileStat, Space};
 use weir_types::limits;
+use weir_types::meter::{self, Cause};
 
 use crate::faults::{DiskWatch, Wait};
 use crate::handles::SpareRings;
@@ -205,7 +206,11 @@ impl Disk for RingDisk {
 
     async fn buffer(&self, bytes: usize) -> Result<RingBuf, DiskError> {
         let pool = self.0.handle.buffers();
-        let mut buf = if bytes <= pool.buffer_bytes() { pool.take().await } else { pool.heap(bytes) };
+        let mut buf = if bytes <= pool.buffer_bytes() {
+            meter::waiting(Cause::Limit, "", pool.take()).await
+        } else {
+            pool.heap(bytes)
+        };
         buf.set_len(0);
         Ok(RingBuf(buf))
     }

@@ -1,7 +1,7 @@
 //! The AIS API: the gate admits a request, the router parses it, the permit for its bucket is checked, and a
 //! handler answers it.
 
-pub(crate) mod announced;
+mod announced;
 pub(crate) mod append;
 mod audited;
 pub(crate) mod batch;
@@ -39,6 +39,7 @@ use weir_shard::object::moves;
 use weir_shard::object::place::{Located, Place, PlaceError, There};
 use weir_shard::peers::stand_in::is_allowed;
 use weir_shard::peers::{Intent, is_reachable};
+use weir_shard::records::note;
 use weir_shard::relay::{Around, Held};
 use weir_shard::{ControlOp, Failure, Op, Side, Transforming};
 use weir_types::{Access, Bucket, Checksum, ChecksumKind, ObjectName};
@@ -52,7 +53,7 @@ pub(crate) struct Ais<'r, 'h> {
 }
 
 /// Serves one AIS request. A process that is both gateway and target serves the names that its target owns,
-/// and never redirects to itself.
+/// and redirects to itself only in [`announced`].
 pub(crate) async fn serve(
     request: &Request<'_>,
     conn: &mut Conn,
@@ -60,7 +61,9 @@ pub(crate) async fn serve(
 ) -> Result<Handled, ConnError> {
     let grant = match redirect::vouched(request).unwrap_or_else(|| request.admit()) {
         Ok(grant) => grant,
-        Err(denied) => return refuse(request, conn, Op::Control, AisError::of(denied).into()).await,
+        Err(denied) => {
+            return refuse(request, conn, kind_of_refused(&request.head), AisError::of(denied).into()).await;
+        }
     };
     let head = &request.head;
     if grant.body_rule().is_aws_chunked() {
@@ -96,6 +99,9 @@ pub(crate) async fn serve(
         {
             Err(error.into())
         }
+        _ if let Some(answer) = announced::redirect(request, conn, &op) => {
+            return request.answer(conn, kind, answer).await;
+        }
         AisOp::Object { bucket, object, op, marker } => {
             let is_read = stand_in::can_answer(&op) && ais.mount_field(CHECK_HEADER).is_none();
             let intent = if is_read { Intent::Read } else { Intent::AtOwner };
@@ -109,6 +115,13 @@ pub(crate) async fn serve(
     match done {
         Ok(handled) => Ok(handled),
         Err(refusal) => refuse(request, conn, kind, refusal).await,
+    }
+}
+
+fn kind_of_refused(head: &weir_http::Head<'_>) -> Op {
+    match batch::claims(head.path) {
+        true => Op::Get,
+        false => weir_ais::route(head.method, head.path, head.query).map_or(Op::Control, |op| kind(&op)),
     }
 }
 
@@ -357,6 +370,9 @@ impl Ais<'_, '_> {
             Some(_) => shard.place_under(view.clone(), bucket, name, permit),
             None => shard.place(bucket, name, permit).await,
         };
+        if matches!(placed, Ok(_) | Err(PlaceError::Elsewhere(_))) {
+            note::bucket(bucket);
+        }
         match placed {
             Ok(place) => {
                 if place.bucket.is_remote() && self.request.head.refuses_caches() {
@@ -397,10 +413,14 @@ impl Ais<'_, '_> {
         if self.request.is_audited() {
             audited::note(self.request, &bytes);
         }
+        let creates_key = audited::creates_key(&op);
         let with_members = listing::WithMembers::read(&op, &bytes);
         let answered = self.request.control(ControlOp::Ais(Box::new(op)), self.grant.clone(), bytes).await;
         let busy = || AisError::Unavailable { what: "the control core's queue is full".into(), retry_s: 1 };
         let mut answer = answered.ok_or_else(busy)?;
+        if creates_key && self.request.is_audited() {
+            audited::note_key(self.request, &answer.body);
+        }
         if let Some(wanted) = with_members.filter(|_| answer.status == 200) {
             answer = Box::pin(self.add_members(wanted, answer)).await?;
         }

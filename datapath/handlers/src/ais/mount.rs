@@ -12,6 +12,7 @@ use weir_shard::http::answer::Answer;
 use weir_shard::http::request::Handled;
 use weir_shard::object::place::{Located, Place};
 use weir_shard::object::{latest, moves, outage, pass, put};
+use weir_shard::records::note;
 use weir_shard::relay::spread;
 use weir_shard::{Failure, Op};
 use weir_store::{Condition, Record, Terms};
@@ -124,6 +125,10 @@ impl Ais<'_, '_> {
             identified(Answer::new(200), &record).header(mount::SIZE_HEADER, record.size.to_string());
         answer.write_head(&mut head, Method::Get, &shard.date(), self.request.keep.into());
         conn.send_with_file(&head, &file).await?;
+        note::sent(record.size);
+        if matches!(located, Located::There(owner) if owner.bucket.is_remote()) {
+            note::kept_file(record.size);
+        }
         Ok(Handled { op: Op::Get, status: 200, broken: false })
     }
 

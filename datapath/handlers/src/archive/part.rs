@@ -1,7 +1,6 @@
 //! The bytes of an object or of a member, ready to be sent or read.
 
 use std::rc::Rc;
-use std::sync::atomic::Ordering::Relaxed;
 
 use weir_archive::{ArchiveError, Codec, zip};
 use weir_conn::{Conn, spare};
@@ -181,7 +180,7 @@ impl Part {
             }
             (done, _) => done.map_err(unpack::failure),
         };
-        shard.metrics.bytes_out.fetch_add(out.sent, Relaxed);
+        shard.metrics.record_sent(out.sent);
         done
     }
 
@@ -196,7 +195,7 @@ impl Part {
         if let Some(segment) = self.alone(shard, place).await {
             let sent = conn.send_two(&head, &segment).await;
             segment.recycle();
-            shard.metrics.bytes_out.fetch_add(self.size, Relaxed);
+            shard.metrics.record_sent(self.size);
             return sent.map_err(|error| Unsent { error: Failure::from(error).into(), head_left: true });
         }
         if let Some(range) = self.plain() {
@@ -211,7 +210,7 @@ impl Part {
             Ok(()) => out.flush().await.map_err(MemberError::from),
             Err(error) => Err(error),
         };
-        shard.metrics.bytes_out.fetch_add(out.sent, Relaxed);
+        shard.metrics.record_sent(out.sent);
         done.map_err(|error| Unsent { error, head_left: out.head_left() })
     }
 

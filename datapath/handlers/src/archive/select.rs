@@ -123,7 +123,7 @@ impl Selection<'_> {
     pub(crate) async fn send(&self, conn: &Conn, place: &Place, head: Vec<u8>) -> Result<(), Unsent> {
         let mut out = Outgoing::new(conn, head);
         let done = self.send_steps(&mut out, place).await;
-        self.archive.shard.metrics.bytes_out.fetch_add(out.sent, std::sync::atomic::Ordering::Relaxed);
+        self.archive.shard.metrics.record_sent(out.sent);
         done.map_err(|error| Unsent { error, head_left: out.head_left() })
     }
 

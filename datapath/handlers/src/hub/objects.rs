@@ -14,6 +14,7 @@ use weir_shard::http::request::{HUB_PATH, Handled, Request};
 use weir_shard::object::place::{Located, Place, PlaceError, There};
 use weir_shard::object::{get, latest};
 use weir_shard::peers::{self, Failover, Intent, LinkError};
+use weir_shard::records::note;
 use weir_shard::relay::spread;
 use weir_shard::relay::{Mode, Payload, Relay};
 use weir_shard::{Failure, Op, Side};
@@ -156,6 +157,7 @@ impl Hub<'_, '_> {
         let is_spare = bucket != hub::GATED && self.request.shard.view().is_finalized();
         let token = if is_spare { self.token.as_ref() } else { self.lent_for(head) };
         let mut object = Object::new(bucket, &name, token)?;
+        note::bucket(&object.bucket);
         if bucket != hub::GATED && self.grant.require_object(Access::GET, &object.bucket, &name).is_ok() {
             // Each caller has its own share of the relays.
             object.grant = self.grant.clone();
@@ -225,6 +227,7 @@ impl Hub<'_, '_> {
     /// Answers a GET or HEAD of an object of this node.
     async fn send(&self, conn: &mut Conn, place: &Place) -> Result<Handled, Refusal> {
         let (shard, head) = (self.request.shard, &self.request.head);
+        note::bucket(&place.bucket);
         let commit =
             place.name.as_str().split(['@', '/']).find(|part| hub::is_commit(part)).unwrap_or_default();
         let etag = |record: &Record| {

@@ -32,6 +32,7 @@ use weir_shard::object::moves::{self, Fate};
 use weir_shard::object::place::{Located, Place, PlaceError, There};
 use weir_shard::object::{transform, uploads};
 use weir_shard::peers::{Intent, stand_in};
+use weir_shard::records::note;
 use weir_shard::relay::{Around, Held, Mode, Payload, Relay};
 use weir_shard::{Failure, Op, Side};
 use weir_types::policy::Need;
@@ -75,7 +76,13 @@ async fn admit_and_serve(
 ) -> Result<Handled, ConnError> {
     match request.admit() {
         Ok(grant) => serve_admitted(request, grant, conn, body).await,
-        Err(denied) => refuse(request, conn, Op::Control, S3Error::of(denied).into()).await,
+        Err(denied) => {
+            let kind = match weir_s3::route(&request.head, &request.shard.s3) {
+                Ok(S3Op::Object { op, .. }) => nature(&op).0,
+                _ => Op::Control,
+            };
+            refuse(request, conn, kind, S3Error::of(denied).into()).await
+        }
     }
 }
 
@@ -195,6 +202,7 @@ impl<'h> S3<'_, 'h> {
             let _may_look = self.permit(needed, &unknown, key)?;
             return Err(S3Error::no_such_bucket(bucket.as_str()).into());
         };
+        note::bucket(&found);
         let permit = self.permit(needed, &found, key)?;
         let placed = match self.request.held() {
             Some(_) => shard.place_under(shard.view(), &found, key, permit),

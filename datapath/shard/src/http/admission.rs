@@ -7,6 +7,7 @@ use weir_s3::form::Signed;
 use weir_types::policy::Policy;
 
 use crate::http::request::Request;
+use crate::records::peer::{CLIENT_HEADER, read_client};
 use crate::shard::Side;
 
 /// The path of the live page.
@@ -22,6 +23,12 @@ impl Request<'_> {
                 now_ns / 1_000_000,
                 self.proof,
             )?;
+            // A node of release 0.4.0 would relay a client's own field of this name.
+            if let Some(client) =
+                self.head.header(CLIENT_HEADER).filter(|_| shard.shared.view.load().is_finalized())
+            {
+                read_client(client);
+            }
             return Ok(match received.facts {
                 Some(facts) => received.grant.under(shard.view(), facts),
                 None => received.grant,
@@ -53,7 +60,7 @@ impl Request<'_> {
             // The policy may not fit into a URL.
             || grant.session_policy().is_some()
             // Each use of a ticket counts, so the read would count twice.
-            || view.budgets.rate(grant.principal().name()).is_some()
+            || self.shard.has_rate_limit(grant)
             // Some clients set this header when they follow, which could change the verdict.
             || view.documents.tested().is_some_and(|tested| tested.contains("referer"));
         (!stays).then_some(grant)
@@ -97,13 +104,13 @@ impl Request<'_> {
             return grant;
         }
         let tested = of_buckets.into_iter().flatten().chain(of_session.into_iter().flat_map(Policy::tested));
-        let kind = (self.shard.shared.tls.is_some(), self.is_s3());
+        let kind = (self.source().is_secure, self.is_s3());
         let facts = Facts::of(&self.head, &self.arrival(now_ns()), kind, tested);
         grant.under(view, facts)
     }
 
     fn arrival(&self, now_ns: u64) -> Arrival {
-        Arrival { peer: self.peer.ip(), now: now_ns / 1_000_000_000 }
+        Arrival { peer: self.client(), now: now_ns / 1_000_000_000 }
     }
 
     fn count(&self, grant: Grant, now_ns: u64) -> Result<Grant, Denied> {
@@ -111,7 +118,7 @@ impl Request<'_> {
         if self.may_miss_revocations() && !self.is_monitoring() {
             return Err(Denied::Lagging);
         }
-        self.shard.pace(&grant, now_ns)?;
+        self.pace_at(&grant, now_ns)?;
         Ok(self.under_policies(grant))
     }
 

@@ -58,6 +58,7 @@ impl Answer {
     pub async fn send(&self, conn: &Conn, method: Method, date: &str, keep: bool) -> Result<(), ConnError> {
         let mut out = Vec::with_capacity(512 + self.body.len());
         self.write_head(&mut out, method, date, keep);
+        crate::records::peer::add_costs(&mut out);
         // A head alone needs neither a buffer nor a turn of the ring.
         if self.body.is_empty() { conn.send_two(&out, &[]).await } else { conn.send_bytes(&out).await }
     }

@@ -2,23 +2,26 @@
 
 use std::cell::Cell;
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use weir_auth::{Denied, Grant, INDEX_HEADER, Proof, Shares};
+use weir_auth::{Denied, Grant, INDEX_HEADER, Proof, Shares, Source};
 use weir_conn::{Conn, ConnError};
 use weir_disks::committer::now_ns;
-use weir_http::{FieldLines, Head, ResponseHead};
+use weir_http::{FieldLines, Head, Method, ResponseHead};
 use weir_types::limits;
+use weir_types::meter::{self, CacheResult, Meter};
 
 use crate::fail::Failure;
 use crate::http::answer::{Answer, add_field};
 use crate::http::audit::Trail;
 use crate::http::body::NextRequest;
 use crate::http::fields::{HELD_HEADER, MAP_HEADER};
-use crate::metrics::Op;
+use crate::metrics::{Op, is_redirect};
+use crate::records::note;
+use crate::records::peer::{CACHE_STATUS, cache_status};
 use crate::shard::{ControlCall, ControlOp, ControlReply, STALE_HEADER, Shard, Side, Ticket};
 
 /// The beginning of the routes that stand in for the Hugging Face hub. No bucket can have the name `v1`.
@@ -32,7 +35,7 @@ pub struct Request<'r> {
     pub shard: &'r Rc<Shard>,
     /// The request without its body.
     pub head: Head<'r>,
-    /// Address of the client, or of the node that relays for it.
+    /// The socket's peer: the client, a proxy, or a node that relays. See [`Request::client`].
     pub peer: SocketAddr,
     /// The listener that accepted its connection.
     pub side: Side,
@@ -81,11 +84,25 @@ pub struct Handled {
 }
 
 impl Request<'_> {
-    /// The scheme with which the client has reached the cluster.
+    /// The client and its connection, as far as trusted proxies tell. For a relayed request, that is the relaying node.
+    pub fn source(&self) -> Source {
+        let (address, is_secure) = (self.peer.ip(), self.shard.shared.tls.is_some());
+        match self.side {
+            Side::Public => self.shard.gate.source(&self.head, address, is_secure),
+            Side::Peers => Source { address, is_secure, is_forwarded: false },
+        }
+    }
+
+    /// The address of [`Request::source`].
+    pub fn client(&self) -> IpAddr {
+        self.source().address
+    }
+
+    /// The scheme for URLs in the response. They affect only the sender, so an untrusted one may ask for HTTPS too.
     pub fn scheme(&self) -> &'static str {
-        let is_forwarded =
+        let claims_https =
             self.head.header("x-forwarded-proto").is_some_and(|scheme| scheme.eq_ignore_ascii_case("https"));
-        if self.shard.shared.tls.is_some() || is_forwarded { "https" } else { "http" }
+        if claims_https || self.source().is_secure { "https" } else { "http" }
     }
 
     /// The request's number, as clients and logs see it.
@@ -127,11 +144,18 @@ impl Request<'_> {
 
     /// Counts the request towards its caller's rate limit, although [`Request::admit`] did not make its grant.
     pub fn pace(&self, grant: &Grant) -> Result<(), Denied> {
-        self.shard.pace(grant, now_ns())
+        self.pace_at(grant, now_ns())
     }
 
-    /// Notes the caller for the audit log.
+    pub(crate) fn pace_at(&self, grant: &Grant, now_ns: u64) -> Result<(), Denied> {
+        self.shard
+            .pace(grant, now_ns)
+            .inspect_err(|_| _ = meter::with(|meter| meter.facts.is_throttled = true))
+    }
+
+    /// Notes the caller for the request's record and the audit log.
     pub fn note_caller(&self, grant: &Grant) {
+        note::caller(grant);
         if self.is_audited() {
             self.trail.note_caller(grant);
         }
@@ -181,6 +205,19 @@ impl Request<'_> {
         self.shard.shared.lease.stale_since(self.began, Instant::now()).map(|over| over.as_millis())
     }
 
+    /// How the cache has served the request, if that reads one remote object and gets this status.
+    pub(crate) fn cache_result(&self, meter: &Meter, status: u16) -> Option<CacheResult> {
+        let is_read = matches!(self.head.method, Method::Get | Method::Head) && !meter.facts.is_batch;
+        let is_final = status != 204 && !is_redirect(status);
+        meter
+            .cache_result()
+            .filter(|result| is_read && is_final && (status < 400 || *result == CacheResult::Miss))
+    }
+
+    fn cache_status(&self, status: u16) -> Option<&'static str> {
+        meter::with(|meter| self.cache_result(meter, status))?.map(cache_status)
+    }
+
     /// Adds [`Request::more_fields`] to an answer, and tells a client if its map is old.
     pub(crate) fn add_more_fields(&self, head: &mut ResponseHead<'_>) {
         if let Some(lines) = self.more_fields {
@@ -191,9 +228,12 @@ impl Request<'_> {
         }
     }
 
-    /// Adds the fields of an answer that this node makes: [`Request::more_fields`], and [`STALE_HEADER`] if it may be stale.
+    /// Adds the fields of an answer that this node makes: [`Request::more_fields`], `Cache-Status`, and [`STALE_HEADER`] if it may be stale.
     pub fn add_own_fields(&self, head: &mut ResponseHead<'_>) {
         self.add_more_fields(head);
+        if let Some(status) = self.cache_status(200) {
+            add_field(head, CACHE_STATUS, status);
+        }
         if let Some(millis) = self.stale_millis() {
             add_field(head, STALE_HEADER, millis);
         }
@@ -224,6 +264,9 @@ impl Request<'_> {
         answer
             .headers
             .extend(self.newer_map().map(|version| (weir_types::MAP_HEADER.into(), version.to_string())));
+        answer
+            .headers
+            .extend(self.cache_status(answer.status).map(|status| (CACHE_STATUS.into(), status.into())));
         if answer.close {
             self.close_after_answer();
         }

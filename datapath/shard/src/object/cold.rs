@@ -19,6 +19,7 @@ use crate::fail::Failure;
 use crate::object::latest;
 use crate::object::place::{Place, There};
 use crate::object::remote_key::RemoteKey;
+use crate::records::note;
 use crate::shard::Shard;
 pub use version::is_same;
 
@@ -144,7 +145,9 @@ pub(crate) async fn head_origin(shard: &Shard, place: &Place) -> Result<Arc<Reco
 /// The metadata of an object that the node has no copy of. It may be a remembered answer.
 pub(crate) async fn metadata(shard: &Shard, place: &Place) -> Result<Arc<Record>, Failure> {
     origins(shard, place)?;
-    read::metadata(&RemoteKey::new(shard, place)).await
+    let record = read::metadata(&RemoteKey::new(shard, place)).await?;
+    note::lookup(&place.bucket, weir_types::meter::with(|meter| meter.facts.used_origin) == Some(false));
+    Ok(record)
 }
 
 /// The object's tags, as its origin has them. They can change there without a new ETag, so the cached copy

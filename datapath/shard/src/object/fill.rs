@@ -83,7 +83,8 @@ fn start_for(
 ) -> Started {
     let (flight, (give, unkept)) = (lead.flight().clone(), oneshot::channel());
     let (owner, place) = (shard.clone(), place.clone());
-    if shard.handle.spawn(async move { fill(&owner, &place, lead, begun, give, reason).await }).is_err() {
+    let task = shard.subtask(async move { fill(&owner, &place, lead, begun, give, reason).await });
+    if shard.handle.spawn(task).is_err() {
         tracing::warn!("too many tasks: a cold read is not cached");
     }
     Started { flight, unkept }

@@ -19,6 +19,7 @@ use crate::object::opened::{self, Opened};
 use crate::object::place::Place;
 use crate::object::remote_key::RemoteKey;
 use crate::object::{cold, get, moves, partial, version};
+use crate::records::note;
 use crate::shard::Shard;
 use crate::task::Task;
 
@@ -76,7 +77,8 @@ pub async fn in_cluster(shard: &Shard, place: &Place) -> Result<Option<Found>, F
 
 /// The pending object, or else a whole cached one whose metadata the request may get.
 pub async fn within_age(shard: &Shard, place: &Place) -> Result<Option<Found>, Failure> {
-    Ok(existing(place, resolve(&RemoteKey::new(shard, place), Lookup::FRESH).await?)?.complete())
+    let found = existing(place, resolve(&RemoteKey::new(shard, place), Lookup::FRESH).await?)?.complete();
+    Ok(found.inspect(|_| note::lookup(&place.bucket, true)))
 }
 
 /// The object's metadata, from this node or from its origin.
@@ -87,6 +89,7 @@ pub async fn record(shard: &Shard, place: &Place) -> Result<Arc<Record>, Failure
     let state = existing(place, resolve(&RemoteKey::new(shard, place), Lookup::FRESH).await?)?;
     if matches!(state, Resolved::Whole(_) | Resolved::Partial(_)) {
         super::counts::head(shard, place);
+        note::lookup(&place.bucket, true);
     }
     match state {
         Resolved::Pending((opened, _), _) | Resolved::Whole((opened, _)) => {

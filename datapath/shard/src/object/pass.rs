@@ -25,6 +25,7 @@ use crate::fail::Failure;
 use crate::object::latest;
 use crate::object::place::Place;
 use crate::object::{cold, counts, fill, get, room};
+use crate::records::note;
 use crate::shard::Shard;
 use known::KnownVersions;
 
@@ -86,10 +87,10 @@ pub(crate) fn prepare(shard: &Rc<Shard>, digest: u64, work: impl Future<Output =
         drop(preparing);
         let turn = Turn(shard.clone(), digest);
         // Without room for the task, the mount goes on reading by requests.
-        let _ = shard.handle.spawn(async move {
+        let _ = shard.handle.spawn(shard.subtask(async move {
             work.await;
             drop(turn);
-        });
+        }));
     }
 }
 
@@ -123,8 +124,8 @@ pub async fn own(
     let file = verified(shard, place, object, pass).await;
     if file.is_some() && pass != Pass::Later && place.bucket.is_remote() {
         room::note_read(shard, place);
-        let hit = if is_warm { record.size } else { 0 };
-        counts::read(shard, place, hit, record.size - hit);
+        note::lookup(&place.bucket, is_warm);
+        counts::read(shard, place, record.size, is_warm);
     }
     Ok(file.map(|file| (file, record)))
 }

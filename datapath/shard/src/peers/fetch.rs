@@ -12,7 +12,9 @@ use weir_disks::committer::now_ns;
 use weir_etl::EtlError;
 use weir_http::{Framing, HttpError, Method, Reply, RequestHead};
 use weir_store::{Record, StoreError};
-use weir_types::{Bucket, BucketName, ByteRange, Deleted, Error, ObjectName, RangeError, Reason, limits};
+use weir_types::{
+    Bucket, BucketName, ByteRange, ContentRange, Deleted, Error, ObjectName, RangeError, Reason, limits,
+};
 
 use super::record::record_of;
 use super::{Failover, Intent, LAST_WORDS, address, answer_within, failed, is_gone, unless, while_here};
@@ -21,6 +23,7 @@ use crate::fail::LinkError;
 use crate::http::answer::Answer;
 use crate::http::fields::{NEED_HEADER, RECORD_HEADER, VERSION_HEADER};
 use crate::link::{Link, Turn};
+use crate::records::peer::client_field;
 use crate::shard::Shard;
 use crate::there::There;
 use weir_ring::Buf;
@@ -450,7 +453,7 @@ pub(super) fn head_of(
     for (name, value) in asked.fields {
         head.header(name, value)?;
     }
-    for (name, value) in &vouched {
+    for (name, value) in vouched.iter().chain(&client_field(&there.view)) {
         head.header(name, value)?;
     }
     let framing = match asked.method {
@@ -482,8 +485,7 @@ pub(crate) fn field<'l>(link: &'l Link, reply: &Reply, name: &str) -> Option<&'l
 
 /// The object's size, out of `Content-Range: bytes */size`.
 fn size_of(link: &Link, reply: &Reply) -> u64 {
-    let range = field(link, reply, "content-range").unwrap_or_default();
-    range.rsplit('/').next().and_then(|size| size.parse().ok()).unwrap_or(0)
+    field(link, reply, "content-range").and_then(|value| ContentRange::parse(value)?.size).unwrap_or(0)
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ use weir_cluster::failover::{WAIT_MAX, is_down};
 use weir_cluster::{Node, NodeId};
 use weir_http::{Method, Reply};
 use weir_types::limits;
+use weir_types::meter::{self, Cause};
 
 use crate::fail::Failure;
 pub use crate::fail::LinkError;
@@ -66,6 +67,7 @@ pub(crate) async fn unless<T>(
     gives_up: impl FnMut() -> bool,
     work: impl Future<Output = T> + Unpin,
 ) -> Result<T, LinkError> {
+    let work = meter::waiting(Cause::Peer, peer.as_str(), work);
     match select(work, pin!(watch(shard, peer, gives_up))).await {
         Either::Left((done, _)) => Ok(done),
         Either::Right(_) => Err(LinkError::Away("contact with it was lost".into())),

@@ -1,11 +1,13 @@
 //! Passes on the body of an answer whose length is known.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::future::try_join;
-use weir_conn::{Conn, Pipe, spare};
+use weir_conn::{Conn, ConnError, Pipe, spare};
 use weir_ring::Buf;
 use weir_types::limits;
+use weir_types::meter::{self, Cause};
 
 use super::{PIECE_BYTES, Progress, failed};
 use crate::fail::Failure;
@@ -24,14 +26,22 @@ pub(super) async fn pass(
     progress: &Progress,
 ) -> Result<(), Failure> {
     while progress.unverified.is_none()
-        && let Some(spliced) =
-            peer.splice(client, pipe, left, WITHIN).await.map_err(|e| failed(there, e.into()))?
+        && let Some(spliced) = from_peer(there, pin!(peer.splice(client, pipe, left, WITHIN))).await?
     {
         left -= spliced.bytes as u64;
         progress.add(spliced.bytes as u64);
         client.send_spliced(spliced).await?;
     }
     if left == 0 { Ok(()) } else { copy(client, peer, there, left, progress).await }
+}
+
+async fn from_peer<T>(
+    there: &There,
+    receive: impl Future<Output = Result<T, ConnError>> + Unpin,
+) -> Result<T, Failure> {
+    meter::waiting(Cause::Peer, there.owner.as_str(), receive)
+        .await
+        .map_err(|error| failed(there, error.into()))
 }
 
 /// Drops the bytes that the client has from a second read of an unverified body. Fails if they differ.
@@ -62,7 +72,7 @@ async fn copy(
         let want = PIECE_BYTES.min(usize::try_from(left).unwrap_or(usize::MAX));
         // With room for the frames of TLS, the last record arrives together with the others.
         let buf = buf.unwrap_or_else(|| spare::take(weir_tls::sealed_bytes_max(want)));
-        peer.recv(buf, 0, want, WITHIN).await.map_err(|error| failed(there, error.into()))
+        from_peer(there, pin!(peer.recv(buf, 0, want, WITHIN))).await
     };
     let send = async |(n, buf): (usize, Buf)| client.send(buf, 0..n).await.map_err(Failure::from);
     let (mut piece, mut other) = (receive(None, left).await?, None);

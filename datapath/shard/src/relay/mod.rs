@@ -26,7 +26,6 @@ pub mod spread;
 use std::borrow::Cow;
 use std::cell::Cell;
 use std::rc::Rc;
-use std::sync::atomic::Ordering;
 
 use weir_auth::{Grant, Proof, RelayedRequest};
 use weir_cluster::NodeId;
@@ -53,6 +52,8 @@ use crate::object::place::{Place, There};
 use crate::peers::{
     Failover, Intent, Link, LinkError, PIECE_BYTES, failed, field, is_gone, keep_after, stand_in,
 };
+use crate::records::note;
+use crate::records::peer::{COSTS_HEADER, client_field};
 use exchange::{Attempt, Response};
 use head::{Carried, To};
 use spread::Offer;
@@ -276,8 +277,9 @@ impl<'h> Relay<'_, 'h> {
         };
         let vouched = request.shard.shared.vouching.as_ref().map(|v| v.fields(self.grant, &passed, proof));
         let own = vouched.ok_or(HttpError::Reply("this node has no join secret"))?;
-        let mut vouched = Vec::with_capacity(own.len() + 2);
+        let mut vouched = Vec::with_capacity(own.len() + 3);
         vouched.extend(own);
+        vouched.extend(client_field(&self.there.view));
         if self.mode == Mode::Held {
             vouched.push((HELD_HEADER, HELD_READ.to_owned()));
             vouched.push((MAP_HEADER, self.there.view.smap.version.to_string()));
@@ -346,8 +348,11 @@ impl<'h> Relay<'_, 'h> {
             (passed, _) => passed,
         };
         match &passed {
-            Ok(()) => drop(shard.metrics.bytes_out.fetch_add(bytes, Ordering::Relaxed)),
-            Err(failure) => failure.log_cut(&self.request.id_text()),
+            Ok(()) => shard.metrics.record_sent(bytes),
+            Err(failure) => {
+                note::sent(progress.sent.get());
+                failure.log_cut(&self.request.id_text());
+            }
         }
         Ok(Handled { op: self.op, status: reply.status, broken: passed.is_err() })
     }
@@ -409,7 +414,7 @@ impl<'h> Relay<'_, 'h> {
         let broken = passed.is_err();
         match passed {
             Ok(bytes) => {
-                shard.metrics.bytes_out.fetch_add(bytes, Ordering::Relaxed);
+                shard.metrics.record_sent(bytes);
                 if reply.keep_alive && sent {
                     shard.links.keep(link, shard.handle.now());
                 }
@@ -430,6 +435,7 @@ impl<'h> Relay<'_, 'h> {
                 OFFER_HEADER,
                 FAILOVER_HEADER,
                 UNVERIFIED_HEADER,
+                COSTS_HEADER,
             ];
             if !own.iter().any(|own| own.eq_ignore_ascii_case(name)) {
                 add_field(&mut head, name, value);

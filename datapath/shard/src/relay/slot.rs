@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use weir_auth::{Grant, Share};
 use weir_cluster::NodeId;
+use weir_types::meter::Cause;
 
 use crate::fail::Failure;
 use crate::link::{Links, Turn};
@@ -30,7 +31,7 @@ impl<'s> Slot<'s> {
         if let Ok(slot) = take() {
             return Ok(slot);
         }
-        Box::pin(shard.wait_while(TURN_WAIT_MAX, |_| !shard.links.has_turn(to, grant))).await;
+        Box::pin(shard.wait_because(Cause::Limit, TURN_WAIT_MAX, |_| !shard.links.has_turn(to, grant))).await;
         take()
     }
 

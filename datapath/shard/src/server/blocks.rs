@@ -81,7 +81,7 @@ async fn carry_out(request: &Request<'_>, conn: &Conn) -> Result<Done, Failure> 
     } else {
         let mut out = Outgoing::new(conn, answer);
         let sent = Extra::new(shard, place, want.owner, want.part).send(&mut out).await;
-        shard.metrics.bytes_out.fetch_add(out.sent, std::sync::atomic::Ordering::Relaxed);
+        shard.metrics.record_sent(out.sent);
         sent.map_err(|error| SendFailure { error, head_left: out.head_left() })
     };
     match sent {

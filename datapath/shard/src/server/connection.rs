@@ -1,7 +1,9 @@
 //! Serves a connection: reads one request at a time, and answers in order.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
 use std::net::SocketAddr;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -9,6 +11,7 @@ use weir_conn::{Conn, ConnError, Pauses, Scarce, full};
 use weir_http::{Head, HeaderSlots, HttpError, Parsed, parse};
 use weir_ring::{Buf, Fd};
 use weir_types::limits;
+use weir_types::meter::{self, Meter};
 
 use super::{blocks, hot, moves, replicas, secure};
 use crate::http::audit::Trail;
@@ -52,6 +55,7 @@ pub(crate) async fn connection<H: Handlers>(
     let mut head = HeadBuffer::new(&conn);
     let mut slots = HeaderSlots::default();
     let (next, trail, early) = (NextRequest::new(), Trail::default(), Cell::new(None));
+    let mut meter = Rc::<RefCell<Meter>>::default();
     loop {
         let parsed = match head.receive(&mut conn, &mut slots).await {
             Ok(parsed) => parsed,
@@ -104,15 +108,20 @@ pub(crate) async fn connection<H: Handlers>(
             follower: None,
         };
         let busy = shard.busy();
+        if Rc::strong_count(&meter) > 1 {
+            // A download of the last request still counts its bytes there.
+            meter = Rc::default();
+        }
+        meter.borrow_mut().reset((side == Side::Public).then(|| request.client().to_canonical()));
         // The fast path cannot mark an answer as stale, so it runs only while the node has a lease.
         let hot = match shard.shared.lease.holds(began) {
-            true => hot::serve(&request, &conn).await,
+            true => metered(&meter, pin!(hot::serve(&request, &conn))).await,
             false => None,
         };
         let more = match hot {
-            Some(handled) => record(&request, &handled, 0) && (keep.into() || conn.end().await),
+            Some(handled) => record(&request, &meter, &handled, 0) && (keep.into() || conn.end().await),
             // Boxed: otherwise each of ten thousand idle connections would hold the state of a request.
-            None => Box::pin(one::<H>(&request, &mut conn)).await,
+            None => metered(&meter, Box::pin(one::<H>(&request, &meter, &mut conn)).as_mut()).await,
         };
         // A slow client's socket may not have accepted all TLS records yet.
         let more = more && (!conn.is_encrypted() || conn.flush().await.is_ok());
@@ -126,6 +135,10 @@ pub(crate) async fn connection<H: Handlers>(
     }
     drop(early);
     Box::pin(conn.linger()).await;
+}
+
+fn metered<F: Future>(meter: &Rc<RefCell<Meter>>, mut work: Pin<&mut F>) -> impl Future<Output = F::Output> {
+    poll_fn(move |context| meter::poll(meter, false, Instant::now, || work.as_mut().poll(context)))
 }
 
 /// Whether a peer's request is that of a client. The AIS requests of peers are for jobs and batches.
@@ -146,7 +159,7 @@ fn pauses(shard: &Shard, side: Side, head: &Head<'_>) -> Pauses {
 }
 
 /// Serves one request. Returns whether another may follow.
-async fn one<H: Handlers>(request: &Request<'_>, conn: &mut Conn) -> bool {
+async fn one<H: Handlers>(request: &Request<'_>, meter: &RefCell<Meter>, conn: &mut Conn) -> bool {
     #[cfg(debug_assertions)]
     crate::injected::panic(&request.head);
     let head = &request.head;
@@ -161,7 +174,7 @@ async fn one<H: Handlers>(request: &Request<'_>, conn: &mut Conn) -> bool {
         Some(held) if held != HELD_READ => Box::pin(moves::serve(request, conn, held)).await,
         _ => H::answer(request, conn, &mut body).await,
     };
-    let whole = record(request, &handled, body.received());
+    let whole = record(request, meter, &handled, body.received());
     // Do what the answer's `Connection` field said.
     if whole && request.keep.into() {
         return body.discard(conn).await.is_ok();
@@ -173,9 +186,15 @@ async fn one<H: Handlers>(request: &Request<'_>, conn: &mut Conn) -> bool {
 }
 
 /// Counts an answered request, whose body had `received` bytes. Returns whether the client can tell where the next answer begins.
-fn record(request: &Request<'_>, handled: &Result<Handled, ConnError>, received: u64) -> bool {
-    let Ok(handled) = handled else { return false };
+fn record(
+    request: &Request<'_>,
+    meter: &RefCell<Meter>,
+    handled: &Result<Handled, ConnError>,
+    received: u64,
+) -> bool {
     let took = request.began.elapsed();
+    super::record::finish(request, &mut meter.borrow_mut(), handled.as_ref().ok(), received, took);
+    let Ok(handled) = handled else { return false };
     if request.side == Side::Public {
         request.shard.metrics.record_public(handled.op, handled.status, received);
     }

@@ -2,15 +2,16 @@
 //! allocate, and waits only for the client's socket. All other requests take the normal path.
 
 use std::rc::Rc;
-use std::sync::atomic::Ordering;
+use std::sync::LazyLock;
 
 use weir_auth::{GRANT_HEADER, Grant, INDEX_HEADER, PEER_HEADER};
 use weir_cache::{Demand, Want, read};
 use weir_conn::{Conn, ConnError};
 use weir_disks::RingFile;
-use weir_http::{BodyLength, Framing, Head, Method, ResponseHead};
+use weir_http::{BodyLength, FieldLines, Framing, Head, Method, ResponseHead};
 use weir_types::Access;
 use weir_types::limits::SPREAD_BYTES_MIN;
+use weir_types::meter::CacheResult;
 
 use crate::http::fields::{FOLLOWER_HEADER, KEEPER_HEADER};
 use crate::http::ids::REQUEST_ID;
@@ -20,11 +21,13 @@ use crate::object::opened::{self, Dialect, Opened};
 use crate::object::place::Place;
 use crate::object::routes::{Route, unmarked};
 use crate::object::{counts, get, room};
+use crate::records::note;
+use crate::records::peer::{CACHE_STATUS, CLIENT_HEADER, cache_status};
 use crate::relay::{divert, spread};
 use crate::shard::Side;
 
 /// Request fields that do not affect the answer to an admitted GET, or only choose its [`Dialect`].
-const PLAIN_FIELDS: [&str; 20] = [
+const PLAIN_FIELDS: [&str; 28] = [
     "host",
     "user-agent",
     "accept",
@@ -45,10 +48,25 @@ const PLAIN_FIELDS: [&str; 20] = [
     "amz-sdk-request",
     weir_types::RELAY_HEADER,
     weir_types::ROUTE_HEADER,
+    "x-forwarded-for",
+    "x-forwarded-proto",
+    "x-forwarded-host",
+    "x-forwarded-port",
+    "x-forwarded-scheme",
+    "x-real-ip",
+    "x-request-id",
+    "x-scheme",
 ];
 
 /// Fields that a peer adds to a relayed request. The gate reads the first three.
-const PEERS_FIELDS: [&str; 5] = [PEER_HEADER, GRANT_HEADER, INDEX_HEADER, KEEPER_HEADER, FOLLOWER_HEADER];
+const PEERS_FIELDS: [&str; 6] =
+    [PEER_HEADER, GRANT_HEADER, INDEX_HEADER, KEEPER_HEADER, FOLLOWER_HEADER, CLIENT_HEADER];
+
+static CACHE_HIT: LazyLock<FieldLines> = LazyLock::new(|| {
+    let mut lines = FieldLines::default();
+    lines.header(CACHE_STATUS, cache_status(CacheResult::Hit)).expect("a constant field");
+    lines
+});
 
 /// Serves a request if it qualifies. Returns `None` if it does not; then nothing was sent.
 pub(crate) async fn serve(request: &Request<'_>, conn: &Conn) -> Option<Result<Handled, ConnError>> {
@@ -79,6 +97,7 @@ struct Hit {
     expiration: Option<String>,
     /// Whether the bucket has CORS rules, so that another site would get another answer.
     varies: bool,
+    is_remote: bool,
     /// The file to send, which was completely in the page cache when checked. `None` if the bytes are in memory.
     file: Option<RingFile>,
 }
@@ -134,16 +153,18 @@ fn find(request: &Request<'_>) -> Option<Hit> {
         opened.proof.set(read::judge(cache, name, demand, opened.object.record()).ok()?);
     }
     shard.metrics.record_hit();
+    note::bucket(&route.place.bucket);
+    note::lookup(&route.place.bucket, true);
     room::note_read(shard, &route.place);
     if route.place.bucket.is_remote() {
-        counts::read(shard, &route.place, opened.object.size(), 0);
+        counts::read(shard, &route.place, opened.object.size(), true);
     }
     let expiration = dialect.is_s3().then(|| route.place.expiration(opened.object.record())).flatten();
     let documents = &route.place.view.documents;
     let is_of_client = dialect.is_s3() && request.side == Side::Public;
     let has_rules = || documents.has_cors() && !documents.cors(&route.place.bucket).is_empty();
     let varies = is_of_client && (shard.shared.default_cors.is_some() || has_rules());
-    Some(Hit { dialect, opened, expiration, varies, file })
+    Some(Hit { dialect, opened, expiration, varies, is_remote, file })
 }
 
 fn is_plain(request: &Request<'_>) -> bool {
@@ -198,7 +219,7 @@ async fn send(request: &Request<'_>, conn: &Conn, hit: &Hit) -> Result<Handled, 
         Some(file) => get::send_file(shard, conn, &hit.opened, file).await.is_err(),
         None => false,
     };
-    shard.metrics.bytes_out.fetch_add(object.size(), Ordering::Relaxed);
+    shard.metrics.record_sent(object.size());
     Ok(Handled { op: Op::Get, status: 200, broken })
 }
 
@@ -215,6 +236,9 @@ fn write_head(out: &mut Vec<u8>, request: &Request<'_>, hit: &Hit) {
     }
     if let Some(expiration) = &hit.expiration {
         let _ = head.header(weir_s3::lifecycle::EXPIRATION, expiration);
+    }
+    if hit.is_remote {
+        head.lines(&CACHE_HIT);
     }
     if hit.varies {
         let _ = head.header("Vary", "Origin");

@@ -7,6 +7,7 @@ mod connection;
 pub mod hot;
 mod moves;
 mod promote;
+mod record;
 mod replicas;
 mod run;
 mod secure;

@@ -49,12 +49,26 @@ impl Shard {
         self.own.disks.of(&self.shared.disks.load())
     }
 
+    /// Takes back one request that has counted towards the caller's rate limits.
+    pub fn refund(&self, grant: &Grant) {
+        let view = self.shared.view.load();
+        grant
+            .names()
+            .filter(|name| view.budgets.rate(name).is_some())
+            .for_each(|name| view.ledger.refund(name));
+    }
+
+    /// Whether the caller or one of its groups has a rate limit.
+    pub fn has_rate_limit(&self, grant: &Grant) -> bool {
+        let view = self.shared.view.load();
+        grant.names().any(|name| view.budgets.rate(name).is_some())
+    }
+
     /// Counts a client's request. Fails if the caller has exceeded its rate limit.
     pub(crate) fn pace(&self, grant: &Grant, now_ns: u64) -> Result<(), Denied> {
         let view = self.shared.view.load();
-        let caller = grant.principal().name();
-        let Some(rate) = view.budgets.rate(caller) else { return Ok(()) };
-        self.own.credits.borrow_mut().admit(&view.ledger, caller, rate, now_ns).map_err(Denied::TooFast)
+        let rates = grant.names().filter_map(|name| Some((name, view.budgets.rate(name)?)));
+        self.own.credits.borrow_mut().admit_all(&view.ledger, rates, now_ns).map_err(Denied::TooFast)
     }
 }
 

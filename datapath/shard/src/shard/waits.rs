@@ -1,9 +1,11 @@
 //! Requests wait for a failover or a lease, because the retries of common clients are over before either comes.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use weir_cluster::{ClusterView, failover};
 use weir_store::StoreError;
+use weir_types::meter::{self, Cause};
 use weir_types::{Bucket, ObjectName, limits};
 
 use super::{Busy, Shard};
@@ -15,13 +17,23 @@ impl Shard {
     /// Waits while a condition holds, and returns whether it has ended. Gives up after `most`, if too many requests
     /// wait, or if this node stops.
     pub(crate) async fn wait_while(&self, most: Duration, holds: impl Fn(&ClusterView) -> bool) -> bool {
+        self.wait_because(Cause::Peer, most, holds).await
+    }
+
+    /// The same, for another cause than the state of other nodes.
+    pub(crate) async fn wait_because(
+        &self,
+        cause: Cause,
+        most: Duration,
+        holds: impl Fn(&ClusterView) -> bool,
+    ) -> bool {
         let has_room = self.waiters.replace(self.waiters.get() + 1) < limits::FAILOVER_WAITERS_MAX;
         let (_counted, give_up) = (Busy(&self.waiters), self.handle.now() + most);
         while holds(&self.view()) {
             if !has_room || self.handle.now() >= give_up || self.is_draining() {
                 return false;
             }
-            self.handle.sleep(LOOK).await;
+            meter::waiting(cause, "", pin!(self.handle.sleep(LOOK))).await;
         }
         true
     }

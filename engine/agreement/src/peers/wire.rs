@@ -215,6 +215,8 @@ pub enum PeerCall {
     PreVote(VoteRequest<RaftId>),
     /// To a target: revalidate the keys with these digests, because a stand-in has read them from their origins.
     Bypassed(Vec<u64>),
+    /// To a target: keep copies of these daily totals.
+    StoreDays(Vec<weir_types::usage::DayTotals>),
 }
 
 impl PeerCall {
@@ -259,6 +261,7 @@ impl PeerCall {
             Self::PreVote(_) => "pre-vote",
             Self::Forward { .. } => "forward",
             Self::Bypassed(_) => "bypassed",
+            Self::StoreDays(_) => "store-days",
         }
     }
 
@@ -328,6 +331,8 @@ pub enum KeepaliveAnswer {
     Removed,
     /// No lease: the map marks the process as lagging. It may be unable to learn that from the log.
     Lagging,
+    /// The cluster cannot take this ephemeral target, for this reason.
+    Refused(String),
 }
 
 /// The outcome of a proposed command.

@@ -14,6 +14,7 @@ use weir_ais::BatchRequest;
 use weir_auth::Grant;
 use weir_shard::{Failure, Shard};
 use weir_types::limits;
+use weir_types::meter::{self, Cause};
 
 use super::item::{Found, Mode, Outcome, Unread};
 use super::reads::{Reads, Role};
@@ -65,14 +66,14 @@ impl Ahead {
             })
             .await;
         };
-        shard.handle.spawn(reading).map_err(|_| Failure::Overloaded("too many tasks"))?;
+        shard.handle.spawn(shard.subtask(reading)).map_err(|_| Failure::Overloaded("too many tasks"))?;
         Ok(Self { mode, runs, run: Vec::new().into_iter() })
     }
 
     /// The next item. Do not drop this future before it is done.
     pub(super) async fn next(&mut self, shard: &Rc<Shard>) -> Option<Outcome> {
         if self.run.len() == 0 {
-            self.run = self.runs.next().await?.into_iter();
+            self.run = meter::waiting(Cause::Subtask, "", self.runs.next()).await?.into_iter();
         }
         Some(load(shard, self.run.next()?, self.mode.loaded_bytes_max()).await)
     }

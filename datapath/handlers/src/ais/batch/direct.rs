@@ -11,11 +11,12 @@ use weir_conn::Conn;
 use weir_http::Method;
 use weir_shard::http::body::Body;
 use weir_shard::http::request::Handled;
+use weir_shard::records::note;
 use weir_shard::{Failure, Op, Side};
 use weir_types::{Error, Reason};
 
 use super::frames::{Head, heartbeat};
-use super::item::{Mode, Outcome, Unread};
+use super::item::{Found, Mode, Outcome, Unread};
 use super::out::Out;
 use super::sources::Sources;
 use crate::ais::Ais;
@@ -44,6 +45,7 @@ impl Ais<'_, '_> {
         }
         let is_routed = head.header(weir_types::ROUTE_HEADER).is_some();
         let request = Rc::new(BatchRequest { latest: head.has_no_cache(), is_routed, ..request });
+        note::batch(&request.items);
         let out = Out::to_client(self.request, conn, direct::CONTENT_TYPE);
         let (broken, counts) = (!out.is_chunked(), BatchCounts::default());
         let mut status = 200;
@@ -64,9 +66,9 @@ impl Ais<'_, '_> {
         status: &mut u16,
     ) -> Result<(), Failure> {
         let limit = self.first_limited(request.items.len());
-        let admitted = 0..limit.as_ref().map_or(request.items.len(), |(first, _)| *first);
+        let (paid, mut fallbacks) = (limit.as_ref().map_or(request.items.len(), |(first, _)| *first), 0);
         let mut sources =
-            Sources::plan(self.request.shard, &self.grant, request.clone(), admitted.collect(), mode).await;
+            Sources::plan(self.request.shard, &self.grant, request.clone(), (0..paid).collect(), mode).await;
         for (number, item) in request.items.iter().enumerate() {
             let mut next = match &limit {
                 Some((first, refusal)) if number >= *first => Outcome::from(refusal.clone()),
@@ -74,6 +76,16 @@ impl Ais<'_, '_> {
             };
             if let Err(Unread { status: status @ Status::Elsewhere, .. }) = &mut next.found {
                 *status = Status::Temporary;
+            }
+            let found = next.found.as_ref().map(Found::size);
+            if found.is_err_and(|unread| unread.status == Status::UseGet) {
+                // The item's GET counts in its place. The batch costs at least one request.
+                fallbacks += 1;
+                if fallbacks < paid {
+                    self.request.shard.refund(&self.grant);
+                }
+            } else {
+                self.count_item(item, found);
             }
             out.write(&Head::of(mode, number, &next)).await?;
             match next.found {
@@ -98,7 +110,9 @@ impl Ais<'_, '_> {
     /// Counts each item towards the caller's rate limit, and returns the first that exceeds it. The request itself has
     /// paid for item 0.
     fn first_limited(&self, items: usize) -> Option<(usize, Unread)> {
-        self.request.shard.view().budgets.rate(self.grant.principal().name())?;
+        if !self.request.shard.has_rate_limit(&self.grant) {
+            return None;
+        }
         (1..items).find_map(|number| {
             let refusal = self.request.pace(&self.grant).err()?;
             Some((number, Unread::direct(Status::Limited, refusal.to_string())))

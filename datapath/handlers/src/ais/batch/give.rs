@@ -6,6 +6,7 @@ use weir_ais::{BatchRequest, Query};
 use weir_conn::Conn;
 use weir_shard::Op;
 use weir_shard::http::request::Handled;
+use weir_shard::records::note;
 use weir_store::StoreError;
 
 use super::ahead::Ahead;
@@ -30,6 +31,9 @@ impl Ais<'_, '_> {
         let has = |name| query.get(name).is_some();
         let keep = has(KEEP) && bool::from(self.request.keep);
         let role = if has(STAND_IN) { Role::StandIn } else { Role::Owner };
+        if mode != Mode::Sizes {
+            note::batch(&request.items);
+        }
         let numbers = 0..request.items.len();
         let request = Rc::new(BatchRequest { latest: has(LATEST), ..request });
         let mut items = Ahead::begin(shard, &self.grant, request, numbers.clone().collect(), mode, role)?;

@@ -23,9 +23,12 @@ mod stream;
 mod window;
 
 use std::collections::HashMap;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
+use weir_ais::direct::Status;
 use weir_ais::{
     AisError, BatchItem, BatchOut, BatchRequest, BatchResponse, BatchRoute, CONTENT_JSON, Cname, Query,
     admit_direct,
@@ -38,7 +41,10 @@ use weir_shard::http::request::Handled;
 use weir_shard::object::place::{PlaceError, There};
 use weir_shard::peers;
 use weir_shard::peers::stand_in;
+use weir_shard::records::note;
 use weir_shard::{Failure, Op, Side};
+use weir_types::meter::{self, Cause};
+use weir_types::usage::Totals;
 use weir_types::{Access, Error};
 
 use super::Ais;
@@ -50,6 +56,8 @@ pub(crate) use sources::Sources;
 
 /// Status of the redirect. Clients send the request body again after 307, but not after the 301 of an object's GET.
 const REDIRECT: u16 = 307;
+/// The longest pause before a batch asks its rate limit again. The limit saves up the requests of one second.
+const RATE_PAUSE_MAX: Duration = Duration::from_millis(250);
 
 /// Sizes of the items, or why they cannot be read.
 type Known = Vec<Result<u64, Unread>>;
@@ -69,7 +77,8 @@ impl Ais<'_, '_> {
         let route = BatchRoute::read(head.method, head.path, head.query)?;
         let shard = self.request.shard;
         let view = shard.view();
-        if self.request.side == Side::Public && view.me.gateway.is_none() {
+        let is_forwarded = self.request.source().is_forwarded;
+        if self.request.side == Side::Public && shard.front(&view).is_none() && !is_forwarded {
             let auth = !shard.gate.anonymous_allowed();
             admit_direct(head.method, route.marker.as_ref(), auth, &self.node())?;
         }
@@ -88,7 +97,7 @@ impl Ais<'_, '_> {
         }
         self.permitted(&request).await?;
         match (&view.me.target, &view.me.gateway) {
-            (None, Some(gateway)) => {
+            (None, Some(gateway)) if !is_forwarded => {
                 let there = self.assembler(&request).await?;
                 self.redirect(conn, Op::Get, &there, gateway.as_str(), REDIRECT).await
             }
@@ -151,6 +160,7 @@ impl Ais<'_, '_> {
             true => Some(self.look(&request).await?),
             false => None,
         };
+        note::batch(&request.items);
         let id = random_id();
         let boundary = random_id() + &random_id();
         let mut out = match request.streamed {
@@ -201,6 +211,31 @@ impl Ais<'_, '_> {
         AisError::about(error, &self.node(), &item.bucket, name).into()
     }
 
+    /// Counts an item as a request.
+    fn count_item(&self, item: &BatchItem, size: Result<u64, &Unread>) {
+        let status = size.map_or_else(|unread| unread.status, |_| Status::Ok);
+        let totals = Totals {
+            requests: 1,
+            errors: (!matches!(status, Status::Ok | Status::Missing)).into(),
+            throttled: (status == Status::Limited).into(),
+            sent_bytes: size.unwrap_or(0),
+            ..Totals::default()
+        };
+        self.request.shard.count_item(&item.bucket, totals);
+    }
+
+    /// Waits until the caller's rate limit admits an item. An archive has no way to refuse single items.
+    async fn wait_for_rate(&self) {
+        let mut pause = Duration::from_millis(1);
+        loop {
+            meter::waiting(Cause::Limit, "", pin!(self.request.shard.handle.sleep(pause))).await;
+            if self.request.pace(&self.grant).is_ok() {
+                return;
+            }
+            pause = RATE_PAUSE_MAX.min(2 * pause);
+        }
+    }
+
     async fn send_items(
         &self,
         out: Out<'_>,
@@ -222,8 +257,16 @@ impl Ais<'_, '_> {
             if job.0.is_stopped() {
                 return Err(weir_store::StoreError::GivenUp("a user stopped the job of the batch").into());
             }
-            if is_readable(&number) {
+            // The request has paid for the first item.
+            if number > 0 && self.request.pace(&self.grant).is_err() {
+                shard.count_item(&item.bucket, Totals { throttled: 1, ..Totals::default() });
+                archive.wait(self.wait_for_rate()).await?;
+            }
+            if let Some(Err(unread)) = known.as_ref().and_then(|known| known.get(number)) {
+                self.count_item(item, Err(unread));
+            } else {
                 let next = archive.wait(sources.next(number)).await?;
+                self.count_item(item, next.as_ref().map(item::Found::size));
                 let expected = size_of(number);
                 match next {
                     // The client was told another size.

@@ -5,7 +5,6 @@ use std::future::poll_fn;
 use std::ops::Range;
 use std::pin::pin;
 use std::rc::Rc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::future::maybe_done;
@@ -210,7 +209,7 @@ impl<'r> Out<'r> {
 
     fn count(&self, bytes: usize) {
         if self.is_counted {
-            self.shard.metrics.bytes_out.fetch_add(bytes as u64, Relaxed);
+            self.shard.metrics.record_sent(bytes as u64);
         }
     }
 }

@@ -17,6 +17,7 @@ use weir_shard::object::get::{self, Readable};
 use weir_shard::object::place::{Place, PlaceError};
 use weir_shard::object::{cold, latest, moves, source};
 use weir_shard::peers::stand_in;
+use weir_shard::records::note;
 use weir_shard::relay::spread;
 use weir_shard::{Failure, Shard};
 use weir_types::{Access, ByteRange, RangeSpec, limits};
@@ -160,6 +161,7 @@ impl<'b> Reads<'b> {
             }
             _ => self.shard.place(&bucket, &item.object, permit).await?,
         };
+        note::bucket(&place.bucket);
         place.expect_disk()?;
         Ok(place)
     }

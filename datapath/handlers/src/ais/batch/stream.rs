@@ -12,6 +12,7 @@ use weir_disks::committer::now_ns;
 use weir_http::{Framing, HttpError, Method, RequestHead};
 use weir_shard::object::place::There;
 use weir_shard::peers::{self, Link, LinkError};
+use weir_shard::records::peer::client_field;
 use weir_shard::{Failure, Shard};
 use weir_types::limits;
 
@@ -64,7 +65,7 @@ impl Stream {
         let vouched = vouched.ok_or(HttpError::Reply("this node has no join secret"))?;
         let mut head = Vec::with_capacity(1024);
         let mut fields = RequestHead::new(&mut head, method, path, query, &link.to.to_string())?;
-        for (name, value) in &vouched {
+        for (name, value) in vouched.iter().chain(&client_field(&there.view)) {
             fields.header(name, value)?;
         }
         fields.finish(Framing::Length(body.len() as u64), false);

@@ -55,7 +55,7 @@ pub(super) async fn body(
     let len = if is_for_keeper { u64::MAX } else { range.len };
     if ends_download && !is_for_keeper || is_near(ByteRange { len, ..range }, flight.written()) {
         let followed = follow(out, place.volume().disk(), flight, record.size, range).await;
-        counts::read(shard, place, 0, out.sent);
+        counts::read(shard, place, out.sent, false);
         // If a keeper has sent earlier bytes, only that node can compare them with a second read.
         let may_resume = !ends_download || out.sum.is_some();
         if !(may_resume && followed.as_ref().is_err_and(is_of_this_node)) {

@@ -14,7 +14,6 @@ mod whole;
 
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use weir_cache::resolve::{Extent, Lookup, Resolved};
 use weir_conn::Conn;
@@ -29,6 +28,7 @@ use crate::object::partial::{Cursor, Remote};
 use crate::object::place::Place;
 use crate::object::remote_key::RemoteKey;
 use crate::object::{cold, counts, flight_file, room};
+use crate::records::note;
 use crate::shard::Shard;
 use choose::{Facts, Strategy, Transport, choose};
 use flight::Follower;
@@ -153,21 +153,21 @@ impl Readable {
 
 fn count(shard: &Shard, place: &Place, is_warm: bool, bytes: u64) {
     if place.bucket.is_remote() {
-        let hit = if is_warm { bytes } else { 0 };
-        counts::read(shard, place, hit, bytes - hit);
+        counts::read(shard, place, bytes, is_warm);
     }
 }
 
 /// Opens an object for reading. `range` is the one that the caller expects to send. The bytes of a remote object enter
 /// the cache as they are read, and readers of the same bytes share the download.
 pub async fn open(shard: &Rc<Shard>, place: &Place, range: Option<RangeSpec>) -> Result<Readable, Failure> {
+    let note_lookup = |readable: &Readable| note::lookup(&place.bucket, readable.is_warm);
     if place.version().is_some() {
-        return Box::pin(remote::open_version(shard, place, range)).await;
+        return Box::pin(remote::open_version(shard, place, range)).await.inspect(note_lookup);
     }
     if matches!(range, Some(RangeSpec::Last(_))) {
         place.raise(weir_cache::Want::Opening);
     }
-    open_key(shard, place, true, range).await
+    open_key(shard, place, true, range).await.inspect(note_lookup)
 }
 
 /// Like [`open`], for a node that keeps an extra copy. The origin is not asked whether the copy is current: the client's
@@ -335,7 +335,7 @@ pub async fn send(
     range: ByteRange,
     head: Vec<u8>,
 ) -> Result<(), SendFailure> {
-    let mut out = Outgoing::new(conn, head);
+    let mut out = Outgoing::of_response(conn, head);
     let done = match readable.source {
         Source::Pending(entry) => {
             let (head, (readable, entry)) = (out.into_head(), *entry);
@@ -371,7 +371,7 @@ pub async fn send(
         Ok(()) => out.flush().await,
         Err(error) => Err(error),
     };
-    shard.metrics.bytes_out.fetch_add(out.sent, Ordering::Relaxed);
+    shard.metrics.record_sent(out.sent);
     done.map_err(|error| SendFailure { error, head_left: out.head_left() })
 }
 

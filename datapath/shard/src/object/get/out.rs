@@ -9,11 +9,14 @@ use weir_types::ByteRange;
 
 use super::PrefixSum;
 use crate::fail::Failure;
+use crate::records::peer::add_costs;
 
 /// The state of an answer that is being sent.
 pub struct Outgoing<'c> {
     pub(super) conn: &'c Conn,
     head: Option<Vec<u8>>,
+    /// Whether `head` is that of a response, and no part of a body.
+    is_response: bool,
     /// Bytes of the body that are sent.
     pub sent: u64,
     /// Takes the sent bytes, if they are not verified yet.
@@ -23,7 +26,17 @@ pub struct Outgoing<'c> {
 impl<'c> Outgoing<'c> {
     /// An answer that begins with this head.
     pub fn new(conn: &'c Conn, head: Vec<u8>) -> Self {
-        Self { conn, head: Some(head), sent: 0, sum: None }
+        Self { conn, head: Some(head), is_response: false, sent: 0, sum: None }
+    }
+
+    /// Like [`Self::new`]. A peer learns from the head how long the first bytes have waited.
+    pub(super) fn of_response(conn: &'c Conn, head: Vec<u8>) -> Self {
+        Self { is_response: true, ..Self::new(conn, head) }
+    }
+
+    fn take_head(&mut self) -> Option<Vec<u8>> {
+        self.head.iter_mut().filter(|_| self.is_response).for_each(add_costs);
+        self.head.take()
     }
 
     /// Gives the head back, for another sender.
@@ -38,7 +51,7 @@ impl<'c> Outgoing<'c> {
 
     /// An answer whose head is already sent.
     pub fn headless(conn: &'c Conn) -> Self {
-        Self { conn, head: None, sent: 0, sum: None }
+        Self { conn, head: None, is_response: false, sent: 0, sum: None }
     }
 
     /// Whether the client may have received the head.
@@ -57,7 +70,7 @@ impl<'c> Outgoing<'c> {
         let mut left = range;
         if len > BULK_BYTES_MIN as u64 {
             self.head_alone().await?;
-        } else if let Some(head) = self.head.take() {
+        } else if let Some(head) = self.take_head() {
             let sent = self.conn.send_now(&head, buf.get(left.clone()).unwrap_or_default(), false)?;
             match sent.checked_sub(head.len()) {
                 Some(of_body) => left.start += of_body,
@@ -88,7 +101,7 @@ impl<'c> Outgoing<'c> {
 
     /// Sends as many bytes as the socket takes at once straight from `bytes`. Only the rest is copied to a buffer.
     pub async fn send_bytes(&mut self, bytes: &[u8]) -> Result<(), Failure> {
-        let head = self.head.take().unwrap_or_default();
+        let head = self.take_head().unwrap_or_default();
         self.add_to_sum(bytes);
         self.conn.send_two(&head, bytes).await?;
         self.sent += bytes.len() as u64;
@@ -97,7 +110,7 @@ impl<'c> Outgoing<'c> {
 
     /// Sends the head by itself, before bytes that are sent in another way.
     pub(super) async fn head_alone(&mut self) -> Result<(), Failure> {
-        match self.head.take() {
+        match self.take_head() {
             Some(head) => Ok(self.conn.send_head(&head).await?),
             None => Ok(()),
         }
@@ -105,7 +118,7 @@ impl<'c> Outgoing<'c> {
 
     /// Sends the head if no body has followed it.
     pub async fn flush(&mut self) -> Result<(), Failure> {
-        match self.head.take() {
+        match self.take_head() {
             Some(head) => Ok(self.conn.send_bytes(&head).await?),
             None => Ok(()),
         }

@@ -27,6 +27,7 @@ use crate::object::partial::{self, Began, Cursor, Remote, Step};
 use crate::object::place::Place;
 use crate::object::remote_key::RemoteKey;
 use crate::object::{cold, flight_file, pending, room, version};
+use crate::records::note;
 use crate::shard::Shard;
 
 /// The result of one look.
@@ -133,6 +134,7 @@ async fn by_flight(
     is_partial: bool,
     range: Option<RangeSpec>,
 ) -> Result<Look, Failure> {
+    note::lookup(&place.bucket, false);
     let led = async |Started { flight, unkept }| {
         let head = flight.head().await.map(|head| Arc::new(cold::record_of(place, &head)));
         (flight, head, Some(unkept))

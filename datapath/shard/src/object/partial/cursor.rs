@@ -185,8 +185,7 @@ impl Cursor {
         let count = if self.at == self.range.start { counts::read } else { counts::more };
         self.at += bytes;
         if self.is_clients {
-            let hit = if is_hit { bytes } else { 0 };
-            count(&self.remote.shard, &self.remote.place, hit, bytes - hit);
+            count(&self.remote.shard, &self.remote.place, bytes, is_hit);
         }
     }
 

@@ -139,7 +139,7 @@ async fn claim(remote: &Remote, needed: Option<u64>, ahead: Range<u64>) -> (Vec<
 
 /// Starts the task that downloads these blocks. If there is no room for it, their readers go to the origin.
 fn start(remote: &Rc<Remote>, blocks: Vec<Claimed>, feed: Option<Feed>) {
-    if remote.shard.handle.spawn(download(remote.clone(), blocks, feed)).is_err() {
+    if remote.shard.handle.spawn(remote.shard.subtask(download(remote.clone(), blocks, feed))).is_err() {
         tracing::warn!("too many tasks: a cold range is not cached");
     }
 }

@@ -19,6 +19,7 @@ use weir_origin::{
 };
 use weir_store::{Chunk, Etag, Flight, FlightError, FlightHead, Lead, Prepared, Record, Writer};
 use weir_types::md5::{LANES, Md5};
+use weir_types::meter::{self, Cause};
 use weir_types::{Bucket, ByteRange, Checksum, ChecksumKind, ObjectName, limits};
 use weir_work::Staged;
 
@@ -92,7 +93,7 @@ impl Outgoing {
             // The receiver has gone if the body was refused.
             let _ = tell.send(done);
         };
-        shard.handle.spawn(sending).map_err(|_| Failure::Overloaded("too many tasks"))?;
+        shard.handle.spawn(shard.subtask(sending)).map_err(|_| Failure::Overloaded("too many tasks"))?;
         Ok(Self { lead, sent })
     }
 
@@ -104,7 +105,8 @@ impl Outgoing {
     /// Releases the last piece, once the whole body is known to be correct. Returns the origin's answer.
     pub(crate) async fn finish(self) -> Result<Written, Failure> {
         self.lead.finish();
-        self.sent.await.unwrap_or(Err(OriginError::Unsure(Box::new(OriginError::Stopped)).into()))
+        let sent = meter::waiting(Cause::Subtask, "", self.sent).await;
+        sent.unwrap_or(Err(OriginError::Unsure(Box::new(OriginError::Stopped)).into()))
     }
 }
 

@@ -45,7 +45,7 @@ pub async fn answer(
                     return Err(Failure::Unsupported("a result without a head"));
                 };
                 has_left = true;
-                shard.metrics.bytes_out.fetch_add(bytes.len() as u64, std::sync::atomic::Ordering::Relaxed);
+                shard.metrics.record_sent(bytes.len() as u64);
                 Ok(client.data(bytes).await?)
             }
         });

@@ -37,6 +37,7 @@ pub(crate) struct Extra {
 
 impl Extra {
     pub(crate) fn new(shard: &Rc<Shard>, object: Place, owner: NodeId, part: Part) -> Rc<Self> {
+        weir_types::meter::with(|meter| meter.facts.downloads_from_peers = true);
         let (shard, object) = (shard.clone(), Rc::new(object));
         Rc::new(Self { shard, object, owner, part, bucket: Bucket::of_extra_copies() })
     }
@@ -134,7 +135,8 @@ impl Extra {
             let neighbours =
                 claimed.iter().zip(first..(first / STRIPE + 1) * STRIPE).take_while(is_next).count();
             // Without room for the task its leads are dropped, and their readers get the bytes from the owner.
-            let _ = self.shard.handle.spawn(self.clone().fetch(claimed.drain(..neighbours).collect()));
+            let fetch = self.clone().fetch(claimed.drain(..neighbours).collect());
+            let _ = self.shard.handle.spawn(self.shard.subtask(fetch));
         }
         Ok(states)
     }

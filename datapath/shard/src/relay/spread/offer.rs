@@ -31,6 +31,8 @@ use crate::object::cold;
 use crate::object::get::{self, Outgoing, Readable, SendFailure};
 use crate::object::place::{Place, PlaceError};
 use crate::peers::{self, Link};
+use crate::records::note;
+use crate::records::peer::add_costs;
 use crate::relay::{Progress, Relay, divert};
 use crate::shard::{Shard, Side};
 
@@ -154,9 +156,15 @@ async fn offer(
             return Ok(false);
         }
     }
+    add_costs(&mut head);
     conn.send_two(&head, &0u64.to_le_bytes()).await?;
     conn.flush().await?;
-    let rest = after(rest, wait_for_keeper(shard, conn, keeper).await?);
+    let by_keeper = wait_for_keeper(shard, conn, keeper).await?.min(rest.len);
+    note::sent(by_keeper);
+    if readable.is_warm() && !readable.is_local() {
+        note::hit_bytes(by_keeper);
+    }
+    let rest = after(rest, by_keeper);
     if rest.len > 0 {
         get::send(shard, conn, place, readable, rest, Vec::new()).await.map_err(|failed| failed.error)?;
     }

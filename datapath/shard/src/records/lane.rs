@@ -1,0 +1,114 @@
+//! The counts of one shard. Only the collector contends for its lock, about once a second.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::mem::take;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use parking_lot::Mutex;
+use weir_types::limits::{USAGE_KEYS_MAX, USAGE_ROWS_MAX, USAGE_SHARD_ROWS_MAX};
+use weir_types::meter::{Account, Meter};
+use weir_types::usage::{NO_USER, Record, Totals, TraceFilter, Usage, Waited, add_row};
+
+/// Counts that have left their lanes.
+#[derive(Default)]
+pub(super) struct Counts {
+    pub(super) usage: Usage,
+    /// The access keys that were used.
+    pub(super) keys: BTreeSet<String>,
+}
+
+#[derive(Default)]
+pub(super) struct Lane {
+    /// The rows outlast their counts, so that a known account needs no allocation.
+    rows: Vec<(Account, Totals)>,
+    index: HashMap<Account, usize>,
+    disks: BTreeMap<String, Waited>,
+    peers: BTreeMap<String, Waited>,
+    /// The running traces, each with the number of records that this shard has dropped.
+    pub(super) traces: Vec<(Arc<Trace>, u64)>,
+}
+
+impl Lane {
+    pub(super) fn is_full(&self) -> bool {
+        self.rows.len() >= USAGE_SHARD_ROWS_MAX
+    }
+
+    pub(super) fn add(&mut self, meter: &mut Meter) {
+        let (own, account) = (take(&mut meter.facts.own), &meter.account);
+        if !self.rows.get(meter.row).is_some_and(|(known, _)| is_same(known, account)) {
+            meter.row = self.index.get(account).copied().unwrap_or_else(|| {
+                self.index.insert(account.clone(), self.rows.len());
+                self.rows.push((account.clone(), Totals::default()));
+                self.rows.len() - 1
+            });
+        }
+        self.rows[meter.row].1 += own;
+        meter.facts.counted += own;
+        let waits = [
+            (&mut self.disks, &meter.disk, own.disk_micros),
+            (&mut self.peers, &meter.peer, own.peer_micros),
+        ];
+        for (table, slowest, micros) in waits {
+            if micros > 0 && !slowest.name.is_empty() {
+                add_row(table, &slowest.name, Waited { requests: 1, micros }, USAGE_ROWS_MAX);
+            }
+        }
+    }
+
+    pub(super) fn move_to(&mut self, Counts { usage, keys }: &mut Counts) {
+        for (account, totals) in self.rows.iter_mut().filter(|(_, totals)| *totals != Totals::default()) {
+            let (Account { user, key_id, bucket, client }, totals) = (&*account, take(totals));
+            add_row(&mut usage.users, if user.is_empty() { NO_USER } else { user }, totals, USAGE_ROWS_MAX);
+            if !bucket.is_empty() {
+                add_row(&mut usage.buckets, bucket, totals, USAGE_ROWS_MAX);
+            }
+            if let Some(client) = client {
+                add_row(&mut usage.clients, &client.to_string(), totals, USAGE_ROWS_MAX);
+            }
+            if !key_id.is_empty() && keys.len() < USAGE_KEYS_MAX {
+                keys.insert(key_id.clone());
+            }
+        }
+        super::add_table(&mut usage.disks, &take(&mut self.disks), USAGE_ROWS_MAX);
+        super::add_table(&mut usage.peers, &take(&mut self.peers), USAGE_ROWS_MAX);
+        if self.is_full() {
+            self.rows.clear();
+            self.index.clear();
+        }
+    }
+}
+
+/// Like `==`, without the `memcmp` of empty strings, which is slow with AVX-512.
+fn is_same(a: &Account, b: &Account) -> bool {
+    let same = |a: &str, b: &str| if a.is_empty() { b.is_empty() } else { a == b };
+    a.client == b.client && same(&a.user, &b.user) && same(&a.key_id, &b.key_id) && same(&a.bucket, &b.bucket)
+}
+
+/// A running trace. Once it is full, the shards only read it.
+pub(super) struct Trace {
+    pub(super) filter: TraceFilter,
+    room: AtomicUsize,
+    records: Mutex<Vec<Record>>,
+}
+
+impl Trace {
+    pub(super) fn new(filter: TraceFilter) -> Arc<Self> {
+        Arc::new(Self { filter, room: AtomicUsize::new(0), records: Mutex::default() })
+    }
+
+    /// Returns whether there was room.
+    pub(super) fn push(&self, record: &Record) -> bool {
+        let has_room = self.room.fetch_update(Relaxed, Relaxed, |room| room.checked_sub(1)).is_ok();
+        if has_room {
+            self.records.lock().push(record.clone());
+        }
+        has_room
+    }
+
+    pub(super) fn take(&self, room: usize) -> Vec<Record> {
+        let mut records = self.records.lock();
+        self.room.store(room, Relaxed);
+        take(&mut records)
+    }
+}

@@ -1,0 +1,79 @@
+//! Notes facts about the request that is being polled.
+
+use std::fmt::Write as _;
+
+use weir_auth::{Grant, Principal};
+use weir_types::Bucket;
+use weir_types::limits::USAGE_NAME_BYTES_MAX;
+use weir_types::meter::{self, CacheResult};
+
+/// Notes the caller.
+pub(crate) fn caller(grant: &Grant) {
+    meter::with(|meter| {
+        if *grant.principal() != Principal::Public {
+            set_name(&mut meter.account.user, grant.principal().name());
+        }
+        if let Principal::AccessKey(key) | Principal::User { key, .. } = grant.principal() {
+            set_name(&mut meter.account.key_id, key);
+        }
+        if let Some(session) = grant.session() {
+            set_name(&mut meter.person, &session.identity);
+        }
+    });
+}
+
+pub(super) fn set_name(to: &mut String, name: &str) {
+    to.clear();
+    if !name.is_empty() {
+        to.push_str(&name[..name.floor_char_boundary(USAGE_NAME_BYTES_MAX)]);
+    }
+}
+
+/// Notes the request's bucket, unless it has one. The bucket must exist, or any caller could fill the tables.
+pub fn bucket(bucket: &Bucket) {
+    meter::with(|meter| set_bucket(&mut meter.account.bucket, bucket));
+}
+
+pub(crate) fn set_bucket(to: &mut String, bucket: &Bucket) {
+    if to.is_empty() && bucket.namespace.is_global() {
+        to.extend([bucket.provider.scheme(), "://", bucket.name.as_str()]);
+    } else if to.is_empty() {
+        // Writing to a String cannot fail.
+        let _ = write!(to, "{bucket}");
+    }
+}
+
+/// Notes whether the cache had an object, if its bucket is remote.
+pub fn lookup(bucket: &Bucket, is_hit: bool) {
+    if bucket.is_remote() {
+        meter::with(|meter| meter.note_lookup(if is_hit { CacheResult::Hit } else { CacheResult::Miss }));
+    }
+}
+
+/// Counts bytes that the cache has saved the origin.
+pub(crate) fn hit_bytes(bytes: u64) {
+    meter::with(|meter| meter.facts.own.hit_bytes += bytes);
+}
+
+/// Counts the file of a remote object that a cache node gives to a mount. Its owner may not hear of the read.
+pub fn kept_file(bytes: u64) {
+    meter::with(|meter| {
+        meter.note_lookup(CacheResult::Hit);
+        meter.facts.own.hit_bytes += if meter.facts.lookup == Some(CacheResult::Miss) { 0 } else { bytes };
+    });
+}
+
+/// Counts bytes of the response. A batch counts those of its items instead.
+pub fn sent(bytes: u64) {
+    meter::with(|meter| meter.facts.own.sent_bytes += if meter.facts.is_batch { 0 } else { bytes });
+}
+
+/// Notes that the request is a batch, whose items count in its place.
+pub fn batch(items: &[weir_ais::BatchItem]) {
+    let Some(first) = items.first() else { return };
+    meter::with(|meter| {
+        // Looking up the items' sizes has read nothing for the client.
+        (meter.facts.is_batch, meter.facts.own.hit_bytes) = (true, 0);
+        first.object.as_str().clone_into(&mut meter.first_key);
+    });
+}

@@ -1,0 +1,186 @@
+//! Completes the record of a request that has ended.
+
+use std::cell::LazyCell;
+use std::time::Duration;
+
+use weir_ais::AisOp;
+use weir_disks::committer::now_ns;
+use weir_http::Method;
+use weir_s3::S3Op;
+use weir_types::Bucket;
+use weir_types::limits::OBJECT_NAME_BYTES_MAX;
+use weir_types::meter::{CacheResult, Meter};
+use weir_types::usage::{NO_USER, Record, Totals};
+
+use crate::http::fields::{HELD_BLOCKS, RECORD_HEADER};
+use crate::http::request::{Handled, Request};
+use crate::metrics::{Op, is_redirect};
+use crate::records::note;
+use crate::shard::Side;
+
+/// The status of a request whose connection failed before the response, as in nginx.
+const CLIENT_GONE: u16 = 499;
+
+/// Counts a request, and offers it to the traces and the log of slow requests.
+pub(super) fn finish(
+    request: &Request<'_>,
+    meter: &mut Meter,
+    handled: Option<&Handled>,
+    received: u64,
+    took: Duration,
+) {
+    if meter.account.client.is_none() {
+        return;
+    }
+    let (shard, recorder, named) =
+        (request.shard, &request.shard.shared.recorder, LazyCell::new(|| names(request)));
+    let gone = Handled { op: op_of(request.head.method), status: CLIENT_GONE, broken: false };
+    let (handled, micros) = (handled.unwrap_or(&gone), took.as_micros() as u64);
+    if meter.account.bucket.is_empty()
+        && let (Some(bucket), view) = (&named.bucket, shard.view())
+        && view.bmd.get(bucket).is_some()
+    {
+        note::set_bucket(&mut meter.account.bucket, &view.behind(bucket));
+    }
+    add_outcome(request, meter, handled, (received, micros));
+    meter.facts.has_ended = true;
+    let is_traced = recorder.settle(shard.index, meter);
+    let totals = &meter.facts.counted;
+    // Other control requests may wait for a job or an event on purpose.
+    let is_slow = recorder.is_slow(micros, totals.sent_bytes + received)
+        && request.side == Side::Public
+        && (handled.op != Op::Control || named.is_listing);
+    if is_slow {
+        recorder.note_slow(|| describe(request, meter, handled, &named));
+    }
+    if is_traced && !is_redirect(handled.status) && (totals.errors > 0 || !is_monitoring(request)) {
+        recorder.offer(shard.index, totals, || describe(request, meter, handled, &named));
+    }
+}
+
+/// Adds the figures that only the node which answers the client may count.
+fn add_outcome(request: &Request<'_>, meter: &mut Meter, handled: &Handled, (received, micros): (u64, u64)) {
+    let (status, result) = (handled.status, request.cache_result(meter, handled.status));
+    let facts = &mut meter.facts;
+    let is_refused = status >= 400 && status != 404;
+    // HTTP/1.0 ends a body of unknown length by closing the connection.
+    let is_cut = handled.broken && request.head.minor > 0;
+    let mut outcome = Totals { micros, errors: is_cut.into(), ..Totals::default() };
+    if !facts.is_batch {
+        if request.head.method == Method::Get {
+            // Another node that fills its own copy counts its clients' reads.
+            let is_fill = request.side == Side::Peers
+                && (request.held() == Some(HELD_BLOCKS) || request.head.header(RECORD_HEADER).is_some());
+            facts.own.hit_bytes = if is_fill { 0 } else { facts.own.hit_bytes.min(facts.own.sent_bytes) };
+        }
+        outcome = Totals {
+            requests: 1,
+            errors: (is_cut || is_refused).into(),
+            throttled: (facts.is_throttled && is_refused).into(),
+            received_bytes: if matches!(handled.op, Op::Put | Op::Multipart) { received } else { 0 },
+            sent_bytes: std::mem::take(&mut facts.own.sent_bytes),
+            hits: (result == Some(CacheResult::Hit)).into(),
+            misses: (result > Some(CacheResult::Hit)).into(),
+            ..outcome
+        };
+    }
+    match request.side == Side::Public && !is_redirect(status) {
+        true => facts.own += outcome,
+        false => facts.counted += outcome,
+    }
+}
+
+fn op_of(method: Method) -> Op {
+    match method {
+        Method::Get => Op::Get,
+        Method::Head => Op::Head,
+        Method::Put => Op::Put,
+        Method::Delete => Op::Delete,
+        _ => Op::Control,
+    }
+}
+
+/// Whether it is a probe, a scrape, or the poll of a trace.
+fn is_monitoring(request: &Request<'_>) -> bool {
+    let path = request.head.path;
+    (path.starts_with("/metrics/") || ["/metrics", "/v1/health"].contains(&path))
+        && !request.is_virtual_hosted()
+}
+
+/// The names in the head of a request, which may have been refused before any handler read them.
+#[derive(Default)]
+struct Names {
+    bucket: Option<Bucket>,
+    key: Option<String>,
+    is_listing: bool,
+}
+
+fn names(request: &Request<'_>) -> Names {
+    let (shard, head) = (request.shard, &request.head);
+    if !weir_ais::claims(head.path) || request.is_virtual_hosted() {
+        let Ok(op) = weir_s3::route(head, &shard.s3) else { return Names::default() };
+        let bucket = op.bucket().and_then(|name| shard.bucket_by_name(name).ok()?);
+        let key = if let S3Op::Object { key, .. } = &op { Some(key.to_string()) } else { None };
+        return Names {
+            key: key.filter(|_| bucket.is_some()),
+            bucket,
+            is_listing: op.name().starts_with("ListObject"),
+        };
+    }
+    match weir_ais::route(head.method, head.path, head.query) {
+        Ok(AisOp::Object { bucket, object, .. }) => {
+            Names { bucket: Some(bucket), key: Some(object.to_string()), is_listing: false }
+        }
+        Ok(AisOp::BucketGet(query)) => {
+            Names { bucket: query.bucket(), key: None, is_listing: query.name.is_some() }
+        }
+        Ok(
+            AisOp::BucketHead { bucket, .. }
+            | AisOp::BucketPost { bucket, .. }
+            | AisOp::ObjectsPost { bucket }
+            | AisOp::BucketPut { bucket }
+            | AisOp::BucketPatch { bucket }
+            | AisOp::BucketDelete { bucket, .. },
+        ) => Names { bucket: Some(bucket), ..Names::default() },
+        _ => Names::default(),
+    }
+}
+
+fn describe(request: &Request<'_>, meter: &Meter, handled: &Handled, named: &Names) -> Record {
+    let (node, account, path) = (request.shard.shared.recorder.node(), &meter.account, request.head.path);
+    let op = match handled.op {
+        _ if meter.facts.is_batch => "batch",
+        _ if named.is_listing => "list",
+        Op::ColdGet => "get",
+        op => op.name(),
+    };
+    let key = match (&named.key, &named.bucket) {
+        _ if meter.facts.is_batch => &meter.first_key,
+        (Some(key), _) => key,
+        (None, Some(_)) => "",
+        (None, None) => &path[..path.floor_char_boundary(OBJECT_NAME_BYTES_MAX)],
+    };
+    Record {
+        time_ms: now_ns() / 1_000_000,
+        node: node.into(),
+        id: request.id_text(),
+        internal: request.side == Side::Peers,
+        user: if account.user.is_empty() { NO_USER } else { &account.user }.into(),
+        person: meter.person.clone(),
+        key_id: account.key_id.clone(),
+        client: account.client.map(|client| client.to_string()).unwrap_or_default(),
+        op: op.into(),
+        bucket: match &named.bucket {
+            Some(unknown) if account.bucket.is_empty() => unknown.to_string(),
+            _ => account.bucket.clone(),
+        },
+        key: key.into(),
+        status: handled.status,
+        totals: meter.totals(),
+        disk: match meter.disk.micros > meter.peer_disk.micros {
+            true => format!("{node}:{}", meter.disk.name),
+            false => meter.peer_disk.name.clone(),
+        },
+        peer: meter.peer.name.clone(),
+    }
+}
