@@ -9,6 +9,7 @@
 | the hub's `org/closed` | reading |
 
 The denials stand in the bucket's policy, or in that of a session under one of the bucket's names.
+They name the user, a person, or a group that gives its member no permission.
 """
 
 import base64
@@ -24,6 +25,7 @@ import zlib
 import pytest
 from etl_calls import shell
 from harness import data, direct
+from harness.authority import Authority
 from harness.cluster import Cluster
 from harness.hub import Hub
 from harness.losses import until
@@ -32,7 +34,8 @@ from harness.stage import tar
 from harness.wire import once
 
 pytest.importorskip("boto3")
-from harness.team import TOKEN_KEY, Team, refusal  # noqa: E402
+from harness.provider import Provider  # noqa: E402
+from harness.team import ROLE, TOKEN_KEY, Team, refusal  # noqa: E402
 
 MARK, HIDDEN = b"CLASSIFIED", "secret/undercover.tar"
 # Reads from 128 KiB on are redirected.
@@ -53,13 +56,15 @@ PLACES = {
     "session, backed": Place("alias", "ais", "", "alias", "lake"),
     "session, remote": Place("lake", "aws", "", "lake", "lake"),
 }
+# Callers with an OIDC identity, each with the place that it tries.
+PEOPLE = {"person": "plain", "session of a member": "protected", "key of a member": "remote", "later match": "plain"}
 # The origin of these buckets keeps no tags. `lake` has no policy: a session's denials name it as `alias`.
 REMOTE = ("far", "later", "lake")
 OWN = Place("own", "ais", "", "own", "own")
 
 
 def denial(actions, resource, **condition):
-    return {"Effect": "Deny", "Principal": {"AWS": "eve"}, "Action": [f"s3:{action}" for action in actions],
+    return {"Effect": "Deny", "Principal": {"AWS": ["eve", "interns", "mal@example.org"]}, "Action": [f"s3:{action}" for action in actions],
             "Resource": f"arn:aws:s3:::{resource}", **({"Condition": condition} if condition else {})}
 
 
@@ -86,15 +91,32 @@ def team(scratch):
     for name, content in (("org/closed", GUARDED), ("org/open", LARGE)):
         hub.add(name, {"a.tar": content})
     transforms = {"enable": True, "commands": True, "workers": 1}
-    cluster = Cluster(scratch("guards"), hosts=5, mountpaths=1, shards=1, tokens=True, token_key=TOKEN_KEY,
+    authority, users = Authority(scratch("authority")), [{"claim": "groups", "is": "*", "user": "*"}]
+    united, first_match = Provider(authority), Provider(authority)
+    auth = {"tokens": True, "providers": [united.entry(person="sub", users=users), first_match.entry(users=users)]}
+    cluster = Cluster(scratch("guards"), hosts=5, mountpaths=1, shards=1, auth=auth, token_key=TOKEN_KEY,
                       origins=[origin.url], etl=transforms, redirect={"networks": ["127.0.0.0/8"]})
     hub.name_in(*cluster.nodes)
     try:
         cluster.start()
-        yield furnished(Team(cluster.nodes), origin)
+        yield furnished(with_people(Team(cluster.nodes), united, first_match), origin)
     finally:
         cluster.stop()
-        origin.stop()
+        for server in (origin, united, first_match):
+            server.stop()
+
+
+def with_people(team, united, first_match):
+    team.add("staff", "--allow", "read,list,write,delete=*", "--read", "hf://gated")
+    team.must("POST", "/v1/users/interns", {"rights": []})
+    member = {"groups": ["staff", "interns"], "exp": 2**32}
+    team.tokens["person"] = united.token(sub="mal@example.org", groups=["staff"], exp=2**32)
+    team.tokens["later match"] = first_match.token(**member)
+    team.keep("session of a member", team.sts("root").assume_role_with_web_identity(
+        RoleArn=ROLE, RoleSessionName="member", WebIdentityToken=united.token(**member), DurationSeconds=43200))
+    key = json.loads(team.ask("session of a member", "POST", "/v1/keys", {}).body)
+    team.sessions["key of a member"] = key["id"], key["secret"], None
+    return team
 
 
 def furnished(team, origin):
@@ -142,9 +164,9 @@ def uname(place, name=""):
 class Eve:
     """Each method whose name begins with `try_` is one step on the name `self.name`."""
 
-    def __init__(self, team, place, chance):
+    def __init__(self, team, place, chance, caller):
         self.team, self.place, self.chance = team, place, chance
-        self.caller = "session" if place.real == "lake" else "eve"
+        self.caller = "session" if place.real == "lake" else caller
         self.name, self.handles, self.history, self.done = "", [], [], collections.Counter()
         bid = int(json.loads(team.must("HEAD", f"/v1/buckets/{place.name}?{query(place)}").header("ais-bucket-props"))["bid"])
         self.tickets = []
@@ -211,9 +233,9 @@ class Eve:
     def take_ticket(self, name):
         """Keeps a redirect for an object that the user may read at this moment. A session with a policy gets none."""
         self.team.must("PUT", f"/s3/{self.place.real}/{name}", LARGE)
-        fields = [("Authorization", f"Bearer {self.team.tokens['eve']}"), ("User-Agent", "rclone/1")]
-        for node in self.team.nodes[:2] if self.caller == "eve" else []:
-            if location := once(node.port, "GET", f"/s3/{self.place.s3}/{name}", None, fields).header("location"):
+        for node in (0, 1):
+            answer = self.team.ask(self.caller, "GET", f"/s3/{self.place.s3}/{name}", None, [("User-Agent", "rclone/1")], node, once)
+            if location := answer.header("location"):
                 self.tickets.append(urllib.parse.urlsplit(location))
 
     def try_tickets(self):
@@ -343,10 +365,10 @@ def sort_beside(team, eve):
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-@pytest.mark.parametrize("kind", PLACES)
+@pytest.mark.parametrize("kind", [*PLACES, *PEOPLE])
 def test_no_sequence_shows_or_changes_a_guarded_object(team, kind, seed):
-    place, chance = PLACES[kind], random.Random(f"{kind} {seed}")
-    eve, has_tags = Eve(team, place, chance), place.real not in REMOTE
+    place, chance = PLACES[PEOPLE.get(kind, kind)], random.Random(f"{kind} {seed}")
+    eve, has_tags = Eve(team, place, chance, kind if kind in PEOPLE else "eve"), place.real not in REMOTE
     kept = {HIDDEN: GUARDED, "once/a.tar": tar({"first": b"first"})}
     for name, content in kept.items():
         team.must("PUT", f"/s3/{place.real}/{name}", content)

@@ -48,8 +48,9 @@ def provider(issuers):
 
 @pytest.fixture(scope="module")
 def team(assemble, authority, issuers):
-    """The configuration is that of the guide. Each host has a `token.key` of its own, which sessions must not depend on."""
+    """The configuration is the guide's without `person`. Each host has its own `token.key`, which sessions must not depend on."""
     [printed] = tomllib.loads(guide.sections("identity")["OpenID Connect (OIDC)"][0].text)["auth"]["providers"]
+    del printed["person"]
     auth = {"providers": [printed | {"issuer": issuers[0].url, "ca": authority / "ca.pem"}], "open": ["health"],
             "issuers": [issuers[1].url], "issuer_ca": authority / "ca.pem", "audiences": ["weir"]}
     cluster = assemble("providers", hosts=2, shards=1, authority=authority, auth=auth, audit={"log": "all"}, token_key="a key at the start")
@@ -144,6 +145,9 @@ def test_a_policy_limits_the_session_of_a_token(team, provider):
     ({"email": "nobody@example.org"}, "AccessDenied"),
     ({"email": "ann@example.org", "email_verified": False}, "AccessDenied"),
     ({**ANN, "aud": "another application"}, "InvalidIdentityToken"),
+    ({**ANN, "xms_edov": False}, "AccessDenied"),
+    ({"email": "vision@example.org"}, "AccessDenied"),
+    ({**ANN, "events": {"http://schemas.openid.net/event/backchannel-logout": {}}}, "InvalidIdentityToken"),
     ({**ANN, "aud": None}, "InvalidIdentityToken"),
     ({**ANN, "iss": "https://127.0.0.1:1"}, "InvalidIdentityToken"),
     ({**ANN, "exp": 1}, "ExpiredTokenException"),
@@ -158,7 +162,7 @@ def test_a_token_gets_no_right_without_a_mapping(team, provider, claims, code):
 
 def test_the_refusal_of_a_token_names_its_cause(team, issuers):
     provider, other = issuers
-    for token, words in [(provider.token(groups=["group"] * 1000), "may have 8192"), (provider.token(iss=provider.url + "/"), "exactly"),
+    for token, words in [(provider.token(groups=["group"] * 2000), "may have 20000"), (provider.token(iss=provider.url + "/"), "exactly"),
                          (provider.token(nbf=2**33, **ANN), "clocks"), (provider.token(key=other.key), "no key"), ("opaque", "JSON"),
                          (provider.token(aud="other"), 'audience "other"'), (provider.token(sub="stranger"), "maps stranger at")]:
         with pytest.raises(Exception, match=words):
@@ -214,6 +218,8 @@ def test_a_mount_follows_the_file_of_its_token(team, provider, tmp_path):
 @pytest.mark.parametrize("change, words", [
     ({"issuer": "http://127.0.0.1:1"}, "https://"),
     ({"audiences": []}, "audiences"),
+    ({"jwks_uri": "http://127.0.0.1:1"}, "jwks_uri"),
+    ({"users": [{"is": "a", "and": {"b": ["c"]}, "user": "ann"}]}, "single values"),
     ({"users": []}, "users"),
     ({"users": [{"is": "ann", "user": "*"}]}, "needs a *"),
     ({"users": [{"is": "*@*", "user": "ann"}]}, "one *"),

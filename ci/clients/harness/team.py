@@ -59,15 +59,15 @@ class Team:
         self.sessions[name] = tuple(answer["Credentials"][part] for part in ("AccessKeyId", "SecretAccessKey", "SessionToken"))
         return answer
 
-    def ask(self, user, method, target, body=None, headers=(), node=0):
+    def ask(self, user, method, target, body=None, headers=(), node=0, send=ask):
         body = json.dumps(body).encode() if isinstance(body, dict) else body
         if user in self.sessions:
             path, _, query = target.partition("?")
             request = AWSRequest(method, self.nodes[node].url + path, dict(headers), body, urllib.parse.parse_qsl(query, True))
             S3SigV4Auth(Credentials(*self.sessions[user]), "s3", "us-east-1").add_auth(request)
-            return ask(self.nodes[node].port, method, target, body, list(request.headers.items()))
+            return send(self.nodes[node].port, method, target, body, list(request.headers.items()))
         bearer = [("Authorization", f"Bearer {self.tokens[user]}")] if user else []
-        return ask(self.nodes[node].port, method, target, body, [*bearer, *headers])
+        return send(self.nodes[node].port, method, target, body, [*bearer, *headers])
 
     def must(self, *request, **more):
         answer = self.ask("root", *request, **more)

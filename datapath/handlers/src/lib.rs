@@ -8,6 +8,7 @@
 //! | `ais` | the AIS API, with batches of objects in one archive |
 //! | `s3` | the S3 API, and the proxy for web servers |
 //! | `sts` | the calls that give out sessions |
+//! | `login` | the console's login by OpenID Connect |
 //! | `hub` | the routes of the Hugging Face hub |
 //! | `archive` | nothing itself: it reads and writes archives, for the AIS API and for jobs |
 //! | `pieces` | jobs that make objects out of pieces of others |
@@ -21,11 +22,13 @@ mod aliases;
 mod archive;
 mod custom;
 pub mod hub;
+mod login;
 mod message;
 mod minio_admin;
 mod pieces;
 mod refusal;
 mod s3;
+mod signing_keys;
 mod sts;
 
 use std::sync::Arc;
@@ -63,6 +66,12 @@ impl Handlers for Apis {
         if hub::claims(request) {
             return Box::pin(hub::serve(request, conn, body)).await;
         }
+        if let Some(client) = login::claims(request) {
+            return Box::pin(login::serve(request, client, conn, body)).await;
+        }
+        if let Some(fetch) = signing_keys::for_bearer(request) {
+            fetch.await;
+        }
         if sts::claims(request) {
             return Box::pin(sts::serve(request, conn, body)).await;
         }
@@ -75,9 +84,6 @@ impl Handlers for Apis {
         match is_ais(request) {
             true if let Some(error) = weir_s3::reserved_bucket(&request.head) => {
                 Box::pin(s3::admit_and_refuse(request, conn, error)).await
-            }
-            true if let Some(answer) = ais::announced::redirect(request, conn) => {
-                request.answer(conn, Op::Put, answer).await
             }
             true => ais::serve(request, conn, body).await,
             false => s3::serve(request, conn, body).await,

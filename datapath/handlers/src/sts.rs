@@ -1,6 +1,6 @@
 //! STS: gives a caller a session. The shard answers by itself, because the cluster stores nothing about a session.
 
-use weir_auth::{Applicant, Denied};
+use weir_auth::Denied;
 use weir_conn::{Conn, ConnError};
 use weir_disks::committer::now_ns;
 use weir_s3::sts::{Call, Made, StsError};
@@ -31,7 +31,7 @@ pub(crate) async fn serve(
             .body("text/xml", xml)
     };
     let done = match receive(request, conn, body).await {
-        Ok(message) => carry_out(request, &message, &id).map_err(|error| Refusal::Answer(error, false)),
+        Ok(message) => carry_out(request, &message, &id).await.map_err(|error| Refusal::Answer(error, false)),
         Err(refusal) => Err(refusal),
     };
     match done {
@@ -43,7 +43,11 @@ pub(crate) async fn serve(
 }
 
 /// Reads the body. The signature covers it, so the caller is not known yet.
-async fn receive(request: &Request<'_>, conn: &mut Conn, body: &mut Body) -> Result<Message, Refusal> {
+pub(crate) async fn receive(
+    request: &Request<'_>,
+    conn: &mut Conn,
+    body: &mut Body,
+) -> Result<Message, Refusal> {
     let closing = |error| Refusal::Answer(error, true);
     let stranger =
         request.shard.gate.admit_public(&request.head).map_err(|denied| closing(refused(&denied, false)))?;
@@ -62,21 +66,27 @@ async fn receive(request: &Request<'_>, conn: &mut Conn, body: &mut Body) -> Res
     )
 }
 
-fn carry_out(request: &Request<'_>, body: &[u8], request_id: &str) -> Result<Vec<u8>, StsError> {
-    let (gate, now) = (&request.shard.gate, now_ns() / 1_000_000_000);
+async fn carry_out(request: &Request<'_>, body: &[u8], request_id: &str) -> Result<Vec<u8>, StsError> {
     let call = Call::parse(request.head.query, body)?;
     request.trail.note_action(call.name());
-    let applicant = match &call {
-        Call::WithWebIdentity(_, token) => {
+    if let Call::WithWebIdentity(_, token) = &call
+        && let Some(fetch) = crate::signing_keys::for_token(request, token)
+    {
+        fetch.await;
+    }
+    let (gate, now) = (&request.shard.gate, now_ns() / 1_000_000_000);
+    let mut applicant = match &call {
+        Call::WithWebIdentity(wish, token) => {
             // The log has no caller for this line.
             let admitted = gate
-                .admit_web_identity(token, now)
+                .admit_web_identity(token, wish.role.as_deref(), now)
                 .inspect_err(|denied| request.trail.note_detail(denied.to_string()));
             admitted.map_err(|denied| refused(&denied, true))?
         }
         _ => gate.admit_to_sts(&request.head, body, now).map_err(|denied| refused(&denied, false))?,
     };
-    let Applicant { grant, .. } = &applicant;
+    applicant.source_identity = call.wish().and_then(|wish| wish.source_identity.clone());
+    let grant = &applicant.grant;
     request.note_caller(grant);
     request.pace(grant).map_err(|denied| refused(&denied, false))?;
     let user = grant.principal().name();
@@ -87,7 +97,19 @@ fn carry_out(request: &Request<'_>, body: &[u8], request_id: &str) -> Result<Vec
     let key = gate.open_session(&applicant, &wish.name, now + wish.seconds, wish.policy.clone());
     let key = key.map_err(|denied| refused(&denied, false))?;
     request.trail.note_detail(wish.name.clone());
-    let made = Made { user, key: [&key.id, &key.secret.reveal(), &key.token], ends: key.ends };
+    let web_identity = || {
+        let (subject, issuer) = grant.session()?.subject_and_issuer()?;
+        Some([subject, issuer, applicant.audience.as_deref()?])
+    };
+    let inherited =
+        grant.session().map(|session| session.source_identity.as_str()).filter(|name| !name.is_empty());
+    let made = Made {
+        user,
+        key: [&key.id, &key.secret.reveal(), &key.token],
+        ends: key.ends,
+        web_identity: web_identity(),
+        source_identity: inherited.or(wish.source_identity.as_deref()),
+    };
     Ok(call.session_xml(&made, request_id))
 }
 

@@ -1,38 +1,25 @@
-//! Fetches the public keys of the issuers whose tokens the node accepts (OpenID Connect Discovery 1.0).
+//! Connects the gate to the issuers whose tokens the node accepts.
 
+mod client;
+mod fetcher;
+mod login;
 mod pod;
 
-use std::path::Path;
-use std::sync::Arc;
-use std::sync::mpsc::{self, RecvTimeoutError};
-use std::time::{Duration, Instant};
+use std::sync::mpsc;
 
-use serde::Deserialize;
-use ureq::Agent;
-use weir_auth::{Gate, Provider, TokenIssuers};
+use weir_auth::{Gate, LoginClient, Provider, TokenIssuers};
 use weir_threads::Place;
-use weir_trust::Trust;
-use weir_types::limits;
 
 use crate::config::providers::KUBERNETES;
-use crate::{AuthConfig, NodeConfig, NodeError, ProviderConfig, certificates};
-
-/// How long an issuer may take for one answer. A start waits for it.
-const ANSWER_MAX: Duration = Duration::from_secs(3);
-/// How often the thread checks whether a token has named an unknown key.
-const TICK: Duration = Duration::from_secs(1);
-
-/// The document that every issuer has at a fixed place.
-#[derive(Deserialize)]
-struct Discovery {
-    issuer: String,
-    jwks_uri: String,
-}
+use crate::{NodeConfig, NodeError, ProviderConfig, certificates};
+use client::Client;
+use fetcher::{Fetcher, Source};
 
 /// Keeps the keys of all issuers up to date, until it is dropped.
 pub(crate) struct Issuers {
     keys: TokenIssuers,
-    _stop: mpsc::Sender<()>,
+    login: Option<LoginClient>,
+    _stops: Vec<mpsc::Sender<()>>,
 }
 
 impl Issuers {
@@ -41,19 +28,18 @@ impl Issuers {
     pub(crate) fn start(config: &NodeConfig) -> Result<Option<Self>, NodeError> {
         let auth = &config.auth;
         let Some(keys) = configured(config)? else { return Ok(None) };
-        let (stop, stopped) = mpsc::channel();
-        if !keys.names().is_empty() {
-            let mut fetcher = Fetcher { sources: sources(auth)?, keys: keys.clone(), fetched: None };
-            fetcher.fetch(Instant::now());
-            let run = move || {
-                while stopped.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
-                    fetcher.tick(Instant::now());
-                }
-            };
-            let spawned = weir_threads::spawn("issuers", Place::Service, run);
-            spawned.map_err(|error| NodeError::Io { what: "issuers".into(), error })?;
+        let plain = ProviderConfig { ca: auth.issuer_ca.clone(), ..ProviderConfig::default() };
+        let settings = auth.issuers.iter().map(|_| &plain).chain(&auth.providers);
+        let mut stops = Vec::new();
+        for (number, settings) in settings.enumerate() {
+            let (fetcher, (stop, stopped)) = (fetcher(&keys, number, settings)?, mpsc::channel());
+            fetcher.fetch();
+            spawn(move || fetcher.run(&stopped))?;
+            stops.push(stop);
         }
-        Ok(Some(Self { keys, _stop: stop }))
+        let login =
+            auth.providers.iter().find_map(|provider| Some(login::start(provider, provider.login.as_ref()?)));
+        Ok(Some(Self { keys, login: login.transpose()?, _stops: stops }))
     }
 }
 
@@ -74,7 +60,13 @@ pub(crate) fn configured(config: &NodeConfig) -> Result<Option<TokenIssuers>, No
 
 fn provider(config: &ProviderConfig) -> Result<Provider, NodeError> {
     let issuer = if config.issuer == KUBERNETES { pod::issuer()? } else { config.issuer.clone() };
-    Ok(Provider { issuer, audiences: config.all_audiences(), users: config.users.clone() })
+    config.login.as_ref().map(login::secret).transpose()?;
+    Ok(Provider {
+        issuer,
+        person: config.person.clone(),
+        audiences: config.all_audiences(),
+        users: config.users.clone(),
+    })
 }
 
 /// Adds more ways to pass the gate: tokens of other issuers, trusted networks, and open routes.
@@ -84,112 +76,23 @@ pub(crate) fn widen(gate: Gate, config: &NodeConfig, issuers: Option<&Issuers>) 
     let hosts = config.auth.hosts.iter().cloned().chain(own).filter(|host| host.len() > 1);
     let gate = gate.with_exempt(config.auth.networks()?, config.auth.open_routes(), hosts);
     Ok(match issuers {
-        Some(issuers) => gate.with_issuers(issuers.keys.clone()),
+        Some(issuers) => gate.with_issuers(issuers.keys.clone()).with_login(issuers.login.clone()),
         None => gate,
     })
 }
 
-/// The way to the keys of one issuer.
-struct Source {
-    agent: Agent,
-    /// Whether the API server of the node's pod has them.
-    is_kubernetes: bool,
-    /// When the issuer last answered.
-    answered: Option<Instant>,
-}
-
-/// The sources in the order of [`TokenIssuers::names`].
-fn sources(auth: &AuthConfig) -> Result<Vec<Source>, NodeError> {
-    let source = |ca: &Path, is_kubernetes| Ok(Source { agent: agent(ca)?, is_kubernetes, answered: None });
-    let of_providers = auth.providers.iter().map(|provider| match provider.issuer.as_str() {
-        KUBERNETES => source(&pod::authorities(), true),
-        _ => source(&provider.ca, false),
-    });
-    auth.issuers.iter().map(|_| source(&auth.issuer_ca, false)).chain(of_providers).collect()
-}
-
-struct Fetcher {
-    sources: Vec<Source>,
-    keys: TokenIssuers,
-    fetched: Option<Instant>,
-}
-
-impl Fetcher {
-    fn tick(&mut self, now: Instant) {
-        let age = self.fetched.map_or(Duration::MAX, |at| now.duration_since(at));
-        let is_due = age >= Duration::from_secs(limits::ISSUER_FETCH_SECONDS);
-        let may_wish = age >= Duration::from_secs(limits::ISSUER_WISH_SECONDS);
-        // A provider may start after the node, and its first user should not be refused.
-        let lacks_keys = self.sources.iter().any(|source| source.answered.is_none());
-        if is_due || may_wish && (lacks_keys || self.keys.take_wish()) {
-            self.fetch(now);
-        }
-    }
-
-    fn fetch(&mut self, now: Instant) {
-        self.fetched = Some(now);
-        self.keys.take_wish();
-        for (issuer, Source { agent, is_kubernetes, answered }) in
-            self.keys.names().iter().zip(&mut self.sources)
-        {
-            let document = match is_kubernetes {
-                true => pod::keys_url().and_then(|url| get(agent, &url, Some(pod::token()?))),
-                false => documents(agent, issuer),
-            };
-            let replaced = document.and_then(|document| {
-                self.keys.replace_keys(issuer, &document).map_err(|error| error.to_string())
-            });
-            match replaced {
-                Ok(count) => {
-                    tracing::debug!("{issuer}: {count} public keys");
-                    *answered = Some(now);
-                }
-                Err(error) => {
-                    tracing::warn!("the public keys of {issuer} cannot be fetched: {error}");
-                    let kept = Duration::from_secs(limits::ISSUER_KEYS_SECONDS);
-                    if answered.is_some_and(|at| now.duration_since(at) >= kept) {
-                        tracing::error!("tokens of {issuer} are refused until it responds");
-                        self.keys.forget_keys(issuer);
-                        *answered = None;
-                    }
-                }
-            }
-        }
-    }
-}
-
-fn get(agent: &Agent, url: &str, token: Option<String>) -> Result<Vec<u8>, String> {
-    let request = token
-        .into_iter()
-        .fold(agent.get(url), |request, token| request.header("authorization", format!("Bearer {token}")));
-    let mut answer = request.call().map_err(|error| format!("{url}: {error}"))?;
-    let body = answer.body_mut().with_config().limit(limits::ISSUER_DOCUMENT_BYTES_MAX).read_to_vec();
-    body.map_err(|error| format!("{url}: {error}"))
-}
-
-/// The document with the keys of an issuer.
-fn documents(agent: &Agent, issuer: &str) -> Result<Vec<u8>, String> {
-    let url = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
-    let found: Discovery =
-        serde_json::from_slice(&get(agent, &url, None)?).map_err(|error| format!("{url}: {error}"))?;
-    if found.issuer != issuer {
-        return Err(format!(
-            "{url} names the issuer {:?}: configure the issuer exactly as it names itself",
-            found.issuer
-        ));
-    }
-    if !found.jwks_uri.starts_with("https://") {
-        return Err(format!("{url}: jwks_uri is {:?}; expected an https:// URL", found.jwks_uri));
-    }
-    get(agent, &found.jwks_uri, None)
-}
-
-fn agent(authorities: &Path) -> Result<Agent, NodeError> {
-    let found = match authorities.as_os_str().is_empty() {
-        true => rustls_native_certs::load_native_certs().certs,
-        false => certificates::certificates(authorities)?,
+fn fetcher(keys: &TokenIssuers, number: usize, settings: &ProviderConfig) -> Result<Fetcher, NodeError> {
+    let (source, ca) = match (&settings.jwks_uri, &settings.jwks_file) {
+        (Some(url), _) => (Source::Url(url.clone()), &settings.ca),
+        (_, Some(path)) => (Source::File(path.clone()), &settings.ca),
+        _ if settings.issuer == KUBERNETES => (Source::Kubernetes, &pod::authorities()),
+        _ => (Source::Discovered, &settings.ca),
     };
-    let tls = Arc::new(Trust::of(found).client().with_no_client_auth());
-    let config = Agent::config_builder().max_redirects(0).proxy(None).https_only(true);
-    Ok(weir_trust::agent(config.timeout_global(Some(ANSWER_MAX)).build(), tls))
+    let client = Client::new(&keys.names()[number], ca, settings.proxy.as_deref())?;
+    Ok(Fetcher { client, source, keys: keys.clone(), number })
+}
+
+fn spawn(run: impl FnOnce() + Send + 'static) -> Result<(), NodeError> {
+    let spawned = weir_threads::spawn("issuers", Place::Service, run);
+    spawned.map(drop).map_err(|error| NodeError::Io { what: "issuers".into(), error })
 }

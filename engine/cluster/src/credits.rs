@@ -40,6 +40,22 @@ impl Credits {
         self.0.insert(caller.to_owned(), credit);
         taken
     }
+
+    /// Like [`Self::admit`], for a request that counts towards several rates. If one refuses it, it costs the others nothing.
+    pub fn admit_all<'c>(
+        &mut self,
+        ledger: &Ledger,
+        mut rates: impl Iterator<Item = (&'c str, u32)>,
+        now_ns: u64,
+    ) -> Result<(), u32> {
+        let Some((caller, rate)) = rates.next() else { return Ok(()) };
+        self.admit(ledger, caller, rate, now_ns)?;
+        self.admit_all(ledger, rates, now_ns).inspect_err(|_| {
+            if let Some(credit) = self.0.get_mut(caller) {
+                credit.left += 1;
+            }
+        })
+    }
 }
 
 impl Credit {
@@ -81,6 +97,15 @@ mod tests {
             assert!(counted.abs_diff(2 * asked_a_second) < 1000, "{asked_a_second}: {counted}");
             assert!(draws <= 2 * 2 * 8 * 1000, "{asked_a_second}: {draws}");
         }
+    }
+
+    #[test]
+    fn a_request_that_one_group_refuses_costs_the_other_nothing() {
+        let (ledger, mut credits) = (Ledger::default(), Credits::default());
+        let mut served = |rates: &[(&str, u32)]| {
+            (0..50).filter(|_| credits.admit_all(&ledger, rates.iter().copied(), 0).is_ok()).count()
+        };
+        assert_eq!((served(&[("vision", 10), ("speech", 2)]), served(&[("vision", 10)])), (2, 8));
     }
 
     #[test]

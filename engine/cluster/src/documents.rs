@@ -333,6 +333,10 @@ impl Policies for ClusterView {
         self.bmd.aliases(&bucket.name).iter().filter(is_same).map(|alias| alias.name.as_str()).collect()
     }
 
+    fn has_older_nodes(&self) -> bool {
+        !self.is_finalized()
+    }
+
     fn is_alias(&self, bucket: &Bucket) -> bool {
         self.bmd.behind(bucket).is_some()
     }

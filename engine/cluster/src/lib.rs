@@ -19,6 +19,7 @@ mod documents;
 mod domains;
 mod download_order;
 mod effects;
+mod entries;
 mod error;
 mod etl;
 mod etl_order;
@@ -67,6 +68,7 @@ pub use delegations::Delegations;
 pub use documents::{Documents, DocumentsChange, S3Settings};
 pub use domains::Domains;
 pub use download_order::{DownloadOrder, Links};
+pub use entries::Entries;
 pub use error::ClusterError;
 pub use etl::{Etl, EtlChange, EtlStage, Etls};
 pub use etl_order::{EtlOrder, Pipeline};
@@ -98,7 +100,7 @@ pub use sort_order::{
     SortPhase, SortPlan, SortReaction, SortReactions, SortReport,
 };
 pub use units::Size;
-pub use users::{Seal, TokenDigest, User, UserKey, Users, UsersChange};
+pub use users::{KeyCreator, Seal, TokenDigest, User, UserKey, Users, UsersChange};
 pub use view::ClusterView;
 pub use weir_types::Reach;
 pub use write_back::{DiscardScope, HeldDeletions, WriteBack, WriteBackChange, WriteBackEdit, WriteBacks};

@@ -2,12 +2,13 @@
 //!
 //! The secrets of keys are encrypted. This module neither encrypts nor opens them, and knows no clock.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use weir_types::limits::{
-    ENDED_KEY_DAYS, KEY_TEXT_BYTES_MAX, KEYS_OF_USER_MAX, RULES_BYTES_MAX, RULES_MAX, SEALS_MAX,
-    USER_KEYS_MAX, USER_NAME_BYTES_MAX, USERS_MAX, WITHDRAWN_TOKENS_MAX,
+    BLOCKED_MAX, ENDED_KEY_DAYS, KEY_TEXT_BYTES_MAX, KEYS_OF_USER_MAX, PERSON_NAME_BYTES_MAX,
+    RULES_BYTES_MAX, RULES_MAX, SEALS_MAX, SELF_SERVICE_KEYS_MAX, USER_KEYS_MAX, USER_NAME_BYTES_MAX,
+    USERS_MAX, WITHDRAWN_TOKENS_MAX,
 };
 use weir_types::{Rule, Scope};
 
@@ -41,6 +42,32 @@ pub struct UserKey {
     pub secret: Vec<u8>,
     /// Log index of the command that added the key. It tells the key from an earlier one with the same ID.
     pub serial: u64,
+    /// Set for a self-service key, whose `user` may be a person that is no user.
+    #[serde(default, with = "weir_types::tagged::added")]
+    pub creator: Option<KeyCreator>,
+}
+
+/// The credential with which a caller created a key for itself. The key ends with it.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct KeyCreator {
+    /// The subject and issuer of an OIDC token, or empty. It distinguishes the people who share a user.
+    pub identity: String,
+    /// The ID of the caller's access key, if it had one.
+    pub key: Option<String>,
+    /// A tagged `weir_auth::Delegation`. It contains no credential.
+    #[serde(with = "serde_bytes")]
+    pub delegation: Vec<u8>,
+}
+
+impl UserKey {
+    /// The user, and for a self-service key the identity of its creator.
+    pub fn owner(&self) -> (&str, Option<&str>) {
+        (&self.user, self.creator.as_ref().map(|creator| creator.identity.as_str()))
+    }
+
+    fn parent(&self) -> Option<&String> {
+        self.creator.as_ref()?.key.as_ref()
+    }
 }
 
 /// An encrypted copy of the *key for secrets*, which encrypts the secrets of all access keys. Nodes decrypt
@@ -61,6 +88,10 @@ pub struct Users {
     /// When each withdrawn token expires, in seconds since 1970.
     withdrawn: BTreeMap<TokenDigest, u64>,
     seals: Vec<Seal>,
+    #[serde(default, with = "weir_types::tagged::added")]
+    blocked: BTreeSet<String>,
+    #[serde(default, with = "weir_types::tagged::added")]
+    has_role_choice: bool,
 }
 
 /// A change of the users. New variants may only be added at the end.
@@ -112,9 +143,32 @@ pub enum UsersChange {
         /// Current time, in seconds since 1970.
         now: u64,
     },
+    /// Blocks or unblocks a user or a person. Only for a finalized cluster.
+    SetBlocked {
+        /// The name.
+        name: String,
+        /// Whether its requests are refused.
+        is_blocked: bool,
+    },
 }
 
 impl Users {
+    /// The users of a cluster that never ran release 0.4.0 or an earlier one.
+    pub fn of_new_cluster() -> Self {
+        Self { has_role_choice: true, ..Self::default() }
+    }
+
+    /// Whether `RoleArn` may choose among the OIDC mappings that match a token. Mappings that were written for release
+    /// 0.4.0 may rely on the first match to hide the others.
+    pub fn has_role_choice(&self) -> bool {
+        self.has_role_choice
+    }
+
+    /// The names of the users and people whose requests are refused.
+    pub fn blocked(&self) -> &BTreeSet<String> {
+        &self.blocked
+    }
+
     /// Whether there is nothing to keep.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
@@ -170,15 +224,18 @@ impl Users {
                     self.key(old)?;
                 }
                 self.add_key(id, UserKey { serial: index, ..*key })?;
-                if let Some((old, ends)) = replaces
-                    && let Some(old) = self.keys.get_mut(&old)
+                let Some((old, ends)) = replaces else { return Ok(()) };
+                for (_, key) in
+                    self.keys.iter_mut().filter(|(id, key)| **id == old || key.parent() == Some(&old))
                 {
-                    old.ends = Some(old.ends.map_or(ends, |before| before.min(ends)));
+                    key.ends = Some(key.ends.map_or(ends, |before| before.min(ends)));
                 }
                 Ok(())
             }
             UsersChange::RemoveKey { id } => {
-                self.keys.remove(&id).map(drop).ok_or_else(|| absent("access key", &id))
+                self.keys.remove(&id).ok_or_else(|| absent("access key", &id))?;
+                self.keys.retain(|_, key| key.parent() != Some(&id));
+                Ok(())
             }
             UsersChange::SealAnew { seen, seals } => {
                 if self.seals != seen || !self.keys.is_empty() && !self.seals.is_empty() {
@@ -197,7 +254,24 @@ impl Users {
                 Ok(())
             }
             UsersChange::Withdraw { tokens, now } => self.withdraw(tokens, now),
+            UsersChange::SetBlocked { name, is_blocked: true } => self.block(name),
+            UsersChange::SetBlocked { name, is_blocked: false } => {
+                self.blocked.take(&name).map(drop).ok_or_else(|| absent("blocked name", &name))
+            }
         }
+    }
+
+    fn block(&mut self, name: String) -> Result<(), ClusterError> {
+        if !(1..=PERSON_NAME_BYTES_MAX).contains(&name.len()) || name.contains('*') {
+            return conflict(format!(
+                "expected a name of 1 to {PERSON_NAME_BYTES_MAX} bytes, without wildcards"
+            ));
+        }
+        if self.blocked.len() >= BLOCKED_MAX {
+            return conflict(format!("too many blocked names: at most {BLOCKED_MAX}"));
+        }
+        self.blocked.insert(name);
+        Ok(())
     }
 
     fn set_user(&mut self, name: String, rules: Vec<Rule>, now_ns: u64) -> Result<(), ClusterError> {
@@ -214,19 +288,32 @@ impl Users {
         Ok(())
     }
 
-    fn add_key(&mut self, id: String, key: UserKey) -> Result<(), ClusterError> {
+    fn add_key(&mut self, id: String, mut key: UserKey) -> Result<(), ClusterError> {
         check_key_id(&id)?;
         check_rules(key.rules.as_deref().unwrap_or_default())?;
-        self.user(&key.user)?;
+        if key.creator.is_none() {
+            self.user(&key.user)?;
+        }
+        if let Some(parent) = key.parent() {
+            // The parent may have been removed or rotated since its request was admitted.
+            key.ends = key.ends.into_iter().chain(self.key(parent)?.ends).min();
+        }
         if self.seals.is_empty() {
             return conflict("no seal for the secrets of keys");
         }
         if self.keys.contains_key(&id) {
             return Err(ClusterError::Taken { what: "access key", name: id });
         }
-        let kept_since = (key.created_ns / 1_000_000_000).saturating_sub(ENDED_KEY_DAYS * 24 * 3600);
-        self.keys.retain(|_, other| other.ends.is_none_or(|ends| ends >= kept_since));
-        let of_user = self.keys.values().filter(|other| other.user == key.user).count();
+        let now = key.created_ns / 1_000_000_000;
+        self.keys.retain(|_, other| {
+            let kept_days = if other.creator.is_some() { 0 } else { ENDED_KEY_DAYS };
+            other.ends.is_none_or(|ends| ends >= now.saturating_sub(kept_days * 24 * 3600))
+        });
+        let self_service = self.keys.values().filter(|other| other.creator.is_some());
+        if key.creator.is_some() && self_service.count() >= SELF_SERVICE_KEYS_MAX {
+            return conflict(format!("too many self-service keys: at most {SELF_SERVICE_KEYS_MAX}"));
+        }
+        let of_user = self.keys.values().filter(|other| other.owner() == key.owner()).count();
         if of_user >= KEYS_OF_USER_MAX {
             return conflict(format!("user {:?} has {of_user} access keys: remove one first", key.user));
         }
@@ -307,7 +394,7 @@ mod tests {
 
     fn key(id: &str, user: &str, created_s: u64, ends: Option<u64>) -> UsersChange {
         let (user, created_ns) = (user.to_owned(), created_s * 1_000_000_000);
-        let key = UserKey { user, created_ns, ends, rules: None, secret: vec![1], serial: 0 };
+        let key = UserKey { user, created_ns, ends, rules: None, secret: vec![1], serial: 0, creator: None };
         UsersChange::AddKey { id: id.into(), key: Box::new(key), replaces: None }
     }
 

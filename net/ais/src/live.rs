@@ -28,6 +28,8 @@ pub struct LiveJson {
     #[serde(default)]
     pub write_back: Vec<WriteBackJson>,
     pub history: Series,
+    /// The busiest users, buckets and clients. Releases up to 0.4.0 do not report them.
+    pub activity: Option<crate::activity::Recent>,
     /// The critical problems come first.
     pub problems: Vec<Problem>,
 }
@@ -51,6 +53,9 @@ pub struct ClusterRow {
 /// The skipped fields are set only in the node that gathers the report.
 #[derive(Serialize, Deserialize, Default, Clone, Debug)]
 pub struct NodeRow {
+    /// The token issuers whose keys it cannot fetch, each with the reason.
+    #[serde(skip)]
+    pub unreachable_issuers: Vec<(String, String)>,
     pub id: String,
     pub role: NodeRole,
     pub address: String,
@@ -100,6 +105,9 @@ pub struct NodeRow {
     /// The mounts that report unsaved files to it, each with its user. The page shows them among the problems.
     #[serde(skip)]
     pub unsaved: Vec<(String, crate::mount::Unsaved)>,
+    /// See [`crate::NodeStatus::fingerprints`]. The page shows differences among the problems.
+    #[serde(skip)]
+    pub fingerprints: BTreeMap<String, String>,
 }
 
 #[derive(Serialize, Deserialize, Default, Clone, Debug)]

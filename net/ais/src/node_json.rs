@@ -401,6 +401,12 @@ pub struct NodeStatus {
     /// Weir's addition: the faults that the node's process observes. Releases up to 0.4.0 do not report them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<NodeHealth>,
+    /// Weir's addition: the token issuers whose keys the node cannot fetch, each with the reason.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unreachable_issuers: Vec<(String, String)>,
+    /// Weir's addition: keyed hashes of the settings that should be the same on all hosts. Releases up to 0.4.0 have none.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub fingerprints: BTreeMap<String, String>,
 }
 
 /// A process's own account of its health.
@@ -434,6 +440,8 @@ impl NodeStatus {
             stats,
             rebalance_snap: None,
             health: None,
+            unreachable_issuers: Vec::new(),
+            fingerprints: BTreeMap::new(),
             unsaved: Vec::new(),
             status: status.into(),
             deployment: "linux".into(),

@@ -67,8 +67,9 @@ pub fn route(method: Method, path: &str, query: &str) -> Result<AisOp, AisError>
         "documents" => documents::route(method, rest, &query),
         "s3" if rest.is_empty() => only(method, &[Method::Get, Method::Put], "GET, PUT")
             .map(|()| AisOp::S3Settings { changes: method == Method::Put }),
+        "activity" => crate::activity::route(method, rest, &query).map(AisOp::Activity),
         "quotas" | "rates" => budgets::route(method, level, rest).map(AisOp::Budgets),
-        "users" | "keys" => users::route(method, level, rest).map(AisOp::Users),
+        "users" | "keys" | "blocked" => users::route(method, level, rest).map(AisOp::Users),
         _ => Err(unknown(path)),
     }
 }
@@ -81,7 +82,7 @@ fn unsupported(action: &str, what: impl Into<String>) -> Result<AisOp, AisError>
     Ok(AisOp::Unsupported(Unsupported::new(action, what)))
 }
 
-fn only(method: Method, served: &[Method], allow: &'static str) -> Result<(), AisError> {
+pub(crate) fn only(method: Method, served: &[Method], allow: &'static str) -> Result<(), AisError> {
     if served.contains(&method) { Ok(()) } else { Err(AisError::Method { method: method.as_str(), allow }) }
 }
 

@@ -47,6 +47,17 @@ pub enum UsersOp {
     },
     /// Withdraw tokens.
     Withdraw,
+    /// List the caller's self-service keys.
+    OwnKeys,
+    /// List the blocked names.
+    Blocked,
+    /// Block or unblock a user or a person.
+    SetBlocked {
+        /// The name.
+        name: String,
+        /// Whether its requests are refused.
+        is_blocked: bool,
+    },
 }
 
 /// A complete request about users.
@@ -61,12 +72,15 @@ pub enum UsersOrder {
     RotateKey { id: String, days: Option<u64>, kept_days: u64 },
     RemoveKey { id: String },
     Withdraw { tokens: Vec<String> },
+    OwnKeys,
+    Blocked,
+    SetBlocked { name: String, is_blocked: bool },
 }
 
 /// A client's request for a new access key. It has no `Debug`, because it may contain a secret.
 #[derive(Clone, PartialEq)]
 pub struct KeyOrder {
-    /// Name of its user.
+    /// Name of its user. Empty for a self-service key.
     pub user: String,
     /// Rules to which it is limited. `None`: it has all rights of its user.
     pub rules: Option<Vec<Rule>>,
@@ -112,6 +126,9 @@ pub struct KeyJson {
     pub ends: Option<String>,
     /// Whether it has ended.
     pub ended: bool,
+    /// Whether its holder created it, and not an administrator.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub self_service: bool,
     /// Rights of the key, if it has fewer than its user.
     #[serde(default, deserialize_with = "listed_rights", skip_serializing_if = "Option::is_none")]
     pub rights: Option<Vec<Right>>,
@@ -122,6 +139,9 @@ pub struct KeyJson {
 pub struct NewKeyJson {
     /// Access key ID.
     pub id: String,
+    /// Its user. Releases up to 0.4.0 do not send it.
+    #[serde(default)]
+    pub user: String,
     /// The secret.
     pub secret: String,
     /// When it ends.
@@ -142,6 +162,7 @@ pub struct UserMsg {
 #[serde(deny_unknown_fields)]
 #[allow(missing_docs, reason = "docs/reference/api.md describes the fields")]
 pub struct KeyMsg {
+    #[serde(default)]
     pub user: String,
     pub rights: Option<Vec<Right>>,
     pub days: Option<u64>,
@@ -176,7 +197,7 @@ fn listed_rights<'de, D: Deserializer<'de>, T: From<Vec<Right>>>(from: D) -> Res
     Ok(Vec::from_iter(rights).into())
 }
 
-/// Recognises a request below `/v1/users` or `/v1/keys`. `rest` is the path after that.
+/// Recognises a request below `/v1/users`, `/v1/blocked` or `/v1/keys`. `rest` is the path after that.
 pub(crate) fn route(method: Method, level: &str, rest: &str) -> Result<UsersOp, AisError> {
     let name = percent_decode(rest.trim_end_matches('/'))?.into_owned();
     let refused = |allow| Err(AisError::Method { method: method.as_str(), allow });
@@ -187,8 +208,15 @@ pub(crate) fn route(method: Method, level: &str, rest: &str) -> Result<UsersOp, 
         ("users", false, Method::Put) => UsersOp::Set { name },
         ("users", false, Method::Delete) => UsersOp::Remove { name },
         ("users", false, _) => return refused("POST, PUT, DELETE"),
+        ("blocked", true, Method::Get) => UsersOp::Blocked,
+        ("blocked", true, _) => return refused("GET"),
+        ("blocked", false, Method::Put | Method::Delete) => {
+            UsersOp::SetBlocked { name, is_blocked: method == Method::Put }
+        }
+        ("blocked", false, _) => return refused("PUT, DELETE"),
+        (_, true, Method::Get) => UsersOp::OwnKeys,
         (_, true, Method::Post) => UsersOp::AddKey,
-        (_, true, _) => return refused("POST"),
+        (_, true, _) => return refused("GET, POST"),
         (_, false, Method::Post) => UsersOp::RotateKey { id: name },
         (_, false, Method::Delete) => UsersOp::RemoveKey { id: name },
         (_, false, _) => return refused("POST, DELETE"),
@@ -200,6 +228,9 @@ impl UsersOrder {
     pub fn read(op: UsersOp, body: &[u8]) -> Result<Self, AisError> {
         Ok(match op {
             UsersOp::List => Self::List,
+            UsersOp::OwnKeys => Self::OwnKeys,
+            UsersOp::Blocked => Self::Blocked,
+            UsersOp::SetBlocked { name, is_blocked } => Self::SetBlocked { name, is_blocked },
             UsersOp::Add { name } => Self::Add { name, rules: rules(&json::<UserMsg>(body)?.rights)? },
             UsersOp::Set { name } => Self::Set { name, rules: rules(&json::<UserMsg>(body)?.rights)? },
             UsersOp::Remove { name } => Self::Remove { name },

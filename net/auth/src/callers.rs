@@ -33,6 +33,14 @@ pub(crate) struct Bearer {
 }
 
 impl Bearer {
+    /// Fails if the token is revoked, or its bearer blocked.
+    pub(crate) fn unless_revoked(self, users: &Directory) -> Result<Self, Denied> {
+        if users.has_withdrawn(&self.digest) {
+            return Err(Denied::TokenWithdrawn);
+        }
+        self.clone().grant(BodyRule::Plain).unless_blocked(users).map(|_| self)
+    }
+
     pub(crate) fn grant(self, body: BodyRule) -> Grant {
         let (principal, rights) = self.caller;
         Grant::new(principal, rights, body).with_token(Some(self.digest)).in_session(self.session)

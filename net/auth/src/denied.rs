@@ -40,7 +40,10 @@ pub enum Denied {
     #[error("the access key has expired: ask for a new one")]
     KeyEnded,
     /// The request's signature does not match its key.
-    #[error("the request signature does not match: check the secret key and how the request is signed")]
+    #[error(
+        "the request signature does not match: check the secret key and how the request is signed. A proxy must pass on \
+         the path, and Host with its port"
+    )]
     Signature,
     /// The signature of a chunk or of the trailers is wrong. The server must keep nothing of the body.
     #[error("the signature of a chunk does not match")]
@@ -86,6 +89,21 @@ pub enum Denied {
         "access denied: no entry in `users` of auth.providers maps {0} to a user that exists; an unverified email fits none"
     )]
     Unmapped(String),
+    /// The token of an identity provider is valid, but its claims are not acceptable, for this reason.
+    #[error("access denied: {0}")]
+    Identity(String),
+    /// An administrator has blocked this name of the caller.
+    #[error("access denied: an administrator has blocked {0}")]
+    Blocked(String),
+    /// The token may be valid, but the node cannot fetch its issuer's keys.
+    #[error("the node cannot fetch the signing keys of the token's issuer: try again, and see `weir top`")]
+    IssuerUnreachable,
+    /// A caller of this kind may not manage keys of its own.
+    #[error("access denied: {0} cannot manage access keys")]
+    NoSelfService(&'static str),
+    /// A chained session asks for another source identity.
+    #[error("access denied: a chained session cannot change its SourceIdentity")]
+    SecondSourceIdentity,
     /// A web identity is not valid, for this reason.
     #[error("the token is not valid: {0}")]
     WebIdentity(String),
@@ -192,6 +210,10 @@ impl Denied {
             | Self::BySession(..)
             | Self::Unmapped(_)
             | Self::SecondPolicy
+            | Self::SecondSourceIdentity
+            | Self::Identity(_)
+            | Self::Blocked(_)
+            | Self::NoSelfService(_)
             | Self::AliasBySession
             | Self::SessionsOff
             | Self::Forbidden(..) => (403, "AccessDenied"),
@@ -205,7 +227,7 @@ impl Denied {
             Self::Skewed => (403, "RequestTimeTooSkewed"),
             Self::NoPayloadHash => (400, "MissingSecurityHeader"),
             Self::TooFast(_) => (503, "SlowDown"),
-            Self::Lagging => (503, "ServiceUnavailable"),
+            Self::Lagging | Self::IssuerUnreachable => (503, "ServiceUnavailable"),
             Self::PayloadMode => (501, "NotImplemented"),
             Self::TokensOff
             | Self::Token
@@ -222,6 +244,8 @@ impl Denied {
     /// HTTP status and error code of STS. `is_web_identity` says that the credential is the token of a provider.
     pub fn sts(&self, is_web_identity: bool) -> (u16, &'static str) {
         match self.s3() {
+            // SDKs retry this code only with this status.
+            _ if *self == Self::IssuerUnreachable => (400, "IDPCommunicationError"),
             (_, "InvalidToken") if is_web_identity => (400, "InvalidIdentityToken"),
             (_, "ExpiredToken") if is_web_identity => (400, "ExpiredTokenException"),
             (_, "InvalidToken" | "InvalidAccessKeyId") => (403, "InvalidClientTokenId"),
@@ -244,10 +268,13 @@ impl Denied {
             | Self::CrossSite
             | Self::ForeignHost
             | Self::Ticket
+            | Self::Identity(_)
+            | Self::Blocked(_)
+            | Self::NoSelfService(_)
             | Self::Peer => 403,
             Self::BadEscape => 400,
             Self::TooFast(_) => 429,
-            Self::Lagging => 503,
+            Self::Lagging | Self::IssuerUnreachable => 503,
             _ => 401,
         }
     }
@@ -258,7 +285,7 @@ impl Classified for Denied {
         if let Self::TooFast(retry_s) = *self {
             return Class::Limited { retry_s };
         }
-        if matches!(self, Self::Lagging) {
+        if matches!(self, Self::Lagging | Self::IssuerUnreachable) {
             return Class::Unavailable;
         }
         Reason::Credential { status: self.ais_status(), code: self.s3().1 }.into()

@@ -3,6 +3,7 @@
 //! The control core replaces the whole directory when the cluster agrees on a change. Gates read it without a lock,
 //! once for each request, so a change holds for the next request of every open connection.
 
+use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
@@ -11,14 +12,14 @@ use sha2::{Digest as _, Sha256};
 use weir_types::Rule;
 use weir_types::limits::TOKEN_SECONDS_MAX;
 
-use crate::Secret;
-use crate::rights::{Rights, Ruled};
+use crate::rights::Rights;
+use crate::{Delegation, Denied, Secret, Session};
 
 /// SHA-256 of a token, or of a part of it.
 pub type TokenDigest = [u8; 32];
 
-/// Characters of a signature by ES256 or ES384. Those by HS256 are shorter, and those by RSA longer.
-const CURVE_SIGNATURE_CHARS: [usize; 2] = [86, 128];
+/// Characters of a signature by ES256 or EdDSA, ES384, and ES512. Those by HS256 are shorter, and those by RSA longer.
+const CURVE_SIGNATURE_CHARS: [usize; 3] = [86, 128, 176];
 
 /// The digest under which a token is withdrawn. It leaves out an ECDSA signature, because the holder of a token can turn
 /// such a signature into a second valid one.
@@ -39,6 +40,12 @@ pub fn user_revocation(user: &str, now: u64) -> (TokenDigest, u64) {
 /// No token has this digest, because none contains a space.
 fn user_digest(user: &str) -> TokenDigest {
     Sha256::new_with_prefix("user ").chain_update(user).finalize().into()
+}
+
+/// The spelling under which a name is blocked. The case of an email address does not matter.
+pub fn blocked_name(name: &str) -> Cow<'_, str> {
+    let is_folded = name.contains('@') && name.bytes().any(|byte| byte.is_ascii_uppercase());
+    if is_folded { name.to_ascii_lowercase().into() } else { name.into() }
 }
 
 /// An access key of a user.
@@ -62,6 +69,9 @@ pub(crate) struct KnownKey {
     pub(crate) id: Arc<str>,
     pub(crate) key: UserKey,
     pub(crate) rights: Rights,
+    /// The identity and groups of the person who created the key for their own use.
+    pub(crate) session: Option<Arc<Session>>,
+    pub(crate) is_self_service: bool,
 }
 
 /// All users at one time.
@@ -72,8 +82,11 @@ pub struct Directory {
     /// When each user was created, in nanoseconds since 1970.
     created: HashMap<Arc<str>, u64>,
     withdrawn: HashSet<TokenDigest>,
-    /// When an earlier user with the same name was removed, in seconds since 1970.
-    removed: HashMap<Arc<str>, u64>,
+    /// When each revocation expires, in seconds since 1970.
+    expiries: HashMap<TokenDigest, u64>,
+    blocked: HashSet<String>,
+    /// Whether `RoleArn` may choose among the mappings that match a token.
+    pub(crate) has_role_choice: bool,
 }
 
 impl Directory {
@@ -83,7 +96,7 @@ impl Directory {
         keys: impl IntoIterator<Item = (Arc<str>, UserKey)>,
         withdrawn: impl IntoIterator<Item = TokenDigest>,
     ) -> Self {
-        let ruled = |user, key| Rights::Ruled(Arc::new(Ruled { user, key }));
+        let ruled = Rights::ruled;
         let users: HashMap<_, _> =
             users.into_iter().map(|(name, rules)| (name, ruled(rules, None))).collect();
         let known = |(id, key): (Arc<str>, UserKey)| {
@@ -91,7 +104,7 @@ impl Directory {
                 (Rights::Ruled(of_user), Some(_)) => ruled(of_user.user.clone(), key.rules.clone()),
                 (of_user, _) => of_user.clone(),
             };
-            Some((id.clone(), KnownKey { id, key, rights }))
+            Some((id.clone(), KnownKey { id, key, rights, session: None, is_self_service: false }))
         };
         let keys = keys.into_iter().filter_map(known).collect();
         Self { keys, users, withdrawn: withdrawn.into_iter().collect(), ..Self::default() }
@@ -103,18 +116,67 @@ impl Directory {
         Self { created: times_ns.into_iter().collect(), ..self }
     }
 
-    /// Adds each [`user_revocation`] that concerns a user's name. `expiry_of` looks up a revocation.
+    /// Adds the expiry of each revocation. That of a [`user_revocation`] tells when the user was removed.
     #[must_use]
     pub fn with_user_revocations(self, expiry_of: impl Fn(&TokenDigest) -> Option<u64>) -> Self {
-        let removal = |name: &Arc<str>| {
-            Some((name.clone(), expiry_of(&user_digest(name))?.saturating_sub(TOKEN_SECONDS_MAX)))
-        };
-        Self { removed: self.users.keys().filter_map(removal).collect(), ..self }
+        let expiries =
+            self.withdrawn.iter().filter_map(|digest| Some((*digest, expiry_of(digest)?))).collect();
+        Self { expiries, ..self }
     }
 
-    /// Whether a token that was issued in this second belongs to a removed user with the same name.
+    /// Adds the blocked names, each as [`blocked_name`] spells it.
+    #[must_use]
+    pub fn with_blocked(self, names: impl IntoIterator<Item = String>) -> Self {
+        Self { blocked: names.into_iter().collect(), ..self }
+    }
+
+    /// Sets whether `RoleArn` may choose among the mappings that match a token.
+    #[must_use]
+    pub fn with_role_choice(self, has_role_choice: bool) -> Self {
+        Self { has_role_choice, ..self }
+    }
+
+    /// Adds the self-service keys whose creator is still valid. Call it after [`Self::with_creation_times`].
+    #[must_use]
+    pub fn with_self_service_keys(
+        mut self,
+        keys: impl IntoIterator<Item = (Arc<str>, UserKey, Delegation)>,
+    ) -> Self {
+        for (id, key, delegation) in keys {
+            let Some(rules) = delegation.rules(&key.user, &self) else { continue };
+            let (rights, session) =
+                (Rights::ruled(rules, key.rules.clone()), delegation.session.map(Arc::new));
+            self.keys.insert(id.clone(), KnownKey { id, key, rights, session, is_self_service: true });
+        }
+        self
+    }
+
+    pub(crate) fn expect_unblocked<'n>(
+        &self,
+        mut names: impl Iterator<Item = &'n str>,
+    ) -> Result<(), Denied> {
+        if self.blocked.is_empty() {
+            return Ok(());
+        }
+        let blocked = names.find(|name| self.blocked.contains(&*blocked_name(name)));
+        blocked.map_or(Ok(()), |name| Err(Denied::Blocked(name.into())))
+    }
+
+    /// Whether a user with this name was removed after a token was issued in this second.
     pub(crate) fn is_of_removed_user(&self, user: &str, issued: u64) -> bool {
-        self.removed.get(user).is_some_and(|removed| issued <= *removed)
+        self.expiries
+            .get(&user_digest(user))
+            .is_some_and(|expiry| issued <= expiry.saturating_sub(TOKEN_SECONDS_MAX))
+    }
+
+    /// When a user was created, if it exists.
+    pub(crate) fn creation(&self, user: &str) -> Option<u64> {
+        self.user(user).map(|_| self.created_ns(user))
+    }
+
+    /// The rules of a user. Empty if it does not exist.
+    pub(crate) fn rules(&self, user: &str) -> &[Rule] {
+        if let Some(Rights::Ruled(ruled)) = self.user(user) { &ruled.user } else { &[] }
     }
 
     pub(crate) fn created_ns(&self, user: &str) -> u64 {

@@ -1,5 +1,6 @@
 //! The gate: it checks the credential of a request and returns a grant.
 
+mod oidc;
 mod sts;
 pub(crate) mod trust;
 
@@ -17,11 +18,11 @@ use crate::grant::Principal;
 use crate::rights::{Rights, Ruled};
 use crate::session::is_session_token;
 use crate::sigv4::{self, AccessKeys, Service};
-use crate::token::{Claims, Signed, Signer, Verifier, issue_token};
+use crate::token::{Signed, Verified, Verifier, issue_token};
 use crate::trusted::Exempt;
 use crate::{
-    AuthError, BodyRule, Denied, Directory, Grant, OpenRoute, Secret, Session, SharedDirectory, TokenIssuers,
-    TrustedNetwork, token_digest, version2,
+    AuthError, BodyRule, Denied, Directory, Grant, LoginClient, OpenRoute, Secret, SharedDirectory, Source,
+    TokenIssuers, TrustedNetwork, TrustedProxies, token_digest, version2,
 };
 
 /// The credentials that a gate accepts.
@@ -36,7 +37,7 @@ pub struct Credentials {
 /// Facts about a request that its head does not contain.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Arrival {
-    /// The socket's peer address. Forwarding headers never replace it, because any client can set them.
+    /// The client's address, from [`Gate::source`].
     pub peer: IpAddr,
     /// The time in seconds since 1970.
     pub now: u64,
@@ -48,6 +49,7 @@ pub struct Arrival {
 #[derive(Clone)]
 pub struct Gate {
     kind: Kind,
+    proxies: TrustedProxies,
 }
 
 #[derive(Clone)]
@@ -65,6 +67,7 @@ struct Checked {
     keys: AccessKeys,
     tokens: Option<Arc<Tokens>>,
     issuers: Option<TokenIssuers>,
+    login: Option<LoginClient>,
     cluster_uuid: Arc<str>,
     exempt: Exempt,
 }
@@ -86,7 +89,10 @@ impl Gate {
         let mut keys = AccessKeys::new(checked(access_keys)?);
         (keys.roots.cluster, keys.roots.tokens) = (token_key.clone(), token_key);
         let (issuers, cluster_uuid, exempt) = (None, Arc::from(""), Exempt::default());
-        Ok(Self { kind: Kind::Checked(Checked { keys, tokens, issuers, cluster_uuid, exempt }) })
+        Ok(Self {
+            kind: Kind::Checked(Checked { keys, tokens, issuers, login: None, cluster_uuid, exempt }),
+            proxies: TrustedProxies::default(),
+        })
     }
 
     /// A gate that gives every right to everyone on this host, and refuses everyone else. The node refuses to
@@ -95,7 +101,7 @@ impl Gate {
     /// and by a `Host` that is not a name of loopback. The check of `Host` stops a page whose own name was
     /// made to resolve to loopback (DNS rebinding).
     pub fn anonymous_loopback_only() -> Self {
-        Self { kind: Kind::Anonymous(Arc::new([])) }
+        Self { kind: Kind::Anonymous(Arc::new([])), proxies: TrustedProxies::default() }
     }
 
     /// Makes the gate serve anonymous requests under these hosts as well. A host that begins with a dot matches all
@@ -172,6 +178,17 @@ impl Gate {
         self
     }
 
+    /// Makes the gate believe these proxies about their clients.
+    #[must_use]
+    pub fn with_proxies(self, proxies: TrustedProxies) -> Self {
+        Self { proxies, ..self }
+    }
+
+    /// The source of a request that has arrived from the socket address `peer`.
+    pub fn source(&self, head: &Head<'_>, peer: IpAddr, has_tls: bool) -> Source {
+        self.proxies.source(head, peer, has_tls)
+    }
+
     /// Whether the gate admits requests without a credential (from this host only).
     pub fn anonymous_allowed(&self) -> bool {
         matches!(self.kind, Kind::Anonymous(_))
@@ -195,9 +212,9 @@ impl Gate {
                 match admitted {
                     // The network or route may be exempt. An unknown key counts as no credential here, because S3
                     // clients always sign, with an invented key if they have none.
-                    Err(denied @ (Denied::Missing | Denied::UnknownKey)) => {
-                        exempt.admit(head, arrival.peer, keys, denied)
-                    }
+                    Err(denied @ (Denied::Missing | Denied::UnknownKey)) => exempt
+                        .admit(head, arrival.peer, &self.proxies, keys, denied)?
+                        .unless_blocked(&keys.users().load()),
                     other => other,
                 }
             }
@@ -248,7 +265,9 @@ impl Gate {
         match &self.kind {
             Kind::Anonymous(hosts) => admit_anonymous(head, arrival.peer, hosts),
             Kind::Checked(Checked { keys, exempt, .. }) => match check(keys) {
-                Err(denied @ Denied::UnknownKey) => exempt.admit(head, arrival.peer, keys, denied),
+                Err(denied @ Denied::UnknownKey) => exempt
+                    .admit(head, arrival.peer, &self.proxies, keys, denied)?
+                    .unless_blocked(&keys.users().load()),
                 other => other,
             },
         }
@@ -283,26 +302,22 @@ impl Checked {
     }
 
     fn verify(&self, token: &str, users: &Directory, now: u64) -> Result<Bearer, Denied> {
-        let (claims, signer) = self.claims(token, users)?;
+        let (claims, is_own) = match self.claims(token)? {
+            Verified::Node(claims) => (claims, true),
+            Verified::Issuer(claims) => (claims, false),
+            Verified::Provider(provider, claims) => {
+                let (bearer, _) = oidc::WebIdentity::new(token, provider, claims).bearer(users, now)?;
+                return bearer.unless_revoked(users);
+            }
+        };
         let caller = claims.admit(&self.cluster_uuid, users, now)?;
         let (lifetime, digest) = (claims.lifetime(), token_digest(token));
-        if users.has_withdrawn(&digest) {
-            return Err(Denied::TokenWithdrawn);
-        }
-        let (is_own, session) = match signer {
-            Signer::Node => (true, None),
-            Signer::Issuer => (false, None),
-            Signer::Provider { identity } => (
-                false,
-                Some(Arc::new(Session { name: String::new(), identity, ends: lifetime.ends, policy: None })),
-            ),
-        };
-        Ok(Bearer { caller, lifetime, digest, is_own, session })
+        Bearer { caller, lifetime, digest, is_own, session: None }.unless_revoked(users)
     }
 
     /// The claims of a token, if its signature is valid. The token's header only selects the kind of key: the node's own or
     /// an issuer's. Each kind accepts only its own algorithms.
-    fn claims(&self, token: &str, users: &Directory) -> Result<(Claims, Signer), Denied> {
+    fn claims(&self, token: &str) -> Result<Verified<'_>, Denied> {
         if self.tokens.is_none() && self.issuers.is_none() {
             return Err(Denied::TokensOff);
         }
@@ -311,15 +326,15 @@ impl Checked {
         }
         let token = Signed::parse(token)?;
         match (&self.tokens, &self.issuers) {
-            (_, Some(issuers)) if TokenIssuers::is_for(&token) => issuers.verify(&token, users),
-            (Some(tokens), _) => Ok((tokens.verifier.verify(&token)?, Signer::Node)),
+            (_, Some(issuers)) if TokenIssuers::is_for(&token) => issuers.verify(&token),
+            (Some(tokens), _) => tokens.verifier.verify(&token).map(Verified::Node),
             _ => Err(Denied::Token),
         }
     }
 }
 
 /// The one credential that a request has.
-enum Presented<'h> {
+pub(crate) enum Presented<'h> {
     Token(&'h str),
     /// A signature in `Authorization`, and the token of its session.
     Header(&'h str, Option<&'h str>),
@@ -327,7 +342,7 @@ enum Presented<'h> {
 }
 
 impl<'h> Presented<'h> {
-    fn of(head: &Head<'h>) -> Result<Self, Denied> {
+    pub(crate) fn of(head: &Head<'h>) -> Result<Self, Denied> {
         let authorization = sigv4::only(head, "authorization").map_err(|_| Denied::Ambiguous)?;
         let security = sigv4::only(head, "x-amz-security-token").map_err(|_| Denied::Ambiguous)?;
         let in_query = sigv4::in_query(head.query);

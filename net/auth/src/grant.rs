@@ -1,5 +1,6 @@
 //! The rights of an admitted request, and the decisions that follow from them.
 
+mod names;
 mod permit;
 mod principal;
 mod stored;
@@ -335,6 +336,7 @@ impl Grant {
         Case {
             policy,
             caller,
+            membership: self.membership(),
             rights,
             facts,
             tested,

@@ -10,17 +10,21 @@
 mod body;
 mod callers;
 mod date;
+mod delegation;
 mod denied;
 mod directory;
 mod forwarded;
 mod gate;
 mod grant;
 mod issuers;
+mod login;
+mod membership;
 mod network;
 mod peer;
 mod peer_tls;
 mod policy;
 mod providers;
+mod proxies;
 mod redirects;
 mod rights;
 mod sealed;
@@ -35,17 +39,22 @@ mod version2;
 mod vouched;
 
 pub use body::BodyRule;
+pub use delegation::Delegation;
 pub use denied::{AuthError, Denied};
-pub use directory::{Directory, SharedDirectory, TokenDigest, UserKey, token_digest, user_revocation};
+pub use directory::{
+    Directory, SharedDirectory, TokenDigest, UserKey, blocked_name, token_digest, user_revocation,
+};
 pub use gate::trust::Trust;
 pub use gate::{Arrival, Credentials, Gate, bearer_token};
 pub use grant::{Grant, Permit, Principal, Proviso, StoredGrant};
-pub use issuers::TokenIssuers;
+pub use issuers::{Fetches, PendingFetch, TokenIssuers};
+pub use login::{LoginCall, LoginClient, LoginCode, LoginEndpoints, LoginError, Redeemed};
 pub use network::Network;
 pub use peer::{NOT_KNOWN, PEER_HEADER, Peer, PeerDenied, PeerKey, PeerVerifier, Statement, sender_of};
 pub use peer_tls::{IntraTls, NodeCertificate, NodeKey, PeerTls, PublicKey};
 pub use policy::{Facts, NewTags, Step};
 pub use providers::{Mapping, Provider};
+pub use proxies::{Source, TrustedProxies};
 pub use redirects::Redirects;
 pub use sealed::{Opener, SecretsKey, generate_access_key};
 pub use secret::Secret;

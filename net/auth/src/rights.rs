@@ -47,6 +47,11 @@ pub(crate) struct Ruled {
 }
 
 impl Rights {
+    /// The rights that these rules of a user and of a key give.
+    pub(crate) fn ruled(user: Vec<Rule>, key: Option<Vec<Rule>>) -> Self {
+        Self::Ruled(Arc::new(Ruled { user, key }))
+    }
+
     /// The rights that an AIS token describes. The access in `cluster` applies to every bucket that has no entry in
     /// `buckets`. If a bucket has several entries, the first one counts.
     pub(crate) fn of_entries(cluster: Access, buckets: impl IntoIterator<Item = (Bucket, Access)>) -> Self {

@@ -24,6 +24,15 @@ pub(crate) fn install() {
     let _ = PROVIDER.install_default();
 }
 
+/// Verifies a signature by ES512, which neither `jsonwebtoken` nor `ring` has.
+pub(crate) fn verify_es512(key: &DecodingKey, message: &[u8], signed: &[u8]) -> Result<(), signature::Error> {
+    let (AlgorithmFamily::Ec, DecodingKeyKind::SecretOrDer(point)) = (key.family(), key.kind()) else {
+        return Err(signature::Error::new());
+    };
+    p521::ecdsa::VerifyingKey::from_sec1_bytes(point)?
+        .verify(message, &p521::ecdsa::Signature::from_slice(signed)?)
+}
+
 /// Signs tokens.
 struct Signing(Algorithm, SigningKey);
 
@@ -84,7 +93,7 @@ enum VerifyingKey {
 impl Verifying {
     fn new(algorithm: Algorithm, key: &DecodingKey) -> Result<Self, Error> {
         let curve = |by: &'static dyn VerificationAlgorithm| match (key.family(), key.kind()) {
-            (AlgorithmFamily::Ec, DecodingKeyKind::SecretOrDer(point)) => {
+            (AlgorithmFamily::Ec | AlgorithmFamily::Ed, DecodingKeyKind::SecretOrDer(point)) => {
                 Ok(Self(algorithm, VerifyingKey::Curve(UnparsedPublicKey::new(by, point.clone()))))
             }
             _ => Err(Error::from(ErrorKind::InvalidKeyFormat)),
@@ -102,6 +111,7 @@ impl Verifying {
             Algorithm::PS384 => &rsa::RSA_PSS_2048_8192_SHA384,
             Algorithm::PS512 => &rsa::RSA_PSS_2048_8192_SHA512,
             Algorithm::ES256 => return curve(&ring::signature::ECDSA_P256_SHA256_FIXED),
+            Algorithm::EdDSA => return curve(&ring::signature::ED25519),
             Algorithm::ES384 => return curve(&ring::signature::ECDSA_P384_SHA384_FIXED),
             _ => return Err(ErrorKind::InvalidAlgorithm.into()),
         };

@@ -22,7 +22,7 @@ const CLOCK_SECONDS_MAX: u64 = 60;
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Claims {
-    sub: String,
+    pub(crate) sub: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     iss: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -43,14 +43,13 @@ pub(crate) struct Claims {
     buckets: Vec<BucketClaim>,
 }
 
-/// The party that has signed a token.
-pub(crate) enum Signer {
+/// The claims of a token with a valid signature, by the party that has signed it.
+pub(crate) enum Verified<'p> {
     /// A node of this cluster.
-    Node,
+    Node(Claims),
     /// An issuer that may name rights.
-    Issuer,
-    /// An identity provider. `identity` has the token's own subject, and the issuer.
-    Provider { identity: String },
+    Issuer(Claims),
+    Provider(&'p crate::Provider, Map<String, Value>),
 }
 
 /// Whole seconds since 1970. A token may add a fraction (RFC 7519, 2).
@@ -179,7 +178,7 @@ impl Verifier {
     /// Verifies the signature. The caller checks the times.
     pub(crate) fn verify(&self, token: &Signed<'_>) -> Result<Claims, Denied> {
         // The algorithm is fixed, so a token cannot choose a weaker one.
-        if token.header.alg != Algorithm::HS256 {
+        if token.header.alg != "HS256" {
             return Err(Denied::Token);
         }
         token.verify(&self.key)?;
@@ -220,8 +219,10 @@ impl Claims {
         }
         self.lifetime().check(now)?;
         let names_rights = self.admin || !self.clusters.is_empty() || !self.buckets.is_empty();
-        let issued = self.iat.or(self.nbf).map_or(0, |time| time.0);
-        if !names_rights && users.is_of_removed_user(&self.sub, issued) {
+        if !names_rights
+            && users.user(&self.sub).is_some()
+            && users.is_of_removed_user(&self.sub, self.issued())
+        {
             return Err(Denied::TokenWithdrawn);
         }
         let rights = match users.user(&self.sub) {
@@ -239,18 +240,18 @@ impl Claims {
         serde_json::from_value(known.collect()).map_err(|_| Denied::Token)
     }
 
-    /// Makes the token stand for a user, and returns its own subject.
-    pub(crate) fn replace_subject(&mut self, user: &str) -> String {
-        std::mem::replace(&mut self.sub, user.to_owned())
+    /// When the token was issued, in seconds since 1970. Zero if it does not say.
+    pub(crate) fn issued(&self) -> u64 {
+        self.iat.or(self.nbf).map_or(0, |time| time.0)
     }
 
-    /// Whether the token is meant for one of these receivers.
-    pub(crate) fn is_for_any(&self, audiences: &[String]) -> bool {
-        match &self.aud {
+    /// The first of these receivers that the token is meant for.
+    pub(crate) fn audience<'a>(&self, accepted: &'a [String]) -> Option<&'a String> {
+        accepted.iter().find(|name| match &self.aud {
             None => false,
-            Some(Audience::One(one)) => audiences.contains(one),
-            Some(Audience::Several(several)) => several.iter().any(|one| audiences.contains(one)),
-        }
+            Some(Audience::One(one)) => one == *name,
+            Some(Audience::Several(several)) => several.contains(name),
+        })
     }
 }
 

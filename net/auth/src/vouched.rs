@@ -104,6 +104,8 @@ enum WirePrincipal {
     Public,
     /// A node of an earlier version cannot read this, so it cannot overlook the session's policy.
     InSession(Box<WirePrincipal>, Box<Session>),
+    /// The same, if a node must not overlook the session's membership either.
+    WithMembership(Box<WirePrincipal>, Box<Session>),
 }
 
 impl Vouching {
@@ -166,7 +168,20 @@ impl Vouching {
             || self.verifier.verify(proof, head.method.as_str(), head.target, &content(text, index), now_ms);
         expect_member(within_tls.flatten().unwrap_or_else(by_mac))?;
         let (grant, _, facts) = decode(text, unchained(head)?)?;
-        Ok(ReceivedRequest { grant, index, facts })
+        Ok(ReceivedRequest { grant: self.with_rules_of_groups(grant)?, index, facts })
+    }
+
+    /// Looks up the rules of a person's groups, which would not fit into a request.
+    fn with_rules_of_groups(&self, grant: Grant) -> Result<Grant, Denied> {
+        let (Some(membership), Rights::Ruled(ruled), true) =
+            (grant.membership(), grant.rights(), grant.is_person())
+        else {
+            return Ok(grant);
+        };
+        let users = self.users.load();
+        membership.check(grant.principal().name(), &users)?;
+        let rights = Rights::ruled(membership.rules(&users), ruled.key.clone());
+        Ok(grant.with_rights(rights))
     }
 
     /// Checks a redirected request by its voucher; `None` if it has none. `index` is the log index in the
@@ -207,6 +222,10 @@ impl Vouching {
         if grant.session().is_some_and(|session| now_ms / 1000 >= session.ends) {
             return Err(Denied::SessionEnded);
         }
+        if let Some(membership) = grant.membership() {
+            membership.check(grant.principal().name(), &users)?;
+        }
+        let grant = grant.unless_blocked(&users)?;
         let rights = match grant.principal() {
             Principal::User { name, key } => {
                 let known =
@@ -216,6 +235,7 @@ impl Vouching {
                 }
                 known.rights.unshared()
             }
+            _ if grant.is_person() => return self.with_rules_of_groups(grant),
             Principal::Subject(name) if source.is_user => {
                 users.user(name).map_or(Rights::Everywhere(Access(0)), Rights::unshared)
             }
@@ -268,11 +288,17 @@ fn encode(grant: &Grant, facts: Option<&Facts>) -> String {
         Principal::User { name, key } => (WirePrincipal::Subject(name.to_string()), Some(key.to_string())),
     };
     let principal = match grant.session() {
+        Some(session) if grant.needs_membership() => {
+            WirePrincipal::WithMembership(Box::new(principal), Box::new(Session::clone(session)))
+        }
         Some(session) => WirePrincipal::InSession(Box::new(principal), Box::new(Session::clone(session))),
         None => principal,
     };
     let (cluster, buckets, rules) = match grant.rights() {
         Rights::Everywhere(access) => (*access, Vec::new(), None),
+        Rights::Ruled(ruled) if grant.is_person() => {
+            (Access(0), Vec::new(), Some((Vec::new(), ruled.key.clone())))
+        }
         // A policy may add to the rules of a user, but not to a list of rights.
         Rights::Ruled(ruled) if grant.facts().is_some() => {
             (Access(0), Vec::new(), Some((ruled.user.clone(), ruled.key.clone())))
@@ -287,9 +313,10 @@ fn encode(grant: &Grant, facts: Option<&Facts>) -> String {
     // Encoding plain values to memory cannot fail. If it fails all the same, the text is empty, and no node
     // admits it.
     let wire = Wire { principal, cluster, buckets };
-    let bytes = match facts {
-        Some(facts) => postcard::to_stdvec(&(wire, more, source, Some(facts))),
-        None => postcard::to_stdvec(&(wire, more, source)),
+    let bytes = match (grant.session(), facts) {
+        (Some(session), _) => postcard::to_stdvec(&(wire, more, source, facts, session.trailer())),
+        (None, Some(_)) => postcard::to_stdvec(&(wire, more, source, facts)),
+        (None, None) => postcard::to_stdvec(&(wire, more, source)),
     };
     BASE64.encode(bytes.unwrap_or_default())
 }
@@ -315,13 +342,17 @@ fn decode(text: &str, body: BodyRule) -> Result<(Grant, Source, Option<Facts>), 
     let (wire, rest): (Wire, _) = postcard::take_from_bytes(&bytes).map_err(|_| Denied::Peer)?;
     let (more, rest) = optional_part::<More>(rest)?;
     let (source, rest) = optional_part::<Source>(rest)?;
-    let (facts, _) = optional_part::<Option<Facts>>(rest)?;
+    let (facts, rest) = optional_part::<Option<Facts>>(rest)?;
     let (principal, session) = match wire.principal {
-        WirePrincipal::InSession(principal, session) => (*principal, Some(Arc::from(session))),
+        WirePrincipal::InSession(principal, mut session)
+        | WirePrincipal::WithMembership(principal, mut session) => {
+            session.read_trailer(rest).map_err(|_| Denied::Peer)?;
+            (*principal, Some(Arc::from(session)))
+        }
         principal => (principal, None),
     };
     let principal = match (principal, more.key) {
-        (WirePrincipal::InSession(..), _) => return Err(Denied::Peer),
+        (WirePrincipal::InSession(..) | WirePrincipal::WithMembership(..), _) => return Err(Denied::Peer),
         (WirePrincipal::Anonymous, _) => Principal::Anonymous,
         (WirePrincipal::Public, _) => Principal::Public,
         (WirePrincipal::AccessKey(id), _) => Principal::AccessKey(id.into()),

@@ -73,10 +73,10 @@ fn a_token_needs_the_key_of_its_issuer() {
     let (issuers, gate) = trusting(&[], None);
     let ann = Ok(Principal::Subject("ann".into()));
     let first = token(Algorithm::RS256, Some("k1"), json!({}));
-    assert!(issuers.take_wish() && !issuers.take_wish(), "a start wants keys");
     assert_eq!(ask(&gate, &first), Err(Denied::Token));
-    assert!(issuers.take_wish(), "an unknown key is worth a look");
+    assert!(gate.request_keys(&first, DAY).is_some(), "an unknown key is worth a look");
     assert_eq!(issuers.replace_keys(ISSUER, &document(&[key("k1", json!({}))])), Ok(1));
+    assert!(gate.request_keys(&first, DAY).is_none());
     for algorithm in [Algorithm::RS256, Algorithm::RS384, Algorithm::RS512] {
         assert_eq!(ask(&gate, &token(algorithm, Some("k1"), json!({}))), ann);
         assert_eq!(ask(&gate, &token(algorithm, None, json!({}))), ann, "the only key needs no ID");
@@ -113,7 +113,10 @@ fn keys_that_cannot_sign_tokens_are_passed_over() {
     let check = |keys: &[Value], expected: Option<usize>| {
         assert_eq!(issuers.replace_keys(ISSUER, &document(keys)).ok(), expected, "{keys:?}");
     };
-    check(&[key("a", json!({})), json!({"kty": "EC", "crv": "P-521", "x": "AQAB", "y": "AQAB"})], Some(1));
+    check(
+        &[key("a", json!({})), json!({"kty": "EC", "crv": "secp256k1", "x": "AQAB", "y": "AQAB"})],
+        Some(1),
+    );
     check(&[key("a", json!({"use": "enc"}))], None);
     check(&[key("a", json!({"alg": "HS256"}))], None);
     check(&[key("a", json!({"n": "AQAB"}))], None);

@@ -15,8 +15,10 @@ const ACCOUNT: &str = "000000000000";
 const SECONDS_USUAL: u64 = 3600;
 /// Length of a session's name, in bytes.
 const NAME_BYTES_MAX: usize = 64;
-/// Parameters without effect. Weir has no roles: a session has the rights of its caller, whatever role it names.
+/// Parameters without effect.
 const WITHOUT_EFFECT: [&str; 4] = ["Version", "RoleArn", "ExternalId", "ProviderId"];
+/// The beginnings of further ones. Session tags cannot restrict a session, because no policy can test them.
+const PREFIXES_WITHOUT_EFFECT: [&str; 3] = ["X-Amz-", "Tags.member.", "TransitiveTagKeys.member."];
 
 /// Whether a request is for STS. S3 has no such request for its root.
 pub fn claims<H: RequestHead + ?Sized>(head: &H) -> bool {
@@ -34,6 +36,8 @@ pub enum Call {
     WithWebIdentity(Wish, String),
     /// `GetSessionToken`.
     GetSessionToken(Wish),
+    /// `GetFederationToken`.
+    GetFederationToken(Wish),
     /// `GetCallerIdentity`.
     GetCallerIdentity,
 }
@@ -47,6 +51,10 @@ pub struct Wish {
     pub seconds: u64,
     /// The policy that limits it.
     pub policy: Option<Policy>,
+    /// The last part of `RoleArn`.
+    pub role: Option<String>,
+    /// The party for which the caller says it acts.
+    pub source_identity: Option<String>,
 }
 
 /// A new session, as its answer shows it.
@@ -57,6 +65,10 @@ pub struct Made<'m> {
     pub key: [&'m str; 3],
     /// When it ends, in seconds since 1970.
     pub ends: u64,
+    /// The subject, the issuer and the audience of a web identity.
+    pub web_identity: Option<[&'m str; 3]>,
+    /// Its source identity.
+    pub source_identity: Option<&'m str>,
 }
 
 /// A refused call.
@@ -99,18 +111,38 @@ impl Parameters {
         Some(self.0.remove(at).1).filter(|value| !value.is_empty())
     }
 
-    fn wish(&mut self) -> Result<Wish, StsError> {
-        let name = self.take("RoleSessionName").unwrap_or_else(|| "session".into());
-        let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_+=,.@-".contains(&byte));
-        if !is_plain || name.len() > NAME_BYTES_MAX {
-            let text = format!(
-                "RoleSessionName {name:.80?}: expected at most {NAME_BYTES_MAX} letters, digits and _+=,.@-"
-            );
-            return Err(StsError::invalid(text));
+    /// Takes a parameter that becomes a name in the audit log.
+    fn name(&mut self, parameter: &str) -> Result<Option<String>, StsError> {
+        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_+=,.@-".contains(&byte);
+        match self.take(parameter) {
+            Some(name) if name.len() > NAME_BYTES_MAX || !name.bytes().all(is_plain) => {
+                Err(StsError::invalid(format!(
+                    "{parameter} {name:.80?}: expected at most {NAME_BYTES_MAX} letters, digits and _+=,.@-"
+                )))
+            }
+            name => Ok(name),
+        }
+    }
+
+    /// As in AWS, a federated user has no permissions without a policy.
+    fn federated(&mut self) -> Result<Wish, StsError> {
+        let name = self.name("Name")?.ok_or_else(|| StsError::invalid("expected Name"))?;
+        let wish = self.wish(SESSION_SECONDS_MAX)?;
+        let nothing = Policy { text: String::new(), bucket: String::new(), statements: Vec::new() };
+        Ok(Wish { name, policy: wish.policy.or(Some(nothing)), ..wish })
+    }
+
+    fn wish(&mut self, default_seconds: u64) -> Result<Wish, StsError> {
+        let name = self.name("RoleSessionName")?.unwrap_or_else(|| "session".into());
+        // A caller whose template came out empty must not hand out all its permissions.
+        if self.0.iter().any(|(name, value)| name == "Policy" && value.is_empty()) {
+            return Err(StsError::invalid(
+                "Policy is empty: leave it out for a session with all permissions",
+            ));
         }
         // MinIO's clients ask for days. The answer says when the session ends, so a shorter one does no harm.
         let seconds = match self.take("DurationSeconds") {
-            None => SECONDS_USUAL,
+            None => default_seconds,
             Some(text) => {
                 text.parse().ok().filter(|asked| *asked >= SESSION_SECONDS_MIN).ok_or_else(|| {
                     StsError::invalid(format!(
@@ -127,7 +159,9 @@ impl Parameters {
                     message: format!("the policy is refused: {why:.400}"),
                 },
             )?;
-        Ok(Wish { name, seconds: seconds.min(SESSION_SECONDS_MAX), policy })
+        let role = self.take("RoleArn").and_then(|arn| Some(arn.rsplit_once('/')?.1.to_owned()));
+        let source_identity = self.name("SourceIdentity")?;
+        Ok(Wish { name, seconds: seconds.min(SESSION_SECONDS_MAX), policy, role, source_identity })
     }
 }
 
@@ -142,24 +176,27 @@ impl Call {
         let pairs = pairs.map(|pair| pair.map(|(name, value)| (name.into_owned(), value.into_owned())));
         let mut given = Parameters(pairs.collect::<Result<_, _>>().map_err(|_| unreadable())?);
         let call = match given.take("Action").unwrap_or_default().as_str() {
-            "AssumeRole" => Self::AssumeRole(given.wish()?),
+            "AssumeRole" => Self::AssumeRole(given.wish(SECONDS_USUAL)?),
             "AssumeRoleWithWebIdentity" => {
                 let token = given
                     .take("WebIdentityToken")
                     .ok_or_else(|| StsError::invalid("expected WebIdentityToken"))?;
                 // Clients send the content of a file, which may end with a line break.
-                Self::WithWebIdentity(given.wish()?, token.trim().to_owned())
+                Self::WithWebIdentity(given.wish(SECONDS_USUAL)?, token.trim().to_owned())
             }
-            "GetSessionToken" => Self::GetSessionToken(given.wish()?),
+            "GetSessionToken" => Self::GetSessionToken(given.wish(SECONDS_USUAL)?),
+            "GetFederationToken" => Self::GetFederationToken(given.federated()?),
             "GetCallerIdentity" => Self::GetCallerIdentity,
             other => {
-                let known = "AssumeRole, AssumeRoleWithWebIdentity, GetSessionToken or GetCallerIdentity";
+                let known = "AssumeRole, AssumeRoleWithWebIdentity, GetSessionToken, GetFederationToken or GetCallerIdentity";
                 let message = format!("Action {other:.80?}: expected {known}");
                 return Err(StsError { status: 400, code: "InvalidAction", message });
             }
         };
         let is_idle = |(name, value): &(String, String)| {
-            value.is_empty() || WITHOUT_EFFECT.contains(&name.as_str()) || name.starts_with("X-Amz-")
+            value.is_empty()
+                || WITHOUT_EFFECT.contains(&name.as_str())
+                || PREFIXES_WITHOUT_EFFECT.iter().any(|prefix| name.starts_with(prefix))
         };
         match given.0.iter().find(|pair| !is_idle(pair)) {
             Some((name, _)) => {
@@ -180,6 +217,7 @@ impl Call {
             Self::AssumeRole(_) => names!("AssumeRole"),
             Self::WithWebIdentity(..) => names!("AssumeRoleWithWebIdentity"),
             Self::GetSessionToken(_) => names!("GetSessionToken"),
+            Self::GetFederationToken(_) => names!("GetFederationToken"),
             Self::GetCallerIdentity => names!("GetCallerIdentity"),
         }
     }
@@ -192,9 +230,10 @@ impl Call {
     /// The session that it asks for.
     pub fn wish(&self) -> Option<&Wish> {
         match self {
-            Self::AssumeRole(wish) | Self::WithWebIdentity(wish, _) | Self::GetSessionToken(wish) => {
-                Some(wish)
-            }
+            Self::AssumeRole(wish)
+            | Self::WithWebIdentity(wish, _)
+            | Self::GetSessionToken(wish)
+            | Self::GetFederationToken(wish) => Some(wish),
             Self::GetCallerIdentity => None,
         }
     }
@@ -214,6 +253,19 @@ impl Call {
                     &iso8601(made.ends.saturating_mul(1_000_000_000)).replace(".000Z", "Z"),
                 );
             });
+            let names = ["SubjectFromWebIdentityToken", "Provider", "Audience"];
+            for (name, text) in names.into_iter().zip(made.web_identity.into_iter().flatten()) {
+                xml.text(name, text);
+            }
+            if let Some(source) = made.source_identity {
+                xml.text("SourceIdentity", source);
+            }
+            if let Self::GetFederationToken(Wish { name, .. }) = self {
+                xml.element("FederatedUser", |xml| {
+                    xml.text("Arn", &format!("arn:aws:sts::{ACCOUNT}:federated-user/{name}"));
+                    xml.text("FederatedUserId", &format!("{ACCOUNT}:{name}"));
+                });
+            }
             if let Self::AssumeRole(wish) | Self::WithWebIdentity(wish, _) = self {
                 let (arn, id) = identity(made.user, Some(&wish.name));
                 xml.element("AssumedRoleUser", |xml| {

@@ -8,16 +8,16 @@ use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use ureq::config::Config;
 use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{
-    Buffers, ConnectionDetails, Connector, Either, LazyBuffers, NextTimeout, TcpConnector, Transport,
-    TransportAdapter,
+    Buffers, ConnectProxyConnector, ConnectionDetails, Connector, Either, LazyBuffers, NextTimeout,
+    TcpConnector, Transport, TransportAdapter,
 };
 use ureq::{Agent, Error};
 
-/// A client that uses `tls` for `https://` URLs. It uses no proxy.
+/// A client that uses `tls` for `https://` URLs.
 pub fn agent(config: Config, tls: Arc<ClientConfig>) -> Agent {
     Agent::with_parts(
         config,
-        ().chain(TcpConnector::default()).chain(Encrypt(tls)),
+        ().chain(ConnectProxyConnector::default()).chain(TcpConnector::default()).chain(Encrypt(tls)),
         DefaultResolver::default(),
     )
 }

@@ -20,7 +20,7 @@ pub(crate) fn agent() -> ureq::Agent {
 }
 
 fn settings() -> ureq::config::Config {
-    let config = ureq::Agent::config_builder();
+    let config = ureq::Agent::config_builder().proxy(None);
     config.timeout_global(Some(Duration::from_secs(30))).http_status_as_error(false).build()
 }
 

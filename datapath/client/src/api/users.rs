@@ -29,6 +29,22 @@ impl Client {
         self.execute(&user(Method::Delete, name))
     }
 
+    /// The names of the blocked users and people.
+    pub fn blocked(&self) -> Result<Vec<String>> {
+        self.json(&Request::new(Method::Get, "/v1/blocked"))
+    }
+
+    /// Blocks or unblocks a user or a person.
+    pub fn set_blocked(&self, name: &str, is_blocked: bool) -> Result<()> {
+        let method = if is_blocked { Method::Put } else { Method::Delete };
+        self.execute(&Request::new(method, format!("/v1/blocked/{}", escaped(name))))
+    }
+
+    /// The caller's self-service keys.
+    pub fn own_keys(&self) -> Result<Vec<Json<KeyJson>>> {
+        self.json(&Request::new(Method::Get, "/v1/keys"))
+    }
+
     /// Creates or imports an access key.
     pub fn create_key(&self, message: &KeyMsg) -> Result<Json<NewKeyJson>> {
         self.json(&Request::new(Method::Post, "/v1/keys").json(message))

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
-use futures_util::future::{join, join_all, join4};
+use futures_util::future::{join, join_all, join5};
 use serde::de::DeserializeOwned;
 use weir_agreement::{PeerAnswer, PeerCall, runtime};
 use weir_ais::live::{
@@ -23,6 +23,8 @@ use crate::core::ControlCore;
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 /// Maximum number of ended jobs that the page shows besides the running ones.
 const ENDED_MAX: usize = 20;
+/// Most users, buckets and clients that the page shows.
+const BUSIEST_MAX: usize = 5;
 
 /// Most doubts about documents that the page shows.
 const DOUBTS_MAX: usize = 20;
@@ -36,8 +38,9 @@ pub(super) struct Live {
     pub(super) jobs: Vec<JobRow>,
     pub(super) cache: Vec<CacheRow>,
     pub(super) write_back: Vec<weir_ais::WriteBackJson>,
-    /// The causes by URL. The page shows them among the problems.
-    pub(super) origins: crate::cache::OriginProblems,
+    /// With their hosts. The page shows them among the problems.
+    pub(super) origins: Vec<(String, crate::cache::OriginProblems)>,
+    pub(super) activity: crate::activity::Gathered,
     /// Each remote bucket that an `ais://` bucket of its name hides from S3 clients. The page shows them among the problems.
     pub(super) hidden: Vec<Bucket>,
     /// The doubts about the documents of buckets. The page shows them among the problems.
@@ -80,9 +83,10 @@ pub(super) async fn gather(core: &ControlCore) -> LiveJson {
             .map(|node| disk_rows(core, &view, node).map(move |rows| (node, rows))),
     );
     let write_back = crate::cache::pending::overview(core, &view, view.write_back.iter().collect(), None);
-    let (mut nodes, disks, jobs, ((cache, origins), write_back)) =
-        join4(nodes, disks, jobs(core, &view), join(cache::rows(core, &view), write_back)).await;
-    let rates = core.figures.history.rates();
+    let activity = crate::activity::recent(core, &view, BUSIEST_MAX);
+    let (mut nodes, disks, activity, jobs, ((cache, origins), write_back)) =
+        join5(nodes, disks, activity, jobs(core, &view), join(cache::rows(core, &view), write_back)).await;
+    let super::history::Shown { rates, series } = super::History::of_cluster(core, &view).await;
     for node in &mut nodes {
         if let Some(work) = rates.iter().find(|(id, _)| id.as_str() == node.id).map(|(_, work)| work) {
             (node.gets_per_second, node.puts_per_second) = (work.gets, work.puts);
@@ -120,6 +124,7 @@ pub(super) async fn gather(core: &ControlCore) -> LiveJson {
         cache,
         write_back,
         origins,
+        activity,
         hidden: hidden(&view.bmd),
         doubts: doubts(&view),
         unprotected: view.bmd.unprotected().cloned().collect(),
@@ -130,11 +135,21 @@ pub(super) async fn gather(core: &ControlCore) -> LiveJson {
         )),
         domain_risk: super::domains::risk(&view),
         quorum_domain: core.raft.quorum_domain(),
-        history: core.figures.history.series(),
+        history: series,
     };
     let problems = problems::find(&live);
-    let Live { cluster, nodes, disks, jobs, cache, write_back, history, .. } = live;
-    LiveJson { cluster, nodes, disks, jobs, cache, write_back, history, problems }
+    let Live { cluster, nodes, disks, jobs, cache, write_back, history, activity, .. } = live;
+    LiveJson {
+        cluster,
+        nodes,
+        disks,
+        jobs,
+        cache,
+        write_back,
+        history,
+        activity: Some(activity.report),
+        problems,
+    }
 }
 
 fn doubts(view: &ClusterView) -> Vec<(Bucket, String)> {
@@ -187,6 +202,7 @@ async fn node_row(core: &ControlCore, view: &ClusterView, node: &Node) -> NodeRo
     if let Some(status) = status {
         row.uptime_seconds = status.stats.tracker.get("up.ns.time").copied().unwrap_or(0) / 1_000_000_000;
         row.emptied_disks = status.stats.tracker.get(weir_work::EMPTIED_DISKS).copied().unwrap_or(0);
+        row.unreachable_issuers.clone_from(&status.unreachable_issuers);
         row.io_fallback = status.stats.tracker.contains_key(weir_work::IO_FALLBACK);
         // A process with both roles has one set of figures.
         if node.role != Role::Gateway || view.smap.targets.values().all(|target| target.public != node.public)
@@ -204,6 +220,7 @@ async fn node_row(core: &ControlCore, view: &ClusterView, node: &Node) -> NodeRo
             alerts.into_iter().find(|(flag, _)| status.cluster.flags.any(*flag)).map(|(_, is)| is);
         row.health = status.health;
         row.unsaved = status.unsaved;
+        row.fingerprints = status.fingerprints;
         let process = status.sys_info.mem_cpu.proc;
         (row.cpu_percent, row.memory_bytes) = (process.cpu.percent, process.mem.resident);
     }
@@ -264,27 +281,33 @@ pub(crate) async fn job_rows<'j>(
     let running = jobs.iter().filter(|job| job.runs()).count();
     jobs.truncate(running + ENDED_MAX);
     let mut snaps: BTreeMap<String, Vec<Snap>> = BTreeMap::new();
-    if running > 0 {
-        // Only the targets know how far their parts are.
-        let targets = view.smap.targets.values().filter(|node| node.is_here());
-        let asked = targets.map(|target| {
-            ask::<BTreeMap<String, Vec<Snap>>>(core, target, What::JobSnaps, br#"{"show_active":true}"#)
-        });
-        for snap in join_all(asked).await.into_iter().flatten().flat_map(BTreeMap::into_values).flatten() {
-            snaps.entry(snap.id.clone()).or_default().push(snap);
-        }
+    // Only the targets know how far their parts are.
+    let has_part = |node: &Node| jobs[..running].iter().any(|job| job.parts.contains_key(&node.id));
+    let targets = Vec::from_iter(view.smap.targets.values().filter(|node| node.is_here() && has_part(node)));
+    let asked = targets.into_iter().map(|target| {
+        ask::<BTreeMap<String, Vec<Snap>>>(core, target, What::JobSnaps, br#"{"show_active":true}"#)
+    });
+    let mut answers = BTreeMap::from_iter(join_all(asked).await.into_iter().flatten().flatten());
+    for snap in answers.values_mut().flat_map(std::mem::take) {
+        snaps.entry(snap.id.clone()).or_default().push(snap);
     }
-    jobs.into_iter()
-        .map(|job| (job, job_row(job, snaps.get(job.id.as_str()).map_or(&[], Vec::as_slice))))
-        .collect()
+    let row = |job: &'j Job| {
+        let mut row = job_row(job, snaps.get(job.id.as_str()).map_or(&[], Vec::as_slice));
+        let silent =
+            job.parts.iter().find(|(id, part)| part.ended_ns.is_none() && !answers.contains_key(id.as_str()));
+        row.message = row.message.or(silent.map(|(id, _)| format!("t[{id}] does not report its progress")));
+        (job, row)
+    };
+    jobs.into_iter().map(row).collect()
 }
 
 fn job_row(job: &Job, snaps: &[Snap]) -> JobRow {
+    let failure = job.failure();
     let buckets = match (job.order.copies(), job.order.bucket()) {
         (Some(copy), _) => format!("{} → {}", copy.from, copy.to),
         (None, bucket) => bucket.map(ToString::to_string).unwrap_or_default(),
     };
-    let (state, message) = match (job.runs(), job.stopped.as_deref(), job.error()) {
+    let (state, message) = match (job.runs(), job.stopped.as_deref(), failure.as_deref()) {
         (true, ..) => {
             (JobState::Running, snaps.iter().map(|snap| snap.ctlmsg.as_str()).find(|left| !left.is_empty()))
         }

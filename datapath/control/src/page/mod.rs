@@ -10,10 +10,13 @@
 mod bundle;
 mod cache;
 mod domains;
+mod drift;
 mod faults;
 mod history;
+mod issuers;
 mod live;
 mod problems;
+mod requests;
 
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
@@ -54,9 +57,9 @@ pub(crate) async fn serve(
     let accepts = |kind| asked.head.header("accept").is_some_and(|types| types.contains(kind));
     let may_see_state = asked.grant.require_cluster(Access::SHOW_CLUSTER).is_ok();
     let response = match asked.head.path.trim_end_matches('/') {
-        "" => console(&core.config),
+        "" => console(&core.config, asked),
         PATH if accepts(JSON) && may_see_state => ControlResponse::new(200).body(JSON, state(core).await),
-        PATH if !accepts(JSON) && (may_see_state || accepts("text/html")) => console(&core.config),
+        PATH if !accepts(JSON) && (may_see_state || accepts("text/html")) => console(&core.config, asked),
         _ => return None,
     };
     Some(
@@ -67,16 +70,18 @@ pub(crate) async fn serve(
     )
 }
 
-fn console(config: &ControlConfig) -> ControlResponse {
+fn console(config: &ControlConfig, asked: &Asked<'_>) -> ControlResponse {
     let login = config.login.as_ref();
     let settings = json!({
         "region": config.s3.region,
+        "host": asked.head.header("host"),
+        "has_login": !config.gate.anonymous_allowed(),
         "provider": login.map(|login| json!({ "issuer": login.issuer, "client_id": login.client_id, "scopes": login.scopes })),
     });
     ControlResponse::new(200)
         // The URL may contain a signature or a provider's code, which must not leak to other sites.
         .with("Referrer-Policy", "no-referrer")
-        .with("Content-Security-Policy", policy(login.map(|login| login.issuer.as_str())))
+        .with("Content-Security-Policy", POLICY.as_str())
         .body("text/html; charset=utf-8", bundle::document(&settings.to_string()))
 }
 
@@ -90,23 +95,18 @@ async fn state(core: &Arc<ControlCore>) -> Bytes {
     state
 }
 
-/// Allows the console's own script and style, and requests to this node and to the OpenID provider. Trusted Types without a
-/// policy make the browser refuse every call that turns text into markup.
-fn policy(issuer: Option<&str>) -> String {
-    static OWN_CODE: LazyLock<String> = LazyLock::new(|| {
-        let hash = |text: &str| STANDARD.encode(checksum::of(ChecksumKind::Sha256, text.as_bytes()).value);
-        format!("script-src 'sha256-{}'; style-src 'sha256-{}'", hash(&bundle::SCRIPT), hash(&bundle::STYLE))
-    });
-    let issuer = issuer.and_then(|issuer| url::Url::parse(issuer).ok());
-    let provider =
-        issuer.map(|issuer| format!(" {}", issuer.origin().ascii_serialization())).unwrap_or_default();
+/// Allows the console's own script and style, and requests to this node. Trusted Types without a policy make the browser
+/// refuse every call that turns text into markup.
+static POLICY: LazyLock<String> = LazyLock::new(|| {
+    let hash = |text: &str| STANDARD.encode(checksum::of(ChecksumKind::Sha256, text.as_bytes()).value);
     format!(
-        "default-src 'none'; {}; connect-src 'self'{provider}; img-src blob: data:; media-src 'self' blob:; \
-         base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; \
-         trusted-types 'none'",
-        *OWN_CODE
+        "default-src 'none'; script-src 'sha256-{}'; style-src 'sha256-{}'; connect-src 'self'; img-src blob: data:; \
+         media-src 'self' blob:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
+         require-trusted-types-for 'script'; trusted-types 'none'",
+        hash(&bundle::SCRIPT),
+        hash(&bundle::STYLE)
     )
-}
+});
 
 #[cfg(test)]
 mod tests {
@@ -114,12 +114,8 @@ mod tests {
     use crate::api::tests::Node;
 
     #[test]
-    fn the_console_may_call_its_provider_and_no_other_site() {
-        assert!(policy(None).contains("connect-src 'self';"));
-        assert!(
-            policy(Some("https://id.example:5556/dex"))
-                .contains("connect-src 'self' https://id.example:5556;")
-        );
+    fn the_console_may_call_no_other_site() {
+        assert!(POLICY.contains("connect-src 'self';"));
     }
 
     #[test]
@@ -137,8 +133,8 @@ mod tests {
         assert_eq!(roles, ["gateway", "target"]);
         assert_eq!(state["disks"][0]["state"], "ok", "{state}");
         assert_eq!(state["history"]["step_seconds"], 10);
-        // The second disk of this node has failed.
-        assert_eq!(state["problems"].as_array().map(Vec::len), Some(1), "{state}");
+        // The second disk of this node has failed, and its backend keeps no records of requests.
+        assert_eq!(state["problems"].as_array().map(Vec::len), Some(2), "{state}");
         assert!(state["problems"][0]["problem"].as_str().unwrap().contains("/mp2"), "{state}");
         // Other paths below /metrics return the metrics.
         assert!(node.get("GET /metrics/", "").1.contains("# TYPE"));

@@ -34,20 +34,11 @@ pub(super) fn find(live: &Live) -> Vec<Problem> {
         ));
     }
     nodes(live, &mut found);
+    found.extend(super::issuers::find(live));
     disks(live, &mut found);
-    found.extend(live.origins.unauthenticated_origins.iter().map(|(url, why)| {
-        critical(
-            format!("A node has no valid credentials for origin {url}: {why}"),
-            "Renew the credentials in [[origins]]. After replacing a static key, restart the nodes",
-        )
-    }));
-    found.extend(live.origins.silent_origins.iter().map(|(url, why)| {
-        critical(
-            format!("Origin {url} is unreachable, so only cached objects can be read: {why}"),
-            "Check the origin, and the network path to it from the nodes: weir logs --errors",
-        )
-    }));
+    found.extend(super::drift::find(&live.nodes));
     found.extend(live.write_back.iter().filter_map(pending));
+    found.extend(super::requests::find(live));
     unsaved(live, &mut found);
     found.extend(live.hidden.iter().map(|remote| {
         let own = format!("ais://{}", remote.name);
@@ -276,7 +267,7 @@ fn errors(live: &Live, found: &mut Vec<Problem>) {
     if requests >= REQUESTS_MIN && errors * 100 >= requests * ERRORS_PERCENT {
         found.push(warning(
             format!("{errors} of {requests} requests failed in the last five minutes"),
-            "weir logs --errors",
+            "weir trace --errors shows their users, objects and nodes. For the causes: weir logs --errors",
         ));
     }
 }

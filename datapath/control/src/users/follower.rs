@@ -5,6 +5,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use weir_auth::{Directory, Opener, SecretsKey, SharedDirectory, TokenDigest};
 use weir_cluster::Users;
+use weir_types::tagged;
 
 /// Decrypts the secrets of users' access keys, and gives them to this process's gates.
 #[derive(Default)]
@@ -68,21 +69,27 @@ impl Follower {
     fn opened(&self, users: &Users) -> Directory {
         let secrets = self.secrets_key(users);
         let before = self.directory.load();
-        let (mut keys, mut unreadable) = (Vec::new(), 0);
+        let (mut keys, mut self_service, mut unreadable) = (Vec::new(), Vec::new(), 0);
         for (id, key) in users.keys() {
             let known = before.secret(id, key.serial).cloned();
             let Some(secret) = known.or_else(|| secrets.as_ref()?.open(id, &key.secret)) else {
                 unreadable += 1;
                 continue;
             };
-            let key = weir_auth::UserKey {
+            let opened = weir_auth::UserKey {
                 user: key.user.as_str().into(),
                 secret,
                 serial: key.serial,
                 ends: key.ends,
                 rules: key.rules.clone(),
             };
-            keys.push((id.into(), key));
+            match key.creator.as_ref().map(|creator| tagged::decode(&creator.delegation)) {
+                None => keys.push((id.into(), opened)),
+                Some(Ok(delegation)) => self_service.push((id.into(), opened, delegation)),
+                Some(Err(error)) => {
+                    tracing::error!("access key {id} is refused: cannot read its creator: {error}")
+                }
+            }
         }
         if unreadable > 0 {
             tracing::error!(
@@ -97,5 +104,8 @@ impl Follower {
         Directory::new(rules, keys, withdrawn.copied())
             .with_creation_times(created)
             .with_user_revocations(|digest| users.revoked_until(digest))
+            .with_blocked(users.blocked().iter().cloned())
+            .with_role_choice(users.has_role_choice())
+            .with_self_service_keys(self_service)
     }
 }

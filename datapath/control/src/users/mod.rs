@@ -16,9 +16,10 @@ use weir_agreement::runtime::{self, on_worker};
 use weir_agreement::{Command, ControlError};
 use weir_ais::{KeyJson, KeyOrder, NewKeyJson, UserJson, UsersOrder, rfc3339, rights};
 use weir_auth::{
-    AuthError, Secret, SecretsKey, generate_access_key, token_digest, token_expiry, user_revocation,
+    AuthError, Grant, Secret, SecretsKey, blocked_name, generate_access_key, token_digest, token_expiry,
+    user_revocation,
 };
-use weir_cluster::{ClusterError, Seal, UserKey, Users, UsersChange};
+use weir_cluster::{ClusterError, KeyCreator, Seal, UserKey, Users, UsersChange};
 use weir_types::limits::{KEY_SECRET_BYTES_MIN, KEY_TEXT_BYTES_MAX, SEALS_MAX};
 
 use crate::core::ControlCore;
@@ -27,9 +28,27 @@ pub(crate) use follower::Follower;
 
 const DAY_SECONDS: u64 = 24 * 3600;
 
-/// Carries out a request, and returns the body of its answer. Only administrators may make one; the caller has
-/// checked that.
-pub(crate) async fn carry_out(core: &ControlCore, order: UsersOrder) -> Result<Option<Value>, ControlError> {
+/// Why a key is created.
+pub(crate) enum Purpose {
+    /// An administrator adds it to a user.
+    Additional,
+    /// It replaces the key with this ID, which then expires at this time.
+    Replacement(String, u64),
+    /// A caller creates it for itself, and it may last until this time.
+    SelfService(KeyCreator, Option<u64>),
+}
+
+/// The [`UserKey::owner`] of the caller's self-service keys.
+pub(crate) fn owner(grant: &Grant) -> (&str, Option<&str>) {
+    (grant.principal().name(), Some(grant.session().map_or("", |session| &session.identity)))
+}
+
+/// Carries out a request that is authorized already, and returns the body of its answer.
+pub(crate) async fn carry_out(
+    core: &ControlCore,
+    order: UsersOrder,
+    grant: &Grant,
+) -> Result<Option<Value>, ControlError> {
     let view = core.view()?;
     let (users, now_ns) = (&view.users, runtime::now_ns());
     let now = now_ns / 1_000_000_000;
@@ -37,6 +56,14 @@ pub(crate) async fn carry_out(core: &ControlCore, order: UsersOrder) -> Result<O
         UsersOrder::List => {
             let users = users.clone();
             return on_worker(move || Some(serde_json::json!(listed(&users, now)))).await;
+        }
+        UsersOrder::OwnKeys => {
+            let own = users.keys().filter(|(_, key)| key.owner() == owner(grant));
+            return Ok(Some(own.map(|(id, key)| serde_json::json!(key_json(id, key, now))).collect()));
+        }
+        UsersOrder::Blocked => return Ok(Some(serde_json::json!(users.blocked()))),
+        UsersOrder::SetBlocked { name, is_blocked } => {
+            UsersChange::SetBlocked { name: blocked_name(&name).into_owned(), is_blocked }
         }
         UsersOrder::Add { name, .. } if users.user(&name).is_ok() => {
             return Err(ClusterError::Taken { what: "user", name }.into());
@@ -57,15 +84,21 @@ pub(crate) async fn carry_out(core: &ControlCore, order: UsersOrder) -> Result<O
             users.user(&name)?;
             return remove_user(core, name, now).await.map(|()| None);
         }
-        UsersOrder::AddKey(order) => return add_key(core, order, None, now_ns).await.map(Some),
+        UsersOrder::AddKey(order) => {
+            return add_key(core, order, Purpose::Additional, now_ns).await.map(Some);
+        }
         UsersOrder::RotateKey { id, days, kept_days } => {
             let old = users.key(&id)?.clone();
+            if old.creator.is_some() {
+                let what = format!("{id} is a self-service key: its holder must create the replacement");
+                return Err(ClusterError::Conflict { what }.into());
+            }
             // Unless the request gives a lifetime, the new key gets the same lifetime as the old one had.
             let created = old.created_ns / 1_000_000_000;
             let lifetime = old.ends.map(|ends| (ends.saturating_sub(created) / DAY_SECONDS).max(1));
             let order = KeyOrder { user: old.user, rules: old.rules, days: days.or(lifetime), known: None };
-            let replaces = (id, now + kept_days * DAY_SECONDS);
-            return add_key(core, order, Some(replaces), now_ns).await.map(Some);
+            let purpose = Purpose::Replacement(id, now + kept_days * DAY_SECONDS);
+            return add_key(core, order, purpose, now_ns).await.map(Some);
         }
         UsersOrder::RemoveKey { id } => {
             users.key(&id)?;
@@ -126,16 +159,25 @@ async fn propose(core: &ControlCore, change: UsersChange) -> Result<(), ControlE
     core.raft.propose(Command::Users(Box::new(change))).await.map(drop)
 }
 
-/// Creates an access key. Only this answer ever shows its secret. `replaces` names a key that the new one
-/// replaces, and the time at which that key expires.
-async fn add_key(
+/// Creates an access key. Only this answer ever shows its secret.
+pub(crate) async fn add_key(
     core: &ControlCore,
     order: KeyOrder,
-    replaces: Option<(String, u64)>,
+    purpose: Purpose,
     now_ns: u64,
 ) -> Result<Value, ControlError> {
     let KeyOrder { user, rules, days, known } = order;
-    core.view()?.users.user(&user)?;
+    let view = core.view()?;
+    let mut ends = days.map(|days| now_ns / 1_000_000_000 + days * DAY_SECONDS);
+    let (replaces, creator) = match purpose {
+        Purpose::Additional => view.users.user(&user).map(|_| (None, None))?,
+        Purpose::Replacement(id, ends) => (Some((id, ends)), None),
+        Purpose::SelfService(creator, latest) => {
+            let of_parent = creator.key.as_ref().and_then(|id| view.users.key(id).ok()?.ends);
+            ends = [ends, latest, of_parent].into_iter().flatten().min();
+            (None, Some(creator))
+        }
+    };
     let (id, secret) = match known {
         Some((id, secret)) => (id, Secret::new(secret)),
         None => generate_access_key().map_err(failed)?,
@@ -148,10 +190,10 @@ async fn add_key(
         return Err(ClusterError::Conflict { what }.into());
     }
     let sealed = secrets_key(core).await?.seal(&id, &secret).map_err(failed)?;
-    let ends = days.map(|days| now_ns / 1_000_000_000 + days * DAY_SECONDS);
-    let key = UserKey { user, created_ns: now_ns, ends, rules, secret: sealed, serial: 0 };
+    let key =
+        UserKey { user: user.clone(), created_ns: now_ns, ends, rules, secret: sealed, serial: 0, creator };
     propose(core, UsersChange::AddKey { id: id.clone(), key: Box::new(key), replaces }).await?;
-    let new = NewKeyJson { id, secret: secret.reveal(), ends: ends.map(time) };
+    let new = NewKeyJson { id, user, secret: secret.reveal(), ends: ends.map(time) };
     Ok(serde_json::json!(new))
 }
 
@@ -194,16 +236,21 @@ fn time(seconds: u64) -> String {
     rfc3339(seconds.saturating_mul(1_000_000_000))
 }
 
+fn key_json(id: &str, key: &UserKey, now: u64) -> KeyJson {
+    KeyJson {
+        id: id.to_owned(),
+        created: rfc3339(key.created_ns),
+        ends: key.ends.map(time),
+        ended: key.ends.is_some_and(|ends| now >= ends),
+        self_service: key.creator.is_some(),
+        rights: key.rules.as_deref().map(rights),
+    }
+}
+
 fn listed(users: &Users, now: u64) -> Vec<UserJson> {
     let mut keys: BTreeMap<&str, Vec<KeyJson>> = BTreeMap::new();
     for (id, key) in users.keys() {
-        keys.entry(&key.user).or_default().push(KeyJson {
-            id: id.to_owned(),
-            created: rfc3339(key.created_ns),
-            ends: key.ends.map(time),
-            ended: key.ends.is_some_and(|ends| now >= ends),
-            rights: key.rules.as_deref().map(rights),
-        });
+        keys.entry(&key.user).or_default().push(key_json(id, key, now));
     }
     let listed = users.iter().map(|(name, user)| UserJson {
         name: name.to_owned(),

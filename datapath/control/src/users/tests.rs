@@ -20,8 +20,15 @@ fn snapshots_have_users_and_keep_the_older_format_without_them() {
         .unwrap();
     let older = state.encode().unwrap();
     let seal = Seal { opener: [1; 16], sealed: vec![2] };
-    let key =
-        UserKey { user: "ann".into(), created_ns: 1, ends: Some(2), rules: None, secret: vec![3], serial: 0 };
+    let key = UserKey {
+        user: "ann".into(),
+        created_ns: 1,
+        ends: Some(2),
+        rules: None,
+        secret: vec![3],
+        serial: 0,
+        creator: None,
+    };
     for change in [
         UsersChange::SetUser { name: "ann".into(), rules: Vec::new(), now_ns: 1 },
         UsersChange::SealAnew { seen: Vec::new(), seals: vec![seal] },

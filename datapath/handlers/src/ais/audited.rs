@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use weir_ais::MessageSize;
+use weir_ais::{AisOp, MessageSize, NewKeyJson, UsersOp};
 use weir_http::Method;
 use weir_shard::http::request::Request;
 
@@ -28,6 +28,19 @@ pub(super) fn note(request: &Request<'_>, body: &[u8]) {
     let (action, detail) = described(request.head.path, body);
     request.trail.note_action(action);
     request.trail.note_detail(detail);
+}
+
+/// Whether the response to this operation has a new access key.
+pub(super) fn creates_key(op: &AisOp) -> bool {
+    matches!(op, AisOp::Users(UsersOp::AddKey | UsersOp::RotateKey { .. }))
+}
+
+/// Notes the key in such a response, without its secret.
+pub(super) fn note_key(request: &Request<'_>, response: &[u8]) {
+    if let Ok(NewKeyJson { id, user, ends, .. }) = serde_json::from_slice(response) {
+        request.trail.note_action("create-key");
+        request.trail.note_detail(json!({ "id": id, "user": user, "ends": ends }).to_string());
+    }
 }
 
 fn described(path: &str, body: &[u8]) -> (String, String) {

@@ -3,7 +3,7 @@
 //! The signature of such a URL does not cover the body. Anybody who finds it in a log could send other arguments, and
 //! for example turn an eviction into a deletion.
 
-use weir_ais::{AisError, AisOp, ObjectOp};
+use weir_ais::{AisError, AisOp, ObjectOp, UsersOp};
 use weir_shard::Side;
 use weir_shard::http::body::Body;
 
@@ -16,6 +16,8 @@ pub(super) fn has_arguments_in_body(op: &AisOp, body: &Body) -> bool {
         AisOp::Object { op, .. } => {
             matches!(op, ObjectOp::Delete { .. } | ObjectOp::Post { .. } | ObjectOp::Patch { .. })
         }
+        // Its body is optional, and each use of the URL would return a new secret.
+        AisOp::Users(UsersOp::RotateKey { .. }) => true,
         _ => !body.at_end(),
     }
 }

@@ -42,7 +42,7 @@ pub(super) fn vouched(request: &Request<'_>) -> Option<Result<Grant, Denied>> {
     let taken = vouching.take_redirected(&request.head, marker.index, now_ns() / 1_000_000)?;
     Some(taken.and_then(|grant| {
         request.note_caller(&grant);
-        let has_rate = request.shard.view().budgets.rate(grant.principal().name()).is_some();
+        let has_rate = request.shard.has_rate_limit(&grant);
         if has_rate && super::replays::is_replay(&marker) {
             request.pace(&grant)?;
         }
@@ -51,12 +51,13 @@ pub(super) fn vouched(request: &Request<'_>) -> Option<Result<Grant, Denied>> {
 }
 
 impl Ais<'_, '_> {
-    /// Refuses a write to a node that is only a target, unless it came through a gateway or from a mount.
+    /// Refuses a write to a node that is only a target, unless it came through a gateway or a proxy, or from a mount.
     pub(super) fn admit_as_target(&self, asked: &Asked<'_>) -> Result<(), Refusal> {
         let shard = self.request.shard;
         if self.request.side == Side::Peers
-            || shard.shared.view.load().me.gateway.is_some()
+            || shard.front(&shard.shared.view.load()).is_some()
             || self.request.is_of_mount()
+            || self.request.source().is_forwarded
         {
             return Ok(());
         }
@@ -74,12 +75,13 @@ impl Ais<'_, '_> {
         }
     }
 
-    /// Whether the client may be sent to another node. It is redirected once at most, and never if it asks for a relay.
-    /// The policy of a session may not fit into a URL.
+    /// Whether the client may be sent to another node. It is redirected once at most, and never if it asks for a relay
+    /// or is behind a proxy. The policy of a session may not fit into a URL.
     pub(super) fn may_redirect(&self, asked: &Asked<'_>) -> bool {
         asked.marker.is_none()
             && self.grant.session_policy().is_none()
             && self.request.head.header(weir_types::RELAY_HEADER).is_none()
+            && !self.request.source().is_forwarded
     }
 
     /// Answers a request for an object that another node owns.
@@ -110,7 +112,7 @@ impl Ais<'_, '_> {
                 .serve_with_failover(conn, body, Payload::Plain, (asked.name, asked.intent))
                 .await?);
         }
-        match &there.view.me.gateway {
+        match self.request.shard.front(&there.view) {
             Some(gateway) => {
                 self.redirect(conn, asked.kind, there, gateway.as_str(), Redirect::status(method)).await
             }

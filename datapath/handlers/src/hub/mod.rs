@@ -72,6 +72,9 @@ async fn admit_and_answer(
     }
     let (head, token) = credential::sorted(&request.head)?;
     let request = &Request { head: head.head(), ..*request };
+    if let Some(fetch) = crate::signing_keys::for_bearer(request) {
+        fetch.await;
+    }
     let hub = Hub { request, grant: request.admit().map_err(HubError::of)?, token };
     let path = request.head.path.strip_prefix(HUB_PATH).unwrap_or_default();
     if path == "api/whoami-v2" {

@@ -18,13 +18,21 @@ pub struct ProviderConfig {
     pub audiences: Vec<String>,
     /// PEM file with the authorities of its certificate. Without it, the node trusts the host's authorities.
     pub ca: PathBuf,
-    /// The mappings from its tokens to users. The first that fits decides.
+    /// URL of its keys. Without it and `jwks_file`, the node reads the URL from the discovery document.
+    pub jwks_uri: Option<String>,
+    /// File with its keys, for a provider that the node cannot reach.
+    pub jwks_file: Option<PathBuf>,
+    /// URL of the HTTP proxy through which the node calls it.
+    pub proxy: Option<String>,
+    /// The claim that names a person, who gets the permissions of all matching `users`. Without it, the first match decides.
+    pub person: Option<String>,
+    /// The mappings from its tokens to users.
     pub users: Vec<Mapping>,
     /// Lets people log in to the console by this provider.
     pub login: Option<LoginConfig>,
 }
 
-/// The console as a public client of a provider.
+/// The console as a client of a provider.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LoginConfig {
@@ -33,17 +41,25 @@ pub struct LoginConfig {
     /// The scopes that it asks for, with spaces between them.
     #[serde(default)]
     pub scopes: Option<String>,
+    /// File with the client's secret, if it is a confidential client.
+    #[serde(default)]
+    pub client_secret_file: Option<PathBuf>,
+    /// Whether a login also reads the claims of the UserInfo endpoint.
+    #[serde(default)]
+    pub userinfo: bool,
 }
 
 impl ProviderConfig {
     /// All values that `aud` may have.
     pub(crate) fn all_audiences(&self) -> Vec<String> {
-        self.audiences.iter().chain(self.login.as_ref().map(|login| &login.client_id)).cloned().collect()
+        // Without the claims of UserInfo, the console's ID token could lack a group that has a denial.
+        let login = self.login.as_ref().filter(|login| !login.userinfo);
+        self.audiences.iter().chain(login.map(|login| &login.client_id)).cloned().collect()
     }
 
     /// The settings of the console's login.
     pub(crate) fn login(&self) -> Option<weir_control::Login> {
-        let LoginConfig { client_id, scopes } = self.login.clone()?;
+        let LoginConfig { client_id, scopes, .. } = self.login.clone()?;
         let scopes = scopes.unwrap_or_else(|| "openid email".into());
         Some(weir_control::Login { issuer: self.issuer.clone(), client_id, scopes })
     }
@@ -58,7 +74,21 @@ impl ProviderConfig {
             () if self.issuer == KUBERNETES && self.login.is_some() => {
                 Some("Kubernetes has no login for people")
             }
-            () if self.all_audiences().is_empty() => Some(
+            () if self.jwks_uri.as_ref().is_some_and(|url| !url.starts_with("https://")) => {
+                Some("expected an https:// URL as jwks_uri")
+            }
+            () if self.jwks_uri.is_some() && self.jwks_file.is_some() => {
+                Some("expected jwks_uri or jwks_file, not both")
+            }
+            () if self
+                .proxy
+                .as_ref()
+                .is_some_and(|url| !url.starts_with("http://") || ureq::Proxy::new(url).is_err()) =>
+            {
+                Some("expected http://[USER:PASSWORD@]HOST[:PORT] as proxy")
+            }
+            () if self.person.as_deref() == Some("") => Some("expected the name of a claim as person"),
+            () if self.audiences.is_empty() && self.login.is_none() => Some(
                 "expected audiences or login: otherwise the tokens of every other application would count here",
             ),
             () if self.users.is_empty() => {

@@ -207,7 +207,7 @@ impl AuditQueue {
 impl Draft {
     /// Begins a line.
     fn describe(&mut self, request: &Request<'_>, caller: Option<&Principal>, status: u16, took: Duration) {
-        let (head, from, id) = (&request.head, request.peer.ip(), request.id_display());
+        let (head, from, id) = (&request.head, request.client(), request.id_display());
         self.line.clear();
         let ms = took.as_millis() as u64;
         let _ = write!(self.line, r#"{{"from":"{from}","request":"{id}","status":{status},"ms":{ms}"#);
@@ -218,6 +218,7 @@ impl Draft {
         if let Some(session) = &*request.trail.session.borrow() {
             self.member("identity", &session.identity);
             self.member("session", &session.name);
+            self.member("source_identity", &session.source_identity);
         }
         self.member("action", &request.trail.action.borrow());
         self.member("method", head.method.as_str());

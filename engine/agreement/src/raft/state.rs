@@ -11,7 +11,7 @@ use weir_types::limits::{JOBS_RUNNING_MAX, NODES_MAX};
 use weir_types::{Bucket, tagged};
 
 use super::command::{Applied, Command, Refused};
-use super::{copies, etls, owners, replicas, slices, snapshot, sorts, write_back};
+use super::{copies, etls, owners, pure_cache, replicas, slices, snapshot, sorts, write_back};
 
 /// The state that all nodes agree on. It is empty until the cluster exists.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -63,6 +63,7 @@ impl State {
         let renames = self.view.as_ref().map(copies::renames).unwrap_or_default();
         let running = self.view.as_ref().map(sorts::running).unwrap_or_default();
         slices::guard(&command)?;
+        self.view.iter().try_for_each(|view| pure_cache::guard(view, &command))?;
         let damage = write_back::Damage::of(self.view(), &command);
         let bucket = self.carry_out(index, command)?;
         if let Some(view) = self.view.as_mut().filter(|_| !running.is_empty()) {
@@ -134,6 +135,9 @@ impl State {
             (_, Command::Create { uuid, now_ns, primary, config, max_age, format }) => {
                 self.carry_out(index, Command::Form { uuid, now_ns, primary, config })?;
                 self.view.iter_mut().for_each(|view| view.format = format);
+                if let Some(view) = self.view.as_mut().filter(|view| view.is_finalized()) {
+                    view.users = Arc::new(Users::of_new_cluster());
+                }
                 self.carry_out(index, Command::SetMaxAge(Some(max_age)))?
             }
             (None, _) => return Err(Refused::NotFormed),
@@ -376,7 +380,7 @@ fn start_job(view: &mut ClusterView, id: JobId, mut order: JobOrder, now_ns: u64
             let digest = weir_cluster::hrw::digest(id.as_str().as_bytes());
             Vec::from_iter(view.smap.owner(digest).map(|target| target.id.clone()))
         }
-        None => view.smap.active_targets().map(|target| target.id.clone()).collect(),
+        None => order.owners(&view.smap).into_iter().cloned().collect(),
     };
     Arc::make_mut(&mut view.jobs).start(id, order, now_ns, targets);
     Ok(())

@@ -4,10 +4,19 @@
 pub const USERS_MAX: usize = 10_000;
 /// Length of a user's name in bytes.
 pub const USER_NAME_BYTES_MAX: usize = 64;
+/// Length of a person's name in bytes. OpenID Connect allows a subject 255.
+pub const PERSON_NAME_BYTES_MAX: usize = 256;
+/// Encoded size of the users that one token maps to, in bytes: about 100 names of 10 bytes. A session token and the URL
+/// of a redirect carry them.
+pub const MEMBERSHIP_BYTES_MAX: usize = 2 << 10;
+/// Users and people that are blocked.
+pub const BLOCKED_MAX: usize = 10_000;
 /// Access keys that the cluster keeps for one user.
 pub const KEYS_OF_USER_MAX: usize = 16;
 /// Access keys that the cluster keeps for all users together.
 pub const USER_KEYS_MAX: usize = 20_000;
+/// Self-service keys among them. The other places stay free for administrators.
+pub const SELF_SERVICE_KEYS_MAX: usize = USER_KEYS_MAX / 2;
 /// Length of an access key ID, and of its secret, in bytes.
 pub const KEY_TEXT_BYTES_MAX: usize = 128;
 /// Shortest secret that an administrator may choose for a key, in bytes. S3 clients send none shorter than 8.

@@ -30,7 +30,15 @@ pub const TOKENS_REMEMBERED_MAX: usize = 4096;
 pub const ISSUER_FETCH_SECONDS: u64 = 15 * 60;
 /// A token with an unknown key makes the node fetch the issuer's keys again, but only this many seconds after the last
 /// fetch. Without the pause, any client could cause a flood of fetches.
-pub const ISSUER_WISH_SECONDS: u64 = 30;
+pub const ISSUER_WISH_SECONDS: u64 = 2;
+/// Seconds until a node repeats a failed fetch that no request waits for.
+pub const ISSUER_RETRY_SECONDS: u64 = 30;
+/// Seconds that a request waits for an issuer's keys. They cover a running fetch, the pause, and the next fetch.
+pub const ISSUER_WAIT_SECONDS_MAX: u64 = 15;
+/// Calls that a node makes to the identity provider at the same time, for logins to the console.
+pub const LOGIN_CALLS_MAX: usize = 4;
+/// Further such calls that may wait. Their clients are not authenticated yet.
+pub const LOGIN_QUEUE_MAX: usize = 32;
 /// Seconds for which the keys of an issuer that does not answer stay valid.
 pub const ISSUER_KEYS_SECONDS: u64 = 3600;
 /// Bytes of an issuer's documents.

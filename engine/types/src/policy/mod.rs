@@ -108,9 +108,29 @@ pub trait Policies: Send + Sync {
 
     /// Whether a bucket with a policy passes a test.
     fn any_with_policy(&self, test: &dyn Fn(&Bucket) -> bool) -> bool;
+
+    /// Whether a node of release 0.4.0 may evaluate them, which knows only one name of a caller.
+    fn has_older_nodes(&self) -> bool {
+        false
+    }
 }
 
 impl Policy {
+    /// Whether a `Deny` names this user, as a principal or in a condition.
+    pub fn denies_by_name(&self, user: &str) -> bool {
+        let is_user = |who: &Who| matches!(who, Who::Named(name) if name == user);
+        let tests_user = |condition: &Condition| match &condition.test {
+            _ if condition.key != Key::UserName || condition.is_negated => false,
+            Test::Matches(patterns) => patterns.iter().any(|pattern| pattern.matches(user, Some(user))),
+            Test::InLowerCase(texts) => texts.contains(&user.to_lowercase()),
+            _ => false,
+        };
+        self.statements.iter().filter(|statement| !statement.allows).any(|denial| {
+            !denial.principals.is_inverted && denial.principals.named.iter().any(is_user)
+                || denial.conditions.iter().any(tests_user)
+        })
+    }
+
     /// The facts that its conditions test.
     pub fn keys(&self) -> impl Iterator<Item = &Key> {
         self.statements.iter().flat_map(|statement| &statement.conditions).map(|condition| &condition.key)

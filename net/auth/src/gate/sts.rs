@@ -43,19 +43,8 @@ impl Gate {
             (None, Principal::AccessKey(key) | Principal::User { key, .. }) => Source::Key(key.to_string()),
             (None, _) => return Err(Denied::Missing),
         };
-        Ok(Applicant { source, ends: grant.session().map_or(u64::MAX, |session| session.ends), grant })
-    }
-
-    /// Checks the token of an identity provider. As in AWS, the session may outlast the token.
-    pub fn admit_web_identity(&self, token: &str, now: u64) -> Result<Applicant, Denied> {
-        let gate = self.checked()?;
-        let explained = |denied| {
-            if denied == Denied::Token { Denied::WebIdentity(gate.fault(token, now)) } else { denied }
-        };
-        match gate.bearer(token, now).map_err(explained)? {
-            Bearer { session: None, .. } => Err(Denied::NoProvider),
-            bearer => Ok(Applicant { ends: u64::MAX, ..gate.applicant(bearer) }),
-        }
+        let ends = grant.session().map_or(u64::MAX, |session| session.ends);
+        Ok(Applicant { source, ends, grant, audience: None, source_identity: None })
     }
 
     /// Makes the key of a session that lasts until `ends`, or until its source ends. A session that is made from
@@ -72,8 +61,13 @@ impl Gate {
             (Some(_), Some(_)) => return Err(Denied::SecondPolicy),
             (inherited, own) => own.or_else(|| inherited.cloned()),
         };
-        let identity = parent.map(|session| session.identity.clone()).unwrap_or_default();
-        let session = Session { name: name.into(), identity, ends: ends.min(applicant.ends), policy };
+        let parent = parent.map(|session| Session::clone(session)).unwrap_or_default();
+        let mut session = Session { name: name.into(), ends: ends.min(applicant.ends), policy, ..parent };
+        match &applicant.source_identity {
+            Some(asked) if session.source_identity.is_empty() => session.source_identity.clone_from(asked),
+            Some(asked) if *asked != session.source_identity => return Err(Denied::SecondSourceIdentity),
+            _ => {}
+        }
         // Two sessions with equal terms may share a key, so the nonce is not worth a refusal.
         let nonce = generate(&SystemRandom::new()).map(|random| random.expose()).unwrap_or_default();
         let token = Terms { nonce, source: applicant.source.clone(), session }.token()?;
@@ -81,7 +75,7 @@ impl Gate {
         Ok(SessionKey { id, secret, token, ends: session.ends })
     }
 
-    fn checked(&self) -> Result<&Checked, Denied> {
+    pub(super) fn checked(&self) -> Result<&Checked, Denied> {
         match &self.kind {
             Kind::Checked(gate) if gate.keys.roots.cluster.is_some() => Ok(gate),
             _ => Err(Denied::SessionsOff),
@@ -91,7 +85,7 @@ impl Gate {
 
 impl Checked {
     /// Why a token is not valid. The operator of a new provider has no other way to find out.
-    fn fault(&self, token: &str, now: u64) -> String {
+    pub(super) fn fault(&self, token: &str, now: u64) -> String {
         if token.len() > TOKEN_BYTES_MAX {
             return format!(
                 "it has {} bytes, and may have {TOKEN_BYTES_MAX}: let its issuer leave out claims",
@@ -101,26 +95,22 @@ impl Checked {
         let claims = Signed::parse(token).and_then(|signed| signed.claims::<Map<String, Value>>());
         let Ok(claims) = claims else { return "expected a JSON Web Token".into() };
         let issuer = claims.get("iss").and_then(Value::as_str).unwrap_or_default();
-        let is_known =
-            self.issuers.as_ref().is_some_and(|known| known.names().iter().any(|name| name == issuer));
+        let is_known = self.issuers.as_ref().is_some_and(|known| known.issuer_of(&claims).is_some());
         match Claims::of_provider(&claims) {
             _ if !is_known => format!("auth.providers has no issuer that is exactly {issuer:.200?}"),
             Err(_) => "expected the claims sub and exp".into(),
             Ok(claims) if claims.lifetime().check(now) == Err(Denied::Token) => {
                 "it is not valid yet: compare the clocks of the issuer and the node".into()
             }
-            Ok(_) => "no key that the node has of its issuer verifies it; the node's log says if it cannot fetch them".into(),
+            Ok(_) => "no key that its issuer publishes verifies it".into(),
         }
     }
 
-    fn applicant(&self, bearer: Bearer) -> Applicant {
-        let (principal, rights) = &bearer.caller;
-        let source = Source::Token {
-            subject: principal.name().to_owned(),
-            digest: bearer.digest,
-            is_own: bearer.is_own,
-            rights: TokenRights::of(principal.name(), rights, &self.keys.users().load()),
-        };
-        Applicant { source, ends: bearer.lifetime.ends, grant: bearer.grant(BodyRule::Plain) }
+    pub(super) fn applicant(&self, bearer: Bearer) -> Applicant {
+        let Bearer { digest, is_own, lifetime, .. } = bearer;
+        let grant = bearer.grant(BodyRule::Plain);
+        let rights = TokenRights::of(&grant, &self.keys.users().load());
+        let source = Source::Token { subject: grant.principal().name().to_owned(), digest, is_own, rights };
+        Applicant { source, ends: lifetime.ends, grant, audience: None, source_identity: None }
     }
 }

@@ -20,6 +20,9 @@ pub struct Trust {
     name: String,
     peer: IpAddr,
     entries: BTreeSet<Entry>,
+    /// The other users whose permissions the caller has.
+    #[serde(default)]
+    users: Vec<String>,
 }
 
 /// An entry of the configuration. A key is represented by its [`fingerprint`].
@@ -43,7 +46,8 @@ impl Gate {
     /// The entries by which this gate has admitted a request.
     pub fn trust(&self, grant: &Grant, head: &Head<'_>, peer: IpAddr) -> Trust {
         let name = grant.principal().name().to_owned();
-        let mut entries = self.entries(&name, peer);
+        let users = Vec::from_iter(grant.groups().map(str::to_owned));
+        let mut entries = self.entries(&name, &users, peer);
         match grant.principal() {
             Principal::Public | Principal::User { .. } => entries.clear(),
             Principal::Anonymous => entries.retain(|entry| *entry == Entry::NoAuthentication),
@@ -53,20 +57,22 @@ impl Gate {
             }
             Principal::Subject(_) => retain_signer(&mut entries, grant, head),
         }
-        Trust { name, peer, entries }
+        Trust { name, peer, entries, users }
     }
 
     /// Whether this gate has all the entries that admitted a caller.
     pub fn upholds(&self, trust: &Trust) -> bool {
-        trust.entries.is_subset(&self.entries(&trust.name, trust.peer))
+        trust.entries.is_subset(&self.entries(&trust.name, &trust.users, trust.peer))
     }
 
-    /// The entries that could admit a caller with this name and address.
-    fn entries(&self, name: &str, peer: IpAddr) -> BTreeSet<Entry> {
+    /// The entries that could admit a caller with these names and this address.
+    fn entries(&self, name: &str, users: &[String], peer: IpAddr) -> BTreeSet<Entry> {
         let Kind::Checked(gate) = &self.kind else { return [Entry::NoAuthentication].into() };
         let key = gate.keys.configured(name).map(|secret| Entry::AccessKey(fingerprint(secret.expose())));
         let tokens = gate.tokens.as_ref().map(|tokens| Entry::TokenKey(fingerprint(tokens.key.expose())));
-        let issuers = gate.issuers.iter().flat_map(|issuers| issuers.entries(name));
+        let names = users.iter().map(String::as_str).chain([name]);
+        let issuers =
+            names.flat_map(|name| gate.issuers.iter().flat_map(move |issuers| issuers.entries(name)));
         issuers.chain(key).chain(tokens).chain(gate.exempt.entry(peer)).collect()
     }
 }
@@ -120,8 +126,9 @@ mod tests {
         let value = |name: &str| if name == changed { "other".to_owned() } else { name.to_owned() };
         let access_keys = vec![(value("id"), Secret::new(value("secret")))];
         let token_key = Some(Secret::new(value("token").repeat(16)));
-        let users = vec![Mapping { claim: "groups".into(), is: value("group"), user: "user".into() }];
-        let providers = vec![Provider { issuer: value("idp"), audiences: Vec::new(), users }];
+        let users =
+            vec![Mapping { claim: "groups".into(), is: value("group"), and: [].into(), user: "user".into() }];
+        let providers = vec![Provider { issuer: value("idp"), users, ..Provider::default() }];
         let pem = (changed != "pem").then_some(&include_bytes!("../../tests/keys/issuer.pub")[..]);
         let network = if changed == "network" { "::2/128" } else { "::1/128" };
         Gate::new(Credentials { access_keys, token_key })
@@ -136,7 +143,7 @@ mod tests {
         let subject = || grant(Principal::Subject("user".into()));
         let bearer = || subject().with_token(Some([0; 32]));
         let session =
-            |identity: &str| Session { name: "s".into(), identity: identity.into(), ends: 1, policy: None };
+            |identity: &str| Session { name: "s".into(), identity: identity.into(), ..Session::default() };
         let token = |alg, iss| {
             let parts = [json!({"alg": alg}), json!({"sub": "user", "exp": 1, "iss": iss}), json!(0)];
             format!("Bearer {}", parts.map(|part| BASE64.encode(part.to_string())).join("."))
@@ -169,7 +176,7 @@ mod tests {
 
     #[test]
     fn stored_names_and_fingerprints_stay() {
-        let written = json!({"name": "n", "peer": "::1", "entries": [
+        let written = json!({"name": "n", "peer": "::1", "users": ["g"], "entries": [
             "NoAuthentication", {"AccessKey": "a"}, {"TokenKey": "t"}, {"PublicKey": "p"}, {"Issuer": "i"},
             {"Mapping": {"issuer": "i", "claim": "c", "is": "v"}}, {"Network": {"user": "u", "access": 1}},
         ]});

@@ -52,10 +52,9 @@ impl StoredGrant {
                 id: key.to_string(),
                 serial: users.key(key).map_or(0, |known| known.key.serial),
             },
-            Principal::Subject(name) => Holder::Subject {
-                name: name.to_string(),
-                rights: TokenRights::of(name, grant.rights(), users),
-            },
+            Principal::Subject(name) => {
+                Holder::Subject { name: name.to_string(), rights: TokenRights::of(grant, users) }
+            }
         };
         Self {
             holder,
@@ -94,12 +93,12 @@ impl StoredGrant {
                 (Principal::User { name: known.key.user.clone(), key: id.into() }, known.rights.clone())
             }
             Holder::Subject { name, rights } => {
-                let rights = rights.now(&name, users).ok_or(Denied::TokenWithdrawn)?;
+                let rights = rights.now(&name, self.session.as_ref(), users).ok_or(Denied::TokenWithdrawn)?;
                 (Principal::Subject(name.into()), rights)
             }
         };
         let grant = Grant::new(principal, rights, BodyRule::Plain).in_session(self.session.map(Arc::new));
-        Ok(grant.under(policies, self.facts.at(now)))
+        Ok(grant.unless_blocked(users)?.under(policies, self.facts.at(now)))
     }
 }
 
@@ -136,9 +135,10 @@ mod tests {
     fn renewed(holder: Value, now: u64) -> Result<Grant, Denied> {
         let written = json!({
             "holder": holder, "token": vec![1; 32],
-            "session": {"name": "s", "identity": "", "ends": 1, "policy": null},
+            "session": {"name": "s", "identity": "", "ends": 1, "policy": null, "source_identity": "",
+                "membership": {"users": [{"name": "ann", "created_ns": 0}], "is_united": true}},
             "facts": {"peer": "::1", "is_secure": true, "now": 1, "is_s3": false, "unused": false, "texts": []},
-            "admitted_by": ["node", {"name": "ann", "peer": "::1", "entries": []}],
+            "admitted_by": ["node", {"name": "ann", "peer": "::1", "entries": [], "users": []}],
         });
         let stored: StoredGrant = tagged::decode(&tagged::encode(&written).unwrap()).unwrap();
         assert_eq!(json!(stored), written);
@@ -164,6 +164,7 @@ mod tests {
             (subject(json!({"OfUser": {"created_ns": 0}})), 9, Ok(true)),
             (subject(json!({"OfUser": {"created_ns": 5}})), 9, Err(Denied::TokenWithdrawn)),
             (subject(json!({"Everywhere": Access::PUT})), 9, Ok(false)),
+            (subject(json!("United")), 9, Ok(true)),
             (subject(json!({"Listed": []})), 9, Ok(false)),
         ] {
             let got = renewed(holder.clone(), now).map(|grant| grant.require_cluster(Access::GET).is_ok());

@@ -42,7 +42,13 @@ impl Case<'_> {
             // Other tests take a missing prefix for an empty one, as policies for folders expect.
             values.retain(|prefix| !prefix.is_empty());
         }
-        let passes = |value: &Cow<'_, str>| self.passes(&condition.test, value) != condition.is_negated;
+        let passes = |value: &Cow<'_, str>| {
+            let matches = self.users(allows == condition.is_negated).any(|user| {
+                let value = user.filter(|_| condition.key == Key::UserName).unwrap_or(value);
+                Self::passes(&condition.test, value, user)
+            });
+            matches != condition.is_negated
+        };
         let is_of_head = matches!(condition.key, Key::Field(_) | Key::S3Field(_) | Key::Parameter(_));
         Truth::from(match values.as_slice() {
             [] => condition.if_absent,
@@ -93,9 +99,9 @@ impl Case<'_> {
         })
     }
 
-    fn passes(&self, test: &Test, value: &str) -> bool {
+    fn passes(test: &Test, value: &str, user: Option<&str>) -> bool {
         match test {
-            Test::Matches(patterns) => patterns.iter().any(|pattern| pattern.matches(value, self.user())),
+            Test::Matches(patterns) => patterns.iter().any(|pattern| pattern.matches(value, user)),
             Test::InLowerCase(texts) => texts.contains(&value.to_lowercase()),
             Test::Within(bounds) => value
                 .parse()

@@ -14,6 +14,7 @@ use weir_types::Access;
 use weir_types::policy::{Action, Need, Pattern, Policy, Statement, Who};
 
 use crate::Principal;
+use crate::membership::Membership;
 use crate::rights::{Rights, Touched};
 
 pub(crate) use condition::Tested;
@@ -51,6 +52,7 @@ impl Not for Truth {
 pub(crate) struct Case<'c> {
     pub(crate) policy: &'c Policy,
     pub(crate) caller: &'c Principal,
+    pub(crate) membership: Option<&'c Membership>,
     pub(crate) rights: &'c Rights,
     pub(crate) facts: &'c Facts,
     pub(crate) tested: &'c Tested,
@@ -97,6 +99,12 @@ impl Case<'_> {
         (!matches!(self.caller, Principal::Anonymous | Principal::Public)).then(|| self.caller.name())
     }
 
+    /// The caller's names for one test. If a match `restricts` the caller, they include names that grant it nothing.
+    fn users(&self, restricts: bool) -> impl Iterator<Item = Option<&str>> {
+        let others = self.membership.into_iter().flat_map(move |membership| membership.names(restricts));
+        std::iter::once(self.user()).chain(others.map(Some))
+    }
+
     /// Whether a statement with this effect applies.
     pub(crate) fn any(&self, allows: bool, action: Action) -> Truth {
         let is_about = |statement: &&Statement| {
@@ -116,7 +124,9 @@ impl Case<'_> {
         let principals = &statement.principals;
         let is_caller = |who: &Who| match who {
             Who::Everybody => true,
-            Who::Named(name) => self.user() == Some(name),
+            Who::Named(name) => {
+                self.users(statement.allows == principals.is_inverted).any(|user| user == Some(name))
+            }
             // As in AWS: a denial of the account binds all its users, but a leave for it does not reach them.
             Who::Account if !statement.allows && !principals.is_inverted => *self.caller != Principal::Public,
             Who::Account => self.is_administrator(),
@@ -138,18 +148,19 @@ impl Case<'_> {
 
     /// Whether a pattern of the statement matches the request under one name of its bucket.
     fn matches(&self, statement: &Statement, action: Action, bucket: &str) -> Truth {
-        let user = self.user();
         let (resource, is_prefix) = match self.touched {
             _ if !action.is_on_objects() => (bucket.to_owned(), false),
             Touched::Object(_, name) => (format!("{bucket}/{name}"), false),
             Touched::Names(_, prefix) => (format!("{bucket}/{prefix}"), true),
             Touched::Some(_) | Touched::Cluster => (format!("{bucket}/"), true),
         };
-        let fits = |pattern: &Pattern| match is_prefix {
+        let fits = |pattern: &Pattern, user| match is_prefix {
             false => pattern.matches(&resource, user).into(),
             true if pattern.covers(&resource, user) => Truth::Yes,
             true => Truth::Maybe.min(pattern.may_match_below(&resource, user).into()),
         };
-        statement.resources.named.iter().map(fits).max().unwrap_or(Truth::No)
+        let users = self.users(statement.allows == statement.resources.is_inverted);
+        let best = |user| statement.resources.named.iter().map(|pattern| fits(pattern, user)).max();
+        users.filter_map(best).max().unwrap_or(Truth::No)
     }
 }

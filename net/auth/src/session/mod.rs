@@ -11,6 +11,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use weir_types::policy::Policy;
 
+use crate::membership::Membership;
 use crate::{Grant, Secret};
 
 pub(crate) use limit::Limit;
@@ -18,7 +19,7 @@ pub use terms::is_session_token;
 pub(crate) use terms::{Opened, Roots, Source, Terms, TokenRights};
 
 /// The facts of a session that go with each of its requests. A token of an identity provider has them too, without a name.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Session {
     /// The name that the caller has chosen.
     pub name: String,
@@ -28,6 +29,31 @@ pub struct Session {
     pub ends: u64,
     /// A request must also be allowed by this policy.
     pub policy: Option<Policy>,
+    /// The caller's `SourceIdentity`, for the audit log. Chained sessions keep it.
+    #[serde(default, with = "weir_types::tagged::added")]
+    pub source_identity: String,
+    #[serde(default, with = "weir_types::tagged::added")]
+    pub(crate) membership: Membership,
+}
+
+impl Session {
+    /// The fields that the positional encoding omits. Tokens and grants append them, where release 0.4.0 ignores them.
+    pub(crate) fn trailer(&self) -> (&str, &Membership) {
+        (&self.source_identity, &self.membership)
+    }
+
+    /// Reads the [`Self::trailer`], if there is one.
+    pub(crate) fn read_trailer(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+        if !bytes.is_empty() {
+            (self.source_identity, self.membership) = postcard::from_bytes(bytes)?;
+        }
+        Ok(())
+    }
+
+    /// The subject and the issuer of a provider's token.
+    pub fn subject_and_issuer(&self) -> Option<(&str, &str)> {
+        self.identity.rsplit_once(" at ")
+    }
 }
 
 /// A caller that has proved the source of a new session.
@@ -35,6 +61,10 @@ pub struct Session {
 pub struct Applicant {
     /// The rights of the source.
     pub grant: Grant,
+    /// The audience by which a web identity was accepted.
+    pub audience: Option<String>,
+    /// The `SourceIdentity` that the caller asks for.
+    pub source_identity: Option<String>,
     pub(crate) source: Source,
     /// The session cannot last beyond this time, in seconds since 1970.
     pub(crate) ends: u64,

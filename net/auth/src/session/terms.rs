@@ -15,7 +15,7 @@ use crate::callers::{Caller, copy};
 use crate::grant::Principal;
 use crate::rights::{Rights, Ruled};
 use crate::sigv4::{AccessKeys, keyed};
-use crate::{Denied, Directory, Secret, TokenDigest};
+use crate::{Denied, Directory, Grant, Secret, TokenDigest};
 
 /// The beginning of a session's token, with the version of its form. No JSON Web Token begins like this.
 const START: &str = weir_types::SESSION_TOKEN_PREFIX;
@@ -65,6 +65,8 @@ pub(crate) enum TokenRights {
     },
     Everywhere(Access),
     Listed(Vec<Rule>),
+    /// Those of all users in the session's membership. Release 0.4.0 refuses such a token.
+    United,
 }
 
 /// A session whose source is valid. It shares no memory with other gates.
@@ -78,16 +80,21 @@ pub(crate) struct Opened {
 }
 
 impl TokenRights {
-    pub(crate) fn of(subject: &str, rights: &Rights, users: &Directory) -> Self {
-        match rights {
-            Rights::Ruled(_) => Self::OfUser { created_ns: users.created_ns(subject) },
+    pub(crate) fn of(grant: &Grant, users: &Directory) -> Self {
+        match grant.rights() {
+            _ if grant.is_person() => Self::United,
+            Rights::Ruled(_) => Self::OfUser { created_ns: users.created_ns(grant.principal().name()) },
             Rights::Everywhere(access) => Self::Everywhere(*access),
             Rights::Listed(listed) => Self::Listed(listed.user.clone()),
         }
     }
 
-    pub(crate) fn now(&self, subject: &str, users: &Directory) -> Option<Rights> {
+    pub(crate) fn now(&self, subject: &str, session: Option<&Session>, users: &Directory) -> Option<Rights> {
+        if let Some(session) = session {
+            session.membership.check(subject, users).ok()?;
+        }
         match self {
+            Self::United => Some(Rights::ruled(session?.membership.rules(users), None)),
             Self::OfUser { created_ns } => {
                 users.user(subject).filter(|_| users.created_ns(subject) == *created_ns).cloned()
             }
@@ -100,7 +107,8 @@ impl TokenRights {
 impl Terms {
     /// The token with these terms.
     pub(crate) fn token(&self) -> Result<String, Denied> {
-        let token = postcard::to_stdvec(self).map(|bytes| [START, &BASE64.encode(bytes)].concat());
+        let token = postcard::to_stdvec(&(self, self.session.trailer()))
+            .map(|bytes| [START, &BASE64.encode(bytes)].concat());
         token.ok().filter(|token| token.len() <= SESSION_TOKEN_BYTES_MAX).ok_or(Denied::SessionTooLarge)
     }
 
@@ -108,7 +116,9 @@ impl Terms {
     pub(crate) fn read(token: &str) -> Result<Self, Denied> {
         let text = token.strip_prefix(START).filter(|_| token.len() <= SESSION_TOKEN_BYTES_MAX);
         let bytes = text.and_then(|text| BASE64.decode(text).ok()).ok_or(Denied::Session)?;
-        postcard::from_bytes(&bytes).map_err(|_| Denied::Session)
+        let (mut terms, rest) = postcard::take_from_bytes::<Self>(&bytes).map_err(|_| Denied::Session)?;
+        terms.session.read_trailer(rest).map_err(|_| Denied::Session)?;
+        Ok(terms)
     }
 }
 
@@ -135,7 +145,8 @@ impl Opened {
                 if is_own {
                     bind(keys.roots.tokens.as_ref().ok_or(Denied::Session)?.expose());
                 }
-                let rights = rights.now(&subject, users).filter(|_| !users.has_withdrawn(&digest));
+                let rights =
+                    rights.now(&subject, Some(&session), users).filter(|_| !users.has_withdrawn(&digest));
                 ((Principal::Subject(subject.into()), rights.ok_or(Denied::Session)?), Some(digest))
             }
         };

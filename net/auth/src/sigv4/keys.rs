@@ -175,7 +175,8 @@ impl AccessKeys {
             }
             let body = verify(key)?;
             let (principal, rights) = self.callers.of_key(&users, id, || key.holder());
-            return Ok(Grant::new(principal, rights, body));
+            let session = if let Named::OfUser(known) = key { known.session.clone() } else { None };
+            return Grant::new(principal, rights, body).in_session(session).unless_blocked(&users);
         };
         // Only genuine tokens are remembered, so a stranger cannot displace them.
         let open = || {
@@ -190,9 +191,10 @@ impl AccessKeys {
         }
         let body = verify(Named::OfSession(&opened))?;
         let (principal, rights) = opened.caller.clone();
-        Ok(Grant::new(principal, rights, body)
+        Grant::new(principal, rights, body)
             .with_token(opened.token)
-            .in_session(Some(opened.session.clone())))
+            .in_session(Some(opened.session.clone()))
+            .unless_blocked(&users)
     }
 
     /// The signing key for a scope, from the cache or newly derived.

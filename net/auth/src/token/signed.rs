@@ -7,7 +7,7 @@ use jsonwebtoken::{Algorithm, DecodingKey};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-use crate::Denied;
+use crate::{Denied, signatures};
 
 /// A token whose signature is not verified yet.
 pub(crate) struct Signed<'t> {
@@ -20,7 +20,7 @@ pub(crate) struct Signed<'t> {
 
 #[derive(Deserialize)]
 pub(crate) struct Header {
-    pub(crate) alg: Algorithm,
+    pub(crate) alg: String,
     pub(crate) kid: Option<String>,
     /// Extensions that a receiver must understand. This crate knows none.
     crit: Option<IgnoredAny>,
@@ -44,10 +44,18 @@ impl<'t> Signed<'t> {
 
     /// Verifies the signature by the header's algorithm. A key of another family fails.
     pub(crate) fn verify(&self, key: &DecodingKey) -> Result<(), Denied> {
-        match jsonwebtoken::crypto::verify(self.signature, self.message.as_bytes(), key, self.header.alg) {
-            Ok(true) => Ok(()),
-            _ => Err(Denied::Token),
-        }
+        let message = self.message.as_bytes();
+        let by = |algorithm| {
+            jsonwebtoken::crypto::verify(self.signature, message, key, algorithm).unwrap_or(false)
+        };
+        let is_valid = match self.header.alg.as_str() {
+            "ES512" => URL_SAFE_NO_PAD
+                .decode(self.signature)
+                .is_ok_and(|signed| signatures::verify_es512(key, message, &signed).is_ok()),
+            "Ed25519" => by(Algorithm::EdDSA),
+            name => name.parse().is_ok_and(by),
+        };
+        is_valid.then_some(()).ok_or(Denied::Token)
     }
 }
 

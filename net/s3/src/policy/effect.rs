@@ -89,7 +89,9 @@ fn of_denial(
         .named
         .iter()
         .filter_map(|who| if let Who::Named(name) = who { Some(name.as_str()) } else { None });
-    let stranger = principals.chain(texts_of(Key::UserName)).find(|name| !is_user(name)).map(|name| {
+    // A person who logs in by OIDC is known by an address in lower case, and need not be a user.
+    let is_person = |name: &str| name.contains('@') && name == name.to_ascii_lowercase();
+    let stranger = principals.chain(texts_of(Key::UserName)).find(|name| !is_user(name) && !is_person(name)).map(|name| {
         format!("names {name:.100?}, who is no user: that means only a token's subject or a configured key of exactly this name")
     });
     let star = || {

@@ -3,11 +3,11 @@
 use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCompleter;
 use serde_json::json;
-use weir_ais::{KeyMsg, NewKeyJson, RotateMsg};
+use weir_ais::{KeyJson, KeyMsg, NewKeyJson, RotateMsg};
 use weir_client::api::Json;
 
-use super::Context;
 use super::rights::{self, Rights};
+use super::{Context, activity};
 use crate::complete;
 use crate::error::ToolError;
 use crate::output::{printable, table};
@@ -16,7 +16,7 @@ use crate::output::{printable, table};
 pub(crate) enum KeyCommand {
     /// Create a key for a user, and print its secret. The secret is never shown again
     Create(CreateArgs),
-    /// List keys
+    /// List keys, and when they were last used
     Ls(LsArgs),
     /// Create a replacement for a key. The old key stays valid for a grace period
     Rotate(RotateArgs),
@@ -26,9 +26,9 @@ pub(crate) enum KeyCommand {
 
 #[derive(Args, Debug)]
 pub(crate) struct CreateArgs {
-    /// The user who gets the key
+    /// The user who gets the key. Without it, the key is your own, and ends with your present credential
     #[arg(value_name = "USER", add = ArgValueCompleter::new(complete::users))]
-    user: String,
+    user: Option<String>,
     /// Days until the key expires. By default it never does
     #[arg(long, value_name = "N")]
     days: Option<u64>,
@@ -44,6 +44,9 @@ pub(crate) struct LsArgs {
     /// Only keys of this user
     #[arg(value_name = "USER", add = ArgValueCompleter::new(complete::users))]
     user: Option<String>,
+    /// Only the keys that you created for yourself. Needs no administrator
+    #[arg(long, conflicts_with = "user")]
+    own: bool,
 }
 
 #[derive(Args, Debug)]
@@ -69,6 +72,7 @@ pub(crate) struct RmArgs {
 pub(crate) fn run(context: &Context, command: KeyCommand) -> Result<(), ToolError> {
     match command {
         KeyCommand::Create(args) => create(context, args),
+        KeyCommand::Ls(LsArgs { own: true, .. }) => ls_own(context),
         KeyCommand::Ls(args) => ls(context, args.user.as_deref()),
         KeyCommand::Rotate(args) => {
             let body = RotateMsg { days: args.days, kept_days: Some(args.keep) };
@@ -87,7 +91,8 @@ pub(crate) fn run(context: &Context, command: KeyCommand) -> Result<(), ToolErro
 
 fn create(context: &Context, args: CreateArgs) -> Result<(), ToolError> {
     let rights = (!args.rights.are_none()).then(|| args.rights.list());
-    let mut body = KeyMsg { user: args.user, rights, days: args.days, ..KeyMsg::default() };
+    let mut body =
+        KeyMsg { user: args.user.unwrap_or_default(), rights, days: args.days, ..KeyMsg::default() };
     if let Some(id) = args.id {
         // Other users of the host can read the arguments of a command, but not its environment.
         let secret = std::env::var("WEIR_KEY_SECRET").map_err(|_| {
@@ -110,20 +115,45 @@ fn ls(context: &Context, of: Option<&str>) -> Result<(), ToolError> {
     let mut users = context.client.users()?;
     users.retain(|user| of.is_none_or(|of| user.name == of));
     let keys = || users.iter().flat_map(|user| user.keys.iter().map(move |key| (user.name.as_str(), key)));
+    // The keys are listed even so, because earlier releases record no use.
+    let warn = |error: &_| context.output.note(&format!("warning: the last use is unknown: {error}"));
+    let uses = context.client.key_uses().inspect_err(warn).ok();
+    uses.iter().for_each(|uses| activity::warn_of(context, &uses.missing));
+    let last_use = |id: &str| uses.as_ref()?.keys.get(id);
+    let no_use = if uses.as_ref().is_some_and(|uses| uses.missing.is_empty()) { "-" } else { "unknown" };
     let with_users = keys().map(|(user, key)| {
+        let last_used = json!(last_use(&key.id));
         let mut key = key.raw().clone();
         key["user"] = user.into();
+        key["last_used"] = last_used;
         key
     });
     context.output.result(&Vec::from_iter(with_users), |out| {
-        let mut table = table(["key", "user", "created", "expires", "permissions"]);
+        let mut table = table(["key", "user", "created", "expires", "last used", "permissions"]);
         for (user, key) in keys() {
-            let day = |time: &str| String::from_iter(time.chars().take(10));
-            let ends =
-                key.ends.as_deref().map_or("never".into(), day) + if key.ended { " (ended)" } else { "" };
-            let rights = key.rights.as_deref().map_or("all of the user".into(), rights::shown);
-            table.add_row([printable(&key.id), printable(user), day(&key.created), ends, rights]);
+            let [created, ends, rights] = described(key);
+            let used = last_use(&key.id).map_or(no_use.into(), |time| super::job::seconds(time));
+            table.add_row([printable(&key.id), printable(user), created, ends, used, rights]);
         }
         writeln!(out, "{table}")
     })
+}
+
+fn ls_own(context: &Context) -> Result<(), ToolError> {
+    let keys = context.client.own_keys()?;
+    context.output.result(&keys, |out| {
+        let mut table = table(["key", "created", "expires", "permissions"]);
+        for key in &keys {
+            let [created, ends, rights] = described(key);
+            table.add_row([printable(&key.id), created, ends, rights]);
+        }
+        writeln!(out, "{table}")
+    })
+}
+
+/// The creation, the expiry and the permissions of a key.
+fn described(key: &KeyJson) -> [String; 3] {
+    let day = |time: &str| String::from_iter(time.chars().take(10));
+    let ends = key.ends.as_deref().map_or("never".into(), day) + if key.ended { " (ended)" } else { "" };
+    [day(&key.created), ends, key.rights.as_deref().map_or("all of the user".into(), rights::shown)]
 }

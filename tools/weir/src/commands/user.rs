@@ -20,6 +20,17 @@ pub(crate) enum UserCommand {
     Ls,
     /// Remove users with all their keys
     Rm(RmArgs),
+    /// Refuse all requests of users or people, including their running sessions, and list the blocked names
+    Block(BlockArgs),
+    /// Admit blocked users or people again
+    Unblock(BlockArgs),
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct BlockArgs {
+    /// Users, people, or subjects of OIDC tokens, as the audit log names them
+    #[arg(value_name = "NAME", add = ArgValueCompleter::new(complete::users))]
+    names: Vec<String>,
 }
 
 #[derive(Args, Debug)]
@@ -48,6 +59,8 @@ pub(crate) fn run(context: &Context, command: UserCommand) -> Result<(), ToolErr
             context.client.set_user(&args.name, &args.rights.list())?;
             tell(context, &args)
         }
+        UserCommand::Block(args) => set_blocked(context, &args.names, true),
+        UserCommand::Unblock(args) => set_blocked(context, &args.names, false),
         UserCommand::Ls => ls(context),
         UserCommand::Rm(args) => {
             for name in &args.names {
@@ -58,6 +71,17 @@ pub(crate) fn run(context: &Context, command: UserCommand) -> Result<(), ToolErr
             })
         }
     }
+}
+
+fn set_blocked(context: &Context, names: &[String], is_blocked: bool) -> Result<(), ToolError> {
+    for name in names {
+        context.client.set_blocked(name, is_blocked)?;
+    }
+    let blocked = context.client.blocked()?;
+    context.output.result(&json!({ "blocked": blocked }), |out| match blocked.is_empty() {
+        true => writeln!(out, "nobody is blocked"),
+        false => blocked.iter().try_for_each(|name| writeln!(out, "{} is blocked", printable(name))),
+    })
 }
 
 fn tell(context: &Context, args: &SetArgs) -> Result<(), ToolError> {

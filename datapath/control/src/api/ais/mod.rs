@@ -1,5 +1,6 @@
 //! Answers AIS requests on the cluster, nodes, buckets and listings.
 
+mod activity;
 mod archive;
 mod attached;
 mod backing;
@@ -31,9 +32,11 @@ mod pending;
 mod prefetch;
 mod promote;
 mod rename_prefix;
+mod selection;
 mod shards;
 mod sort;
 mod summary;
+mod users;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -41,8 +44,7 @@ use std::sync::Arc;
 use weir_agreement::Command;
 use weir_ais::headers::names;
 use weir_ais::{
-    AisError, AisOp, BucketGet, BucketPost, BucketPut, BucketQuery, CONTENT_JSON, ObjectsPost, UsersOrder,
-    Where,
+    AisError, AisOp, BucketGet, BucketPost, BucketPut, BucketQuery, CONTENT_JSON, ObjectsPost, Where,
 };
 use weir_auth::Grant;
 use weir_cluster::{BucketInfo, Selection};
@@ -52,7 +54,7 @@ use weir_types::{Access, Bucket};
 
 use super::{Asked, mask_allows, metrics};
 use crate::core::ControlCore;
-use crate::{ControlOp, ControlRequest, ControlResponse, users};
+use crate::{ControlOp, ControlRequest, ControlResponse};
 
 use backing::{behind, query_behind};
 pub(crate) use browse::PrefixCounts;
@@ -101,23 +103,19 @@ async fn served(core: &Arc<ControlCore>, op: AisOp, asked: &Asked<'_>) -> Answer
         AisOp::Budgets(op) => {
             on_cluster(asked, Access::ADMIN)?;
             match op.change(&asked.body)? {
-                None => Ok(json(&budgets::listed(&*core.view().map_err(error::of)?, op))),
+                None => Ok(json(&budgets::listed(core, &*core.view().map_err(error::of)?, op))),
                 Some(change) => {
                     core.raft.propose(Command::Budgets(change)).await.map_err(error::of)?;
                     Ok(ControlResponse::new(200))
                 }
             }
         }
+        AisOp::Activity(op) => activity::answer(core, op, asked).await,
         AisOp::Browse(op) => browse::answer(core, op, asked).await,
         AisOp::Cache(op) => cache::answer(core, op, asked).await,
         AisOp::Document { bucket, kind, of } => documents::answer(core, bucket, (kind, of), asked).await,
         AisOp::S3Settings { changes } => documents::settings(core, changes, asked).await,
-        AisOp::Users(op) => {
-            on_cluster(asked, Access::ADMIN)?;
-            let order = UsersOrder::read(op, &asked.body)?;
-            let answer = users::carry_out(core, order).await.map_err(error::of)?;
-            Ok(answer.map_or_else(|| ControlResponse::new(200), |answer| json(&answer)))
-        }
+        AisOp::Users(op) => users::answer(core, op, asked).await,
         AisOp::Metrics => {
             on_cluster(asked, Access::SHOW_CLUSTER)?;
             Ok(metrics::answer(core, asked.under_way).await)
@@ -197,6 +195,7 @@ async fn served(core: &Arc<ControlCore>, op: AisOp, asked: &Asked<'_>) -> Answer
                 BucketPost::Copy(order) => copy::begin(core, *order, asked).await,
                 BucketPost::Transform(order) => etl::begin(core, *order, asked).await,
                 BucketPost::Prefetch(order) => prefetch::begin(core, *order, asked).await,
+                BucketPost::Selection(msg) => selection::begin(core, from, msg, asked).await,
                 BucketPost::MakeCopies(copies) => mirror::make_copies(core, from, copies, asked).await,
                 BucketPost::IndexShards { prefix } => shards::index(core, from, prefix, asked).await,
                 BucketPost::Encode(props) => mirror::protect(core, from, props, asked).await,

@@ -21,6 +21,7 @@ use crate::contact::{LeaseStatus, PromiseRequest};
 use crate::core::ControlCore;
 use crate::disks::mountpaths_json;
 use crate::log::LogTail;
+use crate::membership::RemovalQuery;
 use crate::{Certificate, ControlResponse};
 
 /// The ID under which this process answers.
@@ -40,11 +41,15 @@ pub(super) async fn about(core: &ControlCore, id: &NodeId, what: What, body: &[u
         What::Snode => json(&SnodeJson::from(find(&view, id)?)),
         What::SysInfo if find(&view, id)?.role == Role::Target => json(&sys_info(core).await?),
         What::SysInfo => json(&sys_info(core).await?.mem_cpu),
+        What::NodeStats if body == crate::page::History::SELECTOR => json(&core.figures.history.shown()),
         What::NodeStats => json(&stats(core, &view, id).await?),
         What::NodeStatus if body == LeaseStatus::SELECTOR => json(&LeaseStatus::of(core, &view)),
         What::NodeStatus => match serde_json::from_slice::<PromiseRequest>(body) {
             Ok(request) => json(&request.grant(core)),
-            Err(_) => json(&status(core, &view, id).await?),
+            Err(_) => match serde_json::from_slice::<RemovalQuery>(body) {
+                Ok(query) => json(&query.answer(core, &view)),
+                Err(_) => json(&status(core, &view, id).await?),
+            },
         },
         What::Metrics => {
             let tracker = tracker(core, Role::Target);
@@ -69,7 +74,10 @@ pub(super) async fn about(core: &ControlCore, id: &NodeId, what: What, body: &[u
         }
         What::Change => return change(core, None, body).await,
         What::Etl => return etl::told(core, body),
-        What::Cache => return super::cache::told(core, body).await,
+        What::Cache => match serde_json::from_slice(body) {
+            Ok(question) => super::activity::told(core, question).await?,
+            Err(_) => super::cache::told(core, body).await?,
+        },
     })
 }
 
@@ -243,7 +251,11 @@ async fn status(core: &ControlCore, view: &ClusterView, id: &NodeId) -> Result<N
     let stats = stats(core, view, id).await?;
     let mut status = NodeStatus::new(node, view, state, stats, sys_info(core).await?);
     status.health = Some(core.health(view));
+    status.unreachable_issuers = core.config.gate.unreachable_issuers();
     status.unsaved = core.mounts.unsaved();
+    status.fingerprints = core.config.fingerprints.clone();
+    let client_ca = core.config.certificate.as_ref().and_then(|certificate| certificate.facts().client_ca);
+    status.fingerprints.extend(client_ca.map(|digest| ("tls.client_ca".into(), format!("{digest:x}"))));
     status.rebalance_snap = jobs::running_rebalance(core, view, id);
     Ok(status)
 }

@@ -98,6 +98,11 @@ fn a_new_user_of_the_same_name_inherits_no_job() {
 }
 
 #[test]
+fn a_block_stops_jobs() {
+    check(&KINDS, |node, _| change(node, UsersChange::SetBlocked { name: "ann".into(), is_blocked: true }));
+}
+
+#[test]
 fn a_revoked_token_stops_jobs() {
     check(&KINDS, |node, _| {
         let tokens = vec![(token_digest(&token(node, "ann")), 2_000_000)];

@@ -7,7 +7,7 @@ use std::iter::once;
 
 use serde_json::json;
 use weir_ais::Names;
-use weir_auth::Grant;
+use weir_auth::{Delegation, Grant};
 use weir_cluster::ClusterView;
 use weir_types::{Access, Bucket, DocumentKind, DocumentUse, Scope};
 
@@ -23,18 +23,20 @@ pub(super) fn caller(core: &ControlCore, grant: &Grant) -> Answer {
         ("list_buckets", grant.require_listing().is_ok()),
         ("create_buckets", on_cluster(Access::CREATE_BUCKET)),
         ("show_cluster", on_cluster(Access::SHOW_CLUSTER)),
+        ("own_keys", view.is_finalized() && Delegation::of(grant, &core.config.users.load()).is_ok()),
         ("administer", on_cluster(Access::ADMIN)),
     ]);
     let places = places(&view, grant).into_iter();
     let places = places.map(|(bucket, prefix)| json!({ "bucket": bucket.to_string(), "prefix": prefix }));
-    Ok(ais::json(&json!({ "name": grant.principal().name(), "may": may, "places": Vec::from_iter(places) })))
+    let (name, groups) = (grant.principal().name(), Vec::from_iter(grant.groups()));
+    Ok(ais::json(&json!({ "name": name, "groups": groups, "may": may, "places": Vec::from_iter(places) })))
 }
 
 /// The buckets and prefixes that the rules of the caller's user and of its keys name, as far as the grant opens them. It
 /// leaves out a prefix that the caller can reach by listing a shorter one.
 fn places<'v>(view: &'v ClusterView, grant: &Grant) -> BTreeSet<(&'v Bucket, &'v str)> {
     let name = grant.principal().name();
-    let of_user = view.users.user(name).into_iter().flat_map(|user| &user.rules);
+    let of_user = grant.names().filter_map(|name| view.users.user(name).ok()).flat_map(|user| &user.rules);
     let keys = view.users.keys().filter(|(_, key)| key.user == name);
     let rules = of_user.chain(keys.flat_map(|(_, key)| key.rules.iter().flatten()));
     let named = BTreeSet::from_iter(rules.filter_map(|rule| match &rule.scope {
@@ -69,21 +71,18 @@ pub(super) fn of_names(core: &ControlCore, named: &Bucket, names: &Names, grant:
         };
         permit.is_ok() && by_mask(access)
     };
-    let as_job = |access: Access| {
-        grant.require_for_job(access, bucket, once(text.as_str())).is_ok() && by_mask(access)
-    };
+    let deletes_by_job = grant.require_for_job(Access::DELETE_OBJECT, bucket, once(text.as_str())).is_ok();
+    let lists =
+        grant.require_below(Access::LIST_OBJECTS, bucket, text).is_ok() && by_mask(Access::LIST_OBJECTS);
     let may_destroy = grant.require_to_remove(Access::DESTROY_BUCKET, named).is_ok()
         && grant.expect_no_denial(Access::DELETE_OBJECT, named, "").is_ok();
     let may = allowed([
-        (
-            "list",
-            grant.require_below(Access::LIST_OBJECTS, bucket, text).is_ok() && by_mask(Access::LIST_OBJECTS),
-        ),
+        ("list", lists),
         ("read", on_names(Access::GET)),
         ("write", on_names(Access::PUT)),
         ("delete", on_names(Access::DELETE_OBJECT)),
-        ("delete_by_job", as_job(Access::DELETE_OBJECT)),
-        ("prefetch", bucket.is_remote() && as_job(Access::GET | Access::LIST_OBJECTS)),
+        ("delete_by_job", deletes_by_job && by_mask(Access::DELETE_OBJECT)),
+        ("prefetch", bucket.is_remote() && lists && on_names(Access::GET)),
         ("set_rules", bucket.is_remote() && grant.require(Access::PATCH, bucket).is_ok()),
         ("destroy", !named.is_remote() && may_destroy && by_mask(Access::DESTROY_BUCKET)),
     ]);

@@ -1,0 +1,76 @@
+//! Decides who may make a request about users and keys: administrators, and other callers for their self-service keys.
+
+use weir_agreement::runtime;
+use weir_ais::{AisError, KeyOrder, UsersOp, UsersOrder};
+use weir_auth::{Delegation, Principal, blocked_name};
+use weir_cluster::{ClusterView, KeyCreator};
+use weir_types::{Access, tagged};
+
+use super::{Answer, error, json, on_cluster};
+use crate::api::Asked;
+use crate::core::ControlCore;
+use crate::{ControlResponse, users};
+
+pub(super) async fn answer(core: &ControlCore, op: UsersOp, asked: &Asked<'_>) -> Answer {
+    let (grant, as_admin) = (&asked.grant, || on_cluster(asked, Access::ADMIN));
+    let delegation = || Delegation::of(grant, &core.config.users.load()).map_err(AisError::of);
+    match op {
+        UsersOp::OwnKeys | UsersOp::AddKey | UsersOp::RemoveKey { .. } => {
+            as_admin().or_else(|_| delegation().map(drop))?
+        }
+        _ => as_admin()?,
+    }
+    let (order, view) = (UsersOrder::read(op, &asked.body)?, core.view().map_err(error::of)?);
+    let owner = users::owner(grant);
+    match order {
+        UsersOrder::AddKey(order)
+            if order.user.is_empty() || order.user == owner.0 && as_admin().is_err() =>
+        {
+            expect_finalized(&view, "a self-service key")?;
+            return add_own_key(core, order, delegation()?, asked).await;
+        }
+        UsersOrder::OwnKeys => {}
+        UsersOrder::RemoveKey { ref id } if view.users.key(id).is_ok_and(|key| key.owner() == owner) => {}
+        UsersOrder::SetBlocked { ref name, .. } => {
+            expect_finalized(&view, "blocking")?;
+            if grant.blockable_names().any(|own| blocked_name(own) == blocked_name(name)) {
+                return Err(AisError::Bad(format!(
+                    "{name} is one of your own names: ask another administrator"
+                )));
+            }
+        }
+        _ => as_admin()?,
+    }
+    let answer = users::carry_out(core, order, grant).await.map_err(error::of)?;
+    Ok(answer.map_or_else(|| ControlResponse::new(200), |answer| json(&answer)))
+}
+
+async fn add_own_key(
+    core: &ControlCore,
+    order: KeyOrder,
+    delegation: Delegation,
+    asked: &Asked<'_>,
+) -> Answer {
+    if order.known.is_some() {
+        return Err(AisError::Forbidden("only an administrator can import a key, for a named user".into()));
+    }
+    let ((user, identity), now_ns) = (users::owner(&asked.grant), runtime::now_ns());
+    let creator = KeyCreator {
+        identity: identity.unwrap_or_default().into(),
+        key: if let Principal::User { key, .. } = asked.grant.principal() {
+            Some(key.to_string())
+        } else {
+            None
+        },
+        delegation: tagged::encode(&delegation).map_err(|error| AisError::Internal(error.to_string()))?,
+    };
+    let purpose = users::Purpose::SelfService(creator, delegation.ends(&asked.head, now_ns / 1_000_000_000));
+    let key = users::add_key(core, KeyOrder { user: user.into(), ..order }, purpose, now_ns).await;
+    Ok(json(&key.map_err(error::of)?))
+}
+
+/// A node of release 0.4.0 would ignore a block, and the limits of a self-service key.
+fn expect_finalized(view: &ClusterView, feature: &str) -> Result<(), AisError> {
+    let refusal = || AisError::Bad(format!("{feature} needs a finalized upgrade: run weir cluster finalize"));
+    view.is_finalized().then_some(()).ok_or_else(refusal)
+}

@@ -1,0 +1,71 @@
+//! The users that a person's token maps to (docs/decisions/0110-identity.md). Sessions, redirects and jobs carry only
+//! their names, and each node looks up their present permissions.
+
+use serde::{Deserialize, Serialize};
+use weir_types::Rule;
+use weir_types::limits::MEMBERSHIP_BYTES_MAX;
+
+use crate::{Denied, Directory};
+
+/// The further names of a caller. A denial for any of them holds.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Membership {
+    users: Vec<MappedUser>,
+    /// Whether the caller is a person with the permissions of all these users. Otherwise it is one user.
+    pub(crate) is_united: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+struct MappedUser {
+    name: String,
+    /// Tells the user from a later one with the same name. `None` if no user had the name, which then grants nothing.
+    created_ns: Option<u64>,
+}
+
+impl Membership {
+    /// Fails if the names are too many. Leaving one out could pass its denial.
+    pub(crate) fn new(
+        names: impl IntoIterator<Item = String>,
+        is_united: bool,
+        directory: &Directory,
+    ) -> Result<Self, Denied> {
+        let users = Vec::from_iter(
+            names.into_iter().map(|name| MappedUser { created_ns: directory.creation(&name), name }),
+        );
+        match postcard::to_stdvec(&users) {
+            Ok(bytes) if bytes.len() <= MEMBERSHIP_BYTES_MAX => Ok(Self { users, is_united }),
+            _ => Err(Denied::Identity(format!(
+                "the token maps to {} users, which exceed {MEMBERSHIP_BYTES_MAX} bytes: map fewer groups",
+                users.len()
+            ))),
+        }
+    }
+
+    /// All names if `restricts`, and otherwise only those that grant permissions.
+    pub(crate) fn names(&self, restricts: bool) -> impl Iterator<Item = &str> {
+        let counts = move |user: &&MappedUser| restricts || self.is_united && user.created_ns.is_some();
+        self.users.iter().filter(counts).map(|user| user.name.as_str())
+    }
+
+    /// Fails if one of the users was removed, or if policies would mistake the person `caller` for a user.
+    pub(crate) fn check(&self, caller: &str, directory: &Directory) -> Result<(), Denied> {
+        let is_removed = |user: &MappedUser| {
+            user.created_ns.is_some() && user.created_ns != directory.creation(&user.name)
+        };
+        if self.users.iter().any(is_removed) {
+            return Err(Denied::TokenWithdrawn);
+        }
+        if self.is_united && directory.user(caller).is_some() && !self.names(true).any(|name| name == caller)
+        {
+            return Err(Denied::Identity(format!(
+                "the person {caller} has the name of a user: map the person to that user in auth.providers, or remove the user"
+            )));
+        }
+        Ok(())
+    }
+
+    /// The rules of all users that grant permissions.
+    pub(crate) fn rules(&self, directory: &Directory) -> Vec<Rule> {
+        self.names(false).flat_map(|name| directory.rules(name)).cloned().collect()
+    }
+}
