@@ -25,6 +25,7 @@ need rsync rsync
 need curl curl
 need wget wget
 need openssl openssl
+need /usr/sbin/nginx nginx-light
 need chromium-headless-shell chromium-headless-shell
 need npm npm
 need python3 python3

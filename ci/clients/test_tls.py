@@ -58,6 +58,8 @@ def test_the_sdk(node, authority):
         bucket.object(name).get_writer().put_content(body)
         assert bucket.object(name).get_reader().read_all() == body
     assert {e.name for e in bucket.list_all_objects()} == {"small", "large"}
+    bucket.object("small").get_writer().put_content(iter([b"of unknown ", b"length"]))
+    assert bucket.object("small").get_reader().read_all() == b"of unknown length"
 
 
 def test_boto3(node, authority, tmp_path):

@@ -8,7 +8,7 @@ from .node import ROOT
 
 PAGES = ROOT / "docs/guide"
 # Blocks in these languages are the content of files. Every other block is an example that a test must run.
-FILES = ("toml", "yaml", "ini", "json", "go")
+FILES = ("toml", "yaml", "ini", "json", "go", "nginx")
 # The page and the sections of each test file besides test_guide.py. None stands for the whole page. A test file accounts
 # for all examples that it gets, so a new example in one of its sections either runs or fails that test.
 SECTIONS = {
@@ -22,6 +22,7 @@ SECTIONS = {
     "test_replacing_a_host": ("operations", ["Manual replacement"]),
     "test_sessions": ("identity", ["Temporary credentials (STS)"]),
     "test_providers": ("identity", ["OpenID Connect (OIDC)"]),
+    "test_activity": ("troubleshooting", None),
     "test_server": ("minio", None),
     # These are in ci/xtask/rigs.
     "test_install": ("kubernetes", ["Installation", "Reading from a pod"]),

@@ -18,7 +18,8 @@ const FIRST: [&str; 2] = ["ci/sim:", "ci/clients/test_boto3.py"];
 /// The crate of the program that all suites outside the crates run.
 const PROGRAM: &str = "tools/weir";
 /// The beginnings of the suites that import the Python package.
-const PACKAGE_USERS: [&str; 2] = ["ci/clients/test_python_", "ci/clients/test_training_guide"];
+const PACKAGE_USERS: [&str; 3] =
+    ["ci/clients/test_reverse_proxy", "ci/clients/test_python_", "ci/clients/test_training_guide"];
 
 /// The changed files, and the crates that they can affect.
 #[derive(Debug)]

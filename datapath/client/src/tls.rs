@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use rustls::CertificateError::{Expired, ExpiredContext, NotValidForName, NotValidForNameContext};
 use rustls::ClientConfig;
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use weir_trust::Trust;
+use rustls::pki_types::CertificateDer;
+use weir_trust::{Trust, pem};
 
 use crate::{Error, Result, Variables};
 
@@ -51,8 +50,7 @@ impl Variables {
             (None, None) => trust.client().with_no_client_auth(),
             (Some(certificate), Some(path)) => {
                 let chain = read(CERTIFICATE, certificate)?;
-                let key = PrivateKeyDer::from_pem_slice(&content(KEY, path)?);
-                let key = key.map_err(|_| unfit(KEY, path, "expected a private key in PEM"))?;
+                let key = pem::private_key(path.as_ref()).map_err(|e| unfit(KEY, path, &e.to_string()))?;
                 trust
                     .client()
                     .with_client_auth_cert(chain, key)
@@ -97,29 +95,9 @@ pub(crate) fn advice(cause: &std::io::Error) -> Option<&'static str> {
 
 /// The certificates of a PEM file. There must be one.
 fn read(variable: &str, path: &str) -> Result<Vec<CertificateDer<'static>>> {
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&content(variable, path)?).collect();
-    let found = found.ok().filter(|found| !found.is_empty());
-    found.ok_or_else(|| unfit(variable, path, "expected certificates in PEM"))
-}
-
-fn content(variable: &str, path: &str) -> Result<Vec<u8>> {
-    let bytes = std::fs::read(path).map_err(|error| unfit(variable, path, &error.to_string()))?;
-    Ok(weir_types::without_byte_order_mark(&bytes).to_vec())
+    pem::certificates(path.as_ref()).map_err(|error| unfit(variable, path, &error.to_string()))
 }
 
 fn unfit(variable: &str, path: &str, why: &str) -> Error {
     Error::Config(format!("{variable}={path}: {why}"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_byte_order_mark_does_not_hide_the_first_certificate() {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        let pem = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
-        std::fs::write(file.path(), ["\u{feff}", pem, pem].concat()).unwrap();
-        assert_eq!(read(AUTHORITIES, file.path().to_str().unwrap()).unwrap().len(), 2);
-    }
 }

@@ -36,6 +36,8 @@ pub struct CertificateFacts {
     pub ends: u64,
     /// Why the node refused newer certificate files; `None` if it refused none.
     pub refused: Option<String>,
+    /// A digest of the CAs of client certificates, which are public.
+    pub client_ca: Option<u64>,
 }
 
 impl CertificateFacts {

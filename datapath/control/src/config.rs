@@ -1,5 +1,6 @@
 //! Configuration of a node's control core.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -35,6 +36,8 @@ pub struct ControlConfig {
     pub gate: Gate,
     /// Keys that decrypt the secrets of the users' access keys. Empty if this process requires no credentials.
     pub openers: Vec<Opener>,
+    /// The fingerprints of the settings that should be the same on all hosts, by their names.
+    pub fingerprints: BTreeMap<String, String>,
     /// Whether this process takes the nodes that had its address off the map.
     pub replaces_predecessors: bool,
     /// How long this process admits clients without a lease; `None` for no limit.
@@ -68,6 +71,7 @@ impl ControlConfig {
             users: SharedDirectory::default(),
             gate: Gate::anonymous_loopback_only(),
             openers: Vec::new(),
+            fingerprints: BTreeMap::new(),
             replaces_predecessors: false,
             stale_max: None,
             login: None,

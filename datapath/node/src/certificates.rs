@@ -1,7 +1,6 @@
 //! The node's certificate: reads it, and replaces it while the node runs.
 
-use std::fs::{self, File};
-use std::io::Read as _;
+use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
@@ -12,8 +11,7 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use rustls::client::verify_server_name;
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::version::{TLS12, TLS13};
@@ -21,6 +19,7 @@ use rustls::{InconsistentKeys, RootCertStore, ServerConfig};
 use weir_control::{CERTIFICATE_SOON_SECONDS, Certificate, CertificateFacts};
 use weir_shard::TlsSettings;
 use weir_threads::Place;
+use weir_trust::pem;
 use weir_types::limits;
 
 use crate::config::{ClientAuth, TlsVersion};
@@ -187,10 +186,9 @@ fn load(config: &TlsConfig) -> Result<(ServerConfig, CertificateFacts), NodeErro
     let provider = Arc::new(weir_tls::fastest_ciphers());
     let chain = certificates(&config.certificate)?;
     let first = chain.first().map(AsRef::as_ref).unwrap_or_default();
-    let facts = facts(first).ok_or_else(|| refused(&config.certificate, "its certificate is malformed"))?;
-    let text = read(&config.key)?;
-    let key = PrivateKeyDer::from_pem_slice(&text)
-        .map_err(|_| refused(&config.key, "expected a private key in PEM, without a passphrase"))?;
+    let mut facts =
+        facts(first).ok_or_else(|| refused(&config.certificate, "its certificate is malformed"))?;
+    let key = pem::private_key(&config.key).map_err(|error| unreadable(&config.key, error))?;
     let versions: &[_] = match config.min_version {
         TlsVersion::V12 => &[&TLS13, &TLS12],
         TlsVersion::V13 => &[&TLS13],
@@ -198,9 +196,14 @@ fn load(config: &TlsConfig) -> Result<(ServerConfig, CertificateFacts), NodeErro
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(versions)
         .map_err(|error| NodeError::Config { place: "tls".into(), got: error.to_string() })?;
-    let builder = match clients(config, provider)? {
-        Some(verifier) => builder.with_client_cert_verifier(verifier),
-        None => builder.with_no_client_auth(),
+    let builder = match config.client_auth {
+        ClientAuth::None => builder.with_no_client_auth(),
+        ClientAuth::Optional | ClientAuth::Required => {
+            let authorities = certificates(&config.client_ca)?;
+            facts.client_ca =
+                authorities.iter().map(|one| weir_cluster::hrw::digest(one)).reduce(u64::wrapping_add);
+            builder.with_client_cert_verifier(clients(config, authorities, provider)?)
+        }
     };
     let mut settings = builder.with_single_cert(chain, key).map_err(|error| {
         let why = match error {
@@ -222,17 +225,15 @@ fn load(config: &TlsConfig) -> Result<(ServerConfig, CertificateFacts), NodeErro
     Ok((settings, facts))
 }
 
-/// Checks the certificates of clients; `None` if they need none.
+/// Checks the certificates of clients.
 fn clients(
     config: &TlsConfig,
+    authorities: Vec<CertificateDer<'_>>,
     provider: Arc<CryptoProvider>,
-) -> Result<Option<Arc<dyn ClientCertVerifier>>, NodeError> {
-    if config.client_auth == ClientAuth::None {
-        return Ok(None);
-    }
+) -> Result<Arc<dyn ClientCertVerifier>, NodeError> {
     let bad = |error: String| refused(&config.client_ca, &error);
     let mut roots = RootCertStore::empty();
-    for certificate in certificates(&config.client_ca)? {
+    for certificate in authorities {
         roots.add(certificate).map_err(|error| bad(error.to_string()))?;
     }
     let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
@@ -240,41 +241,23 @@ fn clients(
         ClientAuth::Optional => builder.allow_unauthenticated(),
         _ => builder,
     };
-    builder.build().map(Some).map_err(|error| bad(error.to_string()))
+    builder.build().map_err(|error| bad(error.to_string()))
 }
 
 /// The certificates of a PEM file. There is at least one.
 pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, NodeError> {
-    let text = read(path)?;
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
-    match all {
-        Ok(all) if !all.is_empty() => Ok(all),
-        _ => Err(refused(path, "expected certificates in PEM (-----BEGIN CERTIFICATE-----)")),
-    }
+    pem::certificates(path).map_err(|error| unreadable(path, error))
 }
 
 /// Reads a file of bounded size, without its byte order mark.
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>, NodeError> {
-    let explained = |error| refused(path, &owner::explained(error, path, path).to_string());
-    let mut text = Vec::new();
-    let file = File::open(path).map_err(explained)?;
-    file.take(limits::CERTIFICATE_FILE_BYTES_MAX).read_to_end(&mut text).map_err(explained)?;
-    Ok(weir_types::without_byte_order_mark(&text).to_vec())
+    pem::read(path).map_err(|error| unreadable(path, error))
+}
+
+fn unreadable(path: &Path, error: std::io::Error) -> NodeError {
+    refused(path, &owner::explained(error, path, path).to_string())
 }
 
 fn refused(path: &Path, why: &str) -> NodeError {
     NodeError::Unreadable { path: path.display().to_string(), why: why.to_owned() }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_byte_order_mark_does_not_hide_the_first_certificate() {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        let pem = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
-        std::fs::write(file.path(), ["\u{feff}", pem, pem].concat()).unwrap();
-        assert_eq!(certificates(file.path()).unwrap().len(), 2);
-    }
 }

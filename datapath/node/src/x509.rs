@@ -57,7 +57,7 @@ pub(crate) fn facts(certificate: &[u8]) -> Option<CertificateFacts> {
         serial: serial.value().iter().skip_while(|byte| **byte == 0).flat_map(|byte| hex(*byte)).collect(),
         begins: period.next()??,
         ends: period.next()??,
-        refused: None,
+        ..CertificateFacts::default()
     })
 }
 

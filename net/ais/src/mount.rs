@@ -149,8 +149,8 @@ pub struct MountMap {
 }
 
 impl MountMap {
-    /// The map for a bucket.
-    pub fn of(view: &ClusterView, bucket: Bucket, query: &Query<'_>) -> Self {
+    /// The map for a bucket. A client behind a proxy gets no nodes, so it sends everything to its endpoint.
+    pub fn of(view: &ClusterView, bucket: Bucket, query: &Query<'_>, is_forwarded: bool) -> Self {
         let brief = Self {
             cluster: view.smap.uuid.to_string(),
             version: view.smap.version,
@@ -158,9 +158,10 @@ impl MountMap {
             protocol: if view.is_finalized() { PROTOCOL } else { 0 },
             ..Self::default()
         };
-        if query
-            .get(KNOWN_PARAMETER)
-            .is_some_and(|known| known == KNOWN_ANY || known.parse() == Ok(brief.version))
+        if is_forwarded
+            || query
+                .get(KNOWN_PARAMETER)
+                .is_some_and(|known| known == KNOWN_ANY || known.parse() == Ok(brief.version))
         {
             return brief;
         }

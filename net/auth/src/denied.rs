@@ -156,6 +156,9 @@ pub enum Denied {
         limits::PEER_SKEW_SECONDS_MAX
     )]
     Peer,
+    /// A node vouches for the request, but to another node, whose address this one may have taken over.
+    #[error("this request was meant for another node, which is no longer at this address: try again")]
+    Misdirected,
     /// The ticket of a redirect is not for this read, or is too old.
     #[error("the ticket in this URL has expired, or is for another read: repeat the original request")]
     Ticket,
@@ -227,7 +230,7 @@ impl Denied {
             Self::Skewed => (403, "RequestTimeTooSkewed"),
             Self::NoPayloadHash => (400, "MissingSecurityHeader"),
             Self::TooFast(_) => (503, "SlowDown"),
-            Self::Lagging | Self::IssuerUnreachable => (503, "ServiceUnavailable"),
+            Self::Lagging | Self::IssuerUnreachable | Self::Misdirected => (503, "ServiceUnavailable"),
             Self::PayloadMode => (501, "NotImplemented"),
             Self::TokensOff
             | Self::Token
@@ -274,7 +277,7 @@ impl Denied {
             | Self::Peer => 403,
             Self::BadEscape => 400,
             Self::TooFast(_) => 429,
-            Self::Lagging | Self::IssuerUnreachable => 503,
+            Self::Lagging | Self::IssuerUnreachable | Self::Misdirected => 503,
             _ => 401,
         }
     }
@@ -285,7 +288,7 @@ impl Classified for Denied {
         if let Self::TooFast(retry_s) = *self {
             return Class::Limited { retry_s };
         }
-        if matches!(self, Self::Lagging | Self::IssuerUnreachable) {
+        if matches!(self, Self::Lagging | Self::IssuerUnreachable | Self::Misdirected) {
             return Class::Unavailable;
         }
         Reason::Credential { status: self.ais_status(), code: self.s3().1 }.into()

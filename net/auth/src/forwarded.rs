@@ -1,6 +1,6 @@
 //! Reads the addresses that reverse proxies report for a request.
 //!
-//! Any client can write these headers. So they may take permissions away from a request, but never add any.
+//! Any client can write these headers. So they only take permissions away, unless [`crate::TrustedProxies`] lists the sender.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -41,7 +41,7 @@ pub(crate) fn has_proxy(head: &Head<'_>) -> bool {
 }
 
 /// Parses an address, which may have quotation marks, brackets and a port.
-fn address(node: &str) -> Option<IpAddr> {
+pub(crate) fn address(node: &str) -> Option<IpAddr> {
     let node = node.trim().trim_matches('"');
     let with_port = node.parse::<SocketAddr>().map(|socket| socket.ip());
     with_port.or_else(|_| node.trim_matches(['[', ']']).parse()).ok()

@@ -67,6 +67,11 @@ impl PeerKey {
         Ok(Self(Secret::new(mac(join_secret, &[PURPOSE]).to_vec())))
     }
 
+    /// Lets nodes compare a setting. Nobody without this key can test a guess of the value.
+    pub fn fingerprint(&self, name: &str, value: &[u8]) -> String {
+        hex::encode(&mac(&self.0, &[b"setting", name.as_bytes(), value])[..8])
+    }
+
     /// The value of [`PEER_HEADER`] for a request.
     pub fn sign(&self, s: &Statement<'_>) -> String {
         s.text(&hex::encode(self.tag(s)))

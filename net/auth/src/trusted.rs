@@ -12,7 +12,7 @@ use crate::gate::{fits, name_of, unchained};
 use crate::grant::Principal;
 use crate::rights::Rights;
 use crate::sigv4::AccessKeys;
-use crate::{AuthError, Denied, Grant, Network, forwarded};
+use crate::{AuthError, Denied, Grant, Network, TrustedProxies, forwarded};
 
 /// A network whose requests need no credential. They count as requests of one user.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -65,12 +65,15 @@ impl Exempt {
         &self,
         head: &Head<'_>,
         peer: IpAddr,
+        proxies: &TrustedProxies,
         keys: &AccessKeys,
         denied: Denied,
     ) -> Result<Grant, Denied> {
         if let Some((number, network)) = self.network_of(peer)
+            && !proxies.hides_client(peer)
             && forwarded::is_only_for(head, |client| {
-                self.network_of(client).is_some_and(|(_, own)| own.covers(network))
+                proxies.contains(client)
+                    || self.network_of(client).is_some_and(|(_, own)| own.covers(network))
             })
         {
             self.refuse_pages(head)?;

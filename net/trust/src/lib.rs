@@ -2,6 +2,7 @@
 //! the nodes that the command line calls. Connections between nodes have their own rule, in `weir_auth`.
 
 mod agent;
+pub mod pem;
 mod verifier;
 
 pub use agent::agent;

@@ -69,6 +69,40 @@ fn a_joining_host_inherits_the_security_settings_with_their_files() {
 }
 
 #[test]
+fn hosts_share_their_further_names_and_report_a_difference() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut hosts = ["1", "2"].map(|name| Host::new(dir.path(), name));
+    let [first, second] = &hosts;
+    for bad in [
+        "--dns-name=https://weir.test",
+        "--dns-name=weir.test:443",
+        "--dns-name=",
+        "--trusted-proxy=0.0.0.0/0",
+    ] {
+        assert!(!first.try_init(&[bad]).status.success(), "{bad}");
+    }
+    first.init(&["--dns-name=*.s3.test", "--dns-name=Weir.test.", "--trusted-proxy=127.0.0.9/32", "--admin"]);
+    let environment = fs::read_to_string(first.base.join("etc/client.env")).unwrap();
+    assert!(environment.contains(&format!("https://weir.test:{}", first.port)));
+    second.init(&["--join", &first.etc(), "--dns-name=second.test"]);
+    let names = || {
+        let chain = weir_node::read_certificates(&second.base.join("etc/tls.crt")).unwrap();
+        weir_node::x509::subject_alt_names(&chain[0]).unwrap().join(" ")
+    };
+    assert_eq!(names(), "127.0.0.1 *.s3.test weir.test second.test");
+    second.configure("auth.hosts = ['later.test']\naudit.log = 'changes'");
+    output_of(weir_command().args(["certificate", "renew", "--config-dir", &second.etc()]));
+    assert_eq!(names(), "127.0.0.1 *.s3.test weir.test second.test later.test");
+
+    start_hosts(&mut hosts);
+    let second = &hosts[1];
+    output_of(second.command(&["ready"]).env_remove("WEIR_TOKEN"));
+    output_of(&mut second.command(&["key", "create", "admin"]));
+    let is_named = |top: &String| top.contains(" in: audit.log\"");
+    until("the one difference is named", || second.weir(&["top", "--json"]).filter(is_named));
+}
+
+#[test]
 fn a_renewal_keeps_names_and_leaves_certificates_of_other_authorities() {
     let dir = tempfile::tempdir().unwrap();
     let host = Host::new(dir.path(), "1");

@@ -17,7 +17,7 @@ pub(crate) use documents::doubts;
 pub(crate) use map_json::{map_json, silent_since};
 
 use bytes::Bytes;
-use weir_auth::{Grant, Principal};
+use weir_auth::{Grant, Principal, Source};
 use weir_cluster::BucketProps;
 use weir_http::{Head, Method};
 use weir_jobs::Caller;
@@ -35,6 +35,13 @@ pub(crate) struct Asked<'r> {
     pub(crate) request_id: &'r str,
     /// Number of control requests and calls in progress, this one included.
     pub(crate) under_way: usize,
+}
+
+impl Asked<'_> {
+    /// The client and its connection, as far as trusted proxies tell.
+    pub(crate) fn source(&self, core: &ControlCore) -> Source {
+        core.config.gate.source(&self.head, self.peer.ip(), core.config.certificate.is_some())
+    }
 }
 
 /// Answers a request. Every path checks the grant before anything else.

@@ -137,7 +137,7 @@ fn reporters<'l, T: IntoIterator<Item = &'l NodeId>>(
     all
 }
 
-fn listed(hosts: &BTreeSet<&str>) -> String {
+pub(super) fn listed(hosts: &BTreeSet<&str>) -> String {
     let named = Vec::from_iter(hosts.iter().copied().take(NAMED_MAX)).join(", ");
     match hosts.len().saturating_sub(NAMED_MAX) {
         0 => named,

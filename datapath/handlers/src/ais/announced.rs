@@ -1,10 +1,10 @@
 //! Uploads that come in two requests. Over HTTPS, AIS's Python SDK first sends the head of an upload without
 //! its body, because every AIS gateway answers with a redirect. It sends the body to the URL that it gets.
 //!
-//! A node that owns the name would wait for that body in vain. So it redirects this client to itself. All other
-//! clients send head and body together and need no second request.
+//! A node that owns the name, or relays for a proxy, would wait for that body in vain. If the SDK does not know the body's
+//! length, the node would even store an empty object. So it redirects this client to itself, or back to the proxy.
 
-use weir_ais::{AisOp, Redirect, route};
+use weir_ais::{AisOp, Redirect};
 use weir_conn::Conn;
 use weir_disks::committer::now_ns;
 use weir_http::{Framing, Method};
@@ -15,31 +15,31 @@ use weir_shard::http::request::Request;
 /// The beginning of the SDK's `User-Agent`.
 const SDK: &str = "ais/python";
 
-/// The redirect for the SDK's first request of an upload, if this node owns the name. `None` for all other requests.
-pub(crate) fn redirect(request: &Request<'_>, conn: &Conn) -> Option<Answer> {
+/// The redirect for the SDK's first request of an upload, unless it gets one to another node anyway.
+pub(super) fn redirect(request: &Request<'_>, conn: &Conn, op: &AisOp) -> Option<Answer> {
+    let AisOp::Object { bucket, object, marker: None, .. } = op else { return None };
     let head = &request.head;
-    let has_body = matches!(head.framing(), Framing::Length(1..)) && conn.pending().is_empty();
-    let is_sdk = || head.header("user-agent").is_some_and(|name| name.starts_with(SDK));
-    // The SDK asks to close the connection after this request. All its other requests keep the connection alive.
-    if !conn.is_encrypted()
+    if head.method != Method::Put
         || request.side != Side::Public
-        || head.method != Method::Put
-        || !has_body
-        || head.keep_alive()
-        || !is_sdk()
+        || !head.header("user-agent")?.starts_with(SDK)
     {
         return None;
     }
-    let Ok(AisOp::Object { bucket, object, marker: None, .. }) = route(head.method, head.path, head.query)
-    else {
-        return None;
+    let (view, source) = (request.shard.view(), request.source());
+    let (target, gateway) = if source.is_forwarded {
+        // Over plain HTTP the SDK sends the body at once, and cannot always send it again.
+        let may_be_first = source.is_secure || matches!(head.framing(), Framing::None | Framing::Length(0));
+        let host = head.host().filter(|_| may_be_first)?;
+        (format!("{}://{host}", request.scheme()), view.me.ids().next()?)
+    } else {
+        // The SDK asks to close the connection only after the first request. A proxy does not pass that on.
+        let is_first = conn.is_encrypted() && !head.keep_alive() && conn.pending().is_empty();
+        let owner = is_first.then(|| view.owner(&view.behind(bucket), object.as_str()))??;
+        (view.me.is(owner).then(|| owner.public.to_string())?, request.shard.front(&view)?)
     };
-    let view = request.shard.view();
-    let owner = view.owner(&bucket, object.as_str()).filter(|owner| view.me.is(owner))?;
-    // The usual handler answers clients without a credential.
-    request.admit().ok()?;
-    let gateway = view.me.gateway.as_ref()?.as_str();
-    let (path, query, index) = (head.path, head.query, view.index);
-    let to = Redirect { target: &owner.public, path, query, gateway, now_ns: now_ns(), index };
-    Some(Answer::new(Redirect::status(head.method)).header("Location", to.to_string()))
+    let (path, query, gateway) = (head.path, head.query, gateway.as_str());
+    let to = Redirect { target: &target, path, query, gateway, now_ns: now_ns(), index: view.index };
+    // The announced body never comes.
+    let answer = Answer { close: true, ..Answer::new(Redirect::status(head.method)) };
+    Some(answer.header("Location", to.to_string()))
 }

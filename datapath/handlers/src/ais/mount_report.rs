@@ -32,7 +32,7 @@ impl Ais<'_, '_> {
                 return self.answer(conn, Op::Control, answer).await;
             }
         }
-        let map = weir_ais::json(&MountMap::of(&view, bucket, &query));
+        let map = weir_ais::json(&MountMap::of(&view, bucket, &query, self.request.source().is_forwarded));
         self.answer(conn, Op::Control, Answer::new(200).body(weir_ais::CONTENT_JSON, map)).await
     }
 }

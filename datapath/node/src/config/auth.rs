@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-use weir_auth::{OpenRoute, TrustedNetwork};
+use weir_auth::{OpenRoute, TrustedNetwork, TrustedProxies};
 use weir_types::{Access, limits};
 
 use super::providers::{self, ProviderConfig};
@@ -31,6 +31,8 @@ pub struct AuthConfig {
     pub providers: Vec<ProviderConfig>,
     /// Networks whose clients need no credential.
     pub trusted_networks: Vec<TrustedNetworkConfig>,
+    /// Reverse proxies whose `X-Forwarded-For` and `X-Forwarded-Proto` the node believes.
+    pub trusted_proxies: TrustedProxies,
     /// Routes that need no credential: `health` and `metrics`.
     pub open: Vec<Open>,
     /// Host names that `Host` may have in requests without a credential, besides loopback addresses,

@@ -72,9 +72,14 @@ impl Answers {
 
     /// The URL for clients.
     pub(super) fn endpoint(&self) -> String {
-        match self.host.parse() {
+        self.endpoint_at(&self.host)
+    }
+
+    /// The same under another name or address.
+    pub(super) fn endpoint_at(&self, host: &str) -> String {
+        match host.parse() {
             Ok(address) => format!("https://{}", SocketAddr::new(address, self.listen.port())),
-            Err(_) => format!("https://{}:{}", self.host, self.listen.port()),
+            Err(_) => format!("https://{host}:{}", self.listen.port()),
         }
     }
 }

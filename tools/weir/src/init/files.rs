@@ -16,7 +16,7 @@ use super::certificates::Pair;
 use super::disks::OF_NODE;
 use super::inherited::Inherited;
 use super::joining::Joining;
-use super::service;
+use super::{InitArgs, service};
 use crate::commands::env;
 use crate::error::ToolError;
 use crate::output::{Output, shell_word};
@@ -41,16 +41,14 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    pub(super) fn new(answers: &Answers, redirected: &[weir_auth::Network]) -> Result<Self, ToolError> {
+    pub(super) fn new(answers: &Answers, args: &InitArgs) -> Result<Self, ToolError> {
         let random = || hex::encode(rand::random::<[u8; 32]>());
         let mut settings =
             Table::from_iter([("seeds".into(), vec![answers.intra_control().to_string()].into())]);
         settings.extend(origin(answers).map(|origin| ("origins".into(), vec![origin].into())));
-        if !redirected.is_empty() {
-            let networks = Vec::from_iter(redirected.iter().map(ToString::to_string));
-            settings
-                .insert("redirect".into(), Table::from_iter([("networks".into(), networks.into())]).into());
-        }
+        set(&mut settings, ["auth", "open"], &["health"]);
+        set(&mut settings, ["auth", "trusted_proxies"], &args.trusted_proxies);
+        set(&mut settings, ["redirect", "networks"], &args.redirect_networks);
         let authority = Pair::of_new_authority().map_err(of_certificate)?;
         Ok(Self {
             authority,
@@ -82,6 +80,15 @@ impl Shared {
     /// Adds the ID of the cluster that the first host has created.
     pub(super) fn bind_to(&mut self, cluster: String) {
         self.inherited.settings.insert(JOIN_CLUSTER.into(), cluster.into());
+    }
+}
+
+/// Sets a key to a list, unless that is empty.
+pub(super) fn set(settings: &mut Table, [section, key]: [&str; 2], list: &[impl ToString]) {
+    if !list.is_empty()
+        && let Value::Table(section) = settings.entry(section).or_insert(Table::new().into())
+    {
+        section.insert(key.into(), Vec::from_iter(list.iter().map(ToString::to_string)).into());
     }
 }
 
@@ -235,9 +242,9 @@ impl Files {
         answers: &Answers,
         shared: &Shared,
         config: &str,
+        names: Vec<String>,
     ) -> Result<Written, ToolError> {
-        let host = shared.authority.sign(vec![answers.host.clone(), answers.listen.ip().to_string()]);
-        let host = host.map_err(of_certificate)?;
+        let host = shared.authority.sign(names).map_err(of_certificate)?;
         let mut written = Written { paths: Vec::new(), state: None };
         if self.has_example() {
             fs::rename(self.at(CONFIG), self.at("weir.toml.example"))
@@ -281,13 +288,9 @@ impl Files {
     }
 
     /// Writes the variables with which S3 clients use this key.
-    pub(super) fn write_client(
-        &self,
-        answers: &Answers,
-        key: &weir_ais::NewKeyJson,
-    ) -> Result<(), ToolError> {
+    pub(super) fn write_client(&self, endpoint: String, key: &weir_ais::NewKeyJson) -> Result<(), ToolError> {
         let variables = [
-            ("AWS_ENDPOINT_URL", answers.endpoint()),
+            ("AWS_ENDPOINT_URL", endpoint),
             ("AWS_CA_BUNDLE", self.at(AUTHORITY).to_string_lossy().into_owned()),
             ("AWS_ACCESS_KEY_ID", key.id.clone()),
             ("AWS_SECRET_ACCESS_KEY", key.secret.clone()),

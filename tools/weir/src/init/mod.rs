@@ -9,6 +9,7 @@ mod disks;
 mod files;
 mod inherited;
 mod joining;
+mod names;
 mod renewal;
 mod service;
 
@@ -45,6 +46,14 @@ pub(crate) struct InitArgs {
     /// The name or address under which clients reach this host. The default is 127.0.0.1
     #[arg(long, value_name = "HOST")]
     host: Option<String>,
+    /// A further DNS name for the certificate, such as that of a load balancer; may be repeated. Joining hosts inherit it,
+    /// and client.env uses the first one
+    #[arg(long = "dns-name", value_name = "NAME", value_parser = names::parse)]
+    dns_names: Vec<String>,
+    /// The network of reverse proxies whose X-Forwarded-For names the client, as in 10.0.0.5/32; may be repeated. Joining
+    /// hosts inherit this
+    #[arg(long = "trusted-proxy", value_name = "CIDR", conflicts_with = "join")]
+    trusted_proxies: Vec<weir_auth::Network>,
     /// The address to listen on, if it is not the one that --host resolves to
     #[arg(long, value_name = "IP")]
     address: Option<IpAddr>,
@@ -66,8 +75,15 @@ pub(crate) struct InitArgs {
     /// redirected to the owners of large objects, if they support it. Joining hosts inherit this
     #[arg(long = "redirect-network", value_name = "CIDR", conflicts_with = "join")]
     redirect_networks: Vec<weir_auth::Network>,
-    /// The first user. Without permission flags, it may read --bucket, or all buckets if none is given
-    #[arg(long, value_name = "NAME", default_value = "reader", conflicts_with = "join")]
+    /// The first user: `admin` with --admin, and otherwise `reader`. Without permission flags, it may read --bucket, or all
+    /// buckets if none is given
+    #[arg(
+        long,
+        value_name = "NAME",
+        default_value = "reader",
+        default_value_if("admin", "true", "admin"),
+        conflicts_with = "join"
+    )]
     user: String,
     #[command(flatten)]
     rights: Rights,
@@ -111,8 +127,9 @@ pub(crate) fn run(common: &Common, args: &InitArgs) -> Result<(), ToolError> {
     }
     let mut shared = match args.join.as_ref().zip(joining.as_ref()) {
         Some((copy, joining)) => Shared::read(copy, joining, &files)?,
-        None => Shared::new(&answers, &args.redirect_networks)?,
+        None => Shared::new(&answers, args)?,
     };
+    names::add(&mut shared.inherited.settings, &args.dns_names);
     output.notes(&shared.inherited.warnings);
     let text = files.configuration(&answers, &shared)?;
     let config: NodeConfig = toml::from_str(&text).map_err(|error| ToolError::Usage(error.to_string()))?;
@@ -124,7 +141,7 @@ pub(crate) fn run(common: &Common, args: &InitArgs) -> Result<(), ToolError> {
     if !config.origins.is_empty() && args.join.is_none() {
         weir_node::check_origin(&config, answers.bucket.as_ref()).map_err(of_node)?;
     }
-    let written = files.write(&answers, &shared, &text)?;
+    let written = files.write(&answers, &shared, &text, names::of_certificate(&config))?;
     let doubts = weir_node::check(&config).map_err(of_node)?;
     output.notes(&Vec::from_iter(doubts.iter().map(|doubt| format!("warning: {doubt}"))));
     let first = match args.join {
@@ -180,7 +197,8 @@ fn first_user(
     let (key, map) = made?;
     shared.bind_to(map.uuid.clone());
     files.rewrite(&files.configuration(answers, shared)?)?;
-    files.write_client(answers, &key)?;
+    let common = args.dns_names.iter().find(|name| !name.starts_with('.'));
+    files.write_client(answers.endpoint_at(common.unwrap_or(&answers.host)), &key)?;
     Ok(rights)
 }
 

@@ -41,7 +41,7 @@ pub(crate) fn certificate(common: &Common, command: &CertificateCommand) -> Resu
         ))
     };
     let no_tls = || ToolError::Usage(format!("{}: expected a section [tls]", dir.join(CONFIG).display()));
-    let tls = config.tls.ok_or_else(no_tls)?;
+    let tls = config.tls.clone().ok_or_else(no_tls)?;
     if !dir.join(AUTHORITY_KEY).exists() {
         return Err(foreign(&tls.certificate));
     }
@@ -52,8 +52,8 @@ pub(crate) fn certificate(common: &Common, command: &CertificateCommand) -> Resu
     };
     let names = read_own(&tls.certificate)?.first().and_then(|old| subject_alt_names(old));
     let mut names = names.ok_or_else(|| foreign(&tls.certificate))?;
-    for name in [config.advertise.public, config.listen.ip().to_string()] {
-        if !name.is_empty() && !names.contains(&name) {
+    for name in super::names::of_certificate(&config) {
+        if !names.contains(&name) {
             names.push(name);
         }
     }

@@ -9,11 +9,11 @@ use std::time::Duration;
 use weir_agreement::{Command, runtime};
 use weir_ais::AisError;
 use weir_auth::{Arrival, Denied, Facts, Grant, StoredGrant};
-use weir_cluster::{ClusterView, Job, JobCaller, JobOrder, KeyMapSource, Reach};
+use weir_cluster::{ClusterView, Job, JobCaller, JobOrder, KeyMapSource, Reach, Selection};
 use weir_types::{Access, Bucket, tagged};
 
 use super::copy::Made;
-use super::{archive, copy, rename_prefix};
+use super::{archive, copy, rename_prefix, selection};
 use crate::api::{Asked, mask_allows};
 use crate::core::ControlCore;
 
@@ -28,8 +28,9 @@ pub(super) const READ: Access = Access(Access::GET.0 | Access::LIST_OBJECTS.0);
 
 /// The caller of a request, for the record of its job.
 pub(super) fn caller(core: &ControlCore, asked: &Asked<'_>) -> Result<JobCaller, AisError> {
-    let arrival = Arrival { peer: asked.peer.ip(), now: now() };
-    let facts = Facts::for_job(&asked.head, &arrival, core.config.certificate.is_some());
+    let source = asked.source(core);
+    let arrival = Arrival { peer: source.address, now: now() };
+    let facts = Facts::for_job(&asked.head, &arrival, source.is_secure);
     let node = core.raft.published().me().ids().next().map(ToString::to_string).unwrap_or_default();
     let trust = core.config.gate.trust(&asked.grant, &asked.head, arrival.peer);
     let grant =
@@ -121,11 +122,21 @@ fn check(core: &ControlCore, view: &Arc<ClusterView>, job: &Job, leads: bool) ->
 #[deny(clippy::wildcard_enum_match_arm)]
 fn authorize<'o>(grant: &Grant, order: &'o JobOrder) -> Result<Vec<(Access, &'o Bucket)>, Denied> {
     let whole = |access: Access, bucket: &'o Bucket| grant.require(access, bucket).map(|_| (access, bucket));
+    let selected = |access: Access, bucket: &'o Bucket, objects: &Selection| {
+        match objects {
+            Selection::Entries(entries) => {
+                selection::authorize(grant, access, bucket, entries).map_err(|(_, denied)| denied)
+            }
+            Selection::Names(_) | Selection::Template(_) | Selection::Prefix(_) => {
+                grant.require_for_job(access, bucket, objects.prefixes()).map(drop)
+            }
+        }
+        .map(|()| (access, bucket))
+    };
     Ok(match order {
         JobOrder::RemoveObjects { bucket, selection, .. }
         | JobOrder::DeleteAtOrigin { bucket, selection, .. } => {
-            let _permit = grant.require_for_job(Access::DELETE_OBJECT, bucket, selection.prefixes())?;
-            vec![(Access::DELETE_OBJECT, bucket)]
+            vec![selected(Access::DELETE_OBJECT, bucket, selection)?]
         }
         // The destination has the source's policy by now, which must not forbid the rename's own writes.
         JobOrder::CopyObjects(order) if order.is_rename() => {
@@ -144,10 +155,7 @@ fn authorize<'o>(grant: &Grant, order: &'o JobOrder) -> Result<Vec<(Access, &'o 
             vec![(READ, &order.copy.from), (changes, &order.copy.to)]
         }
         JobOrder::Archive(order) => vec![(READ, &order.from), (archive::authorize(grant, order)?, &order.to)],
-        JobOrder::Prefetch(order) => {
-            let _permit = grant.require_for_job(READ, &order.bucket, order.selection.prefixes())?;
-            vec![(READ, &order.bucket)]
-        }
+        JobOrder::Prefetch(order) => vec![selected(READ, &order.bucket, &order.selection)?],
         JobOrder::Download(order) => {
             if order.reach == Reach::Host {
                 let _permit = grant.require_cluster(Access::ADMIN)?;

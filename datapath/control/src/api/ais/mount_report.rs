@@ -32,5 +32,6 @@ pub(super) async fn answer(core: &ControlCore, bucket: Bucket, asked: &Asked<'_>
         core.mounts.note(caller.name(), Unsaved { mount, unsaved, host, dir, file, cause });
     }
     let space = if is_known && query.flag("space") { core.mounts.space(core, &bucket).await } else { None };
-    Ok(json(&MountMap { space, ..MountMap::of(&*core.view().map_err(error::of)?, bucket, &query) }))
+    let view = core.view().map_err(error::of)?;
+    Ok(json(&MountMap { space, ..MountMap::of(&view, bucket, &query, asked.source(core).is_forwarded) }))
 }

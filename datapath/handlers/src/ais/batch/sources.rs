@@ -36,7 +36,7 @@ pub(super) const LATEST: &str = "latest";
 pub(super) const FORBIDDEN: &str = "forbidden";
 /// Query parameter by which a node says that it reuses the connection. Nodes of earlier releases do not.
 pub(super) const KEEP: &str = "keep";
-/// Query parameter of a direct batch between nodes that stands for [`Role::StandIn`].
+/// Query parameter for [`Role::StandIn`]. Nodes of earlier releases ignore it, and refuse the items.
 pub(super) const STAND_IN: &str = "stand-in";
 
 /// Pause before items are planned again.
@@ -175,8 +175,7 @@ impl<'s> Sources<'s> {
             return Some(Reader::Here(Role::StandIn));
         }
         let digest = hrw::object_digest(bucket, name.as_str());
-        let target =
-            failover::stand_in(view, digest, &self.silent, false).filter(|_| self.mode.is_direct())?;
+        let target = failover::stand_in(view, digest, &self.silent, false)?;
         stand_in::report(self.shard, bucket, name);
         Some(Reader::There(target, Role::StandIn))
     }

@@ -23,9 +23,10 @@ const CHOICE_MAX: Duration = Duration::from_secs(1);
 pub fn may_send_on(request: &Request<'_>) -> bool {
     let view = request.shard.shared.view.load();
     view.smap.targets.len() > 1
-        && view.me.gateway.is_some()
+        && request.shard.front(&view).is_some()
         && request.side == Side::Public
         && request.head.header("user-agent").is_some_and(|agent| agent.starts_with("ais/"))
+        && !request.source().is_forwarded
 }
 
 /// The target that should serve a GET of a hot object. `None` if that is its owner.
