@@ -102,7 +102,7 @@ def background(work, count=1):
 
 
 class Volume:
-    """An ext4 image in memory. `hanging` and `slow_syncs` need one that faultdisk serves."""
+    """An ext4 image in memory. `hanging`, `slow_reads` and `slow_syncs` need one that faultdisk serves."""
 
     def __init__(self, undo, path, size, is_served):
         self.path, self.control = path, None
@@ -135,14 +135,22 @@ class Volume:
         finally:
             run(self.faultdisk, "ctl", self.control.name, "clear", cwd=self.control.parent)
 
-    def hanging(self):
-        """The device completes nothing. The files leave the page cache first, so that reads hang too."""
+    def _drop_page_cache(self):
         run("sync", "--file-system", self.path)
         for directory, _, names in os.walk(self.path):
             for name in names:
                 with contextlib.suppress(OSError), open(os.path.join(directory, name), "rb") as file:
                     os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+    def hanging(self):
+        """The device completes nothing. The files leave the page cache first, so that reads hang too."""
+        self._drop_page_cache()
         return self._fault("tick")
+
+    def slow_reads(self, seconds):
+        """Each read of the device takes this long."""
+        self._drop_page_cache()
+        return self._fault(f"delay {round(seconds * 1000)} read")
 
     def slow_syncs(self, seconds):
         """Each flush of the device takes this long. A sync needs one, or two if ext4 commits its journal."""

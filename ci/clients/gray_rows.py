@@ -147,8 +147,8 @@ def weir_job(at, row, kinds=tuple(BUCKETS)):
 
 
 def problems_of(top, host):
-    """The problems in the output of `weir top` that name a host. The message of a failed job is history, and does not count."""
-    return [each for each in top["problems"] if host.address in each["problem"] and not each["problem"].startswith("Job ")]
+    """The problems in the output of `weir top` that name a host. A failed job and an origin's last failure are only history."""
+    return [each for each in top["problems"] if host.address in each["problem"] and not each["problem"].startswith(("Job ", "Origin "))]
 
 
 def is_whole(at):

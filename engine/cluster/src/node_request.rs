@@ -36,7 +36,7 @@ pub enum What {
     Change,
     /// A query about the transformers of a target, with its details in the body. Only nodes send it.
     Etl,
-    /// A query about the cache of a process, with its details in the body. Only nodes send it.
+    /// A query about the cache or the requests of a process, with its details in the body. Only nodes send it.
     Cache,
 }
 

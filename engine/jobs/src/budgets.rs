@@ -33,6 +33,8 @@ pub(crate) struct Reports(Mutex<Heard>);
 struct Heard {
     used_at: BTreeMap<NodeId, Used>,
     asked_at: BTreeMap<NodeId, (Instant, BTreeMap<String, u32>)>,
+    /// The leader's last sums of the requests under each rate limit.
+    demand: Option<(Instant, BTreeMap<String, u64>)>,
 }
 
 impl Reports {
@@ -105,6 +107,13 @@ impl Count {
 }
 
 impl Core {
+    /// The cluster's requests under a rate limit in the last second, admitted or not. `None` without recent sums.
+    pub fn demand(&self, caller: &str) -> Option<u64> {
+        let heard = self.reports.0.lock();
+        let (_, asked) = heard.demand.as_ref().filter(|(at, _)| runtime::since(*at) < ASKED_MAX)?;
+        Some(asked.get(caller).copied().unwrap_or(0))
+    }
+
     /// Reports to the leader for as long as the process runs.
     pub(crate) async fn keep_budgets_forever(self: Arc<Self>) {
         loop {
@@ -142,6 +151,7 @@ impl Core {
         if total.heard < process_count(&view.smap) {
             return;
         }
+        self.reports.0.lock().demand = Some((runtime::now(), total.asked));
         for bid in bids {
             let [all, own] = [&total.used, &own].map(|used| used.get(&bid).copied().unwrap_or_default());
             let elsewhere = Usage { objects: all.objects - own.objects, bytes: all.bytes - own.bytes };

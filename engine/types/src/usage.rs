@@ -109,6 +109,8 @@ pub struct Usage {
     pub disks: BTreeMap<String, Waited>,
     /// By the ID of another node.
     pub peers: BTreeMap<String, Waited>,
+    /// By the bucket whose origin the requests have waited for.
+    pub origins: BTreeMap<String, Waited>,
     /// Why the node cannot save its daily totals.
     pub save_error: Option<String>,
 }

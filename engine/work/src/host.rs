@@ -76,4 +76,6 @@ pub struct CacheTraffic {
     pub silent_origins: BTreeMap<String, String>,
     /// The URLs of the origins for which the node has no valid credentials, with the causes.
     pub unauthenticated_origins: BTreeMap<String, String>,
+    /// The URLs of the origins that returned server errors to their last requests, with the statuses.
+    pub failing_origins: BTreeMap<String, String>,
 }

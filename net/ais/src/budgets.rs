@@ -46,6 +46,8 @@ pub struct RateJson {
     pub user: String,
     /// Requests per second.
     pub requests: u32,
+    /// The requests of the last second, throttled ones included. `None` if the node does not know them.
+    pub demand: Option<u64>,
 }
 
 /// The body of [`BudgetsOp::SetRate`].

@@ -6,6 +6,7 @@
 //! AIS's public behaviour as the sources of version 5.0 show it.
 
 mod action;
+pub mod activity;
 mod admission;
 mod append;
 mod archive;
@@ -46,6 +47,7 @@ mod query;
 mod redirect;
 mod render;
 mod route;
+mod selection_action;
 mod settings_json;
 mod shapes;
 mod sort;
@@ -98,6 +100,7 @@ pub use query::Query;
 pub use redirect::{Redirect, RedirectBase};
 pub use render::{CONTENT_JSON, CONTENT_MSGPACK, Where, accepts_msgpack, json};
 pub use route::{claims, route};
+pub use selection_action::{SelectionAction, SelectionMsg};
 pub use settings_json::{Document, assignments, read_settings, settings_json};
 pub use shapes::{
     BckJson, HostNet, LocalConfig, NetJson, NsJson, RemoteClusterJson, RemoteClustersJson, SmapJson,

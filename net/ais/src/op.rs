@@ -13,6 +13,8 @@ use crate::{
 /// `Delete`, …), because the action message in the body decides what they do.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AisOp {
+    /// A question about the requests that the cluster has served.
+    Activity(crate::activity::ActivityOp),
     /// An operation on one object. Shards serve it.
     Object {
         /// Its bucket.

@@ -5,9 +5,9 @@ use std::sync::LazyLock;
 use clap::{Args, Parser, Subcommand};
 
 use crate::commands::{
-    self, archive, bench, bucket, budgets, cache, cluster, completion, config, cp, create, documents,
-    download, dsort, etl, evict, flush, get, head, job, jobs, key, load, logs, ls, mountpath, prefetch,
-    presign, promote, put, remote, rm, rmb, scrub, show, summary, sync, token, top, user,
+    self, activity, archive, bench, bucket, budgets, cache, cluster, completion, config, cp, create,
+    documents, download, dsort, etl, evict, flush, get, head, job, jobs, key, load, logs, ls, mountpath,
+    prefetch, presign, promote, put, remote, rm, rmb, scrub, show, summary, sync, token, top, trace, user,
 };
 use crate::error::ToolError;
 use crate::output::Output;
@@ -140,8 +140,12 @@ pub(crate) enum Command {
     Scrub(scrub::ScrubArgs),
     /// Show or save the logs of nodes
     Logs(logs::LogsArgs),
-    /// Watch the cluster: problems, load, nodes, disks and jobs
+    /// Watch the cluster: problems, load by user and bucket, nodes, disks and jobs
     Top(top::TopArgs),
+    /// Show requests live, with their users, cache hits and waits
+    Trace(trace::TraceArgs),
+    /// Show daily totals by user and bucket, and what the cache saved
+    Usage(activity::UsageArgs),
     /// Generate load, and measure a server's throughput and latency
     Load(load::LoadArgs),
     /// Benchmark this host's disks or a running cluster, and write an HTML report
@@ -236,6 +240,8 @@ pub(crate) fn run(cli: Cli) -> Result<(), ToolError> {
         Command::Scrub(args) => scrub::run(&context()?, args),
         Command::Logs(args) => logs::run(&context()?, args),
         Command::Top(args) => top::run(&context()?, &args),
+        Command::Trace(args) => trace::run(&context()?, args),
+        Command::Usage(args) => activity::usage(&context()?, &args),
         Command::Load(args) => load::run(&cli.common, args),
         Command::Bench(args) => bench::run(&cli.common, &args),
         Command::User(command) => user::run(&context()?, command),
@@ -329,6 +335,9 @@ mod tests {
         check("weir logs --save out -f", false);
         check("weir scrub ais://b ais://c", true);
         check("weir top --once", true);
+        check("weir trace s3://b/p/ --client ::1 --slower-than 100ms -n 5", true);
+        check("weir trace --slower-than 100", false);
+        check("weir usage --by client", false);
         check("weir cluster shutdown -f", true);
         check("weir cache", true);
         check("weir cache s3://b --json", true);

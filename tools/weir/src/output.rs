@@ -179,9 +179,25 @@ pub(crate) fn speed(bytes: u64, seconds: f64) -> String {
     format!("{}/s", size(per_second as u64))
 }
 
+/// Formats the time of a request, as in `12.3 ms`.
+pub(crate) fn latency(micros: u64) -> String {
+    match micros {
+        0..1_000 => format!("{micros} us"),
+        1_000..1_000_000 => format!("{:.1} ms", micros as f64 / 1e3),
+        _ => format!("{:.1} s", micros as f64 / 1e6),
+    }
+}
+
+/// Whether it is a control character, or can reverse the rest of a line.
+pub(crate) fn controls_terminal(c: char) -> bool {
+    c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
 /// Escapes control characters, so that a name from a node cannot control the terminal.
 pub(crate) fn printable(name: &str) -> String {
-    name.chars().flat_map(|c| if c.is_control() { c.escape_default().collect() } else { vec![c] }).collect()
+    name.chars()
+        .flat_map(|c| if controls_terminal(c) { c.escape_default().collect() } else { vec![c] })
+        .collect()
 }
 
 /// A text as one word for a shell.

@@ -3,6 +3,7 @@
 //! A response that lacks a required field is an [`Error::Protocol`], so no caller mistakes it for an empty list or a
 //! zero. Fields that only a later release sends are ignored, and [`Json`] keeps them.
 
+mod activity;
 mod buckets;
 mod bulk;
 mod cache;

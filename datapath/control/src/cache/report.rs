@@ -52,6 +52,8 @@ pub(crate) struct OriginProblems {
     pub(crate) silent_origins: BTreeMap<String, String>,
     /// See [`CacheTraffic::unauthenticated_origins`].
     pub(crate) unauthenticated_origins: BTreeMap<String, String>,
+    /// See [`CacheTraffic::failing_origins`].
+    pub(crate) failing_origins: BTreeMap<String, String>,
 }
 
 /// The facts of a target that depend on a count of its cached objects.
@@ -76,8 +78,8 @@ pub(crate) struct Sums {
     pub(crate) counted_seconds_ago: u64,
     /// The bytes that pins may take. `None` if no active target has told its room.
     pub(crate) pin_room: Option<u64>,
-    /// The problems of any process, with one of the causes.
-    pub(crate) origins: OriginProblems,
+    /// The problems of each process, with its host.
+    pub(crate) origins: Vec<(String, OriginProblems)>,
 }
 
 /// The figures of this process.
@@ -108,13 +110,13 @@ pub(crate) async fn of_process(core: &ControlCore, question: Question) -> Result
         }),
         None => None,
     };
-    let CacheTraffic { all, silent_origins, unauthenticated_origins, .. } = traffic;
+    let CacheTraffic { all, silent_origins, unauthenticated_origins, failing_origins, .. } = traffic;
     Ok(Report {
         buckets,
         pins,
         all,
         counted,
-        origins: OriginProblems { silent_origins, unauthenticated_origins },
+        origins: OriginProblems { silent_origins, unauthenticated_origins, failing_origins },
     })
 }
 
@@ -163,8 +165,7 @@ pub(crate) async fn of_cluster(core: &ControlCore, view: &ClusterView, question:
             sums.missing.extend(target);
             continue;
         };
-        sums.origins.silent_origins.extend(report.origins.silent_origins);
-        sums.origins.unauthenticated_origins.extend(report.origins.unauthenticated_origins);
+        sums.origins.push((node.host().to_owned(), report.origins));
         for (bucket, prefix, bytes) in report.pins {
             let sum = sums.pins.entry((bucket, prefix)).or_default();
             *sum = sum.saturating_add(bytes);

@@ -15,7 +15,10 @@ const COUNT_SECONDS_MAX: u64 = 60;
 
 /// The remote buckets with the most bytes read, and then those with the most bytes cached. Also returns the problems
 /// with origins.
-pub(super) async fn rows(core: &ControlCore, view: &ClusterView) -> (Vec<CacheRow>, OriginProblems) {
+pub(super) async fn rows(
+    core: &ControlCore,
+    view: &ClusterView,
+) -> (Vec<CacheRow>, Vec<(String, OriginProblems)>) {
     if !view.bmd.iter().any(|(bucket, _)| bucket.is_remote()) && core.backend.remote_providers().is_empty() {
         return Default::default();
     }

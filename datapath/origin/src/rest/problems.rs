@@ -1,4 +1,4 @@
-//! The origins that are unreachable or reject this node's credentials, for the operator's list of problems.
+//! The origins that are unreachable, fail or reject this node's credentials, for the operator's list of problems.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -20,6 +20,8 @@ pub(crate) struct Problems {
     pub(crate) silent: Causes,
     /// The origins for which this node has no valid credentials.
     pub(crate) unauthenticated: Causes,
+    /// The origins that returned a server error to their last request.
+    pub(crate) failing: Causes,
 }
 
 impl Problems {
@@ -45,6 +47,10 @@ impl Problems {
     pub(crate) fn note_status(&self, site: &Site, status: StatusCode) {
         if matches!(status.as_u16(), 200..=299 | 304 | 404) && site.set_unauthenticated(false) {
             self.unauthenticated.remove(site);
+        }
+        match status.as_u16() {
+            500 | 502..=599 => self.failing.insert(site, status.to_string()),
+            _ => self.failing.remove(site),
         }
     }
 }

@@ -45,7 +45,7 @@ pub(crate) struct QuotaRmArgs {
 pub(crate) enum RateCommand {
     /// Set a user's rate limit. Requests above it are throttled
     Set(RateArgs),
-    /// List rate limits
+    /// List rate limits, and the requests of the last second
     Ls,
     /// Remove users' rate limits
     Rm(RateRmArgs),
@@ -127,9 +127,10 @@ pub(crate) fn rate(context: &Context, command: RateCommand) -> Result<(), ToolEr
         RateCommand::Ls => {
             let rates = context.client.rates()?;
             context.output.result(&rates, |out| {
-                let mut table = table(["user", "requests per second"]);
+                let mut table = table(["user", "requests per second", "demand"]);
                 for rate in &rates {
-                    table.add_row([printable(&rate.user), rate.requests.to_string()]);
+                    let demand = rate.demand.map_or("unknown".into(), |requests| requests.to_string());
+                    table.add_row([printable(&rate.user), rate.requests.to_string(), demand]);
                 }
                 writeln!(out, "{table}")
             })

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCompleter;
 use serde_json::json;
-use weir_ais::StartMsg;
+use weir_ais::{Snap, StartMsg};
 use weir_client::api::Jobs;
 
 use super::job::report;
@@ -51,7 +51,7 @@ pub(crate) struct StopArgs {
     /// The ID of a job, or a kind for all running jobs of it
     #[arg(add = ArgValueCompleter::new(complete::jobs))]
     job: String,
-    /// Only jobs on this bucket
+    /// With a kind: only jobs on this bucket, or that copy from it
     #[arg(long, value_name = "BUCKET", add = ArgValueCompleter::new(complete::buckets))]
     bucket: Option<BucketUri>,
 }
@@ -157,12 +157,14 @@ fn stop(context: &Context, args: &StopArgs) -> Result<(), ToolError> {
         }
         found => (found?, Jobs::Id(&args.job)),
     };
-    let is_meant =
-        |buckets: String| args.bucket.as_ref().is_none_or(|bucket| buckets == bucket.0.to_string());
-    let running =
-        parts.into_values().flatten().filter(|part| !part.has_ended() && is_meant(report::buckets(part)));
+    let bucket = args.bucket.as_ref().map(|bucket| &bucket.0);
+    // This is the cluster's rule: an ID needs no bucket, and a copy belongs to its source.
+    let is_meant = |part: &Snap| {
+        matches!(which, Jobs::Id(_)) || bucket.is_none_or(|bucket| part.bck.parse().as_ref() == Some(bucket))
+    };
+    let running = parts.into_values().flatten().filter(|part| !part.has_ended() && is_meant(part));
     let running: BTreeSet<(String, String)> = running.map(|part| (part.kind, part.id)).collect();
-    context.client.stop_jobs(which, args.bucket.as_ref().map(|bucket| &bucket.0))?;
+    context.client.stop_jobs(which, bucket)?;
     let ids: Vec<_> = running.iter().map(|(_, id)| id).collect();
     context.output.result(&json!({ "stopped": ids }), |out| {
         if running.is_empty() {

@@ -1,5 +1,6 @@
 //! One file per command.
 
+pub(crate) mod activity;
 pub(crate) mod archive;
 pub(crate) mod bench;
 pub(crate) mod bucket;
@@ -45,6 +46,7 @@ pub(crate) mod summary;
 pub(crate) mod sync;
 pub(crate) mod token;
 pub(crate) mod top;
+pub(crate) mod trace;
 pub(crate) mod transfer;
 pub(crate) mod user;
 pub(crate) mod walk;

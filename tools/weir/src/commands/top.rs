@@ -12,9 +12,10 @@ use weir_ais::live::{LiveJson, NodeRole, NodeRow, NodeState};
 use weir_ais::mount::COUNTS;
 
 use super::Context;
+use super::activity::{self, By};
 use super::job::seconds;
 use crate::error::ToolError;
-use crate::output::{printable, size, table};
+use crate::output::{latency, printable, size, table};
 
 /// How long the node may take. It waits only a few seconds for the other nodes.
 const ANSWER_MAX: Duration = Duration::from_secs(15);
@@ -33,6 +34,9 @@ pub(crate) struct TopArgs {
     /// Print the URL of the console's overview, presigned with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY if they are set
     #[arg(long)]
     url: bool,
+    /// Show only this table, with all its rows
+    #[arg(long, value_enum, conflicts_with = "url")]
+    by: Option<By>,
     /// Seconds between refreshes
     #[arg(long, short, value_name = "SECONDS", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..))]
     interval: u64,
@@ -43,23 +47,29 @@ pub(crate) fn run(context: &Context, args: &TopArgs) -> Result<(), ToolError> {
         return super::presign::live_page(context);
     }
     let client = context.client.waiting(ANSWER_MAX);
+    let fetch = |width| -> Result<_, ToolError> {
+        Ok(match args.by {
+            None => client.live().map(|live| (live.raw().clone(), text(&live, width)))?,
+            by => client.activity().map(|recent| (recent.raw().clone(), activity::text(&recent, by)))?,
+        })
+    };
     if args.once || context.output.json || !io::stdout().is_terminal() {
-        let live = client.live()?;
-        return context.output.result(&live, |out| write!(out, "{}", text(&live, WIDTH)));
+        let (json, page) = fetch(WIDTH)?;
+        return context.output.result(&json, |out| write!(out, "{page}"));
     }
     loop {
         let (width, height) = match terminal_size::terminal_size() {
             Some((width, height)) => (usize::from(width.0), usize::from(height.0)),
             None => (WIDTH, usize::MAX),
         };
-        let page = match client.live().map_err(ToolError::from) {
-            Ok(live) => text(&live, width),
+        let page = match fetch(width) {
+            Ok((_, page)) => page,
             Err(error) if error.may_pass() => format!("{error}\n"),
             Err(error) => return Err(error),
         };
         // Draw over the old page from the top instead of clearing the screen, so that nothing flickers.
         let mut screen = String::from("\x1b[H");
-        for line in page.lines().take(height.saturating_sub(1)) {
+        for line in fitting(&page, width, height) {
             screen.extend([line, "\x1b[K\r\n"]);
         }
         screen.push_str("\x1b[J");
@@ -68,6 +78,14 @@ pub(crate) fn run(context: &Context, args: &TopArgs) -> Result<(), ToolError> {
         drop(out);
         sleep(Duration::from_secs(args.interval));
     }
+}
+
+/// The first lines that fit on the screen. A long line takes several rows, and must not scroll the problems away.
+fn fitting(page: &str, width: usize, height: usize) -> impl Iterator<Item = &str> {
+    page.lines().map(str::trim_end).scan(0, move |rows, line| {
+        *rows += line.chars().count().div_ceil(width.max(1)).max(1);
+        (*rows < height).then_some(line)
+    })
 }
 
 /// The fallback costs only CPU time, so it is not among the problems.
@@ -108,6 +126,12 @@ fn text(live: &LiveJson, width: usize) -> String {
     }
     out.extend(fallback_note(&live.nodes));
     let _ = write!(out, "\n{}{}", history(live, width), mounts(&live.nodes));
+    let _ = match &live.activity {
+        Some(recent) => write!(out, "\n{}", activity::text(recent, None)),
+        None => {
+            writeln!(out, "\nNOTE: this node runs an earlier release, which does not report throttled users")
+        }
+    };
     let cache = live.cache.iter().take(BUCKETS_MAX).map(|row| (&row.bucket, Some(&row.figures)));
     for table in [super::cache::figures(cache), nodes(live), disks(live), jobs(live)] {
         if !table.is_empty() {
@@ -134,8 +158,8 @@ fn history(LiveJson { history, cache, .. }: &LiveJson, width: usize) -> String {
     line("written", &all(&history.put_bytes), &speed);
     line("reads", &all(&history.gets), &rate);
     line("writes", &all(&history.puts), &rate);
-    line("read time", &history.get_micros, &time);
-    line("write time", &history.put_micros, &time);
+    line("read time", &history.get_micros, &latency);
+    line("write time", &history.put_micros, &latency);
     if !cache.is_empty() {
         line("hit rate", &history.hit_percent, &|percent| format!("{percent} %"));
         line("from origin", &all(&history.origin_bytes), &speed);
@@ -237,14 +261,6 @@ fn plot(values: &[Option<u64>], width: usize) -> String {
     };
     let line: String = groups.map(block).collect();
     format!("{line:>width$}")
-}
-
-fn time(micros: u64) -> String {
-    match micros {
-        0..1_000 => format!("{micros} us"),
-        1_000..1_000_000 => format!("{:.1} ms", micros as f64 / 1e3),
-        _ => format!("{:.1} s", micros as f64 / 1e6),
-    }
 }
 
 fn age(seconds: u64) -> String {

@@ -22,7 +22,7 @@ const OF_THE_MOMENT: [&str; 8] = [
     "content-length",
 ];
 /// Members of JSON documents that likewise do not describe the data.
-const JSON_OF_THE_MOMENT: [&str; 2] = ["uuid", "version"];
+const JSON_OF_THE_MOMENT: [&str; 3] = ["uuid", "version", "demand"];
 /// Longer bodies are recorded as a digest.
 const TEXT_MAX: usize = 100_000;
 

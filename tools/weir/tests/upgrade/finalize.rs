@@ -100,6 +100,7 @@ fn an_upgrade_and_its_finalization_lose_no_pending_change() {
     for node in [3, 1, 4, 2, 0, 5] {
         if node == 5 {
             assert_has(&errors_of("cluster finalize"), "runs an earlier release");
+            assert_has(&errors_of("usage"), "no report from");
         }
         replace(&mut cluster, node, Path::new(WEIR));
         written.round(&cluster);

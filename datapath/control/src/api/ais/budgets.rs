@@ -3,11 +3,16 @@
 use serde_json::{Value, json};
 use weir_ais::{BudgetsOp, QuotaJson, RateJson};
 use weir_cluster::ClusterView;
+use weir_jobs::Core;
 
-/// The quotas with their usage, or the rates.
-pub(super) fn listed(view: &ClusterView, op: BudgetsOp) -> Value {
+/// The quotas or the rates, with their use.
+pub(super) fn listed(core: &Core, view: &ClusterView, op: BudgetsOp) -> Value {
     if matches!(op, BudgetsOp::Rates | BudgetsOp::SetRate) {
-        let rate = |(user, requests): (&str, u32)| RateJson { user: user.into(), requests };
+        let rate = |(user, requests): (&str, u32)| RateJson {
+            user: user.into(),
+            requests,
+            demand: core.demand(user),
+        };
         return json!(view.budgets.rates().map(rate).collect::<Vec<_>>());
     }
     let positive = |n: i64| u64::try_from(n).unwrap_or(0);

@@ -370,11 +370,16 @@ fn is_about(order: &JobOrder, buckets: &JobBuckets) -> bool {
 fn is_only_of(order: &JobOrder, buckets: &JobBuckets) -> bool {
     match (buckets, order) {
         (JobBuckets::Any, _) => true,
-        (JobBuckets::One(bucket), JobOrder::EvictCold { buckets }) => {
-            buckets.as_slice() == std::slice::from_ref(bucket)
-        }
-        (JobBuckets::One(bucket), order) => order.bucket() == Some(bucket),
+        (JobBuckets::One(bucket), order) => only_bucket(order) == Some(bucket),
         (JobBuckets::Pair(from, to), order) => order.from_and_to() == Some((from, to)),
+    }
+}
+
+/// The bucket of a job that has exactly one. For a copy, that is its source.
+fn only_bucket(order: &JobOrder) -> Option<&weir_types::Bucket> {
+    match order {
+        JobOrder::EvictCold { buckets } if buckets.len() == 1 => buckets.first(),
+        order => order.bucket(),
     }
 }
 
@@ -445,7 +450,7 @@ fn snap(core: &ControlCore, job: &Job, target: &NodeId) -> Option<Snap> {
 /// A snapshot of a part with the progress `done`.
 fn snap_of(job: &Job, part: &Part, done: Done) -> Snap {
     let mut snap = Snap::new(job.id.as_str(), job.order.kind(), job.started_ns, part.ended_ns);
-    snap.bck = job.order.bucket().map(BckJson::from).unwrap_or_default();
+    snap.bck = only_bucket(&job.order).map(BckJson::from).unwrap_or_default();
     if let Some((from, to)) = job.order.from_and_to() {
         (snap.src_bck, snap.dst_bck) = (from.into(), to.into());
     }

@@ -30,8 +30,12 @@ fn every_request_needs_its_right() {
     node.memory.at_origin(&aws("far"), &["a"]);
     let list = action("list", "{}");
     let promote = r#"{"action":"promote","name":"/p/f","value":{"src":"/p/f"}}"#;
-    let rows: [(&str, &str, Access); 16] = [
+    let rows: [(&str, &str, Access); 20] = [
         ("GET /v1/users", "", Access::ADMIN),
+        ("GET /v1/activity", "", Access::SHOW_CLUSTER),
+        ("GET /v1/activity/days", "", Access::SHOW_CLUSTER),
+        ("GET /v1/activity/keys", "", Access::ADMIN),
+        ("POST /v1/activity/trace", r#"{"id":1}"#, Access::ADMIN),
         ("POST /v1/objects/b1?provider=ais", promote, Access::PROMOTE),
         ("GET /v1/daemon?what=smap", "", Access::SHOW_CLUSTER),
         ("GET /v1/cluster?what=cluster_config", "", Access::SHOW_CLUSTER),

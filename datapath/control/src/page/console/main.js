@@ -14,15 +14,18 @@ import { SETTINGS, session, watchSession } from './api/session.js';
 import { closeDialogs } from './ui/dialog.js';
 import { h, replace } from './ui/dom.js';
 import { messageOf } from './ui/format.js';
-import { NOTICES } from './ui/notices.js';
+import { NOTICES, closeNotices } from './ui/notices.js';
 import { currentRoute, hrefOf } from './ui/routes.js';
 import { button, failure, heading } from './ui/widgets.js';
+import { activityView } from './views/activity.js';
 import { bucketsView } from './views/buckets.js';
 import { folderView } from './views/folder.js';
 import { jobsView } from './views/jobs.js';
+import { ownKeysView } from './views/keys.js';
 import { loginView } from './views/login.js';
 import { objectView } from './views/object.js';
 import { isSignedLink, overview } from './views/overview.js';
+import { followJobs, forgetJobs } from './views/progress.js';
 import { rulesView } from './views/rules.js';
 import { settingsView } from './views/settings.js';
 import { sidebar } from './views/sidebar.js';
@@ -32,7 +35,9 @@ import { usersView } from './views/users.js';
 /** @typedef {(visit: import('./ui/routes.js').Visit) => Promise<import('./ui/dom.js').Child>} View */
 
 /** @type {Map<string, View>} */
-const OF_CLUSTER = new Map(Object.entries({ overview, buckets: bucketsView, jobs: jobsView, users: usersView }));
+const OF_CLUSTER = new Map(
+  Object.entries({ overview, activity: activityView, buckets: bucketsView, jobs: jobsView, keys: ownKeysView, users: usersView }),
+);
 /** @type {Map<string, View>} */
 const OF_PLACE = new Map(
   Object.entries({ folder: folderView, object: objectView, rules: rulesView, settings: settingsView }),
@@ -62,7 +67,8 @@ async function show(problem) {
 async function contentOf(signal, problem) {
   const { view: name, place } = currentRoute();
   const caller = isSignedLink() && ['', 'overview'].includes(name) ? LINK_HOLDER : await identify();
-  if (!caller) return loginView(problem, () => show());
+  // In a trusted network, a browser without a login is a caller too.
+  if (!caller || (!session() && (problem || name === 'login'))) return loginView(problem, Boolean(caller), () => show());
   const view = (place ? OF_PLACE : OF_CLUSTER).get(name);
   signal.throwIfAborted();
   if (!view) {
@@ -102,12 +108,14 @@ const trouble = error => [
 
 async function start() {
   document.body.append(root, NOTICES);
-  const problem = SETTINGS.provider && (await finishLogin(SETTINGS.provider).catch(messageOf));
+  const problem = SETTINGS.provider && (await finishLogin().catch(messageOf));
   watchSession(reason => {
-    NOTICES.replaceChildren();
+    closeNotices();
+    forgetJobs();
     show(reason);
   });
   addEventListener('hashchange', () => show());
+  followJobs();
   await show(problem || undefined);
 }
 

@@ -8,10 +8,12 @@ const RING = 'M12 3a9 9 0 1 0 0 18a9 9 0 0 0 0-18';
 const PATHS = {
   weir: 'M2 6h7c5 0 3 8 8 8h5M2 12h4c5 0 3 8 8 8h8',
   overview: 'M3 12h4l3-8 4 16 3-8h4',
+  activity: 'M5 20v-8M12 20V4M19 20V9',
   bucket: 'M4 6c0-4 16-4 16 0s-16 4-16 0l2 13c.5 3 11.5 3 12 0l2-13',
   cloud: 'M7 19a5 5 0 0 1-.6-10 6 6 0 0 1 11.6 1 4.5 4.5 0 0 1-.5 9z',
   jobs: `${RING}M12 7v5l3 2`,
   user: 'M12 4a4 4 0 1 0 0 8a4 4 0 0 0 0-8M4 21c0-8 16-8 16 0',
+  key: 'M8 12a4 4 0 1 0 0 8a4 4 0 0 0 0-8M11 13l9-9M17 7l3 3',
   host: 'M4 4h16v7H4zM4 13h16v7H4zM8 7.5h.01M8 16.5h.01',
   folder: 'M3 5h6l2 3h10v11H3z',
   file: 'M6 3h8l5 5v13H6zM14 3v5h5',

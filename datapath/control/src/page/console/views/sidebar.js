@@ -1,6 +1,7 @@
 // The navigation, with the views that the caller may open.
 
-import { forgetSession, session } from '../api/session.js';
+import { logOutAt } from '../api/openid.js';
+import { SETTINGS, forgetSession, session } from '../api/session.js';
 import { h } from '../ui/dom.js';
 import { icon } from '../ui/icons.js';
 import { hrefOf } from '../ui/routes.js';
@@ -8,8 +9,10 @@ import { button, nameText } from '../ui/widgets.js';
 
 const SECTIONS = [
   { view: 'overview', title: 'Overview', symbol: 'overview', right: 'show_cluster' },
+  { view: 'activity', title: 'Activity', symbol: 'activity', right: 'show_cluster' },
   { view: 'buckets', title: 'Buckets', symbol: 'bucket' },
   { view: 'jobs', title: 'Jobs', symbol: 'jobs' },
+  { view: 'keys', title: 'My keys', symbol: 'key', right: 'own_keys' },
   { view: 'users', title: 'Users', symbol: 'user', right: 'administer' },
 ];
 
@@ -21,19 +24,23 @@ export const brand = () => h('div', { class: 'brand' }, icon('weir'), 'Weir');
  * @param {boolean} isLink Whether a signed link opened the view.
  */
 export function sidebar(caller, current, isLink) {
-  const open = SECTIONS.filter(({ right }) => (right ? caller.may.includes(right) : !isLink));
+  const open = SECTIONS.filter(({ view, right }) => (isLink ? view === 'overview' : !right || caller.may.includes(right)));
   const links = open.map(({ view, title, symbol }) =>
     h('a', { href: hrefOf(view), 'aria-current': view === current && 'page' }, icon(symbol), title),
   );
-  const logOut = () => {
+  const logOut = async () => {
+    const provider = session()?.isOfProvider && SETTINGS.provider;
     history.replaceState(null, '', '/');
     forgetSession();
+    if (provider) await logOutAt(provider);
   };
   const account = isLink
     ? h('a', { href: '/' }, 'Log in')
     : session()
       ? [h('span', {}, nameText(caller.name)), button('Log out', logOut, { kind: 'quiet', icon: 'leave' })]
-      : h('span', {}, 'No login needed');
+      : SETTINGS.has_login
+        ? h('a', { href: hrefOf('login') }, 'Log in')
+        : h('span', {}, 'No login needed');
   return h(
     'header',
     { class: 'sidebar' },

@@ -1,0 +1,81 @@
+//! The totals of the last minute.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use weir_ais::activity::{Recent, Wait};
+use weir_cluster::ClusterView;
+use weir_types::limits::USAGE_WINDOW_SECONDS_MAX;
+use weir_types::usage::{Totals, Usage, Waited};
+use weir_work::Records;
+
+use super::table::{self, GATHERED_ROWS_MAX};
+use super::{Question, round};
+use crate::core::ControlCore;
+
+/// Fewest rows of each table that a process may send, however large the cluster is.
+const PROCESS_ROWS_MIN: usize = 32;
+/// Most origins, disks or peers in a report.
+const WAITS_MAX: usize = 100;
+
+/// A report, and the further facts from which its problems follow.
+#[derive(Default, Debug)]
+pub(crate) struct Gathered {
+    pub(crate) report: Recent,
+    /// All throttled users. The one with the most refused requests comes first.
+    pub(crate) throttled: Vec<(String, Totals)>,
+    /// Why hosts cannot save their daily totals.
+    pub(crate) save_errors: BTreeMap<String, String>,
+}
+
+pub(super) fn of_process(records: &dyn Records, rows: usize) -> Usage {
+    let usage = records.usage(Some(Duration::from_secs(USAGE_WINDOW_SECONDS_MAX)));
+    let [users, buckets, clients] =
+        [usage.users, usage.buckets, usage.clients].map(|all| table::shortened(all, rows));
+    let mut peers = Vec::new();
+    add_slowest(&mut peers, "", usage.peers, rows);
+    let peers = peers.into_iter().map(|wait| (wait.name, wait.waited)).collect();
+    Usage { users, buckets, clients, peers, ..usage }
+}
+
+/// The totals of all processes, with this many rows in each table.
+pub(crate) async fn recent(core: &ControlCore, view: &ClusterView, rows: usize) -> Gathered {
+    let nodes = round::processes(view, |_| true);
+    let question = Question::Recent { rows: (GATHERED_ROWS_MAX / nodes.len().max(1)).max(PROCESS_ROWS_MIN) };
+    let (mut report, mut sum, mut save_errors) = (Recent::default(), Usage::default(), BTreeMap::new());
+    report.missing = round::ask(core, round::to_each(nodes, &question), |node, usage: Usage| {
+        let host = node.host();
+        report.millis = report.millis.max(usage.millis);
+        add_slowest(&mut report.origins, host, origin_waits(&usage), rows);
+        add_slowest(&mut report.disks, host, usage.disks, rows);
+        add_slowest(&mut report.peers, host, usage.peers, rows);
+        table::merge(&mut sum.users, usage.users);
+        table::merge(&mut sum.buckets, usage.buckets);
+        table::merge(&mut sum.clients, usage.clients);
+        save_errors.extend(usage.save_error.map(|error| (host.to_owned(), error)));
+    })
+    .await;
+    let throttled = sum.users.iter().filter(|(_, totals)| totals.throttled > 0);
+    let mut throttled = Vec::from_iter(throttled.map(|(user, totals)| (user.clone(), *totals)));
+    throttled.sort_by_key(|(_, totals)| Reverse(totals.throttled));
+    [report.users, report.buckets, report.clients] =
+        [sum.users, sum.buckets, sum.clients].map(|all| table::busiest(all, rows));
+    Gathered { report, throttled, save_errors }
+}
+
+/// Several misses may wait for one request to the origin.
+fn origin_waits(usage: &Usage) -> BTreeMap<String, Waited> {
+    let waited =
+        |of: &Totals| Waited { requests: of.origin_requests.max(of.misses), micros: of.origin_micros };
+    usage.buckets.iter().map(|(bucket, totals)| (bucket.clone(), waited(totals))).collect()
+}
+
+/// Adds a host's waits to a list of the `rows` longest ones.
+fn add_slowest(slowest: &mut Vec<Wait>, host: &str, waits: BTreeMap<String, Waited>, rows: usize) {
+    for (name, waited) in waits.into_iter().filter(|(_, waited)| waited.requests > 0 && waited.micros > 0) {
+        let wait = Wait { name, host: host.into(), waited };
+        slowest.insert(slowest.partition_point(|other| other.mean_micros() >= wait.mean_micros()), wait);
+        slowest.truncate(rows.min(WAITS_MAX));
+    }
+}
