@@ -98,6 +98,49 @@ def test_a_returning_owner_completes_no_upload_with_an_outdated_part(tmp_path):
         uploads["healthy"].get()
 
 
+def test_an_upload_ends_with_its_last_current_replica(tmp_path):
+    with site(tmp_path) as at:
+        gateway, owner, holder = at.start_weir([{"role": "both"}, {"role": "target"}, {"role": "target"}])
+        begun = (Upload(gateway.s3(), "protected", owner.owned_key("protected", f"{number}-")) for number in range(99))
+        shared = (upload for upload in begun if any(holder.disk.path.rglob(upload.named["UploadId"])))
+        early, late = next(shared), next(shared)
+        with owner.killed():
+            for upload in early, late:
+                upload.send(1, b"new")
+            holder.kill()
+            until("both are offline", lambda: gateway.ask("GET", "/v1/daemon?what=smap").body.count(b"silent_since") == 2)
+            gateway.weir("cluster", "remove", "--lost", holder.address)
+
+        def complete(upload):
+            path = "/v1/objects/protected/{Key}?provider=ais&uploadId={UploadId}".format(**upload.named)
+            return ask_owner(at, gateway, "POST", path, b'{"action": "mpt-complete", "value": [{"part-number": 1}]}').status
+
+        until("the upload has ended", lambda: complete(early) == 404)
+        owner.ready()
+        until("the sync has ended", lambda: gateway.metric("weir_replicas_settled") == 1, 120)
+        assert complete(late) == 404 and "in-sync replicas are lost" in owner.log() + gateway.log()
+
+
+def test_the_damaged_record_of_an_upload_is_repaired(tmp_path):
+    with site(tmp_path) as at:
+        leader, via, owner = at.start_weir()
+        asked, synced, replica, both = (Upload(via.s3(), "protected", owner.owned_key("protected", f"{number}-")) for number in range(4))
+        for hosts, uploads in ([owner], [asked, synced, both]), ([leader, via], [replica, both]):
+            for upload in uploads:
+                os.setxattr(directory(hosts, upload) / "upload", "user.weir", b"junk")
+        asked.finish()
+        replica.finish()
+        with pytest.raises(ClientError, match="InternalError"):
+            both.complete()
+        both.s3.abort_multipart_upload(**both.named)
+        leader.weir("bucket", "props", "set", "ais://protected", "ec.parity_slices=2")
+        until("the sync has ended", lambda: via.metric("weir_replicas_settled") == 1, 120)
+        assert (copies(at, synced), copies(at, both)) == (3, 0) and "upload {UploadId} is damaged".format(**synced.named) in owner.log()
+        synced.finish()
+        for upload in asked, synced, replica:
+            upload.get()
+
+
 def test_a_sync_aborts_an_unreplicated_upload_that_cannot_move(tmp_path):
     with site(tmp_path) as at:
         leader, via, owner = at.start_weir()

@@ -282,6 +282,10 @@ fn found<T>(looked: Result<T, StoreError>) -> Result<Option<T>, StoreError> {
     match looked {
         Ok(found) => Ok(Some(found)),
         Err(StoreError::NoSuchUpload { .. }) => Ok(None),
+        Err(damage @ StoreError::Record { .. }) => {
+            tracing::error!("skipping a damaged upload in a move between disks: {damage}");
+            Ok(None)
+        }
         Err(error) => Err(error),
     }
 }

@@ -86,6 +86,12 @@ impl<D: Disk> Volume<D> {
         self.upload_in(&dir, id).await?.filter(|upload| upload.name == *name).ok_or_else(absent)
     }
 
+    /// The map version under which this node began an upload. `None` if the upload was copied here.
+    pub fn upload_map_version(&self, UploadInfo { id, record, .. }: &UploadInfo) -> Option<u64> {
+        (self.mountpath.upload_id(record.commit, is_replicated_upload(id)) == *id)
+            .then_some(record.commit.map_version)
+    }
+
     /// The upload with this ID, for any object name.
     pub(crate) async fn upload_of_any(
         &self,
@@ -95,22 +101,26 @@ impl<D: Disk> Volume<D> {
         self.upload_in(&BucketDirs::of(bucket)?.uploads.join(id)?, id).await
     }
 
-    /// An upload with a damaged record counts as absent. It can never complete, and an error would hide all other uploads.
+    /// Fails with [`StoreError::Record`] if the upload's record is damaged.
     async fn upload_in(&self, dir: &DiskPath, id: &str) -> Result<Option<UploadInfo>, StoreError> {
         let Look::Here(located) = self.locate_at(dir.join(UPLOAD_FILE)?, Access::Buffered).await? else {
             return Ok(None);
         };
-        let Some(Ok(record)) = located.record else { return Ok(None) };
+        let damaged = |error| StoreError::Record { path: located.path.to_string(), error };
+        let Some(record) = located.record.transpose().map_err(damaged)? else { return Ok(None) };
         Ok(record.name.clone().map(|name| UploadInfo { id: id.to_owned(), name, record }))
     }
 
-    /// All uploads of a bucket on this mountpath, sorted by name and then ID.
+    /// All uploads of a bucket on this mountpath, sorted by name and then ID. One with a damaged record has no name to list.
     pub async fn uploads(&self, bucket: &Bucket) -> Result<Vec<UploadInfo>, StoreError> {
         let dirs = BucketDirs::of(bucket)?;
         let mut out = Vec::new();
         for id in dirs_in(&self.disk, &dirs.uploads).await? {
             let Ok(id) = String::from_utf8(id) else { continue };
-            out.extend(self.upload_in(&dirs.uploads.join(&id)?, &id).await?);
+            match self.upload_in(&dirs.uploads.join(&id)?, &id).await {
+                Err(StoreError::Record { .. }) => {}
+                found => out.extend(found?),
+            }
         }
         out.sort_by(|a, b| (&a.name, &a.id).cmp(&(&b.name, &b.id)));
         Ok(out)

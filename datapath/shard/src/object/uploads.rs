@@ -5,7 +5,7 @@ use std::sync::Arc;
 use weir_auth::Grant;
 use weir_cluster::hrw;
 use weir_disks::{RingDisk, RingFile};
-use weir_replicas::uploads::{Piece, wants_replicas};
+use weir_replicas::uploads::{Piece, has_replicas, wants_replicas};
 use weir_s3::flexible::{ChecksumType, FlexibleKind};
 use weir_store::{
     Attrs, Change, Etag, Outcome, PartChoice, PartInfo, Prepared, Record, StoreError, Terms, UploadInfo,
@@ -125,13 +125,20 @@ pub(crate) fn if_open<T>(result: Result<T, Failure>) -> Result<Option<T>, Failur
 /// request about an upload starts with this call.
 pub async fn info(shard: &Shard, place: &Place, id: &str) -> Result<UploadInfo, Failure> {
     moves::own_upload(shard, place, id).await?;
-    place.or_failover(here(shard, place, id).await).await
+    let found = match has_replicas(&place.view, place.named(), id) {
+        true => Box::pin(replicas::current(shard, place, id)).await,
+        false => here(shard, place, id).await,
+    };
+    place.or_failover(found).await
 }
 
 /// The metadata of an upload that is on this target.
 pub(crate) async fn here(shard: &Shard, place: &Place, id: &str) -> Result<UploadInfo, Failure> {
     let place = place.again(shard, Some(id)).await?;
     let found = place.volume().upload(&place.bucket, &place.name, id).await;
+    if let Err(damage @ StoreError::Record { .. }) = &found {
+        tracing::error!(bucket = %place.bucket, name = %place.name, "upload {id} is damaged: {damage}");
+    }
     if found.is_err() && is_replicated_upload(id) {
         // The upload may have been on a disk that has just failed.
         shard.shared.walker.state().replicas.refuse_after_loss()?;

@@ -31,7 +31,9 @@ pub(super) async fn serve(
     match (request.head.method, part) {
         (Method::Get, None) => {
             let upload = match uploads::here(shard, place, id).await {
-                Err(Failure::Store(StoreError::NoSuchUpload { .. })) if !request.asker_is_behind() => {
+                Err(Failure::Store(StoreError::NoSuchUpload { .. } | StoreError::Record { .. }))
+                    if !request.asker_is_behind() =>
+                {
                     return Ok(request.answer(conn, Op::Control, Answer::new(404)).await?);
                 }
                 found => found?,

@@ -45,11 +45,12 @@ impl<D: Disk> Committer<D> {
             UploadId::Adopted(id) => {
                 let absent = || StoreError::NoSuchUpload { id: id.clone() };
                 CommitId::parse(id.as_bytes()).ok_or_else(absent)?;
-                let there = self.volume.upload_of_any(&bucket, id).await?;
-                if there.as_ref().is_some_and(|there| there.name != name) {
-                    return Err(absent());
+                match self.volume.upload_of_any(&bucket, id).await {
+                    Ok(Some(there)) if there.name != name => return Err(absent()),
+                    // The new record repairs the upload.
+                    Err(StoreError::Record { .. }) => false,
+                    there => there?.is_none(),
                 }
-                there.is_none()
             }
         };
         let durability = if durable { Durability::Durable } else { Durability::Relaxed };
@@ -129,7 +130,11 @@ impl<D: Disk> Committer<D> {
         upload: &str,
         durable: bool,
     ) -> Planned<D::File> {
-        let uploader = Uploader::of(&self.volume.upload(&bucket, &name, upload).await?.record.custom);
+        let uploader = match self.volume.upload(&bucket, &name, upload).await {
+            // Its parts must go too, or a repair would bring them back.
+            Err(StoreError::Record { .. }) => Uploader::default(),
+            found => Uploader::of(&found?.record.custom),
+        };
         let path = BucketDirs::of(&bucket)?.uploads.join(upload)?;
         let mut step = Step::new(bucket, Some(name), Action::Tree { path });
         step.durable = durable;

@@ -241,6 +241,11 @@ fn an_upload_keeps_its_id_at_another_node() {
         node.one(change)
     };
     adopt(&mut there, "o").unwrap();
+    let began_at = |node: &Node| {
+        let upload = block_on(node.volume().upload(&bucket("b"), &name("o"), &ids[0])).unwrap();
+        node.volume().upload_map_version(&upload).is_some()
+    };
+    assert!(began_at(&here) && !began_at(&there));
     there.put_part("b", "o", &ids[0], 1, b"part").unwrap();
     there.complete("b", "o", &ids[0], &[1]).unwrap();
     assert_eq!(there.content("b", "o").as_deref(), Some(&b"part"[..]));

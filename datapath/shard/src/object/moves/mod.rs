@@ -20,7 +20,7 @@ use crate::peers::Taking;
 use crate::shard::Shard;
 use crate::task::Task;
 
-pub(crate) use uploads::own as own_upload;
+pub(crate) use uploads::{own as own_upload, repair as repair_upload};
 
 /// Takes an object, or its upload with this ID, from the targets that may still hold it. This target must own the name.
 /// The result is the object's size in bytes, if this target took it. A replicated upload is synced instead, on any target.

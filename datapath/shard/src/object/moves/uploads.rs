@@ -13,7 +13,7 @@
 use weir_cluster::hrw;
 use weir_disks::relocate;
 use weir_replicas::uploads::has_replicas;
-use weir_store::{Change, StoreError, UploadInfo};
+use weir_store::{Change, Record, StoreError, UploadInfo};
 
 use super::own_grant;
 use crate::fail::Failure;
@@ -62,9 +62,7 @@ async fn take(shard: &Shard, place: &Place, from: &Taking<'_>, id: &str) -> Resu
     let record = fetched.record().clone();
     fetched.close();
     if uploads::if_open(uploads::here(shard, place, id).await)?.is_none() {
-        let (bucket, name, upload) = (place.bucket.clone(), place.name.clone(), id.to_owned());
-        let attrs = relocate::attrs_of(&UploadInfo { id: upload.clone(), name: name.clone(), record });
-        place.take_in(shard, Change::AdoptUpload { bucket, name, upload, attrs }).await?;
+        adopt(shard, place, id, record).await?;
     }
     let have = uploads::parts(shard, place, id).await?;
     for number in numbers.into_iter().filter_map(|number| u32::try_from(number).ok()) {
@@ -73,6 +71,28 @@ async fn take(shard: &Shard, place: &Place, from: &Taking<'_>, id: &str) -> Resu
         }
     }
     from.release_upload(id).await
+}
+
+/// Replaces the damaged record of a replicated upload with that of an in-sync replica. Returns whether any has it.
+pub(crate) async fn repair(shard: &Shard, place: &Place, id: &str) -> Result<bool, Failure> {
+    let (Place { view, bucket, name, .. }, grant) = (place, own_grant(&place.bucket));
+    let witnesses = view.witnessed(bucket, name.as_str(), place.digest()).map(|key| key.witnesses());
+    for there in witnesses.into_iter().flatten().map(|id| place.at(id)).filter(|there| !there.is_this_node())
+    {
+        let from = Taking { shard, grant: &grant, there: &there, name };
+        let Some((fetched, _)) = from.take_upload(UploadPiece { id, part: None }).await? else { continue };
+        let record = fetched.record().clone();
+        fetched.close();
+        return adopt(shard, place, id, record).await.map(|()| true);
+    }
+    Ok(false)
+}
+
+async fn adopt(shard: &Shard, place: &Place, id: &str, record: Record) -> Result<(), Failure> {
+    let (bucket, name, upload) = (place.bucket.clone(), place.name.clone(), id.to_owned());
+    let attrs = relocate::attrs_of(&UploadInfo { id: upload.clone(), name: name.clone(), record });
+    place.take_in(shard, Change::AdoptUpload { bucket, name, upload, attrs }).await?;
+    Ok(())
 }
 
 async fn fetch_part(

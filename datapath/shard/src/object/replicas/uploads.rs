@@ -4,12 +4,12 @@ use weir_cluster::hrw;
 use weir_disks::ThisTarget;
 use weir_replicas::uploads::{self as protocol, Piece};
 use weir_replicas::{Arrival, Verdict};
-use weir_store::{Change, CommitId, DiskErrorKind, StoreError, is_replicated_upload};
+use weir_store::{Change, CommitId, DiskErrorKind, StoreError, UploadInfo, is_replicated_upload};
 
 use super::put_stored;
 use crate::fail::Failure;
 use crate::object::place::Place;
-use crate::object::uploads;
+use crate::object::{moves, uploads};
 use crate::peers::{Replica, Sending, UploadPiece};
 use crate::shard::Shard;
 
@@ -37,6 +37,24 @@ pub(crate) async fn remove_completed(shard: &Shard, place: &Place, id: &str) {
     }
 }
 
+/// A replicated upload at its owner. Repairs a damaged record, and aborts an upload that may have outdated parts.
+pub(crate) async fn current(shard: &Shard, place: &Place, id: &str) -> Result<UploadInfo, Failure> {
+    let Place { view, bucket, name, .. } = place;
+    let mut found = uploads::here(shard, place, id).await;
+    if found.as_ref().is_err_and(is_damage) && Box::pin(moves::repair_upload(shard, place, id)).await? {
+        found = uploads::here(shard, place, id).await;
+    }
+    let upload = found?;
+    // Under one map, no other target can have taken a part.
+    let is_new = || place.volume().upload_map_version(&upload) >= Some(view.smap.version);
+    if view.witnessed(bucket, name.as_str(), place.digest()).is_some_and(|key| key.is_unsure()) && !is_new() {
+        tracing::error!(%bucket, %name, "aborting upload {id}: all its in-sync replicas are lost");
+        Box::pin(uploads::abort(shard, place, id.to_owned())).await?;
+        return Err(StoreError::NoSuchUpload { id: id.to_owned() }.into());
+    }
+    Ok(upload)
+}
+
 /// This target's work for one upload in a sync. The owner updates the replicas, and a target outside the replica set
 /// removes its copy.
 pub(crate) async fn sync(shard: &Shard, place: &Place, id: &str) -> Result<(), Failure> {
@@ -47,10 +65,22 @@ pub(crate) async fn sync(shard: &Shard, place: &Place, id: &str) -> Result<(), F
     let state = &shard.shared.walker.state().replicas;
     let _lock = state.locks.lock(hrw::digest(id.as_bytes())).await;
     let plan = shard.view().bmd.replicas().ok_or(StoreError::NotOwner)?.plan;
-    if uploads::if_open(uploads::here(shard, place, id).await)?.is_none() {
+    match update_replicas(shard, place, id, plan).await {
+        Err(damage) if is_damage(&damage) => {
+            tracing::error!(bucket = %place.bucket, name = %place.name, "aborting the damaged upload {id}: {damage}");
+            uploads::if_open(uploads::abort(shard, place, id.to_owned()).await).map(drop)
+        }
+        done => done,
+    }
+}
+
+async fn update_replicas(shard: &Shard, place: &Place, id: &str, plan: u64) -> Result<(), Failure> {
+    let synced = &shard.shared.walker.state().replicas.synced_uploads;
+    if uploads::if_open(current(shard, place, id).await)?.is_none() {
+        tracing::info!(bucket = %place.bucket, name = %place.name, "upload {id} is not open at its owner: removing its replicas");
         return replicate(shard, place, id, Piece::Record).await;
     }
-    if state.synced_uploads.contains(plan, id) {
+    if synced.contains(plan, id) {
         return Ok(());
     }
     replicate(shard, place, id, Piece::Reset).await?;
@@ -59,16 +89,10 @@ pub(crate) async fn sync(shard: &Shard, place: &Place, id: &str) -> Result<(), F
         // A part also lacks its sidecar if a client has just replaced it.
         sent = send_missing(shard, place, id).await;
     }
-    match sent {
-        Err(damage) if is_damage(&damage) => {
-            tracing::error!(bucket = %place.bucket, name = %place.name, "aborting the damaged upload {id}: {damage}");
-            uploads::if_open(uploads::abort(shard, place, id.to_owned()).await).map(drop)
-        }
-        sent => sent.map(|()| state.synced_uploads.insert(plan, id)),
-    }
+    sent.map(|()| synced.insert(plan, id))
 }
 
-/// Whether a part on this target is damaged, or lacks its sidecar.
+/// Whether a file of an upload on this target is damaged, or lacks its sidecar.
 fn is_damage(failure: &Failure) -> bool {
     match failure {
         Failure::Store(StoreError::Disk(error)) => error.kind == DiskErrorKind::NotFound,

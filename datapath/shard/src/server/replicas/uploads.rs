@@ -49,8 +49,13 @@ pub(super) async fn make(
         }
         _ => return Ok(400),
     };
-    let done =
-        uploads::if_open(place.change_for_owner(shard, change, &arrival).await.map_err(Failure::from))?;
+    let done = match place.change_for_owner(shard, change, &arrival).await.map_err(Failure::from) {
+        Err(Failure::Store(damage @ StoreError::Record { .. })) if part.is_some() => {
+            tracing::error!("upload {id} is damaged, so its owner will send the record again: {damage}");
+            None
+        }
+        done => uploads::if_open(done)?,
+    };
     // The sync of a newer plan may have missed this change, so the sender must not acknowledge it.
     if shard.view().bmd.replicas().is_none_or(|replicas| replicas.plan != plan) {
         return Err(StoreError::NotOwner.into());
