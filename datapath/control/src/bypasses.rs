@@ -1,16 +1,20 @@
 //! Carries a stand-in's report to the owner's control port, because its data port may be blocked (decision 101).
 
 use std::io::ErrorKind;
+use std::pin::pin;
 
+use futures_util::future::{Either, select};
 use tokio::net::TcpStream;
 use weir_agreement::{ControlError, PeerCall, runtime};
 use weir_cluster::NodeId;
 use weir_cluster::failover::OWNER_SILENCE_MAX;
 use weir_jobs::Links;
 
+use crate::contact::is_cut_off_after;
 use crate::core::ControlCore;
 
 /// Returns whether the owner has the report. If not, its process has ended, or it was silent for [`OWNER_SILENCE_MAX`].
+/// Fails if this process is the one that is cut off, because the silent owner may then be serving its cache.
 pub(crate) async fn report(
     core: &ControlCore,
     owner: &NodeId,
@@ -28,5 +32,11 @@ pub(crate) async fn report(
         }
         true
     };
-    Ok(runtime::timeout(OWNER_SILENCE_MAX, attempts).await.unwrap_or(false))
+    match select(pin!(attempts), pin!(is_cut_off_after(core, &view, OWNER_SILENCE_MAX))).await {
+        Either::Left((is_delivered, _)) => Ok(is_delivered),
+        Either::Right((false, _)) => Ok(false),
+        Either::Right((true, _)) => {
+            Err(ControlError::NoAgreement("this node cannot reach the leader".into()))
+        }
+    }
 }

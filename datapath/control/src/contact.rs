@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 use weir_agreement::runtime;
@@ -146,6 +146,15 @@ async fn ask_for_promise(core: &ControlCore, view: &ClusterView, node: &Node, re
     if let Ok(Some(true)) = runtime::timeout(PROMISE_WAIT_MAX, answer).await {
         view.note_promise(&node.id, asked);
     }
+}
+
+/// Waits for this time, and returns whether another node then has a lease while this process has none.
+pub(crate) async fn is_cut_off_after(core: &ControlCore, view: &ClusterView, time: Duration) -> bool {
+    runtime::sleep(time.saturating_sub(ANSWER_MAX)).await;
+    let answers = join_all(some_others(view).into_iter().map(|node| status(core, node)));
+    let (answers, ()) = join(answers, runtime::sleep(ANSWER_MAX)).await;
+    !core.raft.lease().holds(Instant::now())
+        && answers.iter().flatten().any(|status| has_lease(status) == Some(true))
 }
 
 fn some_others(view: &ClusterView) -> Vec<&Node> {

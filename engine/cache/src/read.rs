@@ -123,7 +123,11 @@ pub fn judge(cache: &Cache, name: Name<'_>, demand: Demand, copy: &Record) -> Re
         need.unasked = came;
     }
     let age = if let Age::Max(age) = rule.age { Some(age) } else { None };
-    let term = if age.is_some() || rule.has_other_owners { cache.term_began(name).min(came) } else { 0 };
+    let term = match rule.age {
+        Age::Immutable if !rule.has_other_owners => 0,
+        Age::Unlimited if !rule.has_other_owners => cache.lease_began(name).min(came),
+        _ => cache.term_began(name).min(came),
+    };
     if rule.has_other_owners {
         need.in_outage = need.in_outage.max(term);
     }

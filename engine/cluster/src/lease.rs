@@ -69,6 +69,13 @@ impl Lease {
         self.0.resumed.load(Ordering::Acquire)
     }
 
+    /// When the lease was last granted after a time without one. `None` if it never ends, or was never granted.
+    pub fn resumed_at(&self) -> Option<Instant> {
+        Some(self.resumed())
+            .filter(|nanos| *nanos > 0)
+            .map(|nanos| self.0.begin + Duration::from_nanos(nanos))
+    }
+
     /// Extends the lease to `until` at the time `now`, unless it lasts longer already.
     pub fn extend(&self, now: Instant, until: Instant) {
         if !self.holds(now) {

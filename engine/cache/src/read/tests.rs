@@ -60,6 +60,20 @@ fn an_owner_without_a_lease_serves_no_copy_without_the_origin() {
 }
 
 #[test]
+fn a_returning_owner_revalidates_mutable_copies_without_waiting_for_reports() {
+    for ttl in [None, Some(Duration::from_secs(60)), Some(weir_cluster::IMMUTABLE)] {
+        let (mut rig, now) = (Rig::new(), crate::testing::now);
+        Arc::make_mut(&mut rig.view.cache).set_default_max_age(ttl);
+        rig.lease = weir_cluster::Lease::none(now());
+        let copy = fresh_copy(&rig);
+        rig.lease.extend(now(), now() + Duration::from_secs(9));
+        pass(0.1);
+        assert_eq!(proof(&rig, 0, &copy).is_some(), ttl == Some(weir_cluster::IMMUTABLE));
+        assert!(proof(&rig, 0, &fresh_copy(&rig)).is_some());
+    }
+}
+
+#[test]
 fn a_local_error_is_no_outage_of_the_origin() {
     for (error, expected) in [(FlightError::NoSpace, false), (FlightError::Origin("cut".into()), true)] {
         let rig = Rig::new();
