@@ -3,7 +3,7 @@
 import contextlib
 
 import pytest
-from faults import CONTROL, OUTSIDE, site
+from faults import CONTROL, DATA, OUTSIDE, PUBLIC, site
 from harness.losses import until
 
 pytestmark = [pytest.mark.root, pytest.mark.big]
@@ -15,6 +15,18 @@ def isolated(host):
 
 def probes(host):
     return [host.ask("GET", f"/v1/health?{query}=true").status for query in ("in_service", "serving", "prr")]
+
+
+def stored(owner):
+    """The path of a new unprotected object of this host."""
+    path = f"/s3/plain/{owner.owned_key('plain')}"
+    assert owner.ask("PUT", path, b"old").status == 200
+    return path
+
+
+def remove(healthy, lost):
+    until("it is offline", lambda: healthy.ask("GET", "/v1/daemon?what=smap").body.count(b"silent_since") == 2)
+    healthy.weir("cluster", "remove", "--lost", lost.address)
 
 
 @pytest.mark.parametrize("place", [0, 2], ids=["leader", "follower"])
@@ -38,12 +50,12 @@ def test_an_isolated_host_serves_no_key_that_has_failed_over(tmp_path, place):
             assert [healthy.ask("DELETE", path).status for path in deleted] == [204] * 2
             assert [faulty.ask(method, path).status for method in ("GET", "HEAD") for path in replaced + deleted + created] == [503] * 12
             assert [faulty.ask("GET", path).status for path in ("/s3/protected", "/s3/remote?prefix=back/")] == [503] * 2
-            assert [faulty.ask("GET", path).body for path in unmoved] == [b"old"] * 2
+            assert (faulty.ask("GET", unmoved[0]).status, faulty.ask("GET", unmoved[1]).body) == (503, b"old")
             until("it is unready", lambda: probes(faulty) == [503] * 3)
         assert [faulty.ready().ask("GET", path).body for path in replaced + created] == [b"new"] * 4
 
 
-def test_a_removed_host_serves_no_outdated_remote_object(tmp_path):
+def test_a_removed_host_serves_no_outdated_object(tmp_path):
     with site(tmp_path) as at:
         healthy, _, faulty = at.start_weir()
         healthy.weir("cache", "set", "s3://remote/fixed", "--immutable")
@@ -56,14 +68,62 @@ def test_a_removed_host_serves_no_outdated_remote_object(tmp_path):
 
         for path in paths:
             assert healthy.ask("PUT", path, b"old").status == 200 and read(path) == {b"old"}
+        local = stored(faulty)
         with isolated(faulty):
-            until("it is offline", lambda: healthy.ask("GET", "/v1/daemon?what=smap").body.count(b"silent_since") == 2)
-            healthy.weir("cluster", "remove", "--lost", faulty.address)
+            with pytest.raises(AssertionError, match="stop it first"):
+                remove(healthy, faulty)
+            with faulty.blocked(PUBLIC):
+                remove(healthy, faulty)
+            assert [faulty.ask(method, local).status for method in ("GET", "HEAD")] == [503] * 2
             for path in paths[:2]:
                 until("the key has moved", lambda path=path: healthy.ask("PUT", path, b"new").status == 200)
                 assert read(path) == {b"new"}
             assert healthy.ask("DELETE", paths[2]).status == 204
             assert [faulty.ask(method, paths[2]).status for method in ("HEAD", "GET")] == [404] * 2
+
+
+def test_a_host_that_was_removed_while_frozen_serves_no_local_object(tmp_path):
+    with site(tmp_path) as at:
+        healthy, _, faulty = at.start_weir()
+        path = stored(faulty)
+        with faulty.frozen():
+            remove(healthy, faulty)
+            until("the key has moved", lambda: healthy.ask("PUT", path, b"new").status == 200)
+
+        def is_unready():
+            answer = faulty.ask("GET", path)
+            assert answer.status == 503 or answer.body == b"new"
+            return probes(faulty) == [503] * 3
+
+        until("it is unready", is_unready)
+
+
+@pytest.mark.parametrize("fault", ["killed", "frozen"])
+def test_the_last_process_alive_serves_its_local_objects(tmp_path, fault):
+    with site(tmp_path) as at:
+        first, second, last = at.start_weir()
+        path = stored(last)
+
+        def is_past_all_waits():
+            answer = last.ask("GET", path)
+            assert answer.body == b"old"
+            return int(answer.header("weir-stale", "0")) > 16_000
+
+        with getattr(first, fault)(), getattr(second, fault)():
+            until("the lease has ended long ago", is_past_all_waits)
+
+
+def test_a_stand_in_that_knows_it_is_cut_off_shows_no_direct_write(tmp_path):
+    with site(tmp_path) as at:
+        owner, via, _ = at.start_weir([{}, {}, {"role": "gateway"}])
+        owner.weir("cache", "default", "none")
+        key = owner.owned_key("remote")
+        at.origin.make("remote", key, 3)
+        assert len(owner.ask("GET", f"/s3/remote/{key}").body) == 3
+        at.origin.make("remote", key, 7)
+        with owner.blocked(CONTROL, DATA, source=via), via.blocked(CONTROL, DATA, source=owner):
+            first, second = (host.ask("GET", f"/s3/remote/{key}") for host in (via, owner))
+            assert second.status == 200 and (first.status == 503 or first.body == second.body)
 
 
 def test_a_holder_that_regains_the_quorum_keeps_its_promise(tmp_path):

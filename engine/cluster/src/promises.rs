@@ -20,6 +20,8 @@ const TERM: Duration = Duration::from_secs(3);
 pub(crate) struct Promises {
     made: Expiries,
     received: Expiries,
+    /// Until when this process's target counts as a member without a lease.
+    membership: Expiries,
     /// When those of this node's previous process have expired.
     inherited_until: std::sync::OnceLock<Instant>,
 }
@@ -64,6 +66,11 @@ impl ClusterView {
         self.health.promises.received.extend(target, asked);
     }
 
+    /// Records that the nodes which this target asked at this time gave it no reason to fear a forced removal.
+    pub fn note_membership(&self, asked: Instant) {
+        self.me.target.iter().for_each(|me| self.health.promises.membership.extend(me, asked));
+    }
+
     /// Whether a target whose keys have failed over may still serve them on this process's promise. This process must
     /// then change no protected key, and must not complete a sync, which could pass the keys on.
     #[inline]
@@ -78,9 +85,14 @@ impl ClusterView {
     /// Whether an owner without a lease may serve the key. A sync may have ended without its knowledge, so the key must
     /// stay here after that sync, and its future holders must have promised too.
     pub fn is_ownership_confirmed(&self, bucket: &Bucket, key: &str, now: Instant) -> bool {
-        self.witnessed(bucket, key, hrw::object_digest(bucket, key)).is_none_or(|key| {
-            key.next_owner() == self.me.target.as_ref()
-                && key.others().iter().all(|id| self.health.promises.received.holds(id, now))
-        })
+        let (Promises { received, membership, .. }, me) = (&self.health.promises, self.me.target.as_ref());
+        let is_member = me.is_some_and(|me| membership.holds(me, now));
+        match self.witnessed(bucket, key, hrw::object_digest(bucket, key)) {
+            Some(key) => {
+                is_member && key.next_owner() == me && key.others().iter().all(|id| received.holds(id, now))
+            }
+            // The origin revalidates each read of a remote key.
+            None => is_member || bucket.is_remote(),
+        }
     }
 }

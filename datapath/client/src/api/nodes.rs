@@ -55,6 +55,13 @@ impl Client {
         probed.err().is_none_or(|error| error.status().is_some_and(|status| status < 500))
     }
 
+    /// Whether the process at a URL answers this client, and has the node with this ID. Another one may have taken the address.
+    pub fn runs_at(&self, id: &str, url: &str) -> bool {
+        let Ok(node) = self.node(url) else { return false };
+        let request = about(Some(id), "snode").to(To::Only(node)).timeout(PROBE_MAX / 4);
+        self.retrying(Retry::Never).execute(&request).is_ok()
+    }
+
     /// The URLs of all nodes that this client can use, and the reason for each other one. Behind a load balancer
     /// that may be none; the one URL is then the endpoint.
     pub fn spread(&self) -> Result<(Vec<String>, Vec<String>)> {

@@ -25,7 +25,7 @@ pub enum PlaceError {
     MarkedAway,
     /// This target owns the name by its view, but it has no lease, and cannot rule out a failover.
     #[error(
-        "this target has lost contact with the quorum, and a replica may have a newer version of the object: use another node"
+        "this target has lost contact with the quorum, and another target may have a newer version of the object: use another node"
     )]
     Unconfirmed,
     /// Every target is in maintenance, or there is none.

@@ -51,12 +51,14 @@ fn an_owner_without_a_lease_needs_the_recent_word_of_all_other_witnesses() {
     let check = |copies, others: &[usize], age: u32| {
         let (mut view, now) = (view(3, copies), Instant::now());
         view.me = Arc::new(Me { gateway: None, target: Some(id(1)) });
+        view.note_membership(now);
         others.iter().for_each(|other| view.note_promise(&id(*other), now));
         let key = (0..99).map(|key| key.to_string()).find(|key| view.is_own(&bucket(), key)).unwrap();
         view.is_ownership_confirmed(&bucket(), &key, now + TICK * age)
     };
     assert!(check(1, &[], 0) && check(3, &[2, 3], 0));
     assert!(!check(2, &[], 0) && !check(3, &[2], 0) && !check(3, &[2, 3], 30));
+    assert!(!check(1, &[], 30), "it may have been removed since");
     assert_ne!(check(2, &[2], 0), check(2, &[3], 0));
 }
 
@@ -93,6 +95,7 @@ fn an_owner_without_a_lease_allows_for_a_sync_that_has_ended() {
     let served = |wanted: &[usize], promised: &[usize]| {
         let (view, now) =
             (view_at(1, |all| all.want(wanted.iter().copied().map(id).collect())), Instant::now());
+        view.note_membership(now);
         promised.iter().for_each(|other| view.note_promise(&id(*other), now));
         let own = (0..99).map(|key| key.to_string()).filter(|key| view.is_own(&bucket(), key));
         own.filter(|key| view.is_ownership_confirmed(&bucket(), key, now)).count()

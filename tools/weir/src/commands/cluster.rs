@@ -200,6 +200,9 @@ fn remove_lost(context: &Context, name: &str) -> Result<(), ToolError> {
         true => Vec::from_iter(lost_with(&all, name)?.into_iter().map(|member| member.id)),
         false => vec![name.to_owned()],
     };
+    all.iter()
+        .filter(|member| ids.contains(&member.id))
+        .try_for_each(|lost| lost.expect_stopped(&context.client))?;
     confirm_loss(context.output)?;
     for id in &ids {
         let job = context.client.act_on_node(id, NodeActionKind::RemoveUnsafe, false)?;
@@ -211,10 +214,7 @@ fn remove_lost(context: &Context, name: &str) -> Result<(), ToolError> {
 
 /// Lets a person at a terminal think again before lost nodes are given up.
 pub(crate) fn confirm_loss(output: crate::output::Output) -> Result<(), ToolError> {
-    output.note(
-        "warning: make sure that the lost host is stopped. If it is only cut off, it serves its old ais:// objects to \
-         the clients that reach it, for up to stale_seconds",
-    );
+    output.note("warning: make sure that the lost host is stopped, and not only cut off");
     let question = "If this node is a target, each ais:// bucket without ec.enabled loses the objects that it has. Remove it?";
     match output.ask(question)? {
         Some(false) => Err(ToolError::Usage("nothing was removed".into())),

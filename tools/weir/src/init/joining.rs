@@ -69,7 +69,9 @@ impl Joining {
         let silent =
             || ToolError::Usage("--replace: no gateway responds. Name one that runs with --seed".into());
         let gateway = self.gateway.as_ref().ok_or_else(silent)?;
-        Ok((gateway, cluster::lost_with(&Member::all(gateway)?, host)?))
+        let lost = cluster::lost_with(&Member::all(gateway)?, host)?;
+        lost.iter().try_for_each(|member| member.expect_stopped(gateway))?;
+        Ok((gateway, lost))
     }
 
     /// The host of the copy is a gateway too, and is likelier to run than its seeds.

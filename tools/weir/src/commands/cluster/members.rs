@@ -15,6 +15,7 @@ pub(crate) struct Member {
     pub(crate) leads: bool,
     /// The hosts of its addresses for clients and for control requests.
     hosts: [String; 2],
+    url: String,
     flags: NodeFlags,
 }
 
@@ -33,6 +34,7 @@ impl Member {
             is_away: node.silent_since.is_some(),
             leads: map.is_leader(id),
             hosts: [&node.public_net, &node.intra_control_net].map(host),
+            url: node.public_net.direct_url.clone(),
             flags: NodeFlags(node.flags),
         };
         map.tmap.iter().chain(&map.pmap).map(read).collect()
@@ -56,6 +58,14 @@ impl Member {
 
     pub(crate) fn is_cache(&self) -> bool {
         self.flags.any(NodeFlags::NON_ELECTABLE)
+    }
+
+    /// Fails if the cluster has lost the node, but clients have not.
+    pub(crate) fn expect_stopped(&self, client: &Client) -> Result<(), ToolError> {
+        if self.is_away && client.runs_at(&self.id, &self.url) {
+            return Err(ToolError::Usage(format!("{self} still responds at {}: stop it first", self.url)));
+        }
+        Ok(())
     }
 
     /// Has the cluster carry out one of AIS's actions on this node.
