@@ -108,10 +108,10 @@ impl Job {
         self.ended_ns.is_none()
     }
 
-    /// Whether the owners are the same as when the job began: the active targets of `smap` are exactly
+    /// Whether the owners are the same as when the job began: the owners by `smap` are exactly
     /// those with a part.
     pub fn has_owners_of(&self, smap: &Smap) -> bool {
-        smap.active_targets().map(|target| &target.id).eq(self.parts.keys())
+        self.order.owners(smap).into_iter().eq(self.parts.keys())
     }
 
     /// The first error of any part.

@@ -1,11 +1,13 @@
 //! The kinds of jobs, and the details of their work.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 use weir_types::Bucket;
 
 use crate::{
-    ArchiveOrder, CopyOrder, DownloadOrder, EtlOrder, NodeId, PrefetchOrder, PromoteOrder, RenameOrder,
-    SortOrder,
+    ArchiveOrder, CopyOrder, DownloadOrder, Entries, EtlOrder, NodeId, PrefetchOrder, PromoteOrder,
+    RenameOrder, Smap, SortOrder, hrw,
 };
 
 /// The work of a job. New variants and fields may only be added at the end.
@@ -214,6 +216,18 @@ impl JobOrder {
         Some(target)
     }
 
+    /// The active targets that may own the job's objects. A job on a few keys neither occupies nor awaits the others.
+    pub fn owners<'m>(&self, smap: &'m Smap) -> BTreeSet<&'m NodeId> {
+        let active = || smap.active_targets().map(|target| &target.id);
+        match (self.bucket(), self.selection()) {
+            (Some(bucket), Some(Selection::Entries(entries))) if entries.prefixes.is_empty() => {
+                let owner = |name: &String| hrw::pick_node(active(), hrw::object_digest(bucket, name));
+                entries.names.iter().filter_map(owner).collect()
+            }
+            _ => active().collect(),
+        }
+    }
+
     /// The bucket that the job reads and the one that it writes, if AIS's clients see both.
     pub fn from_and_to(&self) -> Option<(&Bucket, &Bucket)> {
         match self {
@@ -271,8 +285,19 @@ impl JobOrder {
             | Self::RenamePrefix(_)
             | Self::SyncReplicas { .. } => return,
         };
-        if let Selection::Names(names) = selection {
-            *names = Vec::new();
+        match selection {
+            Selection::Names(names) => *names = Vec::new(),
+            Selection::Entries(entries) => entries.keep_first(),
+            Selection::Template(_) | Selection::Prefix(_) => {}
+        }
+    }
+
+    /// The objects of a job that deletes, evicts or prefetches.
+    pub fn selection(&self) -> Option<&Selection> {
+        match self {
+            Self::RemoveObjects { selection, .. } | Self::DeleteAtOrigin { selection, .. } => Some(selection),
+            Self::Prefetch(order) => Some(&order.selection),
+            _ => None,
         }
     }
 
@@ -307,17 +332,19 @@ pub enum Selection {
     Template(String),
     /// All objects with this prefix.
     Prefix(String),
+    /// Objects and folders. Only for a job that deletes, evicts or prefetches, in a finalized cluster.
+    Entries(Entries),
 }
 
 impl Selection {
     /// Texts of which each selected name begins with one.
     pub fn prefixes(&self) -> impl Iterator<Item = &str> {
-        let (one, names) = match self {
-            Self::Names(names) if !names.is_empty() => (None, names.as_slice()),
-            Self::Names(_) => (Some(""), &[][..]),
-            Self::Template(text) => (text.split('{').next(), &[][..]),
-            Self::Prefix(prefix) => (Some(prefix.as_str()), &[][..]),
+        let (one, lists): (_, [&[String]; 2]) = match self {
+            Self::Names(names) => (names.is_empty().then_some(""), [names, &[]]),
+            Self::Template(text) => (text.split('{').next(), [&[], &[]]),
+            Self::Prefix(prefix) => (Some(prefix.as_str()), [&[], &[]]),
+            Self::Entries(entries) => (None, [&entries.prefixes, &entries.names]),
         };
-        one.into_iter().chain(names.iter().map(String::as_str))
+        one.into_iter().chain(lists.into_iter().flatten().map(String::as_str))
     }
 }

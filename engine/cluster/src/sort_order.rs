@@ -257,6 +257,7 @@ impl SortOrder {
                 Template::parse(text).is_some_and(|template| template.has(name) || template.has(bare))
             }
             Selection::Prefix(prefix) => name.starts_with(prefix.as_str()),
+            Selection::Entries(_) => false,
         }
     }
 

@@ -27,7 +27,10 @@ pub enum BrowseOp {
         asks_origin: bool,
     },
     /// `GET /v1/jobs`: the jobs that the caller may watch.
-    Jobs,
+    Jobs {
+        /// The IDs of jobs to include even if many others have ended after them.
+        include: Vec<String>,
+    },
 }
 
 /// Some names of a bucket.
@@ -98,7 +101,7 @@ pub(crate) fn route(level: &str, query: &Query<'_>) -> Result<BrowseOp, AisError
     let named = || bucket(&text("bucket"));
     Ok(match level {
         "caller" => BrowseOp::Caller,
-        "jobs" => BrowseOp::Jobs,
+        "jobs" => BrowseOp::Jobs { include: text("include").split_terminator(',').map(Into::into).collect() },
         "rights" => match query.text("name") {
             Some(name) => BrowseOp::Rights(named()?, Names::One(name.into_owned())),
             None => BrowseOp::Rights(named()?, Names::Below(text("prefix"))),

@@ -12,7 +12,9 @@ use crate::copy_action::{bucket_copy, objects_copy, rename, workers};
 use crate::error::Unsupported;
 use crate::json_fields::Fields;
 use crate::settings_json::assignments;
-use crate::{ActionMsg, AisError, InventoryMsg, LsoMsg, Pipeline, Presence, SummaryMsg};
+use crate::{
+    ActionMsg, AisError, InventoryMsg, LsoMsg, Pipeline, Presence, SelectionAction, SelectionMsg, SummaryMsg,
+};
 
 /// Upper limit of copies per object.
 const COPIES_MAX: u8 = 32;
@@ -81,6 +83,8 @@ pub enum BucketPost {
     Transform(Box<EtlOrder>),
     /// Download remote objects.
     Prefetch(Box<PrefetchOrder>),
+    /// Delete, evict or prefetch objects and folders.
+    Selection(SelectionMsg),
     /// Keep this many copies of each object.
     MakeCopies(u8),
     /// Set these properties of section `ec`, and bring the replicas of all objects where they belong.
@@ -114,6 +118,7 @@ impl BucketPost {
     ) -> Result<Self, AisError> {
         let msg = ActionMsg::parse(body)?;
         let outside = presence.is_some_and(|presence| !presence.in_cluster_only());
+        let selected = |action| SelectionMsg::read(action, msg.value()?, bucket).map(Self::Selection);
         Ok(match msg.action.as_str() {
             "create-bck" => Self::Create(assignments::<BucketProps>(&msg.value()?)?),
             "copy-bck" => Self::Copy(Box::new(bucket_copy(&msg.value()?, bucket, to, outside)?)),
@@ -121,6 +126,9 @@ impl BucketPost {
             "move-bck" => Self::Copy(Box::new(rename(bucket, to)?)),
             "make-n-copies" => Self::MakeCopies(copies(&msg.value()?)?),
             "prefetch-listrange" => Self::Prefetch(Box::new(prefetch(&msg.value()?, bucket)?)),
+            "delete-selection" => selected(SelectionAction::Delete)?,
+            "evict-selection" => selected(SelectionAction::Evict)?,
+            "prefetch-selection" => selected(SelectionAction::Prefetch)?,
             "ec-encode" => {
                 Self::Encode(assignments::<BucketProps>(&serde_json::json!({ "ec": msg.value()? }))?)
             }

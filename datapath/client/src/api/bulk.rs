@@ -128,6 +128,7 @@ fn selecting(name: &str, objects: &Selection, mut message: Value) -> Value {
         Selection::Names(names) => message["objnames"] = json!(names),
         Selection::Template(template) => message["template"] = json!(template),
         Selection::Prefix(prefix) => (message["template"], message["literal"]) = (json!(prefix), true.into()),
+        Selection::Entries(_) => unreachable!("{name} takes names, a template or one prefix"),
     }
     action(name, message)
 }

@@ -70,7 +70,10 @@ impl Ais<'_, '_> {
             AisOp::BucketGet(query) => {
                 query.bucket().map_or_else(as_admin, |bucket| within(&bucket, Access::LIST_OBJECTS))
             }
-            AisOp::BucketPost { bucket, .. } | AisOp::BucketPut { bucket } => within(bucket, Access::GET),
+            AisOp::BucketPost { bucket, .. } => {
+                within(bucket, Access::DELETE_OBJECT).or_else(|_| within(bucket, Access::GET))
+            }
+            AisOp::BucketPut { bucket } => within(bucket, Access::GET),
             AisOp::BucketDelete { bucket, .. } => within(bucket, Access::DELETE_OBJECT),
             AisOp::BucketPatch { bucket } => grant.require(Access::PATCH, bucket).map(drop),
             AisOp::ObjectsPost { bucket } => within(bucket, Access::PROMOTE),

@@ -45,6 +45,7 @@ impl<'n> Names<'n> {
                 let numbers = 0..template.count();
                 Source::Given(Box::new(numbers.map(move |number| template.name(number))))
             }
+            Selection::Entries(_) => return Err("expected names, a template or one prefix".into()),
             Selection::Prefix(prefix) => {
                 let delimiter = if flat { "/" } else { "" }.into();
                 let query =

@@ -39,10 +39,11 @@ pub(crate) async fn objects(share: &Share<'_>, order: &CopyOrder) {
             Some(template) => work.names(template.names()).await,
             None => share.progress.fail(format!("{text:?}: no template")),
         },
+        Selection::Entries(_) => share.progress.fail("expected names, a template or one prefix".into()),
         Selection::Prefix(prefix) => {
             let mark = share.owners_mark();
             if order.outside || order.is_latest() {
-                let names = share.listed(prefix, order.flat);
+                let names = share.listed(std::slice::from_ref(prefix), order.flat);
                 names.shared_during(work.listed(prefix, names.stretches())).await;
             } else {
                 work.stored(prefix).await;
@@ -208,7 +209,7 @@ impl Work<'_> {
             }
             // As in AIS, a missing object is an error only if the user gave its name.
             Selection::Names(_) if !goes_on => progress.omit(name.as_str(), "it does not exist"),
-            Selection::Names(_) | Selection::Template(_) => {
+            Selection::Names(_) | Selection::Template(_) | Selection::Entries(_) => {
                 progress.pass_over(name.as_str(), "it does not exist")
             }
             Selection::Prefix(_) if order.is_rename() => {

@@ -70,16 +70,11 @@ async fn pass(share: &Share<'_>, order: &PrefetchOrder, is_first: bool) {
             Some(template) => work.names(template.names()).await,
             None => share.progress.fail(format!("{text:?}: no template")),
         },
-        Selection::Prefix(prefix) => {
-            let names = share.listed(prefix, order.flat);
-            let is_wanted = |listed: &Listed| order.includes(listed.name.as_str());
-            let pages =
-                names.pages().map(|page| page.into_iter().filter(is_wanted).map(Asked::listed).collect());
-            match is_first {
-                true => names.shared_during(work.all(pages)).await,
-                // The parts repeat at different times, so each lists for itself.
-                false => work.all(pages).await,
-            }
+        Selection::Prefix(prefix) => work.below(std::slice::from_ref(prefix)).await,
+        Selection::Entries(entries) => {
+            // The listing goes first, because the other parts wait for its pages.
+            work.below(&entries.prefixes).await;
+            work.names(entries.names.iter().cloned()).await;
         }
     }
 }
@@ -139,6 +134,17 @@ impl Work<'_> {
         let asked =
             |names: Vec<ObjectName>| names.into_iter().map(|name| Asked { name, listed: None }).collect();
         self.all(self.share.named(names).map(asked)).await;
+    }
+
+    async fn below(&self, prefixes: &[String]) {
+        let names = self.share.listed(prefixes, self.order.flat);
+        let is_wanted = |listed: &Listed| self.order.includes(listed.name.as_str());
+        let pages = names.pages().map(|page| page.into_iter().filter(is_wanted).map(Asked::listed).collect());
+        match self.is_first {
+            true => names.shared_during(self.all(pages)).await,
+            // The parts repeat at different times, so each lists for itself.
+            false => self.all(pages).await,
+        }
     }
 
     /// The number of names that may be in progress. A batch ends with its slowest object, so this is twice the gate's.
@@ -232,8 +238,11 @@ impl Work<'_> {
         match outcome {
             Outcome::Done(bytes) => progress.count(bytes),
             Outcome::Missing if !self.is_first => {}
-            Outcome::Missing => match self.order.selection {
+            Outcome::Missing => match &self.order.selection {
                 Selection::Names(_) => progress.omit(name.as_str(), missing),
+                Selection::Entries(entries) if entries.names.iter().any(|named| named == name.as_str()) => {
+                    progress.omit(name.as_str(), missing);
+                }
                 _ => progress.pass_over(name.as_str(), missing),
             },
             Outcome::NoRoom(why) => {

@@ -1,8 +1,10 @@
-//! Removes objects from the cluster: a list of names, the names of a template, or all names with a prefix.
+//! Removes objects from the cluster: a list of names, the names of a template, or all names with some prefixes.
 //!
 //! A missing object is no error, so a part can be repeated from its beginning.
 
 mod at_origin;
+
+use std::slice;
 
 use futures_util::{Stream, StreamExt};
 use weir_cluster::Selection;
@@ -29,13 +31,10 @@ pub(crate) async fn objects(share: &Share<'_>, selection: &Selection) {
             Some(template) => work.names(template.names()).await,
             None => share.progress.fail(format!("{text:?}: no template")),
         },
-        Selection::Prefix(prefix) => {
-            let query = ListQuery { prefix: prefix.clone(), limit: PAGE, ..ListQuery::default() };
-            let page = |objects: Vec<(ObjectName, ListedObject)>| {
-                objects.into_iter().map(|(name, object)| (name, bytes_here(&object))).collect::<Vec<_>>()
-            };
-            work.all(share.all_stored(query).map(page)).await;
-            work.evict_versions(prefix, false).await;
+        Selection::Prefix(prefix) => work.below(slice::from_ref(prefix)).await,
+        Selection::Entries(entries) => {
+            work.names(entries.names.iter().cloned()).await;
+            work.below(&entries.prefixes).await;
         }
     }
 }
@@ -48,15 +47,26 @@ struct Work<'w> {
 impl Work<'_> {
     async fn names(&self, names: impl Iterator<Item = String> + Send) {
         let page = |names: Vec<ObjectName>| names.into_iter().map(|name| (name, 0)).collect::<Vec<_>>();
-        self.all(self.share.named(names).map(page)).await;
+        self.all(self.share.named(names).map(page), true).await;
+    }
+
+    async fn below(&self, prefixes: &[String]) {
+        let page = |objects: Vec<(ObjectName, ListedObject)>| {
+            objects.into_iter().map(|(name, object)| (name, bytes_here(&object))).collect::<Vec<_>>()
+        };
+        for prefix in prefixes {
+            let query = ListQuery { prefix: prefix.clone(), limit: PAGE, ..ListQuery::default() };
+            self.all(self.share.all_stored(query).map(page), false).await;
+            self.evict_versions(prefix, false).await;
+        }
     }
 
     /// Removes the objects of these pages, several at a time.
-    async fn all(&self, pages: impl Stream<Item = Vec<(ObjectName, u64)>> + Send) {
+    async fn all(&self, pages: impl Stream<Item = Vec<(ObjectName, u64)>> + Send, are_named: bool) {
         let pace = &self.share.core.parts.pace;
         let width = || pace.width((pace.disks() * JOB_OBJECTS_OF_DISK).max(TOGETHER_MIN));
         let wanted = pages.take_while(|_| std::future::ready(self.share.goes_on()));
-        window::each(width, 0, wanted, |_| 1, |(name, bytes)| self.remove(name, bytes)).await;
+        window::each(width, 0, wanted, |_| 1, |(name, bytes)| self.remove(name, bytes, are_named)).await;
     }
 
     /// Evicts the old versions of remote objects, which no listing of the copies shows. Returns their bytes.
@@ -84,14 +94,11 @@ impl Work<'_> {
         evicted.inspect_err(|error| progress.omit(name.as_str(), &error.to_string())).unwrap_or(false)
     }
 
-    async fn remove(&self, name: ObjectName, bytes: u64) {
+    async fn remove(&self, name: ObjectName, bytes: u64, is_named: bool) {
         let Share { bucket, progress, .. } = *self.share;
         let was_kept = self.evict_kept(&name).await;
         let outcome = self.share.step(bucket, &name, What::Remove).await;
-        let of_versions = match self.selection {
-            Selection::Prefix(_) => 0,
-            Selection::Names(_) | Selection::Template(_) => self.evict_versions(name.as_str(), true).await,
-        };
+        let of_versions = if is_named { self.evict_versions(name.as_str(), true).await } else { 0 };
         match outcome {
             Some(Outcome::Missing) if was_kept => progress.count(bytes),
             Some(Outcome::Missing) if of_versions > 0 => progress.count(of_versions),

@@ -33,8 +33,8 @@ const ASK_MAX: Duration = Duration::from_millis(PEER_CALL_MILLIS_MAX);
 pub(crate) struct Wanted<'w> {
     /// The bucket.
     pub(crate) bucket: &'w Bucket,
-    /// Only names with this prefix.
-    pub(crate) prefix: &'w str,
+    /// Only names with these prefixes, which are listed one after the other.
+    pub(crate) prefixes: &'w [String],
     /// Only names without a further slash.
     pub(crate) flat: bool,
 }
@@ -65,12 +65,15 @@ impl OriginNames<'_> {
         self.stretches().map(|stretch| stretch.names)
     }
 
-    /// Like [`Self::pages`], but each page comes with the range of names that it covers.
+    /// Like [`Self::pages`], but each page comes with the range of names that it covers. For a single prefix.
     pub(crate) fn stretches(&self) -> impl Stream<Item = Stretch> {
-        stream::unfold(Some(Position::default()), move |at| async move {
+        stream::unfold(self.start_of(0), move |at| async move {
             let at = at?;
             let after = at.after.clone();
-            let NamesPage { names, next } = self.page(at).await?;
+            let prefix = self.wanted.prefixes.get(at.prefix_index())?;
+            let NamesPage { mut names, next } = self.page(at).await?;
+            // Some servers ignore the prefix.
+            names.retain(|listed| listed.name.as_str().starts_with(prefix));
             let until = next.as_ref().map(|next| next.after.clone());
             Some((Stretch { names, after, until }, next))
         })
@@ -97,6 +100,10 @@ impl OriginNames<'_> {
         join(work, list).await;
     }
 
+    fn start_of(&self, prefix_index: usize) -> Option<Position> {
+        (prefix_index < self.wanted.prefixes.len()).then(|| Position::of_prefix(prefix_index))
+    }
+
     fn is_first(&self) -> bool {
         self.core.view().is_ok_and(|view| first(&view, self.job).is_some_and(|first| first.id == *self.own))
     }
@@ -105,7 +112,7 @@ impl OriginNames<'_> {
     /// because two of them would wait for each other.
     async fn list(&self, works: &AtomicBool) {
         let listings = &self.core.parts.listings;
-        let mut next = Some(Position::default());
+        let mut next = self.start_of(0);
         while !self.progress.is_over() && self.is_first() {
             let needed = self.needed(works.load(Ordering::Relaxed));
             let (has_room, is_empty) = listings.drop_taken(self.job, &needed);
@@ -189,7 +196,9 @@ impl OriginNames<'_> {
     }
 
     async fn at_origin(&self, at: &Position) -> Result<NamesPage, ControlError> {
-        let Wanted { bucket, prefix, flat } = self.wanted;
+        let Wanted { bucket, prefixes, flat } = self.wanted;
+        let prefix =
+            prefixes.get(at.prefix_index()).ok_or_else(|| Error::invalid("the job has no such prefix"))?;
         let list = ListQuery {
             prefix: prefix.to_owned(),
             start_after: at.after.clone(),
@@ -206,6 +215,7 @@ impl OriginNames<'_> {
             after: last.unwrap_or_else(|| at.after.clone()),
             continuation: page.continuation,
         });
+        let next = next.or_else(|| self.start_of(at.prefix_index() + 1));
         Ok(NamesPage { names: page.entries.into_iter().map(Listed::from).collect(), next })
     }
 }

@@ -133,8 +133,8 @@ impl<'s> Share<'s> {
     }
 
     /// The share of the objects that the origin of a remote bucket lists.
-    pub(crate) fn listed<'l>(&'l self, prefix: &'l str, flat: bool) -> OriginNames<'l> {
-        let wanted = Wanted { bucket: self.bucket, prefix, flat };
+    pub(crate) fn listed<'l>(&'l self, prefixes: &'l [String], flat: bool) -> OriginNames<'l> {
+        let wanted = Wanted { bucket: self.bucket, prefixes, flat };
         OriginNames { core: self.core, job: &self.job.id, own: self.of, wanted, progress: self.progress }
     }
 

@@ -21,12 +21,23 @@ const LISTED_BYTES: usize = 80;
 /// A place between two pages of a listing.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Position {
-    /// Number of pages before it.
+    /// The index of the prefix in the upper 32 bits, and the number of its earlier pages in the lower ones.
     pub(crate) number: u64,
     /// The last name or common prefix before it.
     pub(crate) after: String,
     /// The origin's token for the page that follows.
     pub(crate) continuation: Option<String>,
+}
+
+impl Position {
+    /// The place before the first page of the job's prefix with this index.
+    pub(crate) fn of_prefix(index: usize) -> Self {
+        Self { number: (index as u64) << 32, ..Self::default() }
+    }
+
+    pub(crate) fn prefix_index(&self) -> usize {
+        (self.number >> 32) as usize
+    }
 }
 
 /// One page.

@@ -23,6 +23,8 @@ pub const CAPACITY_LOOK_SECONDS_MIN: u64 = 1;
 pub const PROMOTE_ENTRIES_MAX: usize = 100_000;
 /// Directories from which a node's configuration may allow promote jobs to read.
 pub const PROMOTE_DIRS_MAX: usize = 64;
+/// Keys and prefixes of one job on a selection: a page of a listing. Each is authorized, and each prefix is listed.
+pub const SELECTION_ENTRIES_MAX: usize = 1000;
 /// Names that one template of a job may expand to.
 pub const TEMPLATE_NAMES_MAX: u64 = 10_000_000;
 

@@ -42,10 +42,14 @@ fn digest_in(id: &str) -> Option<&str> {
 
 /// The ID for a new job of the caller. `kind` is the beginning that AIS gives the IDs of some jobs.
 pub(super) fn new_id(kind: &str, asked: &Asked<'_>) -> Result<JobId, AisError> {
-    let id = JobId::generate(runtime::random());
+    owned_id(&format!("{kind}{}", JobId::generate(runtime::random())), asked)
+}
+
+/// The ID of the caller's job that begins with `stem`.
+pub(super) fn owned_id(stem: &str, asked: &Asked<'_>) -> Result<JobId, AisError> {
     Ok(JobId::new(match on_cluster(asked, Access::ADMIN) {
-        Ok(()) => format!("{kind}{id}"),
-        Err(_) => format!("{kind}{id}{MARK}{}", digest(asked)),
+        Ok(()) => stem.to_owned(),
+        Err(_) => format!("{stem}{MARK}{}", digest(asked)),
     })?)
 }
 

@@ -28,18 +28,21 @@ pub(crate) async fn delete(share: &Share<'_>, selection: &Selection) {
             Some(template) => named(share, template.names()).await,
             None => share.progress.fail(format!("{text:?}: no template")),
         },
-        Selection::Prefix(prefix) => {
-            let names = share.listed(prefix, false);
-            // Some servers ignore the prefix.
-            let is_wanted = |listed: &Listed| listed.name.as_str().starts_with(prefix.as_str());
-            let objects = |page: Vec<Listed>| page.into_iter().filter(is_wanted).map(|l| (l.name, l.size));
-            let pages = names.pages().map(|page| objects(page).collect());
-            names.shared_during(all(share, pages)).await;
-            // The cluster may still cache objects that were deleted at the origin earlier. The origin did not
-            // list those, so remove them separately.
-            super::objects(share, selection).await;
+        Selection::Prefix(prefix) => below(share, selection, std::slice::from_ref(prefix)).await,
+        Selection::Entries(entries) => {
+            named(share, entries.names.iter().cloned()).await;
+            below(share, selection, &entries.prefixes).await;
         }
     }
+}
+
+async fn below(share: &Share<'_>, selection: &Selection, prefixes: &[String]) {
+    let names = share.listed(prefixes, false);
+    let objects = |page: Vec<Listed>| page.into_iter().map(|listed| (listed.name, listed.size)).collect();
+    names.shared_during(all(share, names.pages().map(objects))).await;
+    // The cluster may still cache objects that were deleted at the origin earlier. The origin did not
+    // list those, so remove them separately.
+    super::Work { share, selection }.below(prefixes).await;
 }
 
 async fn named(share: &Share<'_>, names: impl Iterator<Item = String>) {

@@ -33,7 +33,7 @@ pub(super) async fn answer(core: &Arc<ControlCore>, op: BrowseOp, asked: &Asked<
             let bucket = listable(core, bucket, &prefix, asked).await?;
             usage::of_prefix(core, bucket, prefix, asks_origin).await
         }
-        BrowseOp::Jobs => jobs(core, asked).await,
+        BrowseOp::Jobs { include } => jobs(core, &include, asked).await,
     }
 }
 
@@ -56,38 +56,42 @@ async fn listable(
 struct Watched<'j> {
     #[serde(flatten)]
     row: JobRow,
-    /// The prefix of the job's objects, if the caller may list them.
+    /// The job's first prefix or key, if the caller may list it.
     #[serde(skip_serializing_if = "Option::is_none")]
     prefix: Option<&'j str>,
+    /// The number of its further prefixes and keys.
+    more: u64,
     may_stop: bool,
 }
 
-async fn jobs(core: &ControlCore, asked: &Asked<'_>) -> Answer {
+async fn jobs(core: &ControlCore, include: &[String], asked: &Asked<'_>) -> Answer {
     let view = core.view().map_err(error::of)?;
     let has_right = |job: &Job, access| own_jobs::own_or(asked, job.id.as_str(), access).is_ok();
-    let visible =
-        Vec::from_iter(view.jobs.iter().map(Arc::as_ref).filter(|job| has_right(job, Access::SHOW_CLUSTER)));
-    let rows = job_rows(core, &view, visible).await;
-    let may_list =
-        |(bucket, prefix): &(&Bucket, &str)| below(asked, Access::LIST_OBJECTS, bucket, prefix).is_ok();
-    let watched = rows.into_iter().map(|(job, row)| Watched {
-        row,
-        prefix: prefix_of(&job.order).filter(may_list).map(|(_, prefix)| prefix),
-        may_stop: job.runs() && has_right(job, Access::ADMIN),
+    let visible = view.jobs.iter().map(Arc::as_ref).filter(|job| has_right(job, Access::SHOW_CLUSTER));
+    let (included, others) =
+        visible.partition(|job| !job.runs() && include.iter().any(|id| id == job.id.as_str()));
+    let mut rows = job_rows(core, &view, others).await;
+    rows.extend(job_rows(core, &view, included).await);
+    let watched = rows.into_iter().map(|(job, row)| {
+        let subject = subject(&job.order)
+            .filter(|(bucket, first, _)| below(asked, Access::LIST_OBJECTS, bucket, first).is_ok());
+        Watched {
+            row,
+            prefix: subject.map(|(_, first, _)| first),
+            more: subject.map_or(0, |(.., more)| more),
+            may_stop: job.runs() && has_right(job, Access::ADMIN),
+        }
     });
     Ok(super::json(&json!({ "jobs": Vec::from_iter(watched) })))
 }
 
-/// The bucket and the prefix of a job that fetches or removes all objects with a prefix.
-fn prefix_of(order: &JobOrder) -> Option<(&Bucket, &str)> {
-    let (bucket, selection) = match order {
-        JobOrder::Prefetch(order) => (&order.bucket, &order.selection),
-        JobOrder::RemoveObjects { bucket, selection, .. }
-        | JobOrder::DeleteAtOrigin { bucket, selection, .. } => (bucket, selection),
-        _ => return None,
+/// The bucket of a job that fetches or removes objects, its first prefix or key, and the number of the others.
+fn subject(order: &JobOrder) -> Option<(&Bucket, &str, u64)> {
+    let selection = order.selection()?;
+    let more = match selection {
+        Selection::Prefix(_) => 0,
+        Selection::Entries(entries) => entries.count.saturating_sub(1),
+        Selection::Names(_) | Selection::Template(_) => return None,
     };
-    match selection {
-        Selection::Prefix(prefix) => Some((bucket, prefix)),
-        Selection::Names(_) | Selection::Template(_) => None,
-    }
+    Some((order.bucket()?, selection.prefixes().next()?, more))
 }
