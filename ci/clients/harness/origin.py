@@ -18,6 +18,7 @@ import bisect
 import collections
 import datetime
 import hashlib
+import html
 import itertools
 import json
 import pathlib
@@ -282,7 +283,7 @@ def delete_many(names, body):
         if key.endswith(".locked"):
             results.append(f"<Error><Key>{key}</Key><Code>AccessDenied</Code><Message>locked</Message></Error>")
         else:
-            names.pop(key, None)
+            names.pop(html.unescape(key), None)
             results.append(f"<Deleted><Key>{key}</Key></Deleted>")
     return Reply(200, body=f"<DeleteResult>{''.join(results)}</DeleteResult>")
 

@@ -10,8 +10,10 @@ import pytest
 from console import Console
 from harness.authority import Authority
 from harness.cluster import Cluster
+from harness.nginx import NAME, TRUSTED_PROXIES, nginx
 from harness.node import toml
 from harness.origin import Origin
+from harness.ports import free_port
 from harness.team import TOKEN_KEY, Team
 from playwright.sync_api import sync_playwright
 
@@ -52,22 +54,31 @@ def provider(authority, console):
 
 
 @pytest.fixture(scope="session")
-def team(tmp_path_factory, origin):
-    """Two hosts with HTTPS. `root` administers them, and `ann` has the prefix `ais://home/ann/` alone."""
+def authority(tmp_path_factory):
     authority = Authority(tmp_path_factory.mktemp("authority"))
-    cluster = Cluster(tmp_path_factory.mktemp("cluster"), hosts=2, tokens=True, token_key=TOKEN_KEY, origins=[origin.url],
-                      authority=authority)
-    with provider(authority, cluster.url) as section, pytest.MonkeyPatch.context() as patch:
+    authority.sign("node", host=f"IP:127.0.0.1,DNS:{NAME}")
+    return authority
+
+
+@pytest.fixture(scope="session")
+def team(tmp_path_factory, origin, authority):
+    """Two hosts with HTTPS behind the guide's nginx. `root` administers them, and `ann` has the prefix `ais://home/ann/` alone."""
+    base, port = tmp_path_factory.mktemp("cluster"), free_port()
+    cluster = Cluster(base, hosts=2, token_key=TOKEN_KEY, origins=[origin.url], authority=authority)
+    auth = f"[auth]\ntokens = true\ntrusted_proxies = {toml(TRUSTED_PROXIES)}\n"
+    with provider(authority, f"https://127.0.0.1:{port}") as section, pytest.MonkeyPatch.context() as patch:
         for name, value in authority.environment().items():
             patch.setenv(name, value)
         for node in cluster.nodes:
-            node.config.write_text(node.config.read_text() + section)
+            node.config.write_text(node.config.read_text() + auth + section)
         try:
             cluster.start()
             team = Team(cluster.nodes)
             team.add("ann", "--read", "ais://home/ann/", "--write", "ais://home/ann/")
             team.must("PUT", "/s3/home")
-            yield team
+            with nginx(base / "nginx", [node.url for node in cluster.nodes], authority, port) as proxy:
+                team.url = proxy.url
+                yield team
         finally:
             cluster.stop()
 

@@ -3,6 +3,7 @@
 import functools
 import os
 import pathlib
+import re
 import urllib.parse
 
 from harness.data import SHORT
@@ -34,7 +35,8 @@ class Console:
         self.page.add_init_script(RECORD_NOTICES)
         self.page.on("pageerror", lambda error: self._fault(str(error)))
         # The browser also reports each refused request, and the console expects some.
-        self.page.on("console", lambda said: said.type == "error" and "status of 4" not in said.text and self._fault(said.text))
+        self.expected = "status of 4"
+        self.page.on("console", lambda said: said.type == "error" and not re.search(self.expected, said.text) and self._fault(said.text))
         self.page.on("request", self._note)
         self.allowed = (self.url, f"blob:{self.url}", "data:")
         self.main, self.dialog = self.page.get_by_role("main"), self.page.get_by_role("dialog")
@@ -56,6 +58,21 @@ class Console:
         width, height, colours = LOOKS[look]
         self.page.set_viewport_size({"width": width, "height": height})
         self.page.emulate_media(color_scheme=colours)
+
+    def lose_response(self, fits):
+        """The first request that `fits` takes effect, but the page gets a proxy's 502. Returns the list of such requests."""
+        self.expected, seen = f"{self.expected}|status of 502", []
+
+        def handle(route):
+            if fits(route.request):
+                seen.append(route.request)
+                if len(seen) == 1:
+                    assert route.fetch().ok
+                    return route.fulfill(status=502)
+            return route.fallback()
+
+        self.page.route("**", handle)
+        return seen
 
     def log_in(self, key, secret):
         self.submit("Log in", {"Access key ID": key, "Secret key": secret}, self.main)

@@ -11,8 +11,7 @@ const server = createServer(tls).listen(0, '127.0.0.1', async () => {
   const { default: Provider } = await import(require.resolve('oidc-provider'));
   const issuer = `https://127.0.0.1:${server.address().port}`;
   const provider = new Provider(issuer, {
-    clients: [{ client_id: 'weir', token_endpoint_auth_method: 'none', redirect_uris: [`${origin}/`] }],
-    clientBasedCORS: (_, from) => from === origin,
+    clients: [{ client_id: 'weir', token_endpoint_auth_method: 'none', redirect_uris: [`${origin}/`], post_logout_redirect_uris: [`${origin}/`] }],
     pkce: { required: () => true },
     claims: { openid: ['sub'], email: ['email', 'email_verified'] },
     conformIdTokenClaims: false,

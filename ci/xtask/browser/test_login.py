@@ -3,6 +3,9 @@
 import json
 import urllib.parse
 
+from harness.nginx import TRUSTED_PROXIES, nginx
+from harness.node import Node
+from harness.team import refusal
 from playwright.sync_api import expect
 
 
@@ -67,20 +70,69 @@ def test_the_provider_logs_in_the_users_that_the_configuration_names(visit, team
     expect(stranger.page.get_by_role("alert")).to_contain_text("did not begin that login")
 
 
+def test_after_a_logout_the_provider_asks_for_the_password_again(visit, team):
+    for answer in ("Yes, sign me out", "No, stay signed in"):
+        console = through_provider(visit, team.url, "ann@example.org")
+        console.click("Log out")
+        console.click(answer)
+        console.click("Continue with 127.0.0.1")
+        expect(console.page.locator("[name=password]")).to_be_visible()
+
+
+def test_an_administrator_logs_in_from_a_trusted_network(visit, authority, tmp_path):
+    networks = [{"network": "127.0.0.1/32", "user": "lab", "access": "read"}]
+    node = Node(tmp_path, auth={"tokens": True, "trusted_networks": networks, "trusted_proxies": TRUSTED_PROXIES})
+    try:
+        node.start()
+        with nginx(tmp_path / "nginx", [node.url], authority) as proxy:
+            console = visit(proxy.url)
+            console.follow("Log in")
+            console.click("Use a token")
+            console.check("optional-login")
+            console.submit("Log in", {"Token": node.token()}, console.main)
+            console.follow("Users")
+            console.expect_title("Users")
+            console.click("Log out")
+            console.follow("Log in", "Continue without logging in", "Buckets")
+            console.expect_title("Buckets")
+            console.page.close()
+    finally:
+        node.stop()
+
+
+def test_a_user_makes_and_revokes_its_own_keys_and_no_retry_makes_another(log_in, team):
+    team.add("dora", "--read", "ais://home")
+    console = log_in("dora", "keys")
+    sent = console.lose_response(lambda request: request.method == "POST")
+    console.click("Create key")
+    console.submit("Create")
+    expect(console.dialog.get_by_role("alert")).to_contain_text("may have taken effect")
+    assert len(sent) == 1
+    console.submit("Create")
+    key = team.keys["dora"] = [console.dialog.get_by_label(label, exact=True).input_value() for label in ("Access key ID", "Secret key")]
+    console.confirm("Close")
+    expect(console.row("Revoke")).to_have_count(2)
+    console.check("own-keys", "narrow")
+    assert refusal(team.s3("dora").list_objects_v2, Bucket="home") is None
+    console.click(f"Revoke key {key[0]}")
+    console.confirm("Revoke")
+    assert refusal(team.s3("dora").list_objects_v2, Bucket="home") == "InvalidAccessKeyId"
+
+
 def test_a_user_with_one_prefix_lands_there_and_sees_only_its_controls(log_in, team):
     for name in ("ann/old/1", "ann/old/deep/2", "ann/notes.txt", "bob/diary.txt"):
         team.must("PUT", f"/s3/home/{name}", b"text")
     console = log_in("ann")
     console.expect_title("ann")
     console.expect_names(["notes.txt", "old/"])
-    expect(console.page.get_by_role("navigation", name="Views").get_by_role("link")).to_have_text(["Buckets", "Jobs"])
+    expect(console.page.get_by_role("navigation", name="Views").get_by_role("link")).to_have_text(["Buckets", "Jobs", "My keys"])
     expect(console.main.get_by_role("button")).to_have_text(["Upload"])
     expect(console.main.get_by_role("navigation", name="Bucket")).to_have_count(0)
     console.select("ann/old/")
     console.check("one-prefix", "narrow")
     console.click("Delete")
     console.confirm("Delete", {"Type “delete” to confirm": "delete"})
-    console.expect_notice("Deleted 2 objects.")
+    console.expect_notice("Deletion done: 2 objects")
     console.expect_names(["notes.txt"])
     console.follow("ais://home")
     console.expect_title("ais://home")

@@ -32,7 +32,7 @@ def test_a_listing_by_post_has_the_rights_of_one_by_get(team):
 
 
 def test_the_rights_follow_rules_and_policies(team):
-    assert answer(team, "ann", "/v1/caller") == {"name": "ann", "may": ["list_buckets"],
+    assert answer(team, "ann", "/v1/caller") == {"name": "ann", "groups": [], "may": ["list_buckets", "own_keys"],
                                                  "places": [{"bucket": "ais://home", "prefix": "ann/"}]}
     deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:DeleteObject", "Resource": "arn:aws:s3:::home/ann/kept/*"}
     team.must("PUT", "/v1/documents/home/policy", {"Version": "2012-10-17", "Statement": [deny]})

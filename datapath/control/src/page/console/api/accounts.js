@@ -4,9 +4,11 @@ import { ask, send } from './request.js';
 import { escaped } from './signature.js';
 
 /** @typedef {{allow: string[], on: string}} Right `on` is a bucket with an optional prefix, or `*`. */
-/** @typedef {{id: string, created: string, ends?: string, ended: boolean, rights?: Right[]}} Key */
+/**
+ * @typedef {{id: string, created: string, ends?: string, ended: boolean, rights?: Right[], self_service?: boolean}} Key
+ */
 /** @typedef {{name: string, rights: Right[], keys: Key[]}} User */
-/** @typedef {{id: string, secret: string}} NewKey */
+/** @typedef {{id: string, secret: string, ends?: string}} NewKey */
 
 /** @returns {Promise<User[]>} */
 export const listUsers = () => ask('GET', '/v1/users');
@@ -20,7 +22,10 @@ export const setRights = (name, rights) => send('PUT', `/v1/users/${escaped(name
 /** @param {string} name */
 export const removeUser = name => send('DELETE', `/v1/users/${escaped(name)}`);
 
-/** @param {string} user @param {number} [days] @returns {Promise<NewKey>} */
+/** The keys that the caller has made for itself. @returns {Promise<Key[]>} */
+export const listOwnKeys = () => ask('GET', '/v1/keys');
+
+/** @param {string} [user] The caller if absent. @param {number} [days] @returns {Promise<NewKey>} */
 export const addKey = (user, days) => ask('POST', '/v1/keys', { json: { user, days } });
 
 /** @param {string} id @param {number} keptDays How long the old key goes on working. @returns {Promise<NewKey>} */

@@ -1,7 +1,9 @@
 // The calls about the rules of the cache, and about jobs.
 
-import { actOnBucket, isFolder } from './catalog.js';
+import { isFolder } from './catalog.js';
+import { aisAddress } from './place.js';
 import { ask, send } from './request.js';
+import { random } from './sha256.js';
 
 /**
  * @typedef {object} Rule
@@ -48,7 +50,8 @@ import { ask, send } from './request.js';
  * @property {string} id
  * @property {string} kind
  * @property {string} buckets
- * @property {string} [prefix]
+ * @property {string} [prefix] Its first prefix or key.
+ * @property {number} more The number of the others.
  * @property {'runs' | 'done' | 'stopped' | 'failed'} state
  * @property {string | null} message
  * @property {string} started
@@ -69,25 +72,23 @@ export const setRule = (bucket, prefix, settings) =>
 export const retryPending = (bucket, prefix) =>
   send('POST', '/v1/cache/pending', { json: { bucket, prefix, action: 'retry' } });
 
-/** @returns {Promise<Job[]>} */
-export const listJobs = async () => (await ask('GET', '/v1/jobs')).jobs;
+/** @param {string[]} [ids] Jobs to include, however long ago they ended. @returns {Promise<Job[]>} */
+export const listJobs = async ids => (await ask('GET', '/v1/jobs', { query: { include: ids?.join() } })).jobs;
 
 /** @param {string} id */
-export const stopJob = id => send('PUT', '/v1/cluster', { json: { action: 'stop', value: { id } } });
+export const stopJob = id =>
+  send('PUT', '/v1/cluster', { json: { action: 'stop', value: { id } }, isIdempotent: true });
 
 /**
- * Starts one job for each folder, and one for all objects.
+ * Starts one job for all entries, and returns its ID. By the token, a retry finds the job of an earlier attempt.
  * @param {'prefetch' | 'evict' | 'delete'} kind
  * @param {string} bucket
  * @param {import('./catalog.js').Entry[]} entries
- * @param {(id: string) => void} started
  */
-export async function startJobs(kind, bucket, entries, started) {
+export async function startJob(kind, bucket, entries) {
   const objnames = entries.filter(entry => !isFolder(entry)).map(entry => entry.name);
-  // Without `literal`, a folder such as `run{1..9}/` would stand for nine other names.
-  const folders = entries.filter(isFolder).map(entry => ({ template: entry.name, literal: true }));
-  for (const selection of objnames.length ? [{ objnames }, ...folders] : folders) {
-    const answer = await actOnBucket(kind === 'prefetch' ? 'POST' : 'DELETE', bucket, `${kind}-listrange`, selection);
-    started(await answer.text());
-  }
+  const prefixes = entries.filter(isFolder).map(entry => entry.name);
+  const json = { action: `${kind}-selection`, value: { id: random(), objnames, prefixes } };
+  const { path, query } = aisAddress('buckets', bucket);
+  return (await send('POST', path, { query, json, isIdempotent: true })).text();
 }

@@ -4,8 +4,9 @@
 // so links use the S3 API, in which every node serves every object. So do uploads, which keep their type there.
 
 import { aisAddress, bucketParts, namePath } from './place.js';
-import { Refusal, prepare, readLink, send, unlessAbsent } from './request.js';
+import { Refusal, readLink, send } from './request.js';
 import { escaped } from './signature.js';
+import { uploadFile } from './uploads.js';
 
 const RELAY = { 'Weir-Relay': 'true' };
 /** Otherwise the browser sends `no-cache`, which makes the node ask the origin. */
@@ -38,8 +39,16 @@ export class Objects {
    */
   async head(name, asksOrigin = false) {
     const { path, query } = await this.#address(name);
-    const headers = asksOrigin ? RELAY : AS_CACHED;
-    return (await send('HEAD', path, { query: { ...query, cached: true }, headers })).headers;
+    /** @param {Record<string, string>} [range] */
+    const ask = async range => {
+      const headers = { ...(asksOrigin ? RELAY : AS_CACHED), ...range };
+      return (await send('HEAD', path, { query: { ...query, cached: true }, headers })).headers;
+    };
+    // A proxy that compresses drops `Content-Length`. With a range, the browser accepts no compression.
+    return ask({ Range: 'bytes=0-' }).catch(async error => {
+      if (!(error instanceof Refusal && error.status === 416)) throw error;
+      return new Headers({ 'content-length': '0', ...Object.fromEntries(await ask()) });
+    });
   }
 
   /**
@@ -58,16 +67,6 @@ export class Objects {
   }
 
   /**
-   * Deletes an object, or evicts its copy. An absent one is no error.
-   * @param {'delete' | 'evict'} kind
-   * @param {string} name
-   */
-  async remove(kind, name) {
-    const { path, query } = this.#inAis(name);
-    await send('DELETE', path, { query, headers: RELAY, json: { action: `${kind}-listrange` } }).catch(unlessAbsent);
-  }
-
-  /**
    * A URL that reads an object.
    * @param {string} name
    * @param {{seconds?: number, saveAs?: string}} options
@@ -78,31 +77,9 @@ export class Objects {
     return readLink(path, { ...query, 'response-content-disposition': disposition }, seconds);
   }
 
-  /**
-   * Stores a file. If it `isNew`, the S3 API refuses it with 412 where an object exists.
-   * Unlike `fetch`, `XMLHttpRequest` reports the progress of a body.
-   * @param {string} name
-   * @param {File} file
-   * @param {{isNew: boolean, progress: (bytes: number) => void, signal: AbortSignal}} options
-   * @returns {Promise<void>}
-   */
-  async upload(name, file, { isNew, progress, signal }) {
-    const { path, query } = await this.#address(name);
-    signal.throwIfAborted();
-    return new Promise((resolve, reject) => {
-      const request = new XMLHttpRequest();
-      const { url, headers } = prepare('PUT', path, { query, headers: RELAY, body: file });
-      request.open('PUT', url);
-      for (const [header, value] of Object.entries(headers)) request.setRequestHeader(header, value);
-      if (isNew) request.setRequestHeader('If-None-Match', '*');
-      request.upload.onprogress = ({ loaded }) => progress(loaded);
-      request.onload = () =>
-        request.status === 200 ? resolve() : reject(new Refusal(request.status, request.responseText));
-      request.onerror = () => reject(new Error('the node refused the upload, or the connection broke'));
-      request.onabort = () => reject(signal.reason);
-      signal.onabort = () => request.abort();
-      request.send(file);
-    });
+  /** @param {string} name @param {File} file @param {import('./uploads.js').Terms} terms */
+  async upload(name, file, terms) {
+    await uploadFile({ ...(await this.#address(name)), headers: RELAY }, file, terms);
   }
 
   /** @param {string} name */

@@ -1,17 +1,18 @@
-// The login at an OpenID provider: the authorization code flow of a public client, with PKCE (RFC 7636).
+// The login at an OpenID provider: the authorization code flow, with PKCE (RFC 7636).
 //
-// The node verifies the ID token. The console checks only that the token answers its own request.
+// The browser only visits the provider's pages. The node exchanges the code, so no ID token reaches the browser.
 
-import { hex, sha256, utf8 } from './sha256.js';
-import { logInByIdentity } from './sts.js';
+import { ask } from './request.js';
+import { keepSession } from './session.js';
+import { random, sha256, utf8 } from './sha256.js';
 
 /** @typedef {import('./session.js').Provider} Provider */
 
 /** The item of this tab's storage that has the secrets of a login in progress. */
 const ITEM = 'weir.login';
+/** The item that marks a logout. The provider may still have its own session, so the next login must not use that. */
+const LOGGED_OUT = 'weir.logged-out';
 const REDIRECT_URI = `${location.origin}/`;
-
-const random = () => hex([...crypto.getRandomValues(new Uint8Array(32))]);
 
 /** @param {number[]} bytes */
 const base64url = bytes =>
@@ -22,11 +23,10 @@ const base64url = bytes =>
 
 /** Leaves the console for the provider's form. @param {Provider} provider */
 export async function beginLogin(provider) {
-  const { authorization_endpoint, token_endpoint } = await discover(provider);
-  const attempt = { state: random(), nonce: random(), verifier: random(), token_endpoint, hash: location.hash };
+  const { authorization_endpoint } = await endpoints();
+  const attempt = { state: random(), nonce: random(), verifier: random(), hash: location.hash };
   sessionStorage.setItem(ITEM, JSON.stringify(attempt));
-  const url = new URL(authorization_endpoint);
-  const parameters = {
+  leaveFor(authorization_endpoint, {
     response_type: 'code',
     client_id: provider.client_id,
     redirect_uri: REDIRECT_URI,
@@ -35,13 +35,12 @@ export async function beginLogin(provider) {
     nonce: attempt.nonce,
     code_challenge: base64url(sha256(utf8(attempt.verifier))),
     code_challenge_method: 'S256',
-  };
-  for (const [name, value] of Object.entries(parameters)) url.searchParams.set(name, value);
-  location.assign(url);
+    ...(localStorage.getItem(LOGGED_OUT) && { prompt: 'login' }),
+  });
 }
 
-/** Completes the login if the address has a provider's answer, and removes that answer. @param {Provider} provider */
-export async function finishLogin(provider) {
+/** Completes the login if the address has a provider's answer, and removes that answer. */
+export async function finishLogin() {
   const answer = new URLSearchParams(location.search);
   if (!answer.has('code') && !answer.has('error')) return;
   const attempt = JSON.parse(sessionStorage.getItem(ITEM) ?? 'null');
@@ -51,31 +50,27 @@ export async function finishLogin(provider) {
     throw new Error('this tab did not begin that login: try again');
   if (answer.has('error'))
     throw new Error(`the provider refused: ${answer.get('error_description') ?? answer.get('error')}`);
-  const body = new URLSearchParams({
-    grant_type: 'authorization_code',
-    code: answer.get('code') ?? '',
-    client_id: provider.client_id,
-    redirect_uri: REDIRECT_URI,
-    code_verifier: attempt.verifier,
-  });
-  const { id_token } = await askProvider(attempt.token_endpoint, { method: 'POST', body });
-  if (!id_token) throw new Error('the provider sent no ID token: the scopes must include openid');
-  if (claimsOf(id_token).nonce !== attempt.nonce) throw new Error('the ID token belongs to another login: try again');
-  await logInByIdentity(id_token);
+  const { verifier, nonce } = attempt;
+  const json = { code: answer.get('code'), code_verifier: verifier, redirect_uri: REDIRECT_URI, nonce };
+  keepSession({ ...(await ask('POST', '/v1/login', { json, key: null })), isOfProvider: true });
+  localStorage.removeItem(LOGGED_OUT);
 }
 
-/** @param {Provider} provider */
-const discover = ({ issuer }) => askProvider(`${issuer.replace(/\/$/, '')}/.well-known/openid-configuration`);
-
-/** @param {string} url @param {RequestInit} [request] */
-async function askProvider(url, request) {
-  const answer = await fetch(url, request).catch(() => {
-    throw new Error(`${url} is unreachable, or does not allow requests from ${location.origin}`);
+/** Ends the session at the provider, if that offers RP-Initiated Logout. @param {Provider} provider */
+export async function logOutAt({ client_id }) {
+  localStorage.setItem(LOGGED_OUT, 'true');
+  const { end_session_endpoint } = await endpoints().catch(error => {
+    throw new Error(`You are still logged in at the provider: ${error.message}`);
   });
-  const json = await answer.json().catch(() => ({}));
-  if (!answer.ok) throw new Error(`the provider refused: ${json.error_description ?? json.error ?? answer.status}`);
-  return json;
+  if (end_session_endpoint) leaveFor(end_session_endpoint, { client_id, post_logout_redirect_uri: REDIRECT_URI });
 }
 
-/** @param {string} token */
-const claimsOf = token => JSON.parse(atob(token.split('.')[1].replaceAll('-', '+').replaceAll('_', '/')));
+/** @returns {Promise<{authorization_endpoint: string, end_session_endpoint: string | null}>} */
+const endpoints = () => ask('GET', '/v1/login', { key: null });
+
+/** @param {string} endpoint @param {Record<string, string>} parameters */
+function leaveFor(endpoint, parameters) {
+  const url = new URL(endpoint);
+  for (const [name, value] of Object.entries(parameters)) url.searchParams.set(name, value);
+  location.assign(url);
+}

@@ -1,17 +1,22 @@
 // Sends requests to the node that served the console, in the name of the session.
 
+import { Retries } from './retry.js';
 import { SETTINGS, forgetSession, session } from './session.js';
+import { blobHash, hex, sha256, utf8 } from './sha256.js';
 import { queryText, signedHeaders, signedQuery } from './signature.js';
 
 /**
  * @typedef {object} Options
  * @property {import('./signature.js').Query} [query]
  * @property {Record<string, string>} [headers]
- * @property {string | URLSearchParams | Blob} [body]
+ * @property {string | Blob} [body]
  * @property {unknown} [json] A value to send as the body.
  * @property {import('./signature.js').Key | null} [key] Signs in place of the session. `null` leaves the request
  *   unsigned.
  * @property {AbortSignal} [signal]
+ * @property {boolean} [isIdempotent] Whether a change does no harm if it arrives twice.
+ * @property {boolean} [keepalive] Whether the request outlives the page.
+ * @property {(bytes: number) => void} [progress] Gets the bytes of the body that were sent so far.
  */
 
 /** The lifetime of a link that is used at once. */
@@ -19,6 +24,18 @@ const LINK_SECONDS = 300;
 /** A difference between the clocks below this counts as none, because the header `Date` has whole seconds. */
 const SKEW_MS_MIN = 5000;
 const ENTITIES = new Map(Object.entries({ amp: '&', lt: '<', gt: '>', quot: '"', apos: "'" }));
+/** The messages for errors that have none of a node. */
+const PLAIN = new Map([
+  [0, 'the node is unreachable'],
+  [403, 'access denied'],
+  [404, 'it does not exist'],
+  [413, 'a proxy refused the size of the request: raise its limit (nginx: client_max_body_size)'],
+  [502, 'the proxy got no response from the node'],
+  [504, 'the proxy timed out waiting for the node'],
+]);
+const HOST_CHANGED =
+  `A proxy changes the Host header from ${location.host} to ${SETTINGS.host}, so no signature matches. ` +
+  'It must pass the header unchanged, with its port (nginx: proxy_set_header Host $http_host).';
 
 /** The node's clock minus the browser's. A signature is valid by the node's clock only. */
 let skewMs = 0;
@@ -28,12 +45,18 @@ export const now = () => Date.now() + skewMs;
 
 /** An answer with an error, in the node's own words. */
 export class Refusal extends Error {
-  /** @param {number} status @param {string} body An error of S3, STS or AIS. */
+  /** Whether the request may have changed something nevertheless. */
+  mayHaveEffect = false;
+
+  /** @param {number} status 0 without a response. @param {string} body An error of S3, STS or AIS. */
   constructor(status, body) {
-    const plain = { 403: 'access denied', 404: 'it does not exist' }[status] ?? `the node returned ${status}`;
+    const plain = PLAIN.get(status) ?? `the node returned ${status}`;
     super((body.startsWith('{') ? JSON.parse(body).message : xmlField(body, 'Message')) || plain);
     this.status = status;
-    this.endsSession = status === 401 || ['ExpiredToken', 'InvalidToken'].includes(xmlField(body, 'Code'));
+    this.code = xmlField(body, 'Code');
+    this.endsSession = status === 401 || ['ExpiredToken', 'InvalidToken'].includes(this.code);
+    const isMisaddressed = SETTINGS.host !== location.host && status < 404 && this.message.includes('signature');
+    if (isMisaddressed) this.message = HOST_CHANGED;
   }
 }
 
@@ -71,19 +94,6 @@ export function readLink(path, query, seconds = LINK_SECONDS) {
 }
 
 /**
- * The URL, the headers and the body of a request, with a signature if there is a key.
- * @param {string} method
- * @param {string} path
- * @param {Options} options
- */
-export function prepare(method, path, options) {
-  const { query = {}, key = session(), json, body = json === undefined ? undefined : JSON.stringify(json) } = options;
-  const content = body instanceof Blob ? body : String(body ?? '');
-  const signature = key && signedHeaders(key, { method, path, query }, signingNow(), content);
-  return { url: urlOf(path, queryText(query)), headers: { ...options.headers, ...signature }, body };
-}
-
-/**
  * Returns the answer, or throws a {@link Refusal}. A refusal of the session itself logs the user out.
  * @param {string} method
  * @param {string} path An escaped path.
@@ -91,16 +101,24 @@ export function prepare(method, path, options) {
  * @returns {Promise<Response>}
  */
 export async function send(method, path, options = {}) {
-  const [used, skewBefore] = [options.key === undefined ? session() : null, skewMs];
-  const answer = await fetchOnce(method, path, options);
-  if (answer.ok) return answer;
-  const refusal = new Refusal(answer.status, answer.headers.get('Hdr-Error') ?? (await answer.text()));
-  const wasMisdated = refusal.status < 404 && Math.abs(skewMs - skewBefore) > SKEW_MS_MIN;
-  if (wasMisdated) return send(method, path, options);
-  if (refusal.endsSession && used && used.id === session()?.id) {
-    forgetSession('Your session has expired. Log in again.');
+  // A retry keeps its caller, even if the user logs out meanwhile.
+  const { key = session(), json, body = json === undefined ? undefined : JSON.stringify(json) } = options;
+  const bodyHash = body instanceof Blob ? await blobHash(body) : hex(sha256(utf8(body ?? '')));
+  const [target, retries] = [{ method, path, query: options.query ?? {} }, new Retries(method, options)];
+  for (;;) {
+    const skewBefore = skewMs;
+    const headers = { ...options.headers, ...(key && signedHeaders(key, target, signingNow(), bodyHash)) };
+    const answer = await fetchOnce(method, urlOf(path, queryText(target.query)), { ...options, headers, body });
+    if (answer.ok) return answer;
+    const refusal = new Refusal(answer.status, answer.headers.get('Hdr-Error') ?? (await answer.text()));
+    const wasMisdated = [400, 401, 403].includes(refusal.status) && Math.abs(skewMs - skewBefore) > SKEW_MS_MIN;
+    if (wasMisdated || (await retries.wait(refusal, Number(answer.headers.get('Retry-After')) || 0))) continue;
+    if (refusal.endsSession && key && key.id === session()?.id)
+      forgetSession(refusal.message === HOST_CHANGED ? HOST_CHANGED : 'Your session has expired. Log in again.');
+    refusal.mayHaveEffect = retries.mayHaveEffect;
+    if (refusal.mayHaveEffect) refusal.message += '; the request may have taken effect, so check before you repeat it';
+    throw refusal;
   }
-  throw refusal;
 }
 
 /**
@@ -112,14 +130,44 @@ export async function send(method, path, options = {}) {
  */
 export const ask = async (method, path, options) => (await send(method, path, options)).json();
 
-/** @param {string} method @param {string} path @param {Options} options */
-async function fetchOnce(method, path, options) {
-  const [{ url, headers, body }, { signal }] = [prepare(method, path, options), options];
-  const sent = fetch(url, { method, headers, body, signal, cache: 'no-store' });
-  const answer = await sent.catch(error => {
-    throw signal?.aborted ? error : new Error('the node is unreachable');
+/** @param {string} method @param {string} url @param {Options} options */
+async function fetchOnce(method, url, options) {
+  const { headers, body, signal, keepalive, progress } = options;
+  const sent = progress
+    ? fetchWithProgress(method, url, options)
+    : fetch(url, { method, headers, body, signal, keepalive, cache: 'no-store' });
+  return sent.then(received).catch(() => {
+    signal?.throwIfAborted();
+    return Response.error();
   });
+}
+
+/** Notes the node's time, and awaits the body: a connection can break within it. @param {Response} answer */
+async function received(answer) {
   const skew = Date.parse(answer.headers.get('Date') ?? '') - Date.now();
   if (!Number.isNaN(skew)) skewMs = Math.abs(skew) > SKEW_MS_MIN ? skew : 0;
+  await answer.clone().arrayBuffer();
   return answer;
+}
+
+/**
+ * Unlike `fetch`, `XMLHttpRequest` reports the progress of a body.
+ * @param {string} method
+ * @param {string} url
+ * @param {Options} options
+ */
+async function fetchWithProgress(method, url, { headers = {}, body, signal, progress }) {
+  signal?.throwIfAborted();
+  const request = new XMLHttpRequest();
+  const abort = () => request.abort();
+  request.open(method, url);
+  for (const [name, value] of Object.entries(headers)) request.setRequestHeader(name, value);
+  request.upload.onprogress = ({ loaded }) => progress?.(loaded);
+  signal?.addEventListener('abort', abort);
+  request.send(body);
+  await new Promise(ended => (request.onloadend = ended));
+  signal?.removeEventListener('abort', abort);
+  if (!request.status) throw new Error('no response');
+  const fields = ['Date', 'ETag', 'Retry-After'].map(name => [name, request.getResponseHeader(name) ?? '']);
+  return new Response(request.responseText || null, { status: request.status, headers: Object.fromEntries(fields) });
 }

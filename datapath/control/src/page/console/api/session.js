@@ -3,13 +3,17 @@
 // The session is in the storage of this origin, and in no cookie. So no request of another site carries it.
 
 /**
- * @typedef {{id: string, secret: string, token: string, ends: number}} Session `ends` is in milliseconds since 1970.
+ * @typedef {{id: string, secret: string, token: string, ends: number, isOfProvider?: boolean}} Session
+ *   `ends` is in milliseconds since 1970.
  */
 /** @typedef {{issuer: string, client_id: string, scopes: string}} Provider */
 
 const ITEM = 'weir.session';
 
-/** The node's part of the document. @type {{region: string, provider: Provider | null}} */
+/**
+ * The node's part of the document. `host` is the header `Host` as the node got it.
+ * @type {{region: string, host: string, has_login: boolean, provider: Provider | null}}
+ */
 export const SETTINGS = JSON.parse(document.documentElement.dataset.settings ?? '');
 
 /** @type {(reason?: string) => void} */

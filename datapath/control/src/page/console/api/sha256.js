@@ -18,6 +18,13 @@ export const utf8 = text => [...new TextEncoder().encode(text)];
 /** @param {number[]} bytes */
 export const hex = bytes => bytes.map(byte => byte.toString(16).padStart(2, '0')).join('');
 
+/** 256 random bits. */
+export const random = () => hex([...crypto.getRandomValues(new Uint8Array(32))]);
+
+/** The hash of a file's part, where the browser offers it. `sha256` would take too long. @param {Blob} blob */
+export const blobHash = async blob =>
+  isSecureContext ? hex([...new Uint8Array(await crypto.subtle.digest('SHA-256', await blob.arrayBuffer()))]) : null;
+
 /** @param {number[]} bytes */
 export function sha256(bytes) {
   const padded = new Uint8Array((bytes.length + 72) & -BLOCK_BYTES);

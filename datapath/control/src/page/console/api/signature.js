@@ -27,11 +27,11 @@ export const queryText = query =>
  * @param {Key} key
  * @param {Target} target
  * @param {Signing} signing
- * @param {string | Blob} body The signature covers a text. A file would take too long to hash.
+ * @param {string | null} bodyHash
  * @returns {Record<string, string>}
  */
-export function signedHeaders(key, target, signing, body) {
-  const payload = typeof body === 'string' ? hex(sha256(utf8(body))) : UNSIGNED;
+export function signedHeaders(key, target, signing, bodyHash) {
+  const payload = bodyHash ?? UNSIGNED;
   const headers = {
     'x-amz-content-sha256': payload,
     'x-amz-date': dateOf(signing),

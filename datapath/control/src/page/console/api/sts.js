@@ -1,11 +1,10 @@
-// Exchanges each kind of login for a session.
+// Exchanges an access key or a token for a session.
 
 import { send, xmlField } from './request.js';
 import { keepSession } from './session.js';
 
 /** Twelve hours, the longest session that a node gives. */
-const SESSION = { DurationSeconds: '43200', RoleSessionName: 'console' };
-const ASSUME_ROLE = { Action: 'AssumeRole', ...SESSION };
+const ASSUME_ROLE = { Action: 'AssumeRole', DurationSeconds: '43200', RoleSessionName: 'console' };
 
 /** @param {string} id @param {string} secret */
 export const logInByKey = (id, secret) => exchange({ query: ASSUME_ROLE, key: { id, secret } });
@@ -14,16 +13,9 @@ export const logInByKey = (id, secret) => exchange({ query: ASSUME_ROLE, key: { 
 export const logInByToken = token =>
   exchange({ query: ASSUME_ROLE, key: null, headers: { Authorization: `Bearer ${token}` } });
 
-/** @param {string} token The ID token from an OpenID provider. */
-export const logInByIdentity = token =>
-  exchange({
-    key: null,
-    body: new URLSearchParams({ Action: 'AssumeRoleWithWebIdentity', WebIdentityToken: token, ...SESSION }),
-  });
-
 /** @param {import('./request.js').Options} request */
 async function exchange(request) {
-  const xml = await (await send('POST', '/', request)).text();
+  const xml = await (await send('POST', '/', { ...request, isIdempotent: true })).text();
   keepSession({
     id: xmlField(xml, 'AccessKeyId'),
     secret: xmlField(xml, 'SecretAccessKey'),

@@ -9,6 +9,9 @@ const NOTICES_MAX = 4;
 
 export const NOTICES = h('section', { class: 'notices', 'aria-label': 'Messages', 'aria-live': 'polite' });
 
+/** Dismisses all messages, and cancels the work that some of them show. */
+export const closeNotices = () => NOTICES.querySelectorAll('button').forEach(closer => closer.click());
+
 /** Reports a success for a few seconds. @param {string} text */
 export function notify(text) {
   const notice = show('good', text, 'Dismiss', () => notice.remove());
@@ -32,15 +35,19 @@ export function report(error) {
 export async function withProgress(work) {
   const [text, cancel] = [h('span', { 'aria-live': 'off' }, 'Working…'), new AbortController()];
   const notice = show('busy', text, 'Cancel', () => cancel.abort());
+  return keepingPage(work(progress => (text.textContent = progress), cancel.signal)).finally(() => notice.remove());
+}
+
+/**
+ * Lets the browser warn a user who leaves the page before some work has ended.
+ * @template T
+ * @param {Promise<T>} work
+ */
+export function keepingPage(work) {
   /** @param {Event} event */
   const warn = event => event.preventDefault();
   addEventListener('beforeunload', warn);
-  try {
-    return await work(progress => (text.textContent = progress), cancel.signal);
-  } finally {
-    removeEventListener('beforeunload', warn);
-    notice.remove();
-  }
+  return work.finally(() => removeEventListener('beforeunload', warn));
 }
 
 /** @param {string} tone @param {string | Node} text @param {string} label @param {() => void} onclick */

@@ -1,14 +1,13 @@
 // The actions on objects and folders: prefetch, pin, evict and delete. Each button appears only with its right.
 
-import { setRule, startJobs } from '../api/cache.js';
-import { isFolder, isPinned, listEntries } from '../api/catalog.js';
+import { setRule, startJob } from '../api/cache.js';
+import { isFolder, isPinned } from '../api/catalog.js';
 import { placeText } from '../api/place.js';
 import { prompt } from '../ui/dialog.js';
 import { h } from '../ui/dom.js';
 import { checkbox, field, input, option } from '../ui/fields.js';
 import { count, plural } from '../ui/format.js';
-import { notify, withProgress } from '../ui/notices.js';
-import { eachAtOnce } from '../ui/tasks.js';
+import { keepingPage } from '../ui/notices.js';
 import { button, nameText } from '../ui/widgets.js';
 
 /** @typedef {import('../api/catalog.js').Entry} Entry */
@@ -22,7 +21,6 @@ import { button, nameText } from '../ui/widgets.js';
 
 /** The names that a dialog lists. */
 const NAMED_MAX = 5;
-const VERBS = { evict: 'Evicted', delete: 'Deleted' };
 
 /** Whether the cluster may lack some of its bytes. @param {Entry} entry */
 const mayLack = entry => entry.cached !== 'whole';
@@ -50,13 +48,13 @@ export const deleteButton = (scope, entries) =>
 
 /** @param {Scope} scope @param {Entry[]} entries */
 async function prefetch(scope, entries) {
-  const start = () => startJobs('prefetch', scope.objects.bucket, entries, scope.started);
-  if (!entries.some(isFolder)) return start();
+  const submit = () => start('prefetch', scope, entries);
+  if (!entries.some(isFolder)) return submit();
   const body = [
     h('p', {}, 'The cluster reads all these objects from the origin, unless it has them.'),
     named(scope, entries),
   ];
-  await prompt({ title: `Prefetch ${subject(entries)}?`, body, verb: 'Prefetch', submit: start });
+  await prompt({ title: `Prefetch ${subject(entries)}?`, body, verb: 'Prefetch', submit });
 }
 
 /** @param {Scope} scope @param {Entry[]} entries */
@@ -73,9 +71,10 @@ async function pin(scope, entries) {
   ];
   const pinAll = async () => {
     for (const { name } of entries) await setRule(bucket, name, { pin: true, size: size.value.trim() || undefined });
-    if (loads.checked) await startJobs('prefetch', bucket, entries.filter(mayLack), scope.started);
+    if (loads.checked && entries.some(mayLack)) await start('prefetch', scope, entries.filter(mayLack));
   };
-  await prompt({ title: `Pin ${subject(entries)}?`, body, verb: 'Pin', submit: () => pinAll().finally(scope.changed) });
+  const submit = () => keepingPage(pinAll()).finally(scope.changed);
+  await prompt({ title: `Pin ${subject(entries)}?`, body, verb: 'Pin', submit });
 }
 
 /**
@@ -88,7 +87,7 @@ async function unpin(scope, entries) {
     for (const { name, pinned_by } of entries)
       await setRule(scope.objects.bucket, name, pinned_by === name ? { unset: ['pin'] } : { pin: false });
   };
-  const submit = () => unpinAll().finally(scope.changed);
+  const submit = () => keepingPage(unpinAll()).finally(scope.changed);
   if (entries.every(({ name, pinned_by }) => pinned_by === name)) return submit();
   const body = [
     h('p', {}, 'This adds an exception to the cache rules. It applies to all keys that begin with:'),
@@ -101,9 +100,11 @@ async function unpin(scope, entries) {
 async function evict(scope, entries) {
   const body = [
     h('p', {}, 'This evicts the objects from the cache, even if they are pinned. The origin keeps them.'),
+    entries.some(entry => entry.pending) && h('p', {}, 'Pending objects stay until the origin has them.'),
     named(scope, entries),
   ];
-  if (await prompt({ title: `Evict ${subject(entries)}?`, body, verb: 'Evict' })) await remove('evict', scope, entries);
+  const submit = () => start('evict', scope, entries);
+  await prompt({ title: `Evict ${subject(entries)}?`, body, verb: 'Evict', submit });
 }
 
 /** @param {Scope} scope @param {Entry[]} entries */
@@ -116,52 +117,13 @@ async function destroy(scope, entries) {
   ];
   const body = [h('p', {}, effect), named(scope, entries)];
   const word = hasFolder ? 'delete' : undefined;
-  if (await prompt({ title: `Delete ${subject(entries)}?`, body, verb: 'Delete', isDangerous: true, word }))
-    await remove('delete', scope, entries);
+  const submit = () => start('delete', scope, entries);
+  await prompt({ title: `Delete ${subject(entries)}?`, body, verb: 'Delete', isDangerous: true, word, submit });
 }
 
-/**
- * A job removes each folder. That needs the right on the whole bucket, so for other callers the browser walks it.
- * @param {'evict' | 'delete'} kind
- * @param {Scope} scope
- * @param {Entry[]} entries
- */
-async function remove(kind, { objects, rights, started, changed }, entries) {
-  const byJob = rights.may.includes('delete_by_job') ? entries.filter(isFolder) : [];
-  await startJobs(kind, objects.bucket, byJob, started);
-  const rest = entries.filter(entry => !byJob.includes(entry));
-  if (!rest.length) return;
-  let done = 0;
-  await withProgress(async (say, cancelled) => {
-    for await (const batch of objectsOf(objects.bucket, rest, kind === 'evict')) {
-      await eachAtOnce(batch, async ({ name }) => {
-        cancelled.throwIfAborted();
-        await objects.remove(kind, name);
-        say(`${VERBS[kind]} ${plural(++done, 'object')}…`);
-      });
-    }
-  }).finally(() => {
-    notify(`${VERBS[kind]} ${plural(done, 'object')}.`);
-    changed();
-  });
-}
-
-/**
- * The objects among some entries and in their folders, page by page.
- * @param {string} bucket
- * @param {Entry[]} entries
- * @param {boolean} cached
- */
-async function* objectsOf(bucket, entries, cached) {
-  yield entries.filter(entry => !isFolder(entry));
-  for (const { name } of entries.filter(isFolder)) {
-    for (let after = /** @type {string | null} */ (''); after !== null;) {
-      const page = await listEntries({ bucket, name }, { after, cached, recursive: true });
-      yield page.entries.filter(entry => !(cached && entry.pending));
-      after = page.next;
-    }
-  }
-}
+/** @param {'prefetch' | 'evict' | 'delete'} kind @param {Scope} scope @param {Entry[]} entries */
+const start = (kind, { objects, started }, entries) =>
+  keepingPage(startJob(kind, objects.bucket, entries).then(started));
 
 /** @param {Entry[]} entries */
 function subject(entries) {

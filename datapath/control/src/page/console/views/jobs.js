@@ -3,7 +3,7 @@
 import { listJobs, stopJob } from '../api/cache.js';
 import { placeText } from '../api/place.js';
 import { h, update } from '../ui/dom.js';
-import { date, plural, size } from '../ui/format.js';
+import { count, date, plural, size } from '../ui/format.js';
 import { table, unseen } from '../ui/table.js';
 import { repeat } from '../ui/tasks.js';
 import { badge, button, failure, heading, nameText } from '../ui/widgets.js';
@@ -37,8 +37,11 @@ export async function jobsView({ signal }) {
 /** @param {Job} job */
 export const jobTitle = job => TITLES.get(job.kind) ?? job.kind;
 
+/** A removal does not know the size of each object, so its sum may be too low. @param {Job} job */
+const hasSize = job => job.bytes > 0 && !['delete-listrange', 'evict-listrange'].includes(job.kind);
+
 /** @param {Job} job */
-export const workOf = job => plural(job.objects, 'object') + (job.bytes ? `, ${size(job.bytes)}` : '');
+export const workOf = job => plural(job.objects, 'object') + (hasSize(job) ? `, ${size(job.bytes)}` : '');
 
 /** @param {Job[]} jobs @param {() => unknown} stopped */
 export const jobTable = (jobs, stopped) =>
@@ -51,13 +54,14 @@ export const jobTable = (jobs, stopped) =>
         cell: job => [
           h('strong', {}, jobTitle(job), ' '),
           nameText(placeText({ bucket: job.buckets, name: job.prefix ?? '' })),
+          job.more > 0 && ` and ${count(job.more)} more`,
           h('small', {}, h('code', { class: 'extra' }, job.id, ' '), job.message),
         ],
       },
       {
         title: 'Progress',
         kind: 'number',
-        cell: job => [plural(job.objects, 'object'), job.bytes > 0 && h('small', {}, size(job.bytes))],
+        cell: job => [plural(job.objects, 'object'), hasSize(job) && h('small', {}, size(job.bytes))],
       },
       { title: 'Started', kind: 'number extra soft', cell: job => date(job.started) },
       { title: 'State', cell: job => badge(job.state === 'runs' ? 'running' : job.state, TONES[job.state]) },

@@ -1,12 +1,12 @@
 // Creates, replaces and revokes access keys.
 
-import { addKey, replaceKey, revokeKey } from '../api/accounts.js';
+import { addKey, listOwnKeys, replaceKey, revokeKey } from '../api/accounts.js';
 import { inform, prompt } from '../ui/dialog.js';
-import { h } from '../ui/dom.js';
+import { h, update } from '../ui/dom.js';
 import { copyable, field, input } from '../ui/fields.js';
 import { date } from '../ui/format.js';
 import { table, unseen } from '../ui/table.js';
-import { badge, button, nameText } from '../ui/widgets.js';
+import { badge, button, empty, heading, nameText } from '../ui/widgets.js';
 import { rightsList } from './rights.js';
 
 /** @typedef {import('../api/accounts.js').Key} Key */
@@ -14,6 +14,19 @@ import { rightsList } from './rights.js';
 
 /** The limit of the API. */
 const DAYS_MAX = 3650;
+
+/** The keys that the caller has made for itself. */
+export async function ownKeysView() {
+  const list = h('section', { class: 'card' });
+  /** @returns {Promise<void>} */
+  const refresh = async () => update(list, keyTable(await listOwnKeys(), refresh) || empty('You have created no key.'));
+  const create = () => {
+    const body = h('p', {}, 'The key has your permissions, and expires with your session at the latest.');
+    return issue({ title: 'Create a key', body, verb: 'Create' }, () => addKey()).then(refresh);
+  };
+  await refresh();
+  return [heading('My keys', button('Create key', create, { kind: 'primary', icon: 'add' })), list];
+}
 
 /** @param {Key[]} keys @param {() => unknown} changed */
 export const keyTable = (keys, changed) =>
@@ -40,6 +53,7 @@ export const keyTable = (keys, changed) =>
         kind: 'buttons',
         cell: key => [
           !key.ended &&
+            !key.self_service &&
             button('Replace', () => replace(key).then(changed), { kind: 'quiet', label: `Replace key ${key.id}` }),
           button('Revoke', () => revoke(key).then(changed), { kind: 'quiet', label: `Revoke key ${key.id}` }),
         ],
@@ -81,12 +95,15 @@ const revoke = ({ id }) =>
  */
 async function issue(question, make) {
   const [id, secret] = [input({}), input({})];
-  const submit = async () => ({ id: id.value, secret: secret.value } = await make());
+  /** @type {string | undefined} */
+  let ends;
+  const submit = async () => ({ id: id.value, secret: secret.value, ends } = await make());
   if (!(await prompt({ ...question, submit }))) return;
   const body = [
     h('p', {}, 'Copy the secret before you close this. Weir cannot show it again.'),
     copyable('Access key ID', id),
     copyable('Secret key', secret),
+    ends && h('p', { class: 'note' }, `It expires on ${date(ends)}.`),
   ];
   await inform({ title: 'The new key', body });
 }

@@ -8,8 +8,12 @@ import { field, input } from '../ui/fields.js';
 import { button, failure, whileBusy } from '../ui/widgets.js';
 import { brand } from './sidebar.js';
 
-/** @param {string | undefined} reason Why the user must log in. @param {() => void} loggedIn */
-export function loginView(reason, loggedIn) {
+/**
+ * @param {string | undefined} reason Why the user must log in.
+ * @param {boolean} isOptional Whether the node also admits this browser without a login.
+ * @param {() => void} loggedIn
+ */
+export function loginView(reason, isOptional, loggedIn) {
   const { provider } = SETTINGS;
   const problem = h('div', {}, reason && failure(reason));
   /** @param {unknown} error */
@@ -49,5 +53,6 @@ export function loginView(reason, loggedIn) {
     { class: 'login' },
     brand(),
     h('div', { class: 'card' }, h('h1', { tabindex: -1 }, 'Log in'), problem, byProvider, form),
+    isOptional && h('a', { href: '/' }, 'Continue without logging in'),
   );
 }

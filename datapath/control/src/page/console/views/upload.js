@@ -39,12 +39,13 @@ async function uploadAll(objects, prefix, files, replaces) {
       const progress = bytes =>
         say(`Uploading ${file.name} (${i + 1} of ${files.length}): ${percent(bytes / (file.size || 1))}`);
       try {
+        signal.throwIfAborted();
         if (!replaces && (await exists(objects, name))) kept += 1;
         else await objects.upload(name, file, { isNew: !replaces, progress, signal }).then(() => (stored += 1));
       } catch (error) {
         if (signal.aborted) return true;
         // Another writer has stored the name meanwhile.
-        if (error instanceof Refusal && error.status === 412) {
+        if (error instanceof Refusal && error.status === 412 && !error.mayHaveEffect) {
           kept += 1;
           continue;
         }
