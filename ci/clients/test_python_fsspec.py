@@ -1,5 +1,7 @@
 """The fsspec file system against three hosts with HTTPS and keys."""
 
+import contextlib
+import functools
 import gc
 import gzip
 import multiprocessing
@@ -9,6 +11,7 @@ import subprocess
 import sys
 import threading
 import uuid
+from pathlib import Path
 
 import fsspec
 import pytest
@@ -88,6 +91,24 @@ def test_keys_that_a_disk_cannot_hold(fs, root, tmp_path, keys):
     fs.copy(f"{root}/a", f"{root}/b", recursive=True)
     fs.mv(f"{root}/b", f"{root}/c", recursive=True)
     assert fs.cat(root, recursive=True) == {f"{root}/{directory}/{key}": key.encode() for directory in "ac" for key in keys}
+
+
+@local_and_remote
+def test_the_content_of_a_marker_is_not_dropped(fs, root, tmp_path):
+    uri, get = root.replace("/", "://", 1), functools.partial(fs.get, lpath=str(tmp_path), recursive=True)
+    fs.client.write(f"{uri}/a/d/", b"content")
+    for call in get, functools.partial(get, maxdepth=5), functools.partial(fs.cat, recursive=True):
+        for path in "a", "a/d", "a/*":
+            with pytest.raises(OSError, match="has content.*a/d/"):
+                call(f"{root}/{path}")
+    assert not list(tmp_path.iterdir()) and fs.find(root) == fs.ls(f"{root}/a/d") == []
+    fs.copy(f"{root}/a", f"{root}/b", recursive=True)
+    assert fs.client.read(f"{uri}/b/d/") == b"content"
+    fs.pipe(f"{root}/a/d", b"hides the directory")
+    with pytest.raises(OSError, match="has content"):
+        fs.copy(f"{root}/a", f"{root}/c", recursive=True)
+    fs.rm(root, recursive=True)
+    assert not fs.exists(root)
 
 
 def test_no_copy_overwrites_one_of_its_own_files(fs, root, tmp_path):
@@ -219,7 +240,7 @@ def test_only_a_file_that_is_closed_without_an_error_appears(fs, root, monkeypat
             file.write(data)
             raise cause
     reports = []
-    monkeypatch.setattr("weir._writer._fail_at_exit", lambda: None)
+    monkeypatch.setattr("weir._losses._unclosed", set())
     monkeypatch.setattr(sys, "unraisablehook", lambda report: reports.append(str(report.exc_value)))
     opened().__enter__().write(data)
     gc.collect()
@@ -239,6 +260,39 @@ def test_a_lost_file_fails_the_process(site, root, code):
     start = f"import fsspec, json; path = {root!r}; fs = fsspec.filesystem('weir', credentials='{site.credentials('root')}'); "
     done = subprocess.run([sys.executable, "-c", start + code], capture_output=True, text=True)
     assert done.returncode == 1 and "never closed" in done.stderr
+
+
+WORKERS = """
+import atexit, concurrent.futures, fsspec, multiprocessing, os, sys, threading
+def opened(): return fsspec.filesystem('weir', credentials=sys.argv[1]).open(sys.argv[2], 'w')
+def drop(): file = opened(); file.write('1')
+def keep(): sys.kept = opened()
+def close(): opened().close()
+def close_later(): threading.Thread(target=lambda file: (threading.main_thread().join(), file.close()), args=[opened()]).start()
+def process(work, *args, method='fork'):
+    (worker := multiprocessing.get_context(method).Process(target=work, args=args)).start()
+    worker.join()
+    return worker.exitcode
+def pool(work, method='fork'):
+    with multiprocessing.get_context(method).Pool(1) as workers: workers.apply(work)
+if __name__ == '__main__': """
+LOSING = ["sys.exit(process(keep))", "sys.exit(process(drop, method='forkserver'))", "pool(drop)", "keep(); os._exit(0)",
+          "concurrent.futures.ProcessPoolExecutor(1).submit(drop).result()", "import weir; pool(keep)", "import weir; pool(keep, 'spawn')",
+          "import weir; process(pool, keep)"]
+CLOSING = ["import weir; pool(close)", "import weir; sys.exit(process(close_later))", "pool(keep); close()",
+           "atexit.register(lambda: sys.kept.close()); keep(); sys.exit(process(int))"]
+
+
+@pytest.mark.parametrize("code", LOSING + CLOSING)
+def test_a_file_that_a_worker_loses_fails_the_program(site, fs, root, tmp_path, code):
+    (program := tmp_path / "program.py").write_text(WORKERS + code)
+    done = subprocess.run([sys.executable, program, site.credentials("root"), root], capture_output=True, text=True, timeout=120)
+    for note in Path("/dev/shm").glob("weir-unclosed-*"):
+        with contextlib.suppress(FileNotFoundError):
+            if note.readlink().name == Path(root).name:
+                note.unlink()
+    is_lost = code in LOSING
+    assert (done.returncode, "never closed" in done.stderr, fs.exists(root)) == (is_lost, is_lost, not is_lost), done.stderr
 
 
 def test_a_failed_part_fails_all_later_calls(site, fs):

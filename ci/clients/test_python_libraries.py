@@ -1,5 +1,7 @@
 """pandas, pyarrow and PyTorch on `weir://` URLs."""
 
+import contextlib
+import io
 import subprocess
 import sys
 
@@ -9,6 +11,7 @@ import pytest
 torch = pytest.importorskip("torch", reason="needs PyTorch: cargo xtask test runs it")
 import pandas
 import pyarrow.dataset
+import pyarrow.fs
 import pyarrow.parquet
 import torch.distributed.checkpoint as checkpoint
 
@@ -25,6 +28,16 @@ def fs(node):
         fs = fsspec.filesystem("weir")
         fs.client.create_bucket("ais://libraries")
         yield fs
+
+
+@pytest.fixture
+def reports(monkeypatch):
+    """The errors of finalizers. Lost files do not fail this process."""
+    texts = []
+    monkeypatch.setattr("weir._losses._unclosed", set())
+    monkeypatch.setattr("weir._losses.unraised", [])
+    monkeypatch.setattr(sys, "unraisablehook", lambda report: texts.append(str(report.exc_value)))
+    return texts
 
 
 @pytest.mark.parametrize("suffix", ["csv", "csv.gz", "csv.zip", "parquet", "feather", "pickle", "json"])
@@ -54,7 +67,7 @@ def test_checkpoints():
     assert loaded["weights"].equal(weights[:1000])
 
 
-def test_a_library_that_fails_halfway_publishes_nothing(fs, monkeypatch):
+def test_a_library_that_fails_halfway_publishes_nothing(fs, reports):
     class Broken:
         def __str__(self):
             raise ZeroDivisionError
@@ -69,12 +82,35 @@ def test_a_library_that_fails_halfway_publishes_nothing(fs, monkeypatch):
     with pytest.raises(ZeroDivisionError), pyarrow.parquet.ParquetWriter("ais/libraries/half/a", table.schema, fs) as writer:
         writer.write(table)
         raise ZeroDivisionError
-    monkeypatch.setattr("weir._writer._fail_at_exit", lambda: None)
-    monkeypatch.setattr("weir._writer._losses", [])
-    monkeypatch.setattr(sys, "unraisablehook", (reports := []).append)
     pyarrow.parquet.ParquetWriter("ais/libraries/half/a", table.schema, fs).write(table)
-    assert "never closed" in str(reports[0].exc_value)
+    assert "never closed" in reports[0]
     assert fs.find(f"{ROOT}/half") == []
+
+
+@pytest.mark.parametrize("options", [{"compression": "gzip"}, {"compression": "zstd", "buffer_size": 99}, {"buffer_size": 99}])
+@pytest.mark.parametrize("is_text", [False, True])
+def test_a_dropped_stream_publishes_nothing(fs, reports, options, is_text):
+    def write(text, fails):
+        stream = arrow.open_output_stream(path, **options)
+        stream = io.TextIOWrapper(stream) if is_text else stream
+        with contextlib.suppress(ZeroDivisionError):
+            stream.write(text if is_text else text.encode())
+            if fails:
+                raise ZeroDivisionError
+            stream.close()
+
+    arrow, path = pyarrow.fs.PyFileSystem(pyarrow.fs.FSSpecHandler(fs)), "ais/libraries/stream"
+    write("whole", fails=False)
+    write("half", fails=True)
+    assert arrow.open_input_stream(path, **options).read() == b"whole" and "never closed" in reports[0]
+
+
+def test_a_file_that_a_loaders_worker_keeps_open_fails_the_program():
+    code = """import fsspec, torch
+fs, logs = fsspec.filesystem('weir'), []
+list(torch.utils.data.DataLoader([1], num_workers=1, worker_init_fn=lambda _: logs.append(fs.open('ais/libraries/log', 'w'))))"""
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True)
+    assert done.returncode == 1 and "ais://libraries/log was not written" in done.stderr
 
 
 def test_a_crash_does_not_publish_a_compressed_stream(fs):

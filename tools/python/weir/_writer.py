@@ -3,17 +3,16 @@
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import errno
-import functools
 import io
 import os
 import sys
 import threading
-import traceback
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any
 
+from weir import _losses
+from weir._finalizer import in_finalizer
 from weir._native import Client, Upload
 
 if TYPE_CHECKING:
@@ -23,12 +22,6 @@ PART_BYTES_MIN = 16 << 20
 PART_BYTES_MAX = 4 << 30
 # Parts double in size after this many, so that the 10,000 parts of an upload hold any object.
 PARTS_PER_SIZE = 1000
-
-# A finalizer cannot raise. So the next `open` for writing raises the loss of a file, and the process exits with status 1.
-_losses: list[OSError] = []
-_libc = ctypes.CDLL(None)
-# Unlike `atexit`, this runs after Python has finalized everything else.
-_fail_at_exit = functools.partial(_libc["__cxa_atexit"], _libc["_exit"], ctypes.c_void_p(1), None)
 
 
 class Parts(io.RawIOBase):
@@ -85,10 +78,11 @@ class Writer(io.BufferedIOBase):
         self._offset, self._lock, self._pid = 0, threading.RLock(), os.getpid()
         self._is_pending, self._is_dropped = True, False
         # An exception handler or a finalizer may write a file of its own, such as an emergency checkpoint.
-        self._handled, self._is_of_finalizer = sys.exception(), _in_finalizer()
-        if _losses and not self._handled:
+        self._handled, self._is_of_finalizer = sys.exception(), in_finalizer()
+        self._watch = _losses.Watch(parts.uri)
+        if _losses.unraised and not self._handled:
             self.discard()
-            raise _losses.pop()
+            raise _losses.unraised.pop()
 
     def compress(self, codec: Callable[..., Any]) -> None:
         with self._step():
@@ -109,7 +103,7 @@ class Writer(io.BufferedIOBase):
             return size
 
     def close(self) -> None:
-        if self.closed or self._is_dropped or _in_finalizer() and not self._is_of_finalizer:
+        if self.closed or self._is_dropped or in_finalizer() and not self._is_of_finalizer:
             return
         super().close()
         # Text wrappers, `fsspec.open`, pandas and pyarrow close a file after an exception without passing that on.
@@ -131,6 +125,7 @@ class Writer(io.BufferedIOBase):
                 raise self._unwritten("it was committed before it was closed")
             self._parts.publish()
             self._is_pending = False
+            self._watch.end()
 
     def discard(self) -> None:
         super().close()
@@ -143,11 +138,9 @@ class Writer(io.BufferedIOBase):
     def __del__(self) -> None:
         """Publishing here could replace an object with half a file: Python hides from a finalizer whether an exception caused it."""
         if self._is_pending and self._pid == os.getpid():
-            self.discard()
-            _fail_at_exit()
-            _losses[:] = [self._unwritten("it was never closed: use `with`" if self._autocommit else "it was never committed")]
-            # Python prints this, whatever the warning filters are.
-            raise _losses[0]
+            super().close()
+            self._parts.abort()
+            self._watch.lose(self._unwritten("it was never closed: use `with`" if self._autocommit else "it was never committed"))
 
     @contextlib.contextmanager
     def _step(self) -> Iterator[None]:
@@ -166,13 +159,8 @@ class Writer(io.BufferedIOBase):
     def _abort(self) -> None:
         self._is_pending = False
         if self._pid == os.getpid():
+            self._watch.end()
             self._parts.abort()
 
     def _unwritten(self, reason: str) -> OSError:
         return OSError(errno.ECANCELED, f"the file was not written, because {reason}", self._parts.uri)
-
-
-def _in_finalizer() -> bool:
-    """Writers such as pyarrow's `ParquetWriter` close their file in `__del__`, even if the program has crashed halfway."""
-    # A native destructor has no frame. But after an uncaught exception, it runs when the interpreter ends.
-    return sys.is_finalizing() or any(frame.f_code.co_name == "__del__" for frame, _ in traceback.walk_stack(sys._getframe()))

@@ -102,10 +102,16 @@ class WeirFileSystem(AbstractFileSystem):
 
     def ls(self, path: str, detail: bool = True, **_: Any) -> list[Any]:
         path = self._strip_protocol(path)
-        entries = list(self._below(path, 1)) or [entry for entry in [self.info(path)] if entry["type"] == "file"]
+        entries = [entry for entry in self._below(path, 1) if entry["type"] != "marker"]
+        entries = entries or [entry for entry in [self.info(path)] if entry["type"] == "file"]
         return entries if detail else [entry["name"] for entry in entries]
 
     def find(self, path: str, maxdepth: int | None = None, withdirs: bool = False, detail: bool = False, **_: Any) -> Any:
+        types = ("file", "directory") if withdirs else ("file",)
+        found = {name: entry for name, entry in self._tree(path, maxdepth).items() if entry["type"] in types}
+        return found if detail else list(found)
+
+    def _tree(self, path: str, maxdepth: int | None) -> dict[str, Entry]:
         path, entries = self._strip_protocol(path), []
         with contextlib.suppress(FileNotFoundError):
             entries.append(self.info(path))
@@ -113,14 +119,13 @@ class WeirFileSystem(AbstractFileSystem):
             entries += self._below(path, maxdepth)
         # An object takes precedence over a directory of the same name.
         entries.sort(key=lambda entry: (entry["name"], entry["type"] == "file"))
-        found = {entry["name"]: entry for entry in entries if entry["name"] and (withdirs or entry["type"] == "file")}
-        return found if detail else list(found)
+        return {entry["name"]: entry for entry in entries if entry["name"]}
 
     def walk(self, path: str, maxdepth: int | None = None, topdown: bool = True, on_error: Any = None, **options: Any) -> Any:
         return super().walk(path, maxdepth, topdown, on_error or _raise_unless_missing, **options)
 
     def expand_path(self, path: Any, recursive: bool = False, maxdepth: int | None = None, **_: Any) -> list[str]:
-        return sorted(self._expand(path, recursive, maxdepth))
+        return sorted(name for name, entry in self._expand(path, recursive, maxdepth).items() if entry["type"] != "marker")
 
     def _expand(self, paths: Any, recursive: bool = False, maxdepth: int | None = None) -> dict[str, Entry]:
         """The paths that arguments select. An existing path is never a pattern, so `rm("a[1]")` spares `a1`."""
@@ -130,15 +135,15 @@ class WeirFileSystem(AbstractFileSystem):
                 found |= (matches := self.glob(path, maxdepth=maxdepth, detail=True))
                 for name, entry in matches.items():
                     if recursive and maxdepth != 1 and entry["type"] == "directory":
-                        found |= self.find(name, maxdepth and maxdepth - 1, withdirs=True, detail=True)
+                        found |= self._tree(name, maxdepth and maxdepth - 1)
             else:
-                found |= self.find(path, maxdepth, withdirs=True, detail=True) if recursive else {path: {"type": None}}
+                found |= self._tree(path, maxdepth) if recursive else {path: {"type": None}}
         if paths and not found:
             raise _error(errno.ENOENT, paths)
         return found
 
     def _below(self, path: str, depth: int | None) -> Iterator[Entry]:
-        """The files and directories below a path. Without a depth, one listing finds all those of a bucket."""
+        """The files, directories and markers with content below a path. Without a depth, one listing finds all those of a bucket."""
         if depth is not None and depth < 1:
             raise ValueError("maxdepth must be at least 1")
         is_flat, seen = depth is None and bool(PATH.match(path)), {path}
@@ -146,6 +151,8 @@ class WeirFileSystem(AbstractFileSystem):
             parent, _, base = name.rpartition("/")
             if base:
                 yield _entry(name, info)
+            elif info and info.size:
+                yield {"name": name, "type": "marker"}
             while parent not in seen:
                 seen.add(parent)
                 # No path can name the directory in the middle of `a//b`, so its entries count as those of `a`.
@@ -177,7 +184,10 @@ class WeirFileSystem(AbstractFileSystem):
         return self.cat_ranges([path], start, end, on_error="raise")[0]
 
     def cat(self, path: Any, recursive: bool = False, on_error: str = "raise", **options: Any) -> Any:
-        paths = [name for name, entry in self._expand(path, recursive, options.get("maxdepth")).items() if entry["type"] != "directory"]
+        found = self._expand(path, recursive, options.get("maxdepth"))
+        if on_error != "omit":
+            _refuse_markers(found)
+        paths = [name for name, entry in found.items() if entry["type"] not in ("directory", "marker")]
         if isinstance(path, str | os.PathLike) and paths == [self._strip_protocol(path)]:
             return self.cat_file(paths[0], **options)
         contents = self.cat_ranges(paths, options.get("start"), options.get("end"), on_error=on_error)
@@ -263,6 +273,8 @@ class WeirFileSystem(AbstractFileSystem):
     ) -> None:
         plan: list[tuple[str, Any]] = []
         super().get(rpath, lpath, recursive, maxdepth=maxdepth, plan=plan)
+        if recursive:
+            _refuse_markers(self._expand(rpath, recursive, maxdepth))
         local = [(source, Path(path)) for source, path in plan if isinstance(path, str | os.PathLike)]
         for source, path in local:
             if ".." in path.parts and ".." in source.split("/"):
@@ -284,6 +296,9 @@ class WeirFileSystem(AbstractFileSystem):
         plan: list[tuple[str, str]] = []
         super().copy(path1, path2, recursive, maxdepth, plan=plan)
         _refuse_clashes(plan, self.isfile, ((source, source) for source, _ in plan))
+        if recursive:
+            found = self._expand(path1, recursive, maxdepth)
+            _refuse_markers(found, copied={source + "/" for source, _ in plan if found.get(source) == _entry(source)})
         # By default, fsspec's recursive copy would ignore even a missing destination bucket.
         super().copy(*_unzip(plan), on_error=on_error or "raise")
 
@@ -331,7 +346,7 @@ class WeirFileSystem(AbstractFileSystem):
 
     def rm(self, path: Any, recursive: bool = False, maxdepth: int | None = None) -> None:
         def remove(name: str) -> None:
-            if (found[name]["type"] or self.info(name)["type"]) == "file":
+            if (found[name]["type"] or self.info(name)["type"]) != "directory":
                 self._delete(name)
             elif not recursive:
                 self.rmdir(name)
@@ -422,6 +437,13 @@ def _refuse_clashes(plan: list[tuple[str, T]], is_file: Callable[[str], bool], n
             raise OSError(errno.EINVAL, f"nothing was copied, because {source!r} and {other!r} need the same path", str(path))
 
     _in_parallel(check, [(source, path) for source, path in plan if len(users[path]) > 1])
+
+
+def _refuse_markers(found: dict[str, Entry], copied: Collection[str] = ()) -> None:
+    """Fails if a call would drop the content of an object such as `dir/`, which no path can name."""
+    for name, entry in found.items():
+        if entry["type"] == "marker" and name not in copied:
+            raise OSError(errno.EINVAL, "this directory marker has content, which only `weir.Client` can read", _uri(name))
 
 
 def _error(number: int, path: object) -> OSError:
