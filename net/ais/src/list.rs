@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
-use weir_types::{Checksum, CustomMeta};
+use weir_types::{Checksum, CustomMeta, Provider};
 
 use crate::times::go_format;
 use crate::{Location, Shown};
@@ -174,18 +174,22 @@ impl LsoEntry {
 
     /// The time of the last change: the origin's if the entry has it, and otherwise [`Self::stored`].
     pub fn modified(&self) -> Option<SystemTime> {
-        let date = self.custom_after("LastModified:").and_then(|rest| rest.split_inclusive("GMT").next());
+        let date = self.origin_identity().and_then(|(_, date)| date);
         date.and_then(|date| httpdate::parse_http_date(date).ok()).or_else(|| self.stored())
     }
 
     /// The ETag of a remote object.
     pub fn origin_etag(&self) -> Option<&str> {
-        self.custom_after(" ETag:")?.split([' ', ']']).next()
+        self.origin_identity()?.0
     }
 
-    /// The text after a key. The origin's keys come first, so the user's metadata cannot hide them.
-    fn custom_after(&self, key: &str) -> Option<&str> {
-        Some(self.custom.split_once(key)?.1)
+    /// The origin's ETag and date. Only their place at the start tells them from text in the user's keys and values.
+    fn origin_identity(&self) -> Option<(Option<&str>, Option<&str>)> {
+        let (source, rest) = self.custom.strip_prefix("[source:")?.split_once(' ')?;
+        Provider::parse(source)?;
+        let (etag, after) = rest.strip_prefix("ETag:").and_then(|rest| rest.split_once([' ', ']'])).unzip();
+        let date = after.unwrap_or(rest).strip_prefix("LastModified:");
+        Some((etag, date.and_then(|rest| rest.split_inclusive("GMT").next())))
     }
 
     /// The fields to write, with their msgpack keys.
@@ -287,6 +291,29 @@ mod tests {
 
     fn msg(props: &str) -> LsoMsg {
         LsoMsg::read(&json!({ "props": props })).unwrap()
+    }
+
+    #[test]
+    fn user_metadata_is_not_taken_for_the_origins() {
+        for (custom, etag, has_date) in [
+            ("[source:aws ETag:e LastModified:DATE a:b]", Some("e"), true),
+            ("[source:aws LastModified:DATE note:an ETag:x]", None, true),
+            ("[source:aws ETag:e SrcLastModified:DATE]", Some("e"), false),
+            ("[source:aws ETag:e]", Some("e"), false),
+            ("[SrcLastModified:DATE]", None, false),
+            ("[LastModified:DATE]", None, false),
+            ("[note:its LastModified:DATE]", None, false),
+            ("[source:camera ETag:x LastModified:DATE]", None, false),
+        ] {
+            let custom = custom.replace("DATE", "Fri, 21 Nov 2025 00:32:11 GMT");
+            let entry = LsoEntry { custom, ..LsoEntry::default() };
+            assert_eq!(
+                (entry.origin_etag(), entry.modified().is_some()),
+                (etag, has_date),
+                "{}",
+                entry.custom
+            );
+        }
     }
 
     #[test]

@@ -49,7 +49,8 @@ impl Client {
         let page = self.listing_page(prefix, flags, token, limit)?;
         let is_remote = self.owners(&prefix.bucket)?.bucket().is_remote();
         let info = |row: LsoEntry| {
-            let modified = row.modified().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+            let modified = if is_remote { row.modified() } else { row.stored() };
+            let modified = modified.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
             let modified_ns = modified.map_or(0, |time| time.as_nanos() as u64);
             // Listings have no ETag of a local object, and no exact time of a remote one.
             let etag = if is_remote { row.origin_etag() } else { Some("") };
