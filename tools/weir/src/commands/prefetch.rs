@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
-use weir_client::{Method, Request};
 use weir_cluster::Selection;
 
 use super::jobs::Waiting;
@@ -32,7 +31,7 @@ pub(crate) struct PrefetchArgs {
 }
 
 pub(crate) fn run(context: &Context, args: PrefetchArgs) -> Result<(), ToolError> {
-    // Names of one bucket are fetched by one job. These jobs run in the order of their URLs.
+    // Names of one bucket are fetched by one job.
     let mut names: BTreeMap<_, Vec<String>> = BTreeMap::new();
     let mut orders = Vec::new();
     for uri in &args.uris {
@@ -40,7 +39,6 @@ pub(crate) fn run(context: &Context, args: PrefetchArgs) -> Result<(), ToolError
             prefetch_hub::run(context, uri, &revision, &args.waiting)?;
             continue;
         }
-        let url = Request::bucket(Method::Post, &uri.bucket).to_string();
         match (
             args.recursive || uri.name.ends_with('/') || template::is_template(&uri.name),
             uri.name.as_str(),
@@ -51,11 +49,11 @@ pub(crate) fn run(context: &Context, args: PrefetchArgs) -> Result<(), ToolError
                     uri.bucket
                 )));
             }
-            (false, name) => names.entry((url, &uri.bucket)).or_default().push(name.into()),
+            (false, name) => names.entry(&uri.bucket).or_default().push(name.into()),
             (true, template) => orders.push((&uri.bucket, Selection::Template(template.into()))),
         }
     }
-    orders.extend(names.into_iter().map(|((_, bucket), names)| (bucket, Selection::Names(names))));
+    orders.extend(names.into_iter().map(|(bucket, names)| (bucket, Selection::Names(names))));
     for (bucket, objects) in orders {
         let job = context.client.prefetch_objects(bucket, &objects, args.latest)?;
         args.waiting.follow(context, Some(&job), "fetched")?;
