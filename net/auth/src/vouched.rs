@@ -197,7 +197,10 @@ impl Vouching {
     pub fn take_ticket(&self, head: &Head<'_>, now_ms: u64) -> Result<Grant, Denied> {
         let (target, ticket) = split_ticket(head).ok_or(Denied::Ticket)?;
         let taken = self.take_voucher(head, target, ticket, |text| ticket_content(text, head), now_ms);
-        taken.map_err(|denied| if denied == Denied::Peer { Denied::Ticket } else { denied })
+        taken.map_err(|denied| match denied {
+            Denied::Peer | Denied::Misdirected => Denied::Ticket,
+            other => other,
+        })
     }
 
     fn take_voucher(
@@ -255,7 +258,11 @@ impl Vouching {
 }
 
 fn expect_member(sender: Result<Peer, PeerDenied>) -> Result<(), Denied> {
-    if sender.is_ok_and(|peer| !peer.is_joining()) { Ok(()) } else { Err(Denied::Peer) }
+    match sender {
+        Ok(peer) if !peer.is_joining() => Ok(()),
+        Err(PeerDenied::Addressee { .. }) => Err(Denied::Misdirected),
+        _ => Err(Denied::Peer),
+    }
 }
 
 fn content(text: &str, index: u64) -> Vec<u8> {

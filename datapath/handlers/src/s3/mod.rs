@@ -81,7 +81,11 @@ async fn admit_and_serve(
                 Ok(S3Op::Object { op, .. }) => nature(&op).0,
                 _ => Op::Control,
             };
-            refuse(request, conn, kind, S3Error::of(denied).into()).await
+            let error = match denied {
+                weir_auth::Denied::Misdirected => S3Error::of(denied).with_header(FAILOVER_HEADER, "1"),
+                _ => S3Error::of(denied),
+            };
+            refuse(request, conn, kind, error.into()).await
         }
     }
 }
