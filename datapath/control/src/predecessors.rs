@@ -1,6 +1,9 @@
-//! Takes the *predecessors* of this process off the map: nodes that are away, and had its role and its control address.
+//! Takes lost nodes off the map without an operator, where that loses no data.
 //!
-//! A pod whose volumes were emptied joins as a new node. Its former ID would stay on the map, and keep its names.
+//! | node | removed by |
+//! |---|---|
+//! | a *predecessor*: it is offline, and a new node has its role and control address, as after a pod's volumes were emptied | the new node |
+//! | an ephemeral target that stays offline | the leader |
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +14,8 @@ use weir_jobs::{Core, node_actions};
 
 /// Pause between two looks at the map.
 const LOOK: Duration = Duration::from_secs(1);
+/// How long an ephemeral target may be offline. A restart of its process takes less, and writes of its keys fail meanwhile.
+const EPHEMERAL_AWAY_MAX: Duration = Duration::from_secs(60);
 
 /// Removes each predecessor as soon as that loses nothing.
 pub(crate) async fn remove_forever(core: Arc<Core>) {
@@ -18,18 +23,41 @@ pub(crate) async fn remove_forever(core: Arc<Core>) {
         runtime::sleep(LOOK).await;
         let Ok(view) = core.view() else { continue };
         for node in predecessors(&view).filter(|node| !may_have_last_copies(&view, node)) {
-            let action = NodeAction {
-                kind: NodeActionKind::RemoveUnsafe,
-                nodes: vec![node.id.to_string()],
-                skip_rebalance: false,
-                rm_user_data: false,
-                no_shutdown: true,
-            };
-            match node_actions::act(&core, &action).await {
-                Ok(_) => tracing::info!("{} had the address of this node: removed from the cluster", node.id),
-                Err(error) => tracing::debug!("{} stays in the cluster for now: {error}", node.id),
+            remove(&core, node, "had the address of this node").await;
+        }
+    }
+}
+
+/// While this process leads, removes the ephemeral targets that stay offline, if another target can take their keys.
+pub(crate) async fn expire_forever(core: Arc<Core>) {
+    loop {
+        runtime::sleep(LOOK).await;
+        let Some(view) = core.view().ok().filter(|_| core.raft.would_lead(runtime::now())) else { continue };
+        let is_lost = |target: &&Node| {
+            let since_ns = core.raft.published().absences().since_ns(&target.id).unwrap_or(u64::MAX);
+            Duration::from_nanos(runtime::now_ns().saturating_sub(since_ns)) > EPHEMERAL_AWAY_MAX
+        };
+        if view.smap.active_targets().any(Node::is_here) {
+            let lost =
+                Vec::from_iter(view.smap.targets.values().filter(|one| one.is_ephemeral()).filter(is_lost));
+            for target in lost {
+                remove(&core, target, "is ephemeral and still offline").await;
             }
         }
+    }
+}
+
+async fn remove(core: &Arc<Core>, node: &Node, why: &str) {
+    let action = NodeAction {
+        kind: NodeActionKind::RemoveUnsafe,
+        nodes: vec![node.id.to_string()],
+        skip_rebalance: false,
+        rm_user_data: false,
+        no_shutdown: true,
+    };
+    match node_actions::act(core, &action).await {
+        Ok(_) => tracing::info!("{} {why}: removed from the cluster", node.id),
+        Err(error) => tracing::debug!("{} stays in the cluster for now: {error}", node.id),
     }
 }
 
@@ -44,5 +72,7 @@ fn predecessors(view: &ClusterView) -> impl Iterator<Item = &Node> {
 /// The disks of a predecessor may only be unmounted, and the cluster refuses the disks of a removed target.
 fn may_have_last_copies(view: &ClusterView, node: &Node) -> bool {
     let is_needed = view.bmd.replicas().is_some_and(|replicas| replicas.needs(node.id.as_str()));
-    node.role == Role::Target && (is_needed || view.bmd.unprotected().next().is_some())
+    node.role == Role::Target
+        && !node.is_ephemeral()
+        && (is_needed || view.bmd.unprotected().next().is_some())
 }

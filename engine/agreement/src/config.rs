@@ -30,6 +30,8 @@ pub struct MemberConfig {
     pub intra_data: NetInfo,
     /// The failure domain of this target; empty for its host.
     pub domain: String,
+    /// Whether this target's disks end with its host.
+    pub is_ephemeral: bool,
     /// Configuration for a new cluster. An existing cluster keeps its own.
     pub cluster: ClusterConfig,
     /// Format of a new cluster. Only tests choose an older one.
@@ -51,6 +53,7 @@ impl MemberConfig {
             intra_control: net.clone(),
             intra_data: net,
             domain: String::new(),
+            is_ephemeral: false,
             cluster: ClusterConfig::default(),
             format: Format::NEWEST,
             snapshot_entries: SNAPSHOT_ENTRIES,

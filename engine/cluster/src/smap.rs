@@ -86,6 +86,8 @@ impl NodeFlags {
     pub const RESTARTING: Self = Self(1 << 33);
     /// The gateway is a cache node: it has disks for extra copies, and never votes. This flag is Weir's own too.
     pub const CACHE: Self = Self(1 << 34);
+    /// The target's disks end with its host. It declares that when it joins. This flag is Weir's own too.
+    pub const EPHEMERAL: Self = Self(1 << 48);
 
     /// The bits that AIS clients know.
     pub fn of_ais(self) -> u64 {
@@ -163,6 +165,11 @@ impl Node {
     /// Whether the node is a cache node.
     pub fn is_cache(&self) -> bool {
         self.flags.any(NodeFlags::CACHE)
+    }
+
+    /// Whether the node is a target whose disks end with its host.
+    pub fn is_ephemeral(&self) -> bool {
+        self.flags.any(NodeFlags::EPHEMERAL)
     }
 
     /// Whether the node may own names.

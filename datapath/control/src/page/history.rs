@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use weir_agreement::runtime;
 use weir_ais::live::Series;
 use weir_ais::{NodeStats, What};
@@ -25,7 +26,7 @@ const STEP_SECONDS: u64 = 10;
 const STEPS_MAX: usize = 360;
 
 /// Request counters of a target or of the cluster: totals since startup, or their growth in one step.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub(super) struct Work {
     pub(super) gets: u64,
     pub(super) puts: u64,
@@ -105,7 +106,31 @@ struct Kept {
     by_target: BTreeMap<NodeId, Work>,
 }
 
+/// The part of the history that the overview shows.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Shown {
+    pub(super) rates: BTreeMap<NodeId, Work>,
+    pub(super) series: Series,
+}
+
 impl History {
+    /// The body of a query for a node's statistics that selects [`History::shown`].
+    pub(crate) const SELECTOR: &[u8] = b"history";
+
+    pub(crate) fn shown(&self) -> Shown {
+        Shown { rates: self.rates(), series: self.series() }
+    }
+
+    /// A target asks the leader, because a history at each target would need requests between all pairs of them.
+    pub(super) async fn of_cluster(core: &ControlCore, view: &weir_cluster::ClusterView) -> Shown {
+        match view.smap.primary_node().filter(|_| view.me.gateway.is_none()) {
+            Some(leader) => {
+                live::ask(core, leader, What::NodeStats, Self::SELECTOR).await.unwrap_or_default()
+            }
+            None => core.figures.history.shown(),
+        }
+    }
+
     /// Begins to keep the history, if this process is a gateway.
     pub(crate) fn keep(&self, core: &Arc<ControlCore>) {
         if core.raft.published().me().gateway.is_some() {

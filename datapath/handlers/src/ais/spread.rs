@@ -34,7 +34,8 @@ impl Ais<'_, '_> {
                 here.as_ref()
             }
         };
-        let Some((owner, gateway)) = owner.and_then(|owner| Some((owner, owner.view.me.gateway.as_ref()?)))
+        let Some((owner, gateway)) =
+            owner.and_then(|owner| Some((owner, self.request.shard.front(&owner.view)?)))
         else {
             return Ok(None);
         };

@@ -48,7 +48,7 @@ impl Ais<'_, '_> {
         let Some(there) = stand_in::choose(shard, owner, asked.name).await else {
             return self.elsewhere(conn, body, asked, owner).await;
         };
-        match &there.view.me.gateway {
+        match shard.front(&there.view) {
             // Boxed: each connection would hold the state of this future twice.
             _ if there.is_this_node() => Box::pin(self.stand_in(conn, body, asked, op, &there)).await,
             Some(gateway) => {

@@ -10,6 +10,7 @@ use super::monitor::PROBE_AFTER;
 use super::process::processes;
 use crate::peers::{Keepalive, KeepaliveAnswer, NOT_KNOWN, PeerAnswer, PeerCall, PeerError, Report};
 use crate::raft::node::RaftNode;
+use crate::raft::pure_cache;
 use crate::runtime::{self, Bug, injected};
 use crate::{ControlError, PROCEDURE};
 
@@ -94,6 +95,7 @@ impl RaftNode {
             // The leader knows this process, and needs a moment before it can grant a lease.
             Ok(PeerAnswer::Keepalive(KeepaliveAnswer::Wait)) => {}
             Ok(PeerAnswer::Keepalive(KeepaliveAnswer::Lagging)) => self.note_lagging(true),
+            Ok(PeerAnswer::Keepalive(KeepaliveAnswer::Refused(why))) => self.refused(peers_state, &why),
             Ok(PeerAnswer::Keepalive(KeepaliveAnswer::Removed)) => {
                 let why = format!(
                     "it was removed from the cluster, or the gateways have an old state. Keep its directory and disks, and \
@@ -172,7 +174,10 @@ impl RaftNode {
                 return Err(ControlError::NotTaken(why));
             }
             if self.lease().holds(runtime::now()) && self.is_on_map(peers_state) {
-                return Ok(());
+                // A leader of an earlier release admits any target.
+                let view = self.view()?;
+                let admitted = peers_state.nodes.iter().try_for_each(|node| pure_cache::admit(&view, node));
+                return admitted.map_err(ControlError::NotTaken);
             }
             if let Some(why) = peers_state.refused.lock().clone() {
                 return Err(ControlError::NotTaken(why));

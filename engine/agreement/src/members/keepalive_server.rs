@@ -9,6 +9,7 @@ use crate::ControlError;
 use crate::peers::{Keepalive, KeepaliveAnswer};
 use crate::raft::command::Command;
 use crate::raft::node::RaftNode;
+use crate::raft::pure_cache;
 use crate::raft::types::Peer;
 use crate::runtime::{self, Bug, injected};
 
@@ -27,6 +28,12 @@ impl RaftNode {
         let is_new = is_new(&hello);
         if !is_new && !hello.nodes.iter().any(known) {
             return KeepaliveAnswer::Removed;
+        }
+        // Once the map shows a target as ephemeral, its keepalives need not walk over all buckets again.
+        if !view.smap.node(main.id.as_str()).is_some_and(Node::is_ephemeral)
+            && let Err(why) = pure_cache::admit(&view, main)
+        {
+            return KeepaliveAnswer::Refused(why);
         }
         if hello.applied > self.progress().last_log {
             // The process has a newer state than this one, so this one cannot vouch for it.

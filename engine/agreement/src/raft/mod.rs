@@ -14,6 +14,7 @@ pub(crate) mod machine;
 pub(crate) mod network;
 pub(crate) mod node;
 mod owners;
+pub(crate) mod pure_cache;
 pub(crate) mod recovery;
 mod replicas;
 mod runtime;

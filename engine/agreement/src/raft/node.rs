@@ -392,7 +392,8 @@ pub(super) fn roles(identity: &Identity, config: &MemberConfig) -> Vec<Node> {
     let me = identity.me(config.roles);
     let flags = if config.roles.may_vote() { NodeFlags::IC } else { NodeFlags::NON_ELECTABLE };
     let gateway = me.gateway.map(|id| of(id, Role::Gateway, flags));
-    gateway.into_iter().chain(me.target.map(|id| of(id, Role::Target, NodeFlags::default()))).collect()
+    let flags = if config.is_ephemeral { NodeFlags::EPHEMERAL } else { NodeFlags::default() };
+    gateway.into_iter().chain(me.target.map(|id| of(id, Role::Target, flags))).collect()
 }
 
 /// Raft's progress.

@@ -28,10 +28,12 @@ const IDENTITY: [&str; 12] = [
     "target_id",
 ];
 /// Keys about one host's place, hardware and local files. They keep their defaults, and the operator is told.
-const OF_HOST: [&str; 15] = [
+const OF_HOST: [&str; 17] = [
     "role",
     "domain",
     "replace_predecessor",
+    "ephemeral",
+    "serve_clients",
     "first_buckets",
     "disks_encrypted",
     "reserved_percent",
