@@ -51,6 +51,22 @@ VALUES = {
         "config": 'intra_tls = "required"\n[auth]\nopen = ["metrics"]',
         "configSecretName": "more",
     },
+    "pure cache": {"pureCache": True, "targetSpec": {"mounts": [
+        {"path": "/disks/0", "size": "1Ti"}, {"path": "/disks/1", "size": "1Ti", "storageClass": "local"}]}},
+    "usual": {
+        "fullnameOverride": "store", "hostNetwork": True, "nodeImage": {"digest": "sha256:" + "0" * 64},
+        "podSecurityContext": {"runAsUser": None, "runAsGroup": None, "fsGroup": None},
+        "securityContext": {"readOnlyRootFilesystem": False},
+        "csi": {"enabled": True, "memory": "1.5Gi"},
+        "tls": {"enabled": True, "secretName": "tls"},
+        "cacheRules": [{"uri": "s3://b/out/", "writeBack": True, "maxPending": "1Ti"}],
+        "ingress": {"enabled": True, "className": "nginx", "tls": [{"hosts": ["weir.example.com"], "secretName": "outer"}],
+                    "hosts": ["weir.example.com", {"host": "*.weir.example.com", "paths": [{"path": "/", "pathType": "Prefix"}]}]},
+        "users": [{"name": "ml", "serviceAccounts": ["ml/*"]}],
+        "auth": {"trustedProxies": ["10.1.0.0/24"], "providers": [{
+            "issuer": "https://login.example.com", "audiences": ["weir"], "person": "email", "login": {"client_id": "console"},
+            "users": [{"claim": "groups", "is": "ml", "and": {"org.id": "7"}, "user": "ml"}]}]},
+    },
     "existing secret": {"auth": {"existingSecret": "keys"}, "targetSpec": {"pdb": {"enabled": False}}},
 }
 
@@ -134,6 +150,28 @@ def test_staging_files_outlast_the_mounter_and_the_kubelet_names_their_namespace
     volumes = {one["name"]: one for one in specs["DaemonSet", "w-mounts"]["template"]["spec"]["volumes"]}
     assert volumes["staging"]["hostPath"] == {"path": "/var/lib/kubelet/plugins/weir/staging", "type": "DirectoryOrCreate"}
     assert specs["CSIDriver", "weir"]["podInfoOnMount"] is True
+
+
+def test_the_usual_values_take_effect():
+    more = {"monitoring": {"enabled": True, "labels": {"release": "prometheus"}}, "tls": {"enabled": True, "issuerRef": {"name": "ca"}}}
+    made = {(one["kind"], one["metadata"]["name"]): one for one in render(VALUES["usual"] | more)}
+    assert not re.search(r"\bw[-.]", json.dumps(list(made.values()))), "a name of the release"
+    target, mounts = (made[key]["spec"]["template"] for key in [("StatefulSet", "store-target"), ("DaemonSet", "store-mounts")])
+    assert made["Service", "store"]["spec"]["selector"].items() <= target["metadata"]["labels"].items()
+    assert target["spec"]["hostNetwork"] and not re.search(r": 988\b", json.dumps(list(made.values())))
+    [node] = target["spec"]["containers"]
+    assert node["image"].endswith("@sha256:" + "0" * 64) and node["securityContext"]["readOnlyRootFilesystem"] is False
+    assert mounts["spec"]["tolerations"] == [{"operator": "Exists"}]
+    assert mounts["spec"]["containers"][0]["resources"]["requests"]["memory"] == "3Gi"
+    assert "store.default.svc.cluster.local" in made["Certificate", "store"]["spec"]["dnsNames"]
+    assert made["ServiceMonitor", "store"]["metadata"]["labels"]["release"] == "prometheus"
+    assert made["Ingress", "store"]["metadata"]["annotations"]["nginx.ingress.kubernetes.io/backend-protocol"] == "HTTPS"
+
+
+@pytest.mark.parametrize("values", [{"buckets": [{"name": "ais://b"}]}, {"cacheRules": [{"uri": "s3://b", "writeBack": True}]}])
+def test_a_pure_cache_refuses_values_that_need_durable_disks(values):
+    with pytest.raises(AssertionError, match="pureCache would lose"):
+        render(values | {"pureCache": True})
 
 
 def test_a_size_restarts_no_pod():

@@ -51,14 +51,20 @@ def save(changed):
     (PLACE / "values.yaml").write_text(yaml.safe_dump(changed))
 
 
-def install(chosen):
+def install(chosen, chart="weir-*.tgz", tls_files=("tls.crt", "tls.key", "ca.crt")):
     """The rig has no cert-manager, so it signs the certificate that the chart would ask for."""
     rendered = run("helm", "template", "weir", CHART, "--namespace=weir", "--kube-version=1.34", "--values=-", given=yaml.safe_dump(chosen))
     [asked] = [one["spec"] for one in yaml.safe_load_all(rendered) if one and one["kind"] == "Certificate"]
     certificate(PLACE, asked["dnsNames"])
     save(chosen | {"tls": chosen["tls"] | {"issuerRef": {}, "secretName": asked["secretName"]}})
-    secret = f"kubectl create secret generic {asked['secretName']} --from-file tls.crt --from-file tls.key --from-file ca.crt\n"
-    return shell(re.sub("(?m)^(?=helm install)", secret, printed("Installation", "sh")[0]))
+    secret = f"kubectl create secret generic {asked['secretName']} --from-file {','.join(tls_files)}\n"
+    return shell(re.sub("(?m)^(?=helm install)", secret, printed("Installation", "sh")[0].replace("weir-*.tgz", chart)))
+
+
+def backends():
+    """The pods to which the Service sends clients."""
+    slices = get("endpointslices", "-l", "kubernetes.io/service-name=weir")["items"]
+    return {one["targetRef"]["name"] for part in slices for one in part["endpoints"] or [] if one["conditions"]["ready"]}
 
 
 def secret(name):

@@ -14,10 +14,10 @@ def content(key):
 
 
 class Traffic:
-    """A round writes and reads an object of the protected bucket, and does the same in the remote one."""
+    """A thread for each bucket, by default a protected and a remote one. Its round writes and reads an object, and reads an old one."""
 
-    def __init__(self, client):
-        self.client, self.written = client, []
+    def __init__(self, client, buckets=("results", "datasets")):
+        self.client, self.buckets, self.written = client, buckets, []
 
     def put(self, bucket, key):
         self.client.put_object(Bucket=bucket, Key=key, Body=content(key))
@@ -35,7 +35,7 @@ class Traffic:
             self.check(bucket, key)
 
     @contextlib.contextmanager
-    def during(self, event):
+    def during(self, event, writes=True):
         """Fails if a call has failed meanwhile, or if an object is lost afterwards."""
         failures, times, is_over = [], [], threading.Event()
 
@@ -43,14 +43,16 @@ class Traffic:
             while not is_over.wait(0.3):
                 key, begun = f"{event}/{len(times)}-{bucket}", time.monotonic()
                 try:
-                    self.put(bucket, key)
-                    self.check(bucket, key)
-                    self.check(*next(old for old in self.written[len(times) % len(self.written):] if old[0] == bucket))
+                    if writes:
+                        self.put(bucket, key)
+                        self.check(bucket, key)
+                    old = [one for one in self.written if one[0] == bucket]
+                    self.check(*old[len(times) % len(old)])
                 except Exception as error:  # noqa: BLE001
                     failures.append(f"{time.strftime('%X')} {bucket}/{key}: {error!r}")
                 times.append(time.monotonic() - begun)
 
-        threads = [threading.Thread(target=rounds, args=[bucket]) for bucket in ("results", "datasets")]
+        threads = [threading.Thread(target=rounds, args=[bucket]) for bucket in self.buckets]
         began = time.monotonic()
         for thread in threads:
             thread.start()

@@ -4,8 +4,8 @@ use crate::steps::{Build, Steps, program, root, runs, target};
 use crate::{clients, upgrade};
 
 const SUITE: &str = "ci/xtask/rigs";
-/// The release with whose chart and program the life of a cluster begins.
-const RELEASE: &str = "9bec2aef";
+/// The tests that begin with the chart and the program of a release.
+const UPGRADES: [(&str, &str); 2] = [("test_life.py", "9bec2aef"), ("test_upgrade.py", "4af956ea")];
 
 /// One installation of the chart, with reads and writes.
 pub(crate) fn short(steps: &mut Steps) {
@@ -19,8 +19,11 @@ pub(crate) fn long(steps: &mut Steps) {
     suite(steps, "test_volumes.py", "", &[]);
     suite(steps, "test_csi.py", "", &[]);
     suite(steps, "test_hosts.py", "", &[]);
-    if let Some(older) = upgrade::build(steps, RELEASE, RELEASE) {
-        suite(steps, "test_life.py", "", &[("WEIR_OLD_BIN", &older.to_string_lossy())]);
+    suite(steps, "test_pure_cache.py", "", &[]);
+    for (file, release) in UPGRADES {
+        if let Some(older) = upgrade::build(steps, release, release) {
+            suite(steps, file, "", &[("WEIR_OLD_BIN", &older.to_string_lossy())]);
+        }
     }
 }
 

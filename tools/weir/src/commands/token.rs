@@ -88,7 +88,7 @@ pub(crate) fn of_operator(dir: &std::path::Path) -> Result<String, ToolError> {
 }
 
 /// A token that is signed by the key in this file, and the time at which it expires.
-fn signed(
+pub(crate) fn signed(
     path: &std::path::Path,
     subject: &str,
     access: Access,

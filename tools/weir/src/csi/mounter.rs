@@ -126,9 +126,10 @@ impl Mounter {
         let own = [
             ("WEIR_ENDPOINT", "WEIR_ENDPOINT"),
             ("AWS_ENDPOINT_URL", "WEIR_ENDPOINT"),
-            ("AIS_CLIENT_CA", "AIS_CLIENT_CA"),
+            ("AWS_CA_BUNDLE", "AWS_CA_BUNDLE"),
         ];
         let own = own.into_iter().filter_map(|(name, of)| Some((name, env(&[of])?)));
+        let own = own.chain(crate::kubernetes::authority().map(|file| ("AIS_CLIENT_CA", file)));
         let variables =
             secrets.iter().map(|(name, value)| (name.as_str(), value.trim().to_owned())).chain(own);
         let lines: String =

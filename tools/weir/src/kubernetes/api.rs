@@ -1,7 +1,10 @@
 //! The few requests to the API server of Kubernetes that the jobs need, with the service account of their pod.
 
 use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use weir_client::{Body, Client, Method, Request};
 
@@ -30,6 +33,21 @@ pub(super) struct Api {
 /// A text of an object's metadata, such as its name.
 pub(super) fn meta<'v>(object: &'v Value, field: &str) -> &'v str {
     object["metadata"][field].as_str().unwrap_or_default()
+}
+
+/// One value of a Secret.
+pub(super) fn secret_text(secret: &Value, key: &str) -> Option<String> {
+    String::from_utf8(STANDARD.decode(secret["data"][key].as_str()?).ok()?).ok()
+}
+
+/// A past time as Kubernetes writes it: in UTC and whole seconds, so that texts sort like times.
+pub(super) fn ago(age: Duration) -> String {
+    weir_ais::rfc3339(UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(age).as_secs() * 1_000_000_000)
+}
+
+/// Whether a time is set, and more than `age` ago.
+pub(super) fn is_older(time: &str, age: Duration) -> bool {
+    !time.is_empty() && time < ago(age).as_str()
 }
 
 fn account_file(name: &str) -> Result<String, ToolError> {
@@ -94,10 +112,27 @@ impl Api {
         self.send(&request).map(drop)
     }
 
+    /// Patches the object, or creates it.
+    pub(super) fn put(&self, kind: Kind, object: &Value) -> Result<(), ToolError> {
+        match self.patch(kind, meta(object, "name"), object) {
+            Err(error) if error.is_absence() => self.create(kind, object).map(drop),
+            done => done,
+        }
+    }
+
     /// Deletes exactly this object, and no later one of its name. The pods of a StatefulSet stay.
     pub(super) fn delete(&self, kind: Kind, object: &Value) -> Result<(), ToolError> {
         let policy = if kind.1 == STATEFUL_SETS.1 { "Orphan" } else { "Background" };
-        let options = json!({ "preconditions": { "uid": meta(object, "uid") }, "propagationPolicy": policy });
+        self.delete_with(kind, object, json!({ "propagationPolicy": policy }))
+    }
+
+    /// Deletes a pod without waiting for its host.
+    pub(super) fn force_out(&self, pod: &Value) -> Result<(), ToolError> {
+        self.delete_with(PODS, pod, json!({ "gracePeriodSeconds": 0 }))
+    }
+
+    fn delete_with(&self, kind: Kind, object: &Value, mut options: Value) -> Result<(), ToolError> {
+        options["preconditions"] = json!({ "uid": meta(object, "uid") });
         let target = format!("{}/{}", self.path(kind), meta(object, "name"));
         match self.send(&Request::new(Method::Delete, target).json(&options)) {
             Ok(_) | Err(ToolError::Refused { status: 404 | 409, .. }) => Ok(()),

@@ -1,6 +1,6 @@
-//! Makes the buckets, users and cache rules that the values declare, by the same commands that a person would type.
+//! Makes the buckets, users and cache rules follow the values.
 //!
-//! It removes nothing that the values no longer name: a line that is lost from a file must not delete a bucket.
+//! It removes only what the chart [owns](super::owned), and no bucket: a line that is lost from a file must not delete data.
 
 use std::collections::BTreeMap;
 
@@ -8,81 +8,88 @@ use clap::Parser as _;
 use serde_json::{Value, json};
 use weir_ais::KeyMsg;
 
-use super::api::{CONFIG_MAPS, SECRETS, meta};
+use super::api::{SECRETS, secret_text};
+use super::owned::Owned;
 use super::plan::{DeclaredBucket, DeclaredUser};
-use super::pods::ROLES;
-use super::{OUTPUT, Release};
+use super::{OUTPUT, Release, authority, rules, until};
 use crate::cli::{Cli, Command};
-use crate::commands::{Context, bucket, cache, create, env, user};
+use crate::commands::{Context, bucket, cluster, create, user};
 use crate::error::ToolError;
 
 impl Release {
-    /// Never returns a reason to wait. An error that may pass is one.
+    /// Returns the reason if it must be called again. The cluster refuses some changes only until it is at rest.
     pub(super) fn declare(&self) -> Result<Option<String>, ToolError> {
-        let plan = &self.plan;
-        let declares_nothing =
-            plan.buckets.is_empty() && plan.users.is_empty() && plan.cache_rules.is_empty();
-        if self.is_paused() {
-            return Ok(None);
+        match (self.gateway().and_then(|context| cluster::unrest(&context.client)), self.apply_declared()) {
+            (Ok(Some(unrest)), Err(error)) => Ok(Some(format!("{unrest}, and {error}"))),
+            (_, done) => done.map(|()| None),
         }
+    }
+
+    fn apply_declared(&self) -> Result<(), ToolError> {
+        if self.is_paused() {
+            return Ok(());
+        }
+        let declared = &self.plan.declared;
+        let owned = self.owned()?.with(declared)?;
+        let has_no_work = declared.buckets.is_empty() && owned.users.is_empty() && owned.rules.is_empty();
         let context = match self.gateway() {
-            Err(_) if plan.has_own_tls && declares_nothing => return Ok(None),
+            Err(_) if self.plan.has_own_tls && has_no_work => return Ok(()),
             context => context?,
         };
         self.bind_to(&context.client.cluster_map()?.uuid)?;
-        plan.buckets.iter().try_for_each(|bucket| make_bucket(&context, bucket))?;
-        plan.users.iter().try_for_each(|user| self.make_user(&context, user))?;
-        for rule in &plan.cache_rules {
-            let mut rule = rule.clone();
-            let uri = rule.remove("uri").map(|uri| word(&uri)).unwrap_or_default();
-            run(&context, &["cache", "set", &uri], flags(&rule))?;
+        // The record grows before a change and shrinks after it, so an interrupted job leaves nothing without an owner.
+        self.record(&owned)?;
+        let mut wanted = Owned::default().with(declared)?;
+        for name in owned.users.difference(&wanted.users) {
+            unless_absent(context.client.remove_user(name))?;
+            OUTPUT.note(&format!("the user {name} is removed with its keys"));
         }
-        Ok(None)
+        declared.buckets.iter().try_for_each(|bucket| make_bucket(&context, bucket))?;
+        for user in &declared.users {
+            wanted.keys.extend(self.make_user(&context, user)?);
+        }
+        owned
+            .keys
+            .difference(&wanted.keys)
+            .try_for_each(|id| unless_absent(context.client.revoke_key(id)))?;
+        let owned = Owned { rules: owned.rules, ..wanted };
+        self.record(&owned)?;
+        until(|| rules::follow(&self.gateway()?.client, declared, &owned))?;
+        self.record(&Owned { rules: wanted.rules, ..owned })
     }
 
-    /// Keeps a first gateway without its state from creating a second cluster. The claims own the ConfigMap, so it goes
-    /// with the last of them.
-    fn bind_to(&self, cluster: &str) -> Result<(), ToolError> {
-        let mut owners = Vec::new();
-        for role in ROLES {
-            owners.extend(self.state_claims(role)?.iter().map(|claim| {
-                json!({ "apiVersion": "v1", "kind": "PersistentVolumeClaim", "name": meta(claim, "name"), "uid": meta(claim, "uid") })
-            }));
-        }
-        let name = format!("{}-cluster", self.plan.release);
-        let metadata = json!({ "name": name, "ownerReferences": owners });
-        let map = json!({ "metadata": metadata, "data": { "cluster.toml": format!("join_cluster = \"{cluster}\"\n") } });
-        if self.api.create(CONFIG_MAPS, &map)? { Ok(()) } else { self.api.patch(CONFIG_MAPS, &name, &map) }
-    }
-
-    fn make_user(&self, context: &Context, declared: &DeclaredUser) -> Result<(), ToolError> {
+    /// Returns the ID of the key in the user's Secret.
+    fn make_user(&self, context: &Context, declared: &DeclaredUser) -> Result<Option<String>, ToolError> {
         let known = context.client.users()?.into_iter().find(|known| known.name == declared.name);
         run(
             context,
             &["user", if known.is_some() { "set" } else { "add" }, &declared.name],
             flags(&declared.rights),
         )?;
-        let Some(name) = &declared.secret_name else { return Ok(()) };
-        let has_key = known.is_some_and(|known| !known.keys.is_empty());
-        let exists = self.api.get(SECRETS, name)?.is_some();
+        let Some(name) = &declared.secret_name else { return Ok(None) };
         let mut data = json!({ "AWS_ENDPOINT_URL": self.plan.endpoint });
-        if let Some(authority) = env(&["AIS_CLIENT_CA"]).and_then(|file| std::fs::read_to_string(file).ok()) {
+        if let Some(authority) = authority().and_then(|file| std::fs::read_to_string(file).ok()) {
             data["ca.crt"] = authority.into();
         }
-        if !exists || !has_key {
+        let is_valid =
+            |id: &String| known.iter().flat_map(|user| &user.keys).any(|key| key.id == *id && !key.ended);
+        let mut id =
+            self.api.get(SECRETS, name)?.and_then(|secret| secret_text(&secret, "AWS_ACCESS_KEY_ID"));
+        if !id.as_ref().is_some_and(is_valid) {
             let key =
                 context.client.create_key(&KeyMsg { user: declared.name.clone(), ..KeyMsg::default() })?;
             (data["AWS_ACCESS_KEY_ID"], data["AWS_SECRET_ACCESS_KEY"]) =
                 (key.id.as_str().into(), key.secret.as_str().into());
+            id = Some(key.id.clone());
             OUTPUT.note(&format!("the Secret {name} gets a new key of {}", declared.name));
         }
-        let secret = json!({ "metadata": { "name": name }, "stringData": data });
-        if exists {
-            self.api.patch(SECRETS, name, &secret)
-        } else {
-            self.api.create(SECRETS, &secret).map(drop)
-        }
+        self.api.put(SECRETS, &json!({ "metadata": { "name": name }, "stringData": data }))?;
+        Ok(id)
     }
+}
+
+fn unless_absent(removal: weir_client::Result<()>) -> weir_client::Result<()> {
+    removal.or_else(|error| if error.is_absence() { Ok(()) } else { Err(error) })
 }
 
 fn make_bucket(
@@ -103,41 +110,37 @@ fn make_bucket(
 }
 
 /// A value as a person would type it.
-fn word(value: &Value) -> String {
+pub(super) fn word(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
-/// Turns `maxAge: 1m` into `--max-age=1m`, `pin: false` into `--no-pin`, and a list into one flag for each entry.
+/// Turns `admin: true` into `--admin`, and a list into one flag for each entry.
 fn flags(values: &BTreeMap<String, Value>) -> Vec<String> {
-    let of_value = |(name, value): (&String, &Value)| {
-        let letter =
-            |c: char| if c.is_ascii_uppercase() { format!("-{}", c.to_ascii_lowercase()) } else { c.into() };
-        let flag: String = name.chars().map(letter).collect();
-        match value {
-            Value::Bool(true) => vec![format!("--{flag}")],
-            Value::Bool(false) if ["pin", "cache"].contains(&flag.as_str()) => vec![format!("--no-{flag}")],
-            Value::Bool(false) => Vec::new(),
-            Value::Array(list) => list.iter().map(|entry| format!("--{flag}={}", word(entry))).collect(),
-            single => vec![format!("--{flag}={}", word(single))],
-        }
+    let of_value = |(flag, value): (&String, &Value)| match value {
+        Value::Bool(true) => vec![format!("--{flag}")],
+        Value::Bool(false) => Vec::new(),
+        Value::Array(list) => list.iter().map(|entry| format!("--{flag}={}", word(entry))).collect(),
+        single => vec![format!("--{flag}={}", word(single))],
     };
     values.iter().flat_map(of_value).collect()
 }
 
-/// Runs a command. An error that will not pass names it.
+/// Runs the command that a person would type.
 fn run(context: &Context, words: &[&str], more: Vec<String>) -> Result<(), ToolError> {
     let line = Vec::from_iter(["weir"].iter().chain(words).map(|word| (*word).to_owned()).chain(more));
     let done = match Cli::try_parse_from(&line).map(|cli| cli.command) {
         Ok(Command::Create(args)) => create::run(context, args),
         Ok(Command::Bucket(command)) => bucket::run(context, command),
         Ok(Command::User(command)) => user::run(context, command),
-        Ok(Command::Cache(args)) => cache::run(context, args),
         Ok(_) => Err(ToolError::Call("the values cannot declare this".into())),
         Err(error) => Err(ToolError::Call(error.to_string())),
     };
-    done.map_err(|error| {
-        if error.may_pass() { error } else { ToolError::Usage(format!("{}: {error}", line.join(" "))) }
-    })
+    done.map_err(|error| named(&line.join(" "), error))
+}
+
+/// Names the cause in an error that will not pass.
+pub(super) fn named(cause: &str, error: ToolError) -> ToolError {
+    if error.may_pass() { error } else { ToolError::Usage(format!("{cause}: {error}")) }
 }
 
 #[cfg(test)]
@@ -146,8 +149,8 @@ mod tests {
 
     #[test]
     fn values_become_flags() {
-        let values = json!({ "admin": false, "immutable": true, "maxAge": 0, "pin": false, "read": ["s3://a/b c", "--admin"] });
-        let expected = ["--immutable", "--max-age=0", "--no-pin", "--read=s3://a/b c", "--read=--admin"];
+        let values = json!({ "admin": false, "read": ["s3://a/b c", "--admin"] });
+        let expected = ["--read=s3://a/b c", "--read=--admin"];
         assert_eq!(flags(&serde_json::from_value(values).unwrap()), expected);
     }
 }

@@ -17,11 +17,25 @@ pub(super) fn refused<T>(why: String) -> Result<T, ToolError> {
     Err(ToolError::Usage(format!("{why}. Nothing was changed")))
 }
 
-fn lacks_volume(claim: &Value) -> bool {
+pub(super) fn lacks_volume(claim: &Value) -> bool {
     claim["spec"]["volumeName"].as_str().is_none_or(str::is_empty)
 }
 
 impl Release {
+    /// Refuses another `fullnameOverride`, under which an empty cluster would take this one's place.
+    pub(super) fn check_name(&self) -> Result<(), ToolError> {
+        let is_foreign = |claim: &&Value| {
+            meta(claim, "name") != format!("state-{}", self.pod_name(Role::Gateway, number(claim)))
+        };
+        match self.state_claims(Role::Gateway)?.iter().find(is_foreign) {
+            Some(claim) => refused(format!(
+                "fullnameOverride cannot change, because the claim {} holds this cluster",
+                meta(claim, "name")
+            )),
+            None => Ok(()),
+        }
+    }
+
     /// Refuses to leave volumes without a pod, where no running cluster could empty them.
     pub(super) fn check_volumes(&self) -> Result<(), ToolError> {
         if self.is_paused() {
@@ -39,6 +53,9 @@ impl Release {
                     "the claim {name} holds a node of this cluster: begin with {role}Spec.size={size}, and then lower it"
                 ));
             }
+        }
+        if self.plan.pure_cache || self.claims(Role::Target)?.is_empty() {
+            return Ok(());
         }
         self.check_paths()?;
         match self.surplus_claims()?.iter().find(|claim| !lacks_volume(claim)) {

@@ -3,12 +3,13 @@
 //! | step | file | work |
 //! |---|---|---|
 //! | prepare | `keys` | makes the keys of a new cluster |
-//! | | `limits` | refuses sizes that would lose data |
+//! | | `limits`, `pure_cache` | refuses values that would lose data |
 //! | | `resize` | drains the nodes that will go, and makes way for StatefulSets that Helm cannot change |
 //! | Helm | | applies the chart. The StatefulSets replace no pod by themselves |
 //! | finish | `resize` | takes the drained nodes off the map, and deletes their volume claims |
 //! | | `roll` | replaces the pods, one at a time |
-//! | | `declared` | makes the buckets, users and cache rules of the values |
+//! | | `declared` | makes the buckets, users and cache rules follow the values |
+//! | steward | `steward` | runs all the time: chooses the pods that get clients, and replaces those of lost hosts |
 //!
 //! Each step looks at the present state only, so it may be interrupted and repeated.
 //! [Decision 89](../../../../docs/decisions/0089-kubernetes.md) has the reasons.
@@ -17,16 +18,20 @@ mod api;
 mod declared;
 mod keys;
 mod limits;
+mod owned;
 mod plan;
 mod pods;
+mod pure_cache;
 mod resize;
 mod roll;
+mod rules;
+mod steward;
 
 use std::path::PathBuf;
 
 use clap::Subcommand;
 
-use crate::commands::cluster;
+use crate::commands::{cluster, env};
 use crate::error::ToolError;
 use crate::output::Output;
 use api::Api;
@@ -43,6 +48,8 @@ pub(crate) enum Step {
     Prepare,
     /// After the chart is applied
     Finish,
+    /// Between upgrades
+    Steward,
     /// Before a target starts: write a label of its host into a file of the configuration, as its failure domain
     Domain { host: String, label: String, file: PathBuf },
 }
@@ -58,19 +65,28 @@ pub(crate) fn run(step: Step) -> Result<(), ToolError> {
     match step {
         Step::Prepare => {
             let release = Release { api, plan: Plan::of_environment()? };
+            release.check_name()?;
             release.check_volumes()?;
+            release.check_purity()?;
             release.make_keys()?;
             release.drain()?;
+            // The gateways of earlier charts lack the label that the Service is about to select.
+            until(|| release.steer().map(|()| None))?;
             release.make_way()
         }
         Step::Finish => {
             let release = Release { api, plan: Plan::of_environment()? };
             until(|| release.settle_drained())?;
             let mut unready = roll::Unready::default();
-            until(|| release.roll(&mut unready))?;
+            until(|| {
+                let why = release.roll(&mut unready)?;
+                release.delete_replaced_claims().map(|()| why)
+            })?;
+            until(|| release.resume_ephemeral())?;
             release.delete_unmet_claims()?;
             until(|| release.declare())
         }
+        Step::Steward => Release { api, plan: Plan::of_environment()? }.tend_forever(),
         Step::Domain { host, label, file } => {
             let node = api.host(&host)?;
             let missing = || {
@@ -82,6 +98,11 @@ pub(crate) fn run(step: Step) -> Result<(), ToolError> {
             std::fs::write(&file, format!("domain = {domain}\n")).map_err(ToolError::file(&file))
         }
     }
+}
+
+/// The file with the CA of the nodes, unless their Secret has none. `AWS_CA_BUNDLE` then names their own certificate.
+pub(crate) fn authority() -> Option<String> {
+    env(&["AIS_CLIENT_CA"]).filter(|file| std::fs::metadata(file).is_ok_and(|facts| facts.len() > 0))
 }
 
 /// Repeats a step until it names no reason to wait. The deadline of the job ends that.

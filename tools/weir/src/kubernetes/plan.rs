@@ -12,6 +12,10 @@ use crate::error::ToolError;
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct Plan {
     pub(super) release: String,
+    /// The beginning of the names of the release's objects.
+    pub(super) name: String,
+    /// Whether the targets are ephemeral.
+    pub(super) pure_cache: bool,
     /// The Secret with the keys of the cluster. Empty if the user has made it.
     pub(super) keys_secret: String,
     pub(super) gateways: usize,
@@ -24,10 +28,35 @@ pub(super) struct Plan {
     pub(super) endpoint: String,
     /// Whether the value `config` sets up HTTPS, with a certificate that the jobs may not trust.
     pub(super) has_own_tls: bool,
+    /// The place of the token for Prometheus.
+    pub(super) metrics_token: Option<SecretKey>,
+    /// Helm's Secrets of the last revisions, the newest first.
+    #[serde(default)]
+    pub(super) revisions: Vec<String>,
+    #[serde(default)]
+    pub(super) declared: Declared,
+}
+
+#[derive(Deserialize, Debug)]
+pub(super) struct SecretKey {
+    pub(super) name: String,
+    pub(super) key: String,
+}
+
+/// The plan of release 0.4.0 has these fields at its top.
+#[derive(Deserialize, Default, Debug)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Declared {
     pub(super) buckets: Vec<DeclaredBucket>,
     pub(super) users: Vec<DeclaredUser>,
-    /// Each rule has its `uri`, and flags of `weir cache set`.
-    pub(super) cache_rules: Vec<BTreeMap<String, Value>>,
+    pub(super) cache_rules: Vec<DeclaredRule>,
+}
+
+#[derive(Deserialize, Debug)]
+pub(super) struct DeclaredRule {
+    pub(super) uri: String,
+    #[serde(flatten)]
+    pub(super) settings: BTreeMap<String, Value>,
 }
 
 #[derive(Deserialize, Debug)]

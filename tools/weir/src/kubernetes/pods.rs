@@ -3,16 +3,18 @@
 use std::time::Duration;
 
 use serde_json::Value;
-use weir_client::Client;
+use weir_client::{Client, Options, Profile, Sources};
 
 use super::Release;
-use super::api::{CLAIMS, PODS, STATEFUL_SETS, meta};
+use super::api::{CLAIMS, PODS, STATEFUL_SETS, is_older, meta};
 use crate::cli::Common;
 use crate::commands::{Context, env, token_of};
 use crate::error::ToolError;
 
 /// How long a gateway may take to say that it is ready.
 const READY_MAX: Duration = Duration::from_secs(3);
+/// How long a pod may wait for a host before it counts as having none.
+const SCHEDULING_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Role {
@@ -46,6 +48,24 @@ pub(super) fn is_ready(pod: &Value) -> bool {
         && conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
 }
 
+/// The time since when a condition of a pod does not hold. Empty if it holds.
+pub(super) fn failing_since<'p>(pod: &'p Value, condition: &str) -> &'p str {
+    match pod["status"]["conditions"].as_array().into_iter().flatten().find(|one| one["type"] == condition) {
+        Some(found) if found["status"] == "True" => "",
+        Some(found) => found["lastTransitionTime"].as_str().unwrap_or_default(),
+        None => meta(pod, "creationTimestamp"),
+    }
+}
+
+pub(super) fn lacks_host(pod: &Value) -> bool {
+    is_older(failing_since(pod, "PodScheduled"), SCHEDULING_MAX)
+}
+
+/// Whether the pod is a target whose volumes end with it.
+pub(super) fn is_ephemeral(pod: &Value) -> bool {
+    pod["metadata"]["annotations"]["weir/ephemeral"] == "true"
+}
+
 fn is_secure(pod: &Value) -> bool {
     pod["metadata"]["annotations"]["weir/scheme"] == "https"
 }
@@ -62,7 +82,7 @@ impl Release {
     }
 
     pub(super) fn set_name(&self, role: Role) -> String {
-        format!("{}-{}", self.plan.release, role.word())
+        format!("{}-{}", self.plan.name, role.word())
     }
 
     pub(super) fn pod_name(&self, role: Role, number: usize) -> String {
@@ -73,8 +93,8 @@ impl Release {
         self.api.get(STATEFUL_SETS, &self.set_name(role))
     }
 
-    fn labels(&self, role: Role) -> String {
-        let (release, role) = (&self.plan.release, role.word());
+    fn labels(&self, role: &str) -> String {
+        let release = &self.plan.release;
         format!(
             "app.kubernetes.io/name=weir,app.kubernetes.io/instance={release},app.kubernetes.io/component={role}"
         )
@@ -82,14 +102,19 @@ impl Release {
 
     /// The pods of a role, the lowest number first.
     pub(super) fn pods(&self, role: Role) -> Result<Vec<Value>, ToolError> {
-        let mut pods = self.api.list(PODS, &self.labels(role))?;
+        let mut pods = self.api.list(PODS, &self.labels(role.word()))?;
         pods.sort_by_key(number);
         Ok(pods)
     }
 
+    pub(super) fn job_pods(&self) -> Result<Vec<Value>, ToolError> {
+        Ok([self.api.list(PODS, &self.labels("prepare"))?, self.api.list(PODS, &self.labels("finish"))?]
+            .concat())
+    }
+
     /// The claims of all pods of a role, also of pods that are gone.
     pub(super) fn claims(&self, role: Role) -> Result<Vec<Value>, ToolError> {
-        self.api.list(CLAIMS, &self.labels(role))
+        self.api.list(CLAIMS, &self.labels(role.word()))
     }
 
     /// The claims with the state of the nodes. Those that are being deleted do not count.
@@ -109,7 +134,9 @@ impl Release {
         for url in
             self.pods(Role::Gateway)?.iter().filter(|pod| is_ready(pod)).filter_map(|pod| self.url(pod))
         {
-            let client = Client::new(&url, token.clone())?;
+            let variables = vec![("AIS_CLIENT_CA".into(), super::authority().unwrap_or_default())];
+            let sources = Sources { endpoint: Some(url), token: token.clone(), file: None, variables };
+            let client = Client::of(Profile::find(sources)?, Options::command());
             match client.waiting(READY_MAX).ready() {
                 Ok(()) => return Ok(Context { client, output: super::OUTPUT, progress: false }),
                 Err(error) => failure = error.into(),

@@ -54,7 +54,7 @@ impl Release {
         pods.iter().try_for_each(|pod| self.mark(pod, Some("done")))
     }
 
-    fn mark(&self, pod: &str, mark: Option<&str>) -> Result<(), ToolError> {
+    pub(super) fn mark(&self, pod: &str, mark: Option<&str>) -> Result<(), ToolError> {
         match self.api.patch(
             CLAIMS,
             &format!("state-{pod}"),
@@ -141,7 +141,11 @@ impl Release {
 }
 
 /// Makes the next change that the `leaving` nodes need. Returns `None` when the cluster no longer needs them.
-fn drain_further(client: &Client, all: &[Member], leaving: &[Member]) -> Result<Option<String>, ToolError> {
+pub(super) fn drain_further(
+    client: &Client,
+    all: &[Member],
+    leaving: &[Member],
+) -> Result<Option<String>, ToolError> {
     if leaving.iter().any(|member| member.leads) {
         let may_lead =
             |one: &&Member| !one.is_target && !one.is_cache() && leaving.iter().all(|gone| gone.id != one.id);

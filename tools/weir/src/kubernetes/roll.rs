@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use super::api::{PODS, meta};
-use super::pods::{ROLES, is_ending, is_ready, number};
+use super::pods::{ROLES, is_ending, is_ephemeral, is_ready, lacks_host, number};
 use super::{OUTPUT, Release};
 use crate::commands::cluster::{Member, unrest};
 use crate::error::ToolError;
@@ -42,9 +42,12 @@ impl Release {
             // Kubernetes tries in vain to give a running pod a further disk, and makes no pod with a higher number
             // meanwhile. So the lowest number goes first, and nothing waits for those pods.
             let stop = pods.iter().find(|pod| lacks_disk(pod, &set)).map_or(usize::MAX, number);
-            let lacks_pod = |at: &usize| {
-                pods.iter().find(|pod| number(pod) == *at).map_or(*at < stop, |pod| !is_ready(pod))
-            };
+            // A pure cache works without the targets of lost hosts. But if many have no host, the new values may be the cause.
+            let is_spared = |pod: &Value| is_ephemeral(pod) && lacks_host(pod);
+            let may_spare = pods.iter().filter(|pod| is_spared(pod)).count() * 2 < self.size(role);
+            let is_missed = |pod: &Value| !(is_ready(pod) || may_spare && is_spared(pod));
+            let lacks_pod =
+                |at: &usize| pods.iter().find(|pod| number(pod) == *at).map_or(*at < stop, is_missed);
             unready.extend((0..self.size(role)).filter(lacks_pod).map(|at| self.pod_name(role, at)));
             let is_current = |pod: &Value| {
                 pod["metadata"]["labels"]["controller-revision-hash"] == set["status"]["updateRevision"]
@@ -73,14 +76,14 @@ impl Release {
 
     /// The pod that goes next, or the reason why the cluster can spare none.
     fn choose<'p>(&self, outdated: &'p [Value]) -> Result<Result<&'p Value, String>, ToolError> {
-        let members = match self.gateway() {
+        let (client, members) = match self.gateway() {
             Ok(context) => match unrest(&context.client)? {
                 Some(why) => return Ok(Err(why)),
-                None => Member::all(&context.client)?,
+                None => (Some(context.client.clone()), Member::all(&context.client)?),
             },
             Err(error) if self.may_be_kept_out()? => {
                 OUTPUT.note(&format!("warning: the rolling restart waits only for pod readiness: {error}"));
-                Vec::new()
+                (None, Vec::new())
             }
             Err(error) => return Err(error),
         };
@@ -88,14 +91,21 @@ impl Release {
             |pod: &&Value| members.iter().any(|member| member.leads && member.is_on(meta(pod, "name")));
         let role = |pod: &'p Value| &pod["metadata"]["labels"]["app.kubernetes.io/component"];
         let of_first_role = outdated.iter().filter(|pod| Some(role(pod)) == outdated.first().map(role));
-        Ok(of_first_role.min_by_key(leads).ok_or_else(String::new))
+        let Some(next) = of_first_role.min_by_key(leads) else { return Ok(Err(String::new())) };
+        let why = client.map_or(Ok(None), |client| self.hand_over(&client, &members, next))?;
+        Ok(why.map_or(Ok(next), Err))
     }
 }
 
 /// Whether a pod lacks the volume of a claim that its StatefulSet has.
 fn lacks_disk(pod: &Value, set: &Value) -> bool {
-    let has =
-        |name: &str| pod["spec"]["volumes"].as_array().into_iter().flatten().any(|one| one["name"] == name);
+    let has = |name: &str| {
+        pod["spec"]["volumes"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .any(|one| one["name"] == name && one["persistentVolumeClaim"].is_object())
+    };
     set["spec"]["volumeClaimTemplates"]
         .as_array()
         .into_iter()

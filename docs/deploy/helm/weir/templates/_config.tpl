@@ -12,15 +12,24 @@
   {{- /* YAML reads on and off without quotes as true and false. */}}
   intra_tls = {{ get (dict "true" "on" "false" "off") (toString $values.tls.betweenNodes) | default $values.tls.betweenNodes | quote }}
   pin = false
+  {{- $hasEmptyDir := false }}
   {{- if eq .role "cache" }}
   mountpaths = ["/disks/0"]
-  {{- if or (not .spec.volume) (hasKey .spec.volume "emptyDir") }}
-  # The kubelet evicts pods when 85 % of its disk are in use.
-  reserved_percent = 20
-  {{- end }}
+  {{- $hasEmptyDir = or (not .spec.volume) (hasKey .spec.volume "emptyDir") }}
   {{- else }}
   replace_predecessor = true
   mountpaths = [{{ range $i, $mount := .spec.mounts }}{{ if $i }}, {{ end }}{{ $mount.path | toJson }}{{ end }}]
+  {{- end }}
+  {{- if eq .role "target" }}
+  serve_clients = true
+  {{- if $values.pureCache }}
+  ephemeral = true
+  {{- range .spec.mounts }}{{ $hasEmptyDir = or $hasEmptyDir (not .storageClass) }}{{ end }}
+  {{- end }}
+  {{- end }}
+  {{- if $hasEmptyDir }}
+  # The kubelet evicts pods when 85 % of its disk are in use.
+  reserved_percent = 20
   {{- end }}
   {{- with ($values.redirect | default dict).networks }}
 
@@ -38,9 +47,20 @@
   tokens = true
   open = ["health"]
   access_keys = [{{ range $i, $key := $values.auth.accessKeys }}{{ if $i }}, {{ end }}{ id = {{ $key.id | toJson }}, secret = {{ $key.secret | toJson }} }{{ end }}]
-  {{- with include "weir.identities" $root }}
-  providers = [{ issuer = "kubernetes", audiences = [{{ $root.Release.Name | toJson }}], users = [{{ . }}] }]
+  {{- with $values.auth.trustedProxies }}
+  trusted_proxies = {{ toJson . }}
   {{- end }}
+  {{- if $values.ingress.enabled }}
+  hosts = [{{ range $values.ingress.hosts }}{{ (kindIs "map" . | ternary . (dict "host" .)).host | trimPrefix "*" | toJson }}, {{ end }}]
+  {{- end }}
+  providers = [
+    {{- with include "weir.identities" $root }}
+    { issuer = "kubernetes", audiences = [{{ $root.Release.Name | toJson }}], users = [{{ . }}] },
+    {{- end }}
+    {{- range $values.auth.providers }}
+    {{ include "weir.toml" . }},
+    {{- end }}
+  ]
 2-config.toml: {{ $values.config | toJson }}
 3-origins.toml: |
   # The origins of the values.
@@ -60,7 +80,7 @@
 4-seeds.toml: |
   seeds = [
   {{- range $i := until (int (include "weir.size" (dict "root" . "spec" .Values.proxySpec))) }}
-    "{{ $.Release.Name }}-proxy-{{ $i }}.{{ $.Release.Name }}-proxy:{{ $.Values.proxySpec.portIntraControl }}",
+    "{{ include "weir.name" $ }}-proxy-{{ $i }}.{{ include "weir.name" $ }}-proxy:{{ $.Values.proxySpec.portIntraControl }}",
   {{- end }}
   ]
 {{- end }}

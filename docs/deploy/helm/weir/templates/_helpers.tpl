@@ -1,13 +1,14 @@
 {{/*
-Fills in values that are null, or that `--reuse-values` has left out because release 0.3.0 lacked them. Each file begins
+Fills in values that are null, or that `--reuse-values` has left out because an earlier release lacked them. Each file begins
 with it. The defaults are those of values.yaml, which a template cannot read.
 */}}
 {{- define "weir.defaults" -}}
 {{- $resources := dict "requests" (dict "cpu" "10m" "memory" "32Mi") "limits" (dict "memory" "256Mi") -}}
 {{- $sections := dict
   "tls" (dict "enabled" false "betweenNodes" "on")
-  "csi" (dict "enabled" false "driverName" "weir" "kubeletDir" "/var/lib/kubelet" "memory" "1GiB")
-  "service" (dict "type" "ClusterIP")
+  "csi" (dict "enabled" false "driverName" "weir" "kubeletDir" "/var/lib/kubelet" "memory" "1GiB" "mountsPerHost" 2)
+  "service" (dict "type" "ClusterIP" "backends" "targets")
+  "ingress" (dict "enabled" false)
   "jobs" (dict "deadlineSeconds" 86400 "resources" $resources) -}}
 {{- range $name, $defaults := $sections }}
 {{- $_ := set $.Values $name (get $.Values $name | default dict) }}
@@ -15,9 +16,15 @@ with it. The defaults are those of values.yaml, which a template cannot read.
 {{- if not (hasKey (get $.Values $name) $key) }}{{ $_ := set (get $.Values $name) $key $value }}{{ end }}
 {{- end }}
 {{- end }}
-{{- range $name, $empty := dict "config" "" "buckets" list "users" list "cacheRules" list "serviceAccountAnnotations" dict }}
+{{- $user := dict "runAsNonRoot" true "runAsUser" 988 "runAsGroup" 988 "fsGroup" 988 "fsGroupChangePolicy" "OnRootMismatch" }}
+{{- range $name, $empty := dict "podSecurityContext" $user "clusterDomain" "cluster.local" "pureCache" false "config" "" "buckets" list "users" list "cacheRules" list "serviceAccountAnnotations" dict }}
 {{- $_ := set $.Values $name (get $.Values $name | default $empty) }}
 {{- end }}
+{{- end }}
+
+{{/* The beginning of the names of all objects. */}}
+{{- define "weir.name" -}}
+{{ .Values.fullnameOverride | default .Release.Name }}
 {{- end }}
 
 {{- define "weir.labels" -}}
@@ -34,7 +41,7 @@ app.kubernetes.io/component: {{ .role }}
 {{- end }}
 
 {{- define "weir.secret" -}}
-{{ .Values.auth.existingSecret | default (printf "%s-keys" .Release.Name) }}
+{{ .Values.auth.existingSecret | default (printf "%s-keys" (include "weir.name" .)) }}
 {{- end }}
 
 {{- define "weir.size" -}}
@@ -46,11 +53,11 @@ app.kubernetes.io/component: {{ .role }}
 
 {{/* A digest of the values from which the StatefulSets make claims. */}}
 {{- define "weir.claims" -}}
-{{ list .Values.stateStorage .Values.stateStorageClass .Values.targetSpec.mounts | toJson | sha256sum }}
+{{ list .Values.stateStorage .Values.stateStorageClass (ternary list .Values.targetSpec.mounts .Values.pureCache) | toJson | sha256sum }}
 {{- end }}
 
 {{- define "weir.imageName" -}}
-"{{ .Values.nodeImage.name }}:{{ .Values.nodeImage.tag | default .Chart.AppVersion }}"
+"{{ .Values.nodeImage.name }}:{{ .Values.nodeImage.tag | default .Chart.AppVersion }}{{ with .Values.nodeImage.digest }}@{{ . }}{{ end }}"
 {{- end }}
 
 {{/* The directory of each host with the sockets of the CSI driver and the cache node. */}}
@@ -61,24 +68,46 @@ app.kubernetes.io/component: {{ .role }}
 {{- define "weir.image" -}}
 image: {{ include "weir.imageName" . }}
 imagePullPolicy: {{ .Values.nodeImage.pullPolicy }}
-securityContext:
-  allowPrivilegeEscalation: false
-  readOnlyRootFilesystem: true
-  capabilities: { drop: [ALL] }
+{{- $context := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL")) }}
+{{- range $key, $value := .Values.securityContext }}{{ $_ := set $context $key $value }}{{ end }}
+securityContext: {{ toJson $context }}
 {{- end }}
 
+{{/* The security context of a pod. It takes the `seccomp` profile for the case that podSecurityContext names none. */}}
 {{- define "weir.user" -}}
-runAsNonRoot: true
-runAsUser: 988
-runAsGroup: 988
-fsGroup: 988
-fsGroupChangePolicy: OnRootMismatch
+{{- $context := dict "seccompProfile" .seccomp }}
+{{- range $key, $value := .root.Values.podSecurityContext }}
+{{- if not (kindIs "invalid" $value) }}{{ $_ := set $context $key $value }}{{ end }}
+{{- end -}}
+securityContext: {{ toJson $context }}
+{{- end }}
+
+{{/* A list of tolerations, after two that evict a pod from a lost host sooner than the default five minutes. */}}
+{{- define "weir.impatient" -}}
+{{- $first := list }}
+{{- range list "not-ready" "unreachable" }}
+{{- $first = append $first (dict "key" (print "node.kubernetes.io/" .) "operator" "Exists" "effect" "NoExecute" "tolerationSeconds" 30) }}
+{{- end -}}
+tolerations: {{ concat $first (. | default list) | toJson }}
+{{- end }}
+
+{{/* A value as TOML, in one line. */}}
+{{- define "weir.toml" -}}
+{{- $parts := list }}
+{{- if kindIs "map" . }}
+{{- range $key, $value := . }}{{ $parts = append $parts (printf "%s = %s" (toJson $key) (include "weir.toml" $value)) }}{{ end -}}
+{ {{ join ", " $parts }} }
+{{- else if kindIs "slice" . }}
+{{- range . }}{{ $parts = append $parts (include "weir.toml" .) }}{{ end -}}
+[{{ join ", " $parts }}]
+{{- else }}{{ toJson . }}
+{{- end }}
 {{- end }}
 
 {{/* The Secret with the certificate. Empty if there is none. */}}
 {{- define "weir.tlsSecret" -}}
 {{- if .Values.tls.secretName }}{{ .Values.tls.secretName }}
-{{- else if .Values.tls.issuerRef }}{{ .Release.Name }}-tls
+{{- else if .Values.tls.issuerRef }}{{ include "weir.name" . }}-tls
 {{- else if .Values.tls.enabled }}{{ fail "tls.enabled needs tls.secretName or tls.issuerRef" }}
 {{- end }}
 {{- end }}
@@ -93,13 +122,13 @@ fsGroupChangePolicy: OnRootMismatch
 {{- end }}
 
 {{- define "weir.endpoint" -}}
-{{ include "weir.scheme" . }}://{{ .Release.Name }}.{{ .Release.Namespace }}.svc:{{ .Values.proxySpec.portPublic }}
+{{ include "weir.scheme" . }}://{{ include "weir.name" . }}.{{ .Release.Namespace }}.svc:{{ .Values.proxySpec.portPublic }}
 {{- end }}
 
 {{/* The service account of the nodes. Empty for the default one. */}}
 {{- define "weir.account" -}}
 {{- if .Values.serviceAccountName }}{{ .Values.serviceAccountName }}
-{{- else if or .Values.serviceAccountAnnotations .Values.targetSpec.domainLabel }}{{ .Release.Name }}
+{{- else if or .Values.serviceAccountAnnotations .Values.targetSpec.domainLabel }}{{ include "weir.name" . }}
 {{- end }}
 {{- end }}
 
@@ -112,10 +141,17 @@ fsGroupChangePolicy: OnRootMismatch
 {{- end }}
 {{- end }}
 
-{{/* The variables with which `weir` in a pod administers the cluster. */}}
-{{- define "weir.administration" -}}
-- { name: WEIR_TOKEN_KEY_FILE, value: /etc/weir-keys/token.key }
-{{- if include "weir.tlsSecret" . }}
+{{/* The variables with which the jobs and mounts verify the nodes. Without ca.crt they trust public CAs and tls.crt. */}}
+{{- define "weir.trust" -}}
 - { name: AIS_CLIENT_CA, value: /etc/weir-tls/ca.crt }
+- { name: AWS_CA_BUNDLE, value: /etc/weir-tls/tls.crt }
 {{- end }}
+
+{{/* The volume with those files, without the private key. It takes the `secret`, and whether that is `optional`. */}}
+{{- define "weir.trustVolume" -}}
+- name: weir-tls
+  projected:
+    sources:
+      - secret: { name: {{ .secret }}, items: [{ key: tls.crt, path: tls.crt }], optional: {{ .optional }} }
+      - secret: { name: {{ .secret }}, items: [{ key: ca.crt, path: ca.crt }], optional: true }
 {{- end }}

@@ -1,21 +1,29 @@
-{{/* A job around Helm's work, with its account. It takes `step`, the `hooks` at which it runs, and its `rules`. */}}
+{{/* A job around Helm's work, with its account. It takes `step`, the `hooks` at which it runs, and its `rules`.
+A step without hooks runs all the time. */}}
 {{- define "weir.job" -}}
 {{- $root := .root -}}
 {{- $values := $root.Values -}}
-{{- $name := printf "%s-%s" $root.Release.Name .step -}}
+{{- $name := printf "%s-%s" (include "weir.name" $root) .step -}}
 {{- $isFirst := eq .step "prepare" -}}
 {{- $disks := list -}}
 {{- range $values.targetSpec.mounts }}{{ $disks = append $disks .path }}{{ end -}}
 {{- $plan := dict
   "release" $root.Release.Name
+  "name" (include "weir.name" $root)
+  "pureCache" $values.pureCache
   "keysSecret" (ternary "" (include "weir.secret" $root) (not (empty $values.auth.existingSecret)))
   "gateways" (int (include "weir.size" (dict "root" $root "spec" $values.proxySpec)))
   "targets" (int (include "weir.size" (dict "root" $root "spec" $values.targetSpec)))
   "disks" $disks
   "claims" (include "weir.claims" $root)
   "endpoint" (include "weir.endpoint" $root)
-  "hasOwnTls" (not (empty (include "weir.hasOwnTls" $root)))
-  "buckets" $values.buckets "users" $values.users "cacheRules" $values.cacheRules -}}
+  "hasOwnTls" (not (empty (include "weir.hasOwnTls" $root))) -}}
+{{- if .hooks }}
+{{- $_ := set $plan "declared" (pick $values "buckets" "users" "cacheRules") }}
+{{- $_ := set $plan "revisions" (include "weir.revisions" $root | fromJsonArray) }}
+{{- else if $values.monitoring.enabled }}
+{{- $_ := set $plan "metricsToken" $values.monitoring.tokenSecret }}
+{{- end }}
 {{- range $kind := list "ServiceAccount" "Role" "RoleBinding" }}
 apiVersion: {{ ternary "v1" "rbac.authorization.k8s.io/v1" (eq $kind "ServiceAccount") }}
 kind: {{ $kind }}
@@ -38,21 +46,33 @@ subjects: [{ kind: ServiceAccount, name: {{ $name }}, namespace: {{ $root.Releas
 {{- end }}
 ---
 {{- end }}
-apiVersion: batch/v1
-kind: Job
+apiVersion: {{ empty .hooks | ternary "apps/v1" "batch/v1" }}
+kind: {{ empty .hooks | ternary "Deployment" "Job" }}
 metadata:
   name: {{ $name }}
   labels:
     {{- include "weir.labels" $root | nindent 4 }}
+{{- if .hooks }}
   annotations:
     helm.sh/hook: {{ .hooks }}
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
     helm.sh/hook-output-log-policy: hook-failed
 spec:
-  backoffLimit: 0
+  # A pod that was evicted or killed is replaced, and its successor continues. A refusal ends the job at once.
+  backoffLimit: 4
+  podFailurePolicy:
+    rules:
+      - { action: Ignore, onPodConditions: [{ type: DisruptionTarget, status: "True" }] }
+      - { action: FailJob, onExitCodes: { operator: NotIn, values: [137, 143] }, onPodConditions: [] }
   activeDeadlineSeconds: {{ int $values.jobs.deadlineSeconds }}
   # Tools without hooks apply the job like any other object, and can do so again once it is gone.
   ttlSecondsAfterFinished: 600
+{{- else }}
+spec:
+  selector:
+    matchLabels:
+      {{- include "weir.selector" (dict "root" $root "role" .step) | nindent 6 }}
+{{- end }}
   template:
     metadata:
       labels:
@@ -65,17 +85,16 @@ spec:
         {{- toYaml . | nindent 8 }}
       {{- end }}
     spec:
-      restartPolicy: Never
+      restartPolicy: {{ empty .hooks | ternary "Always" "Never" }}
       serviceAccountName: {{ $name }}
       terminationGracePeriodSeconds: 1
-      {{- range $key, $value := dict "imagePullSecrets" $values.imagePullSecrets "nodeSelector" $values.proxySpec.nodeSelector "tolerations" $values.proxySpec.tolerations }}
+      {{- range $key, $value := dict "imagePullSecrets" $values.imagePullSecrets "nodeSelector" $values.proxySpec.nodeSelector "priorityClassName" $values.priorityClassName }}
       {{- if $value }}
       {{ $key }}: {{ toJson $value }}
       {{- end }}
       {{- end }}
-      securityContext:
-        {{- include "weir.user" . | nindent 8 }}
-        seccompProfile: { type: RuntimeDefault }
+      {{- include "weir.impatient" $values.proxySpec.tolerations | nindent 6 }}
+      {{- include "weir.user" (dict "root" $root "seccomp" (dict "type" "RuntimeDefault")) | nindent 6 }}
       containers:
         - name: {{ .step }}
           {{- include "weir.image" $root | nindent 10 }}
@@ -84,20 +103,31 @@ spec:
           env:
             - name: WEIR_PLAN
               value: {{ toJson $plan | replace "$" "$$" | toJson }}
-            {{- include "weir.administration" $root | nindent 12 }}
+            - { name: WEIR_TOKEN_KEY_FILE, value: /etc/weir-keys/token.key }
+            {{- if include "weir.tlsSecret" $root }}
+            {{- include "weir.trust" . | nindent 12 }}
+            {{- end }}
           resources:
             {{- toYaml $values.jobs.resources | nindent 12 }}
           volumeMounts:
             - { name: keys, mountPath: /etc/weir-keys, readOnly: true }
             {{- if include "weir.tlsSecret" $root }}
-            - { name: tls, mountPath: /etc/weir-tls, readOnly: true }
+            - { name: weir-tls, mountPath: /etc/weir-tls, readOnly: true }
             {{- end }}
       # Neither Secret exists before the first installation.
       volumes:
         - name: keys
           secret: { secretName: {{ include "weir.secret" $root }}, items: [{ key: token.key, path: token.key }], defaultMode: 0440, optional: {{ $isFirst }} }
         {{- with include "weir.tlsSecret" $root }}
-        - name: tls
-          secret: { secretName: {{ . }}, items: [{ key: ca.crt, path: ca.crt }], optional: {{ $isFirst }} }
+        {{- include "weir.trustVolume" (dict "secret" . "optional" $isFirst) | nindent 8 }}
         {{- end }}
+{{- end }}
+
+{{/* The names of Helm's Secrets of the ten revisions before this one, the newest first. */}}
+{{- define "weir.revisions" -}}
+{{- $names := list }}
+{{- range untilStep (sub .Release.Revision 1 | int) (sub .Release.Revision 11 | max 0 | int) -1 }}
+{{- $names = append $names (printf "sh.helm.release.v1.%s.v%d" $.Release.Name .) }}
+{{- end }}
+{{- toJson $names }}
 {{- end }}

@@ -2,7 +2,7 @@
 {{- define "weir.nodes" -}}
 {{- $root := .root -}}
 {{- $spec := .spec -}}
-{{- $name := printf "%s-%s" $root.Release.Name .role -}}
+{{- $name := printf "%s-%s" (include "weir.name" $root) .role -}}
 {{- $selector := include "weir.selector" . -}}
 {{- $isCache := eq .role "cache" -}}
 apiVersion: v1
@@ -61,7 +61,7 @@ spec:
       {{- $selector | nindent 6 }}
   template:
     {{- include "weir.pod" . | nindent 4 }}
-  {{- if not $isCache }}
+  {{- if not (or $isCache (and (eq .role "target") $root.Values.pureCache)) }}
   volumeClaimTemplates:
     - metadata:
         name: state

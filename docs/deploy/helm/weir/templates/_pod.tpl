@@ -3,21 +3,28 @@
 {{- $root := .root -}}
 {{- $values := $root.Values -}}
 {{- $spec := .spec -}}
-{{- $name := printf "%s-%s" $root.Release.Name .role -}}
+{{- $name := printf "%s-%s" (include "weir.name" $root) .role -}}
 {{- $selector := include "weir.selector" . -}}
 {{- $isCache := eq .role "cache" -}}
+{{- $isEphemeral := and (eq .role "target") $values.pureCache -}}
 {{- $hasMounts := and $isCache $values.csi.enabled -}}
 {{- $hasIdentities := include "weir.identities" $root -}}
 {{- $tlsSecret := include "weir.tlsSecret" $root -}}
 metadata:
   labels:
     {{- $selector | nindent 4 }}
+    {{- if not $isCache }}
+    weir/serves-clients: "true"
+    {{- end }}
     {{- with $values.podLabels }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
   annotations:
     checksum/config: {{ include "weir.config" . | sha256sum }}
     weir/scheme: {{ include "weir.scheme" $root }}
+    {{- if $isEphemeral }}
+    weir/ephemeral: "true"
+    {{- end }}
     {{- with $values.podAnnotations }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
@@ -35,10 +42,11 @@ spec:
   {{- with $values.priorityClassName }}
   priorityClassName: {{ . | quote }}
   {{- end }}
-  securityContext:
-    {{- include "weir.user" . | nindent 4 }}
-    seccompProfile:
-      {{- toYaml $values.seccompProfile | nindent 6 }}
+  {{- if or $spec.hostNetwork (and $values.hostNetwork (eq .role "target")) }}
+  hostNetwork: true
+  dnsPolicy: ClusterFirstWithHostNet
+  {{- end }}
+  {{- include "weir.user" (dict "root" $root "seccomp" $values.seccompProfile) | nindent 2 }}
   {{- with $spec.domainLabel }}
   initContainers:
     - name: domain
@@ -64,7 +72,7 @@ spec:
         allowPrivilegeEscalation: false
         capabilities: { drop: [ALL], add: [CHOWN] }
         seccompProfile: { type: RuntimeDefault }
-      args: [__csi, own, /run/weir, "988"]
+      args: [__csi, own, /run/weir, {{ ($values.securityContext | default dict).runAsUser | default $values.podSecurityContext.runAsUser | default 988 | int | quote }}]
       resources: { requests: { cpu: 10m, memory: 32Mi }, limits: { memory: 256Mi } }
       volumeMounts: [{ name: socket, mountPath: /run/weir }]
   {{- end }}
@@ -101,7 +109,10 @@ spec:
           {{- else }}
           value: {{ include "weir.endpoint" $root }}
           {{- end }}
-        {{- include "weir.administration" $root | nindent 8 }}
+        - { name: WEIR_TOKEN_KEY_FILE, value: /etc/weir-keys/token.key }
+        {{- if $tlsSecret }}
+        - { name: AIS_CLIENT_CA, value: /etc/weir-tls/ca.crt }
+        {{- end }}
         {{- with $values.extraEnv }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -132,7 +143,7 @@ spec:
         tcpSocket: { port: public }
         periodSeconds: 20
         failureThreshold: 6
-      {{- if and (ne .role "target") (semverCompare ">=1.30.0-0" $root.Capabilities.KubeVersion.Version) }}
+      {{- if semverCompare ">=1.30.0-0" $root.Capabilities.KubeVersion.Version }}
       # The Service needs a moment to send new connections elsewhere.
       lifecycle: { preStop: { sleep: { seconds: 3 } } }
       {{- end }}
@@ -178,6 +189,22 @@ spec:
     - name: disk-0
       {{- $spec.volume | default (dict "emptyDir" dict) | toYaml | nindent 6 }}
     {{- end }}
+    {{- if $isEphemeral }}
+    - { name: state, emptyDir: {} }
+    {{- range $i, $mount := $spec.mounts }}
+    - name: disk-{{ $i }}
+      {{- if $mount.storageClass }}
+      ephemeral:
+        volumeClaimTemplate:
+          spec:
+            accessModes: [ReadWriteOnce]
+            storageClassName: {{ $mount.storageClass }}
+            resources: { requests: { storage: {{ $mount.size }} } }
+      {{- else }}
+      emptyDir: {}
+      {{- end }}
+    {{- end }}
+    {{- end }}
     {{- if $hasMounts }}
     - { name: socket, hostPath: { path: {{ include "weir.hostDir" $root }}/node, type: DirectoryOrCreate } }
     {{- end }}
@@ -190,12 +217,17 @@ spec:
           - secret: { name: {{ . }}, items: [{ key: weir.toml, path: 5-secret.toml }] }
           {{- end }}
           # The job "finish" writes the ID of the cluster there.
-          - configMap: { name: {{ $root.Release.Name }}-cluster, optional: true }
+          - configMap: { name: {{ include "weir.name" $root }}-cluster, optional: true }
     - name: keys
       secret: { secretName: {{ include "weir.secret" $root }}, defaultMode: 0440 }
     {{- with $tlsSecret }}
+    # The second source wins. If the Secret has no ca.crt, `weir` in this pod trusts the certificate itself.
     - name: weir-tls
-      secret: { secretName: {{ . }}, defaultMode: 0440 }
+      projected:
+        defaultMode: 0440
+        sources:
+          - secret: { name: {{ . }}, items: [{ key: tls.crt, path: ca.crt }] }
+          - secret: { name: {{ . }} }
     {{- end }}
     {{- range $i, $origin := $values.origins }}
     {{- with $origin.secretName }}
@@ -219,9 +251,11 @@ spec:
   nodeSelector:
     {{- toYaml . | nindent 4 }}
   {{- end }}
-  {{- with $spec.tolerations }}
+  {{- if and $values.pureCache (not $isCache) }}
+  {{- include "weir.impatient" $spec.tolerations | nindent 2 }}
+  {{- else if $spec.tolerations }}
   tolerations:
-    {{- toYaml . | nindent 4 }}
+    {{- toYaml $spec.tolerations | nindent 4 }}
   {{- end }}
   {{- if $spec.affinity }}
   affinity:

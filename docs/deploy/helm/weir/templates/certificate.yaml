@@ -3,7 +3,7 @@
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
-  name: {{ $.Release.Name }}
+  name: {{ include "weir.name" $ }}
   labels:
     {{- include "weir.labels" $ | nindent 4 }}
 spec:
@@ -13,13 +13,16 @@ spec:
   privateKey: { algorithm: ECDSA, size: 256 }
   usages: [digital signature, server auth]
   dnsNames:
-    {{- range $service := list $.Release.Name (printf "%s-cache" $.Release.Name) }}
+    {{- range $service := list (include "weir.name" $) (printf "%s-cache" (include "weir.name" $)) }}
     - {{ $service }}
     - {{ $service }}.{{ $.Release.Namespace }}
     - {{ $service }}.{{ $.Release.Namespace }}.svc
+    - {{ $service }}.{{ $.Release.Namespace }}.svc.{{ $.Values.clusterDomain }}
     {{- end }}
-    - "*.{{ $.Release.Name }}-proxy.{{ $.Release.Namespace }}.svc"
-    - "*.{{ $.Release.Name }}-target.{{ $.Release.Namespace }}.svc"
+    - "*.{{ include "weir.name" $ }}-proxy.{{ $.Release.Namespace }}.svc"
+    - "*.{{ include "weir.name" $ }}-proxy.{{ $.Release.Namespace }}.svc.{{ $.Values.clusterDomain }}"
+    - "*.{{ include "weir.name" $ }}-target.{{ $.Release.Namespace }}.svc"
+    - "*.{{ include "weir.name" $ }}-target.{{ $.Release.Namespace }}.svc.{{ $.Values.clusterDomain }}"
     # For kubectl port-forward.
     - localhost
     {{- range $.Values.tls.dnsNames }}

@@ -31,7 +31,7 @@ spec:
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
-  name: {{ $.Release.Name }}-{{ $role }}
+  name: {{ include "weir.name" $ }}-{{ $role }}
   labels:
     {{- include "weir.labels" $ | nindent 4 }}
     app.kubernetes.io/component: {{ $role }}
@@ -58,15 +58,14 @@ spec:
       nodeSelector:
         {{- toYaml . | nindent 8 }}
       {{- end }}
-      {{- with $csi.tolerations }}
-      tolerations:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
+      tolerations: {{ $csi.tolerations | default (list (dict "operator" "Exists")) | toJson }}
       securityContext: { runAsUser: 0, runAsGroup: 0 }
       {{- if eq $role "csi" }}
       containers:
         - name: driver
-          {{- include "weir.image" $ | nindent 10 }}
+          image: {{ include "weir.imageName" $ }}
+          imagePullPolicy: {{ $.Values.nodeImage.pullPolicy }}
+          securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: [ALL] } }
           args:
             - __csi
             - driver
@@ -103,10 +102,11 @@ spec:
           env:
             - { name: WEIR_ENDPOINT, value: {{ include "weir.endpoint" $ }} }
             {{- if $tlsSecret }}
-            - { name: AIS_CLIENT_CA, value: /etc/weir-tls/ca.crt }
+            {{- include "weir.trust" . | nindent 12 }}
             {{- end }}
           resources:
-            {{- $csi.resources | default (dict "requests" (dict "cpu" "100m" "memory" "256Mi")) | toYaml | nindent 12 }}
+            {{- $memory := printf "%v%si" (mulf (regexFind "[0-9.]+" $csi.memory) $csi.mountsPerHost) (regexFind "[KMGT]" $csi.memory) }}
+            {{- $csi.resources | default (dict "requests" (dict "cpu" "100m" "memory" $memory)) | toYaml | nindent 12 }}
           volumeMounts:
             - { name: pods, mountPath: {{ $csi.kubeletDir }}/pods, mountPropagation: Bidirectional }
             - { name: mounter, mountPath: /mounter }
@@ -124,7 +124,7 @@ spec:
         - name: staging
           {{- $csi.staging | default (dict "hostPath" (dict "path" (printf "%s/plugins/%s/staging" $csi.kubeletDir $csi.driverName) "type" "DirectoryOrCreate")) | toYaml | nindent 10 }}
         {{- with $tlsSecret }}
-        - { name: weir-tls, secret: { secretName: {{ . }}, items: [{ key: ca.crt, path: ca.crt }] } }
+        {{- include "weir.trustVolume" (dict "secret" . "optional" false) | nindent 8 }}
         {{- end }}
       {{- end }}
         - { name: mounter, hostPath: { path: {{ include "weir.hostDir" $ }}/mounter, type: DirectoryOrCreate } }

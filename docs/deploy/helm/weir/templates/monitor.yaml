@@ -3,9 +3,12 @@
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ include "weir.name" . }}
   labels:
     {{- include "weir.labels" . | nindent 4 }}
+    {{- with .Values.monitoring.labels }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
 spec:
   jobLabel: app.kubernetes.io/name
   selector:
@@ -20,8 +23,8 @@ spec:
       {{- if .Values.tls.enabled }}
       scheme: https
       tlsConfig:
-        serverName: {{ .Release.Name }}.{{ .Release.Namespace }}.svc
-        ca: { secret: { name: {{ include "weir.tlsSecret" . }}, key: ca.crt } }
+        serverName: {{ include "weir.name" . }}.{{ .Release.Namespace }}.svc
+        ca: { secret: { name: {{ include "weir.tlsSecret" . }}, key: {{ .Values.monitoring.caKey | default "ca.crt" }} } }
       {{- end }}
       authorization:
         credentials:

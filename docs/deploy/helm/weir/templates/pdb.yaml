@@ -2,11 +2,11 @@
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ .Release.Name }}-target
+  name: {{ include "weir.name" . }}-target
   labels:
     {{- include "weir.labels" . | nindent 4 }}
 spec:
-  maxUnavailable: 1
+  maxUnavailable: {{ if .Values.pureCache }}50%{{ else }}1{{ end }}
   selector:
     matchLabels:
       {{- include "weir.selector" (dict "root" . "role" "target") | nindent 6 }}
@@ -15,7 +15,7 @@ spec:
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ .Release.Name }}-proxy
+  name: {{ include "weir.name" . }}-proxy
   labels:
     {{- include "weir.labels" . | nindent 4 }}
 spec:

@@ -1,0 +1,93 @@
+//! The jobs' part in a pure cache, whose targets lose their disks with their pods.
+//!
+//! The cluster itself keeps local data and ephemeral targets apart. These steps only refuse early, and keep the cache warm.
+
+use serde_json::Value;
+use weir_ais::NodeActionKind::StopMaintenance;
+use weir_client::Client;
+use weir_types::Provider;
+
+use super::Release;
+use super::api::{CLAIMS, meta};
+use super::limits::refused;
+use super::pods::{Role, is_ephemeral, is_ready, number};
+use super::resize::drain_further;
+use crate::commands::cluster::Member;
+use crate::error::ToolError;
+
+impl Release {
+    /// Refuses to turn a cluster with data of its own into a pure cache, before the first target is replaced.
+    pub(super) fn check_purity(&self) -> Result<(), ToolError> {
+        if !self.plan.pure_cache || self.claims(Role::Target)?.is_empty() {
+            return Ok(());
+        }
+        let client = match self.gateway() {
+            Ok(context) => context.client,
+            Err(error) => return refused(format!("only a running cluster can become a pure cache: {error}")),
+        };
+        let (buckets, cache) = (client.buckets(Some(Provider::Ais))?, client.cache(None)?);
+        refused(if let Some(bucket) = buckets.iter().find(|bucket| !bucket.is_remote()) {
+            format!(
+                "a pure cache would lose the local bucket {bucket}: copy its objects to an origin, and remove it"
+            )
+        } else if let Some(rule) = cache.buckets.iter().find_map(|bucket| bucket.write_back.first()) {
+            format!(
+                "a pure cache would lose the pending changes of {}/{}: end its write-back first",
+                rule.bucket, rule.prefix
+            )
+        } else if client.cluster_map()?.needs_finalize
+            || client.live()?.cluster.version.as_str() != env!("CARGO_PKG_VERSION")
+        {
+            "upgrade without pureCache first, and run `weir cluster finalize`".into()
+        } else {
+            return Ok(());
+        })
+    }
+
+    /// Moves the objects off a target whose next pod gets other disks. Returns the reason if it must be called again.
+    pub(super) fn hand_over(
+        &self,
+        client: &Client,
+        all: &[Member],
+        pod: &Value,
+    ) -> Result<Option<String>, ToolError> {
+        let name = meta(pod, "name");
+        let (leaving, others): (Vec<_>, Vec<_>) =
+            all.iter().filter(|one| one.is_target).cloned().partition(|one| one.is_on(name));
+        let keeps_disks = !self.plan.pure_cache && !is_ephemeral(pod);
+        if keeps_disks || leaving.is_empty() || others.iter().all(Member::is_in_maintenance) {
+            return Ok(None);
+        }
+        self.mark(name, Some("begun"))?;
+        drain_further(client, all, &leaving)
+    }
+
+    /// Ends the maintenance that an abandoned upgrade has begun. An ephemeral target has no claim that could bear its mark.
+    pub(super) fn resume_ephemeral(&self) -> Result<Option<String>, ToolError> {
+        if self.plan.pure_cache && !self.is_paused() {
+            let client = self.gateway()?.client;
+            let is_wanted =
+                |one: &Member| (0..self.plan.targets).any(|at| one.is_on(&self.pod_name(Role::Target, at)));
+            for member in Member::all(&client)? {
+                if member.is_in_maintenance() && !member.is_away && is_wanted(&member) {
+                    member.undergo(&client, StopMaintenance)?;
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Deletes the claims of the durable targets that ephemeral ones have replaced. A ready ephemeral target proves that the
+    /// cluster has no local data.
+    pub(super) fn delete_replaced_claims(&self) -> Result<(), ToolError> {
+        let claims = if self.plan.pure_cache { self.claims(Role::Target)? } else { Vec::new() };
+        if claims.is_empty() {
+            return Ok(());
+        }
+        let pods = self.pods(Role::Target)?;
+        let is_replaced = |claim: &&Value| {
+            pods.iter().any(|pod| number(pod) == number(claim) && is_ephemeral(pod) && is_ready(pod))
+        };
+        claims.iter().filter(is_replaced).try_for_each(|claim| self.api.delete(CLAIMS, claim))
+    }
+}

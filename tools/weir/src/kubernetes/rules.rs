@@ -1,0 +1,171 @@
+//! Makes the cache rules follow the values.
+//!
+//! One request replaces a declared rule whole, so a pin never lapses in between. Write-back is the exception: it ends only
+//! if the values have stated it, because earlier charts left it to `weir cache set`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+use weir_ais::{CacheBucketJson, CacheRuleMsg};
+use weir_client::{Client, Uri};
+use weir_types::limits::{
+    MAX_AGE_SECONDS, PENDING_CHANGES_USUAL, PENDING_REPLICAS_USUAL, PENDING_SHARE_OF_DISKS,
+};
+
+use super::declared::{named, word};
+use super::owned::Owned;
+use super::plan::Declared;
+use crate::error::ToolError;
+
+/// The settings of a rule, as the values name them.
+type Settings = BTreeMap<String, Value>;
+
+/// The declared rules, with one spelling for each URI. A prefix comes before the longer ones within it.
+pub(super) fn by_uri(declared: &Declared) -> Result<BTreeMap<String, Settings>, ToolError> {
+    let mut rules = BTreeMap::<_, Settings>::new();
+    for rule in &declared.cache_rules {
+        let Uri { bucket, name } = rule.uri.parse().map_err(ToolError::Usage)?;
+        rules.entry(format!("{bucket}/{name}")).or_default().extend(rule.settings.clone());
+    }
+    Ok(rules)
+}
+
+/// Applies the declared rules, and removes the other owned ones. Returns the reason if it must be called again.
+pub(super) fn follow(
+    client: &Client,
+    declared: &Declared,
+    owned: &Owned,
+) -> Result<Option<String>, ToolError> {
+    let (wanted, none) = (by_uri(declared)?, Settings::new());
+    let mut open = Vec::from_iter(&owned.rules);
+    open.sort_by_key(|(uri, _)| wanted.contains_key(*uri));
+    // The cluster refuses contradictions, such as a pin within a no-cache rule, so one change may need another first.
+    loop {
+        let (before, mut obstacle) = (open.len(), Ok(None));
+        open.retain(|(uri, stated)| match replace(client, uri, wanted.get(*uri).unwrap_or(&none), stated) {
+            Ok(None) => false,
+            outcome => {
+                // A write-back that is ending can be the cause of a refusal.
+                if !matches!(obstacle, Ok(Some(_))) {
+                    obstacle = outcome.map_err(|error| named(&format!("the cache rule {uri}"), error));
+                }
+                true
+            }
+        });
+        if open.len() == before {
+            return obstacle;
+        }
+    }
+}
+
+/// Gives a rule exactly these settings. `stated` also has the names of those that earlier values had.
+fn replace(
+    client: &Client,
+    uri: &str,
+    settings: &Settings,
+    stated: &BTreeSet<String>,
+) -> Result<Option<String>, ToolError> {
+    let Uri { bucket, name: prefix } = uri.parse().map_err(ToolError::Usage)?;
+    let cache = match client.cache(Some(&bucket)) {
+        // A bucket that has rules is always found.
+        Err(error) if settings.is_empty() && matches!(error.status(), Some(400 | 403 | 404)) => {
+            return Ok(None);
+        }
+        cache => cache?,
+    };
+    let Some(present) = cache.buckets.first() else { return Ok(Some(format!("{bucket} is unknown"))) };
+    let mut change = change_of(present, &prefix, settings, stated);
+    if settings.get("immutable") == Some(&false.into()) && inherits_immutability(present, &prefix) {
+        let default = cache.default_max_age.clone().flatten().unwrap_or(format!("{MAX_AGE_SECONDS}s"));
+        change.max_age.get_or_insert(default);
+        change.unset.retain(|name| name != "max_age");
+    }
+    if change.write_back.is_some() && change.max_pending.is_none() && stated.contains("maxPending") {
+        let disks: u64 = client.live()?.disks.iter().map(|disk| disk.total_bytes).sum();
+        let replicas = change.pending_replicas.unwrap_or(PENDING_REPLICAS_USUAL).max(1);
+        change.max_pending = Some((disks / PENDING_SHARE_OF_DISKS / u64::from(replicas)).into());
+    }
+    let states_nothing = |(name, value): (&String, &Value)| match name.as_str() {
+        "immutable" | "writeBack" => *value == false,
+        other => ["size", "maxPending", "maxPendingChanges", "pendingReplicas"].contains(&other),
+    };
+    let after =
+        match settings.iter().all(states_nothing) && change.max_age.is_none() && change.unset.is_empty() {
+            true => None,
+            false => Some(client.set_cache_rule(&change)?),
+        };
+    let mut write_backs = after.as_deref().unwrap_or(present).write_back.iter();
+    match write_backs.find(|rule| prefix.starts_with(&rule.prefix)) {
+        Some(rule) if rule.ending && stated.contains("writeBack") => Ok(Some(format!(
+            "the write-back of {uri} ends when the origin has its pending changes: see `weir flush {bucket}`"
+        ))),
+        Some(rule) if settings.get("writeBack") == Some(&false.into()) => Err(ToolError::Usage(format!(
+            "writeBack cannot be false within {bucket}/{}, which has write-back",
+            rule.prefix
+        ))),
+        _ => Ok(None),
+    }
+}
+
+fn inherits_immutability(present: &CacheBucketJson, prefix: &str) -> bool {
+    let mut shorter =
+        present.rules.iter().filter(|rule| rule.prefix != prefix && prefix.starts_with(&rule.prefix));
+    shorter.rfind(|rule| rule.immutable || rule.max_age.is_some()).is_some_and(|rule| rule.immutable)
+}
+
+/// The request that states `settings`, and removes the others that the rule has.
+fn change_of(
+    present: &CacheBucketJson,
+    prefix: &str,
+    settings: &Settings,
+    stated: &BTreeSet<String>,
+) -> CacheRuleMsg {
+    let flag = |name: &str| settings.get(name).and_then(Value::as_bool);
+    let text = |name: &str| settings.get(name).map(word);
+    let write_back = flag("writeBack").filter(|is_on| *is_on);
+    // The cluster keeps the limits that a request leaves out.
+    let limit = |name: &str, default: u64| {
+        settings
+            .get(name)
+            .and_then(Value::as_u64)
+            .or(stated.contains(name).then_some(default))
+            .filter(|_| write_back.is_some())
+    };
+    let change = CacheRuleMsg {
+        bucket: present.bucket.clone(),
+        prefix: prefix.into(),
+        pin: flag("pin"),
+        budget: text("budget").map(Into::into),
+        no_cache: flag("cache").map(|caches| !caches),
+        max_age: text("maxAge"),
+        immutable: flag("immutable").filter(|is_on| *is_on),
+        metadata_ttl: text("metadataTtl"),
+        size: text("size").map(Into::into),
+        write_back,
+        max_pending: write_back.and(text("maxPending")).map(Into::into),
+        max_pending_changes: limit("maxPendingChanges", PENDING_CHANGES_USUAL),
+        pending_replicas: limit("pendingReplicas", PENDING_REPLICAS_USUAL.into())
+            .map(|count| count.try_into().unwrap_or(u8::MAX)),
+        unset: Vec::new(),
+    };
+    let rule = present.rules.iter().find(|rule| rule.prefix == prefix);
+    let writes_back = present.write_back.iter().any(|rule| rule.prefix == prefix && !rule.ending);
+    let surplus = [
+        ("pin", rule.is_some_and(|rule| rule.pin.is_some()) && change.pin.is_none()),
+        ("budget", rule.is_some_and(|rule| rule.budget.is_some()) && change.budget.is_none()),
+        ("no_cache", rule.is_some_and(|rule| rule.no_cache.is_some()) && change.no_cache.is_none()),
+        (
+            "max_age",
+            rule.is_some_and(|rule| rule.immutable || rule.max_age.is_some())
+                && change.max_age.is_none()
+                && change.immutable.is_none(),
+        ),
+        (
+            "metadata_ttl",
+            prefix.is_empty() && present.metadata_ttl.is_some() && change.metadata_ttl.is_none(),
+        ),
+        ("write_back", writes_back && stated.contains("writeBack") && write_back.is_none()),
+    ];
+    let unset = surplus.into_iter().filter(|(_, goes)| *goes).map(|(name, _)| name.into()).collect();
+    CacheRuleMsg { unset, ..change }
+}
