@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use weir_ais::headers::names::ATIME;
 use weir_ais::mount::{ETAG_HEADER, MODIFIED_HEADER};
+use weir_types::ContentRange;
 
 use crate::{Client, Error, Headers, Request, Response, Result, To, Tries};
 
@@ -168,10 +169,8 @@ fn is_gone(error: &Error) -> bool {
 /// The range that a response has, and the size of its object.
 fn extent(response: &Response) -> Result<(Range<u64>, u64)> {
     let of_range = |text: &str| {
-        let (range, size) = text.strip_prefix("bytes ")?.split_once('/')?;
-        let (first, last) = range.split_once('-')?;
-        let range = first.parse().ok()?..last.parse::<u64>().ok()?.checked_add(1)?;
-        Some((range, size.parse().ok()?)).filter(|(range, _)| !range.is_empty())
+        let ContentRange { range, size } = ContentRange::parse(text)?;
+        range.map(|range| range.start..range.start + range.len).zip(size)
     };
     let extent =
         response.headers.get("Content-Range").map_or(response.length.map(|size| (0..size, size)), of_range);

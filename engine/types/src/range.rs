@@ -1,4 +1,4 @@
-//! The `Range` header, and the bytes that it selects of an object.
+//! The `Range` and `Content-Range` headers, and the bytes that they select of an object.
 
 /// A byte range of an object: `start..start + len`, already clamped to its size.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -73,9 +73,45 @@ impl RangeSpec {
     }
 }
 
+/// The value of a `Content-Range` header (RFC 9110, 14.4).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ContentRange {
+    /// The bytes that the response has. `None` for the `*` of a 416.
+    pub range: Option<ByteRange>,
+    /// The size of the object in bytes, if the sender knows it.
+    pub size: Option<u64>,
+}
+
+impl ContentRange {
+    /// Parses `bytes a-b/size`, where either side may be `*`. `None` also if the range is not within the size.
+    pub fn parse(value: &str) -> Option<Self> {
+        let (range, size) = value.strip_prefix("bytes ")?.split_once('/')?;
+        let size = if size == "*" { None } else { Some(size.parse().ok()?) };
+        if range == "*" {
+            return Some(Self { range: None, size });
+        }
+        let (first, last) = range.split_once('-')?;
+        let (start, last): (u64, u64) = (first.parse().ok()?, last.parse().ok()?);
+        (start <= last && last < size.unwrap_or(u64::MAX))
+            .then(|| Self { range: Some(ByteRange { start, len: last - start + 1 }), size })
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn content_ranges() {
+        let range = Some(ByteRange { start: 2, len: 3 });
+        for (text, range, size) in [("2-4/5", range, Some(5)), ("2-4/*", range, None), ("*/0", None, Some(0))]
+        {
+            assert_eq!(ContentRange::parse(&format!("bytes {text}")), Some(ContentRange { range, size }));
+        }
+        for bad in ["", "2-4", "2-4/4", "4-2/5", "2-/5", "0--1/0", "0-18446744073709551615/*"] {
+            assert_eq!(ContentRange::parse(&format!("bytes {bad}")), None, "{bad}");
+        }
+    }
 
     #[test]
     fn header_values() {

@@ -9,8 +9,8 @@ use http_body_util::BodyExt;
 use hyper::body::{Body as _, Incoming};
 use hyper::{HeaderMap, Response};
 use tokio::sync::{Mutex, mpsc};
-use weir_types::Error;
 use weir_types::limits::{DOWNLOAD_PIECE_BYTES, DOWNLOAD_TRIES_MAX};
+use weir_types::{ContentRange, Error};
 
 use super::client::{Ask, Client, Validator, field, permanent, reason, temporary};
 
@@ -158,10 +158,9 @@ impl Transfer {
     /// Requests the file from byte `at` on.
     async fn rest(&self, at: u64, head: &FileHead, broken: &str) -> Result<Incoming, Error> {
         let response = self.client.open(&self.ask).await?;
-        let range = field(response.headers(), "content-range").unwrap_or_default().to_owned();
-        let total = range.rsplit_once('/').and_then(|(_, total)| total.parse().ok());
-        let fits = range.starts_with(&format!("bytes {at}-"))
-            && (head.size.is_none() || total == head.size)
+        let sent = field(response.headers(), "content-range").and_then(ContentRange::parse);
+        let fits = sent.and_then(|sent| sent.range).is_some_and(|range| range.start == at)
+            && (head.size.is_none() || sent.and_then(|sent| sent.size) == head.size)
             && FileHead::of(response.headers()).encoding == head.encoding;
         match response.status().as_u16() {
             206 if fits => Ok(response.into_body()),

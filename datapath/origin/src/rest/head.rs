@@ -1,7 +1,7 @@
 //! The head of an answer to a GET or HEAD: size, range and texts.
 
 use http::{HeaderMap, Response, StatusCode, header};
-use weir_types::{ByteRange, RangeSpec};
+use weir_types::{ByteRange, ContentRange, RangeSpec};
 
 use super::refusal::About;
 use crate::{ContentHeaders, OriginError};
@@ -34,7 +34,7 @@ pub(crate) fn plain_etag(value: &str) -> String {
 
 /// The size of the whole object, if the head states it.
 pub(crate) fn size<B>(response: &Response<B>) -> Option<u64> {
-    if is_partial(response) { content_range(response.headers())?.1 } else { length(response.headers()) }
+    if is_partial(response) { content_range(response.headers())?.size } else { length(response.headers()) }
 }
 
 /// Whether an answer has a part of the object. For the last bytes of an empty one, MinIO sends 206 with an invalid range.
@@ -72,7 +72,7 @@ pub(crate) fn wanted<B>(
         asked.is_some_and(|asked| asked.resolve(size) == Ok(*sent))
             && length(head).is_none_or(|n| n == sent.len)
     };
-    match content_range(head).map(|(sent, _)| sent).filter(fits) {
+    match content_range(head).and_then(|sent| sent.range).filter(fits) {
         Some(range) => Ok(Wanted { range, skip: 0, more_follows: false }),
         None => {
             let got = head.get(header::CONTENT_RANGE).map_or("none".into(), |v| format!("{v:?}"));
@@ -81,18 +81,9 @@ pub(crate) fn wanted<B>(
     }
 }
 
-/// Parses `bytes a-b/size` and checks that it is consistent. The size may be `*`, that is, unknown.
-pub(crate) fn content_range(head: &HeaderMap) -> Option<(ByteRange, Option<u64>)> {
-    let value = text(head, header::CONTENT_RANGE.as_str())?;
-    let (range, size) = value.strip_prefix("bytes ")?.split_once('/')?;
-    let (first, last) = range.split_once('-')?;
-    let (first, last): (u64, u64) = (first.parse().ok()?, last.parse().ok()?);
-    let size = match size {
-        "*" => None,
-        size => Some(size.parse().ok()?),
-    };
-    let is_sound = first <= last && size.is_none_or(|size| last < size);
-    is_sound.then(|| (ByteRange { start: first, len: last - first + 1 }, size))
+/// Content-Range, if it is valid.
+pub(crate) fn content_range(head: &HeaderMap) -> Option<ContentRange> {
+    ContentRange::parse(&text(head, header::CONTENT_RANGE.as_str())?)
 }
 
 /// Last-Modified.

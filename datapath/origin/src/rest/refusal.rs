@@ -2,10 +2,11 @@
 
 use std::time::SystemTime;
 
-use http::{HeaderMap, StatusCode, header};
+use http::{HeaderMap, StatusCode};
 use percent_encoding::utf8_percent_encode;
 use serde::de::DeserializeOwned;
 
+use super::content_range;
 use super::retry::Temporary;
 use crate::endpoint::{PATH, Site};
 use crate::{OriginError, RemoteBucket};
@@ -147,7 +148,7 @@ impl Refusal {
             None if status == 404 && said.is_inconclusive && !about.object.is_empty() => {
                 OriginError::Denied { place: about.place(), status, code: "NoSuchKey".into(), got }
             }
-            None => meaning(about, status, said.code, got, total(head)),
+            None => meaning(about, status, said.code, got, content_range(head).and_then(|sent| sent.size)),
         };
         Self { error, temporary }
     }
@@ -179,11 +180,6 @@ fn reason_and_first_line(status: StatusCode, body: &[u8]) -> String {
     if is_text { format!("{}: {line}", reason(status)) } else { reason(status).into() }
 }
 
-/// The total size in `Content-Range: bytes */size`.
-fn total(head: &HeaderMap) -> Option<u64> {
-    head.get(header::CONTENT_RANGE)?.to_str().ok()?.rsplit_once('/')?.1.parse().ok()
-}
-
 #[cfg(test)]
 mod tests {
     use weir_types::{Bucket, BucketName, Provider};
@@ -197,7 +193,7 @@ mod tests {
             let about =
                 About { endpoint: "http://h", bucket: Some(&bucket), object, if_match: Some("\"7\"") };
             let mut head = HeaderMap::new();
-            head.insert(header::CONTENT_RANGE, "bytes */7".parse().unwrap());
+            head.insert("content-range", "bytes */7".parse().unwrap());
             let status = StatusCode::from_u16(status).unwrap();
             let got = Refusal::of(about, status, &head, Said::new(code, ""), b"line one\ntwo").error;
             assert!(got.to_string().starts_with(expected), "{got}");

@@ -3,10 +3,10 @@
 
 use std::time::SystemTime;
 
-use http::{HeaderMap, StatusCode, header};
+use http::{HeaderMap, StatusCode};
 
 use super::xml::Element;
-use crate::rest::{About, Temporary};
+use crate::rest::{About, Temporary, content_range};
 use crate::{OriginError, RemoteBucket};
 
 /// Longest text that an error repeats from an answer that is no S3 document, in characters.
@@ -31,7 +31,7 @@ impl Refusal {
             text => text,
         };
         let region = head.get("x-amz-bucket-region").and_then(|v| v.to_str().ok());
-        let size = total(head.get(header::CONTENT_RANGE));
+        let size = content_range(head).and_then(|sent| sent.size);
         Self::new(about, status.as_u16(), &document, head, got, region, size)
     }
 
@@ -116,11 +116,6 @@ fn status_of(code: &str) -> u16 {
     }
 }
 
-/// The total size in `Content-Range: bytes */size` or `bytes a-b/size`.
-fn total(range: Option<&http::HeaderValue>) -> Option<u64> {
-    range?.to_str().ok()?.rsplit_once('/')?.1.parse().ok()
-}
-
 #[cfg(test)]
 mod tests {
     use weir_types::{Bucket, BucketName, Provider};
@@ -141,7 +136,7 @@ mod tests {
         let check = |object: &str, status: u16, code: &str, expected: &str| {
             let mut head = HeaderMap::new();
             if status == 416 {
-                head.insert(header::CONTENT_RANGE, "bytes */7".parse().unwrap());
+                head.insert("content-range", "bytes */7".parse().unwrap());
             }
             let body = match code {
                 "" => String::new(),
@@ -225,16 +220,5 @@ mod tests {
         check(403, "SignatureDoesNotMatch", (403, "AccessDenied"));
         check(401, "", (403, "AccessDenied"));
         assert_eq!(OriginError::Stopped.refusal(), None);
-    }
-
-    #[test]
-    fn content_range_totals() {
-        let check = |text: &'static str, expected| {
-            assert_eq!(total(Some(&http::HeaderValue::from_static(text))), expected, "{text}");
-        };
-        check("bytes */10", Some(10));
-        check("bytes 0-4/10", Some(10));
-        check("bytes 0-4/*", None);
-        check("x", None);
     }
 }

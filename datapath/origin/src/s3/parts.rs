@@ -24,7 +24,7 @@ impl Client {
         let response = self.note(bucket, self.ask(&endpoint, about, &ask).await)?;
         let head = response.headers();
         let count = text(head, "x-amz-mp-parts-count").and_then(|count| count.parse().ok());
-        let found = content_range(head).zip(count).zip(facts::etag(head));
-        Ok(found.map(|(((range, _), count), etag)| OriginPart { range, count, etag }))
+        let found = content_range(head).and_then(|sent| sent.range).zip(count).zip(facts::etag(head));
+        Ok(found.map(|((range, count), etag)| OriginPart { range, count, etag }))
     }
 }

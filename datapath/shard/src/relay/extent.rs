@@ -2,7 +2,7 @@
 
 use weir_ais::headers::names;
 use weir_http::{HeaderSlots, parse_reply};
-use weir_types::ByteRange;
+use weir_types::{ByteRange, ContentRange};
 
 #[derive(Debug)]
 pub(super) struct Extent {
@@ -28,8 +28,8 @@ impl Extent {
         let (start, size) = match reply.status {
             200 => (0, len),
             206 => {
-                let (range, size) = field("content-range")?.strip_prefix("bytes ")?.split_once('/')?;
-                (range.split_once('-')?.0.parse().ok()?, size.parse().ok()?)
+                let ContentRange { range, size } = ContentRange::parse(field("content-range")?)?;
+                (range?.start, size?)
             }
             _ => return None,
         };
