@@ -187,6 +187,9 @@ def test_shards_that_lost_members_are_named(client, bucket):
     good = tar((f"{key}.txt", b"1" * 512) for key in KEYS)
     linked = tar([("a.txt", b"a"), ("b.txt", (tarfile.LNKTYPE, "a.txt"))])
     cases = [b"", bytes(1 << 16), good[:4096], good[:4096] + bytes(512), good + good, linked + good]
+    # The last member of a tar without padding, and a single header beside a hard link.
+    links = tar([("a.txt", b"a"), ("b.txt", b""), ("c.txt", (tarfile.LNKTYPE, "a.txt"))])
+    cases += [good[: 101 * 1024] + bytes(2048), links[:1024] + bytes(512) + links[1536:]]
     holes = [(0, len(good)), (50_000, len(good)), (0, 1024), (4096, 45_056), (4096, 45_700), (99 * 1024, 100 * 1024 + 600)]
     cases += [good[:start] + bytes(end - start) + good[end:] for start, end in holes]
     for at, body in enumerate(cases):
@@ -206,7 +209,26 @@ def test_padding_links_and_directories_are_no_damage(client, bucket, tmp_path, f
         command = ["tar", "-cf-", f"-b{blocks}", f"--format={form}", "a.txt", "b.txt", "empty", long]
         client.write(f"{bucket}/{blocks}.tar", subprocess.check_output(command, cwd=tmp_path))
     client.write(f"{bucket}/none.tar", tar([]))
-    assert len(Dataset(bucket, shards=True, client=client)) == 12
+    with pytest.warns(match="^2 shards end with zeros .*/126.tar"):
+        assert len(Dataset(bucket, shards=True, client=client)) == 12
+
+
+def test_no_data_is_left_out_silently(client, bucket):
+    good = tar((f"{key}.txt", b"1" * 512) for key in KEYS[:99])
+    client.write(f"{bucket}/0.tar", good[:4096].ljust(len(good), b"\0")), client.write(f"{bucket}/d/", b"content")
+    with pytest.warns(match="markers have content .*/d/; 1 shards end with zeros .*/0.tar"):
+        Dataset(bucket, shards=True, client=client)
+
+
+def test_an_error_does_not_pass_for_the_end_of_an_epoch(client, bucket):
+    def stop(_):
+        raise StopIteration
+
+    plain = filled(client, bucket, False, KEYS[:2])
+    stopping, indexing = (Dataset(bucket, client=client, transform=transform) for transform in (stop, lambda _: [].pop()))
+    for samples in torch.utils.data.DataLoader(stopping), indexing, DataLoader(plain, collate_fn=stop):
+        with pytest.raises(RuntimeError, match="StopIteration|IndexError"):
+            list(samples)
 
 
 def test_a_changed_dataset_fails_loudly(client, bucket, tmp_path):

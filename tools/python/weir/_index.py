@@ -65,9 +65,9 @@ def current(source: Source) -> Index:
             began, index = 0, None
         if index is None or began < called:
             began = time.monotonic_ns()
-            if index is None or source.write(os.devnull) != index.fingerprint:
-                with tempfile.TemporaryFile() as file:
-                    source.write(path := f"/proc/self/fd/{file.fileno()}")
+            with tempfile.TemporaryFile() as file:
+                fingerprint = source.write(path := f"/proc/self/fd/{file.fileno()}")
+                if index is None or fingerprint != index.fingerprint:
                     index = Index(path)
         note.seek(0)
         note.truncate()

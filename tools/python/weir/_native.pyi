@@ -140,7 +140,7 @@ class Index:
     def __new__(cls, path: str | os.PathLike[str]) -> Self: ...
     @staticmethod
     def write(path: str | os.PathLike[str], client: Client, uris: list[str], shards: bool, suffixes: list[str]) -> tuple[str, str | None]:
-        """Returns the fingerprint, and a warning if members were left out."""
+        """Returns the fingerprint, and a warning if data may be left out."""
 
     @property
     def fingerprint(self) -> str: ...

@@ -122,6 +122,9 @@ class Dataset(torch.utils.data.Dataset[Any]):
             key, url = sample["__key__"], sample["__url__"]
             try:
                 results.append(self.transform(sample))
+            except (StopIteration, IndexError) as error:
+                # A loop over a loader or a dataset would take these for its end.
+                raise RuntimeError(f"{error!r} in the transform of sample {key} of {url}") from error
             except Exception as error:
                 error.add_note(f"in the transform of sample {key} of {url}")
                 raise
@@ -254,7 +257,7 @@ class DataLoader(torch.utils.data.DataLoader[Any]):
         return self._run(plan, self._pass)
 
     def _run(self, plan: _Plan, this_pass: object) -> Iterator[Any]:
-        schedule, count = Schedule(*plan), _batch_count(plan)
+        schedule, count, received = Schedule(*plan), _batch_count(plan), 0
         self._sampler.plan = plan
         if self._peers and count == 0:
             self._peers.agree(plan)
@@ -269,6 +272,8 @@ class DataLoader(torch.utils.data.DataLoader[Any]):
             self._position, self._may_peek = schedule.position(received), False
             yield batch
         if self._pass is this_pass:
+            if received < count:
+                raise RuntimeError(f"a StopIteration from the dataset or collate_fn ended the epoch after {received} of {count} batches")
             self._seek(self._epoch + 1, 0)
 
     def _seek(self, epoch: int, position: int) -> None:

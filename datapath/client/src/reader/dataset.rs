@@ -1,6 +1,6 @@
 //! Lists the samples of a dataset into an index. It holds one page of objects and a few shards at a time.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::io::Write;
 
 use weir_types::Template;
@@ -25,14 +25,14 @@ pub struct Dataset {
 }
 
 impl Dataset {
-    /// Writes the index. Returns its fingerprint, and a warning if members were left out.
+    /// Writes the index. Returns its fingerprint, and a warning if data may be left out.
     pub fn list(&self, client: &Client, out: impl Write) -> Result<(u64, Option<String>), Failure> {
         let mut lister = Lister {
             dataset: self,
             client,
             index: IndexWriter::new(out),
             shards: Vec::new(),
-            skipped: None,
+            warnings: BTreeMap::new(),
             claims: HashMap::new(),
         };
         let mut uris = self.uris.iter().flat_map(|uri| expand(uri)).map(|uri| parse(&uri)).peekable();
@@ -40,9 +40,9 @@ impl Dataset {
             lister.add_uris(uris.by_ref().take(LOOKUPS_MAX).collect::<Result<_, _>>()?)?;
         }
         lister.add_shards()?;
-        let warning = lister
-            .skipped
-            .map(|(count, first)| format!("{count} members belong to no sample, such as {first}"));
+        let warnings =
+            lister.warnings.iter().map(|(what, (count, first))| format!("{count} {what}, such as {first}"));
+        let warning = warnings.reduce(|all, next| format!("{all}; {next}"));
         Ok((lister.index.finish().map_err(Failure::of_index)?, warning))
     }
 
@@ -66,10 +66,10 @@ struct Lister<'a, W: Write> {
     dataset: &'a Dataset,
     client: &'a Client,
     index: IndexWriter<W>,
-    /// The shards whose members are listed next.
-    shards: Vec<(Uri, Version)>,
-    /// The number of members that were left out, and the first.
-    skipped: Option<(usize, String)>,
+    /// The shards whose members are listed next, with their sizes.
+    shards: Vec<(Uri, Version, u64)>,
+    /// For each warning, the number of its cases and the first one.
+    warnings: BTreeMap<&'static str, (usize, String)>,
     /// The digests of the named URIs (true), and of the directories above them (false).
     claims: HashMap<u64, bool>,
 }
@@ -120,9 +120,16 @@ impl<W: Write> Lister<'_, W> {
         loop {
             let page = self.client.info_page(directory, true, &token, 0);
             let (objects, next) = page.map_err(Failure::of(Item::from(directory.clone())))?;
-            for info in objects.into_iter().filter(|info| !info.is_dir && dataset.selects(&info.key)) {
-                self.add_object(directory, info)?;
-                has_objects = true;
+            for info in objects {
+                if !info.is_dir && dataset.selects(&info.key) {
+                    self.add_object(directory, info)?;
+                    has_objects = true;
+                } else if info.key.ends_with('/') && info.size > 0 {
+                    self.warn(
+                        "directory markers have content that is no sample",
+                        format!("{}/{}", directory.bucket, info.key),
+                    );
+                }
             }
             if next.is_empty() {
                 return Ok(has_objects);
@@ -138,7 +145,7 @@ impl<W: Write> Lister<'_, W> {
             return self.add_object(within, self.client.info(&object()).map_err(Failure::of(uri))?);
         };
         if self.dataset.has_shards {
-            self.shards.push((object(), version));
+            self.shards.push((object(), version, info.size));
             return if self.shards.len() == THREADS_MAX { self.add_shards() } else { Ok(()) };
         }
         let parts = vec![Part { extension: "data".into(), size: info.size, location: Location::Object }];
@@ -147,16 +154,28 @@ impl<W: Write> Lister<'_, W> {
             .map_err(Failure::of_index)
     }
 
+    fn warn(&mut self, what: &'static str, case: String) {
+        self.warnings.entry(what).or_insert((0, case)).0 += 1;
+    }
+
     fn add_shards(&mut self) -> Result<(), Failure> {
         let client = self.client;
-        let listed = client.map_in_parallel(&self.shards, |(shard, version)| {
-            client.samples_in(&Item { version: Some(*version), ..shard.clone().into() })
+        let listed = client.map_in_parallel(&self.shards, |(shard, version, size)| {
+            client.samples_in(&Item { version: Some(*version), ..shard.clone().into() }, *size)
         });
-        for ((shard, Version(version)), grouped) in self.shards.drain(..).zip(listed) {
+        for ((shard, Version(version), _), grouped) in
+            std::mem::take(&mut self.shards).into_iter().zip(listed)
+        {
             let uri = Item::from(shard).to_string();
             let grouped = grouped.map_err(Failure::of(&uri))?;
-            if let Some(first) = grouped.skipped.first() {
-                self.skipped.get_or_insert_with(|| (0, format!("{uri}/{first}"))).0 += grouped.skipped.len();
+            for member in grouped.skipped {
+                self.warn("members belong to no sample", format!("{uri}/{member}"));
+            }
+            if grouped.has_doubtful_end {
+                self.warn(
+                    "shards end with zeros that are lost samples unless `tar -b` wrote them",
+                    uri.clone(),
+                );
             }
             for (stem, parts) in grouped.samples {
                 self.index

@@ -21,6 +21,7 @@ mod prefetch;
 mod sample;
 mod schedule;
 mod shard;
+mod tar;
 
 use std::fmt;
 use std::ops::Range;

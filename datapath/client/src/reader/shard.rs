@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use weir_ais::direct::{self, Address, Member, MemberPage};
 use weir_ais::{EntryFlags, LsoFlags};
+use weir_types::TarPadding;
 
 use super::batch::finish;
+use super::tar::{self, BLOCK_BYTES};
 use super::{Buffer, Item, Location, Part};
 use crate::{Client, Error, Result, Tries};
 
 /// The longest wait for a node that fetches a whole shard before it responds.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(600);
-/// The zeros that end a tar.
-const END_MARKER: [u8; 1024] = [0; 1024];
 /// The extensions of tars in which reading one member means decompressing all before it.
 const COMPRESSED: [&str; 10] =
     [".tar.gz", ".tgz", ".tar.lz4", ".tar.zst", ".tar.zstd", ".tzst", ".tar.bz2", ".tbz2", ".tar.xz", ".txz"];
@@ -25,10 +25,17 @@ pub(super) struct Grouped {
     pub(super) samples: BTreeMap<String, Vec<Part>>,
     /// The members that are left out, although they may be data.
     pub(super) skipped: Vec<String>,
+    /// Whether the zeros at the shard's end may have replaced members.
+    pub(super) has_doubtful_end: bool,
+    /// The end of the last member that has an offset. A node that tells offsets has checked that the members are adjacent.
+    checked: u64,
 }
 
 impl Grouped {
     fn add(&mut self, Member { name, address, size, crc32c }: Member<'_>) -> Result<()> {
+        if let Address::Offset(offset) = address {
+            self.checked = self.checked.max((offset + size).next_multiple_of(BLOCK_BYTES));
+        }
         let path = name.trim_start_matches("./").trim_start_matches('/');
         if is_clutter(path) {
             return Ok(());
@@ -58,8 +65,19 @@ impl Grouped {
 }
 
 impl Client {
-    /// The samples of a shard, which is pinned to a version.
-    pub(super) fn samples_in(&self, shard: &Item) -> Result<Grouped> {
+    /// The samples of a shard of `size` bytes, which is pinned to a version.
+    pub(super) fn samples_in(&self, shard: &Item, size: u64) -> Result<Grouped> {
+        let mut grouped = self.samples_by_pages(shard)?;
+        let is_complete =
+            grouped.checked > 0 && TarPadding::of(grouped.checked, size) == Some(TarPadding::Default);
+        if has_extension(&shard.object.name, &[".tar"]) && !is_complete {
+            let read = |range| self.get_item(&Item { range: Some(range), ..shard.clone() }, None);
+            grouped.has_doubtful_end = tar::padding(grouped.checked, size, read)? == TarPadding::Doubtful;
+        }
+        Ok(grouped)
+    }
+
+    fn samples_by_pages(&self, shard: &Item) -> Result<Grouped> {
         if has_extension(&shard.object.name, &COMPRESSED) {
             return Err(compressed());
         }
@@ -105,7 +123,7 @@ impl Client {
 
     /// For a cluster without direct batches. Its listing has the shard first, and then its members without offsets.
     fn samples_by_listing(&self, shard: &Item) -> Result<Grouped> {
-        let (mut grouped, mut token, mut size) = (Grouped::default(), String::new(), None);
+        let (mut grouped, mut token, mut is_archive) = (Grouped::default(), String::new(), false);
         // Only a cached shard lists its members. A request for any member fetches the shard.
         if self.owners(&shard.object.bucket)?.bucket().is_remote() {
             drop(
@@ -117,9 +135,7 @@ impl Client {
         loop {
             let page = self.listing_page(&shard.object, LsoFlags::ARCH_DIR, &token, 0)?;
             for row in &page.entries {
-                if row.name == shard.object.name && row.flags.has(EntryFlags::ARCHIVE) {
-                    size = Some(row.size);
-                }
+                is_archive |= row.name == shard.object.name && row.flags.has(EntryFlags::ARCHIVE);
                 if let Some(name) =
                     row.name.strip_prefix(&inside).filter(|_| row.flags.has(EntryFlags::IN_ARCHIVE))
                 {
@@ -132,12 +148,11 @@ impl Client {
             }
         }
         // The listing tells neither a denial from damage, nor the version of the members. A read does.
-        let range = size.map_or(0..0, |size| size.saturating_sub(END_MARKER.len() as u64)..size);
-        let tail = self.get_item(&Item { range: Some(range), ..shard.clone() }, None)?;
-        if size.is_some() && (!has_extension(&shard.object.name, &[".tar"]) || tail[..] == END_MARKER) {
+        self.get_item(&Item { range: Some(0..0), ..shard.clone() }, None)?;
+        if is_archive {
             Ok(grouped)
         } else {
-            Err(Error::refused(422, "expected an intact tar or zip archive"))
+            Err(Error::refused(422, "damaged archive: expected a tar or a zip"))
         }
     }
 }

@@ -7,15 +7,11 @@ use std::ops::Range;
 
 use weir_archive::tar::{BLOCK_BYTES, END_BYTES};
 use weir_archive::{ArchiveError, Entry, Format, Kind};
-use weir_types::ByteRange;
+use weir_types::{ByteRange, TarPadding};
 
 use super::list::STEP;
 use super::{Archive, MemberError, bytes_of};
 
-/// Writers pad a tar to whole records. This is their default size in bytes.
-const RECORD_BYTES: u64 = 20 * BLOCK_BYTES;
-/// The usual larger records, in blocks (`tar -b`). If any size counted, any run of zeros would be padding.
-const BLOCKING_FACTORS: [u64; 14] = [32, 40, 64, 100, 112, 126, 128, 200, 256, 512, 1024, 2048, 4096, 8192];
 /// The most bytes in memory at once.
 const READ_BYTES: u64 = 64 << 10;
 
@@ -45,11 +41,11 @@ impl Archive {
 
     /// Only the headers of hard links may lie between two entries. The index has neither their offsets nor their sizes.
     async fn expect_links(&self, gap: Range<u64>, links: u64) -> Result<(), MemberError> {
-        // The terminator of a long name can take one block of zeros, but not two.
-        let mut zeros = 0;
-        let is_header = |is_zero| {
-            zeros = if is_zero { zeros + 1 } else { 0 };
-            zeros < 2
+        // A block of zeros can only be the terminator of a long name that fills the block before it.
+        let mut is_in_name = false;
+        let is_header = |block: &[u8]| {
+            let may_be_zero = std::mem::replace(&mut is_in_name, block.last() != Some(&0));
+            may_be_zero || !is_zero(block)
         };
         let at = gap.start;
         if gap.end == at + links * BLOCK_BYTES || (links > 0 && self.all_blocks(gap, is_header).await?) {
@@ -63,30 +59,31 @@ impl Archive {
         if size < end {
             return damaged("the end marker is missing", marker);
         }
-        let fills_record = |blocks: &u64| end.next_multiple_of(blocks * BLOCK_BYTES) == size;
-        let is_padded =
-            size - end < RECORD_BYTES || (marker > 0 && BLOCKING_FACTORS.iter().any(fills_record));
-        if is_padded && self.all_blocks(end..size, |is_zero| is_zero).await? {
+        if TarPadding::of(marker, size).is_some() && self.all_blocks(end..size, is_zero).await? {
             return Ok(());
         }
         damaged("more than padding follows the zeros", marker)
     }
 
-    /// Whether `accepts` holds for each block of a range. Its argument says whether the block is all zeros.
+    /// Whether `accepts` holds for each block of a range.
     async fn all_blocks(
         &self,
         range: Range<u64>,
-        mut accepts: impl FnMut(bool) -> bool,
+        mut accepts: impl FnMut(&[u8]) -> bool,
     ) -> Result<bool, MemberError> {
         for start in range.clone().step_by(READ_BYTES as usize) {
             let bytes =
                 bytes_of(&self.opened, ByteRange { start, len: READ_BYTES.min(range.end - start) }).await?;
-            if !bytes.chunks(BLOCK_BYTES as usize).all(|block| accepts(block.iter().all(|byte| *byte == 0))) {
+            if !bytes.chunks(BLOCK_BYTES as usize).all(&mut accepts) {
                 return Ok(false);
             }
         }
         Ok(true)
     }
+}
+
+fn is_zero(block: &[u8]) -> bool {
+    block.iter().all(|byte| *byte == 0)
 }
 
 fn damaged(what: &'static str, at: u64) -> Result<(), MemberError> {
