@@ -28,6 +28,13 @@ const GROWTH_MAX: f64 = 0.5;
 const GROWTH_MIN: f64 = 0.002;
 /// A refusal divides the growth by this.
 const BRAKE: f64 = 12.0;
+/// A limit is tentative for this time. The burst that caused it is still being retried, also by other nodes, so a
+/// refusal says little about the origin's rate.
+const TENTATIVE: Duration = Duration::from_secs(10);
+/// Replaces [`BRAKE`] while a limit is tentative.
+const TENTATIVE_BRAKE: f64 = 4.0;
+/// Reserved turns anticipate the growth of the rate for at most this time.
+const FORECAST_MAX: Duration = Duration::from_secs(10);
 /// Seconds without a refusal in which the growth doubles.
 const DOUBLING_SECONDS: f64 = 6.0;
 /// For this time after the rate was lowered, refusals do not lower it again: they answer requests sent at the old rate.
@@ -105,6 +112,8 @@ struct Pace {
     rate: Option<f64>,
     /// Growth of the rate per second, as a fraction of the rate.
     growth: f64,
+    /// When the limit began.
+    began: Instant,
     /// When the rate was last changed.
     changed: Instant,
     /// Earliest time of the next request under the rate.
@@ -132,6 +141,7 @@ impl Pace {
         Self {
             rate: None,
             growth: GROWTH_MAX,
+            began: now,
             changed: now,
             next: now,
             closed_until: now,
@@ -174,7 +184,9 @@ impl Pace {
             return Err(at - now);
         }
         if let Some(rate) = self.rate {
-            self.next = at + Duration::from_secs_f64(1.0 / rate);
+            // A batch reserves many turns at once. At the present rate, they would block its growth until the last one.
+            let ahead = at.saturating_duration_since(self.changed).min(FORECAST_MAX).as_secs_f64();
+            self.next = at + Duration::from_secs_f64(1.0 / (rate * (self.growth * ahead).exp()));
         }
         Ok(at - now)
     }
@@ -219,12 +231,19 @@ impl Pace {
         if now < self.settled || taken < 1.0 {
             return;
         }
+        if self.rate.is_none() {
+            self.began = now;
+        }
+        let (brake, floor) = match self.rate {
+            Some(rate) if now < self.began + TENTATIVE => (TENTATIVE_BRAKE, RATE_MIN.max(rate / 2.0)),
+            _ => (BRAKE, RATE_MIN),
+        };
         let rate = match self.rate.filter(|rate| taken >= rate / 3.0) {
             Some(rate) => {
                 // Estimate the origin's limit. The faster the rate grew, the further it overshot before the refusal.
                 let refused = rate.min(taken * (1.0 + self.growth)) / (1.0 + self.growth / 2.0);
                 // A longer pause makes each refusal more costly, so the rate must grow more slowly.
-                self.growth = (self.growth / BRAKE).max(GROWTH_MIN / pause.as_secs_f64().max(1.0).powi(2));
+                self.growth = (self.growth / brake).max(GROWTH_MIN / pause.as_secs_f64().max(1.0).powi(2));
                 refused * SAFE
             }
             // The origin's limit is unknown, or has dropped sharply. If requests were counted for less than a period,
@@ -237,7 +256,7 @@ impl Pace {
                 taken
             }
         };
-        self.rate = Some(rate.max(RATE_MIN));
+        self.rate = Some(rate.max(floor));
         self.lowered = now;
         self.changed = self.closed_until.max(now);
         self.next = self.changed;

@@ -167,7 +167,17 @@ fn the_lull_after_a_refused_burst_is_not_taken_for_the_limit() {
     pace.refuse(begin, Duration::ZERO);
     assert!([1, 2, 3].into_iter().all(|second| pace.leave(at(second), at(second))));
     pace.refuse(at(3), Duration::ZERO);
-    assert_eq!((pace.rate, pace.growth), (Some(RATE_MIN), GROWTH_MAX));
+    assert_eq!((pace.rate, pace.growth), (Some(59.0 / 2.0), GROWTH_MAX));
+}
+
+#[test]
+fn the_turns_of_a_batch_do_not_hold_the_rate_down() {
+    let now = Instant::now();
+    let mut pace = Pace::new(now);
+    assert!((0..2).all(|_| pace.leave(now, now)));
+    pace.refuse(now, Duration::ZERO);
+    assert_eq!(pace.rate, Some(RATE_MIN));
+    assert!((0..32).all(|_| pace.reserve(now, Duration::from_secs(7)).is_ok()));
 }
 
 #[test]
