@@ -108,6 +108,15 @@ def test_the_ais_sdk(site, scheme):
     assert bucket.object("copy").get_reader().read_all() == b"of unknown length"
 
 
+def test_an_unlisted_proxy_does_not_empty_a_stream_of_the_sdk(start, tmp_path):
+    authority = Authority(tmp_path)
+    with nginx(tmp_path, [start("unlisted").url], authority) as proxy, pytest.MonkeyPatch.context() as patch:
+        patch.setenv("REQUESTS_CA_BUNDLE", str(authority / "ca.pem"))
+        stream = aistore.Client(proxy.url, ca_cert=str(authority / "ca.pem")).bucket("data").create().object("stream")
+        stream.get_writer().put_content(iter([b"of unknown ", b"length"]))
+        assert stream.get_reader().read_all() == b"of unknown length"
+
+
 def test_the_command_line(site, tmp_path):
     (tmp_path / "up").write_bytes(body := content("file", 3 * MIB))
     site.weir("put", tmp_path / "up", "ais://data/file")
