@@ -23,7 +23,7 @@ SEEDS, CALLS = (range(2), 250) if data.SHORT else (range(20), 1000)
 NAMES = ["a", "dir/b", "dir/c d+e", "dir/sub/ü", "large"]
 # These headers describe the server or the connection. docs/reference/api.md names the other differences.
 OF_SERVER = ("date", "server", "vary", "connection", "strict-transport-security", "x-amz-request-id", "x-amz-id-2", "x-xss-",
-             "x-content-type-options", "x-ratelimit-", "x-minio-", "x-amz-checksum-type", "weir-", "ais-")
+             "x-content-type-options", "x-ratelimit-", "x-minio-", "x-amz-checksum-type", "weir-", "ais-", "cache-status")
 
 
 @pytest.fixture(scope="module")

@@ -237,6 +237,7 @@ fn add_usage(sum: &mut Usage, more: &Usage, rows_max: usize) {
     add_table(&mut sum.clients, &more.clients, rows_max);
     add_table(&mut sum.disks, &more.disks, rows_max);
     add_table(&mut sum.peers, &more.peers, rows_max);
+    add_table(&mut sum.origins, &more.origins, rows_max);
 }
 
 fn add_table<T: AddAssign + Default + Copy>(

@@ -25,6 +25,7 @@ pub(super) struct Lane {
     index: HashMap<Account, usize>,
     disks: BTreeMap<String, Waited>,
     peers: BTreeMap<String, Waited>,
+    origins: BTreeMap<String, Waited>,
     /// The running traces, each with the number of records that this shard has dropped.
     pub(super) traces: Vec<(Arc<Trace>, u64)>,
 }
@@ -46,12 +47,13 @@ impl Lane {
         self.rows[meter.row].1 += own;
         meter.facts.counted += own;
         let waits = [
-            (&mut self.disks, &meter.disk, own.disk_micros),
-            (&mut self.peers, &meter.peer, own.peer_micros),
+            (&mut self.disks, &meter.disk.name, own.disk_micros),
+            (&mut self.peers, &meter.peer.name, own.peer_micros),
+            (&mut self.origins, &account.bucket, own.origin_micros),
         ];
-        for (table, slowest, micros) in waits {
-            if micros > 0 && !slowest.name.is_empty() {
-                add_row(table, &slowest.name, Waited { requests: 1, micros }, USAGE_ROWS_MAX);
+        for (table, name, micros) in waits {
+            if micros > 0 && !name.is_empty() {
+                add_row(table, name, Waited { requests: 1, micros }, USAGE_ROWS_MAX);
             }
         }
     }
@@ -72,6 +74,7 @@ impl Lane {
         }
         super::add_table(&mut usage.disks, &take(&mut self.disks), USAGE_ROWS_MAX);
         super::add_table(&mut usage.peers, &take(&mut self.peers), USAGE_ROWS_MAX);
+        super::add_table(&mut usage.origins, &take(&mut self.origins), USAGE_ROWS_MAX);
         if self.is_full() {
             self.rows.clear();
             self.index.clear();
