@@ -120,6 +120,15 @@ def test_removing_a_user_or_revoking_the_token_ends_all_that_came_from_it(team):
     assert reads(team, eve + fay) <= {400, 401, 403}
 
 
+def test_revoking_an_expired_token_ends_its_session(team):
+    team.tokens["brief"] = token_of(team, "pat", exp=int(time.time()) + 5)
+    team.keep("of-brief", exchange(team, team.tokens["brief"]))
+    until("the token expires", lambda: team.ask("brief", "GET", "/v1/caller").status == 401)
+    assert reads(team, ["of-brief"]) == {200}
+    team.weir("token", "revoke", team.tokens["brief"])
+    assert reads(team, ["of-brief"]) == {400, 401}
+
+
 def test_a_person_does_not_become_a_user_by_name_alone(team):
     callers = log_in(team, "gus")
     team.weir("user", "add", "gus@example.org", "--admin")

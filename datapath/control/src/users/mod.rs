@@ -20,7 +20,7 @@ use weir_auth::{
     user_revocation,
 };
 use weir_cluster::{ClusterError, KeyCreator, Seal, UserKey, Users, UsersChange};
-use weir_types::limits::{KEY_SECRET_BYTES_MIN, KEY_TEXT_BYTES_MAX, SEALS_MAX};
+use weir_types::limits::{KEY_SECRET_BYTES_MIN, KEY_TEXT_BYTES_MAX, SEALS_MAX, SESSION_SECONDS_MAX};
 
 use crate::core::ControlCore;
 
@@ -106,7 +106,10 @@ pub(crate) async fn carry_out(
         }
         UsersOrder::Withdraw { tokens } => {
             // The gates refuse every token without a readable expiry, so such a token need not be recorded.
-            let read = |token: &String| Some((token_digest(token), token_expiry(token)?));
+            // The session of an OIDC token may outlast it, and must stay revoked.
+            let read = |token: &String| {
+                Some((token_digest(token), token_expiry(token)?.saturating_add(SESSION_SECONDS_MAX)))
+            };
             let tokens: Vec<_> = match tokens.len() {
                 1 => tokens.iter().filter_map(read).collect(),
                 _ => on_worker(move || tokens.iter().filter_map(read).collect()).await?,
