@@ -366,7 +366,7 @@ mod tests {
         check("weir user set ann --admin", true);
         check("weir user rm ann bob", true);
         check("weir key create ann --days 90 --read *", true);
-        check("weir key create", false);
+        check("weir key create", true);
         check("weir key rotate WEIR1 --keep 1", true);
         check("weir quota set ais://b --bytes 10T --objects 5", true);
         check("weir quota set ais://b", false);

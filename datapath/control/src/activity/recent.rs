@@ -23,7 +23,7 @@ const WAITS_MAX: usize = 100;
 #[derive(Default, Debug)]
 pub(crate) struct Gathered {
     pub(crate) report: Recent,
-    /// All throttled users. The one with the most refused requests comes first.
+    /// All throttled users. The one with the most throttled requests comes first.
     pub(crate) throttled: Vec<(String, Totals)>,
     /// Why hosts cannot save their daily totals.
     pub(crate) save_errors: BTreeMap<String, String>,
@@ -33,10 +33,12 @@ pub(super) fn of_process(records: &dyn Records, rows: usize) -> Usage {
     let usage = records.usage(Some(Duration::from_secs(USAGE_WINDOW_SECONDS_MAX)));
     let [users, buckets, clients] =
         [usage.users, usage.buckets, usage.clients].map(|all| table::shortened(all, rows));
-    let mut peers = Vec::new();
-    add_slowest(&mut peers, "", usage.peers, rows);
-    let peers = peers.into_iter().map(|wait| (wait.name, wait.waited)).collect();
-    Usage { users, buckets, clients, peers, ..usage }
+    let [peers, origins] = [usage.peers, usage.origins].map(|all| {
+        let mut slowest = Vec::new();
+        add_slowest(&mut slowest, "", all, rows);
+        slowest.into_iter().map(|wait| (wait.name, wait.waited)).collect()
+    });
+    Usage { users, buckets, clients, peers, origins, ..usage }
 }
 
 /// The totals of all processes, with this many rows in each table.
@@ -47,7 +49,7 @@ pub(crate) async fn recent(core: &ControlCore, view: &ClusterView, rows: usize) 
     report.missing = round::ask(core, round::to_each(nodes, &question), |node, usage: Usage| {
         let host = node.host();
         report.millis = report.millis.max(usage.millis);
-        add_slowest(&mut report.origins, host, origin_waits(&usage), rows);
+        add_slowest(&mut report.origins, host, usage.origins, rows);
         add_slowest(&mut report.disks, host, usage.disks, rows);
         add_slowest(&mut report.peers, host, usage.peers, rows);
         table::merge(&mut sum.users, usage.users);
@@ -64,16 +66,9 @@ pub(crate) async fn recent(core: &ControlCore, view: &ClusterView, rows: usize) 
     Gathered { report, throttled, save_errors }
 }
 
-/// Several misses may wait for one request to the origin.
-fn origin_waits(usage: &Usage) -> BTreeMap<String, Waited> {
-    let waited =
-        |of: &Totals| Waited { requests: of.origin_requests.max(of.misses), micros: of.origin_micros };
-    usage.buckets.iter().map(|(bucket, totals)| (bucket.clone(), waited(totals))).collect()
-}
-
 /// Adds a host's waits to a list of the `rows` longest ones.
 fn add_slowest(slowest: &mut Vec<Wait>, host: &str, waits: BTreeMap<String, Waited>, rows: usize) {
-    for (name, waited) in waits.into_iter().filter(|(_, waited)| waited.requests > 0 && waited.micros > 0) {
+    for (name, waited) in waits {
         let wait = Wait { name, host: host.into(), waited };
         slowest.insert(slowest.partition_point(|other| other.mean_micros() >= wait.mean_micros()), wait);
         slowest.truncate(rows.min(WAITS_MAX));

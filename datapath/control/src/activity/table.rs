@@ -29,11 +29,10 @@ pub(super) fn shortened(table: Table, rows: usize) -> Table {
     greatest(table, rows, |totals| (totals.throttled > 0, load(totals))).into_iter().collect()
 }
 
-/// The owner of a relayed read counts only its hit or miss.
+/// The owner of a relayed read counts no request, but the bytes from its cache or the origin.
 fn load(totals: &Totals) -> u64 {
-    let requests = totals.requests.max(totals.hits + totals.misses);
     let read = totals.sent_bytes.max(totals.hit_bytes + totals.origin_bytes);
-    requests.saturating_mul(REQUEST_BYTES).saturating_add(read).saturating_add(totals.received_bytes)
+    totals.requests.saturating_mul(REQUEST_BYTES).saturating_add(read).saturating_add(totals.received_bytes)
 }
 
 fn greatest<K: Ord>(mut table: Table, rows: usize, key: impl Fn(&Totals) -> K) -> Vec<(String, Totals)> {
