@@ -223,6 +223,19 @@ def test_a_random_sample_costs_at_most_twice_its_bytes(cluster, size, buffering)
     assert cluster.metric("weir_mount_read_bytes_total") - before <= 2 * 10 * size
 
 
+@pytest.mark.parametrize("step", [4096, 128 << 10, 3 * MIB])
+def test_a_sequential_reader_fetches_each_byte_once(cluster, step):
+    bucket, content = cluster.bucket(), data.content("shard", 3 * MIB)
+    cluster.must("PUT", f"/s3/{bucket}/shard", content)
+    before = cluster.metric("weir_mount_read_bytes_total")
+    with cluster.mount(bucket) as mount, open(mount / "shard", "rb", 0) as file:
+        assert b"".join(iter(lambda: file.read(step), b"")) == content
+    # The open checks the permission with one byte.
+    assert cluster.metric("weir_mount_read_bytes_total") - before == len(content) + 1
+    with cluster.mount(bucket) as mount, open(mount / "shard", "rb", 0) as file:
+        assert file.read(MIB - 9) + file.read(9) + os.pread(file.fileno(), step, 0) == content[:MIB] + content[:step]
+
+
 def test_a_signal_ends_the_wait_for_a_frozen_cluster_and_the_file_arrives_later(hosts):
     one = hosts[0]
     script = "file = open('file', 'wb', 0); file.write(b'x'); print(flush=True); input(); file.close()"

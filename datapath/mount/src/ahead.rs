@@ -56,6 +56,8 @@ struct Queue {
 pub(crate) struct Piece {
     ahead: Arc<Ahead>,
     len: usize,
+    /// Bytes at its start that are not fetched, because its reader was already past them.
+    skipped: u64,
     /// `None` if the fetch has failed.
     bytes: OnceLock<Option<Vec<u8>>>,
     arrived: (Mutex<()>, Condvar),
@@ -66,7 +68,7 @@ impl Piece {
     pub(crate) fn fill<E>(&self, fill: impl FnOnce(&mut [u8]) -> Result<(), E>) -> Result<(), E> {
         let spare = (self.len as u64 == PIECE_BYTES).then(|| self.ahead.spares.lock().pop()).flatten();
         let mut bytes = spare.unwrap_or_else(|| vec![0; self.len]);
-        let filled = fill(&mut bytes);
+        let filled = fill(&mut bytes[self.skipped as usize..]);
         self.finish(filled.is_ok().then_some(bytes));
         filled
     }
@@ -106,12 +108,18 @@ impl Ahead {
 
     /// An empty piece with this number of a file of `size` bytes, if the budget has room for it.
     pub(crate) fn piece(self: &Arc<Self>, number: u64, size: u64) -> Option<Arc<Piece>> {
-        let len = PIECE_BYTES.min(size.saturating_sub(number * PIECE_BYTES)) as usize;
+        self.piece_within(number, 0..size)
+    }
+
+    /// The same, for only these bytes of the file.
+    fn piece_within(self: &Arc<Self>, number: u64, wanted: Range<u64>) -> Option<Arc<Piece>> {
+        let len = PIECE_BYTES.min(wanted.end.saturating_sub(number * PIECE_BYTES)) as usize;
         let take = |bytes: usize| Some(bytes + len).filter(|bytes| *bytes <= self.bytes_max);
         self.bytes.fetch_update(Relaxed, Relaxed, take).ok()?;
         Some(Arc::new(Piece {
             ahead: self.clone(),
             len,
+            skipped: wanted.start.saturating_sub(number * PIECE_BYTES),
             bytes: OnceLock::new(),
             arrived: Default::default(),
         }))
@@ -167,7 +175,9 @@ impl Ahead {
             };
             let open = match &mut download {
                 Some(open) => open,
-                None => download.insert(self.client.read(source, number * PIECE_BYTES..end).ok()?),
+                None => {
+                    download.insert(self.client.read(source, number * PIECE_BYTES + piece.skipped..end).ok()?)
+                }
             };
             piece.fill(|room| open.fill(room)).ok()?;
         }
@@ -215,11 +225,22 @@ impl Stream {
     pub(crate) fn read(&mut self, source: &Source, range: &Range<u64>) -> Option<Vec<Arc<Piece>>> {
         let numbers = range.start / PIECE_BYTES..range.end.div_ceil(PIECE_BYTES);
         self.read_at = Instant::now();
+        // A reader that returns to skipped bytes gets the whole piece.
+        let lacks_bytes = |number: &u64, piece: &mut Arc<Piece>| {
+            piece.skipped > range.start.saturating_sub(number * PIECE_BYTES)
+        };
+        let has_returned = self.pieces.extract_if(numbers.clone(), lacks_bytes).count() > 0;
+        let start = if has_returned { 0 } else { range.start };
         let run = self.follow(range, &numbers);
         // Whole pieces reach beyond the read at both ends.
         let beyond = (numbers.end - numbers.start) * PIECE_BYTES - (range.end - range.start);
         if let Some(credit) = run.bytes.checked_sub(beyond).filter(|_| run.bytes >= PIECE_BYTES) {
-            self.order(source, numbers.clone(), Run { window: run.window.min(credit / PIECE_BYTES), ..run });
+            self.order(
+                source,
+                numbers.clone(),
+                start,
+                Run { window: run.window.min(credit / PIECE_BYTES), ..run },
+            );
         }
         let pieces = numbers.map(|number| self.pieces.get(&number).cloned()).collect();
         if source.version.size > PIECE_BYTES {
@@ -278,8 +299,8 @@ impl Stream {
         run
     }
 
-    /// Orders the missing pieces of a read, and those ahead of it once they are worth a request.
-    fn order(&mut self, source: &Source, numbers: Range<u64>, run: Run) {
+    /// Orders the missing pieces of a read, and those ahead of it once they are worth a request. Skips the bytes before `start`.
+    fn order(&mut self, source: &Source, numbers: Range<u64>, start: u64, run: Run) {
         if !std::mem::replace(&mut self.has_share, true) {
             self.ahead.streams.fetch_add(1, Relaxed);
         }
@@ -292,7 +313,8 @@ impl Stream {
             }
             let missing =
                 (first..end.min(first + together)).take_while(|number| !self.pieces.contains_key(number));
-            let pieces = Vec::from_iter(missing.map_while(|number| self.ahead.piece(number, size)));
+            let pieces =
+                Vec::from_iter(missing.map_while(|number| self.ahead.piece_within(number, start..size)));
             if pieces.is_empty() {
                 return;
             }
