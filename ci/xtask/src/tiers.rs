@@ -38,6 +38,7 @@ const CLIENTS_IN_CI: &[&str] = &[
     "mount",
     "mount_writes",
     "mount_sharing",
+    "mount_times",
     "hub",
     "datasets",
     "etl",

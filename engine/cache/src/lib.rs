@@ -48,6 +48,7 @@ mod stripes;
 mod testing;
 mod through;
 pub mod version;
+pub mod written;
 
 pub use cache::{Cache, Moment, Name};
 pub use guard::{CacheGuard, Doubts, GuardedWrite, KeepPermit};

@@ -11,7 +11,7 @@ use weir_origin::{ChangeConditions, OriginError};
 use weir_shard::http::answer::Answer;
 use weir_shard::http::request::Handled;
 use weir_shard::object::place::{Located, Place};
-use weir_shard::object::{latest, moves, outage, pass, put};
+use weir_shard::object::{latest, moves, mtime_ns, outage, pass, put};
 use weir_shard::records::note;
 use weir_shard::relay::spread;
 use weir_shard::{Failure, Op};
@@ -170,7 +170,7 @@ impl Ais<'_, '_> {
             let told = std::mem::take(answer);
             *answer = match self.grant.may_know(&place.bucket, place.name.as_str()) {
                 true => identified(told, record),
-                false => told.header(mount::MODIFIED_HEADER, record.last_modified_ns().to_string()),
+                false => told.header(mount::MODIFIED_HEADER, mtime_ns(record).to_string()),
             };
         }
     }
@@ -206,12 +206,9 @@ impl Ais<'_, '_> {
 /// The header fields that name a version.
 pub(super) fn version_fields(record: &Record) -> impl Iterator<Item = (&'static str, String)> {
     let log = record.custom.get(reserved::LOG).map(|log| (mount::LOG_HEADER, log.to_owned()));
-    [
-        (mount::ETAG_HEADER, record.etag_text()),
-        (mount::MODIFIED_HEADER, record.last_modified_ns().to_string()),
-    ]
-    .into_iter()
-    .chain(log)
+    [(mount::ETAG_HEADER, record.etag_text()), (mount::MODIFIED_HEADER, mtime_ns(record).to_string())]
+        .into_iter()
+        .chain(log)
 }
 
 fn identified(answer: Answer, record: &Record) -> Answer {

@@ -50,22 +50,24 @@ impl Client {
                 )?)
             }
         };
+        // Nodes of 0.4.0 list the time at which they cached an object.
+        let has_mtimes = self.is_upgraded();
         let rows = page
             .entries
             .iter()
-            .filter_map(|row| Some((row.name.strip_prefix(&prefix)?, version(row, is_remote))));
+            .filter_map(|row| Some((row.name.strip_prefix(&prefix)?, version(row, is_remote, has_mtimes))));
         let page = Page::new((&query.after, until), asked_ns, rows);
         self.counts.add(Count::HiddenNames, page.hidden as u64);
         Ok(page)
     }
 }
 
-fn version(row: &LsoEntry, is_remote: bool) -> Version {
+fn version(row: &LsoEntry, is_remote: bool, has_mtimes: bool) -> Version {
     let nanos = |time: Option<SystemTime>| time?.duration_since(UNIX_EPOCH).ok()?.as_nanos().try_into().ok();
     match is_remote {
         true => Version::of_origin(
             row.size,
-            nanos(row.modified()).unwrap_or(0),
+            nanos(row.stored().filter(|_| has_mtimes).or_else(|| row.modified())).unwrap_or(0),
             row.origin_etag().unwrap_or_default(),
         ),
         false => Version::of_cluster(row.size, nanos(row.stored()).unwrap_or(0)),

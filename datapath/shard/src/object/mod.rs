@@ -28,3 +28,5 @@ pub mod source;
 pub mod transform;
 pub mod uploads;
 pub(crate) mod version;
+
+pub use weir_cache::written::mtime_ns;

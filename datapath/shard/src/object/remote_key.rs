@@ -215,6 +215,11 @@ pub(crate) fn described(copy: &Record, there: &Record) -> CustomMeta {
         custom.remove(reserved::PATCHED);
         reserved::visible(&there.custom).iter().for_each(|(key, value)| drop(custom.set(key, value)));
     }
+    let second = |record| modified_ns(record).map(|ns| ns / 1_000_000_000);
+    if second(there) > second(copy) {
+        // Another writer has stored the same bytes again.
+        custom.remove(weir_cache::written::KEY);
+    }
     OriginFields::stored(&there.custom).store_in(&mut custom);
     custom.remove(cold::STORAGE_CLASS);
     there

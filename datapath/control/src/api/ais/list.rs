@@ -11,12 +11,13 @@ use weir_ais::{
     AisError, BucketQuery, CONTENT_JSON, CONTENT_MSGPACK, EntryFacts, EntryFlags, Location, LsoEntry,
     LsoFlags, LsoMsg, LsoRes, Shown, accepts_msgpack,
 };
+use weir_cache::written;
 use weir_cluster::{ClusterView, JobId};
 use weir_http::Method;
 use weir_jobs::{Copies, Held};
 use weir_store::{ListQuery, ListedObject, Rows, StoreError};
 use weir_types::limits::S3_PAGE_MAX;
-use weir_types::{Access, Bucket, CustomMeta, Error, Provider, RESERVED_META_PREFIX};
+use weir_types::{Access, Bucket, CustomMeta, Error, Provider, RELAY_HEADER, RESERVED_META_PREFIX};
 use weir_work::{KeyState, LocalPage, RemoteEntry, RemotePage};
 
 use super::node::on_worker;
@@ -62,9 +63,10 @@ pub(super) async fn objects(
     let view = core.view().map_err(error::of)?;
     let limit = msg.page_entries(&bucket);
     let versions = speaks_s3(core, &bucket).map_err(error::of)?;
+    let is_of_mount = asked.head.header(RELAY_HEADER) == Some(weir_ais::mount::MARK);
     let rendered = on_worker(move || {
         let shown = Shown { version: msg.shown().version && versions, ..msg.shown() };
-        let entries = page.entries(&view, &bucket, &msg, &shown, &target)?;
+        let entries = page.entries(&view, &bucket, &msg, &shown, &target, is_of_mount)?;
         let answer = answer(&msg, entries, page.next(), limit);
         Ok(encode(&answer, msgpack))
     });
@@ -213,6 +215,16 @@ pub(super) fn is_changed(here: &Held, there: &RemoteEntry) -> bool {
     !is_same || here.object.size != there.size
 }
 
+fn written_ns(here: &Held) -> Option<u64> {
+    written::time_ns(&here.object.custom, here.object.remote.as_ref())
+}
+
+/// The mtime of a listed object in a mount. A pending object is listed with its write time.
+fn mtime_ns(here: Option<&Held>, there: &RemoteEntry) -> Option<u64> {
+    let current = here.filter(|here| there.state != KeyState::Pending && !is_changed(here, there));
+    current.and_then(written_ns).or(there.modified_ns).or_else(|| here?.object.remote.as_ref()?.modified_ns)
+}
+
 impl Raw {
     /// The name after which the next page starts, if there is one.
     fn next(&self) -> Option<&str> {
@@ -230,7 +242,16 @@ impl Raw {
         msg: &LsoMsg,
         shown: &Shown<'_>,
         target: &str,
+        is_of_mount: bool,
     ) -> Result<Vec<LsoEntry>, StoreError> {
+        // A mount gets the file's mtime in `atime`, the only field that has nanoseconds.
+        let with_mtime = |entry: LsoEntry, mtime_ns: Option<u64>| match mtime_ns.filter(|_| is_of_mount) {
+            Some(atime_ns) => {
+                let facts = EntryFacts { atime_ns, ..EntryFacts::default() };
+                LsoEntry { atime: LsoEntry::new(&facts, shown).atime, ..entry }
+            }
+            None => entry,
+        };
         let (objects, prefixes): (Vec<LsoEntry>, &[String]) = match self {
             // All objects of an AIS bucket are in the cluster.
             Self::Local(_) if msg.flags.has(LsoFlags::NOT_CACHED) => return Ok(Vec::new()),
@@ -238,7 +259,8 @@ impl Raw {
                 let mut entries = Vec::with_capacity(page.rows.len());
                 for row in page.rows.iter() {
                     let here = Held { object: row.object()?, place: page.place(&row) };
-                    entries.push(held(row.name, &here, bucket, shown, target));
+                    let mtime_ns = written_ns(&here).or_else(|| here.object.remote.as_ref()?.modified_ns);
+                    entries.push(with_mtime(held(row.name, &here, bucket, shown, target), mtime_ns));
                 }
                 (entries, &page.common_prefixes)
             }
@@ -281,6 +303,7 @@ impl Raw {
                     }
                     None => outside(e, bucket.provider, shown),
                 };
+                let entry = |e: &RemoteEntry| with_mtime(entry(e), mtime_ns(local.get(e.name.as_str()), e));
                 let mut entries: Vec<_> = page.entries.iter().filter(wanted).map(entry).collect();
                 if compares {
                     let there: HashSet<&str> = page.entries.iter().map(|e| e.name.as_str()).collect();

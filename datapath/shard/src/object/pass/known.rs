@@ -35,7 +35,7 @@ impl Default for KnownVersions {
 impl KnownVersions {
     /// Notes the current version of an object.
     pub(crate) fn note(&self, object: &Place, part: Part, record: &Record) {
-        let (etag, modified_ns) = (record.etag_text(), record.last_modified_ns());
+        let (etag, modified_ns) = (record.etag_text(), weir_cache::written::mtime_ns(record));
         if etag.is_empty() {
             return self.0.lock().remove(object.digest());
         }

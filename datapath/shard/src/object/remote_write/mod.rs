@@ -18,8 +18,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use weir_cache::back::{Risk, WriteMode};
-use weir_cache::read;
+use weir_cache::{read, written};
 use weir_conn::Conn;
+use weir_disks::committer::now_ns;
 use weir_disks::{RingDisk, RingFile};
 use weir_origin::{ChangeConditions, ObjectHeaders, OriginError, OriginFields, Written};
 use weir_store::{
@@ -245,7 +246,8 @@ impl<'s> RemoteWrite<'s> {
     }
 }
 
-/// The metadata of the copy: as if it had been read from the origin.
+/// The metadata of the copy: as if it had been read from the origin, but with its write time. That is the present,
+/// unless `attrs` has a time.
 fn as_remote(place: &Place, mut attrs: Attrs, written: Written) -> Attrs {
     // Tags change at the origin without a new ETag, so the copy does not have them.
     attrs.custom.remove(reserved::TAGS);
@@ -254,6 +256,8 @@ fn as_remote(place: &Place, mut attrs: Attrs, written: Written) -> Attrs {
     attrs.custom.remove(reserved::REQUEST);
     attrs.custom.remove(upload::ORIGIN_CHECKSUM);
     written.fields.or(&OriginFields::stored(&attrs.custom)).store_in(&mut attrs.custom);
+    // If the pair does not fit, mounts show the origin's time.
+    let _ = attrs.custom.set(written::KEY, attrs.modified_ns.unwrap_or_else(now_ns).to_string());
     let modified_ns = written.modified.and_then(cold::since_1970);
     let (etag, version) = (written.etag, written.version);
     Attrs {
@@ -275,6 +279,7 @@ pub(crate) async fn store(
 ) -> Result<Option<Arc<Record>>, Failure> {
     let tags = reserved::value(&attrs.custom, reserved::TAGS).unwrap_or_default().to_owned();
     let headers = headers(&attrs.custom, &attrs.content, tags, None);
+    let attrs = Attrs { modified_ns: None, ..attrs };
     let if_none_match = if_absent.then(|| "*".to_owned());
     let conditions = ChangeConditions { if_none_match, ..ChangeConditions::default() };
     match RemoteWrite::begin(shard, place, headers, conditions)?.finish(prepared, attrs).await {

@@ -191,6 +191,7 @@ async fn keep(
     let (record, place) = (whole.record(), through.place.clone());
     let mut attrs =
         Attrs { custom: record.custom.clone(), content: record.content.clone(), ..Attrs::default() };
+    attrs.modified_ns = Some(record.modified_ns);
     [reserved::PENDING, reserved::AFTER, reserved::EXPECTED, reserved::REQUEST]
         .into_iter()
         .for_each(|key| attrs.custom.remove(key));
