@@ -1,7 +1,8 @@
 //! Decides whether a server's certificate is trusted.
 //!
 //! `openssl req -x509` marks its self-signed certificates as authorities, and webpki refuses an authority as the
-//! certificate of a server. Like curl, Weir accepts one that is itself among the trusted certificates.
+//! certificate of a server. Like curl, Weir accepts one that is itself among the trusted certificates, and so
+//! it does if the issuer is unknown.
 
 use std::sync::Arc;
 
@@ -61,8 +62,8 @@ impl ServerCertVerifier for Trust {
         let Some(roots) = &self.roots else { return Ok(ServerCertVerified::assertion()) };
         let parsed = ParsedCertificate::try_from(own)?;
         match verify_server_cert_signed_by_trust_anchor(&parsed, roots, chain, now, self.algorithms.all) {
-            // webpki has checked the dates before it reports this.
-            Err(error) if is_authority(&error) => {
+            // webpki has checked the dates before it reports either.
+            Err(error) if is_authority(&error) || error == CertificateError::UnknownIssuer.into() => {
                 if !self.certificates.iter().any(|trusted| trusted.as_ref() == own.as_ref()) {
                     return Err(CertificateError::UnknownIssuer.into());
                 }
@@ -113,11 +114,16 @@ mod tests {
 
     use super::*;
 
-    fn self_signed(is_ca: IsCa, years: (i32, i32)) -> CertificateDer<'static> {
+    /// `None` asks for the certificate of an unknown issuer, and not for a self-signed one.
+    fn certificate(is_ca: Option<IsCa>, years: (i32, i32)) -> CertificateDer<'static> {
         let mut params = CertificateParams::new(["node".to_owned()]).unwrap();
-        params.is_ca = is_ca;
+        params.is_ca = is_ca.unwrap_or(IsCa::NoCa);
         (params.not_before, params.not_after) = (date_time_ymd(years.0, 1, 1), date_time_ymd(years.1, 1, 1));
-        params.self_signed(&KeyPair::generate().unwrap()).unwrap().der().clone()
+        params.distinguished_name.push(rcgen::DnType::CommonName, "node");
+        let key = KeyPair::generate().unwrap();
+        let issuer = rcgen::Issuer::new(CertificateParams::default(), KeyPair::generate().unwrap());
+        let signed = if is_ca.is_some() { params.self_signed(&key) } else { params.signed_by(&key, &issuer) };
+        signed.unwrap().der().clone()
     }
 
     fn verdict(trusted: &CertificateDer<'static>, shown: &CertificateDer<'_>, name: &str) -> String {
@@ -126,10 +132,10 @@ mod tests {
     }
 
     #[test]
-    fn a_self_signed_certificate_counts_only_if_it_is_trusted_valid_and_has_the_name() {
-        for is_ca in [IsCa::NoCa, IsCa::Ca(BasicConstraints::Unconstrained)] {
+    fn a_server_s_own_certificate_counts_only_if_it_is_trusted_valid_and_has_the_name() {
+        for is_ca in [Some(IsCa::NoCa), Some(IsCa::Ca(BasicConstraints::Unconstrained)), None] {
             let [good, other, old, early] = [(2000, 2200), (2000, 2200), (2000, 2001), (2199, 2200)]
-                .map(|years| self_signed(is_ca, years));
+                .map(|years| certificate(is_ca, years));
             assert!(verdict(&good, &good, "node").starts_with("Ok"));
             assert!(verdict(&good, &other, "node").starts_with("Err"));
             assert!(verdict(&good, &good, "another").contains("NotValidForName"));
