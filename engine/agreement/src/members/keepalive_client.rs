@@ -174,17 +174,14 @@ impl RaftNode {
                 return Err(ControlError::NotTaken(why));
             }
             if self.lease().holds(runtime::now()) && self.is_on_map(peers_state) {
-                // A leader of an earlier release admits any target.
-                let view = self.view()?;
-                let admitted = peers_state.nodes.iter().try_for_each(|node| pure_cache::admit(&view, node));
-                return admitted.map_err(ControlError::NotTaken);
+                break;
             }
             if let Some(why) = peers_state.refused.lock().clone() {
                 return Err(ControlError::NotTaken(why));
             }
             if runtime::since(begin) > START_MAX && self.is_on_map(peers_state) {
                 tracing::warn!("no quorum of gateways: this node serves its objects read-only");
-                return Ok(());
+                break;
             }
             if runtime::since(begin) > FIRST_START_MAX {
                 return Err(ControlError::NoAgreement("no leader was found".into()));
@@ -192,6 +189,10 @@ impl RaftNode {
             // The wait ends early when a lease arrives.
             let _ = runtime::timeout(EAGER, lent).await;
         }
+        // A leader of an earlier release admits any target.
+        let view = self.view()?;
+        let admitted = peers_state.nodes.iter().try_for_each(|node| pure_cache::admit(&view, node));
+        admitted.map_err(ControlError::NotTaken)
     }
 
     /// Asks the seeds whether they belong to the cluster that this process leads alone. Fails if a seed
