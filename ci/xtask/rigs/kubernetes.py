@@ -86,6 +86,9 @@ def mount_volumes() -> None:
     run("mkfs.ext4", "-q", "-m", "0", "-E", "lazy_journal_init=1", image)
     run("mount", "-o", "loop,discard,noinit_itable", image, VOLUMES)
     image.unlink()
+    # The kubelet keeps each emptyDir there.
+    run(f"mkdir {VOLUMES}/pods /var/lib/kubelet/pods; mount --bind {VOLUMES}/pods /var/lib/kubelet/pods; "
+        "mount --make-private /var/lib/kubelet/pods; mount --make-shared /var/lib/kubelet/pods")
 
 
 def start_control_plane():

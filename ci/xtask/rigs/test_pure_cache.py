@@ -25,6 +25,7 @@ def traffic():
     values = release.values() | yaml.safe_load(printed("A pure cache", "yaml")[0])
     values |= {"monitoring": {"enabled": True}, "ingress": {"enabled": True, "hosts": ["weir.example.com"]},
                "podSecurityContext": {"runAsUser": 1000680000, "runAsGroup": 0, "fsGroup": 1000680000}}
+    values["targetSpec"]["mounts"].append({"path": "/disks/1", "size": "1Gi"})
     values["users"][0]["write"] = ["s3://datasets"]
     release.install(values, tls_files=["tls.crt", "tls.key"])
     wait_for("only targets behind the Service", lambda: backends() == TARGETS)
@@ -35,7 +36,7 @@ def traffic():
 
 
 def members():
-    shown = json.loads(weir("show", "cluster", "--json"))
+    shown = json.loads(shell("kubectl exec weir-proxy-0 -- weir show cluster --json 2>/dev/null"))
     return {*shown["pmap"], *shown["tmap"]}
 
 
