@@ -125,7 +125,7 @@ impl Cache {
         name.lease.stale_since(since, since).is_some()
     }
 
-    /// Since when this process has held its lease. Reports of earlier reads by stand-ins may be late or lost.
+    /// Since when this process has held its lease. 0 if it needs none.
     pub(crate) fn lease_began(&self, name: Name<'_>) -> Moment {
         let since_start = |at: Instant| nanos(at.saturating_duration_since(self.time.began.0));
         name.lease.resumed_at().map_or(0, |at| self.started() + since_start(at))

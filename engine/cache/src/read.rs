@@ -28,7 +28,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use weir_store::{FlightError, Record};
-use weir_types::limits::{CHECK_PATIENCE_SECONDS, RECORDED_AGE_SECONDS_MIN};
+use weir_types::limits::{CHECK_PATIENCE_SECONDS, PROBE_INTERVAL_MILLIS, RECORDED_AGE_SECONDS_MIN};
 use weir_types::{Absent, CacheCounts, Class, Classified, WriteOutcome};
 
 use crate::answers::Subject;
@@ -39,6 +39,9 @@ use crate::injected::{Bug, injected};
 use crate::rule::{Age, Demand, Need, Rule, Want};
 use crate::version::{self, is_same};
 use crate::{migrate, spans};
+
+/// The reports of stand-ins reach a returning owner within this many nanoseconds: three intervals of their probes.
+const REPORTS_WITHIN: u64 = 3 * PROBE_INTERVAL_MILLIS * (SECOND / 1000);
 
 /// An object's metadata, or why the origin gave none.
 pub type Said = Result<Arc<Record>, FlightError>;
@@ -106,6 +109,8 @@ pub struct Due {
     known: Moment,
     /// Whether a page of a listing could have spared the check.
     is_listable: bool,
+    /// If the copy only has to wait for the reports of stand-ins: until when.
+    held_until: Option<Moment>,
 }
 
 /// Steps 2 and 3.
@@ -123,11 +128,7 @@ pub fn judge(cache: &Cache, name: Name<'_>, demand: Demand, copy: &Record) -> Re
         need.unasked = came;
     }
     let age = if let Age::Max(age) = rule.age { Some(age) } else { None };
-    let term = match rule.age {
-        Age::Immutable if !rule.has_other_owners => 0,
-        Age::Unlimited if !rule.has_other_owners => cache.lease_began(name).min(came),
-        _ => cache.term_began(name).min(came),
-    };
+    let term = if age.is_some() || rule.has_other_owners { cache.term_began(name).min(came) } else { 0 };
     if rule.has_other_owners {
         need.in_outage = need.in_outage.max(term);
     }
@@ -152,7 +153,12 @@ pub fn judge(cache: &Cache, name: Name<'_>, demand: Demand, copy: &Record) -> Re
     }
     assert!(need.in_outage <= need.unasked && need.unasked <= came, "a check that begins now must be enough");
     if known < need.unasked || rule.no_cache {
-        return Err(Due { rule, need, known, is_listable });
+        return Err(Due { rule, need, known, is_listable, held_until: None });
+    }
+    // A copy without a TTL outlasts its term, so only a report shows that a stand-in has served a newer version.
+    let returned = if rule.age == Age::Unlimited { cache.lease_began(name) } else { 0 };
+    if known < returned && cache.now() < returned + REPORTS_WITHIN {
+        return Err(Due { rule, need, known, is_listable, held_until: Some(returned + REPORTS_WITHIN) });
     }
     let ends = age.map_or(Moment::MAX, |age| known.saturating_add(age));
     let until = watch.map_or(ends, |wish| wish.next_look(known).min(ends));
@@ -187,8 +193,15 @@ pub enum Checked {
 }
 
 /// Steps 4 and 5. Fails if the origin lacks the object.
-pub async fn check<O: Owner>(owner: &O, copy: &Record, due: Due) -> Result<Checked, O::Error> {
-    let (Due { rule, need, known, is_listable }, (cache, name, _)) = (due, owner.place());
+pub async fn check<O: Owner>(owner: &O, copy: &Record, mut due: Due) -> Result<Checked, O::Error> {
+    let (cache, name, demand) = owner.place();
+    while let Some(until) = due.held_until {
+        let left = Duration::from_nanos(until.saturating_sub(cache.now()));
+        owner.within(left, std::future::pending::<()>()).await;
+        let Err(next) = judge(cache, name, demand, copy) else { return Ok(Checked::Current) };
+        due = next;
+    }
+    let Due { rule, need, known, is_listable, .. } = due;
     if rule.no_cache {
         return owner.remove(copy).await.map(|()| Checked::Outdated(None));
     }
