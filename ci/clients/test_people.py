@@ -31,6 +31,7 @@ def provider(scratch):
 @pytest.fixture(scope="module")
 def team(assemble, provider):
     [printed] = tomllib.loads(guide.sections("identity")["OpenID Connect (OIDC)"][0].text)["auth"]["providers"]
+    printed["users"].append({"claim": "groups", "is": "/teams/*", "user": "*"})
     auth = {"tokens": True, "providers": [printed | provider.entry()]}
     team = Team(assemble("people", hosts=2, shards=1, auth=auth, audit={"log": "all"}, token_key=TOKEN_KEY).nodes)
     for group in GROUPS:
@@ -93,6 +94,25 @@ def test_policies_see_every_name(team):
             assert reads(team, callers, "shared") == {403 if is_denied else 200}, who
 
 
+def test_denials_see_the_providers_spelling_and_groups_that_are_no_users(team):
+    team.weir("user", "add", "Uma@Example.org", "--admin")
+    callers = log_in(team, "Uma", ["vision", "/teams/guests"])
+    assert (reads(team, callers), reads(team, callers, "speech")) == ({200}, {403})
+    read = {"Principal": {"AWS": "vision"}, "Action": "s3:GetObject", "Resource": "arn:aws:s3:::shared/*"}
+    for who in [{"Principal": {"AWS": "guests"}}, {"Principal": {"AWS": "Uma@Example.org"}},
+                {"Condition": {"StringLike": {"aws:username": "*@Example.org"}}}]:
+        team.must("PUT", "/s3/shared?policy", {"Statement": [{"Effect": "Allow", **read}, {"Effect": "Deny", **read, **who}]})
+        assert reads(team, callers, "shared") == {403}, who
+    team.weir("user", "block", "guests")
+    assert reads(team, callers) == {403}
+
+
+@pytest.mark.parametrize("marker", [{"hasgroups": True}, {"hasgroups": "true"}, {"_claim_names": {"groups": "src1"}}], ids=str)
+def test_a_token_whose_groups_were_left_out_is_refused(team, marker):
+    with pytest.raises(Exception, match="left the claim groups out"):
+        exchange(team, team.provider.token(email="ann@example.org", email_verified=True, **marker))
+
+
 @pytest.mark.parametrize("name", ["Dan@example.org", "id of dan", "dan", "speech"])
 def test_a_block_ends_everything_of_one_person(team, name):
     dan, other = log_in(team, "dan"), log_in(team, "other", ["vision"])
@@ -135,7 +155,7 @@ def test_a_person_does_not_become_a_user_by_name_alone(team):
     assert reads(team, callers) <= {400, 401, 403}
 
 
-@pytest.mark.parametrize("name", ["hal", "hal@example.org"])
+@pytest.mark.parametrize("name", ["hal", "hal@example.org", "hal@Example.org"])
 def test_the_rate_limit_of_each_name_holds(team, name):
     callers = log_in(team, "hal")
     team.must("PUT", "/v1/rates", {"user": name, "requests": 1})

@@ -23,15 +23,15 @@ struct MappedUser {
 }
 
 impl Membership {
-    /// Fails if the names are too many. Leaving one out could pass its denial.
+    /// An `alias` grants nothing. Fails if the names are too many, because leaving one out could pass its denial.
     pub(crate) fn new(
         names: impl IntoIterator<Item = String>,
+        alias: Option<String>,
         is_united: bool,
         directory: &Directory,
     ) -> Result<Self, Denied> {
-        let users = Vec::from_iter(
-            names.into_iter().map(|name| MappedUser { created_ns: directory.creation(&name), name }),
-        );
+        let mapped = names.into_iter().map(|name| MappedUser { created_ns: directory.creation(&name), name });
+        let users = Vec::from_iter(mapped.chain(alias.map(|name| MappedUser { name, created_ns: None })));
         match postcard::to_stdvec(&users) {
             Ok(bytes) if bytes.len() <= MEMBERSHIP_BYTES_MAX => Ok(Self { users, is_united }),
             _ => Err(Denied::Identity(format!(

@@ -50,11 +50,14 @@ impl Provider {
         directory: &Directory,
     ) -> Result<Option<(String, Membership)>, Denied> {
         let exists = |user: &String| directory.user(user).is_some();
-        // A policy can deny a name that is no user. Only the many unused names of a list are left out.
+        // A policy can deny a name that is no user. Without `person`, the unused names of a list are left out,
+        // because release 0.4.0 accepts any number of them.
+        let is_blocked = |user: &str| directory.expect_unblocked(std::iter::once(user)).is_err();
         let binds = |found @ (mapping, user): &Match<'_>| {
             let is_of_list =
                 mapping.user == ANY && nested(claims, &mapping.claim).is_some_and(Value::is_array);
-            self.is_trusted(found, claims) && (exists(user) || !is_of_list)
+            self.is_trusted(found, claims)
+                && (self.person.is_some() || !is_of_list || exists(user) || is_blocked(user))
         };
         let names = |comparison| self.matches(claims, comparison).filter(binds).map(|(_, user)| user);
         let mut users = BTreeSet::from_iter(names(Comparison::Normalized));
@@ -73,7 +76,11 @@ impl Provider {
                 name
             }
         };
-        name.map(|name| Ok((name, Membership::new(users, self.person.is_some(), directory)?))).transpose()
+        let Some(name) = name else { return Ok(None) };
+        // Administrators copy an address from the provider, with its capital letters.
+        let spelling = self.person.as_ref().and_then(|claim| text(nested(claims, claim)?));
+        let alias = spelling.filter(|spelling| *spelling != name && !users.contains(spelling));
+        Ok(Some((name, Membership::new(users, alias, self.person.is_some(), directory)?)))
     }
 
     fn matches(
@@ -104,11 +111,14 @@ impl Provider {
     }
 
     /// Fails if the token only refers to a mapped claim (OpenID Connect Core, 5.6.2), as Entra ID does beyond 200
-    /// groups. One of the missing groups could have a denial.
+    /// groups. In a token for a URL, it sets `hasgroups` instead. One of the missing groups could have a denial.
     fn expect_complete(&self, claims: &Map<String, Value>) -> Result<(), Denied> {
-        let Some(omitted) = claims.get("_claim_names") else { return Ok(()) };
+        let is_omitted = |claim: &str| {
+            claims.get("_claim_names").is_some_and(|names| names.get(claim).is_some())
+                || claim == "groups" && flag(claims, "hasgroups") == Some(true)
+        };
         let mut mapped = self.users.iter().flat_map(|mapping| mapping.and.keys().chain([&mapping.claim]));
-        match mapped.find(|claim| omitted.get(claim).is_some() && !claims.contains_key(*claim)) {
+        match mapped.find(|claim| is_omitted(claim) && !claims.contains_key(*claim)) {
             Some(claim) => Err(Denied::Identity(format!(
                 "the provider left the claim {claim} out of the token: let it send only the groups of this application"
             ))),
