@@ -7,6 +7,8 @@ import json
 import types
 
 import aistore
+import botocore.auth
+import botocore.awsrequest
 import pytest
 import requests
 import weir
@@ -81,6 +83,18 @@ def test_boto3_with_odd_keys_and_presigned_urls(site):
     put, get = (s3.generate_presigned_url(call, {"Bucket": "odd", "Key": "a b+ü"}) for call in ("put_object", "get_object"))
     assert requests.put(put, b"linked", timeout=60).ok and requests.get(get, timeout=60).content == b"linked"
     assert "Signature" not in site.proxy.access_log.read_text()
+
+
+@pytest.mark.parametrize(("header", "value", "status"), [
+    ("Expect", "100-continue", 200), ("Transfer-Encoding", "chunked", 200), ("Connection", "keep-alive", 200), ("TE", "trailers", 403)])
+def test_signed_headers_that_the_proxy_removes(site, monkeypatch, header, value, status):
+    monkeypatch.setattr(botocore.auth, "SIGNED_HEADERS_BLACKLIST", [])
+    request = botocore.awsrequest.AWSRequest("PUT", f"{site.url}/data/{header}", {header: value}, b"signed")
+    botocore.auth.S3SigV4Auth(site.s3("root")._get_credentials(), "s3", "us-east-1").add_auth(request)
+    for _ in TURNS:
+        body = iter([b"signed"]) if value == "chunked" else b"signed"
+        assert requests.put(request.url, body, headers=dict(request.headers), timeout=60).status_code == status
+    assert (site.ask("root", "GET", f"/data/{header}").body == b"signed") == (status == 200)
 
 
 def test_large_and_multipart_uploads(site):

@@ -51,8 +51,8 @@ fn request(head: &Head<'_>, claim: &Claim<'_>, payload: PayloadLine<'_>) -> Resu
             words_into(&mut text, value);
         }
         if separator == ':' {
-            // A signed header is missing, so the request is not the one that was signed.
-            return Err(Denied::Signature);
+            text.push(separator);
+            text.push_str(removed_by_proxy(name).ok_or(Denied::Signature)?);
         }
         text.push('\n');
     }
@@ -61,6 +61,17 @@ fn request(head: &Head<'_>, claim: &Claim<'_>, payload: PayloadLine<'_>) -> Resu
     text.push('\n');
     text.push_str(payload);
     Ok(text)
+}
+
+/// The usual value of a header that some SDKs sign although proxies remove it. None of these changes what a request
+/// does. If any other signed header is missing, the request is not the one that was signed.
+fn removed_by_proxy(name: &str) -> Option<&'static str> {
+    match name {
+        "connection" => Some("keep-alive"),
+        "expect" => Some("100-continue"),
+        "transfer-encoding" => Some("chunked"),
+        _ => None,
+    }
 }
 
 /// Encodes the parameters and sorts them by name and value. Leaves out the signature itself.
