@@ -167,7 +167,9 @@ def test_writes_keep_metadata_and_tags(bucket):
     bucket.put("new", keep="metadata")
     assert bucket.stored() == {"b": b"3", "new": b"x"}
     client = bucket.s3 if bucket.provider == "ais" else bucket.direct
-    assert DESCRIBED.items() <= client.head_object(**bucket.at("b")).items()
+    head = client.head_object(**bucket.at("b"))
+    head["Metadata"].pop("weirwritten", None)
+    assert DESCRIBED.items() <= head.items()
     assert client.get_object_tagging(**bucket.at("b"))["TagSet"] == [{"Key": "k", "Value": "v"}]
 
 

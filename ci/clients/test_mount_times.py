@@ -1,9 +1,11 @@
 """Programs resume and rotate checkpoints by mtime, so every mount of a remote bucket must show the order of writing."""
 
 import itertools
+import os
 import time
 
 import pytest
+from harness.data import MIB
 from harness.gate import DENIED
 from harness.losses import until
 from harness.mount import needs_fuse
@@ -27,9 +29,17 @@ def save(mount, step, rename=None):
     return range(began, time.time_ns())
 
 
+def next_second():
+    later = int(time.time()) + 1
+    until("the next second", lambda: time.time() > later)
+    return later
+
+
 def check_times(bucket, spans, old):
     with bucket.site.mount(bucket.uri) as reader, bucket.site.mount(bucket.uri, "--write") as writer:
         for mount, step, name in itertools.product([reader, writer, old], spans, ["", "weights"]):
+            if mount is reader and name and bucket.kind == "write-back":
+                continue  # These have the origin's time: see the test of eviction.
             mtime = (mount / step / name).stat().st_mtime_ns
             assert mtime in spans[step] and mtime % 10**9, mount / step / name
 
@@ -49,8 +59,7 @@ def test_a_late_upload_does_not_overtake_a_pending_checkpoint(bucket):
             spans = {"old": save(mount, "old")}
             bucket.put("barrier", DENIED)
             spans["new"] = save(mount, "new")
-            later = int(time.time()) + 1
-            until("the next second", lambda: time.time() > later)
+            later = next_second()
         at = bucket.at("old/weights")
         until("S3 shows the time of the upload", lambda: bucket.s3.head_object(**at)["LastModified"].timestamp() >= later)
         check_times(bucket, spans, mount)
@@ -59,3 +68,51 @@ def test_a_late_upload_does_not_overtake_a_pending_checkpoint(bucket):
         until("the last upload", lambda: ("PUT", f"{bucket.name}/new/weights") in bucket.gate.changes, 60)
         bucket.flush()
         check_times(bucket, spans, mount)
+
+
+@pytest.mark.parametrize("bucket", ["write-back"], indirect=True)
+def test_eviction_keeps_the_order_of_late_uploads(bucket):
+    with bucket.site.mount(bucket.uri, "--write") as mount:
+        with bucket.gate.closed():
+            began = time.time_ns()
+            bucket.s3.put_object(**bucket.at("by-s3/weights"), Body=b"x")
+            spans = {"by-s3": range(began, time.time_ns()), "old": save(mount, "old"), "new": save(mount, "new")}
+            later = next_second()
+        bucket.flush()
+        for step in ("by-s3", "old"):
+            bucket.site.weir("evict", "-r", f"{bucket.uri}/{step}/")
+        check_times(bucket, spans, mount)
+        with bucket.site.mount(bucket.uri) as reader, bucket.site.mount(bucket.uri, "--write") as writer:
+            times = [(reader / step / "weights").stat().st_mtime for step in spans]
+            assert times == sorted(times) and times[0] >= later - 1 and all(at.is_integer() for at in times)
+            opened = os.open(writer / "old", os.O_DIRECTORY)
+            mtime = os.fstat(opened).st_mtime_ns
+            os.close(opened)
+            assert mtime in spans["old"]
+        assert (mount / "old/weights").read_bytes() == b"x"
+        check_times(bucket, spans, mount)
+
+
+@pytest.mark.parametrize("bucket", ["write-back"], indirect=True)
+def test_only_the_written_object_has_the_stamp(bucket):
+    s3, direct, at = bucket.s3, bucket.direct, bucket.at
+    full = {"full": "v" * 1000}
+    for key, metadata in [("kept", {"a": "b"}), ("replaced", {}), ("full", full)]:
+        s3.put_object(**at(key), Body=b"x", Metadata=metadata)
+    upload = at("parts") | {"UploadId": s3.create_multipart_upload(**at("parts"))["UploadId"]}
+    parts = [{"PartNumber": n, "ETag": s3.upload_part(**upload, PartNumber=n, Body=bytes(5 * MIB))["ETag"]} for n in (1, 2)]
+    s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts})
+    written = {key: bucket.ask("HEAD", key).header("weir-modified") for key in ("kept", "parts")}
+    bucket.flush()
+    later = next_second()
+    s3.copy_object(**at("copy"), CopySource=at("kept"))
+    direct.copy_object(**at("direct-copy"), CopySource=at("kept"))
+    direct.put_object(**at("replaced"), Body=b"y", Metadata=direct.head_object(**at("replaced"))["Metadata"])
+    direct.put_object(**at("malformed"), Body=b"x", Metadata={"weirwritten": "1-x"})
+    bucket.flush()
+    bucket.site.weir("evict", "-r", f"{bucket.uri}/")
+    assert {key: bucket.ask("HEAD", key).header("weir-modified") for key in written} == written
+    for key in ("copy", "direct-copy", "replaced", "malformed"):
+        assert int(bucket.ask("HEAD", key).header("weir-modified")) >= later * 10**9, key
+    assert s3.head_object(**at("kept"))["Metadata"] == {"a": "b"}
+    assert direct.head_object(**at("full"))["Metadata"] == full

@@ -1,5 +1,7 @@
 //! One page of a directory's listing. A *key* is the name of a file, or the name of a directory with a slash.
 
+use std::sync::OnceLock;
+
 use crate::{Version, path};
 
 /// All keys of a directory after `after`, up to and including `until`.
@@ -19,6 +21,16 @@ pub struct Page {
     pub has_marker: bool,
     /// The latest time of its files and its marker, in nanoseconds since 1970.
     pub(crate) newest_ns: u64,
+    /// The latest of the files that `newest_ns` leaves out.
+    pub(crate) undated: Option<Box<Undated>>,
+}
+
+/// An uncached object under write-back. It is listed with the time of its upload, which may be long after its write.
+#[derive(Debug)]
+pub(crate) struct Undated {
+    pub(crate) key: Box<str>,
+    pub(crate) uploaded_ns: u64,
+    pub(crate) written_ns: OnceLock<u64>,
 }
 
 impl Page {
@@ -48,7 +60,28 @@ impl Page {
         };
         let rows = kept.into_iter().map(pack).collect();
         let (after, until) = (after.into(), until.map(Into::into));
-        Self { after, until, asked_ns, keys: keys.into(), rows, hidden, has_marker, newest_ns }
+        Self { after, until, asked_ns, keys: keys.into(), rows, hidden, has_marker, newest_ns, undated: None }
+    }
+
+    /// Replaces the times that count for the directory. Each key has a time, and whether that is only of its upload.
+    pub fn date<'k>(&mut self, times: impl Iterator<Item = (&'k str, u64, bool)>) {
+        let (mut newest_ns, mut undated) = (0, None);
+        for (key, time_ns, is_of_upload) in times.filter(|(key, ..)| !key.ends_with('/')) {
+            match is_of_upload {
+                // A marker is written before its files, but may be uploaded together with them.
+                true => undated = undated.max(Some((!key.is_empty(), time_ns, key))),
+                false => newest_ns = newest_ns.max(time_ns),
+            }
+        }
+        self.newest_ns = newest_ns;
+        self.undated = undated.map(|(_, uploaded_ns, key)| {
+            Box::new(Undated { key: key.into(), uploaded_ns, written_ns: OnceLock::new() })
+        });
+    }
+
+    /// The latest listed time, of a write or an upload. 0 without files and marker.
+    pub(crate) fn listed_ns(&self) -> u64 {
+        self.newest_ns.max(self.undated.as_ref().map_or(0, |file| file.uploaded_ns))
     }
 
     /// The key after which the next page starts. `None` at the end of the directory.

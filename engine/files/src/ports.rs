@@ -89,6 +89,10 @@ pub trait Cluster: Send + Sync {
     fn list(&self, dir: &str, query: &PageQuery, asked_ns: u64, retry: Retry) -> Result<Page>;
     /// The present version of an object. For a remote one, `is_fresh` has its origin answer.
     fn head(&self, path: &str, is_fresh: bool, retry: Retry) -> Result<Option<Stored>>;
+    /// When the cluster accepted an object, in nanoseconds since 1970. Makes one attempt.
+    fn write_time_ns(&self, path: &str) -> Result<Option<u64>> {
+        Ok(self.head(path, false, Retry::Never)?.map(|stored| stored.version.modified_ns))
+    }
     /// Like one attempt of [`Cluster::head`], but first recalls another mount's delegation.
     fn look_up(&self, path: &str) -> Result<Option<Stored>>;
     /// Takes or renews the delegation of a file that was opened at this index. `false` means: upload now.

@@ -51,6 +51,8 @@ impl EntryFlags {
     pub const CHANGED: Self = Self(1 << 10);
     /// The origin does not have the cached object.
     pub const GONE: Self = Self(1 << 11);
+    /// Only for mounts: the key has or had write-back, so the origin's time may be long after the write.
+    pub const WRITE_BACK: Self = Self(1 << 12);
     /// The object is stored in chunks.
     pub const CHUNKED: Self = Self(1 << 13);
     /// The cluster has some blocks of the object. AIS does not use this bit.

@@ -13,6 +13,8 @@ pub const MARK: &str = "mount";
 pub const ETAG_HEADER: &str = "Weir-Etag";
 /// The object's last change, in nanoseconds since 1970.
 pub const MODIFIED_HEADER: &str = "Weir-Modified";
+/// The origin's time of a version, if that is later than [`MODIFIED_HEADER`].
+pub const UPLOADED_HEADER: &str = "Weir-Uploaded";
 /// In a GET on the node's socket: a [`Pass`]. In an answer without a file: [`READ_HERE`], if that is so.
 pub const PASS_HEADER: &str = "Weir-Pass";
 /// The node has the bytes or keeps them, so the mount should read them on the socket.

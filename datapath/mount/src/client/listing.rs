@@ -2,7 +2,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use weir_ais::{LsoEntry, LsoFlags};
+use weir_ais::{EntryFlags, LsoEntry, LsoFlags};
 use weir_client::api::ListQuery;
 use weir_files::{Cluster as _, Errno, Failure, Page, PageQuery, Result, Retry, Version};
 
@@ -52,11 +52,17 @@ impl Client {
         };
         // Nodes of 0.4.0 list the time at which they cached an object.
         let has_mtimes = self.is_upgraded();
-        let rows = page
-            .entries
-            .iter()
-            .filter_map(|row| Some((row.name.strip_prefix(&prefix)?, version(row, is_remote, has_mtimes))));
-        let page = Page::new((&query.after, until), asked_ns, rows);
+        let rows = || page.entries.iter().filter_map(|row| Some((row.name.strip_prefix(&prefix)?, row)));
+        let is_late = |row: &LsoEntry| row.flags.has(EntryFlags::WRITE_BACK);
+        // A listing lacks the write times of uncached files. All files get the origin's time, so that they compare.
+        let versions = rows().map(|(key, row)| (key, version(row, is_remote, has_mtimes && !is_late(row))));
+        let mut page = Page::new((&query.after, until), asked_ns, versions);
+        if has_mtimes && rows().any(|(_, row)| is_late(row)) {
+            page.date(rows().map(|(key, row)| {
+                let is_of_upload = is_late(row) && !row.flags.has(EntryFlags::CACHED);
+                (key, version(row, is_remote, true).modified_ns, is_of_upload)
+            }));
+        }
         self.counts.add(Count::HiddenNames, page.hidden as u64);
         Ok(page)
     }

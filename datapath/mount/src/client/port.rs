@@ -67,6 +67,11 @@ impl Cluster for Client {
         Ok(answer.map(|answer| self.version(&answer.headers, answer.length.unwrap_or(0))))
     }
 
+    fn write_time_ns(&self, path: &str) -> Result<Option<u64>> {
+        let answer = self.head_with(path, None, Retry::Never)?;
+        Ok(answer.and_then(|answer| answer.headers.parsed(weir_ais::mount::MODIFIED_HEADER)))
+    }
+
     fn look_up(&self, path: &str) -> Result<Option<Stored>> {
         let recall = |path: &str| self.head_with(path, Some(self.id_in(RECALL_HEADER)), Retry::Never);
         let mut answer = recall(path)?;

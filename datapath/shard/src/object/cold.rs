@@ -280,6 +280,7 @@ fn custom_of(place: &Place, facts: &OriginObject) -> CustomMeta {
         }
     }
     facts.fields.clone().with_tags(facts.tags as usize).store_in(&mut custom);
+    super::write_time::restore(place, facts, &mut custom);
     custom
 }
 

@@ -28,5 +28,6 @@ pub mod source;
 pub mod transform;
 pub mod uploads;
 pub(crate) mod version;
+mod write_time;
 
 pub use weir_cache::written::mtime_ns;

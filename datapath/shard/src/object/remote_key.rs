@@ -216,7 +216,9 @@ pub(crate) fn described(copy: &Record, there: &Record) -> CustomMeta {
         reserved::visible(&there.custom).iter().for_each(|(key, value)| drop(custom.set(key, value)));
     }
     let second = |record| modified_ns(record).map(|ns| ns / 1_000_000_000);
-    if second(there) > second(copy) {
+    if let Some(time) = there.custom.get(weir_cache::written::KEY) {
+        drop(custom.set(weir_cache::written::KEY, time));
+    } else if second(there) > second(copy) {
         // Another writer has stored the same bytes again.
         custom.remove(weir_cache::written::KEY);
     }

@@ -35,6 +35,17 @@ pub struct Headers<'h> {
     pub metadata: Vec<(&'h str, &'h str)>,
 }
 
+impl Headers<'_> {
+    /// Whether the metadata is within the limits of all origins.
+    pub fn fit_everywhere(&self) -> bool {
+        bytes_of(&self.metadata) <= METADATA_BYTES_MAX
+    }
+}
+
+fn bytes_of(metadata: &[(&str, &str)]) -> usize {
+    metadata.iter().map(|(name, value)| "x-amz-meta-".len() + name.len() + value.len()).sum()
+}
+
 impl Risk {
     /// The risk of an unconditional change. A deletion has no headers, and is empty.
     pub fn of(key: &str, is_empty: bool, Headers { features: mut unusual, metadata }: Headers<'_>) -> Self {
@@ -46,8 +57,7 @@ impl Risk {
         {
             return Self::Unpredictable;
         }
-        let bytes: usize =
-            metadata.iter().map(|(name, value)| "x-amz-meta-".len() + name.len() + value.len()).sum();
+        let bytes = bytes_of(&metadata);
         let is_usual = |(name, value): &(&str, &str)| {
             name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
                 && value.bytes().all(|byte| byte == b' ' || byte.is_ascii_graphic())

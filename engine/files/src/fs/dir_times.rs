@@ -20,22 +20,24 @@ impl FileSystem {
     /// Takes a directory's time from its first page. A deletion leaves no time, so it advances that by the least step.
     pub(super) fn note_page(&self, tree: &mut Tree, node: u64, page: &Page) {
         let digest = page.digest();
+        let newest_ns = if node == ROOT { page.listed_ns() } else { page.newest_ns };
         tree.edit(node, |dir| {
             let has_changed = dir.using.digest.replace(digest).is_some_and(|last| last != digest);
             dir.modified_ns = match dir.modified_ns {
-                0 if has_changed && page.newest_ns == 0 => self.host.wall_ns(),
-                last_ns => page.newest_ns.max(last_ns + if has_changed { STEP_NS } else { 0 }),
+                0 if has_changed && page.listed_ns() == 0 => self.host.wall_ns(),
+                last_ns => newest_ns.max(last_ns + if has_changed { STEP_NS } else { 0 }),
             };
             dir.is_made &= page.is_void();
             dir.using.keys = if page.has_marker { u32::MAX } else { page.count() as u32 };
         });
     }
 
-    /// Takes a directory's time from listings within their TTL.
-    pub(super) fn date_dir(&self, node: u64) -> Result<()> {
+    /// Takes a directory's time from listings within their TTL. During an outage it may return an estimate instead,
+    /// which the inode must not keep, because its time never goes back.
+    pub(super) fn date_dir(&self, node: u64) -> Result<Option<u64>> {
         // Nobody compares the root with a sibling, and `mountpoint` must answer during an outage.
         if node == ROOT {
-            return Ok(());
+            return Ok(None);
         }
         let dir = self.path_of(node)?;
         if !self.options.is_writable {
@@ -45,20 +47,35 @@ impl FileSystem {
         if !self.options.is_writable {
             self.note_page(&mut self.tree(), node, &page);
         }
-        let newest_ns = self.newest_ns(dir, page)?;
+        let (dir, page) = self.page_with_files(dir, page)?;
+        let Some(newest_ns) = self.newest_ns(&dir, &page) else { return Ok(Some(page.listed_ns())) };
         self.tree().edit(node, |dir| dir.modified_ns = dir.modified_ns.max(newest_ns));
-        Ok(())
+        Ok(None)
     }
 
     /// A directory without files has the time of its last subdirectory.
-    fn newest_ns(&self, mut dir: String, mut page: Arc<Page>) -> Result<u64> {
+    fn page_with_files(&self, mut dir: String, mut page: Arc<Page>) -> Result<(String, Arc<Page>)> {
         for _ in 1..DATED_DEPTH_MAX {
             let last = page.keys_after("").last().and_then(|key| key.strip_suffix('/'));
-            let Some(name) = last.filter(|_| page.newest_ns == 0) else { break };
+            let Some(name) = last.filter(|_| page.listed_ns() == 0) else { break };
             dir = path::join(&dir, name);
             page = self.page_for_time(&dir)?;
         }
-        Ok(page.newest_ns)
+        Ok((dir, page))
+    }
+
+    /// The latest write time of a page, for at most one request. `None` during an outage.
+    fn newest_ns(&self, dir: &str, page: &Page) -> Option<u64> {
+        let Some(file) = &page.undated else { return Some(page.newest_ns) };
+        if file.written_ns.get().is_none() {
+            let path = path::marker(dir) + &*file.key;
+            let written_ns = match self.unless_down(|| self.cluster.write_time_ns(&path)) {
+                Err(failure) if failure.errno == Errno::EACCES => file.uploaded_ns,
+                answer => answer.ok()??,
+            };
+            file.written_ns.get_or_init(|| written_ns);
+        }
+        Some(page.newest_ns.max(*file.written_ns.get()?))
     }
 
     /// If a program asks for two uncached directories in the order of their listing, lists the following ones too.
@@ -83,23 +100,29 @@ impl FileSystem {
         }
         self.host.in_parallel(wanted.len(), &|at| {
             let dir = wanted[at].clone();
-            drop(self.page_for_time(&dir).and_then(|page| self.newest_ns(dir, page)));
+            if let Ok((dir, page)) = self.page_for_time(&dir).and_then(|page| self.page_with_files(dir, page))
+            {
+                self.newest_ns(&dir, &page);
+            }
         });
     }
 
     /// During an outage, a page of any age will do.
     fn page_for_time(&self, dir: &str) -> Result<Arc<Page>> {
         let (now_ns, cached) = (self.host.now_ns(), |at_ns| self.listings.lock().page_after(dir, "", at_ns));
-        let fetch = |query| {
-            if now_ns < self.undated_until_ns.load(Relaxed) {
-                return Err(Errno::EIO.into());
-            }
-            self.fetch_page(dir, &query, Retry::Never).inspect_err(|failure| {
-                if failure.outage.is_some_and(|outage| outage != Outage::Rename) {
-                    self.undated_until_ns.store(self.host.now_ns() + UNDATED_TTL.as_nanos() as u64, Relaxed);
-                }
-            })
-        };
+        let fetch = |query| self.unless_down(|| self.fetch_page(dir, &query, Retry::Never));
         cached(now_ns).or_else(fetch).or_else(|failure| cached(0).map_err(|_| failure))
+    }
+
+    /// Sends a request, unless one has met an outage within [`UNDATED_TTL`].
+    fn unless_down<T>(&self, request: impl FnOnce() -> Result<T>) -> Result<T> {
+        if self.host.now_ns() < self.undated_until_ns.load(Relaxed) {
+            return Err(Errno::EIO.into());
+        }
+        request().inspect_err(|failure| {
+            if failure.outage.is_some_and(|outage| outage != Outage::Rename) {
+                self.undated_until_ns.store(self.host.now_ns() + UNDATED_TTL.as_nanos() as u64, Relaxed);
+            }
+        })
     }
 }

@@ -222,27 +222,35 @@ impl FileSystem {
 
     /// The attributes of an inode. After `ESTALE`, the kernel looks the name up again.
     pub fn stat(&self, node: u64, thread: u32) -> Result<Stat> {
-        if !self.with_inode(node, |inode| inode.is_dir)? {
-            self.follow(node);
-        } else if !self.options.is_writable {
-            let ttl = self
-                .date_dir(node)
-                .map_or(UNDATED_TTL, |()| self.options.ttl.unwrap_or(FOREVER).min(FOREVER));
-            return self.with_inode(node, |dir| Stat { ttl, ..self.stat_of(dir) });
-        } else if !self.opened.lock().contains_key(&(node, thread))
-            && self.revalidate_dir(node)?.is_some_and(|page| page.newest_ns == 0)
-        {
-            drop(self.date_dir(node));
+        if self.with_inode(node, |inode| inode.is_dir)? {
+            return self.stat_dir(node, thread);
         }
+        self.follow(node);
         // The kernel has just looked up a file of a writable mount, and would retry only once.
         let is_valid = |inode: &Inode| {
-            inode.is_named()
-                || inode.is_dir
-                || inode.using.handles > 0
-                || self.options.is_writable && inode.stored.is_some()
+            inode.is_named() || inode.using.handles > 0 || self.options.is_writable && inode.stored.is_some()
         };
         self.with_inode(node, |inode| is_valid(inode).then(|| self.stat_of(inode)))?
             .ok_or_else(|| Errno::ESTALE.into())
+    }
+
+    fn stat_dir(&self, node: u64, thread: u32) -> Result<Stat> {
+        let opened = self.opened.lock().get(&(node, thread)).cloned();
+        let lacks_time = match opened {
+            _ if !self.options.is_writable => true,
+            Some(page) => page.undated.is_some(),
+            None => {
+                self.revalidate_dir(node)?.is_some_and(|page| page.newest_ns == 0 || page.undated.is_some())
+            }
+        };
+        let estimate_ns = if lacks_time { self.date_dir(node) } else { Ok(None) };
+        let ttl = match estimate_ns {
+            _ if self.options.is_writable => Duration::ZERO,
+            Ok(None) => self.options.ttl.unwrap_or(FOREVER).min(FOREVER),
+            _ => UNDATED_TTL,
+        };
+        let stat = self.with_inode(node, |dir| self.stat_of(dir))?;
+        Ok(Stat { ttl, modified_ns: stat.modified_ns.max(estimate_ns.ok().flatten().unwrap_or(0)), ..stat })
     }
 
     pub(super) fn named(&self, tree: &Tree, node: u64) -> Named {

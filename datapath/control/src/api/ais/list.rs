@@ -303,7 +303,13 @@ impl Raw {
                     }
                     None => outside(e, bucket.provider, shown),
                 };
-                let entry = |e: &RemoteEntry| with_mtime(entry(e), mtime_ns(local.get(e.name.as_str()), e));
+                let entry = |e: &RemoteEntry| {
+                    let mut entry = with_mtime(entry(e), mtime_ns(local.get(e.name.as_str()), e));
+                    if is_of_mount && view.write_back.has_had(bucket, e.name.as_str()) {
+                        entry.flags = entry.flags | EntryFlags::WRITE_BACK;
+                    }
+                    entry
+                };
                 let mut entries: Vec<_> = page.entries.iter().filter(wanted).map(entry).collect();
                 if compares {
                     let there: HashSet<&str> = page.entries.iter().map(|e| e.name.as_str()).collect();

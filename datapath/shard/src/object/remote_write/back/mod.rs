@@ -22,6 +22,7 @@ use weir_types::{ChecksumKind, EntryId, reserved};
 
 pub(super) use conditions::check_at_origin;
 pub use conditions::check_latest;
+pub(crate) use mode::metadata;
 pub(super) use mode::{choose_mode, risk};
 pub(super) use request::{headers_of, keep_request};
 pub use tasks::{abandon, delete_later, send, stage};

@@ -18,8 +18,9 @@ pub(crate) fn risk(
     is_empty: bool,
 ) -> Risk {
     // No `..` here: a new header must get a decision.
-    let ObjectHeaders { content, user, tags, storage_class, encryption, acl, lock } = headers;
-    let ContentHeaders { content_type, cache_control, disposition, encoding, language, expires } = content;
+    let ObjectHeaders { content, user: _, tags, storage_class, encryption, acl, lock } = headers;
+    let ContentHeaders { content_type: _, cache_control: _, disposition: _, encoding, language: _, expires } =
+        content;
     if place.version().is_some() || *conditions != ChangeConditions::default() && !place.is_of_mount() {
         return Risk::NeedsOrigin;
     }
@@ -45,10 +46,16 @@ pub(crate) fn risk(
         all.features
             .extend([("tag", &**key)].into_iter().chain((!is_plain).then_some(("tag-value", &**value))));
     }
-    let described = [content_type, cache_control, disposition, language].into_iter().flatten();
-    all.metadata.extend(described.map(|value| ("content", value.as_str())));
-    all.metadata.extend(user.iter().map(|(name, value)| (name.as_str(), value.as_str())));
+    all.metadata.extend(metadata(headers));
     Risk::of(place.name.as_str(), is_empty, all)
+}
+
+/// The headers that an origin only stores.
+pub(crate) fn metadata(headers: &ObjectHeaders) -> impl Iterator<Item = (&str, &str)> {
+    let ContentHeaders { content_type, cache_control, disposition, language, .. } = &headers.content;
+    let described = [content_type, cache_control, disposition, language].into_iter().flatten();
+    let user = headers.user.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+    described.map(|value| ("content", value.as_str())).chain(user)
 }
 
 /// Chooses the mode of a change, and waits for the turn of a write-through. Hold the result until the origin has answered.

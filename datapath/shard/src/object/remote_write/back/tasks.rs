@@ -21,7 +21,7 @@ use crate::object::get::{self, Whole};
 use crate::object::place::Place;
 use crate::object::remote_write::send::{Destination, Source};
 use crate::object::remote_write::{self, Through, as_remote};
-use crate::object::{cold, pending, put};
+use crate::object::{cold, pending, put, write_time};
 use crate::shard::Shard;
 use crate::task::Task;
 
@@ -42,7 +42,8 @@ const DELETIONS_TOGETHER_MAX: usize = 128;
 pub fn stage(call: EntryCall) -> Task<Staged> {
     step(call, async |shard, call, place| {
         let whole = open(shard, call.id, place).await?;
-        let (headers, sizes) = (headers_of(whole.record()).0, whole.parts().await?);
+        let (mut headers, sizes) = (headers_of(whole.record()).0, whole.parts().await?);
+        write_time::stamp(place, whole.record(), &mut headers);
         let count = |bytes| _ = call.progress.bytes.fetch_add(bytes, Ordering::Relaxed);
         Destination::of(shard, place)?
             .stage(&Source::Stored(&whole), (whole.record().size, &sizes), headers, count)
@@ -82,7 +83,8 @@ pub fn send(call: EntryCall, staged: Option<Staged>) -> Task<()> {
         let may_go_on = Arc::new(move || lease.stale_since(began, Instant::now()).is_none());
         let watch = Watch { is_unanswered: call.progress.is_unanswered.clone(), may_go_on };
         let origins = cold::origins(shard, place)?.watched(watch);
-        let (remote, (headers, checksum)) = (cold::remote_bucket(place), headers_of(whole.record()));
+        let (remote, (mut headers, checksum)) = (cold::remote_bucket(place), headers_of(whole.record()));
+        let written_ns = write_time::stamp(place, whole.record(), &mut headers);
         let request = async |conditions: ChangeConditions| match staged.clone() {
             _ if call.is_deletion => {
                 Ok(origins.delete(&remote, &place.name, conditions).await.map(|_| None)?)
@@ -114,7 +116,7 @@ pub fn send(call: EntryCall, staged: Option<Staged>) -> Task<()> {
             through.write.log(weir_types::WriteOutcome::Deleted);
             return Ok(());
         };
-        keep(through, &whole, &headers, written, call.is_replaced).await;
+        keep(through, &whole, &headers, written, written_ns, call.is_replaced).await;
         Ok(())
     })
 }
@@ -186,12 +188,14 @@ async fn keep(
     whole: &Whole<'_>,
     headers: &ObjectHeaders,
     written: Written,
+    written_ns: Option<u64>,
     is_replaced: bool,
 ) {
     let (record, place) = (whole.record(), through.place.clone());
     let mut attrs =
         Attrs { custom: record.custom.clone(), content: record.content.clone(), ..Attrs::default() };
-    attrs.modified_ns = Some(record.modified_ns);
+    // The copy shows only a time that outlasts its eviction.
+    attrs.modified_ns = written_ns;
     [reserved::PENDING, reserved::AFTER, reserved::EXPECTED, reserved::REQUEST]
         .into_iter()
         .for_each(|key| attrs.custom.remove(key));

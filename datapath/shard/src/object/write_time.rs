@@ -1,0 +1,44 @@
+//! Sends the [write time](weir_cache::written) of a pending object to its origin, and reads it back.
+
+use weir_cache::back::Headers;
+use weir_cache::written::{self, STAMP_KEY, Subject};
+use weir_origin::{ObjectHeaders, OriginObject};
+use weir_store::Record;
+use weir_types::{CustomMeta, OriginKind};
+
+use crate::object::place::Place;
+use crate::object::remote_write::back::metadata;
+
+/// Adds the stamp to the upload of an entry, unless the origin might drop or refuse it. Returns the stamp's time.
+pub(super) fn stamp(place: &Place, entry: &Record, headers: &mut ObjectHeaders) -> Option<u64> {
+    headers.user.retain(|(key, _)| !key.eq_ignore_ascii_case(STAMP_KEY));
+    let stamp = subject(place, entry.size).stamp(entry.modified_ns, &entry.etag_text());
+    let metadata = metadata(headers).chain([(STAMP_KEY, stamp.as_str())]).collect();
+    if !(Headers { metadata, ..Headers::default() }).fit_everywhere()
+        || matches!(place.bucket.origin_kind()?, OriginKind::Web | OriginKind::Hdfs)
+    {
+        return None;
+    }
+    headers.user.push((STAMP_KEY.to_owned(), stamp));
+    Some(entry.modified_ns)
+}
+
+/// Replaces the stamp in the metadata of a new copy with its time.
+pub(super) fn restore(place: &Place, facts: &OriginObject, custom: &mut CustomMeta) {
+    let Some(stamp) = custom.get(STAMP_KEY) else { return };
+    // With parts or a KMS key, stores compute ETags in their own ways.
+    let has_md5 = place.bucket.origin_kind().is_some_and(|kind| kind.speaks_s3())
+        && !custom.get("weir.sse").is_some_and(|kind| kind.contains("kms"));
+    let etag = facts.etag.as_deref().filter(|etag| has_md5 && !etag.contains('-'));
+    let time_ns = subject(place, facts.size).time_ns(stamp, etag);
+    custom.remove(STAMP_KEY);
+    if let Some(time_ns) = time_ns {
+        // The pair is shorter than the stamp.
+        let _ = custom.set(written::KEY, time_ns.to_string());
+    }
+}
+
+fn subject(place: &Place, size: u64) -> Subject<'_> {
+    let (bucket, name) = place.object();
+    Subject { bucket: bucket.name.as_str(), key: name.as_str(), size }
+}
