@@ -93,6 +93,13 @@ def hub(site):
     return site.hub
 
 
+def test_files_have_a_cache_status(site, hub):
+    commit = hub.add("org/status", own("status")).branches["main"]
+    for name in "config.json", "weights.bin":
+        answers = [site.get(f"org/status/resolve/{commit}/{name}", node=node) for node in (0, 1, 2, 0)]
+        assert [answer.header("cache-status") for answer in answers] == ["weir; fwd=miss"] + ["weir; hit"] * 3
+
+
 @pytest.mark.usefixtures("site")
 def test_the_client_follows_redirects_unless_it_needs_its_own_token(scratch):
     site = Site(scratch("redirecting"), redirect={"networks": ["127.0.0.0/8"]}, audit={"log": "all"})

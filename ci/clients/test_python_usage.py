@@ -146,6 +146,32 @@ def test_the_owners_wait_is_in_the_clients_record_and_in_the_log(site, job):
     assert "hush" not in str(record) + site.cache.log()
 
 
+def test_listings_and_relayed_heads_show_the_origin(site, job):
+    records = []
+
+    def poll():
+        records.extend(json.loads(site.must("POST", "/v1/activity/trace", {"id": 2, "filter": {"user": job.name}}).body)["records"])
+        return len(records) == 6
+    poll()
+    site.origin.set(far_ms=100)
+    for node, key in zip(site.nodes, job.keys, strict=False):
+        assert job.ask(node, "?list-type=2").status == job.ask(site.cache, key, "HEAD").status == 200
+    site.origin.set(far_ms=0)
+    until("the records", poll)
+    assert all(record["totals"]["origin_requests"] == 1 and record["totals"]["origin_micros"] > 0 for record in records), records
+    job.expect(origin_requests=6, misses=3)
+
+
+def test_only_the_bytes_of_objects_count(site, job):
+    for node in range(3):
+        s3, upload = site.s3(job.name, node), {"Bucket": job.name, "Key": "parts"}
+        upload["UploadId"] = s3.create_multipart_upload(**upload)["UploadId"]
+        etag = s3.upload_part(**upload, PartNumber=1, Body=bytes(1000))["ETag"]
+        s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": [{"PartNumber": 1, "ETag": etag}]})
+        assert job.ask(site.nodes[node], "absent").status == 404
+    job.expect(requests=12, received_bytes=3000, sent_bytes=0)
+
+
 def test_reads_that_fail_over(site, job):
     """It leaves a host dead, so it is the last test of its cluster."""
     site.nodes[2].kill9()

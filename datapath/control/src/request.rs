@@ -8,6 +8,7 @@ use weir_ais::AisOp;
 use weir_auth::Grant;
 use weir_http::OwnedHead;
 use weir_s3::S3Op;
+use weir_types::usage::Totals;
 
 /// The operation that the API's router found in the request.
 #[derive(Debug)]
@@ -59,6 +60,8 @@ pub struct ControlResponse {
     pub headers: Vec<(String, String)>,
     /// Body.
     pub body: Bytes,
+    /// The request's waits, and its traffic with the origin.
+    pub costs: Box<Totals>,
 }
 
 impl ControlResponse {

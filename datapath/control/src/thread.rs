@@ -8,7 +8,11 @@
 //!
 //! [Decision 73](../../../docs/decisions/0073-control-workers.md) has the reasons.
 
+use std::cell::RefCell;
+use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
+use std::pin::pin;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -22,6 +26,7 @@ use weir_auth::{IntraTls, PeerVerifier};
 use weir_jobs::PeerService;
 use weir_threads::Place;
 use weir_types::limits::CONTROL_QUEUE_MAX;
+use weir_types::meter::{self, Meter};
 use weir_work::Backend;
 
 use crate::core::{ControlCore, Link};
@@ -238,11 +243,20 @@ async fn answer(
     let dialect = op.dialect();
     let under_way = CONTROL_QUEUE_MAX - permits.available_permits().min(CONTROL_QUEUE_MAX);
     let asked = api::Asked { head: head.head(), body, grant, peer, request_id: &request_id, under_way };
-    let answered = AssertUnwindSafe(api::answer(&core, op, asked)).catch_unwind().await;
-    let response = answered.unwrap_or_else(|_| {
+    let mut work = pin!(AssertUnwindSafe(api::answer(&core, op, asked)).catch_unwind());
+    let mut measured = Meter::default();
+    let answered = poll_fn(|context| {
+        // The task may move to another thread, so it shares its meter only during a poll.
+        let shared = Rc::new(RefCell::new(std::mem::take(&mut measured)));
+        let polled = meter::poll(&shared, false, Instant::now, || work.as_mut().poll(context));
+        measured = RefCell::take(&shared);
+        polled
+    });
+    let mut response = answered.await.unwrap_or_else(|_| {
         tracing::error!(request_id, "a control request panicked: {:?}", head.head());
         crate::ControlResponse::new(500)
     });
+    *response.costs = measured.totals();
     core.figures.answered(dialect, response.status, begun.elapsed());
     drop(permit);
     // The send fails if the client has disconnected.

@@ -28,7 +28,12 @@ impl ControlPort for Port {
             reply,
         };
         self.0.try_submit(request).ok()?;
-        let turn = |r: ControlResponse| ControlReply { status: r.status, headers: r.headers, body: r.body };
+        let turn = |r: ControlResponse| ControlReply {
+            status: r.status,
+            headers: r.headers,
+            body: r.body,
+            costs: *r.costs,
+        };
         Some(answer.map(move |answer| answer.ok().map(turn)).boxed())
     }
 

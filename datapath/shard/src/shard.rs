@@ -77,6 +77,8 @@ pub struct ControlReply {
     pub headers: Vec<(String, String)>,
     /// Body. Not sent in answer to HEAD.
     pub body: Bytes,
+    /// The request's waits in the core, and its traffic with the origin.
+    pub costs: weir_types::usage::Totals,
 }
 
 /// How shards send requests to the control core.

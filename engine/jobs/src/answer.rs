@@ -1,10 +1,12 @@
 //! Sends requests to other nodes, and answers theirs.
 
+use std::pin::pin;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use weir_agreement::{ControlError, PeerAnswer, PeerCall, RaftNode};
 use weir_cluster::Node;
+use weir_types::meter::{self, Cause};
 use weir_work::Backend;
 
 use crate::core::Core;
@@ -211,7 +213,8 @@ impl Core {
         let name = call.name();
         let answer = match self.raft.peers_state() {
             Some(_) if !self.raft.published().me().is(target) => {
-                let answer = self.links.send(&self.raft, target, &call, within).await;
+                let sent = pin!(self.links.send(&self.raft, target, &call, within));
+                let answer = meter::waiting(Cause::Peer, "", sent).await;
                 answer
                     .map_err(|e| ControlError::NoAgreement(format!("the request to {target} failed: {e}")))?
             }

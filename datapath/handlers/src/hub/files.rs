@@ -7,9 +7,10 @@ use weir_conn::Conn;
 use weir_http::{BodyLength, Method};
 use weir_origin::hub_masks::is_masked;
 use weir_shard::Op;
-use weir_shard::http::answer::{Answer, write_head};
+use weir_shard::http::answer::{Answer, add_field, start_head};
 use weir_shard::http::body::Body;
 use weir_shard::http::request::{HUB_PATH, Handled};
+use weir_shard::records::peer::add_costs;
 use weir_types::hub::{Head, Revision, Subject};
 
 use super::Hub;
@@ -118,7 +119,9 @@ impl Hub<'_, '_> {
             } else {
                 BodyLength::Length(size)
             };
-        conn.send_two(&self.file_head(200, (commit, etag), None, length), &[]).await?;
+        let mut head = self.file_head(200, (commit, etag), None, length);
+        add_costs(&mut head);
+        conn.send_two(&head, &[]).await?;
         Ok(Handled { op: Op::Head, status: 200, broken: false })
     }
 
@@ -140,7 +143,10 @@ impl Hub<'_, '_> {
         ];
         let fields = fields.into_iter().chain(is_own.then_some(("ETag", etag.as_str())));
         let fields = fields.chain(range.map(|range| ("Content-Range", range)));
-        write_head(&mut out, status, &self.request.shard.date(), fields, length, self.request.keep.into());
+        let mut head = start_head(&mut out, status, &self.request.shard.date());
+        fields.for_each(|(name, value)| add_field(&mut head, name, value));
+        self.request.add_own_fields(&mut head);
+        head.finish(length, self.request.keep);
         out
     }
 }

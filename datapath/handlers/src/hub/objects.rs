@@ -158,6 +158,7 @@ impl Hub<'_, '_> {
         let token = if is_spare { self.token.as_ref() } else { self.lent_for(head) };
         let mut object = Object::new(bucket, &name, token)?;
         note::bucket(&object.bucket);
+        note::forget_lookups();
         if bucket != hub::GATED && self.grant.require_object(Access::GET, &object.bucket, &name).is_ok() {
             // Each caller has its own share of the relays.
             object.grant = self.grant.clone();

@@ -17,6 +17,7 @@ use weir_shard::object::latest;
 use weir_shard::object::opened::{self, Dialect};
 use weir_shard::object::place::Place;
 use weir_shard::object::{cold, get, partial, remote_write};
+use weir_shard::records::peer::add_costs;
 use weir_shard::relay::spread;
 use weir_shard::{Failure, Op, Shard, Want};
 use weir_store::Record;
@@ -159,7 +160,9 @@ impl S3<'_, '_> {
             true => Some((CACHED_BYTES, cached_bytes(self.request.shard, place).await.to_string())),
             false => place.expiration(&record).map(|end| (EXPIRATION, end)),
         };
-        conn.send_two(&self.object_head(get, &facts, &record, &selection, more), &[]).await?;
+        let mut head = self.object_head(get, &facts, &record, &selection, more);
+        add_costs(&mut head);
+        conn.send_two(&head, &[]).await?;
         Ok(Handled { op: Op::Head, status: if selection.partial { 206 } else { 200 }, broken: false })
     }
 

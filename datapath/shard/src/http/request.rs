@@ -288,7 +288,8 @@ impl Request<'_> {
             peer: self.peer,
             request_id: self.id_text(),
         };
-        let ControlReply { status, headers, body } = self.shard.shared.control.submit(call)?.await?;
+        let ControlReply { status, headers, body, costs } = self.shard.shared.control.submit(call)?.await?;
+        meter::with(|meter| meter.facts.own += costs);
         Some(Answer { status, headers, body, length: None, close: false })
     }
 }

@@ -50,6 +50,11 @@ pub fn lookup(bucket: &Bucket, is_hit: bool) {
     }
 }
 
+/// Forgets the lookups so far, which were for other objects than the one in the response.
+pub fn forget_lookups() {
+    meter::with(|meter| (meter.facts.lookup, meter.facts.used_origin) = (None, false));
+}
+
 /// Counts bytes that the cache has saved the origin.
 pub(crate) fn hit_bytes(bytes: u64) {
     meter::with(|meter| meter.facts.own.hit_bytes += bytes);

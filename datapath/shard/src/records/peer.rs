@@ -41,8 +41,8 @@ pub(crate) fn read_client(value: &str) {
     });
 }
 
-/// Adds [`COSTS_HEADER`] to the finished head of a response to a peer. Call it just before the head is sent.
-pub(crate) fn add_costs(head: &mut Vec<u8>) {
+/// Adds `weir-costs` to the finished head of a response to a peer. Call it just before the head is sent.
+pub fn add_costs(head: &mut Vec<u8>) {
     meter::with(|meter| {
         if !head.starts_with(b"HTTP/1.1 ") || !std::mem::take(&mut meter.facts.owes_report) {
             return;

@@ -13,7 +13,7 @@ use weir_types::meter::{CacheResult, Meter};
 use weir_types::usage::{NO_USER, Record, Totals};
 
 use crate::http::fields::{HELD_BLOCKS, RECORD_HEADER};
-use crate::http::request::{Handled, Request};
+use crate::http::request::{HUB_PATH, Handled, Request};
 use crate::metrics::{Op, is_redirect};
 use crate::records::note;
 use crate::shard::Side;
@@ -49,7 +49,7 @@ pub(super) fn finish(
     // Other control requests may wait for a job or an event on purpose.
     let is_slow = recorder.is_slow(micros, totals.sent_bytes + received)
         && request.side == Side::Public
-        && (handled.op != Op::Control || named.is_listing);
+        && (handled.op != Op::Control || named.op.is_some());
     if is_slow {
         recorder.note_slow(|| describe(request, meter, handled, &named));
     }
@@ -67,6 +67,13 @@ fn add_outcome(request: &Request<'_>, meter: &mut Meter, handled: &Handled, (rec
     let is_cut = handled.broken && request.head.minor > 0;
     let mut outcome = Totals { micros, errors: is_cut.into(), ..Totals::default() };
     if !facts.is_batch {
+        // A relay has counted any body, but errors and the results of writes are no objects.
+        if status >= 300 && status != CLIENT_GONE || matches!(handled.op, Op::Put | Op::Copy | Op::Multipart)
+        {
+            facts.own.sent_bytes = 0;
+        }
+        let is_upload =
+            matches!((handled.op, request.head.method), (Op::Put, _) | (Op::Multipart, Method::Put));
         if request.head.method == Method::Get {
             // Another node that fills its own copy counts its clients' reads.
             let is_fill = request.side == Side::Peers
@@ -77,7 +84,7 @@ fn add_outcome(request: &Request<'_>, meter: &mut Meter, handled: &Handled, (rec
             requests: 1,
             errors: (is_cut || is_refused).into(),
             throttled: (facts.is_throttled && is_refused).into(),
-            received_bytes: if matches!(handled.op, Op::Put | Op::Multipart) { received } else { 0 },
+            received_bytes: if is_upload { received } else { 0 },
             sent_bytes: std::mem::take(&mut facts.own.sent_bytes),
             hits: (result == Some(CacheResult::Hit)).into(),
             misses: (result > Some(CacheResult::Hit)).into(),
@@ -112,7 +119,8 @@ fn is_monitoring(request: &Request<'_>) -> bool {
 struct Names {
     bucket: Option<Bucket>,
     key: Option<String>,
-    is_listing: bool,
+    /// The operation, if it is one on objects that the control core answers.
+    op: Option<&'static str>,
 }
 
 fn names(request: &Request<'_>) -> Names {
@@ -124,15 +132,18 @@ fn names(request: &Request<'_>) -> Names {
         return Names {
             key: key.filter(|_| bucket.is_some()),
             bucket,
-            is_listing: op.name().starts_with("ListObject"),
+            op: match op.name() {
+                "DeleteObjects" => Some("delete"),
+                name => name.starts_with("ListObject").then_some("list"),
+            },
         };
     }
     match weir_ais::route(head.method, head.path, head.query) {
         Ok(AisOp::Object { bucket, object, .. }) => {
-            Names { bucket: Some(bucket), key: Some(object.to_string()), is_listing: false }
+            Names { bucket: Some(bucket), key: Some(object.to_string()), op: None }
         }
         Ok(AisOp::BucketGet(query)) => {
-            Names { bucket: query.bucket(), key: None, is_listing: query.name.is_some() }
+            Names { bucket: query.bucket(), key: None, op: query.name.is_some().then_some("list") }
         }
         Ok(
             AisOp::BucketHead { bucket, .. }
@@ -148,11 +159,11 @@ fn names(request: &Request<'_>) -> Names {
 
 fn describe(request: &Request<'_>, meter: &Meter, handled: &Handled, named: &Names) -> Record {
     let (node, account, path) = (request.shard.shared.recorder.node(), &meter.account, request.head.path);
+    let path = path.strip_prefix(HUB_PATH).filter(|_| !account.bucket.is_empty()).unwrap_or(path);
     let op = match handled.op {
         _ if meter.facts.is_batch => "batch",
-        _ if named.is_listing => "list",
         Op::ColdGet => "get",
-        op => op.name(),
+        op => named.op.unwrap_or(op.name()),
     };
     let key = match (&named.key, &named.bucket) {
         _ if meter.facts.is_batch => &meter.first_key,

@@ -21,6 +21,7 @@ use weir_cache::listing::{Demand, Level, Names, Page, Reader, Shelf, span};
 use weir_cluster::{ClusterView, Node, NodeId};
 use weir_store::ListQuery;
 use weir_types::limits::{LISTING_PATIENCE_SECONDS, S3_PAGE_MAX, STORED_LISTINGS_BYTES_MAX, fitted};
+use weir_types::meter::{self, Cause};
 use weir_types::{Bucket, Error, OriginWrites, Upstream, WritesCursor};
 use weir_work::RemoteOrigin;
 use weir_work::peer::ListingCall;
@@ -221,7 +222,7 @@ impl Listing {
             told.shared()
         };
         let fetch = self.fetches.lock().entry(key.clone()).or_insert_with(begin).clone();
-        fetch.await.unwrap_or(Err(ControlError::Stopped))
+        meter::waiting(Cause::Origin, "", fetch).await.unwrap_or(Err(ControlError::Stopped))
     }
 
     async fn store(&self, core: &Core, query: &ListQuery) -> Result<(), ControlError> {
