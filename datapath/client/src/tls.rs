@@ -1,5 +1,6 @@
 //! Certificates for nodes that speak HTTPS, from the variables that AIS's tools read.
 
+use std::fs::File;
 use std::sync::Arc;
 
 use rustls::CertificateError::{Expired, ExpiredContext, NotValidForName, NotValidForNameContext};
@@ -50,7 +51,9 @@ impl Variables {
             (None, None) => trust.client().with_no_client_auth(),
             (Some(certificate), Some(path)) => {
                 let chain = read(CERTIFICATE, certificate)?;
-                let key = pem::private_key(path.as_ref()).map_err(|e| unfit(KEY, path, &e.to_string()))?;
+                let key = File::open(path)
+                    .and_then(pem::private_key)
+                    .map_err(|e| unfit(KEY, path, &e.to_string()))?;
                 trust
                     .client()
                     .with_client_auth_cert(chain, key)
@@ -95,7 +98,7 @@ pub(crate) fn advice(cause: &std::io::Error) -> Option<&'static str> {
 
 /// The certificates of a PEM file. There must be one.
 fn read(variable: &str, path: &str) -> Result<Vec<CertificateDer<'static>>> {
-    pem::certificates(path.as_ref()).map_err(|error| unfit(variable, path, &error.to_string()))
+    File::open(path).and_then(pem::certificates).map_err(|error| unfit(variable, path, &error.to_string()))
 }
 
 fn unfit(variable: &str, path: &str, why: &str) -> Error {

@@ -188,7 +188,9 @@ fn load(config: &TlsConfig) -> Result<(ServerConfig, CertificateFacts), NodeErro
     let first = chain.first().map(AsRef::as_ref).unwrap_or_default();
     let mut facts =
         facts(first).ok_or_else(|| refused(&config.certificate, "its certificate is malformed"))?;
-    let key = pem::private_key(&config.key).map_err(|error| unreadable(&config.key, error))?;
+    let key = fs::File::open(&config.key)
+        .and_then(pem::private_key)
+        .map_err(|error| unreadable(&config.key, error))?;
     let versions: &[_] = match config.min_version {
         TlsVersion::V12 => &[&TLS13, &TLS12],
         TlsVersion::V13 => &[&TLS13],
@@ -246,12 +248,12 @@ fn clients(
 
 /// The certificates of a PEM file. There is at least one.
 pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, NodeError> {
-    pem::certificates(path).map_err(|error| unreadable(path, error))
+    fs::File::open(path).and_then(pem::certificates).map_err(|error| unreadable(path, error))
 }
 
 /// Reads a file of bounded size, without its byte order mark.
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>, NodeError> {
-    pem::read(path).map_err(|error| unreadable(path, error))
+    fs::File::open(path).and_then(pem::read).map_err(|error| unreadable(path, error))
 }
 
 fn unreadable(path: &Path, error: std::io::Error) -> NodeError {

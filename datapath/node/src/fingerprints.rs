@@ -111,7 +111,7 @@ fn fields(object: Value) -> impl Iterator<Item = (String, Value)> {
 }
 
 fn content(path: &Path) -> Option<String> {
-    let bytes = path.is_file().then(|| weir_trust::pem::read(path))?.ok()?;
+    let bytes = path.is_file().then(|| std::fs::File::open(path).and_then(weir_trust::pem::read))?.ok()?;
     Some(bytes.trim_ascii().escape_ascii().to_string())
 }
 
