@@ -29,6 +29,8 @@ const CLIENTS_IN_CI: &[&str] = &[
     "sessions",
     "providers",
     "guards",
+    "people",
+    "reverse_proxy",
     // The cache.
     "ranges",
     "ages",
@@ -52,6 +54,8 @@ const CLIENTS_IN_CI: &[&str] = &[
     "production_guide",
     "server",
     "sync",
+    "activity",
+    "pure_cache",
     "kill9",
     "gray_failures",
 ];
