@@ -230,7 +230,7 @@ impl ShardMetrics {
     /// Counts bytes of a response's body, also in the record of its request.
     pub fn record_sent(&self, bytes: u64) {
         add(&self.bytes_out, bytes);
-        crate::records::note::sent(bytes);
+        weir_types::meter::with(|meter| meter.note_sent(bytes));
     }
 
     /// Counts one answered request. The bytes of its body were added to `bytes_out` just before.

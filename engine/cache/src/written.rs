@@ -3,12 +3,10 @@
 //! carries a *stamp* with the write time in its user metadata, which outlasts the cached copy.
 
 use weir_store::{Record, RemoteIdentity};
-use weir_types::CustomMeta;
 use weir_types::checksum::etag_digest;
+use weir_types::{CustomMeta, reserved};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// The reserved key of a cached copy that has this time, in nanoseconds since 1970.
-pub const KEY: &str = "weir.written";
 /// The metadata key of the stamp. Azure refuses hyphens, and proxies drop headers with underscores.
 pub const STAMP_KEY: &str = "weirwritten";
 
@@ -44,7 +42,7 @@ impl Subject<'_> {
 /// The write time of a cached copy. Without an ETag it has none, because the origin's time then identifies the version.
 pub fn time_ns(custom: &CustomMeta, remote: Option<&RemoteIdentity>) -> Option<u64> {
     remote?.etag.as_ref()?;
-    custom.get(KEY)?.parse().ok()
+    custom.get(reserved::WRITTEN)?.parse().ok()
 }
 
 /// The mtime of an object in a mount.

@@ -3,9 +3,9 @@
 //! A future that returns `Pending` names the cause with [`blocked`]. The time until the request's next poll counts for
 //! that cause, so waits never overlap. Outside a request, the functions of this module do nothing.
 
+use core::net::IpAddr;
 use std::cell::RefCell;
 use std::future::poll_fn;
-use std::net::IpAddr;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::Poll;
@@ -161,6 +161,12 @@ impl Meter {
     /// The disk or peer that the task which is being polled has last waited for.
     pub fn awaited(&self) -> &str {
         &self.names[usize::from(self.facts.in_subtask)]
+    }
+
+    /// Counts bytes of the response. A batch counts those of its items instead.
+    #[inline]
+    pub fn note_sent(&mut self, bytes: u64) {
+        self.facts.own.sent_bytes += if self.facts.is_batch { 0 } else { bytes };
     }
 
     /// Counts a call to the origin.

@@ -3,8 +3,8 @@
 //! The node that answers the client counts the request and its bytes. Each node that works for the request counts its
 //! own cached bytes, origin traffic and waits. So the sum over all nodes has everything once.
 
+use core::net::IpAddr;
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::ops::AddAssign;
 
 use serde::{Deserialize, Serialize};

@@ -216,11 +216,11 @@ pub(crate) fn described(copy: &Record, there: &Record) -> CustomMeta {
         reserved::visible(&there.custom).iter().for_each(|(key, value)| drop(custom.set(key, value)));
     }
     let second = |record| modified_ns(record).map(|ns| ns / 1_000_000_000);
-    if let Some(time) = there.custom.get(weir_cache::written::KEY) {
-        drop(custom.set(weir_cache::written::KEY, time));
+    if let Some(time) = there.custom.get(reserved::WRITTEN) {
+        drop(custom.set(reserved::WRITTEN, time));
     } else if second(there) > second(copy) {
         // Another writer has stored the same bytes again.
-        custom.remove(weir_cache::written::KEY);
+        custom.remove(reserved::WRITTEN);
     }
     OriginFields::stored(&there.custom).store_in(&mut custom);
     custom.remove(cold::STORAGE_CLASS);

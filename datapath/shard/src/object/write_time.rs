@@ -1,7 +1,7 @@
 //! Sends the [write time](weir_cache::written) of a pending object to its origin, and reads it back.
 
 use weir_cache::back::Headers;
-use weir_cache::written::{self, STAMP_KEY, Subject};
+use weir_cache::written::{STAMP_KEY, Subject};
 use weir_origin::{ObjectHeaders, OriginObject};
 use weir_store::Record;
 use weir_types::{CustomMeta, OriginKind};
@@ -34,7 +34,7 @@ pub(super) fn restore(place: &Place, facts: &OriginObject, custom: &mut CustomMe
     custom.remove(STAMP_KEY);
     if let Some(time_ns) = time_ns {
         // The pair is shorter than the stamp.
-        let _ = custom.set(written::KEY, time_ns.to_string());
+        let _ = custom.set(weir_types::reserved::WRITTEN, time_ns.to_string());
     }
 }
 

@@ -68,9 +68,9 @@ pub fn kept_file(bytes: u64) {
     });
 }
 
-/// Counts bytes of the response. A batch counts those of its items instead.
+/// Counts bytes of the response.
 pub fn sent(bytes: u64) {
-    meter::with(|meter| meter.facts.own.sent_bytes += if meter.facts.is_batch { 0 } else { bytes });
+    meter::with(|meter| meter.note_sent(bytes));
 }
 
 /// Notes that the request is a batch, whose items count in its place.

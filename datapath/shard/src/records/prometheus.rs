@@ -6,23 +6,38 @@ use weir_types::usage::Totals;
 
 use super::Recorder;
 
-type Column = (&'static str, &'static str, fn(&Totals) -> u64);
+/// The names by user and by bucket, the help text, and the value.
+type Column = ([&'static str; 2], &'static str, fn(&Totals) -> u64);
 
 const COLUMNS: [Column; 5] = [
-    ("requests", "Requests of clients", |totals| totals.requests),
-    ("errors", "Failed requests, without 404", |totals| totals.errors),
-    ("throttled", "Requests that a rate limit refused or delayed", |totals| totals.throttled),
-    ("sent_bytes", "Bytes sent to clients", |totals| totals.sent_bytes),
-    ("received_bytes", "Bytes received from clients", |totals| totals.received_bytes),
+    (["weir_user_requests_total", "weir_bucket_requests_total"], "Requests of clients", |totals| {
+        totals.requests
+    }),
+    (["weir_user_errors_total", "weir_bucket_errors_total"], "Failed requests, without 404", |totals| {
+        totals.errors
+    }),
+    (
+        ["weir_user_throttled_total", "weir_bucket_throttled_total"],
+        "Requests that a rate limit refused or delayed",
+        |totals| totals.throttled,
+    ),
+    (["weir_user_sent_bytes_total", "weir_bucket_sent_bytes_total"], "Bytes sent to clients", |totals| {
+        totals.sent_bytes
+    }),
+    (
+        ["weir_user_received_bytes_total", "weir_bucket_received_bytes_total"],
+        "Bytes received from clients",
+        |totals| totals.received_bytes,
+    ),
 ];
 
 impl Recorder {
     /// Writes its part of `/metrics`.
     pub fn render(&self, out: &mut Metrics) {
         let usage = &self.current().labelled;
-        for (label, table) in [("user", &usage.users), ("bucket", &usage.buckets)] {
-            for (name, help, value) in COLUMNS {
-                out.begin(&format!("weir_{label}_{name}_total"), Counter, &format!("{help}, by {label}."));
+        for (at, label, table) in [(0, "user", &usage.users), (1, "bucket", &usage.buckets)] {
+            for (names, help, value) in COLUMNS {
+                out.begin(names[at], Counter, &format!("{help}, by {label}."));
                 table.iter().for_each(|(row, totals)| out.sample(&[(label, row)], value(totals)));
             }
         }

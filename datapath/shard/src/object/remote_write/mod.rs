@@ -18,7 +18,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use weir_cache::back::{Risk, WriteMode};
-use weir_cache::{read, written};
+use weir_cache::read;
 use weir_conn::Conn;
 use weir_disks::committer::now_ns;
 use weir_disks::{RingDisk, RingFile};
@@ -257,7 +257,7 @@ fn as_remote(place: &Place, mut attrs: Attrs, written: Written) -> Attrs {
     attrs.custom.remove(upload::ORIGIN_CHECKSUM);
     written.fields.or(&OriginFields::stored(&attrs.custom)).store_in(&mut attrs.custom);
     // If the pair does not fit, mounts show the origin's time.
-    let _ = attrs.custom.set(written::KEY, attrs.modified_ns.unwrap_or_else(now_ns).to_string());
+    let _ = attrs.custom.set(reserved::WRITTEN, attrs.modified_ns.unwrap_or_else(now_ns).to_string());
     let modified_ns = written.modified.and_then(cold::since_1970);
     let (etag, version) = (written.etag, written.version);
     Attrs {

@@ -110,7 +110,7 @@ impl<'s> Back<'s> {
             Some(RemoteIdentity { provider, etag: Some(text.clone()), ..RemoteIdentity::default() });
         (attrs.etag, attrs.modified_ns) = (Some(Etag::Text(text)), None);
         // A copy or an append has the metadata of its source.
-        attrs.custom.remove(weir_cache::written::KEY);
+        attrs.custom.remove(reserved::WRITTEN);
         keep_request(&mut attrs.custom, headers, checksum).map_err(StoreError::from)?;
         let has_parts = is_of_parts || sending::goes_in_parts(prepared.size);
         self.accept(prepared, attrs, Some(has_parts), conditions).await
