@@ -45,6 +45,8 @@ if [ -e "$WEIR_RIG/groups" ]; then
     exec unshare --cgroup "$0" "$@"
 fi
 
+# A copy of another test's FUSE mount would keep its server running until the rig ends.
+findmnt --list --noheadings --output TARGET --types fuse.weir | xargs -r -d '\n' umount --lazy --no-canonicalize || true
 hierarchies >"$WEIR_RIG/hierarchies"
 umount --recursive --lazy /sys
 mount -t sysfs sysfs /sys
