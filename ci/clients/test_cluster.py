@@ -92,7 +92,8 @@ def test_a_redirect_is_good_for_itself_only(c, guarded):
         assert once(int(port), method, "/" + wrong, b"" if method == "PUT" else None).status in (401, 403), (method, wrong)
     for node in guarded.targets:
         if node.port != int(port):
-            assert once(node.port, "GET", "/" + path).status in (401, 403)
+            # It may be the target's successor at the same address, so the client must ask a gateway again.
+            assert once(node.port, "GET", "/" + path).status == 503
 
 
 def test_a_client_that_knows_the_owner_asks_it(cluster):
