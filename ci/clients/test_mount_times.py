@@ -1,6 +1,7 @@
 """Programs resume and rotate checkpoints by mtime, so every mount of a remote bucket must show the order of writing."""
 
 import itertools
+import json
 import os
 import time
 
@@ -49,6 +50,8 @@ def test_checkpoints_have_the_exact_time_of_their_write(bucket):
     with bucket.site.mount(bucket.uri, "--write") as mount:
         spans = {"first": save(mount, "first"), "renamed": save(mount, "tmp", rename="renamed")}
         bucket.flush()
+        if bucket.kind == "write-back":
+            bucket.site.weir("evict", "-r", f"{bucket.uri}/")
         check_times(bucket, spans, mount)
 
 
@@ -74,13 +77,10 @@ def test_a_late_upload_does_not_overtake_a_pending_checkpoint(bucket):
 def test_eviction_keeps_the_order_of_late_uploads(bucket):
     with bucket.site.mount(bucket.uri, "--write") as mount:
         with bucket.gate.closed():
-            began = time.time_ns()
-            bucket.s3.put_object(**bucket.at("by-s3/weights"), Body=b"x")
-            spans = {"by-s3": range(began, time.time_ns()), "old": save(mount, "old"), "new": save(mount, "new")}
+            spans = {"old": save(mount, "old"), "new": save(mount, "new")}
             later = next_second()
         bucket.flush()
-        for step in ("by-s3", "old"):
-            bucket.site.weir("evict", "-r", f"{bucket.uri}/{step}/")
+        bucket.site.weir("evict", "-r", f"{bucket.uri}/old/")
         check_times(bucket, spans, mount)
         with bucket.site.mount(bucket.uri) as reader, bucket.site.mount(bucket.uri, "--write") as writer:
             times = [(reader / step / "weights").stat().st_mtime for step in spans]
@@ -99,9 +99,11 @@ def test_only_the_written_object_has_the_stamp(bucket):
     full = {"full": "v" * 1000}
     for key, metadata in [("kept", {"a": "b"}), ("replaced", {}), ("full", full)]:
         s3.put_object(**at(key), Body=b"x", Metadata=metadata)
-    upload = at("parts") | {"UploadId": s3.create_multipart_upload(**at("parts"))["UploadId"]}
-    parts = [{"PartNumber": n, "ETag": s3.upload_part(**upload, PartNumber=n, Body=bytes(5 * MIB))["ETag"]} for n in (1, 2)]
-    s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts})
+        bucket.put(key, keep="metadata")
+    upload = "&uploadId=" + bucket.ask("POST", "parts", b'{"action": "mpt-upload"}').body.decode()
+    for number in (1, 2):
+        bucket.put("parts", bytes(5 * MIB), query=f"{upload}&partNumber={number}")
+    bucket.ask("POST", "parts", json.dumps({"action": "mpt-complete", "value": [{"part-number": n} for n in (1, 2)]}).encode(), upload)
     written = {key: bucket.ask("HEAD", key).header("weir-modified") for key in ("kept", "parts")}
     bucket.flush()
     later = next_second()
@@ -116,3 +118,4 @@ def test_only_the_written_object_has_the_stamp(bucket):
         assert int(bucket.ask("HEAD", key).header("weir-modified")) >= later * 10**9, key
     assert s3.head_object(**at("kept"))["Metadata"] == {"a": "b"}
     assert direct.head_object(**at("full"))["Metadata"] == full
+    assert direct.head_object(**at("copy"))["Metadata"] == {"a": "b"}

@@ -212,7 +212,6 @@ def test_the_origin_gets_every_field_and_a_changed_etag_still_meets_conditions(w
     rule.flush()
     for name, etag in etags.items():
         there = rule.direct.head_object(**rule.at(name))
-        assert there["Metadata"].pop("weirwritten")
         assert {field: there[field] for field in fields} == fields
         assert there["ETag"] != etag and rule.read(name, IfMatch=etag) and rule.put(name, IfMatch=etag)
     assert rule.direct.get_object_tagging(**rule.at("copy"))["TagSet"] == [{"Key": "a", "Value": "b c"}]

@@ -1,5 +1,5 @@
 //! The time at which the cluster accepted the write of a remote object. Mounts show it, because programs sort checkpoints
-//! by mtime. The origin's time has whole seconds, and under write-back it is that of the upload. So a write-back upload
+//! by mtime. The origin's time has whole seconds, and under write-back it is that of the upload. So the upload of a mount's file
 //! carries a *stamp* with the write time in its user metadata, which outlasts the cached copy.
 
 use weir_store::{Record, RemoteIdentity};

@@ -32,7 +32,7 @@ pub const BLOCKS: &str = "weir.blocks";
 pub const CONFIRMED: &str = "weir.confirmed";
 /// Marks a cached copy whose custom metadata an AIS client has changed. The origin does not have that change.
 pub const PATCHED: &str = "weir.patched";
-/// When the cluster accepted the write of a cached object, in nanoseconds since 1970.
+/// When the cluster accepted the write of a cached object, in nanoseconds since 1970. `-` marks a pending file of a mount.
 pub const WRITTEN: &str = "weir.written";
 /// When the download of a large cached copy began, in nanoseconds since 1970. It names the version for other nodes' extra
 /// copies, before the commit and after it.

@@ -4,13 +4,24 @@ use weir_cache::back::Headers;
 use weir_cache::written::{STAMP_KEY, Subject};
 use weir_origin::{ObjectHeaders, OriginObject};
 use weir_store::Record;
-use weir_types::{CustomMeta, OriginKind};
+use weir_types::{CustomMeta, OriginKind, reserved};
 
 use crate::object::place::Place;
 use crate::object::remote_write::back::metadata;
 
-/// Adds the stamp to the upload of an entry, unless the origin might drop or refuse it. Returns the stamp's time.
+/// Marks the entry of a mount's file. Other clients' objects reach the origin with exactly their own metadata.
+pub(super) fn mark(place: &Place, custom: &mut CustomMeta) {
+    // A copy or an append has the metadata of its source.
+    custom.remove(reserved::WRITTEN);
+    if place.is_of_mount() || place.is_for_rename {
+        // Metadata without room for the mark has none for a stamp.
+        let _ = custom.set(reserved::WRITTEN, "-");
+    }
+}
+
+/// Adds the stamp to the upload of a marked entry, unless the origin might drop or refuse it. Returns the stamp's time.
 pub(super) fn stamp(place: &Place, entry: &Record, headers: &mut ObjectHeaders) -> Option<u64> {
+    entry.custom.get(reserved::WRITTEN)?;
     headers.user.retain(|(key, _)| !key.eq_ignore_ascii_case(STAMP_KEY));
     let stamp = subject(place, entry.size).stamp(entry.modified_ns, &entry.etag_text());
     let metadata = metadata(headers).chain([(STAMP_KEY, stamp.as_str())]).collect();
@@ -34,7 +45,7 @@ pub(super) fn restore(place: &Place, facts: &OriginObject, custom: &mut CustomMe
     custom.remove(STAMP_KEY);
     if let Some(time_ns) = time_ns {
         // The pair is shorter than the stamp.
-        let _ = custom.set(weir_types::reserved::WRITTEN, time_ns.to_string());
+        let _ = custom.set(reserved::WRITTEN, time_ns.to_string());
     }
 }
 

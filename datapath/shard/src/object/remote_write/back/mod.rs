@@ -109,8 +109,7 @@ impl<'s> Back<'s> {
         attrs.remote =
             Some(RemoteIdentity { provider, etag: Some(text.clone()), ..RemoteIdentity::default() });
         (attrs.etag, attrs.modified_ns) = (Some(Etag::Text(text)), None);
-        // A copy or an append has the metadata of its source.
-        attrs.custom.remove(reserved::WRITTEN);
+        crate::object::write_time::mark(&self.place, &mut attrs.custom);
         keep_request(&mut attrs.custom, headers, checksum).map_err(StoreError::from)?;
         let has_parts = is_of_parts || sending::goes_in_parts(prepared.size);
         self.accept(prepared, attrs, Some(has_parts), conditions).await
