@@ -144,7 +144,7 @@ def test_a_long_shard_has_pages_and_a_hot_index(world):
 def test_a_listing_marks_the_members_that_cannot_be_read(world):
     link = tarfile.TarInfo("link")
     link.type, link.linkname = tarfile.SYMTYPE, "a"
-    shard = link.tobuf() + tar({"a": b"old"})[:1024] + tar({"a": b"new"})
+    shard = (link.tobuf() + tar({"a": b"old"})[:1024] + tar({"a": b"new"}))[: tarfile.RECORDSIZE]
     bucket = Bucket(world, "plain", {"s.tar": shard, "s.tgz": gzip.compress(shard)})
     for key, expected in ("s.tar", [None, b"old", b"new"]), ("s.tgz", [None, None, b"new"]):
         assert [item and bucket.read([item])[0].body for _, item in bucket.samples(key)] == expected

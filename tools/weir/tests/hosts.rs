@@ -30,7 +30,7 @@ fn a_joining_host_inherits_the_security_settings_with_their_files() {
     fs::set_permissions(format!("{etc}/keys/access_key"), fs::Permissions::from_mode(0o700)).unwrap();
     fs::write(format!("{etc}/keys/more.toml"), "").unwrap();
     first.configure(&format!(
-        "domain = 'rack-1'\ns3_domain = 's3.test'\naudit.log = 'changes'\nauth.open = ['health']\n\
+        "domain = 'rack-1'\ns3_domain = 's3.test'\naudit.log = 'changes'\nauth.open = ['metrics']\n\
          tls = {{ client_auth = 'required', client_ca = '{etc}/clients.pem' }}\n\
          origins = [{{ provider = 's3', endpoint = 'http://127.0.0.1:1', keys_dir = '{etc}/keys' }}]"
     ));
@@ -48,7 +48,7 @@ fn a_joining_host_inherits_the_security_settings_with_their_files() {
         0o700
     );
     let config = second.config();
-    assert_eq!((&*config.domain, &*config.s3_domain, config.auth.open.len()), ("", "s3.test", 1));
+    assert_eq!((&*config.domain, &*config.s3_domain, config.auth.open.len()), ("", "s3.test", 2));
     assert_eq!(config.origins[0].keys_dir, format!("{}/keys", second.etc()));
     fs::remove_file(format!("{etc}/clients.pem")).unwrap();
     second.start();
