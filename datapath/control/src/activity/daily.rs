@@ -9,13 +9,14 @@ use weir_agreement::runtime;
 use weir_ais::activity::{Daily, Missing, ROWS_MAX, Row};
 use weir_ais::rfc3339;
 use weir_cluster::{ClusterView, Node};
+use weir_types::DAY_SECONDS;
 use weir_work::Records;
 
 use super::table::{self, Table};
 use super::{Question, round};
 use crate::core::ControlCore;
 
-const DAY_NS: u64 = 86_400 * 1_000_000_000;
+const DAY_NS: u64 = DAY_SECONDS as u64 * 1_000_000_000;
 
 /// The day, and the run of the process that has counted.
 pub(crate) type Id = (u32, u64);
