@@ -3,6 +3,9 @@
     pytest perf/figures/access_figures.py -s
 
 The node has the first core and the client the second. The tests print medians with their ranges, and assert only counts.
+
+Aims: HTTPS sends 2 GB per CPU second, and 1.5 times that with kTLS. Small GETs keep 0.8 of their rate with HTTPS, and 0.97 with
+the audit log. Idle connections raise the p99 by at most a fifth.
 """
 
 import contextlib

@@ -2,8 +2,10 @@
 
     pytest perf/figures/age_figures.py -s
 
-The tests print their figures, and assert only counts and bytes. perf/README.md has the results. With WEIR_OLD, the path of an
+The tests print their figures, and assert only counts and bytes. perf/reports/ttl has the results. With WEIR_OLD, the path of an
 older `weir`, hot GETs are compared with that program.
+
+Aims: 0.95 of the rate under `--immutable`, one request to the origin per 100 reads, and no more CPU time for a hot GET.
 """
 
 import json

@@ -3,7 +3,11 @@
     pytest perf/figures/dataset_figures.py -s [--ais URL]
 
 With `--ais`, batches and sorts take turns with that cluster, which should have three targets too. The tests print their
-figures, and assert only counts and bytes. perf/README.md has the results.
+figures, and assert only counts and bytes. perf/reports/datasets has the results.
+
+Aims: a cold member takes two reads and 24 KiB, and a core serves 40,000 hot ones a second. A pattern reads 1.2 times its answer.
+An append takes 10 ms and 1 MiB. Indexing slows a PUT by 3 %. Batches are twice as fast as AIS's and 15 times as fast as single
+GETs. A shuffle is 3 times as fast as AIS's, and uses 0.8 of the disks' bandwidth and 256 MiB.
 """
 
 import contextlib

@@ -2,7 +2,10 @@
 
     pytest perf/figures/etl_figures.py -s
 
-The tests print their figures, and assert only counts and bytes. perf/README.md has the results.
+The tests print their figures, and assert only counts and bytes. perf/reports/etl has the results.
+
+Aims: 0.8 of the rate of the same servers asked directly. A class is 5 times as fast as an HTTP server. No transformer raises the
+p99 of plain GETs by more than half.
 """
 
 import contextlib

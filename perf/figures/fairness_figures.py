@@ -2,7 +2,7 @@
 
     pytest perf/figures/fairness_figures.py -s
 
-perf/README.md has the results.
+perf/reports/lister has the results.
 """
 
 import contextlib

@@ -2,7 +2,7 @@
 
     pytest perf/figures/fee_figures.py -s
 
-The origin counts the requests. perf/README.md has the results.
+The origin counts the requests. perf/reports/fees has the results.
 """
 
 import json

@@ -4,6 +4,9 @@
 
 It needs `nginx` and two idle cores, takes seven minutes, and runs only by name. All servers share the first core, and
 `weir load` has the last one. The servers take turns in each round. Without WEIR_BEFORE, only nginx is compared.
+
+Aims, of CPU time: a GET costs 0.9 of nginx at 4 KiB and 0.55 above on one host, and no more than nginx from 112 KiB on when
+relayed.
 """
 
 import contextlib

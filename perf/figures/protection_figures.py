@@ -2,7 +2,12 @@
 
     pytest perf/figures/protection_figures.py -s
 
-The tests print their figures, and assert only counts and bytes. perf/README.md has the results.
+The tests print their figures, and assert only counts and bytes. perf/reports/protection has the results.
+
+Aims: failover within 6 s. Beside no protection, a small PUT takes 2.2 times as long, and a large one with slices reaches 0.34 of
+the rate with 200 MiB more memory. A degraded GET has 3 times the time to the first byte and half the rate. A repair fetches 1 MiB
+per damaged block. A rebuild takes 2 minutes per million objects, at 0.8 of the rate of PUTs and 1.5 times the p99 of GETs. A join
+writes 1.1 times its share, and a target catches up on 100,000 PUTs within 60 s.
 """
 
 import json

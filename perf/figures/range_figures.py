@@ -2,8 +2,10 @@
 
     pytest perf/figures/range_figures.py -s
 
-The tests print their figures, and assert only counts and bytes. perf/README.md has the results. With WEIR_OLD, the path of an
+The tests print their figures, and assert only counts and bytes. perf/reports/ranges has the results. With WEIR_OLD, the path of an
 older `weir`, cold whole GETs are compared with that program.
+
+Aims: warm ranges reach 0.9 of the rate of a whole object, cold GETs lose nothing, and epochs over twice the disk hit 35 %.
 """
 
 import json

@@ -2,7 +2,12 @@
 
     pytest perf/figures/tier_figures.py -s
 
-The tests print their figures, and assert only counts and bytes. perf/README.md has the results.
+The tests print their figures, and assert only counts and bytes. perf/reports/origin has the results.
+
+Aims, beside direct requests: 0.95 of the rate of PUTs and 0.97 of cold GETs, 1.1 times the time for 1 GiB, and 1.2 times to the
+first byte. One cold GiB is 7 times as fast if the origin limits each connection. Transfers take 64 MiB of memory. A rate limit is
+used to 0.9, with 2 % refusals. An outage gives 503 within 35 s, raises the p99 of warm GETs by a tenth, and is over 5 s after the
+origin returns.
 """
 
 import json
