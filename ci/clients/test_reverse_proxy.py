@@ -4,6 +4,7 @@ import contextlib
 import http.client
 import io
 import json
+import signal
 import types
 
 import aistore
@@ -129,6 +130,29 @@ def test_an_unlisted_proxy_does_not_empty_a_stream_of_the_sdk(start, tmp_path):
         stream = aistore.Client(proxy.url, ca_cert=str(authority / "ca.pem")).bucket("data").create().object("stream")
         stream.get_writer().put_content(iter([b"of unknown ", b"length"]))
         assert stream.get_reader().read_all() == b"of unknown length"
+
+
+def test_a_hung_node_is_left_and_a_slow_read_is_awaited(start, tmp_path):
+    """The nodes are independent, so that only nginx can fail over."""
+    authority, origin = Authority(tmp_path), Origin()
+    authority.sign("node", host=f"IP:127.0.0.1,DNS:{NAME}")
+    origin.make("far", "slow", 1000)
+    nodes = [start(name, authority=authority, mountpaths=1, shards=1, origins=[origin.url]) for name in ("hung", "well")]
+    changes = {"timeout 40s": "timeout 1s"}
+    with contextlib.ExitStack() as stack:
+        stack.callback(origin.stop)
+        proxy = stack.enter_context(nginx(tmp_path / "nginx", [node.url for node in nodes], authority, changes=changes))
+
+        def status(method, key, body=None):
+            return requests.request(method, f"{proxy.url}/far/{key}", data=body, verify=authority / "ca.pem", timeout=60).status_code
+
+        calls = [("PUT", "a", bytes(MIB))] * 2 + [("GET", "a")] * 2
+        assert {status(*call) for call in calls} == {200}
+        nodes[0].process.send_signal(signal.SIGSTOP)
+        stack.callback(nodes[0].process.send_signal, signal.SIGCONT)
+        assert {status(*call) for call in calls} == {200}
+        origin.set(far_ms=2000)
+        assert (status("GET", "slow"), status("GET", "a")) == (200, 200)
 
 
 def test_the_command_line(site, tmp_path):

@@ -32,7 +32,7 @@ def configuration(urls, changes):
     [text] = [block.text for block in guide.sections("proxy")["nginx"]]
     servers = "".join(f"server {url.partition('://')[2]};\n" for url in urls)
     text, count = re.subn(r"( *server 192\.0\.2\.\d+:8080;\n)+", servers, text)
-    assert count == 1
+    assert count == 2
     for old, new in changes.items():
         assert old in text, f"the guide lacks {old}"
         text = text.replace(old, str(new))
