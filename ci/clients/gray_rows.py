@@ -147,8 +147,9 @@ def weir_job(at, row, kinds=tuple(BUCKETS)):
 
 
 def problems_of(top, host):
-    """The problems in the output of `weir top` that name a host. A failed job and an origin's last failure are only history."""
-    return [each for each in top["problems"] if host.address in each["problem"] and not each["problem"].startswith(("Job ", "Origin "))]
+    """The problems in the output of `weir top` that name a host. A failed job, an origin's last failure and waits are only history."""
+    history = ("Job ", "Origin ", "Slow ")
+    return [each for each in top["problems"] if host.address in each["problem"] and not each["problem"].startswith(history)]
 
 
 def is_whole(at):

@@ -1,5 +1,6 @@
 """`weir top`, `weir trace` and `weir usage` gather the requests of all nodes, and name the nodes that they lack."""
 
+import concurrent.futures
 import contextlib
 import json
 import os
@@ -123,6 +124,16 @@ def test_a_failing_origin_is_named_with_its_host(team, origin):
     origin.set(fail=0)
     team.must("GET", "/s3/data/late")
     until("the problem is gone", lambda: problem not in team.weir("top"))
+
+
+def test_a_slow_origin_is_a_problem(team, origin):
+    origin.make("far", "set/", 1000, count=15)
+    team.must("HEAD", "/s3/far")
+    origin.set(far_ms=900)
+    with concurrent.futures.ThreadPoolExecutor(15) as pool:
+        list(pool.map(lambda number: team.must("GET", f"/s3/far/set/{number:08}"), range(15)))
+    origin.set(far_ms=0)
+    until("the problem", lambda: "WARNING: Slow origin of s3://far" in team.weir("top"))
 
 
 def test_a_stopped_copy_is_reported(team, origin):

@@ -115,6 +115,8 @@ def test_top_and_trace_show_the_cause(tmp_path, cause):
             trace = [json.loads(line) for line in operator.weir("trace", "--user", "ann", "--count", 40, "--json").splitlines()]
             assert {(record["user"], record["client"]) for record in trace} == {("ann", "10.74.0.97")}
             top = until("all hosts report", lambda: not (top := operator.top())["activity"]["missing"] and top)
+            if problem := {slow_origin: "Slow origin of s3://remote", slow_disk: "Slow disk"}.get(cause):
+                until("the warning", lambda: problem in operator.weir("top"))
             [block] = guide.examples("troubleshooting", ["Why is my job slow?"])
             shown = [f"$ {line}\n{operator.weir(*shlex.split(line)[1:])}\n" for line in block.text.splitlines()]
             (tmp_path / "shown.txt").write_text("\n".join(shown).replace(str(at.memory), "/mnt"))

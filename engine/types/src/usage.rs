@@ -76,6 +76,8 @@ counters! {
         requests,
         /// Their waits together, in microseconds.
         micros,
+        /// Those that waited much longer than a healthy disk or origin takes. Not counted for nodes.
+        slow,
     }
 }
 
@@ -131,7 +133,7 @@ pub struct DayTotals {
     pub users: BTreeMap<String, Totals>,
     /// By bucket.
     pub buckets: BTreeMap<String, Totals>,
-    /// The last use of each access key, in seconds since 1970.
+    /// The last use of each access key, in seconds since 1970. [`OTHERS`] has the latest use that was dropped.
     pub keys: BTreeMap<String, u64>,
 }
 

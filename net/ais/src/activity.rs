@@ -101,6 +101,8 @@ pub struct Daily {
 pub struct KeyUses {
     /// RFC 3339, by the key's ID.
     pub keys: BTreeMap<String, String>,
+    /// The time of the latest use that a node has dropped, for its age or for lack of room. It may be of any key.
+    pub incomplete_until: Option<String>,
     /// The processes that may know a later use.
     pub missing: Vec<Missing>,
 }

@@ -39,7 +39,9 @@ pub(super) fn versions(records: &dyn Records, days: &RangeInclusive<u32>) -> Vec
 
 pub(super) fn sums(records: &dyn Records, ids: &BTreeSet<Id>) -> Sums {
     let mut sums = Sums::default();
-    for totals in records.select_days(&mut |totals| ids.contains(&(totals.day, totals.run))) {
+    for totals in
+        records.select_days(&mut |totals| !totals.users.is_empty() && ids.contains(&(totals.day, totals.run)))
+    {
         let date = rfc3339(u64::from(totals.day).saturating_mul(DAY_NS)).chars().take(10).collect();
         let of_day = sums.days.entry(date).or_default();
         totals.users.values().for_each(|of_user| *of_day += *of_user);

@@ -16,7 +16,7 @@ use weir_ais::{AisError, json, rfc3339};
 use weir_cluster::ClusterView;
 use weir_types::Error;
 use weir_types::limits::TRACE_RECORDS_MAX;
-use weir_types::usage::{TraceFilter, TracePage};
+use weir_types::usage::{OTHERS, TraceFilter, TracePage};
 use weir_work::Records;
 
 use crate::core::ControlCore;
@@ -66,7 +66,8 @@ pub(crate) async fn key_uses(core: &ControlCore, view: &ClusterView) -> KeyUses 
     })
     .await;
     let keys = all.into_iter().map(|(key, seconds)| (key, rfc3339(seconds.saturating_mul(1_000_000_000))));
-    KeyUses { keys: keys.collect(), missing }
+    let mut keys = BTreeMap::from_iter(keys);
+    KeyUses { incomplete_until: keys.remove(OTHERS), keys, missing }
 }
 
 /// Polls a trace once.

@@ -18,6 +18,8 @@ use crate::core::ControlCore;
 const PROCESS_ROWS_MIN: usize = 32;
 /// Most origins, disks or peers in a report.
 const WAITS_MAX: usize = 100;
+/// Fewest slow requests that make a disk or an origin a problem. They must also be half of its requests.
+const SLOW_REQUESTS_MIN: u64 = 5;
 
 /// A report, and the further facts from which its problems follow.
 #[derive(Default, Debug)]
@@ -25,6 +27,10 @@ pub(crate) struct Gathered {
     pub(crate) report: Recent,
     /// All throttled users. The one with the most throttled requests comes first.
     pub(crate) throttled: Vec<(String, Totals)>,
+    /// The slow disks, the slowest first.
+    pub(crate) slow_disks: Vec<Wait>,
+    /// The same for origins.
+    pub(crate) slow_origins: Vec<Wait>,
     /// Why hosts cannot save their daily totals.
     pub(crate) save_errors: BTreeMap<String, String>,
 }
@@ -46,9 +52,12 @@ pub(crate) async fn recent(core: &ControlCore, view: &ClusterView, rows: usize) 
     let nodes = round::processes(view, |_| true);
     let question = Question::Recent { rows: (GATHERED_ROWS_MAX / nodes.len().max(1)).max(PROCESS_ROWS_MIN) };
     let (mut report, mut sum, mut save_errors) = (Recent::default(), Usage::default(), BTreeMap::new());
+    let (mut slow_disks, mut slow_origins) = (Vec::new(), Vec::new());
     report.missing = round::ask(core, round::to_each(nodes, &question), |node, usage: Usage| {
         let host = node.host();
         report.millis = report.millis.max(usage.millis);
+        add_slowest(&mut slow_disks, host, mostly_slow(&usage.disks), WAITS_MAX);
+        add_slowest(&mut slow_origins, host, mostly_slow(&usage.origins), WAITS_MAX);
         add_slowest(&mut report.origins, host, usage.origins, rows);
         add_slowest(&mut report.disks, host, usage.disks, rows);
         add_slowest(&mut report.peers, host, usage.peers, rows);
@@ -63,7 +72,13 @@ pub(crate) async fn recent(core: &ControlCore, view: &ClusterView, rows: usize) 
     throttled.sort_by_key(|(_, totals)| Reverse(totals.throttled));
     [report.users, report.buckets, report.clients] =
         [sum.users, sum.buckets, sum.clients].map(|all| table::busiest(all, rows));
-    Gathered { report, throttled, save_errors }
+    Gathered { report, throttled, slow_disks, slow_origins, save_errors }
+}
+
+fn mostly_slow(waits: &BTreeMap<String, Waited>) -> BTreeMap<String, Waited> {
+    let slow =
+        waits.iter().filter(|(_, waited)| waited.slow >= SLOW_REQUESTS_MIN.max(waited.requests.div_ceil(2)));
+    slow.map(|(name, waited)| (name.clone(), *waited)).collect()
 }
 
 /// Adds a host's waits to a list of the `rows` longest ones.

@@ -1,7 +1,8 @@
-//! The problems of clients' requests: throttled users, failing origins, and totals that are incomplete.
+//! The problems of clients' requests: throttled users, failing origins, slow disks and origins, and totals that are incomplete.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use weir_ais::activity::Wait;
 use weir_ais::live::{NodeState, Problem};
 use weir_types::usage::Totals;
 
@@ -17,6 +18,8 @@ pub(super) fn find(live: &Live) -> Vec<Problem> {
     let mut found = Vec::new();
     origins(live, &mut found);
     throttled(&live.activity.throttled, &mut found);
+    found.extend(slow("disk", &live.activity.slow_disks, "Check the device and its load"));
+    found.extend(slow("origin of", &live.activity.slow_origins, "Check the origin and the path to it"));
     // A node that is offline or unreachable has a problem of its own.
     let down = live.nodes.iter().filter(|node| matches!(node.state, NodeState::Away | NodeState::Silent));
     let down = BTreeSet::from_iter(down.map(|node| &node.id));
@@ -75,6 +78,19 @@ fn throttled(users: &[(String, Totals)], found: &mut Vec<Problem>) {
     if users.len() > USERS_MAX {
         found.push(warning(format!("{} more users are throttled", users.len() - USERS_MAX), "weir rate ls"));
     }
+}
+
+/// One problem for all slow disks or origins, which names the slowest.
+fn slow(kind: &str, waits: &[Wait], remedy: &str) -> Option<Problem> {
+    let (wait @ Wait { name, host, waited }, others) = waits.split_first()?;
+    let (requests, ms) = (waited.requests, wait.mean_micros() / 1000);
+    let more = if others.is_empty() { "" } else { ". It is not the only one" };
+    Some(warning(
+        format!(
+            "Slow {kind} {name} on {host}: {requests} requests of the last minute waited {ms} ms on average{more}"
+        ),
+        &format!("{remedy}. For all waits: weir top --by wait"),
+    ))
 }
 
 /// Groups pairs of a subject and a host by their subjects.

@@ -5,7 +5,7 @@ use std::hash::{BuildHasher as _, RandomState};
 
 use weir_types::DAY_SECONDS;
 use weir_types::limits::{USAGE_DAY_ROWS_MAX, USAGE_DAYS_MAX, USAGE_KEYS_MAX, USAGE_ROWS_MAX};
-use weir_types::usage::DayTotals;
+use weir_types::usage::{DayTotals, OTHERS};
 
 use super::add_table;
 use super::lane::Counts;
@@ -32,18 +32,22 @@ impl Days {
         if usage.users.is_empty() {
             return;
         }
-        let (day, run) = ((seconds / u64::from(DAY_SECONDS)) as u32, self.run);
-        let new = || DayTotals { day, run, node: self.node.clone(), ..DayTotals::default() };
-        let own = self.all.entry((day, run)).or_insert_with(new);
-        own.version += 1;
+        let own = self.change_own((seconds / u64::from(DAY_SECONDS)) as u32);
         add_table(&mut own.users, &usage.users, USAGE_ROWS_MAX);
         add_table(&mut own.buckets, &usage.buckets, USAGE_ROWS_MAX);
         for key in keys {
-            if own.keys.len() < USAGE_KEYS_MAX || own.keys.contains_key(&key) {
-                own.keys.insert(key, seconds);
-            }
+            let has_room = own.keys.len() < USAGE_KEYS_MAX || own.keys.contains_key(&key);
+            own.keys.insert(if has_room { key } else { OTHERS.into() }, seconds);
         }
+    }
+
+    /// The next version of this process's totals of a day.
+    fn change_own(&mut self, day: u32) -> &mut DayTotals {
+        let new = || DayTotals { day, run: self.run, node: self.node.clone(), ..DayTotals::default() };
+        let own = self.all.entry((day, self.run)).or_insert_with(new);
+        own.version += 1;
         self.changed.insert(day);
+        own
     }
 
     pub(super) fn store(&mut self, copy: DayTotals) {
@@ -61,9 +65,15 @@ impl Days {
             days += u32::from(last.replace(*day) != Some(*day));
             rows > USAGE_DAY_ROWS_MAX || days > USAGE_DAYS_MAX
         });
-        if let Some((&end, _)) = first_over {
-            let dropped = self.all.extract_if(..=end, |id, _| *id != (today, self.run));
-            self.changed.extend(dropped.map(|((day, _), _)| day));
+        let Some((&end, _)) = first_over else { return };
+        let mut last_use = None;
+        for ((day, _), dropped) in self.all.extract_if(..=end, |id, _| *id != (today, self.run)) {
+            self.changed.insert(day);
+            last_use = last_use.max(dropped.keys.into_values().max());
+        }
+        if let Some(seconds) = last_use {
+            let latest = self.change_own(today).keys.entry(OTHERS.into()).or_default();
+            *latest = seconds.max(*latest);
         }
     }
 }

@@ -6,15 +6,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use parking_lot::Mutex;
-use weir_types::limits::{USAGE_KEYS_MAX, USAGE_ROWS_MAX, USAGE_SHARD_ROWS_MAX};
-use weir_types::meter::{Account, Meter};
-use weir_types::usage::{NO_USER, Record, Totals, TraceFilter, Usage, Waited, add_row};
+use weir_types::limits::{
+    SLOW_DISK_READ_MICROS, SLOW_DISK_WRITE_MICROS, SLOW_ORIGIN_MICROS, USAGE_KEYS_MAX, USAGE_ROWS_MAX,
+    USAGE_SHARD_ROWS_MAX,
+};
+use weir_types::meter::{Account, Cause, Meter};
+use weir_types::usage::{NO_USER, OTHERS, Record, Totals, TraceFilter, Usage, Waited, add_row};
 
 /// Counts that have left their lanes.
 #[derive(Default)]
 pub(super) struct Counts {
     pub(super) usage: Usage,
-    /// The access keys that were used.
+    /// The access keys that were used, and [`OTHERS`] if there were more.
     pub(super) keys: BTreeSet<String>,
 }
 
@@ -47,13 +50,14 @@ impl Lane {
         self.rows[meter.row].1 += own;
         meter.facts.counted += own;
         let waits = [
-            (&mut self.disks, &meter.disk.name, own.disk_micros),
-            (&mut self.peers, &meter.peer.name, own.peer_micros),
-            (&mut self.origins, &account.bucket, own.origin_micros),
+            (&mut self.disks, &meter.disk.name, own.disk_micros, Cause::Disk),
+            (&mut self.peers, &meter.peer.name, own.peer_micros, Cause::Peer),
+            (&mut self.origins, &account.bucket, own.origin_micros, Cause::Origin),
         ];
-        for (table, name, micros) in waits {
+        for (table, name, micros, cause) in waits {
             if micros > 0 && !name.is_empty() {
-                add_row(table, name, Waited { requests: 1, micros }, USAGE_ROWS_MAX);
+                let slow = is_slow(meter, cause, micros).into();
+                add_row(table, name, Waited { requests: 1, micros, slow }, USAGE_ROWS_MAX);
             }
         }
     }
@@ -68,8 +72,8 @@ impl Lane {
             if let Some(client) = client {
                 add_row(&mut usage.clients, &client.to_string(), totals, USAGE_ROWS_MAX);
             }
-            if !key_id.is_empty() && keys.len() < USAGE_KEYS_MAX {
-                keys.insert(key_id.clone());
+            if !key_id.is_empty() && !keys.contains(key_id) {
+                keys.insert(if keys.len() < USAGE_KEYS_MAX { key_id } else { OTHERS }.into());
             }
         }
         super::add_table(&mut usage.disks, &take(&mut self.disks), USAGE_ROWS_MAX);
@@ -79,6 +83,21 @@ impl Lane {
             self.rows.clear();
             self.index.clear();
         }
+    }
+}
+
+/// Whether a request has waited longer than its bytes and its number of operations explain.
+fn is_slow(meter: &Meter, cause: Cause, micros: u64) -> bool {
+    let Totals { sent_bytes, received_bytes, origin_bytes, origin_requests, .. } = meter.facts.counted;
+    let transfer = sent_bytes.max(received_bytes).max(origin_bytes) / super::SLOW_BYTES_PER_MICRO;
+    let longest = micros.min(meter.disk.micros);
+    match cause {
+        Cause::Disk if (sent_bytes > 0 || meter.facts.is_batch) && origin_bytes == 0 => {
+            longest >= SLOW_DISK_READ_MICROS
+        }
+        Cause::Disk => longest >= SLOW_DISK_WRITE_MICROS + transfer,
+        Cause::Origin => micros >= SLOW_ORIGIN_MICROS * origin_requests.max(1) + transfer,
+        _ => false,
     }
 }
 

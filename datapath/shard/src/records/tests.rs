@@ -1,4 +1,4 @@
-use weir_types::limits::USAGE_DAYS_MAX;
+use weir_types::limits::{USAGE_DAYS_MAX, USAGE_KEYS_MAX};
 use weir_types::usage::OTHERS;
 
 use super::*;
@@ -66,4 +66,51 @@ fn slow_requests_are_sampled_and_a_long_transfer_is_not_slow() {
     (0..SLOW_LINES_MAX + 7).for_each(|_| recorder.note_slow(Record::default));
     let slow = recorder.tick();
     assert_eq!((slow.records.len(), slow.dropped), (SLOW_LINES_MAX, 7));
+}
+
+fn use_key(recorder: &Recorder, key: usize) {
+    let mut meter = Meter::default();
+    (meter.account.key_id, meter.facts.own.requests) = (key.to_string(), 1);
+    recorder.settle(0, &mut meter);
+}
+
+#[test]
+fn a_use_of_a_key_without_room_is_marked() {
+    for is_collected in [false, true] {
+        let recorder = recorder();
+        (0..USAGE_KEYS_MAX).for_each(|key| use_key(&recorder, key));
+        if is_collected {
+            recorder.collect(Instant::now(), 1);
+        }
+        use_key(&recorder, USAGE_KEYS_MAX);
+        recorder.collect(Instant::now(), 2);
+        assert_eq!(recorder.key_uses().get(OTHERS), Some(&2));
+    }
+}
+
+#[test]
+fn a_use_of_a_key_on_a_dropped_day_stays_marked() {
+    let (recorder, start) = (recorder(), Instant::now());
+    use_key(&recorder, 0);
+    for day in 0..3 * USAGE_DAYS_MAX {
+        request(&recorder, 0, "ann");
+        recorder.collect(start + SLICE * day, u64::from(day * DAY_SECONDS) + 7);
+    }
+    assert_eq!(recorder.key_uses(), [(OTHERS.into(), 7)].into());
+}
+
+#[test]
+fn a_wait_is_slow_unless_bytes_or_operations_explain_it() {
+    for (sent_bytes, received_bytes, operations, slow) in
+        [(4096, 0, 1, 1), (0, 4096, 1, 1), (0, 1 << 30, 1, 0), (4096, 0, 1000, 0)]
+    {
+        let (recorder, mut meter, micros) = (recorder(), Meter::default(), 2_000_000);
+        meter.account.bucket = "s3://far".into();
+        meter.disk.note("/disk", micros / operations);
+        let waits = Totals { disk_micros: micros, origin_micros: micros, ..Totals::default() };
+        meter.facts.own = Totals { sent_bytes, received_bytes, origin_requests: operations, ..waits };
+        recorder.settle(0, &mut meter);
+        let usage = recorder.usage(None);
+        assert_eq!([usage.disks["/disk"].slow, usage.origins["s3://far"].slow], [slow; 2]);
+    }
 }

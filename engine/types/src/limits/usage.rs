@@ -26,3 +26,9 @@ pub const TRACE_RECORDS_MAX: usize = 2048;
 pub const TRACE_IDLE_SECONDS_MAX: u64 = 10;
 /// Slow requests that a node logs in one second. It counts the others.
 pub const SLOW_LINES_MAX: usize = 2;
+/// A disk is slow for a read if one operation takes this many microseconds: ten seeks of a hard disk.
+pub const SLOW_DISK_READ_MICROS: u64 = 100_000;
+/// The same for other requests, which may wait for a sync, beyond the time for their bytes.
+pub const SLOW_DISK_WRITE_MICROS: u64 = 1_000_000;
+/// An origin is slow if a call takes this many microseconds beyond the time for its bytes. Clouds take up to 200 ms.
+pub const SLOW_ORIGIN_MICROS: u64 = 500_000;

@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCompleter;
 use serde_json::json;
+use weir_ais::activity::KeyUses;
 use weir_ais::{KeyJson, KeyMsg, NewKeyJson, RotateMsg};
 use weir_client::api::Json;
 
@@ -119,24 +120,40 @@ fn ls(context: &Context, of: Option<&str>) -> Result<(), ToolError> {
     let warn = |error: &_| context.output.note(&format!("warning: the last use is unknown: {error}"));
     let uses = context.client.key_uses().inspect_err(warn).ok();
     uses.iter().for_each(|uses| activity::warn_of(context, &uses.missing));
+    if let Some(time) = uses.as_ref().and_then(|uses| uses.incomplete_until.as_ref()) {
+        context.output.note(&format!("uses up to {} may be missing", super::job::seconds(time)));
+    }
     let last_use = |id: &str| uses.as_ref()?.keys.get(id);
-    let no_use = if uses.as_ref().is_some_and(|uses| uses.missing.is_empty()) { "-" } else { "unknown" };
+    let is_certain =
+        |key: &KeyJson| uses.as_ref().is_some_and(|uses| is_complete(uses, &key.id, &key.created));
     let with_users = keys().map(|(user, key)| {
-        let last_used = json!(last_use(&key.id));
+        let (last_used, is_certain) = (json!(last_use(&key.id)), is_certain(key));
         let mut key = key.raw().clone();
         key["user"] = user.into();
         key["last_used"] = last_used;
+        key["last_used_is_certain"] = is_certain.into();
         key
     });
     context.output.result(&Vec::from_iter(with_users), |out| {
         let mut table = table(["key", "user", "created", "expires", "last used", "permissions"]);
         for (user, key) in keys() {
             let [created, ends, rights] = described(key);
-            let used = last_use(&key.id).map_or(no_use.into(), |time| super::job::seconds(time));
+            let used = match (last_use(&key.id), is_certain(key)) {
+                (Some(time), true) => super::job::seconds(time),
+                (Some(time), false) => super::job::seconds(time) + " or later",
+                (None, true) => "-".into(),
+                (None, false) => "unknown".into(),
+            };
             table.add_row([printable(&key.id), printable(user), created, ends, used, rights]);
         }
         writeln!(out, "{table}")
     })
+}
+
+/// Whether no later use of a key can be missing. Times in UTC sort like their texts.
+fn is_complete(uses: &KeyUses, id: &str, created: &str) -> bool {
+    let known = uses.keys.get(id).map_or(created, String::as_str);
+    uses.missing.is_empty() && uses.incomplete_until.as_deref().is_none_or(|dropped| dropped < known)
 }
 
 fn ls_own(context: &Context) -> Result<(), ToolError> {
@@ -156,4 +173,21 @@ fn described(key: &KeyJson) -> [String; 3] {
     let day = |time: &str| String::from_iter(time.chars().take(10));
     let ends = key.ends.as_deref().map_or("never".into(), day) + if key.ended { " (ended)" } else { "" };
     [day(&key.created), ends, key.rights.as_deref().map_or("all of the user".into(), rights::shown)]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_that_is_older_than_a_dropped_use_does_not_look_unused() {
+        let at = |seconds: u64| weir_ais::rfc3339(seconds * 1_000_000_000);
+        let keys = [("early".into(), at(2)), ("late".into(), at(6))].into();
+        let uses = KeyUses { keys, incomplete_until: Some(at(5)), missing: Vec::new() };
+        for (id, created, expected) in
+            [("old", 5, false), ("new", 6, true), ("early", 1, false), ("late", 1, true)]
+        {
+            assert_eq!(is_complete(&uses, id, &at(created)), expected, "{id}");
+        }
+    }
 }
