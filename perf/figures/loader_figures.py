@@ -20,7 +20,7 @@ import torch
 import webdataset
 import weir.torch
 from direct_site import BATCH, measure, provenance, site  # noqa: F401
-from harness.figures import bar_chart
+from harness.figures import RESULT, bar_chart, save_result, scale
 from harness.node import ROOT
 from harness.stage import tar
 from litdata.streaming import Cache
@@ -28,7 +28,7 @@ from PIL import Image
 from torch.utils.data import DataLoader
 
 REPORT = ROOT / "perf/reports/loaders"
-SHARDS, MEMBERS, ROUNDS = 32, 128, 3
+SHARDS, MEMBERS, ROUNDS = scale(32, page=16, trial=2), 128, scale(3, trial=1)
 SAMPLES = SHARDS * MEMBERS
 PEERS = ["torch", "s3torchconnector", "webdataset", "litdata", "aistore"]
 
@@ -142,6 +142,10 @@ def epoch(site, name, decodes, is_cached, total_bytes):
     return measure(site.servers, run)
 
 
+def is_on_page(round_: int, decodes: bool, is_cached: bool, name: str) -> bool:
+    return is_cached and (not decodes or (round_ == 0 and name in ("local files", "Weir, objects", "s3torchconnector")))
+
+
 def write_report(costs, total_bytes):
     REPORT.mkdir(exist_ok=True)
     medians = {case: list(map(statistics.median, zip(*rounds, strict=True))) for case, rounds in costs.items()}
@@ -173,9 +177,17 @@ WebDataset and litdata read whole shards and shuffle within a window; the others
 @pytest.mark.timeout(3600)
 def test_loaders(site):
     total_bytes, costs = fill(site), {}
-    for _, decodes, is_cached, name in itertools.product(range(ROUNDS), (False, True), (True, False), LOADERS):
+    for round_, decodes, is_cached, name in itertools.product(range(ROUNDS), (False, True), (True, False), LOADERS):
+        if RESULT and not is_on_page(round_, decodes, is_cached, name):
+            continue
         # The runtimes of some loaders do not survive a fork, so none may start in this process.
         with ProcessPoolExecutor(1, multiprocessing.get_context("fork")) as process:
             cost = process.submit(epoch, site, name, decodes, is_cached, total_bytes).result()
         costs.setdefault((name, decodes, is_cached), []).append(cost)
-    write_report(costs, total_bytes)
+    if RESULT:
+        epochs = {"raw": {}, "decoded": {}}
+        for (name, decodes, _), rounds in costs.items():
+            epochs["decoded" if decodes else "raw"][name] = [cost._asdict() for cost in rounds]
+        save_result(epochs)
+    else:
+        write_report(costs, total_bytes)

@@ -15,12 +15,15 @@ import time
 import pytest
 from harness import data
 from harness.authority import Authority
-from harness.figures import bar_chart
+from harness.figures import RESULT, bar_chart, save_result, scale
 from harness.losses import until
 from harness.mount import Mount, needs_fuse
 from harness.node import ROOT, Node, binary, weir
 
-SMALL, SMALL_BYTES, LARGE, LARGE_BYTES, IMAGES, ROUNDS = 1000, 100_000, 2, 256 << 20, 300, 5
+SMALL, SMALL_BYTES, LARGE, LARGE_BYTES = scale(1000, page=300, trial=20), 100_000, 2, scale(256, page=64, trial=2) << 20
+IMAGES, ROUNDS, PEER_ROUNDS = 300, scale(5, page=3, trial=1), scale(2, page=3, trial=1)
+# From the seconds of a pass to microseconds for a small file, and to milliseconds for a GiB of large ones.
+UNITS = {"small": 1e6 / SMALL, "large": 1e3 * (1 << 30) / (LARGE * LARGE_BYTES)}
 KEY, SECRET = "WEIRFIGURES", "the secret of the figures"
 MODEL = "sentence-transformers/all-MiniLM-L6-v2"
 REPORT = ROOT / "perf/reports/mount"
@@ -81,14 +84,17 @@ class Meter:
 
 
 def make_files(base):
-    import huggingface_hub
-    import numpy
-    import PIL.Image
-
     for kind, size in [("small", SMALL_BYTES), ("large", LARGE_BYTES)]:
         (base / kind).mkdir(parents=True)
         for name in SETS[kind]:
             (base / kind / name).write_bytes(data.content(kind, size))
+
+
+def make_images_and_model(base):
+    import huggingface_hub
+    import numpy
+    import PIL.Image
+
     # Enlarged noise gives a JPEG with the size of one from ImageNet.
     noise, image = numpy.random.default_rng(1).integers(0, 256, (120, 160, 3), dtype="uint8"), io.BytesIO()
     PIL.Image.fromarray(noise).resize((500, 375)).save(image, "JPEG", quality=90)
@@ -140,7 +146,7 @@ def write_report(seconds):
     def cost(case, each):
         return statistics.median(seconds[case]) * each
 
-    micros, millis = 1e6 / SMALL, 1e3 * (1 << 30) / (LARGE * LARGE_BYTES)
+    micros, millis = UNITS.values()
     peers = [peer for peer in PEERS if f"{peer} small 1" in seconds]
     mounts = {"local": "Weir, passed through", "http": "Weir, HTTP", "https": "Weir, HTTPS"} | {peer: peer for peer in peers}
     plain = {"files": "plain files", "http get": "GET, HTTP", "https get": "GET, HTTPS"}
@@ -192,13 +198,16 @@ The peers run in the first two of {ROUNDS} rounds. The tables have medians, and 
 def test_reads_through_a_mount(tmp_path, monkeypatch):
     files, socket = tmp_path / "files", tmp_path / "socket"
     make_files(files)
+    if not RESULT:
+        make_images_and_model(files)
     authority = Authority(tmp_path)
     for name, value in {"AIS_CLIENT_CA": authority / "ca.pem", "WEIR_TOKEN": "", "OMP_NUM_THREADS": 1, "TQDM_DISABLE": 1}.items():
         monkeypatch.setenv(name, str(value))
     key = {"WEIR_TOKEN": "", "AWS_ACCESS_KEY_ID": KEY, "AWS_SECRET_ACCESS_KEY": SECRET}
     with contextlib.ExitStack() as undo:
         nodes = {"http": start_node(undo, tmp_path / "http", files, mount_socket=socket)}
-        nodes["https"] = start_node(undo, tmp_path / "https", files, authority=authority)
+        if not RESULT:
+            nodes["https"] = start_node(undo, tmp_path / "https", files, authority=authority)
         tokens = {scheme: node.token() for scheme, node in nodes.items()}
         command = [sys.executable, pathlib.Path(__file__).with_name("mount_reader.py")]
         meter = Meter(undo.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)))
@@ -215,12 +224,16 @@ def test_reads_through_a_mount(tmp_path, monkeypatch):
             with Mount("ais://data", tmp_path / "mount", "--endpoint", node.url, "--socket", socket, environment=key) as mount:
                 pids = [node.pid, *mount.processes()]
                 meter.epochs("local", mount.dir, pids)
-                for way, part in [("mmap", "large"), ("images", "images"), ("model", "model")]:
+                for way, part in [] if RESULT else [("mmap", "large"), ("images", "images"), ("model", "model")]:
                     for name, base, others in [("files", files, []), ("local", mount.dir, pids)]:
                         for case in ["warm", f"{name} {way}"]:
                             meter.measure(case, way, base / part, SETS["large"], others)
-            for name in (name for name in PEERS if round_ < 2 and shutil.which(name.split(",")[0])):
+            for name in (name for name in PEERS if round_ < PEER_ROUNDS and shutil.which(name.split(",")[0])):
                 with peer_mount(name, tmp_path, node) as (place, pid):
                     meter.epochs(name, place, [node.pid, pid])
     del meter.seconds["warm"]
-    write_report(meter.seconds)
+    if RESULT:
+        save_result({case: [each * UNITS["small" if "small" in case else "large"] for each in rounds]
+                     for case, rounds in meter.seconds.items()})
+    else:
+        write_report(meter.seconds)

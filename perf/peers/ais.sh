@@ -22,6 +22,8 @@ configure() { # role, port
   PORT=$2 PORT_INTRA_CONTROL=$(($2 + 1000)) PORT_INTRA_DATA=$(($2 + 1100))
   AIS_FS_PATHS="" TEST_FSPATH_COUNT=1 TEST_FSPATH_ROOT=$d/
   set +u; source "$AIS_SOURCE/deploy/dev/local/aisnode_config.sh"; set -u
+  # The gateway waits a fifth of this time for further targets. AIS accepts no less.
+  sed -i -E 's/("startup_time": *)"[^"]*"/\1"30s"/' "$AIS_CONF_FILE"
 }
 configure proxy 51080
 configure target 51081

@@ -1,8 +1,8 @@
 #!/bin/bash
 # MinIO in the foreground, for `weir-perf peers --peer`: on the measured disk, one drive for each node.
-# MINIO is the binary. The access key is the peer's `key=`.
+# MINIO is the binary, unless it is on the PATH. The access key is the peer's `key=`.
 set -eu
-: "${RIG_DISK:?}" "${RIG_RUN:?}" "${RIG_KEY:?the option key=ID:SECRET of the peer}" "${MINIO:?the minio binary}"
+: "${RIG_DISK:?}" "${RIG_RUN:?}" "${RIG_KEY:?the option key=ID:SECRET of the peer}" "${MINIO:=minio}"
 export MINIO_ROOT_USER=${RIG_KEY%%:*} MINIO_ROOT_PASSWORD=${RIG_KEY#*:} MINIO_UPDATE=off MINIO_BROWSER=off HOME=$RIG_RUN
 address=${RIG_URL#*//}
 host=${address%:*} port=${address##*:}

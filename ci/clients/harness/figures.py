@@ -1,7 +1,26 @@
 """Helpers of the files that print figures."""
 
+import json
+import os
+import pathlib
 import statistics
 import time
+
+from .data import SHORT
+
+# Set by `python perf/page`. A benchmark then runs only the cases of that page, and saves them here in place of its report.
+RESULT = os.environ.get("WEIR_RESULT")
+
+
+def scale(full: int, *, page: int | None = None, trial: int) -> int:
+    """A count or size for this form of the benchmark."""
+    return full if not RESULT else trial if SHORT else page or full
+
+
+def save_result(result: object) -> None:
+    print(text := json.dumps(result))
+    if RESULT:
+        pathlib.Path(RESULT).write_text(text)
 
 
 def say(what, values):

@@ -1,0 +1,67 @@
+"""The benchmarks with real clients, with their aims and tables."""
+
+from statistics import median
+
+from benchmark import Benchmark, Figure, at_most, number, ratios, spread, table, winner
+
+# The values of all rounds, by case.
+Cases = dict[str, list[float]]
+
+PASSTHROUGH_TO_PEER_MAX = 0.1
+MOUNT_PEERS = ["s3fs", "s3fs, cached", "rclone", "rclone, cached"]
+
+
+def origin(works: dict[str, Cases]) -> Figure:
+    lines, bars = [], []
+    for work, cases in works.items():
+        alone, own = median(cases["origin"]), median(cases["weir"])
+        first = spread(cases["cold"]) if "cold" in cases else ""
+        lines.append([work, number(alone), first, spread(cases["weir"]), number(alone / own), winner(own, {"the origin": alone})])
+        bars += [(f"{work}: {name}", cases["bytes"][0] / seconds / 1e6) for name, seconds in [("origin alone", alone), ("Weir", own)]]
+    head = ["work", "origin alone, s", "cold cache, s", "Weir, s", "speedup", "result"]
+    return Figure(table(head, lines), "MB/s that the client gets", bars)
+
+
+def loaders(epochs: dict[str, dict[str, list[dict[str, float]]]]) -> Figure:
+    def costs(form: str, name: str, party: str) -> list[float]:
+        return [cost[party] for cost in epochs[form][name]]
+
+    def rate(form: str, name: str) -> str:
+        return number(1e6 / median(costs(form, name, "wall"))) if name in epochs[form] else ""
+
+    client = {name: median(costs("raw", name, "client")) for name in epochs["raw"]}
+    peers = {name: cost for name, cost in client.items() if "Weir" not in name and name != "local files"}
+    lines = [[name, spread(costs("raw", name, "client")), winner(cost, peers) if "Weir" in name else "", rate("raw", name),
+              rate("decoded", name)] for name, cost in client.items()]
+    share = median(ratios(costs("raw", "Weir, objects", "client"), costs("raw", "s3torchconnector", "client")))
+    return Figure(table(["loader", "client CPU, µs per sample", "among remote loaders", "samples/s", "with JPEG decoding"], lines),
+                  "Client CPU time per sample in µs (less is better)", list(client.items()),
+                  f"Weir's dataset takes {number(share)} times the client CPU time of s3torchconnector, before decoding.")
+
+
+def mount(costs: Cases) -> Figure:
+    """Small files are in microseconds each, and large ones in milliseconds per GiB."""
+    cases = ["small 1", "small 2", "large 1", "large 2"]
+    ways = {"local": "Weir, passthrough", "http": "Weir, network"} | {peer: peer.replace(", cached", " with cache") for peer in MOUNT_PEERS}
+
+    def cell(way: str, case: str) -> str:
+        cost = median(costs[f"{way} {case}"])
+        least, best = min((median(costs[f"{peer} {case}"]), ways[peer]) for peer in MOUNT_PEERS)
+        return number(cost) + (f" ({winner(cost, {best: least})})" if way not in MOUNT_PEERS and least < cost else "")
+
+    lines = [["local files", *(number(median(costs[f"files {case.split()[0]}"])) for case in cases)]]
+    lines += [[name, *(cell(way, case) for case in cases)] for way, name in ways.items()]
+    bars = [(name, median(costs[f"{way} small 2"])) for way, name in ways.items()]
+    share = median(costs["local small 2"]) / min(median(costs[f"{peer} small 2"]) for peer in MOUNT_PEERS)
+    text = table(["mount", "100 KB, µs per file", "second epoch", "large, ms/GiB", "second epoch"], lines)
+    text += (f"\n\nA second epoch of small files by passthrough costs {number(share)} times the best peer's "
+             f"(aim {at_most(PASSTHROUGH_TO_PEER_MAX, share)}).")
+    return Figure(text, "CPU time per small file in the second epoch, in µs (less is better)", bars)
+
+
+BENCHMARKS = [
+    Benchmark("origin", "pytest perf/figures/origin_figures.py", origin, ["torch", "obstore", "runai-model-streamer", "s3torchconnector"]),
+    Benchmark("loaders", "pytest perf/figures/loader_figures.py", loaders,
+              ["weir", "torch", "pillow", "aistore", "s3torchconnector", "webdataset", "litdata"]),
+    Benchmark("mount", "pytest perf/figures/mount_figures.py", mount, ["s3fs", "rclone"]),
+]
