@@ -14,7 +14,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [advisories, simulation, rust, builds, reactor, fallback, aarch64, clients, crash, chaos, fuzz, upgrades, rigs, machine]
+        part: [advisories, simulation, rust, builds, reactor, fallback, aarch64, clients, crash, chaos, fuzz, upgrades, soak, rigs, machine]
     uses: ./.github/workflows/run.yml
     with:
       arguments: night ${{ matrix.part }}

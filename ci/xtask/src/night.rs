@@ -4,11 +4,12 @@ use std::time::{Duration, SystemTime};
 
 use crate::schedule::Run;
 use crate::scratch::Scratch;
-use crate::steps::{Steps, cargo, root, say};
+use crate::steps::{Build, Steps, cargo, program, root, say, target};
 use crate::tidy::Members;
 use crate::tiers::Tier;
 use crate::{
-    aarch64, browser, chaos, clients, crash, flags, fuzz, linters, machine, models, programs, rigs, upgrade,
+    aarch64, browser, chaos, clients, crash, flags, fuzz, linters, machine, models, programs, python, rigs,
+    upgrade,
 };
 
 /// New seeds for each random story of the simulation.
@@ -30,7 +31,7 @@ const GRAY_FAILURES: &str = "--protection replicas --kinds hang,full,slow,one-wa
 type Part = fn(&mut Steps, u64);
 
 /// The parts. Each can run without the others, and `.github/workflows/night.yml` gives each a job.
-const PARTS: [(&str, Part); 14] = [
+const PARTS: [(&str, Part); 15] = [
     ("advisories", |steps, _| linters::advisories(steps)),
     ("simulation", |steps, seed| models::simulate(steps, SIMULATION_SEEDS, seed, None)),
     ("rust", rust),
@@ -43,6 +44,7 @@ const PARTS: [(&str, Part); 14] = [
     ("chaos", faults),
     ("fuzz", |steps, _| fuzz::run(steps, &[], FUZZ_SECONDS)),
     ("upgrades", upgrades),
+    ("soak", soak),
     ("rigs", real_platforms),
     ("machine", |steps, _| machine::run(steps, &[])),
 ];
@@ -139,6 +141,18 @@ fn faults(steps: &mut Steps, seed: u64) {
         let arguments = manner.split(' ').chain(["--seed", &seed]).map(String::from);
         chaos::run(steps, &format!("tools/chaos: {manner}"), &Vec::from_iter(arguments), 1, 0);
     }
+}
+
+/// Runs outside the scheduler, which would hold back an hour's output. The logs stay in `target/soak`.
+fn soak(steps: &mut Steps, seed: u64) {
+    programs::build(steps);
+    clients::build(steps);
+    let Some(pytest) = clients::usual_pytest(steps) else { return };
+    let mut command = program(pytest, &["ci/clients/soak_self_test.py", "ci/clients/soak.py", "-s"]);
+    command.args(["-o", "tmp_path_retention_policy=all", "--basetemp"]).arg(target().join("soak"));
+    command.env("WEIR_BIN", Build::asked().binary("weir")).env("PYTHONPATH", python::package());
+    command.env("WEIR_SHARDS", "2").env("WEIR_SOAK_SEED", seed.to_string());
+    steps.command("the soak test", command);
 }
 
 fn real_platforms(steps: &mut Steps, _seed: u64) {
