@@ -273,13 +273,26 @@ def process(work, *args, method='fork'):
     (worker := multiprocessing.get_context(method).Process(target=work, args=args)).start()
     worker.join()
     return worker.exitcode
-def pool(work, method='fork'):
-    with multiprocessing.get_context(method).Pool(1) as workers: workers.apply(work)
+def keep_in_thread(): concurrent.futures.ThreadPoolExecutor().submit(keep).result()
+def close_kept(): sys.kept.close()
+def close_after_message():
+    with opened(): multiprocessing.SimpleQueue().put(1)
+def lines():
+    with opened(): yield
+def abandon(): next(lines())
+def pool(work, method='fork', initializer=None):
+    with multiprocessing.get_context(method).Pool(1, initializer) as workers: workers.apply(work)
+def executor(*tasks, method='fork', initializer=None):
+    with concurrent.futures.ProcessPoolExecutor(1, multiprocessing.get_context(method), initializer) as workers:
+        for task in tasks: workers.submit(task).result()
 if __name__ == '__main__': """
 LOSING = ["sys.exit(process(keep))", "sys.exit(process(drop, method='forkserver'))", "pool(drop)", "keep(); os._exit(0)",
-          "concurrent.futures.ProcessPoolExecutor(1).submit(drop).result()", "import weir; pool(keep)", "import weir; pool(keep, 'spawn')",
-          "import weir; process(pool, keep)"]
-CLOSING = ["import weir; pool(close)", "import weir; sys.exit(process(close_later))", "pool(keep); close()",
+          "executor(drop)", "import weir; pool(keep)", "import weir; pool(keep, 'spawn')", "import weir; process(pool, keep)",
+          "import weir; process(pool, keep, method='spawn')", "pool(keep)", "pool(int, 'spawn', keep)", "pool(int, initializer=drop)",
+          "pool(keep_in_thread)", "executor(keep, method='spawn')", "executor(int, initializer=keep)", "pool(abandon)"]
+CLOSING = ["import weir; pool(close)", "import weir; sys.exit(process(close_later))", "import weir; pool(keep); close()",
+           "pool(close_after_message)", "executor(close_kept, close, initializer=keep)",
+           "import weir; executor(keep, close_kept)", "import weir; executor(keep, close_kept, method='spawn')",
            "atexit.register(lambda: sys.kept.close()); keep(); sys.exit(process(int))"]
 
 

@@ -120,3 +120,27 @@ stream.write(b'half')
 1 / 0"""
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True)
     assert done.returncode == 1 and "ZeroDivisionError" in done.stderr and not fs.exists(f"{ROOT}/half.gz")
+
+
+POOLS = """
+import fsspec, sys
+def keep(_): sys.kept = fsspec.filesystem('weir').open(sys.argv[1], 'w')
+def close(_): keep(_); sys.kept.close()
+if __name__ == '__main__':
+    for work in close, keep:
+        print(work.__name__, flush=True)
+        """
+LOADER = "import torch; list(torch.utils.data.DataLoader([0], num_workers=1, {}))"
+
+
+@pytest.mark.parametrize("code", [
+    "import joblib; joblib.Parallel(2)([joblib.delayed(work)(0)])",
+    "import multiprocess; pool = multiprocess.Pool(1); pool.map(work, [0]); pool.terminate()",
+    LOADER.format("worker_init_fn=work"),
+    pytest.param(LOADER.format("collate_fn=work, multiprocessing_context='spawn'"), marks=pytest.mark.big),
+])
+def test_a_task_that_leaves_its_file_open_fails(fs, tmp_path, code):
+    (program := tmp_path / "program.py").write_text(POOLS + code)
+    done = subprocess.run([sys.executable, program, url := f"{ROOT}/{tmp_path.name}"], capture_output=True, text=True, timeout=240)
+    assert (done.returncode, done.stdout.split()) == (1, ["close", "keep"]) and "close it in the task" in done.stderr, done.stderr
+    assert fs.exists(url)

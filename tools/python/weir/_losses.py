@@ -1,15 +1,17 @@
 """Fails a program that never closes a file, although a finalizer cannot raise and pools ignore how their workers end.
 
-| the file is        | report                                                                    |
-|--------------------|---------------------------------------------------------------------------|
-| dropped            | the next `open` for writing raises, and in a worker also the running call |
-| dropped, or open   | its process exits with status 1                                           |
-| either in a worker | a note outlives the worker, and the parent exits with status 1            |
+| the file is            | report                                                                    |
+|------------------------|---------------------------------------------------------------------------|
+| dropped                | the next `open` for writing raises, and in a worker also the running task |
+| dropped, or open       | its process exits with status 1                                           |
+| either in a worker     | a note outlives the worker, and the main process exits with status 1      |
+| open after a pool task | the task fails, unless the main process is known to read the notes        |
 """
 
 import atexit
 import contextlib
 import ctypes
+import errno
 import functools
 import hashlib
 import multiprocessing.util
@@ -18,10 +20,14 @@ import sys
 import traceback
 from pathlib import Path
 from types import FrameType
-from typing import NoReturn
+from typing import Any, NoReturn
+
+from weir import _pools
 
 # multiprocessing keeps its locks here too. A note is a symbolic link to a URI.
 _NOTES = Path("/dev/shm")
+# The key under which workers inherit the ID of a main process that has imported this package.
+_READER = "weir_note_reader"
 
 # The latest loss, until an `open` raises it.
 unraised: list[OSError] = []
@@ -37,7 +43,9 @@ class Watch:
 
     def __init__(self, uri: str) -> None:
         self.uri, self._note, self._workers_note = uri, _tell_parent(uri), _note_path(os.getpid(), uri)
-        self._calls = {(frame.f_code, frame.f_lasti) for frame in _stack()} if self._note else set()
+        self.must_end_with_task = not (self._note and _READER in _inherited())
+        is_guarded = _pools.guard(_task_error)
+        self._calls = {(frame.f_code, frame.f_lasti) for frame in _stack()} if self._note and not is_guarded else set()
         _unclosed.add(self)
         _guard_os_exit()
 
@@ -50,13 +58,35 @@ class Watch:
 
     def lose(self, error: OSError) -> NoReturn:
         """For the file's finalizer. Python prints the error, whatever the warning filters are."""
-        unraised[:] = [error]
+        unraised[:], self.must_end_with_task = [error], False
         if sys.is_finalizing():
             _fail_at_exit()
         elif caller := next((frame for frame in _stack() if (frame.f_code, frame.f_lasti) in self._calls), None):
-            # Only a failed task reaches a parent that has not imported this package.
+            # In a pool without a guard, only this fails the task.
             _raise_on_return(caller, error)
         raise error
+
+
+def _task_error() -> OSError | None:
+    if unraised:
+        return unraised.pop()
+    for watch in _unclosed.copy():
+        if watch.must_end_with_task:
+            remedy = "close it in the task that opens it"
+            if multiprocessing.parent_process() and _READER not in _inherited():
+                remedy += ", or `import weir` in the main program before the pool starts, and close it before the worker ends"
+            return OSError(errno.ECANCELED, f"a task ended with an open file, which is lost if it is never closed: {remedy}", watch.uri)
+    return None
+
+
+def _inherited() -> Any:
+    """Workers get a copy of this dict with every start method. The environment would miss a fork server, and reach other programs."""
+    return vars(multiprocessing.current_process())["_config"]
+
+
+def _become_reader() -> None:
+    if not multiprocessing.parent_process():
+        _inherited()[_READER] = os.getpid()
 
 
 def _stack() -> list[FrameType]:
@@ -94,10 +124,10 @@ def _note_path(pid: int | None, uri: str) -> Path:
 def _tell_parent(uri: str) -> Path | None:
     if not (parent := multiprocessing.parent_process()):
         return None
-    note = _note_path(parent.pid, uri)
+    note = _note_path(_inherited().get(_READER, parent.pid), uri)
     with contextlib.suppress(OSError):
         note.symlink_to(uri)
-    return note
+    return note if os.path.islink(note) else None
 
 
 def _report() -> bool:
@@ -139,7 +169,9 @@ class _AfterAtexit:
             _fail_at_exit()
 
 
+_become_reader()
 atexit.register(id, _AfterAtexit())
+os.register_at_fork(after_in_child=_become_reader)
 os.register_at_fork(after_in_child=_unclosed.clear)
 os.register_at_fork(after_in_child=unraised.clear)
 multiprocessing.util.register_after_fork(Watch, lambda _: _guard_os_exit())

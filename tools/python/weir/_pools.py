@@ -1,0 +1,72 @@
+"""Fails the tasks of a pool's worker, because their results are all that a pool reads of it.
+
+No pool has a hook for the end of a task, so a guard wraps the queue to which the worker's loop sends the results.
+"""
+
+import functools
+import importlib
+import sys
+import threading
+import traceback
+from collections.abc import Callable
+from types import FrameType, SimpleNamespace
+from typing import Any
+
+Check = Callable[[], OSError | None]
+
+
+def guard(check: Check) -> bool:
+    """Replaces each later successful result with the error of `check`, if it has one. Returns False outside a known pool."""
+    for frame, _ in traceback.walk_stack(sys._current_frames().get(threading.main_thread().ident or 0)):
+        if install := _LOOPS.get(f"{frame.f_globals.get('__name__')}.{frame.f_code.co_name}"):
+            install(frame, check)
+            return True
+    return False
+
+
+@functools.cache
+def _guard_pool(loop: FrameType, check: Check) -> None:
+    """This loop has bound its queue's `put` already, so the guard wraps the pickler that `put` calls."""
+    queues = vars(importlib.import_module(loop.f_globals["__package__"] + ".queues"))
+    pickler = queues["_ForkingPickler"]
+
+    def dumps(message: Any, *arguments: Any) -> Any:
+        if sys._getframe(1).f_back is loop:
+            job, number, (has_succeeded, _) = message
+            if has_succeeded and (error := check()):
+                message = job, number, (False, error)
+        return pickler.dumps(message, *arguments)
+
+    queues["_ForkingPickler"] = SimpleNamespace(dumps=dumps, loads=pickler.loads)
+
+
+@functools.cache
+def _guard_executor(loop: FrameType, check: Check) -> None:
+    def put(message: Any) -> None:
+        if hasattr(message, "work_id") and message.exception is None and (error := check()):
+            message.result, message.exception = None, error
+        send(message)
+
+    queue = loop.f_locals["result_queue"]
+    send, queue.put = queue.put, put
+
+
+@functools.cache
+def _guard_loader(loop: FrameType, check: Check) -> None:
+    def put(message: tuple[object, object]) -> None:
+        number, batch = message
+        if isinstance(number, int) and not isinstance(batch, failure) and (error := check()):
+            batch = failure((type(error), error, None), "in a DataLoader worker")
+        send((number, batch))
+
+    queue, failure = loop.f_locals["data_queue"], loop.f_globals["ExceptionWrapper"]
+    send, queue.put = queue.put, put
+
+
+_LOOPS = {
+    "multiprocessing.pool.worker": _guard_pool,
+    "multiprocess.pool.worker": _guard_pool,
+    "concurrent.futures.process._process_worker": _guard_executor,
+    "joblib.externals.loky.process_executor._process_worker": _guard_executor,
+    "torch.utils.data._utils.worker._worker_loop": _guard_loader,
+}
