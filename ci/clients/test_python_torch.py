@@ -231,6 +231,23 @@ def test_an_error_does_not_pass_for_the_end_of_an_epoch(client, bucket):
             list(samples)
 
 
+def test_a_loop_that_skips_errors_gets_no_short_epoch(client, bucket):
+    failures = [OSError("once")]
+
+    def collate(keys):
+        if keys == ["001"] and failures:
+            raise failures.pop()
+        return keys
+
+    batches = iter(loader := DataLoader(filled(client, bucket, False, KEYS[:3]), collate_fn=collate))
+    next(batches)
+    for error in OSError, RuntimeError:
+        with pytest.raises(error, match="once"):
+            next(batches)
+    loader.load_state_dict(loader.state_dict())
+    assert consume([loader]) == KEYS[1:3]
+
+
 def test_a_changed_dataset_fails_loudly(client, bucket, tmp_path):
     loader = DataLoader(filled(client, bucket, False, KEYS[:6]), 2, num_workers=1)
     Dataset(bucket, client=client, index_dir=tmp_path)

@@ -254,7 +254,7 @@ class DataLoader(torch.utils.data.DataLoader[Any]):
         plan = self._plan(self._start)
         self._check(plan)
         self._seek(self._epoch, self._start)
-        return self._run(plan, self._pass)
+        return _Pass(self._run(plan, self._pass))
 
     def _run(self, plan: _Plan, this_pass: object) -> Iterator[Any]:
         schedule, count, received = Schedule(*plan), _batch_count(plan), 0
@@ -292,6 +292,24 @@ class DataLoader(torch.utils.data.DataLoader[Any]):
                 f"{len(range(*plan.positions))} samples in batches of {plan.batch_size} leave some of {plan.ranks} ranks without a last "
                 "batch, which would hang DDP. Pass drop_last=True, or uneven=True if the loop allows that"
             )
+
+
+class _Pass(Iterator[Any]):
+    """A generator ends at its first error. A loop that skips bad batches would take that for the end of the epoch."""
+
+    def __init__(self, batches: Iterator[Any]) -> None:
+        self._batches, self._failure = batches, ""
+
+    def __next__(self) -> Any:
+        if self._failure:
+            raise RuntimeError(f"this pass has failed with {self._failure}. To retry its batch, load the state_dict() and begin a new pass")
+        try:
+            return next(self._batches)
+        except StopIteration:
+            raise
+        except BaseException as error:
+            self._failure = repr(error)
+            raise
 
 
 class _Peers:
