@@ -1,122 +1,120 @@
-//! A target without a lease looks for evidence that it has not been removed by force, because others would then write
-//! its keys (decision 104).
+//! Carries out [the rules of membership](weir_cluster::membership): a target without a lease collects votes, and a forced
+//! removal waits until the target can have too few.
 
-use std::io::ErrorKind;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures_util::future::{join, join_all};
+use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use serde::{Deserialize, Serialize};
-use tokio::net::TcpStream;
-use weir_agreement::runtime;
+use weir_agreement::{ControlError, PeerCall, Refused, runtime};
 use weir_ais::What;
-use weir_cluster::{ClusterView, Node, NodeId, hrw};
+use weir_cluster::membership::{Committee, WITH_MAJORITY};
+use weir_cluster::{ClusterView, JobId, NodeAction, NodeId, PROMISE_TERM};
+use weir_jobs::{Core, Links, node_actions};
 
 use crate::core::ControlCore;
 use crate::page;
 
-/// The interval of the questions, and how long a node may take to answer.
+/// The interval of the requests for votes, and how long a member may take to answer.
 const ROUND: Duration = Duration::from_secs(1);
-/// How long its kernel may take after that. The evidence outlasts two rounds that wait for a silent host.
-const CONNECT_MAX: Duration = Duration::from_millis(300);
 /// How often a target looks whether its lease has ended. Reads wait meanwhile.
 const LOOK: Duration = Duration::from_millis(250);
-/// The other targets that stand for all. Each round asks the same ones, so the verdict does not flap.
-const TARGETS_MAX: usize = 8;
-/// The gateways that a round asks too.
-const GATEWAYS_MAX: usize = 2;
+/// How long a member may take to confirm that it knows of a removal.
+const CONFIRM_MAX: Duration = Duration::from_secs(5);
+/// Added to a removal's wait: 5 s of silence before the offline mark, the last lease, the last votes, and 1 s of clock drift.
+const MARGIN: Duration = Duration::from_secs(12);
 
-/// The body of a status request that asks whether its sender may have been removed. The response is a boolean. A node of
-/// release 0.4.0 sends its status instead.
+/// The body of a status request that asks for a vote. The response is a boolean. A node of release 0.4.0 sends its status
+/// instead, and so gives no vote.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct RemovalQuery {
     target: NodeId,
-    map_version: u64,
 }
 
 impl RemovalQuery {
-    /// Whether the target has been removed, or a quorum could remove it at any moment.
-    pub(crate) fn answer(&self, core: &ControlCore, view: &ClusterView) -> bool {
-        match view.smap.targets.get(&self.target) {
-            Some(target) => !target.is_here() && core.raft.lease().holds(Instant::now()),
-            None => view.smap.version > self.map_version,
-        }
+    /// Whether the target's removal may have begun. Before its first lease, this process may know less than the previous one.
+    pub(crate) fn answer(&self, core: &ControlCore) -> bool {
+        core.raft.lease().over_for(Instant::now()).is_none()
+            || !core.view().is_ok_and(|view| view.may_vote_for(&self.target))
     }
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Finding {
-    /// The node knows of no removal, or its process is dead or frozen.
-    Clear,
-    Removed,
-    /// It may be going on without this target.
-    Unknown,
-}
-
-/// Renews [the evidence](ClusterView::note_membership) while this target has no lease.
+/// Renews [the proof](ClusterView::note_membership) while this target has no lease. A process that has never had one gets
+/// no proof, because it cannot tell how long the target has been offline.
 pub(crate) async fn confirm_forever(core: Arc<ControlCore>) {
-    while let Ok(view) = core.view() {
-        let (Some(target), asked) = (view.me.target.clone(), Instant::now()) else { return };
-        if core.raft.lease().holds(asked) {
+    loop {
+        let asked = Instant::now();
+        let stale = core.raft.lease().over_for(asked).filter(|stale| !stale.is_zero());
+        let Ok(view) = core.view() else { return };
+        let Some(target) = view.me.target.clone() else { return };
+        let Some((stale, committee)) = stale.and_then(|stale| Some((stale, view.committee(&target)?))) else {
             runtime::sleep(LOOK).await;
             continue;
-        }
-        let query = RemovalQuery { target, map_version: view.smap.version };
-        let (targets, gateways) = join(
-            join_all(
-                sample(&view, view.smap.targets.values(), TARGETS_MAX).map(|node| ask(&core, node, &query)),
-            ),
-            join_all(
-                sample(&view, view.smap.gateways.values(), GATEWAYS_MAX).map(|node| ask(&core, node, &query)),
-            ),
-        )
-        .await;
-        if is_member(&targets, &gateways) {
-            view.note_membership(asked);
+        };
+        let body = serde_json::to_vec(&RemovalQuery { target }).unwrap_or_default();
+        let mut answers =
+            FuturesUnordered::from_iter(committee.others.iter().map(|id| gets_vote(&core, &view, id, &body)));
+        let mut votes = 0;
+        loop {
+            if stale < committee.allows(votes) {
+                view.note_membership(asked);
+            }
+            let Some(is_vote) = answers.next().await else { break };
+            votes += usize::from(is_vote);
         }
         runtime::sleep(ROUND.saturating_sub(asked.elapsed())).await;
     }
 }
 
-/// Whether no node objects, and this target is on the side of most targets, counting itself.
-fn is_member(targets: &[Finding], gateways: &[Finding]) -> bool {
-    let clear = targets.iter().filter(|finding| **finding == Finding::Clear).count();
-    2 * clear >= targets.len() && targets.iter().chain(gateways).all(|finding| *finding != Finding::Removed)
+async fn gets_vote(core: &ControlCore, view: &ClusterView, member: &NodeId, query: &[u8]) -> bool {
+    let answer = page::ask(core, &view.smap.targets[member], What::NodeStatus, query);
+    matches!(runtime::timeout(ROUND, answer).await, Ok(Some(false)))
 }
 
-fn sample<'v>(
-    view: &ClusterView,
-    nodes: impl Iterator<Item = &'v Node>,
-    count: usize,
-) -> std::vec::IntoIter<&'v Node> {
-    let others = nodes.filter(|node| node.is_here() && !node.is_cache() && !view.me.is(node));
-    let own = view.me.target.as_ref().map_or(0, NodeId::digest);
-    hrw::pick_many(others.map(|node| (node.id.digest(), node)), own, count).into_iter()
+/// Carries out an action on nodes. A forced removal takes effect only once the target has stopped serving.
+pub(crate) async fn act(core: &Arc<Core>, action: &NodeAction) -> Result<Option<JobId>, ControlError> {
+    node_actions::act_with_fence(core, action, |target| fence(core, target)).await
 }
 
-async fn ask(core: &ControlCore, node: &Node, query: &RemovalQuery) -> Finding {
-    let body = serde_json::to_vec(query).unwrap_or_default();
-    let is_silent = match runtime::timeout(ROUND, page::ask(core, node, What::NodeStatus, &body)).await {
-        Ok(Some(serde_json::Value::Bool(true))) => return Finding::Removed,
-        Ok(Some(_)) => return Finding::Clear,
-        failed => failed.is_err(),
+/// Waits until the members that this process cannot reach are too few for the target. Fails if that takes too long for a request.
+async fn fence(core: &Core, target: NodeId) -> Result<(), ControlError> {
+    let view = core.view()?;
+    let committees = view.possible_committees(&target);
+    let members = BTreeSet::from_iter(committees.iter().flat_map(|one| one.others.iter().copied()));
+    let confirmed = join_all(members.into_iter().map(|id| has_applied(core, &view, id))).await;
+    let allowed = |one: &Committee<'_>| {
+        one.allows(one.others.iter().filter(|id| !confirmed.contains(&Some(**id))).count())
     };
-    match runtime::timeout(CONNECT_MAX, TcpStream::connect(node.intra_control.authority())).await {
-        Ok(Ok(_)) if is_silent => Finding::Clear,
-        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Finding::Clear,
-        _ => Finding::Unknown,
+    let left = match committees.iter().map(allowed).max() {
+        None => return Ok(()),
+        Some(Duration::ZERO) => Duration::ZERO,
+        Some(allowed) => (allowed + MARGIN).saturating_sub(silent_for(core, &target)),
+    };
+    if left > WITH_MAJORITY + MARGIN {
+        return Err(Refused::Invalid(format!(
+            "{target} may still serve its objects together with the other offline targets: bring a quarter of the \
+             targets back, or retry in {} min",
+            left.as_secs().div_ceil(60)
+        ))
+        .into());
     }
+    // The members have voted until they learned of the removal.
+    runtime::sleep(if view.may_vote_for(&target) { left } else { left.max(PROMISE_TERM) }).await;
+    Ok(())
 }
 
-#[cfg(test)]
-mod tests {
-    use super::Finding::{Clear, Removed, Unknown};
-    use super::is_member;
+/// Returns the member if it has this view, or a later one.
+async fn has_applied<'m>(core: &Core, view: &ClusterView, member: &'m NodeId) -> Option<&'m NodeId> {
+    let node = view.smap.targets.get(member).filter(|node| node.is_here())?;
+    let call = PeerCall::Applied { index: view.index };
+    (view.me.is(node) || Links::deliver(&core.raft, node, &call, CONFIRM_MAX).await).then_some(member)
+}
 
-    #[test]
-    fn a_target_needs_most_targets_and_no_objection() {
-        assert!(is_member(&[], &[Unknown]) && is_member(&[Clear, Unknown], &[Unknown; 2]));
-        assert!(!is_member(&[Unknown], &[Clear]) && !is_member(&[Clear, Unknown, Unknown], &[]));
-        assert!(!is_member(&[Clear, Clear, Removed], &[]) && !is_member(&[Clear], &[Removed]));
-    }
+/// For how long the target has been silent. Without a lease, this process may have missed its return.
+fn silent_for(core: &Core, target: &NodeId) -> Duration {
+    let since_ns = core.raft.published().absences().since_ns(target).unwrap_or(u64::MAX);
+    let leased = core.raft.lease().resumed_at().map_or(Duration::MAX, runtime::since);
+    Duration::from_nanos(runtime::now_ns().saturating_sub(since_ns)).min(leased)
 }

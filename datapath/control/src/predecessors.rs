@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use weir_agreement::runtime;
 use weir_cluster::{ClusterView, Node, NodeAction, NodeActionKind, Role};
-use weir_jobs::{Core, node_actions};
+use weir_jobs::Core;
 
 /// Pause between two looks at the map.
 const LOOK: Duration = Duration::from_secs(1);
@@ -55,7 +55,7 @@ async fn remove(core: &Arc<Core>, node: &Node, why: &str) {
         rm_user_data: false,
         no_shutdown: true,
     };
-    match node_actions::act(core, &action).await {
+    match crate::membership::act(core, &action).await {
         Ok(_) => tracing::info!("{} {why}: removed from the cluster", node.id),
         Err(error) => tracing::debug!("{} stays in the cluster for now: {error}", node.id),
     }

@@ -23,11 +23,14 @@ pub struct PendingMoves {
     pub version: u64,
     /// Earlier sets of owners, oldest first. Each object is at its current owner, or at its owner according
     /// to one of these sets.
-    before: Vec<BTreeSet<NodeId>>,
+    pub(crate) before: Vec<BTreeSet<NodeId>>,
     /// Whether the earlier sets were dropped because there were too many. Any holder may then have any object.
-    anywhere: bool,
+    pub(crate) anywhere: bool,
     /// Targets that may hold objects of other owners.
     holders: BTreeSet<NodeId>,
+    /// The owners before the first change. `None` after a restore, or if that change was before the finalization.
+    #[serde(default, with = "weir_types::tagged::added")]
+    pub settled: Option<BTreeSet<NodeId>>,
 }
 
 impl PendingMoves {
@@ -49,7 +52,8 @@ impl PendingMoves {
             sets.clear();
             anywhere = true;
         }
-        (!targets.is_empty()).then_some(Self { version, before: sets, anywhere, holders: targets })
+        let settled = earlier.and_then(|m| m.settled.clone());
+        (!targets.is_empty()).then_some(Self { version, before: sets, anywhere, holders: targets, settled })
     }
 
     /// Removes a holder that has no foreign objects any more, or has left the map. Returns `None` if no

@@ -13,7 +13,7 @@ use weir_types::Bucket;
 use crate::{ClusterView, NodeId, hrw};
 
 /// How long a promise lasts. A new leader waits as long for old leases, so promises from its election delay no failover.
-const TERM: Duration = Duration::from_secs(3);
+pub const TERM: Duration = Duration::from_secs(3);
 
 /// The promises that this process has made and received.
 #[derive(Debug, Default)]
@@ -66,7 +66,7 @@ impl ClusterView {
         self.health.promises.received.extend(target, asked);
     }
 
-    /// Records that the nodes which this target asked at this time gave it no reason to fear a forced removal.
+    /// Records that this target has got enough [votes](crate::membership), for which it sent its requests at `asked`.
     pub fn note_membership(&self, asked: Instant) {
         self.me.target.iter().for_each(|me| self.health.promises.membership.extend(me, asked));
     }

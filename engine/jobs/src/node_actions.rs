@@ -21,9 +21,23 @@ const LOOK: Duration = Duration::from_millis(50);
 /// Carries out an action on several nodes, one after the other. After an error the remaining nodes are not
 /// changed. Returns the ID of the rebalance that the action causes, if any.
 pub async fn act(core: &Arc<Core>, action: &NodeAction) -> Result<Option<JobId>, ControlError> {
+    act_with_fence(core, action, |_| std::future::ready(Ok(()))).await
+}
+
+/// Like [`act`], for targets that serve reads without a lease. A forced removal waits for `fence` before its first change,
+/// so that a refusal leaves no trace, and again before other targets may write the node's keys.
+pub async fn act_with_fence<F: Future<Output = Result<(), ControlError>>>(
+    core: &Arc<Core>,
+    action: &NodeAction,
+    fence: impl Fn(NodeId) -> F,
+) -> Result<Option<JobId>, ControlError> {
     let before = moving_version(core)?;
     for id in &action.nodes {
-        act_on(core, action, id).await?;
+        let is_forced = action.kind == NodeActionKind::RemoveUnsafe;
+        if is_forced && core.view()?.smap.node(id).is_some_and(|node| !node.is_here()) {
+            fence(NodeId::new(id.as_str())?).await?;
+        }
+        act_on(core, action, id, &fence).await?;
     }
     let id = match moving_version(core)? {
         // The action did not change the owners. A rebalance that runs for another reason continues.
@@ -45,7 +59,12 @@ fn moving_version(core: &Core) -> Result<Option<u64>, ControlError> {
     Ok(core.view()?.moving.as_ref().map(|moving| moving.version))
 }
 
-async fn act_on(core: &Arc<Core>, action: &NodeAction, id: &str) -> Result<(), ControlError> {
+async fn act_on<F: Future<Output = Result<(), ControlError>>>(
+    core: &Arc<Core>,
+    action: &NodeAction,
+    id: &str,
+    fence: &impl Fn(NodeId) -> F,
+) -> Result<(), ControlError> {
     let view = core.view()?;
     let Some(node) = view.smap.node(id).cloned() else {
         return Err(Refused::NodeNotFound(NodeId::new(id)?).into());
@@ -70,6 +89,7 @@ async fn act_on(core: &Arc<Core>, action: &NodeAction, id: &str) -> Result<(), C
             // The node may have returned since the check. First take its names away, and wait until the node has
             // applied that change or has no lease. Only then may the other targets stop asking it for objects.
             flag(core, &node, NodeFlags::DECOMMISSION, NodeFlags::default()).await?;
+            fence(node.id.clone()).await?;
             propose(core, Command::RemoveNode { node: node.id }).await
         }
     }

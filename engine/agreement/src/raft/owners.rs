@@ -33,7 +33,10 @@ pub(super) fn settle(view: &mut ClusterView, before: &Arc<Smap>) {
     let holds = |node: &Node| node.is_here() || !injected(Bug::AwayHoldsNothing);
     let stays = |id: &&NodeId| view.smap.targets.get(*id).is_some_and(holds);
     let targets = before.targets.keys().filter(stays).cloned().collect();
-    let moving = PendingMoves::begin(view.moving.as_deref(), view.smap.version, owners(before), targets);
+    let mut moving = PendingMoves::begin(view.moving.as_deref(), view.smap.version, owners(before), targets);
+    if let Some(first) = moving.as_mut().filter(|_| view.moving.is_none() && view.is_finalized()) {
+        first.settled = Some(owners(before));
+    }
     view.moving = moving.map(Arc::new);
     let ended: Vec<JobId> = view
         .jobs

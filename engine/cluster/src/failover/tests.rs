@@ -105,6 +105,41 @@ fn an_owner_without_a_lease_allows_for_a_sync_that_has_ended() {
 }
 
 #[test]
+fn more_votes_let_a_target_serve_longer() {
+    let seconds = |targets| {
+        let view = view(targets, 1);
+        let committee = view.committee(&id(1)).unwrap();
+        Vec::from_iter((0..=committee.others.len()).map(|votes| committee.allows(votes).as_secs()))
+    };
+    assert_eq!([1, 2, 3, 4].map(seconds), [&[30][..], &[0, 3600], &[0, 30, 3600], &[0, 0, 30, 3600]]);
+    assert_eq!(seconds(1000), [&[0; 8][..], &[30; 4], &[3600; 4]].concat());
+    assert!(marked(&view(3, 1), &id(1), true).committee(&id(1)).is_none());
+}
+
+#[test]
+fn a_removal_outwaits_its_target_whichever_joins_that_has_missed() {
+    let owners = |targets| BTreeSet::from_iter((1..=targets).map(id));
+    for first in [1, 2, 3, 5, 20] {
+        let mut views = vec![view(first, 1)];
+        for targets in first..first + 2 * limits::OWNER_SETS_MAX {
+            let earlier = views.last().unwrap().moving.as_deref();
+            let mut moving =
+                crate::PendingMoves::begin(earlier, 1, owners(targets), owners(targets)).unwrap();
+            moving.settled.get_or_insert(owners(targets));
+            views.push(ClusterView { moving: Some(Arc::new(moving)), ..view(targets + 1, 1) });
+            let possible = views.last().unwrap().possible_committees(&id(1));
+            for cut_off in (1..=targets).map(owners) {
+                let allowed = |one: &crate::membership::Committee<'_>| {
+                    one.allows(one.others.iter().filter(|id| cut_off.contains(**id)).count())
+                };
+                let served = views.iter().map(|view| allowed(&view.committee(&id(1)).unwrap())).max();
+                assert!(served <= possible.iter().map(allowed).max(), "{first} {targets} {cut_off:?}");
+            }
+        }
+    }
+}
+
+#[test]
 fn only_silence_makes_a_target_unreachable() {
     use Evidence::{Answered, Connected, Progressed, Suspected};
     assert_eq!(verdict(&[], TICK), Some(15), "a blocked port");

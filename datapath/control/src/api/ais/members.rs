@@ -3,7 +3,6 @@
 use weir_agreement::PeerCall;
 use weir_ais::{AisError, NodeAction, NodeActionKind, Unsupported};
 use weir_cluster::{NodeId, Role};
-use weir_jobs::node_actions;
 
 use super::{Answer, error};
 use crate::ControlResponse;
@@ -22,7 +21,7 @@ pub(super) async fn act(core: &ControlCore, action: &NodeAction) -> Answer {
             return Err(Unsupported::new("remove", what).into());
         }
     }
-    let rebalance = node_actions::act(&core.jobs, action).await.map_err(error::of)?;
+    let rebalance = crate::membership::act(&core.jobs, action).await.map_err(error::of)?;
     let id = rebalance.map(|id| id.to_string()).unwrap_or_default();
     Ok(ControlResponse::new(200).body("text/plain; charset=utf-8", id))
 }

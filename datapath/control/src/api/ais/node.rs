@@ -47,7 +47,7 @@ pub(super) async fn about(core: &ControlCore, id: &NodeId, what: What, body: &[u
         What::NodeStatus => match serde_json::from_slice::<PromiseRequest>(body) {
             Ok(request) => json(&request.grant(core)),
             Err(_) => match serde_json::from_slice::<RemovalQuery>(body) {
-                Ok(query) => json(&query.answer(core, &view)),
+                Ok(query) => json(&query.answer(core)),
                 Err(_) => json(&status(core, &view, id).await?),
             },
         },
