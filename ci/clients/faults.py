@@ -283,12 +283,12 @@ class Host:
         return background(stutter)
 
     @contextlib.contextmanager
-    def dropping(self, match):
+    def dropping(self, match, verdict="drop"):
         """Drops the incoming packets that an nftables expression matches."""
         self._filters += 1
         table = f"ip fault{self._filters}"
         chain = f"add table {table}; add chain {table} in {{ type filter hook input priority 0; }}"
-        run(*self.enter, "nft", f"{chain}; add rule {table} in iifname eth0 {match} drop")
+        run(*self.enter, "nft", f"{chain}; add rule {table} in iifname eth0 {match} {verdict}")
         try:
             yield
         finally:

@@ -7,10 +7,23 @@ from faults import CONTROL, DATA, OUTSIDE, PUBLIC, site
 from harness.losses import until
 
 pytestmark = [pytest.mark.root, pytest.mark.big]
+REJECT = "reject with tcp reset"
+TARGET = {"role": "target"}
 
 
 def isolated(host):
     return host.dropping(f"ip saddr != {OUTSIDE}")
+
+
+@contextlib.contextmanager
+def partitioned(some, others, verdict):
+    """A firewall between two groups of hosts. If it resets connections, each takes the other's processes for dead."""
+    with contextlib.ExitStack() as rules:
+        for hosts, sources in (some, others), (others, some):
+            for host in hosts:
+                addresses = ", ".join(source.address for source in sources)
+                rules.enter_context(host.dropping(f"ip saddr {{ {addresses} }} tcp dport {PUBLIC}-{DATA}", verdict))
+        yield
 
 
 def probes(host):
@@ -24,8 +37,8 @@ def stored(owner):
     return path
 
 
-def remove(healthy, lost):
-    until("it is offline", lambda: healthy.ask("GET", "/v1/daemon?what=smap").body.count(b"silent_since") == 2)
+def remove(healthy, lost, offline=2):
+    until("it is offline", lambda: healthy.ask("GET", "/v1/daemon?what=smap").body.count(b"silent_since") == offline)
     healthy.weir("cluster", "remove", "--lost", lost.address)
 
 
@@ -98,31 +111,79 @@ def test_a_host_that_was_removed_while_frozen_serves_no_local_object(tmp_path):
         until("it is unready", is_unready)
 
 
-@pytest.mark.parametrize("fault", ["killed", "frozen"])
-def test_the_last_process_alive_serves_its_local_objects(tmp_path, fault):
+@pytest.mark.parametrize(("cut_off", "verdict"), [(1, REJECT), (2, "drop")], ids=["rejected", "with-most-targets"])
+def test_a_removal_outwaits_a_running_target(tmp_path, cut_off, verdict):
     with site(tmp_path) as at:
-        first, second, last = at.start_weir()
-        path = stored(last)
+        healthy, _, faulty = hosts = at.start_weir([{}, TARGET, TARGET])
+        healthy.weir("cache", "set", "s3://remote/back/", "--write-back")
+        paths = [stored(faulty), *(f"/s3/remote/{faulty.owned_key('remote', f'back/{number}-')}" for number in range(4))]
+        assert [faulty.ask("PUT", path, b"old").status for path in paths] == [200] * 5
+        with partitioned(hosts[:-cut_off], hosts[-cut_off:], verdict):
+            until("its lease has ended", lambda: probes(faulty)[2] == 503)
+            assert faulty.ask("GET", paths[0]).status == (200 if cut_off == 2 else 503)
+            with faulty.blocked(PUBLIC):
+                remove(healthy, faulty, cut_off)
+            assert [faulty.ask("GET", path).status for path in paths] == [503] * 5
 
-        def is_past_all_waits():
-            answer = last.ask("GET", path)
+
+def test_targets_that_are_all_cut_off_keep_serving_and_cannot_be_removed(tmp_path):
+    with site(tmp_path) as at:
+        gateway, *targets = at.start_weir([{}, TARGET, TARGET])
+        spare = next(node for node in gateway.top()["nodes"] if node["role"] == "target" and gateway.address in node["address"])
+        gateway.weir("cluster", "maintenance", spare["id"])
+        gateway.weir("cluster", "wait", "--timeout", 60)
+        path = stored(targets[0])
+
+        def is_past_a_simple_majority():
+            answer = targets[0].ask("GET", path)
             assert answer.body == b"old"
-            return int(answer.header("weir-stale", "0")) > 16_000
+            return int(answer.header("weir-stale", "0")) > 35_000
 
-        with getattr(first, fault)(), getattr(second, fault)():
-            until("the lease has ended long ago", is_past_all_waits)
+        with partitioned([gateway], targets, "drop"):
+            until("the lease has ended long ago", is_past_a_simple_majority)
+            with targets[0].blocked(PUBLIC), pytest.raises(AssertionError, match="may still serve"):
+                remove(gateway, targets[0])
+
+
+def outdated(owner):
+    """The path of an object that its owner has cached without a TTL. A direct write has made it 7 bytes long."""
+    owner.weir("cache", "default", "none")
+    key = owner.owned_key("remote")
+    owner.site.origin.make("remote", key, 3)
+    assert [len(owner.ask("GET", f"/s3/remote/{key}").body) for _ in range(4)] == [3] * 4
+    owner.site.origin.make("remote", key, 7)
+    return f"/s3/remote/{key}"
+
+
+def test_an_isolated_stand_in_shows_no_direct_write(tmp_path):
+    with site(tmp_path) as at:
+        owner, _, via = at.start_weir()
+        path = outdated(owner)
+        with isolated(via):
+            assert [host.ask("GET", path).status for host in (via, owner)] == [503, 200]
+
+
+@pytest.mark.parametrize("fault", ["rejected", "report-lost"])
+def test_an_owner_that_gets_no_report_serves_no_older_version(tmp_path, fault):
+    with site(tmp_path) as at:
+        via, owner = at.start_weir([{}, TARGET])
+        path = outdated(owner)
+        with partitioned([via], [owner], REJECT):
+            assert len(via.ask("GET", path).body) == 7
+            if fault == "rejected":
+                assert len(owner.ask("GET", path).body) == 7
+            via.kill()
+        via.start().ready()
+        until("the owner has a lease", lambda: probes(owner)[2] == 200)
+        assert len(owner.ask("GET", path).body) == 7
 
 
 def test_a_stand_in_that_knows_it_is_cut_off_shows_no_direct_write(tmp_path):
     with site(tmp_path) as at:
         owner, via, _ = at.start_weir([{}, {}, {"role": "gateway"}])
-        owner.weir("cache", "default", "none")
-        key = owner.owned_key("remote")
-        at.origin.make("remote", key, 3)
-        assert len(owner.ask("GET", f"/s3/remote/{key}").body) == 3
-        at.origin.make("remote", key, 7)
+        path = outdated(owner)
         with owner.blocked(CONTROL, DATA, source=via), via.blocked(CONTROL, DATA, source=owner):
-            first, second = (host.ask("GET", f"/s3/remote/{key}") for host in (via, owner))
+            first, second = (host.ask("GET", path) for host in (via, owner))
             assert second.status == 200 and (first.status == 503 or first.body == second.body)
 
 
