@@ -155,30 +155,53 @@ def test_an_open_finds_the_present_version_although_the_listing_is_old(site):
         assert error(open, mount / "gone") == "ENOENT"
 
 
-@pytest.mark.parametrize("flags", [["--ttl=1h"], ["--ttl=1h", "--file-mode", "640"], ["--immutable"]], ids=["plain", "modes", "immutable"])
-@pytest.mark.parametrize("old", [3, 256 << 10, 2 * MIB + 1])
-def test_only_a_program_that_truncates_a_replaced_file_gets_an_error(site, tmp_path, flags, old):
-    commands = {"tar": "tar c tar | tar xO", "cat": "cat cat", "dd": "dd if=dd bs=4M count=1"}
-    names, new = ["tarfile", "unclosed", "unbuffered", "copy", "start", *commands], data.content("second", old + 1000)
+def sized_read(path):
+    """Reads as many bytes as `stat` shows, with a small buffer."""
+    size = path.stat().st_size
+    with open(path, "rb", buffering=512) as file:
+        return file.read(size).ljust(size)
+
+
+@pytest.mark.parametrize("flags", [[], ["--file-mode", "640"], ["--write"]], ids=["plain", "modes", "write"])
+@pytest.mark.parametrize(("old", "size"), [(3, 1003), (256 << 10, 2 * MIB), (2 * MIB + 1, 7)])
+def test_programs_copy_a_replaced_file_whole(site, tmp_path, flags, old, size):
+    commands = {"tar": "tar c tar | tar xO", "cat": "cat cat", "dd": "dd if=dd bs=4M count=1", "cp": "cp cp /dev/stdout",
+                "head": "head -c $(stat -c %s head) head"}
+    names, new = ["tarfile", "sized", "held", "tree/file", *commands], data.content("second", size)
     bucket = filled(site, dict.fromkeys(names, old))
-    with site.mount(bucket, *flags, beside=site.nodes[1]) as mount, tarfile.open(tmp_path / "all.tar", "w") as archive:
+    with site.mount(bucket, "--ttl=1h", *flags, beside=site.nodes[1]) as mount, open(mount / "held", "rb") as held:
         for name in names:
             assert (mount / name).stat().st_size == old
-            put(site, bucket, name, "second", len(new))
-        assert error(archive.add, mount / "tarfile") == "ESTALE"
-        archive.add(mount / "tarfile")
-        assert archive.getmembers()[-1].size == len(new)
-        archive.addfile(archive.gettarinfo(mount / "unclosed"), open(mount / "unclosed", "rb"))  # noqa: SIM115
-        assert error(open, mount / "tarfile") == "EIO"
-        if old % 512:
-            with open(mount / "unbuffered", "rb", buffering=0) as file:
-                assert len(file.read(old - 1)) == old - 1
-                assert error(file.read, 1) == "ESTALE"
-        assert shutil.copyfile(mount / "copy", tmp_path / "copy").read_bytes() == new
-        with open(mount / "start", "rb") as file:
-            assert file.read(old - 1) == new[: old - 1]
+            put(site, bucket, name, "second", size)
+        with tarfile.open(tmp_path / "all.tar", "w") as archive:
+            archive.add(mount / "tarfile")
+            assert archive.getmembers()[-1].size == size
+        assert sized_read(mount / "sized") == sized_read(mount / "held") == new
+        assert os.fstat(held.fileno()).st_size == old
+        assert (shutil.copytree(mount / "tree", tmp_path / "tree") / "file").read_bytes() == new
         for command in commands.values():
             assert subprocess.check_output(["bash", "-o", "pipefail", "-c", command], cwd=mount.dir) == new, command
+
+
+@pytest.mark.parametrize("flags", [["--ttl=1h"], ["--ttl=1h", "--file-mode", "640"], ["--immutable"]], ids=["plain", "modes", "immutable"])
+def test_a_scan_that_gets_a_stale_size_fails_once(site, flags):
+    sizes = {"longer": 9000, "shorter": 7, "inherited": 9000, "unseen": 9000}
+    bucket = filled(site, dict.fromkeys([*sizes, "other"], 4096))
+    with site.mount(bucket, *flags, beside=site.nodes[1]) as mount:
+        for name, size in sizes.items():
+            path, new = mount / name, data.content("second", size)
+            assert all((mount / "other").exists() for _ in range(50))
+            put(site, bucket, name, "second", size)
+            assert all((mount / "other").exists() for _ in range(5))
+            if name == "unseen" and "--immutable" not in flags:
+                assert path.read_bytes() == new
+            elif path.stat().st_size != size:
+                if name == "inherited":
+                    assert subprocess.run(["cat", path], capture_output=True).returncode == 1
+                else:
+                    assert error(open, path) == "EIO"
+                assert f"{name} was replaced" in mount.log()
+            assert sized_read(path) == new
 
 
 @needs_passthrough

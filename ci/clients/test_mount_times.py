@@ -9,7 +9,7 @@ import pytest
 from harness.data import MIB
 from harness.gate import DENIED
 from harness.losses import until
-from harness.mount import needs_fuse
+from harness.mount import error, needs_fuse
 from test_mount_protocol import Bucket, world  # noqa: F401
 
 pytestmark = needs_fuse
@@ -30,6 +30,13 @@ def save(mount, step, rename=None):
     return range(began, time.time_ns())
 
 
+def put(bucket, step):
+    """The same by an S3 client."""
+    began = time.time_ns()
+    bucket.s3.put_object(**bucket.at(f"{step}/weights"), Body=b"x")
+    return range(began, time.time_ns())
+
+
 def next_second():
     later = int(time.time()) + 1
     until("the next second", lambda: time.time() > later)
@@ -39,8 +46,6 @@ def next_second():
 def check_times(bucket, spans, old):
     with bucket.site.mount(bucket.uri) as reader, bucket.site.mount(bucket.uri, "--write") as writer:
         for mount, step, name in itertools.product([reader, writer, old], spans, ["", "weights"]):
-            if mount is reader and name and bucket.kind == "write-back":
-                continue  # These have the origin's time: see the test of eviction.
             mtime = (mount / step / name).stat().st_mtime_ns
             assert mtime in spans[step] and mtime % 10**9, mount / step / name
 
@@ -59,9 +64,9 @@ def test_checkpoints_have_the_exact_time_of_their_write(bucket):
 def test_a_late_upload_does_not_overtake_a_pending_checkpoint(bucket):
     with bucket.site.mount(bucket.uri, "--write") as mount:
         with bucket.gate.closed():
-            spans = {"old": save(mount, "old")}
+            spans = {"old-s3": put(bucket, "old-s3"), "old": save(mount, "old")}
             bucket.put("barrier", DENIED)
-            spans["new"] = save(mount, "new")
+            spans |= {"new-s3": put(bucket, "new-s3"), "new": save(mount, "new")}
             later = next_second()
         at = bucket.at("old/weights")
         until("S3 shows the time of the upload", lambda: bucket.s3.head_object(**at)["LastModified"].timestamp() >= later)
@@ -71,6 +76,29 @@ def test_a_late_upload_does_not_overtake_a_pending_checkpoint(bucket):
         until("the last upload", lambda: ("PUT", f"{bucket.name}/new/weights") in bucket.gate.changes, 60)
         bucket.flush()
         check_times(bucket, spans, mount)
+        assert bucket.direct.head_object(**bucket.at("old-s3/weights"))["Metadata"] == {}
+
+
+@pytest.mark.parametrize("bucket", ["remote"], indirect=True)
+def test_writing_the_same_bytes_again_advances_the_time(bucket):
+    with bucket.site.mount(bucket.uri, "--ttl=0") as reader, bucket.site.mount(bucket.uri, "--write") as writer:
+        for _ in range(2):
+            span = put(bucket, "last")
+            assert all((mount / "last/weights").stat().st_mtime_ns in span for mount in (reader, writer))
+
+
+@pytest.mark.parametrize("bucket", ["remote"], indirect=True)
+@pytest.mark.parametrize("flag", ["--ttl=1h", "--ttl=0", "--write"])
+def test_cached_metadata_truncates_no_file_that_changed_at_the_origin(bucket, flag):
+    bucket.site.weir("cache", "set", bucket.uri, "--metadata-ttl", "1h")
+    bucket.direct.put_object(**bucket.at("file"), Body=b"old")
+    with bucket.site.mount(bucket.uri, flag) as mount:
+        path = mount / "file"
+        assert path.stat().st_size == 3
+        bucket.direct.put_object(**bucket.at("file"), Body=b"longer")
+        if path.stat().st_size == 3:
+            assert error(open, path) == "EIO"
+        assert (path.stat().st_size, path.read_bytes()) == (6, b"longer")
 
 
 @pytest.mark.parametrize("bucket", ["write-back"], indirect=True)
@@ -78,13 +106,11 @@ def test_eviction_keeps_the_order_of_late_uploads(bucket):
     with bucket.site.mount(bucket.uri, "--write") as mount:
         with bucket.gate.closed():
             spans = {"old": save(mount, "old"), "new": save(mount, "new")}
-            later = next_second()
+            next_second()
         bucket.flush()
         bucket.site.weir("evict", "-r", f"{bucket.uri}/old/")
         check_times(bucket, spans, mount)
-        with bucket.site.mount(bucket.uri) as reader, bucket.site.mount(bucket.uri, "--write") as writer:
-            times = [(reader / step / "weights").stat().st_mtime for step in spans]
-            assert times == sorted(times) and times[0] >= later - 1 and all(at.is_integer() for at in times)
+        with bucket.site.mount(bucket.uri, "--write") as writer:
             opened = os.open(writer / "old", os.O_DIRECTORY)
             mtime = os.fstat(opened).st_mtime_ns
             os.close(opened)

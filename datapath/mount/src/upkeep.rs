@@ -22,6 +22,8 @@ const REPORT_EVERY: Duration = Duration::from_secs(2);
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// Time between two searches for the staging directories of ended mounts.
 const ADOPT_EVERY: Duration = Duration::from_secs(10);
+/// Time between two checks of the cached sizes that programs have got.
+const CONFIRM_EVERY: Duration = Duration::from_secs(1);
 /// Inodes that are looked at with one lock of the tree.
 const INODES_TOGETHER: usize = 1024;
 
@@ -58,6 +60,7 @@ pub(crate) fn start(
         // The previous mount may still be ending when this one starts.
         every("adopt", ADOPT_EVERY, Box::new(adopt))?;
     }
+    every("sizes", CONFIRM_EVERY, Box::new(|mount| mount.files.confirm_sizes()))?;
     let mut pruner = Pruner { command: notifier, child: None, next: 0 };
     every("prune", LOOK_EVERY, Box::new(move |mount| pruner.prune(mount)))?;
     every(

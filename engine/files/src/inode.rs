@@ -58,7 +58,7 @@ pub struct Use {
     pub wants_pages: bool,
     /// The bytes that its closed handles have read by requests.
     pub read_bytes: u64,
-    /// When a node was last asked whether the file has grown.
+    /// When a node was last asked whether the file has grown, or for a write time in the directory.
     pub(crate) checked_ns: u64,
     /// When the token bucket for its uploads is full again.
     pub(crate) refilled_ns: u64,
@@ -66,6 +66,25 @@ pub struct Use {
     pub(crate) digest: Option<u64>,
     /// About how many deletions a directory outlasts.
     pub(crate) keys: u32,
+    /// How many files of a directory in a row have had no write time.
+    pub(crate) unstamped: u8,
+    pub(crate) mtime: Mtime,
+}
+
+/// Where the time of a file comes from.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) enum Mtime {
+    #[default]
+    Listed,
+    /// From a listing that lacks its write time.
+    OfUpload,
+    /// From a response about the object.
+    Asked,
+}
+
+/// Whether the time in a response is one at which the cluster accepted a write. An origin's has whole seconds.
+pub(crate) fn is_write_time(time_ns: u64) -> bool {
+    !time_ns.is_multiple_of(1_000_000_000)
 }
 
 impl Inode {
@@ -130,6 +149,14 @@ impl Inode {
     pub(crate) fn pin(&mut self, object: &Stored) {
         (self.read_tag, self.etag, self.log) =
             (Some(object.version.tag), object.etag.as_str().into(), object.log);
+    }
+
+    /// Takes the time in a response about its object, if that is the time of the write.
+    pub(crate) fn date(&mut self, time_ns: u64) {
+        self.using.mtime = Mtime::Asked;
+        if let Some(stored) = self.stored.as_mut().filter(|_| is_write_time(time_ns)) {
+            stored.modified_ns = time_ns;
+        }
     }
 
     /// Gives it another object with the same bytes.

@@ -9,6 +9,7 @@
 //! | `listings.rs` | keeps pages and the mount's own changes, and says what a name means |
 //! | `reader.rs` | the position of a program in a directory |
 //! | `tree.rs` | the inodes and handles that the kernel knows |
+//! | `shown.rs` | the cached sizes that programs have got |
 //! | `draft.rs` | a file that is being written, and when it is stored |
 //! | `log.rs` | the records from which a new process gets the tree |
 //!
@@ -29,8 +30,8 @@ pub mod path;
 mod path_locks;
 mod ports;
 mod reader;
+mod shown;
 mod tree;
-mod truncation;
 
 use serde::{Deserialize, Serialize};
 
@@ -46,7 +47,6 @@ pub use page::Page;
 pub use ports::{Allowance, Cluster, Host, Retry, Staging, Transfer, Upload};
 pub use reader::{Next, Reader};
 pub use tree::{Freed, Handle, ROOT, Tree};
-pub use truncation::TruncationGuard;
 
 /// One content of an object.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]

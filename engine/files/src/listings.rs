@@ -137,6 +137,11 @@ impl Listings {
         }
     }
 
+    /// See [`Page::is_undated`].
+    pub(crate) fn is_undated(&self, dir: &str, name: &str) -> bool {
+        self.newest(dir, Excluded(name), |page| page.reaches(name)).is_some_and(|page| page.is_undated(name))
+    }
+
     /// Whether current pages were dropped lately for lack of memory.
     pub(crate) fn is_crowded(&self, now_ns: u64) -> bool {
         now_ns < self.crowded_until_ns

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::reader::Position;
+use crate::shown::{Key, Shown};
 use crate::{Handle, Inode, Reader, Tree};
 
 const HEAD_BYTES: usize = 12;
@@ -25,13 +26,14 @@ const SNAPSHOT_RECORDS: usize = 1024;
 pub struct LogError;
 
 /// A part of the tree that the log lacks.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Changed {
     Inode(u64),
     Handle(u64),
     Reader(u64),
     Position(u64),
     Flock(u64),
+    Shown(Key),
     Notes,
 }
 
@@ -45,6 +47,7 @@ enum Record<'t> {
     Position(u64, Option<Position>),
     Inode(u64, Option<Cow<'t, Inode>>),
     Flock(u64, Option<bool>),
+    Shown(Cow<'t, Key>, Cow<'t, [Shown]>),
 }
 
 impl Tree {
@@ -77,6 +80,7 @@ impl Tree {
             .chain(handles)
             .chain(self.readers.keys().copied().map(Changed::Reader))
             .chain(self.flocks.keys().copied().map(Changed::Flock))
+            .chain(self.shown.keys().cloned().map(Changed::Shown))
             .chain([Changed::Notes]);
         std::iter::from_fn(move || {
             let parts = Vec::from_iter(all.by_ref().take(SNAPSHOT_RECORDS));
@@ -94,6 +98,7 @@ impl Tree {
                 Changed::Reader(id) => Record::Reader(id, self.readers.get(&id).map(Cow::Borrowed)),
                 Changed::Position(id) => Record::Position(id, self.readers.get(&id).map(Reader::position)),
                 Changed::Flock(id) => Record::Flock(id, self.flocks.get(&id).copied()),
+                Changed::Shown(ref key) => Record::Shown(Cow::Borrowed(key), Cow::Borrowed(self.shown(key))),
                 Changed::Notes => Record::Notes(self.next_node, Cow::Borrowed(&self.notes)),
             };
             batch = postcard::to_extend(&record, batch).expect("a record has only plain fields");
@@ -121,6 +126,8 @@ impl Tree {
                         inodes.insert(node, inode.upgrade(node));
                     }
                     Record::Flock(id, Some(is_exclusive)) => drop(tree.flocks.insert(id, is_exclusive)),
+                    Record::Shown(key, all) if all.is_empty() => drop(tree.shown.remove(&*key)),
+                    Record::Shown(key, all) => drop(tree.shown.insert(key.into_owned(), all.into_owned())),
                     Record::Flock(id, None) => drop(tree.flocks.remove(&id)),
                     Record::Inode(node, None) | Record::OldInode(node, None) => drop(inodes.remove(&node)),
                     Record::Handle(id, Some(handle)) => drop(tree.handles.insert(id, handle)),

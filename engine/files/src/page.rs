@@ -31,6 +31,8 @@ pub(crate) struct Undated {
     pub(crate) key: Box<str>,
     pub(crate) uploaded_ns: u64,
     pub(crate) written_ns: OnceLock<u64>,
+    /// For each row of the page, whether it is such an object too.
+    rows: Box<[bool]>,
 }
 
 impl Page {
@@ -65,8 +67,11 @@ impl Page {
 
     /// Replaces the times that count for the directory. Each key has a time, and whether that is only of its upload.
     pub fn date<'k>(&mut self, times: impl Iterator<Item = (&'k str, u64, bool)>) {
-        let (mut newest_ns, mut undated) = (0, None);
+        let (mut newest_ns, mut undated, mut rows) = (0, None, vec![false; self.rows.len()]);
         for (key, time_ns, is_of_upload) in times.filter(|(key, ..)| !key.ends_with('/')) {
+            if is_of_upload && self.get(key).is_some() {
+                rows[self.position(key)] = true;
+            }
             match is_of_upload {
                 // A marker is written before its files, but may be uploaded together with them.
                 true => undated = undated.max(Some((!key.is_empty(), time_ns, key))),
@@ -75,8 +80,15 @@ impl Page {
         }
         self.newest_ns = newest_ns;
         self.undated = undated.map(|(_, uploaded_ns, key)| {
-            Box::new(Undated { key: key.into(), uploaded_ns, written_ns: OnceLock::new() })
+            Box::new(Undated { key: key.into(), uploaded_ns, written_ns: OnceLock::new(), rows: rows.into() })
         });
+    }
+
+    /// Whether a file is listed with the time of its upload.
+    pub(crate) fn is_undated(&self, key: &str) -> bool {
+        self.undated
+            .as_ref()
+            .is_some_and(|undated| self.get(key).is_some() && undated.rows[self.position(key)])
     }
 
     /// The latest listed time, of a write or an upload. 0 without files and marker.

@@ -87,6 +87,12 @@ pub trait Cluster: Send + Sync {
     fn is_upgraded(&self) -> bool;
     /// A page of a directory. `asked_ns` is the present time.
     fn list(&self, dir: &str, query: &PageQuery, asked_ns: u64, retry: Retry) -> Result<Page>;
+    /// Whether a HEAD or a listing may miss a direct change at the origin that a read finds.
+    fn caches_metadata(&self) -> bool;
+    /// One attempt of [`Cluster::list`] that misses no such change.
+    fn list_fresh(&self, dir: &str, query: &PageQuery, asked_ns: u64) -> Result<Page> {
+        self.list(dir, query, asked_ns, Retry::Never)
+    }
     /// The present version of an object. For a remote one, `is_fresh` has its origin answer.
     fn head(&self, path: &str, is_fresh: bool, retry: Retry) -> Result<Option<Stored>>;
     /// When the cluster accepted an object, in nanoseconds since 1970. Makes one attempt.

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::log::Changed;
+use crate::shown::{Key, Shown, key};
 use crate::{Draft, Entry, Inode, Page, Reader, Stored, Use, Version, path};
 
 /// The inode of the mount's top directory.
@@ -48,17 +49,18 @@ pub struct Tree {
     pub(crate) notes: Vec<u8>,
     named: HashMap<Box<str>, u64>,
     /// The own names by their directory.
-    own: BTreeMap<(Box<str>, Box<str>), u64>,
+    own: BTreeMap<Key, u64>,
     /// The inodes that have a draft.
     drafts: BTreeSet<u64>,
     /// The handles that hold an `flock`, and whether that is exclusive.
     pub(crate) flocks: BTreeMap<u64, bool>,
+    pub(crate) shown: BTreeMap<Key, Vec<Shown>>,
     freed: Vec<Freed>,
 }
 
 impl Default for Tree {
     fn default() -> Self {
-        let (inodes, handles, readers, changed, notes, named, own, drafts, flocks, freed) =
+        let (inodes, handles, readers, changed, notes, named, own, drafts, flocks, shown, freed) =
             Default::default();
         let mut tree = Self {
             inodes,
@@ -71,6 +73,7 @@ impl Default for Tree {
             own,
             drafts,
             flocks,
+            shown,
             freed,
         };
         tree.add("", Entry::Dir);
@@ -182,8 +185,8 @@ impl Tree {
             self.named.remove(&inode.path);
         }
         match (was_own, inode.is_own()) {
-            (false, true) => drop(self.own.insert(own_key(&inode.path), node)),
-            (true, false) => drop(self.own.remove(&own_key(&inode.path))),
+            (false, true) => drop(self.own.insert(key(&inode.path), node)),
+            (true, false) => drop(self.own.remove(&key(&inode.path))),
             _ => {}
         }
         if !is_needed {
@@ -237,7 +240,7 @@ impl Tree {
             self.named.insert(inode.path.clone(), node);
         }
         if inode.is_own() {
-            self.own.insert(own_key(&inode.path), node);
+            self.own.insert(key(&inode.path), node);
         }
         self.drafts.extend(inode.draft.as_ref().map(|_| node));
         self.inodes.insert(node, inode);
@@ -310,7 +313,7 @@ impl Tree {
         let Some(mut inode) = self.inodes.remove(&node) else { return };
         if inode.is_named {
             self.named.remove(&inode.path);
-            self.own.remove(&own_key(&inode.path));
+            self.own.remove(&key(&inode.path));
         }
         if is_named {
             self.unname(to);
@@ -376,11 +379,6 @@ impl Tree {
     pub fn take_freed(&mut self) -> Vec<Freed> {
         std::mem::take(&mut self.freed)
     }
-}
-
-fn own_key(path: &str) -> (Box<str>, Box<str>) {
-    let (dir, name) = path::split(path);
-    (dir.into(), name.into())
 }
 
 #[cfg(test)]

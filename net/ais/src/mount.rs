@@ -13,8 +13,6 @@ pub const MARK: &str = "mount";
 pub const ETAG_HEADER: &str = "Weir-Etag";
 /// The object's last change, in nanoseconds since 1970.
 pub const MODIFIED_HEADER: &str = "Weir-Modified";
-/// The origin's time of a version, if that is later than [`MODIFIED_HEADER`].
-pub const UPLOADED_HEADER: &str = "Weir-Uploaded";
 /// In a GET on the node's socket: a [`Pass`]. In an answer without a file: [`READ_HERE`], if that is so.
 pub const PASS_HEADER: &str = "Weir-Pass";
 /// The node has the bytes or keeps them, so the mount should read them on the socket.
@@ -148,6 +146,9 @@ pub struct MountMap {
     /// The total and the free bytes, if the report has `space=1` and the bucket has a limit.
     #[serde(default)]
     pub space: Option<(u64, u64)>,
+    /// Whether the bucket has a metadata TTL, so that a HEAD or a listing may be older than a GET.
+    #[serde(default)]
+    pub caches_metadata: bool,
 }
 
 impl MountMap {
@@ -156,6 +157,7 @@ impl MountMap {
         let brief = Self {
             cluster: view.smap.uuid.to_string(),
             version: view.smap.version,
+            caches_metadata: view.cache.metadata_ttl(&bucket).is_some(),
             bucket: Some(bucket),
             protocol: if view.is_finalized() { PROTOCOL } else { 0 },
             ..Self::default()

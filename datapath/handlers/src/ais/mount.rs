@@ -206,11 +206,9 @@ impl Ais<'_, '_> {
 /// The header fields that name a version.
 pub(super) fn version_fields(record: &Record) -> impl Iterator<Item = (&'static str, String)> {
     let log = record.custom.get(reserved::LOG).map(|log| (mount::LOG_HEADER, log.to_owned()));
-    let uploaded = Some(record.last_modified_ns()).filter(|ns| *ns > mtime_ns(record));
     [(mount::ETAG_HEADER, record.etag_text()), (mount::MODIFIED_HEADER, mtime_ns(record).to_string())]
         .into_iter()
         .chain(log)
-        .chain(uploaded.map(|ns| (mount::UPLOADED_HEADER, ns.to_string())))
 }
 
 fn identified(answer: Answer, record: &Record) -> Answer {

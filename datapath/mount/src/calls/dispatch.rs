@@ -47,8 +47,8 @@ impl Mount {
     fn start(&self, major: u32, offered: u64) -> Result<Reply> {
         use ability::*;
         let usual = ASYNC_READ | ATOMIC_TRUNCATE | BIG_WRITES | PARALLEL_LOOKUPS | FLOCK;
-        // A writable mount looks each name up anyway.
-        let listing = if self.settings.staging.is_some() { 0 } else { READDIR_PLUS | READDIR_PLUS_AUTO };
+        // Unless the mount is immutable, the kernel looks each file up anyway.
+        let listing = if self.settings.lifetime.is_some() { 0 } else { READDIR_PLUS | READDIR_PLUS_AUTO };
         let passing = if self.settings.socket.is_some() { PASSTHROUGH } else { 0 };
         let abilities = offered & (usual | MAX_PAGES | EXTENDED | DIRECT_MAPS | RESEND | passing | listing);
         if major != 7 {
@@ -103,14 +103,12 @@ impl Mount {
         }
         match request.call {
             Call::Init { major, abilities, .. } => self.start(major, abilities),
-            Call::Lookup { name } => Ok(done.entry(&self.entry(&files.look_up((node, name))?))),
+            Call::Lookup { name } => Ok(done.entry(&self.entry(&files.look_up((node, name), thread)?))),
             Call::GetAttr => Ok(Reply::attributes(&self.attributes(&files.stat(node, thread)?))),
             Call::Open { flags } if flags & (libc::O_ACCMODE | libc::O_TRUNC) == libc::O_RDONLY => {
                 Ok(done.opened(&self.open_to_read(node, caller)?))
             }
-            Call::Flush { handle, owner } => {
-                files.flush(handle, owner, thread).and(self.check_reads(node, handle, thread)).map(|()| done)
-            }
+            Call::Flush { handle, owner } => files.flush(handle, owner, thread).map(|()| done),
             Call::Sync { handle } => files.sync(handle).map(|()| done),
             Call::Release { handle } => {
                 self.release(node, handle);
@@ -138,6 +136,10 @@ impl Mount {
             }
             Call::Nothing => Ok(done),
             Call::Access { .. } if self.settings.checks_modes => Ok(done),
+            Call::Access { .. } if self.settings.staging.is_none() && self.settings.lifetime.is_some() => {
+                files.withdraw_lookup(node, thread);
+                Ok(done)
+            }
             // The kernel remembers this answer. It then allows any access, and refuses extended attributes.
             Call::Access { .. } | Call::Other(_) => Err(Errno::ENOSYS.into()),
             // Somebody may have remounted the directory for writing.

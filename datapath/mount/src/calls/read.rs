@@ -13,10 +13,10 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use parking_lot::Mutex;
 use weir_ais::mount::Pass;
-use weir_files::{Fetcher, Inode, Request, Result, Source, Stored, TruncationGuard, Use, Version, Way};
+use weir_files::{Fetcher, Inode, Request, Result, Source, Stored, Use, Version, Way};
 use weir_fuse::{Opened, ability};
 
-use super::{BLOCK_BYTES, Mount, block_bytes};
+use super::{BLOCK_BYTES, Mount};
 use crate::ahead::{PIECE_BYTES, Piece, Stream};
 use crate::client::Handed;
 use crate::counts::Count;
@@ -35,7 +35,6 @@ pub(crate) struct Reading {
     is_here: bool,
     /// Bytes that the kernel has asked for, and those of them that were for the page cache.
     bytes: (u64, u64),
-    guard: Option<TruncationGuard>,
 }
 
 /// The body of an answer.
@@ -108,7 +107,6 @@ impl Mount {
         let mut opening = Opening { mount: self, node, file: None, whole: None, is_here: false };
         let (opened, counts) =
             (Opened { handle: request.id, closes_silently: true, ..Opened::default() }, &self.client.counts);
-        let mut guard = None;
         let opened = match self.files.open_to_read(node, request, &mut opening)? {
             Way::Passed(id, size) => {
                 counts.add(Count::PassedOpens, 1);
@@ -116,10 +114,6 @@ impl Mount {
                 return Ok(Opened { backing: Some(id), ..opened });
             }
             Way::Changing => Opened { is_direct: true, ..opened },
-            Way::Guarded(new) => {
-                guard = Some(new);
-                Opened { is_direct: true, closes_silently: false, ..opened }
-            }
             Way::Fetched(using) => {
                 counts.add(if using.has_all_pages { Count::CachedOpens } else { Count::FetchedOpens }, 1);
                 let is_cached = using.wants_pages || using.handles > 0 || !self.can(ability::DIRECT_MAPS);
@@ -127,7 +121,6 @@ impl Mount {
             }
         };
         let reading = self.new_reading(opening.whole, opening.is_here);
-        reading.lock().guard = guard;
         self.readings.lock().insert(request.id, reading);
         Ok(opened)
     }
@@ -135,23 +128,11 @@ impl Mount {
     fn new_reading(&self, whole: Option<(Version, Arc<Piece>)>, is_here: bool) -> Arc<Mutex<Reading>> {
         let (version, piece) = whole.unzip();
         let stream = Stream::new(self.ahead.clone(), piece);
-        Arc::new(Mutex::new(Reading {
-            stream,
-            version: version.unwrap_or_default(),
-            is_here,
-            bytes: (0, 0),
-            guard: None,
-        }))
+        Arc::new(Mutex::new(Reading { stream, version: version.unwrap_or_default(), is_here, bytes: (0, 0) }))
     }
 
     pub(super) fn read(&self, handle: u64, range: Range<u64>, is_for_pages: bool) -> Result<Bytes> {
         let known = self.readings.lock().get(&handle).cloned();
-        // The kernel takes a short read of pages for the end of the file.
-        let range = known
-            .as_ref()
-            .filter(|_| !is_for_pages)
-            .and_then(|reading| Some(reading.lock().guard.as_mut()?.read(range.clone(), block_bytes)))
-            .unwrap_or(Ok(range))?;
         self.files.read(handle, range, |source, range| {
             // A writer, or a handle of an earlier worker, gets its state here.
             let shared = known.clone().unwrap_or_else(|| {
@@ -181,13 +162,6 @@ impl Mount {
             }
             Ok(bytes.into())
         })
-    }
-
-    /// Fails the `close` of a program that has truncated its copy of the file.
-    pub(super) fn check_reads(&self, node: u64, handle: u64, thread: u32) -> Result<()> {
-        let reading = self.readings.lock().get(&handle).cloned();
-        let guard = reading.and_then(|reading| reading.lock().guard);
-        guard.map_or(Ok(()), |guard| self.files.close_guarded(node, thread, &guard))
     }
 
     /// Ends a handle, and learns from its reads how to open the file next time.

@@ -21,6 +21,7 @@ impl Client {
         query: &PageQuery,
         asked_ns: u64,
         retry: Retry,
+        is_fresh: bool,
     ) -> Result<Page> {
         let (prefix, is_remote) = (self.prefix_of(dir), self.is_remote());
         let listing = ListQuery {
@@ -28,6 +29,7 @@ impl Client {
             props: if is_remote { "name,size,atime,custom" } else { "name,size,atime" }.into(),
             flags: LsoFlags::NO_RECURSION,
             page_size: query.names as u64,
+            is_fresh,
             ..ListQuery::with_times()
         };
         // The token of a page is the name after which it starts.
@@ -54,8 +56,7 @@ impl Client {
         let has_mtimes = self.is_upgraded();
         let rows = || page.entries.iter().filter_map(|row| Some((row.name.strip_prefix(&prefix)?, row)));
         let is_late = |row: &LsoEntry| row.flags.has(EntryFlags::WRITE_BACK);
-        // A listing lacks the write times of uncached files. All files get the origin's time, so that they compare.
-        let versions = rows().map(|(key, row)| (key, version(row, is_remote, has_mtimes && !is_late(row))));
+        let versions = rows().map(|(key, row)| (key, version(row, is_remote, has_mtimes)));
         let mut page = Page::new((&query.after, until), asked_ns, versions);
         if has_mtimes && rows().any(|(_, row)| is_late(row)) {
             page.date(rows().map(|(key, row)| {

@@ -106,10 +106,8 @@ impl Client {
     fn version(&self, headers: &Headers, size: u64) -> Stored {
         let time = |name| headers.parsed(name);
         let etag = headers.get(ETAG_HEADER).or_else(|| headers.get("ETag")).unwrap_or_default();
-        // A read-only mount takes the times of its other files from listings.
-        let uploaded = time(weir_ais::mount::UPLOADED_HEADER).filter(|_| self.settings.staging.is_none());
         let version = match self.is_remote() {
-            true => Version::of_origin(size, uploaded.or(time(MODIFIED_HEADER)).unwrap_or(0), etag),
+            true => Version::of_origin(size, time(MODIFIED_HEADER).unwrap_or(0), etag),
             false => Version::of_cluster(size, time(MODIFIED_HEADER).or(time(ATIME)).unwrap_or(0)),
         };
         Stored {

@@ -58,7 +58,15 @@ impl Cluster for Client {
     }
 
     fn list(&self, dir: &str, query: &PageQuery, asked_ns: u64, retry: Retry) -> Result<Page> {
-        self.list_with(dir, query, asked_ns, retry)
+        self.list_with(dir, query, asked_ns, retry, false)
+    }
+
+    fn caches_metadata(&self) -> bool {
+        self.told.read().caches_metadata
+    }
+
+    fn list_fresh(&self, dir: &str, query: &PageQuery, asked_ns: u64) -> Result<Page> {
+        self.list_with(dir, query, asked_ns, Retry::Never, self.caches_metadata())
     }
 
     fn head(&self, path: &str, is_fresh: bool, retry: Retry) -> Result<Option<Stored>> {

@@ -19,19 +19,19 @@ pub(super) fn mark(place: &Place, custom: &mut CustomMeta) {
     }
 }
 
-/// Adds the stamp to the upload of a marked entry, unless the origin might drop or refuse it. Returns the stamp's time.
-pub(super) fn stamp(place: &Place, entry: &Record, headers: &mut ObjectHeaders) -> Option<u64> {
-    entry.custom.get(reserved::WRITTEN)?;
+/// Adds the stamp to the upload of a marked entry, unless the origin might drop or refuse it.
+pub(super) fn stamp(place: &Place, entry: &Record, headers: &mut ObjectHeaders) {
+    if entry.custom.get(reserved::WRITTEN).is_none()
+        || matches!(place.bucket.origin_kind(), None | Some(OriginKind::Web | OriginKind::Hdfs))
+    {
+        return;
+    }
     headers.user.retain(|(key, _)| !key.eq_ignore_ascii_case(STAMP_KEY));
     let stamp = subject(place, entry.size).stamp(entry.modified_ns, &entry.etag_text());
     let metadata = metadata(headers).chain([(STAMP_KEY, stamp.as_str())]).collect();
-    if !(Headers { metadata, ..Headers::default() }).fit_everywhere()
-        || matches!(place.bucket.origin_kind()?, OriginKind::Web | OriginKind::Hdfs)
-    {
-        return None;
+    if (Headers { metadata, ..Headers::default() }).fit_everywhere() {
+        headers.user.push((STAMP_KEY.to_owned(), stamp));
     }
-    headers.user.push((STAMP_KEY.to_owned(), stamp));
-    Some(entry.modified_ns)
 }
 
 /// Replaces the stamp in the metadata of a new copy with its time.

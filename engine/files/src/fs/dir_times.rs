@@ -1,7 +1,7 @@
 //! Derives the time of a directory from listings. Programs sort checkpoints by it.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use super::FileSystem;
@@ -69,10 +69,11 @@ impl FileSystem {
         let Some(file) = &page.undated else { return Some(page.newest_ns) };
         if file.written_ns.get().is_none() {
             let path = path::marker(dir) + &*file.key;
-            let written_ns = match self.unless_down(|| self.cluster.write_time_ns(&path)) {
-                Err(failure) if failure.errno == Errno::EACCES => file.uploaded_ns,
-                answer => answer.ok()??,
-            };
+            let written_ns =
+                match self.unless_down(&self.undated_until_ns, || self.cluster.write_time_ns(&path)) {
+                    Err(failure) if failure.errno == Errno::EACCES => file.uploaded_ns,
+                    answer => answer.ok()??,
+                };
             file.written_ns.get_or_init(|| written_ns);
         }
         Some(page.newest_ns.max(*file.written_ns.get()?))
@@ -110,18 +111,23 @@ impl FileSystem {
     /// During an outage, a page of any age will do.
     fn page_for_time(&self, dir: &str) -> Result<Arc<Page>> {
         let (now_ns, cached) = (self.host.now_ns(), |at_ns| self.listings.lock().page_after(dir, "", at_ns));
-        let fetch = |query| self.unless_down(|| self.fetch_page(dir, &query, Retry::Never));
+        let fetch =
+            |query| self.unless_down(&self.undated_until_ns, || self.fetch_page(dir, &query, Retry::Never));
         cached(now_ns).or_else(fetch).or_else(|failure| cached(0).map_err(|_| failure))
     }
 
-    /// Sends a request, unless one has met an outage within [`UNDATED_TTL`].
-    fn unless_down<T>(&self, request: impl FnOnce() -> Result<T>) -> Result<T> {
-        if self.host.now_ns() < self.undated_until_ns.load(Relaxed) {
+    /// Sends a request, unless one of its kind has met an outage within [`UNDATED_TTL`].
+    pub(super) fn unless_down<T>(
+        &self,
+        down_until_ns: &AtomicU64,
+        request: impl FnOnce() -> Result<T>,
+    ) -> Result<T> {
+        if self.host.now_ns() < down_until_ns.load(Relaxed) {
             return Err(Errno::EIO.into());
         }
         request().inspect_err(|failure| {
             if failure.outage.is_some_and(|outage| outage != Outage::Rename) {
-                self.undated_until_ns.store(self.host.now_ns() + UNDATED_TTL.as_nanos() as u64, Relaxed);
+                down_until_ns.store(self.host.now_ns() + UNDATED_TTL.as_nanos() as u64, Relaxed);
             }
         })
     }

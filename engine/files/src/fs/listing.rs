@@ -115,7 +115,8 @@ impl FileSystem {
             at += 1;
             names.push(name, at, &plain(path, true));
         }
-        let gives_inodes = names.wants_inodes() && !self.options.is_writable;
+        // Other mounts must see the lookup of each file.
+        let gives_inodes = names.wants_inodes() && !self.options.is_writable && self.options.ttl.is_none();
         loop {
             match tree.reader(handle).ok_or(Errno::EBADF)?.at(at - DOTS.len() as u64) {
                 Next::Name(name, is_dir) if names.has_room(name) => {

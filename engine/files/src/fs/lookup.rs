@@ -9,6 +9,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::dir_times::UNDATED_TTL;
 use super::{FOREVER, FileSystem, ROUNDS_MAX, SECOND_NS};
+use crate::inode::Mtime;
 use crate::path_locks::Mode;
 use crate::{
     Entry, Errno, Failure, Found, Inode, Outage, Page, PageQuery, Result, Retry, Stored, Tree, path,
@@ -43,6 +44,14 @@ pub struct Named {
     pub ttl: Duration,
     /// The inode's attributes.
     pub stat: Stat,
+    /// When the listing that has given this answer expires, or 0.
+    pub(super) listed_until_ns: u64,
+}
+
+impl Named {
+    pub(super) fn is_file(&self) -> bool {
+        self.node != 0 && !self.stat.is_dir
+    }
 }
 
 /// The cluster's answer about a path.
@@ -55,18 +64,25 @@ pub(super) enum Meaning {
 
 impl FileSystem {
     /// Looks a name up in a directory.
-    pub fn look_up(&self, name: (u64, &[u8])) -> Result<Named> {
+    pub fn look_up(&self, name: (u64, &[u8]), thread: u32) -> Result<Named> {
         let path = match self.path_in(name) {
             Err(failure) if failure.errno == Errno::EILSEQ => return Err(Errno::ENOENT.into()),
             path => path?,
         };
+        match self.stat_ttl_ns() {
+            Some(ttl_ns) => self.look_up_tracked((&path, thread), ttl_ns, || self.find(name, &path)),
+            None => self.find(name, &path),
+        }
+    }
+
+    fn find(&self, name: (u64, &[u8]), path: &str) -> Result<Named> {
         let mut backoff = weir_types::Backoff::default();
         loop {
-            match (!self.options.is_writable).then(|| self.look_up_listed(&path)) {
+            match (!self.options.is_writable).then(|| self.look_up_listed(path)) {
                 Some(Err(Failure { outage: Some(_), .. })) | None => {}
                 Some(named) => return named,
             }
-            let failure = match self.look_up_now(name, &path) {
+            let failure = match self.look_up_now(name, path) {
                 Err(failure) => failure,
                 named => return named,
             };
@@ -124,7 +140,11 @@ impl FileSystem {
             return None;
         };
         let node = tree.enter(path, entry).unwrap_or(0);
+        if let Some(Entry::File(version)) = entry {
+            self.note_listed_time(tree, node, (dir, name), version.modified_ns);
+        }
         Some(Named {
+            listed_until_ns: until_ns,
             ttl: Duration::from_nanos(until_ns.saturating_sub(self.host.now_ns())),
             ..self.named(tree, node)
         })
@@ -225,10 +245,12 @@ impl FileSystem {
         if self.with_inode(node, |inode| inode.is_dir)? {
             return self.stat_dir(node, thread);
         }
+        // After a lookup, the kernel would retry only once.
+        let is_looked_up = self.options.is_writable || self.answer_probe(node, thread)?;
         self.follow(node);
-        // The kernel has just looked up a file of a writable mount, and would retry only once.
+        self.date_file(node);
         let is_valid = |inode: &Inode| {
-            inode.is_named() || inode.using.handles > 0 || self.options.is_writable && inode.stored.is_some()
+            inode.is_named() || inode.using.handles > 0 || is_looked_up && inode.stored.is_some()
         };
         self.with_inode(node, |inode| is_valid(inode).then(|| self.stat_of(inode)))?
             .ok_or_else(|| Errno::ESTALE.into())
@@ -256,7 +278,8 @@ impl FileSystem {
     pub(super) fn named(&self, tree: &Tree, node: u64) -> Named {
         let stat = tree.get(node).map(|inode| self.stat_of(inode)).unwrap_or_default();
         // A path through a directory needs no request. `stat` and `opendir` revalidate it.
-        Named { node, stat, ttl: self.options.ttl.filter(|_| stat.is_dir).unwrap_or_default().min(FOREVER) }
+        let ttl = self.options.ttl.filter(|_| stat.is_dir).unwrap_or_default().min(FOREVER);
+        Named { node, stat, ttl, listed_until_ns: 0 }
     }
 
     fn stat_of(&self, inode: &Inode) -> Stat {
@@ -264,6 +287,7 @@ impl FileSystem {
         let ttl = match self.options.is_writable {
             // A directory's time takes a listing, which only `stat` is worth.
             _ if inode.is_dir || inode.draft.is_some() => Duration::ZERO,
+            _ if inode.using.mtime == Mtime::OfUpload => Duration::ZERO,
             // An inode keeps its version unless it is a log, and the kernel asks again for the name.
             false if !(inode.may_grow() || self.is_new_table(inode)) || self.options.ttl.is_none() => FOREVER,
             _ => Duration::from_secs(1),
@@ -280,7 +304,7 @@ impl FileSystem {
 }
 
 impl Meaning {
-    fn entry(&self) -> Option<Entry> {
+    pub(super) fn entry(&self) -> Option<Entry> {
         match self {
             Self::Absent => None,
             Self::Dir(_) => Some(Entry::Dir),

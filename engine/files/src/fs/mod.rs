@@ -8,7 +8,8 @@
 //! | file | its part |
 //! |---|---|
 //! | `lookup` | the meaning and the attributes of a name, also during an outage |
-//! | `listing`, `dir_times` | read directories, and derive their times |
+//! | `listing`, `dir_times`, `file_times` | read directories, and find the times that listings lack |
+//! | `revalidate`, `stale_sizes` | keep `stat` and `open` consistent in a read-only mount |
 //! | `names`, `rename` | create, delete and move names |
 //! | `moved` | follows the directory renames of other hosts |
 //! | `versions` | when an inode takes a new version, and when it is replaced |
@@ -20,6 +21,7 @@
 mod backlog;
 mod close;
 mod dir_times;
+mod file_times;
 mod leases;
 mod listing;
 mod lookup;
@@ -28,6 +30,8 @@ mod names;
 mod open;
 mod read;
 mod rename;
+mod revalidate;
+mod stale_sizes;
 #[cfg(test)]
 mod tests;
 mod upload;
@@ -45,8 +49,7 @@ use weir_types::limits::OBJECT_NAME_BYTES_MAX;
 
 use crate::path_locks::{Mode, PathLock, PathLocks};
 use crate::{
-    Cluster, Draft, Entry, Errno, Failure, Host, Inode, Lifetimes, Listings, Page, Result, Staging, Tree,
-    path,
+    Cluster, Draft, Entry, Errno, Host, Inode, Lifetimes, Listings, Page, Result, Staging, Tree, path,
 };
 pub use listing::Names;
 pub use lookup::{Named, Stat};
@@ -59,8 +62,6 @@ const SECOND_NS: u64 = 1_000_000_000;
 const ABSENCE_MAX: Duration = Duration::from_secs(5);
 /// The TTL of facts that never change. The kernel takes no longer one.
 const FOREVER: Duration = Duration::from_secs(365 * 86_400);
-/// Longer than an `open` waits for the cluster.
-const OPEN_MAX_NS: u64 = 600 * SECOND_NS;
 /// Times that a call begins again, because others keep changing its file.
 const ROUNDS_MAX: usize = 32;
 
@@ -106,10 +107,10 @@ pub struct FileSystem {
     reserved: Mutex<HashMap<u32, (String, u64)>>,
     /// When each thread's open was sent back for a new version. The kernel retries only once.
     retried: Mutex<HashMap<u32, u64>>,
-    /// The cached size of each file that such an open has found larger, and when, by the thread and the path.
-    outgrown: Mutex<HashMap<(u32, String), (u64, u64)>>,
-    /// The path and the error of each thread's last truncated copy, and when it closed that file.
-    truncated: Mutex<HashMap<u32, (String, Failure, u64)>>,
+    /// No other lock is taken while this one is held.
+    stats: Mutex<revalidate::Stats>,
+    /// The file after which the search for unconfirmed sizes goes on.
+    last_confirmed: Mutex<crate::shown::Key>,
     /// The first pages that `opendir` has fetched and nobody has read, by the directory and the thread.
     opened: Mutex<HashMap<(u64, u32), Arc<Page>>>,
     /// Lookups that need the same page take turns.
@@ -118,6 +119,8 @@ pub struct FileSystem {
     unlisted_since_ns: AtomicU64,
     /// Until then, the time of a directory is not worth a listing.
     undated_until_ns: AtomicU64,
+    /// Until then, a cached size is not worth a request.
+    unconfirmed_until_ns: AtomicU64,
     /// The last directory whose time has taken a listing.
     last_dated: Mutex<Option<String>>,
 }
@@ -141,7 +144,7 @@ impl FileSystem {
                 (draft.len, draft.modified_ns) = (staging.size(draft.file), host.wall_ns());
             }
         }
-        let (locks, reserved, retried, opened, outgrown, truncated, last_dated) = Default::default();
+        let (locks, reserved, retried, opened, stats, last_confirmed, last_dated) = Default::default();
         Self {
             leases: Mutex::new(leases::Leases::of(&tree)),
             tree: Mutex::new(tree),
@@ -149,6 +152,7 @@ impl FileSystem {
             listing_turns: (0..256).map(|_| Mutex::default()).collect(),
             unlisted_since_ns: u64::MAX.into(),
             undated_until_ns: 0.into(),
+            unconfirmed_until_ns: 0.into(),
             options,
             cluster,
             staging,
@@ -157,8 +161,8 @@ impl FileSystem {
             reserved,
             retried,
             opened,
-            outgrown,
-            truncated,
+            stats,
+            last_confirmed,
             last_dated,
         }
     }
@@ -172,8 +176,7 @@ impl FileSystem {
     pub fn expire(&self) {
         let now_ns = self.host.now_ns();
         self.listings.lock().trim(now_ns);
-        self.outgrown.lock().retain(|_, (_, at_ns)| now_ns < *at_ns + OPEN_MAX_NS);
-        self.truncated.lock().retain(|_, (.., at_ns)| now_ns < *at_ns + OPEN_MAX_NS);
+        self.stats.lock().expire(now_ns);
         self.opened.lock().retain(|_, page| now_ns < page.asked_ns + SECOND_NS);
         self.retried.lock().retain(|_, at_ns| now_ns < *at_ns + SECOND_NS);
         self.reserved.lock().retain(|_, (_, until_ns)| now_ns < *until_ns);

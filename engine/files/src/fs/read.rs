@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::upload::Occasion;
 use super::{FileSystem, ROUNDS_MAX, Request, SECOND_NS};
 use crate::path_locks::Mode;
-use crate::{Errno, Handle, Inode, Result, Source, Stored, TruncationGuard, Use, Version, path};
+use crate::{Errno, Handle, Inode, Result, Source, Stored, Use, Version, path};
 
 /// The longest time for which an open needs no request. A revoked permission takes effect after it, and the node's evictor
 /// learns that the file is in use.
@@ -29,8 +29,6 @@ pub trait Fetcher {
 pub enum Way {
     /// By requests, past the page cache, because the file is changing.
     Changing,
-    /// The same, because the program may rely on an outdated size.
-    Guarded(TruncationGuard),
     /// From this backing file of so many bytes.
     Passed(i32, u64),
     /// By requests. The inode's use before this open tells whether the page cache pays.
@@ -43,7 +41,8 @@ impl FileSystem {
         if request.is_resent {
             self.tree().close(request.id);
         }
-        self.report_truncation(node, request.thread)?;
+        let is_untracked = self.is_untracked(node, request);
+        self.withdraw_lookup(node, request.thread);
         if self.options.is_writable {
             self.place_appends(node)?;
         }
@@ -64,7 +63,11 @@ impl FileSystem {
             let Some(source) = source else { continue };
             let seen = (!is_trusted).then(|| fetcher.check(&source, using)).transpose();
             let seen = seen.map_err(|failure| self.unless_gone(node, failure))?;
+            if let Some(seen) = &seen {
+                self.assume_stat(&source, seen, request.thread, is_untracked);
+            }
             if let Some(way) = self.add_reader((node, using.epoch), request, seen, fetcher)? {
+                self.check_shown_size(node, request).inspect_err(|_| self.tree().close(request.id))?;
                 return Ok(way);
             }
         }
@@ -122,13 +125,11 @@ impl FileSystem {
         }
         tree.using(node).ok_or(Errno::ESTALE)?.checked_ns = now_ns;
         let inode = tree.get(node).ok_or(Errno::ESTALE)?;
-        let guard = self.truncation_guard(inode, request.thread);
         let (using, size, mut backing) = (inode.using, inode.size(), inode.backing);
         let is_changing = using.writers > 0 || inode.may_grow() && self.options.ttl.is_some();
         if seen.is_some()
             && using.handles == 0
             && !is_changing
-            && guard.is_none()
             && !self.is_new_table(inode)
             && let Some(new) = fetcher.backing(backing.is_some())
         {
@@ -138,9 +139,8 @@ impl FileSystem {
         // The kernel wants all handles of an inode to agree on passthrough.
         let backing = backing.filter(|_| using.handles == using.passed);
         tree.open(request.id, Handle { node, writer: None, is_passed: backing.is_some() });
-        Ok(Some(match (backing, guard) {
-            (Some(id), _) => Way::Passed(id, size),
-            (None, Some(guard)) => Way::Guarded(guard),
+        Ok(Some(match backing {
+            Some(id) => Way::Passed(id, size),
             _ if is_changing => Way::Changing,
             _ => Way::Fetched(using),
         }))

@@ -4,6 +4,7 @@ mod bucket;
 mod host;
 mod kernel;
 mod seeded;
+mod sizes;
 
 use std::sync::Arc;
 

@@ -1,10 +1,9 @@
 //! A new version of a file is a new inode, so that no reader mixes two. Only a log grows within its inode.
 
 use super::{FileSystem, SECOND_NS};
+use crate::inode::{Mtime, is_write_time};
 use crate::path_locks::Mode;
-use crate::{
-    Draft, Entry, Errno, Expect, Failure, Inode, Outage, Result, Retry, Stored, Tree, TruncationGuard,
-};
+use crate::{Draft, Entry, Errno, Expect, Failure, Inode, Outage, Result, Retry, Stored, Tree};
 
 impl FileSystem {
     /// Returns whether an inode stands for this object, after it has grown to it if it can.
@@ -16,6 +15,12 @@ impl FileSystem {
                 || !stored.etag.is_empty() && (inode.etag.is_empty() || inode.log != stored.log);
             if has_news {
                 tree.edit(node, |inode| inode.pin(stored));
+            }
+            // The same bytes may have been written again.
+            if stored.version.modified_ns > own.version.modified_ns
+                && is_write_time(stored.version.modified_ns)
+            {
+                tree.edit(node, |inode| inode.date(stored.version.modified_ns));
             }
             if own.log.is_none() && stored.log.is_some() {
                 self.host.invalidate(node);
@@ -33,6 +38,21 @@ impl FileSystem {
         true
     }
 
+    /// The same for an inode that may know its object only from a listing.
+    pub(super) fn adopt(&self, tree: &mut Tree, node: u64, stored: &Stored) -> bool {
+        let Some(inode) = tree.get(node) else { return false };
+        let is_undated = inode.using.mtime == Mtime::OfUpload;
+        // An origin may list another ETag than its reads show.
+        if inode.read_tag.is_none() && self.cluster.is_remote() && inode.size() == stored.version.size {
+            tree.edit(node, |inode| inode.read_tag = Some(stored.version.tag));
+        }
+        let is_same = self.advance(tree, node, stored);
+        if is_same && is_undated {
+            tree.edit(node, |inode| inode.date(stored.version.modified_ns));
+        }
+        is_same
+    }
+
     /// Makes sure that an inode stands for the object that an open has found. After `ESTALE`, the kernel looks the name up
     /// and opens its new inode.
     pub(super) fn expect_version(
@@ -44,12 +64,7 @@ impl FileSystem {
     ) -> Result<()> {
         let inode = tree.get(node).ok_or(Errno::ESTALE)?;
         let (path, is_named, is_idle) = (inode.path().to_owned(), inode.is_named(), inode.using.handles == 0);
-        let cached_size = inode.size();
-        // An origin may list another ETag than its reads show.
-        if inode.read_tag.is_none() && self.cluster.is_remote() && inode.size() == stored.version.size {
-            tree.edit(node, |inode| inode.read_tag = Some(stored.version.tag));
-        }
-        if self.advance(tree, node, stored) {
+        if self.adopt(tree, node, stored) {
             return Ok(());
         }
         let mut stored = stored.clone();
@@ -57,8 +72,8 @@ impl FileSystem {
             stored.version.modified_ns = self.host.wall_ns();
         }
         self.note(&path, Some(Entry::File(stored.version)));
-        if !self.options.is_writable && (1..stored.version.size).contains(&cached_size) {
-            self.outgrown.lock().entry((thread, path.clone())).or_insert((cached_size, self.host.now_ns()));
+        if self.stat_ttl_ns().is_some() {
+            self.stats.lock().note_replaced(&path, self.host.now_ns());
         }
         let is_retry = self.retried.lock().insert(thread, self.host.now_ns()).is_some();
         if !is_idle || is_named && !is_retry {
@@ -73,31 +88,6 @@ impl FileSystem {
         self.host.extend(node, stored.version.size);
         self.host.invalidate(node);
         Ok(())
-    }
-
-    /// A guard if this thread's open has found more bytes than `stat` showed until then.
-    pub(super) fn truncation_guard(&self, inode: &Inode, thread: u32) -> Option<TruncationGuard> {
-        let (cached_size, _) = self.outgrown.lock().remove(&(thread, inode.path().to_owned()))?;
-        TruncationGuard::new(cached_size, inode.size())
-    }
-
-    /// Fails the `close` of a thread that has truncated its copy of a file.
-    pub fn close_guarded(&self, node: u64, thread: u32, guard: &TruncationGuard) -> Result<()> {
-        let path = self.with_inode(node, |inode| inode.path().to_owned())?;
-        let Err(failure) = guard.check(&path) else { return Ok(()) };
-        // All threads outside the mount's PID namespace have the ID 0.
-        if thread != 0 {
-            self.truncated.lock().insert(thread, (path, failure.clone(), self.host.now_ns()));
-        }
-        Err(failure)
-    }
-
-    /// Reports that error again at the thread's next open, unless that is a retry: many programs ignore `close`.
-    pub(super) fn report_truncation(&self, node: u64, thread: u32) -> Result<()> {
-        let Some((path, failure, _)) = self.truncated.lock().remove(&thread) else { return Ok(()) };
-        let is_retry = self.with_inode(node, |inode| inode.path() == path).unwrap_or(false);
-        // The kernel would hide `ESTALE` by a retry of its own.
-        if is_retry { Ok(()) } else { Err(Failure::new(Errno::EIO, failure.why)) }
     }
 
     /// If the object is gone, takes the inode's name, and has the kernel look it up again.

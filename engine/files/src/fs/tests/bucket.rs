@@ -125,6 +125,10 @@ impl Cluster for Link {
         true
     }
 
+    fn caches_metadata(&self) -> bool {
+        false
+    }
+
     fn is_upgraded(&self) -> bool {
         true
     }

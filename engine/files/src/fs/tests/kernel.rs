@@ -14,6 +14,8 @@ use crate::*;
 pub(super) struct Kernel {
     pub(super) files: FileSystem,
     pub(super) link: Arc<Link>,
+    /// The caller of lookups and opens.
+    pub(super) thread: u32,
 }
 
 impl Names for Vec<String> {
@@ -54,7 +56,7 @@ impl Kernel {
 
     pub(super) fn on(bucket: &Arc<Mutex<Bucket>>, machine: Machine) -> Self {
         let link = Arc::new(Link(bucket.clone(), Arc::new(machine)));
-        Self { files: start(&link), link }
+        Self { files: start(&link), link, thread: 1 }
     }
 
     /// Only the staging files with a manifest stay.
@@ -71,7 +73,7 @@ impl Kernel {
 
     /// Sends a request, and resends it to a new worker after a crash.
     fn send<T>(&mut self, call: impl Fn(&FileSystem, Request) -> Result<T>) -> Result<T> {
-        let request = Request { id: self.link.1.now_ns(), thread: 1, is_resent: false };
+        let request = Request { id: self.link.1.now_ns(), thread: self.thread, is_resent: false };
         match catch_unwind(AssertUnwindSafe(|| call(&self.files, request))) {
             Err(payload) if payload.is::<Crash>() => {
                 self.restart_worker();
@@ -94,7 +96,7 @@ impl Kernel {
     pub(super) fn name<'p>(&self, path: &'p str) -> Result<((u64, &'p [u8]), u64)> {
         let (dir, name) = path::split(path);
         let name = (self.node(dir)?, name.as_bytes());
-        Ok((name, self.files.look_up(name)?.node))
+        Ok((name, self.files.look_up(name, self.thread)?.node))
     }
 
     pub(super) fn node(&self, path: &str) -> Result<u64> {
@@ -103,6 +105,18 @@ impl Kernel {
         } else {
             Ok(Some(self.name(path)?.1).filter(|node| *node != 0).ok_or(Errno::ENOENT)?)
         }
+    }
+
+    /// `stat` of a file in the top directory.
+    pub(super) fn size(&self, name: &str) -> Result<u64> {
+        let attempt = || match self.files.look_up((ROOT, name.as_bytes()), self.thread)? {
+            Named { node: 0, .. } => Err(Errno::ENOENT.into()),
+            Named { node, stat, .. } if stat.ttl.is_zero() => self.files.stat(node, self.thread),
+            Named { stat, .. } => Ok(stat),
+        };
+        Ok(attempt()
+            .or_else(|failure| if failure.errno == Errno::ESTALE { attempt() } else { Err(failure) })?
+            .size)
     }
 
     /// The modes are those of `fopen`.

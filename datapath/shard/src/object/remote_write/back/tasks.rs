@@ -84,7 +84,7 @@ pub fn send(call: EntryCall, staged: Option<Staged>) -> Task<()> {
         let watch = Watch { is_unanswered: call.progress.is_unanswered.clone(), may_go_on };
         let origins = cold::origins(shard, place)?.watched(watch);
         let (remote, (mut headers, checksum)) = (cold::remote_bucket(place), headers_of(whole.record()));
-        let written_ns = write_time::stamp(place, whole.record(), &mut headers);
+        write_time::stamp(place, whole.record(), &mut headers);
         let request = async |conditions: ChangeConditions| match staged.clone() {
             _ if call.is_deletion => {
                 Ok(origins.delete(&remote, &place.name, conditions).await.map(|_| None)?)
@@ -116,7 +116,7 @@ pub fn send(call: EntryCall, staged: Option<Staged>) -> Task<()> {
             through.write.log(weir_types::WriteOutcome::Deleted);
             return Ok(());
         };
-        keep(through, &whole, &headers, written, written_ns, call.is_replaced).await;
+        keep(through, &whole, &headers, written, call.is_replaced).await;
         Ok(())
     })
 }
@@ -188,14 +188,12 @@ async fn keep(
     whole: &Whole<'_>,
     headers: &ObjectHeaders,
     written: Written,
-    written_ns: Option<u64>,
     is_replaced: bool,
 ) {
     let (record, place) = (whole.record(), through.place.clone());
     let mut attrs =
         Attrs { custom: record.custom.clone(), content: record.content.clone(), ..Attrs::default() };
-    // The copy shows only a time that outlasts its eviction.
-    attrs.modified_ns = written_ns;
+    attrs.modified_ns = Some(record.modified_ns);
     [reserved::PENDING, reserved::AFTER, reserved::EXPECTED, reserved::REQUEST]
         .into_iter()
         .for_each(|key| attrs.custom.remove(key));

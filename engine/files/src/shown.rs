@@ -1,0 +1,74 @@
+//! The cached sizes that lookups have shown, and that no node has confirmed since. The log keeps them with the tree.
+
+use serde::{Deserialize, Serialize};
+
+use crate::log::Changed;
+use crate::{LogId, Source, Stored, Tree, Version, path};
+
+/// A directory and a name, so that the files of one page of a listing are neighbours.
+pub(crate) type Key = (Box<str>, Box<str>);
+
+pub(crate) fn key(path: &str) -> Key {
+    let (dir, name) = path::split(path);
+    (dir.into(), name.into())
+}
+
+/// One size of a file, as one thread has got it.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub(crate) struct Shown {
+    pub(crate) thread: u32,
+    pub(crate) process: u32,
+    pub(crate) version: Version,
+    pub(crate) log: Option<LogId>,
+    /// Whether a `stat` has returned it. Otherwise its only lookup may still turn out to be part of an `open`.
+    pub(crate) is_returned: bool,
+    /// Whether a later listing has another size.
+    pub(crate) is_outdated: bool,
+    /// Whether its program has seen the new size, so that only this thread may still rely on the old one.
+    pub(crate) is_superseded: bool,
+    /// The thread and the request of the last open that it has failed.
+    pub(crate) failed: Option<(u32, u64)>,
+    /// The time of its last lookup.
+    #[serde(skip)]
+    pub(crate) at_ns: u64,
+}
+
+impl Shown {
+    /// Whether so many bytes of this object are a whole version.
+    pub(crate) fn fits(&self, object: &Stored) -> bool {
+        let Self { version, log, .. } = *self;
+        version.size == object.version.size
+            || object.contains(&Source { path: "".into(), version, log, is_here: false })
+    }
+}
+
+impl Tree {
+    pub(crate) fn shown(&self, key: &Key) -> &[Shown] {
+        self.shown.get(key).map_or(&[], Vec::as_slice)
+    }
+
+    /// Notes a lookup. If the thread's previous one has left a record, no `open` has followed it.
+    pub(crate) fn add_shown(&mut self, key: Key, new: Shown) {
+        let all = self.shown.entry(key.clone()).or_insert_with(|| Vec::with_capacity(1));
+        match all.iter_mut().find(|old| (old.thread, old.version.size) == (new.thread, new.version.size)) {
+            Some(old) => *old = Shown { is_returned: new.is_returned || old.failed.is_none(), ..new },
+            None => all.push(new),
+        }
+        self.changed.push(Changed::Shown(key));
+    }
+
+    /// Changes the records of a file, and drops those for which `keep` returns false.
+    pub(crate) fn retain_shown(&mut self, key: &Key, mut keep: impl FnMut(&mut Shown) -> bool) {
+        let Some(all) = self.shown.get_mut(key) else { return };
+        let mut is_changed = false;
+        all.retain_mut(|shown| {
+            let (before, is_kept) = (*shown, keep(shown));
+            is_changed |= !is_kept || before != *shown;
+            is_kept
+        });
+        if all.is_empty() {
+            self.shown.remove(key);
+        }
+        self.changed.extend(is_changed.then(|| Changed::Shown(key.clone())));
+    }
+}
