@@ -70,6 +70,11 @@ impl Budgets {
         self.rates.get(user).copied()
     }
 
+    /// The same, with the caller's name as it is stored.
+    pub fn named_rate(&self, user: &str) -> Option<(&str, u32)> {
+        self.rates.get_key_value(user).map(|(user, requests)| (user.as_str(), *requests))
+    }
+
     /// Applies a change. If it fails, nothing has changed.
     pub fn apply(&mut self, change: BudgetsChange, buckets: &Bmd) -> Result<(), ClusterError> {
         match change {

@@ -4,6 +4,7 @@
 //! cores would fight for its cache line. So a shard hands out references to a copy. It compares the published pointer
 //! each time, so a change holds for the next request.
 
+use std::borrow::Cow;
 use std::cell::RefCell;
 use std::sync::Arc;
 
@@ -52,24 +53,31 @@ impl Shard {
     /// Takes back one request that has counted towards the caller's rate limits.
     pub fn refund(&self, grant: &Grant) {
         let view = self.shared.view.load();
-        grant
-            .names()
-            .filter(|name| view.budgets.rate(name).is_some())
-            .for_each(|name| view.ledger.refund(name));
+        rates(&view, grant).for_each(|(name, _)| view.ledger.refund(name));
     }
 
     /// Whether the caller or one of its groups has a rate limit.
     pub fn has_rate_limit(&self, grant: &Grant) -> bool {
         let view = self.shared.view.load();
-        grant.names().any(|name| view.budgets.rate(name).is_some())
+        rates(&view, grant).next().is_some()
     }
 
     /// Counts a client's request. Fails if the caller has exceeded its rate limit.
     pub(crate) fn pace(&self, grant: &Grant, now_ns: u64) -> Result<(), Denied> {
         let view = self.shared.view.load();
-        let rates = grant.names().filter_map(|name| Some((name, view.budgets.rate(name)?)));
+        let rates = rates(&view, grant);
         self.own.credits.borrow_mut().admit_all(&view.ledger, rates, now_ns).map_err(Denied::TooFast)
     }
+}
+
+/// The caller's rate limits, each once. That of an email address in lower case binds all its spellings.
+fn rates<'r>(view: &'r ClusterView, grant: &'r Grant) -> impl Iterator<Item = (&'r str, u32)> {
+    grant.names().take_while(|_| !view.budgets.is_empty()).filter_map(|name| {
+        view.budgets.named_rate(name).or_else(|| {
+            let Cow::Owned(address) = weir_auth::blocked_name(name) else { return None };
+            view.budgets.named_rate(&address).filter(|_| grant.names().all(|other| other != address))
+        })
+    })
 }
 
 #[cfg(test)]

@@ -53,7 +53,7 @@ pub(crate) enum RateCommand {
 
 #[derive(Args, Debug)]
 pub(crate) struct RateArgs {
-    /// A user, or the subject of tokens
+    /// A user, a person or a group, or the subject of tokens of `weir token` or AuthN
     #[arg(value_name = "USER", add = ArgValueCompleter::new(complete::users))]
     user: String,
     /// Requests per second, across all nodes
@@ -114,6 +114,7 @@ pub(crate) fn rate(context: &Context, command: RateCommand) -> Result<(), ToolEr
         RateCommand::Set(RateArgs { user, requests }) => {
             let rate = RateMsg { user, requests: Some(requests) };
             context.client.set_rate(&rate)?;
+            super::user::warn_of_unknown(context, std::slice::from_ref(&rate.user));
             context.output.result(&json!(rate), |out| {
                 writeln!(out, "{} may send {requests} requests per second", printable(&rate.user))
             })

@@ -77,11 +77,22 @@ fn set_blocked(context: &Context, names: &[String], is_blocked: bool) -> Result<
     for name in names {
         context.client.set_blocked(name, is_blocked)?;
     }
+    if is_blocked {
+        warn_of_unknown(context, names);
+    }
     let blocked = context.client.blocked()?;
     context.output.result(&json!({ "blocked": blocked }), |out| match blocked.is_empty() {
         true => writeln!(out, "nobody is blocked"),
         false => blocked.iter().try_for_each(|name| writeln!(out, "{} is blocked", printable(name))),
     })
+}
+
+/// The cluster has no list of people and groups, so it cannot refuse a misspelled one.
+pub(super) fn warn_of_unknown(context: &Context, names: &[String]) {
+    let Ok(users) = context.client.users() else { return };
+    for name in names.iter().filter(|name| users.iter().all(|user| user.name != **name)) {
+        context.output.note(&format!("warning: {name:?} is no user, so this binds only a person, group or token of that name: see `weir top --by user`"));
+    }
 }
 
 fn tell(context: &Context, args: &SetArgs) -> Result<(), ToolError> {

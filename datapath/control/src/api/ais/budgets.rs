@@ -1,8 +1,9 @@
-//! Lists quotas and rates.
+//! Lists quotas and rates, and finds the name that a rate limit means.
 
 use serde_json::{Value, json};
-use weir_ais::{BudgetsOp, QuotaJson, RateJson};
-use weir_cluster::ClusterView;
+use weir_ais::{AisError, BudgetsOp, QuotaJson, RateJson};
+use weir_auth::blocked_name;
+use weir_cluster::{BudgetsChange, ClusterView};
 use weir_jobs::Core;
 
 /// The quotas or the rates, with their use.
@@ -27,4 +28,24 @@ pub(super) fn listed(core: &Core, view: &ClusterView, op: BudgetsOp) -> Value {
         }
     });
     json!(listed.collect::<Vec<_>>())
+}
+
+/// Puts the email address of a rate limit into lower case, and refuses another spelling of a user's name.
+pub(super) fn with_stored_name(
+    view: &ClusterView,
+    mut change: BudgetsChange,
+) -> Result<BudgetsChange, AisError> {
+    let BudgetsChange::SetRate { user, requests } = &mut change else { return Ok(change) };
+    if view.users.user(user).is_ok() || view.budgets.rate(user).is_some() {
+        return Ok(change);
+    }
+    // Release 0.4.0 compares addresses exactly.
+    if user.contains('@') && view.is_finalized() {
+        *user = blocked_name(user.trim()).into_owned();
+    } else if requests.is_some()
+        && let Some((meant, _)) = view.users.iter().find(|(name, _)| name.eq_ignore_ascii_case(user.trim()))
+    {
+        return Err(AisError::Bad(format!("there is no user {user:?}: did you mean {meant:?}?")));
+    }
+    Ok(change)
 }

@@ -105,6 +105,7 @@ async fn served(core: &Arc<ControlCore>, op: AisOp, asked: &Asked<'_>) -> Answer
             match op.change(&asked.body)? {
                 None => Ok(json(&budgets::listed(core, &*core.view().map_err(error::of)?, op))),
                 Some(change) => {
+                    let change = budgets::with_stored_name(&*core.view().map_err(error::of)?, change)?;
                     core.raft.propose(Command::Budgets(change)).await.map_err(error::of)?;
                     Ok(ControlResponse::new(200))
                 }
