@@ -29,10 +29,13 @@ def provider(scratch):
 
 
 @pytest.fixture(scope="module")
-def team(assemble, provider):
+def team(assemble, provider, scratch):
     [printed] = tomllib.loads(guide.sections("identity")["OpenID Connect (OIDC)"][0].text)["auth"]["providers"]
     printed["users"].append({"claim": "groups", "is": "/teams/*", "user": "*"})
-    auth = {"tokens": True, "providers": [printed | provider.entry()]}
+    (keys := scratch("keys") / "jwks").write_text(json.dumps(provider.documents["/keys"]))
+    users = [{"is": "lee", "user": "vision"}, {"claim": "groups", "is": "*", "user": "*"}, {"claim": "roles", "is": "t", "user": "temps"}]
+    without_person = provider.entry(issuer=f"{provider.url}/first-match", users=users, jwks_file=keys)
+    auth = {"tokens": True, "providers": [printed | provider.entry(), without_person]}
     team = Team(assemble("people", hosts=2, shards=1, auth=auth, audit={"log": "all"}, token_key=TOKEN_KEY).nodes)
     for group in GROUPS:
         team.add(group, "--read", f"ais://{group}")
@@ -155,13 +158,44 @@ def test_a_person_does_not_become_a_user_by_name_alone(team):
     assert reads(team, callers) <= {400, 401, 403}
 
 
-@pytest.mark.parametrize("name", ["hal", "hal@example.org", "hal@Example.org"])
+@pytest.mark.parametrize("name", ["hal", "hal@example.org", "hal@Example.org", "HAL@example.ORG"])
 def test_the_rate_limit_of_each_name_holds(team, name):
     callers = log_in(team, "hal")
     team.must("PUT", "/v1/rates", {"user": name, "requests": 1})
     for caller in callers:
         until("a refusal", lambda caller=caller: 429 in reads(team, [caller]))
     team.must("PUT", "/v1/rates", {"user": name})
+
+
+def test_a_misspelled_name_is_refused_or_reported(team):
+    assert 'did you mean "vision"' in team.run("rate", "set", "Vision", "--requests", "1").stderr
+    for words in ("rate", "set", "vison", "--requests", "1"), ("user", "block", "vison"):
+        assert '"vison" is no user' in team.run(*words).stderr
+    team.add("Kay@Example.org", "--read", "ais://vision")
+    team.weir("rate", "set", "KAY@example.org", "--requests", "1")
+    until("a refusal", lambda: 429 in reads(team, ["Kay@Example.org"]))
+
+
+@pytest.mark.parametrize("groups", ["few", "many", "omitted"])
+def test_without_person_a_group_that_is_no_user_is_denied_and_blocked(team, provider, groups):
+    claims = {"few": {"groups": ["temps"]}, "many": {"groups": [f"{n:036}" for n in range(200)] + ["temps"]},
+              "omitted": {"_claim_names": {"roles": "src1"}}}[groups]
+    team.tokens["lee"] = provider.token(iss=f"{provider.url}/first-match", sub="lee", **claims)
+    team.keep("lee-session", exchange(team, team.tokens["lee"]))
+    callers = ["lee", "lee-session"]
+    allow = {"Effect": "Allow", "Principal": {"AWS": "vision"}, "Action": "s3:GetObject", "Resource": "arn:aws:s3:::shared/*"}
+    deny = allow | {"Effect": "Deny"}
+    for statements, status in [([allow, deny | {"Principal": {"AWS": "speech"}}], 200),
+                               ([allow, deny | {"Principal": {"AWS": "temps"}}], 403),
+                               ([allow, deny | {"Condition": {"StringLike": {"aws:username": "temp*"}}}], 403),
+                               ([allow | {"Condition": {"StringNotEquals": {"aws:username": "temps"}}}], 403),
+                               ([allow | {"Principal": {"AWS": "temps"}}], 403)]:
+        team.must("PUT", "/s3/shared?policy", {"Statement": statements})
+        assert reads(team, callers, "shared") == {status}, statements
+    team.weir("user", "block", "temps")
+    assert reads(team, callers) <= {400, 401, 403}
+    team.weir("user", "unblock", "temps")
+    assert reads(team, callers) == {200}
 
 
 def test_a_self_service_key_gains_nothing(team):

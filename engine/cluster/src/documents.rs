@@ -337,6 +337,10 @@ impl Policies for ClusterView {
         !self.is_finalized()
     }
 
+    fn user_created_ns(&self, name: &str) -> Option<u64> {
+        self.users.user(name).ok().map(|user| user.created_ns)
+    }
+
     fn is_alias(&self, bucket: &Bucket) -> bool {
         self.bmd.behind(bucket).is_some()
     }

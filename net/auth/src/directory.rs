@@ -42,7 +42,7 @@ fn user_digest(user: &str) -> TokenDigest {
     Sha256::new_with_prefix("user ").chain_update(user).finalize().into()
 }
 
-/// The spelling under which a name is blocked. The case of an email address does not matter.
+/// The spelling under which a name is blocked or limited. The case of an email address does not matter.
 pub fn blocked_name(name: &str) -> Cow<'_, str> {
     let is_folded = name.contains('@') && name.bytes().any(|byte| byte.is_ascii_uppercase());
     if is_folded { name.to_ascii_lowercase().into() } else { name.into() }
@@ -85,6 +85,8 @@ pub struct Directory {
     /// When each revocation expires, in seconds since 1970.
     expiries: HashMap<TokenDigest, u64>,
     blocked: HashSet<String>,
+    /// Changes with the blocked names. Zero if there are none.
+    pub(crate) blocked_digest: u64,
     /// Whether `RoleArn` may choose among the mappings that match a token.
     pub(crate) has_role_choice: bool,
 }
@@ -127,7 +129,9 @@ impl Directory {
     /// Adds the blocked names, each as [`blocked_name`] spells it.
     #[must_use]
     pub fn with_blocked(self, names: impl IntoIterator<Item = String>) -> Self {
-        Self { blocked: names.into_iter().collect(), ..self }
+        let blocked: HashSet<_> = names.into_iter().collect();
+        let short = |name: &String| user_digest(name).first_chunk().copied().map_or(0, u64::from_le_bytes);
+        Self { blocked_digest: blocked.iter().map(short).fold(0, u64::wrapping_add), blocked, ..self }
     }
 
     /// Sets whether `RoleArn` may choose among the mappings that match a token.
@@ -172,6 +176,11 @@ impl Directory {
     /// When a user was created, if it exists.
     pub(crate) fn creation(&self, user: &str) -> Option<u64> {
         self.user(user).map(|_| self.created_ns(user))
+    }
+
+    /// When the newest user was created.
+    pub(crate) fn last_creation(&self) -> u64 {
+        self.created.values().copied().max().unwrap_or_default()
     }
 
     /// The rules of a user. Empty if it does not exist.

@@ -337,6 +337,7 @@ impl Grant {
             policy,
             caller,
             membership: self.membership(),
+            policies: &*judged.policies,
             rights,
             facts,
             tested,

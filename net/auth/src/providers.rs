@@ -7,9 +7,10 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value};
 use weir_types::limits::PERSON_NAME_BYTES_MAX;
+use weir_types::policy::Statement;
 
 use crate::gate::trust::Entry;
-use crate::membership::Membership;
+use crate::membership::{Membership, Omitted};
 use crate::{Denied, Directory};
 pub use mapping::Mapping;
 use mapping::{ANY, Comparison, EMAIL, flag, is_email_verified, nested, text};
@@ -50,15 +51,7 @@ impl Provider {
         directory: &Directory,
     ) -> Result<Option<(String, Membership)>, Denied> {
         let exists = |user: &String| directory.user(user).is_some();
-        // A policy can deny a name that is no user. Without `person`, the unused names of a list are left out,
-        // because release 0.4.0 accepts any number of them.
-        let is_blocked = |user: &str| directory.expect_unblocked(std::iter::once(user)).is_err();
-        let binds = |found @ (mapping, user): &Match<'_>| {
-            let is_of_list =
-                mapping.user == ANY && nested(claims, &mapping.claim).is_some_and(Value::is_array);
-            self.is_trusted(found, claims)
-                && (self.person.is_some() || !is_of_list || exists(user) || is_blocked(user))
-        };
+        let binds = |found: &Match<'_>| self.is_trusted(found, claims);
         let names = |comparison| self.matches(claims, comparison).filter(binds).map(|(_, user)| user);
         let mut users = BTreeSet::from_iter(names(Comparison::Normalized));
         let name = match &self.person {
@@ -77,10 +70,52 @@ impl Provider {
             }
         };
         let Some(name) = name else { return Ok(None) };
+        let Some(claim) = &self.person else {
+            return Ok(Some((name, self.restricting(users, claims, directory)?)));
+        };
         // Administrators copy an address from the provider, with its capital letters.
-        let spelling = self.person.as_ref().and_then(|claim| text(nested(claims, claim)?));
+        let spelling = nested(claims, claim).and_then(text);
         let alias = spelling.filter(|spelling| *spelling != name && !users.contains(spelling));
-        Ok(Some((name, Membership::new(users, alias, self.person.is_some(), directory)?)))
+        Ok(Some((name, Membership::new(users, alias, true, directory)?)))
+    }
+
+    /// The membership without `person`. Release 0.4.0 accepts a token with any number of groups, and one whose provider
+    /// has left them out. So these are not refused, but count as members of each group that they may have.
+    fn restricting(
+        &self,
+        mut names: BTreeSet<String>,
+        claims: &Map<String, Value>,
+        directory: &Directory,
+    ) -> Result<Membership, Denied> {
+        let mut omitted = None;
+        for mapping in self.users.iter().filter(|mapping| mapping.omitted_claim(claims).is_some()) {
+            if mapping.user == ANY {
+                omitted = Some(Omitted::default());
+            } else {
+                names.insert(mapping.user.clone());
+            }
+        }
+        let is_used = |name: &String| {
+            directory.user(name).is_some()
+                || directory.expect_unblocked(std::iter::once(name.as_str())).is_err()
+        };
+        let mut membership = Membership::new(names.clone(), None, false, directory).or_else(|_| {
+            omitted.get_or_insert_with(|| Omitted::unused_in(directory));
+            Membership::new(names.into_iter().filter(is_used), None, false, directory)
+        })?;
+        membership.omitted = omitted;
+        Ok(membership)
+    }
+
+    /// Whether a statement restricts a name that a token can have besides its first user.
+    pub(crate) fn has_later_match(&self, statement: &Statement) -> bool {
+        self.users.iter().enumerate().any(|(at, mapping)| match mapping.user.as_str() {
+            // A name that is no user is passed over, so the order does not matter.
+            ANY => {
+                statement.may_restrict(&|_| true) && self.users.iter().any(|other| other.may_hide(mapping))
+            }
+            user => statement.restricts(user) && self.users[..at].iter().any(|other| other.may_hide(mapping)),
+        })
     }
 
     fn matches(
@@ -110,15 +145,9 @@ impl Provider {
         is_verified && !(mapping.user == ANY && mapping.is_personal() && is_group())
     }
 
-    /// Fails if the token only refers to a mapped claim (OpenID Connect Core, 5.6.2), as Entra ID does beyond 200
-    /// groups. In a token for a URL, it sets `hasgroups` instead. One of the missing groups could have a denial.
+    /// Fails if the token only refers to a mapped claim. One of the missing groups could have a denial.
     fn expect_complete(&self, claims: &Map<String, Value>) -> Result<(), Denied> {
-        let is_omitted = |claim: &str| {
-            claims.get("_claim_names").is_some_and(|names| names.get(claim).is_some())
-                || claim == "groups" && flag(claims, "hasgroups") == Some(true)
-        };
-        let mut mapped = self.users.iter().flat_map(|mapping| mapping.and.keys().chain([&mapping.claim]));
-        match mapped.find(|claim| is_omitted(claim) && !claims.contains_key(*claim)) {
+        match self.users.iter().find_map(|mapping| mapping.omitted_claim(claims)) {
             Some(claim) => Err(Denied::Identity(format!(
                 "the provider left the claim {claim} out of the token: let it send only the groups of this application"
             ))),
@@ -146,6 +175,7 @@ fn person(claims: &Map<String, Value>, claim: &str) -> Result<String, Denied> {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use weir_types::policy::{Actions, Chosen, Who};
 
     use super::*;
 
@@ -238,6 +268,30 @@ mod tests {
         ] {
             let found = provider.identify(claims.as_object().unwrap(), None, &directory()).unwrap();
             assert_eq!(found.map(|(name, _)| name).as_deref(), expected, "{claims}");
+        }
+    }
+
+    #[test]
+    fn only_overlapping_mappings_hide_a_denial_from_older_nodes() {
+        let denial = Statement {
+            allows: false,
+            principals: Chosen { named: vec![Who::Named("team".into())], is_inverted: false },
+            actions: Actions::default(),
+            resources: Chosen { named: Vec::new(), is_inverted: true },
+            conditions: Vec::new(),
+        };
+        for (mappings, is_hidden) in [
+            (&[("groups", "a", "ann"), ("groups", "b", "team")][..], true),
+            (&[("groups", "b", "team"), ("groups", "a", "ann")], false),
+            (&[("groups", "*", "*")], true),
+            (&[("email", "*@example.org", "*")], false),
+            (&[("sub", "ml:*", "ann"), ("sub", "ml:a", "team")], true),
+            (&[("sub", "ml:*", "ann"), ("sub", "ops:*", "team")], false),
+            (&[("sub", "ml:a", "ann"), ("sub", "ml:ab", "team")], false),
+        ] {
+            let users =
+                mappings.iter().map(|(claim, is, user)| json!({ "claim": claim, "is": is, "user": user }));
+            assert_eq!(provider(None, users.collect()).has_later_match(&denial), is_hidden, "{mappings:?}");
         }
     }
 }

@@ -113,24 +113,53 @@ pub trait Policies: Send + Sync {
     fn has_older_nodes(&self) -> bool {
         false
     }
+
+    /// When the user with this name was created, in nanoseconds since 1970.
+    fn user_created_ns(&self, _name: &str) -> Option<u64> {
+        None
+    }
 }
 
-impl Policy {
-    /// Whether a `Deny` names this user, as a principal or in a condition.
-    pub fn denies_by_name(&self, user: &str) -> bool {
-        let is_user = |who: &Who| matches!(who, Who::Named(name) if name == user);
-        let tests_user = |condition: &Condition| match &condition.test {
-            _ if condition.key != Key::UserName || condition.is_negated => false,
+impl Statement {
+    /// Whether this name takes something from a caller: a `Deny` names it, or an `Allow` excludes it.
+    pub fn restricts(&self, user: &str) -> bool {
+        let matches = |test: &Test| match test {
             Test::Matches(patterns) => patterns.iter().any(|pattern| pattern.matches(user, Some(user))),
             Test::InLowerCase(texts) => texts.contains(&user.to_lowercase()),
             _ => false,
         };
-        self.statements.iter().filter(|statement| !statement.allows).any(|denial| {
-            !denial.principals.is_inverted && denial.principals.named.iter().any(is_user)
-                || denial.conditions.iter().any(tests_user)
-        })
+        self.restricted_principals().any(|name| name == user) || self.restricting_tests().any(matches)
     }
 
+    /// Whether it may [restrict](Self::restricts) one of the names for which `is_possible` holds.
+    pub fn may_restrict(&self, is_possible: &dyn Fn(&str) -> bool) -> bool {
+        self.restricted_principals().any(is_possible)
+            || self.restricting_tests().any(|test| test.may_match(is_possible))
+    }
+
+    fn restricted_principals(&self) -> impl Iterator<Item = &str> {
+        let named = self.principals.named.iter().filter(|_| self.allows == self.principals.is_inverted);
+        named.filter_map(|who| if let Who::Named(name) = who { Some(name.as_str()) } else { None })
+    }
+
+    fn restricting_tests(&self) -> impl Iterator<Item = &Test> {
+        let on_names = self.conditions.iter().filter(|condition| condition.key == Key::UserName);
+        on_names.filter(|condition| condition.is_negated == self.allows).map(|condition| &condition.test)
+    }
+}
+
+impl Test {
+    /// Whether it may match one of the texts for which `is_possible` holds.
+    pub fn may_match(&self, is_possible: &dyn Fn(&str) -> bool) -> bool {
+        match self {
+            Self::Matches(patterns) => patterns.iter().any(|pattern| pattern.fixed().is_none_or(is_possible)),
+            Self::InLowerCase(_) => true,
+            Self::Within(_) | Self::InNetwork(_) | Self::Always(_) => false,
+        }
+    }
+}
+
+impl Policy {
     /// The facts that its conditions test.
     pub fn keys(&self) -> impl Iterator<Item = &Key> {
         self.statements.iter().flat_map(|statement| &statement.conditions).map(|condition| &condition.key)

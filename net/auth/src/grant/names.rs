@@ -2,6 +2,9 @@
 
 use std::iter::once;
 
+use weir_types::Bucket;
+use weir_types::policy::Statement;
+
 use super::Grant;
 use crate::membership::Membership;
 use crate::{Denied, Directory};
@@ -44,14 +47,19 @@ impl Grant {
 
     /// Whether a node of release 0.4.0, which sees only the caller's own name, would misjudge the request.
     pub(crate) fn needs_membership(&self) -> bool {
-        let is_denied = |name| {
-            let policies = self.judged.as_ref().map(|judged| &judged.policies);
-            policies.filter(|policies| policies.has_older_nodes()).is_some_and(|policies| {
-                policies.any_with_policy(&|bucket| {
-                    self.policy(bucket).is_some_and(|policy| policy.denies_by_name(name))
-                })
-            })
+        let (Some(membership), Some(judged)) = (self.membership(), &self.judged) else {
+            return self.is_person();
         };
-        self.is_person() || self.other_names(true).any(is_denied)
+        let policies = &*judged.policies;
+        let restricts = |statement: &Statement| {
+            self.other_names(true).any(|name| statement.restricts(name))
+                || membership.omitted.is_some_and(|omitted| {
+                    statement.may_restrict(&|name| omitted.may_include(name, policies))
+                })
+        };
+        let is_restricted = |bucket: &Bucket| {
+            self.policy(bucket).is_some_and(|policy| policy.statements.iter().any(restricts))
+        };
+        self.is_person() || policies.has_older_nodes() && policies.any_with_policy(&is_restricted)
     }
 }

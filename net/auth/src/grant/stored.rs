@@ -136,7 +136,7 @@ mod tests {
         let written = json!({
             "holder": holder, "token": vec![1; 32],
             "session": {"name": "s", "identity": "", "ends": 1, "policy": null, "source_identity": "",
-                "membership": {"users": [{"name": "ann", "created_ns": 0}], "is_united": true}},
+                "membership": {"users": [{"name": "ann", "created_ns": 0}], "is_united": true, "omitted": null}},
             "facts": {"peer": "::1", "is_secure": true, "now": 1, "is_s3": false, "unused": false, "texts": []},
             "admitted_by": ["node", {"name": "ann", "peer": "::1", "entries": [], "users": []}],
         });

@@ -42,6 +42,12 @@ impl Case<'_> {
             // Other tests take a missing prefix for an empty one, as policies for folders expect.
             values.retain(|prefix| !prefix.is_empty());
         }
+        if condition.key == Key::UserName
+            && let Some(omitted) = self.omitted(allows == condition.is_negated)
+            && condition.test.may_match(&|name| omitted.may_include(name, self.policies))
+        {
+            return (!allows).into();
+        }
         let passes = |value: &Cow<'_, str>| {
             let matches = self.users(allows == condition.is_negated).any(|user| {
                 let value = user.filter(|_| condition.key == Key::UserName).unwrap_or(value);

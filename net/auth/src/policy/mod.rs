@@ -11,10 +11,10 @@ mod step;
 use std::ops::Not;
 
 use weir_types::Access;
-use weir_types::policy::{Action, Need, Pattern, Policy, Statement, Who};
+use weir_types::policy::{Action, Need, Pattern, Policies, Policy, Statement, Who};
 
 use crate::Principal;
-use crate::membership::Membership;
+use crate::membership::{Membership, Omitted};
 use crate::rights::{Rights, Touched};
 
 pub(crate) use condition::Tested;
@@ -53,6 +53,7 @@ pub(crate) struct Case<'c> {
     pub(crate) policy: &'c Policy,
     pub(crate) caller: &'c Principal,
     pub(crate) membership: Option<&'c Membership>,
+    pub(crate) policies: &'c dyn Policies,
     pub(crate) rights: &'c Rights,
     pub(crate) facts: &'c Facts,
     pub(crate) tested: &'c Tested,
@@ -105,6 +106,11 @@ impl Case<'_> {
         std::iter::once(self.user()).chain(others.map(Some))
     }
 
+    /// The caller's names that [`Self::users`] lacks.
+    fn omitted(&self, restricts: bool) -> Option<Omitted> {
+        self.membership?.omitted.filter(|_| restricts)
+    }
+
     /// Whether a statement with this effect applies.
     pub(crate) fn any(&self, allows: bool, action: Action) -> Truth {
         let is_about = |statement: &&Statement| {
@@ -125,7 +131,9 @@ impl Case<'_> {
         let is_caller = |who: &Who| match who {
             Who::Everybody => true,
             Who::Named(name) => {
-                self.users(statement.allows == principals.is_inverted).any(|user| user == Some(name))
+                let restricts = statement.allows == principals.is_inverted;
+                self.users(restricts).any(|user| user == Some(name))
+                    || self.omitted(restricts).is_some_and(|omitted| omitted.may_include(name, self.policies))
             }
             // As in AWS: a denial of the account binds all its users, but a leave for it does not reach them.
             Who::Account if !statement.allows && !principals.is_inverted => *self.caller != Principal::Public,

@@ -69,6 +69,26 @@ impl Mapping {
         captures(claims, &self.claim, &self.is, comparison).into_iter().map(user).collect()
     }
 
+    /// A claim that it tests, and that the token only refers to (OpenID Connect Core, 5.6.2), as Entra ID does beyond 200
+    /// groups. In a token for a URL, it sets `hasgroups` instead.
+    pub(super) fn omitted_claim(&self, claims: &Map<String, Value>) -> Option<&String> {
+        let is_omitted = |claim: &str| {
+            claims.get("_claim_names").is_some_and(|names| names.get(claim).is_some())
+                || claim == "groups" && flag(claims, "hasgroups") == Some(true)
+        };
+        self.and.keys().chain([&self.claim]).find(|claim| is_omitted(claim) && !claims.contains_key(*claim))
+    }
+
+    /// Whether one token may match both mappings with different users. A personal claim has a single value.
+    pub(super) fn may_hide(&self, other: &Self) -> bool {
+        let covers = |a: &str, b: &str| a.split_once(ANY).map_or(a == b, |(start, _)| b.starts_with(start));
+        let is_single = self.claim == other.claim && self.is_personal();
+        if self.user == other.user {
+            return self.user == ANY && !is_single;
+        }
+        !is_single || covers(&self.is, &other.is) || covers(&other.is, &self.is)
+    }
+
     /// Whether its claim names an individual, and not a group.
     pub(super) fn is_personal(&self) -> bool {
         ["sub", EMAIL, "preferred_username", "upn"].contains(&self.claim.as_str())
