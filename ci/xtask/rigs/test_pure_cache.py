@@ -82,6 +82,19 @@ def test_a_pod_on_a_dead_host_and_a_gateway_whose_volume_is_out_of_reach(traffic
     assert volume_of("state-weir-proxy-2") != volume
 
 
+def test_an_upgrade_ends_only_the_maintenance_that_a_job_began(traffic):
+    def target():
+        return min(json.loads(weir("show", "cluster", "--json"))["tmap"].items())
+
+    name, active = target()
+    weir("cluster", "maintenance", name)
+    shell(UPGRADE)
+    assert target()[1]["flags"] != active["flags"]
+    kubectl("annotate", "pod", *TARGETS, "weir/drain=begun")
+    shell(UPGRADE)
+    assert target()[1]["flags"] == active["flags"]
+
+
 def test_it_shrinks_to_one_target_and_the_gateways_serve_again(traffic):
     with traffic.during("3 to 1 targets"):
         shell(f"{UPGRADE} --set targetSpec.size=1")

@@ -30,7 +30,7 @@ impl Release {
             return Ok(());
         }
         let declared = &self.plan.declared;
-        let owned = self.owned()?.with(declared)?;
+        let mut owned = self.owned()?.with(declared)?;
         let has_no_work = declared.buckets.is_empty() && owned.users.is_empty() && owned.rules.is_empty();
         let context = match self.gateway() {
             Err(_) if self.plan.has_own_tls && has_no_work => return Ok(()),
@@ -46,7 +46,11 @@ impl Release {
         }
         declared.buckets.iter().try_for_each(|bucket| make_bucket(&context, bucket))?;
         for user in &declared.users {
-            wanted.keys.extend(self.make_user(&context, user)?);
+            let Some(key) = self.make_user(&context, user)? else { continue };
+            if owned.keys.insert(key.clone()) {
+                self.record(&owned)?;
+            }
+            wanted.keys.insert(key);
         }
         owned
             .keys

@@ -71,7 +71,7 @@ pub(crate) fn run(step: Step) -> Result<(), ToolError> {
             release.make_keys()?;
             release.drain()?;
             // The gateways of earlier charts lack the label that the Service is about to select.
-            until(|| release.steer().map(|()| None))?;
+            until(|| release.steer(release.census(pods::Role::Target)?).map(|()| None))?;
             release.make_way()
         }
         Step::Finish => {

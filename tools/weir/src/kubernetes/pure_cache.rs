@@ -8,10 +8,10 @@ use weir_client::Client;
 use weir_types::Provider;
 
 use super::Release;
-use super::api::{CLAIMS, meta};
+use super::api::{CLAIMS, PODS, meta};
 use super::limits::refused;
 use super::pods::{Role, is_ephemeral, is_ready, number};
-use super::resize::drain_further;
+use super::resize::{drain_further, is_marked};
 use crate::commands::cluster::Member;
 use crate::error::ToolError;
 
@@ -59,19 +59,31 @@ impl Release {
             return Ok(None);
         }
         self.mark(name, Some("begun"))?;
+        self.mark_ephemeral(&leaving)?;
         drain_further(client, all, &leaving)
     }
 
-    /// Ends the maintenance that an abandoned upgrade has begun. An ephemeral target has no claim that could bear its mark.
+    /// Marks the pods of the ephemeral targets that the job is about to drain. They have no claim that could bear a mark.
+    pub(super) fn mark_ephemeral(&self, leaving: &[Member]) -> Result<(), ToolError> {
+        let active = Vec::from_iter(leaving.iter().filter(|one| !one.is_in_maintenance()));
+        let pods = if active.is_empty() { Vec::new() } else { self.pods(Role::Target)? };
+        let names = pods.iter().filter(|pod| is_ephemeral(pod)).map(|pod| meta(pod, "name"));
+        names
+            .filter(|name| active.iter().any(|one| one.is_on(name)))
+            .try_for_each(|name| self.set_mark(PODS, name, Some("begun")))
+    }
+
+    /// Ends the maintenance that an abandoned upgrade has begun, but not that of an operator.
     pub(super) fn resume_ephemeral(&self) -> Result<Option<String>, ToolError> {
-        if self.plan.pure_cache && !self.is_paused() {
-            let client = self.gateway()?.client;
-            let is_wanted =
-                |one: &Member| (0..self.plan.targets).any(|at| one.is_on(&self.pod_name(Role::Target, at)));
-            for member in Member::all(&client)? {
-                if member.is_in_maintenance() && !member.is_away && is_wanted(&member) {
+        for pod in
+            self.pods(Role::Target)?.iter().filter(|pod| is_marked(pod) && number(pod) < self.plan.targets)
+        {
+            let (name, client) = (meta(pod, "name"), self.gateway()?.client);
+            for member in Member::all(&client)?.iter().filter(|one| one.is_on(name) && !one.is_away) {
+                if member.is_in_maintenance() {
                     member.undergo(&client, StopMaintenance)?;
                 }
+                self.set_mark(PODS, name, None)?;
             }
         }
         Ok(None)

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use weir_ais::NodeActionKind::{RemoveUnsafe, StartMaintenance, StopMaintenance};
 use weir_client::Client;
 
-use super::api::{CLAIMS, PODS, STATEFUL_SETS, meta};
+use super::api::{CLAIMS, Kind, PODS, STATEFUL_SETS, meta};
 use super::pods::{ROLES, Role, number};
 use super::{OUTPUT, Release, until};
 use crate::commands::cluster::{Member, unrest};
@@ -21,6 +21,10 @@ use crate::error::ToolError;
 
 /// The annotation with the mark.
 const MARK: &str = "weir/drain";
+
+pub(super) fn is_marked(object: &Value) -> bool {
+    object["metadata"]["annotations"][MARK].is_string()
+}
 
 pub(super) fn is_drained(claim: &Value) -> bool {
     claim["metadata"]["annotations"][MARK] == "done"
@@ -46,6 +50,7 @@ impl Release {
         let all = Member::all(&context.client)?;
         self.check_loss_of(&context, &all, &leaving(&all))?;
         pods.iter().try_for_each(|pod| self.mark(pod, Some("begun")))?;
+        self.mark_ephemeral(&leaving(&all))?;
         until(|| {
             let client = self.gateway()?.client;
             let all = Member::all(&client)?;
@@ -55,12 +60,12 @@ impl Release {
     }
 
     pub(super) fn mark(&self, pod: &str, mark: Option<&str>) -> Result<(), ToolError> {
-        match self.api.patch(
-            CLAIMS,
-            &format!("state-{pod}"),
-            &json!({ "metadata": { "annotations": { MARK: mark } } }),
-        ) {
-            // The pod has never had a volume.
+        self.set_mark(CLAIMS, &format!("state-{pod}"), mark)
+    }
+
+    pub(super) fn set_mark(&self, kind: Kind, name: &str, mark: Option<&str>) -> Result<(), ToolError> {
+        match self.api.patch(kind, name, &json!({ "metadata": { "annotations": { MARK: mark } } })) {
+            // The pod is gone, or has never had a volume.
             Err(error) if error.is_absence() => Ok(()),
             done => done,
         }
@@ -69,11 +74,7 @@ impl Release {
     /// Step 4, or the way back. Returns the reason if it must be called again.
     pub(super) fn settle_drained(&self) -> Result<Option<String>, ToolError> {
         for role in ROLES.into_iter().filter(|_| !self.is_paused()) {
-            for claim in self
-                .state_claims(role)?
-                .iter()
-                .filter(|claim| claim["metadata"]["annotations"][MARK].is_string())
-            {
+            for claim in self.state_claims(role)?.iter().filter(|claim| is_marked(claim)) {
                 let (pod, client) = (self.pod_name(role, number(claim)), self.gateway()?.client);
                 let members =
                     Vec::from_iter(Member::all(&client)?.into_iter().filter(|member| member.is_on(&pod)));

@@ -67,13 +67,21 @@ fn replace(
 ) -> Result<Option<String>, ToolError> {
     let Uri { bucket, name: prefix } = uri.parse().map_err(ToolError::Usage)?;
     let cache = match client.cache(Some(&bucket)) {
-        // A bucket that has rules is always found.
+        // The refusal may be the origin's or a policy's, and says nothing about the rule.
         Err(error) if settings.is_empty() && matches!(error.status(), Some(400 | 403 | 404)) => {
-            return Ok(None);
+            return remove_unseen(client, &bucket.to_string(), &prefix, stated).map(|()| None);
         }
         cache => cache?,
     };
     let Some(present) = cache.buckets.first() else { return Ok(Some(format!("{bucket} is unknown"))) };
+    let mut seen = present
+        .rules
+        .iter()
+        .map(|rule| &rule.prefix)
+        .chain(present.write_back.iter().map(|rule| &rule.prefix));
+    if settings.is_empty() && !seen.any(|seen| *seen == prefix) {
+        return remove_unseen(client, &present.bucket, &prefix, stated).map(|()| None);
+    }
     let mut change = change_of(present, &prefix, settings, stated);
     if settings.get("immutable") == Some(&false.into()) && inherits_immutability(present, &prefix) {
         let default = cache.default_max_age.clone().flatten().unwrap_or(format!("{MAX_AGE_SECONDS}s"));
@@ -105,6 +113,36 @@ fn replace(
         ))),
         _ => Ok(None),
     }
+}
+
+/// Removes a rule that the cluster does not show. A policy that denies listing a prefix also hides its rule.
+fn remove_unseen(
+    client: &Client,
+    bucket: &str,
+    prefix: &str,
+    stated: &BTreeSet<String>,
+) -> Result<(), ToolError> {
+    let mut unset = Vec::from(["pin", "budget", "no_cache", "max_age"].map(String::from));
+    unset.extend(prefix.is_empty().then(|| "metadata_ttl".into()));
+    let write_back = stated.contains("writeBack").then(|| vec!["write_back".into()]);
+    for unset in write_back.into_iter().chain([unset]) {
+        let change =
+            CacheRuleMsg { bucket: bucket.into(), prefix: prefix.into(), unset, ..CacheRuleMsg::default() };
+        match client.set_cache_rule(&change) {
+            Err(error) if !error.is_absence() && !means_no_rule(&error.to_string()) => {
+                return Err(error.into());
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Whether a refusal says that there is nothing to remove. Its status is also that of a contradiction.
+fn means_no_rule(refusal: &str) -> bool {
+    ["has no such rule", "has no write-back", "has no origin", "expected a prefix of"]
+        .iter()
+        .any(|words| refusal.contains(words))
 }
 
 fn inherits_immutability(present: &CacheBucketJson, prefix: &str) -> bool {
@@ -168,4 +206,23 @@ fn change_of(
     ];
     let unset = surplus.into_iter().filter(|(_, goes)| *goes).map(|(name, _)| name.into()).collect();
     CacheRuleMsg { unset, ..change }
+}
+
+#[cfg(test)]
+mod tests {
+    use weir_ais::CacheOrder;
+    use weir_cluster::CacheRules;
+
+    use super::*;
+
+    #[test]
+    fn only_the_clusters_word_counts_as_a_removed_rule() {
+        for bucket in ["s3://far", "ais://local"] {
+            let body = format!(r#"{{"bucket": "{bucket}", "unset": ["pin"]}}"#);
+            let refusal =
+                CacheRules::default().apply(&CacheOrder::read(body.as_bytes()).unwrap().change).unwrap_err();
+            assert!(means_no_rule(&refusal.to_string()), "{refusal}");
+        }
+        assert!(!means_no_rule(&weir_auth::Denied::Blocked("admin".into()).to_string()));
+    }
 }

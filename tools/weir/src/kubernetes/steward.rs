@@ -6,7 +6,7 @@
 //! | deletes the pods of lost hosts, so that their StatefulSets replace them | in a pure cache |
 //! | renews the token of Prometheus | with `monitoring` |
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use weir_types::Access;
@@ -31,12 +31,28 @@ const OVERDUE: Duration = Duration::from_secs(10);
 const JOIN_MAX: Duration = Duration::from_secs(300);
 /// The age at which the token is renewed. It is valid thirty times as long.
 const RENEWAL: Duration = Duration::from_secs(24 * 3600);
+/// Pause between two looks at the token's Secret, which somebody may have deleted.
+const TOKEN_LOOK: Duration = Duration::from_secs(300);
+
+/// The state of a StatefulSet. It spares most rounds the list of all pods.
+#[derive(Clone, Copy)]
+pub(super) struct Census {
+    size: u64,
+    /// Whether all pods are current and ready.
+    is_complete: bool,
+}
 
 impl Release {
     pub(super) fn tend_forever(&self) -> ! {
-        let mut reported = Vec::new();
+        let (mut reported, mut next_look) = (Vec::new(), Instant::now());
         loop {
-            let outcomes = [self.steer(), self.replace_lost(), self.renew_token()];
+            let mut outcomes = match self.census(Role::Target) {
+                Ok(targets) => vec![self.steer(targets), self.replace_lost(targets)],
+                Err(error) => vec![Err(error)],
+            };
+            if Instant::now() >= next_look {
+                outcomes.push(self.renew_token().map(|()| next_look = Instant::now() + TOKEN_LOOK));
+            }
             let errors = Vec::from_iter(
                 outcomes.into_iter().filter_map(|one| Some(format!("warning: {}", one.err()?))),
             );
@@ -46,21 +62,20 @@ impl Release {
         }
     }
 
-    /// The number of a role's pods, and whether all are current and ready. That spares most rounds the list of all pods.
-    fn census(&self, role: Role) -> Result<(u64, bool), ToolError> {
+    pub(super) fn census(&self, role: Role) -> Result<Census, ToolError> {
         let set = self.set(role)?.unwrap_or_default();
         let (size, status) = (set["spec"]["replicas"].as_u64().unwrap_or(0), &set["status"]);
         let is_observed = status["observedGeneration"] == set["metadata"]["generation"];
         let counts = ["replicas", "readyReplicas", "updatedReplicas"];
         let has_label = set["spec"]["template"]["metadata"]["labels"][SERVES] == "true";
-        Ok((size, has_label && is_observed && counts.iter().all(|count| status[count] == size)))
+        let is_complete = has_label && is_observed && counts.iter().all(|count| status[count] == size);
+        Ok(Census { size, is_complete })
     }
 
     /// The gateways serve clients unless most targets do, and at least two. Targets of earlier charts cannot, and after a
     /// restart of all pods none is ready until the replicas are in sync.
-    pub(super) fn steer(&self) -> Result<(), ToolError> {
+    pub(super) fn steer(&self, Census { size, is_complete }: Census) -> Result<(), ToolError> {
         let serves = |pod: &&Value| is_ready(pod) && pod["metadata"]["labels"][SERVES] == "true";
-        let (size, is_complete) = self.census(Role::Target)?;
         let serving =
             if is_complete { size } else { self.pods(Role::Target)?.iter().filter(serves).count() as u64 };
         let wanted = (serving < 2 || serving * 2 <= size).to_string();
@@ -79,10 +94,11 @@ impl Release {
         Ok(())
     }
 
-    fn replace_lost(&self) -> Result<(), ToolError> {
+    fn replace_lost(&self, targets: Census) -> Result<(), ToolError> {
         let mut pods = Vec::new();
         for role in ROLES.into_iter().filter(|_| self.plan.pure_cache) {
-            if !self.census(role)?.1 {
+            let census = if role == Role::Target { targets } else { self.census(role)? };
+            if !census.is_complete {
                 pods.extend(
                     self.pods(role)?.into_iter().filter(|pod| role == Role::Gateway || is_ephemeral(pod)),
                 );

@@ -10,7 +10,7 @@
 
 {{- define "weir.rules.finish" -}}
 - { apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ include "weir.name" . }}-proxy, {{ include "weir.name" . }}-target], verbs: [get] }
-- { apiGroups: [""], resources: [pods], verbs: [list, delete] }
+- { apiGroups: [""], resources: [pods], verbs: [list, patch, delete] }
 - { apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list, patch, delete] }
 - { apiGroups: [""], resources: [configmaps], verbs: [create] }
 - { apiGroups: [""], resources: [configmaps], resourceNames: [{{ include "weir.name" . }}-cluster], verbs: [get, patch] }
