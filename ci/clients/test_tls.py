@@ -1,6 +1,7 @@
 """HTTPS with real clients, against one node and against a cluster whose gateway redirects."""
 
 import base64
+import concurrent.futures
 import http.server
 import json
 import os
@@ -15,6 +16,7 @@ import pytest
 from harness import data, programs
 from harness.authority import Authority
 from harness.node import binary
+from harness.origin import Origin
 from harness.readers import wait_for
 from harness.wire import once
 
@@ -60,6 +62,26 @@ def test_the_sdk(node, authority):
     assert {e.name for e in bucket.list_all_objects()} == {"small", "large"}
     bucket.object("small").get_writer().put_content(iter([b"of unknown ", b"length"]))
     assert bucket.object("small").get_reader().read_all() == b"of unknown length"
+
+
+def test_a_stream_of_the_sdk_is_not_emptied_when_its_owner_changes(assemble, authority, request):
+    """The uploads wait for the origin to confirm their bucket, while their node becomes the only owner."""
+    origin = Origin()
+    request.addfinalizer(origin.stop)
+    origin.make("far")
+    node, other = assemble("tls-owners", hosts=2, mountpaths=1, shards=1, authority=authority, origins=[origin.url]).nodes
+    client = pytest.importorskip("aistore").Client(node.url, ca_cert=str(authority / "ca.pem"))
+    [leaving] = [name for name, target in client.cluster().get_info().tmap.items() if target.public_net.direct_url == other.url]
+    streams = [client.bucket("far", "s3").object(str(number)) for number in range(12)]
+    origin.set(far_ms=3000)
+    with concurrent.futures.ThreadPoolExecutor(len(streams)) as pool:
+        uploads = pool.map(lambda stream: stream.get_writer().put_content(iter([b"content"])), streams)
+        wait_for(lambda: origin.counts()["delayed"])
+        order = json.dumps({"action": "start-maintenance", "value": {"sid": leaving}}).encode()
+        assert once(node.port, "PUT", "/v1/cluster", order).status == 200
+        origin.set(far_ms=0)
+        list(uploads)
+    assert {stream.get_reader().read_all() for stream in streams} == {b"content"}
 
 
 def test_boto3(node, authority, tmp_path):

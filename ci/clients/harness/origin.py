@@ -85,7 +85,7 @@ class Names(dict):
 class State:
     def __init__(self):
         self.buckets, self.gets, self.lists, self.heads, self.sent = {}, {}, 0, 0, 0
-        self.conn = self.total = self.delay_ms = self.far_ms = 0
+        self.conn = self.total = self.delay_ms = self.far_ms = self.delayed = 0
         self.cut_after = self.stall_after = -1
         self.promise = self.fail = self.hold = 0
         self.free_at = 0.0
@@ -117,7 +117,7 @@ class State:
 
     def counts(self):
         return {"gets": self.gets, "get_total": sum(self.gets.values()), "lists": self.lists, "heads": self.heads,
-                "bytes": self.sent, "uploads": len(self.uploads), "calls": self.calls}
+                "bytes": self.sent, "uploads": len(self.uploads), "calls": self.calls, "delayed": self.delayed}
 
 
 class Reply(Exception):
@@ -174,6 +174,7 @@ async def answer(state, writer, method, target, headers, body):
             raise control(state, path[3:], params)
         state.admit(headers)
         if state.far_ms:
+            state.delayed += 1
             await asyncio.sleep(state.far_ms / 1000)
         bucket, _, key = path[1:].partition("/")
         bucket, key = urllib.parse.unquote(bucket), urllib.parse.unquote(key)

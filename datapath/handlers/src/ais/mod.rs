@@ -99,9 +99,6 @@ pub(crate) async fn serve(
         {
             Err(error.into())
         }
-        _ if let Some(answer) = announced::redirect(request, conn, &op) => {
-            return request.answer(conn, kind, answer).await;
-        }
         AisOp::Object { bucket, object, op, marker } => {
             let is_read = stand_in::can_answer(&op) && ais.mount_field(CHECK_HEADER).is_none();
             let intent = if is_read { Intent::Read } else { Intent::AtOwner };
@@ -183,6 +180,9 @@ impl Ais<'_, '_> {
         asked: &redirect::Asked<'_>,
         op: ObjectOp,
     ) -> Result<Handled, Refusal> {
+        if let Some(answer) = announced::back_to_proxy(self.request, asked, &op) {
+            return self.answer(conn, asked.kind, answer).await;
+        }
         self.admit_as_target(asked)?;
         self.caught_up(asked).await?;
         let checked = if matches!(op, ObjectOp::Head(_)) { self.mount_number(CHECK_HEADER)? } else { None };
@@ -217,6 +217,9 @@ impl Ais<'_, '_> {
             Located::Here(place) => place,
             Located::There(there) => return Box::pin(self.of_other(conn, body, asked, op, &there)).await,
         };
+        if let Some(answer) = announced::to_this_node(self.request, conn, asked, &op) {
+            return self.answer(conn, asked.kind, answer).await;
+        }
         let mut was_here = false;
         if self.request.held().is_none() {
             match op {
