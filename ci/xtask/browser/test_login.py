@@ -44,6 +44,20 @@ def test_a_token_logs_in_with_a_wrong_clock_and_its_session_ends_with_its_user(v
     expect(console.page.get_by_role("alert")).to_have_text("Your session has expired. Log in again.")
 
 
+def test_a_refusal_is_shown_although_the_clocks_of_nodes_differ(visit, team):
+    console, sent = visit(team.url), []
+
+    def refuse(route):
+        sent.append(route.request)
+        route.fulfill(status=403, headers={"Date": f"Wed, 01 Jan 2020 00:0{len(sent) % 2}:00 GMT"})
+
+    console.page.route(lambda url: "AssumeRole" in url, refuse)
+    console.click("Use a token")
+    console.submit("Log in", {"Token": "any"}, console.main)
+    expect(console.page.get_by_role("alert")).to_contain_text("access denied")
+    assert len(sent) == 3
+
+
 def through_provider(visit, url, email):
     console = visit(url)
     settings = json.loads(console.page.locator("html").get_attribute("data-settings"))

@@ -93,3 +93,17 @@ def test_an_upload_that_does_not_complete_leaves_no_parts(log_in, team, upload, 
         console.expect_notice("Kept 1 existing object.")
     wait_for(lambda: console.page.wait_for_timeout(10) or "Uploads" not in s3.list_multipart_uploads(Bucket=end))
     assert team.must("GET", f"/s3/{end}/big.png").body == b"of another writer"
+
+
+def test_an_upload_in_a_namespace_keeps_the_object_of_another_writer(log_in, team, upload):
+    team.must("POST", "/v1/buckets/raced?namespace=%23lab", {"action": "create-bck"})
+    console, target = log_in("root", "folder/ais://%23lab/raced"), "/v1/objects/raced/big.png?namespace=%23lab"
+
+    def overtake(route):
+        team.must("PUT", target, b"of another writer")
+        route.continue_()
+
+    console.page.route(lambda url: "partNumber=2" in url, overtake)
+    upload(console)
+    console.expect_notice("Kept 1 existing object.")
+    assert team.must("GET", target).body == b"of another writer"

@@ -9,6 +9,8 @@ import { escaped } from './signature.js';
 import { uploadFile } from './uploads.js';
 
 const RELAY = { 'Weir-Relay': 'true' };
+/** The AIS API honors `If-None-Match` only in the protocol of mounts. */
+const CONDITIONAL = { 'Weir-Relay': 'mount' };
 /** Otherwise the browser sends `no-cache`, which makes the node ask the origin. */
 const AS_CACHED = { ...RELAY, 'Cache-Control': 'no-store' };
 
@@ -79,7 +81,8 @@ export class Objects {
 
   /** @param {string} name @param {File} file @param {import('./uploads.js').Terms} terms */
   async upload(name, file, terms) {
-    await uploadFile({ ...(await this.#address(name)), headers: RELAY }, file, terms);
+    const headers = terms.isNew && !(await this.isInS3()) ? CONDITIONAL : RELAY;
+    await uploadFile({ ...(await this.#address(name)), headers }, file, terms);
   }
 
   /** @param {string} name */

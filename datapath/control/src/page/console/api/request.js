@@ -23,6 +23,8 @@ import { queryText, signedHeaders, signedQuery } from './signature.js';
 const LINK_SECONDS = 300;
 /** A difference between the clocks below this counts as none, because the header `Date` has whole seconds. */
 const SKEW_MS_MIN = 5000;
+/** Repeats with a corrected clock. Behind a load balancer, each node may have another time. */
+const REDATINGS_MAX = 2;
 const ENTITIES = new Map(Object.entries({ amp: '&', lt: '<', gt: '>', quot: '"', apos: "'" }));
 /** The messages for errors that have none of a node. */
 const PLAIN = new Map([
@@ -105,14 +107,15 @@ export async function send(method, path, options = {}) {
   const { key = session(), json, body = json === undefined ? undefined : JSON.stringify(json) } = options;
   const bodyHash = body instanceof Blob ? await blobHash(body) : hex(sha256(utf8(body ?? '')));
   const [target, retries] = [{ method, path, query: options.query ?? {} }, new Retries(method, options)];
-  for (;;) {
+  for (let redatings = 0; ; ) {
     const skewBefore = skewMs;
     const headers = { ...options.headers, ...(key && signedHeaders(key, target, signingNow(), bodyHash)) };
     const answer = await fetchOnce(method, urlOf(path, queryText(target.query)), { ...options, headers, body });
     if (answer.ok) return answer;
     const refusal = new Refusal(answer.status, answer.headers.get('Hdr-Error') ?? (await answer.text()));
     const wasMisdated = [400, 401, 403].includes(refusal.status) && Math.abs(skewMs - skewBefore) > SKEW_MS_MIN;
-    if (wasMisdated || (await retries.wait(refusal, Number(answer.headers.get('Retry-After')) || 0))) continue;
+    if (wasMisdated && redatings++ < REDATINGS_MAX) continue;
+    if (await retries.wait(refusal, Number(answer.headers.get('Retry-After')) || 0)) continue;
     if (refusal.endsSession && key && key.id === session()?.id)
       forgetSession(refusal.message === HOST_CHANGED ? HOST_CHANGED : 'Your session has expired. Log in again.');
     refusal.mayHaveEffect = retries.mayHaveEffect;
