@@ -65,7 +65,11 @@ class Runner:
             piece[:: mmap.PAGESIZE] = bytes(PIECE_BYTES // mmap.PAGESIZE)
 
     def by_weir_perf(self, words: list[str], scratch: pathlib.Path) -> Any:
-        self.call([self.weir_perf, *words, "--weir", self.weir, "--reports", scratch], {})
+        try:
+            self.call([self.weir_perf, *words, "--weir", self.weir, "--reports", scratch, "--base", scratch / "base"], {})
+        finally:
+            # Leftovers of a failure would stop the next benchmark.
+            self.call([self.weir_perf, "clean", "--base", scratch / "base"], {})
         [report] = scratch.glob("*/data.json")
         return json.loads(report.read_text())["rows"]
 
@@ -78,7 +82,9 @@ class Runner:
         return json.loads(result.read_text())
 
     def call(self, command: list[str | pathlib.Path], variables: dict[str, str]) -> None:
-        child = subprocess.Popen(command, cwd=ROOT, env=os.environ | variables, stdin=subprocess.DEVNULL, process_group=0)
+        # Otherwise a mount namespace that another program creates meanwhile would keep the disks busy.
+        private = ["unshare", "--mount", *map(str, command)]
+        child = subprocess.Popen(private, cwd=ROOT, env=os.environ | variables, stdin=subprocess.DEVNULL, process_group=0)
         try:
             if child.wait(TRIAL_SECONDS_MAX if self.is_trial else SECONDS_MAX):
                 raise Failure(f"{command[0]} ended with status {child.returncode}")

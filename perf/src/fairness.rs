@@ -1,45 +1,53 @@
 //! Measures how large streams slow down small reads: the p99 latency of 4K GETs in the server, alone and
 //! while streams of 1 GiB objects run.
+//!
+//! Aim: the streams raise that p99 at most threefold.
 
 use std::path::{Path, PathBuf};
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use serde::Serialize;
 
 use crate::error::{PerfError, Result};
 use crate::options::{Common, quick};
 use crate::report::Report;
-use crate::report::table::{figure, median, ratio, table};
+use crate::report::table::{figure, median, parse_size, ratio, size, table};
 use crate::rig::disk::{Backing, Disk, Medium};
 use crate::rig::http;
 use crate::rig::loader::{Latency, Load, Pace, Watch, get_latency};
-use crate::rig::machine::{Caches, Workers, drop_caches};
+use crate::rig::machine::Workers;
 use crate::rig::memory::Held;
 use crate::rig::node::{Node, NodeSpec};
 use crate::rig::place::Place;
 use crate::stats::{Evidence, Spread, marks};
 
 const SMALL: u64 = 4 << 10;
-const LARGE: u64 = 1 << 30;
 const BUCKET: &str = "perf-fairness";
 /// Number of small objects that are read from memory. The first read of each goes to the disk. With so few objects,
 /// such reads are far less than 1% of all reads.
 const HOT_NAMES: u64 = 64;
 /// Number of large objects. They take more space than the memory that is left for page cache.
 const LARGE_NAMES: u64 = 4;
-/// Size of the disk in bytes: the large objects, the small ones with their inodes, and the file system's
-/// metadata.
-const DISK_BYTES: u64 = 6 << 30;
+/// Bytes of the disk beside the large objects: the small ones with their inodes, and the file system's metadata.
+const SPARE_BYTES: u64 = 2 << 30;
 /// Seconds by which the streams start before the small reads.
 const LEAD_SECONDS: f64 = 2.0;
-/// Seconds for which the streams continue after the small reads. One object takes 11 s at the full rate, and
-/// longer when it shares the core.
-const TRAIL_SECONDS: f64 = 10.0;
+/// Seconds for which the streams continue after the small reads.
+const TRAIL_SECONDS: f64 = 0.5;
 
 /// The flags of `fairness`
 #[derive(Args, Debug, Clone)]
 pub(crate) struct FairnessArgs {
-    /// Streams of 1 GiB objects
+    /// Where the small objects are
+    #[arg(long, value_delimiter = ',', value_enum, default_value = "memory,disk")]
+    sets: Vec<Set>,
+    /// GiB of memory that stay available for page cache and the server. The rest is occupied
+    #[arg(long, default_value_t = 3)]
+    leave_gib: u32,
+    /// Size of the streams' objects
+    #[arg(long, default_value = "1024M", value_parser = parse_size)]
+    stream_size: u64,
+    /// Streams of large objects
     #[arg(long, default_value_t = 16)]
     pub(crate) streams: usize,
     /// Bytes per second that a client takes from each stream
@@ -68,7 +76,7 @@ impl FairnessArgs {
 }
 
 /// Where the small objects are when they are read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 enum Set {
     Memory,
@@ -119,16 +127,15 @@ fn measure(common: &Common, args: &FairnessArgs) -> Result<Vec<Row>> {
     let weir = common.weir()?;
     let place = Place::open(&common.base, &["mkfs.xfs", "losetup", "taskset", "fallocate", "dd"])?;
     let _workers = Workers::keep_to(place.base(), common.load_cpu)?;
-    let backing = Backing::make(&place, Medium::Tmpfs, DISK_BYTES)?;
-    let disk = Disk::make(&place, &backing, "d0", DISK_BYTES)?;
-    let _held = Held::take(&place, 3 << 30)?;
+    let bytes = LARGE_NAMES * args.stream_size + SPARE_BYTES;
+    let backing = Backing::make(&place, Medium::Tmpfs, bytes)?;
+    let disk = Disk::make(&place, &backing, "d0", bytes)?;
+    let _held = Held::take(&place, u64::from(args.leave_gib) << 30)?;
     let rig = Rig { common, args, weir: &weir, place: &place, disk: &disk };
     rig.write_sets()?;
     let case = |set, streams| Row { set, streams, runs: Vec::new() };
-    let mut rows: Vec<Row> = [Set::Memory, Set::Disk]
-        .into_iter()
-        .flat_map(|set| [case(set, 0), case(set, args.streams)])
-        .collect();
+    let mut rows: Vec<Row> =
+        args.sets.iter().flat_map(|&set| [case(set, 0), case(set, args.streams)]).collect();
     for _ in 0..args.runs {
         for row in &mut rows {
             let seed = row.runs.len() as u64 + 1;
@@ -163,12 +170,14 @@ impl Rig<'_> {
         http::make_bucket(&node.url, BUCKET, false)?;
         let small = self.args.cold_names.max(HOT_NAMES);
         for (prefix, size, names, connections) in
-            [("small-", SMALL, small, 16), ("large-", LARGE, LARGE_NAMES, 1)]
+            [("small-", SMALL, small, 16), ("large-", self.args.stream_size, LARGE_NAMES, 2)]
         {
             let pids = node.server.pids();
             let load = self.load(&node, &pids, prefix, size, names);
-            // Five seconds are enough to read one large object.
-            Load { prefill: true, seconds: 5.0, connections, ..load }.run(&self.watch(&[]))?;
+            Load { mode: "put", once: true, connections, ..load }
+                .run(&self.watch(&[]))?
+                .outcome
+                .without_errors()?;
         }
         node.server.stop()
     }
@@ -196,7 +205,7 @@ impl Rig<'_> {
     }
 
     fn run(&self, set: Set, streams: usize, seed: u64) -> Result<Run> {
-        drop_caches(Caches::All)?;
+        self.disk.remount()?;
         let node = self.start()?;
         let pids = node.server.pids();
         let cpu = self.common.load_cpu.to_string();
@@ -214,10 +223,10 @@ impl Rig<'_> {
             pace: Pace { requests: None, stream: Some(self.args.stream_rate) },
             seconds: self.args.seconds + LEAD_SECONDS + TRAIL_SECONDS,
             cpus: &cpu,
-            ..self.load(&node, &pids, "large-", LARGE, LARGE_NAMES)
+            ..self.load(&node, &pids, "large-", self.args.stream_size, LARGE_NAMES)
         };
         std::thread::scope(|scope| {
-            let beside = (streams > 0).then(|| scope.spawn(|| large.run(&self.watch(&[]))));
+            let beside = (streams > 0).then(|| scope.spawn(|| large.run_streams()));
             let outcome = small.run(&self.watch(&[]))?.outcome;
             let page = http::get_text(&format!("{}/metrics", node.url))?;
             let streamed = match beside {
@@ -227,7 +236,7 @@ impl Rig<'_> {
                     // Counts the bytes that arrived while the small reads were measured. Counting completed requests
                     // would not work, because a stream's first object takes longer than that.
                     let until = LEAD_SECONDS + self.args.seconds;
-                    beside.join().map_err(failed)??.outcome.arrived_per_second(LEAD_SECONDS, until)
+                    beside.join().map_err(failed)??.arrived_per_second(LEAD_SECONDS, until)
                 }
             };
             Ok(Run {
@@ -259,7 +268,7 @@ fn progress(row: &Row) {
 
 fn fill(report: &mut Report, rows: &[Row], args: &FairnessArgs) {
     report.text(format!(
-        "4K GETs run in open loop at {} per second over 16 connections: alone, and beside {} streams of 1 GiB objects. A \
+        "4K GETs run in open loop at {} per second over 16 connections: alone, and beside {} streams of {} objects. A \
          client takes {} MB/s (10^6 bytes) from each stream. One shard runs on one core with one disk. The reads from \
          memory use {HOT_NAMES} names. The reads from disk use {} names, and all caches are empty at the start. The \
          server measures the time from the request head until the kernel took the last byte. Its figures are for all \
@@ -267,6 +276,7 @@ fn fill(report: &mut Report, rows: &[Row], args: &FairnessArgs) {
          There are {} interleaved runs of {} s. The figures are medians, and each ratio is from one round.",
         args.rate,
         args.streams,
+ size(args.stream_size),
         args.stream_rate / 1_000_000,
         args.cold_names,
         args.runs,

@@ -3,6 +3,8 @@
 //!
 //! The server's histograms contain all requests since its start, so each phase has fresh processes on the
 //! same disks.
+//!
+//! Aims: 1.05 times the ideal share of the bytes moves, and the p99 at most doubles.
 
 use std::path::{Path, PathBuf};
 use std::time::Instant;

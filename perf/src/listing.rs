@@ -1,5 +1,7 @@
 //! Lists a bucket over several targets, page by page. Measures names per second of CPU time of all processes,
 //! the time of a page at each depth, and the memory that listings take.
+//!
+//! Aims: a million names per CPU second, 50 ms for the slowest page, and 64 MiB more memory.
 
 use std::path::PathBuf;
 use std::process::Command;

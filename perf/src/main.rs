@@ -6,6 +6,7 @@ mod erase;
 mod error;
 mod fairness;
 mod join;
+mod linear;
 mod listing;
 mod moves;
 mod options;
@@ -43,6 +44,8 @@ struct Cli {
 enum Command {
     /// Throughput of N disks with a fixed bandwidth, in one node and in several
     Disks(disks::DisksArgs),
+    /// Sustained throughput of N disks in one node, or of a cluster of N hosts
+    Linear(linear::LinearArgs),
     /// Weir, nginx, fio and other endpoints on one core
     Peers(peers::PeersArgs),
     /// The same read-and-send loop on Weir's reactor, monoio and glommio
@@ -101,6 +104,7 @@ fn run(line: impl IntoIterator<Item = OsString>) -> Result<Vec<PathBuf>> {
     if common.quick {
         match &mut cli.command {
             Command::Disks(args) => args.quicken(given),
+            Command::Linear(args) => args.quicken(given),
             Command::Peers(args) => args.quicken(given),
             Command::Runtimes(args) => args.quicken(given),
             Command::Fairness(args) => args.quicken(given),
@@ -122,6 +126,7 @@ fn run(line: impl IntoIterator<Item = OsString>) -> Result<Vec<PathBuf>> {
     rig::stop::catch_signals()?;
     let written = match &cli.command {
         Command::Disks(args) => disks::run(common, args)?,
+        Command::Linear(args) => linear::run(common, args)?,
         Command::Peers(args) => peers::run(common, args)?,
         Command::Runtimes(args) => runtimes::run(common, args)?,
         Command::Fairness(args) => fairness::run(common, args)?,
@@ -146,7 +151,7 @@ fn all() -> Result<Vec<PathBuf>> {
     let mut written = Vec::new();
     for name in [
         "runtimes", "fairness", "slow", "listing", "scale", "scaling", "removal", "join", "moves", "erase",
-        "training", "disks", "peers",
+        "training", "disks", "linear", "peers",
     ] {
         let line = std::env::args_os().map(|word| if word == "all" { name.into() } else { word });
         written.append(&mut run(line)?);

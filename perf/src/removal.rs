@@ -1,5 +1,7 @@
 //! Removes a bucket whose objects each have a directory of their own. Measures the CPU time beside that of `rm -rf`,
 //! the latency of other reads meanwhile, and a shutdown in the middle.
+//!
+//! Aims: twice the CPU time of `rm -rf`, 1.5 times the p99 of other reads, and a shutdown within 11 s.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

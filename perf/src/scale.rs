@@ -1,5 +1,8 @@
 //! Fills one node with millions of small objects and kills it. Measures PUTs as the bucket grows, the next start
 //! with empty caches, listings, counts, memory, and the cost of a directory for each object.
+//!
+//! Aims: a start within 1 s, a first page within 100 ms and others within 20 ms, a million listed names per CPU second,
+//! an immediate count, 600 MiB of memory, and PUTs at 0.9 of their rate in an empty bucket.
 
 use std::path::PathBuf;
 use std::process::Command;

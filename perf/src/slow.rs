@@ -1,5 +1,7 @@
 //! Measures reads from a healthy disk while other connections wait for a slow disk of the same node: their
 //! rate, and their CPU time.
+//!
+//! Aims: 0.9 of the rate without the slow disk, 1.1 times the CPU time, and no step that sleeps for over 2 ms.
 
 use std::path::{Path, PathBuf};
 

@@ -1,5 +1,7 @@
 //! Measures whether N disks give N times the throughput of one. It runs `weir bench` on emulated disks with a
 //! fixed bandwidth.
+//!
+//! Aims: 95 % of the sum of the disks' rates, and 90 % for GETs from 8 disks of 400 MB/s. Six nodes give 1.9 times three.
 
 mod bench;
 mod text;

@@ -1,6 +1,8 @@
 //! Measures what clients see while objects move. A bucket is copied and a target leaves. A disk is detached
 //! and attached again. The leader and a target are killed and started again. Reads continue all the time, and
 //! the report shows their throughput over time. At the end every object is read and compared.
+//!
+//! Aims: a new leader within 3 s, the rate of the remaining disks after a loss, and the full rate 5 s after a return.
 
 mod rig;
 mod text;

@@ -101,7 +101,7 @@ impl Bench<'_> {
             self.fill_sets(&sets)?;
         }
         let fio_file = self.setting.disk.mount().join("fio");
-        if args.cases.iter().any(|case| case.contenders(0).contains(&Contender::Fio)) {
+        if args.cases.iter().any(|case| args.contenders(*case).contains(&Contender::Fio)) {
             fio::lay_out(&fio_file, FIO_BYTES)?;
         }
         let (cold, warm): (Vec<Case>, Vec<Case>) = args.cases.iter().partition(|case| case.is_cold());
@@ -178,7 +178,7 @@ impl Bench<'_> {
     fn case(&self, case: Case, servers: &mut Servers, fio_file: &Path, rows: &mut Vec<Row>) -> Result<()> {
         let args = self.setting.args;
         for connections in args.connections.iter().copied() {
-            let contenders = case.contenders(args.peers.len());
+            let contenders = args.contenders(case);
             let row = |contender| Row {
                 case,
                 size: self.sets.size,
@@ -219,6 +219,7 @@ impl Bench<'_> {
     fn name(&self, contender: Contender) -> String {
         match contender {
             Contender::Weir => "weir".into(),
+            Contender::WeirRouted => "weir routed".into(),
             Contender::NginxSendfile => "nginx sendfile".into(),
             Contender::NginxDirectio => "nginx aio+directio".into(),
             Contender::Fio => "fio".into(),
@@ -233,6 +234,8 @@ impl Bench<'_> {
         let target = servers
             .target(contender, case, self.setting.args)
             .ok_or_else(|| PerfError::Server { name: self.name(contender), got: "does not run".into() })?;
+        let is_one_pass = case == Case::GetOnce || timing.prefill;
+        let passes = if is_one_pass { Some(1) } else { self.setting.args.passes };
         let load = Load {
             weir: self.setting.weir,
             mode: if case.is_put() || timing.prefill { "put" } else { "get" },
@@ -251,7 +254,10 @@ impl Bench<'_> {
             pace: Pace::default(),
             seconds: timing.seconds,
             warmup: timing.warmup,
-            once: case == Case::GetOnce || timing.prefill,
+            once: passes.is_some(),
+            passes: passes.unwrap_or(1),
+            sequential: false,
+            routed: contender == Contender::WeirRouted,
             prefill: false,
             cpus: &common.load_cpu.to_string(),
             servers: &target.pids,

@@ -1,5 +1,13 @@
 //! Compares Weir with other servers on one machine. The server has one core, and the load generator and the
 //! disk share another. Servers of plain files serve the same files as Weir.
+//!
+//! Aims, in requests per second with 16 or 64 connections:
+//! * Hot GET: 1.3 times nginx at 4 KiB, and level with it above. Signed requests reach 0.9 of anonymous ones.
+//! * Cold GET: 2.5 times nginx with direct I/O, or twice if read once or without cached inodes; 200 us of CPU time per MiB.
+//! * Durable PUT: twice AIS up to 64 KiB, and 0.9 of fio from 1 MiB on.
+//! * Relaxed PUT: 1.5 times AIS up to 64 KiB, and 1.3 times from 1 MiB on.
+//!
+//! On one connection, the p50 at 4 KiB is at most nginx's for a cold GET, and 1.2 times fio's for a durable PUT.
 
 mod bench;
 mod plan;
@@ -17,6 +25,7 @@ use crate::report::table::parse_size;
 use crate::rig::peer::PeerSpec;
 
 pub(crate) use plan::Case;
+use plan::Contender;
 
 /// The flags of `peers`
 #[derive(Args, Debug, Clone)]
@@ -42,6 +51,13 @@ pub(crate) struct PeersArgs {
     /// Seconds of warm-up before them
     #[arg(long, default_value_t = 1.0)]
     pub(crate) warmup: f64,
+    /// Make this many passes over the objects in each run, whatever time that takes. A short time would miscount requests
+    /// that take seconds
+    #[arg(long)]
+    pub(crate) passes: Option<u64>,
+    /// Leave fio out
+    #[arg(long)]
+    pub(crate) no_fio: bool,
     /// Run Weir as `weir init` sets it up on this many hosts, and send it signed S3 requests. All servers speak HTTPS
     #[arg(long, value_name = "HOSTS", conflicts_with = "api", value_parser = clap::value_parser!(u8).range(1..=16))]
     pub(crate) https: Option<u8>,
@@ -61,6 +77,16 @@ pub(crate) struct PeersArgs {
 }
 
 impl PeersArgs {
+    /// The servers of a case in the order of each round.
+    fn contenders(&self, case: Case) -> Vec<Contender> {
+        let mut all = case.contenders(self.peers.len());
+        all.retain(|contender| !self.no_fio || *contender != Contender::Fio);
+        if self.https.is_some_and(|hosts| hosts > 1) {
+            all.insert(1, Contender::WeirRouted);
+        }
+        all
+    }
+
     /// Uses smaller values for all flags that are not on the command line.
     pub(crate) fn quicken(&mut self, given: impl Fn(&str) -> bool) {
         quick(&given, "sizes", &mut self.sizes, vec![4 << 10, 1 << 20]);

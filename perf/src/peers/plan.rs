@@ -39,6 +39,8 @@ pub(crate) enum Case {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Contender {
     Weir,
+    /// The same cluster, asked at the owner of each object.
+    WeirRouted,
     NginxSendfile,
     NginxDirectio,
     Fio,

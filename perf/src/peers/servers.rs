@@ -180,7 +180,7 @@ impl Servers {
             Some(Target { endpoint, api: "http".into(), direct: None, key: None, pids: nginx.server.pids() })
         };
         match contender {
-            Contender::Weir => {
+            Contender::Weir | Contender::WeirRouted => {
                 let (endpoint, api, key) = match &self.weir {
                     Weir::Plain(node) => (node.url.clone(), args.api.clone(), None),
                     Weir::Https(hosts) => (hosts.endpoints(), "s3".into(), Some(hosts.key.clone())),

@@ -63,11 +63,15 @@ pub(crate) fn fill(report: &mut Report, rows: &[Row], args: &PeersArgs) -> Resul
          server's core. Most of them are also in the CPU column, because loopback delivers in the context of the sender.",
         args.runs, args.seconds, args.warmup
     ));
+    if let Some(passes) = args.passes {
+        report.text(format!("In place of these times, each run makes {passes} passes over its objects."));
+    }
     if let Some(hosts) = args.https {
         report.text(format!(
             "All servers speak HTTPS. Weir is the cluster that `weir init` makes, with {hosts} as its number of hosts. Its nodes \
              share the core and the disk, and the CPU time is their sum. They get signed S3 requests, and relay those for other \
-             owners over TLS. nginx is one server, checks no signature, and encrypts in its process, so it cannot use sendfile."
+             owners over TLS, unless the client routes them. \
+             nginx is one server, checks no signature, and encrypts in its process, so it cannot use sendfile."
         ));
     }
     for case in &args.cases {

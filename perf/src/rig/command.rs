@@ -2,7 +2,7 @@
 
 use std::io::Read;
 use std::os::unix::process::CommandExt;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Mutex;
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -61,7 +61,17 @@ pub(crate) fn run(command: &mut Command) -> Result<String> {
 }
 
 /// Like [`run`], but calls `watch` every 50 ms in the meantime.
-pub(crate) fn run_watched(command: &mut Command, mut watch: impl FnMut()) -> Result<String> {
+pub(crate) fn run_watched(command: &mut Command, watch: impl FnMut()) -> Result<String> {
+    let (status, out, err) = finish(command, watch)?;
+    if status.success() {
+        return Ok(out);
+    }
+    let said = if err.trim().is_empty() { out } else { err };
+    Err(PerfError::Command { command: line(command), status: status.to_string(), output: tail(&said) })
+}
+
+/// Like [`run_watched`], but returns any exit status, with the standard output and the standard error.
+pub(crate) fn finish(command: &mut Command, mut watch: impl FnMut()) -> Result<(ExitStatus, String, String)> {
     record(command);
     let mut running = Running::start(command)?;
     let ended = stop::until(LONGEST, || {
@@ -76,11 +86,7 @@ pub(crate) fn run_watched(command: &mut Command, mut watch: impl FnMut()) -> Res
         Err(error) => return Err(error),
     };
     let (out, err) = running.output();
-    if status.success() {
-        return Ok(out);
-    }
-    let said = if err.trim().is_empty() { out } else { err };
-    Err(PerfError::Command { command: line(command), status: status.to_string(), output: tail(&said) })
+    Ok((status, out, err))
 }
 
 /// Runs a command that cleans up. Signals to this process do not stop it. Returns whether it succeeded.

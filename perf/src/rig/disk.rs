@@ -111,6 +111,12 @@ impl Disk {
         format(&self.device, &self.mount)
     }
 
+    /// Empties the kernel's caches of this file system, and of no other.
+    pub(crate) fn remount(&self) -> Result<()> {
+        unmount(&self.mount);
+        mount_device(&self.device, &self.mount)
+    }
+
     /// Sets the device's read-ahead in KiB and returns the previous value. The setting remains after the loop device is
     /// detached.
     pub(crate) fn read_ahead(&self, kib: &str) -> Result<String> {
@@ -150,6 +156,10 @@ impl Drop for Disk {
 /// Creates an empty file system on a device and mounts it.
 pub(crate) fn format(device: &str, mount: &Path) -> Result<()> {
     command::run(&mut words(&format!("mkfs.xfs -q -f -K -i size=1024 {device}")))?;
+    mount_device(device, mount)
+}
+
+fn mount_device(device: &str, mount: &Path) -> Result<()> {
     command::run(&mut words(&format!("mount -o noatime {device} {}", mount.display()))).map(|_| ())
 }
 

@@ -20,7 +20,7 @@ pub(crate) struct HostsSpec<'a> {
     pub(crate) home: &'a Path,
     /// The disk of each host.
     pub(crate) disks: &'a [PathBuf],
-    /// CPUs in the form of taskset, for all nodes. A node has one shard for each.
+    /// CPUs in the form of taskset, for all nodes. A node has one shard for each. If empty, no thread is pinned.
     pub(crate) cpus: &'a str,
 }
 
@@ -64,6 +64,7 @@ impl HostsSpec<'_> {
         for number in numbers {
             let mut serve = Command::new(weir);
             serve.args(["serve", "--config"]).arg(self.etc(number).join("weir.toml"));
+            serve.args(self.cpus.is_empty().then_some("--no-pin"));
             let name = &format!("{}-{number}", self.name);
             servers.push(Start { name, cpus: self.cpus, cgroup, dir: run }.run(&serve)?);
         }

@@ -41,6 +41,12 @@ pub(crate) struct Load<'a> {
     pub(crate) warmup: f64,
     /// Whether to request each name once, in order. Then `seconds` and `warmup` have no effect.
     pub(crate) once: bool,
+    /// With `once`: the number of passes over the names.
+    pub(crate) passes: u64,
+    /// Without `once`: whether to request the names in order, instead of at random.
+    pub(crate) sequential: bool,
+    /// Whether S3 requests go to each object's owner, so that no node relays them.
+    pub(crate) routed: bool,
     /// Whether to write every object once before the run.
     pub(crate) prefill: bool,
     /// CPUs of the load generator in the form of taskset.
@@ -162,6 +168,9 @@ impl<'a> Load<'a> {
             seconds: 1.0,
             warmup: 0.0,
             once: false,
+            passes: 1,
+            sequential: false,
+            routed: false,
             prefill: false,
             cpus: "",
             servers: &[],
@@ -178,6 +187,13 @@ impl Load<'_> {
         Ok(measured(parse(&said)?, if self.once { 0.0 } else { self.warmup }, &samples))
     }
 
+    /// Runs transfers that may all outlast the run. The load generator's exit status calls that a failure.
+    pub(crate) fn run_streams(&self) -> Result<Outcome> {
+        let (_, out, err) = command::finish(&mut self.command(), || {})?;
+        let outcome = report(&(out + &err))?;
+        outcome.without_errors().map(|()| outcome)
+    }
+
     /// The command line of `weir load`.
     pub(crate) fn command(&self) -> Command {
         let mut command = Command::new(self.weir);
@@ -186,9 +202,10 @@ impl Load<'_> {
             command.args(["--bucket", self.bucket]);
         }
         let (duration, warmup) = ((self.seconds * 1000.0) as u64, (self.warmup * 1000.0) as u64);
+        let order = if self.sequential { "sequential" } else { "uniform" };
         let length = match self.once {
-            true => format!("--operations {} --order sequential", self.names),
-            false => format!("--duration {duration}ms --warmup {warmup}ms --order uniform"),
+            true => format!("--operations {} --order sequential", self.names * self.passes),
+            false => format!("--duration {duration}ms --warmup {warmup}ms --order {order}"),
         };
         let Self { size, connections, seed, .. } = self;
         let numbers = format!("--size {size} --connections {connections} --threads 1 {length} --seed {seed}");
@@ -202,6 +219,9 @@ impl Load<'_> {
         }
         if let Some(rate) = self.pace.stream {
             command.args(["--stream-rate", &rate.to_string()]);
+        }
+        if self.routed {
+            command.args(["--route", "owner"]);
         }
         if let Some(gateway) = self.direct {
             command.args(["--direct", gateway]);
@@ -229,6 +249,17 @@ impl Load<'_> {
 }
 
 impl Outcome {
+    /// Fails if a request has failed.
+    pub(crate) fn without_errors(&self) -> Result<()> {
+        match self.errors {
+            0 => Ok(()),
+            count => Err(PerfError::Server {
+                name: "weir load".into(),
+                got: format!("{count} requests failed: {:?}", self.errors_by_kind),
+            }),
+        }
+    }
+
     /// CPU seconds of all processes of the server.
     pub(crate) fn server_cpu_seconds(&self) -> f64 {
         self.server.iter().map(|s| s.cpu_seconds).sum()
@@ -250,13 +281,18 @@ impl Outcome {
 }
 
 /// Finds the load generator's JSON object in its output and parses it.
-pub(crate) fn parse(said: &str) -> Result<Outcome> {
+fn report(said: &str) -> Result<Outcome> {
     let from = said.find('{').unwrap_or(0);
-    let outcome: Outcome = serde_json::Deserializer::from_str(&said[from..])
+    serde_json::Deserializer::from_str(&said[from..])
         .into_iter()
         .next()
         .and_then(std::result::Result::ok)
-        .ok_or_else(|| PerfError::parse("weir load", "its JSON", said))?;
+        .ok_or_else(|| PerfError::parse("weir load", "its JSON", said))
+}
+
+/// The report of a run in which requests have succeeded.
+pub(crate) fn parse(said: &str) -> Result<Outcome> {
+    let outcome = report(said)?;
     if outcome.requests == 0 || outcome.seconds <= 0.0 {
         return Err(PerfError::parse("weir load", "requests", said));
     }
@@ -414,6 +450,9 @@ mod tests {
             seconds: 1.5,
             warmup: 0.5,
             once: false,
+            passes: 1,
+            sequential: false,
+            routed: false,
             prefill: false,
             cpus: "1",
             servers: &[5, 6],

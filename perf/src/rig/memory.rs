@@ -31,7 +31,7 @@ pub(crate) struct Held {
 
 impl Held {
     /// Occupies all available memory except `leave` bytes, and fills those with the page cache of a file in
-    /// `place`. Call it after the disk images exist.
+    /// `place`. Call it after the disk images exist. Leaving more than the machine has turns both off.
     pub(crate) fn take(place: &Place, leave: u64) -> Result<Self> {
         let available = meminfo("MemAvailable")?;
         let bytes = usize::try_from(available.saturating_sub(leave)).unwrap_or(0);
@@ -42,7 +42,8 @@ impl Held {
             }
             page[0] = 1;
         }
-        let held = Self { mapping, filler: place.base().join("filler"), filler_bytes: leave.min(FILLER_MAX) };
+        let filler_bytes = if leave < meminfo("MemTotal")? { leave.min(FILLER_MAX) } else { 0 };
+        let held = Self { mapping, filler: place.base().join("filler"), filler_bytes };
         held.write_filler()?;
         held.fill()?;
         Ok(held)

@@ -21,6 +21,9 @@ pub(crate) struct ScalingArgs {
     /// Seconds of each kind of work that can repeat its requests
     #[arg(long, default_value_t = 4.0)]
     pub(crate) seconds: f64,
+    /// Measure only large objects over HTTPS
+    #[arg(long)]
+    pub(crate) only_large_https: bool,
 }
 
 impl ScalingArgs {

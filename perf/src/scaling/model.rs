@@ -66,12 +66,15 @@ impl Cost {
 
     /// The cost in a cluster of `hosts`, from this one in a cluster of `measured` hosts.
     ///
-    /// More requests are relayed there. The shards' time grows in that ratio, which is a little too much, because a direct
+    /// Unless clients route them, more requests are relayed there.
+    /// The shards' time grows in that ratio, which is a little too much, because a direct
     /// request has a cost too. Threads of a fixed number are left out: no request passes them, and the idle time of several
     /// nodes would count against the requests of one core.
     pub(super) fn in_cluster_of(mut self, hosts: usize, measured: usize) -> Self {
         self.cpu_us.retain(|thread, _| growing(thread).is_some());
-        self.cpu_us.entry("shard".into()).and_modify(|us| *us *= relayed(hosts) / relayed(measured));
+        if self.kind.is_in_cluster {
+            self.cpu_us.entry("shard".into()).and_modify(|us| *us *= relayed(hosts) / relayed(measured));
+        }
         self
     }
 
@@ -154,6 +157,9 @@ mod tests {
         let large = measured.in_cluster_of(16, 4);
         assert_eq!(large.total_us(), 109.0);
         assert_eq!(large.ceiling(), (50e9 / 1_937_500.0, "network"));
+        let routed =
+            cost(Kind { is_in_cluster: false, ..kind }, &[("shard-0", 80.0, 0.0)]).in_cluster_of(16, 4);
+        assert_eq!((routed.total_us(), routed.ceiling()), (80.0, (50e3, "network")));
     }
 
     #[test]

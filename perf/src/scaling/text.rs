@@ -33,7 +33,8 @@ pub(super) fn fill(report: &mut Report, costs: &[Cost], args: &ScalingArgs) {
     report.text(format!(
         "The rows *HTTPS* are signed S3 requests to the four hosts of a cluster of `weir init`, which share one core. Three \
          of four requests are relayed. The shards' time is raised by a quarter, for a cluster of {CLUSTER_HOSTS} hosts, and \
-         the threads of a fixed number are left out. The prediction is for one host of that cluster."
+         the threads of a fixed number are left out. The prediction is for one host of that cluster. In the rows \
+         *routed* the client asks the owners, so nothing is relayed or raised."
     ));
     report.text("## Measured: CPU microseconds for a unit of work");
     report.text(format!(

@@ -39,6 +39,8 @@ const CLIENTS: usize = 8;
 const SETTLE: Duration = Duration::from_millis(1500);
 /// Hosts of the measured cluster with HTTPS.
 const HOSTS: usize = 4;
+/// Prefix of the objects that the client requests from their owners.
+const ROUTED: &str = "routed/";
 /// ID of the target that gives its objects away.
 const LEAVING: &str = "leavingt";
 
@@ -48,11 +50,10 @@ pub(super) fn measure(common: &Common, args: &ScalingArgs) -> Result<Vec<Cost>> 
     let (home, run) = (place.base().join("scaling"), place.dir("run")?);
     let _ = std::fs::remove_dir_all(&home);
     let mut rig = Rig { args, weir: &weir, home: &home, run: &run, costs: Vec::new() };
-    let outcome = rig
-        .https(common.server_cpu)
-        .and_then(|()| rig.local())
-        .and_then(|()| rig.remote())
-        .and_then(|()| rig.cluster());
+    let outcome = rig.https(common.server_cpu).and_then(|()| match args.only_large_https {
+        true => Ok(()),
+        false => rig.local().and_then(|()| rig.remote()).and_then(|()| rig.cluster()),
+    });
     let _ = std::fs::remove_dir_all(&home);
     outcome.map(|()| rig.costs)
 }
@@ -72,22 +73,36 @@ impl<'a> Rig<'a> {
         let disks: Vec<PathBuf> = (0..HOSTS).map(|host| home.join(format!("mp{host}"))).collect();
         let spec = HostsSpec { name: "https", home: &home, disks: &disks, cpus: &cpu.to_string() };
         let (small, large) = (("small/", SMALL, names), ("large/", LARGE, names / SMALL_FOR_LARGE));
-        let puts = [("HTTPS: small PUT, 4K", small), ("HTTPS: large PUT, 1M", large)];
-        let gets = [("HTTPS: cold small GET, 4K", small), ("HTTPS: large GET, 1M", large)];
+        let routed = (ROUTED, LARGE, names / SMALL_FOR_LARGE);
+        let puts = [
+            ("HTTPS: small PUT, 4K", small),
+            ("HTTPS: large PUT, 1M", large),
+            ("HTTPS: routed PUT, 1M", routed),
+        ];
+        let gets = [
+            ("HTTPS: cold small GET, 4K", small),
+            ("HTTPS: large GET, 1M", large),
+            ("HTTPS: routed GET, 1M", routed),
+        ];
         let hot = [("HTTPS: hot small GET, 4K", ("small/", SMALL, names.min(HOT_NAMES)))];
         for (mode, once, kinds) in [("put", true, &puts[..]), ("get", true, &gets), ("get", false, &hot)] {
+            let mut kinds = kinds.to_vec();
+            kinds.retain(|(_, (_, size, _))| *size == LARGE || !self.args.only_large_https);
+            if kinds.is_empty() {
+                continue;
+            }
             let hosts = spec.start(self.weir, self.run, None)?;
             hosts.client.make_bucket(&hosts.urls[0], BUCKET, false)?;
             let (endpoints, servers) = (hosts.endpoints(), Vec::from_iter(&hosts.servers));
-            for &(name, (prefix, size, names)) in kinds {
+            for (name, (prefix, size, names)) in kinds {
                 let (key, authority) = (Some(&hosts.key), Some(&*hosts.tls.authority));
-                let each = self.each_at(&endpoints, prefix, size, names);
+                let each = Load { routed: prefix == ROUTED, ..self.each_at(&endpoints, prefix, size, names) };
                 let work = Load { mode, once, api: "s3", key, authority, seconds: self.args.seconds, ..each };
                 if !once {
                     command::run(&mut Load { seconds: 1.0, ..work.clone() }.command())?;
                 }
                 let (read, written) = if mode == "put" { (0, size) } else { (size * u64::from(once), 0) };
-                let kind = Kind { is_in_cluster: true, ..object(name, size, read, written) };
+                let kind = Kind { is_in_cluster: !work.routed, ..object(name, size, read, written) };
                 let cost = watch(kind, &servers, |meter| load(&work, meter))?;
                 self.note(cost.in_cluster_of(CLUSTER_HOSTS, HOSTS));
             }
@@ -292,13 +307,8 @@ fn settle(meter: &mut Meter) -> Result<()> {
 /// Runs the load generator. Returns the number of requests, all of which must succeed.
 fn load(load: &Load<'_>, meter: &mut Meter) -> Result<u64> {
     let said = command::run_watched(&mut load.command(), || meter.sample())?;
-    match loader::parse(&said)? {
-        outcome if outcome.errors == 0 => Ok(outcome.requests),
-        outcome => Err(PerfError::Server {
-            name: command::line(&load.command()),
-            got: format!("{} requests failed", outcome.errors),
-        }),
-    }
+    let outcome = loader::parse(&said)?;
+    outcome.without_errors().map(|()| outcome.requests)
 }
 
 /// Runs a command that waits for a job on this many objects. The command fails if the job leaves one out.

@@ -1,4 +1,6 @@
 //! Finds how many accelerators one server core feeds without making them wait: Weir, other servers, and local files.
+//!
+//! Aims: twice as many as AIS, 0.35 CPU seconds per GiB in sequence, and a first batch within 1 s.
 
 mod loader;
 
