@@ -50,10 +50,10 @@ def data_files(host: WeirHost) -> list[pathlib.Path]:
     for path in files_below(host.disk.path):
         with contextlib.suppress(FileNotFoundError):
             if path.parent.name == "%wk" and not path.stat().st_size:
-                spares.append(path)
+                spares.append((path.stat().st_mtime, path))
             elif ".weir" not in path.parts:
                 files.append(path)
-    return files + spares[SPARE_FILES_MAX:]
+    return files + [path for _, path in sorted(spares)[:-SPARE_FILES_MAX]]
 
 
 def disk_usage(host: WeirHost) -> dict[str, int]:

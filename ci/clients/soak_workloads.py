@@ -275,7 +275,7 @@ class Jobs(Workload):
         check_keys("the copy", self.soak.keys("ais://protected/"), keys)
         for key in keys:
             self.check(f"the copy of {key}", bytes(self.client.read(f"ais://protected/{key}")), self.soak.dataset[key])
-        # This job comes last, because it is refused while a target is offline.
+        # This comes last, because it is refused while a target is offline.
         weir("evict", "-r", f"s3://remote/{prefix}")
         self.count("rounds")
         return self.random.uniform(10, 25)
