@@ -167,7 +167,7 @@ async def receive(state, reader, length, is_upload):
 
 
 async def answer(state, writer, method, target, headers, body):
-    path, _, query = target.partition("?")
+    path, _, query = re.sub(r"^http://[^/]*", "", target).partition("?")
     params = dict(urllib.parse.parse_qsl(query, keep_blank_values=True))
     try:
         if path.startswith("/_/"):
