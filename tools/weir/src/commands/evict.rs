@@ -1,5 +1,7 @@
 //! `weir evict`: deletes the cached copies of remote objects.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde_json::json;
@@ -40,16 +42,21 @@ pub(crate) fn run(context: &Context, args: EvictArgs) -> Result<(), ToolError> {
         )?);
     }
     let items = objects.into_iter().map(Ok);
+    let gone = AtomicUsize::new(0);
     let total = parallel::run(args.jobs, items, |uri| {
         match context.client.evict_object(&uri.bucket, uri.name.as_str()) {
+            // A full cache evicts objects between the listing and this request.
+            Err(error) if args.recursive && error.is_missing_object() => {
+                gone.fetch_add(1, Ordering::Relaxed);
+                Ok(0)
+            }
             // The object is not cached, but it may still exist at the origin.
             Err(error) if error.is_missing_object() => Err(ToolError::Usage(format!("{uri} is not cached"))),
             evicted => Ok(evicted.map(|()| 0)?),
         }
     })?;
-    context
-        .output
-        .result(&json!({ "evicted": total.objects }), |out| writeln!(out, "evicted {}", total.objects))
+    let evicted = total.objects - gone.into_inner();
+    context.output.result(&json!({ "evicted": evicted }), |out| writeln!(out, "evicted {evicted}"))
 }
 
 /// Parses a URI and requires a remote bucket: an evicted object without an origin could not be fetched again.
