@@ -98,9 +98,9 @@ def relaxed(rows: Rows) -> Figure:
 
 
 BENCHMARKS = [
-    Benchmark("disks", "weir-perf linear", disks, ["fio"], memory_gib=13,
-              full="--counts 1,4,8 --bandwidth 50 --seconds 5", trial="--counts 1,2 --bandwidth 10 --depth 4 --seconds 2"),
-    Benchmark("prediction", "weir-perf scaling --only-large-https", prediction, memory_gib=13, trial="--objects 400"),
+    Benchmark("disks", "weir-perf linear --size 512K", disks, ["fio"], memory_gib=11,
+              full="--counts 1,4,8 --bandwidth 40 --seconds 5", trial="--counts 1,2 --bandwidth 10 --depth 4 --seconds 2"),
+    Benchmark("prediction", "weir-perf scaling --only-large-https", prediction, memory_gib=11, trial="--objects 400"),
     Benchmark("https", f"weir-perf peers --https 3 --cases get-hot,put-durable --sizes 1M --no-fio {AIS.format('https')} {MINIO}",
               https, ["nginx", "AIStore", "MinIO"], memory_gib=11,
               full="--connections 16 --runs 3 --seconds 1.5 --warmup 0.5", trial=f"--connections 2 --seconds 1 --warmup 0 {ONE_TRIAL}"),
@@ -110,5 +110,5 @@ BENCHMARKS = [
     Benchmark("relaxed", f"weir-perf peers --cases put-relaxed {AIS.format('http')}", relaxed, ["AIStore"], memory_gib=9,
               full="--sizes 16M --connections 64 --runs 3 --passes 2", trial=f"--sizes 4K --connections 4 --passes 1 {ONE_TRIAL}"),
     Benchmark("hosts", "weir-perf linear --hosts --size 256K", hosts, memory_gib=9,
-              full="--counts 1,3,6 --bandwidth 15 --depth 16 --seconds 4", trial="--counts 1,2 --bandwidth 3 --depth 4 --seconds 2"),
+              full="--counts 1,3,6 --bandwidth 15 --depth 20 --seconds 5", trial="--counts 1,2 --bandwidth 3 --depth 4 --seconds 2"),
 ]

@@ -197,7 +197,12 @@ impl Load<'_> {
     /// The command line of `weir load`.
     pub(crate) fn command(&self) -> Command {
         let mut command = Command::new(self.weir);
-        command.args(["load", self.mode, "--endpoint", self.endpoint, "--api", self.api]);
+        // A client that routes takes one node, and learns the others from it.
+        let endpoint = match self.endpoint.split_once(',') {
+            Some((first, _)) if self.routed => first,
+            _ => self.endpoint,
+        };
+        command.args(["load", self.mode, "--endpoint", endpoint, "--api", self.api]);
         if self.api != "http" {
             command.args(["--bucket", self.bucket]);
         }
