@@ -41,7 +41,7 @@ def page(body):
     def number(size):
         return int.from_bytes(stream.read(size), "little")
     following = number(8)
-    while flags := number(1):
+    while (flags := number(1)) not in (0, 64):
         name = stream.read(number(2)).decode()
         offset, size, crc = number(8) if flags & 4 else None, number(8), number(4) if flags & 16 else None
         members.append((name, {"span": (offset, size), "crc": crc} if flags & 4 else {"member": name} if flags & 2 else None))

@@ -24,7 +24,7 @@ pub(crate) fn messages() -> Vec<Vec<u8>> {
     vec![
         Request::write([shard, sample, Item { member: Some("1.jpg"), ..shard }]),
         Frame { item: 0, status: Status::Ok, len: 9, version: Version(1), size: 10_240 }.write().into(),
-        MemberPage { members, next: Some(3) }.write(),
+        MemberPage { members, next: Some(3), has_doubtful_end: true }.write(),
     ]
 }
 

@@ -34,6 +34,8 @@ const RANGE: u8 = 4;
 const VERSION: u8 = 8;
 const CRC32C: u8 = 16;
 const UNREADABLE: u8 = 32;
+/// Follows the last member of a page, in the place of another member's flags.
+const DOUBTFUL_END: u8 = 64;
 
 /// Identifies the content of an object, as its ETag does.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
@@ -264,6 +266,8 @@ pub struct MemberPage<'a> {
     pub members: Vec<Member<'a>>,
     /// Where the next page begins, or `None` for the last page.
     pub next: Option<u64>,
+    /// On the first page: whether the zeros at the end of a tar may have replaced members.
+    pub has_doubtful_end: bool,
 }
 
 impl<'a> MemberPage<'a> {
@@ -281,14 +285,19 @@ impl<'a> MemberPage<'a> {
             out.extend(offset.into_iter().chain([*size]).flat_map(u64::to_le_bytes));
             out.extend(crc32c.iter().flat_map(|sum| sum.to_le_bytes()));
         }
+        out.extend(self.has_doubtful_end.then_some(DOUBTFUL_END));
         out
     }
 
     /// Decodes a page.
     pub fn read(content: &'a [u8]) -> Result<Self, AisError> {
         let mut input = Input(content);
-        let mut page = Self { next: Some(input.u64()?).filter(|next| *next > 0), members: Vec::new() };
-        while !input.0.is_empty() {
+        let mut page = Self {
+            next: Some(input.u64()?).filter(|next| *next > 0),
+            members: Vec::new(),
+            has_doubtful_end: false,
+        };
+        while !matches!(input.0, [] | [DOUBTFUL_END]) {
             if page.members.len() == PAGE_MEMBERS_MAX {
                 return Err(malformed(format_args!("at most {PAGE_MEMBERS_MAX} members")));
             }
@@ -302,7 +311,7 @@ impl<'a> MemberPage<'a> {
             let (size, crc32c) = (input.u64()?, input.optional(flags & CRC32C, Input::u32)?);
             page.members.push(Member { name, address, size, crc32c });
         }
-        Ok(page)
+        Ok(Self { has_doubtful_end: !input.0.is_empty(), ..page })
     }
 }
 
@@ -439,8 +448,10 @@ mod tests {
         let kinds = [(Address::Offset(512), Some(7)), (Address::Name, Some(0)), (Address::Unreadable, None)];
         let members =
             kinds.map(|(address, crc32c)| Member { name: "d/ü", address, size: 3, crc32c }).to_vec();
-        for page in [MemberPage { members, next: None }, MemberPage { members: Vec::new(), next: Some(4096) }]
-        {
+        for (members, next) in [(members, None), (Vec::new(), Some(4096))] {
+            let doubtful = MemberPage { members: members.clone(), next, has_doubtful_end: true };
+            assert_eq!(MemberPage::read(&doubtful.write()), Ok(doubtful));
+            let page = MemberPage { members, next, has_doubtful_end: false };
             let bytes = page.write();
             assert_eq!(MemberPage::read(&bytes), Ok(page));
             assert!(MemberPage::read(&bytes[..bytes.len() - 1]).is_err());

@@ -59,8 +59,10 @@ impl Client {
         let mut tries = Tries::default();
         loop {
             let (items, mut done) = (slots.iter().map(|slot| slot.item), 0);
-            let Some(mut response) = self.post_items(direct::PATH, owner, items, &mut tries)? else {
-                return Ok(());
+            let mut response = match self.post_items(direct::PATH, owner, items, &mut tries) {
+                // An older release or a proxy refuses the batch as a whole.
+                Err(error @ Error::Refused { .. }) if !error.is_temporary() => return Ok(()),
+                response => response?,
             };
             let received = slots.iter_mut().try_for_each(|slot| {
                 let (frame, content) = self.receive_frame(&mut response, done)?;
@@ -81,20 +83,17 @@ impl Client {
         }
     }
 
-    /// Sends a batch. `None` if it is refused as a whole, as by an older release or a proxy.
+    /// Sends a batch.
     pub(super) fn post_items<'a>(
         &self,
         path: &str,
         owner: Option<&Node>,
         items: impl IntoIterator<Item = &'a Item>,
         tries: &mut Tries,
-    ) -> Result<Option<Response>> {
+    ) -> Result<Response> {
         let body = Body::Bytes(direct::Request::write(items.into_iter().map(Item::as_direct)).into());
         let request = Request::new(Method::Post, path).body(body).idempotent();
-        match self.send_with(&request.to(owner.cloned().map_or(To::Gateway, To::Routed)), tries) {
-            Err(error @ Error::Refused { .. }) if !error.is_temporary() => Ok(None),
-            response => response.map(Some),
-        }
+        self.send_with(&request.to(owner.cloned().map_or(To::Gateway, To::Routed)), tries)
     }
 
     /// The final frame of the item with this number, and its bytes.

@@ -66,8 +66,8 @@ struct Lister<'a, W: Write> {
     dataset: &'a Dataset,
     client: &'a Client,
     index: IndexWriter<W>,
-    /// The shards whose members are listed next, with their sizes.
-    shards: Vec<(Uri, Version, u64)>,
+    /// The shards whose members are listed next.
+    shards: Vec<(Uri, Version)>,
     /// For each warning, the number of its cases and the first one.
     warnings: BTreeMap<&'static str, (usize, String)>,
     /// The digests of the named URIs (true), and of the directories above them (false).
@@ -145,7 +145,7 @@ impl<W: Write> Lister<'_, W> {
             return self.add_object(within, self.client.info(&object()).map_err(Failure::of(uri))?);
         };
         if self.dataset.has_shards {
-            self.shards.push((object(), version, info.size));
+            self.shards.push((object(), version));
             return if self.shards.len() == THREADS_MAX { self.add_shards() } else { Ok(()) };
         }
         let parts = vec![Part { extension: "data".into(), size: info.size, location: Location::Object }];
@@ -160,12 +160,10 @@ impl<W: Write> Lister<'_, W> {
 
     fn add_shards(&mut self) -> Result<(), Failure> {
         let client = self.client;
-        let listed = client.map_in_parallel(&self.shards, |(shard, version, size)| {
-            client.samples_in(&Item { version: Some(*version), ..shard.clone().into() }, *size)
+        let listed = client.map_in_parallel(&self.shards, |(shard, version)| {
+            client.samples_in(&Item { version: Some(*version), ..shard.clone().into() })
         });
-        for ((shard, Version(version), _), grouped) in
-            std::mem::take(&mut self.shards).into_iter().zip(listed)
-        {
+        for ((shard, Version(version)), grouped) in std::mem::take(&mut self.shards).into_iter().zip(listed) {
             let uri = Item::from(shard).to_string();
             let grouped = grouped.map_err(Failure::of(&uri))?;
             for member in grouped.skipped {

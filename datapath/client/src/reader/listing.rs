@@ -2,7 +2,7 @@
 
 use std::time::UNIX_EPOCH;
 
-use weir_ais::{EntryFlags, LsoEntry, LsoFlags, LsoRes};
+use weir_ais::{EntryFlags, LsoEntry, LsoFlags};
 
 use super::Version;
 use crate::api::ListQuery;
@@ -46,7 +46,14 @@ impl Client {
         limit: u64,
     ) -> Result<(Vec<Info>, String)> {
         let flags = if is_recursive { LsoFlags::default() } else { LsoFlags::NO_RECURSION };
-        let page = self.listing_page(prefix, flags, token, limit)?;
+        // The node strips one trailing `*`, which would otherwise be the key's own.
+        let query = ListQuery {
+            prefix: format!("{}*", prefix.name),
+            flags,
+            page_size: limit,
+            ..ListQuery::with_times()
+        };
+        let page = self.list_page(&prefix.bucket, &query, token)?;
         let is_remote = self.owners(&prefix.bucket)?.bucket().is_remote();
         let info = |row: LsoEntry| {
             let modified = if is_remote { row.modified() } else { row.stored() };
@@ -64,21 +71,6 @@ impl Client {
             }
         };
         Ok((page.entries.into_iter().map(info).collect(), page.continuation_token))
-    }
-
-    pub(super) fn listing_page(
-        &self,
-        Uri { bucket, name }: &Uri,
-        flags: LsoFlags,
-        token: &str,
-        page_size: u64,
-    ) -> Result<LsoRes> {
-        // The node strips one trailing `*`, which would otherwise be the key's own.
-        self.list_page(
-            bucket,
-            &ListQuery { prefix: format!("{name}*"), flags, page_size, ..ListQuery::with_times() },
-            token,
-        )
     }
 }
 

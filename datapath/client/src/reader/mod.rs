@@ -21,7 +21,6 @@ mod prefetch;
 mod sample;
 mod schedule;
 mod shard;
-mod tar;
 
 use std::fmt;
 use std::ops::Range;

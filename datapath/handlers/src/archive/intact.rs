@@ -17,10 +17,10 @@ const READ_BYTES: u64 = 64 << 10;
 
 impl Archive {
     /// Fails unless a plain tar consists of adjacent members, an end marker and padding. Other formats have their own checks.
-    pub(super) async fn expect_intact(&self) -> Result<(), MemberError> {
+    pub(super) async fn expect_intact(&self) -> Result<TarPadding, MemberError> {
         let marker = self.all().await?;
         if self.members.format() != Format::Tar {
-            return Ok(());
+            return Ok(TarPadding::Default);
         }
         let (mut end, mut links) = (0, 0);
         for number in 0.. {
@@ -54,13 +54,15 @@ impl Archive {
         damaged("zeros between members (lost data, or concatenated tars)", at)
     }
 
-    async fn expect_end(&self, marker: u64) -> Result<(), MemberError> {
+    async fn expect_end(&self, marker: u64) -> Result<TarPadding, MemberError> {
         let (end, size) = (marker + END_BYTES as u64, self.opened.object.size());
         if size < end {
             return damaged("the end marker is missing", marker);
         }
-        if TarPadding::of(marker, size).is_some() && self.all_blocks(end..size, is_zero).await? {
-            return Ok(());
+        if let Some(padding) = TarPadding::of(marker, size)
+            && self.all_blocks(end..size, is_zero).await?
+        {
+            return Ok(padding);
         }
         damaged("more than padding follows the zeros", marker)
     }
@@ -86,6 +88,6 @@ fn is_zero(block: &[u8]) -> bool {
     block.iter().all(|byte| *byte == 0)
 }
 
-fn damaged(what: &'static str, at: u64) -> Result<(), MemberError> {
+fn damaged<T>(what: &'static str, at: u64) -> Result<T, MemberError> {
     Err(ArchiveError::Damaged { what, at }.into())
 }

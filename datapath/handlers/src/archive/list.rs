@@ -6,7 +6,7 @@ use futures_channel::oneshot;
 use weir_ais::direct::{Address, Member, MemberPage, PAGE_MEMBERS_MAX};
 use weir_archive::{Entry, Format};
 use weir_store::StoreError;
-use weir_types::limits;
+use weir_types::{TarPadding, limits};
 
 use super::{Archive, MemberError, Slot};
 
@@ -25,13 +25,13 @@ impl Archive {
     pub(crate) async fn page(mut self, first: u64) -> Result<Vec<u8>, MemberError> {
         let check = async |this: &Self| match first {
             0 => Box::pin(this.expect_intact()).await,
-            _ => this.all().await.map(drop),
+            _ => this.all().await.map(|_| TarPadding::Default),
         };
         let mut ended = check(&self).await;
         if self.fail_over(ended.as_ref().err()).await {
             ended = check(&self).await;
         }
-        ended?;
+        let has_doubtful_end = ended? == TarPadding::Doubtful;
         let (index, format) = (self.members.index(), self.members.format());
         let first = usize::try_from(first).unwrap_or(usize::MAX);
         let (mut end, mut bytes) = (first, 0);
@@ -61,7 +61,8 @@ impl Archive {
             size,
             crc32c,
         });
-        Ok(MemberPage { members: members.collect(), next: (end < index.len()).then_some(end as u64) }.write())
+        let next = (end < index.len()).then_some(end as u64);
+        Ok(MemberPage { members: members.collect(), next, has_doubtful_end }.write())
     }
 
     /// The files in the order of their names, from number `first` on and at most `most` of them, as
