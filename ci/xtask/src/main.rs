@@ -56,7 +56,7 @@ const HELP: &str = "usage: cargo xtask COMMAND
                         The suites use optimised nodes once WEIR_PROFILE=checked has built them
   night [--complete] [--seed S] [--only TEXT] [PART...]
                         the tests in full, with new seeds. The PARTs are advisories, simulation, rust, builds, reactor,
-                        clients, crash, chaos, fuzz, upgrades, rigs and machine. A failure prints the command that repeats it
+                        clients, crash, chaos, fuzz, upgrades, soak, rigs and machine. A failure prints the command that repeats it
   clients [-- ARGS]     real clients against a real node. ARGS go to pytest (for example -m big)
   kill9 [--rounds N]    kill a node with SIGKILL under load, restart it, compare its objects. Default: 50 rounds
   crash [--images N] [--seed S]
@@ -86,6 +86,13 @@ const HELP: &str = "usage: cargo xtask COMMAND
   package archive|deb|image|helm [--out DIR] [--binary FILE] [--fast]
                         make a package: an archive for every Linux, a package for Debian, a container image, a Helm
                         chart. Without FILE it builds the program, statically linked, for release. --fast compresses less
+  package wheel [--out DIR] [--fast]
+                        make the Python package for every Linux with glibc, and install it as a test. --fast does not optimise
+  package tag TAG       check that Cargo.toml, the chart and the changelog have the version of a release's tag
+  package notes [--out DIR] [--tree URL]
+                        write this version's section of the changelog, with links into the source tree at URL
+  package checksums [--out DIR]
+                        write SHA256SUMS for the packages in DIR. Default for DIR: target/package
   package check         make all packages from a debug build, and run them. Compare the chart with the schema of Kubernetes
   machine [--binary FILE] [-- ARGS]
                         in a virtual machine with a clean Debian: the .deb under systemd, the image under podman, and

@@ -6,6 +6,7 @@ use std::process::Command;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use sha2::{Digest, Sha256};
 
 use crate::steps::root;
 
@@ -85,6 +86,10 @@ impl Files {
 pub(super) fn gzip(bytes: &[u8], level: Compression) -> Result<Vec<u8>, String> {
     let mut encoder = GzEncoder::new(Vec::new(), level);
     encoder.write_all(bytes).and_then(|()| encoder.finish()).map_err(|e| e.to_string())
+}
+
+pub(super) fn sha256(bytes: &[u8]) -> String {
+    Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Seconds since 1970 of the last commit, or of `SOURCE_DATE_EPOCH`.

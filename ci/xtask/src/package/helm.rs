@@ -9,12 +9,17 @@ use super::{bytes, text};
 
 const CHART: &str = "docs/deploy/helm/weir";
 
-pub(super) fn make(version: &str, out: &Path) -> Result<PathBuf, String> {
+pub(super) fn expect_version(version: &str) -> Result<(), String> {
     for line in [format!("version: {version}"), format!("appVersion: \"{version}\"")] {
         if !text(&format!("{CHART}/Chart.yaml"))?.lines().any(|l| l == line) {
             return Err(format!("{CHART}/Chart.yaml: expected {line:?}, as in Cargo.toml"));
         }
     }
+    Ok(())
+}
+
+pub(super) fn make(version: &str, out: &Path) -> Result<PathBuf, String> {
+    expect_version(version)?;
     let mut files = Files::new();
     for path in below(CHART)? {
         files.file(&format!("weir/{path}"), 0o644, &bytes(&format!("{CHART}/{path}"))?)?;

@@ -6,10 +6,9 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
-use sha2::{Digest, Sha256};
 
-use super::files::{Files, below, gzip, save};
-use super::{Parts, bytes, is_static, libraries};
+use super::files::{Files, below, gzip, save, sha256};
+use super::{Parts, bytes, is_static, libraries, licences};
 
 /// The user of the node, as in `docs/deploy/Containerfile`.
 const USER: u64 = 988;
@@ -49,16 +48,18 @@ fn layer(parts: &Parts, volume: &Path) -> Result<Vec<u8>, String> {
     };
     let mut needed = BTreeSet::from_iter(parts.libraries.iter().cloned());
     let tools = TOOLS.map(|name| (name, Path::new("/bin").join(name), 0o755));
-    for (name, path, mode) in tools.into_iter().chain([(VOLUME, volume.to_owned(), 0o4755)]) {
+    for (name, path, mode) in tools.iter().cloned().chain([(VOLUME, volume.to_owned(), 0o4755)]) {
         let content = read(&path)?;
         files.file(&format!("usr/bin/{name}"), mode, &content)?;
         if !is_static(&content) {
             needed.extend(libraries(&path)?);
         }
     }
-    for library in needed {
-        files.file(library.to_string_lossy().trim_start_matches('/'), 0o755, &read(&library)?)?;
+    for library in &needed {
+        files.file(library.to_string_lossy().trim_start_matches('/'), 0o755, &read(library)?)?;
     }
+    files.file("usr/share/doc/weir/copyright", 0o644, &bytes("LICENSE")?)?;
+    licences::add(&mut files, tools.into_iter().map(|(_, path, _)| path).chain(needed))?;
     files.link("bin", "usr/bin")?;
     files.link("usr/bin/sh", "bash")?;
     files.tar()
@@ -66,6 +67,9 @@ fn layer(parts: &Parts, volume: &Path) -> Result<Vec<u8>, String> {
 
 /// Writes the image. `volume` is the path of [`VOLUME`].
 pub(super) fn make(parts: &Parts, volume: &Path) -> Result<PathBuf, String> {
+    if parts.machine != std::env::consts::ARCH {
+        return Err(format!("the image has tools of the build host, so make it on {}", parts.machine));
+    }
     let layer = layer(parts, volume)?;
     let config = json!({
         "architecture": parts.debian,
@@ -111,6 +115,5 @@ pub(super) fn make(parts: &Parts, volume: &Path) -> Result<PathBuf, String> {
 }
 
 fn digest(bytes: &[u8]) -> String {
-    let hex: String = Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect();
-    format!("sha256:{hex}")
+    format!("sha256:{}", sha256(bytes))
 }

@@ -7,6 +7,9 @@ mod deb;
 mod files;
 mod helm;
 mod image;
+mod licences;
+mod release;
+mod wheel;
 
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -42,15 +45,24 @@ struct Parts {
 /// Writes a package, and returns its path.
 type Make = dyn Fn(&Parts) -> Result<PathBuf, String>;
 
-/// Makes one package. `arguments` follow the word `package`.
+/// Makes one part of a release. `arguments` follow the word `package`.
 pub(crate) fn run(steps: &mut Steps, arguments: &[String]) {
     let out = value(arguments, "--out").map_or_else(|| target().join("package"), PathBuf::from);
     let kind = arguments.first().map(String::as_str).unwrap_or_default();
-    if kind == "helm" {
-        steps.function("helm chart", || report(version().and_then(|version| helm::make(&version, &out))));
-        return;
-    }
     let is_trial = arguments.iter().any(|argument| argument == "--fast");
+    let errors = match kind {
+        "tag" => Vec::from_iter(release::check_tag(value(arguments, "tag").unwrap_or_default()).err()),
+        "notes" => report(release::notes(value(arguments, "--tree"), &out)),
+        "checksums" => report(release::checksums(&out)),
+        "helm" => report(version().and_then(|version| helm::make(&version, &out))),
+        "wheel" => return wheel::make(steps, &std::path::absolute(&out).unwrap_or(out), is_trial),
+        _ => return pack_program(steps, kind, arguments, out, is_trial),
+    };
+    steps.function(kind, || errors);
+}
+
+/// Makes a package that has the `weir` binary.
+fn pack_program(steps: &mut Steps, kind: &str, arguments: &[String], out: PathBuf, is_trial: bool) {
     let make: Box<Make> = match kind {
         "archive" => Box::new(archive::make),
         "deb" => Box::new(deb::make),
@@ -61,7 +73,8 @@ pub(crate) fn run(steps: &mut Steps, arguments: &[String]) {
             Box::new(move |parts: &Parts| image::make(parts, &volume))
         }
         _ => {
-            let what = format!("{kind:?}: expected archive, deb, image or helm");
+            let what =
+                format!("{kind:?}: expected archive, deb, image, helm, wheel, tag, notes or checksums");
             steps.function("package", || report(Err(what)));
             return;
         }
@@ -105,12 +118,13 @@ fn version() -> Result<String, String> {
 }
 
 fn parts(binary: &Path, out: PathBuf, level: Compression) -> Result<Parts, String> {
-    let (machine, debian) = match std::env::consts::ARCH {
-        "x86_64" => ("x86_64", "amd64"),
-        "aarch64" => ("aarch64", "arm64"),
-        other => return Err(format!("packages are made for x86_64 and aarch64, not for {other}")),
-    };
     let bytes = std::fs::read(binary).map_err(|e| format!("{}: {e}", binary.display()))?;
+    // The field `e_machine` of the ELF header.
+    let (machine, debian) = match bytes.get(18..20) {
+        Some([62, 0]) => ("x86_64", "amd64"),
+        Some([183, 0]) => ("aarch64", "arm64"),
+        _ => return Err(format!("{}: expected a program for x86_64 or aarch64", binary.display())),
+    };
     let is_static = is_static(&bytes);
     let libraries = if is_static { Vec::new() } else { libraries(binary)? };
     if !is_static {
@@ -121,10 +135,7 @@ fn parts(binary: &Path, out: PathBuf, level: Compression) -> Result<Parts, Strin
     }
     let mut completions = Vec::new();
     for shell in ["bash", "zsh", "fish"] {
-        // The completion scripts run the program under its `argv[0]`, so set that to `weir`.
-        let output = Command::new(binary).arg0("weir").args(["completion", shell]).output();
-        let output = output.map_err(|e| format!("{}: {e}", binary.display()))?;
-        completions.push((shell, output.stdout));
+        completions.push((shell, completion(binary, machine, shell)?));
     }
     Ok(Parts {
         version: version()?,
@@ -137,6 +148,22 @@ fn parts(binary: &Path, out: PathBuf, level: Compression) -> Result<Parts, Strin
         out,
         level,
     })
+}
+
+/// A completion script runs the program under its `argv[0]`, so this sets that to `weir`.
+fn completion(binary: &Path, machine: &str, shell: &str) -> Result<Vec<u8>, String> {
+    let mut command = Command::new(binary);
+    if machine != std::env::consts::ARCH {
+        command = Command::new(format!("qemu-{machine}"));
+        command.args(["-0", "weir"]).arg(binary);
+    }
+    match command.arg0("weir").args(["completion", shell]).output() {
+        Ok(output) if output.status.success() => Ok(output.stdout),
+        Ok(output) => {
+            Err(format!("{command:?}: {}: {}", output.status, String::from_utf8_lossy(&output.stderr)))
+        }
+        Err(error) => Err(format!("{command:?}: {error}")),
+    }
 }
 
 /// Whether an ELF program needs no loader: it has no segment of type PT_INTERP.
