@@ -286,7 +286,8 @@ pub(super) fn unrest(cluster: &Cluster) -> Option<Wrong> {
             return Some(format!("{place} is at {}, the leader at {}", view.index, first.index));
         }
     }
-    let nodes = cluster.gateways + (0..cluster.len()).filter_map(|place| cluster.target(place)).count();
+    let gateways = cluster.processes.iter().filter(|process| process.config.roles.has_gateway()).count();
+    let nodes = gateways + (0..cluster.len()).filter_map(|place| cluster.target(place)).count();
     if first.smap.len() != nodes
         || !first
             .smap

@@ -26,9 +26,18 @@ pub(super) fn bucket(name: &str) -> Bucket {
     Bucket::global(Provider::Ais, BucketName::new(name).unwrap())
 }
 
-fn create(name: &str) -> Command {
+pub(super) fn create(name: &str) -> Command {
     let props = BucketPropsPatch::new([], false).unwrap();
     Command::CreateBucket { bucket: bucket(name), props, now_ns: runtime::now_ns() }
+}
+
+/// The objects with a prefix. A single one is selected by its name, so that only its owner gets a part.
+fn selection(prefix: &str) -> Selection {
+    if NAMES.contains(&prefix) {
+        Selection::Names(vec![prefix.into()])
+    } else {
+        Selection::Prefix(prefix.into())
+    }
 }
 
 fn copy(from_bid: u64, to: Bucket, prefix: &str) -> CopyOrder {
@@ -38,7 +47,7 @@ fn copy(from_bid: u64, to: Bucket, prefix: &str) -> CopyOrder {
         from_bid,
         to,
         to_bid: 0,
-        selection: Selection::Prefix(prefix.into()),
+        selection: selection(prefix),
         prepend: String::new(),
         extensions: BTreeMap::new(),
         flat: false,
@@ -154,7 +163,7 @@ impl Cluster {
             let order = match to.clone() {
                 Some(to) => JobOrder::CopyObjects(Box::new(copy(bid, to, prefix))),
                 None => {
-                    let selection = Selection::Prefix(prefix.into());
+                    let selection = selection(prefix);
                     JobOrder::RemoveObjects { bucket: bucket(OBJECTS), bid, selection }
                 }
             };

@@ -62,7 +62,7 @@ pub(super) struct Cluster {
     pub(super) gateways: usize,
     /// Whether processes run the tasks of `RaftNode::guard_state`, as nodes do. One of these syncs their views.
     pub(super) guards_state: bool,
-    link: Link,
+    pub(super) link: Link,
     /// How many of 1000 possible faults occur.
     trouble: u64,
     /// Number of new nodes that have replaced removed ones.
@@ -105,7 +105,7 @@ impl Outcome {
 
 /// Runs the random simulation with one seed.
 pub(super) fn run(seed: u64) -> Result<Outcome, Wrong> {
-    story(seed, Cluster::new, Cluster::live)
+    story(seed, |world| Cluster::new(world, 0), Cluster::live)
 }
 
 pub(super) fn story(
@@ -143,14 +143,15 @@ pub(super) fn story(
 }
 
 impl Cluster {
-    fn new(world: Rc<World>) -> Self {
+    pub(super) fn new(world: Rc<World>, caches: usize) -> Self {
         let gateways = [1, 3, 3, 3, 5][usize::try_from(world.below(5)).unwrap()];
         let targets = 1 + usize::try_from(world.below(3)).unwrap();
         let later = 1 + usize::try_from(world.below(2)).unwrap();
         let trouble = [1000, 300, 100][usize::try_from(world.below(3)).unwrap()];
-        let mut cluster = Self::of(world, gateways, targets + later);
+        let mut cluster = Self::of(world, gateways, targets + later + caches);
         cluster.trouble = trouble;
         cluster.processes.iter_mut().skip(gateways + targets).for_each(|process| process.waits = true);
+        let cluster = cluster.with_caches(caches);
         if cluster.world.chance(300) { cluster.upgraded() } else { cluster }
     }
 
@@ -201,7 +202,7 @@ impl Cluster {
     /// The target's ID, if the process is a target.
     pub(super) fn target(&self, place: Place) -> Option<&NodeId> {
         let config = &self.processes[place].config;
-        config.target.as_ref().filter(|_| config.roles != Roles::Gateway)
+        config.target.as_ref().filter(|_| config.roles.has_target())
     }
 
     /// The disks of a target.
@@ -211,7 +212,7 @@ impl Cluster {
             .map(|place| &self.processes[place].disks)
     }
 
-    fn live(&mut self) -> Result<(), Wrong> {
+    pub(super) fn live(&mut self) -> Result<(), Wrong> {
         self.start_all();
         let mut next = Duration::from_millis(500);
         let mut next_request = next;

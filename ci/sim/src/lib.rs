@@ -44,6 +44,8 @@
 //! | `scenarios` | scenarios with a fixed order of events |
 //! | `formats` | such scenarios for the finalization, and for abandoned removals of buckets |
 //! | `schemes` | such scenarios for buckets with slices |
+//! | `fanout` | counts the calls that each kind of request causes |
+//! | `scale` | cache nodes, and large clusters |
 //! | `checks` | invariants after every step |
 //! | `tests` | random seeds, injected bugs, reproducibility |
 
@@ -59,6 +61,7 @@ mod content;
 mod disk;
 mod drives;
 mod early;
+mod fanout;
 mod formats;
 mod gray;
 mod history;
@@ -75,6 +78,7 @@ mod races;
 mod readers;
 mod relay;
 mod savers;
+mod scale;
 mod scenarios;
 mod schemes;
 mod shard;

@@ -32,8 +32,14 @@ pub(super) struct Net {
     slow: RefCell<Duration>,
     /// A process whose messages to others have a further delay.
     lagging: RefCell<Option<(Place, Duration)>>,
+    /// Number of control requests so far, by [`PeerCall::name`].
+    pub(super) calls_by_name: RefCell<BTreeMap<&'static str, u64>>,
     /// Number of messages sent so far.
     sent: RefCell<u64>,
+    /// Number of control requests by their name, sender and receiver.
+    requests: RefCell<BTreeMap<(&'static str, Place, Place), u64>>,
+    /// Endpoints of hosts without power, which do not even refuse connections.
+    silent: RefCell<BTreeSet<String>>,
 }
 
 /// The two ports at which a process listens for its peers.
@@ -123,7 +129,23 @@ impl Net {
         (!is_cut && self.is_open(from, to, Port::Data)).then_some(to)
     }
 
+    pub(super) fn silence(&self, endpoint: String) {
+        self.silent.borrow_mut().insert(endpoint);
+    }
+
+    /// The control requests since the last call, by name: all, and those from or to one process.
+    pub(super) fn take_requests(&self, of: Place) -> BTreeMap<&'static str, [u64; 2]> {
+        let mut sums = BTreeMap::<_, [u64; 2]>::new();
+        for ((name, from, to), count) in self.requests.take() {
+            let [all, own] = sums.entry(name).or_default();
+            *all += count;
+            *own += if from == of || to == of { count } else { 0 };
+        }
+        sums
+    }
+
     pub(super) fn heal(&self) {
+        self.silent.borrow_mut().clear();
         self.blocked.borrow_mut().clear();
         self.cut.borrow_mut().clear();
     }
@@ -191,6 +213,12 @@ impl Transport for Link {
     ) -> BoxFuture<'a, Result<PeerAnswer, PeerError>> {
         Box::pin(async move {
             let (name, to) = (call.name(), to.to_owned());
+            World::here()
+                .inspect(|world| *world.net.calls_by_name.borrow_mut().entry(name).or_default() += 1);
+            if let Some(world) = World::here() {
+                let receiver = world.net.listening.borrow().get(at).map_or(NOBODY, |there| there.place);
+                *world.net.requests.borrow_mut().entry((name, world.place(), receiver)).or_default() += 1;
+            }
             let body = call.encode(format).expect("a call can be written");
             let answered = carry(at, Port::Control, move |there: Listener| async move {
                 // The call is meant for the node that had this address before.
@@ -277,7 +305,9 @@ where
     F: Future<Output = A> + 'static,
     Q: FnOnce(Listener) -> F + Send + 'static,
 {
-    let Some(world) = World::here() else { return };
+    let Some(world) = World::here().filter(|world| !world.net.silent.borrow().contains(endpoint)) else {
+        return;
+    };
     let Some(there) = world.net.listener(endpoint) else { return asker.tell(Err(Lost::Nobody)) };
     let to = there.place;
     // A task of its own: it continues even if the requester stops waiting.

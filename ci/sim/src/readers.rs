@@ -8,7 +8,7 @@ use std::time::Duration;
 use weir_agreement::{Command, runtime};
 use weir_cache::Want;
 use weir_cluster::{CacheChange, Edit, IMMUTABLE};
-use weir_jobs::Core;
+use weir_jobs::{Caller, Core};
 use weir_store::{ListQuery, StoreError};
 use weir_types::{Bucket, BucketName, ObjectName, Provider};
 
@@ -258,7 +258,7 @@ pub(super) async fn list(core: Arc<Core>, sights: Sights, first: ObjectName) {
     let queries = Vec::from_iter(names.iter().map(|name| sights.begin_query(name)));
     let (begun, map) = (origin::with(|_, now| now), core.view().map_or(0, |view| view.smap.version));
     let query = ListQuery { prefix: prefix.into(), limit: 100, ..ListQuery::default() };
-    if let Ok((page, _)) = core.client_page(&bucket(), &query, false).await {
+    if let Ok((page, _)) = Caller::named("user").scope(core.client_page(&bucket(), &query, false)).await {
         for name in names.iter().filter(|name| !page.more || Some(name.as_str()) <= page.last()) {
             let entry = page.entries.iter().find(|entry| entry.name == *name);
             let state: State = entry.and_then(|entry| entry.etag.as_ref()?.parse().ok());

@@ -9,7 +9,7 @@ use weir_agreement::{Command, runtime};
 use weir_cache::Want;
 use weir_cache::back::{Risk, may_stand_in};
 use weir_cluster::{Edit, IMMUTABLE, NodeActionKind, NodeId, WriteBackChange, WriteBackEdit};
-use weir_jobs::Core;
+use weir_jobs::{Caller, Core};
 use weir_store::ListQuery;
 use weir_types::ObjectName;
 
@@ -408,7 +408,10 @@ async fn list(core: Arc<Core>) {
     let mut query = ListQuery { limit: 5, ..ListQuery::default() };
     loop {
         let (begun, began) = (origin::with(|_, now| now), runtime::now());
-        let Ok((page, _)) = core.client_page(&bucket(), &query, false).await else { return };
+        let Ok((page, _)) = Caller::named("user").scope(core.client_page(&bucket(), &query, false)).await
+        else {
+            return;
+        };
         if core.raft.lease().stale_since(began, runtime::now()).is_some() {
             return;
         }

@@ -21,6 +21,9 @@ use crate::outcomes::{run_discarded_move, run_lost_change, run_risky_writes};
 use crate::races::{run_late_opening, run_refusal_beside_listing, run_write_of_earlier_process};
 use crate::readers::{run_migrations, run_readers};
 use crate::savers::{run_late_request, run_return_with_a_copy, run_savers, run_unheard_hand_over};
+use crate::scale::{
+    run_cache_nodes, run_forgotten_sublease, run_large, run_life_of_cache_nodes, run_starved_leader,
+};
 use crate::scenarios::{
     run_back_while_marked_away, run_back_while_removed, run_cut_while_a_bucket_goes,
     run_cut_while_voters_change, run_flood_of_changes, run_forgotten_vote, run_mute_then_leading,
@@ -138,6 +141,58 @@ fn finds_by(story: Story, bug: impl Bug) {
     bug.inject();
     let wrong = (1..=STORY_SEEDS).find_map(|seed| story(seed).err());
     println!("{bug:?}: {}", wrong.expect("the injected bug is not found"));
+}
+
+#[test]
+#[ignore = "slow: cargo xtask ci"]
+fn cache_nodes_with_a_lease_have_every_answered_change() {
+    run_random(run_cache_nodes, 2);
+}
+
+#[test]
+#[ignore = "slow: cargo xtask ci"]
+fn cache_nodes_are_waited_for_after_their_gateway_restarts() {
+    holds(run_forgotten_sublease, 2);
+    finds_by(run_forgotten_sublease, OfAgreement::OldSubleasesForgotten);
+    finds_by(run_forgotten_sublease, OfAgreement::SubleasesIgnored);
+}
+
+#[test]
+#[ignore = "slow: cargo xtask ci"]
+fn cache_nodes_leave_raft_at_the_finalization_and_return_after_their_removal() {
+    holds(run_life_of_cache_nodes, 1);
+}
+
+#[test]
+#[ignore = "slow: cargo xtask ci"]
+fn hosts_join_a_starved_leader_that_is_no_seed() {
+    holds(run_starved_leader, 1);
+}
+
+fn check_scale(hosts: usize, caches: usize) {
+    let [without, with] =
+        [0, caches].map(|caches| run_large(hosts, caches).unwrap_or_else(|wrong| panic!("{wrong}")));
+    // The timers of the two runs have different phases.
+    assert!(with.idle_requests_per_second * 10 <= without.idle_requests_per_second * 11);
+    assert!(with.log_entries <= 40, "joins are not batched");
+}
+
+#[test]
+#[ignore = "slow: cargo xtask ci"]
+fn scale_of_4_hosts_and_20_cache_nodes() {
+    check_scale(4, 20);
+}
+
+#[test]
+#[ignore = "slow: cargo xtask night"]
+fn scale_of_40_hosts_and_200_cache_nodes() {
+    check_scale(40, 200);
+}
+
+#[test]
+#[ignore = "slow: cargo xtask night"]
+fn scale_of_200_hosts_and_1000_cache_nodes() {
+    check_scale(200, 1000);
 }
 
 #[test]

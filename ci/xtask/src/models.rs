@@ -6,8 +6,9 @@ use crate::steps::{self, Steps, cargo};
 /// From this number of seeds on, an optimised build of the simulation is worth its compile time.
 const OPTIMISED_SEEDS_MIN: u64 = 1000;
 /// The random stories of the simulation, and their tests.
-const STORIES: [(&str, &str); 7] = [
+const STORIES: [(&str, &str); 8] = [
     ("agreement", "tests::nothing"),
+    ("cache-nodes", "tests::cache_nodes_with"),
     ("losses", "tests::losing"),
     ("cache", "tests::programs"),
     ("migration", "tests::no_migrated"),

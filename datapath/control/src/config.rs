@@ -44,6 +44,8 @@ pub struct ControlConfig {
     pub stale_max: Option<std::time::Duration>,
     /// The identity provider by which people log in to the console.
     pub login: Option<Login>,
+    /// Whether the process has been asked to stop.
+    pub is_stop_asked: fn() -> bool,
 }
 
 /// The console as a public client of an identity provider.
@@ -73,6 +75,7 @@ impl ControlConfig {
             openers: Vec::new(),
             fingerprints: BTreeMap::new(),
             replaces_predecessors: false,
+            is_stop_asked: || false,
             stale_max: None,
             login: None,
         }

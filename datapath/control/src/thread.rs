@@ -40,6 +40,8 @@ const BLOCKING_MAX: usize = 8;
 const BLOCKING_OF_WORKER: usize = 4;
 /// How long a shutdown waits for requests in progress, in seconds.
 const STOP_SECONDS_MAX: u64 = 10;
+/// How long a join may go on after a signal, so that an ordinary start ends with a clean stop.
+const JOIN_GRACE: Duration = Duration::from_secs(15);
 
 /// The control core of a node.
 pub struct Control;
@@ -133,7 +135,10 @@ async fn prepare(
     let raft = RaftNode::begin(db, identity, member, network, Some(follow)).await?;
     let (hub, link) = (PeerService::new(raft.clone(), backend.clone()), Link::default());
     let settled = match begin_company(&hub, &config, backend, &link, workers).await {
-        Ok(()) => raft.settle(member, runtime::now_ns()).await,
+        Ok(()) => tokio::select! {
+            settled = raft.settle(member, runtime::now_ns()) => settled,
+            error = until_join_is_cancelled(&config) => Err(error),
+        },
         failed => failed,
     };
     // A node whose disk is still full must not begin to serve its old state.
@@ -152,6 +157,15 @@ async fn prepare(
         core.end_removals().await?;
     }
     Ok(core)
+}
+
+/// A join waits for as long as the cluster responds, so a signal must be able to end it.
+async fn until_join_is_cancelled(config: &ControlConfig) -> ControlError {
+    while !(config.is_stop_asked)() {
+        runtime::sleep(Duration::from_secs(1)).await;
+    }
+    runtime::sleep(JOIN_GRACE).await;
+    ControlError::NoAgreement("this node was stopped before the cluster admitted it".into())
 }
 
 /// Opens the listener for other nodes, and starts the background work of a cluster member. Both end with the

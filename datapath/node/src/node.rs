@@ -119,6 +119,7 @@ impl Node {
         let cache = ControlConfig::new_cache(plan.sizes);
         let mut control_config =
             ControlConfig { sizes: plan.sizes, cache: cache.clone(), ..control_config(&config)? };
+        control_config.is_stop_asked = crate::signals::is_stop_asked;
         control_config.certificate = certificates.as_ref().map(|found| found.keeper.clone() as Arc<_>);
         let (users, peers) = (control_config.users.clone(), control_config.peers.clone());
         if Registry::read_for(&config)?.is_older_than(&config.mountpaths) {

@@ -43,7 +43,7 @@ impl StopSignals {
 
     /// Whether a signal has arrived.
     pub fn came(&self) -> bool {
-        ASKED.load(Ordering::SeqCst)
+        is_stop_asked()
     }
 
     /// Whether a signal has arrived that [`ask_to_stop`] did not send. Only such a stop may be part of a restart.
@@ -58,6 +58,11 @@ impl StopSignals {
         }
         tracing::info!("asked to stop; another signal stops at once");
     }
+}
+
+/// Whether a signal has arrived.
+pub(crate) fn is_stop_asked() -> bool {
+    ASKED.load(Ordering::SeqCst)
 }
 
 /// Stops this process as an operator's signal would: it finishes open requests and ends. Has no effect if a

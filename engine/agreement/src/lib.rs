@@ -18,10 +18,10 @@ pub mod runtime;
 
 pub use config::{Identity, MemberConfig, SNAPSHOT_ENTRIES};
 pub use error::ControlError;
-pub use members::{Intent, PeersState, process_count};
+pub use members::{Intent, PeersState, member_count, process_count};
 pub use peers::{NOT_KNOWN, Network, PeerAnswer, PeerCall, PeerError, Peers, Transport, is_peer_message};
 pub use raft::absence::Absences;
-pub use raft::command::{Applied, Command, Refused};
+pub use raft::command::{Applied, Command, PartEnd, Refused};
 pub use raft::db::Db;
 pub use raft::history::begin_term;
 pub use raft::machine::{Published, UsersFollower};

@@ -242,6 +242,10 @@ pub enum Bug {
     VotersInOneDomain,
     /// Placement ignores failure domains.
     DomainsIgnored,
+    /// A change is acknowledged before the cache nodes have applied it.
+    SubleasesIgnored,
+    /// A restarted gateway ignores the subleases that its previous run granted.
+    OldSubleasesForgotten,
 }
 
 /// Injects a bug into everything that runs on the calling thread. Panics in a build without debug assertions.

@@ -1,5 +1,7 @@
 //! Jobs (AIS: xactions) as the replicated state records them.
 
+mod queue;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -8,6 +10,7 @@ use weir_types::Bucket;
 use weir_types::limits::{GAPS_NAMED_MAX, JOBS_KEPT_MAX, JOBS_RUNNING_MAX};
 
 use crate::{ClusterError, Gaps, JobId, JobOrder, NodeId, RenameOrder, RenamePhase, Smap, SortReport};
+pub use queue::Queued;
 
 /// A job that the cluster has started. Each target carries out its own part, and resumes it after a restart.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -28,6 +31,9 @@ pub struct Job {
     /// finalization, and after the end.
     #[serde(default, with = "weir_types::tagged::added")]
     pub caller: Option<JobCaller>,
+    /// Set while the job waits for its turn. Its parts and its start time are provisional until then.
+    #[serde(default, with = "weir_types::tagged::added")]
+    pub queued: Option<Queued>,
 }
 
 /// The client that has started a job.
@@ -103,15 +109,21 @@ impl Done {
 }
 
 impl Job {
-    /// Whether any part is still running.
+    /// Whether the job has not ended. It may be queued.
     pub fn runs(&self) -> bool {
         self.ended_ns.is_none()
     }
 
-    /// Whether the owners are the same as when the job began: the owners by `smap` are exactly
-    /// those with a part.
+    /// Whether the job has left the queue, and has not ended.
+    pub fn is_active(&self) -> bool {
+        self.runs() && self.queued.is_none()
+    }
+
+    /// Whether the owners are the same as when the job began: the targets with a part are exactly the active ones of
+    /// `smap`, or the owners of the job's keys.
     pub fn has_owners_of(&self, smap: &Smap) -> bool {
-        self.order.owners(smap).into_iter().eq(self.parts.keys())
+        smap.active_targets().map(|target| &target.id).eq(self.parts.keys())
+            || self.order.owners(smap).into_iter().eq(self.parts.keys())
     }
 
     /// The first error of any part.
@@ -141,7 +153,7 @@ impl Job {
             self.ended_ns = Some(now_ns);
             // The job is kept only to show its result, so the list of names is dropped.
             self.order.forget_names();
-            self.caller = None;
+            (self.caller, self.queued) = (None, None);
         }
     }
 }
@@ -226,7 +238,7 @@ impl Jobs {
         self.iter().filter(move |job| job.order.rebalances() == Some(version))
     }
 
-    /// Whether another job may start.
+    /// Whether another job may start in a cluster that is not finalized, and so has no queue.
     pub fn has_room(&self) -> bool {
         self.iter().filter(|job| job.runs()).count() < JOBS_RUNNING_MAX
     }
@@ -234,8 +246,16 @@ impl Jobs {
     /// Starts a job at these targets. An existing job with the same ID stays as it is.
     pub fn start(&mut self, id: JobId, order: JobOrder, started_ns: u64, targets: Vec<NodeId>) {
         let parts = targets.into_iter().map(|target| (target, Part::default())).collect();
-        let mut job =
-            Job { id: id.clone(), order, started_ns, parts, stopped: None, ended_ns: None, caller: None };
+        let mut job = Job {
+            id: id.clone(),
+            order,
+            started_ns,
+            parts,
+            stopped: None,
+            ended_ns: None,
+            caller: None,
+            queued: None,
+        };
         job.settle(started_ns);
         self.jobs.entry(id).or_insert_with(|| Arc::new(job));
         self.forget();

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use weir_types::Bucket;
+use weir_types::limits::SELECTION_ENTRIES_MAX;
+use weir_types::{Bucket, Template};
 
 use crate::{
     ArchiveOrder, CopyOrder, DownloadOrder, Entries, EtlOrder, NodeId, PrefetchOrder, PromoteOrder,
@@ -219,13 +220,26 @@ impl JobOrder {
     /// The active targets that may own the job's objects. A job on a few keys neither occupies nor awaits the others.
     pub fn owners<'m>(&self, smap: &'m Smap) -> BTreeSet<&'m NodeId> {
         let active = || smap.active_targets().map(|target| &target.id);
-        match (self.bucket(), self.selection()) {
-            (Some(bucket), Some(Selection::Entries(entries))) if entries.prefixes.is_empty() => {
-                let owner = |name: &String| hrw::pick_node(active(), hrw::object_digest(bucket, name));
-                entries.names.iter().filter_map(owner).collect()
-            }
-            _ => active().collect(),
+        match self.key_digests() {
+            Some(keys) => keys.filter_map(|digest| hrw::pick_node(active(), digest)).collect(),
+            None => active().collect(),
         }
+    }
+
+    /// The digests of the job's keys, if it names few enough for the state machine to find their owners.
+    pub fn key_digests(&self) -> Option<impl Iterator<Item = u64>> {
+        let bucket = self.bucket()?;
+        let (names, template) = match self.selection().or(self.copies().map(|copy| &copy.selection))? {
+            Selection::Names(names) => (names.as_slice(), None),
+            Selection::Entries(entries) if entries.prefixes.is_empty() => (entries.names.as_slice(), None),
+            Selection::Template(text) => (&[][..], Template::parse(text)),
+            Selection::Entries(_) | Selection::Prefix(_) => return None,
+        };
+        let count = template.as_ref().map_or(names.len() as u64, Template::count);
+        let expanded = (0..count).filter_map(move |number| Some(template.as_ref()?.name(number)));
+        let digests =
+            names.iter().cloned().chain(expanded).map(move |name| hrw::object_digest(bucket, &name));
+        (1..=SELECTION_ENTRIES_MAX as u64).contains(&count).then_some(digests)
     }
 
     /// The bucket that the job reads and the one that it writes, if AIS's clients see both.

@@ -41,6 +41,11 @@ impl Lease {
         self.nanos(now) < self.0.until.load(Ordering::Acquire)
     }
 
+    /// The first time at which the lease is not valid, unless it is extended.
+    pub fn end(&self) -> Instant {
+        self.0.begin + Duration::from_nanos(self.0.until.load(Ordering::Acquire))
+    }
+
     /// How long ago the lease expired at `now`. Zero while it is valid; `None` if it was never granted.
     pub fn over_for(&self, now: Instant) -> Option<Duration> {
         match self.0.until.load(Ordering::Acquire) {

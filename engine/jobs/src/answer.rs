@@ -79,6 +79,8 @@ impl PeerService {
             | PeerCall::Stopping(_)
             | PeerCall::Propose(_)
             | PeerCall::Applied { .. }
+            | PeerCall::Follow(_)
+            | PeerCall::Unfollow { .. }
             | PeerCall::Elect
             | PeerCall::Lead { .. } => self.raft.answer(call).await,
             // The owner of the API answers these requests before they come here, once it has started.

@@ -3,13 +3,15 @@
 //! Every second each process sends its own sums to the leader, and gets the totals of all processes back. The
 //! leader keeps the last report of each process in memory, and gives the other gateways a copy. So the next leader
 //! knows the usage of a target that is away. A process that cannot reach the leader continues with the last answer.
+//!
+//! A cache node reports to the gateway that it follows, which adds those requests to its own.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use weir_agreement::{PeerAnswer, PeerCall, process_count, runtime};
+use weir_agreement::{PeerAnswer, PeerCall, member_count, process_count, runtime};
 use weir_cluster::{ClusterView, Node, NodeId, Usage};
 use weir_types::Bucket;
 use weir_work::peer::{BudgetsReport, BudgetsTotal, Used};
@@ -35,17 +37,27 @@ struct Heard {
     asked_at: BTreeMap<NodeId, (Instant, BTreeMap<String, u32>)>,
     /// The leader's last sums of the requests under each rate limit.
     demand: Option<(Instant, BTreeMap<String, u64>)>,
+    /// The requests of the cache nodes that follow this gateway.
+    asked_at_caches: BTreeMap<NodeId, (Instant, BTreeMap<String, u32>)>,
+    /// The leader's last answer, for those cache nodes.
+    total: BudgetsTotal,
 }
 
 impl Reports {
     /// Records the report of one process, and returns the totals of all processes.
     pub(crate) fn hear(&self, view: &ClusterView, report: BudgetsReport) -> BudgetsTotal {
         let BudgetsReport { from, used, asked } = report;
+        if view.is_finalized() && view.smap.node(from.as_str()).is_some_and(Node::is_cache) {
+            let mut heard = self.0.lock();
+            heard.asked_at_caches.insert(from, (runtime::now(), asked));
+            return heard.total.clone();
+        }
         self.merge(view, [(from.clone(), used)]);
         let (mut heard, now) = (self.0.lock(), runtime::now());
         let is_here = |id: &NodeId| view.smap.node(id.as_str()).is_some_and(Node::is_here);
         heard.asked_at.insert(from.clone(), (now, asked));
-        heard.asked_at.retain(|id, _| is_here(id));
+        let is_member = |node: &Node| node.is_here() && !(node.is_cache() && view.is_finalized());
+        heard.asked_at.retain(|id, _| view.smap.node(id.as_str()).is_some_and(is_member));
         let mut total = BudgetsTotal { heard: heard.asked_at.len(), ..BudgetsTotal::default() };
         for (id, used) in &heard.used_at {
             // In a protected bucket, other targets take over an absent target's names and count those objects.
@@ -63,6 +75,17 @@ impl Reports {
             total.used_at = heard.used_at.clone();
         }
         total
+    }
+
+    /// Adds the recent requests of this gateway's cache nodes to its own.
+    fn with_caches(&self, mut own: BTreeMap<String, u32>) -> BTreeMap<String, u32> {
+        let mut heard = self.0.lock();
+        heard.asked_at_caches.retain(|_, (at, _)| runtime::since(*at) < ASKED_MAX);
+        for (caller, asked) in heard.asked_at_caches.values().flat_map(|(_, asked)| asked) {
+            let sum = own.entry(caller.clone()).or_default();
+            *sum = sum.saturating_add(*asked);
+        }
+        own
     }
 
     /// Records the usage that processes report. After a restart, a process keeps its earlier usage here until
@@ -133,14 +156,24 @@ impl Core {
         let (Some(from), Some(leader)) = (view.me.id(), view.smap.primary_node()) else { return };
         let own: Used = bids.iter().filter_map(|bid| Some((*bid, ledger.own(*bid)?))).collect();
         let asked = ledger.take_asked();
-        let report = BudgetsReport { from: from.clone(), used: own.clone(), asked: asked.clone() };
-        let total = match self.ask(leader, PeerCall::Budgets(Box::new(report)), REPORT).await {
+        let report = BudgetsReport {
+            from: from.clone(),
+            used: own.clone(),
+            asked: self.reports.with_caches(asked.clone()),
+        };
+        let gateway = self.raft.followed_gateway();
+        let mut total = match self
+            .ask(gateway.as_ref().unwrap_or(leader), PeerCall::Budgets(Box::new(report)), REPORT)
+            .await
+        {
             Ok(PeerAnswer::Budgets(total)) => *total,
             Ok(_) => return,
             Err(error) => return tracing::debug!("no sums of budgets from the leader: {error}"),
         };
+        let used_at = std::mem::take(&mut total.used_at);
+        self.reports.0.lock().total = total.clone();
         if !view.me.is(leader) {
-            self.reports.merge(view, total.used_at);
+            self.reports.merge(view, used_at);
         }
         for (caller, rate) in view.budgets.rates() {
             let own = asked.get(caller).copied().unwrap_or(0);
@@ -148,7 +181,7 @@ impl Core {
         }
         // A new leader does not have the reports of all processes yet. Until it does, the previous totals are
         // more accurate.
-        if total.heard < process_count(&view.smap) {
+        if total.heard < member_count(view) {
             return;
         }
         self.reports.0.lock().demand = Some((runtime::now(), total.asked));

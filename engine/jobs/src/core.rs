@@ -6,11 +6,12 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join_all};
 use weir_agreement::{Command, ControlError, Identity, MemberConfig, RaftNode, Refused, runtime};
 use weir_cache::Cache;
+use weir_cache::back::page::PendingPage;
 use weir_cluster::{BucketInfo, BucketPropsPatch, ClusterView, DownloadOrder, Job, Reach};
 use weir_store::ListQuery;
 use weir_types::limits::Sizes;
 use weir_types::{Absent, Bucket, BucketName, Class, Classified, Error, Provider, Reason};
-use weir_work::{Backend, RemoteOrigin, RemoteQuery, no_remote_bucket};
+use weir_work::{Backend, LocalPage, RemoteOrigin, RemoteQuery, no_remote_bucket};
 
 use crate::answer::{CoreLink, PeerService};
 use crate::budgets::Reports;
@@ -21,6 +22,8 @@ use crate::marks::{HeldMark, Marks};
 use crate::origin_lookups::OriginLookups;
 use crate::removal::Removals;
 use crate::runner::parts::{Parts, Progress};
+use crate::shared_rounds::SharedPages;
+use crate::write_back::Coordinator;
 use crate::{Links, Overdue, Turns};
 
 /// How long a listing of buckets waits for an origin. It shows the known buckets anyway.
@@ -68,6 +71,12 @@ pub struct Core {
     pub(crate) cache: Arc<Cache>,
     /// The stored listings of remote buckets.
     pub(crate) listings: Listings,
+    /// The pages of the cluster's objects that clients wait for.
+    pub(crate) pages: SharedPages<LocalPage>,
+    /// The same for pending changes.
+    pub(crate) pending_pages: SharedPages<PendingPage>,
+    /// The rounds of write-back, while this target coordinates them.
+    pub(crate) coordinator: Coordinator,
     /// Parts of jobs that run in this process.
     pub parts: Parts,
     /// The sorts in which this target has a part.
@@ -108,6 +117,9 @@ impl Core {
             origin_lookups: OriginLookups::default(),
             cache,
             listings: Listings::new(&config.state_dir),
+            pages: SharedPages::default(),
+            pending_pages: SharedPages::default(),
+            coordinator: Coordinator::default(),
             parts: Parts::default(),
             sorts: Sorts::default(),
             received: Received::default(),

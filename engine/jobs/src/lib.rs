@@ -10,6 +10,7 @@
 //! | `kinds`, `dsort` | the work of each kind of job |
 //! | `runner` | the means that all kinds share: progress, names, steps on objects, and pace |
 //! | `gather` | asks all targets, and combines their answers |
+//! | `shared_rounds` | lets concurrent requests share those calls |
 //! | `listings` | the stored listings and the inventories of remote buckets |
 //! | `write_back` | takes pending changes to their origins, in order |
 //! | `etl` | starts and stops this target's transformers |
@@ -41,6 +42,7 @@ mod overdue;
 mod removal;
 mod runner;
 mod scheduler;
+mod shared_rounds;
 mod turns;
 mod write_back;
 

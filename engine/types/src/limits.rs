@@ -214,8 +214,16 @@ pub const PEER_SKEW_SECONDS_MAX: u64 = 60;
 /// A node keeps its latest log lines in memory, for clients that ask for them. This is the size of one page of that
 /// log, in bytes. The node keeps two pages of all lines, and two of warnings and errors.
 pub const LOG_PAGE_BYTES: usize = 512 << 10;
-/// Nodes of one cluster, gateways and targets together.
-pub const NODES_MAX: usize = 1024;
+/// Gateways and targets of one cluster together, without cache nodes. A host with both roles counts twice.
+pub const NODES_MAX: usize = 2048;
+/// Cache nodes of one cluster. Replaced hosts count for another minute.
+pub const CACHE_NODES_MAX: usize = 16_384;
+/// All nodes of a cluster that is not finalized. Earlier releases have this limit, and must reach the same state.
+pub const UNFINALIZED_NODES_MAX: usize = 1024;
+/// Cache nodes that follow one gateway. Each sends its control thread a request per keepalive interval.
+pub const CACHE_NODES_PER_GATEWAY_MAX: usize = 1024;
+/// Processes that one log entry admits. All together fit into [`COMMAND_BYTES_MAX`].
+pub const ADMISSIONS_MAX: usize = 256;
 /// Gateways of one cluster that vote.
 pub const VOTERS_MAX: usize = 5;
 /// Milliseconds that a node's lease lasts. After that the node refuses changes until the leader renews the
@@ -233,8 +241,12 @@ pub const PEER_PAGE_BYTES_MAX: usize = 8 << 20;
 pub const PEER_COUNT_MAX: u64 = 200_000;
 /// Multipart uploads in one page of their listing between nodes.
 pub const PEER_UPLOADS_MAX: usize = 5000;
-/// Connections that a node accepts on its control listener.
-pub const PEER_CONNECTIONS_MAX: usize = 1024;
+/// Connections for Raft and leases that a node accepts: four of each member, and one of each cache node, because all
+/// may start at the same seed.
+pub const PEER_CONNECTIONS_MAX: usize = 4 * NODES_MAX + CACHE_NODES_MAX;
+/// Further connections on the control listener, for listings and jobs: the 32 idle ones of each host with both roles, and
+/// two of each cache node.
+pub const PEER_WORK_CONNECTIONS_MAX: usize = 16 * NODES_MAX + 2 * CACHE_NODES_MAX;
 /// One encoded change of the replicated state, in bytes.
 pub const COMMAND_BYTES_MAX: usize = 1 << 20;
 /// Log entries in one request to another node. All together fit into [`PEER_BODY_BYTES_MAX`].

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use weir_cluster::{JobId, NodeId, Usage};
+use weir_cluster::{JobId, KnownOwners, NodeId, Usage};
 use weir_store::{Condition, ListQuery, Terms};
 use weir_types::{Bucket, ObjectName, WritesCursor};
 
@@ -238,6 +238,9 @@ pub enum ListingCall {
     Listed(PageNews),
     /// Events say that these objects have changed at their origin.
     Changed { bucket: Bucket, names: Vec<ObjectName> },
+    /// Like `Listed`, for this user. The answer is `true` if the target has no cached object in the page's span, and knows
+    /// no newer owners. Only a finalized cluster sends this.
+    ListedIsVacant { news: PageNews, owners: KnownOwners, caller: Option<u64> },
 }
 
 /// Asks for the page of a flat listing that has the names directly after `after`.
@@ -303,6 +306,8 @@ pub enum PendingQuestion {
     Dropped(weir_cluster::DiscardScope),
     /// The deletions with a greater stamp than this one, except those that the discard would drop.
     Deletions(u64, Option<weir_cluster::DiscardScope>),
+    /// To the coordinator of a finalized cluster: a round for this owner, and the owners that have changes up to this stamp.
+    Round(NodeId, Option<u64>),
 }
 
 /// Usage by bucket ID.

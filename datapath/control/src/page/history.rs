@@ -121,9 +121,9 @@ impl History {
         Shown { rates: self.rates(), series: self.series() }
     }
 
-    /// A target asks the leader, because a history at each target would need requests between all pairs of them.
+    /// Targets and cache nodes ask the leader, because a history at each would need requests between all pairs of them.
     pub(super) async fn of_cluster(core: &ControlCore, view: &weir_cluster::ClusterView) -> Shown {
-        match view.smap.primary_node().filter(|_| view.me.gateway.is_none()) {
+        match view.smap.primary_node().filter(|_| !core.config.member.roles.may_vote()) {
             Some(leader) => {
                 live::ask(core, leader, What::NodeStats, Self::SELECTOR).await.unwrap_or_default()
             }
@@ -133,7 +133,7 @@ impl History {
 
     /// Begins to keep the history, if this process is a gateway.
     pub(crate) fn keep(&self, core: &Arc<ControlCore>) {
-        if core.raft.published().me().gateway.is_some() {
+        if core.config.member.roles.may_vote() {
             runtime::spawn(watch(core.clone()));
         }
     }

@@ -1,17 +1,19 @@
 //! Sends requests to other nodes.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::{Method, Request, StatusCode};
-use hyper_util::client::legacy::Client;
+use hyper::{Method, Request, Response, StatusCode};
+use hyper_util::client::legacy::{Client, ResponseFuture};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
+use tokio::sync::Semaphore;
 use weir_agreement::{Network, PeerAnswer, PeerCall, PeerError, Published, Transport};
 use weir_auth::{NOT_KNOWN, PEER_HEADER, PeerDenied, PeerKey, Statement};
 use weir_cluster::{ClusterUuid, Format, Me, NodeId};
-use weir_types::limits::PEER_BODY_BYTES_MAX;
+use weir_types::limits::{NODES_MAX, PEER_BODY_BYTES_MAX, PEER_CALL_MILLIS_MAX};
 
 use super::connector::Connector;
 use super::{FORMAT_HEADER, PATH, now_ms, reason};
@@ -23,12 +25,17 @@ const IDLE_MAX: usize = 8;
 const WORK_IDLE_MAX: usize = 32;
 /// How long an idle connection is kept, in seconds.
 const IDLE_SECONDS_MAX: u64 = 30;
+/// Periodic requests that may outlive their callers. Each holds a connection.
+const DETACHED_MAX: usize = NODES_MAX;
+/// The largest body of such a request, in bytes.
+const DETACHED_BYTES_MAX: usize = 64 << 10;
 
 /// The client for requests to other nodes. It stores no addresses: each call has its own.
 struct Peers {
     /// A connection runs on the runtime that opened it. So two pools keep the keepalives away from the workers.
     agreement: Client<Connector, Full<Bytes>>,
     work: Client<Connector, Full<Bytes>>,
+    detached: Arc<Semaphore>,
     key: PeerKey,
     cluster: String,
     from: String,
@@ -78,7 +85,14 @@ impl Peers {
                 .build(connector.clone())
         };
         let (agreement, work) = (pool(IDLE_MAX), pool(WORK_IDLE_MAX));
-        Self { agreement, work, key, cluster: cluster.into(), from: from.into() }
+        Self {
+            agreement,
+            work,
+            detached: Arc::new(Semaphore::new(DETACHED_MAX)),
+            key,
+            cluster: cluster.into(),
+            from: from.into(),
+        }
     }
 
     async fn post(
@@ -99,6 +113,7 @@ impl Peers {
             target: PATH,
             content: &body,
         });
+        let may_detach = is_periodic(call) && body.len() <= DETACHED_BYTES_MAX;
         let request = Request::builder()
             .method(Method::POST)
             .uri(Connector::url(endpoint, to))
@@ -107,26 +122,83 @@ impl Peers {
             .body(Full::new(Bytes::from(body)))
             .map_err(|e| PeerError::Unreachable(at(&e)))?;
         let pool = if call.is_agreement() { &self.agreement } else { &self.work };
-        let response = pool.request(request).await.map_err(|e| match reason(&e) {
-            why if why.is::<PeerDenied>() => PeerError::Refused(at(&why)),
-            why if e.is_connect() => PeerError::Unreachable(at(&why)),
-            why => PeerError::Failed(at(&why)),
-        })?;
-        let status = response.status();
-        let came = response.headers().get(PEER_HEADER).and_then(|v| v.to_str().ok()).unwrap_or("").to_owned();
-        let body = Limited::new(response.into_body(), PEER_BODY_BYTES_MAX).collect().await;
-        let body = body.map_err(|e| PeerError::Failed(at(&e)))?.to_bytes();
+        let whole = receive(pool.request(request), at(&""));
+        // A dropped request closes its connection. A slow peer would then get a handshake after each timeout, and
+        // become slower still.
+        let response = match self.detached.clone().try_acquire_owned().ok().filter(|_| may_detach) {
+            Some(permit) => {
+                let task = tokio::spawn(async move {
+                    let _permit = permit;
+                    tokio::time::timeout(Duration::from_millis(PEER_CALL_MILLIS_MAX), whole).await.ok()
+                });
+                task.await.ok().flatten().ok_or_else(|| PeerError::Failed(at(&"no response in time")))??
+            }
+            None => whole.await?,
+        };
+        let (status, body) = (response.status(), response.body());
+        let came = response.headers().get(PEER_HEADER).and_then(|v| v.to_str().ok()).unwrap_or("");
         if status != StatusCode::OK {
-            let text: String = String::from_utf8_lossy(&body).chars().take(500).collect();
+            let text: String = String::from_utf8_lossy(body).chars().take(500).collect();
             return Err(if status == StatusCode::FORBIDDEN {
                 PeerError::Refused(at(&text))
             } else {
                 PeerError::Failed(at(&text))
             });
         }
-        if !self.key.is_answer(&proof, status.as_u16(), &body, &came) {
+        if !self.key.is_answer(&proof, status.as_u16(), body, came) {
             return Err(PeerError::Failed(at(&"the response is not signed with the join secret")));
         }
-        PeerAnswer::decode(&body).map_err(|e| PeerError::Failed(at(&e)))
+        PeerAnswer::decode(body).map_err(|e| PeerError::Failed(at(&e)))
+    }
+}
+
+/// Whether the request has a short timeout, and is sent again after it.
+fn is_periodic(call: &PeerCall) -> bool {
+    use PeerCall::{Append, Applied, Confirm, Follow, Keepalive, Who};
+    matches!(call, Who | Append(_) | Confirm(_) | Keepalive(_) | Follow(_) | Applied { .. })
+}
+
+/// Waits for a whole response. Error messages begin with `prefix`.
+async fn receive(response: ResponseFuture, prefix: String) -> Result<Response<Bytes>, PeerError> {
+    let response = response.await.map_err(|e| match reason(&e) {
+        why if why.is::<PeerDenied>() => PeerError::Refused(format!("{prefix}{why}")),
+        why if e.is_connect() => PeerError::Unreachable(format!("{prefix}{why}")),
+        why => PeerError::Failed(format!("{prefix}{why}")),
+    })?;
+    let (head, body) = response.into_parts();
+    let body = Limited::new(body, PEER_BODY_BYTES_MAX).collect().await;
+    Ok(Response::from_parts(head, body.map_err(|e| PeerError::Failed(format!("{prefix}{e}")))?.to_bytes()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read, Write};
+
+    use weir_auth::Secret;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_periodic_request_keeps_its_connection_after_its_caller_gives_up() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let endpoint = listener.local_addr().unwrap().to_string();
+        let key = PeerKey::new(&Secret::new("a secret of the cluster")).unwrap();
+        let peers = Peers::new(key, &Connector::new(None, None), NOT_KNOWN, NOT_KNOWN);
+        let mut kept = None;
+        for _ in 0..2 {
+            let (listener, socket) = (listener.try_clone().unwrap(), kept.take());
+            let request = tokio::task::spawn_blocking(move || {
+                let mut socket = socket.unwrap_or_else(|| listener.accept().unwrap().0);
+                assert!(socket.read(&mut [0; 4096]).unwrap() > 0, "the connection was closed");
+                socket
+            });
+            let socket = tokio::select! {
+                socket = request => kept.insert(socket.unwrap()),
+                answer = peers.post(&endpoint, NOT_KNOWN, &PeerCall::Who, Format::NEWEST) => panic!("{answer:?}"),
+            };
+            tokio::task::yield_now().await;
+            socket.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").unwrap();
+            drop(peers.detached.acquire_many(DETACHED_MAX as u32).await);
+        }
     }
 }

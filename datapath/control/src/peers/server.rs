@@ -32,6 +32,7 @@ use weir_cluster::Format;
 use weir_jobs::PeerService;
 use weir_types::limits::{
     HANDSHAKE_SECONDS_MAX, HEAD_BYTES_MAX, PEER_BODY_BYTES_MAX, PEER_CALL_MILLIS_MAX, PEER_CONNECTIONS_MAX,
+    PEER_WORK_CONNECTIONS_MAX,
 };
 
 use super::refusals::Refusals;
@@ -42,8 +43,6 @@ use crate::core::Link;
 /// How long an open connection may take to send a request's head, in seconds. It is long because peers keep
 /// idle connections.
 const HEAD_SECONDS_MAX: u64 = 60;
-/// Connections that the workers serve, beyond those of the control thread.
-const PEER_WORK_CONNECTIONS_MAX: usize = 4096;
 
 /// Opens the listener at startup, so that an address in use is reported as a startup error.
 pub(crate) async fn listen(address: SocketAddr) -> Result<TcpListener, ControlError> {
@@ -295,6 +294,7 @@ impl Server {
             PeerCall::Keepalive(hello) | PeerCall::Stopping(hello) => {
                 hello.nodes.iter().try_for_each(|node| tls.check(other, node.id.as_str()))?
             }
+            PeerCall::Follow(follow) => tls.check(other, follow.node.id.as_str())?,
             PeerCall::Propose(command) => {
                 if let Command::SetKey { node, .. } = &**command {
                     tls.check(other, node.as_str())?;

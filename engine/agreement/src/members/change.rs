@@ -9,7 +9,7 @@ use weir_types::limits::PEER_CALL_MILLIS_MAX;
 
 use super::PeersState;
 use super::leader_state::LaggingPeer;
-use super::process::{Process, processes};
+use super::process::Process;
 use crate::ControlError;
 use crate::peers::{PeerAnswer, PeerCall, PeerError, Proposed};
 use crate::raft::command::{Applied, Command};
@@ -85,7 +85,7 @@ impl RaftNode {
     }
 
     /// Commits a command on the leader, and waits for all lease holders to apply it.
-    pub(crate) async fn propose_leading(&self, command: Command) -> Proposed {
+    pub(super) async fn commit_leading(&self, command: Command) -> Proposed {
         let Some(peers_state) = self.peers_state() else { return Proposed::NotLeader };
         if let Some(refusal) = self.refusal_to_begin(peers_state) {
             return refusal;
@@ -156,10 +156,11 @@ impl RaftNode {
         if injected(Bug::AnsweredWhenAgreed) {
             return true;
         }
+        self.await_caches(index).await;
         loop {
             let Ok(view) = self.view() else { return false };
             let own = |p: &Process| peers_state.nodes.iter().any(|n| n.id == p.id);
-            let others: Vec<Process> = processes(&view.smap).into_iter().filter(|p| !own(p)).collect();
+            let others: Vec<Process> = self.lease_candidates(&view).into_iter().filter(|p| !own(p)).collect();
             if !self.leads() {
                 return false;
             }

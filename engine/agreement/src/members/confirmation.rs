@@ -29,7 +29,7 @@ impl RaftNode {
     /// While this process leads: lets a quorum confirm the leadership, and extends this process's own lease.
     pub(crate) async fn confirm_forever(self) {
         let Some(peers_state) = self.peers_state().cloned() else { return };
-        loop {
+        while !self.follows_gateway() {
             runtime::sleep(CONFIRM).await;
             if !self.leads() {
                 peers_state.muted.lock().clear();
@@ -64,8 +64,9 @@ impl RaftNode {
 
     /// Gives the monitor the map and this process's own report, and sends its probes.
     fn watch(&self, peers_state: &PeersState, leading: &mut LeaderState, vote: Vote, view: &ClusterView) {
+        self.hear_caches(peers_state, leading, self.cache_report(peers_state));
         let (now, monitor) = (self.vitals().awake(), &mut leading.monitor);
-        monitor.track(&view.smap, now);
+        monitor.track(view, now);
         monitor.hear_leader(self.raft_id(), self.report(peers_state), now);
         view.health.set_lagging(false);
         for (id, peer) in monitor.take_probes(now) {

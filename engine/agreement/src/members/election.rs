@@ -13,6 +13,7 @@ use openraft::ServerState;
 use openraft::raft::{VoteRequest, VoteResponse};
 
 use super::PeersState;
+use super::backoff::jitter;
 use crate::peers::{PeerAnswer, PeerCall};
 use crate::raft::ballot::PROMISE;
 use crate::raft::node::RaftNode;
@@ -35,15 +36,15 @@ impl RaftNode {
     /// Stands for election whenever this voter has no leader.
     pub(crate) async fn campaign_forever(self) {
         let Some(peers_state) = self.peers_state().cloned() else { return };
-        let mut extra = jitter();
-        loop {
+        let mut extra = jitter(JITTER);
+        while !self.follows_gateway() {
             runtime::sleep(TICK).await;
             let may_stand = !peers_state.awaits_restore.load(Ordering::Relaxed);
             self.raft().runtime_config().elect(may_stand && !self.has_pre_vote());
             if self.is_election_due(extra) && may_stand && self.has_pre_vote() {
                 self.stand(&peers_state).await;
-                extra = jitter();
-                runtime::sleep(jitter()).await;
+                extra = jitter(JITTER);
+                runtime::sleep(jitter(JITTER)).await;
             }
         }
     }
@@ -81,7 +82,7 @@ impl RaftNode {
         let endorsed_at = vitals.ballot.lock().endorsed_at;
         if endorsed_at.is_some_and(|at| vitals.awake().since(at) < JITTER) {
             // Another candidate is ahead, and a second election would depose it.
-            runtime::sleep(TICK + jitter()).await;
+            runtime::sleep(TICK + jitter(JITTER)).await;
         }
         // Behind a pending write the election would begin at an unknown time.
         if news() != before || vitals.is_writing() {
@@ -153,8 +154,4 @@ impl RaftNode {
     fn last_log_id(&self) -> Option<LogId> {
         self.raft().data_metrics().borrow().last_log
     }
-}
-
-fn jitter() -> Duration {
-    JITTER * u32::from(runtime::random::<1>()[0]) / 256
 }

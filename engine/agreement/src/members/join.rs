@@ -4,16 +4,13 @@ use std::time::Duration;
 
 use weir_cluster::ClusterUuid;
 
+use super::backoff::{Backoff, patience};
 use crate::format::KnownFormat;
 use crate::peers::{NOT_KNOWN, Network, PeerAnswer, PeerCall, PeerError, Peers};
 use crate::{ControlError, MemberConfig, PROCEDURE, runtime};
 
 /// How long a new process looks for a cluster before it gives up, in seconds.
 const SEARCH_SECONDS_MAX: u64 = 60;
-/// How long one seed may take to answer, in seconds.
-const SEED_SECONDS_MAX: u64 = 1;
-/// Pause between two rounds of requests to all seeds.
-const ROUND: Duration = Duration::from_millis(20);
 
 /// The operator's intent for a process. It is part of the configuration, so it outlasts the state directory. A process
 /// without state cannot tell a cluster that does not answer from one that does not exist yet.
@@ -80,11 +77,11 @@ async fn search(
 ) -> Result<Option<ClusterUuid>, ControlError> {
     let peers = Peers::new(network.transport(None), KnownFormat::default());
     let begin = runtime::now();
+    let (mut backoff, mut rounds) = (Backoff::default(), 0);
     loop {
         let mut last = String::from("there is none");
         for seed in seeds {
-            let within = Duration::from_secs(SEED_SECONDS_MAX);
-            match peers.call(seed, NOT_KNOWN, &PeerCall::Who, within).await {
+            match peers.call(seed, NOT_KNOWN, &PeerCall::Who, patience(rounds)).await {
                 Ok(PeerAnswer::Who(cluster)) => return Ok(Some(cluster)),
                 Ok(other) => last = format!("{seed} returned {other:?}"),
                 Err(PeerError::Refused(why)) => return Err(ControlError::NotTaken(why)),
@@ -97,6 +94,7 @@ async fn search(
         if runtime::since(begin) > Duration::from_secs(SEARCH_SECONDS_MAX) {
             return Err(ControlError::NotTaken(format!("no seed knows of a cluster; the last: {last}")));
         }
-        runtime::sleep(ROUND).await;
+        rounds += 1;
+        runtime::sleep(backoff.pause()).await;
     }
 }

@@ -1,42 +1,34 @@
 //! Sends keepalives to the leader, and extends this process's lease by the answers.
 
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use weir_types::limits::KEEPALIVE_MILLIS;
+use weir_cluster::Format;
 
 use super::PeersState;
+use super::backoff::{ANSWER_MAX, Backoff, KEEPALIVE, patience};
 use super::monitor::PROBE_AFTER;
-use super::process::processes;
 use crate::peers::{Keepalive, KeepaliveAnswer, NOT_KNOWN, PeerAnswer, PeerCall, PeerError, Report};
 use crate::raft::node::RaftNode;
 use crate::raft::pure_cache;
 use crate::runtime::{self, Bug, injected};
 use crate::{ControlError, PROCEDURE};
 
-/// Interval between two keepalives.
-const KEEPALIVE: Duration = Duration::from_millis(KEEPALIVE_MILLIS);
-/// Interval between two keepalives while this process has no lease.
-pub(super) const EAGER: Duration = Duration::from_millis(20);
-/// How long the leader may take to answer a keepalive.
-const ANSWER_MAX: Duration = Duration::from_millis(1000);
 /// How long startup waits for a lease if this process has earlier state. After that it continues without a
 /// lease.
 const START_MAX: Duration = Duration::from_secs(10);
-/// How long startup waits for a lease if this process has no earlier state. After that it fails.
+/// How long startup waits for any response if this process has no earlier state. After that it fails.
 const FIRST_START_MAX: Duration = Duration::from_secs(60);
 
 impl RaftNode {
     /// Sends keepalives for as long as the process runs.
     pub(crate) async fn keep_forever(self) {
         let Some(peers_state) = self.peers_state().cloned() else { return };
-        let (mut at, mut leader) = (0, None);
-        loop {
-            let has_lease = self.lease().holds(runtime::now());
-            // A lagging process may be without a lease for hours.
-            let is_lagging = self.view().is_ok_and(|view| view.health.is_lagging());
-            let unleased = if is_lagging { KEEPALIVE / 4 } else { EAGER };
-            runtime::sleep(if has_lease { KEEPALIVE } else { unleased }).await;
+        let (mut at, mut leader, mut backoff) = (0, None, Backoff::default());
+        let mut pause = backoff.pause();
+        while !self.follows_gateway() {
+            let _ = runtime::timeout(pause, peers_state.has_new_leader.notified()).await;
+            pause = KEEPALIVE;
             if self.stopped().is_some() {
                 return;
             }
@@ -45,24 +37,27 @@ impl RaftNode {
             }
             let known = self.vitals().ballot.lock().leader();
             if std::mem::replace(&mut leader, known) != known {
-                at = 0;
+                (at, backoff) = Default::default();
+                *peers_state.redirect.lock() = None;
             }
+            let before = self.lease().end();
             self.say_hello(&peers_state, &mut at).await;
+            if self.lease().end() > before.max(runtime::now() + KEEPALIVE) {
+                backoff = Backoff::default();
+            } else {
+                pause = backoff.pause();
+            }
         }
+        self.follow_forever(&peers_state).await;
     }
 
     /// Sends one keepalive to the leader. While the leader is unknown or does not answer, tries the other
     /// nodes in turn; `at` counts the failed attempts.
     pub(super) async fn say_hello(&self, peers_state: &PeersState, at: &mut usize) {
-        let (endpoint, to) = match self.leader() {
-            Some(leader) if at.is_multiple_of(2) => leader,
-            _ => {
-                let others = self.others(peers_state);
-                // After a failure, every second attempt goes to the leader.
-                let Some(next) = others.get(*at / 2 % others.len().max(1)) else { return };
-                next.clone()
-            }
-        };
+        let redirect = peers_state.redirect.lock().clone();
+        // After a failure, every second attempt goes to the leader.
+        let leader = redirect.or_else(|| self.leader().filter(|_| at.is_multiple_of(2)));
+        let Some((endpoint, to)) = leader.or_else(|| self.other(peers_state, *at / 2)) else { return };
         let hello = Keepalive {
             nodes: peers_state.nodes.clone(),
             fresh: peers_state.fresh.load(Ordering::Relaxed),
@@ -70,24 +65,30 @@ impl RaftNode {
             run_id: peers_state.run_id,
             nonce: *peers_state.nonce.lock(),
             report: self.report(peers_state),
+            key: *peers_state.key.lock(),
+            caches: self.cache_report(peers_state),
         };
         let call = match peers_state.announcing.load(Ordering::Relaxed) {
             true => PeerCall::Stopping(Box::new(hello)),
             false => PeerCall::Keepalive(Box::new(hello)),
         };
         let asked = runtime::now();
-        match peers_state.peers.call(&endpoint, &to, &call, ANSWER_MAX).await {
+        // On the map, a long wait for one lost response would count as silence.
+        let within = if self.is_on_map(peers_state) { ANSWER_MAX } else { patience(*at / 2) };
+        let answer = peers_state.peers.call(&endpoint, &to, &call, within).await;
+        if answer.is_ok() {
+            *peers_state.answered_at.lock() = runtime::now();
+        }
+        match answer {
             Ok(PeerAnswer::Keepalive(KeepaliveAnswer::Lease { millis })) => {
-                // Record the membership before the lease takes effect. A process that has had a lease may own
-                // objects, so it must not be admitted as a new process after it was removed from the map.
-                if !self.note_membership(peers_state).await {
-                    return;
-                }
                 let from = if injected(Bug::LeaseFromAnswer) { runtime::now() } else { asked };
-                self.lease().extend(runtime::now(), from + Duration::from_millis(millis));
-                self.note_lagging(false);
-                *peers_state.refused.lock() = None;
-                peers_state.lent.notify_waiters();
+                self.take_lease(peers_state, from + Duration::from_millis(millis)).await;
+            }
+            Ok(PeerAnswer::Keepalive(KeepaliveAnswer::FollowGateway)) => self.format.raise(Format::TAGGED),
+            Ok(PeerAnswer::Keepalive(KeepaliveAnswer::Redirect(endpoint, id))) => {
+                let named = Some((endpoint, id)).filter(|named| Some(named) != self.leader().as_ref());
+                *peers_state.redirect.lock() = named;
+                *at += 1;
             }
             Ok(PeerAnswer::Keepalive(KeepaliveAnswer::Challenge { nonce })) => {
                 *peers_state.nonce.lock() = Some(nonce)
@@ -106,7 +107,21 @@ impl RaftNode {
             // Only a refusal by a seed counts. An address from the map may have passed to a process of
             // another cluster, whose refusal says nothing about this cluster.
             Err(PeerError::Refused(why)) if to == NOT_KNOWN => self.refused(peers_state, &why),
-            Ok(_) | Err(_) => *at += 1,
+            Ok(_) | Err(_) => {
+                *peers_state.redirect.lock() = None;
+                *at += 1;
+            }
+        }
+    }
+
+    pub(super) async fn take_lease(&self, peers_state: &PeersState, until: Instant) {
+        // Record the membership before the lease takes effect. A process that has had a lease may own
+        // objects, so it must not be admitted as a new process after it was removed from the map.
+        if self.note_membership(peers_state).await {
+            self.lease().extend(runtime::now(), until);
+            self.note_lagging(false);
+            *peers_state.refused.lock() = None;
+            peers_state.lent.notify_waiters();
         }
     }
 
@@ -132,7 +147,7 @@ impl RaftNode {
         view.health.set_lagging(is_lagging);
     }
 
-    fn refused(&self, peers_state: &PeersState, why: &str) {
+    pub(super) fn refused(&self, peers_state: &PeersState, why: &str) {
         let mut refused = peers_state.refused.lock();
         if refused.as_deref() != Some(why) {
             tracing::error!("the cluster refuses this node: {why}");
@@ -154,20 +169,23 @@ impl RaftNode {
         noted.is_ok()
     }
 
-    /// Endpoints and IDs of all processes that may know the leader.
-    fn others(&self, peers_state: &PeersState) -> Vec<(String, String)> {
-        let mapped = self.view().map(|view| processes(&view.smap)).unwrap_or_default();
-        let own = |id: &str| peers_state.nodes.iter().any(|n| n.id.as_str() == id);
-        let mapped =
-            mapped.into_iter().filter(|p| !own(p.id.as_str())).map(|p| (p.endpoint, p.id.to_string()));
-        let seeds = peers_state.seeds.iter().map(|seed| (seed.clone(), NOT_KNOWN.to_owned()));
-        mapped.chain(seeds).collect()
+    /// Endpoint and ID of a process that may know the leader. The gateways and the seeds take turns.
+    fn other(&self, peers_state: &PeersState, turn: usize) -> Option<(String, String)> {
+        let view = self.view().ok();
+        let gateways = Vec::from_iter(view.iter().flat_map(|view| {
+            view.smap.gateways.values().filter(|node| !node.is_cache() && !view.me.is(node))
+        }));
+        let turn = turn.checked_rem(gateways.len() + peers_state.seeds.len())?;
+        Some(match gateways.get(turn) {
+            Some(node) => (node.intra_control.authority(), node.id.to_string()),
+            None => (peers_state.seeds[turn - gateways.len()].clone(), NOT_KNOWN.to_owned()),
+        })
     }
 
     /// Waits for the first lease. A process with earlier state continues without one after [`START_MAX`]: it
     /// serves its data, reports that the data may be stale, and refuses changes.
     pub(crate) async fn meet(&self, peers_state: &PeersState) -> Result<(), ControlError> {
-        let begin = runtime::now();
+        let (begin, mut backoff, mut warn_after) = (runtime::now(), Backoff::default(), START_MAX);
         loop {
             let lent = peers_state.lent.notified();
             if let Some(why) = peers_state.outdated.borrow().clone() {
@@ -179,15 +197,22 @@ impl RaftNode {
             if let Some(why) = peers_state.refused.lock().clone() {
                 return Err(ControlError::NotTaken(why));
             }
-            if runtime::since(begin) > START_MAX && self.is_on_map(peers_state) {
+            if runtime::since(begin) > START_MAX && self.is_on_map(peers_state) && !peers_state.joins() {
                 tracing::warn!("no quorum of gateways: this node serves its objects read-only");
                 break;
             }
-            if runtime::since(begin) > FIRST_START_MAX {
+            if runtime::since(*peers_state.answered_at.lock()) > FIRST_START_MAX {
                 return Err(ControlError::NoAgreement("no leader was found".into()));
             }
+            if runtime::since(begin) > warn_after {
+                warn_after *= 2;
+                tracing::warn!(
+                    "this node still waits for its admission: the leader is busy, has no quorum, or cannot reach this \
+                     node's control port"
+                );
+            }
             // The wait ends early when a lease arrives.
-            let _ = runtime::timeout(EAGER, lent).await;
+            let _ = runtime::timeout(backoff.pause(), lent).await;
         }
         // A leader of an earlier release admits any target.
         let view = self.view()?;
@@ -211,7 +236,7 @@ impl RaftNode {
         Ok(())
     }
 
-    fn is_on_map(&self, peers_state: &PeersState) -> bool {
+    pub(super) fn is_on_map(&self, peers_state: &PeersState) -> bool {
         self.view()
             .is_ok_and(|view| peers_state.nodes.iter().any(|n| view.smap.node(n.id.as_str()).is_some()))
     }

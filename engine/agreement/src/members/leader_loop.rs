@@ -3,20 +3,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use std::time::Instant;
 
 use futures_util::future::join_all;
 use openraft::{ChangeMembers, ServerState};
-use weir_cluster::{ClusterView, Fault, Node};
-use weir_types::limits::CACHE_AWAY_SECONDS_MAX;
+use weir_cluster::{ClusterView, Fault};
 
 use super::PeersState;
 use super::keepalive_server::is_on;
 use super::leader_state::LeaderState;
 use super::monitor::Mark;
-use super::process::{Process, processes, voters};
+use super::process::{self, Process, processes_with, voters};
 use crate::ControlError;
 use crate::raft::command::Command;
 use crate::raft::node::RaftNode;
@@ -72,7 +70,7 @@ impl RaftNode {
     /// While this process leads: keeps the primary, the away flags and the set of voters up to date.
     pub(crate) async fn tend_forever(self) {
         let Some(peers_state) = self.peers_state().cloned() else { return };
-        loop {
+        while !self.follows_gateway() {
             runtime::sleep(TEND).await;
             // A new entry would delay the election of a successor.
             if self.surely_leads() && peers_state.leading.lock().as_ref().is_some_and(|l| !l.handing_over) {
@@ -83,7 +81,7 @@ impl RaftNode {
 
     async fn tend(&self, peers_state: &PeersState) {
         let (Ok(view), Some(me)) = (self.view(), peers_state.nodes.first()) else { return };
-        let all: Vec<Process> = processes(&view.smap);
+        let all = self.lease_candidates(&view);
         let is_new_primary = view.smap.primary != me.id && view.smap.gateways.contains_key(&me.id);
         if is_new_primary && !self.would_delay_failover(peers_state) {
             self.change(Command::SetPrimary { gateway: me.id.clone() }).await;
@@ -94,7 +92,7 @@ impl RaftNode {
         for node in known.filter(|n| !is_on(&view, n)) {
             in_time(self.admit_again(node)).await;
         }
-        let others: Vec<Process> = all.iter().filter(|p| p.id != me.id).cloned().collect();
+        let others: Vec<Process> = all.into_iter().filter(|p| p.id != me.id).collect();
         let marks = {
             let mut leading = peers_state.leading.lock();
             let Some(leading) = leading.as_mut() else { return };
@@ -108,7 +106,7 @@ impl RaftNode {
         self.tend_replicas(peers_state, &view, &others).await;
         let Ok(view) = self.view() else { return };
         self.end_restarts(&view).await;
-        self.remove_lost_cache(&view).await;
+        self.tend_caches(peers_state, &view).await;
         self.arrange_votes(peers_state);
         self.tend_moves(&view).await;
     }
@@ -118,31 +116,34 @@ impl RaftNode {
         marks.iter().for_each(log_mark);
         let commands = marks.into_iter().flat_map(|mark| mark.commands);
         let writes: Vec<_> = commands.map(|command| self.write(command)).collect();
-        let (term, mut written) = (self.term_led(), pin!(join_all(writes)));
-        while term.is_some() && self.term_led() == term {
-            if let Ok(results) = runtime::timeout(TEND, &mut written).await {
-                let last = results.iter().flatten().map(|applied| applied.index).max();
-                let index = last.unwrap_or_else(|| self.progress().last_log);
-                if let Some(leading) = peers_state.leading.lock().as_mut() {
-                    leading.note_marked(index);
-                }
-                let errors = results.into_iter().filter_map(Result::err);
-                return errors.for_each(|error| tracing::warn!("the map is not changed: {error}"));
-            }
+        let Some(results) = self.during_term(join_all(writes)).await else { return };
+        let last = results.iter().flatten().map(|applied| applied.index).max();
+        let index = last.unwrap_or_else(|| self.progress().last_log);
+        if let Some(leading) = peers_state.leading.lock().as_mut() {
+            leading.note_marked(index);
         }
+        let errors = results.into_iter().filter_map(Result::err);
+        errors.for_each(|error| tracing::warn!("the map is not changed: {error}"));
     }
 
-    /// Takes a cache node off the map that has been away for long. Such hosts come and go without an operator.
-    async fn remove_lost_cache(&self, view: &ClusterView) {
-        let lost_before_ns = runtime::now_ns().saturating_sub(CACHE_AWAY_SECONDS_MAX * 1_000_000_000);
-        let is_lost = |node: &&Node| {
-            node.is_cache()
-                && self.published().absences().since_ns(&node.id).is_some_and(|ns| ns < lost_before_ns)
-        };
-        if let Some(node) = view.smap.gateways.values().find(is_lost) {
-            tracing::info!("the cache node {} is still offline: removed from the cluster", node.id);
-            self.change(Command::RemoveNode { node: node.id.clone() }).await;
+    /// Runs `work` until this leader's term ends. Raft may never answer the writes of a deposed leader.
+    pub(super) async fn during_term<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let (term, mut work) = (self.term_led()?, pin!(work));
+        while self.term_led() == Some(term) {
+            if let Ok(output) = runtime::timeout(TEND, &mut work).await {
+                return Some(output);
+            }
         }
+        None
+    }
+
+    /// The processes that may hold a lease of a leader. After the finalization, a cache node stays a Raft member until
+    /// its last such lease has ended.
+    pub(super) fn lease_candidates(&self, view: &ClusterView) -> Vec<Process> {
+        let stored = self.raft().metrics().borrow().membership_config.clone();
+        processes_with(&view.smap, |cache| {
+            !view.is_finalized() || stored.membership().get_node(&cache.id.digest()).is_some()
+        })
     }
 
     /// Makes a change on the leader's own initiative. If the change fails, the next round tries again.
@@ -159,10 +160,13 @@ impl RaftNode {
             peers_state.leading.lock().as_ref().and_then(|leading| leading.monitor.domains(&view.smap));
         let Some(domains) = domains else { return };
         let wanted = voters(&view.smap, &domains, &now, self.raft_id());
-        let all = processes(&view.smap);
-        let stays = |id: RaftId, peer: &Peer| {
-            all.iter().any(|p| p.raft_id() == id)
-                || peers_state.leading.lock().as_ref().is_none_or(|leading| leading.is_joining(&peer.node))
+        let all = BTreeSet::from_iter(process::members(&view).iter().map(Process::raft_id));
+        let stays = |id: RaftId, Peer { node, .. }: &Peer| {
+            all.contains(&id)
+                || peers_state.leading.lock().as_ref().is_none_or(|leading| {
+                    leading.is_joining(node)
+                        || view.smap.node(node).is_some() && runtime::now() < leading.lent_until(node)
+                })
         };
         let gone: BTreeSet<RaftId> =
             members.iter().filter(|(id, peer)| !stays(**id, peer)).map(|(id, _)| *id).collect();
@@ -178,24 +182,25 @@ impl RaftNode {
         } else {
             return;
         };
-        if peers_state.voting.swap(true, Ordering::Relaxed) {
-            return;
-        }
+        let Ok(alone) = peers_state.changing_members.clone().try_lock_owned() else { return };
         let node = self.clone();
         runtime::spawn(async move {
             let changed = runtime::timeout(CHANGE_MAX, node.raft().change_membership(change, true)).await;
             if let Ok(Err(e)) = changed {
                 tracing::warn!("voters are not changed: {e}");
             }
-            if let Some(peers_state) = node.peers_state() {
-                peers_state.voting.store(false, Ordering::Relaxed);
-            }
+            drop(alone);
         });
     }
 
     /// Whether a change of the voters is half done: the old and the new set both count.
     pub fn is_joint(&self) -> bool {
         self.raft().metrics().borrow().membership_config.membership().get_joint_config().len() > 1
+    }
+
+    /// The digests of the IDs of the voting gateways.
+    pub fn voter_ids(&self) -> BTreeSet<u64> {
+        self.raft().metrics().borrow().membership_config.membership().voter_ids().collect()
     }
 
     /// The voters, and all members.
@@ -212,14 +217,15 @@ impl RaftNode {
         if leader == self.raft_id() {
             return None;
         }
+        let member = self.raft().metrics().borrow().membership_config.membership().get_node(&leader).cloned();
         let mapped = self.view().ok().and_then(|view| {
-            let found = processes(&view.smap).into_iter().find(|p| p.raft_id() == leader);
-            found.map(|p| (p.endpoint, p.id.to_string()))
+            let node = match &member {
+                Some(peer) => view.smap.node(&peer.node),
+                None => view.smap.gateways.values().find(|node| node.id.digest() == leader),
+            };
+            node.map(|node| (node.intra_control.authority(), node.id.to_string()))
         });
-        mapped.or_else(|| {
-            let (_, members) = self.membership();
-            members.get(&leader).map(|peer| (peer.endpoint.clone(), peer.node.clone()))
-        })
+        mapped.or(member.map(|peer| (peer.endpoint, peer.node)))
     }
 }
 

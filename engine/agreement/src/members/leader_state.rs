@@ -1,11 +1,11 @@
 //! The leader's table of the other processes, as values without I/O: their leases, their progress in the log,
 //! and their last keepalives.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use weir_cluster::{ClusterView, Node, NodeId};
-use weir_types::limits::LEASE_MILLIS;
+use weir_types::limits::{LEASE_MILLIS, NODES_MAX};
 
 use super::monitor::{Mark, Monitor};
 use super::process::Process;
@@ -23,7 +23,7 @@ pub(crate) const AWAY_AFTER: Duration = Duration::from_millis(LEASE_MILLIS + 200
 const CLAIM: Duration = Duration::from_millis(1000);
 /// How many processes may be joining at once. Beyond that the table is cleared, and all of them are
 /// challenged again.
-const JOINING_MAX: usize = 1024;
+const JOINING_MAX: usize = NODES_MAX;
 
 /// The leader's knowledge of the other processes during one term. It is dropped when the leadership ends.
 ///
@@ -39,6 +39,11 @@ pub(crate) struct LeaderState {
     /// When the last successful confirmation by a majority was requested.
     quorum_at: Option<Instant>,
     heard: BTreeMap<String, PeerState>,
+    /// The ID of the process that was heard last from each control listener.
+    listeners: BTreeMap<String, String>,
+    /// When a gateway last reported each online cache node.
+    pub(super) caches: BTreeMap<RaftId, Awake>,
+    pub(super) caches_tended_at: Awake,
     /// New processes that are not on the map yet: the nonce of the challenge, and the time of the last
     /// message.
     joining: BTreeMap<String, (u64, Instant)>,
@@ -61,7 +66,7 @@ struct PeerState {
     lent_until: Option<Instant>,
     /// Control listener of the process, if known.
     endpoint: Option<String>,
-    /// Every run of the process that may hold a lease has applied the log up to this index.
+    /// Every run of the process that may hold a lease has applied the log up to this index, and so have its cache nodes.
     applied: u64,
     /// The run of the process that was heard last, if known. Delayed messages of an earlier run may still
     /// arrive.
@@ -111,6 +116,9 @@ impl LeaderState {
             answered: last_log,
             quorum_at: None,
             heard: BTreeMap::new(),
+            listeners: BTreeMap::new(),
+            caches: BTreeMap::new(),
+            caches_tended_at: Awake::default(),
             joining: BTreeMap::new(),
             handing_over: false,
             inherited: last_log,
@@ -145,13 +153,15 @@ impl LeaderState {
 
     /// Whether a process with another ID was heard from this listener within the last lease duration.
     pub(super) fn is_taken(&self, id: &str, endpoint: &str, now: Instant) -> bool {
-        self.heard.iter().any(|(other, heard)| {
-            other != id && heard.endpoint.as_deref() == Some(endpoint) && now < heard.at + LEASE
-        })
+        let other = self.listeners.get(endpoint).filter(|other| *other != id);
+        other
+            .and_then(|other| self.heard.get(other))
+            .is_some_and(|heard| heard.endpoint.as_deref() == Some(endpoint) && now < heard.at + LEASE)
     }
 
     /// Notes the control listener of a process that was heard.
     pub(super) fn lives_at(&mut self, id: &str, endpoint: &str) {
+        self.listeners.insert(endpoint.to_owned(), id.to_owned());
         if let Some(heard) = self.heard.get_mut(id)
             && heard.endpoint.as_deref() != Some(endpoint)
         {
@@ -188,28 +198,27 @@ impl LeaderState {
     }
 
     /// Notes a keepalive, and returns the remaining time of the lease that answers it. `may` says whether the
-    /// process is allowed a lease. `end` is the end of the leader's log.
+    /// process is allowed a lease. `end` is the end of the leader's log. `by_all` is the index that its cache nodes have
+    /// applied too. Changes wait for that one, but the process's own lease does not.
     pub(super) fn hear(
         &mut self,
         id: &str,
-        (applied, run_id): (u64, u64),
+        (applied, by_all, run_id): (u64, u64, u64),
         end: u64,
         may: bool,
         now: Instant,
     ) -> Option<Duration> {
         let may = may && !self.fenced.iter().any(|fenced| fenced.as_str() == id);
         let has_all = self.has_all(applied);
-        let heard = self
-            .heard
-            .entry(id.to_owned())
-            .or_insert_with(|| PeerState::new(now, applied, Some(run_id), end));
+        let heard =
+            self.heard.entry(id.to_owned()).or_insert_with(|| PeerState::new(now, by_all, Some(run_id), end));
         heard.at = now;
-        if may && !has_all && heard.run_id == Some(run_id) && applied > heard.applied {
+        if may && !has_all && heard.run_id == Some(run_id) && by_all > heard.applied {
             // In a stream of changes, a slow process would never have the last one. So changes wait for it as for a
             // lease holder, for as long as it makes progress.
             heard.lent_until = heard.lent_until.max(Some(now + LEASE));
         }
-        heard.says(applied, run_id, end);
+        heard.says(by_all, run_id, end);
         if !may || !has_all || applied < heard.must_apply {
             return None;
         }
@@ -294,7 +303,10 @@ impl LeaderState {
     /// Forgets processes that are not in `all`, and joining processes that fell silent.
     pub(super) fn keep_only(&mut self, all: &[Process], now: Instant) {
         self.joining.retain(|_, (_, at)| now < *at + AWAY_AFTER);
-        self.heard.retain(|id, _| all.iter().any(|p| p.id.as_str() == id));
+        let ids = BTreeSet::from_iter(all.iter().map(|process| process.id.as_str()));
+        self.heard.retain(|id, _| ids.contains(id.as_str()));
+        self.listeners
+            .retain(|at, id| self.heard.get(id).is_some_and(|heard| heard.endpoint.as_ref() == Some(at)));
     }
 }
 
@@ -317,11 +329,11 @@ mod tests {
         let mut leading = LeaderState::new(2, 10, now);
         leading.confirmed(now);
         leading.fenced.push(process("target01").id);
-        assert_eq!(leading.hear("target01", (10, 1), 10, true, now), None);
-        assert_eq!(leading.hear("target02", (10, 1), 10, true, now), Some(LEASE));
+        assert_eq!(leading.hear("target01", (10, 10, 1), 10, true, now), None);
+        assert_eq!(leading.hear("target02", (10, 10, 1), 10, true, now), Some(LEASE));
         leading.note_marked(11);
-        assert_eq!(leading.hear("target01", (10, 1), 11, true, now), None);
-        assert_eq!(leading.hear("target01", (11, 1), 11, true, now), Some(LEASE));
+        assert_eq!(leading.hear("target01", (10, 10, 1), 11, true, now), None);
+        assert_eq!(leading.hear("target01", (11, 11, 1), 11, true, now), Some(LEASE));
     }
 
     #[test]
@@ -341,18 +353,18 @@ mod tests {
     fn a_lease_needs_a_majority_and_all_that_was_answered() {
         let begin = Instant::now();
         let mut leading = LeaderState::new(2, 10, begin);
-        assert_eq!(leading.hear("target01", (10, 1), 0, true, begin), None, "nobody confirmed");
+        assert_eq!(leading.hear("target01", (10, 10, 1), 0, true, begin), None, "nobody confirmed");
         assert!(!leading.is_sure(begin));
         leading.confirmed(begin);
         assert!(leading.is_sure(begin) && !leading.is_sure(begin + CLAIM));
-        assert_eq!(leading.hear("target01", (9, 1), 0, true, begin), None, "behind");
-        assert_eq!(leading.hear("target01", (10, 1), 0, false, begin), None, "may not");
+        assert_eq!(leading.hear("target01", (9, 9, 1), 0, true, begin), None, "behind");
+        assert_eq!(leading.hear("target01", (10, 10, 1), 0, false, begin), None, "may not");
         let later = begin + LEASE / 4;
-        assert_eq!(leading.hear("target01", (10, 1), 0, true, later), Some(LEASE - LEASE / 4));
+        assert_eq!(leading.hear("target01", (10, 10, 1), 0, true, later), Some(LEASE - LEASE / 4));
         leading.answered(11);
-        assert_eq!(leading.hear("target01", (10, 1), 0, true, later), None);
+        assert_eq!(leading.hear("target01", (10, 10, 1), 0, true, later), None);
         assert_eq!(
-            leading.hear("target01", (11, 1), 0, true, begin + LEASE * 2),
+            leading.hear("target01", (11, 11, 1), 0, true, begin + LEASE * 2),
             None,
             "the majority's word is old"
         );
@@ -366,7 +378,7 @@ mod tests {
         let now = begin + LEASE * 3;
         leading.confirmed(now);
         assert!(leading.behind(&all, 11, now).is_empty(), "nobody has one");
-        leading.hear("target01", (10, 1), 0, true, now).unwrap();
+        leading.hear("target01", (10, 10, 1), 0, true, now).unwrap();
         assert_eq!(behind(&leading, &all, 11, now), ["target01"]);
         assert!(leading.behind(&all, 10, now).is_empty());
         assert!(leading.behind(&all, 11, now + LEASE).is_empty());
@@ -380,7 +392,7 @@ mod tests {
         let begin = Instant::now();
         let mut leading = LeaderState::new(2, 10, begin);
         leading.confirmed(begin);
-        leading.hear("target02", (10, 1), 10, true, begin).unwrap();
+        leading.hear("target02", (10, 10, 1), 10, true, begin).unwrap();
         leading.lives_at("target02", "h:1");
         assert!(
             leading.is_taken("target01", "h:1", begin + LEASE / 2),
@@ -419,14 +431,14 @@ mod tests {
         let begin = Instant::now();
         let mut leading = LeaderState::new(2, 10, begin);
         leading.confirmed(begin);
-        assert!(leading.hear("target01", (12, 1), 12, true, begin).is_some());
+        assert!(leading.hear("target01", (12, 12, 1), 12, true, begin).is_some());
         // The first run and other processes have applied these changes. They are not acknowledged yet, and
         // the second run does not know them.
-        assert_eq!(leading.hear("target01", (10, 2), 12, true, begin), None);
-        assert_eq!(leading.hear("target01", (11, 2), 13, true, begin), None);
-        assert!(leading.hear("target01", (12, 2), 14, true, begin).is_some());
+        assert_eq!(leading.hear("target01", (10, 10, 2), 12, true, begin), None);
+        assert_eq!(leading.hear("target01", (11, 11, 2), 13, true, begin), None);
+        assert!(leading.hear("target01", (12, 12, 2), 14, true, begin).is_some());
         // A run that has caught up once keeps its lease while it has all acknowledged changes, even if the log grows.
-        assert!(leading.hear("target01", (12, 2), 15, true, begin).is_some());
+        assert!(leading.hear("target01", (12, 12, 2), 15, true, begin).is_some());
     }
 
     #[test]
@@ -436,16 +448,16 @@ mod tests {
         let all = [process("target01")];
         let now = begin + LEASE * 3;
         leading.confirmed(now);
-        leading.hear("target01", (10, 1), 0, true, now).unwrap();
+        leading.hear("target01", (10, 10, 1), 0, true, now).unwrap();
         let asked = leading.behind(&all, 11, now);
         // A second run begins before the answer of the first one arrives.
-        leading.hear("target01", (9, 2), 0, true, now).unwrap();
+        leading.hear("target01", (9, 9, 2), 0, true, now).unwrap();
         leading.applied(&asked[0], 11, now);
         assert_eq!(behind(&leading, &all, 10, now), ["target01"]);
         // A delayed message of the first run.
-        leading.hear("target01", (11, 1), 0, true, now).unwrap();
+        leading.hear("target01", (11, 11, 1), 0, true, now).unwrap();
         assert_eq!(behind(&leading, &all, 10, now), ["target01"]);
-        leading.hear("target01", (11, 2), 0, true, now).unwrap();
+        leading.hear("target01", (11, 11, 2), 0, true, now).unwrap();
         let asked = leading.behind(&all, 11, now);
         leading.applied(&asked[0], 11, now);
         assert!(leading.behind(&all, 11, now).is_empty());
@@ -459,7 +471,7 @@ mod tests {
         let now = begin + LEASE;
         leading.confirmed(now);
         for (applied, waited_for) in [(7, 0), (7, 0), (8, 1)] {
-            assert_eq!(leading.hear("target01", (applied, 1), 10, true, now), None);
+            assert_eq!(leading.hear("target01", (applied, applied, 1), 10, true, now), None);
             assert_eq!(leading.behind(&all, 11, now).len(), waited_for);
         }
         assert!(leading.behind(&all, 11, now + LEASE).is_empty());

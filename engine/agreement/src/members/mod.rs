@@ -12,15 +12,22 @@
 //! | `monitor` | the leader's failure detector, without I/O |
 //! | `leader_loop` | the leader's periodic changes: the primary, marks, voters |
 //! | `leader_state` | the leader's table of the other processes, without I/O |
-//! | `keepalive_server` | the leader answers keepalives, and admits new processes |
+//! | `keepalive_server` | the leader answers keepalives |
+//! | `admission` | the leader admits processes in batches |
+//! | `caches` | cache nodes follow a gateway, outside Raft |
+//! | `backoff` | the pauses and timeouts of a process without a lease |
 //! | `rebalance_trigger` | the leader begins rebalances, and removes decommissioned targets |
 //! | `change` | forwards a command to the leader, and waits until every live node has applied it |
+//! | `part_ends` | the leader commits the ends of jobs' parts in batches |
 //! | `primary` | hands the leadership to a chosen gateway |
 //! | `restart` | a process that stops hands over its leadership and its names |
 //! | `process` | groups the nodes of the map into processes, and chooses the voters |
 //!
 //! Times and their reasons: docs/decisions/0021-leases.md.
 
+mod admission;
+mod backoff;
+mod caches;
 mod change;
 mod confirmation;
 mod election;
@@ -32,15 +39,17 @@ mod leader_loop;
 mod leader_state;
 mod monitor;
 mod own_key;
+mod part_ends;
 mod peers_state;
 mod primary;
 mod process;
 mod rebalance_trigger;
 mod restart;
 
+pub(crate) use caches::{CacheReport, Follow, Followed};
 pub use join::Intent;
 pub(crate) use join::{any_answers, meet};
 pub(crate) use leader_state::{AWAY_AFTER, LeaderState};
 pub use peers_state::PeersState;
-pub use process::process_count;
 pub(crate) use process::{Process, processes};
+pub use process::{member_count, process_count};

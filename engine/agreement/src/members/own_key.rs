@@ -13,6 +13,7 @@ const LOOK: Duration = Duration::from_millis(250);
 impl RaftNode {
     /// Records `key` on the cluster map for each node of this process. With `None`, removes their keys from the map.
     pub async fn publish_key_forever(self, key: Option<[u8; 32]>) {
+        self.peers_state().inspect(|peers_state| *peers_state.key.lock() = key);
         loop {
             for node in self.published().me().ids() {
                 let Ok(map) = self.view().map(|view| view.smap.clone()) else { continue };

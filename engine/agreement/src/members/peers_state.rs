@@ -3,13 +3,19 @@
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
-use weir_cluster::Node;
+use weir_cluster::{Node, Role};
 
 use super::LeaderState;
+use super::admission::Applicant;
+use super::caches::Subleases;
+use super::leader_state::LEASE;
+use super::part_ends::PartEnds;
 use crate::peers::Peers;
+use crate::raft::admission::asks_to_cache;
 use crate::raft::db::Db;
 use crate::raft::types::RaftId;
 use crate::runtime;
@@ -48,16 +54,33 @@ pub struct PeersState {
     pub(super) announcing: AtomicBool,
     /// IDs of processes whose admission is in progress, or that are being marked as restarting.
     pub(super) admitting: Mutex<HashSet<String>>,
-    /// Held while a process is added to the Raft members: Raft adds one at a time.
-    pub(super) adding: tokio::sync::Mutex<()>,
+    /// The next batch of admissions.
+    pub(super) applicants: Mutex<Vec<Applicant>>,
+    pub(super) has_applicants: Notify,
+    /// Held while the Raft members or the voters change: Raft allows one change at a time.
+    pub(super) changing_members: Arc<tokio::sync::Mutex<()>>,
     /// Held while a node is taken off the map or returns to it, so that no return follows the removal in the log.
     pub(crate) removing: tokio::sync::Mutex<()>,
     /// A proposal holds one of these while it waits for Raft.
     pub(super) turns: Semaphore,
     /// A second limit while the state disk is slow, so that fewer proposals stand between a failover and the log.
     pub(super) slow_turns: Semaphore,
-    /// Whether a change of the voters is in progress.
-    pub(super) voting: AtomicBool,
+    /// The ends of parts that wait at this leader.
+    pub(super) part_ends: Mutex<PartEnds>,
+    /// This process's public key, if it encrypts its traffic.
+    pub(super) key: Mutex<Option<[u8; 32]>>,
+    /// When a node of the cluster last answered a request for a lease.
+    pub(super) answered_at: Mutex<Instant>,
+    /// Endpoint and ID of the leader, as another node has named it.
+    pub(super) redirect: Mutex<Option<(String, String)>>,
+    /// Notified when another leader calls, so that the next keepalive does not wait for its backoff.
+    pub(crate) has_new_leader: Notify,
+    /// The cache nodes that follow this gateway.
+    pub(super) subleases: Mutex<Subleases>,
+    /// When the subleases of this gateway's previous run must have ended.
+    pub(super) old_subleases_end: Instant,
+    /// Endpoint and ID of the gateway that this cache node follows.
+    pub(super) followed: Mutex<Option<(String, String)>>,
     /// Notified when a lease arrives.
     pub(crate) lent: Notify,
     /// Why the cluster refuses this process, if it does.
@@ -92,16 +115,35 @@ impl PeersState {
             stopping: AtomicBool::new(false),
             announcing: AtomicBool::new(false),
             admitting: Mutex::default(),
-            adding: tokio::sync::Mutex::default(),
+            applicants: Mutex::default(),
+            has_applicants: Notify::new(),
+            changing_members: Arc::default(),
             removing: tokio::sync::Mutex::default(),
             turns: Semaphore::new(PROPOSALS_AT_ONCE_MAX),
             slow_turns: Semaphore::new(PROPOSALS_AT_ONCE_MAX / 2),
-            voting: AtomicBool::new(false),
+            part_ends: Mutex::default(),
+            key: Mutex::default(),
+            answered_at: Mutex::new(runtime::now()),
+            redirect: Mutex::default(),
+            has_new_leader: Notify::new(),
+            subleases: Mutex::default(),
+            old_subleases_end: if fresh { runtime::now() } else { runtime::now() + LEASE },
+            followed: Mutex::default(),
             lent: Notify::new(),
             refused: Mutex::default(),
             outdated: watch::Sender::new(None),
             db,
         }
+    }
+
+    /// Whether this process is a cache node.
+    pub(super) fn is_cache(&self) -> bool {
+        self.nodes.iter().any(asks_to_cache)
+    }
+
+    /// Whether cache nodes may follow this process.
+    pub(super) fn may_sublease(&self) -> bool {
+        !self.is_cache() && self.nodes.iter().any(|node| node.role == Role::Gateway)
     }
 
     /// Whether the cluster has yet to admit this process.

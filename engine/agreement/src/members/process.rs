@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use weir_cluster::{Node, NodeFlags, NodeId, Role, Smap};
+use weir_cluster::{ClusterView, Node, NodeFlags, NodeId, Role, Smap};
 use weir_types::limits::VOTERS_MAX;
 
 use crate::raft::types::RaftId;
 use crate::runtime::{Bug, injected};
 
-/// A process of the cluster: the nodes that share a control listener. It is one member of the Raft group.
+/// A process of the cluster: the nodes that share a control listener.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Process {
     /// The ID under which the process answers: the gateway's ID, if it has a gateway.
@@ -32,22 +32,34 @@ impl Process {
 /// process. Two nodes of the same role at one listener are two processes. One of them is dead, and messages
 /// of the live one must not count for it.
 pub(crate) fn processes(smap: &Smap) -> Vec<Process> {
-    let mut at: BTreeMap<String, usize> = BTreeMap::new();
+    processes_with(smap, |_| true)
+}
+
+/// The processes that belong in the Raft group. Cache nodes do only until the cluster is finalized.
+pub(super) fn members(view: &ClusterView) -> Vec<Process> {
+    processes_with(&view.smap, |_| !view.is_finalized())
+}
+
+/// Like [`processes`], with only some of the cache nodes.
+pub(super) fn processes_with(smap: &Smap, has_cache: impl Fn(&Node) -> bool) -> Vec<Process> {
+    let mut at = BTreeMap::<_, usize>::new();
     let mut has = BTreeSet::new();
     let mut found: Vec<Process> = Vec::new();
-    for node in smap.gateways.values().chain(smap.targets.values()) {
-        let endpoint = node.intra_control.authority();
-        let is_first = has.insert((endpoint.clone(), node.role == Role::Target));
+    for node in
+        smap.gateways.values().filter(|node| !node.is_cache() || has_cache(node)).chain(smap.targets.values())
+    {
+        let endpoint = (node.intra_control.port, node.intra_control.host.as_str());
+        let is_first = has.insert((endpoint, node.role == Role::Target));
         match at.get(&endpoint).filter(|_| is_first).and_then(|i| found.get_mut(*i)) {
             Some(process) => {
                 process.nodes.push(node.id.clone());
                 process.away |= !node.is_here();
             }
             None => {
-                at.entry(endpoint.clone()).or_insert(found.len());
+                at.entry(endpoint).or_insert(found.len());
                 found.push(Process {
                     id: node.id.clone(),
-                    endpoint,
+                    endpoint: node.intra_control.authority(),
                     nodes: vec![node.id.clone()],
                     away: !node.is_here(),
                 });
@@ -59,7 +71,13 @@ pub(crate) fn processes(smap: &Smap) -> Vec<Process> {
 
 /// Number of processes that are not marked away.
 pub fn process_count(smap: &Smap) -> usize {
-    processes(smap).iter().filter(|process| !process.away).count()
+    let caches = smap.gateways.values().filter(|node| node.is_cache() && node.is_here());
+    processes_with(smap, |_| false).iter().filter(|process| !process.away).count() + caches.count()
+}
+
+/// Number of Raft members that are not marked away.
+pub fn member_count(view: &ClusterView) -> usize {
+    members(view).iter().filter(|process| !process.away).count()
 }
 
 /// Chooses the voters: an odd number of gateways, at most [`VOTERS_MAX`], always with the leader. Gateways

@@ -18,7 +18,7 @@ use weir_cluster::{ClusterView, Node, NodeFlags, NodeId, Role};
 use weir_types::limits::RESTART_SECONDS_MAX;
 
 use super::PeersState;
-use super::keepalive_client::EAGER;
+use super::backoff::EAGER;
 use crate::raft::command::Command;
 use crate::raft::node::RaftNode;
 use crate::runtime;

@@ -35,7 +35,15 @@ impl RaftNode {
             PeerCall::Keepalive(hello) => PeerAnswer::Keepalive(self.hear(*hello, false)),
             PeerCall::Stopping(hello) => PeerAnswer::Keepalive(self.hear(*hello, true)),
             PeerCall::Propose(command) => PeerAnswer::Proposed(self.propose_leading(*command).await),
-            PeerCall::Applied { index } => done(self.await_applied(index).await),
+            PeerCall::Applied { index } => {
+                let applied = self.await_applied(index).await;
+                if applied.is_ok() {
+                    self.await_caches(index).await;
+                }
+                done(applied)
+            }
+            PeerCall::Follow(follow) => self.answer_follow(*follow).await,
+            PeerCall::Unfollow { session } => self.answer_unfollow(session),
             PeerCall::Elect => done(self.run_for_leader().await),
             PeerCall::Lead { gateway } => done(self.hand_over(&gateway).await),
             work => {
@@ -47,6 +55,7 @@ impl RaftNode {
     /// Notes that the control port works, and who leads, before the request waits in Raft's queue.
     fn note_call(&self, call: &PeerCall) {
         let (vitals, now) = (self.vitals(), self.vitals().awake());
+        let followed = vitals.ballot.lock().followed;
         match call {
             PeerCall::Append(rpc) => vitals.ballot.lock().follow(rpc.vote, now),
             PeerCall::Snapshot(rpc) => vitals.ballot.lock().follow(rpc.vote, now),
@@ -54,6 +63,9 @@ impl RaftNode {
             _ => return,
         }
         *vitals.called_at.lock() = now;
+        if vitals.ballot.lock().followed != followed {
+            self.peers_state().inspect(|peers_state| peers_state.has_new_leader.notify_one());
+        }
     }
 
     /// Waits until this node has applied the log up to `index`.

@@ -14,6 +14,7 @@ use weir_work::peer::{
 };
 use weir_work::{MountpathChange, MountpathFacts, PromoteCall, Upload};
 
+use crate::members::{CacheReport, Follow, Followed};
 use crate::raft::command::{Applied, Command, Refused};
 use crate::raft::types::{RaftId, Types, Vote};
 
@@ -32,7 +33,7 @@ pub enum PeerCall {
     Keepalive(Box<Keepalive>),
     /// To the leader: commit a command.
     Propose(Box<Command>),
-    /// Answer when this node has applied the log up to `index`.
+    /// Answer when this node and its cache nodes have applied the log up to `index`.
     Applied {
         /// The log index.
         index: u64,
@@ -217,6 +218,13 @@ pub enum PeerCall {
     Bypassed(Vec<u64>),
     /// To a target: keep copies of these daily totals.
     StoreDays(Vec<weir_types::usage::DayTotals>),
+    /// From a cache node to a gateway: send the log, and a sublease.
+    Follow(Box<Follow>),
+    /// From a cache node to its former gateway: changes need not wait for its sublease.
+    Unfollow {
+        /// The session that has ended.
+        session: u64,
+    },
 }
 
 impl PeerCall {
@@ -262,6 +270,8 @@ impl PeerCall {
             Self::Forward { .. } => "forward",
             Self::Bypassed(_) => "bypassed",
             Self::StoreDays(_) => "store-days",
+            Self::Follow(_) => "follow",
+            Self::Unfollow { .. } => "unfollow",
         }
     }
 
@@ -293,6 +303,12 @@ pub struct Keepalive {
     /// The process's health.
     #[serde(default, with = "weir_types::tagged::added")]
     pub(crate) report: Report,
+    /// The process's public key, so that its admission can publish it.
+    #[serde(default, with = "weir_types::tagged::added")]
+    pub(crate) key: Option<[u8; 32]>,
+    /// The cache nodes that follow this process.
+    #[serde(default, with = "weir_types::tagged::added")]
+    pub(crate) caches: CacheReport,
 }
 
 /// The facts from which the leader judges the health of a process, and chooses the voters.
@@ -331,8 +347,12 @@ pub enum KeepaliveAnswer {
     Removed,
     /// No lease: the map marks the process as lagging. It may be unable to learn that from the log.
     Lagging,
-    /// The cluster cannot take this ephemeral target, for this reason.
+    /// The cluster cannot take this process, for this reason.
     Refused(String),
+    /// This node does not lead, and knows the leader's endpoint and ID.
+    Redirect(String, String),
+    /// The cluster is finalized, so a cache node must send [`PeerCall::Follow`] instead.
+    FollowGateway,
 }
 
 /// The outcome of a proposed command.
@@ -408,6 +428,8 @@ pub enum PeerAnswer {
     },
     /// The newest format that the node supports.
     Format(Format),
+    /// A gateway's answer to a cache node.
+    Followed(Box<Followed>),
 }
 
 impl PeerCall {
@@ -427,6 +449,8 @@ impl PeerCall {
                 | Self::Stopping(_)
                 | Self::Propose(_)
                 | Self::Applied { .. }
+                | Self::Follow(_)
+                | Self::Unfollow { .. }
                 | Self::Elect
                 | Self::Lead { .. }
         )

@@ -15,6 +15,7 @@ use weir_cluster::{
 use weir_types::limits::MAX_AGE_SECONDS;
 use weir_types::{Bucket, tagged};
 
+use super::admission::Admission;
 use crate::{ControlError, MemberConfig};
 
 /// A change of the replicated state.
@@ -283,6 +284,37 @@ pub enum Command {
         /// The nodes. Those that have left the map are skipped.
         nodes: Vec<NodeId>,
     },
+    /// Ends several parts, of one job or of many. Only a finalized cluster has this.
+    EndParts(Vec<PartEnd>),
+    /// Puts processes on the map, or clears their away flags. It skips those that the state does not allow.
+    Join(Vec<Admission>),
+    /// Gives up cache nodes that no gateway hears.
+    DropCaches {
+        /// Those to mark offline.
+        offline: Vec<NodeId>,
+        /// Those to remove from the map, if they are still offline.
+        removed: Vec<NodeId>,
+    },
+}
+
+/// The contents of [`Command::EndWalk`], or without `owners` those of [`Command::EndPart`].
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[allow(missing_docs, reason = "the commands describe the fields")]
+pub struct PartEnd {
+    pub owners: Option<u64>,
+    pub job: JobId,
+    pub target: NodeId,
+    pub done: Done,
+    pub now_ns: u64,
+}
+
+impl From<PartEnd> for Command {
+    fn from(PartEnd { owners, job, target, done, now_ns }: PartEnd) -> Self {
+        match owners {
+            Some(owners) => Self::EndWalk { owners, job, target, done, now_ns },
+            None => Self::EndPart { job, target, done, now_ns },
+        }
+    }
 }
 
 impl Command {
@@ -368,7 +400,7 @@ pub enum Refused {
     /// The map has the maximum number of nodes.
     #[error("too many nodes: at most {0}")]
     TooManyNodes(u64),
-    /// The maximum number of jobs is running.
+    /// The maximum number of jobs is running, and the queue has no room.
     #[error("too many jobs at once: at most {0}; try again when one has ended")]
     TooManyJobs(u64),
     /// The rename of a directory overlaps one that is running.

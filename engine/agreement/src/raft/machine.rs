@@ -36,6 +36,7 @@ pub struct Published {
     users: Option<UsersFollower>,
     ledger: Arc<Ledger>,
     health: Arc<weir_cluster::Health>,
+    changed: Arc<tokio::sync::Notify>,
 }
 
 impl Published {
@@ -62,6 +63,17 @@ impl Published {
     /// How long nodes have been silent, according to the views published here.
     pub fn absences(&self) -> &Absences {
         &self.absences
+    }
+
+    /// Waits for a view after the log index `index`.
+    pub(crate) async fn until_after(&self, index: u64) {
+        loop {
+            let changed = self.changed.notified();
+            if self.views().is_some_and(|views| views.load().index > index) {
+                return;
+            }
+            changed.await;
+        }
     }
 
     fn publish(&self, view: &ClusterView) {
@@ -93,6 +105,7 @@ impl Published {
                 let _ = self.views.set(Arc::new(ArcSwap::new(view)));
             }
         }
+        self.changed.notify_waiters();
     }
 
     /// The delay that an injected bug adds before a view is published here.

@@ -3,12 +3,15 @@
 //! A cluster of one process uses the same code: it is the only voter, and has no network.
 
 pub(crate) mod absence;
+pub(crate) mod admission;
 pub(crate) mod ballot;
 pub(crate) mod command;
 mod copies;
 pub(crate) mod db;
 mod etls;
+pub(crate) mod feed;
 pub(crate) mod history;
+mod jobs;
 pub(crate) mod log;
 pub(crate) mod machine;
 pub(crate) mod network;

@@ -31,7 +31,7 @@ use crate::{ControlError, Identity, MemberConfig};
 /// milliseconds.
 const START_SECONDS_MAX: u64 = 30;
 /// Size of one piece of a snapshot that is sent to another node, in bytes.
-const SNAPSHOT_PIECE_BYTES: u64 = 1 << 20;
+pub(super) const SNAPSHOT_PIECE_BYTES: u64 = 1 << 20;
 /// Log entries kept behind a snapshot, so that a peer that was away for a short time needs no snapshot.
 const ENTRIES_KEPT: u64 = 500;
 
@@ -173,6 +173,7 @@ impl RaftNode {
         runtime::spawn(self.clone().campaign_forever());
         runtime::spawn(self.clone().confirm_forever());
         runtime::spawn(self.clone().tend_forever());
+        runtime::spawn(self.clone().admit_forever());
     }
 
     /// Creates the cluster if this process must do so. Resolves when this process has a lease, and so has
@@ -432,6 +433,6 @@ fn raft_config(config: &MemberConfig, enable_elect: bool) -> Result<Arc<Config>,
     Ok(Arc::new(raft.validate().map_err(agreement)?))
 }
 
-fn agreement(error: impl std::fmt::Display) -> ControlError {
+pub(crate) fn agreement(error: impl std::fmt::Display) -> ControlError {
     ControlError::NoAgreement(error.to_string())
 }

@@ -7,6 +7,7 @@ use weir_cluster::{Bmd, BucketInfo, ClusterView, Job, JobId, JobOrder, Node, Nod
 use weir_types::Bucket;
 
 use super::command::Refused;
+use super::jobs;
 use super::owners::owners;
 use crate::runtime::{Bug, injected};
 
@@ -82,9 +83,17 @@ pub(super) fn settle(view: &mut ClusterView, smap: &Arc<Smap>, bmd: &Arc<Bmd>) {
 /// past the names that it gained. Call this after each command, with the buckets as they were before it.
 pub(super) fn restart_walks(view: &mut ClusterView, before: &Bmd) {
     let Some(replicas) = view.bmd.replicas() else { return };
-    for job in view.jobs.clone().iter().filter(|job| job.runs()) {
+    for job in view.jobs.clone().iter().filter(|job| job.is_active()) {
         let walked = job.order.walks().and_then(|bucket| view.bmd.get(bucket));
         let Some(info) = walked.filter(|info| replicas.has(info.bid)) else { continue };
+        let has_same_version = before.owners_version(&job.order) == Some(replicas.changed());
+        if jobs::protected_owners(view, &job.order).is_some() {
+            if !has_same_version {
+                let owners = jobs::targets(view, &job.id, &job.order);
+                Arc::make_mut(&mut view.jobs).restart(&job.id, owners);
+            }
+            continue;
+        }
         let targets = view
             .smap
             .targets
@@ -95,8 +104,7 @@ pub(super) fn restart_walks(view: &mut ClusterView, before: &Bmd) {
             .filter(|id| replicas.may_own(info.bid, id.as_str()))
             .cloned()
             .collect();
-        let is_same =
-            before.owners_version(&job.order) == Some(replicas.changed()) && job.parts.keys().eq(&owners);
+        let is_same = has_same_version && job.parts.keys().eq(&owners);
         if !is_same && !owners.is_empty() {
             Arc::make_mut(&mut view.jobs).restart(&job.id, owners);
         }

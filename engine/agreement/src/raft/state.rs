@@ -7,11 +7,12 @@ use weir_cluster::{
     Bmd, BucketInfo, BucketProps, BucketPropsPatch, Budgets, ClusterConfig, ClusterView, Division, Format,
     JobId, JobOrder, Node, NodeFlags, NodeId, Smap, Users,
 };
-use weir_types::limits::{JOBS_RUNNING_MAX, NODES_MAX};
 use weir_types::{Bucket, tagged};
 
 use super::command::{Applied, Command, Refused};
-use super::{copies, etls, owners, pure_cache, replicas, slices, snapshot, sorts, write_back};
+use super::{
+    admission, copies, etls, jobs, owners, pure_cache, replicas, slices, snapshot, sorts, write_back,
+};
 
 /// The state that all nodes agree on. It is empty until the cluster exists.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -59,6 +60,10 @@ impl State {
         if let Command::FailOver { nodes } = command {
             return Ok(self.fail_over(index, nodes));
         }
+        if let Command::EndParts(ends) = command {
+            ends.into_iter().try_for_each(|end| self.apply(index, end.into()).map(drop))?;
+            return Ok(Applied { index, bucket: None });
+        }
         let before = self.view.as_ref().map(|view| (view.smap.clone(), view.bmd.clone()));
         let renames = self.view.as_ref().map(copies::renames).unwrap_or_default();
         let running = self.view.as_ref().map(sorts::running).unwrap_or_default();
@@ -79,6 +84,7 @@ impl State {
                 slices::follow(view);
             }
             write_back::follow(view, &bmd, damage);
+            jobs::start_due(view);
             replicas::restart_walks(view, &bmd);
             etls::settle(view);
             if !view.budgets.is_empty() && !Arc::ptr_eq(&view.bmd, &bmd) {
@@ -159,6 +165,14 @@ impl State {
                 node.flags = NodeFlags::NON_ELECTABLE.with(NodeFlags::CACHE);
                 put_node(view, *node)?
             }
+            (Some(view), Command::Join(batch)) => {
+                batch.into_iter().for_each(|process| admission::admit(view, process));
+                None
+            }
+            (Some(view), Command::DropCaches { offline, removed }) => {
+                admission::drop_caches(view, &offline, &removed);
+                None
+            }
             (Some(view), Command::SetFlags { node, set, clear }) => {
                 owners::expect_others(view, &node, set)?;
                 let of_node = |smap: &mut Smap| smap.set_flags(node.as_str(), set, clear);
@@ -184,6 +198,7 @@ impl State {
                 Arc::make_mut(&mut view.jobs).leave(&node, |job| {
                     has_targets
                         && (job.order.division() == Division::Any
+                            || job.queued.is_some() && job.order.target().is_none()
                             || view.bmd.owners_version(&job.order).is_some())
                 });
                 Arc::make_mut(&mut view.smap).domains.set(&node, String::new());
@@ -298,8 +313,8 @@ fn finalize(view: &mut ClusterView, format: Format, checked: &BTreeSet<NodeId>) 
 
 fn put_node(view: &mut ClusterView, node: Node) -> Result<Option<BucketInfo>, Refused> {
     let present = view.smap.node(node.id.as_str());
-    if present.is_none() && view.smap.len() >= NODES_MAX {
-        return Err(Refused::TooManyNodes(NODES_MAX as u64));
+    if let Some((max, _)) = admission::exceeded_limit(view, std::slice::from_ref(&node)) {
+        return Err(Refused::TooManyNodes(max as u64));
     }
     // Copy the map only if it changes: readers share the old one.
     if present != Some(&node) {
@@ -326,8 +341,7 @@ fn set_config(view: &mut ClusterView, config: ClusterConfig, now_ns: u64) {
     view.config_updated_ns = now_ns;
 }
 
-/// Starts a job. It has a part at every active target. A rebalance has a part at each target that may hold
-/// foreign objects.
+/// Starts or queues a job. A rebalance has a part at each target that may hold foreign objects.
 fn start_job(view: &mut ClusterView, id: JobId, mut order: JobOrder, now_ns: u64) -> Result<(), Refused> {
     if let Some(version) = order.rebalances() {
         let targets = owners::rebalancing(view, version)?;
@@ -349,9 +363,7 @@ fn start_job(view: &mut ClusterView, id: JobId, mut order: JobOrder, now_ns: u64
         }
         view.bmd.takes_objects(&rename.bucket)?;
     }
-    if !view.jobs.has_room() {
-        return Err(Refused::TooManyJobs(JOBS_RUNNING_MAX as u64));
-    }
+    let place = jobs::place(view, &id, &order)?;
     if matches!(order, JobOrder::Expire { .. })
         && view.jobs.iter().any(|job| job.runs() && job.order == order)
     {
@@ -374,15 +386,11 @@ fn start_job(view: &mut ClusterView, id: JobId, mut order: JobOrder, now_ns: u64
     if let JobOrder::Sort(sort) = &mut order {
         sorts::begin(view, sort, now_ns)?;
     }
-    let targets = match order.target() {
-        Some(target) => view.smap.targets.keys().filter(|id| *id == target).cloned().collect(),
-        None if order.division() == Division::Any => {
-            let digest = weir_cluster::hrw::digest(id.as_str().as_bytes());
-            Vec::from_iter(view.smap.owner(digest).map(|target| target.id.clone()))
-        }
-        None => order.owners(&view.smap).into_iter().cloned().collect(),
-    };
-    Arc::make_mut(&mut view.jobs).start(id, order, now_ns, targets);
+    let (targets, jobs) = (jobs::targets(view, &id, &order), Arc::make_mut(&mut view.jobs));
+    jobs.start(id.clone(), order, now_ns, targets);
+    if let Some(place) = place {
+        jobs.enqueue(&id, place);
+    }
     Ok(())
 }
 

@@ -2,6 +2,7 @@
 
 mod cache;
 mod format;
+mod jobs;
 mod life;
 mod names;
 mod samples;

@@ -5,7 +5,7 @@
 //! | step at the owner | durable afterwards | a new owner |
 //! |---|---|---|
 //! | 1. receive the body. A change that the origin may refuse writes through instead ([`Queue::choose_mode`]) | - | knows nothing; nobody was answered |
-//! | 2. a *round* asks all owners for their greatest stamp; the entry gets a greater one | - | the same |
+//! | 2. a *round* finds the greatest stamp of all owners; the entry gets a greater one | - | the same |
 //! | 3. commit the entry: **visible**, and answered ([`Queue::accept`]) | the entry, on all its targets | goes on |
 //! | 4. send the parts of a large object | the same | sends them again |
 //! | 5. a later round shows that the changes of step 2 have arrived: the origin gets the last request, as for a write-through | the origin's object, or not yet | repeats it |
@@ -124,7 +124,14 @@ impl Pending {
             .iter()
             .filter(|(bucket, rule)| (*bucket, &rule.prefix) != (&queue.bucket, &queue.prefix))
         {
-            sums.other_rules += limits::with_replicas(view, rule, self.queue(bucket, rule).stored());
+            let other = self.queue(bucket, rule);
+            // A target that is about to store an entry must not count as idle.
+            let (accepting, stored) = (other.accepting(), other.stored());
+            sums.other_rules += limits::with_replicas(
+                view,
+                rule,
+                Amount { changes: stored.changes.max(accepting), ..stored },
+            );
         }
         Ok(Sums { capacity: self.capacity.load(Ordering::Relaxed), ..sums })
     }

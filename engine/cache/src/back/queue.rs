@@ -181,8 +181,17 @@ impl Queue {
 
     /// The sums of this owner under a view: of all entries, or of those up to a stamp.
     pub(super) async fn sums(&self, view: &Arc<ClusterView>, until: Option<u64>) -> Result<Sums, Error> {
-        let sums = self.loaded(&|| view.clone(), |table, rule, _| table.sums(rule, until)).await?;
-        Ok(Sums { accepting: Arc::strong_count(&self.accepting) as u64 - 1, ..sums })
+        // Under the table's lock, a change is still being accepted or is in the table.
+        self.loaded(&|| view.clone(), |table, rule, _| Sums {
+            accepting: self.accepting(),
+            ..table.sums(rule, until)
+        })
+        .await
+    }
+
+    /// The number of changes that are being accepted.
+    pub(super) fn accepting(&self) -> u64 {
+        Arc::strong_count(&self.accepting) as u64 - 1
     }
 
     /// Like [`Self::sums`], as far as the table knows them.

@@ -114,7 +114,7 @@ async fn page_of_runs(work: &Work<'_>, query: &ListQuery) -> Result<LocalPage, S
     let mut failing = Failing::default();
     loop {
         let unreached = Unreached::default();
-        let page = work.core.list_reached(&work.order.work, query, &unreached).await;
+        let page = work.core.list_reached(&work.order.work, query, &unreached, None).await;
         let view = work.core.view().map_err(|error| Stop::Failed(error.to_string()))?;
         let mut needed =
             view.smap.targets.values().filter(|target| target.is_here() || work.is_worker(&target.id));

@@ -19,6 +19,12 @@ const UNLEASED_MAX: Duration = Duration::from_secs(3);
 #[derive(Default)]
 pub struct Unreached(Mutex<BTreeSet<NodeId>>);
 
+impl Clone for Unreached {
+    fn clone(&self) -> Self {
+        Self(Mutex::new(self.0.lock().clone()))
+    }
+}
+
 impl Unreached {
     pub(super) fn add(&self, target: &NodeId, why: &ControlError) {
         tracing::debug!("a listing lacks the cached objects of {target}: {why}");

@@ -13,12 +13,13 @@ mod remove;
 mod union;
 mod wire;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::future::try_join_all;
 use weir_agreement::runtime::on_worker;
 use weir_agreement::{ControlError, PeerAnswer, PeerCall};
-use weir_cluster::{ClusterView, Fault, Node, NodeFlags, NodeId};
+use weir_cluster::{ClusterView, Fault, KnownOwners, Node, NodeFlags, NodeId};
 use weir_store::{ListQuery, Row, Rows, is_replicated_upload};
 use weir_types::limits::PEER_UPLOADS_MAX;
 use weir_types::{Bucket, Error};
@@ -36,22 +37,30 @@ pub use merge::Merge;
 pub(crate) use remove::{own, removed};
 pub use union::union;
 
+/// The targets that have just reported no object in the span of a listing.
+pub(crate) struct Vacant {
+    /// The reports hold while these are the owners.
+    pub(crate) owners: KnownOwners,
+    pub(crate) targets: BTreeSet<NodeId>,
+}
+
 impl Core {
     /// One page of the cluster's objects in a bucket, in the byte order of whole names.
     pub async fn list_page(&self, bucket: &Bucket, query: &ListQuery) -> Result<LocalPage, ControlError> {
-        let page = || self.turns.run(Stage::Response, Box::pin(self.listed(bucket, query, None)));
-        self.across_failover(bucket, page).await
+        let page = || self.turns.run(Stage::Response, Box::pin(self.listed(bucket, query, None, None)));
+        self.pages.page(bucket.clone(), query, Box::pin(self.across_failover(bucket, page))).await
     }
 
     /// Like [`Self::list_page`], without the objects of targets that do not answer. It adds those to `unreached`, and
-    /// does not ask the targets that are in it.
+    /// does not ask the targets that are in it or in `vacant`.
     pub(crate) async fn list_reached(
         &self,
         bucket: &Bucket,
         query: &ListQuery,
         unreached: &Unreached,
+        vacant: Option<&Vacant>,
     ) -> Result<LocalPage, ControlError> {
-        self.turns.run(Stage::Response, Box::pin(self.listed(bucket, query, Some(unreached)))).await
+        self.turns.run(Stage::Response, Box::pin(self.listed(bucket, query, Some(unreached), vacant))).await
     }
 
     async fn listed(
@@ -59,6 +68,7 @@ impl Core {
         bucket: &Bucket,
         query: &ListQuery,
         unreached: Option<&Unreached>,
+        vacant: Option<&Vacant>,
     ) -> Result<LocalPage, ControlError> {
         if self.raft.peers_state().is_none() {
             let page = self.hub().on_disks(Stage::Page, self.backend.list_page(bucket, query)).await;
@@ -66,7 +76,7 @@ impl Core {
         }
         let view = self.view()?;
         if !view.may_be_moving(bucket) {
-            let page = self.merged(&view, bucket, query, unreached).await;
+            let page = self.merged(&view, bucket, query, unreached, vacant).await;
             let now = self.view()?;
             if !now.owners_changed(bucket, view.owners(bucket)) {
                 return page;
@@ -113,8 +123,12 @@ impl Core {
         bucket: &Bucket,
         query: &ListQuery,
         unreached: Option<&Unreached>,
+        vacant: Option<&Vacant>,
     ) -> Result<LocalPage, ControlError> {
-        let targets: Vec<&Node> = owners(view, bucket).collect();
+        let mut targets: Vec<&Node> = owners(view, bucket).collect();
+        if let Some(vacant) = vacant.filter(|vacant| !view.owners_changed(bucket, vacant.owners)) {
+            targets.retain(|target| !vacant.targets.contains(&target.id));
+        }
         let mut merge = Merge::new(query.clone(), targets.len());
         loop {
             let questions = merge.questions();

@@ -13,6 +13,7 @@ use weir_work::no_remote_bucket;
 use weir_work::peer::ListingCall;
 
 use super::{spans, stored};
+use crate::Caller;
 use crate::core::Core;
 
 /// Concurrent evictions: enough to fill a committer's batch.
@@ -102,6 +103,9 @@ pub(crate) fn answer(
             ListingCall::Listed(news) => {
                 core.hear(news);
                 encoded(&())
+            }
+            ListingCall::ListedIsVacant { news, owners, caller } => {
+                encoded(&Caller(caller).scope(core.hear_is_vacant(news, owners)).await?)
             }
             ListingCall::Changed { bucket, names } => {
                 encoded(&core.backend.remote()?.note_events(&bucket, names).await?)

@@ -9,7 +9,7 @@ use weir_types::{Bucket, Error};
 use weir_work::{KeyState, Place, RemotePage};
 
 use crate::core::Core;
-use crate::gather::Unreached;
+use crate::gather::{Unreached, Vacant};
 
 /// Maximum number of local pages that are read for one remote page. More local objects than that fall
 /// within one remote page only if the origin has deleted them.
@@ -18,6 +18,7 @@ const LOCAL_PAGES_MAX: usize = 64;
 const LOCAL_PAGE_MIN: usize = S3_PAGE_MAX / 8;
 
 /// An object in the cluster, whole or partial.
+#[derive(Clone)]
 pub struct Held {
     /// The copy's metadata.
     pub object: ListedObject,
@@ -33,7 +34,7 @@ impl Held {
 }
 
 /// The cluster's objects in the span of a page, whether the page has their names or not.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Copies {
     /// The copies by name.
     pub held: BTreeMap<String, Held>,
@@ -51,12 +52,24 @@ impl Core {
         query: &ListQuery,
         page: &RemotePage,
     ) -> Result<Copies, ControlError> {
-        // The last page extends to the end of the prefix.
-        let until = page.last().filter(|_| page.more);
+        let end = end_of(page).map(str::to_owned);
+        let round = Box::pin(self.copies_beside(bucket, query, page, None));
+        self.listings.copies.page((bucket.clone(), end), query, round).await
+    }
+
+    /// Like [`Self::copies_on`], without calls to the `vacant` targets.
+    pub(super) async fn copies_beside(
+        &self,
+        bucket: &Bucket,
+        query: &ListQuery,
+        page: &RemotePage,
+        vacant: Option<&Vacant>,
+    ) -> Result<Copies, ControlError> {
+        let until = end_of(page);
         let limit = (2 * query.limit).clamp(LOCAL_PAGE_MIN, LIST_PAGE_MAX);
         let (mut copies, mut query) = (Copies::default(), ListQuery { limit, ..query.clone() });
         for _ in 0..LOCAL_PAGES_MAX {
-            let found = self.list_reached(bucket, &query, &copies.unreached).await?;
+            let found = self.list_reached(bucket, &query, &copies.unreached, vacant).await?;
             for row in found.rows.iter().take_while(|row| until.is_none_or(|until| row.name <= until)) {
                 let object = row.object().map_err(Error::from)?;
                 copies.held.insert(row.name.to_owned(), Held { object, place: found.place(&row) });
@@ -68,4 +81,9 @@ impl Core {
         }
         Ok(Copies { cut: Some(query.start_after), ..copies })
     }
+}
+
+/// The end of a page's span. The last page extends to the end of the prefix.
+pub(super) fn end_of(page: &RemotePage) -> Option<&str> {
+    page.last().filter(|_| page.more)
 }

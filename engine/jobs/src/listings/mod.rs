@@ -34,6 +34,7 @@ use weir_work::peer::ListingCall;
 use weir_work::{RemotePage, RemoteQuery};
 
 use crate::core::Core;
+use crate::shared_rounds::SharedPages;
 
 use calls::Refusal;
 pub(crate) use calls::answer;
@@ -47,6 +48,9 @@ const TIDY: Duration = Duration::from_secs(60);
 /// The stored listings and the inventories of this process.
 pub(crate) struct Listings {
     stored: stored::Stored,
+    fresh: SharedPages<(RemotePage, Copies)>,
+    /// By the bucket and the end of the span.
+    copies: SharedPages<Copies, (Bucket, Option<String>)>,
     held: spans::Held,
     inventories: inventory::Inventories,
 }
@@ -55,6 +59,8 @@ impl Listings {
     pub(crate) fn new(state_dir: &Path) -> Self {
         Self {
             stored: stored::Stored::default(),
+            fresh: SharedPages::default(),
+            copies: SharedPages::default(),
             held: spans::Held::default(),
             inventories: inventory::Inventories::new(state_dir),
         }
@@ -102,10 +108,18 @@ impl Core {
         bucket: &Bucket,
         query: &ListQuery,
     ) -> Result<(RemotePage, Copies), ControlError> {
+        self.listings.fresh.page(bucket.clone(), query, Box::pin(self.read_fresh(bucket, query))).await
+    }
+
+    async fn read_fresh(
+        &self,
+        bucket: &Bucket,
+        query: &ListQuery,
+    ) -> Result<(RemotePage, Copies), ControlError> {
         let asked_ns = runtime::now_ns();
         let page = self.origin_page(bucket, self.remote_query(bucket, query.clone())?).await?;
-        self.announce(bucket, query, &page).await?;
-        let mut copies = self.copies_on(bucket, query, &page).await?;
+        let vacant = self.announce(bucket, query, &page).await?;
+        let mut copies = self.copies_beside(bucket, query, &page, Some(&vacant)).await?;
         outdated::drop_copies(self, bucket, &page, asked_ns, &mut copies).await;
         Ok((page, copies))
     }

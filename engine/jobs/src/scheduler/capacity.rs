@@ -39,7 +39,7 @@ impl Capacity {
         let Ok(mountpaths) = core.backend.mountpaths().await else { return };
         self.see(&view.config, &mountpaths);
         let order = JobOrder::MakeRoom { target: own.clone() };
-        let others = |job: &Job| job.runs() && job.order.kind() == order.kind() && job.order != order;
+        let others = |job: &Job| job.is_active() && job.order.kind() == order.kind() && job.order != order;
         let runs = view.jobs.iter().any(|job| others(job) && job.parts.contains_key(own));
         if !self.full.is_empty() && !runs && evict::switched_on(view).iter().any(|bucket| !bucket.is_remote())
         {

@@ -1,7 +1,7 @@
 //! Runs this target's parts of jobs (AIS: xactions), and begins the jobs that a target begins by itself.
 //!
-//! A job is a record in the replicated state ([`weir_cluster::Job`]). It has a part for each target that was
-//! active when it began. A target looks for its own unfinished parts, carries them out, and commits their end
+//! A job is a record in the replicated state ([`weir_cluster::Job`]). It has a part for each target that may
+//! have work for it. A target looks for its own unfinished parts, carries them out, and commits their end
 //! to the log. After a restart of the process, the target repeats an unfinished part from its beginning, so
 //! every kind of job must allow that. If a target leaves the cluster, its parts count as failed. Until a part
 //! ends, only its target knows the progress.
@@ -27,8 +27,8 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::join3;
-use weir_agreement::Command;
 use weir_agreement::runtime::{self, Bug, injected};
+use weir_agreement::{Command, PartEnd};
 use weir_cluster::{ClusterView, CopyOrder, Job, JobOrder, NodeId};
 
 use crate::core::Core;
@@ -91,11 +91,11 @@ impl Core {
             let Ok(view) = self.view() else { continue };
             self.follow_write_back(&view);
             if paced.is_none_or(|at| runtime::since(at) >= pace::PERIOD) {
-                let jobs = view.jobs.iter().filter(|job| job.runs()).count();
+                let jobs = view.jobs.iter().filter(|job| job.is_active()).count();
                 pacer.look(&self.parts.pace, &self.backend.load(), &self.sizes, jobs);
                 paced = Some(runtime::now());
             }
-            for job in view.jobs.iter().filter(|job| job.runs()) {
+            for job in view.jobs.iter().filter(|job| job.is_active()) {
                 let is_due = job.parts.get(own).is_some_and(|part| part.ended_ns.is_none());
                 let due = if is_due { Some(own) } else { absent::stand_in_for(&view, job, own, silent_ns) };
                 if let Some(target) = due {
@@ -187,11 +187,8 @@ impl Core {
         loop {
             let (id, target, done, now_ns) =
                 (job.id.clone(), target.clone(), progress.done(), runtime::now_ns());
-            let end = match owners {
-                Some(owners) => Command::EndWalk { owners, job: id, target, done, now_ns },
-                None => Command::EndPart { job: id, target, done, now_ns },
-            };
-            match self.raft.propose(end).await {
+            let end = PartEnd { owners, job: id, target, done, now_ns };
+            match self.raft.propose(end.into()).await {
                 Ok(_) => break,
                 Err(error) => tracing::debug!("cannot commit the end of {} yet: {error}", job.id),
             }

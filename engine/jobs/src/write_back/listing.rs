@@ -216,6 +216,10 @@ impl Core {
         bucket: &Bucket,
         query: &ListQuery,
     ) -> Result<PendingPage, ControlError> {
+        self.pending_pages.page(bucket.clone(), query, Box::pin(self.read_pending(bucket, query))).await
+    }
+
+    async fn read_pending(&self, bucket: &Bucket, query: &ListQuery) -> Result<PendingPage, ControlError> {
         let (view, what) = (self.view()?, &PendingQuestion::Page(query.clone().into()));
         let rules = view.write_back.rules(bucket).iter().filter(|rule| rule.overlaps(&query.prefix));
         let asked =

@@ -3,6 +3,7 @@
 //! | file | its part |
 //! |---|---|
 //! | `rounds` | asks all owners about a rule, and answers their questions |
+//! | `coordinator` | runs the rounds of all writers, without the idle owners |
 //! | `load` | reads a target's entries from its disks |
 //! | `damage` | reports unreadable entries as a possible loss |
 //! | `send` | takes the entries to the origin, and removes them |
@@ -13,6 +14,7 @@
 //! | `outcomes` | flushes, discards, and the acceptance of a loss |
 
 mod cached;
+mod coordinator;
 mod copies;
 mod damage;
 mod listing;
@@ -32,6 +34,7 @@ use weir_cluster::ClusterView;
 use weir_types::Error;
 use weir_types::limits::PENDING_WAIT_SECONDS_MAX;
 
+pub(crate) use coordinator::Coordinator;
 pub(crate) use copies::migrate_foreign;
 pub use orders::PendingLimits;
 pub use outcomes::Discard;

@@ -6,16 +6,17 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use weir_agreement::{ControlError, PeerAnswer, PeerCall, runtime};
-use weir_cache::back::{Amount, Entry, Epoch, Queue, Sums};
+use weir_cache::back::{Entry, Epoch, Queue, Sums};
 use weir_cache::{Bug, injected};
-use weir_cluster::{ClusterView, Node, WriteBack};
+use weir_cluster::{ClusterView, Node, NodeId, WriteBack};
 use weir_types::{Bucket, Error, tagged};
 use weir_work::peer::{PendingCall, PendingQuestion};
 
+use super::coordinator::{self, Round};
 use super::{LOOK, PATIENCE, load, patiently};
 use crate::core::Core;
 use crate::gather::{may_hold, unexpected};
@@ -60,23 +61,47 @@ impl Core {
         while !queue.is_closed() {
             queue.rounds.bell.rung().await;
             let Some(answer) = queue.rounds.take() else { continue };
-            answer(&self.round(queue, PendingQuestion::Sums(None)).await);
+            answer(&self.round(queue, None).await);
         }
     }
 
-    /// Runs a round, and gives the queue its result.
-    pub(super) async fn round(&self, queue: &Queue, what: PendingQuestion) -> Result<Sums, Error> {
-        let (start, mut elsewhere) = (queue.begin_round(), Amount::default());
-        let all =
-            patiently(|| self.ask_owners::<Sums>(&queue.bucket, &queue.prefix, what.clone(), true)).await?;
-        all.iter().filter(|(is_own, _)| !is_own).for_each(|(_, sums)| elsewhere += sums.stored);
-        let sums = all.into_iter().map(|(_, sums)| sums).fold(Sums::default(), Sums::with);
-        // The first answers to a long poll are old by its end.
-        if !matches!(what, PendingQuestion::SumsAfter(_)) {
-            queue.note_usage(&sums, elsewhere);
+    /// Runs a round. If the origin lacks changes up to the stamp `awaited`, waits a while for those, and runs another.
+    pub(super) async fn round(&self, queue: &Queue, awaited: Option<u64>) -> Result<Sums, Error> {
+        let Round { sums, blockers, .. } = self.apply_round(queue, awaited).await?;
+        let Some(stamp) = awaited.filter(|_| !blockers.is_empty()) else { return Ok(sums) };
+        let (view, rule) = (self.view()?, (&queue.bucket, queue.prefix.as_str()));
+        let blockers = blockers.iter().filter_map(|id| view.smap.targets.get(id));
+        let polls = Vec::from_iter(blockers.map(|owner| {
+            self.ask_about_pending::<Sums>(&view, owner, rule, PendingQuestion::SumsAfter(stamp))
+        }));
+        // The polls only choose the time of the next round, which reports any failure.
+        drop(runtime::timeout(2 * LONG_POLL, join_all(polls)).await);
+        Ok(self.apply_round(queue, None).await?.sums)
+    }
+
+    /// Runs one round, and gives the queue its result.
+    async fn apply_round(&self, queue: &Queue, awaited: Option<u64>) -> Result<Round, Error> {
+        let start = queue.begin_round();
+        let round = patiently(|| self.try_round(queue, awaited)).await?;
+        queue.note_usage(&round.sums, round.elsewhere);
+        queue.end_round(&*self.view()?, start, &round.sums);
+        Ok(round)
+    }
+
+    async fn try_round(&self, queue: &Queue, awaited: Option<u64>) -> Result<Round, Error> {
+        self.expect_lease()?;
+        let (view, me) = (self.view()?, &self.identity().target);
+        let (bucket, prefix) = (&queue.bucket, queue.prefix.as_str());
+        match view.write_back.at(bucket, prefix).and_then(|rule| coordinator::of(&view, rule)) {
+            Some(target) => {
+                let what = PendingQuestion::Round(me.clone(), awaited);
+                self.ask_about_pending(&view, target, (bucket, prefix), what).await
+            }
+            None => {
+                let all = self.ask_owners(bucket, prefix, PendingQuestion::Sums(None), false).await?;
+                Ok(Round::of(&all, me, awaited))
+            }
         }
-        queue.end_round(&*self.view()?, start, &sums);
-        Ok(sums)
     }
 
     /// Without a lease, the view may lack a rule, a loss, or a target that has joined and owns keys.
@@ -87,14 +112,14 @@ impl Core {
         }
     }
 
-    /// The answer of each owner, and whether that is this process. Empty if the rule has ended.
+    /// The ID and the answer of each owner. Empty if the rule has ended.
     pub(super) async fn ask_owners<T: DeserializeOwned>(
         &self,
         bucket: &Bucket,
         prefix: &str,
         what: PendingQuestion,
         needs_lease: bool,
-    ) -> Result<Vec<(bool, T)>, Error> {
+    ) -> Result<Vec<(NodeId, T)>, Error> {
         if needs_lease {
             self.expect_lease()?;
         }
@@ -110,7 +135,7 @@ impl Core {
         let asked =
             owners.iter().map(|owner| self.ask_about_pending(&view, owner, (bucket, prefix), what.clone()));
         let answers = try_join_all(Vec::from_iter(asked)).await?;
-        Ok(owners.iter().map(|owner| view.me.is(owner)).zip(answers).collect())
+        Ok(owners.iter().map(|owner| owner.id.clone()).zip(answers).collect())
     }
 
     /// Asks one target, which may be this process.
@@ -158,6 +183,10 @@ pub(crate) async fn answer(core: &Core, call: PendingCall) -> Result<Vec<u8>, Co
     let answer = match call.what {
         PendingQuestion::Sums(until) => encoded(&view, &pending.sums(&queue, &view, until).await?),
         PendingQuestion::SumsAfter(_) => encoded(&view, &pending.sums(&queue, &view, None).await?),
+        PendingQuestion::Round(owner, awaited) => {
+            let all = core.coordinate(&view, &queue, &owner).await?;
+            encoded(&view, &Round::of(&all, &owner, awaited))
+        }
         PendingQuestion::Retry => {
             queue.retry();
             encoded(&view, &pending.sums(&queue, &view, None).await?)

@@ -13,7 +13,6 @@ use weir_cache::{Bug, injected};
 use weir_store::Terms;
 use weir_types::{Class, Error};
 use weir_work::EntryCall;
-use weir_work::peer::PendingQuestion;
 
 use super::LOOK;
 use super::rounds::rule_of;
@@ -172,7 +171,7 @@ impl Core {
     /// Runs rounds while entries wait for their turn. The owners answer as soon as the awaited changes have arrived.
     async fn seek_turns(&self, queue: &Queue, changed: &Bell) {
         let (mut polls, mut awaited) = (FuturesUnordered::new(), BTreeSet::new());
-        let (mut pause, mut before) = (TURN, Sums::default());
+        let (mut pause, mut before, mut repeated) = (TURN, Sums::default(), None);
         while !queue.is_closed() {
             // A new entry may wait for less than the polls in progress, which in turn may wait for that entry.
             if let Some(stamp) =
@@ -180,10 +179,15 @@ impl Core {
             {
                 let is_long =
                     self.view().is_ok_and(|view| view.is_finalized()) && before.repairs_until.is_none();
-                let what =
-                    if is_long { PendingQuestion::SumsAfter(stamp) } else { PendingQuestion::Sums(None) };
                 awaited.insert(stamp);
-                polls.push(self.round(queue, what).map(move |sums| (stamp, sums)));
+                let is_repeat = repeated.take() == Some(stamp);
+                polls.push(async move {
+                    // A pause of the loop would also suspend the other polls, and the rounds that they share.
+                    if is_repeat {
+                        runtime::sleep(pause).await;
+                    }
+                    (stamp, self.round(queue, is_long.then_some(stamp)).await)
+                });
             }
             let (stamp, sums) = match select(polls.next(), pin!(changed.rung())).await {
                 Either::Left((Some(poll), _)) => poll,
@@ -200,9 +204,7 @@ impl Core {
             });
             let has_advanced = (sums.least, sums.least_write) != (before.least, before.least_write);
             (pause, before) = (if has_advanced { TURN } else { (pause + pause / 4).min(TURN_MAX) }, sums);
-            if queue.awaited() == Some(stamp) {
-                runtime::sleep(pause).await;
-            }
+            repeated = queue.awaited().filter(|awaited| *awaited == stamp);
         }
     }
 }

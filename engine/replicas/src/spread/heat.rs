@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use weir_cluster::failover::is_down;
 use weir_cluster::{ClusterView, Node, NodeId};
-use weir_types::limits::{CACHE_BLOCK_BYTES, NODES_MAX};
+use weir_types::limits::{CACHE_BLOCK_BYTES, CACHE_NODES_MAX, NODES_MAX};
 use weir_types::{BlocksId, ByteRange};
 
 use super::Part;
@@ -239,7 +239,7 @@ impl Reads {
     fn position(&mut self, node: &NodeId) -> Option<usize> {
         let known = self.keepers.iter().position(|keeper| keeper.digest() == node.digest());
         known.or_else(|| {
-            self.keepers.extend((self.keepers.len() < NODES_MAX).then(|| node.clone()));
+            self.keepers.extend((self.keepers.len() < NODES_MAX + CACHE_NODES_MAX).then(|| node.clone()));
             self.keepers.iter().rposition(|keeper| keeper == node)
         })
     }

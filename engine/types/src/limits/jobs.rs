@@ -4,6 +4,10 @@
 pub const JOBS_RUNNING_MAX: usize = 64;
 /// Places among [`JOBS_RUNNING_MAX`] that only administrators and the nodes themselves may take.
 pub const JOBS_RESERVED: usize = 8;
+/// Slots of the queue in which further jobs wait. The results of a full queue fit into [`JOBS_KEPT_MAX`].
+pub const JOBS_QUEUED_MAX: usize = 400;
+/// A queued job takes one slot for each so many bytes of its order, because every node keeps the order in memory.
+pub const JOB_QUEUE_SLOT_BYTES: usize = 128 << 10;
 /// Inputs that a job names of those it left out. It counts all of them.
 pub const GAPS_NAMED_MAX: usize = 10;
 /// Bytes of the name of such an input, and of its reason. The replicated state keeps them as long as the job.

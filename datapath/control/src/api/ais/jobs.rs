@@ -118,8 +118,12 @@ async fn propose(
     caller: Option<JobCaller>,
 ) -> Result<(), AisError> {
     let destination = copy::writable_destination(&*core.view().map_err(error::of)?, &order)?;
-    let start =
-        Command::StartJob { id: id.clone(), order: Box::new(order), now_ns: runtime::now_ns(), caller };
+    let start = Command::StartJob {
+        id: id.clone(),
+        order: Box::new(order.clone()),
+        now_ns: runtime::now_ns(),
+        caller,
+    };
     let bytes = start.encode(core.raft.format()).map_or(usize::MAX, |bytes| bytes.len());
     if bytes > COMMAND_BYTES_MAX {
         return Err(AisError::Bad(format!(
@@ -127,7 +131,7 @@ async fn propose(
              divide the list among several jobs, or give a template or a prefix"
         )));
     }
-    let _place = own_jobs::place(core, &id).await?;
+    let _place = own_jobs::place(core, &id, &order).await?;
     if let Some((bucket, props)) = destination {
         match core.create_bucket(bucket, props).await {
             // Another job has created it meanwhile.
@@ -262,7 +266,10 @@ pub(super) async fn of_cluster(core: &ControlCore, what: &What, body: &[u8]) -> 
         return of_records(&view, what, &query);
     }
     let mut all = BTreeMap::new();
-    for target in others::here(core, Role::Target)?.iter().filter(|id| asks(&query, id)) {
+    // Only a rebalance involves targets that have no part.
+    let job = view.jobs.get(&query.id).filter(|job| job.order.rebalances().is_none());
+    let is_asked = |id: &&NodeId| asks(&query, id) && job.is_none_or(|job| job.parts.contains_key(*id));
+    for target in others::here(core, Role::Target)?.iter().filter(is_asked) {
         match others::about(core, target, What::JobSnaps, body).await {
             Ok(answer) if answer.status == 200 => {
                 let of_target: BTreeMap<String, serde_json::Value> = serde_json::from_slice(&answer.body)
@@ -276,6 +283,12 @@ pub(super) async fn of_cluster(core: &ControlCore, what: &What, body: &[u8]) -> 
     }
     for (target, snaps) in of_the_gone(&view.jobs, &view.smap, &query) {
         all.insert(target, serde_json::json!(snaps));
+    }
+    if let Some(job) = job.filter(|job| all.is_empty() && fits(job, &query)) {
+        // The parts have just passed to other targets, or their targets have not applied the job's start yet.
+        for (target, part) in job.parts.iter().filter(|(id, _)| asks(&query, id)) {
+            all.insert(target.to_string(), serde_json::json!([snap_of(job, part, part.done.clone())]));
+        }
     }
     if !query.id.is_empty() && all.is_empty() {
         return Err(query.not_found());
@@ -433,6 +446,10 @@ fn snap(core: &ControlCore, job: &Job, target: &NodeId) -> Option<Snap> {
             let ctlmsg = core.parts.explanation(&job.id).unwrap_or_default();
             Snap { ctlmsg, ..snap_of(job, part, part.done.clone()) }
         }
+        Some(part) if job.queued.is_some() => Snap {
+            ctlmsg: "queued: it starts when other jobs have ended".into(),
+            ..snap_of(job, part, Done::default())
+        },
         Some(part) => {
             let (done, left) = core.parts.progress(&job.id).unwrap_or_default();
             Snap { ctlmsg: left.unwrap_or_default(), ..snap_of(job, part, done) }

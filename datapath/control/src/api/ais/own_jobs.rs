@@ -7,21 +7,17 @@
 use tokio::sync::MutexGuard;
 use weir_agreement::runtime;
 use weir_ais::{AisError, ClusterPut, JobQuery, What};
-use weir_cluster::{JobId, hrw};
+use weir_cluster::{JobId, JobOrder, hrw};
 use weir_types::Access;
-use weir_types::limits::{JOBS_RESERVED, JOBS_RUNNING_MAX};
 
 use super::{error, on_cluster};
 use crate::api::Asked;
 use crate::core::ControlCore;
 
-/// Precedes the digest in an ID. No other ID has this character.
-const MARK: char = '_';
+const MARK: char = JobId::CALLER_MARK;
+const USER_DIGITS: usize = JobId::USER_DIGITS;
 /// Longest request about one job that is read before the caller's rights are known, in bytes.
 pub(super) const QUERY_BYTES_MAX: usize = 4096;
-
-/// So many digits at the start of a digest depend on the user alone.
-const USER_DIGITS: usize = 6;
 
 /// A session with a policy owns only the jobs that were begun under that policy.
 fn digest(asked: &Asked<'_>) -> String {
@@ -29,11 +25,6 @@ fn digest(asked: &Asked<'_>) -> String {
     let of_user = format!("{:012x}", hrw::digest(name.as_bytes()) >> 16);
     let Some(policy) = asked.grant.session_policy() else { return of_user };
     format!("{of_user:.USER_DIGITS$}{:010x}", hrw::digest(&weir_ais::json(&(name, policy))) >> 24)
-}
-
-/// The part of an ID that all jobs of one user share.
-fn user_in(id: &JobId) -> Option<&str> {
-    digest_in(id.as_str())?.get(..USER_DIGITS)
 }
 
 fn digest_in(id: &str) -> Option<&str> {
@@ -80,23 +71,22 @@ pub(super) fn stopped(body: &[u8]) -> String {
     }
 }
 
-/// Refuses a job if its caller runs as many as there are free places. So one caller gets at most half of the places,
-/// and the next one half of the rest. Keep the result until the job has begun.
+/// Refuses a job beyond its caller's share of the queue, or of the running jobs if the cluster is not finalized. Keep
+/// the result until the job is recorded.
 pub(super) async fn place<'c>(
     core: &'c ControlCore,
     id: &JobId,
+    order: &JobOrder,
 ) -> Result<Option<MutexGuard<'c, ()>>, AisError> {
-    let Some(caller) = user_in(id) else { return Ok(None) };
+    let Some(caller) = id.user() else { return Ok(None) };
     let turn = core.parts.starting.lock().await;
     let view = core.view().map_err(error::of)?;
-    let running = || view.jobs.iter().filter(|job| job.runs());
-    let own = running().filter(|job| user_in(&job.id) == Some(caller)).count();
-    let free = (JOBS_RUNNING_MAX - JOBS_RESERVED).saturating_sub(running().count());
-    if own < free {
+    if view.jobs.may_run(id) || view.is_finalized() && view.jobs.accepts(id, order) {
         return Ok(Some(turn));
     }
+    let own = view.jobs.iter().filter(|job| job.runs() && job.id.user() == Some(caller)).count();
     let what = format!(
-        "too many jobs at once: {own} of yours run, and the other places are taken or kept for others; \
+        "too many jobs at once: {own} of yours run or wait, and the other places are taken or kept for others; \
          try again when a job has ended"
     );
     Err(AisError::Unavailable { what, retry_s: 1 })

@@ -99,8 +99,14 @@ fn users_watch_and_stop_their_own_jobs_and_leave_places_for_others() {
         ids.map(|answer| String::from_utf8_lossy(&answer.body).into_owned()).collect::<Vec<_>>()
     };
     let (ann, bob) = (start_all("ann"), start_all("bob"));
-    assert_eq!((ann.len(), bob.len()), (28, 14));
-    assert!(node.get(&of("ann", delete), &order).1.contains("28 of yours run"));
+    let active =
+        |ids: &[String]| ids.iter().filter(|id| node.handle.view().jobs.get(id).unwrap().is_active()).count();
+    assert_eq!([ann.len(), bob.len(), active(&ann), active(&bob)], [40, 40, 28, 14]);
+    let queued = node.get(&of("bob", delete), &order).1;
+    let shown = node.get(&of("bob", "GET /v1/cluster?what=qryxstats"), &format!(r#"{{"id":"{queued}"}}"#));
+    assert!(shown.1.contains("queued"), "{shown:?}");
+    while start_all("ann").len() == 40 {}
+    assert!(node.get(&of("ann", delete), &order).1.contains("211 of yours run or wait"));
     assert_eq!(node.get(&admin(delete), &order).0, 200);
 
     let by_id = format!(r#"{{"id":"{}"}}"#, ann[0]);
@@ -121,6 +127,8 @@ fn users_watch_and_stop_their_own_jobs_and_leave_places_for_others() {
     ] {
         assert_eq!(node.get(&of("ann", request), body).0, 403, "{request} {body}");
     }
+    node.memory.busy.store(false, std::sync::atomic::Ordering::Relaxed);
+    super::job_permissions::until(|| !node.handle.view().jobs.get(&queued).unwrap().runs());
 }
 
 #[test]

@@ -38,7 +38,7 @@ fn set_user(node: &Node, name: &str, access: Access, now_ns: u64) {
     change(node, UsersChange::SetUser { name: name.into(), rules: vec![Rule::everywhere(access)], now_ns });
 }
 
-fn until(is_done: impl Fn() -> bool) {
+pub(super) fn until(is_done: impl Fn() -> bool) {
     let begun = Instant::now();
     while !is_done() {
         assert!(begun.elapsed() < Duration::from_secs(180));

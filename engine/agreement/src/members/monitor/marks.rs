@@ -91,7 +91,7 @@ impl Monitor {
         may_hold_lease: impl Fn(&NodeId) -> bool,
         now: Awake,
     ) -> Vec<Mark> {
-        self.track(&view.smap, now);
+        self.track(view, now);
         let is_deaf = self.is_leader_deaf(now);
         let is_silent = |(id, watched): &(&RaftId, &Watched)| {
             let is_deposed = self.predecessor == Some(**id) && watched.keepalives.is_none();

@@ -13,13 +13,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use weir_cluster::{NodeId, Smap};
+use weir_cluster::{ClusterView, NodeId, Smap};
 use weir_types::limits::KEEPALIVE_MILLIS;
 
 pub(super) use marks::{Mark, is_held};
 
 use super::leader_state::LEASE;
-use super::process::{Process, processes};
+use super::process::{Process, members};
 use crate::peers::Report;
 use crate::raft::types::{Peer, RaftId};
 use crate::raft::vitals::Awake;
@@ -43,7 +43,8 @@ const LAPSES_FORGOTTEN: Duration = Duration::from_secs(10);
 pub(super) struct Monitor {
     /// The previous leader, if this process has followed it. It was silent during the election already.
     pub(super) predecessor: Option<RaftId>,
-    tracked: Option<Arc<Smap>>,
+    /// The last map, and whether the cluster was finalized.
+    tracked: Option<(Arc<Smap>, bool)>,
     all: BTreeMap<RaftId, Watched>,
 }
 
@@ -156,13 +157,16 @@ impl Watched {
 }
 
 impl Monitor {
-    /// Follows the processes of the map.
-    pub(super) fn track(&mut self, smap: &Arc<Smap>, now: Awake) {
-        if self.tracked.replace(smap.clone()).is_some_and(|tracked| Arc::ptr_eq(&tracked, smap)) {
+    /// Follows the Raft members of the map.
+    pub(super) fn track(&mut self, view: &ClusterView, now: Awake) {
+        let last = self.tracked.replace((view.smap.clone(), view.is_finalized()));
+        if last.is_some_and(|(smap, was_finalized)| {
+            Arc::ptr_eq(&smap, &view.smap) && was_finalized == view.is_finalized()
+        }) {
             return;
         }
         let mut before = std::mem::take(&mut self.all);
-        for process in processes(smap) {
+        for process in members(view) {
             let id = process.raft_id();
             let watched = match before.remove(&id) {
                 Some(watched) => Watched { process, ..watched },

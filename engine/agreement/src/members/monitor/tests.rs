@@ -84,7 +84,7 @@ impl World {
         for _ in 0..2 * seconds {
             self.now.0 += STEP;
             let view = self.state.view().unwrap();
-            self.monitor.track(&view.smap, self.now);
+            self.monitor.track(view, self.now);
             for (at, host) in self.hosts.iter().enumerate() {
                 if host.answers {
                     self.monitor.note_answer(number(at), self.now);
