@@ -123,10 +123,11 @@ stream.write(b'half')
 
 
 POOLS = """
-import fsspec, sys
+import atexit, fsspec, glob, os, sys
 def keep(_): sys.kept = fsspec.filesystem('weir').open(sys.argv[1], 'w')
 def close(_): keep(_); sys.kept.close()
 if __name__ == '__main__':
+    atexit.register(lambda: [os.unlink(note) for note in glob.glob(f'/dev/shm/weir-unclosed-{os.getpid()}-*')])
     for work in close, keep:
         print(work.__name__, flush=True)
         """
