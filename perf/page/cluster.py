@@ -13,8 +13,9 @@ ROUTED_GB_MIN = 30
 BUSY_TO_QUIET_MAX = 3
 RELAXED_TO_AIS_MIN = 1.3
 
-AIS = "--peer AIStore={0}://127.0.0.1:51081,admin={0}://127.0.0.1:51080,direct=perfgateway,start=perf/peers/ais.sh"
-MINIO = "--peer MinIO=https://127.0.0.1:51090,api=s3,key=perfuser:perfsecret,start=perf/peers/minio.sh"
+# These ports are below the ephemeral range, in which any outgoing connection could occupy them.
+AIS = "--peer AIStore={0}://127.0.0.1:11081,admin={0}://127.0.0.1:11080,direct=perfgateway,start=perf/peers/ais.sh"
+MINIO = "--peer MinIO=https://127.0.0.1:11090,api=s3,key=perfuser:perfsecret,start=perf/peers/minio.sh"
 # More memory than any machine has, so that a trial occupies none.
 ONE_TRIAL = "--runs 1 --leave-gib 1000000"
 SERVERS = {"weir routed": "Weir, routed", "weir": "Weir, relayed", "nginx sendfile": "nginx", "AIStore": "AIStore", "MinIO": "MinIO"}
@@ -67,7 +68,8 @@ def https(rows: Rows) -> Figure:
     sentence = f"A routed GET over HTTPS takes {number(median(to_nginx))} times the CPU time of nginx"
     text = table(["server", "GET, CPU s/GiB", "result", "PUT, CPU s/GiB", "result"], zip(SERVERS.values(), *columns, strict=True))
     aim = at_most(ROUTED_TO_NGINX_MAX, median(to_nginx))
-    return Figure(f"{text}\n\n{sentence} (aim {aim}).", "MiB per CPU second of the servers, over HTTPS", bars, f"{sentence}.")
+    text += f"\n\n{sentence} (aim {aim})."
+    return Figure(text, "MiB per CPU second of the servers, over HTTPS (more is better)", bars, f"{sentence}.")
 
 
 def prediction(rows: Rows) -> Figure:

@@ -1,9 +1,11 @@
 #!/bin/bash
-# One AIS gateway (51080) and one target (51081) in the foreground, for `weir-perf peers --peer`: on the measured disk, one mountpath.
+# One AIS gateway and one target in the foreground, for `weir-perf peers --peer`: on the measured disk, one mountpath.
 # AIS_NODE is the aisnode binary, AIS_SOURCE the tree that it was built from (its script for local configurations is used).
 set -eu
 : "${RIG_DISK:?}" "${RIG_RUN:?}" "${AIS_NODE:?the aisnode binary}" "${AIS_SOURCE:?the tree of AIStore}"
-gateway=${RIG_URL%:*}:51080
+# The target has the port of the peer's URL, and the gateway the one before it.
+port=${RIG_URL##*:}
+gateway=${RIG_URL%:*}:$((port - 1))
 trust=()
 if [[ $RIG_URL = https:* ]]; then
   export AIS_USE_HTTPS=true AIS_SERVER_KEY=${RIG_TLS_KEY:?the flag --https} AIS_SKIP_VERIFY_CRT=true
@@ -25,8 +27,8 @@ configure() { # role, port
   # The gateway waits a fifth of this time for further targets. AIS accepts no less.
   sed -i -E 's/("startup_time": *)"[^"]*"/\1"30s"/' "$AIS_CONF_FILE"
 }
-configure proxy 51080
-configure target 51081
+configure proxy $((port - 1))
+configure target "$port"
 export AIS_PRIMARY_EP=$gateway
 node() { # role, ID, further arguments
   local role=$1 d=$RIG_DISK/$1; shift
