@@ -317,7 +317,7 @@ fn marks(space: &weir_cluster::Space, total: u64) -> Marks {
 
 /// The start of the oldest running job that downloads copies, in milliseconds since 1970.
 fn fetching_since_ms(view: &ClusterView) -> Option<u64> {
-    let running = view.jobs.iter().filter(|job| job.runs());
+    let running = view.jobs.iter().filter(|job| job.is_active());
     let fetching = running.filter(|job| matches!(job.order, JobOrder::Prefetch(_) | JobOrder::Download(_)));
     fetching.map(|job| job.started_ns / 1_000_000).min()
 }
