@@ -92,8 +92,8 @@ impl Clients {
         for _ in 0..3 {
             self.expect("write-back PUT", 3, 0, self.put()).await;
         }
-        // The bodies end at different times, so these take several rounds, each with all owners that are busy by then.
-        let most = 20 * CLIENTS.min(self.targets + 1);
+        // Rounds follow each other until the origin has all changes. Each takes up to two calls for a busy owner.
+        let most = 50 * CLIENTS.min(self.targets);
         self.expect("write-back PUTs", most, 0, join_all((0..CLIENTS).map(|_| self.put()))).await;
     }
 
