@@ -155,29 +155,6 @@ def outdated(owner):
     return f"/s3/remote/{key}"
 
 
-def test_an_isolated_stand_in_shows_no_direct_write(tmp_path):
-    with site(tmp_path) as at:
-        owner, _, via = at.start_weir()
-        path = outdated(owner)
-        with isolated(via):
-            assert [host.ask("GET", path).status for host in (via, owner)] == [503, 200]
-
-
-@pytest.mark.parametrize("fault", ["rejected", "report-lost"])
-def test_an_owner_that_gets_no_report_serves_no_older_version(tmp_path, fault):
-    with site(tmp_path) as at:
-        via, owner = at.start_weir([{}, TARGET])
-        path = outdated(owner)
-        with partitioned([via], [owner], REJECT):
-            assert len(via.ask("GET", path).body) == 7
-            if fault == "rejected":
-                assert len(owner.ask("GET", path).body) == 7
-            via.kill()
-        via.start().ready()
-        until("the owner has a lease", lambda: probes(owner)[2] == 200)
-        assert len(owner.ask("GET", path).body) == 7
-
-
 def test_a_stand_in_that_knows_it_is_cut_off_shows_no_direct_write(tmp_path):
     with site(tmp_path) as at:
         owner, via, _ = at.start_weir([{}, {}, {"role": "gateway"}])

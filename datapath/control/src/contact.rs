@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use futures_util::future::{join_all, join3};
+use futures_util::future::{join, join_all};
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 use weir_agreement::runtime;
@@ -25,8 +25,6 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 const PROMISE_WAIT_MAX: Duration = Duration::from_millis(1400);
 /// The gateways that a round asks, and as many targets.
 const ASKED_MAX: usize = 2;
-/// The voters whose hosts a stand-in probes: all, except during a change of the voters.
-const PROBED_VOTERS_MAX: usize = 5;
 /// Rounds that must find this process cut off. One may be a race with the election of a leader.
 const ROUNDS_TO_LEAVE: u32 = 2;
 /// Rounds in a row that must find no lease, to undo that. One may have asked only nodes that are cut off too.
@@ -150,25 +148,13 @@ async fn ask_for_promise(core: &ControlCore, view: &ClusterView, node: &Node, re
     }
 }
 
-/// Waits for this time, and returns whether this process then has no lease while others have, or may have out of its sight.
+/// Waits for this time, and returns whether another node then has a lease while this process has none.
 pub(crate) async fn is_cut_off_after(core: &ControlCore, view: &ClusterView, time: Duration) -> bool {
     runtime::sleep(time.saturating_sub(ANSWER_MAX)).await;
     let answers = join_all(some_others(view).into_iter().map(|node| status(core, node)));
-    let (answers, is_hidden, ()) =
-        join3(answers, is_quorum_hidden(core, view), runtime::sleep(ANSWER_MAX)).await;
+    let (answers, ()) = join(answers, runtime::sleep(ANSWER_MAX)).await;
     !core.raft.lease().holds(Instant::now())
-        && (is_hidden || answers.iter().flatten().any(|status| has_lease(status) == Some(true)))
-}
-
-/// Whether the network does not lead to the hosts of most voters. One silent host does not count, because reads must survive
-/// its power loss.
-async fn is_quorum_hidden(core: &ControlCore, view: &ClusterView) -> bool {
-    let ids = core.raft.voter_ids();
-    // A cache node is no Raft member, so some gateways stand for the voters.
-    let is_voter = |node: &&Node| !node.is_cache() && (ids.is_empty() || ids.contains(&node.id.digest()));
-    let voters = Vec::from_iter(view.smap.gateways.values().filter(is_voter).take(PROBED_VOTERS_MAX));
-    let reached = join_all(voters.iter().map(|node| reaches_host(node))).await;
-    reached.iter().filter(|is_reached| !**is_reached).count() > (voters.len() / 2).max(1)
+        && answers.iter().flatten().any(|status| has_lease(status) == Some(true))
 }
 
 fn some_others(view: &ClusterView) -> Vec<&Node> {

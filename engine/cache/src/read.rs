@@ -28,7 +28,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use weir_store::{FlightError, Record};
-use weir_types::limits::{CHECK_PATIENCE_SECONDS, RECORDED_AGE_SECONDS_MIN};
+use weir_types::limits::{CHECK_PATIENCE_SECONDS, PROBE_INTERVAL_MILLIS, RECORDED_AGE_SECONDS_MIN};
 use weir_types::{Absent, CacheCounts, Class, Classified, WriteOutcome};
 
 use crate::answers::Subject;
@@ -39,6 +39,9 @@ use crate::injected::{Bug, injected};
 use crate::rule::{Age, Demand, Need, Rule, Want};
 use crate::version::{self, is_same};
 use crate::{migrate, spans};
+
+/// The reports of stand-ins reach a returning owner within this many nanoseconds: three intervals of their probes.
+const REPORTS_WITHIN: u64 = 3 * PROBE_INTERVAL_MILLIS * (SECOND / 1000);
 
 /// An object's metadata, or why the origin gave none.
 pub type Said = Result<Arc<Record>, FlightError>;
@@ -106,6 +109,8 @@ pub struct Due {
     known: Moment,
     /// Whether a page of a listing could have spared the check.
     is_listable: bool,
+    /// If the copy only has to wait for the reports of stand-ins: until when.
+    held_until: Option<Moment>,
 }
 
 /// Steps 2 and 3.
@@ -142,14 +147,18 @@ pub fn judge(cache: &Cache, name: Name<'_>, demand: Demand, copy: &Record) -> Re
         known = known.max(listed);
     }
     let sign = signs.after(name.digest, known).filter(|_| may_change(cache, name, rule));
-    need.unasked =
-        need.unasked.max(term).max(sign.unwrap_or(0).max(reported_since(cache, name, rule, copy)).min(came));
+    need.unasked = need.unasked.max(term).max(sign.unwrap_or(0).min(came));
     if known < need.unasked {
         known = known.max(cache.answers.confirmed(name.digest, version::id(Some(copy))));
     }
     assert!(need.in_outage <= need.unasked && need.unasked <= came, "a check that begins now must be enough");
     if known < need.unasked || rule.no_cache {
-        return Err(Due { rule, need, known, is_listable });
+        return Err(Due { rule, need, known, is_listable, held_until: None });
+    }
+    // A copy without a TTL outlasts its term, so only a report shows that a stand-in has served a newer version.
+    let returned = if rule.age == Age::Unlimited { cache.lease_began(name) } else { 0 };
+    if known < returned && cache.now() < returned + REPORTS_WITHIN {
+        return Err(Due { rule, need, known, is_listable, held_until: Some(returned + REPORTS_WITHIN) });
     }
     let ends = age.map_or(Moment::MAX, |age| known.saturating_add(age));
     let until = watch.map_or(ends, |wish| wish.next_look(known).min(ends));
@@ -159,15 +168,6 @@ pub fn judge(cache: &Cache, name: Name<'_>, demand: Demand, copy: &Record) -> Re
         ends,
         ..proof
     })
-}
-
-/// For a key without a TTL, whose copy outlasts its term: since when this process has had all reports of stand-ins. Earlier
-/// ones may have ended with their stand-in, or with this target's previous process.
-///
-/// A copy without a stamp is from a release before 0.4.0, whose users may rely on it to outlive the origin's object.
-fn reported_since(cache: &Cache, name: Name<'_>, rule: Rule, copy: &Record) -> Moment {
-    let applies = rule.age == Age::Unlimited && name.view.is_finalized() && version::stamp_of(copy) > 0;
-    if applies { cache.lease_began(name) } else { 0 }
 }
 
 /// Whether this target is marked offline. Stand-ins then answer for it without waiting for their reports.
@@ -193,9 +193,15 @@ pub enum Checked {
 }
 
 /// Steps 4 and 5. Fails if the origin lacks the object.
-pub async fn check<O: Owner>(owner: &O, copy: &Record, due: Due) -> Result<Checked, O::Error> {
-    let (cache, name, _) = owner.place();
-    let Due { rule, need, known, is_listable } = due;
+pub async fn check<O: Owner>(owner: &O, copy: &Record, mut due: Due) -> Result<Checked, O::Error> {
+    let (cache, name, demand) = owner.place();
+    while let Some(until) = due.held_until {
+        let left = Duration::from_nanos(until.saturating_sub(cache.now()));
+        owner.within(left, std::future::pending::<()>()).await;
+        let Err(next) = judge(cache, name, demand, copy) else { return Ok(Checked::Current) };
+        due = next;
+    }
+    let Due { rule, need, known, is_listable, .. } = due;
     if rule.no_cache {
         return owner.remove(copy).await.map(|()| Checked::Outdated(None));
     }
@@ -482,9 +488,7 @@ impl Question {
             let is_long = matches!(rule.age, Age::Max(age) if age >= RECORDED_AGE_SECONDS_MIN * SECOND);
             let is_recent =
                 self.asked() < version::stamp_of(&copy).saturating_add(RECORDED_AGE_SECONDS_MIN * SECOND / 2);
-            let is_due =
-                is_long && !is_recent || version::stamp_of(&copy) < reported_since(cache, name, rule, &copy);
-            return owner.amend(&copy, there, is_due.then_some(self.asked())).await;
+            return owner.amend(&copy, there, (is_long && !is_recent).then_some(self.asked())).await;
         }
         // As in AIS, such a request leaves a copy whose object is gone. With a greatest age, the next read removes it.
         let stays =

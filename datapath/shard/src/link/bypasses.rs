@@ -69,13 +69,6 @@ impl Bypasses {
         }
     }
 
-    /// Lets reads wait for their reports again, because no report has renewed the finding of silence.
-    pub(crate) fn forget_silence(&self, owner: &NodeId) {
-        if let Some(reads) = self.owners.lock().get_mut(owner) {
-            reads.is_silent = false;
-        }
-    }
-
     /// The owners that need a report. Forgets those that have left the cluster.
     pub(crate) fn due(&self, is_member: impl Fn(&NodeId) -> bool) -> Vec<NodeId> {
         let mut owners = self.owners.lock();
@@ -128,9 +121,6 @@ mod tests {
         assert!(all.is_pending(owner, 2));
         all.note_silence(owner, 1);
         assert!(all.is_pending(owner, 2), "the silence is older than the answer");
-        all.note_silence(owner, 2);
-        all.forget_silence(owner);
-        assert!(all.is_pending(owner, 2));
     }
 
     #[test]

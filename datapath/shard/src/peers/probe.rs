@@ -67,10 +67,8 @@ impl Prober {
         let mut due = self.detector.borrow_mut().step(&view, now);
         for owner in self.shard.shared.reports.bypasses.due(|id| view.smap.targets.contains_key(id)) {
             self.note(&owner, Evidence::Suspected);
-            if view.is_finalized() && stand_in::needs_reports(&self.shard, &view.smap.targets[&owner]) {
+            if view.is_finalized() && stand_in::needs_reports(&view.smap.targets[&owner]) {
                 self.report_by_control(&owner);
-            } else {
-                self.shard.shared.reports.bypasses.forget_silence(&owner);
             }
             // Reads wait for this report.
             if !due.contains(&owner)
@@ -94,10 +92,7 @@ impl Prober {
                     bypasses.note_silence(&id, last);
                     own.shard.handle.sleep(Duration::from_millis(limits::PROBE_INTERVAL_MILLIS)).await;
                 }
-                Err(error) => {
-                    bypasses.forget_silence(&id);
-                    tracing::debug!("cannot report failed-over reads to {id}: {error}");
-                }
+                Err(error) => tracing::debug!("cannot report failed-over reads to {id}: {error}"),
             }
             own.reporting.borrow_mut().remove(&id);
         };

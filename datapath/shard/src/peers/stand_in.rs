@@ -64,9 +64,8 @@ pub fn report(shard: &Shard, bucket: &Bucket, name: &ObjectName) {
 }
 
 /// Whether an owner may still trust its cache. One that is marked for a fault may hold a lease, and not know of the mark.
-/// And without a lease, this node may have missed the owner's return.
-pub(super) fn needs_reports(shard: &Shard, owner: &Node) -> bool {
-    owner.is_here() || owner.fault().is_some() || !shard.shared.lease.holds(shard.handle.now())
+pub(super) fn needs_reports(owner: &Node) -> bool {
+    owner.is_here() || owner.fault().is_some()
 }
 
 /// Waits a moment until the owner has this node's [`report`] of a key, unless it is down.
@@ -80,7 +79,7 @@ pub(crate) async fn fence_owner(shard: &Shard, bucket: &Bucket, name: &ObjectNam
     report(shard, bucket, name);
     if !shard.view().is_finalized() {
         wait_for_report(shard, bucket, name).await;
-    } else if !wait(shard, (bucket, name), REPORT_WAIT_MAX, |_, owner| !needs_reports(shard, owner)).await {
+    } else if !wait(shard, (bucket, name), REPORT_WAIT_MAX, |_, owner| !needs_reports(owner)).await {
         return Err(Error::unavailable("cannot report a failed-over read to the key's owner").into());
     }
     Ok(())
@@ -91,7 +90,7 @@ async fn wait(
     shard: &Shard,
     (bucket, name): (&Bucket, &ObjectName),
     most: Duration,
-    is_exempt: impl Fn(&ClusterView, &Node) -> bool,
+    is_exempt: fn(&ClusterView, &Node) -> bool,
 ) -> bool {
     let (bypasses, digest) = (&shard.shared.reports.bypasses, hrw::object_digest(bucket, name.as_str()));
     let view = shard.view();
