@@ -5,7 +5,7 @@ use std::io;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use weir_ring::{Fd, OpenHow, sys};
+use weir_ring::{DiskRing, Fd, OpenHow, sys};
 use weir_store::{DiskError, DiskErrorKind, DiskPath};
 use weir_types::limits;
 
@@ -48,7 +48,29 @@ impl RingDisk {
                 known => return Ok((known?, false)),
             }
         }
+        if flags & libc::O_EXCL != 0 {
+            return Ok((self.create_through_ring(path, name, how).await?, true));
+        }
         Ok((self.call(wait, |ring| ring.open(&self.0.root, name, how)).await?, true))
+    }
+
+    /// A stalled disk may create the file after the caller has failed. Nobody owns that file, so this removes it.
+    async fn create_through_ring(&self, path: &DiskPath, name: CString, how: OpenHow) -> io::Result<Fd> {
+        let caller = Rc::new(());
+        let (waiting, root, path) = (Rc::downgrade(&caller), self.0.root.clone(), path.clone());
+        let create = |ring: DiskRing| async move {
+            let file = ring.open(&root, name, how).await?;
+            if waiting.strong_count() > 0 {
+                return Ok(file);
+            }
+            // The last close of a removed file can block, so the close comes first.
+            drop(file);
+            let parent = c_path(&path.parent().unwrap_or_default())?;
+            let dir = ring.open(&root, parent, OpenHow::beneath(libc::O_RDONLY | libc::O_DIRECTORY)).await?;
+            ring.unlink(&dir, CString::new(path.file_name())?).await?;
+            Err(io::Error::from_raw_os_error(libc::ECANCELED))
+        };
+        self.call(Wait::Write, |ring| Box::pin(create(ring.clone()))).await
     }
 
     /// Lets the other tasks of a background thread run after some opens. Each open may wait for the disk, and
