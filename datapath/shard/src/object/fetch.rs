@@ -90,6 +90,9 @@ async fn fetch(
         Resolved::Deleted => return Ok(Fetched::Missing),
         Resolved::Partial(_) | Resolved::Arriving(..) | Resolved::Unknown(_) => {}
     }
+    if place.disk().watch.is_stalled() {
+        return Err(Failure::Overloaded("the object's disk has stalled"));
+    }
     if !place.keeps_copies() {
         return Err(Failure::Unsupported("a cache rule says not to cache this object: see weir cache"));
     }
