@@ -198,11 +198,6 @@ impl RaftNode {
         self.raft().metrics().borrow().membership_config.membership().get_joint_config().len() > 1
     }
 
-    /// The digests of the IDs of the voting gateways.
-    pub fn voter_ids(&self) -> BTreeSet<u64> {
-        self.raft().metrics().borrow().membership_config.membership().voter_ids().collect()
-    }
-
     /// The voters, and all members.
     pub(super) fn membership(&self) -> (BTreeSet<RaftId>, BTreeMap<RaftId, crate::raft::types::Peer>) {
         let metrics = self.raft().metrics();
