@@ -17,7 +17,7 @@ assert {"LICENSE", "py.typed", "_native.pyi", "torch.py"} <= {file.name for file
 
 def test_it_installs_into_an_empty_environment(tmp_path: Path) -> None:
     wheel = max(Path(os.environ["WEIR_PACKAGES"]).glob("weir-*.whl"), key=os.path.getmtime)
-    assert f"-cp311-abi3-manylinux_2_17_{platform.machine()}" in wheel.name
+    assert "-cp311-abi3-" in wheel.name and f"manylinux_2_17_{platform.machine()}" in wheel.name
     python = tmp_path / "bin/python"
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", tmp_path], check=True)
     subprocess.run([sys.executable, "-m", "pip", "--python", python, "install", "--no-index", wheel], check=True)

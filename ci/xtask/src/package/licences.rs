@@ -16,11 +16,7 @@ pub(super) fn add(files: &mut Files, copied: impl Iterator<Item = PathBuf>) -> R
         say("this host has no dpkg, so the image lacks the licences of its tools: do not distribute it");
         return Ok(());
     }
-    // dpkg knows a file below either /lib or /usr/lib, which are one directory.
-    let patterns = copied.map(|path| {
-        format!("*{}", path.canonicalize().unwrap_or(path).to_string_lossy().trim_start_matches("/usr"))
-    });
-    let owners = query(&["--search"], patterns)?;
+    let owners = owners(copied)?;
     let owners = owners.lines().filter_map(|line| line.split([':', ',']).next());
     // A line about a diversion begins with several words.
     let packages: BTreeSet<_> =
@@ -33,10 +29,24 @@ pub(super) fn add(files: &mut Files, copied: impl Iterator<Item = PathBuf>) -> R
     files.file("usr/share/doc/sources", 0o644, query(&["--show", format], packages)?.as_bytes())
 }
 
+/// Lines of the form `PACKAGE: PATH`, at least one for each file.
+fn owners(copied: impl Iterator<Item = PathBuf>) -> Result<String, String> {
+    let real = copied.map(|path| path.canonicalize().unwrap_or(path));
+    let paths: Vec<_> =
+        real.map(|path| path.to_string_lossy().trim_start_matches("/usr").to_owned()).collect();
+    // dpkg knows a file below either /lib or /usr/lib, which are one directory. A search by patterns takes seconds.
+    let owners = query(&["--search"], paths.iter().flat_map(|path| [path.clone(), format!("/usr{path}")]))?;
+    match paths.iter().find(|path| !owners.contains(&format!("{path}\n"))) {
+        Some(path) => Err(format!("{path}: the image needs its licence, but no package owns the file")),
+        None => Ok(owners),
+    }
+}
+
 fn query(options: &[&str], names: impl IntoIterator<Item: AsRef<std::ffi::OsStr>>) -> Result<String, String> {
     let output =
         program("dpkg-query", options).args(names).output().map_err(|e| format!("dpkg-query: {e}"))?;
-    if !output.status.success() {
+    // Status 1 means that some name was not found.
+    if !matches!(output.status.code(), Some(0 | 1)) {
         return Err(format!(
             "cannot find a licence for the image: {}",
             String::from_utf8_lossy(&output.stderr)
