@@ -386,6 +386,13 @@ impl Cluster {
         self.watch(LATE)?;
         let (former, next) =
             self.target(1).cloned().zip(self.target(2).cloned()).ok_or("they are no targets")?;
+        // Rounds are short, so the next owner runs one after the other. One of them may then span the change of the plan.
+        let (place, shard) = self.shards().swap_remove(2);
+        self.world.spawn_at(place, async move {
+            let (began, view) = (runtime::now(), shard.raft.view().unwrap());
+            let queue = shard.cache.pending().queue(&bucket(), &view.write_back.rules(&bucket())[0]);
+            while runtime::since(began) < LATE && queue.round().await.is_ok() {}
+        });
         self.order(NodeActionKind::StartMaintenance, &former);
         let has_done_its_part = |cluster: &Self| {
             let mut syncs = cluster.seen.newest().into_iter().flat_map(|view| view.jobs.iter());
