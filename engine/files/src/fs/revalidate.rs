@@ -125,7 +125,7 @@ impl FileSystem {
         // The GETATTR of an open file may be an `fstat`, which must not fail.
         let is_open = has_tokens && self.with_inode(named.node, |inode| inode.using.handles > 0)?;
         let asks = !is_current && (is_replaced || is_full || is_open);
-        match asks.then(|| self.revalidate_file(named.node, path, is_open.then_some(thread), is_full)) {
+        match asks.then(|| self.revalidate_file(named.node, path, has_tokens.then_some(thread), is_full)) {
             Some(Ok((mut tree, meaning))) => {
                 let cached = std::mem::replace(&mut named, self.enter(&mut tree, path, &meaning));
                 tree.forget(cached.node, 1);

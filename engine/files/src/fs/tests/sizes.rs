@@ -81,5 +81,6 @@ fn a_scan_sees_all_earlier_changes_for_few_requests_and_records() {
         assert_eq!(host.size(&name.to_string()).unwrap(), 5 + name / 40);
         assert!(host.files.tree().shown.len() <= 12);
     }
-    assert!(bucket.lock().requests <= 32 + 300 / 12);
+    let requests = bucket.lock().requests;
+    assert!(requests <= 32 + 300 / 12, "{requests}");
 }
