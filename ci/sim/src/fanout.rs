@@ -111,10 +111,11 @@ impl Clients {
     #[expect(clippy::print_stdout, reason = "the counts are for the sizing page")]
     async fn expect(&self, what: &str, calls_max: u64, entries_max: u64, requests: impl Future) {
         let index = self.view().index;
-        self.world.net.calls_by_name.take();
+        self.world.net.take_requests(0);
         Caller::named("user").scope(requests).await;
         runtime::sleep(Duration::from_millis(300)).await;
-        let mut by_name = self.world.net.calls_by_name.take();
+        let counts = self.world.net.take_requests(0).into_iter();
+        let mut by_name = std::collections::BTreeMap::from_iter(counts.map(|(name, [all, _])| (name, all)));
         by_name.retain(|name, _| !BACKGROUND.contains(name));
         let (calls, entries) = (by_name.values().sum::<u64>(), self.view().index - index);
         println!("{} targets, {what}: {calls} calls, {entries} log entries", self.targets);

@@ -32,8 +32,6 @@ pub(super) struct Net {
     slow: RefCell<Duration>,
     /// A process whose messages to others have a further delay.
     lagging: RefCell<Option<(Place, Duration)>>,
-    /// Number of control requests so far, by [`PeerCall::name`].
-    pub(super) calls_by_name: RefCell<BTreeMap<&'static str, u64>>,
     /// Number of messages sent so far.
     sent: RefCell<u64>,
     /// Number of control requests by their name, sender and receiver.
@@ -213,8 +211,6 @@ impl Transport for Link {
     ) -> BoxFuture<'a, Result<PeerAnswer, PeerError>> {
         Box::pin(async move {
             let (name, to) = (call.name(), to.to_owned());
-            World::here()
-                .inspect(|world| *world.net.calls_by_name.borrow_mut().entry(name).or_default() += 1);
             if let Some(world) = World::here() {
                 let receiver = world.net.listening.borrow().get(at).map_or(NOBODY, |there| there.place);
                 *world.net.requests.borrow_mut().entry((name, world.place(), receiver)).or_default() += 1;

@@ -378,33 +378,30 @@ impl Cluster {
 
     fn unheard_hand_over(&mut self) -> Result<(), Wrong> {
         self.begin_write_back(2)?;
-        let (first, second) = (self.name_at(&[1, 2])?, self.name_at(&[2, 3])?);
+        // The next owner is the coordinator of rounds. Any other would wait for its view to catch up.
+        let mut places = [1, 2, 3];
+        let coordinator =
+            weir_cluster::hrw::pick_node(places.iter().filter_map(|place| self.target(*place)), 0);
+        places.sort_by_key(|place| self.target(*place) != coordinator);
+        let [next, former, third] = places;
+        let (first, second) = (self.name_at(&[former, next])?, self.name_at(&[next, third])?);
         origin::with(|origin, _| origin.refused_name = Some(first.clone()));
         self.change_now(&first, true)?;
         self.change_now(&second, true)?;
         // A new owner sends nothing for this long, which would outlast the lease of the one that is cut off.
         self.watch(LATE)?;
-        let (former, next) =
-            self.target(1).cloned().zip(self.target(2).cloned()).ok_or("they are no targets")?;
-        // Rounds are short, so the next owner runs one after the other. One of them may then span the change of the plan.
-        let (place, shard) = self.shards().swap_remove(2);
-        self.world.spawn_at(place, async move {
-            let (began, view) = (runtime::now(), shard.raft.view().unwrap());
-            let queue = shard.cache.pending().queue(&bucket(), &view.write_back.rules(&bucket())[0]);
-            while runtime::since(began) < LATE && queue.round().await.is_ok() {}
-        });
+        let former = self.target(former).cloned().ok_or("it is no target")?;
         self.order(NodeActionKind::StartMaintenance, &former);
+        // One log entry can end all parts of the sync, so the next owner is cut off as soon as it reports its own.
         let has_done_its_part = |cluster: &Self| {
-            let mut syncs = cluster.seen.newest().into_iter().flat_map(|view| view.jobs.iter());
-            syncs.any(|job| {
-                job.order.syncs().is_some()
-                    && job.parts.get(&next).is_some_and(|part| part.ended_ns.is_some())
-            })
+            let mut jobs = cluster.seen.newest().into_iter().flat_map(|view| view.jobs.iter());
+            cluster.world.net.take_requests(next).get("propose").is_some_and(|[_, own]| *own > 0)
+                && jobs.any(|job| job.order.syncs().is_some() && job.is_active())
         };
         while !has_done_its_part(self) {
             self.step()?;
         }
-        self.world.net.cut(0, 2);
+        self.world.net.cut(0, next);
         self.watch(Duration::from_secs(3))?;
         self.drain()
     }
