@@ -16,6 +16,7 @@ mod flags;
 mod fuzz;
 mod links;
 mod linters;
+mod load;
 mod machine;
 mod models;
 mod night;

@@ -3,13 +3,16 @@
 //! A test that starts nodes has timeouts, so it must get the processor time that it needs. Each such test has a weight,
 //! and the weights of the running tests fit the processors. A test that only computes cannot time out. It runs at the
 //! lowest priority, and fills the time in which the others wait for disks and leases.
+//!
+//! On slower processors the weights are too small, so the measured load counts if it is higher.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::process::Command;
 use std::sync::mpsc;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use crate::load::Load;
 use crate::steps::{Outcome, Steps, root, say};
 use crate::tiers::Tier;
 use crate::weights::{Cost, Weights};
@@ -28,6 +31,12 @@ const ALONE: [&str; 5] = [
 /// The percent of each processor that the weights may fill. The rest is for the kernel and for bursts. It also keeps the
 /// weights true: on busy processors `--weigh` would measure what a test gets, and not what it needs.
 const PERCENT_USABLE: u64 = 75;
+/// The measured load counts up to this multiple of the running weights. Any more is taken for other programs' load.
+const SLOWDOWN_MAX: u64 = 3;
+/// After the start of a test, the next one waits for its time divided by this, so that the load shows it.
+const RAMP_UP_DIVISOR: u32 = 25;
+/// Time between two measurements of the load.
+const MEASURE_EVERY: Duration = Duration::from_millis(250);
 /// The number of tests whose times are printed at the end.
 const TIMES_SHOWN: usize = 15;
 
@@ -78,8 +87,15 @@ impl Steps {
         let mut passed = BTreeMap::<Tier, u64>::new();
         thread::scope(|scope| {
             let (ended, outcomes) = mpsc::channel();
+            let (mut load, mut ramps_up_until) = (Load::default(), Instant::now());
             loop {
+                queue.percent_busy = load.percent() * queue.processors as u64;
+                queue.is_ramping_up = Instant::now() < ramps_up_until;
                 while let Some((test, place)) = queue.start(&known) {
+                    let ramp_up = known.of(&test.name).wall / RAMP_UP_DIVISOR;
+                    if place != Place::Low && ramp_up > MEASURE_EVERY {
+                        (queue.is_ramping_up, ramps_up_until) = (true, Instant::now() + ramp_up);
+                    }
                     let ended = ended.clone();
                     scope.spawn(move || {
                         drop(ended.send((place, test.tier, execute(test, run.test_time_max))))
@@ -88,8 +104,10 @@ impl Steps {
                 if queue.is_idle() {
                     break;
                 }
-                let (place, tier, (name, kind, lines, outcome)) =
-                    outcomes.recv().expect("this thread has a sender");
+                let Ok((place, tier, (name, kind, lines, outcome))) = outcomes.recv_timeout(MEASURE_EVERY)
+                else {
+                    continue;
+                };
                 queue.end(place);
                 lines.iter().for_each(|line| say(line));
                 // The time of a test at the lowest priority tells only how busy the others were.
@@ -170,6 +188,10 @@ struct Queue {
     alone: VecDeque<Test>,
     processors: usize,
     percent_taken: u64,
+    /// The measured load, in percent of one processor.
+    percent_busy: u64,
+    /// Whether that load may lack the latest test.
+    is_ramping_up: bool,
     low_running: usize,
 }
 
@@ -178,15 +200,26 @@ impl Queue {
         let is_alone = |test: &Test| ALONE.iter().any(|part| test.name.contains(part));
         let (alone, tests): (VecDeque<_>, VecDeque<_>) = tests.into_iter().partition(is_alone);
         let (weighed, low) = tests.into_iter().partition(|test| test.kind == Kind::Waits);
-        Self { weighed, low, alone, processors, percent_taken: 0, low_running: 0 }
+        Self {
+            weighed,
+            low,
+            alone,
+            processors,
+            percent_taken: 0,
+            percent_busy: 0,
+            is_ramping_up: false,
+            low_running: 0,
+        }
     }
 
     /// The next test for which there is room. No test passes a heavier one, which would then never get room.
     fn start(&mut self, weights: &Weights) -> Option<(Test, Place)> {
         let capacity = PERCENT_USABLE * self.processors as u64;
         let weight = self.weighed.front().map(|test| weights.of(&test.name).percent().min(capacity));
+        let taken = self.percent_busy.clamp(self.percent_taken, SLOWDOWN_MAX * self.percent_taken);
+        let weight = weight.filter(|_| !self.is_ramping_up || taken == 0);
         // A test starts if half of its weight fits. So the sum is as often a little above the capacity as below it.
-        let (test, place) = match weight.filter(|weight| self.percent_taken + weight / 2 <= capacity) {
+        let (test, place) = match weight.filter(|weight| taken + weight / 2 <= capacity) {
             Some(weight) => (self.weighed.pop_front()?, Place::Weighed(weight)),
             None if self.low_running < self.processors && !self.low.is_empty() => {
                 (self.low.pop_front()?, Place::Low)
@@ -247,6 +280,16 @@ mod tests {
             started(&mut queue, &weights),
             rest.map(|(name, weight)| (name.into(), Place::Weighed(weight)))
         );
+    }
+
+    #[test]
+    fn busy_processors_get_fewer_tests_but_never_none() {
+        let weights = Weights::parse("10 3 a\n");
+        for (percent_busy, is_ramping_up, count) in [(100, false, 5), (200, false, 2), (0, true, 1)] {
+            let tests = ["a"; 8].map(|name| test(name, Kind::Waits, ""));
+            let mut queue = Queue { percent_busy, is_ramping_up, ..Queue::new(tests.into(), 2) };
+            assert_eq!(started(&mut queue, &weights).len(), count);
+        }
     }
 
     #[test]
