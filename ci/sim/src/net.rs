@@ -106,6 +106,11 @@ impl Net {
         *self.lagging.borrow_mut() = Some((from, time));
     }
 
+    /// The number of control requests of one name that a process has sent to another.
+    pub(super) fn requests(&self, name: &'static str, from: Place, to: Place) -> u64 {
+        self.requests.borrow().get(&(name, from, to)).copied().unwrap_or(0)
+    }
+
     /// Loses all messages from one process to another.
     pub(super) fn cut(&self, from: Place, to: Place) {
         self.cut.borrow_mut().insert((from, to));

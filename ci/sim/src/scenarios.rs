@@ -157,8 +157,12 @@ impl Cluster {
         self.pass(Duration::from_secs(7))?;
         self.world.net.slow(Duration::from_millis(120));
         self.world.net.heal();
-        // The target's first message arrives after 120 ms at the earliest, and should meet the uncommitted removal.
-        self.pass(Duration::from_millis(self.world.below(300)))?;
+        // One of the target's first keepalives arrives after 120 ms, and should meet the uncommitted removal.
+        let awaited = self.world.net.requests("hello", target, place) + self.world.below(2);
+        while self.world.net.requests("hello", target, place) <= awaited {
+            self.step()?;
+        }
+        self.pass(Duration::from_millis(self.world.below(120)))?;
         let removal = Command::RemoveNode { node: node.clone() };
         self.world.spawn_at(place, async move { drop(leader.write(removal).await.expect("it leads")) });
         self.pass(Duration::from_secs(4))?;
@@ -275,10 +279,13 @@ impl Cluster {
         self.world.net.slow(Duration::from_millis(120));
         let agreed = leader.progress().last_log;
         (0..all).for_each(|other| self.world.net.cut(target, other));
+        // A paused target does not back off, so its next keepalive meets the uncommitted mark.
+        self.world.stand(target, true);
         while leader.progress().last_log == agreed {
             self.step()?;
         }
         self.world.net.heal();
+        self.world.stand(target, false);
         let (marked, until) = (leader.progress().last_log, self.world.elapsed() + Duration::from_secs(1));
         while !own.lease().holds(self.world.now()) && self.world.elapsed() < until {
             self.step()?;
