@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use weir_cluster::{ClusterView, Division, JobId, JobOrder, NodeId, Queued, hrw};
+use weir_cluster::{ClusterView, CopyOrder, Division, JobId, JobOrder, NodeId, Queued, hrw};
 use weir_types::limits::{JOBS_QUEUED_MAX, JOBS_RUNNING_MAX};
 
 use super::command::Refused;
@@ -13,11 +13,20 @@ use super::command::Refused;
 /// A new job's place in the queue. `None` if it starts at once.
 pub(super) fn place(view: &ClusterView, id: &JobId, order: &JobOrder) -> Result<Option<Queued>, Refused> {
     match view.is_finalized() {
-        true if view.jobs.accepts(id, order) => Ok(view.jobs.queue_place(id, order, view.index)),
+        true if view.jobs.accepts(id, order) => match view.jobs.queue_place(id, order, view.index) {
+            Some(_) if !can_wait(order) => Err(Refused::TooManyJobs(JOBS_RUNNING_MAX as u64)),
+            place => Ok(place),
+        },
         true => Err(Refused::TooManyJobs((JOBS_RUNNING_MAX + JOBS_QUEUED_MAX) as u64)),
         false if view.jobs.has_room() => Ok(None),
         false => Err(Refused::TooManyJobs(JOBS_RUNNING_MAX as u64)),
     }
+}
+
+/// A rename closes its source at once, so the running jobs could wait for it. A promotion needs the hosts that have its
+/// files, and its caller may delete a single file after the response.
+fn can_wait(order: &JobOrder) -> bool {
+    !matches!(order, JobOrder::Promote(_)) && !order.copies().is_some_and(CopyOrder::is_rename)
 }
 
 /// Starts the queued jobs whose turn has come, at the targets of the current map. Call this after each command.

@@ -148,3 +148,23 @@ fn the_queue_is_bounded_in_jobs_and_bytes_and_no_user_fills_it() {
     assert_eq!(world.flood("_user02", &large), 14 + 98 / 7);
     assert_eq!(world.flood("", &small), (JOBS_RUNNING_MAX - 28 - 14) + (JOBS_QUEUED_MAX - 196 - 98));
 }
+
+#[test]
+fn a_promotion_starts_at_once_or_is_refused() {
+    let mut world = World::new(Format::TAGGED);
+    let (source, object, recursive, overwrite, delete_source, target) = Default::default();
+    let order = weir_cluster::PromoteOrder {
+        bucket: bucket("plain"),
+        bid: 1,
+        source,
+        object,
+        recursive,
+        overwrite,
+        delete_source,
+        target,
+    };
+    for number in 0..=JOBS_RUNNING_MAX {
+        let started = world.start(&format!("job{number:06}"), JobOrder::Promote(Box::new(order.clone())));
+        assert_eq!(matches!(started, Err(Refused::TooManyJobs(_))), number == JOBS_RUNNING_MAX);
+    }
+}
