@@ -36,6 +36,15 @@ impl RaftNode {
         if is_new && let Err(why) = expect_room(&view, &hello.nodes) {
             return KeepaliveAnswer::Refused(why);
         }
+        // The monitor would never hear of a target whose gateway the map shows as a cache node.
+        if view.is_finalized()
+            && hello.nodes.len() > 1
+            && view.smap.node(main.id.as_str()).is_some_and(Node::is_cache)
+        {
+            return KeepaliveAnswer::Refused(
+                "this node has joined as a cache node: empty its state directory to give it a target".into(),
+            );
+        }
         // Once the map shows a target as ephemeral, its keepalives need not walk over all buckets again.
         if !view.smap.node(main.id.as_str()).is_some_and(Node::is_ephemeral)
             && let Err(why) = pure_cache::admit(&view, main)
