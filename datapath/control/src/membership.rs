@@ -23,8 +23,8 @@ const ROUND: Duration = Duration::from_secs(1);
 const LOOK: Duration = Duration::from_millis(250);
 /// How long a member may take to confirm that it knows of a removal.
 const CONFIRM_MAX: Duration = Duration::from_secs(5);
-/// Added to a removal's wait: 5 s of silence before the offline mark, the last lease, the last votes, and 1 s of clock drift.
-const MARGIN: Duration = Duration::from_secs(12);
+/// Added to a removal's wait: the last lease, the last votes, and 1 s of clock drift.
+const MARGIN: Duration = Duration::from_secs(7);
 
 /// The body of a status request that asks for a vote. The response is a boolean. A node of release 0.4.0 sends its status
 /// instead, and so gives no vote.
@@ -58,7 +58,8 @@ pub(crate) async fn confirm_forever(core: Arc<ControlCore>) {
             FuturesUnordered::from_iter(committee.others.iter().map(|id| gets_vote(&core, &view, id, &body)));
         let mut votes = 0;
         loop {
-            if stale < committee.allows(votes) {
+            // Only a finalized cluster remembers the committee that can grant more.
+            if stale < committee.allows(votes) && (view.is_finalized() || stale < WITH_MAJORITY) {
                 view.note_membership(asked);
             }
             let Some(is_vote) = answers.next().await else { break };
@@ -90,7 +91,7 @@ async fn fence(core: &Core, target: NodeId) -> Result<(), ControlError> {
     let left = match committees.iter().map(allowed).max() {
         None => return Ok(()),
         Some(Duration::ZERO) => Duration::ZERO,
-        Some(allowed) => (allowed + MARGIN).saturating_sub(silent_for(core, &target)),
+        Some(allowed) => (allowed + MARGIN).saturating_sub(offline_for(core, &target)),
     };
     if left > WITH_MAJORITY + MARGIN {
         return Err(Refused::Invalid(format!(
@@ -112,9 +113,8 @@ async fn has_applied<'m>(core: &Core, view: &ClusterView, member: &'m NodeId) ->
     (view.me.is(node) || Links::deliver(&core.raft, node, &call, CONFIRM_MAX).await).then_some(member)
 }
 
-/// For how long the target has been silent. Without a lease, this process may have missed its return.
-fn silent_for(core: &Core, target: &NodeId) -> Duration {
-    let since_ns = core.raft.published().absences().since_ns(target).unwrap_or(u64::MAX);
+/// For how long the target has been offline. Without a lease, this process may have missed its return.
+fn offline_for(core: &Core, target: &NodeId) -> Duration {
     let leased = core.raft.lease().resumed_at().map_or(Duration::MAX, runtime::since);
-    Duration::from_nanos(runtime::now_ns().saturating_sub(since_ns)).min(leased)
+    core.raft.published().absences().offline_for(target).min(leased)
 }
