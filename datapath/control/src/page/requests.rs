@@ -89,7 +89,7 @@ fn slow(kind: &str, waits: &[Wait], remedy: &str) -> Option<Problem> {
         format!(
             "Slow {kind} {name} on {host}: {requests} requests of the last minute waited {ms} ms on average{more}"
         ),
-        &format!("{remedy}. For all waits: weir top --by wait"),
+        format!("{remedy}. For all waits: weir top --by wait"),
     ))
 }
 
