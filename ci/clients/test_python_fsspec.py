@@ -1,5 +1,6 @@
 """The fsspec file system against three hosts with HTTPS and keys."""
 
+import asyncio
 import contextlib
 import functools
 import gc
@@ -11,6 +12,7 @@ import subprocess
 import sys
 import threading
 import uuid
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import fsspec
@@ -241,6 +243,7 @@ def test_only_a_file_that_is_closed_without_an_error_appears(fs, root, monkeypat
             raise cause
     reports = []
     monkeypatch.setattr("weir._losses._unclosed", set())
+    monkeypatch.setattr("weir._losses._raise_on_return", lambda *_: None)
     monkeypatch.setattr(sys, "unraisablehook", lambda report: reports.append(str(report.exc_value)))
     opened().__enter__().write(data)
     gc.collect()
@@ -260,6 +263,51 @@ def test_a_lost_file_fails_the_process(site, root, code):
     start = f"import fsspec, json; path = {root!r}; fs = fsspec.filesystem('weir', credentials='{site.credentials('root')}'); "
     done = subprocess.run([sys.executable, "-c", start + code], capture_output=True, text=True)
     assert done.returncode == 1 and "never closed" in done.stderr
+
+
+def test_a_dropped_file_fails_a_task_of_any_runner(fs, root, monkeypatch):
+    monkeypatch.setattr("weir._losses._unclosed", set())
+    monkeypatch.setattr(sys, "unraisablehook", id)
+    with ThreadPoolExecutor(1) as runner:
+        assert "never closed" in str(runner.submit(lambda: fs.open(root, "w").write("lost")).exception())
+        runner.submit(fs.touch, root).result()
+
+
+def test_a_dropped_file_ends_no_event_loop(fs, root, monkeypatch):
+    async def fail():
+        file = fs.open(root, "w")
+        file.write(1 / 0)
+
+    async def main():
+        asyncio.get_running_loop().set_exception_handler(lambda *_: None)
+        asyncio.ensure_future(fail())
+        await asyncio.sleep(0.01)
+        with pytest.raises(OSError, match="never closed"):
+            fs.touch(root)
+
+    monkeypatch.setattr("weir._losses._unclosed", set())
+    monkeypatch.setattr(sys, "unraisablehook", id)
+    asyncio.run(main())
+
+
+CONSUMER = """
+import asyncio, contextlib, fsspec, sys
+fs = fsspec.filesystem('weir', credentials=sys.argv[1])
+async def consume():
+    with fs.open(sys.argv[2], 'w'): await asyncio.Queue().get()
+async def main():
+    task = asyncio.create_task(consume())
+    await asyncio.sleep(0)
+    """
+
+
+@pytest.mark.parametrize("code, status", [("task.cancel(); await asyncio.gather(task, return_exceptions=True)", 1), ("pass", 1),
+                                          ("with contextlib.suppress(TimeoutError): await asyncio.wait_for(task, 0)", 1),
+                                          ("task.cancel(); await asyncio.wait([task]); fs.touch(sys.argv[2])", 0)])
+def test_the_file_of_a_cancelled_task_fails_the_process(site, root, code, status):
+    command = [sys.executable, "-c", f"{CONSUMER}{code}\nasyncio.run(main())", site.credentials("root"), root]
+    done = subprocess.run(command, capture_output=True, text=True)
+    assert done.returncode == status and "its task was cancelled" in done.stderr
 
 
 WORKERS = """

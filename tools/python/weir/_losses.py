@@ -2,7 +2,7 @@
 
 | the file is            | report                                                                    |
 |------------------------|---------------------------------------------------------------------------|
-| dropped                | the next `open` for writing raises, and in a worker also the running task |
+| dropped                | the call or task that dropped it raises, or else the next `open` to write |
 | dropped, or open       | its process exits with status 1                                           |
 | either in a worker     | a note outlives the worker, and the main process exits with status 1      |
 | open after a pool task | the task fails, unless the main process is known to read the notes        |
@@ -14,10 +14,10 @@ import ctypes
 import errno
 import functools
 import hashlib
+import logging
 import multiprocessing.util
 import os
 import sys
-import traceback
 from pathlib import Path
 from types import FrameType
 from typing import Any, NoReturn
@@ -32,6 +32,9 @@ _READER = "weir_note_reader"
 # The latest loss, until an `open` raises it.
 unraised: list[OSError] = []
 _unclosed: set["Watch"] = set()
+# The URIs of cancelled tasks' files, until a retry writes them.
+cancelled: set[str] = set()
+_CANCELLED_MAX = 10_000
 
 _libc = ctypes.CDLL(None)
 # Unlike `atexit`, this runs after Python has finalized everything else.
@@ -44,8 +47,10 @@ class Watch:
     def __init__(self, uri: str) -> None:
         self.uri, self._note, self._workers_note = uri, _tell_parent(uri), _note_path(os.getpid(), uri)
         self.must_end_with_task = not (self._note and _READER in _inherited())
-        is_guarded = _pools.guard(_task_error)
-        self._calls = {(frame.f_code, frame.f_lasti) for frame in _stack()} if self._note and not is_guarded else set()
+        is_in_pool = _pools.guard(_task_error)
+        self.dask_task = None if is_in_pool else _pools.guard_dask(_dask_error)
+        _pools.guard_ray(_take_unraised)
+        self._calls = set() if is_in_pool or self.dask_task else {(frame.f_code, frame.f_lasti) for frame in _pools.task_stack()}
         _unclosed.add(self)
         _guard_os_exit()
 
@@ -58,18 +63,30 @@ class Watch:
 
     def lose(self, error: OSError) -> NoReturn:
         """For the file's finalizer. Python prints the error, whatever the warning filters are."""
-        unraised[:], self.must_end_with_task = [error], False
+        if not self.dask_task:
+            unraised[:], self.must_end_with_task = [error], False
         if sys.is_finalizing():
             _fail_at_exit()
-        elif caller := next((frame for frame in _stack() if (frame.f_code, frame.f_lasti) in self._calls), None):
-            # In a pool without a guard, only this fails the task.
+        elif caller := next((frame for frame in _pools.task_stack() if (frame.f_code, frame.f_lasti) in self._calls), None):
+            # Nobody reads the exit status of a task runner's worker.
             _raise_on_return(caller, error)
         raise error
 
 
+def note_cancelled(uri: str) -> None:
+    """Programs cancel a consumer to end it normally, and ignore whatever it raises."""
+    logging.getLogger("weir").error("%s was not written, because its task was cancelled: close the file before that", uri)
+    if len(cancelled) < _CANCELLED_MAX:
+        cancelled.add(uri)
+
+
+def _take_unraised() -> OSError | None:
+    return unraised.pop() if unraised else None
+
+
 def _task_error() -> OSError | None:
-    if unraised:
-        return unraised.pop()
+    if error := _take_unraised():
+        return error
     for watch in _unclosed.copy():
         if watch.must_end_with_task:
             remedy = "close it in the task that opens it"
@@ -77,6 +94,13 @@ def _task_error() -> OSError | None:
                 remedy += ", or `import weir` in the main program before the pool starts, and close it before the worker ends"
             return OSError(errno.ECANCELED, f"a task ended with an open file, which is lost if it is never closed: {remedy}", watch.uri)
     return None
+
+
+def _dask_error(task: str) -> OSError | None:
+    """Dask's profiler keeps frames alive, so a dropped file may be collected only after its task."""
+    lost = [watch for watch in _unclosed.copy() if watch.dask_task == task]
+    reason = "the file was not written, because it was never closed: close it in the task that opens it"
+    return OSError(errno.ECANCELED, reason, lost[0].uri) if lost else None
 
 
 def _inherited() -> Any:
@@ -87,10 +111,6 @@ def _inherited() -> Any:
 def _become_reader() -> None:
     if not multiprocessing.parent_process():
         _inherited()[_READER] = os.getpid()
-
-
-def _stack() -> list[FrameType]:
-    return [frame for frame, _ in traceback.walk_stack(sys._getframe(1))]
 
 
 def _raise_on_return(caller: FrameType, error: OSError) -> None:
@@ -142,7 +162,7 @@ def _report() -> bool:
     with contextlib.suppress(OSError):
         for uri in sorted(uris):
             os.write(2, os.fsencode(f"weir: {uri} was not written, because it was never closed\n"))
-    return bool(uris)
+    return bool(uris or cancelled)
 
 
 @functools.cache
@@ -174,4 +194,5 @@ atexit.register(id, _AfterAtexit())
 os.register_at_fork(after_in_child=_become_reader)
 os.register_at_fork(after_in_child=_unclosed.clear)
 os.register_at_fork(after_in_child=unraised.clear)
+os.register_at_fork(after_in_child=cancelled.clear)
 multiprocessing.util.register_after_fork(Watch, lambda _: _guard_os_exit())

@@ -111,6 +111,8 @@ class Writer(io.BufferedIOBase):
             self.discard()
             if isinstance(error, GeneratorExit | StopIteration) or isinstance(error, SystemExit) and not error.code:
                 raise self._unwritten(f"it was closed during {error!r}")
+            if type(error).__name__ == "CancelledError":
+                _losses.note_cancelled(self._parts.uri)
             # If the exception is propagating, raising it again changes nothing. If it was caught, the loss must not be silent.
             error.add_note(f"{self._parts.uri} was not written, because it was closed during this exception")
             raise error
@@ -126,6 +128,7 @@ class Writer(io.BufferedIOBase):
             self._parts.publish()
             self._is_pending = False
             self._watch.end()
+            _losses.cancelled.discard(self._parts.uri)
 
     def discard(self) -> None:
         super().close()
