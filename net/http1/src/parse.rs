@@ -84,7 +84,8 @@ fn spans(head: &[u8], slots: &mut HeaderSlots) -> Result<usize, HttpError> {
     }
     slots.clear();
     for header in request.headers.iter() {
-        if header.value.iter().any(|&b| (b < b' ' && b != b'\t') || b == 0x7f) {
+        // Without an early exit, the compiler vectorizes this loop.
+        if header.value.iter().fold(false, |found, &b| found | (b < b' ') & (b != b'\t') | (b == 0x7f)) {
             return Err(HttpError::Header("value holds a control byte"));
         }
         slots.push(Span { name: part(head, header.name.as_bytes())?, value: part(head, header.value)? });
