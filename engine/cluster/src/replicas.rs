@@ -304,6 +304,11 @@ impl Replicas {
         changes
     }
 
+    /// The map version at which the last complete sync began.
+    pub fn last_sync(&self) -> u64 {
+        self.synced
+    }
+
     /// The map version with which owners last changed.
     pub fn changed(&self) -> u64 {
         self.changed

@@ -20,7 +20,7 @@ use super::outcome::{Changes, expect_no_loss, is_halted};
 use super::page::PendingPage;
 use super::risk::Risk;
 use super::sums::{Amount, Sums};
-use super::table::{Done, Epoch, Loading, Step, Table};
+use super::table::{Done, Epoch, Loading, Step, Table, Versions};
 use crate::Moment;
 pub use accept::New;
 
@@ -289,8 +289,12 @@ impl Queue {
 
     /// Begins to read the disks, unless the table is complete for this view.
     pub fn begin_load(&self, view: &ClusterView) -> Option<Loading> {
-        let mut table = self.table.lock();
-        (!table.is_for(Epoch::of(view, &self.entries))).then(|| table.begin_load())
+        let (mut table, versions) = (self.table.lock(), Versions::of(view, &self.entries));
+        if table.is_for(Epoch::of(view, &self.entries)) {
+            table.versions = versions;
+            return None;
+        }
+        Some(table.begin_load(versions))
     }
 
     /// Ends that read with the entries that this target owns. A former owner's requests may take effect until `late_until`.

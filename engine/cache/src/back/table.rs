@@ -45,8 +45,32 @@ impl Epoch {
     }
 }
 
+/// The versions of a view that tell whether a key can have had another owner since.
+#[derive(Clone, Copy)]
+pub(super) struct Versions {
+    map: u64,
+    owners: u64,
+    sync: u64,
+}
+
+impl Versions {
+    /// `None` after so many losses that keys can move without a new version.
+    pub(super) fn of(view: &ClusterView, entries: &Bucket) -> Option<Self> {
+        let (replicas, info) = view.bmd.replicas().zip(view.bmd.get(entries))?;
+        let versions =
+            Self { map: view.smap.version, owners: replicas.changed(), sync: replicas.last_sync() };
+        (!replicas.may_be_unsure(info.bid)).then_some(versions)
+    }
+
+    /// Whether a key can have left a target and returned. That takes two changes of owners, one of them by a sync.
+    fn allow_return(self, later: Self) -> bool {
+        later.sync != self.sync && later.owners > self.map + 1
+    }
+}
+
 /// The beginning of a read of the disks.
 pub struct Loading {
+    versions: Option<Versions>,
     failures: u64,
     /// The entries that are being committed or removed. The disks may show either state, so the change itself tells.
     pub changing: BTreeSet<EntryId>,
@@ -78,6 +102,10 @@ pub(super) struct Table {
     epoch: Option<Epoch>,
     /// The last epoch that was loaded.
     loaded: Option<Epoch>,
+    /// The last view that was seen in that epoch.
+    pub(super) versions: Option<Versions>,
+    /// The entries that were changing during that load, so that they may have had another owner.
+    unconfirmed: BTreeSet<EntryId>,
     /// Number of commits and removals whose outcome is unknown.
     failures: u64,
     held: BTreeMap<EntryId, Held>,
@@ -108,9 +136,9 @@ impl Table {
     }
 
     /// No change may begin until [`Self::load`].
-    pub(super) fn begin_load(&mut self) -> Loading {
+    pub(super) fn begin_load(&mut self, versions: Option<Versions>) -> Loading {
         self.epoch = None;
-        Loading { failures: self.failures, changing: self.changing.keys().copied().collect() }
+        Loading { versions, failures: self.failures, changing: self.changing.keys().copied().collect() }
     }
 
     /// Takes the entries that the disks have, unless a change has failed meanwhile. An earlier owner or process may have
@@ -132,8 +160,13 @@ impl Table {
             .for_each(|entry| self.insert(entry));
         let has_same_owners =
             self.loaded.is_some_and(|last| (last.bid, last.owners) == (epoch.bid, epoch.owners));
+        // If every change of owners restarted the wait, a rolling restart or a flapping host would stall the rule.
+        let before = std::mem::replace(&mut self.versions, loading.versions);
+        let has_kept_keys = before.zip(self.versions).is_some_and(|(before, now)| !before.allow_return(now));
+        let unconfirmed = std::mem::replace(&mut self.unconfirmed, loading.changing.clone());
         for first in Vec::from_iter(self.names.values().filter_map(|entries| Some(entries.first()?.id))) {
-            let is_inherited = !has_same_owners || new.contains(&first);
+            let was_own = has_same_owners || has_kept_keys && !unconfirmed.contains(&first);
+            let is_inherited = !was_own || new.contains(&first);
             if is_inherited && !injected(Bug::NoWaitAfterTakeover) {
                 self.keep_until(first, late_until);
             }

@@ -68,6 +68,35 @@ fn a_refusal_is_repaired_by_the_next_change_of_its_key() {
     }
 }
 
+#[test]
+fn a_change_of_owners_restarts_the_wait_only_for_keys_that_may_have_moved() {
+    let (id, name) = (EntryId { digest: 0, map_version: 1, nonce: 0 }, ObjectName::new("latest").unwrap());
+    let entry = || Entry {
+        stamp: 1,
+        after: 0,
+        id,
+        name: name.clone(),
+        object: None,
+        accepted_ns: 0,
+        has_parts: false,
+    };
+    // The time is the map version.
+    let load = |table: &mut Table, owners, sync: Option<u64>| {
+        let loading = table.begin_load(sync.map(|sync| Versions { map: owners, owners, sync }));
+        table.load(&loading, Epoch { bid: 1, plan: owners, owners }, vec![entry()], owners);
+        table.held[&id].late_until
+    };
+    let table = &mut Table::default();
+    assert_eq!(load(table, 1, Some(1)), 1, "the start");
+    assert_eq!(load(table, 5, Some(1)), 1, "only losses");
+    assert_eq!(load(table, 6, Some(5)), 1, "only a sync");
+    assert_eq!(load(table, 8, Some(7)), 8, "both");
+    table.begin_commit(id, 0);
+    assert_eq!([9, 10].map(|owners| load(table, owners, Some(7))), [8, 10], "a commit during a load");
+    table.end_change(id, Some(Some(entry())));
+    assert_eq!([11, 12].map(|owners| load(table, owners, None)), [11, 12], "too many losses");
+}
+
 proptest! {
     #[test]
     fn the_origin_ends_with_the_last_change_of_each_key(changes in prop::collection::vec("[-+!][a-e]", 1..14)) {
