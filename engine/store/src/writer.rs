@@ -20,6 +20,9 @@ const BUFFERED_BYTES_MAX: u64 = 32 << 10;
 /// A durable object above this size in bytes is synced by its writer. For a smaller object the committer's sync is
 /// enough: the object bypassed the page cache, or has few bytes.
 const UNSYNCED_BYTES_MAX: u64 = 4 << 20;
+/// Beside this many uploads to a disk, a large relaxed one bypasses the page cache too. Together they hide the disk's latency,
+/// and filling new pages would take a third of their CPU time.
+const BUFFERED_UPLOADS_MAX: usize = 8;
 /// The space that a writer allocates ahead of its content, in bytes: the least and the most. In between it is three
 /// times the content. So a client that stalls holds little more of the disk than it has sent.
 const ALLOCATED_AHEAD_BYTES: [u64; 2] = [1 << 20, 256 << 20];
@@ -131,11 +134,15 @@ impl<D: Disk> Writer<D> {
                 failed,
             });
         }
-        let direct = is_large_and_durable && !options.cached;
+        let is_one_of_many = !options.cached
+            && options.size_hint.is_some_and(|size| size > UNSYNCED_BYTES_MAX)
+            && mountpath.work_open.load(Ordering::Relaxed) >= BUFFERED_UPLOADS_MAX;
+        let direct = is_large_and_durable && !options.cached || is_one_of_many;
         let work =
             mountpath.written(WorkFile::take(&disk, &mountpath, direct).await.map_err(StoreError::from))?;
-        // Preallocate only durable objects. A relaxed one gets its space when the kernel writes out the page cache.
-        let pieces = |size: &u64| durability == Durability::Durable && *size > IO_BUFFER_BYTES as u64;
+        // A relaxed object in the page cache gets its space when the kernel writes it out.
+        let pieces =
+            |size: &u64| (direct || durability == Durability::Durable) && *size > IO_BUFFER_BYTES as u64;
         let planned = options.size_hint.filter(pieces).unwrap_or(0);
         let body = Gathering::File(work);
         let mut writer = Self {

@@ -32,7 +32,7 @@ pub(crate) async fn write<B: AsRef<[u8]>>(
     mut next: impl AsyncFnMut() -> Result<Option<B>, Failure>,
 ) -> Result<Writer<RingDisk>, Failure> {
     let (volume, size_hint) = (place.volume(), head.size);
-    // The store writes only durable objects directly. Their syncs cost little, because the disk has the bytes already.
+    // The store writes large durable objects directly. Their syncs cost little, because the disk has the bytes already.
     let durability = if is_direct { Durability::Durable } else { Durability::Relaxed };
     let options = WriteOptions { size_hint, durability, cached: !is_direct, small_in_memory: false, kinds };
     let mut writer = volume.writer(&options).await?;

@@ -189,6 +189,24 @@ fn one_batch_keeps_the_order_of_a_name() {
 }
 
 #[test]
+fn large_relaxed_uploads_bypass_the_page_cache_only_beside_many_others() {
+    let n = Node::fresh();
+    let begin = |size, cached| {
+        let options = WriteOptions {
+            size_hint: Some(size),
+            durability: Durability::Relaxed,
+            cached,
+            ..WriteOptions::default()
+        };
+        block_on(n.volume().writer(&options)).unwrap()
+    };
+    let first = [16 << 20; 8].map(|size| begin(size, false));
+    assert!(first.iter().all(|writer| !writer.writes_ahead()));
+    let later = [begin(16 << 20, false), begin(16 << 20, true), begin(1 << 20, false)];
+    assert_eq!(later.map(|writer| writer.writes_ahead()), [true, false, false]);
+}
+
+#[test]
 fn stated_lengths_and_checksums_are_verified() {
     let mut n = Node::fresh();
     let finish = |n: &Node, expected: weir_store::Expected| {
