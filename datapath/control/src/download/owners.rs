@@ -72,7 +72,12 @@ impl Work<'_> {
             let is_self_away = away.iter().any(|target| target.id == *self.own);
             let is_missed = away.iter().any(|target| !is_excused(&view, job, &target.id));
             let mut is_done = (absence.is_too_long(is_missed) || !is_missed) && !is_self_away;
-            for target in present.iter().filter(|target| target.id != *self.own) {
+            // Only the first part asks the others, or the calls would grow with the square of the targets. If it ends without
+            // an error, all were idle.
+            let ended = || job.parts.values().filter(|part| part.ended_ns.is_some());
+            let were_idle = ended().any(|part| part.done.error.is_none());
+            is_done &= ended().next().is_some() || present.first().is_none_or(|first| first.id == *self.own);
+            for target in present.iter().filter(|target| target.id != *self.own && !were_idle) {
                 is_done = is_done && self.is_idle(target).await;
             }
             if !self.goes_on() || !self.core.view().is_ok_and(|now| owners_of(&now) == owners_of(seen)) {

@@ -5,10 +5,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use weir_cluster::{ClusterView, CopyOrder, Division, JobId, JobOrder, NodeId, Queued, hrw};
+use weir_cluster::{
+    ClusterView, CopyOrder, Division, JobId, JobOrder, Links, NodeId, Protected, Queued, hrw,
+};
 use weir_types::limits::{JOBS_QUEUED_MAX, JOBS_RUNNING_MAX};
 
 use super::command::Refused;
+
+/// The successors of a key's owner that stand by during an archive or a download. If the key moves further, the job reports it.
+const STANDBYS: usize = 3;
 
 /// A new job's place in the queue. `None` if it starts at once.
 pub(super) fn place(view: &ClusterView, id: &JobId, order: &JobOrder) -> Result<Option<Queued>, Refused> {
@@ -26,7 +31,8 @@ pub(super) fn place(view: &ClusterView, id: &JobId, order: &JobOrder) -> Result<
 /// A rename closes its source at once, so the running jobs could wait for it. A promotion needs the hosts that have its
 /// files, and its caller may delete a single file after the response.
 fn can_wait(order: &JobOrder) -> bool {
-    !matches!(order, JobOrder::Promote(_)) && !order.copies().is_some_and(CopyOrder::is_rename)
+    !matches!(order, JobOrder::Promote(_) | JobOrder::RenamePrefix(_))
+        && !order.copies().is_some_and(CopyOrder::is_rename)
 }
 
 /// Starts the queued jobs whose turn has come, at the targets of the current map. Call this after each command.
@@ -50,11 +56,37 @@ pub(super) fn targets(view: &ClusterView, id: &JobId, order: &JobOrder) -> Vec<N
             view.smap.owner(hrw::digest(id.as_str().as_bytes())).map(|target| target.id.clone()),
         ),
         None if !view.is_finalized() => view.smap.active_targets().map(|target| target.id.clone()).collect(),
-        None => match protected_owners(view, order) {
-            Some(owners) => BTreeSet::from_iter(owners).into_iter().cloned().collect(),
+        None => match protected_owners(view, order).map(BTreeSet::from_iter).or_else(|| writers(view, order))
+        {
+            Some(owners) => owners.into_iter().cloned().collect(),
             None => order.owners(&view.smap).into_iter().cloned().collect(),
         },
     }
+}
+
+/// The owners of the few keys that an archive or a download writes, and the targets that would take those keys over.
+fn writers<'v>(view: &'v ClusterView, order: &JobOrder) -> Option<BTreeSet<&'v NodeId>> {
+    let (bucket, keys) = match order {
+        JobOrder::Archive(order) => (&order.to, vec![order.name.as_str()]),
+        JobOrder::Download(order) => match &order.links {
+            Links::Named(links) => (&order.bucket, links.keys().map(String::as_str).collect()),
+            Links::Template { .. } => return None,
+        },
+        _ => return None,
+    };
+    let active = BTreeSet::from_iter(view.smap.active_targets().map(|target| &target.id));
+    let of_key = |key: &&str| {
+        let digest = hrw::object_digest(bucket, key);
+        let online = view.smap.active_targets().filter(|target| target.is_here());
+        let mut all =
+            hrw::pick_many(online.map(|target| (target.id.digest(), &target.id)), digest, 1 + STANDBYS);
+        all.extend(view.witnessed(bucket, key, digest).iter().flat_map(Protected::witnesses));
+        all.extend(view.owner_of(bucket, key, digest).map(|owner| &owner.id));
+        all
+    };
+    (1..active.len())
+        .contains(&keys.len())
+        .then(|| keys.iter().flat_map(of_key).filter(|id| active.contains(id)).collect())
 }
 
 /// The owner of each key of a job on a few protected keys. `None` for other jobs, and after so many losses that a key

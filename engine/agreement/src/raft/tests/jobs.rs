@@ -1,11 +1,11 @@
 //! Tests of the targets that a job gets, and of the queue.
 
 use weir_cluster::{
-    BucketPropsPatch, ClusterUuid, ClusterView, Done, Format, Job, JobId, JobOrder, NetInfo, Node, NodeId,
-    Role, Selection,
+    ArchiveOrder, BucketPropsPatch, ClusterUuid, ClusterView, Done, Format, Job, JobId, JobOrder, NetInfo,
+    Node, NodeId, Role, Selection,
 };
 use weir_types::limits::{JOB_QUEUE_SLOT_BYTES, JOBS_QUEUED_MAX, JOBS_RUNNING_MAX};
-use weir_types::{Bucket, BucketName, Provider};
+use weir_types::{Bucket, BucketName, ObjectName, Provider};
 
 use crate::raft::state::State;
 use crate::{Command, PartEnd, Refused};
@@ -108,6 +108,35 @@ fn a_job_of_one_key_has_one_part_which_follows_a_failover() {
     assert_ne!(world.owner("protected"), first);
     for id in ["job000001", "job000002"] {
         assert_eq!(world.parts(id), [world.owner("protected")]);
+    }
+}
+
+#[test]
+fn an_archive_has_parts_at_its_owner_and_at_online_successors() {
+    let archive = |of| {
+        JobOrder::Archive(Box::new(ArchiveOrder {
+            from: bucket(of),
+            from_bid: 1,
+            to: bucket(of),
+            to_bid: 1,
+            name: ObjectName::new("key1").unwrap(),
+            selection: Selection::Prefix(String::new()),
+            flat: false,
+            base_names: false,
+            bucket_names: false,
+            append: false,
+        }))
+    };
+    for of in ["plain", "protected"] {
+        let mut world = World::new(Format::TAGGED);
+        world.start("job000001", archive(of)).unwrap();
+        let parts = world.parts("job000001");
+        assert!(parts.len() < TARGETS && parts.contains(&world.owner(of)));
+        world.apply(Command::FailOver { nodes: vec![world.owner(of)] }).unwrap();
+        assert!(parts.contains(&world.owner(of)));
+        world.apply(Command::FailOver { nodes: parts.clone() }).unwrap();
+        world.start("job000002", archive(of)).unwrap();
+        assert!(world.parts("job000002").iter().any(|id| !parts.contains(id)));
     }
 }
 
