@@ -1,4 +1,4 @@
-//! The request statistics of the last hour. A gateway asks all targets for their counters every ten seconds
+//! The request statistics of the last hour. A voting gateway asks all targets for their counters every ten seconds
 //! (one *step*) and keeps the differences. The history begins when the control core gets its first request, and
 //! ends with the process.
 
@@ -121,9 +121,9 @@ impl History {
         Shown { rates: self.rates(), series: self.series() }
     }
 
-    /// Targets and cache nodes ask the leader, because a history at each would need requests between all pairs of them.
+    /// Nodes that do not vote ask the leader, because a history at each would need requests between all pairs of them.
     pub(super) async fn of_cluster(core: &ControlCore, view: &weir_cluster::ClusterView) -> Shown {
-        match view.smap.primary_node().filter(|_| !core.config.member.roles.may_vote()) {
+        match view.smap.primary_node().filter(|_| !core.raft.is_voter()) {
             Some(leader) => {
                 live::ask(core, leader, What::NodeStats, Self::SELECTOR).await.unwrap_or_default()
             }
@@ -197,7 +197,9 @@ impl History {
 
 async fn watch(core: Arc<ControlCore>) {
     loop {
-        if let Ok(view) = core.view() {
+        if !core.raft.is_voter() {
+            *core.figures.history.kept.lock() = Kept::default();
+        } else if let Ok(view) = core.view() {
             let targets: Vec<_> = view.smap.targets.values().filter(|node| node.is_here()).collect();
             let readings = join_all(targets.iter().map(|target| async {
                 let stats = live::ask::<NodeStats>(&core, target, What::NodeStats, &[]);

@@ -202,6 +202,11 @@ impl RaftNode {
         }
     }
 
+    /// Whether this process is one of the few gateways that vote.
+    pub fn is_voter(&self) -> bool {
+        self.raft.metrics().borrow().membership_config.membership().voter_ids().any(|id| id == self.id)
+    }
+
     fn votes_alone(&self) -> bool {
         let metrics = self.raft.metrics();
         let m = metrics.borrow();
