@@ -19,7 +19,13 @@ use crate::Caller;
 const WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// The rounds by their question. The requests in progress keep them alive, and so bound their number.
-pub(crate) struct SharedRounds<K, V>(Mutex<BTreeMap<K, Weak<Rounds<V>>>>);
+pub(crate) struct SharedRounds<K, V>(Mutex<Questions<K, V>>);
+
+struct Questions<K, V> {
+    rounds: BTreeMap<K, Weak<Rounds<V>>>,
+    /// The size at which ended rounds are removed next. Doubling it keeps that work linear.
+    sweep_at: usize,
+}
 
 /// The rounds for pages of listings, by user, source and query.
 pub(crate) type SharedPages<P, S = Bucket> =
@@ -34,7 +40,7 @@ struct Rounds<V> {
 
 impl<K, V> Default for SharedRounds<K, V> {
     fn default() -> Self {
-        Self(Mutex::default())
+        Self(Mutex::new(Questions { rounds: BTreeMap::new(), sweep_at: 0 }))
     }
 }
 
@@ -56,10 +62,13 @@ impl<K: Ord, V: Clone> SharedRounds<K, V> {
     }
 
     fn rounds(&self, question: K) -> Arc<Rounds<V>> {
-        let mut all = self.0.lock();
+        let Questions { rounds: all, sweep_at } = &mut *self.0.lock();
         all.get(&question).and_then(Weak::upgrade).unwrap_or_else(|| {
             let rounds = Arc::new(Rounds { next: Mutex::default(), last: Mutex::default() });
-            all.retain(|_, rounds| rounds.strong_count() > 0);
+            if all.len() >= *sweep_at {
+                all.retain(|_, rounds| rounds.strong_count() > 0);
+                *sweep_at = 2 * all.len();
+            }
             all.insert(question, Arc::downgrade(&rounds));
             rounds
         })
@@ -106,7 +115,7 @@ mod tests {
         end.send(1).unwrap();
         assert_eq!(join3(first, second, third).await, (1, 2, 2));
         assert_eq!(rounds.run("a", ready(5)).await, 5);
-        assert_eq!(rounds.0.lock().len(), 1);
+        assert_eq!(rounds.0.lock().rounds.len(), 1);
     }
 
     #[tokio::test]
