@@ -49,6 +49,9 @@ pub enum ControlError {
     /// There is no majority or no leader. Either nothing was changed, or the outcome is unknown.
     #[error("no consensus: {0}")]
     NoAgreement(String),
+    /// A target that the request needs is offline or does not respond.
+    #[error("{0}")]
+    Unreachable(String),
     /// Another node failed to carry out a request.
     #[error("{0}")]
     Elsewhere(String),
@@ -73,7 +76,7 @@ impl Classified for ControlError {
             Self::Refused(refused) => refused.class(),
             Self::Cluster(error) => error.class(),
             Self::Backend(error) => error.class.clone(),
-            Self::NoAgreement(_) => Class::Unavailable,
+            Self::NoAgreement(_) | Self::Unreachable(_) => Class::Unavailable,
             Self::Overloaded => Class::Busy,
             Self::Stopped => Class::Blocked,
             Self::State { .. }

@@ -218,7 +218,7 @@ impl Core {
                 let sent = pin!(self.links.send(&self.raft, target, &call, within));
                 let answer = meter::waiting(Cause::Peer, "", sent).await;
                 answer
-                    .map_err(|e| ControlError::NoAgreement(format!("the request to {target} failed: {e}")))?
+                    .map_err(|e| ControlError::Unreachable(format!("the request to {target} failed: {e}")))?
             }
             // The failure of a request about a whole bucket keeps its class.
             _ if matches!(

@@ -62,6 +62,6 @@ impl Core {
                 break;
             }
         }
-        Err(ControlError::NoAgreement(format!("{target} is offline")))
+        Err(ControlError::Unreachable(format!("{target} is offline")))
     }
 }

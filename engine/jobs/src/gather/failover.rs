@@ -75,10 +75,10 @@ impl Core {
             }
             let view = self.view()?;
             if was_owner && !may_hold(&view, bucket, target) {
-                return Err(ControlError::NoAgreement(format!("{target} has failed over")));
+                return Err(ControlError::Unreachable(format!("{target} has failed over")));
             }
             if self.has_given_up(&view, target) {
-                return Err(ControlError::NoAgreement(format!("{target} does not respond")));
+                return Err(ControlError::Unreachable(format!("{target} does not respond")));
             }
         }
     }

@@ -95,7 +95,7 @@ impl Core {
         let mut outcomes: Vec<Result<bool, ControlError>> = Vec::new();
         let mut of_owner: BTreeMap<_, (&Node, Vec<usize>, Vec<Removal>)> = BTreeMap::new();
         for (i, (name, terms)) in objects.into_iter().enumerate() {
-            outcomes.push(Err(ControlError::NoAgreement("no target is in service".into())));
+            outcomes.push(Err(ControlError::Unreachable("no target is in service".into())));
             if let Some(owner) = view.owner(bucket, name.as_str()) {
                 let (_, places, theirs) =
                     of_owner.entry(&owner.id).or_insert((owner, Vec::new(), Vec::new()));
