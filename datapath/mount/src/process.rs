@@ -4,6 +4,7 @@
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::fs;
+use std::sync::Once;
 
 use parking_lot::Mutex;
 use weir_files::Request;
@@ -47,6 +48,19 @@ pub(crate) fn is_interrupted(is_outage: bool) -> bool {
                 || status.is_killed()
                 || is_outage && ENDING.iter().any(|signal| status.has_pending(*signal))
         }
+    }
+}
+
+/// Warns of the first writer outside the mount's PID namespace, whose death looks like a `close`.
+pub(crate) fn warn_if_invisible(writer: u32) {
+    static WARNED: Once = Once::new();
+    if writer == 0 {
+        WARNED.call_once(|| {
+            tracing::warn!(
+                "a writer is outside this mount's PID namespace, so a kill would leave its file partly written, as on a local \
+                 disk: start the mount with hostPID, shareProcessNamespace or --pid=host"
+            );
+        });
     }
 }
 

@@ -149,6 +149,9 @@ impl Mount {
     }
 
     fn change(&self, node: u64, call: &Call<'_>, caller: Caller) -> Result<Reply> {
+        if matches!(call, Call::Open { .. } | Call::Create { .. }) {
+            process::warn_if_invisible(caller.thread);
+        }
         let (files, done) = (&self.files, Reply::default());
         let (opened, entry) = (Opened { handle: caller.id, is_direct: true, ..Opened::default() }, |named| {
             Reply::default().entry(&self.entry(&named))
