@@ -44,6 +44,13 @@ impl Release {
             unless_absent(context.client.remove_user(name))?;
             OUTPUT.note(&format!("the user {name} is removed with its keys"));
         }
+        // The chart of 0.4.0 may have made them, and Argo CD keeps no earlier values. Without authentication there are no users.
+        let users = context.client.users().unwrap_or_default();
+        for name in users.iter().map(|user| &user.name).filter(|name| !wanted.users.contains(*name)) {
+            OUTPUT.note(&format!(
+                "warning: the user {name} is not in the values, and keeps its access until `weir user rm`"
+            ));
+        }
         declared.buckets.iter().try_for_each(|bucket| make_bucket(&context, bucket))?;
         for user in &declared.users {
             let Some(key) = self.make_user(&context, user)? else { continue };
