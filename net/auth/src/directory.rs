@@ -43,7 +43,7 @@ fn user_digest(user: &str) -> TokenDigest {
 }
 
 /// The spelling under which a name is blocked or limited. The case of an email address does not matter.
-pub fn blocked_name(name: &str) -> Cow<'_, str> {
+pub fn canonical_name(name: &str) -> Cow<'_, str> {
     let is_folded = name.contains('@') && name.bytes().any(|byte| byte.is_ascii_uppercase());
     if is_folded { name.to_ascii_lowercase().into() } else { name.into() }
 }
@@ -81,6 +81,8 @@ pub struct Directory {
     users: HashMap<Arc<str>, Rights>,
     /// When each user was created, in nanoseconds since 1970.
     created: HashMap<Arc<str>, u64>,
+    /// The latest of those times.
+    pub(crate) last_created_ns: u64,
     withdrawn: HashSet<TokenDigest>,
     /// When each revocation expires, in seconds since 1970.
     expiries: HashMap<TokenDigest, u64>,
@@ -115,7 +117,8 @@ impl Directory {
     /// Adds the time at which each user was created. It tells a user from an earlier one with the same name.
     #[must_use]
     pub fn with_creation_times(self, times_ns: impl IntoIterator<Item = (Arc<str>, u64)>) -> Self {
-        Self { created: times_ns.into_iter().collect(), ..self }
+        let created = HashMap::from_iter(times_ns);
+        Self { last_created_ns: created.values().copied().max().unwrap_or_default(), created, ..self }
     }
 
     /// Adds the expiry of each revocation. That of a [`user_revocation`] tells when the user was removed.
@@ -126,7 +129,7 @@ impl Directory {
         Self { expiries, ..self }
     }
 
-    /// Adds the blocked names, each as [`blocked_name`] spells it.
+    /// Adds the blocked names, each as [`canonical_name`] spells it.
     #[must_use]
     pub fn with_blocked(self, names: impl IntoIterator<Item = String>) -> Self {
         let blocked: HashSet<_> = names.into_iter().collect();
@@ -162,7 +165,7 @@ impl Directory {
         if self.blocked.is_empty() {
             return Ok(());
         }
-        let blocked = names.find(|name| self.blocked.contains(&*blocked_name(name)));
+        let blocked = names.find(|name| self.blocked.contains(&*canonical_name(name)));
         blocked.map_or(Ok(()), |name| Err(Denied::Blocked(name.into())))
     }
 
@@ -176,11 +179,6 @@ impl Directory {
     /// When a user was created, if it exists.
     pub(crate) fn creation(&self, user: &str) -> Option<u64> {
         self.user(user).map(|_| self.created_ns(user))
-    }
-
-    /// When the newest user was created.
-    pub(crate) fn last_creation(&self) -> u64 {
-        self.created.values().copied().max().unwrap_or_default()
     }
 
     /// The rules of a user. Empty if it does not exist.

@@ -42,7 +42,7 @@ pub use body::BodyRule;
 pub use delegation::Delegation;
 pub use denied::{AuthError, Denied};
 pub use directory::{
-    Directory, SharedDirectory, TokenDigest, UserKey, blocked_name, token_digest, user_revocation,
+    Directory, SharedDirectory, TokenDigest, UserKey, canonical_name, token_digest, user_revocation,
 };
 pub use gate::trust::Trust;
 pub use gate::{Arrival, Credentials, Gate, bearer_token};

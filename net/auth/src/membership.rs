@@ -30,7 +30,7 @@ pub(crate) struct Omitted {
 impl Omitted {
     /// For names that are neither users nor blocked at present. The default stands for any names.
     pub(crate) fn unused_in(directory: &Directory) -> Self {
-        Self { users_before_ns: directory.last_creation() + 1, blocked: directory.blocked_digest }
+        Self { users_before_ns: directory.last_created_ns + 1, blocked: directory.blocked_digest }
     }
 
     pub(crate) fn may_include(self, name: &str, policies: &dyn Policies) -> bool {

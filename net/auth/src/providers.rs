@@ -164,7 +164,7 @@ fn person(claims: &Map<String, Value>, claim: &str) -> Result<String, Denied> {
     };
     match nested(claims, claim).and_then(text).filter(is_name) {
         None => Err(Denied::Identity(format!("expected the person's name in the token's claim {claim}"))),
-        Some(name) if claim != EMAIL => Ok(crate::blocked_name(&name).into_owned()),
+        Some(name) if claim != EMAIL => Ok(crate::canonical_name(&name).into_owned()),
         Some(address) if is_email_verified(claims) == Some(true) => Ok(address.to_ascii_lowercase()),
         Some(_) => Err(Denied::Identity(
             "expected a verified address: email_verified or xms_edov must be true".into(),

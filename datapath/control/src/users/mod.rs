@@ -16,7 +16,7 @@ use weir_agreement::runtime::{self, on_worker};
 use weir_agreement::{Command, ControlError};
 use weir_ais::{KeyJson, KeyOrder, NewKeyJson, UserJson, UsersOrder, rfc3339, rights};
 use weir_auth::{
-    AuthError, Grant, Secret, SecretsKey, blocked_name, generate_access_key, token_digest, token_expiry,
+    AuthError, Grant, Secret, SecretsKey, canonical_name, generate_access_key, token_digest, token_expiry,
     user_revocation,
 };
 use weir_cluster::{ClusterError, KeyCreator, Seal, UserKey, Users, UsersChange};
@@ -63,7 +63,7 @@ pub(crate) async fn carry_out(
         }
         UsersOrder::Blocked => return Ok(Some(serde_json::json!(users.blocked()))),
         UsersOrder::SetBlocked { name, is_blocked } => {
-            UsersChange::SetBlocked { name: blocked_name(&name).into_owned(), is_blocked }
+            UsersChange::SetBlocked { name: canonical_name(&name).into_owned(), is_blocked }
         }
         UsersOrder::Add { name, .. } if users.user(&name).is_ok() => {
             return Err(ClusterError::Taken { what: "user", name }.into());

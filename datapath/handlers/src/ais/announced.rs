@@ -60,7 +60,7 @@ fn redirect(request: &Request<'_>, target: &str) -> Option<Answer> {
     let (head, view) = (&request.head, request.shard.view());
     let gateway = request.shard.front(&view).or(view.me.target.as_ref())?.as_str();
     let to = Redirect {
-        target: &target.to_owned(),
+        target: &target,
         path: head.path,
         query: head.query,
         gateway,

@@ -74,7 +74,7 @@ impl Shard {
 fn rates<'r>(view: &'r ClusterView, grant: &'r Grant) -> impl Iterator<Item = (&'r str, u32)> {
     grant.names().take_while(|_| !view.budgets.is_empty()).filter_map(|name| {
         view.budgets.named_rate(name).or_else(|| {
-            let Cow::Owned(address) = weir_auth::blocked_name(name) else { return None };
+            let Cow::Owned(address) = weir_auth::canonical_name(name) else { return None };
             view.budgets.named_rate(&address).filter(|_| grant.names().all(|other| other != address))
         })
     })

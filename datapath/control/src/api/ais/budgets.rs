@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use weir_ais::{AisError, BudgetsOp, QuotaJson, RateJson};
-use weir_auth::blocked_name;
+use weir_auth::canonical_name;
 use weir_cluster::{BudgetsChange, ClusterView};
 use weir_jobs::Core;
 
@@ -41,7 +41,7 @@ pub(super) fn with_stored_name(
     }
     // Release 0.4.0 compares addresses exactly.
     if user.contains('@') && view.is_finalized() {
-        *user = blocked_name(user.trim()).into_owned();
+        *user = canonical_name(user.trim()).into_owned();
     } else if requests.is_some()
         && let Some((meant, _)) = view.users.iter().find(|(name, _)| name.eq_ignore_ascii_case(user.trim()))
     {

@@ -2,7 +2,7 @@
 
 use weir_agreement::runtime;
 use weir_ais::{AisError, KeyOrder, UsersOp, UsersOrder};
-use weir_auth::{Delegation, Principal, blocked_name};
+use weir_auth::{Delegation, Principal, canonical_name};
 use weir_cluster::{ClusterView, KeyCreator};
 use weir_types::{Access, tagged};
 
@@ -33,7 +33,7 @@ pub(super) async fn answer(core: &ControlCore, op: UsersOp, asked: &Asked<'_>) -
         UsersOrder::RemoveKey { ref id } if view.users.key(id).is_ok_and(|key| key.owner() == owner) => {}
         UsersOrder::SetBlocked { ref name, .. } => {
             expect_finalized(&view, "blocking")?;
-            if grant.blockable_names().any(|own| blocked_name(own) == blocked_name(name)) {
+            if grant.blockable_names().any(|own| canonical_name(own) == canonical_name(name)) {
                 return Err(AisError::Bad(format!(
                     "{name} is one of your own names: ask another administrator"
                 )));
