@@ -44,6 +44,7 @@ AIMS = [
     ("local, large files, mmap", "local mmap", "files mmap", 1.1),
     ("local, 100 KB, second epoch, to plain files", "local small 2", "files small", None),
     ("the same, to the best of s3fs and rclone", "local small 2", tuple(f"{peer} small 2" for peer in list(PEERS)[:4]), 0.1),
+    ("local, 100 KB, second epoch, `--immutable`, to plain files", "immutable small 2", "files small", None),
     ("network, 100 KB, to a GET", "http small 1", "http get small", 2.5),
     ("the same with HTTPS", "https small 1", "https get small", 2.5),
     ("the same without, to the best peer", "http small 1", tuple(f"{peer} small 1" for peer in PEERS), 1),
@@ -148,7 +149,8 @@ def write_report(seconds):
 
     micros, millis = UNITS.values()
     peers = [peer for peer in PEERS if f"{peer} small 1" in seconds]
-    mounts = {"local": "Weir, passed through", "http": "Weir, HTTP", "https": "Weir, HTTPS"} | {peer: peer for peer in peers}
+    mounts = {"local": "Weir, passed through", "immutable": "the same, `--immutable`", "http": "Weir, HTTP", "https": "Weir, HTTPS"}
+    mounts |= {peer: peer for peer in peers}
     plain = {"files": "plain files", "http get": "GET, HTTP", "https get": "GET, HTTPS"}
     aims = [f"| {title} | {statistics.median(each):.2f} ({min(each):.2f}-{max(each):.2f}) | {aim or ''} |"
             for title, case, baseline, aim in AIMS for each in [ratios(seconds, case, baseline)]]
@@ -221,7 +223,10 @@ def test_reads_through_a_mount(tmp_path, monkeypatch):
                 with Mount("ais://data", tmp_path / "mount", "--endpoint", node.url, "--no-passthrough", environment=key) as mount:
                     meter.epochs(scheme, mount.dir, [node.pid, *mount.processes()])
             node = nodes["http"]
-            with Mount("ais://data", tmp_path / "mount", "--endpoint", node.url, "--socket", socket, environment=key) as mount:
+            flags = ["--endpoint", node.url, "--socket", socket]
+            with Mount("ais://data", tmp_path / "mount", *flags, "--immutable", environment=key) as mount:
+                meter.epochs("immutable", mount.dir, [node.pid, *mount.processes()])
+            with Mount("ais://data", tmp_path / "mount", *flags, environment=key) as mount:
                 pids = [node.pid, *mount.processes()]
                 meter.epochs("local", mount.dir, pids)
                 for way, part in [] if RESULT else [("mmap", "large"), ("images", "images"), ("model", "model")]:

@@ -42,7 +42,8 @@ def loaders(epochs: dict[str, dict[str, list[dict[str, float]]]]) -> Figure:
 def mount(costs: Cases) -> Figure:
     """Small files are in microseconds each, and large ones in milliseconds per GiB."""
     cases = ["small 1", "small 2", "large 1", "large 2"]
-    ways = {"local": "Weir, passthrough", "http": "Weir, network"} | {peer: peer.replace(", cached", " with cache") for peer in MOUNT_PEERS}
+    ways = {"local": "Weir, passthrough", "immutable": "Weir, passthrough, immutable", "http": "Weir, network"}
+    ways |= {peer: peer.replace(", cached", " with cache") for peer in MOUNT_PEERS}
 
     def cell(way: str, case: str) -> str:
         cost = median(costs[f"{way} {case}"])
