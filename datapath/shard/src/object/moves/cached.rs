@@ -208,7 +208,19 @@ impl RemoteKey<'_> {
         range: ByteRange,
     ) -> Result<Option<u64>, Failure> {
         expect_disk(&place)?;
-        let Joined::Leads(lead) = fill::join(self.shard, &place).await? else { return Ok(Some(0)) };
+        let mut joined = fill::join(self.shard, &place).await?;
+        if let Joined::Follows(flight) = &joined {
+            // A reader or another job is fetching the block from the holder, which evicts it once this migration has ended.
+            drop(self.shard.handle.timeout(STALL, flight.finished()).await);
+            joined = fill::join(self.shard, &place).await?;
+        }
+        let lead = match joined {
+            Joined::Leads(lead) => lead,
+            Joined::Present => return Ok(Some(0)),
+            Joined::Follows(_) => {
+                return Err(Failure::Overloaded("another download of a block has not ended"));
+            }
+        };
         let Some(reserved) = room::for_copy(&place, range.len).await else { return Ok(None) };
         let mut bytes =
             from_holder(self, holder, self.body(holder, Wanted::Range(id, range), range.len)).await?;
