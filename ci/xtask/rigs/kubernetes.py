@@ -57,6 +57,9 @@ def prepare_host():
     for directory in ["/var/lib", "/usr/libexec", "/opt"]:
         own = STATE / directory.strip("/").replace("/", "-")
         own.mkdir()
+        if directory == "/var/lib":
+            # The image gets the licences of its tools from this database.
+            run("cp", "-r", "/var/lib/dpkg", own)
         run("mount", "--bind", own, directory)
     run(f"mkdir {STATE}/etc {STATE}/etc-work; mount -t overlay overlay -o lowerdir=/etc,upperdir={STATE}/etc,workdir={STATE}/etc-work /etc")
     run(f"rm -f /etc/resolv.conf; printf 'nameserver {HOST}\\nsearch cluster.local\\noptions ndots:5\\n' > /etc/resolv.conf")
