@@ -322,6 +322,7 @@ def process(work, *args, method='fork'):
     worker.join()
     return worker.exitcode
 def keep_in_thread(): concurrent.futures.ThreadPoolExecutor().submit(keep).result()
+def keep_until_killed(): keep(); os.kill(os.getpid(), 9)
 def close_kept(): sys.kept.close()
 def close_after_message():
     with opened(): multiprocessing.SimpleQueue().put(1)
@@ -338,7 +339,7 @@ LOSING = ["sys.exit(process(keep))", "sys.exit(process(drop, method='forkserver'
           "executor(drop)", "import weir; pool(keep)", "import weir; pool(keep, 'spawn')", "import weir; process(pool, keep)",
           "import weir; process(pool, keep, method='spawn')", "pool(keep)", "pool(int, 'spawn', keep)", "pool(int, initializer=drop)",
           "pool(keep_in_thread)", "executor(keep, method='spawn')", "executor(int, initializer=keep)", "pool(abandon)"]
-CLOSING = ["import weir; pool(close)", "import weir; sys.exit(process(close_later))", "import weir; pool(keep); close()",
+CLOSING = ["import weir; pool(close)", "import weir; sys.exit(process(close_later))", "import weir; process(keep_until_killed); close()",
            "pool(close_after_message)", "executor(close_kept, close, initializer=keep)",
            "import weir; executor(keep, close_kept)", "import weir; executor(keep, close_kept, method='spawn')",
            "atexit.register(lambda: sys.kept.close()); keep(); sys.exit(process(int))"]
