@@ -164,7 +164,7 @@ def write_report(seconds):
     bars += [(f"{peer}, second epoch", cost(f"{peer} small 2", micros)) for peer in peers]
     versions = [subprocess.run([name, "--version"], capture_output=True, text=True) for name in sorted({p.split(",")[0] for p in peers})]
     versions = "; ".join((done.stdout or done.stderr).splitlines()[0].split(" (")[0] for done in versions)
-    commit = subprocess.run(["git", "-C", ROOT, "rev-parse", "--short", "HEAD"], capture_output=True, text=True).stdout.strip()
+    commit = subprocess.check_output([binary(), "--version"], text=True).partition("(")[2].partition(")")[0]
     REPORT.mkdir(exist_ok=True)
     (REPORT / "small.svg").write_text(bar_chart("CPU time of all processes for a file of 100 KB, in µs", bars))
     (REPORT / "data.json").write_text(json.dumps({case: [round(each, 5) for each in values] for case, values in seconds.items()}) + "\n")
