@@ -31,8 +31,8 @@ def guard(check: Check) -> bool:
 @functools.cache
 def guard_ray(check: Check) -> None:
     """Like `guard`, for a worker of Ray. Its loop is compiled code, which calls the serializer with each result."""
-    ray = sys.modules.get("ray")
-    if not ray or ray._private.worker.global_worker.mode != ray.WORKER_MODE:
+    worker = sys.modules.get("ray._private.worker")
+    if not worker or worker.global_worker.mode != worker.WORKER_MODE:
         return
 
     def guarded(context: object, value: object, *arguments: Any, **options: Any) -> Any:
@@ -40,7 +40,7 @@ def guard_ray(check: Check) -> None:
             raise error
         return serialize(context, value, *arguments, **options)
 
-    serializer = ray._private.serialization.SerializationContext
+    serializer = sys.modules["ray._private.serialization"].SerializationContext
     serialize, serializer.serialize = serializer.serialize, guarded
 
 
