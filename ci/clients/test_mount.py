@@ -4,6 +4,7 @@ import concurrent.futures
 import errno
 import json
 import mmap
+import multiprocessing
 import os
 import pathlib
 import random
@@ -198,10 +199,23 @@ def test_a_scan_that_gets_a_stale_size_fails_once(site, flags):
             elif path.stat().st_size != size:
                 if name == "inherited":
                     assert subprocess.run(["cat", path], capture_output=True).returncode == 1
-                else:
+                if name != "inherited" or "--immutable" in flags:
                     assert error(open, path) == "EIO"
                 assert f"{name} was replaced" in mount.log()
             assert sized_read(path) == new
+
+
+def test_a_stale_size_fails_each_running_program_once(site):
+    bucket = filled(site, {"file": 4096})
+    with site.mount(bucket, "--immutable", beside=site.nodes[1]) as mount:
+        path = mount / "file"
+        assert path.stat().st_size == 4096
+        put(site, bucket, "file", "second", 9000)
+        assert [subprocess.run(["cat", path], capture_output=True).returncode for _ in range(2)] == [1, 0]
+        for status in 1, 0:
+            (worker := multiprocessing.get_context("fork").Process(target=path.read_bytes)).start()
+            worker.join()
+            assert worker.exitcode == status
 
 
 @needs_passthrough

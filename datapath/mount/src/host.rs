@@ -112,6 +112,10 @@ impl Host for Linux {
         Status::of(thread).parent()
     }
 
+    fn program_of(&self, process: u32) -> (u32, Duration) {
+        process::program_of(process).unwrap_or((process, Duration::MAX))
+    }
+
     fn is_killed(&self, thread: u32) -> bool {
         Status::of(thread).is_killed()
     }

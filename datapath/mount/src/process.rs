@@ -5,14 +5,20 @@ use std::cell::Cell;
 use std::collections::VecDeque;
 use std::fs;
 use std::sync::Once;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use weir_files::Request;
 
 /// Descriptors of one process that a `close` looks through.
 const DESCRIPTORS_MAX: usize = 8192;
-/// The position of the exit status among the fields of `stat` that follow the program's name.
+/// Positions among the fields of `stat` that follow the program's name.
+const PARENT_FIELD: usize = 1;
+const FLAGS_FIELD: usize = 6;
+const START_FIELD: usize = 19;
 const EXIT_STATUS_FIELD: usize = 49;
+/// The unit of the times in `stat` and `uptime`.
+const TICK_MS: u64 = 10;
 
 /// Interrupted requests that are remembered. The kernel's message may overtake the request, or come after its answer.
 const INTERRUPTS_MAX: usize = 4096;
@@ -64,6 +70,26 @@ pub(crate) fn warn_if_invisible(writer: u32) {
     }
 }
 
+fn stat_fields<const N: usize>(thread: u32, positions: [usize; N]) -> [Option<u64>; N] {
+    let stat = fs::read(format!("/proc/{thread}/stat")).unwrap_or_default();
+    let stat = String::from_utf8_lossy(&stat);
+    positions.map(|position| stat.rsplit(')').next()?.split_whitespace().nth(position)?.parse().ok())
+}
+
+/// See [`weir_files::Host::program_of`].
+pub(crate) fn program_of(mut process: u32) -> Option<(u32, Duration)> {
+    let now: u64 =
+        fs::read_to_string("/proc/uptime").ok()?.split(' ').next()?.replace('.', "").parse().ok()?;
+    loop {
+        let [parent, flags, start] = stat_fields(process, [PARENT_FIELD, FLAGS_FIELD, START_FIELD]);
+        // A daemon's parent has exited, and process 1 has adopted it.
+        if flags? & libc::PF_FORKNOEXEC as u64 == 0 || parent? <= 1 {
+            return Some((process, Duration::from_millis(now.saturating_sub(start? + 1) * TICK_MS)));
+        }
+        process = parent? as u32;
+    }
+}
+
 /// The file `status` of a thread.
 pub(crate) struct Status(u32, String);
 
@@ -104,11 +130,8 @@ impl Status {
         if self.field("VmSize:").is_some() {
             return false;
         }
-        let stat = fs::read(format!("/proc/{}/stat", self.0)).unwrap_or_default();
-        let stat = String::from_utf8_lossy(&stat);
-        let status =
-            stat.rsplit(')').next().and_then(|fields| fields.split_whitespace().nth(EXIT_STATUS_FIELD));
-        status.and_then(|status| status.parse::<i32>().ok()).is_some_and(|status| status & 0x7f != 0)
+        let [status] = stat_fields(self.0, [EXIT_STATUS_FIELD]);
+        status.is_some_and(|status| status & 0x7f != 0)
     }
 }
 

@@ -13,8 +13,13 @@ pub(crate) fn key(path: &str) -> Key {
     (dir.into(), name.into())
 }
 
+/// The thread of a record whose process has ended or is unknown.
+pub(crate) const NO_THREAD: u32 = u32::MAX;
+/// How far the clock of a node or an origin may be ahead.
+const CLOCK_SKEW_NS: u64 = 250_000_000;
+
 /// One size of a file, as one thread has got it.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Shown {
     pub(crate) thread: u32,
     pub(crate) process: u32,
@@ -24,8 +29,14 @@ pub(crate) struct Shown {
     pub(crate) is_returned: bool,
     /// Whether a later listing has another size.
     pub(crate) is_outdated: bool,
-    /// Whether its program has seen the new size, so that only this thread may still rely on the old one.
-    pub(crate) is_superseded: bool,
+    /// Whether it stands for calls of `stat` that the kernel has answered from its cache.
+    pub(crate) is_assumed: bool,
+    /// Whether it stood in for a failed HEAD.
+    pub(crate) is_fallback: bool,
+    /// The processes that have got a newer size or an error. In those, only `thread` may still rely on this size.
+    pub(crate) informed: Vec<u32>,
+    /// When it first failed an open, or else when it was recorded, in nanoseconds since 1970.
+    pub(crate) wall_ns: u64,
     /// The thread and the request of the last open that it has failed.
     pub(crate) failed: Option<(u32, u64)>,
     /// The time of its last lookup.
@@ -40,6 +51,17 @@ impl Shown {
         version.size == object.version.size
             || object.contains(&Source { path: "".into(), version, log, is_here: false })
     }
+
+    /// Whether this object existed before the lookup. A later change is a race, as on a local disk.
+    pub(crate) fn has_missed(&self, object: &Stored) -> bool {
+        object.version.modified_ns < self.wall_ns + CLOCK_SKEW_NS
+    }
+
+    pub(crate) fn inform(&mut self, process: u32) {
+        if !self.informed.contains(&process) {
+            self.informed.push(process);
+        }
+    }
 }
 
 impl Tree {
@@ -50,11 +72,17 @@ impl Tree {
     /// Notes a lookup. If the thread's previous one has left a record, no `open` has followed it.
     pub(crate) fn add_shown(&mut self, key: Key, new: Shown) {
         let all = self.shown.entry(key.clone()).or_insert_with(|| Vec::with_capacity(1));
-        match all.iter_mut().find(|old| (old.thread, old.version.size) == (new.thread, new.version.size)) {
+        let id = |shown: &Shown| (shown.thread, shown.version.size, shown.is_assumed);
+        match all.iter_mut().find(|old| id(old) == id(&new)) {
             Some(old) => *old = Shown { is_returned: new.is_returned || old.failed.is_none(), ..new },
             None => all.push(new),
         }
         self.changed.push(Changed::Shown(key));
+    }
+
+    /// Drops the records of a file that this mount changes, because the lookup for that change was no `stat`.
+    pub(crate) fn clear_shown(&mut self, path: &str) {
+        self.retain_shown(&key(path), |shown| shown.is_assumed);
     }
 
     /// Changes the records of a file, and drops those for which `keep` returns false.
@@ -62,7 +90,7 @@ impl Tree {
         let Some(all) = self.shown.get_mut(key) else { return };
         let mut is_changed = false;
         all.retain_mut(|shown| {
-            let (before, is_kept) = (*shown, keep(shown));
+            let (before, is_kept) = (shown.clone(), keep(shown));
             is_changed |= !is_kept || before != *shown;
             is_kept
         });

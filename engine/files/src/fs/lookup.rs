@@ -46,6 +46,8 @@ pub struct Named {
     pub stat: Stat,
     /// When the listing that has given this answer expires, or 0.
     pub(super) listed_until_ns: u64,
+    /// Whether a listing or an earlier answer stands in for a failed HEAD.
+    pub(super) is_fallback: bool,
 }
 
 impl Named {
@@ -69,8 +71,8 @@ impl FileSystem {
             Err(failure) if failure.errno == Errno::EILSEQ => return Err(Errno::ENOENT.into()),
             path => path?,
         };
-        match self.stat_ttl_ns() {
-            Some(ttl_ns) => self.look_up_tracked((&path, thread), ttl_ns, || self.find(name, &path)),
+        match self.options.ttl {
+            Some(_) => self.look_up_tracked((&path, thread), || self.find(name, &path)),
             None => self.find(name, &path),
         }
     }
@@ -178,7 +180,8 @@ impl FileSystem {
             Meaning::Dir(Some(page)) => self.note_page(tree, node, page),
             _ => {}
         }
-        self.named(tree, node)
+        let is_fallback = matches!(meaning, Meaning::File(stored) if stored.etag.is_empty());
+        Named { is_fallback, ..self.named(tree, node) }
     }
 
     /// Asks the cluster about a path, once. The last listing stands in for the answers that an outage withholds.
@@ -246,7 +249,7 @@ impl FileSystem {
             return self.stat_dir(node, thread);
         }
         // After a lookup, the kernel would retry only once.
-        let is_looked_up = self.options.is_writable || self.answer_probe(node, thread)?;
+        let is_looked_up = self.answer_probe(node, thread)? || self.options.is_writable;
         self.follow(node);
         self.date_file(node);
         let is_valid = |inode: &Inode| {
@@ -279,7 +282,7 @@ impl FileSystem {
         let stat = tree.get(node).map(|inode| self.stat_of(inode)).unwrap_or_default();
         // A path through a directory needs no request. `stat` and `opendir` revalidate it.
         let ttl = self.options.ttl.filter(|_| stat.is_dir).unwrap_or_default().min(FOREVER);
-        Named { node, stat, ttl, listed_until_ns: 0 }
+        Named { node, stat, ttl, ..Named::default() }
     }
 
     fn stat_of(&self, inode: &Inode) -> Stat {

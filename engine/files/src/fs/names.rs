@@ -79,6 +79,7 @@ impl FileSystem {
     pub(super) fn note_removed(&self, tree: &mut Tree, path: &str) {
         tree.remove(path);
         self.touch_parent(tree, path);
+        tree.clear_shown(path);
         self.note(path, None);
     }
 

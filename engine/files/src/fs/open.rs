@@ -87,6 +87,7 @@ impl FileSystem {
 
     /// Opens a file for writing. Its handle is the request's ID.
     pub fn open_to_write(&self, node: u64, flags: OpenFlags, request: Request) -> Result<()> {
+        self.withdraw_lookup(node, request.thread);
         let now_ns = self.host.now_ns();
         let prolong = |(_, until_ns): &mut (String, u64)| *until_ns = now_ns + ARRIVED_MAX_NS;
         let is_second = self.reserved.lock().get_mut(&request.thread).map(prolong).is_some();

@@ -63,11 +63,12 @@ impl FileSystem {
             let Some(source) = source else { continue };
             let seen = (!is_trusted).then(|| fetcher.check(&source, using)).transpose();
             let seen = seen.map_err(|failure| self.unless_gone(node, failure))?;
-            if let Some(seen) = &seen {
-                self.assume_stat(&source, seen, request.thread, is_untracked);
+            if let Some(seen) = seen.as_ref().filter(|_| is_untracked) {
+                self.assume_stat(&source, seen);
             }
             if let Some(way) = self.add_reader((node, using.epoch), request, seen, fetcher)? {
-                self.check_shown_size(node, request).inspect_err(|_| self.tree().close(request.id))?;
+                self.check_shown_size(node, request, is_untracked)
+                    .inspect_err(|_| self.tree().close(request.id))?;
                 return Ok(way);
             }
         }

@@ -157,6 +157,7 @@ impl FileSystem {
         tree.rename(from, to);
         self.note_removed(tree, from);
         self.touch_parent(tree, to);
+        tree.clear_shown(to);
         self.note(to, Some(entry));
     }
 

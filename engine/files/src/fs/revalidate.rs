@@ -1,4 +1,4 @@
-//! Revalidates the `stat` of a file in a read-only mount where that is cheap, so that few opens meet a
+//! Revalidates the `stat` of a file from cached metadata where that is cheap, so that few opens meet a
 //! [stale size](super::stale_sizes).
 //!
 //! A lookup does not say whether it is for `stat` or `open`. A *probe* is an answer whose attributes expire at once: only a
@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use super::lookup::Meaning;
 use super::{FOREVER, FileSystem, Named, SECOND_NS, TreeGuard};
+use crate::path_locks::Mode;
 use crate::shown::{Key, Shown, key};
 use crate::{Errno, Found, Inode, Result, Retry, path};
 
@@ -88,7 +89,7 @@ impl Stats {
 }
 
 impl FileSystem {
-    /// How stale a `stat` may be. `None` if it is always current, or the objects never change.
+    /// How long the mount caches a size. `None` if each lookup asks the cluster, or the objects never change.
     pub(super) fn stat_ttl_ns(&self) -> Option<u64> {
         let ttl = self.options.ttl.filter(|ttl| !self.options.is_writable && !ttl.is_zero());
         ttl.map(|ttl| ttl.min(FOREVER).as_nanos() as u64)
@@ -98,7 +99,6 @@ impl FileSystem {
     pub(super) fn look_up_tracked(
         &self,
         (path, thread): (&str, u32),
-        ttl_ns: u64,
         find: impl Fn() -> Result<Named>,
     ) -> Result<Named> {
         let (began_ns, before) = (self.host.now_ns(), self.tree.lock().named(path));
@@ -108,7 +108,14 @@ impl FileSystem {
         }
         let caller = self.begin_lookup(thread, began_ns);
         let has_tokens = caller.refilled_ns < began_ns + BURST_NS;
-        if !has_tokens && caller.uses_stat && self.relist(path, &named, caller.since_ns + ttl_ns) {
+        let ttl_ns = self.stat_ttl_ns();
+        if ttl_ns.is_none() && self.is_verified(path, &named) {
+            return Ok(self.end_lookup(thread, named));
+        }
+        if !has_tokens
+            && caller.uses_stat
+            && ttl_ns.is_some_and(|ttl_ns| self.relist(path, &named, caller.since_ns + ttl_ns))
+        {
             self.tree().forget(named.node, 1);
             named = find()?;
             if !named.is_file() {
@@ -119,8 +126,8 @@ impl FileSystem {
             self.stats.lock().note_replaced(path, began_ns);
         }
         let is_replaced = self.stats.lock().replaced.contains_key(path);
-        let mut is_current =
-            !is_replaced && named.listed_until_ns >= began_ns + ttl_ns && !self.cluster.caches_metadata();
+        let is_fresh = |ttl_ns| !is_replaced && named.listed_until_ns >= began_ns + ttl_ns;
+        let mut is_current = ttl_ns.map_or(!named.is_fallback, is_fresh) && !self.cluster.caches_metadata();
         let is_full = !is_current && !self.has_room_for_size();
         // The GETATTR of an open file may be an `fstat`, which must not fail.
         let is_open = has_tokens && self.with_inode(named.node, |inode| inode.using.handles > 0)?;
@@ -137,21 +144,38 @@ impl FileSystem {
             }
             _ => {}
         }
-        let shown = Shown { thread, process: caller.process, at_ns: self.host.now_ns(), ..Shown::default() };
+        let shown = Shown {
+            thread,
+            process: caller.process,
+            at_ns: self.host.now_ns(),
+            wall_ns: self.host.wall_ns(),
+            is_fallback: named.is_fallback,
+            ..Shown::default()
+        };
         if self.note_lookup(path, &named, shown, is_current) || has_tokens {
             let step = Step::Probed { node: named.node, needs_head: has_tokens && !is_current && !asks };
             self.stats.lock().advance(thread, step, if has_tokens { PROBE_NS } else { 0 });
             named.stat.ttl = Duration::ZERO;
         }
-        self.stats.lock().callers.entry(thread).and_modify(|caller| caller.node = named.node);
-        Ok(Named { ttl: Duration::ZERO, ..named })
+        Ok(self.end_lookup(thread, named))
     }
 
-    /// Records a size that may be stale. Returns whether the process has got another size before.
+    /// Whether the cluster's answer about a file needs no record, and supersedes none.
+    fn is_verified(&self, path: &str, named: &Named) -> bool {
+        let (is_cached, tree) = (named.is_fallback || self.cluster.caches_metadata(), self.tree());
+        tree.get(named.node).is_some_and(|inode| inode.draft.is_some())
+            || !is_cached && tree.shown(&key(path)).is_empty()
+    }
+
+    fn end_lookup(&self, thread: u32, named: Named) -> Named {
+        self.stats.lock().callers.entry(thread).and_modify(|caller| caller.node = named.node);
+        Named { ttl: Duration::ZERO, ..named }
+    }
+
+    /// Records a size that may be stale. Returns whether another size is on record.
     fn note_lookup(&self, path: &str, named: &Named, shown: Shown, is_current: bool) -> bool {
         let (key, size, mut tree) = (key(path), named.stat.size, self.tree());
-        let differs =
-            tree.shown(&key).iter().any(|old| old.process == shown.process && old.version.size != size);
+        let differs = tree.shown(&key).iter().any(|old| old.version.size != size);
         match tree.get(named.node).and_then(|inode| Some((inode.readable()?, inode.log))) {
             Some((version, log)) if !is_current => tree.add_shown(key, Shown { version, log, ..shown }),
             _ => tree.retain_shown(&key, |old| old.thread != shown.thread || old.version.size != size),
@@ -176,8 +200,11 @@ impl FileSystem {
         // All threads outside the mount's PID namespace have the ID 0, so another one may have got the old size.
         if let (Step::Answered(key, size), 1..) = (&caller.step, thread) {
             self.tree().retain_shown(key, |shown| {
-                shown.is_superseded |= shown.process == process && shown.version.size != *size;
-                !(shown.is_superseded && shown.thread == thread)
+                let is_superseded = shown.version.size != *size;
+                if is_superseded {
+                    shown.inform(process);
+                }
+                !(is_superseded && shown.thread == thread)
             });
         }
         caller
@@ -204,17 +231,26 @@ impl FileSystem {
         payer: Option<u32>,
         is_required: bool,
     ) -> Result<(TreeGuard<'_>, Meaning)> {
-        let asked_ns = self.host.now_ns();
+        let lock = self.options.is_writable.then(|| self.lock_node(Mode::Lookup, node)).transpose()?;
+        let (asked_ns, epoch) = (self.host.now_ns(), self.with_inode(node, |inode| inode.using.epoch)?);
         let head = |retry| self.cluster.head(path, self.cluster.caches_metadata(), retry);
         let answer = match is_required {
             true => head(Retry::UntilTimeout),
             false => self.unless_down(&self.unconfirmed_until_ns, || head(Retry::Never)),
         };
+        drop(lock);
         if let Some(thread) = payer {
             // A slow origin must not refill the bucket.
             self.stats.lock().advance(thread, Step::Unknown, HEAD_NS + self.host.now_ns() - asked_ns);
         }
         let (meaning, mut tree) = (answer?.map_or(Meaning::Absent, Meaning::File), self.tree());
+        let is_unchanged = |inode: &Inode| {
+            inode.using.epoch == epoch && tree.named(path) == Some(node) && inode.draft.is_none()
+        };
+        if self.options.is_writable && !tree.get(node).is_some_and(is_unchanged) {
+            // A change in this mount has overtaken the answer.
+            return Err(Errno::ESTALE.into());
+        }
         match &meaning {
             Meaning::File(stored) if self.adopt(&mut tree, node, stored) => {
                 tree.retain_shown(&key(path), |shown| shown.at_ns >= asked_ns || !shown.fits(stored));

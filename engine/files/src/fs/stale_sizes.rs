@@ -1,7 +1,7 @@
 //! Fails an `open` whose program may rely on a size that was already stale when `stat` returned it.
 //!
-//! `tarfile.add` reads as many bytes as `stat` has shown. So in a read-only mount the kernel caches no file's name, and each
-//! lookup from the mount's cache leaves a [`Shown`]. `fstat` needs no lookup. The record ends with one of these events:
+//! `tarfile.add` reads as many bytes as `stat` has shown. So the kernel caches no file's name, and each
+//! lookup from cached metadata leaves a [`Shown`]. `fstat` needs no lookup. The record ends with one of these events:
 //!
 //! | event | meaning |
 //! |---|---|
@@ -9,7 +9,10 @@
 //! | a later HEAD or listing has that size | the size was current. A later change is a race, as on a local disk |
 //! | the thread opens a version of that size, or gets a newer size from `stat` | its size and its bytes agree |
 //! | the thread opens a version of another size | that call fails |
-//! | its process ends | |
+//! | this mount changes the file | a race, as on a local disk |
+//! | its process has ended, and it is an hour old or the table is full | |
+//!
+//! A size can be passed on, so other programs fail too, each at most once.
 
 use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Unbounded};
@@ -17,7 +20,7 @@ use std::time::Duration;
 
 use super::{FileSystem, Request, SECOND_NS};
 use crate::inode::is_write_time;
-use crate::shown::{Key, Shown, key};
+use crate::shown::{Key, NO_THREAD, Shown, key};
 use crate::{Errno, Failure, Inode, PageQuery, Result, Source, Stored, path};
 
 /// One file may have records for each so many inodes of the memory budget.
@@ -30,11 +33,47 @@ const PAGES_MAX: usize = 4;
 const ANCESTORS_MAX: usize = 16;
 /// How long another thread may take from its lookup to its OPEN.
 const OPEN_FOLLOWS_NS: u64 = SECOND_NS;
+/// How long a record without a process stays. It may fail an open that relies on no size.
+const ORPHAN_TTL_NS: u64 = 3600 * SECOND_NS;
+
+/// The caller of an open.
+struct Opener {
+    request: Request,
+    /// Its process, and then that one's ancestors.
+    family: Vec<u32>,
+    program: u32,
+    /// When the program started, in nanoseconds since 1970.
+    started_ns: u64,
+}
+
+impl Opener {
+    /// A program that starts after a failure may be the retry of the failed one.
+    fn may_rely_on(&self, shown: &Shown, object: &Stored) -> bool {
+        let is_informed = |process| shown.informed.contains(&process);
+        if shown.thread == self.request.thread || shown.failed.is_some_and(|(_, id)| id == self.request.id) {
+            true
+        } else if is_informed(self.family[0]) {
+            false
+        } else if self.family.contains(&shown.process) {
+            !is_informed(shown.process)
+        } else {
+            let may_have_size = shown.failed.is_none() || self.started_ns < shown.wall_ns;
+            may_have_size && !is_informed(self.program) && (shown.is_assumed || shown.has_missed(object))
+        }
+    }
+
+    fn fail(&self, shown: &mut Shown, wall_ns: u64) {
+        if shown.failed.replace((self.request.thread, self.request.id)).is_none() {
+            shown.wall_ns = wall_ns;
+        }
+        shown.inform(if self.family.contains(&shown.process) { shown.process } else { self.program });
+    }
+}
 
 impl FileSystem {
     /// Notes that a thread's last lookup has returned no attributes to its program.
     pub fn withdraw_lookup(&self, node: u64, thread: u32) {
-        if self.stat_ttl_ns().is_none() {
+        if self.options.ttl.is_none() {
             return;
         }
         self.stats.lock().end_call(thread);
@@ -48,27 +87,38 @@ impl FileSystem {
 
     /// Whether an OPEN comes by a way on which the mount sees no `stat`, such as the bind mount of a file.
     pub(super) fn is_untracked(&self, node: u64, request: Request) -> bool {
-        let is_traceable = self.stat_ttl_ns().is_some() && request.thread != 0 && !request.is_resent;
+        let is_traceable = request.thread != 0 && !request.is_resent;
         self.options.ttl.is_none() || is_traceable && !self.stats.lock().has_looked_up(request.thread, node)
     }
 
-    /// Assumes a `stat` before an open that finds another size, if a stale one would have left no record.
-    pub(super) fn assume_stat(&self, source: &Source, seen: &Stored, thread: u32, is_untracked: bool) {
-        let was_hidden = || {
-            self.stat_ttl_ns().is_none()
-                && self.cluster.caches_metadata()
-                && !is_write_time(seen.version.modified_ns)
+    /// Assumes a `stat` before such an open, if that finds another size.
+    pub(super) fn assume_stat(&self, source: &Source, seen: &Stored) {
+        let shown = Shown {
+            thread: NO_THREAD,
+            version: source.version,
+            log: source.log,
+            is_returned: true,
+            is_outdated: true,
+            is_assumed: true,
+            wall_ns: self.host.wall_ns(),
+            ..Shown::default()
         };
-        if source.version.size != seen.version.size && (is_untracked || was_hidden()) {
-            let process = self.host.process_of(thread);
-            let shown =
-                Shown { thread, process, version: source.version, log: source.log, ..Shown::default() };
-            self.tree().add_shown(key(&source.path), Shown { is_returned: true, is_outdated: true, ..shown });
+        if !shown.fits(seen) {
+            self.tree().add_shown(key(&source.path), shown);
         }
     }
 
-    /// Fails once for each stale size that this thread, its process or an ancestor has got for the opened file.
-    pub(super) fn check_shown_size(&self, node: u64, request: Request) -> Result<()> {
+    fn opener(&self, request: Request) -> Opener {
+        let process = self.host.process_of(request.thread);
+        let parent = |process: &u32| Some(self.host.parent_of(*process)).filter(|parent| *parent != 0);
+        let family = Vec::from_iter(std::iter::successors(Some(process), parent).take(ANCESTORS_MAX));
+        let (program, age) = self.host.program_of(process);
+        let started_ns = Duration::from_nanos(self.host.wall_ns()).saturating_sub(age).as_nanos() as u64;
+        Opener { request, family, program, started_ns }
+    }
+
+    /// Fails once for each stale size of the opened file that the caller may have got.
+    pub(super) fn check_shown_size(&self, node: u64, request: Request, is_untracked: bool) -> Result<()> {
         let (thread, mut tree) = (request.thread, self.tree());
         let inode = tree.get(node).filter(|_| !tree.shown.is_empty());
         let Some((key, object)) = inode.map(|inode| key(inode.path())).zip(inode.and_then(Inode::object))
@@ -77,18 +127,18 @@ impl FileSystem {
         };
         let is_told = |shown: &Shown| shown.failed.is_some_and(|(by, id)| by == thread && id != request.id);
         tree.retain_shown(&key, |shown| shown.thread != thread || !(shown.fits(&object) || is_told(shown)));
-        if tree.shown(&key).iter().all(|shown| shown.fits(&object)) {
+        // The cluster's answer to a lookup can miss only a direct write at the origin.
+        let may_be_missed = self.stat_ttl_ns().is_some() || !is_write_time(object.version.modified_ns);
+        let conflicts = |shown: &Shown| {
+            !shown.fits(&object)
+                && if shown.is_assumed { is_untracked } else { may_be_missed || shown.is_fallback }
+        };
+        if !tree.shown(&key).iter().any(conflicts) {
             return Ok(());
         }
         drop(tree);
-        let parent = |process: &u32| Some(self.host.parent_of(*process)).filter(|parent| *parent != 0);
-        let family = Vec::from_iter(
-            std::iter::successors(Some(self.host.process_of(thread)), parent).take(ANCESTORS_MAX),
-        );
-        let is_stale = |shown: &Shown| {
-            let is_shared = !shown.is_superseded && shown.failed.is_none_or(|(_, id)| id == request.id);
-            !shown.fits(&object) && (shown.thread == thread || is_shared && family.contains(&shown.process))
-        };
+        let opener = self.opener(request);
+        let is_stale = |shown: &Shown| conflicts(shown) && opener.may_rely_on(shown, &object);
         let end_ns = self.host.now_ns() + OPEN_FOLLOWS_NS;
         let may_be_open = |shown: &Shown| {
             let is_recent = self.host.now_ns() < end_ns.min(shown.at_ns + OPEN_FOLLOWS_NS);
@@ -100,7 +150,8 @@ impl FileSystem {
         let mut stale_size = None;
         self.tree().retain_shown(&key, |shown| {
             if is_stale(shown) {
-                (shown.failed, stale_size) = (Some((thread, request.id)), Some(shown.version.size));
+                opener.fail(shown, self.host.wall_ns());
+                stale_size = Some(shown.version.size);
             }
             true
         });
@@ -117,23 +168,49 @@ impl FileSystem {
 
     /// Whether another file's size can be recorded, after one listing to make room.
     pub(super) fn has_room_for_size(&self) -> bool {
-        let has_room = || self.tree.lock().shown.len() < self.options.inodes_max / INODES_PER_RECORD;
-        has_room() || {
+        !self.is_table_full() || {
             self.confirm_page(self.host.now_ns());
-            has_room()
+            !self.is_table_full()
         }
     }
 
-    /// Drops the records of ended processes, and checks some others against new listings. Call it about once a second.
-    pub fn confirm_sizes(&self) {
-        let mut ended = BTreeSet::from_iter(self.tree().shown.values().flatten().map(|shown| shown.process));
-        ended.retain(|process| *process != 0 && self.host.process_of(*process) == 0);
-        if !ended.is_empty() {
-            let mut tree = self.tree();
-            for key in Vec::from_iter(tree.shown.keys().cloned()) {
-                tree.retain_shown(&key, |shown| !ended.contains(&shown.process));
-            }
+    fn is_table_full(&self) -> bool {
+        self.tree.lock().shown.len() >= self.options.inodes_max / INODES_PER_RECORD
+    }
+
+    /// Merges the records of ended processes into one for each size, and expires those.
+    fn expire_sizes(&self) {
+        let (wall_ns, is_full) = (self.host.wall_ns(), self.is_table_full());
+        let is_expired =
+            |shown: &Shown| shown.thread == NO_THREAD && (is_full || shown.wall_ns + ORPHAN_TTL_NS < wall_ns);
+        let (mut ended, mut has_expired) = (BTreeSet::new(), false);
+        for shown in self.tree().shown.values().flatten() {
+            ended.extend(shown.informed.iter().copied().chain([shown.process]));
+            has_expired |= is_expired(shown);
         }
+        ended.retain(|process| *process != 0 && self.host.process_of(*process) == 0);
+        if ended.is_empty() && !has_expired {
+            return;
+        }
+        let mut tree = self.tree();
+        for key in Vec::from_iter(tree.shown.keys().cloned()) {
+            let mut orphans = Vec::new();
+            tree.retain_shown(&key, |shown| {
+                let (has_ended, has_learned) =
+                    (ended.contains(&shown.process), shown.informed.contains(&shown.process));
+                shown.informed.retain(|process| !ended.contains(process));
+                if has_ended && !has_learned {
+                    orphans.push(Shown { thread: NO_THREAD, process: 0, is_returned: true, ..shown.clone() });
+                }
+                !has_ended && !is_expired(shown)
+            });
+            orphans.into_iter().for_each(|orphan| tree.add_shown(key.clone(), orphan));
+        }
+    }
+
+    /// Checks some records against new listings. Call it about once a second.
+    pub fn confirm_sizes(&self) {
+        self.expire_sizes();
         // Most younger records end with an `open`.
         (0..PAGES_MAX).for_each(|_| self.confirm_page(self.host.now_ns().saturating_sub(SECOND_NS)));
     }
@@ -161,7 +238,7 @@ impl FileSystem {
         {
             let size = page.get(&key.1).map(|version| version.size);
             tree.retain_shown(&key, |shown| {
-                if shown.at_ns >= page.asked_ns {
+                if shown.at_ns >= page.asked_ns || shown.is_assumed {
                     return true;
                 }
                 // The successor of a deleted file comes after the `stat`.

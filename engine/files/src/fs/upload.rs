@@ -264,6 +264,7 @@ impl FileSystem {
                 (draft.expect, draft.charged) = (Expect::of(Some(stored)), stored.version.size);
             }
         });
+        tree.clear_shown(&path);
         // A page from before the upload lacks the name.
         self.opened.lock().clear();
         self.note(&path, Some(Entry::File(stored.version)));

@@ -13,6 +13,7 @@ use crate::*;
 pub(super) enum Fault {
     Outage,
     Denial,
+    OriginOutage,
     /// Only listings fail.
     Unlisted,
     /// The next change is made, and then an outage begins.
@@ -53,6 +54,12 @@ impl Bucket {
         };
         self.objects.insert(key.into(), (bytes, Stored { version, etag, log }));
         self.objects[key].1.clone()
+    }
+
+    /// An origin's times have whole seconds.
+    pub(super) fn put_at_origin(&mut self, key: &str, bytes: Vec<u8>) {
+        self.clock = (self.clock + 1).next_multiple_of(1_000_000_000) - 1;
+        self.put(key, bytes, None);
     }
 
     pub(super) fn get(&self, key: &str) -> Option<Vec<u8>> {
@@ -96,7 +103,11 @@ impl Link {
     fn ask<T>(&self, work: impl FnOnce(&mut Bucket) -> Result<T>) -> Result<T> {
         let mut bucket = self.0.lock();
         bucket.requests += 1;
-        if bucket.fault == Some(Fault::Outage) { Err(outage()) } else { work(&mut bucket) }
+        match bucket.fault {
+            Some(Fault::Outage) => Err(outage()),
+            Some(Fault::OriginOutage) => Err(Failure::of_outage(Outage::Origin, "outage")),
+            _ => work(&mut bucket),
+        }
     }
 
     fn change<T>(&self, work: impl FnOnce(&mut Bucket) -> Result<T>) -> Result<T> {

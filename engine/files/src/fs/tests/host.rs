@@ -12,6 +12,8 @@ use crate::*;
 pub(super) struct Machine {
     pub(super) id: u64,
     pub(super) is_read_only: bool,
+    pub(super) is_immutable: bool,
+    pub(super) ended: Mutex<Vec<u32>>,
     pub(super) clock: AtomicU64,
     pub(super) is_killing: AtomicBool,
     pub(super) log: Mutex<Vec<u8>>,
@@ -95,7 +97,12 @@ impl Host for Machine {
     fn extend(&self, _: u64, _: u64) {}
 
     fn process_of(&self, thread: u32) -> u32 {
-        thread
+        if self.ended.lock().contains(&thread) { 0 } else { thread }
+    }
+
+    /// The processes from 100 on have just started.
+    fn program_of(&self, process: u32) -> (u32, Duration) {
+        (process, if process < 100 { Duration::MAX } else { Duration::ZERO })
     }
 
     fn parent_of(&self, _: u32) -> u32 {

@@ -33,7 +33,7 @@ impl Names for Vec<String> {
 }
 
 fn start(link: &Arc<Link>) -> FileSystem {
-    let (host, ttl) = (&link.1, Some(Duration::from_secs(60)));
+    let (host, ttl) = (&link.1, (!link.1.is_immutable).then_some(Duration::from_secs(60)));
     let options = Options {
         id: host.id,
         is_writable: !host.is_read_only,
@@ -72,7 +72,7 @@ impl Kernel {
     }
 
     /// Sends a request, and resends it to a new worker after a crash.
-    fn send<T>(&mut self, call: impl Fn(&FileSystem, Request) -> Result<T>) -> Result<T> {
+    pub(super) fn send<T>(&mut self, call: impl Fn(&FileSystem, Request) -> Result<T>) -> Result<T> {
         let request = Request { id: self.link.1.now_ns(), thread: self.thread, is_resent: false };
         match catch_unwind(AssertUnwindSafe(|| call(&self.files, request))) {
             Err(payload) if payload.is::<Crash>() => {

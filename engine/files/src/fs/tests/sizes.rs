@@ -1,13 +1,13 @@
-//! `stat` and `open` of replaced files in a read-only mount.
+//! `stat` and `open` of replaced files.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
-use super::bucket::Bucket;
+use super::bucket::{Bucket, Fault};
 use super::host::Machine;
 use super::kernel::Kernel;
 use crate::Errno;
@@ -23,12 +23,12 @@ fn spend_tokens(host: &Kernel) {
 }
 
 #[test]
-fn a_stale_size_never_meets_other_bytes_and_only_callers_of_stat_fail() {
+fn a_stale_size_never_meets_other_bytes_and_no_open_fails_without_a_stat() {
     let mut failures = 0;
     for seed in 0..30 {
         let ((bucket, mut host), mut random) = (site(20), StdRng::seed_from_u64(seed));
         // Each thread's last size of a file, and whether that was stale.
-        let mut sizes = HashMap::new();
+        let (mut sizes, mut with_stat) = (HashMap::new(), HashSet::new());
         for round in 0..500 {
             let name = random.random_range(1..20).to_string();
             let (thread, size) = (random.random_range(1..4), bucket.lock().get(&name).unwrap().len() as u64);
@@ -40,15 +40,16 @@ fn a_stale_size_never_meets_other_bytes_and_only_callers_of_stat_fail() {
                 3..6 => spend_tokens(&host),
                 // No size comes twice.
                 6..14 => drop(bucket.lock().put(&name, vec![0; 6 + round * 37 % 503], None)),
-                14..28 if thread != 3 => {
+                14..28 if thread != 3 && name.len() > 1 => {
+                    with_stat.insert(name.clone());
                     let shown = host.size(&name).unwrap();
                     sizes.insert((thread, name), (shown, shown != size));
                 }
                 _ => match (host.load(&name), sizes.remove(&(thread, name.clone()))) {
                     (Ok(bytes), Some((shown, true))) => assert_eq!(bytes.len() as u64, shown, "seed {seed}"),
                     (Ok(_), _) => {}
-                    (Err(failure), shown) => {
-                        assert!(failure.errno == Errno::EIO && shown.is_some(), "seed {seed}");
+                    (Err(failure), _) => {
+                        assert!(failure.errno == Errno::EIO && with_stat.contains(&name), "seed {seed}");
                         assert_eq!(host.size(&name).unwrap(), host.load(&name).unwrap().len() as u64);
                         failures += 1;
                     }
@@ -83,4 +84,76 @@ fn a_scan_sees_all_earlier_changes_for_few_requests_and_records() {
     }
     let requests = bucket.lock().requests;
     assert!(requests <= 32 + 300 / 12, "{requests}");
+}
+
+fn failing_opens<const N: usize>(host: &mut Kernel, threads: [u32; N]) -> [bool; N] {
+    threads.map(|thread| {
+        host.thread = thread;
+        host.load("1").inspect_err(|failure| assert_eq!(failure.errno, Errno::EIO)).is_err()
+    })
+}
+
+#[test]
+fn each_program_that_may_have_got_a_stale_size_fails_once() {
+    for (is_immutable, seconds) in [(false, 2), (true, 2), (false, 3601)] {
+        let (bucket, _) = site(2);
+        let mut host =
+            Kernel::on(&bucket, Machine { is_read_only: true, is_immutable, ..Machine::default() });
+        spend_tokens(&host);
+        bucket.lock().put("1", vec![0; 9], None);
+        assert_eq!(host.size("1").unwrap(), 5);
+        host.link.1.ended.lock().push(1);
+        host.files.confirm_sizes();
+        host.idle(seconds);
+        host.files.confirm_sizes();
+        if !is_immutable {
+            host.restart_worker();
+            host.thread = 4;
+            assert_eq!((host.size("1").unwrap(), host.load("1").unwrap().len()), (9, 9));
+        }
+        let fails = seconds < 3600;
+        assert_eq!(
+            failing_opens(&mut host, [100, 2, 3, 2, 3, 101]),
+            [fails, fails, fails, false, false, false]
+        );
+    }
+}
+
+#[test]
+fn a_size_from_an_outage_fails_an_open_unless_it_is_superseded() {
+    for step in ["nothing", "stat", "save"] {
+        let (bucket, _) = site(2);
+        let mut host = Kernel::new(&bucket, 0);
+        host.size("1").unwrap();
+        bucket.lock().put_at_origin("1", vec![0; 9]);
+        bucket.lock().fault = Some(Fault::OriginOutage);
+        assert_eq!(host.size("1").unwrap(), 5);
+        bucket.lock().fault = None;
+        match step {
+            "stat" => assert_eq!(host.size("1").unwrap(), 9),
+            "save" => {
+                host.save("1", "w", b"own").unwrap();
+                bucket.lock().put_at_origin("1", b"own".into());
+            }
+            _ => {}
+        }
+        assert_eq!(failing_opens(&mut host, [1, 1]), [step == "nothing", false], "{step}");
+    }
+}
+
+#[test]
+fn a_replaced_file_fails_once_through_a_bind_mount_and_never_by_its_name() {
+    let (bucket, reader) = site(2);
+    for (mut host, size) in [(reader, 7), (Kernel::new(&bucket, 0), 9)] {
+        let (node, link) = (host.node("1").unwrap(), host.link.clone());
+        bucket.lock().put("1", vec![0; size], None);
+        host.thread = 2;
+        let errors = [(); 3].map(|()| {
+            host.send(|files, request| files.open_to_read(node, request, &mut &*link))
+                .err()
+                .map(|failure| failure.errno)
+        });
+        assert_eq!(errors, [Some(Errno::ESTALE), Some(Errno::EIO), None]);
+        assert_eq!(failing_opens(&mut host, [3]), [false]);
+    }
 }
