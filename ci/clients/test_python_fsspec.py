@@ -258,7 +258,10 @@ def test_only_a_file_that_is_closed_without_an_error_appears(fs, root, monkeypat
         fs.touch(root)
 
 
-@pytest.mark.parametrize("code", ["json.dump(1, fs.open(path, 'w'))", "file = fs.open(path, 'wb')"])
+@pytest.mark.parametrize("code", ["json.dump(1, fs.open(path, 'w'))", "file = fs.open(path, 'wb')",
+                                  "file = fs.open(path, 'wb'); import os; os.execlp('true', 'true')",
+                                  "fsspec.filesystem('simplecache', fs=fs).open(path, 'wb').write(b'1')",
+                                  "file = fsspec.filesystem('filecache', fs=fs).open(path, 'wb')"])
 def test_a_lost_file_fails_the_process(site, root, code):
     start = f"import fsspec, json; path = {root!r}; fs = fsspec.filesystem('weir', credentials='{site.credentials('root')}'); "
     done = subprocess.run([sys.executable, "-c", start + code], capture_output=True, text=True)
@@ -311,7 +314,7 @@ def test_the_file_of_a_cancelled_task_fails_the_process(site, root, code, status
 
 
 WORKERS = """
-import atexit, concurrent.futures, fsspec, multiprocessing, os, sys, threading
+import asyncio, atexit, concurrent.futures, fsspec, multiprocessing, os, sys, threading
 def opened(): return fsspec.filesystem('weir', credentials=sys.argv[1]).open(sys.argv[2], 'w')
 def drop(): file = opened(); file.write('1')
 def keep(): sys.kept = opened()
@@ -328,6 +331,14 @@ def close_after_message():
     with opened(): multiprocessing.SimpleQueue().put(1)
 def lines():
     with opened(): yield
+async def consume():
+    with opened(): await asyncio.Queue().get()
+async def leave(): await asyncio.wait([asyncio.create_task(consume())], timeout=0)
+def cancel(): asyncio.run(leave())
+def retry(): cancel(); close()
+def cached():
+    with fsspec.open_files([f'simplecache::weir://{sys.argv[2]}'], 'wb', weir={'credentials': sys.argv[1]}): pass
+    with fsspec.open(f'simplecache::weir://{sys.argv[2]}', 'w', weir={'credentials': sys.argv[1]}): pass
 def abandon(): next(lines())
 def pool(work, method='fork', initializer=None):
     with multiprocessing.get_context(method).Pool(1, initializer) as workers: workers.apply(work)
@@ -338,9 +349,10 @@ if __name__ == '__main__': """
 LOSING = ["sys.exit(process(keep))", "sys.exit(process(drop, method='forkserver'))", "pool(drop)", "keep(); os._exit(0)",
           "executor(drop)", "import weir; pool(keep)", "import weir; pool(keep, 'spawn')", "import weir; process(pool, keep)",
           "import weir; process(pool, keep, method='spawn')", "pool(keep)", "pool(int, 'spawn', keep)", "pool(int, initializer=drop)",
-          "pool(keep_in_thread)", "executor(keep, method='spawn')", "executor(int, initializer=keep)", "pool(abandon)"]
+          "pool(keep_in_thread)", "executor(keep, method='spawn')", "executor(int, initializer=keep)", "pool(abandon)",
+          "executor(cancel)", "import weir; process(cancel)"]
 CLOSING = ["import weir; pool(close)", "import weir; sys.exit(process(close_later))", "import weir; process(keep_until_killed); close()",
-           "pool(close_after_message)", "executor(close_kept, close, initializer=keep)",
+           "pool(close_after_message)", "executor(close_kept, close, initializer=keep)", "pool(retry)", "executor(cached)",
            "import weir; executor(keep, close_kept)", "import weir; executor(keep, close_kept, method='spawn')",
            "atexit.register(lambda: sys.kept.close()); keep(); sys.exit(process(int))"]
 

@@ -1,4 +1,4 @@
-"""A task of Ray, Dask or Celery fails if it drops a `weir://` file, and its worker goes on."""
+"""A task of Ray, Dask or Celery fails if it leaves a `weir://` file unclosed, and its worker goes on."""
 
 import os
 import subprocess
@@ -12,21 +12,46 @@ pytestmark = [pytest.mark.big, pytest.mark.skipif(os.geteuid() != 0, reason="a n
 # The runners listen on all addresses and look for clouds, so the node and the program get a network of their own.
 ISOLATED = ["unshare", "--net", "--pid", "--mount-proc", "--kill-child", "sh", "-c", 'ip link set lo up && "$@"', "-"]
 PROGRAM = """
-import fsspec, json, os, pathlib, sys
+import asyncio, fsspec, json, os, pathlib, sys, threading
 from harness.node import Node, weir
+LOSING = 'argument', 'local', 'kept', 'rewritten', 'of a thread', 'cancelled'
 def task(kind):
-    opened = lambda: fsspec.filesystem('weir').open(f'ais/data/{kind}', 'w')
+    opened = lambda **options: fsspec.filesystem('weir').open(f'ais/data/{kind}', 'w', **options)
+    keep = lambda **options: setattr(sys, kind, opened(**options))
+    def in_thread(work): (thread := threading.Thread(target=work)).start(); thread.join()
+    async def consume():
+        with opened(): await asyncio.Queue().get()
+    async def leave(): await asyncio.wait([asyncio.create_task(consume())], timeout=0)
+    def train():
+        with opened(): sys.step.wait(); sys.step.wait()
+        sys.step.wait()
     if kind == 'argument': json.dump(1, opened())
     elif kind == 'local': file = opened(); file.write('1')
-    else: opened().close()
+    elif kind == 'kept': keep()
+    elif kind == 'rewritten': sys.kept.write('1'); sys.kept.flush()
+    elif kind == 'of a thread': in_thread(keep)
+    elif kind == 'cancelled': in_thread(lambda: asyncio.run(leave()))
+    elif kind == 'allowed': keep(keep_open=True)
+    elif kind == 'background': sys.step = threading.Barrier(2); threading.Thread(target=train).start(); sys.step.wait()
+    elif kind == 'finish': sys.allowed.close(); sys.step.wait(); sys.step.wait()
+    else:
+        with opened(): 'ray' in sys.modules and sys.modules['ray'].put(1)
 class Actor:
+    def __init__(self, kind='closed'): task(kind)
     def run(self, kind): task(kind)
-class AsyncActor:
-    async def run(self, kind): task(kind)
-def ray(actor=None):
+class AsyncActor(Actor):
+    async def run(self, kind): await asyncio.sleep(0); task(kind)
+def fails(call):
+    try: call()
+    except Exception as error: return '[Errno 125]' in str(error) or error
+    return False
+def ray(actor=None, **options):
     import ray
     ray.init(num_cpus=1, num_gpus=0, resources={'TPU': 0}, include_dashboard=False, object_store_memory=80 << 20)
-    remote = ray.remote(actor).remote().run if actor else ray.remote(task)
+    if actor:
+        keeper = ray.remote(actor).options(**options).remote('kept')
+        assert fails(lambda: ray.get(keeper.run.remote('closed'))) is True
+    remote = ray.remote(actor).options(**options).remote().run if actor else ray.remote(task)
     return lambda kind: ray.get(remote.remote(kind))
 def dask(processes):
     import distributed
@@ -44,19 +69,18 @@ if __name__ == '__main__':
     (node := Node(pathlib.Path.cwd() / 'node', mountpaths=1, shards=1)).start()
     os.environ['WEIR_ENDPOINT'] = node.url
     weir(node.url, 'create', 'ais://data')
-    run, outcomes = eval(sys.argv[1]), []
-    for kind in 'argument', 'closed', 'local', 'last':
-        try: outcomes.append(run(kind))
-        except OSError as error: outcomes.append('never closed' in str(error) and kind)
-    assert outcomes == ['argument', None, 'local', None], outcomes
-    assert fsspec.filesystem('weir').find('ais/data') == ['ais/data/closed', 'ais/data/last']
+    run = eval(sys.argv[1])
+    for kind in *LOSING, 'allowed', 'background', 'finish':
+        outcomes = fails(lambda: run(kind)), fails(lambda: run('closed'))
+        assert outcomes == (kind in LOSING, False), (kind, outcomes)
+    assert fsspec.filesystem('weir').find('ais/data') == ['ais/data/allowed', 'ais/data/background', 'ais/data/closed']
     print('checked')
 """
 
 
 @pytest.mark.parametrize("runner", ["ray()", "ray(Actor)", "ray(AsyncActor)", "dask(True)", "dask(False)",
-                                    "celery('prefork')", "celery('threads')"])
-def test_a_dropped_file_fails_its_task(tmp_path, runner):
+                                    "ray(Actor, max_concurrency=2)", "celery('prefork')", "celery('threads')"])
+def test_an_unclosed_file_fails_its_task(tmp_path, runner):
     (tmp_path / "program.py").write_text(PROGRAM)
     variables = {"PYTHONPATH": f"{Path(__file__).parent}:{os.environ['PYTHONPATH']}", "RAY_USAGE_STATS_ENABLED": "0"}
     done = subprocess.run([*ISOLATED, sys.executable, "program.py", runner], cwd=tmp_path, env=os.environ | variables,

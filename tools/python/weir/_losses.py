@@ -3,13 +3,14 @@
 | the file is            | report                                                                    |
 |------------------------|---------------------------------------------------------------------------|
 | dropped                | the call or task that dropped it raises, or else the next `open` to write |
-| dropped, or open       | its process exits with status 1                                           |
+| dropped, or open       | its process exits with status 1, and `exec` fails                         |
 | either in a worker     | a note outlives the worker, and the main process exits with status 1      |
-| open after a pool task | the task fails, unless the main process is known to read the notes        |
+| open after a task      | the task fails, unless a pool's main process is known to read the notes   |
 """
 
 import atexit
 import contextlib
+import copy
 import ctypes
 import errno
 import functools
@@ -18,11 +19,13 @@ import logging
 import multiprocessing.util
 import os
 import sys
+import threading
+from collections.abc import Callable
 from pathlib import Path
 from types import FrameType
 from typing import Any, NoReturn
 
-from weir import _pools
+from weir import _pools, _runners
 
 # multiprocessing keeps its locks here too. A note is a symbolic link to a URI.
 _NOTES = Path("/dev/shm")
@@ -32,8 +35,8 @@ _READER = "weir_note_reader"
 # The latest loss, until an `open` raises it.
 unraised: list[OSError] = []
 _unclosed: set["Watch"] = set()
-# The URIs of cancelled tasks' files, until a retry writes them.
-cancelled: set[str] = set()
+# The files of cancelled tasks, until a retry writes their URIs.
+_cancelled: dict[str, "Watch"] = {}
 _CANCELLED_MAX = 10_000
 
 _libc = ctypes.CDLL(None)
@@ -44,15 +47,40 @@ _fail_at_exit = functools.partial(_libc["__cxa_atexit"], _libc["_exit"], ctypes.
 class Watch:
     """Counts a file as lost until `end`."""
 
-    def __init__(self, uri: str) -> None:
+    def __init__(self, uri: str, keep_open: bool = False) -> None:
         self.uri, self._note, self._workers_note = uri, _tell_parent(uri), _note_path(os.getpid(), uri)
-        self.must_end_with_task = not (self._note and _READER in _inherited())
         is_in_pool = _pools.guard(_task_error)
-        self.dask_task = None if is_in_pool else _pools.guard_dask(_dask_error)
-        _pools.guard_ray(_take_unraised)
-        self._calls = set() if is_in_pool or self.dask_task else {(frame.f_code, frame.f_lasti) for frame in _pools.task_stack()}
+        self._task_id = None if is_in_pool else _runners.guard(_task_error)
+        is_note_read = self._note and _READER in _inherited() and not self._task_id
+        self._must_end_with_task = not (keep_open or is_note_read)
+        self._task: object = None
+        self._thread, self._is_reported = threading.current_thread(), False
+        # Why the file can no longer be published.
+        self.loss: OSError | None = None
+        self.note_use()
+        self._calls = set() if is_in_pool or self._task else {(frame.f_code, frame.f_lasti) for frame in _pools.task_stack()}
         _unclosed.add(self)
-        _guard_os_exit()
+        _guard_os()
+
+    def note_use(self) -> None:
+        """The calling task becomes the one that must close the file."""
+        if self._task_id:
+            self._task = self._task_id() or self._task
+
+    def error_for(self, task: object) -> OSError | None:
+        """The error of a task that has returned. If the file may have no running task, the next one fails in its place."""
+        is_own = self._task == task if self._task_id else not self.loss
+        is_orphan = not self._task and (self.loss or not self._thread.is_alive()) or _cancelled.get(self.uri) is self
+        if not (self.loss or self._must_end_with_task) or not (is_own or is_orphan and not self._is_reported):
+            return None
+        self._is_reported = True
+        if is_own:
+            # Ray's retry of a task has the same ID.
+            self._task = None
+        if self.loss in unraised:
+            unraised.clear()
+        reason = "a task ended with an open file, which is lost if it is never closed: close it, or pass keep_open=True to `open`"
+        return self.loss or OSError(errno.ECANCELED, reason, self.uri)
 
     def end(self) -> None:
         """The file is published, or the program knows that it is not."""
@@ -63,8 +91,12 @@ class Watch:
 
     def lose(self, error: OSError) -> NoReturn:
         """For the file's finalizer. Python prints the error, whatever the warning filters are."""
-        if not self.dask_task:
-            unraised[:], self.must_end_with_task = [error], False
+        # Unlike the raised error, the copy keeps no frames alive.
+        self.loss = copy.copy(error)
+        if not self._must_end_with_task:
+            self._task = None
+        if not (self._task or self._is_reported):
+            unraised[:] = [self.loss]
         if sys.is_finalizing():
             _fail_at_exit()
         elif caller := next((frame for frame in _pools.task_stack() if (frame.f_code, frame.f_lasti) in self._calls), None):
@@ -73,34 +105,23 @@ class Watch:
         raise error
 
 
-def note_cancelled(uri: str) -> None:
+def note_cancelled(error: OSError) -> None:
     """Programs cancel a consumer to end it normally, and ignore whatever it raises."""
-    logging.getLogger("weir").error("%s was not written, because its task was cancelled: close the file before that", uri)
-    if len(cancelled) < _CANCELLED_MAX:
-        cancelled.add(uri)
+    logging.getLogger("weir").error("%s", error)
+    forget_cancelled(error.filename)
+    if len(_cancelled) < _CANCELLED_MAX:
+        watch = _cancelled[error.filename] = Watch(error.filename)
+        watch.loss = error
 
 
-def _take_unraised() -> OSError | None:
-    return unraised.pop() if unraised else None
+def forget_cancelled(uri: str) -> None:
+    if watch := _cancelled.pop(uri, None):
+        watch.end()
 
 
-def _task_error() -> OSError | None:
-    if error := _take_unraised():
-        return error
-    for watch in _unclosed.copy():
-        if watch.must_end_with_task:
-            remedy = "close it in the task that opens it"
-            if multiprocessing.parent_process() and _READER not in _inherited():
-                remedy += ", or `import weir` in the main program before the pool starts, and close it before the worker ends"
-            return OSError(errno.ECANCELED, f"a task ended with an open file, which is lost if it is never closed: {remedy}", watch.uri)
-    return None
-
-
-def _dask_error(task: str) -> OSError | None:
-    """Dask's profiler keeps frames alive, so a dropped file may be collected only after its task."""
-    lost = [watch for watch in _unclosed.copy() if watch.dask_task == task]
-    reason = "the file was not written, because it was never closed: close it in the task that opens it"
-    return OSError(errno.ECANCELED, reason, lost[0].uri) if lost else None
+def _task_error(task: object = None) -> OSError | None:
+    errors = [error for watch in _unclosed.copy() if (error := watch.error_for(task))]
+    return copy.copy(errors[0]) if errors else None
 
 
 def _inherited() -> Any:
@@ -162,12 +183,12 @@ def _report() -> bool:
     with contextlib.suppress(OSError):
         for uri in sorted(uris):
             os.write(2, os.fsencode(f"weir: {uri} was not written, because it was never closed\n"))
-    return bool(uris or cancelled)
+    return bool(uris)
 
 
 @functools.cache
-def _guard_os_exit() -> None:
-    """A forked worker ends with `os._exit`, which runs no hook and no finalizer."""
+def _guard_os() -> None:
+    """A forked worker ends with `os._exit`. Like `exec`, that runs no hook and no finalizer."""
     os_exit = os._exit
 
     @functools.wraps(os_exit)
@@ -179,6 +200,17 @@ def _guard_os_exit() -> None:
             os_exit(status)
 
     os._exit = guarded
+    vars(os).update(execv=_guarded_exec(os.execv), execve=_guarded_exec(os.execve))
+
+
+def _guarded_exec(execute: Callable[..., NoReturn]) -> Callable[..., NoReturn]:
+    @functools.wraps(execute)
+    def guarded(*arguments: Any, **options: Any) -> NoReturn:
+        if watch := next(iter(_unclosed.copy()), None):
+            raise OSError(errno.ECANCELED, "exec would hide the loss of a file that was never closed", watch.uri)
+        execute(*arguments, **options)
+
+    return guarded
 
 
 class _AfterAtexit:
@@ -194,5 +226,5 @@ atexit.register(id, _AfterAtexit())
 os.register_at_fork(after_in_child=_become_reader)
 os.register_at_fork(after_in_child=_unclosed.clear)
 os.register_at_fork(after_in_child=unraised.clear)
-os.register_at_fork(after_in_child=cancelled.clear)
-multiprocessing.util.register_after_fork(Watch, lambda _: _guard_os_exit())
+os.register_at_fork(after_in_child=_cancelled.clear)
+multiprocessing.util.register_after_fork(Watch, lambda _: _guard_os())

@@ -8,75 +8,35 @@ import importlib
 import sys
 import threading
 import traceback
-import uuid
 from collections.abc import Callable
 from types import FrameType, SimpleNamespace
 from typing import Any
 
 Check = Callable[[], OSError | None]
 
-# The key among the locals of the frame that runs a task.
-_TASK_ID = "weir_task_id"
-
 
 def guard(check: Check) -> bool:
     """Replaces each later successful result with the error of `check`, if it has one. Returns False outside a known pool."""
     for frame, _ in traceback.walk_stack(sys._current_frames().get(threading.main_thread().ident or 0)):
-        if install := _LOOPS.get(_name(frame)):
+        if install := _LOOPS.get(function_name(frame)):
             install(frame, check)
             return True
     return False
-
-
-@functools.cache
-def guard_ray(check: Check) -> None:
-    """Like `guard`, for a worker of Ray. Its loop is compiled code, which calls the serializer with each result."""
-    worker = sys.modules.get("ray._private.worker")
-    if not worker or worker.global_worker.mode != worker.WORKER_MODE:
-        return
-
-    def guarded(context: object, value: object, *arguments: Any, **options: Any) -> Any:
-        if not isinstance(value, BaseException) and (error := check()):
-            raise error
-        return serialize(context, value, *arguments, **options)
-
-    serializer = sys.modules["ray._private.serialization"].SerializationContext
-    serialize, serializer.serialize = serializer.serialize, guarded
-
-
-def guard_dask(check: Callable[[str], OSError | None]) -> str | None:
-    """Like `guard`, for a worker of Dask, whose tasks run concurrently. Returns an ID of the calling task, which `check` gets."""
-    for frame, _ in traceback.walk_stack(sys._getframe()):
-        if _name(frame) in ("distributed.worker._run_task_simple", "distributed.worker._run_task_async"):
-            _guard_dask_results(check)
-            return str(frame.f_locals.setdefault(_TASK_ID, uuid.uuid4().hex))
-    return None
-
-
-@functools.cache
-def _guard_dask_results(check: Callable[[str], OSError | None]) -> None:
-    def guarded(result: object) -> Any:
-        if (task := sys._getframe(1).f_locals.get(_TASK_ID)) and (error := check(task)):
-            raise error
-        return sizeof(result)
-
-    worker = vars(sys.modules["distributed.worker"])
-    sizeof, worker["sizeof"] = worker["sizeof"], guarded
 
 
 def task_stack() -> list[FrameType]:
     """The frames of the running task, from the caller outwards. An exception in those beyond would end other tasks too."""
     frames = []
     for frame, _ in traceback.walk_stack(sys._getframe(1)):
-        if _name(frame) in ("asyncio.events._run", "asyncio.runners.run", "ray._private.worker.main_loop"):
+        if function_name(frame) in ("asyncio.events._run", "asyncio.runners.run", "ray._private.worker.main_loop"):
             break
         frames.append(frame)
-        if _name(frame) in ("celery.app.trace.trace_task", "concurrent.futures.thread.run"):
+        if function_name(frame) in ("celery.app.trace.trace_task", "concurrent.futures.thread.run"):
             break
     return frames
 
 
-def _name(frame: FrameType) -> str:
+def function_name(frame: FrameType) -> str:
     return f"{frame.f_globals.get('__name__')}.{frame.f_code.co_name}"
 
 

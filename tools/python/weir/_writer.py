@@ -72,14 +72,14 @@ class Writer(io.BufferedIOBase):
 
     mode = "wb"
 
-    def __init__(self, parts: Parts, autocommit: bool) -> None:
+    def __init__(self, parts: Parts, autocommit: bool, keep_open: bool) -> None:
         self._parts, self._autocommit = parts, autocommit
         self._stream: Any = parts
         self._offset, self._lock, self._pid = 0, threading.RLock(), os.getpid()
         self._is_pending, self._is_dropped = True, False
         # An exception handler or a finalizer may write a file of its own, such as an emergency checkpoint.
         self._handled, self._is_of_finalizer = sys.exception(), in_finalizer()
-        self._watch = _losses.Watch(parts.uri)
+        self._watch = _losses.Watch(parts.uri, keep_open)
         if _losses.unraised and not self._handled:
             self.discard()
             raise _losses.unraised.pop()
@@ -98,6 +98,7 @@ class Writer(io.BufferedIOBase):
         if self.closed:
             raise ValueError(f"write to a closed file: {self._parts.uri}")
         with self._step():
+            self._watch.note_use()
             self._stream.write(data)
             self._offset += (size := memoryview(data).nbytes)
             return size
@@ -112,7 +113,7 @@ class Writer(io.BufferedIOBase):
             if isinstance(error, GeneratorExit | StopIteration) or isinstance(error, SystemExit) and not error.code:
                 raise self._unwritten(f"it was closed during {error!r}")
             if type(error).__name__ == "CancelledError":
-                _losses.note_cancelled(self._parts.uri)
+                _losses.note_cancelled(self._unwritten("its task was cancelled: close it before that"))
             # If the exception is propagating, raising it again changes nothing. If it was caught, the loss must not be silent.
             error.add_note(f"{self._parts.uri} was not written, because it was closed during this exception")
             raise error
@@ -128,7 +129,7 @@ class Writer(io.BufferedIOBase):
             self._parts.publish()
             self._is_pending = False
             self._watch.end()
-            _losses.cancelled.discard(self._parts.uri)
+            _losses.forget_cancelled(self._parts.uri)
 
     def discard(self) -> None:
         super().close()

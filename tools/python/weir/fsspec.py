@@ -24,6 +24,7 @@ from fsspec.spec import AbstractBufferedFile, AbstractFileSystem
 from fsspec.utils import stringify_path
 
 from weir import Client, Info, Item
+from weir._cached_files import watch_cached_files
 from weir._writer import Parts, Writer
 
 __all__ = ["WeirFile", "WeirFileSystem"]
@@ -241,7 +242,8 @@ class WeirFileSystem(AbstractFileSystem):
         # This only fails early. The write has a precondition too.
         if exclusive and isinstance(self._try_stat(uri), Info):
             raise _error(errno.EEXIST, path)
-        return Writer(Parts(self.client, uri, block_size if isinstance(block_size, int) else 0, exclusive), autocommit)
+        parts = Parts(self.client, uri, block_size if isinstance(block_size, int) else 0, exclusive)
+        return Writer(parts, autocommit, options.get("keep_open", False))
 
     def pipe_file(self, path: str, value: Any, mode: str = "overwrite", **options: Any) -> None:
         super().pipe_file(path, value, exclusive=mode == "create", **options)
@@ -482,3 +484,6 @@ def _in_parallel(work: Callable[[Any], T], items: Collection[Any]) -> list[T]:
     finally:
         waiting.clear()
     return [results[at] for at in range(len(items))]
+
+
+watch_cached_files(lambda target, path: _uri(target._strip_protocol(path)) if isinstance(target, WeirFileSystem) else None)

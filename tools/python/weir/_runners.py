@@ -1,0 +1,84 @@
+"""Fails the tasks of Ray, Dask and Celery. Nobody reads how their workers end, and a worker may run tasks concurrently.
+
+None has a hook that can fail a task, so a guard wraps the first call that follows a task's return.
+"""
+
+import functools
+import sys
+import traceback
+import uuid
+from collections.abc import Callable
+from typing import Any
+
+from weir._pools import function_name
+
+# Gets the ID of a task that has returned.
+Check = Callable[[object], OSError | None]
+# Returns the ID of the calling task.
+TaskId = Callable[[], object]
+
+# The key among the locals of the frame that runs a task of Dask.
+_TASK_ID = "weir_task_id"
+_DASK_FRAMES = ("distributed.worker._run_task_simple", "distributed.worker._run_task_async")
+
+
+def guard(check: Check) -> TaskId | None:
+    """Replaces each later successful result with the error of `check`, if it has one. Returns None outside a worker."""
+    if (ray := sys.modules.get("ray._private.worker")) and ray.global_worker.mode == ray.WORKER_MODE:
+        return _guard_ray(check)
+    if (dask := sys.modules.get("distributed.worker")) and dask.Worker._instances:
+        return _guard_dask(check)
+    return _guard_celery(check) if "celery.worker.worker" in sys.modules else None
+
+
+@functools.cache
+def _guard_ray(check: Check) -> TaskId:
+    def check_constructor() -> OSError | None:
+        """An actor's constructor has no result, so its first call fails instead."""
+        return None if worker.actor_id.is_nil() else check(sys.modules["ray"].TaskID.for_actor_creation_task(worker.actor_id))
+
+    def guarded(context: object, value: object, *arguments: Any, **options: Any) -> Any:
+        # The worker's loop is compiled code. Any other caller is a task that passes a value on.
+        caller = sys._getframe().f_back
+        is_result = not caller or function_name(caller) in ("ray._private.worker.main_loop", "concurrent.futures.thread.run")
+        if is_result and not isinstance(value, BaseException) and (error := check(worker.current_task_id) or check_constructor()):
+            raise error
+        return serialize(context, value, *arguments, **options)
+
+    worker = sys.modules["ray._private.worker"].global_worker
+    serializer = sys.modules["ray._private.serialization"].SerializationContext
+    serialize, serializer.serialize = serializer.serialize, guarded
+    # A thread that runs no task has a random ID, and no name.
+    return lambda: worker.current_task_id if worker.current_task_name else None
+
+
+@functools.cache
+def _guard_dask(check: Check) -> TaskId:
+    def task_id() -> object:
+        frames = (frame for frame, _ in traceback.walk_stack(sys._getframe()) if function_name(frame) in _DASK_FRAMES)
+        return next((frame.f_locals.setdefault(_TASK_ID, uuid.uuid4()) for frame in frames), None)
+
+    def guarded(result: object) -> Any:
+        if function_name(sys._getframe(1)) in _DASK_FRAMES and (error := check(task_id())):
+            raise error
+        return sizeof(result)
+
+    worker = vars(sys.modules["distributed.worker"])
+    sizeof, worker["sizeof"] = worker["sizeof"], guarded
+    return task_id
+
+
+@functools.cache
+def _guard_celery(check: Check) -> TaskId:
+    def task_id() -> object:
+        task = sys.modules["celery._state"].get_current_worker_task()
+        return task and task.request
+
+    def callbacks(request: object) -> Any:
+        if function_name(sys._getframe(1)) == "celery.app.trace.trace_task" and (error := check(request)):
+            raise error
+        return vars(request).get("callbacks")
+
+    context = sys.modules["celery.app.task"].Context
+    context.callbacks = property(callbacks, lambda request, value: vars(request).update(callbacks=value))
+    return task_id
