@@ -8,7 +8,7 @@ use clap::Parser as _;
 use serde_json::{Value, json};
 use weir_ais::KeyMsg;
 
-use super::api::{SECRETS, secret_text};
+use super::api::SECRETS;
 use super::owned::Owned;
 use super::plan::{DeclaredBucket, DeclaredUser};
 use super::{OUTPUT, Release, authority, rules, until};
@@ -30,13 +30,18 @@ impl Release {
             return Ok(());
         }
         let declared = &self.plan.declared;
-        let mut owned = self.owned()?.with(declared)?;
+        let earlier = self.owned()?;
+        let is_known = earlier.is_some();
+        let mut owned = earlier.unwrap_or_default().with(declared)?;
         let has_no_work = declared.buckets.is_empty() && owned.users.is_empty() && owned.rules.is_empty();
         let context = match self.gateway() {
             Err(_) if self.plan.has_own_tls && has_no_work => return Ok(()),
             context => context?,
         };
         self.bind_to(&context.client.cluster_map()?.uuid)?;
+        if !is_known {
+            self.expect_only_declared(&context.client)?;
+        }
         // The record grows before a change and shrinks after it, so an interrupted job leaves nothing without an owner.
         self.record(&owned)?;
         let mut wanted = Owned::default().with(declared)?;
@@ -44,11 +49,11 @@ impl Release {
             unless_absent(context.client.remove_user(name))?;
             OUTPUT.note(&format!("the user {name} is removed with its keys"));
         }
-        // The chart of 0.4.0 may have made them, and Argo CD keeps no earlier values. Without authentication there are no users.
-        let users = context.client.users().unwrap_or_default();
-        for name in users.iter().map(|user| &user.name).filter(|name| !wanted.users.contains(*name)) {
+        // Release 0.4.0 kept the users that its values dropped.
+        for user in context.client.users()?.iter().filter(|user| !wanted.users.contains(&user.name)) {
             OUTPUT.note(&format!(
-                "warning: the user {name} is not in the values, and keeps its access until `weir user rm`"
+                "the user {} is not in the values, and keeps its access until `weir user rm`",
+                user.name
             ));
         }
         declared.buckets.iter().try_for_each(|bucket| make_bucket(&context, bucket))?;
@@ -84,8 +89,7 @@ impl Release {
         }
         let is_valid =
             |id: &String| known.iter().flat_map(|user| &user.keys).any(|key| key.id == *id && !key.ended);
-        let mut id =
-            self.api.get(SECRETS, name)?.and_then(|secret| secret_text(&secret, "AWS_ACCESS_KEY_ID"));
+        let mut id = self.key_in(name)?;
         if !id.as_ref().is_some_and(is_valid) {
             let key =
                 context.client.create_key(&KeyMsg { user: declared.name.clone(), ..KeyMsg::default() })?;

@@ -8,6 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use weir_client::Client;
 
 use super::api::{CONFIG_MAPS, SECRETS, meta, secret_text};
 use super::plan::{Declared, DeclaredUser};
@@ -56,8 +57,8 @@ impl Release {
         self.api.put(CONFIG_MAPS, &json!({ "metadata": metadata, "data": data }))
     }
 
-    /// The chart of release 0.4.0 kept no record, so the values that Helm deployed last count too.
-    pub(super) fn owned(&self) -> Result<Owned, ToolError> {
+    /// The chart of release 0.4.0 kept no record, so the values that Helm deployed last count too. `None` without both.
+    pub(super) fn owned(&self) -> Result<Option<Owned>, ToolError> {
         let map = self.api.get(CONFIG_MAPS, &self.map_name())?.unwrap_or_default();
         if let Some(record) = map["metadata"]["annotations"][RECORD].as_str() {
             return serde_json::from_str(record).map_err(|error| {
@@ -66,11 +67,50 @@ impl Release {
         }
         let revisions = self.plan.revisions.iter().filter_map(|name| self.api.get(SECRETS, name).transpose());
         inherited(revisions, &self.plan.declared).map_err(|error| match error {
-ToolError::Usage(why) => ToolError::Usage(format!(
-    "{why}. To remove the users, keys and rules of earlier values by hand instead, run `kubectl annotate configmap {} '{RECORD}={}'`, and upgrade again",
-    self.map_name(), json!(Owned::default()))),
-other => other,
-})
+            ToolError::Usage(why) => self.needs_review(&why),
+            other => other,
+        })
+    }
+
+    /// Without earlier values, as under Argo CD, anything that the present ones lack may have been removed from them.
+    pub(super) fn expect_only_declared(&self, client: &Client) -> Result<(), ToolError> {
+        let (declared, mut others) = (&self.plan.declared, Vec::new());
+        for user in client.users()? {
+            let Some(wanted) = declared.users.iter().find(|wanted| wanted.name == user.name) else {
+                others.push(format!("the user {}", user.name));
+                continue;
+            };
+            let own = wanted.secret_name.as_ref().map(|name| self.key_in(name)).transpose()?.flatten();
+            let keys = user.keys.iter().filter(|key| !key.ended && Some(&key.id) != own.as_ref());
+            others.extend(keys.map(|key| format!("the key {} of {}", key.id, user.name)));
+        }
+        let wanted = rules::by_uri(declared)?;
+        for bucket in &client.cache(None)?.buckets {
+            let uris = bucket.rules.iter().map(|rule| format!("{}/{}", bucket.bucket, rule.prefix));
+            others.extend(
+                uris.filter(|uri| !wanted.contains_key(uri)).map(|uri| format!("the cache rule {uri}")),
+            );
+        }
+        if others.is_empty() {
+            return Ok(());
+        }
+        Err(self.needs_review(&format!(
+            "the earlier values are unknown, and the present ones lack {}",
+            others.join(", ")
+        )))
+    }
+
+    /// The ID of the key in a user's Secret.
+    pub(super) fn key_in(&self, secret: &str) -> Result<Option<String>, ToolError> {
+        Ok(self.api.get(SECRETS, secret)?.and_then(|secret| secret_text(&secret, "AWS_ACCESS_KEY_ID")))
+    }
+
+    fn needs_review(&self, why: &str) -> ToolError {
+        let (map, empty) = (self.map_name(), json!(Owned::default()));
+        ToolError::Usage(format!(
+            "{why}. To go on, remove unwanted users, keys and rules by hand, run \
+             `kubectl annotate configmap {map} '{RECORD}={empty}'`, and upgrade again"
+        ))
     }
 
     pub(super) fn record(&self, owned: &Owned) -> Result<(), ToolError> {
@@ -83,7 +123,7 @@ other => other,
 fn inherited(
     revisions: impl Iterator<Item = Result<Value, ToolError>>,
     wanted: &Declared,
-) -> Result<Owned, ToolError> {
+) -> Result<Option<Owned>, ToolError> {
     let mut owned = Owned::default();
     for revision in revisions {
         let revision = revision?;
@@ -107,10 +147,10 @@ fn inherited(
         }
         owned = owned.with(&declared)?;
         if is_deployed {
-            break;
+            return Ok(Some(owned));
         }
     }
-    Ok(owned)
+    Ok(None)
 }
 
 /// The values that a revision's job may have applied. Charts before 0.4.0 have no plan.
@@ -154,7 +194,7 @@ mod tests {
     fn users(revisions: &[Value]) -> Option<String> {
         let wanted = serde_json::from_value(plan("ann", "key")).unwrap();
         inherited(revisions.iter().cloned().map(Ok), &wanted)
-            .ok()
+            .ok()?
             .map(|owned| Vec::from_iter(owned.users).join(" "))
     }
 
@@ -168,6 +208,7 @@ mod tests {
         ];
         assert_eq!(users(&revisions).unwrap(), "ann bo");
         assert_eq!(users(&[revision("deployed", "", None)]).unwrap(), "");
+        assert_eq!([users(&[]), users(&revisions[..2])], [None, None]);
     }
 
     #[test]
