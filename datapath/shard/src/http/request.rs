@@ -201,7 +201,7 @@ impl Request<'_> {
     }
 
     /// The value of [`STALE_HEADER`]. `None` if the node has had its lease during the whole request.
-    fn stale_millis(&self) -> Option<u128> {
+    pub(crate) fn stale_millis(&self) -> Option<u128> {
         self.shard.shared.lease.stale_since(self.began, Instant::now()).map(|over| over.as_millis())
     }
 

@@ -54,6 +54,7 @@ use crate::peers::{
 };
 use crate::records::note;
 use crate::records::peer::{COSTS_HEADER, client_field};
+use crate::shard::STALE_HEADER;
 use exchange::{Attempt, Response};
 use head::{Carried, To};
 use spread::Offer;
@@ -426,6 +427,8 @@ impl<'h> Relay<'_, 'h> {
 
     fn write_head(&self, out: &mut Vec<u8>, link: &Link, reply: &Reply) -> BodyLength {
         let mut head = self.request.shard.with_date(|date| start_head(out, reply.status, date));
+        // The owner has read the object, but this node has checked the permission.
+        let mut stale = self.request.stale_millis();
         for (name, value) in link.fields(reply) {
             let own = [
                 "connection",
@@ -437,9 +440,14 @@ impl<'h> Relay<'_, 'h> {
                 UNVERIFIED_HEADER,
                 COSTS_HEADER,
             ];
-            if !own.iter().any(|own| own.eq_ignore_ascii_case(name)) {
+            if name.eq_ignore_ascii_case(STALE_HEADER) {
+                stale = stale.max(value.parse().ok());
+            } else if !own.iter().any(|own| own.eq_ignore_ascii_case(name)) {
                 add_field(&mut head, name, value);
             }
+        }
+        if let Some(millis) = stale {
+            add_field(&mut head, STALE_HEADER, millis);
         }
         let length = match reply.status {
             100..200 | 204 | 304 => BodyLength::Absent,

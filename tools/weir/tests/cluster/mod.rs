@@ -94,6 +94,8 @@ fn without_a_majority_reads_say_so_and_changes_are_refused() {
     });
     assert!(head.contains(" 200 "), "{head}");
     assert_eq!(leaders(&cluster), 0);
+    let (_, relayed, _) = ask(cluster.nodes[leader].port, "HEAD /s3/b/o", "").unwrap();
+    assert_eq!(relayed.to_lowercase().matches("weir-stale: ").count(), 1, "{relayed}");
     for (port, line, body) in [
         (cluster.nodes[leader].port, "POST /v1/buckets/c?provider=ais", r#"{"action":"create-bck"}"#),
         (target, "POST /v1/buckets/c?provider=ais", r#"{"action":"create-bck"}"#),
