@@ -289,8 +289,9 @@ impl Queue {
 
     /// Begins to read the disks, unless the table is complete for this view.
     pub fn begin_load(&self, view: &ClusterView) -> Option<Loading> {
-        let (mut table, versions) = (self.table.lock(), Versions::of(view, &self.entries));
-        if table.is_for(Epoch::of(view, &self.entries)) {
+        let (mut table, epoch) = (self.table.lock(), Epoch::of(view, &self.entries));
+        let versions = epoch.and_then(|epoch| Versions::of(view, epoch));
+        if table.is_for(epoch) {
             table.versions = versions;
             return None;
         }

@@ -49,22 +49,19 @@ impl Epoch {
 #[derive(Clone, Copy)]
 pub(super) struct Versions {
     map: u64,
-    owners: u64,
     sync: u64,
 }
 
 impl Versions {
     /// `None` after so many losses that keys can move without a new version.
-    pub(super) fn of(view: &ClusterView, entries: &Bucket) -> Option<Self> {
-        let (replicas, info) = view.bmd.replicas().zip(view.bmd.get(entries))?;
-        let versions =
-            Self { map: view.smap.version, owners: replicas.changed(), sync: replicas.last_sync() };
-        (!replicas.may_be_unsure(info.bid)).then_some(versions)
+    pub(super) fn of(view: &ClusterView, epoch: Epoch) -> Option<Self> {
+        let replicas = view.bmd.replicas().filter(|replicas| !replicas.may_be_unsure(epoch.bid))?;
+        Some(Self { map: view.smap.version, sync: replicas.last_sync() })
     }
 
     /// Whether a key can have left a target and returned. That takes two changes of owners, one of them by a sync.
-    fn allow_return(self, later: Self) -> bool {
-        later.sync != self.sync && later.owners > self.map + 1
+    fn allow_return(self, later: Self, epoch: Epoch) -> bool {
+        later.sync != self.sync && epoch.owners > self.map + 1
     }
 }
 
@@ -162,7 +159,8 @@ impl Table {
             self.loaded.is_some_and(|last| (last.bid, last.owners) == (epoch.bid, epoch.owners));
         // If every change of owners restarted the wait, a rolling restart or a flapping host would stall the rule.
         let before = std::mem::replace(&mut self.versions, loading.versions);
-        let has_kept_keys = before.zip(self.versions).is_some_and(|(before, now)| !before.allow_return(now));
+        let has_kept_keys =
+            before.zip(self.versions).is_some_and(|(before, now)| !before.allow_return(now, epoch));
         let unconfirmed = std::mem::replace(&mut self.unconfirmed, loading.changing.clone());
         for first in Vec::from_iter(self.names.values().filter_map(|entries| Some(entries.first()?.id))) {
             let was_own = has_same_owners || has_kept_keys && !unconfirmed.contains(&first);

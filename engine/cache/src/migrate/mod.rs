@@ -256,7 +256,7 @@ async fn at_origin<M: Migrator>(key: &M, known: &Record) -> Result<Option<Arc<Re
 }
 
 /// Waits for the end of another request's download, as long as that makes progress.
-async fn wait_for<M: Migrator>(key: &M, flight: &Flight<M::File>) -> Result<(), Error> {
+pub async fn wait_for<M: Migrator>(key: &M, flight: &Flight<M::File>) -> Result<(), Error> {
     loop {
         let written = flight.written();
         if key.within(STALL, flight.finished()).await.is_some() {

@@ -211,7 +211,7 @@ impl RemoteKey<'_> {
         let mut joined = fill::join(self.shard, &place).await?;
         if let Joined::Follows(flight) = &joined {
             // A reader or another job is fetching the block from the holder, which evicts it once this migration has ended.
-            drop(self.shard.handle.timeout(STALL, flight.finished()).await);
+            migrate::wait_for(self, flight).await?;
             joined = fill::join(self.shard, &place).await?;
         }
         let lead = match joined {

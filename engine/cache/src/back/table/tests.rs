@@ -82,7 +82,7 @@ fn a_change_of_owners_restarts_the_wait_only_for_keys_that_may_have_moved() {
     };
     // The time is the map version.
     let load = |table: &mut Table, owners, sync: Option<u64>| {
-        let loading = table.begin_load(sync.map(|sync| Versions { map: owners, owners, sync }));
+        let loading = table.begin_load(sync.map(|sync| Versions { map: owners, sync }));
         table.load(&loading, Epoch { bid: 1, plan: owners, owners }, vec![entry()], owners);
         table.held[&id].late_until
     };
