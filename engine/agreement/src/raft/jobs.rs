@@ -66,15 +66,18 @@ pub(super) fn targets(view: &ClusterView, id: &JobId, order: &JobOrder) -> Vec<N
 
 /// The owners of the few keys that an archive or a download writes, and the targets that would take those keys over.
 fn writers<'v>(view: &'v ClusterView, order: &JobOrder) -> Option<BTreeSet<&'v NodeId>> {
+    let active = BTreeSet::from_iter(view.smap.active_targets().map(|target| &target.id));
+    let is_few = |count: usize| (1..active.len()).contains(&count);
     let (bucket, keys) = match order {
-        JobOrder::Archive(order) => (&order.to, vec![order.name.as_str()]),
+        JobOrder::Archive(order) if is_few(1) => (&order.to, vec![order.name.as_str()]),
         JobOrder::Download(order) => match &order.links {
-            Links::Named(links) => (&order.bucket, links.keys().map(String::as_str).collect()),
-            Links::Template { .. } => return None,
+            Links::Named(links) if is_few(links.len()) => {
+                (&order.bucket, links.keys().map(String::as_str).collect())
+            }
+            _ => return None,
         },
         _ => return None,
     };
-    let active = BTreeSet::from_iter(view.smap.active_targets().map(|target| &target.id));
     let of_key = |key: &&str| {
         let digest = hrw::object_digest(bucket, key);
         let online = view.smap.active_targets().filter(|target| target.is_here());
@@ -84,9 +87,7 @@ fn writers<'v>(view: &'v ClusterView, order: &JobOrder) -> Option<BTreeSet<&'v N
         all.extend(view.owner_of(bucket, key, digest).map(|owner| &owner.id));
         all
     };
-    (1..active.len())
-        .contains(&keys.len())
-        .then(|| keys.iter().flat_map(of_key).filter(|id| active.contains(id)).collect())
+    Some(keys.iter().flat_map(of_key).filter(|id| active.contains(id)).collect())
 }
 
 /// The owner of each key of a job on a few protected keys. `None` for other jobs, and after so many losses that a key
