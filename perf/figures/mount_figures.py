@@ -18,7 +18,7 @@ from harness.authority import Authority
 from harness.figures import RESULT, bar_chart, save_result, scale
 from harness.losses import until
 from harness.mount import Mount, needs_fuse
-from harness.node import ROOT, Node, binary, weir
+from harness.node import ROOT, Node, binary, commit_of, weir
 
 SMALL, SMALL_BYTES, LARGE, LARGE_BYTES = scale(1000, page=300, trial=20), 100_000, 2, scale(256, page=64, trial=2) << 20
 IMAGES, ROUNDS, PEER_ROUNDS = 300, scale(5, page=3, trial=1), scale(2, page=3, trial=1)
@@ -164,7 +164,7 @@ def write_report(seconds):
     bars += [(f"{peer}, second epoch", cost(f"{peer} small 2", micros)) for peer in peers]
     versions = [subprocess.run([name, "--version"], capture_output=True, text=True) for name in sorted({p.split(",")[0] for p in peers})]
     versions = "; ".join((done.stdout or done.stderr).splitlines()[0].split(" (")[0] for done in versions)
-    commit = subprocess.check_output([binary(), "--version"], text=True).partition("(")[2].partition(")")[0]
+    commit = commit_of(binary())
     REPORT.mkdir(exist_ok=True)
     (REPORT / "small.svg").write_text(bar_chart("CPU time of all processes for a file of 100 KB, in µs", bars))
     (REPORT / "data.json").write_text(json.dumps({case: [round(each, 5) for each in values] for case, values in seconds.items()}) + "\n")

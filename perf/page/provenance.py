@@ -9,7 +9,7 @@ import re
 import subprocess
 
 from benchmark import Failure
-from harness.node import ROOT
+from harness.node import ROOT, commit_of
 
 PROGRAMS = {
     "fio": "fio --version",
@@ -47,7 +47,7 @@ def versions(names: set[str]) -> dict[str, str]:
 def source(weir: pathlib.Path, build: str) -> dict[str, str]:
     """Refuses a binary whose commit nobody could build from this history."""
     said = subprocess.check_output([weir, "--version"], text=True).strip()
-    commit = said.partition("(")[2].partition(")")[0]
+    commit = commit_of(weir)
     if "debug build" in said and build != "trial":
         raise Failure(f"{weir} is a debug build: expected an optimised one, or --trial")
     if subprocess.run(["git", "-C", ROOT, "merge-base", "--is-ancestor", commit, "HEAD"]).returncode:

@@ -165,3 +165,8 @@ def cpu_seconds(pid):
     """User and system time that a process has used."""
     fields = pathlib.Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
+def commit_of(program):
+    """The commit from which a `weir` binary was built."""
+    return subprocess.check_output([program, "--version"], text=True).partition("(")[2].partition(")")[0]
