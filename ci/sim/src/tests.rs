@@ -175,6 +175,7 @@ fn check_scale(hosts: usize, caches: usize) {
     // The timers of the two runs have different phases.
     assert!(with.idle_requests_per_second * 10 <= without.idle_requests_per_second * 11);
     assert!(with.log_entries <= 40, "joins are not batched");
+    assert!(with.without_rack.as_secs() < 20, "cache nodes wait too long for dead gateways");
 }
 
 #[test]

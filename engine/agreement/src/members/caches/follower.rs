@@ -1,6 +1,7 @@
 //! A cache node polls one gateway for the log and for its sublease, and moves on if that gateway fails.
 
-use std::time::Instant;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use weir_cluster::{Node, hrw};
 
@@ -47,7 +48,9 @@ impl RaftNode {
     pub(crate) async fn follow_forever(&self, peers_state: &PeersState) {
         let (mut session, mut former) = (Session::default(), Vec::new());
         let (mut choices, mut chosen_at) = (Vec::new(), None);
-        let (mut backoff, mut failures) = (Backoff::default(), 0);
+        let (mut backoff, mut failures) = (Backoff::default(), 0_usize);
+        // Counted by gateway, so that the quick refusals during an election do not lengthen the wait for a dead one.
+        let mut timeouts = BTreeMap::new();
         while self.stopped().is_none() {
             let version = self.view().map_or(0, |view| view.smap.version);
             // A map from the middle of the log may name gateways that are long gone.
@@ -60,12 +63,17 @@ impl RaftNode {
                 former
                     .push(std::mem::replace(&mut session, Session { gateway, number, ..Session::default() }));
             }
-            let polled = self.poll(peers_state, &mut session, failures).await;
+            let timed_out = timeouts.remove(&session.gateway.0).unwrap_or(0);
+            let (asked, timeout) = (runtime::now(), KEEPALIVE + patience(timed_out / 2));
+            let polled = self.poll(peers_state, &mut session, timeout).await;
             release(peers_state, &mut former, &session);
             let Err(why) = polled else {
-                (backoff, failures) = Default::default();
+                (backoff, failures, timeouts) = Default::default();
                 continue;
             };
+            if runtime::now() >= asked + ANSWER_MAX {
+                timeouts.insert(session.gateway.0.clone(), timed_out + 1);
+            }
             failures += 1;
             if failures.is_multiple_of(FAILURES_PER_WARNING) {
                 tracing::warn!(
@@ -101,7 +109,7 @@ impl RaftNode {
         &self,
         peers_state: &PeersState,
         session: &mut Session,
-        failures: usize,
+        timeout: Duration,
     ) -> Result<(), String> {
         let node = peers_state.nodes.first().ok_or("this process has no node")?.clone();
         let (position, asked, key) =
@@ -111,7 +119,7 @@ impl RaftNode {
         let call =
             PeerCall::Follow(Box::new(Follow { node, key, session: session.number, position, may_join }));
         let (endpoint, id) = &session.gateway;
-        let answer = peers_state.peers.call(endpoint, id, &call, KEEPALIVE + patience(failures / 2)).await;
+        let answer = peers_state.peers.call(endpoint, id, &call, timeout).await;
         if answer.is_ok() {
             *peers_state.answered_at.lock() = runtime::now();
         }
