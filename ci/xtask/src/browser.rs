@@ -45,7 +45,7 @@ pub(crate) fn run(steps: &mut Steps, form: Form) {
         let mut command = program(&pytest, &["-p", "no:cacheprovider"]);
         command.args(files);
         command.env("PYTHONPATH", "ci/clients").env("NODE_PATH", packages.join("node_modules"));
-        command.env("WEIR_BIN", Build::asked().binary("weir")).env("WEIR_SHOTS", target().join("page"));
+        command.env("WEIR_BIN", Build::tested_binary()).env("WEIR_SHOTS", target().join("page"));
         command.env("WEIR_BROWSER", browser);
         command.envs((form == Form::Short).then_some(("WEIR_SHORT", "1")));
         steps.test(&format!("{SUITE}: {what}"), command);

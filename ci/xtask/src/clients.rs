@@ -126,7 +126,7 @@ pub(crate) fn usual_pytest(steps: &mut Steps) -> Option<PathBuf> {
 
 fn command(pytest: &Path, shards: &str) -> Command {
     let mut command = program(pytest, &[]);
-    command.env("WEIR_BIN", Build::asked().binary("weir")).env("WEIR_SHARDS", shards);
+    command.env("WEIR_BIN", Build::tested_binary()).env("WEIR_SHARDS", shards);
     command.env("PYTHONPATH", python::package());
     command
 }
@@ -188,6 +188,6 @@ pub(crate) fn short(steps: &mut Steps, tiers: &[Tier]) {
 pub(crate) fn one(steps: &mut Steps, test: &str, arguments: &[&str]) {
     let Some(pytest) = Environment::Newer.pytest(steps) else { return };
     let mut command = program(&pytest, &[&format!("ci/clients/{test}"), "-s"]);
-    command.args(arguments).env("WEIR_BIN", Build::asked().binary("weir"));
+    command.args(arguments).env("WEIR_BIN", Build::tested_binary());
     steps.command(test, command);
 }

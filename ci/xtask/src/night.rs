@@ -150,7 +150,7 @@ fn soak(steps: &mut Steps, seed: u64) {
     let Some(pytest) = clients::usual_pytest(steps) else { return };
     let mut command = program(pytest, &["ci/clients/soak_self_test.py", "ci/clients/soak.py", "-s"]);
     command.args(["-o", "tmp_path_retention_policy=all", "--basetemp"]).arg(target().join("soak"));
-    command.env("WEIR_BIN", Build::asked().binary("weir")).env("PYTHONPATH", python::package());
+    command.env("WEIR_BIN", Build::tested_binary()).env("PYTHONPATH", python::package());
     command.env("WEIR_SHARDS", "2").env("WEIR_SOAK_SEED", seed.to_string());
     steps.command("the soak test", command);
 }

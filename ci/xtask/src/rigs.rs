@@ -36,7 +36,7 @@ fn suite(steps: &mut Steps, file: &str, manner: &str, variables: &[(&str, &str)]
     let Some(pytest) = clients::usual_pytest(steps) else { return };
     let (mut command, path) = (program(root().join(SUITE).join("enter.sh"), &[]), format!("{SUITE}/{file}"));
     command.arg(pytest).args(["-p", "no:cacheprovider", "--exitfirst", "-rP", &path]);
-    command.env("WEIR_BIN", Build::asked().binary("weir")).env("WEIR_XTASK", Build::Debug.binary("xtask"));
+    command.env("WEIR_BIN", Build::tested_binary()).env("WEIR_XTASK", Build::Debug.binary("xtask"));
     command.env("WEIR_TARGET", target()).envs(variables.iter().copied());
     steps.test(&(path + manner), command);
 }

@@ -97,6 +97,12 @@ impl Build {
         all.into_iter().find(|build| build.profile() == asked).unwrap_or(default)
     }
 
+    /// The `weir` that the Python suites start. `WEIR_SUITE_BIN` names another one, such as that of a release.
+    pub(crate) fn tested_binary() -> PathBuf {
+        std::env::var_os("WEIR_SUITE_BIN")
+            .map_or_else(|| Self::asked().binary("weir"), |path| root().join(path))
+    }
+
     fn profile(self) -> &'static str {
         match self {
             Self::Debug => "dev",

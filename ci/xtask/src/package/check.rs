@@ -26,7 +26,7 @@ fn run(steps: &mut Steps, suite: &str) {
     let Some(pytest) = python::pytest(steps, "packages", REQUIREMENTS) else { return };
     if Build::asked().make(steps, &["weir"]) {
         let mut command = program(pytest, &["-p", "no:cacheprovider", suite]);
-        command.env("WEIR_BIN", Build::asked().binary("weir"));
+        command.env("WEIR_BIN", Build::tested_binary());
         command.env("WEIR_XTASK", Build::Debug.binary("xtask"));
         steps.test(suite, command);
     }
