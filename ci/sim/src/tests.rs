@@ -150,7 +150,7 @@ fn cache_nodes_with_a_lease_have_every_answered_change() {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask ci"]
+#[ignore = "slow: cargo xtask test"]
 fn cache_nodes_are_waited_for_after_their_gateway_restarts() {
     holds(run_forgotten_sublease, 2);
     finds_by(run_forgotten_sublease, OfAgreement::OldSubleasesForgotten);
@@ -158,13 +158,13 @@ fn cache_nodes_are_waited_for_after_their_gateway_restarts() {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask ci"]
+#[ignore = "slow: cargo xtask test"]
 fn cache_nodes_leave_raft_at_the_finalization_and_return_after_their_removal() {
     holds(run_life_of_cache_nodes, 1);
 }
 
 #[test]
-#[ignore = "slow: cargo xtask ci"]
+#[ignore = "slow: cargo xtask test"]
 fn hosts_join_a_starved_leader_that_is_no_seed() {
     holds(run_starved_leader, 1);
 }
@@ -202,20 +202,20 @@ fn a_leader_that_was_away_is_back_on_the_map() {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask ci"]
+#[ignore = "slow: cargo xtask test"]
 fn leadership_passes_by_command_over_a_slow_network() {
     holds(run_pass_on, STORY_SEEDS);
 }
 
 #[test]
-#[ignore = "slow: cargo xtask ci"]
+#[ignore = "slow: cargo xtask test"]
 fn a_change_of_the_voters_that_timed_out_is_completed() {
     holds(run_cut_while_voters_change, STORY_SEEDS);
     finds_by(run_cut_while_voters_change, OfAgreement::JointForEver);
 }
 
 #[test]
-#[ignore = "slow: cargo xtask ci"]
+#[ignore = "slow: cargo xtask test"]
 fn a_follower_that_answers_after_the_next_heartbeat_catches_up() {
     holds(run_slow_follower, STORY_SEEDS);
     finds_by(run_slow_follower, OfAgreement::SlowPeerUnheard);
@@ -228,14 +228,14 @@ fn a_late_answer_to_a_heartbeat_confirms_no_entries() {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask ci"]
+#[ignore = "slow: cargo xtask test"]
 fn a_flood_of_changes_waits_outside_of_raft() {
     holds(run_flood_of_changes, STORY_SEEDS);
     finds_by(run_flood_of_changes, OfAgreement::ProposalsUnbounded);
 }
 
 #[test]
-#[ignore = "slow: cargo xtask ci"]
+#[ignore = "slow: cargo xtask test"]
 fn a_vote_is_kept_over_a_loss_of_power() {
     holds(run_forgotten_vote, STORY_SEEDS);
 }
@@ -258,34 +258,34 @@ fn finds_that_who_is_away_may_hold_a_lease() {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask ci"]
+#[ignore = "slow: cargo xtask test"]
 fn a_target_that_returns_during_its_removal_stays_off_the_map() {
     holds(run_back_while_removed, STORY_SEEDS);
     finds_by(run_back_while_removed, OfAgreement::ReturnAfterRemoval);
 }
 
 #[test]
-#[ignore = "slow: cargo xtask ci"]
+#[ignore = "slow: cargo xtask test"]
 fn the_removal_of_a_marked_bucket_outlasts_a_short_cut() {
     holds(run_cut_while_a_bucket_goes, STORY_SEEDS);
     finds_by(run_cut_while_a_bucket_goes, OfAgreement::MarkAbandoned);
 }
 
 #[test]
-#[ignore = "slow: cargo xtask ci"]
+#[ignore = "slow: cargo xtask test"]
 fn an_abandoned_removal_reopens_its_bucket() {
     holds(run_abandoned_removal, STORY_SEEDS);
 }
 
 #[test]
-#[ignore = "slow: cargo xtask ci"]
+#[ignore = "slow: cargo xtask test"]
 fn a_follower_that_missed_the_finalization_keeps_added_fields() {
     holds(run_missed_finalization, STORY_SEEDS);
     finds_by(run_missed_finalization, OfAgreement::FormatOfView);
 }
 
 #[test]
-#[ignore = "slow: cargo xtask ci"]
+#[ignore = "slow: cargo xtask test"]
 fn the_same_seed_gives_the_same_trace() {
     for story in [run, run_losses, run_readers, run_gray] {
         let outcomes = || [1, 2].map(|seed| story(seed).unwrap());
@@ -353,81 +353,81 @@ injected! {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask ci"]
+#[ignore = "slow: cargo xtask test"]
 fn a_change_that_half_of_the_targets_have_is_completed_before_it_is_read() {
     holds(run_half_a_change, 3);
     finds_by(run_half_a_change, OfObjects::LeftStateShown);
 }
 
 #[test]
-#[ignore = "slow: cargo xtask ci"]
+#[ignore = "slow: cargo xtask test"]
 fn the_last_replica_is_kept_although_an_emptied_target_was_lost_later() {
     holds(run_last_replica, 3);
     finds_by(run_last_replica, OfAgreement::EmptiedOwnerTrusted);
 }
 
 #[test]
-#[ignore = "slow: cargo xtask ci"]
+#[ignore = "slow: cargo xtask test"]
 fn a_target_with_a_new_disk_gets_its_replicas_back() {
     holds(run_new_disks, 3);
     finds_by(run_new_disks, OfObjects::LossUnreported);
 }
 
 #[test]
-#[ignore = "slow: cargo xtask ci"]
+#[ignore = "slow: cargo xtask test"]
 fn a_target_with_an_old_view_reports_its_new_disk() {
     holds(run_new_disk_unheard, STORY_SEEDS);
     finds_by(run_new_disk_unheard, OfAgreement::LossJudgedByOldView);
 }
 
 #[test]
-#[ignore = "slow: cargo xtask ci"]
+#[ignore = "slow: cargo xtask test"]
 fn a_former_owner_changes_no_replica() {
     holds(run_paused_owner, 3);
     finds_by(run_paused_owner, OfObjects::FormerOwnerObeyed);
 }
 
 #[test]
-#[ignore = "slow: cargo xtask ci"]
+#[ignore = "slow: cargo xtask test"]
 fn a_message_that_arrives_after_a_later_change_has_ended_changes_nothing() {
     holds(run_late_messages, STORY_SEEDS);
     finds_by(run_late_messages, OfObjects::TurnForgotten);
 }
 
 #[test]
-#[ignore = "slow: cargo xtask ci"]
+#[ignore = "slow: cargo xtask test"]
 fn a_new_owner_changes_nothing_while_the_former_one_may_answer_reads() {
     holds(run_hand_over, STORY_SEEDS);
     finds_by(run_hand_over, OfObjects::HandOverSkipped);
 }
 
 #[test]
-#[ignore = "slow: cargo xtask ci"]
+#[ignore = "slow: cargo xtask test"]
 fn a_target_that_announces_its_stop_hands_over_its_names_and_loses_nothing() {
     holds(run_restarts, number("WEIR_SIMULATE_SEEDS", SEEDS));
 }
 
 #[test]
-#[ignore = "slow: cargo xtask ci"]
+#[ignore = "slow: cargo xtask test"]
 fn slices_of_a_change_that_was_cut_short_are_not_read_and_not_kept() {
     holds(run_half_the_slices, 1);
     finds_by(run_half_the_slices, OfObjects::SlicesMixed);
 }
 
 #[test]
-#[ignore = "slow: cargo xtask ci"]
+#[ignore = "slow: cargo xtask test"]
 fn a_sync_never_lowers_the_protection_and_moves_one_slice_for_a_new_target() {
     holds(run_reshaping, 1);
 }
 
 #[test]
-#[ignore = "slow: cargo xtask ci"]
+#[ignore = "slow: cargo xtask test"]
 fn a_change_that_fails_during_a_sync_gets_another_one() {
     holds(run_failure_during_sync, 2);
 }
 
 #[test]
-#[ignore = "slow: cargo xtask ci"]
+#[ignore = "slow: cargo xtask test"]
 fn an_extra_copy_has_the_version_that_its_owner_offered() {
     holds(run_hot_object, number("WEIR_SIMULATE_SEEDS", 2));
     finds_by(run_hot_object, OfObjects::VersionsMixed);
@@ -435,7 +435,7 @@ fn an_extra_copy_has_the_version_that_its_owner_offered() {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask ci"]
+#[ignore = "slow: cargo xtask test"]
 fn no_rack_holds_more_than_may_be_lost() {
     holds(run_racks, 1);
     finds_by(run_racks, OfAgreement::DomainsIgnored);
@@ -477,7 +477,7 @@ fn a_refused_write_brings_back_no_copy_that_a_listing_has_outdated() {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask ci"]
+#[ignore = "slow: cargo xtask test"]
 fn an_immutable_name_does_not_go_back_behind_the_write_of_an_earlier_process() {
     holds(run_write_of_earlier_process, STORY_SEEDS);
     finds_by(run_write_of_earlier_process, OfCache::InheritedWriteIgnored);
@@ -529,35 +529,35 @@ fn the_origin_gets_every_acknowledged_change_in_order_and_no_read_goes_back() {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask ci"]
+#[ignore = "slow: cargo xtask test"]
 fn a_late_request_of_an_earlier_process_brings_no_deleted_object_back() {
     holds(run_late_request, STORY_SEEDS);
     finds_by(run_late_request, OfCache::NoWaitAfterTakeover);
 }
 
 #[test]
-#[ignore = "slow: cargo xtask ci"]
+#[ignore = "slow: cargo xtask test"]
 fn a_pending_change_keeps_its_turn_while_it_passes_to_another_owner() {
     holds(run_unheard_hand_over, STORY_SEEDS);
     finds_by(run_unheard_hand_over, OfCache::RoundAcrossPlans);
 }
 
 #[test]
-#[ignore = "slow: cargo xtask ci"]
+#[ignore = "slow: cargo xtask test"]
 fn an_owner_that_returns_serves_no_copy_from_before_its_absence() {
     holds(run_return_with_a_copy, STORY_SEEDS);
     finds_by(run_return_with_a_copy, OfCache::OldCopyAfterReturn);
 }
 
 #[test]
-#[ignore = "slow: cargo xtask ci"]
+#[ignore = "slow: cargo xtask test"]
 fn a_possible_loss_fails_flushes_and_reads_until_it_is_accepted() {
     holds(run_lost_change, STORY_SEEDS);
     finds_by(run_lost_change, OfCache::LossIgnored);
 }
 
 #[test]
-#[ignore = "slow: cargo xtask ci"]
+#[ignore = "slow: cargo xtask test"]
 fn a_discard_fails_a_waiting_flush_and_holds_the_deletions_behind_it() {
     holds(run_discarded_move, STORY_SEEDS);
     finds_by(run_discarded_move, OfCache::DiscardCountsAsArrived);
@@ -591,7 +591,7 @@ fn gray_failure_of_one_part_fails_no_call() {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask ci"]
+#[ignore = "slow: cargo xtask test"]
 fn gray_failures_of_several_parts_lose_nothing() {
     run_random(run_gray_mix, 1);
 }

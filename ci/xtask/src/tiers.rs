@@ -28,7 +28,6 @@ const CLIENTS_IN_CI: &[&str] = &[
     "policies",
     "sessions",
     "providers",
-    "guards",
     "people",
     "reverse_proxy",
     // The cache.
@@ -38,7 +37,6 @@ const CLIENTS_IN_CI: &[&str] = &[
     "inventories",
     // Training and serving.
     "mount",
-    "mount_writes",
     "mount_sharing",
     "mount_times",
     "hub",
@@ -48,10 +46,8 @@ const CLIENTS_IN_CI: &[&str] = &[
     "redirects",
     "python_client",
     "python_fsspec",
-    "python_route",
     // Operations.
     "guide",
-    "production_guide",
     "server",
     "sync",
     "activity",
@@ -79,13 +75,13 @@ impl Tier {
         }
     }
 
-    /// The CPU time that its own tests may take together, on the AMD EPYC cores of 2.4 GHz that measured the weights. With
-    /// the builds, two cores of 2 GHz then need about a quarter of an hour for `cargo test`, and 40 minutes for `.ci/run`.
+    /// The CPU time that its own tests may take together, on the AMD EPYC cores of 2.4 GHz that measured the weights.
+    /// Xeon cores of 2 GHz need about 2.4 times as much.
     pub(crate) fn budget(self) -> Duration {
         Duration::from_secs(match self {
             Self::Cargo => 200,
-            Self::Ci => 1700,
-            Self::Full => 2000,
+            Self::Ci => 1250,
+            Self::Full => 2500,
         })
     }
 
