@@ -82,6 +82,18 @@ def package(kind, out):
     return path
 
 
+@pytest.mark.parametrize("flags, message", [(["--host=absent.invalid", "--owner=root"], "the name is not known here"),
+                                            (["--host=localhost", "--owner=absent"], "no such account"),
+                                            (["--host=localhost", "--owner=root"], "weir.toml")])
+def test_the_static_program_loads_no_nss_module(tmp_path, flags, message):
+    (tmp_path / "nsswitch.conf").write_text("passwd: systemd\nhosts: myhostname\n")
+    (tmp_path / "disk").mkdir()
+    isolated = ["unshare", "--net", "--mount", "sh", "-ec", 'ip link set lo up; mount -B nsswitch.conf /etc/nsswitch.conf; exec "$@"', "-"]
+    places = [f"--{name}={tmp_path / name}" for name in ("disk", "dir", "config-dir")]
+    done = subprocess.run([*isolated, WEIR, "init", *places, *flags], cwd=tmp_path, input="", capture_output=True, text=True)
+    assert message in done.stdout + done.stderr, done
+
+
 def test_deb_runs_under_systemd_and_leaves_nothing(tmp_path):
     machine.run(PLACE, "stable", COMMON + DEB, {"weir.deb": package("deb", tmp_path)})
 

@@ -31,6 +31,7 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    weir_node::restrict_name_services();
     let cli = match usage::read(mount::fstab::arguments(std::env::args_os().collect())) {
         Ok(cli) => cli,
         Err(status) => return status,

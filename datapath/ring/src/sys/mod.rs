@@ -4,6 +4,7 @@
 mod call;
 mod entries;
 mod file;
+mod name_service;
 mod names;
 mod optional;
 mod passing;
@@ -18,6 +19,7 @@ pub use file::{
     flock_exclusive, fstat, fsync, ftruncate, pread, pread_cached, preadv, pwrite, pwrite_durable, sendfile,
     set_direct_io, statfs, syncfs, uses_direct_io,
 };
+pub use name_service::restrict_name_services;
 pub use names::{FileKind, linkat_tmpfile, mkdirat, open_dir, openat2, renameat2, rmdirat, unlinkat};
 pub use optional::missing_calls;
 pub use passing::{close_backing, open_backing, receive_with_file, send_with_file};

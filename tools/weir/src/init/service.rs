@@ -24,7 +24,9 @@ const NOT_INHERITED: [&str; 3] = ["AWS_SESSION_TOKEN", "AWS_CONFIG_FILE", "AWS_S
 pub(super) fn account(owner: Option<&str>) -> Result<Option<User>, ToolError> {
     let user = User::from_name(owner.unwrap_or("weir")).ok().flatten();
     if let Some(name) = owner.filter(|_| user.is_none()) {
-        return Err(ToolError::Usage(format!("--owner {name}: this host has no such account")));
+        return Err(ToolError::Usage(format!(
+            "--owner {name}: this host has no such account in /etc/passwd"
+        )));
     }
     Ok(user.filter(|user| user.uid != geteuid() && (owner.is_some() || geteuid().is_root())))
 }
