@@ -101,16 +101,16 @@ def relaxed(rows: Rows) -> Figure:
 
 BENCHMARKS = [
     Benchmark("disks", "weir-perf linear --size 512K", disks, ["fio"], memory_gib=11,
-              full="--counts 1,4,8 --bandwidth 40 --seconds 5", trial="--counts 1,2 --bandwidth 10 --depth 4 --seconds 2"),
+              full="--counts 1,4,8 --bandwidth 40 --depth 64 --seconds 7", trial="--counts 1,2 --bandwidth 10 --depth 4 --seconds 2"),
     Benchmark("prediction", "weir-perf scaling --only-large-https", prediction, memory_gib=11, trial="--objects 400"),
     Benchmark("https", f"weir-perf peers --https 3 --cases get-hot,put-durable --sizes 1M --no-fio {AIS.format('https')} {MINIO}",
               https, ["nginx", "AIStore", "MinIO"], memory_gib=11,
-              full="--connections 16 --runs 3 --seconds 1.5 --warmup 0.5", trial=f"--connections 2 --seconds 1 --warmup 0 {ONE_TRIAL}"),
+              full="--connections 16 --runs 3 --seconds 2 --warmup 1.5", trial=f"--connections 2 --seconds 1 --warmup 0 {ONE_TRIAL}"),
     Benchmark("streams", "weir-perf fairness --sets disk", streams, memory_gib=10,
               full="--runs 3 --seconds 3 --cold-names 30000",
               trial=f"--seconds 1 --cold-names 500 --rate 100 --stream-size 32M --stream-rate 1000000 {ONE_TRIAL}"),
     Benchmark("relaxed", f"weir-perf peers --cases put-relaxed {AIS.format('http')}", relaxed, ["AIStore"], memory_gib=9,
               full="--sizes 16M --connections 64 --runs 3 --passes 2", trial=f"--sizes 4K --connections 4 --passes 1 {ONE_TRIAL}"),
     Benchmark("hosts", "weir-perf linear --hosts --size 256K", hosts, memory_gib=9,
-              full="--counts 1,3,6 --bandwidth 15 --depth 20 --seconds 5", trial="--counts 1,2 --bandwidth 3 --depth 4 --seconds 2"),
+              full="--counts 1,3,6 --bandwidth 15 --depth 48 --seconds 7", trial="--counts 1,2 --bandwidth 3 --depth 4 --seconds 2"),
 ]
