@@ -369,6 +369,27 @@ def test_a_file_that_a_worker_loses_fails_the_program(site, fs, root, tmp_path, 
     assert (done.returncode, "never closed" in done.stderr, fs.exists(root)) == (is_lost, is_lost, not is_lost), done.stderr
 
 
+@pytest.mark.parametrize("cache", ["simplecache", "filecache"])
+@pytest.mark.parametrize("mode, data", [("wb", b"new"), ("w", "new")])
+def test_a_local_cache_publishes_only_whole_files(fs, root, cache, mode, data):
+    def cached():
+        return fsspec.filesystem(cache, fs=fs, skip_instance_cache=True)
+
+    fs.pipe(root, b"old")
+    with pytest.raises(KeyError), cached().open(root, mode) as file:
+        file.write(data)
+        raise KeyError
+    with pytest.raises(FileExistsError), cached().open(root, mode.replace("w", "x")):
+        pass
+    if cache == "simplecache":
+        with pytest.raises(OSError, match="never closed"), (one := cached()).transaction:
+            (file := one.open(root, mode)).write(data)
+    assert fs.cat(root) == b"old"
+    with fsspec.open_files([f"{cache}::weir://{root}"], mode, weir=fs.storage_options) as [file]:
+        file.write(data)
+    assert fs.cat(root) == b"new"
+
+
 def test_a_failed_part_fails_all_later_calls(site, fs):
     file = fs.open("ais/later/a", "wb")
     with pytest.raises(FileNotFoundError):

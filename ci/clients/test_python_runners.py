@@ -12,9 +12,9 @@ pytestmark = [pytest.mark.big, pytest.mark.skipif(os.geteuid() != 0, reason="a n
 # The runners listen on all addresses and look for clouds, so the node and the program get a network of their own.
 ISOLATED = ["unshare", "--net", "--pid", "--mount-proc", "--kill-child", "sh", "-c", 'ip link set lo up && "$@"', "-"]
 PROGRAM = """
-import asyncio, fsspec, json, os, pathlib, sys, threading
+import asyncio, concurrent.futures, fsspec, json, os, pathlib, sys, threading
 from harness.node import Node, weir
-LOSING = 'argument', 'local', 'kept', 'rewritten', 'of a thread', 'cancelled'
+LOSING = 'argument', 'local', 'kept', 'rewritten', 'of a thread', 'of a pool', 'cancelled'
 def task(kind):
     opened = lambda **options: fsspec.filesystem('weir').open(f'ais/data/{kind}', 'w', **options)
     keep = lambda **options: setattr(sys, kind, opened(**options))
@@ -30,6 +30,7 @@ def task(kind):
     elif kind == 'kept': keep()
     elif kind == 'rewritten': sys.kept.write('1'); sys.kept.flush()
     elif kind == 'of a thread': in_thread(keep)
+    elif kind == 'of a pool': sys.pool = concurrent.futures.ThreadPoolExecutor(); sys.pool.submit(keep).result()
     elif kind == 'cancelled': in_thread(lambda: asyncio.run(leave()))
     elif kind == 'allowed': keep(keep_open=True)
     elif kind == 'background': sys.step = threading.Barrier(2); threading.Thread(target=train).start(); sys.step.wait()
@@ -41,6 +42,13 @@ class Actor:
     def run(self, kind): task(kind)
 class AsyncActor(Actor):
     async def run(self, kind): await asyncio.sleep(0); task(kind)
+    async def items(self, kind): yield 1; task(kind)
+    async def hold(self, closes):
+        self.file = fsspec.filesystem('weir').open('ais/data/closed', 'w')
+        while hasattr(self, 'file'): file = self.file; await asyncio.sleep(0.01)
+        if closes: file.close()
+    async def release(self):
+        while not vars(self).pop('file', None): await asyncio.sleep(0.01)
 def fails(call):
     try: call()
     except Exception as error: return '[Errno 125]' in str(error) or error
@@ -51,6 +59,12 @@ def ray(actor=None, **options):
     if actor:
         keeper = ray.remote(actor).options(**options).remote('kept')
         assert fails(lambda: ray.get(keeper.run.remote('closed'))) is True
+    if actor is AsyncActor:
+        keeper = ray.remote(actor).remote()
+        for closes in True, False:
+            calls = keeper.hold.remote(closes), keeper.release.remote()
+            assert [fails(lambda: ray.get(call)) for call in calls] == [not closes, False]
+            assert fails(lambda: ray.get(list(keeper.items.remote('closed' if closes else 'local')))) == (not closes)
     remote = ray.remote(actor).options(**options).remote().run if actor else ray.remote(task)
     return lambda kind: ray.get(remote.remote(kind))
 def dask(processes):

@@ -1,20 +1,22 @@
-"""Reports unclosed files of `simplecache::` and `filecache::`, which call their target only when a file is closed."""
+"""Guards the files of `simplecache::` and `filecache::`, which fsspec writes locally and uploads whatever their state."""
 
 import errno
 import os
+import sys
 from collections.abc import Callable
 from typing import Any
 
-from fsspec.implementations.cached import LocalTempFile
+from fsspec.implementations.cached import LocalTempFile, WriteCachedTransaction
 
-from weir._losses import Watch
+from weir._losses import Watch, forget_cancelled
+from weir._writer import raise_for_discard, unwritten
 
 
 class _Guard:
     """Is collected with its file."""
 
     def __init__(self, watch: Watch) -> None:
-        self.watch, self.is_open, self._pid = watch, True, os.getpid()
+        self.watch, self.is_open, self.handled, self._pid = watch, True, sys.exception(), os.getpid()
 
     def end(self) -> None:
         self.is_open = False
@@ -22,7 +24,7 @@ class _Guard:
 
     def __del__(self) -> None:
         if self.is_open and self._pid == os.getpid():
-            self.watch.lose(OSError(errno.ECANCELED, "the file was not written, because it was never closed", self.watch.uri))
+            self.watch.lose(unwritten(self.watch.uri, "it was never closed"))
 
 
 def watch_cached_files(uri_of: Callable[[object, str], str | None]) -> None:
@@ -31,18 +33,47 @@ def watch_cached_files(uri_of: Callable[[object, str], str | None]) -> None:
     def start(file: Any, *arguments: Any, **options: Any) -> None:
         initialize(file, *arguments, **options)
         if uri := uri_of(getattr(file.fs, "fs", file.fs), file.path):
+            if "x" in file.mode:
+                if not file.autocommit:
+                    file.discard()
+                    raise OSError(errno.ENOTSUP, "a cache's transaction cannot create a file exclusively", uri)
+                file.kwargs["mode"] = "create"
             file.weir_guard = _Guard(Watch(uri, options.get("keep_open", False)))
 
+    def guarded_close(file: Any) -> None:
+        guard = _end_guard(file)
+        if guard and (error := sys.exception()) and error is not guard.handled:
+            file.closed = True
+            file.discard()
+            raise_for_discard(guard.watch.uri, error)
+        close(file)
+        if guard:
+            forget_cancelled(guard.watch.uri)
+
+    def guarded_complete(transaction: Any, commit: bool = True) -> None:
+        unclosed = [guard.watch.uri for file in transaction.files if (guard := _end_guard(file))]
+        complete(transaction, commit and not unclosed)
+        if commit and unclosed:
+            raise unwritten(unclosed[0], "it was never closed")
+
     initialize, LocalTempFile.__init__ = LocalTempFile.__init__, start
+    close, LocalTempFile.close = LocalTempFile.close, guarded_close
+    complete, WriteCachedTransaction.complete = WriteCachedTransaction.complete, guarded_complete
     # The copy of a pickled file gets a guard of its own.
-    for name in "close", "commit", "discard", "__reduce__":
+    for name in "discard", "__reduce__":
         setattr(LocalTempFile, name, _ending(getattr(LocalTempFile, name)))
+
+
+def _end_guard(file: object) -> _Guard | None:
+    guard: _Guard | None = vars(file).pop("weir_guard", None)
+    if guard:
+        guard.end()
+    return guard
 
 
 def _ending(method: Callable[[object], object]) -> Callable[[object], object]:
     def call(file: object) -> object:
-        if guard := vars(file).pop("weir_guard", None):
-            guard.end()
+        _end_guard(file)
         return method(file)
 
     return call

@@ -19,7 +19,6 @@ import logging
 import multiprocessing.util
 import os
 import sys
-import threading
 from collections.abc import Callable
 from pathlib import Path
 from types import FrameType
@@ -54,11 +53,13 @@ class Watch:
         is_note_read = self._note and _READER in _inherited() and not self._task_id
         self._must_end_with_task = not (keep_open or is_note_read)
         self._task: object = None
-        self._thread, self._is_reported = threading.current_thread(), False
+        # This frame would keep itself, and so the file, alive.
+        stack = _pools.task_stack()[1:]
+        self._has_opener_ended, self._is_reported = _pools.end_of(stack), False
         # Why the file can no longer be published.
         self.loss: OSError | None = None
         self.note_use()
-        self._calls = set() if is_in_pool or self._task else {(frame.f_code, frame.f_lasti) for frame in _pools.task_stack()}
+        self._calls = set() if is_in_pool or self._task else {(frame.f_code, frame.f_lasti) for frame in stack}
         _unclosed.add(self)
         _guard_os()
 
@@ -70,7 +71,7 @@ class Watch:
     def error_for(self, task: object) -> OSError | None:
         """The error of a task that has returned. If the file may have no running task, the next one fails in its place."""
         is_own = self._task == task if self._task_id else not self.loss
-        is_orphan = not self._task and (self.loss or not self._thread.is_alive()) or _cancelled.get(self.uri) is self
+        is_orphan = not self._task and (self.loss in unraised if self.loss else self._has_opener_ended()) or _cancelled.get(self.uri) is self
         if not (self.loss or self._must_end_with_task) or not (is_own or is_orphan and not self._is_reported):
             return None
         self._is_reported = True
@@ -79,7 +80,7 @@ class Watch:
             self._task = None
         if self.loss in unraised:
             unraised.clear()
-        reason = "a task ended with an open file, which is lost if it is never closed: close it, or pass keep_open=True to `open`"
+        reason = "a task ended with an open file, which is lost if it is never closed: close it in the task, or open it with keep_open=True"
         return self.loss or OSError(errno.ECANCELED, reason, self.uri)
 
     def end(self) -> None:

@@ -8,6 +8,7 @@ import importlib
 import sys
 import threading
 import traceback
+import weakref
 from collections.abc import Callable
 from types import FrameType, SimpleNamespace
 from typing import Any
@@ -34,6 +35,15 @@ def task_stack() -> list[FrameType]:
         if function_name(frame) in ("celery.app.trace.trace_task", "concurrent.futures.thread.run"):
             break
     return frames
+
+
+def end_of(stack: list[FrameType]) -> Callable[[], bool]:
+    """Returns a test for the end of the calling thread, or of its work for a thread pool."""
+    if function_name(stack[-1]) == "concurrent.futures.thread.run":
+        future = weakref.ref(stack[-1].f_locals["self"].future)
+        return lambda: not (work := future()) or work.done()
+    thread = threading.current_thread()
+    return lambda: not thread.is_alive()
 
 
 def function_name(frame: FrameType) -> str:

@@ -3,7 +3,9 @@
 None has a hook that can fail a task, so a guard wraps the first call that follows a task's return.
 """
 
+import contextvars
 import functools
+import gc
 import sys
 import traceback
 import uuid
@@ -33,23 +35,44 @@ def guard(check: Check) -> TaskId | None:
 
 @functools.cache
 def _guard_ray(check: Check) -> TaskId:
-    def check_constructor() -> OSError | None:
+    def check_call(task: object) -> OSError | None:
         """An actor's constructor has no result, so its first call fails instead."""
-        return None if worker.actor_id.is_nil() else check(sys.modules["ray"].TaskID.for_actor_creation_task(worker.actor_id))
+        constructor = None if worker.actor_id.is_nil() else sys.modules["ray"].TaskID.for_actor_creation_task(worker.actor_id)
+        return check(task) or (check(constructor) if constructor else None)
 
     def guarded(context: object, value: object, *arguments: Any, **options: Any) -> Any:
         # The worker's loop is compiled code. Any other caller is a task that passes a value on.
         caller = sys._getframe().f_back
         is_result = not caller or function_name(caller) in ("ray._private.worker.main_loop", "concurrent.futures.thread.run")
-        if is_result and not isinstance(value, BaseException) and (error := check(worker.current_task_id) or check_constructor()):
+        is_due = is_result and not isinstance(value, BaseException) and not worker.core_worker.current_actor_is_asyncio()
+        if is_due and (error := check_call(worker.current_task_id)):
             raise error
         return serialize(context, value, *arguments, **options)
 
     worker = sys.modules["ray._private.worker"].global_worker
     serializer = sys.modules["ray._private.serialization"].SerializationContext
     serialize, serializer.serialize = serializer.serialize, guarded
+    _guard_ray_coroutines(check_call)
     # A thread that runs no task has a random ID, and no name.
     return lambda: worker.current_task_id if worker.current_task_name else None
+
+
+def _guard_ray_coroutines(check: Check) -> None:
+    """The serializer of an async actor cannot tell its calls apart, so this checks a result as it leaves the event loop."""
+
+    def guarded(future: Any, source: Any) -> None:
+        # Ray wraps each call in a compiled coroutine.
+        is_call = hasattr(source, "get_coro") and type(source.get_coro()).__module__.startswith("_cython")
+        if is_call and not (future.cancelled() or source.cancelled() or source.exception()):
+            # `Task.get_context` needs Python 3.12.
+            task = next((part.get(variable) for part in gc.get_referents(source) if isinstance(part, contextvars.Context)), None)
+            if task and (error := check(task)):
+                future.set_exception(error)
+                return
+        pass_on(future, source)
+
+    variable, futures = sys.modules["ray._raylet"].async_task_id, vars(sys.modules["asyncio.futures"])
+    pass_on, futures["_set_concurrent_future_state"] = futures["_set_concurrent_future_state"], guarded
 
 
 @functools.cache

@@ -9,7 +9,7 @@ import os
 import sys
 import threading
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NoReturn
 
 from weir import _losses
 from weir._finalizer import in_finalizer
@@ -110,13 +110,7 @@ class Writer(io.BufferedIOBase):
         # Text wrappers, `fsspec.open`, pandas and pyarrow close a file after an exception without passing that on.
         if (error := sys.exception()) and error is not self._handled:
             self.discard()
-            if isinstance(error, GeneratorExit | StopIteration) or isinstance(error, SystemExit) and not error.code:
-                raise self._unwritten(f"it was closed during {error!r}")
-            if type(error).__name__ == "CancelledError":
-                _losses.note_cancelled(self._unwritten("its task was cancelled: close it before that"))
-            # If the exception is propagating, raising it again changes nothing. If it was caught, the loss must not be silent.
-            error.add_note(f"{self._parts.uri} was not written, because it was closed during this exception")
-            raise error
+            raise_for_discard(self._parts.uri, error)
         with self._step():
             self._stream.close()
         if self._autocommit:
@@ -167,4 +161,19 @@ class Writer(io.BufferedIOBase):
             self._parts.abort()
 
     def _unwritten(self, reason: str) -> OSError:
-        return OSError(errno.ECANCELED, f"the file was not written, because {reason}", self._parts.uri)
+        return unwritten(self._parts.uri, reason)
+
+
+def unwritten(uri: str, reason: str) -> OSError:
+    return OSError(errno.ECANCELED, f"the file was not written, because {reason}", uri)
+
+
+def raise_for_discard(uri: str, error: BaseException) -> NoReturn:
+    """Reports a file that was closed during this exception."""
+    if isinstance(error, GeneratorExit | StopIteration) or isinstance(error, SystemExit) and not error.code:
+        raise unwritten(uri, f"it was closed during {error!r}")
+    if type(error).__name__ == "CancelledError":
+        _losses.note_cancelled(unwritten(uri, "its task was cancelled: close it before that"))
+    # If the exception is propagating, raising it again changes nothing. If it was caught, the loss must not be silent.
+    error.add_note(f"{uri} was not written, because it was closed during this exception")
+    raise error
