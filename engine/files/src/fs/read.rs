@@ -58,8 +58,9 @@ impl FileSystem {
             }
             drop(tree);
             let _lock = self.lock_node(Mode::Lookup, node)?;
-            let (source, using, is_trusted) =
-                self.with_inode(node, |inode| (inode.source(), inode.using, self.is_trusted(inode)))?;
+            let (source, using, is_trusted) = self.with_inode(node, |inode| {
+                (inode.source(), inode.using, self.is_trusted(inode, is_untracked))
+            })?;
             let Some(source) = source else { continue };
             let seen = (!is_trusted).then(|| fetcher.check(&source, using)).transpose();
             let seen = seen.map_err(|failure| self.unless_gone(node, failure))?;
@@ -89,7 +90,11 @@ impl FileSystem {
     }
 
     /// Whether an open needs no request. One that a rename has overtaken goes on, because the kernel retries only once.
-    fn is_trusted(&self, inode: &Inode) -> bool {
+    fn is_trusted(&self, inode: &Inode, is_untracked: bool) -> bool {
+        // Close-to-open consistency rests on the lookup, which the bind mount of a file skips.
+        if is_untracked && self.options.is_writable && inode.is_named() {
+            return false;
+        }
         let using = inode.using;
         let has_bytes =
             if inode.backing.is_some() { using.handles == using.passed } else { using.has_all_pages };

@@ -146,6 +146,8 @@ fn a_replaced_file_fails_once_through_a_bind_mount_and_never_by_its_name() {
     let (bucket, reader) = site(2);
     for (mut host, size) in [(reader, 7), (Kernel::new(&bucket, 0), 9)] {
         let (node, link) = (host.node("1").unwrap(), host.link.clone());
+        host.load("1").unwrap();
+        host.files.tree().using(node).unwrap().has_all_pages = !link.1.is_read_only;
         bucket.lock().put("1", vec![0; size], None);
         host.thread = 2;
         let errors = [(); 3].map(|()| {
