@@ -69,7 +69,11 @@ impl RaftNode {
         let votes =
             |m: &openraft::RaftMetrics<_, _>| m.membership_config.membership().voter_ids().any(|v| v == id);
         let voted = self.raft().wait(Some(VOTE_MAX)).metrics(votes, "a vote").await;
-        voted.map_err(|_| no(format!("{gateway} does not vote")))?;
+        if voted.is_err() {
+            let (voters, members) = self.membership();
+            let voters = Vec::from_iter(voters.iter().filter_map(|id| Some(members.get(id)?.node.as_str())));
+            return Err(no(format!("{gateway} does not vote: choose one of {}", voters.join(", "))));
+        }
         let endpoint = self.view()?.smap.node(gateway.as_str()).map(|n| n.intra_control.authority());
         self.set_handing_over(true);
         let silent = self.raft().runtime_config();
