@@ -43,7 +43,10 @@ class Events:
             elif name == "restart":
                 self.restart(host)
             else:
-                (host if SINGLE[name].faulty == LEADER else soak.endpoint).lead()
+                if SINGLE[name].faulty == LEADER:
+                    host = self.elect(host)
+                else:
+                    soak.endpoint.lead()
                 with SINGLE[name].fault(host):
                     time.sleep(self.fault_seconds)
             self.await_recovery()
@@ -51,6 +54,18 @@ class Events:
         # A node exits by design if it cannot write its Raft log.
         if name == "dir_full":
             host.restarts = 0
+
+    def elect(self, host: WeirHost) -> WeirHost:
+        """Returns the new leader. Only three of four hosts vote, so it may be the other host that gets faults."""
+        try:
+            host.lead()
+        except AssertionError as error:
+            if "does not vote" not in str(error):
+                raise
+            [host] = [self.soak.hosts[at] for at in (LEADER, FOLLOWER) if self.soak.hosts[at] is not host]
+            self.soak.report.say(f"that host does not vote, so the fault goes to {host.address}")
+            host.lead()
+        return host
 
     def await_recovery(self) -> None:
         for host in self.soak.hosts:
