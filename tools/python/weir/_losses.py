@@ -71,7 +71,8 @@ class Watch:
     def error_for(self, task: object) -> OSError | None:
         """The error of a task that has returned. If the file may have no running task, the next one fails in its place."""
         is_own = self._task == task if self._task_id else not self.loss
-        is_orphan = not self._task and (self.loss in unraised if self.loss else self._has_opener_ended()) or _cancelled.get(self.uri) is self
+        is_abandoned = self.loss in unraised if self.loss else self._has_opener_ended()
+        is_orphan = is_abandoned and not self._task or _cancelled.get(self.uri) is self
         if not (self.loss or self._must_end_with_task) or not (is_own or is_orphan and not self._is_reported):
             return None
         self._is_reported = True
