@@ -104,7 +104,10 @@ fn an_upgrade_and_its_finalization_lose_no_pending_change() {
         }
         replace(&mut cluster, node, Path::new(WEIR));
         written.round(&cluster);
-        weir("cluster wait --timeout 180");
+        // The first release lacks the status report that this command reads.
+        if node == 5 || std::env::var_os("WEIR_OLD_IS_SECURE").is_some() {
+            weir("cluster wait --timeout 180");
+        }
     }
     cluster.nodes[2].kill();
     assert_has(&errors_of("cluster finalize"), "is unknown");
