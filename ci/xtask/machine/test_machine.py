@@ -25,8 +25,9 @@ trap 'journalctl -u weir --no-pager | tail -n 40' EXIT
 list | sort > before
 DEBIAN_FRONTEND=noninteractive apt-get install -qq ./weir.deb
 mkdir -p /disks/0 && chown weir: /disks/0
-# Earlier versions of the unit had this restriction. The node names it.
-systemd-run --pipe --property RestrictSUIDSGID=yes weir serve --check --config /etc/weir/weir.toml 2>&1 | grep RestrictSUIDSGID
+# Earlier versions of the unit had this restriction, which refuses openat2. The node works without that call, and says so.
+systemd-run --pipe --property RestrictSUIDSGID=yes weir serve --check --config /etc/weir/weir.toml 2>&1 | tee said
+test "${PIPESTATUS[0]}" = 0; grep openat2 said
 systemd-analyze verify weir.service
 systemctl enable --now weir; ready; store
 # These need further system calls, which the unit must allow.
@@ -58,7 +59,7 @@ weir create ais://b; head -c 5000000 /dev/urandom > object; weir put - ais://b/o
 test "$(podman inspect weir --format '{{.State.ExitCode}}')" = 0
 podman start weir; ready; compare
 {stop}
-podman rm weir; podman rmi --all --force
+podman rm --volumes weir; podman rmi --all --force
 test -z "$(podman ps --all --quiet; podman images --quiet; podman volume ls --quiet)"
 """
 TLS = """

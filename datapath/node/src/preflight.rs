@@ -2,11 +2,8 @@
 //! creates any file.
 
 use std::fs;
-use std::io::ErrorKind;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-
-use weir_ring::{OpenHow, sys};
 
 use crate::node::STATE_DIR;
 use crate::plan::HostPlan;
@@ -43,9 +40,6 @@ pub fn check(config: &NodeConfig) -> Result<Vec<String>, NodeError> {
 /// directories.
 pub(crate) fn before_start(config: &NodeConfig) -> Result<Vec<String>, NodeError> {
     config.check()?;
-    if !config.mountpaths.is_empty() {
-        may_open_files()?;
-    }
     let mut doubts: Vec<String> = doubt_of_dir(&config.dir)?.into_iter().collect();
     if config.intra_control.is_some() {
         keys::peer_key(config)?;
@@ -81,20 +75,6 @@ fn doubt_of_first_seed(config: &NodeConfig) -> Option<String> {
     let doubt = "join_cluster is not set: if this node loses its directory, it creates a second cluster. Once all nodes \
                  run release 0.4.0 or a later one, set it to the ID that `weir show cluster` prints";
     (is_first && config.dir.join(STATE_DIR).exists()).then(|| doubt.into())
-}
-
-/// Refuses a host that blocks `openat2`, which opens the files on the disks. On such a host, every disk would seem to
-/// have failed.
-fn may_open_files() -> Result<(), NodeError> {
-    let opened = sys::open_dir(Path::new("/")).and_then(|root| sys::openat2(&root, c".", OpenHow::default()));
-    match opened {
-        Err(error) if error.kind() == ErrorKind::Unsupported => {
-            let what = "openat2 is refused: remove RestrictSUIDSGID from the systemd unit, or allow the call in the \
-                        seccomp profile";
-            Err(NodeError::Io { what: what.into(), error })
-        }
-        _ => Ok(()),
-    }
 }
 
 /// Whether the directory of a new mountpath exists or may be created. It may be created if its parent exists.
