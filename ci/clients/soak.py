@@ -4,6 +4,7 @@ README.md lists its checks and parameters.
 """
 
 import contextlib
+import ctypes
 import os
 import pathlib
 import threading
@@ -31,6 +32,7 @@ SAMPLE_SECONDS = min(10, INTERVAL_SECONDS / 4)
 PROGRESS_SECONDS = 300
 # In a shorter run, caches are still filling in the second quarter.
 GROWTH_SECONDS_MIN = 1800
+M_MMAP_THRESHOLD = -3
 
 
 @contextlib.contextmanager
@@ -76,6 +78,8 @@ def run_events(soak: SoakSite, monitor: Monitor, progress: list[str]) -> None:
 def test_soak(tmp_path: pathlib.Path) -> None:
     assert set(CHOSEN_EVENTS) <= set(EVENTS), f"WEIR_SOAK_EVENTS: expected some of {' '.join(EVENTS)}"
     print(f"\nseed {SEED}, {SECONDS} s, an event every {INTERVAL_SECONDS} s, logs in {tmp_path}", flush=True)
+    # By default glibc keeps freed buffers of megabytes, which moves this process's memory by more than the tolerance.
+    ctypes.CDLL(None).mallopt(M_MMAP_THRESHOLD, 128 << 10)
     with soak_site(tmp_path, SEED) as soak:
         report, jobs, savers = soak.report, Jobs(soak), [PackageCheckpoints(soak), MountCheckpoints(soak)]
         workloads = [PackageEpochs(soak), MountEpochs(soak), *savers, DirectWriter(soak), jobs]
