@@ -42,9 +42,19 @@ pub(crate) struct Shown {
     /// The time of its last lookup.
     #[serde(skip)]
     pub(crate) at_ns: u64,
+    /// The size in the first listing that has contradicted it.
+    #[serde(skip)]
+    pub(crate) listed_size: Option<u64>,
+    /// The time of the last such listing.
+    #[serde(skip)]
+    pub(crate) listed_ns: u64,
 }
 
 impl Shown {
+    fn id(&self) -> (u32, u64, bool) {
+        (self.thread, self.version.size, self.is_assumed)
+    }
+
     /// Whether so many bytes of this object are a whole version.
     pub(crate) fn fits(&self, object: &Stored) -> bool {
         let Self { version, log, .. } = *self;
@@ -69,11 +79,24 @@ impl Tree {
         self.shown.get(key).map_or(&[], Vec::as_slice)
     }
 
+    /// The key and the version of a file, unless the table is empty.
+    pub(crate) fn shown_file(&self, node: u64) -> Option<(Key, Stored)> {
+        let inode = self.get(node).filter(|_| !self.shown.is_empty())?;
+        Some((key(inode.path()), inode.object()?))
+    }
+
+    /// Keeps the record of an ended process. Of two with one size, an unreported one stays, or else the later one.
+    pub(crate) fn add_orphan(&mut self, key: Key, new: Shown) {
+        let rank = |shown: &Shown| (shown.failed.is_none(), shown.wall_ns);
+        if !self.shown(&key).iter().any(|old| old.id() == new.id() && rank(old) > rank(&new)) {
+            self.add_shown(key, new);
+        }
+    }
+
     /// Notes a lookup. If the thread's previous one has left a record, no `open` has followed it.
     pub(crate) fn add_shown(&mut self, key: Key, new: Shown) {
         let all = self.shown.entry(key.clone()).or_insert_with(|| Vec::with_capacity(1));
-        let id = |shown: &Shown| (shown.thread, shown.version.size, shown.is_assumed);
-        match all.iter_mut().find(|old| id(old) == id(&new)) {
+        match all.iter_mut().find(|old| old.id() == new.id()) {
             Some(old) => *old = Shown { is_returned: new.is_returned || old.failed.is_none(), ..new },
             None => all.push(new),
         }

@@ -164,7 +164,7 @@ impl FileSystem {
     fn is_verified(&self, path: &str, named: &Named) -> bool {
         let (is_cached, tree) = (named.is_fallback || self.cluster.caches_metadata(), self.tree());
         tree.get(named.node).is_some_and(|inode| inode.draft.is_some())
-            || !is_cached && tree.shown(&key(path)).is_empty()
+            || !is_cached && (tree.shown.is_empty() || tree.shown(&key(path)).is_empty())
     }
 
     fn end_lookup(&self, thread: u32, named: Named) -> Named {

@@ -10,7 +10,8 @@
 //! | the thread opens a version of that size, or gets a newer size from `stat` | its size and its bytes agree |
 //! | the thread opens a version of another size | that call fails |
 //! | this mount changes the file | a race, as on a local disk |
-//! | its process has ended, and it is an hour old or the table is full | |
+//! | its process has ended, and the file changes again | a race, as on a local disk |
+//! | its process has ended, it has failed an open, and the table is full | it is reported |
 //!
 //! A size can be passed on, so other programs fail too, each at most once.
 
@@ -21,7 +22,7 @@ use std::time::Duration;
 use super::{FileSystem, Request, SECOND_NS};
 use crate::inode::is_write_time;
 use crate::shown::{Key, NO_THREAD, Shown, key};
-use crate::{Errno, Failure, Inode, PageQuery, Result, Source, Stored, path};
+use crate::{Errno, Failure, PageQuery, Result, Source, Stored, path};
 
 /// One file may have records for each so many inodes of the memory budget.
 const INODES_PER_RECORD: usize = 8;
@@ -33,8 +34,8 @@ const PAGES_MAX: usize = 4;
 const ANCESTORS_MAX: usize = 16;
 /// How long another thread may take from its lookup to its OPEN.
 const OPEN_FOLLOWS_NS: u64 = SECOND_NS;
-/// How long a record without a process stays. It may fail an open that relies on no size.
-const ORPHAN_TTL_NS: u64 = 3600 * SECOND_NS;
+/// The interval between the listings for a record that is known to be stale.
+const RECHECK_NS: u64 = 3600 * SECOND_NS;
 
 /// The caller of an open.
 struct Opener {
@@ -78,10 +79,7 @@ impl FileSystem {
         }
         self.stats.lock().end_call(thread);
         let mut tree = self.tree();
-        let Some((key, object)) = tree.get(node).and_then(|inode| Some((key(inode.path()), inode.object()?)))
-        else {
-            return;
-        };
+        let Some((key, object)) = tree.shown_file(node) else { return };
         tree.retain_shown(&key, |shown| shown.thread != thread || shown.is_returned || !shown.fits(&object));
     }
 
@@ -120,11 +118,7 @@ impl FileSystem {
     /// Fails once for each stale size of the opened file that the caller may have got.
     pub(super) fn check_shown_size(&self, node: u64, request: Request, is_untracked: bool) -> Result<()> {
         let (thread, mut tree) = (request.thread, self.tree());
-        let inode = tree.get(node).filter(|_| !tree.shown.is_empty());
-        let Some((key, object)) = inode.map(|inode| key(inode.path())).zip(inode.and_then(Inode::object))
-        else {
-            return Ok(());
-        };
+        let Some((key, object)) = tree.shown_file(node) else { return Ok(()) };
         let is_told = |shown: &Shown| shown.failed.is_some_and(|(by, id)| by == thread && id != request.id);
         tree.retain_shown(&key, |shown| shown.thread != thread || !(shown.fits(&object) || is_told(shown)));
         // The cluster's answer to a lookup can miss only a direct write at the origin.
@@ -178,11 +172,10 @@ impl FileSystem {
         self.tree.lock().shown.len() >= self.options.inodes_max / INODES_PER_RECORD
     }
 
-    /// Merges the records of ended processes into one for each size, and expires those.
+    /// Merges the records of ended processes into one for each size, and evicts the reported ones from a full table.
     fn expire_sizes(&self) {
-        let (wall_ns, is_full) = (self.host.wall_ns(), self.is_table_full());
-        let is_expired =
-            |shown: &Shown| shown.thread == NO_THREAD && (is_full || shown.wall_ns + ORPHAN_TTL_NS < wall_ns);
+        let is_full = self.is_table_full();
+        let is_expired = |shown: &Shown| is_full && shown.thread == NO_THREAD && shown.failed.is_some();
         let (mut ended, mut has_expired) = (BTreeSet::new(), false);
         for shown in self.tree().shown.values().flatten() {
             ended.extend(shown.informed.iter().copied().chain([shown.process]));
@@ -204,7 +197,7 @@ impl FileSystem {
                 }
                 !has_ended && !is_expired(shown)
             });
-            orphans.into_iter().for_each(|orphan| tree.add_shown(key.clone(), orphan));
+            orphans.into_iter().for_each(|orphan| tree.add_orphan(key.clone(), orphan));
         }
     }
 
@@ -215,14 +208,18 @@ impl FileSystem {
         (0..PAGES_MAX).for_each(|_| self.confirm_page(self.host.now_ns().saturating_sub(SECOND_NS)));
     }
 
-    /// The next file, in turn, that has an unchecked record from before this time.
+    /// The next file, in turn, that has a record whose check was due before this time.
     fn next_unconfirmed(&self, before_ns: u64) -> Option<Key> {
         let (tree, mut last) = (self.tree(), self.last_confirmed.lock());
         let start = last.clone();
+        let is_due = |shown: &Shown| match shown.is_outdated {
+            true => !shown.is_assumed && shown.listed_ns + RECHECK_NS < before_ns,
+            false => shown.at_ns < before_ns,
+        };
         let files = tree.shown.range::<Key, _>((Excluded(&start), Unbounded));
         files.chain(tree.shown.range::<Key, _>(..=&start)).take(SEARCHED_MAX).find_map(|(key, all)| {
             last.clone_from(key);
-            all.iter().any(|shown| !shown.is_outdated && shown.at_ns < before_ns).then(|| key.clone())
+            all.iter().any(is_due).then(|| key.clone())
         })
     }
 
@@ -243,7 +240,9 @@ impl FileSystem {
                 }
                 // The successor of a deleted file comes after the `stat`.
                 shown.is_outdated = size.map_or(!is_complete, |size| size != shown.version.size);
-                shown.is_outdated
+                (shown.listed_size, shown.listed_ns) = (shown.listed_size.or(size), page.asked_ns);
+                let has_changed_again = size.is_some() && size != shown.listed_size;
+                shown.is_outdated && !(shown.thread == NO_THREAD && has_changed_again)
             });
         }
     }

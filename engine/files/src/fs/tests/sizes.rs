@@ -95,7 +95,7 @@ fn failing_opens<const N: usize>(host: &mut Kernel, threads: [u32; N]) -> [bool;
 
 #[test]
 fn each_program_that_may_have_got_a_stale_size_fails_once() {
-    for (is_immutable, seconds) in [(false, 2), (true, 2), (false, 3601)] {
+    for (is_immutable, seconds) in [(false, 2), (true, 2), (false, 3601), (true, 3601)] {
         let (bucket, _) = site(2);
         let mut host =
             Kernel::on(&bucket, Machine { is_read_only: true, is_immutable, ..Machine::default() });
@@ -111,11 +111,7 @@ fn each_program_that_may_have_got_a_stale_size_fails_once() {
             host.thread = 4;
             assert_eq!((host.size("1").unwrap(), host.load("1").unwrap().len()), (9, 9));
         }
-        let fails = seconds < 3600;
-        assert_eq!(
-            failing_opens(&mut host, [100, 2, 3, 2, 3, 101]),
-            [fails, fails, fails, false, false, false]
-        );
+        assert_eq!(failing_opens(&mut host, [100, 2, 3, 2, 3, 101]), [true, true, true, false, false, false]);
     }
 }
 
@@ -158,4 +154,51 @@ fn a_replaced_file_fails_once_through_a_bind_mount_and_never_by_its_name() {
         assert_eq!(errors, [Some(Errno::ESTALE), Some(Errno::EIO), None]);
         assert_eq!(failing_opens(&mut host, [3]), [false]);
     }
+}
+
+/// A process scans more replaced files than the table holds, and ends. Returns the keys of its stale sizes.
+fn scan_and_exit(bucket: &Mutex<Bucket>, host: &mut Kernel) -> Vec<String> {
+    spend_tokens(host);
+    host.list("").unwrap();
+    let mut names = Vec::from_iter((1..30).map(|name| name.to_string()));
+    names.iter().for_each(|name| drop(bucket.lock().put(name, vec![0; 9], None)));
+    names.retain(|name| host.size(name).unwrap() == 5);
+    host.link.1.ended.lock().push(1);
+    host.thread = 2;
+    assert_eq!((names.len(), records_after(host, 2)), (12, 12));
+    names
+}
+
+fn records_after(host: &mut Kernel, seconds: u64) -> usize {
+    host.idle(seconds);
+    (0..3).for_each(|_| host.files.confirm_sizes());
+    host.files.tree().shown.len()
+}
+
+#[test]
+fn a_full_table_keeps_each_stale_size_until_it_is_reported() {
+    for fault in [None, Some(Fault::OriginOutage), Some(Fault::Unlisted)] {
+        let (bucket, mut host) = site(30);
+        let names = scan_and_exit(&bucket, &mut host);
+        bucket.lock().fault = fault;
+        assert_eq!(records_after(&mut host, 4000), 12);
+        bucket.lock().fault = None;
+        host.restart_worker();
+        for name in names {
+            assert_eq!(host.load(&name).unwrap_err().errno, Errno::EIO);
+            assert_eq!(host.load(&name).unwrap().len(), 9);
+        }
+        assert_eq!(records_after(&mut host, 2), 0);
+    }
+}
+
+#[test]
+fn a_further_change_frees_the_record_of_an_ended_process() {
+    let (bucket, mut host) = site(30);
+    let names = scan_and_exit(&bucket, &mut host);
+    bucket.lock().put(&names[0], vec![0; 11], None);
+    bucket.lock().objects.remove(&names[1]);
+    assert_eq!(records_after(&mut host, 4000), 10);
+    let requests = bucket.lock().requests;
+    assert_eq!((records_after(&mut host, 60), bucket.lock().requests), (10, requests));
 }
