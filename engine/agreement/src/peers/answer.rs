@@ -16,6 +16,8 @@ impl RaftNode {
     pub async fn answer(&self, call: PeerCall) -> PeerAnswer {
         let done = |result: Result<(), ControlError>| match result {
             Ok(()) => PeerAnswer::Done,
+            // The caller adds "no consensus".
+            Err(ControlError::NoAgreement(why)) => PeerAnswer::Failed(why),
             Err(error) => PeerAnswer::Failed(error.to_string()),
         };
         self.note_call(&call);

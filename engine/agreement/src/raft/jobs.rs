@@ -66,8 +66,7 @@ pub(super) fn targets(view: &ClusterView, id: &JobId, order: &JobOrder) -> Vec<N
 
 /// The owners of the few keys that an archive or a download writes, and the targets that would take those keys over.
 fn writers<'v>(view: &'v ClusterView, order: &JobOrder) -> Option<BTreeSet<&'v NodeId>> {
-    let active = BTreeSet::from_iter(view.smap.active_targets().map(|target| &target.id));
-    let is_few = |count: usize| (1..active.len()).contains(&count);
+    let is_few = |count: usize| (1..view.smap.active_targets().count()).contains(&count);
     let (bucket, keys) = match order {
         JobOrder::Archive(order) if is_few(1) => (&order.to, vec![order.name.as_str()]),
         JobOrder::Download(order) => match &order.links {
@@ -87,6 +86,7 @@ fn writers<'v>(view: &'v ClusterView, order: &JobOrder) -> Option<BTreeSet<&'v N
         all.extend(view.owner_of(bucket, key, digest).map(|owner| &owner.id));
         all
     };
+    let active = BTreeSet::from_iter(view.smap.active_targets().map(|target| &target.id));
     Some(keys.iter().flat_map(of_key).filter(|id| active.contains(id)).collect())
 }
 
