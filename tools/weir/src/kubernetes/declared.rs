@@ -39,8 +39,9 @@ impl Release {
             context => context?,
         };
         self.bind_to(&context.client.cluster_map()?.uuid)?;
+        let users = context.client.users()?;
         if !is_known {
-            self.expect_only_declared(&context.client)?;
+            self.expect_only_declared(&context.client, &users)?;
         }
         // The record grows before a change and shrinks after it, so an interrupted job leaves nothing without an owner.
         self.record(&owned)?;
@@ -50,7 +51,7 @@ impl Release {
             OUTPUT.note(&format!("the user {name} is removed with its keys"));
         }
         // Release 0.4.0 kept the users that its values dropped.
-        for user in context.client.users()?.iter().filter(|user| !wanted.users.contains(&user.name)) {
+        for user in users.iter().filter(|user| !owned.users.contains(&user.name)) {
             OUTPUT.note(&format!(
                 "the user {} is not in the values, and keeps its access until `weir user rm`",
                 user.name

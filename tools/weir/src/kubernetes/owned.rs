@@ -8,7 +8,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use weir_ais::{KeyJson, UserJson};
 use weir_client::Client;
+use weir_client::api::Json;
 
 use super::api::{CONFIG_MAPS, SECRETS, meta, secret_text};
 use super::plan::{Declared, DeclaredUser};
@@ -73,9 +75,13 @@ impl Release {
     }
 
     /// Without earlier values, as under Argo CD, anything that the present ones lack may have been removed from them.
-    pub(super) fn expect_only_declared(&self, client: &Client) -> Result<(), ToolError> {
+    pub(super) fn expect_only_declared(
+        &self,
+        client: &Client,
+        users: &[Json<UserJson<Json<KeyJson>>>],
+    ) -> Result<(), ToolError> {
         let (declared, mut others) = (&self.plan.declared, Vec::new());
-        for user in client.users()? {
+        for user in users {
             let Some(wanted) = declared.users.iter().find(|wanted| wanted.name == user.name) else {
                 others.push(format!("the user {}", user.name));
                 continue;
