@@ -38,7 +38,9 @@ pub(crate) fn run(steps: &mut Steps, arguments: &[String]) {
     ]);
     command.env("WEIR_OLD", older);
     // The first release has neither TLS between nodes nor protected buckets.
-    command.envs((from != RELEASES[0]).then_some(("WEIR_OLD_IS_SECURE", "1")));
+    if from != RELEASES[0] {
+        command.envs([("WEIR_OLD_IS_SECURE", "1"), ("WEIR_OLD_HAS_STATUS", "1")]);
+    }
     command.envs((!RELEASES[..3].contains(&from)).then_some(("WEIR_OLD_HAS_WRITE_BACK", "1")));
     command.env("WEIR_ARCHIVE", root().join(format!("tools/weir/tests/stored/{name}.tar.gz")));
     steps.command(&what, command);

@@ -105,7 +105,7 @@ fn an_upgrade_and_its_finalization_lose_no_pending_change() {
         replace(&mut cluster, node, Path::new(WEIR));
         written.round(&cluster);
         // The first release lacks the status report that this command reads.
-        if node == 5 || std::env::var_os("WEIR_OLD_IS_SECURE").is_some() {
+        if node == 5 || std::env::var_os("WEIR_OLD_HAS_STATUS").is_some() {
             weir("cluster wait --timeout 180");
         }
     }
