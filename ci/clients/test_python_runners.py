@@ -49,6 +49,12 @@ class AsyncActor(Actor):
         if closes: file.close()
     async def release(self):
         while not vars(self).pop('file', None): await asyncio.sleep(0.01)
+    async def start(self, kind, in_thread):
+        async def work():
+            with fsspec.filesystem('weir').open('ais/data/closed', 'w'): await self.resumed.wait()
+            await asyncio.to_thread(task, kind) if in_thread else task(kind)
+        self.resumed, self.work = asyncio.Event(), asyncio.create_task(work())
+    async def resume(self): self.resumed.set(); await asyncio.wait([self.work])
 def fails(call):
     try: call()
     except Exception as error: return '[Errno 125]' in str(error) or error
@@ -65,6 +71,10 @@ def ray(actor=None, **options):
             calls = keeper.hold.remote(closes), keeper.release.remote()
             assert [fails(lambda: ray.get(call)) for call in calls] == [not closes, False]
             assert fails(lambda: ray.get(list(keeper.items.remote('closed' if closes else 'local')))) == (not closes)
+        for kind in 'argument', 'local', 'kept', 'closed':
+            for in_thread in False, True:
+                ray.get(keeper.start.remote(kind, in_thread))
+                assert fails(lambda: ray.get(keeper.resume.remote())) == (kind != 'closed'), (kind, in_thread)
     remote = ray.remote(actor).options(**options).remote().run if actor else ray.remote(task)
     return lambda kind: ray.get(remote.remote(kind))
 def dask(processes):

@@ -55,7 +55,7 @@ class Watch:
         self._task: object = None
         # This frame would keep itself, and so the file, alive.
         stack = _pools.task_stack()[1:]
-        self._has_opener_ended, self._is_reported = _pools.end_of(stack), False
+        self._opener, self._is_reported = _pools.Opener(stack), False
         # Why the file can no longer be published.
         self.loss: OSError | None = None
         self.note_use()
@@ -70,8 +70,10 @@ class Watch:
 
     def error_for(self, task: object) -> OSError | None:
         """The error of a task that has returned. If the file may have no running task, the next one fails in its place."""
+        if self._task == task and not self.loss and self._opener.is_background_task():
+            self._task = None
         is_own = self._task == task if self._task_id else not self.loss
-        is_abandoned = self.loss in unraised if self.loss else self._has_opener_ended()
+        is_abandoned = self.loss in unraised if self.loss else self._opener.has_ended()
         is_orphan = is_abandoned and not self._task or _cancelled.get(self.uri) is self
         if not (self.loss or self._must_end_with_task) or not (is_own or is_orphan and not self._is_reported):
             return None
@@ -103,7 +105,7 @@ class Watch:
             _fail_at_exit()
         elif caller := next((frame for frame in _pools.task_stack() if (frame.f_code, frame.f_lasti) in self._calls), None):
             # Nobody reads the exit status of a task runner's worker.
-            _raise_on_return(caller, error)
+            _raise_on_return(caller, error, is_seen=not self._task_id)
         raise error
 
 
@@ -136,14 +138,18 @@ def _become_reader() -> None:
         _inherited()[_READER] = os.getpid()
 
 
-def _raise_on_return(caller: FrameType, error: OSError) -> None:
-    """Fails the call that a frame is waiting for, unless that call fails anyway or a debugger traces the thread."""
+def _raise_on_return(caller: FrameType, error: OSError, is_seen: bool) -> None:
+    """Fails the call that a frame is waiting for, unless that call fails anyway or a debugger traces the thread.
+
+    Nobody may see the exception of background work in a runner's worker, so there the next task fails too.
+    """
 
     def trace(_frame: FrameType, event: str, _: object) -> None:
         sys.settrace(None)
         caller.f_trace, caller.f_trace_opcodes = None, False
         if event != "exception":
-            unraised.clear()
+            if is_seen:
+                unraised.clear()
             raise error
 
     if not sys.gettrace():

@@ -3,6 +3,7 @@
 No pool has a hook for the end of a task, so a guard wraps the queue to which the worker's loop sends the results.
 """
 
+import asyncio
 import functools
 import importlib
 import sys
@@ -37,13 +38,24 @@ def task_stack() -> list[FrameType]:
     return frames
 
 
-def end_of(stack: list[FrameType]) -> Callable[[], bool]:
-    """Returns a test for the end of the calling thread, or of its work for a thread pool."""
-    if function_name(stack[-1]) == "concurrent.futures.thread.run":
-        future = weakref.ref(stack[-1].f_locals["self"].future)
-        return lambda: not (work := future()) or work.done()
-    thread = threading.current_thread()
-    return lambda: not thread.is_alive()
+def asyncio_task() -> "asyncio.Task[Any] | None":
+    return asyncio.current_task() if asyncio._get_running_loop() else None
+
+
+class Opener:
+    """The calling asyncio task, work item of a thread pool, or thread."""
+
+    def __init__(self, stack: list[FrameType]) -> None:
+        is_pooled = function_name(stack[-1]) == "concurrent.futures.thread.run"
+        work = asyncio_task() or (stack[-1].f_locals["self"].future if is_pooled else None)
+        self._work, self._thread = weakref.ref(work) if work else None, threading.current_thread()
+
+    def has_ended(self) -> bool:
+        return not self._thread.is_alive() or self._work is not None and (not (work := self._work()) or work.done())
+
+    def is_background_task(self) -> bool:
+        work = self._work() if self._work else None
+        return isinstance(work, asyncio.Task) and work is not asyncio_task() and not work.done() and work.get_loop().is_running()
 
 
 def function_name(frame: FrameType) -> str:

@@ -7,12 +7,10 @@ import contextvars
 import functools
 import gc
 import sys
-import traceback
-import uuid
 from collections.abc import Callable
 from typing import Any
 
-from weir._pools import function_name
+from weir._pools import asyncio_task, function_name
 
 # Gets the ID of a task that has returned.
 Check = Callable[[object], OSError | None]
@@ -21,7 +19,7 @@ TaskId = Callable[[], object]
 
 # The key among the locals of the frame that runs a task of Dask.
 _TASK_ID = "weir_task_id"
-_DASK_FRAMES = ("distributed.worker._run_task_simple", "distributed.worker._run_task_async")
+_DASK_FUNCTIONS = ("_run_task_simple", "_run_task_async")
 
 
 def guard(check: Check) -> TaskId | None:
@@ -49,21 +47,32 @@ def _guard_ray(check: Check) -> TaskId:
             raise error
         return serialize(context, value, *arguments, **options)
 
+    def task_id() -> object:
+        # A thread that runs no task has a random ID, and no name.
+        task = worker.current_task_id if worker.current_task_name else None
+        if sys.modules["ray._raylet"].async_task_id.get() and not _is_ray_call(asyncio_task()):
+            # Background work inherits the ID of a call, and may outlive that call.
+            call = worker.core_worker.get_future_for_running_task(task)
+            return task if call and not call.done() else None
+        return task
+
     worker = sys.modules["ray._private.worker"].global_worker
     serializer = sys.modules["ray._private.serialization"].SerializationContext
     serialize, serializer.serialize = serializer.serialize, guarded
     _guard_ray_coroutines(check_call)
-    # A thread that runs no task has a random ID, and no name.
-    return lambda: worker.current_task_id if worker.current_task_name else None
+    return task_id
+
+
+def _is_ray_call(future: object) -> bool:
+    """Ray wraps each call of an async actor in a compiled coroutine."""
+    return hasattr(future, "get_coro") and type(future.get_coro()).__module__.startswith("_cython")
 
 
 def _guard_ray_coroutines(check: Check) -> None:
     """The serializer of an async actor cannot tell its calls apart, so this checks a result as it leaves the event loop."""
 
     def guarded(future: Any, source: Any) -> None:
-        # Ray wraps each call in a compiled coroutine.
-        is_call = hasattr(source, "get_coro") and type(source.get_coro()).__module__.startswith("_cython")
-        if is_call and not (future.cancelled() or source.cancelled() or source.exception()):
+        if _is_ray_call(source) and not (future.cancelled() or source.cancelled() or source.exception()):
             # `Task.get_context` needs Python 3.12.
             task = next((part.get(variable) for part in gc.get_referents(source) if isinstance(part, contextvars.Context)), None)
             if task and (error := check(task)):
@@ -78,11 +87,14 @@ def _guard_ray_coroutines(check: Check) -> None:
 @functools.cache
 def _guard_dask(check: Check) -> TaskId:
     def task_id() -> object:
-        frames = (frame for frame, _ in traceback.walk_stack(sys._getframe()) if function_name(frame) in _DASK_FRAMES)
-        return next((frame.f_locals.setdefault(_TASK_ID, uuid.uuid4()) for frame in frames), None)
+        # Each write comes here, so this loop formats no names.
+        frame = sys._getframe().f_back
+        while frame and not (frame.f_globals is worker and frame.f_code.co_name in _DASK_FUNCTIONS):
+            frame = frame.f_back
+        return frame and frame.f_locals.setdefault(_TASK_ID, object())
 
     def guarded(result: object) -> Any:
-        if function_name(sys._getframe(1)) in _DASK_FRAMES and (error := check(task_id())):
+        if sys._getframe(1).f_code.co_name in _DASK_FUNCTIONS and (error := check(task_id())):
             raise error
         return sizeof(result)
 
