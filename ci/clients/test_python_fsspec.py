@@ -243,7 +243,7 @@ def test_only_a_file_that_is_closed_without_an_error_appears(fs, root, monkeypat
             raise cause
     reports = []
     monkeypatch.setattr("weir._losses._unclosed", set())
-    monkeypatch.setattr("weir._losses._raise_on_return", lambda *_: None)
+    monkeypatch.setattr("weir._losses._raise_on_return", lambda *_, is_seen: None)
     monkeypatch.setattr(sys, "unraisablehook", lambda report: reports.append(str(report.exc_value)))
     opened().__enter__().write(data)
     gc.collect()
@@ -261,11 +261,12 @@ def test_only_a_file_that_is_closed_without_an_error_appears(fs, root, monkeypat
 @pytest.mark.parametrize("code", ["json.dump(1, fs.open(path, 'w'))", "file = fs.open(path, 'wb')",
                                   "file = fs.open(path, 'wb'); import os; os.execlp('true', 'true')",
                                   "fsspec.filesystem('simplecache', fs=fs).open(path, 'wb').write(b'1')",
+                                  "fsspec.filesystem('simplecache', fs=fs).open(path, 'w').write('1')",
                                   "file = fsspec.filesystem('filecache', fs=fs).open(path, 'wb')"])
-def test_a_lost_file_fails_the_process(site, root, code):
+def test_a_lost_file_fails_the_process(site, fs, root, code):
     start = f"import fsspec, json; path = {root!r}; fs = fsspec.filesystem('weir', credentials='{site.credentials('root')}'); "
     done = subprocess.run([sys.executable, "-c", start + code], capture_output=True, text=True)
-    assert done.returncode == 1 and "never closed" in done.stderr
+    assert done.returncode == 1 and "never closed" in done.stderr and not fs.exists(root)
 
 
 def test_a_dropped_file_fails_a_task_of_any_runner(fs, root, monkeypatch):
@@ -381,6 +382,14 @@ def test_a_local_cache_publishes_only_whole_files(fs, root, cache, mode, data):
         raise KeyError
     with pytest.raises(FileExistsError), cached().open(root, mode.replace("w", "x")):
         pass
+    urls = [f"{cache}::weir://{root}{suffix}" for suffix in ("", "-2")]
+    with pytest.raises(KeyError), fsspec.open_files(urls, mode, weir=fs.storage_options) as files:
+        for file in files:
+            file.write(data * 10_000)
+        raise KeyError
+    with pytest.raises(FileExistsError), fsspec.open_files(urls[:1], mode.replace("w", "x"), weir=fs.storage_options):
+        pass
+    assert not fs.exists(root + "-2")
     if cache == "simplecache":
         with pytest.raises(OSError, match="never closed"), (one := cached()).transaction:
             (file := one.open(root, mode)).write(data)

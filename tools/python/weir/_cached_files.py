@@ -1,29 +1,30 @@
 """Guards the files of `simplecache::` and `filecache::`, which fsspec writes locally and uploads whatever their state."""
 
+import contextlib
 import errno
-import os
-import sys
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
-from fsspec.implementations.cached import LocalTempFile, WriteCachedTransaction
+from fsspec.implementations.cached import LocalTempFile, WholeFileCacheFileSystem, WriteCachedTransaction
 
 from weir._losses import Watch, forget_cancelled
-from weir._writer import raise_for_discard, unwritten
+from weir._writer import OpenState, raise_for_discard, unwritten
 
 
-class _Guard:
+class _Guard(OpenState):
     """Is collected with its file."""
 
     def __init__(self, watch: Watch) -> None:
-        self.watch, self.is_open, self.handled, self._pid = watch, True, sys.exception(), os.getpid()
+        super().__init__()
+        self.watch, self.is_open = watch, True
 
     def end(self) -> None:
         self.is_open = False
         self.watch.end()
 
     def __del__(self) -> None:
-        if self.is_open and self._pid == os.getpid():
+        if self.is_open and not self.is_forked():
             self.watch.lose(unwritten(self.watch.uri, "it was never closed"))
 
 
@@ -39,16 +40,30 @@ def watch_cached_files(uri_of: Callable[[object, str], str | None]) -> None:
                     raise OSError(errno.ENOTSUP, "a cache's transaction cannot create a file exclusively", uri)
                 file.kwargs["mode"] = "create"
             file.weir_guard = _Guard(Watch(uri, options.get("keep_open", False)))
+            file._dealloc_warn = file.weir_guard.note_dropped
 
     def guarded_close(file: Any) -> None:
+        if "weir_guard" in vars(file) and file.weir_guard.is_dropped():
+            return
         guard = _end_guard(file)
-        if guard and (error := sys.exception()) and error is not guard.handled:
+        if guard and (error := guard.new_error()):
             file.closed = True
             file.discard()
             raise_for_discard(guard.watch.uri, error)
         close(file)
         if guard:
             forget_cancelled(guard.watch.uri)
+
+    def guarded_commit_many(cache: Any, files: list[Any]) -> None:
+        """`open_files` would upload each file before it is flushed, and again at `close`."""
+        if not files or not uri_of(cache.fs, files[0].path):
+            commit_many(cache, files)
+            return
+        cache._cache_size = None
+        with contextlib.ExitStack() as steps:
+            for file in reversed(files):
+                steps.callback(Path(file.fn).unlink, missing_ok=True)
+                steps.callback(file.close)
 
     def guarded_complete(transaction: Any, commit: bool = True) -> None:
         unclosed = [guard.watch.uri for file in transaction.files if (guard := _end_guard(file))]
@@ -58,6 +73,7 @@ def watch_cached_files(uri_of: Callable[[object, str], str | None]) -> None:
 
     initialize, LocalTempFile.__init__ = LocalTempFile.__init__, start
     close, LocalTempFile.close = LocalTempFile.close, guarded_close
+    commit_many, WholeFileCacheFileSystem.commit_many = WholeFileCacheFileSystem.commit_many, guarded_commit_many
     complete, WriteCachedTransaction.complete = WriteCachedTransaction.complete, guarded_complete
     # The copy of a pickled file gets a guard of its own.
     for name in "discard", "__reduce__":
