@@ -5,6 +5,7 @@ import contextlib
 import functools
 import gc
 import gzip
+import io
 import multiprocessing
 import pickle
 import signal
@@ -390,13 +391,48 @@ def test_a_local_cache_publishes_only_whole_files(fs, root, cache, mode, data):
     with pytest.raises(FileExistsError), fsspec.open_files(urls[:1], mode.replace("w", "x"), weir=fs.storage_options):
         pass
     assert not fs.exists(root + "-2")
-    if cache == "simplecache":
-        with pytest.raises(OSError, match="never closed"), (one := cached()).transaction:
-            (file := one.open(root, mode)).write(data)
+    with pytest.raises(OSError, match="never closed"), (one := cached()).transaction:
+        (file := one.open(root, mode)).write(data)
     assert fs.cat(root) == b"old"
     with fsspec.open_files([f"{cache}::weir://{root}"], mode, weir=fs.storage_options) as [file]:
         file.write(data)
     assert fs.cat(root) == b"new"
+
+
+@pytest.mark.parametrize("cache", ["", "simplecache::", "filecache::"])
+def test_a_local_cache_changes_no_outcome_of_a_write(fs, root, cache):
+    url, options = f"{cache}weir://{root}", {"weir": fs.storage_options} if cache else fs.storage_options
+    front = fsspec.url_to_fs(url, **options)[0]
+
+    def content():
+        assert front.cat(root) == fs.cat(root)
+        return fs.cat(root)
+
+    with pytest.raises(FileNotFoundError), front.transaction:
+        front.touch("ais/absent/a")
+    with front.open(root, "wb") as last, front.open(root, "wb") as first:
+        first.write(b"longer")
+        last.write(b"OLD")
+    with front.open(root) as source, front.open(root, "wb") as target:
+        target.write(source.read().lower())
+    with pytest.raises(KeyError), front.transaction:
+        with fsspec.open_files([url], "wb", **options) as [file]:
+            file.write(b"aborted")
+        raise KeyError
+    with pytest.raises(KeyError), front.transaction, fsspec.open_files([url, url + "-2"], "wb", **options) as files:
+        raise KeyError
+    assert content() == b"old" and all(file.closed for file in files)
+    with front.transaction, fsspec.open_files([url], "wt", compression="gzip", encoding="utf-16", **options) as [file]:
+        file.write("new")
+    assert gzip.decompress(content()).decode("utf-16") == "new"
+    with fsspec.open(url, "wb", **options) as file:
+        io.TextIOWrapper(file).write("wrapped")
+    assert content() == b"wrapped"
+    if cache:
+        fs.pipe(root, b"theirs")
+        with fsspec.open_files([url], "ab", **options) as [file]:
+            file.write(b", ours")
+        assert content() == b"theirs, ours" and not list(Path(front.storage[-1]).glob("*.weir-*"))
 
 
 def test_a_failed_part_fails_all_later_calls(site, fs):

@@ -78,8 +78,10 @@ class OpenState:
         """A text wrapper calls this as `_dealloc_warn` if it is garbage-collected, and then `close`."""
         self._is_dropped = True
 
-    def is_dropped(self) -> bool:
-        return self._is_dropped or in_finalizer() and not self._is_of_finalizer
+    def ignores_close(self) -> bool:
+        """Whether this call of `close` is a finalizer's. The program may still close the file itself."""
+        is_dropped, self._is_dropped = self._is_dropped, False
+        return is_dropped or in_finalizer() and not self._is_of_finalizer
 
     def is_forked(self) -> bool:
         return self._pid != os.getpid()
@@ -124,7 +126,7 @@ class Writer(io.BufferedIOBase):
             return size
 
     def close(self) -> None:
-        if self.closed or self._state.is_dropped():
+        if self.closed or self._state.ignores_close():
             return
         super().close()
         if error := self._state.new_error():
