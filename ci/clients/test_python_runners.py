@@ -51,10 +51,21 @@ class AsyncActor(Actor):
         while not vars(self).pop('file', None): await asyncio.sleep(0.01)
     async def start(self, kind, in_thread):
         async def work():
-            with fsspec.filesystem('weir').open('ais/data/closed', 'w'): await self.resumed.wait()
+            await self.resumed.wait()
             await asyncio.to_thread(task, kind) if in_thread else task(kind)
         self.resumed, self.work = asyncio.Event(), asyncio.create_task(work())
     async def resume(self): self.resumed.set(); await asyncio.wait([self.work])
+    async def serve(self, in_thread):
+        queue, step = asyncio.Queue(), threading.Barrier(2)
+        async def consume():
+            await queue.get()
+            with fsspec.filesystem('weir').open('ais/data/closed', 'w'): queue.task_done(); await queue.get()
+        def save():
+            with fsspec.filesystem('weir').open('ais/data/closed', 'w'): step.wait(); step.wait()
+        async def feed(): queue.put_nowait(1); await queue.join()
+        self.step = (lambda: asyncio.to_thread(step.wait)) if in_thread else feed
+        self.work = asyncio.create_task(asyncio.to_thread(save) if in_thread else consume())
+    async def advance(self): await self.step()
 def fails(call):
     try: call()
     except Exception as error: return '[Errno 125]' in str(error) or error
@@ -75,6 +86,10 @@ def ray(actor=None, **options):
             for in_thread in False, True:
                 ray.get(keeper.start.remote(kind, in_thread))
                 assert fails(lambda: ray.get(keeper.resume.remote())) == (kind != 'closed'), (kind, in_thread)
+        for in_thread in True, False:
+            ray.get(keeper.serve.remote(in_thread))
+            assert fails(lambda: ray.get(keeper.advance.remote())) == (not in_thread)
+            if in_thread: ray.get(keeper.advance.remote())
     remote = ray.remote(actor).options(**options).remote().run if actor else ray.remote(task)
     return lambda kind: ray.get(remote.remote(kind))
 def dask(processes):

@@ -70,7 +70,7 @@ class Watch:
 
     def error_for(self, task: object) -> OSError | None:
         """The error of a task that has returned. If the file may have no running task, the next one fails in its place."""
-        if self._task == task and not self.loss and self._opener.is_background_task():
+        if self._task == task and not self.loss and self._opener.runs_beside_event_loop():
             self._task = None
         is_own = self._task == task if self._task_id else not self.loss
         is_abandoned = self.loss in unraised if self.loss else self._opener.has_ended()

@@ -38,24 +38,21 @@ def task_stack() -> list[FrameType]:
     return frames
 
 
-def asyncio_task() -> "asyncio.Task[Any] | None":
-    return asyncio.current_task() if asyncio._get_running_loop() else None
-
-
 class Opener:
     """The calling asyncio task, work item of a thread pool, or thread."""
 
     def __init__(self, stack: list[FrameType]) -> None:
-        is_pooled = function_name(stack[-1]) == "concurrent.futures.thread.run"
-        work = asyncio_task() or (stack[-1].f_locals["self"].future if is_pooled else None)
+        self._is_pooled = function_name(stack[-1]) == "concurrent.futures.thread.run"
+        task = asyncio.current_task() if asyncio._get_running_loop() else None
+        work = task or (stack[-1].f_locals["self"].future if self._is_pooled else None)
         self._work, self._thread = weakref.ref(work) if work else None, threading.current_thread()
 
     def has_ended(self) -> bool:
         return not self._thread.is_alive() or self._work is not None and (not (work := self._work()) or work.done())
 
-    def is_background_task(self) -> bool:
-        work = self._work() if self._work else None
-        return isinstance(work, asyncio.Task) and work is not asyncio_task() and not work.done() and work.get_loop().is_running()
+    def runs_beside_event_loop(self) -> bool:
+        """Such work, as of `asyncio.to_thread`, has the ID of a task but counts as a background thread."""
+        return self._is_pooled and bool(asyncio._get_running_loop()) and not self.has_ended()
 
 
 def function_name(frame: FrameType) -> str:

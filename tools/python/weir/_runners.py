@@ -3,6 +3,7 @@
 None has a hook that can fail a task, so a guard wraps the first call that follows a task's return.
 """
 
+import asyncio
 import contextvars
 import functools
 import gc
@@ -10,7 +11,7 @@ import sys
 from collections.abc import Callable
 from typing import Any
 
-from weir._pools import asyncio_task, function_name
+from weir._pools import function_name
 
 # Gets the ID of a task that has returned.
 Check = Callable[[object], OSError | None]
@@ -50,32 +51,44 @@ def _guard_ray(check: Check) -> TaskId:
     def task_id() -> object:
         # A thread that runs no task has a random ID, and no name.
         task = worker.current_task_id if worker.current_task_name else None
-        if sys.modules["ray._raylet"].async_task_id.get() and not _is_ray_call(asyncio_task()):
-            # Background work inherits the ID of a call, and may outlive that call.
-            call = worker.core_worker.get_future_for_running_task(task)
-            return task if call and not call.done() else None
+        if task and sys.modules["ray._raylet"].async_task_id.get():
+            writing_calls.add(task)
         return task
 
     worker = sys.modules["ray._private.worker"].global_worker
     serializer = sys.modules["ray._private.serialization"].SerializationContext
     serialize, serializer.serialize = serializer.serialize, guarded
-    _guard_ray_coroutines(check_call)
+    writing_calls: set[object] = set()
+    _guard_ray_coroutines(check_call, writing_calls, worker.core_worker)
     return task_id
 
 
-def _is_ray_call(future: object) -> bool:
-    """Ray wraps each call of an async actor in a compiled coroutine."""
-    return hasattr(future, "get_coro") and type(future.get_coro()).__module__.startswith("_cython")
-
-
-def _guard_ray_coroutines(check: Check) -> None:
+def _guard_ray_coroutines(check: Check, writing_calls: set[object], core: Any) -> None:
     """The serializer of an async actor cannot tell its calls apart, so this checks a result as it leaves the event loop."""
 
+    def call_id(task: object) -> object:
+        # Ray wraps each call in a compiled coroutine.
+        if not (isinstance(task, asyncio.Task) and type(task.get_coro()).__module__.startswith("_cython")):
+            return None
+        # `Task.get_context` needs Python 3.12.
+        return next((part.get(variable) for part in gc.get_referents(task) if isinstance(part, contextvars.Context)), None)
+
+    def has_returned(call: object) -> bool:
+        # Ray registers the future only after it has started the call.
+        future = core.get_future_for_running_task(call)
+        return bool(future.done()) if future else call not in map(call_id, asyncio.all_tasks())
+
+    def check_with_returned(call: object) -> OSError | None:
+        """Background work inherits the ID of a call, and may outlive that call."""
+        returned = [other for other in writing_calls.copy() if has_returned(other)]
+        writing_calls.difference_update(returned)
+        errors = [error for task in (call, *returned) if (error := check(task))]
+        return errors[0] if errors else None
+
     def guarded(future: Any, source: Any) -> None:
-        if _is_ray_call(source) and not (future.cancelled() or source.cancelled() or source.exception()):
-            # `Task.get_context` needs Python 3.12.
-            task = next((part.get(variable) for part in gc.get_referents(source) if isinstance(part, contextvars.Context)), None)
-            if task and (error := check(task)):
+        if call := call_id(source):
+            writing_calls.discard(call)
+            if not (future.cancelled() or source.cancelled() or source.exception()) and (error := check_with_returned(call)):
                 future.set_exception(error)
                 return
         pass_on(future, source)
