@@ -43,7 +43,8 @@ def linear(rows: Rows, unit: str, baseline: str, ideal: list[float]) -> Figure:
         bars += [(f"{count} x {baseline}, reading", ideal[at] / 1e6)]
         bars += [(f"Weir on {count}, {rows[n]['mode']}", rows[n]["weir"] / 1e6) for n in both]
     share = f"% of N x {baseline}"
-    headline = f"{rows[-1]['count']} {unit} deliver {percent[-2]:.1f} % of their combined rate for GET, and {percent[-1]:.1f} % for PUT."
+    get, put = min(percent[::2]), min(percent[1::2])
+    headline = f"Up to {rows[-1]['count']} {unit} deliver at least {get:.1f} % of their combined rate for GET, and {put:.1f} % for PUT."
     return Figure(table([unit, "GET, MB/s", share, "PUT, MB/s", share, "aim"], lines), f"MB/s by number of {unit}", bars, headline)
 
 
@@ -65,7 +66,7 @@ def https(rows: Rows) -> Figure:
         columns.append([winner(median(cost), peers) if "Weir" in name else "" for name, cost in each.items()])
         bars += [(f"{mode}: {name}", 1024 / median(cost)) for name, cost in each.items() if cost]
     to_nginx = ratios(costs["GET"]["Weir, routed"], costs["GET"]["nginx"])
-    sentence = f"A routed GET over HTTPS takes {number(median(to_nginx))} times the CPU time of nginx"
+    sentence = f"A routed GET over HTTPS takes {spread(to_nginx)} times the CPU time of nginx"
     text = table(["server", "GET, CPU s/GiB", "result", "PUT, CPU s/GiB", "result"], zip(SERVERS.values(), *columns, strict=True))
     aim = at_most(ROUTED_TO_NGINX_MAX, median(to_nginx))
     text += f"\n\n{sentence} (aim {aim})."
