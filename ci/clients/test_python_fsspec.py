@@ -427,12 +427,12 @@ def test_a_local_cache_changes_no_outcome_of_a_write(fs, root, cache):
     assert gzip.decompress(content()).decode("utf-16") == "new"
     with fsspec.open(url, "wb", **options) as file:
         io.TextIOWrapper(file).write("wrapped")
-    assert content() == b"wrapped"
-    if cache:
-        fs.pipe(root, b"theirs")
-        with fsspec.open_files([url], "ab", **options) as [file]:
-            file.write(b", ours")
-        assert content() == b"theirs, ours" and not list(Path(front.storage[-1]).glob("*.weir-*"))
+    for mode in "ab", "r+b":
+        with pytest.raises(NotImplementedError, match="as a whole"):
+            front.open(root, mode)
+    with pytest.raises(NotImplementedError, match="as a whole"), fsspec.open_files([url], "a", **options):
+        pass
+    assert content() == b"wrapped" and not (cache and list(Path(front.storage[-1]).glob("*.weir-*")))
 
 
 def test_a_failed_part_fails_all_later_calls(site, fs):

@@ -35,7 +35,7 @@ def reports(monkeypatch):
     """The errors of finalizers. Lost files do not fail this process."""
     texts = []
     monkeypatch.setattr("weir._losses._unclosed", set())
-    monkeypatch.setattr("weir._losses._raise_on_return", lambda *_: None)
+    monkeypatch.setattr("weir._losses._raise_on_return", lambda *_, is_seen: None)
     monkeypatch.setattr("weir._losses.unraised", [])
     monkeypatch.setattr(sys, "unraisablehook", lambda report: texts.append(str(report.exc_value)))
     return texts

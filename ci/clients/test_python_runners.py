@@ -12,7 +12,7 @@ pytestmark = [pytest.mark.big, pytest.mark.skipif(os.geteuid() != 0, reason="a n
 # The runners listen on all addresses and look for clouds, so the node and the program get a network of their own.
 ISOLATED = ["unshare", "--net", "--pid", "--mount-proc", "--kill-child", "sh", "-c", 'ip link set lo up && "$@"', "-"]
 PROGRAM = """
-import asyncio, concurrent.futures, fsspec, json, os, pathlib, sys, threading
+import asyncio, concurrent.futures, fsspec, json, logging, os, pathlib, sys, threading
 from harness.node import Node, weir
 LOSING = 'argument', 'local', 'kept', 'rewritten', 'of a thread', 'of a pool', 'cancelled'
 def task(kind):
@@ -33,7 +33,9 @@ def task(kind):
     elif kind == 'of a pool': sys.pool = concurrent.futures.ThreadPoolExecutor(); sys.pool.submit(keep).result()
     elif kind == 'cancelled': in_thread(lambda: asyncio.run(leave()))
     elif kind == 'allowed': keep(keep_open=True)
-    elif kind == 'background': sys.step = threading.Barrier(2); threading.Thread(target=train).start(); sys.step.wait()
+    elif kind == 'background':
+        logging.getLogger('weir').addHandler(logging.FileHandler(os.environ['WARNINGS']))
+        sys.step = threading.Barrier(2); threading.Thread(target=train).start(); sys.step.wait()
     elif kind == 'finish': sys.allowed.close(); sys.step.wait(); sys.step.wait()
     else:
         with opened(): 'ray' in sys.modules and sys.modules['ray'].put(1)
@@ -121,7 +123,9 @@ if __name__ == '__main__':
                                     "ray(Actor, max_concurrency=2)", "celery('prefork')", "celery('threads')"])
 def test_an_unclosed_file_fails_its_task(tmp_path, runner):
     (tmp_path / "program.py").write_text(PROGRAM)
-    variables = {"PYTHONPATH": f"{Path(__file__).parent}:{os.environ['PYTHONPATH']}", "RAY_USAGE_STATS_ENABLED": "0"}
+    variables = {"PYTHONPATH": f"{Path(__file__).parent}:{os.environ['PYTHONPATH']}", "RAY_USAGE_STATS_ENABLED": "0",
+                 "WARNINGS": str(tmp_path / "warnings")}
     done = subprocess.run([*ISOLATED, sys.executable, "program.py", runner], cwd=tmp_path, env=os.environ | variables,
                           capture_output=True, text=True, timeout=180)
     assert "checked" in done.stdout.split(), done.stderr
+    assert (tmp_path / "warnings").read_text().count("background work") == 1

@@ -16,7 +16,7 @@ from fsspec.core import OpenFiles
 from fsspec.implementations.cached import CachingFileSystem, LocalTempFile, WriteCachedTransaction
 
 from weir._losses import Watch, forget_cancelled
-from weir._writer import OpenState, raise_for_discard, unwritten
+from weir._writer import OpenState, raise_for_discard, unsupported_mode, unwritten
 
 # Gets a file system and a path, and returns None unless that is Weir's.
 UriOf = Callable[[object, str], str | None]
@@ -60,9 +60,8 @@ def _guard_open(uri_of: UriOf) -> None:
             if "x" in mode and fs._intrans:
                 raise OSError(errno.ENOTSUP, "a cache's transaction cannot create a file exclusively", uri)
             if "a" in mode or "r" in mode:
-                # The cached copy may be stale.
-                with contextlib.suppress(FileNotFoundError):
-                    fs.fs.get_file(path, fn)
+                # The upload would undo what others have written since the download.
+                raise unsupported_mode(path, mode)
         initialize(file, fs, path, fn, mode, *arguments, **options)
         if uri:
             if "x" in mode:

@@ -86,6 +86,9 @@ class Watch:
         reason = "a task ended with an open file, which is lost if it is never closed: close it in the task, or open it with keep_open=True"
         return self.loss or OSError(errno.ECANCELED, reason, self.uri)
 
+    def is_in_background(self) -> bool:
+        return bool(self._task_id) and self._must_end_with_task and not (self._task or self.loss or self._is_reported)
+
     def end(self) -> None:
         """The file is published, or the program knows that it is not."""
         _unclosed.discard(self)
@@ -124,8 +127,17 @@ def forget_cancelled(uri: str) -> None:
 
 
 def _task_error(task: object = None) -> OSError | None:
-    errors = [error for watch in _unclosed.copy() if (error := watch.error_for(task))]
+    watches = _unclosed.copy()
+    errors = [error for watch in watches if (error := watch.error_for(task))]
+    if any(watch.is_in_background() for watch in watches):
+        _warn_of_background_file()
     return copy.copy(errors[0]) if errors else None
+
+
+@functools.cache
+def _warn_of_background_file() -> None:
+    """This is no error, because Ray Train and asynchronous checkpoints write in threads while calls return."""
+    logging.getLogger("weir").warning("background work has a weir:// file open, which is lost unless it is closed before this worker stops")
 
 
 def _inherited() -> Any:

@@ -25,7 +25,7 @@ from fsspec.utils import stringify_path
 
 from weir import Client, Info, Item
 from weir._cached_files import watch_cached_files
-from weir._writer import Parts, Writer
+from weir._writer import Parts, Writer, unsupported_mode
 
 __all__ = ["WeirFile", "WeirFileSystem"]
 
@@ -237,7 +237,7 @@ class WeirFileSystem(AbstractFileSystem):
         if mode == "rb":
             return WeirFile(self, path, block_size=block_size, **options)
         if mode not in ("wb", "xb"):
-            raise NotImplementedError(f"{path}: expected the mode r, w or x, got {mode!r}: an object can only be replaced as a whole")
+            raise unsupported_mode(path, mode)
         uri, exclusive = _uri(path), exclusive or mode == "xb"
         # This only fails early. The write has a precondition too.
         if exclusive and isinstance(self._try_stat(uri), Info):
