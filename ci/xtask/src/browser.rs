@@ -11,6 +11,8 @@ const BROWSERS: [&str; 2] = ["chromium-headless-shell", "chromium"];
 
 /// The files that CI runs.
 const BASICS: [&str; 2] = ["test_login.py", "test_administration.py"];
+/// These run apart from the rest, which together would come near the timeout of a test on slow cores.
+const DATA_VIEWS: [&str; 3] = ["test_cache.py", "test_datasets.py", "test_jobs.py"];
 
 /// The extent of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,9 +41,15 @@ pub(crate) fn run(steps: &mut Steps, form: Form) {
     if !steps.command("packages of the browser's tests", npm) || !Build::asked().make(steps, &["weir"]) {
         return;
     }
-    let basics = BASICS.map(|file| format!("{SUITE}/{file}"));
-    let others = basics.iter().map(|file| format!("--ignore={file}")).chain([SUITE.into()]).collect();
-    for (what, files) in [("logins and administration", basics.to_vec()), ("the other views", others)] {
+    let paths = |files: &[&str]| Vec::from_iter(files.iter().map(|file| format!("{SUITE}/{file}")));
+    let (basics, data_views) = (paths(&BASICS), paths(&DATA_VIEWS));
+    let ignored = basics.iter().chain(&data_views).map(|file| format!("--ignore={file}"));
+    let others = ignored.chain([SUITE.into()]).collect();
+    for (what, files) in [
+        ("logins and administration", basics),
+        ("cache, datasets and jobs", data_views),
+        ("the other views", others),
+    ] {
         let mut command = program(&pytest, &["-p", "no:cacheprovider"]);
         command.args(files);
         command.env("PYTHONPATH", "ci/clients").env("NODE_PATH", packages.join("node_modules"));
