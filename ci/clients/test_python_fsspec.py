@@ -21,6 +21,7 @@ import pytest
 import weir
 from harness.data import content
 from harness.mount_site import Site
+from weir.fsspec import WeirFile
 
 MIB = 1 << 20
 # More than one part.
@@ -391,7 +392,7 @@ def test_a_local_cache_publishes_only_whole_files(fs, root, cache, mode, data):
     with pytest.raises(FileExistsError), fsspec.open_files(urls[:1], mode.replace("w", "x"), weir=fs.storage_options):
         pass
     assert not fs.exists(root + "-2")
-    with pytest.raises(OSError, match="never closed"), (one := cached()).transaction:
+    with pytest.raises(OSError, match="before it was closed"), (one := cached()).transaction:
         (file := one.open(root, mode)).write(data)
     assert fs.cat(root) == b"old"
     with fsspec.open_files([f"{cache}::weir://{root}"], mode, weir=fs.storage_options) as [file]:
@@ -432,7 +433,92 @@ def test_a_local_cache_changes_no_outcome_of_a_write(fs, root, cache):
             front.open(root, mode)
     with pytest.raises(NotImplementedError, match="as a whole"), fsspec.open_files([url], "a", **options):
         pass
-    assert content() == b"wrapped" and not (cache and list(Path(front.storage[-1]).glob("*.weir-*")))
+    assert content() == b"wrapped" and not (cache and list(Path(front.storage[-1]).glob(".weir-*")))
+
+
+@pytest.fixture(params=["simplecache", "filecache"])
+def cache_over(request, tmp_path):
+    yield lambda fs, **options: fsspec.filesystem(request.param, fs=fs, cache_storage=str(tmp_path), skip_instance_cache=True, **options)
+    assert not list(tmp_path.glob(".weir-*"))
+
+
+def test_a_cache_publishes_a_file_only_at_its_commit(fs, root, cache_over):
+    fs.pipe(root, b"old")
+    with (cache := cache_over(fs)).transaction:
+        cache.pipe(root, b"new")
+        assert cache.cat_file(root) == cache_over(fs).cat(root) == b"old"
+    assert fs.cat(root) == cache.cat(root) == b"new"
+    with cache.open(root, "wb", autocommit=False) as file:
+        file.write(b"discarded")
+    file.discard()
+    with pytest.raises(FileExistsError):
+        cache.pipe_file(root, b"second", mode="create")
+    with cache.open(root, "wb") as file, contextlib.suppress(KeyError), io.TextIOWrapper(file) as text:
+        text.write("half")
+        raise KeyError
+    parent, name = root.rsplit("/", 1)
+    below = cache_over(fsspec.filesystem("dir", path=parent, fs=fs))
+    with pytest.raises(KeyError), below.open(name, "wb") as file:
+        file.write(b"half")
+        raise KeyError
+    assert fs.cat(root) == b"new"
+    below.pipe(name, b"below")
+    assert fs.cat(root) == b"below"
+
+
+def test_a_cached_file_can_seek_or_compress(fs, root, cache_over):
+    cache = cache_over(fs)
+    with cache.open(root, "w+b") as file:
+        file.write(b"....body, rest")
+        file.seek(0)
+        file.write(b"head")
+        assert (file.read(4), file.truncate(), file.tell()) == (b"body", 8, 8)
+        subprocess.run(["printf", "+fd"], stdout=file, check=True)
+        with open(file.name, "ab") as by_name:
+            by_name.write(LARGE)
+    assert fs.cat(root) == b"headbody+fd" + LARGE
+    for mode, data in ("wb", b"binary"), ("wt", "text"):
+        with cache.open(root, mode, compression="gzip") as file:
+            file.write(data)
+            assert not file.seekable()
+        assert gzip.decompress(fs.cat(root)) == (data.encode() if "t" in mode else data)
+
+
+def read_all(cache, path):
+    with fsspec.core.OpenFiles([fsspec.core.OpenFile(cache, path)], fs=cache) as [file]:
+        return file.read()
+
+
+@pytest.mark.parametrize("read, compression", [
+    (read_all, None), (lambda cache, path: cache.cat(path), None),
+    (lambda cache, path: cache.cat_ranges([path], [0], [None], on_error="raise")[0], None),
+    (lambda cache, path: cache.cat_file(path), None), (lambda cache, path: cache.cat_file(path), "gzip"),
+])
+def test_an_interrupted_download_leaves_no_cached_copy(fs, root, cache_over, monkeypatch, read, compression):
+    def store(data):
+        fs.pipe(root, gzip.compress(data, 0) if compression else data)
+
+    def fetch_first_block(file, start, end):
+        if start:
+            raise KeyboardInterrupt
+        return fetch(file, start, end)
+
+    cache, fetch = cache_over(fs, compression=compression, check_files=True), WeirFile._fetch_range
+    if cache.protocol == "filecache":
+        store(b"expired")
+        assert read(cache, root) == b"expired"
+    store(LARGE)
+    with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
+        patch.setattr(WeirFile, "_fetch_range", fetch_first_block)
+        read(cache, root)
+    assert read(cache, root) == LARGE
+
+
+def test_get_writes_into_a_file_that_its_caller_holds(fs, root, tmp_path):
+    fs.pipe(root, b"data")
+    with open(tmp_path / "held", "w+b") as held:
+        fs.get(root, held.name)
+        assert held.read() == b"data"
 
 
 def test_a_failed_part_fails_all_later_calls(site, fs):

@@ -1,161 +1,120 @@
-"""Guards the files of `simplecache::` and `filecache::`, which fsspec writes locally and uploads whatever their state.
+"""Makes `simplecache::` and `filecache::` over Weir move only whole files. Caches over other file systems are unchanged.
 
-fsspec writes into the cached copy, which readers and other writers share. Here each writer has a staging file until `close`.
+fsspec writes into the cached copy, which readers and other writers share, and uploads or serves it whatever its state.
 """
 
 import contextlib
-import errno
-import os
-import re
-import uuid
+import functools
+import shutil
 from collections.abc import Callable
+from contextvars import ContextVar
 from pathlib import Path
 from typing import Any
 
 from fsspec.core import OpenFiles
-from fsspec.implementations.cached import CachingFileSystem, LocalTempFile, WriteCachedTransaction
+from fsspec.implementations.cached import CachingFileSystem, SimpleCacheFileSystem, WholeFileCacheFileSystem, WriteCachedTransaction
+from fsspec.implementations.dirfs import DirFileSystem
+from fsspec.spec import AbstractFileSystem
+from fsspec.transaction import Transaction
 
-from weir._losses import Watch, forget_cancelled
-from weir._writer import OpenState, raise_for_discard, unsupported_mode, unwritten
+from weir._staging import replacing
 
-# Gets a file system and a path, and returns None unless that is Weir's.
-UriOf = Callable[[object, str], str | None]
+Method = Callable[..., Any]
 
-_STAGING_SUFFIX = re.compile(r"\.weir-[0-9a-f]{32}$")
-
-
-class _Guard(OpenState):
-    """Is collected with its file."""
-
-    def __init__(self, watch: Watch, staging: str) -> None:
-        super().__init__()
-        self.watch, self.is_open, self._staging = watch, True, Path(staging)
-
-    def end(self) -> None:
-        self.is_open = False
-        self.watch.end()
-
-    def __del__(self) -> None:
-        if self.is_open and not self.is_forked():
-            self._staging.unlink(missing_ok=True)
-            self.watch.lose(unwritten(self.watch.uri, "it was never closed"))
+# Whether a cache is downloading. Any other download writes in place, because its caller may hold the file open.
+is_filling = ContextVar("is_filling", default=False)
 
 
-def watch_cached_files(uri_of: UriOf) -> None:
-    def uri_behind_cache(fs: Any, path: str) -> str | None:
-        return uri_of(fs.fs if isinstance(fs, CachingFileSystem) else fs, path)
+def guard_caches(weir_class: Any) -> None:
+    def override(classes: list[type], name: str, method: Method) -> None:
+        """`method` gets the original one before its arguments, and applies only above Weir."""
 
-    _guard_open(uri_behind_cache)
-    _guard_close()
-    _guard_transactions(uri_behind_cache)
-    _guard_open_files(uri_behind_cache)
+        def for_class(original: Method) -> Method:
+            @functools.wraps(original)
+            def guarded(self: Any, *arguments: Any, **options: Any) -> Any:
+                is_weir = isinstance(_target(self.fs)[0], weir_class)
+                return (functools.partial(method, original) if is_weir else original)(self, *arguments, **options)
 
+            return guarded
 
-def _guard_open(uri_of: UriOf) -> None:
-    def guarded(file: Any, fs: Any, path: str, fn: str, mode: str = "wb", *arguments: Any, **options: Any) -> None:
-        # An unpickled file has its staging file already.
-        if (uri := uri_of(fs, path)) and not _STAGING_SUFFIX.search(fn):
-            fn += f".weir-{uuid.uuid4().hex}"
-            options["autocommit"] = not fs._intrans
-            if "x" in mode and fs._intrans:
-                raise OSError(errno.ENOTSUP, "a cache's transaction cannot create a file exclusively", uri)
-            if "a" in mode or "r" in mode:
-                # The upload would undo what others have written since the download.
-                raise unsupported_mode(path, mode)
-        initialize(file, fs, path, fn, mode, *arguments, **options)
-        if uri:
-            if "x" in mode:
-                file.kwargs["mode"] = "create"
-            file.weir_guard = _Guard(Watch(uri, options.get("keep_open", False)), fn)
-            file._dealloc_warn = file.weir_guard.note_dropped
+        # Older versions of fsspec lack some of the methods.
+        for cls, original in [(cls, getattr(cls, name)) for cls in classes if hasattr(cls, name)]:
+            setattr(cls, name, for_class(original))
 
-    initialize, LocalTempFile.__init__ = LocalTempFile.__init__, guarded
+    whole_file = [WholeFileCacheFileSystem, SimpleCacheFileSystem]
+    override([CachingFileSystem], "open", lambda _, *arguments, **options: weir_class.open(*arguments, **options))
+    override(whole_file, "_open", _open)
+    override(whole_file, "_get_cached_file_before_open", _download)
+    override([WholeFileCacheFileSystem], "_make_local_details", _begin_download)
+    for name in "cat", "cat_ranges", "open_many":
+        override(whole_file, name, _fill)
+    override(whole_file, "pipe_file", _pipe_file)
+    override([WriteCachedTransaction], "complete", lambda _, *arguments, **options: Transaction.complete(*arguments, **options))
+    override([OpenFiles], "__enter__", _enter_files)
+    override([OpenFiles], "__exit__", _exit_files)
 
 
-def _guard_close() -> None:
-    def guarded(file: Any) -> None:
-        if not (guard := vars(file).get("weir_guard")):
-            close(file)
-        elif not guard.ignores_close():
-            _end_guard(file)
-            try:
-                if error := guard.new_error():
-                    raise_for_discard(guard.watch.uri, error)
-                close(file)
-            except BaseException:
-                _discard(file)
-                raise
-            staging, file.fn = file.fn, _STAGING_SUFFIX.sub("", file.fn)
-            os.replace(staging, file.fn)
-            forget_cancelled(guard.watch.uri)
-
-    def guarded_reduce(file: object) -> object:
-        """The copy of a pickled file gets a guard of its own."""
-        _end_guard(file)
-        return reduce(file)
-
-    close, LocalTempFile.close = LocalTempFile.close, guarded
-    reduce, LocalTempFile.__reduce__ = LocalTempFile.__reduce__, guarded_reduce
+def _target(fs: Any, path: str = "") -> tuple[Any, str]:
+    """The file system at the end of a chain, and its name for the path."""
+    while isinstance(fs, CachingFileSystem | DirFileSystem):
+        fs, path = fs.fs, fs._join(path) if isinstance(fs, DirFileSystem) else path
+    return fs, path
 
 
-def _guard_transactions(uri_of: UriOf) -> None:
-    def guarded_commit(file: object) -> None:
-        _expect_closed(file)
-        commit_file(file)
-
-    def guarded_discard(file: Any) -> None:
-        (_discard if uri_of(file.fs, file.path) else discard)(file)
-
-    def guarded_complete(transaction: Any, commit: bool = True) -> None:
-        """After a failed commit, fsspec would stay in the transaction and defer all later writes for ever."""
-        files = [file for file in transaction.files if uri_of(transaction.fs, file.path)]
-        with contextlib.ExitStack() as rollback:
-            rollback.callback(complete, transaction, False)
-            for file in files:
-                rollback.callback(_discard, file)
-            if commit:
-                for file in files:
-                    _expect_closed(file)
-                complete(transaction)
-                rollback.pop_all()
-
-    commit_file, LocalTempFile.commit = LocalTempFile.commit, guarded_commit
-    discard, LocalTempFile.discard = LocalTempFile.discard, guarded_discard
-    complete, WriteCachedTransaction.complete = WriteCachedTransaction.complete, guarded_complete
+def _cached_copy(cache: Any, path: str) -> Path:
+    return Path(cache.storage[-1], cache._mapper(path))
 
 
-def _guard_open_files(uri_of: UriOf) -> None:
+def _open(original: Method, cache: Any, path: str, mode: str = "rb", **options: Any) -> Any:
+    if mode == "rb":
+        return original(cache, path, mode, **options)
+    path = cache._strip_protocol(path)
+    weir, weir_path = _target(cache, path)
+    file = weir._open(weir_path, mode, cached_copy=_cached_copy(cache, path), **options)
+    file.path = path
+    return file
+
+
+def _fill(original: Method, *arguments: Any, **options: Any) -> Any:
+    token = is_filling.set(True)
+    try:
+        return original(*arguments, **options)
+    finally:
+        is_filling.reset(token)
+
+
+def _download(original: Method, cache: Any, path: str, **options: Any) -> None:
+    """A cache that decompresses bypasses `get_file`."""
+    if not cache.compression:
+        _fill(original, cache, path, **options)
+        return
+    with replacing(Path(cache._make_local_details(path))) as local, cache.fs.open(path, compression=cache.compression) as remote:
+        shutil.copyfileobj(remote, local)
+    cache.save_cache()
+
+
+def _begin_download(original: Method, cache: Any, path: str) -> Any:
+    """fsspec records the new version first, so an expired copy would count as current if the download failed."""
+    if (copy := _cached_copy(cache, path)).exists() and not cache._check_file(path):
+        copy.unlink(missing_ok=True)
+    return original(cache, path)
+
+
+def _pipe_file(_: Method, cache: Any, path: str, value: Any = None, mode: str = "overwrite", **options: Any) -> None:
+    """`simplecache` would ignore the mode, and `filecache` would check it without a precondition."""
+    AbstractFileSystem.pipe_file(cache, path, value, exclusive=mode == "create", **options)
+
+
+def _enter_files(original: Method, files: Any) -> Any:
     """A cache's bulk upload ignores exceptions, transactions, appending and compression, so each file is opened by itself."""
-
-    def guarded_enter(files: Any) -> Any:
-        if "r" in files.mode or not files or not uri_of(files.fs, files[0].path):
-            return enter(files)
-        with contextlib.ExitStack() as stack:
-            opened = [stack.enter_context(file) for file in files]
-            files.weir_stack = stack.pop_all()
-        return opened
-
-    def guarded_exit(files: Any, *error: Any) -> Any:
-        stack = vars(files).pop("weir_stack", None)
-        return stack.__exit__(*error) if stack else leave(files, *error)
-
-    enter, OpenFiles.__enter__ = OpenFiles.__enter__, guarded_enter
-    leave, OpenFiles.__exit__ = OpenFiles.__exit__, guarded_exit
+    if "r" in files.mode:
+        return original(files)
+    with contextlib.ExitStack() as stack:
+        opened = [stack.enter_context(file) for file in files]
+        files.weir_stack = stack.pop_all()
+    return opened
 
 
-def _expect_closed(file: object) -> None:
-    if guard := vars(file).get("weir_guard"):
-        raise unwritten(guard.watch.uri, "it was never closed")
-
-
-def _discard(file: Any) -> None:
-    _end_guard(file)
-    file.closed = True
-    Path(file.fn).unlink(missing_ok=True)
-    with contextlib.suppress(OSError):
-        file.fh.close()
-
-
-def _end_guard(file: object) -> None:
-    if guard := vars(file).pop("weir_guard", None):
-        guard.end()
+def _exit_files(original: Method, files: Any, *error: Any) -> Any:
+    stack = vars(files).pop("weir_stack", None)
+    return stack.__exit__(*error) if stack else original(files, *error)

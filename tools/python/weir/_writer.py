@@ -181,10 +181,6 @@ class Writer(io.BufferedIOBase):
         return unwritten(self._parts.uri, reason)
 
 
-def unsupported_mode(path: str, mode: str) -> NotImplementedError:
-    return NotImplementedError(f"{path}: expected the mode r, w or x, got {mode!r}: an object can only be replaced as a whole")
-
-
 def unwritten(uri: str, reason: str) -> OSError:
     return OSError(errno.ECANCELED, f"the file was not written, because {reason}", uri)
 

@@ -24,8 +24,9 @@ from fsspec.spec import AbstractBufferedFile, AbstractFileSystem
 from fsspec.utils import stringify_path
 
 from weir import Client, Info, Item
-from weir._cached_files import watch_cached_files
-from weir._writer import Parts, Writer, unsupported_mode
+from weir._cached_files import guard_caches, is_filling
+from weir._staging import StagedParts, StagedWriter, replacing
+from weir._writer import Parts, Writer
 
 __all__ = ["WeirFile", "WeirFileSystem"]
 
@@ -223,10 +224,11 @@ class WeirFileSystem(AbstractFileSystem):
     def open(
         self, path: str, mode: str = "rb", block_size: Any = None, cache_options: Any = None, compression: str | None = None, **options: Any
     ) -> Any:
-        if mode not in ("wb", "xb") or not (codec := get_compression(stringify_path(path), compression)):
-            return super().open(path, mode, block_size, cache_options, compression, **options)
+        # A local cache borrows this method, so it cannot use `super`.
+        if mode.replace("+", "") not in ("wb", "xb") or not (codec := get_compression(stringify_path(path), compression)):
+            return AbstractFileSystem.open(self, path, mode, block_size, cache_options, compression, **options)
         # fsspec would return the compressor, which leaves closing the file to the garbage collector.
-        file = super().open(path, mode, block_size, **options)
+        file = AbstractFileSystem.open(self, path, mode, block_size, **options)
         file.compress(compr[codec])
         return file
 
@@ -236,14 +238,17 @@ class WeirFileSystem(AbstractFileSystem):
         path = self._strip_protocol(path)
         if mode == "rb":
             return WeirFile(self, path, block_size=block_size, **options)
-        if mode not in ("wb", "xb"):
-            raise unsupported_mode(path, mode)
-        uri, exclusive = _uri(path), exclusive or mode == "xb"
+        cached_copy, keep_open = options.get("cached_copy"), options.get("keep_open", False)
+        if (mode.replace("+", "") if cached_copy else mode) not in ("wb", "xb"):
+            raise NotImplementedError(f"{path}: expected the mode r, w or x, got {mode!r}: an object can only be replaced as a whole")
+        uri, exclusive = _uri(path), exclusive or "x" in mode
         # This only fails early. The write has a precondition too.
         if exclusive and isinstance(self._try_stat(uri), Info):
             raise _error(errno.EEXIST, path)
-        parts = Parts(self.client, uri, block_size if isinstance(block_size, int) else 0, exclusive)
-        return Writer(parts, autocommit, options.get("keep_open", False))
+        upload = self.client, uri, block_size if isinstance(block_size, int) else 0, exclusive
+        if cached_copy:
+            return StagedWriter(StagedParts(*upload, cached_copy), autocommit, keep_open)
+        return Writer(Parts(*upload), autocommit, keep_open)
 
     def pipe_file(self, path: str, value: Any, mode: str = "overwrite", **options: Any) -> None:
         super().pipe_file(path, value, exclusive=mode == "create", **options)
@@ -265,10 +270,13 @@ class WeirFileSystem(AbstractFileSystem):
         super().put(*_unzip(plan), callback=callback, **options)
 
     def get_file(self, rpath: str, lpath: Any = None, *more: Any, plan: list[Any] | None = None, **options: Any) -> None:
-        if plan is None:
-            super().get_file(rpath, lpath, *more, **options)
-        else:
+        if plan is not None:
             plan.append((self._strip_protocol(rpath), lpath))
+        elif is_filling.get() and not self.isdir(rpath):
+            with replacing(Path(lpath)) as file:
+                super().get_file(rpath, file, *more, **options)
+        else:
+            super().get_file(rpath, lpath, *more, **options)
 
     def get(
         self, rpath: Any, lpath: Any, recursive: bool = False, callback: Any = DEFAULT_CALLBACK, maxdepth: int | None = None, **options: Any
@@ -486,4 +494,4 @@ def _in_parallel(work: Callable[[Any], T], items: Collection[Any]) -> list[T]:
     return [results[at] for at in range(len(items))]
 
 
-watch_cached_files(lambda target, path: _uri(target._strip_protocol(path)) if isinstance(target, WeirFileSystem) else None)
+guard_caches(WeirFileSystem)
