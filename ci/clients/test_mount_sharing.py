@@ -107,6 +107,40 @@ def test_open_files_follow_the_rename_of_another_host(hosts):
     assert {name: (one / name).stat().st_size for name in one.names()} == {"stép 1%/log": 2, "stép 1%/shard": 2 * MIB, "tmp/shard": 4}
 
 
+@pytest.mark.parametrize("hosts, way", [("protected", "mv mv"), ("protected", "rm mkdir"), ("remote", "rm mkdir"),
+                                        ("write-back", "rm mkdir"), ("write-back", "rm mv")], indirect=["hosts"])
+def test_a_program_in_a_replaced_directory_cannot_reach_its_successor(hosts, way):
+    one, two = hosts
+
+    def publish(text):
+        if (one / "run").exists():
+            os.rename(one / "run", one / text) if way == "mv mv" else shutil.rmtree(one / "run")
+        new = one / ("run" if way == "rm mkdir" else "tmp")
+        (new / "sub").mkdir(parents=True)
+        for name in "a", "b", "sub/c":
+            (new / name).write_text(text)
+        os.rename(new, one / "run")
+
+    publish("first")
+    script = "cat sub/c; echo; read go; echo old >a; echo old >new; echo old >sub/c; rm -rf ./* b; cat a; cd \"$PWD\" && cat a b sub/c"
+    with subprocess.Popen(["sh", "-c", script], cwd=two / "run", stdin=-1, stdout=-1, stderr=-1, text=True) as job:
+        assert job.stdout.readline() == "first\n"
+        publish("second")
+        output, errors = job.communicate("\n")
+    assert output == "second" * 3 and errors.count("Stale file handle") >= 5, errors
+    held = os.open(two / "run", os.O_RDONLY)
+    os.unlink("b", dir_fd=held)
+    publish("third")
+    with pytest.raises(OSError, match="Stale"):
+        os.unlink("a", dir_fd=held)
+    os.close(held)
+    assert {name: (two / name).read_text() for name in two.names() if name.startswith("run/")} == dict.fromkeys(
+        ["run/a", "run/b", "run/sub/c"], "third")
+    # `cp` opens its target with O_PATH, which asks the mount nothing.
+    publish("fourth")
+    subprocess.run(["cp", __file__, two / "run"], check=True)
+
+
 @pytest.mark.parametrize("hosts", ["remote"], indirect=True)
 def test_a_log_that_is_reopened_for_each_event_is_whole_on_another_host(hosts):
     one, two = hosts

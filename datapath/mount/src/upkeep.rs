@@ -138,6 +138,7 @@ fn tidy(mount: &Mount) {
 }
 
 /// Has the kernel forget files while there are too many inodes. By itself it does so only when the host is short of memory.
+/// Also expires the names of directories that other hosts have renamed.
 ///
 /// A process of its own sends these messages. Each may wait for a lookup, and a worker that died in that wait would never end.
 struct Pruner {
@@ -149,6 +150,9 @@ struct Pruner {
 
 impl Pruner {
     fn prune(&mut self, mount: &Mount) {
+        for (dir, name) in mount.files.take_moved_dirs() {
+            self.send(mount, &Reply::expire_name(dir, &name));
+        }
         let most = mount.settings.inodes_max();
         let count = mount.files.tree().count();
         if count <= most {
@@ -168,15 +172,20 @@ impl Pruner {
             }
             drop(some);
             drop(tree);
-            if let Err(error) = self.send(mount, &notices) {
-                tracing::warn!("the kernel cannot be told to forget files: {error}");
-                self.child.take().iter_mut().for_each(|child| drop(child.wait()));
+            if !self.send(mount, &notices) {
                 return;
             }
         }
     }
 
-    fn send(&mut self, mount: &Mount, notices: &[u8]) -> io::Result<()> {
+    fn send(&mut self, mount: &Mount, notices: &[u8]) -> bool {
+        let Err(error) = self.write(mount, notices) else { return true };
+        tracing::warn!("the kernel cannot be told to forget files: {error}");
+        self.child.take().iter_mut().for_each(|child| drop(child.wait()));
+        false
+    }
+
+    fn write(&mut self, mount: &Mount, notices: &[u8]) -> io::Result<()> {
         let child = match &mut self.child {
             Some(child) => child,
             None => self

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Draft, Entry, Expect, Handle, LogId, Source, Stored, Version};
+use crate::{DirStamp, Draft, Entry, Expect, Handle, LogId, Source, Stored, Version};
 
 /// A file or a directory.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
@@ -32,9 +32,22 @@ pub struct Inode {
     pub backing: Option<i32>,
     /// Set from an open for writing until the last handle has ended, and the file has left the backlog.
     pub draft: Option<Box<Draft>>,
+    /// Set while programs may use a directory without its name.
+    pub(crate) hold: Option<Hold>,
     /// The state that follows from the handles, or only saves work.
     #[serde(skip)]
     pub using: Use,
+}
+
+/// How programs hold a directory of a writable mount.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub(crate) struct Hold {
+    /// Its open descriptors.
+    pub(crate) opens: u32,
+    /// Whether it has been a working directory.
+    pub(crate) is_working_dir: bool,
+    /// When it last had its path, if the cluster has told that.
+    pub(crate) since: Option<DirStamp>,
 }
 
 /// How an inode is used.
@@ -66,6 +79,8 @@ pub struct Use {
     pub(crate) digest: Option<u64>,
     /// About how many deletions a directory outlasts.
     pub(crate) keys: u32,
+    /// When the listing for that number began.
+    pub(crate) counted_ns: u64,
     /// How many files of a directory in a row have had no write time.
     pub(crate) unstamped: u8,
     pub(crate) mtime: Mtime,

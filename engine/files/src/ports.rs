@@ -3,6 +3,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use crate::{Expect, Failure, Freed, LogId, Page, PageQuery, Result, Source, Stored, Tree};
 
 /// Whether a request is retried during an outage.
@@ -62,6 +64,15 @@ pub struct Allowance {
     pub index: Option<u64>,
 }
 
+/// A moment at which a directory had its path.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct DirStamp {
+    /// As [`Allowance::index`].
+    pub index: u64,
+    /// Nanoseconds since 1970, by the clock that dates the directory's marker.
+    pub time_ns: u64,
+}
+
 /// A server-side copy.
 #[derive(Clone, Copy, Debug)]
 pub struct Transfer<'t> {
@@ -107,6 +118,8 @@ pub trait Cluster: Send + Sync {
     fn return_delegation(&self, path: &str);
     /// The new path of a file that was opened at this index, if it has moved, and the present index.
     fn locate(&self, path: &str, opened: u64, retry: Retry) -> Result<(Option<String>, u64)>;
+    /// Fails with `EREMCHG` if a directory was renamed or replaced since a stamp. Makes one attempt.
+    fn check_dir(&self, dir: &str, since: Option<DirStamp>) -> Result<DirStamp>;
     /// Passes a range to `take`, piece by piece. Fails with `ESTALE` if those bytes are gone.
     fn download(
         &self,
@@ -118,6 +131,8 @@ pub trait Cluster: Send + Sync {
     fn check(&self, path: &str, size: u64, retry: Retry) -> Result<Allowance>;
     /// Creates an empty object. Fails with `EEXIST` if the key has one that was not created with this token.
     fn create(&self, path: &str, token: u64) -> Result<Stored>;
+    /// The same for the marker of a new directory, which [`Cluster::check_dir`] tells from an earlier one.
+    fn make_dir(&self, marker: &str, token: u64) -> Result<Stored>;
     /// Fails with `ESTALE` if the precondition does not hold.
     fn upload(&self, upload: &Upload<'_>, retry: Retry) -> Result<Stored>;
     /// Aborts a multipart upload, if possible.
@@ -126,6 +141,8 @@ pub trait Cluster: Send + Sync {
     fn copy(&self, transfer: Transfer<'_>) -> Result<(Stored, String)>;
     /// Success means that the expected object is gone, so another one may be there.
     fn delete(&self, path: &str, expect: &Expect) -> Result<()>;
+    /// Deletes any version. Fails with `ESTALE` if a directory above the path was renamed after this index.
+    fn delete_unless_moved(&self, path: &str, since: Option<u64>) -> Result<()>;
     /// Moves all objects of a directory. Calls with the same token are one rename.
     fn rename_dir(&self, from: &str, to: &str, token: u64) -> Result<()>;
 }

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::inode::Hold;
 use crate::log::Changed;
 use crate::shown::{Key, Shown, key};
 use crate::{Draft, Entry, Inode, Page, Reader, Stored, Use, Version, path};
@@ -52,6 +53,8 @@ pub struct Tree {
     own: BTreeMap<Key, u64>,
     /// The inodes that have a draft.
     drafts: BTreeSet<u64>,
+    /// The named directories that have a hold.
+    held: BTreeSet<u64>,
     /// The handles that hold an `flock`, and whether that is exclusive.
     pub(crate) flocks: BTreeMap<u64, bool>,
     pub(crate) shown: BTreeMap<Key, Vec<Shown>>,
@@ -60,7 +63,7 @@ pub struct Tree {
 
 impl Default for Tree {
     fn default() -> Self {
-        let (inodes, handles, readers, changed, notes, named, own, drafts, flocks, shown, freed) =
+        let (inodes, handles, readers, changed, notes, named, own, drafts, held, flocks, shown, freed) =
             Default::default();
         let mut tree = Self {
             inodes,
@@ -72,6 +75,7 @@ impl Default for Tree {
             named,
             own,
             drafts,
+            held,
             flocks,
             shown,
             freed,
@@ -134,6 +138,11 @@ impl Tree {
             .filter_map(|node| Some((*node, self.get(*node)?, self.get(*node)?.draft.as_deref()?)))
     }
 
+    /// The held directories, with their paths.
+    pub(crate) fn holds(&self) -> impl Iterator<Item = (u64, &str, Hold)> {
+        self.held.iter().filter_map(|node| Some((*node, self.get(*node)?.path(), self.get(*node)?.hold?)))
+    }
+
     /// The files at or below a path that are open or in the backlog, also those of earlier versions, with their paths.
     pub(crate) fn in_use_within(&self, path: &str) -> BTreeMap<u64, String> {
         let nodes = self.handles.values().map(|handle| handle.node).chain(self.drafts.iter().copied());
@@ -184,6 +193,11 @@ impl Tree {
         if was_named && !inode.is_named {
             self.named.remove(&inode.path);
         }
+        if inode.is_named && inode.hold.is_some() {
+            self.held.insert(node);
+        } else if inode.is_dir {
+            self.held.remove(&node);
+        }
         match (was_own, inode.is_own()) {
             (false, true) => drop(self.own.insert(key(&inode.path), node)),
             (true, false) => drop(self.own.remove(&key(&inode.path))),
@@ -199,6 +213,14 @@ impl Tree {
     /// Takes a path away from its inode.
     pub fn unname(&mut self, path: &str) {
         if let Some(node) = self.named(path) {
+            self.edit(node, Inode::unname);
+        }
+    }
+
+    /// The same for the directories at and below a path.
+    pub(crate) fn unname_dirs_within(&mut self, dir: &str) {
+        let within = self.named.iter().filter(|(path, _)| path::is_within(path, dir)).map(|(_, node)| *node);
+        for node in Vec::from_iter(within.filter(|node| self.inodes[node].is_dir)) {
             self.edit(node, Inode::unname);
         }
     }
@@ -243,6 +265,7 @@ impl Tree {
             self.own.insert(key(&inode.path), node);
         }
         self.drafts.extend(inode.draft.as_ref().map(|_| node));
+        self.held.extend(inode.hold.filter(|_| inode.is_named).map(|_| node));
         self.inodes.insert(node, inode);
     }
 
@@ -305,7 +328,10 @@ impl Tree {
         for (node, path) in moved {
             self.set_path(node, &[to, &path[from.len()..]].concat(), self.named(&path) == Some(node));
             // Earlier renames of the new path do not concern it.
-            self.edit(node, |inode| inode.draft.as_mut().map(|draft| draft.opened = None));
+            self.edit(node, |inode| {
+                inode.draft.iter_mut().for_each(|draft| draft.opened = None);
+                inode.hold.iter_mut().for_each(|hold| hold.since = None);
+            });
         }
     }
 

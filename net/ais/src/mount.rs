@@ -27,6 +27,11 @@ pub const CHECK_HEADER: &str = "Weir-Check";
 pub const ROOM_HEADER: &str = "Weir-Room";
 /// In that response: the log index of the bucket's last directory rename. In a later write or check: fails it with 410 if a directory above the key was renamed since.
 pub const OPENED_HEADER: &str = "Weir-Opened";
+/// In the check of a directory's marker: a time from an earlier response, in nanoseconds since 1970. Fails it with 410 if a rename
+/// or a `mkdir` has replaced the directory since. In the response: the owner's present time.
+pub const HELD_HEADER: &str = "Weir-Held";
+/// The start of the [`CREATOR_HEADER`] of a `mkdir`. Other markers appear in directories that exist already.
+pub const MKDIR_PREFIX: &str = "mkdir-";
 /// In a 410: the new key, percent-encoded.
 pub const MOVED_HEADER: &str = "Weir-Moved-To";
 /// In the response to a lookup of a log that has just moved: its old key, percent-encoded, which may still have a delegation.

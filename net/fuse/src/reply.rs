@@ -190,7 +190,17 @@ impl Reply {
 
     /// A whole message: the kernel forgets a name. Its sender waits for all lookups in that directory.
     pub fn forget_name(dir: u64, name: &str) -> Vec<u8> {
-        let mut body = Self::default().u64s(&[dir]).u32s(&[name.len() as u32, 0]);
+        Self::invalidate_name(dir, name, 0)
+    }
+
+    /// The same, but from Linux 6.2 on the name stays for those who use it, until its next lookup.
+    pub fn expire_name(dir: u64, name: &str) -> Vec<u8> {
+        const EXPIRE_ONLY: u32 = 1;
+        Self::invalidate_name(dir, name, EXPIRE_ONLY)
+    }
+
+    fn invalidate_name(dir: u64, name: &str, flags: u32) -> Vec<u8> {
+        let mut body = Self::default().u64s(&[dir]).u32s(&[name.len() as u32, flags]);
         body.0.extend(name.bytes().chain([0]));
         body.notice(3)
     }

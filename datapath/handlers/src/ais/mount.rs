@@ -53,6 +53,9 @@ impl Ais<'_, '_> {
         if let Some(answer) = self.moved(place)? {
             return self.answer(conn, Op::Head, answer).await;
         }
+        if let Some(answer) = self.held_dir(place).await? {
+            return self.answer(conn, Op::Head, answer).await;
+        }
         if let Some(answer) = self.delegation(place)? {
             return self.answer(conn, Op::Head, answer).await;
         }

@@ -12,6 +12,7 @@ use weir_shard::http::body::Body;
 use weir_shard::http::request::Handled;
 use weir_shard::object::place::{KeyLock, Place};
 use weir_shard::object::remote_write::back;
+use weir_shard::object::{latest, mtime_ns};
 use weir_store::Record;
 use weir_types::{Access, reserved};
 
@@ -87,6 +88,26 @@ impl Ais<'_, '_> {
                     .header(mount::OPENED_HEADER, last_rename(place).to_string()),
             )),
         }
+    }
+
+    /// The response for a check whether another directory has taken the place of a marker's. It never asks the origin.
+    pub(super) async fn held_dir(&self, place: &Place) -> Result<Option<Answer>, AisError> {
+        let Some(held_ns) = self.mount_number(mount::HELD_HEADER)? else { return Ok(None) };
+        let now_ns = UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos();
+        let since = self.mount_number(mount::OPENED_HEADER)?.unwrap_or(u64::MAX);
+        let is_later_mkdir = |record: &Record| {
+            let creator = record.custom.get(reserved::CREATOR);
+            creator.is_some_and(|token| token.starts_with(mount::MKDIR_PREFIX)) && mtime_ns(record) > held_ns
+        };
+        let is_replaced = renames(place)
+            .any(|(_, rename)| rename.copied_index > since && place.name.as_str().starts_with(&rename.to))
+            || matches!(latest::in_cluster(self.request.shard, place).await,
+                Ok(Some((marker, _))) if is_later_mkdir(marker.object.record()));
+        Ok(Some(
+            Answer::new(if is_replaced { 410 } else { 200 })
+                .header(mount::OPENED_HEADER, last_rename(place).to_string())
+                .header(mount::HELD_HEADER, now_ns.to_string()),
+        ))
     }
 
     /// The field that tells a lookup under which key a log's delegation may still be.

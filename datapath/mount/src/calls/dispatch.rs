@@ -122,7 +122,7 @@ impl Mount {
                 files.read_dir((node, handle), thread, offset, &mut listed).map(|()| listed.1.finish())
             }
             Call::ReleaseDir { handle } => {
-                files.close_dir(handle);
+                files.close_dir((node, handle));
                 Ok(done)
             }
             Call::StatFs => {
@@ -135,8 +135,11 @@ impl Mount {
                 Ok(Reply::space(tightest.unwrap_or((SPACE_BYTES, SPACE_BYTES)), NAME_BYTES_MAX as u32))
             }
             Call::Nothing => Ok(done),
+            Call::Access { mask } if self.settings.staging.is_some() => {
+                (mask.cast_signed() == libc::X_OK).then(|| files.change_dir(node)).transpose().map(|_| done)
+            }
             Call::Access { .. } if self.settings.checks_modes => Ok(done),
-            Call::Access { .. } if self.settings.staging.is_none() && self.settings.lifetime.is_some() => {
+            Call::Access { .. } if self.settings.lifetime.is_some() => {
                 files.withdraw_lookup(node, thread);
                 Ok(done)
             }

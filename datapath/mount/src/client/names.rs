@@ -33,11 +33,8 @@ impl Client {
         self.cluster.send_conditional(request, tries).map_err(|error| failure_after(tries, error))
     }
 
-    pub(super) fn create_empty(&self, path: &str, token: u64) -> Result<Stored> {
-        let request = self
-            .about(Method::Put, path)
-            .header(CREATOR_HEADER, format!("{token:016x}"))
-            .timeout(patience(0));
+    pub(super) fn create_empty(&self, path: &str, token: String) -> Result<Stored> {
+        let request = self.about(Method::Put, path).header(CREATOR_HEADER, token).timeout(patience(0));
         let answer = self.send_if(request, &Expect::Absent, &mut Tries::default()).map_err(as_taken)?;
         Ok(self.version(&answer.headers, 0))
     }
@@ -70,13 +67,14 @@ impl Client {
         })?;
         // An origin gives the copy of a multipart object another ETag.
         let is_of_old = new.etag == old.etag || head()?.is_some_and(|now| now.version.is_same(&old.version));
-        self.delete_object(transfer.from, &Expect::of(Some(&old)))?;
+        self.delete_object(transfer.from, &Expect::of(Some(&old)), None)?;
         let etag = if is_of_old { old.etag } else { new.etag.clone() };
         Ok((new, etag))
     }
 
-    pub(super) fn delete_object(&self, path: &str, expect: &Expect) -> Result<()> {
-        let request = self.about(Method::Delete, path).timeout(patience(0));
+    pub(super) fn delete_object(&self, path: &str, expect: &Expect, since: Option<u64>) -> Result<()> {
+        let request =
+            self.about(Method::Delete, path).headers(super::write::opened(since)).timeout(patience(0));
         match self.send_if(request, expect, &mut Tries::default()) {
             Err(failure) if !matches!(failure.errno, Errno::ENOENT | Errno::ESTALE) => Err(failure),
             _ => Ok(()),

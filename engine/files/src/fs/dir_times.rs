@@ -29,6 +29,7 @@ impl FileSystem {
             };
             dir.is_made &= page.is_void();
             dir.using.keys = if page.has_marker { u32::MAX } else { page.count() as u32 };
+            dir.using.counted_ns = page.asked_ns;
         });
     }
 

@@ -54,6 +54,7 @@ impl FileSystem {
         }
         // If a rename runs, the listing waits for it.
         drop(self.follow_renames(&self.path_of(node)?, Retry::Never));
+        self.with_waiting(|| self.check_held(node, &self.path_of(node)?))?;
         let ([path], _lock) = self.lock(Mode::Lookup, || Ok([self.path_of(node)?]))?;
         let page = match self.first_page(&path, Retry::Never) {
             Ok(page) => page,
@@ -77,11 +78,13 @@ impl FileSystem {
         self.opened.lock().remove(&(node, thread));
         let page = self.revalidate_dir(node)?.filter(|_| thread != 0);
         self.opened.lock().extend(page.map(|page| ((node, thread), page)));
+        self.hold(node, |hold| hold.opens += 1);
         Ok(())
     }
 
     /// Closes a directory.
-    pub fn close_dir(&self, handle: u64) {
+    pub fn close_dir(&self, (node, handle): (u64, u64)) {
+        self.release_dir(node);
         self.tree().set_reader(handle, None);
     }
 
@@ -101,6 +104,7 @@ impl FileSystem {
         offset: u64,
         names: &mut dyn Names,
     ) -> Result<()> {
+        self.expect_current(node)?;
         let ([dir], _lock) = self.lock(Mode::Lookup, || Ok([self.path_of(node)?]))?;
         let (began_ns, mut at, mut tree) = (self.host.now_ns(), offset, self.tree());
         if offset == 0 || tree.reader(handle).is_none() {

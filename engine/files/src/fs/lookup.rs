@@ -78,15 +78,19 @@ impl FileSystem {
     }
 
     fn find(&self, name: (u64, &[u8]), path: &str) -> Result<Named> {
+        self.with_waiting(|| match (!self.options.is_writable).then(|| self.look_up_listed(path)) {
+            Some(Err(Failure { outage: Some(_), .. })) | None => self.look_up_now(name, path),
+            Some(named) => named,
+        })
+    }
+
+    /// Repeats a call through an outage or a directory rename.
+    pub(super) fn with_waiting<T>(&self, call: impl Fn() -> Result<T>) -> Result<T> {
         let mut backoff = weir_types::Backoff::default();
         loop {
-            match (!self.options.is_writable).then(|| self.look_up_listed(path)) {
-                Some(Err(Failure { outage: Some(_), .. })) | None => {}
-                Some(named) => return named,
-            }
-            let failure = match self.look_up_now(name, path) {
+            let failure = match call() {
                 Err(failure) => failure,
-                named => return named,
+                done => return done,
             };
             let now = Duration::from_nanos(self.host.now_ns());
             let pause = failure.outage.and_then(|outage| backoff.next(outage == Outage::Rename, now));
@@ -154,6 +158,7 @@ impl FileSystem {
 
     fn look_up_now(&self, name: (u64, &[u8]), path: &str) -> Result<Named> {
         self.follow_renames(path, Retry::Never)?;
+        self.check_held(name.0, path)?;
         self.catch_up(path)?;
         let mut tree = self.tree();
         // This needs no lock, so that it does not wait for the file's upload.
@@ -260,6 +265,7 @@ impl FileSystem {
     }
 
     fn stat_dir(&self, node: u64, thread: u32) -> Result<Stat> {
+        self.expect_current(node)?;
         let opened = self.opened.lock().get(&(node, thread)).cloned();
         let lacks_time = match opened {
             _ if !self.options.is_writable => true,

@@ -11,7 +11,7 @@
 //! | `listing`, `dir_times`, `file_times` | read directories, and find the times that listings lack |
 //! | `revalidate`, `stale_sizes` | keep `stat` and `open` consistent in a read-only mount |
 //! | `names`, `rename` | create, delete and move names |
-//! | `moved` | follows the directory renames of other hosts |
+//! | `moved`, `held_dirs` | the directory renames of other hosts: files that are being written follow, and held directories fail |
 //! | `versions` | when an inode takes a new version, and when it is replaced |
 //! | `read`, `open`, `write`, `close` | the life of a handle |
 //! | `upload` | sends a draft, and resolves conflicts |
@@ -22,6 +22,7 @@ mod backlog;
 mod close;
 mod dir_times;
 mod file_times;
+mod held_dirs;
 mod leases;
 mod listing;
 mod lookup;
@@ -123,6 +124,8 @@ pub struct FileSystem {
     unconfirmed_until_ns: AtomicU64,
     /// The last directory whose time has taken a listing.
     last_dated: Mutex<Option<String>>,
+    /// The held directories that other hosts have renamed, until the kernel is told.
+    moved_dirs: Mutex<Vec<String>>,
 }
 
 impl FileSystem {
@@ -144,7 +147,8 @@ impl FileSystem {
                 (draft.len, draft.modified_ns) = (staging.size(draft.file), host.wall_ns());
             }
         }
-        let (locks, reserved, retried, opened, stats, last_confirmed, last_dated) = Default::default();
+        let (locks, reserved, retried, opened, stats, last_confirmed, last_dated, moved_dirs) =
+            Default::default();
         Self {
             leases: Mutex::new(leases::Leases::of(&tree)),
             tree: Mutex::new(tree),
@@ -164,6 +168,7 @@ impl FileSystem {
             stats,
             last_confirmed,
             last_dated,
+            moved_dirs,
         }
     }
 
@@ -201,6 +206,7 @@ impl FileSystem {
     /// The path of a name in a directory.
     fn path_in(&self, (dir, name): (u64, &[u8])) -> Result<String> {
         let name = std::str::from_utf8(name).map_err(|_| Errno::EILSEQ)?;
+        self.expect_current(dir)?;
         let path = self.with_inode(dir, |dir| path::join(dir.path(), name))?;
         if path::is_name(name) && self.fits(&path) { Ok(path) } else { Err(Errno::ENAMETOOLONG.into()) }
     }

@@ -29,6 +29,7 @@ impl FileSystem {
     /// The same for all drafts, because the cluster forgets old renames.
     pub fn poll_renames(&self) {
         drop(self.follow_each(|_| true, Retry::Never));
+        self.poll_held_dirs();
     }
 
     /// Takes one request, unless there was a rename. A failed upload must stay accessible in an outage, and its retries follow.

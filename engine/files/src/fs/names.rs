@@ -3,20 +3,23 @@
 use std::sync::Arc;
 
 use super::lookup::Meaning;
-use super::{FileSystem, Named, Request};
+use super::{FileSystem, Named, Request, SECOND_NS};
 use crate::path_locks::Mode;
-use crate::{Entry, Errno, Expect, Failure, Page, Result, Retry, Tree, path};
+use crate::{Entry, Errno, Expect, Failure, Page, Result, Retry, Stored, Tree, Use, path};
 
 /// Directories without a marker or an object that a mount keeps in memory.
 const OWN_NAMES_MAX: usize = 100_000;
 /// A deletion in a directory with more keys needs no listing to know that the directory stays.
 const MANY_KEYS: u32 = 64;
+/// How long that number holds. Another host may replace the directory.
+const COUNT_TTL_NS: u64 = SECOND_NS;
 
 impl FileSystem {
     /// Creates a directory. Of two hosts, one gets `EEXIST`.
     pub fn make_dir(&self, name: (u64, &[u8]), request: Request) -> Result<Named> {
         let (path, _lock) = self.lock_name(Mode::Exclusive, name)?;
-        let has_marker = self.create_marker(&path, request)?;
+        let has_marker =
+            self.store_marker(&path, |marker| self.cluster.make_dir(marker, self.token(request)))?;
         if has_marker {
             self.expect_no_rival(&path::marker(&path), &path)?;
         }
@@ -44,10 +47,15 @@ impl FileSystem {
         self.cluster.delete(claimed, &Expect::Any).and(Err(Errno::EEXIST.into()))
     }
 
-    /// Returns `false` if the origin cannot have such keys.
+    /// Gives a directory that exists already a marker.
     pub(super) fn create_marker(&self, dir: &str, request: Request) -> Result<bool> {
+        self.store_marker(dir, |marker| self.cluster.create(marker, self.token(request)))
+    }
+
+    /// Returns `false` if the origin cannot have such keys.
+    fn store_marker(&self, dir: &str, store: impl FnOnce(&str) -> Result<Stored>) -> Result<bool> {
         let marker = Some(path::marker(dir)).filter(|marker| self.fits(marker)).ok_or(Errno::ENAMETOOLONG)?;
-        match self.cluster.create(&marker, self.token(request)) {
+        match store(&marker) {
             Err(Failure { errno: Errno::EINVAL | Errno::EOPNOTSUPP, .. }) => Ok(false),
             created => created.map(|_| true),
         }
@@ -57,7 +65,8 @@ impl FileSystem {
     pub(super) fn keep_parent(&self, path: &str, request: Request) {
         let (dir, mut tree) = (path::split(path).0, self.tree());
         let Some(node) = tree.named(dir).filter(|_| !dir.is_empty()) else { return };
-        if let Some(using) = tree.using(node).filter(|using| using.keys > MANY_KEYS) {
+        let is_recent = |using: &&mut Use| self.host.now_ns() < using.counted_ns + COUNT_TTL_NS;
+        if let Some(using) = tree.using(node).filter(|using| using.keys > MANY_KEYS).filter(is_recent) {
             using.keys -= 1;
             return;
         }
@@ -99,7 +108,7 @@ impl FileSystem {
             }
             None => {}
         }
-        let node = self.tree().named(&path).unwrap_or(0);
+        let (since, node) = (self.held_since(&path), self.tree().named(&path).unwrap_or(0));
         if node == 0 && request.is_resent {
             return Ok(());
         }
@@ -108,7 +117,7 @@ impl FileSystem {
             != Some(true)
         {
             self.keep_open_files(&path, None)?;
-            self.cluster.delete(&path, &Expect::Any)?;
+            self.cluster.delete_unless_moved(&path, since)?;
         }
         self.note_removed(&mut self.tree(), &path);
         Ok(())

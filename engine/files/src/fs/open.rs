@@ -48,8 +48,9 @@ impl FileSystem {
             return Ok(self.named(&tree, repeated.node));
         }
         drop(tree);
-        let mut draft = self.new_draft(&Inode::default());
+        let (mut draft, since) = (self.new_draft(&Inode::default()), self.held_since(&path));
         (draft.allowed, draft.opened) = self.allowance(&path, 0, Retry::UntilTimeout)?;
+        self.expect_unmoved(&path, since, draft.opened)?;
         // An empty object claims the name for all hosts.
         let claim =
             flags.is_exclusive.then(|| self.cluster.create(&path, self.token(request))).transpose()?;
@@ -117,8 +118,10 @@ impl FileSystem {
         self.make_way(&mut self.tree(), node, flags)?;
         let size = if flags.truncates { 0 } else { self.with_inode(node, Inode::size)? };
         let is_checked = only_adds && backlog == Some(Backlog::Deferred);
+        let since = self.held_since(&path);
         let allowance =
             (!is_checked).then(|| self.allowance(&path, size, Retry::UntilTimeout)).transpose()?;
+        self.expect_unmoved(&path, since, allowance.and_then(|(_, index)| index))?;
         if !flags.truncates {
             self.revalidate(node, &path, flags, request.thread)?;
         }

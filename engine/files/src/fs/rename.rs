@@ -21,13 +21,14 @@ impl FileSystem {
         let node = self.tree().named(&old).unwrap_or(0);
         if self.with_inode(node, |inode| inode.is_dir).unwrap_or(false) {
             self.follow_each(|_| true, Retry::UntilTimeout)?;
+            self.with_waiting(|| self.check_held(node, &old))?;
         }
         // A free name is a way out for a failed upload, however many there are.
         let failed = self.failed_at(&old);
         if failed.is_none() || self.tree().named(&new).is_some() {
             self.expect_all_saved(failed)?;
         }
-        let ([from, to], _lock) = self.lock(Mode::Exclusive, paths)?;
+        let ([from, to], lock) = self.lock(Mode::Exclusive, paths)?;
         let Some(node) = self.tree().named(&from) else {
             return if request.is_resent { Ok(()) } else { Err(Errno::ESTALE.into()) };
         };
@@ -41,7 +42,11 @@ impl FileSystem {
         }
         let inode = self.with_inode(node, Inode::clone)?;
         if inode.is_dir {
-            return self.rename_dir(&from, &to, request).inspect(|()| self.watch_renames(&to));
+            self.rename_dir(&from, &to, request)?;
+            self.watch_renames(&to);
+            drop(lock);
+            self.watch_held_dirs(&to);
+            return Ok(());
         }
         self.keep_open_files(&to, None)?;
         let transfer = Transfer { from: &from, to: &to, size: inode.size(), is_exclusive, is_move: true };

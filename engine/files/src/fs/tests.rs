@@ -1,6 +1,7 @@
 //! The real calls of two mounts, with the bucket, the hosts and their kernels in memory.
 
 mod bucket;
+mod held_dirs;
 mod host;
 mod kernel;
 mod seeded;

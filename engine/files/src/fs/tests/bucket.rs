@@ -37,6 +37,8 @@ pub(super) struct Bucket {
     pub(super) requests: u64,
     tokens: BTreeSet<(String, u64)>,
     clock: u64,
+    /// The time of each marker's last `mkdir`.
+    made: BTreeMap<String, u64>,
     /// The holder of each delegation, and whether it is recalled.
     delegations: BTreeMap<String, (u64, bool)>,
     /// The directory renames. Their number is the log index.
@@ -84,7 +86,7 @@ impl Bucket {
         let step = |key: String, (from, to): &(String, String)| {
             key.strip_prefix(from).map_or(key.clone(), |rest| format!("{to}{rest}"))
         };
-        Some(self.renames[since? as usize..].iter().fold(key.to_owned(), step)).filter(|new| new != key)
+        Some(self.renames.iter().skip(since? as usize).fold(key.to_owned(), step)).filter(|new| new != key)
     }
 
     fn below(&self, dir: &str) -> Vec<String> {
@@ -187,6 +189,25 @@ impl Cluster for Link {
         self.ask(|bucket| Ok((bucket.moved(path, Some(opened)), bucket.renames.len() as u64)))
     }
 
+    fn check_dir(&self, dir: &str, since: Option<DirStamp>) -> Result<DirStamp> {
+        self.ask(|bucket| {
+            let marker = path::marker(dir);
+            let is_replaced = |since: DirStamp| {
+                let mut renames = bucket.renames.iter().skip(since.index as usize);
+                renames.any(|(from, to)| marker.starts_with(from) || marker.starts_with(to))
+                    || bucket.made.get(&marker).is_some_and(|at| *at > since.time_ns)
+            };
+            let now = DirStamp { index: bucket.renames.len() as u64, time_ns: bucket.clock };
+            if since.is_some_and(is_replaced) { Err(Errno::EREMCHG.into()) } else { Ok(now) }
+        })
+    }
+
+    fn make_dir(&self, marker: &str, token: u64) -> Result<Stored> {
+        let stored = self.create(marker, token)?;
+        self.0.lock().made.insert(marker.into(), stored.version.modified_ns);
+        Ok(stored)
+    }
+
     fn download(
         &self,
         source: &Source,
@@ -258,6 +279,11 @@ impl Cluster for Link {
             }
             Ok(())
         })
+    }
+
+    fn delete_unless_moved(&self, path: &str, since: Option<u64>) -> Result<()> {
+        self.0.lock().moved(path, since).map_or(Ok(()), |_| Err(Errno::ESTALE))?;
+        self.delete(path, &Expect::Any)
     }
 
     fn rename_dir(&self, from: &str, to: &str, token: u64) -> Result<()> {

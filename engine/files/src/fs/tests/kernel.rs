@@ -186,7 +186,7 @@ impl Kernel {
         self.files.open_dir(node, 1)?;
         // The mount's own names, the page, and the end.
         (0..3).try_for_each(|_| self.files.read_dir((node, 0), 1, names.len() as u64, &mut names))?;
-        self.files.close_dir(0);
+        self.files.close_dir((node, 0));
         names.sort();
         Ok(names.split_off(2))
     }

@@ -1,0 +1,164 @@
+//! Keeps a program that holds a directory, by a descriptor or as its working directory, out of that directory's successor.
+//!
+//! A directory is only a path. After another host has renamed or removed it and made a new one, relative calls would read,
+//! replace and delete the new files. So each lookup below a held directory asks whether that still has its path. If not,
+//! the inode loses its name and gives `ESTALE`. The kernel repeats a call that has a path, and gets the successor.
+
+use super::FileSystem;
+use crate::inode::Hold;
+use crate::path_locks::Mode;
+use crate::{DirStamp, Errno, Failure, Inode, Outage, ROOT, Result, Retry, path};
+
+/// Requests of one poll.
+const POLLED_MAX: usize = 64;
+
+impl FileSystem {
+    /// Notes a `chdir`, which the kernel reports as an `access`. It reports no end, and children inherit the directory.
+    pub fn change_dir(&self, node: u64) -> Result<()> {
+        if !self.options.is_writable || !self.with_inode(node, |inode| inode.is_dir)? {
+            return Ok(());
+        }
+        self.with_waiting(|| self.check_held(node, &self.path_of(node)?))?;
+        self.hold(node, |hold| hold.is_working_dir = true);
+        Ok(())
+    }
+
+    /// The caller has checked the directory.
+    pub(super) fn hold(&self, node: u64, change: impl FnOnce(&mut Hold)) {
+        if self.options.is_writable && node != ROOT {
+            let is_new = self.tree().edit(node, |dir| {
+                change(dir.hold.get_or_insert_default());
+                dir.hold.is_some_and(|hold| hold.since.is_none())
+            });
+            if is_new == Some(true) {
+                drop(self.check_hold(node));
+            }
+        }
+    }
+
+    /// Ends the hold of one descriptor.
+    pub(super) fn release_dir(&self, node: u64) {
+        if self.options.is_writable {
+            self.tree().edit(node, |dir| {
+                dir.hold.iter_mut().for_each(|hold| hold.opens = hold.opens.saturating_sub(1));
+                dir.hold.take_if(|hold| hold.opens == 0 && !hold.is_working_dir);
+            });
+        }
+    }
+
+    /// Fails if this mount knows that another host has renamed or removed a directory.
+    pub(super) fn expect_current(&self, dir: u64) -> Result<()> {
+        if self.options.is_writable && self.with_inode(dir, |dir| !dir.is_named() && !dir.is_removed)? {
+            let why = format!("another host has renamed or removed the directory {}", self.path_of(dir)?);
+            return Err(Failure::new(Errno::ESTALE, why));
+        }
+        Ok(())
+    }
+
+    /// The same, after a request if a directory at or above `path` is held. The caller holds no lock.
+    pub(super) fn check_held(&self, dir: u64, path: &str) -> Result<()> {
+        if let Some((node, _)) = self.nearest_hold(path) {
+            self.check_hold(node)?;
+        }
+        self.expect_current(dir)
+    }
+
+    /// The index up to which no rename has moved the held directory above a file. A request may wait through later ones.
+    pub(super) fn held_since(&self, path: &str) -> Option<u64> {
+        Some(self.nearest_hold(path)?.1.since?.index)
+    }
+
+    /// Fails if a rename between these indexes has moved a file's directory.
+    pub(super) fn expect_unmoved(&self, path: &str, since: Option<u64>, now: Option<u64>) -> Result<()> {
+        match since.filter(|since| Some(*since) < now) {
+            Some(since) if self.cluster.locate(path, since, Retry::UntilTimeout)?.0.is_some() => {
+                Err(Errno::ESTALE.into())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn nearest_hold(&self, path: &str) -> Option<(u64, Hold)> {
+        if !self.options.is_writable {
+            return None;
+        }
+        let tree = self.tree();
+        let nodes = path::ancestors(path).chain([path]).filter_map(|dir| tree.named(dir));
+        nodes.filter_map(|node| Some((node, tree.get(node)?.hold?))).last()
+    }
+
+    /// Checks the holds that were checked longest ago, because the cluster forgets old renames.
+    pub(super) fn poll_held_dirs(&self) {
+        let mut holds =
+            Vec::from_iter(self.tree().holds().filter_map(|(node, _, hold)| Some((hold.since?.index, node))));
+        holds.sort_unstable();
+        let mut last_rename = None;
+        for (since, node) in holds.into_iter().take(POLLED_MAX) {
+            if last_rename.is_some_and(|last| since >= last) {
+                break;
+            }
+            match self.check_hold(node) {
+                Ok(index) => last_rename = index.or(last_rename),
+                Err(_) => break,
+            }
+        }
+    }
+
+    /// After this mount's own rename to `to`: only later renames concern the directories that it has moved.
+    pub(super) fn watch_held_dirs(&self, to: &str) {
+        let tree = self.tree();
+        let nodes = Vec::from_iter(
+            tree.holds().filter(|(_, dir, _)| path::is_within(dir, to)).map(|(node, ..)| node),
+        );
+        drop(tree);
+        nodes.into_iter().take(POLLED_MAX).for_each(|node| drop(self.check_hold(node)));
+    }
+
+    /// Asks whether a held directory has its path, and returns the present index. Lookups must work while its marker's owner
+    /// is down, and where the user may not write, so the only errors are a running rename and a signal.
+    fn check_hold(&self, node: u64) -> Result<Option<u64>> {
+        let state = |dir: &Inode| (dir.path().to_owned(), dir.hold.map(|hold| hold.since), dir.using.epoch);
+        let asked = self.with_inode(node, state)?;
+        let (dir, Some(since), _) = &asked else { return Ok(None) };
+        let is_same = |inode: &Inode| inode.is_named() && state(inode) == asked;
+        match self.cluster.check_dir(dir, *since) {
+            Ok(now) => {
+                // The first time stays, so that a check while the marker is unreadable hides no `mkdir`.
+                let stamp =
+                    since.map_or(now, |since| DirStamp { index: now.index.max(since.index), ..since });
+                if Some(stamp) != *since {
+                    let set = |hold: &mut Hold| hold.since = Some(stamp);
+                    self.tree().edit(node, |dir| is_same(dir).then(|| dir.hold.iter_mut().for_each(set)));
+                }
+                return Ok(Some(now.index));
+            }
+            Err(Failure { errno: Errno::EREMCHG, .. }) => {}
+            Err(failure) if failure.outage == Some(Outage::Rename) || failure.errno == Errno::EINTR => {
+                return Err(failure);
+            }
+            Err(failure) => {
+                // Each lookup would add a denial to the audit log.
+                if failure.errno == Errno::EACCES && since.is_none() {
+                    self.tree().edit(node, |dir| dir.hold = None);
+                }
+                return Ok(None);
+            }
+        }
+        // It may be this mount's own rename, which gives the inode its new path.
+        let _lock = self.lock(Mode::Lookup, || Ok([dir.clone()]))?;
+        let mut tree = self.tree();
+        if tree.get(node).is_some_and(is_same) {
+            tree.unname_dirs_within(dir);
+            self.moved_dirs.lock().push(dir.clone());
+        }
+        Ok(None)
+    }
+
+    /// The names that the kernel should look up again, each with its directory. An open with `O_PATH` would not ask.
+    pub fn take_moved_dirs(&self) -> Vec<(u64, String)> {
+        let tree = self.tree();
+        let moved = std::mem::take(&mut *self.moved_dirs.lock());
+        let names = moved.iter().filter(|dir| tree.named(dir).is_none()).map(|dir| path::split(dir));
+        names.filter_map(|(parent, name)| Some((tree.named(parent)?, name.to_owned()))).collect()
+    }
+}

@@ -1,0 +1,139 @@
+//! Programs that hold a directory while another host replaces it.
+
+use super::bucket::Fault;
+use super::kernel::Kernel;
+use super::site;
+use crate::{Errno, OpenFlags, ROOT, Result};
+
+fn fill(host: &mut Kernel, text: &[u8]) {
+    ["run", "run/sub"].into_iter().for_each(|dir| host.make_dir(dir).unwrap());
+    ["run/a", "run/sub/a"].into_iter().for_each(|file| host.save(file, "w", text).unwrap());
+}
+
+fn replace(host: &mut Kernel, from: &str, to: &str) {
+    host.rename(from, to).unwrap();
+    host.make_dir(from).unwrap();
+    host.save(&format!("{from}/a"), "w", b"new").unwrap();
+}
+
+fn look_up(host: &Kernel, dir: u64) -> std::result::Result<bool, Errno> {
+    host.files.look_up((dir, b"a"), 1).map(|named| named.node != 0).map_err(|failure| failure.errno)
+}
+
+#[test]
+fn a_held_directory_never_becomes_its_successor() {
+    let ways_to_notice: [fn(&mut Kernel); 4] = [
+        |_| (),
+        Kernel::restart_worker,
+        |host| host.files.poll_renames(),
+        |host| assert_eq!(host.load("run/a").unwrap(), b"new"),
+    ];
+    for (held, is_open) in [("run", false), ("run", true), ("run/sub", false), ("run/sub", true)] {
+        for notice in ways_to_notice {
+            let (_, [mut host, mut peer]) = site(false);
+            fill(&mut peer, b"old");
+            let [dir, below] = [held, "run/sub"].map(|dir| host.node(dir).unwrap());
+            if is_open { host.files.open_dir(dir, 1) } else { host.files.change_dir(dir) }.unwrap();
+            peer.rename("run", "old").unwrap();
+            fill(&mut peer, b"new");
+            notice(&mut host);
+            assert_eq!([look_up(&host, below), look_up(&host, dir)], [Err(Errno::ESTALE); 2]);
+            let listed = host.files.read_dir((dir, 0), 1, 0, &mut Vec::new());
+            assert!(
+                listed.is_err() && host.files.stat(dir, 1).is_err() && host.files.change_dir(dir).is_err()
+            );
+            assert_eq!(host.load("run/sub/a").unwrap(), b"new");
+        }
+    }
+}
+
+#[test]
+fn a_held_directory_outlasts_its_files_but_not_its_removal() {
+    for is_renamed in [false, true] {
+        let (bucket, [host, mut peer]) = site(false);
+        ["run/a", "tmp/a"].into_iter().for_each(|key| drop(bucket.lock().put(key, vec![1], None)));
+        let dir = host.node("run").unwrap();
+        host.files.change_dir(dir).unwrap();
+        peer.remove("run/a").unwrap();
+        assert_eq!(look_up(&host, dir), Ok(false));
+        peer.remove("run").unwrap();
+        if is_renamed { peer.rename("tmp", "run") } else { peer.make_dir("run") }.unwrap();
+        assert_eq!(look_up(&host, dir), Err(Errno::ESTALE));
+    }
+}
+
+#[test]
+fn a_change_that_waits_through_a_rename_spares_the_successor() {
+    let calls: [fn(&mut Kernel, u64, u64) -> Result<()>; 3] = [
+        |host, dir, _| host.send(|files, request| files.unlink((dir, b"a"), request)),
+        |host, dir, _| {
+            host.send(|files, request| files.create((dir, b"b"), OpenFlags::default(), request).map(drop))
+        },
+        |host, _, file| {
+            let flags = OpenFlags { truncates: true, ..OpenFlags::default() };
+            host.send(|files, request| files.open_to_write(file, flags, request))
+        },
+    ];
+    for call in calls {
+        let (_, [mut host, mut peer]) = site(false);
+        fill(&mut peer, b"old");
+        let dir = host.node("run").unwrap();
+        host.files.change_dir(dir).unwrap();
+        let file = host.node("run/a").unwrap();
+        replace(&mut peer, "run", "old");
+        assert_eq!(call(&mut host, dir, file).unwrap_err().errno, Errno::ESTALE);
+        assert_eq!(peer.load("run/a").unwrap(), b"new");
+    }
+}
+
+#[test]
+fn a_held_directory_outlasts_other_renames_and_its_own() {
+    let (bucket, [mut host, mut peer]) = site(false);
+    fill(&mut peer, b"old");
+    let dir = host.node("run").unwrap();
+    replace(&mut peer, "run", "earlier");
+    host.files.change_dir(dir).unwrap();
+    peer.make_dir("run/sub").unwrap();
+    replace(&mut peer, "run/sub", "moved");
+    assert_eq!(look_up(&host, dir), Ok(true));
+    host.remove("run/sub/a").unwrap();
+    host.rename("run", "own").unwrap();
+    bucket.lock().fault = Some(Fault::Unlisted);
+    assert_eq!(host.load("own/a").unwrap(), b"new");
+    bucket.lock().fault = None;
+    assert_eq!(look_up(&host, dir), Ok(true));
+    replace(&mut peer, "own", "later");
+    host.files.poll_renames();
+    assert_eq!(host.files.take_moved_dirs(), [(ROOT, "own".to_owned())]);
+    assert_eq!(look_up(&host, dir), Err(Errno::ESTALE));
+}
+
+#[test]
+fn only_a_held_directory_costs_requests() {
+    let (bucket, [host, mut peer]) = site(false);
+    fill(&mut peer, b"old");
+    let dirs = ["run", "run/sub"].map(|dir| host.node(dir).unwrap());
+    let requests = || {
+        let before = bucket.lock().requests;
+        host.files.poll_renames();
+        look_up(&host, dirs[1]).unwrap();
+        bucket.lock().requests - before
+    };
+    host.list("run").unwrap();
+    assert_eq!(requests(), 1);
+    dirs.into_iter().for_each(|dir| host.files.change_dir(dir).unwrap());
+    assert_eq!(requests(), 3);
+}
+
+#[test]
+fn a_directory_that_has_replaced_one_with_a_marker_outlasts_its_last_file() {
+    let (_, [mut host, mut peer]) = site(false);
+    ["c", "t"].into_iter().for_each(|dir| peer.make_dir(dir).unwrap());
+    peer.save("t/a", "w", b"1").unwrap();
+    let dir = host.node("c").unwrap();
+    peer.remove("c").and_then(|()| peer.rename("t", "c")).unwrap();
+    host.idle(1);
+    look_up(&host, dir).unwrap();
+    host.send(|files, request| files.unlink((dir, b"a"), request)).unwrap();
+    assert_eq!(peer.list("c").unwrap(), [""; 0]);
+}
