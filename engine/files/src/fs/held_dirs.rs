@@ -117,16 +117,18 @@ impl FileSystem {
     /// Asks whether a held directory has its path, and returns the present index. Lookups must work while its marker's owner
     /// is down, and where the user may not write, so the only errors are a running rename and a signal.
     fn check_hold(&self, node: u64) -> Result<Option<u64>> {
-        let state = |dir: &Inode| (dir.path().to_owned(), dir.hold.map(|hold| hold.since), dir.using.epoch);
-        let asked = self.with_inode(node, state)?;
-        let (dir, Some(since), _) = &asked else { return Ok(None) };
-        let is_same = |inode: &Inode| inode.is_named() && state(inode) == asked;
-        match self.cluster.check_dir(dir, *since) {
+        let (dir, Some(Hold { since, .. }), epoch) =
+            self.with_inode(node, |dir| (dir.path().to_owned(), dir.hold, dir.using.epoch))?
+        else {
+            return Ok(None);
+        };
+        let is_same = |inode: &Inode| inode.is_named() && inode.using.epoch == epoch;
+        match self.cluster.check_dir(&dir, since) {
             Ok(now) => {
                 // The first time stays, so that a check while the marker is unreadable hides no `mkdir`.
                 let stamp =
                     since.map_or(now, |since| DirStamp { index: now.index.max(since.index), ..since });
-                if Some(stamp) != *since {
+                if Some(stamp) != since {
                     let set = |hold: &mut Hold| hold.since = Some(stamp);
                     self.tree().edit(node, |dir| is_same(dir).then(|| dir.hold.iter_mut().for_each(set)));
                 }
@@ -148,8 +150,8 @@ impl FileSystem {
         let _lock = self.lock(Mode::Lookup, || Ok([dir.clone()]))?;
         let mut tree = self.tree();
         if tree.get(node).is_some_and(is_same) {
-            tree.unname_dirs_within(dir);
-            self.moved_dirs.lock().push(dir.clone());
+            tree.unname_dirs_within(&dir);
+            self.moved_dirs.lock().push(dir);
         }
         Ok(None)
     }
