@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use super::FileSystem;
+use super::names::MANY_KEYS;
 use crate::{Errno, Outage, Page, ROOT, Result, Retry, Tree, path};
 
 /// How long no `stat` waits for a listing to get a directory's time, after one has failed.
@@ -28,7 +29,8 @@ impl FileSystem {
                 last_ns => newest_ns.max(last_ns + if has_changed { STEP_NS } else { 0 }),
             };
             dir.is_made &= page.is_void();
-            dir.using.keys = if page.has_marker { u32::MAX } else { page.count() as u32 };
+            // A marker vouches only for the listed files. Any others may be those of a new directory without one.
+            dir.using.keys = page.count() as u32 + if page.has_marker { MANY_KEYS } else { 0 };
             dir.using.counted_ns = page.asked_ns;
         });
     }

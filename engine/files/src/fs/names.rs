@@ -10,7 +10,7 @@ use crate::{Entry, Errno, Expect, Failure, Page, Result, Retry, Stored, Tree, Us
 /// Directories without a marker or an object that a mount keeps in memory.
 const OWN_NAMES_MAX: usize = 100_000;
 /// A deletion in a directory with more keys needs no listing to know that the directory stays.
-const MANY_KEYS: u32 = 64;
+pub(super) const MANY_KEYS: u32 = 64;
 /// How long that number holds. Another host may replace the directory.
 const COUNT_TTL_NS: u64 = SECOND_NS;
 

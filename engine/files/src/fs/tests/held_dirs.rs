@@ -127,13 +127,17 @@ fn only_a_held_directory_costs_requests() {
 
 #[test]
 fn a_directory_that_has_replaced_one_with_a_marker_outlasts_its_last_file() {
-    let (_, [mut host, mut peer]) = site(false);
-    ["c", "t"].into_iter().for_each(|dir| peer.make_dir(dir).unwrap());
-    peer.save("t/a", "w", b"1").unwrap();
-    let dir = host.node("c").unwrap();
-    peer.remove("c").and_then(|()| peer.rename("t", "c")).unwrap();
-    host.idle(1);
-    look_up(&host, dir).unwrap();
-    host.send(|files, request| files.unlink((dir, b"a"), request)).unwrap();
-    assert_eq!(peer.list("c").unwrap(), [""; 0]);
+    for (had_file, seconds) in [(false, 0), (true, 1)] {
+        let (_, [mut host, mut peer]) = site(false);
+        ["c", "t"].into_iter().for_each(|dir| peer.make_dir(dir).unwrap());
+        peer.save("t/a", "w", b"1").unwrap();
+        had_file.then(|| peer.save("c/a", "w", b"0").unwrap());
+        let dir = host.node("c").unwrap();
+        had_file.then(|| peer.remove("c/a").unwrap());
+        peer.remove("c").and_then(|()| peer.rename("t", "c")).unwrap();
+        host.idle(seconds);
+        look_up(&host, dir).unwrap();
+        host.send(|files, request| files.unlink((dir, b"a"), request)).unwrap();
+        assert_eq!(peer.list("c").unwrap(), [""; 0]);
+    }
 }
