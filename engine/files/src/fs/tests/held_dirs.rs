@@ -64,7 +64,8 @@ fn a_held_directory_outlasts_its_files_but_not_its_removal() {
 
 #[test]
 fn a_change_that_waits_through_a_rename_spares_the_successor() {
-    let calls: [fn(&mut Kernel, u64, u64) -> Result<()>; 3] = [
+    type Call = fn(&mut Kernel, u64, u64) -> Result<()>;
+    let calls: [Call; 3] = [
         |host, dir, _| host.send(|files, request| files.unlink((dir, b"a"), request)),
         |host, dir, _| {
             host.send(|files, request| files.create((dir, b"b"), OpenFlags::default(), request).map(drop))
