@@ -67,30 +67,6 @@ class Parts(io.RawIOBase):
                 upload.abort()
 
 
-class OpenState:
-    """An exception handler or a finalizer may write a file of its own, such as an emergency checkpoint. So `close` compares with `open`."""
-
-    def __init__(self) -> None:
-        self.handled, self._is_of_finalizer, self._pid = sys.exception(), in_finalizer(), os.getpid()
-        self._is_dropped = False
-
-    def note_dropped(self, _: object) -> None:
-        """A text wrapper calls this as `_dealloc_warn` if it is garbage-collected, and then `close`."""
-        self._is_dropped = True
-
-    def ignores_close(self) -> bool:
-        """Whether this call of `close` is a finalizer's. The program may still close the file itself."""
-        is_dropped, self._is_dropped = self._is_dropped, False
-        return is_dropped or in_finalizer() and not self._is_of_finalizer
-
-    def is_forked(self) -> bool:
-        return self._pid != os.getpid()
-
-    def new_error(self) -> BaseException | None:
-        """Text wrappers, `fsspec.open`, pandas and pyarrow close a file after an exception without passing that on."""
-        return None if sys.exception() is self.handled else sys.exception()
-
-
 class Writer(io.BufferedIOBase):
     """Without `autocommit`, the object appears only at the `commit` that follows `close`."""
 
@@ -99,10 +75,11 @@ class Writer(io.BufferedIOBase):
     def __init__(self, parts: Parts, autocommit: bool, keep_open: bool) -> None:
         self._parts, self._autocommit = parts, autocommit
         self._stream: Any = parts
-        self._offset, self._lock, self._is_pending, self._state = 0, threading.RLock(), True, OpenState()
-        self._dealloc_warn = self._state.note_dropped
+        self._offset, self._lock, self._is_pending, self._is_dropped = 0, threading.RLock(), True, False
+        # An exception handler or a finalizer may write a file of its own, such as an emergency checkpoint. So `close` compares with these.
+        self._handled, self._is_of_finalizer, self._pid = sys.exception(), in_finalizer(), os.getpid()
         self._watch = _losses.Watch(parts.uri, keep_open)
-        if _losses.unraised and not self._state.handled:
+        if _losses.unraised and not self._handled:
             self.discard()
             raise _losses.unraised.pop()
 
@@ -126,10 +103,13 @@ class Writer(io.BufferedIOBase):
             return size
 
     def close(self) -> None:
-        if self.closed or self._state.ignores_close():
+        # A finalizer's call is ignored. The program may still close the file itself.
+        is_dropped, self._is_dropped = self._is_dropped, False
+        if self.closed or is_dropped or in_finalizer() and not self._is_of_finalizer:
             return
         super().close()
-        if error := self._state.new_error():
+        # Text wrappers, `fsspec.open`, pandas and pyarrow close a file after an exception without passing that on.
+        if (error := sys.exception()) is not None and error is not self._handled:
             self.discard()
             raise_for_discard(self._parts.uri, error)
         with self._step():
@@ -150,9 +130,13 @@ class Writer(io.BufferedIOBase):
         super().close()
         self._abort()
 
+    def _dealloc_warn(self, _: object) -> None:
+        """A text wrapper calls this if it is garbage-collected, and then `close`."""
+        self._is_dropped = True
+
     def __del__(self) -> None:
         """Publishing here could replace an object with half a file: Python hides from a finalizer whether an exception caused it."""
-        if self._is_pending and not self._state.is_forked():
+        if self._is_pending and not self._is_forked():
             super().close()
             self._parts.abort()
             self._watch.lose(self._unwritten("it was never closed: use `with`" if self._autocommit else "it was never committed"))
@@ -160,7 +144,7 @@ class Writer(io.BufferedIOBase):
     @contextlib.contextmanager
     def _step(self) -> Iterator[None]:
         """After a step has failed, all later ones fail too, because the object would have a gap."""
-        if self._state.is_forked():
+        if self._is_forked():
             raise self._unwritten("another process opened it")
         with self._lock:
             if not self._is_pending:
@@ -173,9 +157,12 @@ class Writer(io.BufferedIOBase):
 
     def _abort(self) -> None:
         self._is_pending = False
-        if not self._state.is_forked():
+        if not self._is_forked():
             self._watch.end()
             self._parts.abort()
+
+    def _is_forked(self) -> bool:
+        return self._pid != os.getpid()
 
     def _unwritten(self, reason: str) -> OSError:
         return unwritten(self._parts.uri, reason)
