@@ -466,6 +466,72 @@ def test_a_cache_publishes_a_file_only_at_its_commit(fs, root, cache_over):
     assert fs.cat(root) == b"below"
 
 
+def local_file(directory):
+    (directory / "local").write_text("new")
+    return str(directory / "local")
+
+
+WRITES = {
+    "write_text": lambda cache, path, _: cache.write_text(path, "new"),
+    "write_bytes": lambda cache, path, _: cache.write_bytes(path, b"new"),
+    "touch": lambda cache, path, _: cache.touch(path),
+    "put": lambda cache, path, directory: cache.put(local_file(directory), path),
+    "put_file": lambda cache, path, directory: cache.put_file(local_file(directory), path),
+}
+
+
+@pytest.mark.parametrize("chain", ["plain", "dir", "cache"])
+def test_a_cache_sees_each_of_its_own_changes(fs, root, cache_over, tmp_path, chain):
+    below = {"plain": fs, "dir": fsspec.filesystem("dir", path=root, fs=fs),
+             "cache": fsspec.filesystem("filecache", fs=fs, cache_storage=str(tmp_path / "inner"))}[chain]
+    cache, top = cache_over(below), "" if chain == "dir" else root + "/"
+    a, b, c = (top + name for name in ("d/a", "d/b", "e/a"))
+
+    def read(*paths):
+        contents = []
+        for path in paths:
+            with contextlib.suppress(FileNotFoundError), cache.open(path) as file:
+                contents.append(file.read())
+        return contents
+
+    for name, write in WRITES.items():
+        cache.pipe(a, b"old")
+        assert read(a) == [b"old"]
+        with pytest.raises(KeyError), cache.transaction:
+            write(cache, a, tmp_path)
+            raise KeyError
+        assert fs.cat(f"{root}/d/a") == b"old", name
+        for scope in contextlib.nullcontext, lambda: cache.transaction:
+            cache.pipe(a, b"old")
+            assert read(a) == [b"old"]
+            with scope():
+                write(cache, a, tmp_path)
+            assert read(a) == [b"" if name == "touch" else b"new"], name
+    for change, expected in [
+        (lambda: cache.cp(a, b), "aac"), (lambda: cache.cp_file(c, a), "cbc"), (lambda: cache.mv(a, b), "ac"), (lambda: cache.rm_file(b), "ac"),
+        (lambda: cache.rm(top + "d", recursive=True), "c"), (lambda: cache.rename(top + "d/*", top + "e/"), "a"),
+        (lambda: cache.get_mapper(top + "d").delitems(["a", "b"]), "c"),
+    ]:
+        cache.pipe({a: b"a", b: b"b", c: b"c"})
+        assert read(a, b, c) == [b"a", b"b", b"c"]
+        change()
+        assert b"".join(read(a, b, c)).decode() == expected
+
+
+@pytest.mark.parametrize("check_files", [False, True])
+def test_a_block_cache_never_mixes_two_versions(fs, root, tmp_path, check_files):
+    cache = fsspec.filesystem("blockcache", fs=fs, cache_storage=str(tmp_path), check_files=check_files)
+    cache.pipe(root, b"1" * 30000)
+    for _ in range(2):
+        with cache.open(root, block_size=8192) as file:
+            assert file.read(1) == b"1"
+    cache.pipe(root, b"2" * 30000)
+    with pytest.raises(OSError, match="clear_cache"):
+        cache.open(root, block_size=8192)
+    cache.clear_cache()
+    assert cache.cat_file(root) == b"2" * 30000
+
+
 def test_a_cached_file_can_seek_or_compress(fs, root, cache_over):
     cache = cache_over(fs)
     with cache.open(root, "w+b") as file:

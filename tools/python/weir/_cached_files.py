@@ -1,12 +1,14 @@
-"""Makes `simplecache::` and `filecache::` over Weir move only whole files. Caches over other file systems are unchanged.
+"""Makes fsspec's local caches over Weir move only whole files, and see their own changes. Other caches are unchanged.
 
 fsspec writes into the cached copy, which readers and other writers share, and uploads or serves it whatever its state.
+Calls such as `put` and `rm` bypass the cache and its transaction.
 """
 
 import contextlib
+import errno
 import functools
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 from pathlib import Path
 from typing import Any
@@ -23,6 +25,22 @@ Method = Callable[..., Any]
 
 # Whether a cache is downloading. Any other download writes in place, because its caller may hold the file open.
 is_filling = ContextVar("is_filling", default=False)
+
+# The methods that change objects, and that a cache passes to the file system below it.
+BYPASSING = frozenset("write_text write_bytes touch put put_file upload copy cp cp_file mv move rename rm rm_file delete".split())
+# During such a call: the outermost cache, and the paths that Weir may have changed.
+_bypassed: ContextVar[tuple[Any, list[str]] | None] = ContextVar("bypassed", default=None)
+
+
+def note_change(weir_path: str) -> None:
+    if call := _bypassed.get():
+        call[1].append(weir_path)
+
+
+def transacting_cache(weir_path: str) -> tuple[Any, str] | None:
+    """The bypassed cache and its name for the path, if a write must join its transaction."""
+    call = _bypassed.get()
+    return (call[0], _path_in(call[0], weir_path)) if call and call[0]._intrans else None
 
 
 def guard_caches(weir_class: Any) -> None:
@@ -41,9 +59,16 @@ def guard_caches(weir_class: Any) -> None:
         for cls, original in [(cls, getattr(cls, name)) for cls in classes if hasattr(cls, name)]:
             setattr(cls, name, for_class(original))
 
+    def get_attribute(cache: Any, name: str, original: Method = CachingFileSystem.__getattribute__) -> Any:
+        if name in BYPASSING and isinstance(_target(cache)[0], weir_class):
+            return functools.partial(_bypass, cache, getattr(cache.fs, name))
+        return original(cache, name)
+
+    CachingFileSystem.__getattribute__ = get_attribute
     whole_file = [WholeFileCacheFileSystem, SimpleCacheFileSystem]
     override([CachingFileSystem], "open", lambda _, *arguments, **options: weir_class.open(*arguments, **options))
     override(whole_file, "_open", _open)
+    override([CachingFileSystem], "_open", _open_blocks)
     override(whole_file, "_get_cached_file_before_open", _download)
     override([WholeFileCacheFileSystem], "_make_local_details", _begin_download)
     for name in "cat", "cat_ranges", "open_many":
@@ -61,8 +86,48 @@ def _target(fs: Any, path: str = "") -> tuple[Any, str]:
     return fs, path
 
 
+def _path_in(fs: Any, weir_path: str) -> Any:
+    """The inverse of `_target`."""
+    if not isinstance(fs, CachingFileSystem | DirFileSystem):
+        return weir_path
+    below = _path_in(fs.fs, weir_path)
+    return fs._relpath(below) if isinstance(fs, DirFileSystem) else below
+
+
 def _cached_copy(cache: Any, path: str) -> Path:
     return Path(cache.storage[-1], cache._mapper(path))
+
+
+def _cached_copies(fs: Any, weir_path: str) -> Iterator[Path]:
+    """The whole copies in a chain, from the outermost one. A block cache would take a deleted copy for zeros."""
+    while isinstance(fs, CachingFileSystem | DirFileSystem):
+        if isinstance(fs, WholeFileCacheFileSystem):
+            yield _cached_copy(fs, _path_in(fs, weir_path))
+        fs = fs.fs
+
+
+def _bypass(cache: Any, method: Method, /, *arguments: Any, **options: Any) -> Any:
+    if _bypassed.get():
+        return method(*arguments, **options)
+    changed: list[str] = []
+    token = _bypassed.set((cache, changed))
+    try:
+        return method(*arguments, **options)
+    finally:
+        _bypassed.reset(token)
+        for path in changed:
+            for copy in _cached_copies(cache, path):
+                copy.unlink(missing_ok=True)
+
+
+def _open_blocks(original: Method, cache: Any, path: str, mode: str = "rb", **options: Any) -> Any:
+    """`blockcache` would mix the blocks of two versions, even with `check_files`."""
+    if "r" in mode:
+        cache._check_cache()
+        cached = cache._metadata.check_file(path := cache._strip_protocol(path), None)
+        if cached and cached[0]["uid"] != cache.fs.ukey(path):
+            raise OSError(errno.ESTALE, "the block cache has another version of this object: call its `clear_cache()`", path)
+    return original(cache, path, mode, **options)
 
 
 def _open(original: Method, cache: Any, path: str, mode: str = "rb", **options: Any) -> Any:
@@ -70,7 +135,7 @@ def _open(original: Method, cache: Any, path: str, mode: str = "rb", **options: 
         return original(cache, path, mode, **options)
     path = cache._strip_protocol(path)
     weir, weir_path = _target(cache, path)
-    file = weir._open(weir_path, mode, cached_copy=_cached_copy(cache, path), **options)
+    file = weir._open(weir_path, mode, cached_copies=list(_cached_copies(cache, weir_path)), **options)
     file.path = path
     return file
 

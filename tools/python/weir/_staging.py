@@ -37,11 +37,11 @@ def replacing(path: Path) -> Iterator[BinaryIO]:
 
 
 class StagedParts(Parts):
-    """Collects the bytes beside a local cache's copy of the object, and drops that copy once they are uploaded."""
+    """Collects the bytes beside a local cache's copy of the object, and drops all such copies once they are uploaded."""
 
-    def __init__(self, client: Client, uri: str, part_bytes: int, exclusive: bool, cached_copy: Path) -> None:
+    def __init__(self, client: Client, uri: str, part_bytes: int, exclusive: bool, cached_copies: list[Path]) -> None:
         super().__init__(client, uri, part_bytes, exclusive)
-        self._cached_copy, self.path = cached_copy, _staging_path(cached_copy)
+        self._cached_copies, self.path = cached_copies, _staging_path(cached_copies[0])
         # A forked child would write a buffer a second time.
         self.file = io.FileIO(self.path, "x+")
 
@@ -59,8 +59,8 @@ class StagedParts(Parts):
             while data := file.read(COPY_BYTES):
                 super().write(data)
         super().publish()
-        self.path.unlink()
-        self._cached_copy.unlink(missing_ok=True)
+        for path in self.path, *self._cached_copies:
+            path.unlink(missing_ok=True)
 
     def abort(self) -> None:
         super().abort()

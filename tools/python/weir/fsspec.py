@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import contextvars
 import errno
 import functools
 import itertools
@@ -24,7 +25,7 @@ from fsspec.spec import AbstractBufferedFile, AbstractFileSystem
 from fsspec.utils import stringify_path
 
 from weir import Client, Info, Item
-from weir._cached_files import guard_caches, is_filling
+from weir._cached_files import guard_caches, is_filling, note_change, transacting_cache
 from weir._staging import StagedParts, StagedWriter, replacing
 from weir._writer import Parts, Writer
 
@@ -225,6 +226,8 @@ class WeirFileSystem(AbstractFileSystem):
         self, path: str, mode: str = "rb", block_size: Any = None, cache_options: Any = None, compression: str | None = None, **options: Any
     ) -> Any:
         # A local cache borrows this method, so it cannot use `super`.
+        if isinstance(self, WeirFileSystem) and "r" not in mode and (joined := transacting_cache(self._strip_protocol(path))):
+            return joined[0].open(joined[1], mode, block_size, cache_options, compression, **options)
         if mode.replace("+", "") not in ("wb", "xb") or not (codec := get_compression(stringify_path(path), compression)):
             return AbstractFileSystem.open(self, path, mode, block_size, cache_options, compression, **options)
         # fsspec would return the compressor, which leaves closing the file to the garbage collector.
@@ -238,16 +241,17 @@ class WeirFileSystem(AbstractFileSystem):
         path = self._strip_protocol(path)
         if mode == "rb":
             return WeirFile(self, path, block_size=block_size, **options)
-        cached_copy, keep_open = options.get("cached_copy"), options.get("keep_open", False)
-        if (mode.replace("+", "") if cached_copy else mode) not in ("wb", "xb"):
+        cached_copies, keep_open = options.get("cached_copies"), options.get("keep_open", False)
+        if (mode.replace("+", "") if cached_copies else mode) not in ("wb", "xb"):
             raise NotImplementedError(f"{path}: expected the mode r, w or x, got {mode!r}: an object can only be replaced as a whole")
         uri, exclusive = _uri(path), exclusive or "x" in mode
         # This only fails early. The write has a precondition too.
         if exclusive and isinstance(self._try_stat(uri), Info):
             raise _error(errno.EEXIST, path)
         upload = self.client, uri, block_size if isinstance(block_size, int) else 0, exclusive
-        if cached_copy:
-            return StagedWriter(StagedParts(*upload, cached_copy), autocommit, keep_open)
+        if cached_copies:
+            return StagedWriter(StagedParts(*upload, cached_copies), autocommit, keep_open)
+        note_change(path)
         return Writer(Parts(*upload), autocommit, keep_open)
 
     def pipe_file(self, path: str, value: Any, mode: str = "overwrite", **options: Any) -> None:
@@ -331,10 +335,13 @@ class WeirFileSystem(AbstractFileSystem):
         if len({identity(path) for pair in plan for path in pair}) < 2 * len(plan):
             raise OSError(errno.EINVAL, "the move would overwrite one of its own files", path1)
         etags = dict(filter(None, _in_parallel(self._copy_pair, plan)))
+        for source, _ in plan:
+            note_change(source)
         _in_parallel(lambda uri: self.client.delete(uri, etag=etags[uri]), etags)
 
     def _copy_pair(self, pair: tuple[str, str]) -> tuple[str, str] | None:
         """Copies an object, or the marker of a directory if it has one. Returns the URI and the ETag of what it has copied."""
+        note_change(pair[1])
         for source, destination in pair, (pair[0] + "/", pair[1] + "/"):
             try:
                 return _uri(source), self.client.copy(_uri(source), _uri(destination))
@@ -344,7 +351,8 @@ class WeirFileSystem(AbstractFileSystem):
         return None
 
     def rm_file(self, path: str) -> None:
-        self.client.delete(_uri(self._strip_protocol(path)))
+        note_change(path := self._strip_protocol(path))
+        self.client.delete(_uri(path))
 
     def rmdir(self, path: str) -> None:
         path = self._strip_protocol(path)
@@ -369,6 +377,7 @@ class WeirFileSystem(AbstractFileSystem):
         _in_parallel(remove, found)
 
     def _delete(self, path: str) -> None:
+        note_change(path)
         with contextlib.suppress(FileNotFoundError):
             self.client.delete(_uri(path))
 
@@ -485,7 +494,7 @@ def _in_parallel(work: Callable[[Any], T], items: Collection[Any]) -> list[T]:
 
     try:
         for _ in range(min(len(items), THREADS_MAX)):
-            threading.Thread(target=run, daemon=True).start()
+            threading.Thread(target=contextvars.copy_context().run, args=[run], daemon=True).start()
         for _ in items:
             if error := outcomes.get():
                 raise error
