@@ -285,6 +285,36 @@ def test_a_cache_node_hands_over_the_listed_version_by_itself(world, kind):
     assert bucket.hand_over("a", version=f"{MIB} 1").body == bucket.hand_over("a", version=listed).body == b"n" * MIB
 
 
+def test_each_node_tells_a_reader_that_a_directory_was_replaced(world):
+    bucket = Bucket(world)
+    bucket.site.add("lister", "--read", bucket.uri)
+    bucket.site.add("stranger", "--read", f"{bucket.uri}/other/")
+
+    def check(key, time_ns, status, user="lister", **more):
+        return [bucket.ask("HEAD", key, check=0, user=user, status=status, **{"dir-time": time_ns}, **more) for _ in range(5)][0]
+
+    def rename(source, destination, **more):
+        order = json.dumps({"action": "rename-prefix", "value": {"from": source, "to": destination, "id": "0" * 16}}).encode()
+        return once(bucket.site.nodes[0].port, "POST", f"/v1/buckets/{bucket.name}", order, bucket.fields(**more)).status
+
+    first = check("made/", 2**64 - 1, 200)
+    held, since = first.header("weir-dir-time"), first.header("weir-opened")
+    bucket.put("made/", b"", creator="mkdir-1", if_none_match="*")
+    check("made/", held, 410)
+    check("made/", held, 403, user="stranger")
+    bucket.ask("HEAD", "made/", check=0, user="lister", status=403)
+    bucket.put("run/a", b"old")
+    until("the rename ends", lambda: rename("run/", "old/", opened=since) == 200)
+    bucket.put("run/sub/a", b"new")
+    for key in "run/", "old/":
+        check(key, held, 410, opened=since)
+    for _, move in itertools.product(range(5), [{}, {"move": 1}]):
+        bucket.copy("run/sub/a", "out", opened=since, status=410, **move)
+        bucket.copy("old/a", "run/sub/a", opened=since, status=410, **move)
+    assert rename("run/sub/", "out/", opened=since) == rename("old/", "run/in/", opened=since) == 410
+    assert bucket.stored() == {"made/": b"", "old/a": b"old", "run/sub/a": b"new"}
+
+
 def test_a_directory_is_locked_while_it_is_renamed(world):
     bucket = Bucket(world, "remote")
     for key in ("a/f", "ab"):

@@ -83,6 +83,10 @@ pub struct Use {
     pub(crate) counted_ns: u64,
     /// How many files of a directory in a row have had no write time.
     pub(crate) unstamped: u8,
+    /// When a held directory was last checked.
+    pub(crate) hold_checked_ns: u64,
+    /// Whether an outage has failed that check.
+    pub(crate) is_hold_in_doubt: bool,
     pub(crate) mtime: Mtime,
 }
 

@@ -73,6 +73,15 @@ pub struct DirStamp {
     pub time_ns: u64,
 }
 
+/// The call that creates an empty object, with its idempotency token.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Creator {
+    /// Its marker begins a new directory, which [`Cluster::check_dir`] tells from an earlier one.
+    Mkdir(u64),
+    /// An exclusive open, or a call that gives an existing directory a marker.
+    Other(u64),
+}
+
 /// A server-side copy.
 #[derive(Clone, Copy, Debug)]
 pub struct Transfer<'t> {
@@ -86,6 +95,8 @@ pub struct Transfer<'t> {
     pub is_exclusive: bool,
     /// Whether it deletes the source.
     pub is_move: bool,
+    /// If a directory above either path was renamed after this [index](Allowance::index), the copy fails with `EREMCHG`.
+    pub since: Option<u64>,
 }
 
 /// The mounted bucket. Paths are relative to the mount's prefix.
@@ -129,22 +140,18 @@ pub trait Cluster: Send + Sync {
     ) -> Result<()>;
     /// Fails as an upload of this size would.
     fn check(&self, path: &str, size: u64, retry: Retry) -> Result<Allowance>;
-    /// Creates an empty object. Fails with `EEXIST` if the key has one that was not created with this token.
-    fn create(&self, path: &str, token: u64) -> Result<Stored>;
-    /// The same for the marker of a new directory, which [`Cluster::check_dir`] tells from an earlier one.
-    fn make_dir(&self, marker: &str, token: u64) -> Result<Stored>;
+    /// Creates an empty object. Fails with `EEXIST` if the key has one of another creator.
+    fn create(&self, path: &str, creator: Creator) -> Result<Stored>;
     /// Fails with `ESTALE` if the precondition does not hold.
     fn upload(&self, upload: &Upload<'_>, retry: Retry) -> Result<Stored>;
     /// Aborts a multipart upload, if possible.
     fn abort(&self, path: &str, id: &str);
     /// Returns the new object, and the ETag of the version that was copied.
     fn copy(&self, transfer: Transfer<'_>) -> Result<(Stored, String)>;
-    /// Success means that the expected object is gone, so another one may be there.
-    fn delete(&self, path: &str, expect: &Expect) -> Result<()>;
-    /// Deletes any version. Fails with `ESTALE` if a directory above the path was renamed after this index.
-    fn delete_unless_moved(&self, path: &str, since: Option<u64>) -> Result<()>;
-    /// Moves all objects of a directory. Calls with the same token are one rename.
-    fn rename_dir(&self, from: &str, to: &str, token: u64) -> Result<()>;
+    /// Success means that the expected object is gone, so another one may be there. `since` is as in [`Transfer`].
+    fn delete(&self, path: &str, expect: &Expect, since: Option<u64>) -> Result<()>;
+    /// Moves all objects of a directory. Calls with the same token are one rename. `since` is as in [`Transfer`].
+    fn rename_dir(&self, from: &str, to: &str, token: u64, since: Option<u64>) -> Result<()>;
 }
 
 /// The staging files, by their IDs. A file is empty until it is written.

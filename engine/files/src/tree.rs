@@ -138,9 +138,9 @@ impl Tree {
             .filter_map(|node| Some((*node, self.get(*node)?, self.get(*node)?.draft.as_deref()?)))
     }
 
-    /// The held directories, with their paths.
-    pub(crate) fn holds(&self) -> impl Iterator<Item = (u64, &str, Hold)> {
-        self.held.iter().filter_map(|node| Some((*node, self.get(*node)?.path(), self.get(*node)?.hold?)))
+    /// The held directories.
+    pub(crate) fn holds(&self) -> impl Iterator<Item = (u64, &Inode, Hold)> {
+        self.held.iter().filter_map(|node| Some((*node, self.get(*node)?, self.get(*node)?.hold?)))
     }
 
     /// The files at or below a path that are open or in the backlog, also those of earlier versions, with their paths.

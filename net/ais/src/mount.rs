@@ -29,7 +29,7 @@ pub const ROOM_HEADER: &str = "Weir-Room";
 pub const OPENED_HEADER: &str = "Weir-Opened";
 /// In the check of a directory's marker: a time from an earlier response, in nanoseconds since 1970. Fails it with 410 if a rename
 /// or a `mkdir` has replaced the directory since. In the response: the owner's present time.
-pub const HELD_HEADER: &str = "Weir-Held";
+pub const DIR_TIME_HEADER: &str = "Weir-Dir-Time";
 /// The start of the [`CREATOR_HEADER`] of a `mkdir`. Other markers appear in directories that exist already.
 pub const MKDIR_PREFIX: &str = "mkdir-";
 /// In a 410: the new key, percent-encoded.

@@ -26,7 +26,7 @@ mod stand_in;
 mod transform;
 mod write;
 
-use weir_ais::mount::{CHECK_HEADER, KEEP_HEADER};
+use weir_ais::mount::{CHECK_HEADER, DIR_TIME_HEADER, KEEP_HEADER};
 use weir_ais::{AisError, AisOp, ObjectOp, Where};
 use weir_auth::{BodyRule, Grant};
 use weir_conn::{Conn, ConnError, Scarce};
@@ -192,10 +192,17 @@ impl Ais<'_, '_> {
             Err(refusal) if matches!(op, ObjectOp::Post { .. }) => {
                 self.locate(asked.bucket, asked.name, Access::PUT).await.map_err(|_| refusal)?
             }
+            // A caller who may list a directory can hold it. That check reveals no more than a listing.
+            Err(refusal) if checked.is_some() && self.mount_field(DIR_TIME_HEADER).is_some() => {
+                self.locate(asked.bucket, asked.name, Access::LIST_OBJECTS).await.map_err(|_| refusal)?
+            }
             located => located?,
         };
         if self.is_locked(asked, &op) {
             return Err(AisError::Locked("the object's directory is being renamed: try again".into()).into());
+        }
+        if self.is_copy_outdated(asked, &op)? {
+            return self.answer(conn, asked.kind, Answer::new(410)).await;
         }
         if let Some(bytes) = checked {
             return match &located {

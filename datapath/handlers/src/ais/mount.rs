@@ -50,10 +50,10 @@ impl Ais<'_, '_> {
     /// Answers whether a PUT of this size would be accepted.
     pub(super) async fn check(&self, conn: &Conn, place: &Place, bytes: u64) -> Result<Handled, Refusal> {
         let shard = self.request.shard;
-        if let Some(answer) = self.moved(place)? {
+        if let Some(answer) = self.held_dir(place).await? {
             return self.answer(conn, Op::Head, answer).await;
         }
-        if let Some(answer) = self.held_dir(place).await? {
+        if let Some(answer) = self.moved(place)? {
             return self.answer(conn, Op::Head, answer).await;
         }
         if let Some(answer) = self.delegation(place)? {

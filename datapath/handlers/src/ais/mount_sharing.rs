@@ -14,10 +14,11 @@ use weir_shard::object::place::{KeyLock, Place};
 use weir_shard::object::remote_write::back;
 use weir_shard::object::{latest, mtime_ns};
 use weir_store::Record;
-use weir_types::{Access, reserved};
+use weir_types::{Access, ObjectName, reserved};
 
 use super::Ais;
 use super::errors::Refusal;
+use super::redirect::Asked;
 
 /// How long a lookup waits for the return of a delegation. The mount then retries.
 const RECALL_MAX: Duration = Duration::from_secs(5);
@@ -90,23 +91,35 @@ impl Ais<'_, '_> {
         }
     }
 
-    /// The response for a check whether another directory has taken the place of a marker's. It never asks the origin.
+    /// Whether a rename has moved the directory of a copy's source or destination since the caller's lookups.
+    pub(super) fn is_copy_outdated(&self, asked: &Asked<'_>, op: &ObjectOp) -> Result<bool, AisError> {
+        let ObjectOp::Copy { to, name, .. } = op else { return Ok(false) };
+        let Some(since) = self.mount_number(mount::OPENED_HEADER)? else { return Ok(false) };
+        let view = self.request.shard.view();
+        let (from, to) = (view.behind(asked.bucket), view.behind(to));
+        let _permit = self.grant.admit_to_object(Access::PUT, &to, name.as_str()).map_err(AisError::of)?;
+        let is_moved = |bucket, name: &ObjectName| view.renamed_since(bucket, name.as_str(), since).is_some();
+        Ok(is_moved(&from, asked.name) || is_moved(&to, name))
+    }
+
+    /// The response for a check whether a marker's directory still has its path. It never asks the origin.
     pub(super) async fn held_dir(&self, place: &Place) -> Result<Option<Answer>, AisError> {
-        let Some(held_ns) = self.mount_number(mount::HELD_HEADER)? else { return Ok(None) };
+        let Some(held_ns) = self.mount_number(mount::DIR_TIME_HEADER)? else { return Ok(None) };
         let now_ns = UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos();
         let since = self.mount_number(mount::OPENED_HEADER)?.unwrap_or(u64::MAX);
         let is_later_mkdir = |record: &Record| {
             let creator = record.custom.get(reserved::CREATOR);
             creator.is_some_and(|token| token.starts_with(mount::MKDIR_PREFIX)) && mtime_ns(record) > held_ns
         };
+        let covers = |prefix: &String| place.name.as_str().starts_with(prefix);
         let is_replaced = renames(place)
-            .any(|(_, rename)| rename.copied_index > since && place.name.as_str().starts_with(&rename.to))
+            .any(|(_, rename)| rename.copied_index > since && (covers(&rename.from) || covers(&rename.to)))
             || matches!(latest::in_cluster(self.request.shard, place).await,
                 Ok(Some((marker, _))) if is_later_mkdir(marker.object.record()));
         Ok(Some(
             Answer::new(if is_replaced { 410 } else { 200 })
                 .header(mount::OPENED_HEADER, last_rename(place).to_string())
-                .header(mount::HELD_HEADER, now_ns.to_string()),
+                .header(mount::DIR_TIME_HEADER, now_ns.to_string()),
         ))
     }
 

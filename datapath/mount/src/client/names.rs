@@ -5,7 +5,7 @@ use weir_ais::mount::{CREATOR_HEADER, MOVE_HEADER, SIZE_HEADER, SOURCE_ETAG_HEAD
 use weir_client::{Method, Request, Response, Tries};
 use weir_files::{Cluster as _, Errno, Expect, Failure, Result, Retry, Stored, Transfer};
 
-use super::write::patience;
+use super::write::{opened, patience};
 use super::{Client, failure_after};
 use crate::process;
 
@@ -40,11 +40,12 @@ impl Client {
     }
 
     pub(super) fn copy_object(&self, transfer: Transfer<'_>) -> Result<(Stored, String)> {
-        let Transfer { from, to, size, is_exclusive, is_move } = transfer;
+        let Transfer { from, to, size, is_exclusive, is_move, since } = transfer;
         let request = self
             .about(Method::Put, from)
             .query("object_to", self.settings.bucket.uname(&self.name(to)))
             .headers(is_move.then(|| (MOVE_HEADER, "1".to_owned())))
+            .headers(opened(since))
             .timeout(patience(size));
         let expect = if is_exclusive { Expect::Absent } else { Expect::Any };
         let answer = self.send_if(request, &expect, &mut Tries::default()).map_err(as_taken)?;
@@ -73,8 +74,7 @@ impl Client {
     }
 
     pub(super) fn delete_object(&self, path: &str, expect: &Expect, since: Option<u64>) -> Result<()> {
-        let request =
-            self.about(Method::Delete, path).headers(super::write::opened(since)).timeout(patience(0));
+        let request = self.about(Method::Delete, path).headers(opened(since)).timeout(patience(0));
         match self.send_if(request, expect, &mut Tries::default()) {
             Err(failure) if !matches!(failure.errno, Errno::ENOENT | Errno::ESTALE) => Err(failure),
             _ => Ok(()),
@@ -82,11 +82,14 @@ impl Client {
     }
 
     /// Starts the job, and waits for its end.
-    pub(super) fn rename_prefix(&self, from: &str, to: &str, token: u64) -> Result<()> {
+    pub(super) fn rename_prefix(&self, from: &str, to: &str, token: u64, since: Option<u64>) -> Result<()> {
         let value =
             json!({ "from": self.prefix_of(from), "to": self.prefix_of(to), "id": format!("{token:016x}") });
         let order = json!({ "action": "rename-prefix", "value": value });
-        let request = Request::bucket(Method::Post, &self.settings.bucket).json(&order).idempotent();
+        let request = Request::bucket(Method::Post, &self.settings.bucket)
+            .headers(opened(since))
+            .json(&order)
+            .idempotent();
         loop {
             let mut tries = Tries::default();
             match self.cluster.send_with(&request, &mut tries) {

@@ -4,13 +4,13 @@ use std::ops::Range;
 
 use percent_encoding::percent_decode_str;
 use weir_ais::mount::{
-    CHECK_HEADER, DELEGATE_HEADER, HELD_HEADER, MKDIR_PREFIX, MOVED_FROM_HEADER, MOVED_HEADER, OPENED_HEADER,
-    PROTOCOL, RECALL_HEADER, RETURN_HEADER, ROOM_HEADER,
+    CHECK_HEADER, DELEGATE_HEADER, DIR_TIME_HEADER, MKDIR_PREFIX, MOVED_FROM_HEADER, MOVED_HEADER,
+    OPENED_HEADER, PROTOCOL, RECALL_HEADER, RETURN_HEADER, ROOM_HEADER,
 };
 use weir_client::{Method, Request, Response, Tries};
 use weir_files::{
-    Allowance, Cluster, DirStamp, Errno, Expect, Failure, Page, PageQuery, Result, Retry, Source, Stored,
-    Transfer, Upload, path,
+    Allowance, Cluster, Creator, DirStamp, Errno, Expect, Failure, Page, PageQuery, Result, Retry, Source,
+    Stored, Transfer, Upload, path,
 };
 
 use super::write::opened;
@@ -139,20 +139,21 @@ impl Cluster for Client {
             return Err(Errno::EOPNOTSUPP.into());
         }
         let (marker, held_ns) = (path::marker(dir), since.map_or(u64::MAX, |since| since.time_ns));
-        let request =
-            self.check_of(&marker, 0, opened(since.map(|since| since.index))).header(HELD_HEADER, held_ns);
+        let request = self
+            .check_of(&marker, 0, opened(since.map(|since| since.index)))
+            .header(DIR_TIME_HEADER, held_ns);
         let answer = self.cluster.send_with(&request, &mut Tries::single()).map_err(of_request)?;
         let [index, time_ns] =
-            [OPENED_HEADER, HELD_HEADER].map(|name| answer.headers.parsed(name).unwrap_or(u64::MAX));
+            [OPENED_HEADER, DIR_TIME_HEADER].map(|name| answer.headers.parsed(name).unwrap_or(u64::MAX));
         Ok(DirStamp { index, time_ns })
     }
 
-    fn create(&self, path: &str, token: u64) -> Result<Stored> {
-        self.create_empty(path, format!("{token:016x}"))
-    }
-
-    fn make_dir(&self, marker: &str, token: u64) -> Result<Stored> {
-        self.create_empty(marker, format!("{MKDIR_PREFIX}{token:016x}"))
+    fn create(&self, path: &str, creator: Creator) -> Result<Stored> {
+        let token = match creator {
+            Creator::Mkdir(token) => format!("{MKDIR_PREFIX}{token:016x}"),
+            Creator::Other(token) => format!("{token:016x}"),
+        };
+        self.create_empty(path, token)
     }
 
     fn upload(&self, upload: &Upload<'_>, retry: Retry) -> Result<Stored> {
@@ -167,18 +168,11 @@ impl Cluster for Client {
         if self.is_upgraded() { self.copy_object(transfer) } else { self.move_in_steps(transfer) }
     }
 
-    fn delete(&self, path: &str, expect: &Expect) -> Result<()> {
-        self.delete_object(path, expect, None)
+    fn delete(&self, path: &str, expect: &Expect, since: Option<u64>) -> Result<()> {
+        self.delete_object(path, expect, since)
     }
 
-    fn delete_unless_moved(&self, path: &str, since: Option<u64>) -> Result<()> {
-        self.delete_object(path, &Expect::Any, since).map_err(|failure| match failure.errno {
-            Errno::EREMCHG => Failure { errno: Errno::ESTALE, ..failure },
-            _ => failure,
-        })
-    }
-
-    fn rename_dir(&self, from: &str, to: &str, token: u64) -> Result<()> {
-        self.rename_prefix(from, to, token)
+    fn rename_dir(&self, from: &str, to: &str, token: u64, since: Option<u64>) -> Result<()> {
+        self.rename_prefix(from, to, token, since)
     }
 }

@@ -208,7 +208,7 @@ impl FileSystem {
             && matches!(draft.expect, Expect::Etag(_))
             && self.cluster.head(path, false, Retry::Never).is_ok()
         {
-            drop(self.cluster.delete(path, &draft.expect));
+            drop(self.cluster.delete(path, &draft.expect, None));
         }
         Ok(())
     }

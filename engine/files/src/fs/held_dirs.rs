@@ -12,6 +12,11 @@ use crate::{DirStamp, Errno, Failure, Inode, Outage, ROOT, Result, Retry, path};
 /// Requests of one poll.
 const POLLED_MAX: usize = 64;
 
+/// For a change that a rename has overtaken. The kernel looks its names up again, which fails below a held directory.
+pub(super) fn as_stale(failure: Failure) -> Failure {
+    if failure.errno == Errno::EREMCHG { Failure { errno: Errno::ESTALE, ..failure } } else { failure }
+}
+
 impl FileSystem {
     /// Notes a `chdir`, which the kernel reports as an `access`. It reports no end, and children inherit the directory.
     pub fn change_dir(&self, node: u64) -> Result<()> {
@@ -55,17 +60,34 @@ impl FileSystem {
         Ok(())
     }
 
-    /// The same, after a request if a directory at or above `path` is held. The caller holds no lock.
+    /// The same, after a request if a directory at or above `path` is held. Lookups must work while its marker's owner
+    /// is down. The caller holds no lock.
     pub(super) fn check_held(&self, dir: u64, path: &str) -> Result<()> {
-        if let Some((node, _)) = self.nearest_hold(path) {
-            self.check_hold(node)?;
+        match self.nearest_hold(path).map(|(node, _)| self.check_hold(node)) {
+            Some(Err(failure)) if matches!(failure.outage, None | Some(Outage::Rename)) => Err(failure),
+            _ => self.expect_current(dir),
         }
-        self.expect_current(dir)
+    }
+
+    /// Before a call deletes or replaces data: waits for the check that an outage has kept from its lookup.
+    pub(super) fn confirm_held(&self, path: &str) -> Result<()> {
+        // Without a stamp, the outage has lasted for the whole hold, and nobody can have replaced the marker.
+        let Some((dir, Hold { since: Some(_), .. })) = self.nearest_hold(path) else { return Ok(()) };
+        if self.with_inode(dir, |dir| dir.using.is_hold_in_doubt)? {
+            self.with_waiting(|| self.check_hold(dir))?;
+            self.expect_current(dir)?;
+        }
+        Ok(())
     }
 
     /// The index up to which no rename has moved the held directory above a file. A request may wait through later ones.
     pub(super) fn held_since(&self, path: &str) -> Option<u64> {
         Some(self.nearest_hold(path)?.1.since?.index)
+    }
+
+    /// The earlier of these indexes for two paths.
+    pub(super) fn both_held_since(&self, from: &str, to: &str) -> Option<u64> {
+        [from, to].into_iter().filter_map(|path| self.held_since(path)).min()
     }
 
     /// Fails if a rename between these indexes has moved a file's directory.
@@ -87,15 +109,20 @@ impl FileSystem {
         nodes.filter_map(|node| Some((node, tree.get(node)?.hold?))).last()
     }
 
-    /// Checks the holds that were checked longest ago, because the cluster forgets old renames.
+    /// Checks one hold in turn, so that a later outage hides no `mkdir`. Then checks those whose index is behind, because the
+    /// cluster forgets old renames.
     pub(super) fn poll_held_dirs(&self) {
+        let tree = self.tree();
         let mut holds =
-            Vec::from_iter(self.tree().holds().filter_map(|(node, _, hold)| Some((hold.since?.index, node))));
+            Vec::from_iter(tree.holds().map(|(node, dir, hold)| {
+                (dir.using.hold_checked_ns, node, hold.since.map(|since| since.index))
+            }));
+        drop(tree);
         holds.sort_unstable();
         let mut last_rename = None;
-        for (since, node) in holds.into_iter().take(POLLED_MAX) {
-            if last_rename.is_some_and(|last| since >= last) {
-                break;
+        for (_, node, since) in holds.into_iter().take(POLLED_MAX) {
+            if last_rename.is_some() && since >= last_rename {
+                continue;
             }
             match self.check_hold(node) {
                 Ok(index) => last_rename = index.or(last_rename),
@@ -108,14 +135,13 @@ impl FileSystem {
     pub(super) fn watch_held_dirs(&self, to: &str) {
         let tree = self.tree();
         let nodes = Vec::from_iter(
-            tree.holds().filter(|(_, dir, _)| path::is_within(dir, to)).map(|(node, ..)| node),
+            tree.holds().filter(|(_, dir, _)| path::is_within(dir.path(), to)).map(|(node, ..)| node),
         );
         drop(tree);
         nodes.into_iter().take(POLLED_MAX).for_each(|node| drop(self.check_hold(node)));
     }
 
-    /// Asks whether a held directory has its path, and returns the present index. Lookups must work while its marker's owner
-    /// is down, and where the user may not write, so the only errors are a running rename and a signal.
+    /// Asks whether a held directory has its path, and returns the present index. The only errors are an outage and a signal.
     fn check_hold(&self, node: u64) -> Result<Option<u64>> {
         let (dir, Some(Hold { since, .. }), epoch) =
             self.with_inode(node, |dir| (dir.path().to_owned(), dir.hold, dir.using.epoch))?
@@ -123,7 +149,12 @@ impl FileSystem {
             return Ok(None);
         };
         let is_same = |inode: &Inode| inode.is_named() && inode.using.epoch == epoch;
-        match self.cluster.check_dir(&dir, since) {
+        let checked = self.cluster.check_dir(&dir, since);
+        if let Some(using) = self.tree().using(node) {
+            using.hold_checked_ns = self.host.now_ns();
+            using.is_hold_in_doubt = checked.as_ref().is_err_and(|failure| failure.outage.is_some());
+        }
+        match checked {
             Ok(now) => {
                 // The first time stays, so that a check while the marker is unreadable hides no `mkdir`.
                 let stamp =
@@ -135,7 +166,7 @@ impl FileSystem {
                 return Ok(Some(now.index));
             }
             Err(Failure { errno: Errno::EREMCHG, .. }) => {}
-            Err(failure) if failure.outage == Some(Outage::Rename) || failure.errno == Errno::EINTR => {
+            Err(failure) if failure.outage.is_some() || failure.errno == Errno::EINTR => {
                 return Err(failure);
             }
             Err(failure) => {

@@ -118,7 +118,7 @@ impl FileSystem {
     /// Gives a handle's lease up, if it has one. After a failure it expires.
     pub fn end_lease(&self, handle: u64) {
         let held = self.leases.lock().held.remove(&handle);
-        held.into_iter().for_each(|(key, own, _)| drop(self.cluster.delete(&key, &own)));
+        held.into_iter().for_each(|(key, own, _)| drop(self.cluster.delete(&key, &own, None)));
     }
 
     /// Renews the leases that are due.
@@ -142,7 +142,7 @@ impl FileSystem {
                 .map(|lease| (lease.1, lease.2) = (own.clone(), now_ns))
                 .is_some();
             if !is_held {
-                drop(self.cluster.delete(&key, &own));
+                drop(self.cluster.delete(&key, &own, None));
             }
         }
     }

@@ -265,11 +265,10 @@ impl FileSystem {
     }
 
     fn stat_dir(&self, node: u64, thread: u32) -> Result<Stat> {
-        self.expect_current(node)?;
         let opened = self.opened.lock().get(&(node, thread)).cloned();
         let lacks_time = match opened {
             _ if !self.options.is_writable => true,
-            Some(page) => page.undated.is_some(),
+            Some(page) => self.expect_current(node).map(|()| page.undated.is_some())?,
             None => {
                 self.revalidate_dir(node)?.is_some_and(|page| page.newest_ns == 0 || page.undated.is_some())
             }

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use super::held_dirs::as_stale;
 use super::lookup::Meaning;
 use super::{FileSystem, Named, Request, SECOND_NS};
 use crate::path_locks::Mode;
-use crate::{Entry, Errno, Expect, Failure, Page, Result, Retry, Stored, Tree, Use, path};
+use crate::{Creator, Entry, Errno, Expect, Failure, Page, Result, Retry, Tree, Use, path};
 
 /// Directories without a marker or an object that a mount keeps in memory.
 const OWN_NAMES_MAX: usize = 100_000;
@@ -18,8 +19,7 @@ impl FileSystem {
     /// Creates a directory. Of two hosts, one gets `EEXIST`.
     pub fn make_dir(&self, name: (u64, &[u8]), request: Request) -> Result<Named> {
         let (path, _lock) = self.lock_name(Mode::Exclusive, name)?;
-        let has_marker =
-            self.store_marker(&path, |marker| self.cluster.make_dir(marker, self.token(request)))?;
+        let has_marker = self.store_marker(&path, Creator::Mkdir(self.token(request)))?;
         if has_marker {
             self.expect_no_rival(&path::marker(&path), &path)?;
         }
@@ -44,18 +44,13 @@ impl FileSystem {
         if !matches!(self.cluster.head(rival, false, Retry::Never), Ok(Some(_))) {
             return Ok(());
         }
-        self.cluster.delete(claimed, &Expect::Any).and(Err(Errno::EEXIST.into()))
-    }
-
-    /// Gives a directory that exists already a marker.
-    pub(super) fn create_marker(&self, dir: &str, request: Request) -> Result<bool> {
-        self.store_marker(dir, |marker| self.cluster.create(marker, self.token(request)))
+        self.cluster.delete(claimed, &Expect::Any, None).and(Err(Errno::EEXIST.into()))
     }
 
     /// Returns `false` if the origin cannot have such keys.
-    fn store_marker(&self, dir: &str, store: impl FnOnce(&str) -> Result<Stored>) -> Result<bool> {
+    pub(super) fn store_marker(&self, dir: &str, creator: Creator) -> Result<bool> {
         let marker = Some(path::marker(dir)).filter(|marker| self.fits(marker)).ok_or(Errno::ENAMETOOLONG)?;
-        match store(&marker) {
+        match self.cluster.create(&marker, creator) {
             Err(Failure { errno: Errno::EINVAL | Errno::EOPNOTSUPP, .. }) => Ok(false),
             created => created.map(|_| true),
         }
@@ -77,7 +72,8 @@ impl FileSystem {
                 return;
             }
         }
-        if !self.create_marker(dir, request).unwrap_or_else(|failure| failure.errno == Errno::EEXIST) {
+        let stored = self.store_marker(dir, Creator::Other(self.token(request)));
+        if !stored.unwrap_or_else(|failure| failure.errno == Errno::EEXIST) {
             let mut tree = self.tree();
             let has_room = tree.own_count() < OWN_NAMES_MAX;
             tree.edit(node, |dir| dir.is_made = has_room);
@@ -94,9 +90,11 @@ impl FileSystem {
 
     /// Deletes a file. If its upload has failed, only the unsaved changes are dropped, and the earlier object stays.
     pub fn unlink(&self, name: (u64, &[u8]), request: Request) -> Result<()> {
-        let has_failed = self.failed_at(&self.path_in(name)?).is_some();
+        let path = self.path_in(name)?;
+        let has_failed = self.failed_at(&path).is_some();
         if !has_failed {
             self.expect_all_saved(None)?;
+            self.confirm_held(&path)?;
         }
         let (path, lock) = self.lock_name(Mode::Exclusive, name)?;
         match self.failed_at(&path) {
@@ -117,7 +115,7 @@ impl FileSystem {
             != Some(true)
         {
             self.keep_open_files(&path, None)?;
-            self.cluster.delete_unless_moved(&path, since)?;
+            self.cluster.delete(&path, &Expect::Any, since).map_err(as_stale)?;
         }
         self.note_removed(&mut self.tree(), &path);
         Ok(())
@@ -136,10 +134,10 @@ impl FileSystem {
     pub fn remove_dir(&self, name: (u64, &[u8]), request: Request) -> Result<()> {
         self.expect_all_saved(None)?;
         let (path, _lock) = self.lock_name(Mode::Exclusive, name)?;
-        let has_marker = self.expect_empty(&path)?;
+        let (since, has_marker) = (self.held_since(&path), self.expect_empty(&path)?);
         self.keep_parent(&path, request);
         if has_marker {
-            self.cluster.delete(&path::marker(&path), &Expect::Any)?;
+            self.cluster.delete(&path::marker(&path), &Expect::Any, since).map_err(as_stale)?;
         }
         self.note_removed(&mut self.tree(), &path);
         Ok(())

@@ -6,7 +6,7 @@ use super::upload::Occasion;
 use super::{FileSystem, Named, Request, SECOND_NS, leases};
 use crate::draft::{Backlog, Pattern};
 use crate::path_locks::Mode;
-use crate::{Draft, Entry, Errno, Expect, Failure, Handle, Inode, Result, Retry, Tree};
+use crate::{Creator, Draft, Entry, Errno, Expect, Failure, Handle, Inode, Result, Retry, Tree};
 
 /// How long readers wait for a writer that comes again for a new inode.
 const RESERVED_MAX_NS: u64 = 2 * SECOND_NS;
@@ -52,8 +52,10 @@ impl FileSystem {
         (draft.allowed, draft.opened) = self.allowance(&path, 0, Retry::UntilTimeout)?;
         self.expect_unmoved(&path, since, draft.opened)?;
         // An empty object claims the name for all hosts.
-        let claim =
-            flags.is_exclusive.then(|| self.cluster.create(&path, self.token(request))).transpose()?;
+        let claim = flags
+            .is_exclusive
+            .then(|| self.cluster.create(&path, Creator::Other(self.token(request))))
+            .transpose()?;
         if claim.is_some() {
             self.expect_no_rival(&path, &crate::path::marker(&path))?;
         } else {
@@ -89,6 +91,9 @@ impl FileSystem {
     /// Opens a file for writing. Its handle is the request's ID.
     pub fn open_to_write(&self, node: u64, flags: OpenFlags, request: Request) -> Result<()> {
         self.withdraw_lookup(node, request.thread);
+        if flags.truncates || !flags.appends {
+            self.confirm_held(&self.path_of(node)?)?;
+        }
         let now_ns = self.host.now_ns();
         let prolong = |(_, until_ns): &mut (String, u64)| *until_ns = now_ns + ARRIVED_MAX_NS;
         let is_second = self.reserved.lock().get_mut(&request.thread).map(prolong).is_some();

@@ -1,10 +1,13 @@
 //! Renames and links. The cluster copies first and deletes second, so a crash may leave both names, and never none.
 
+use super::held_dirs::as_stale;
 use super::lookup::Meaning;
 use super::upload::Occasion;
 use super::{FileSystem, Named, Request};
 use crate::path_locks::Mode;
-use crate::{Draft, Entry, Errno, Expect, Failure, Inode, Result, Retry, Stored, Transfer, Tree, path};
+use crate::{
+    Creator, Draft, Entry, Errno, Expect, Failure, Inode, Result, Retry, Stored, Transfer, Tree, path,
+};
 
 impl FileSystem {
     /// Renames a file or a directory. When it returns, a file's content is stored under the new name.
@@ -23,6 +26,8 @@ impl FileSystem {
             self.follow_each(|_| true, Retry::UntilTimeout)?;
             self.with_waiting(|| self.check_held(node, &old))?;
         }
+        self.confirm_held(&old)?;
+        self.confirm_held(&new)?;
         // A free name is a way out for a failed upload, however many there are.
         let failed = self.failed_at(&old);
         if failed.is_none() || self.tree().named(&new).is_some() {
@@ -32,6 +37,7 @@ impl FileSystem {
         let Some(node) = self.tree().named(&from) else {
             return if request.is_resent { Ok(()) } else { Err(Errno::ESTALE.into()) };
         };
+        let since = self.both_held_since(&from, &to);
         if !path::is_within(&to, path::split(&from).0) {
             self.keep_parent(&from, request);
         }
@@ -42,20 +48,22 @@ impl FileSystem {
         }
         let inode = self.with_inode(node, Inode::clone)?;
         if inode.is_dir {
-            self.rename_dir(&from, &to, request)?;
+            self.rename_dir((&from, &to), since, request).map_err(as_stale)?;
             self.watch_renames(&to);
             drop(lock);
             self.watch_held_dirs(&to);
             return Ok(());
         }
         self.keep_open_files(&to, None)?;
-        let transfer = Transfer { from: &from, to: &to, size: inode.size(), is_exclusive, is_move: true };
+        let transfer =
+            Transfer { from: &from, to: &to, size: inode.size(), is_exclusive, is_move: true, since };
         match inode.changed() {
             Some(draft) if draft.is_whole && !(draft.only_appends() && draft.sent > 0) => {
                 self.rename_draft(node, draft, transfer, request)
             }
             _ => self.rename_object(node, transfer, request),
         }
+        .map_err(as_stale)
         .inspect(|()| self.watch_renames(&to))
     }
 
@@ -65,7 +73,7 @@ impl FileSystem {
         let stored = self.upload_as(node, draft, to, (is_exclusive, request.is_resent))?;
         if draft.expect != Expect::Absent {
             self.keep_open_files(from, Some(node))?;
-            self.cluster.delete(from, &draft.expect)?;
+            self.cluster.delete(from, &draft.expect, None)?;
         }
         self.staging.set_manifest(draft.file, None)?;
         let mut tree = self.tree();
@@ -100,13 +108,13 @@ impl FileSystem {
         let new =
             self.cluster.head(transfer.to, false, Retry::UntilTimeout)?.filter(is_copy).ok_or(failure)?;
         if transfer.is_move && !is_gone {
-            self.cluster.delete(transfer.from, &Expect::of(Some(&old)))?;
+            self.cluster.delete(transfer.from, &Expect::of(Some(&old)), None)?;
         }
         let etag = new.etag.clone();
         Ok((new, etag))
     }
 
-    fn rename_dir(&self, from: &str, to: &str, request: Request) -> Result<()> {
+    fn rename_dir(&self, (from, to): (&str, &str), since: Option<u64>, request: Request) -> Result<()> {
         if self.tree().has_own_below(to) {
             return Err(Errno::ENOTEMPTY.into());
         }
@@ -120,7 +128,7 @@ impl FileSystem {
             }
             open.push((node, [to, &path[from.len()..]].concat(), head(&path)?));
         }
-        self.move_objects(from, to, request)?;
+        self.move_objects((from, to), since, request)?;
         // The rename has succeeded. An open file whose new version stays unknown gets an error of its own.
         let moved = Vec::from_iter(
             open.into_iter().filter_map(|(node, path, old)| Some((node, old, head(&path).ok()??))),
@@ -135,10 +143,10 @@ impl FileSystem {
         Ok(())
     }
 
-    fn move_objects(&self, from: &str, to: &str, request: Request) -> Result<()> {
+    fn move_objects(&self, (from, to): (&str, &str), since: Option<u64>, request: Request) -> Result<()> {
         if self.cluster.is_upgraded() {
             let is_own = |tree: &Tree| tree.own(from).is_some() || tree.has_own_below(from);
-            return match self.cluster.rename_dir(from, to, self.token(request)) {
+            return match self.cluster.rename_dir(from, to, self.token(request), since) {
                 Err(failure) if failure.errno == Errno::ENOENT && is_own(&self.tree()) => {
                     self.expect_empty(to).map(drop)
                 }
@@ -152,8 +160,8 @@ impl FileSystem {
             }
             _ => failure,
         })?;
-        if has_marker || self.create_marker(to, request)? {
-            self.cluster.delete(&path::marker(from), &Expect::Any)?;
+        if has_marker || self.store_marker(to, Creator::Other(self.token(request)))? {
+            self.cluster.delete(&path::marker(from), &Expect::Any, None)?;
         }
         Ok(())
     }
@@ -207,11 +215,9 @@ impl FileSystem {
         }
         let size =
             self.with_inode(node, |inode| inode.is_named().then(|| inode.size()))?.ok_or(Errno::ESTALE)?;
-        let (new, _) = self.copy(
-            node,
-            Transfer { from: &from, to: &to, size, is_exclusive: true, is_move: false },
-            request,
-        )?;
+        let since = self.both_held_since(&from, &to);
+        let transfer = Transfer { from: &from, to: &to, size, is_exclusive: true, is_move: false, since };
+        let (new, _) = self.copy(node, transfer, request).map_err(as_stale)?;
         self.edit_draft(node, |draft| draft.is_linked = true);
         let mut tree = self.tree();
         self.touch_parent(&mut tree, &to);

@@ -225,7 +225,7 @@ impl FileSystem {
                 self.note_multipart(node, path, id)
             });
         let stays_in_dir = path::split(&self.path_of(node)?).0 == path::split(path).0;
-        let opened = draft.opened.filter(|_| stays_in_dir);
+        let opened = if stays_in_dir { draft.opened } else { self.held_since(path) };
         let upload = Upload { opened, note_id, ..Upload::whole(path, draft.file, draft.len, expect) };
         match self.cluster.upload(&upload, Retry::UntilTimeout) {
             Err(failure) if failure.errno == Errno::ESTALE => {

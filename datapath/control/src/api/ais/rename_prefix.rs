@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use weir_agreement::runtime;
 use weir_ais::AisError;
+use weir_ais::mount::OPENED_HEADER;
 use weir_auth::{Denied, Grant, NewTags};
 use weir_cluster::{Job, JobOrder, RenameOrder, RenamePhase, RenameRefusal, hrw};
 use weir_types::policy::{Action, Need};
@@ -48,6 +49,9 @@ pub(super) async fn answer(
     let stem =
         format!("mv{:016x}", hrw::digest(&weir_ais::json(&(token, order.bid, &order.from, &order.to))));
     let find = || core.view().ok()?.jobs.iter().find(|job| job.id.as_str().starts_with(&stem)).cloned();
+    if find().is_none() && is_outdated(core, &order, asked)? {
+        return Ok(ControlResponse::new(410));
+    }
     if find().is_none()
         && let Err(error) = start(core, &stem, &order, asked).await
     {
@@ -65,6 +69,15 @@ pub(super) async fn answer(
         }
         runtime::sleep(POLL).await;
     }
+}
+
+/// Whether another rename has moved a directory above the source or the destination since the caller's lookups.
+fn is_outdated(core: &ControlCore, order: &RenameOrder, asked: &Asked<'_>) -> Result<bool, AisError> {
+    let Some(text) = asked.head.header(OPENED_HEADER) else { return Ok(false) };
+    let bad = |_| AisError::Bad(format!("{OPENED_HEADER}: expected a number, got {text:?}"));
+    let (since, view) = (text.parse().map_err(bad)?, core.view().map_err(error::of)?);
+    let keys = [&order.from, &order.to].map(|dir| dir.trim_end_matches('/'));
+    Ok(keys.into_iter().any(|key| view.renamed_since(&order.bucket, key, since).is_some()))
 }
 
 async fn start(

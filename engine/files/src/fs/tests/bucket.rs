@@ -16,6 +16,8 @@ pub(super) enum Fault {
     OriginOutage,
     /// Only listings fail.
     Unlisted,
+    /// Only the checks of directories fail.
+    MarkerOwnerDown,
     /// The next change is made, and then an outage begins.
     LostResponse,
     /// The worker dies after this many further changes.
@@ -87,6 +89,10 @@ impl Bucket {
             key.strip_prefix(from).map_or(key.clone(), |rest| format!("{to}{rest}"))
         };
         Some(self.renames.iter().skip(since? as usize).fold(key.to_owned(), step)).filter(|new| new != key)
+    }
+
+    fn expect_unmoved(&self, keys: &[&str], since: Option<u64>) -> Result<()> {
+        keys.iter().find_map(|key| self.moved(key, since)).map_or(Ok(()), |_| Err(Errno::EREMCHG.into()))
     }
 
     fn below(&self, dir: &str) -> Vec<String> {
@@ -191,6 +197,9 @@ impl Cluster for Link {
 
     fn check_dir(&self, dir: &str, since: Option<DirStamp>) -> Result<DirStamp> {
         self.ask(|bucket| {
+            if bucket.fault == Some(Fault::MarkerOwnerDown) {
+                return Err(outage());
+            }
             let marker = path::marker(dir);
             let is_replaced = |since: DirStamp| {
                 let mut renames = bucket.renames.iter().skip(since.index as usize);
@@ -200,12 +209,6 @@ impl Cluster for Link {
             let now = DirStamp { index: bucket.renames.len() as u64, time_ns: bucket.clock };
             if since.is_some_and(is_replaced) { Err(Errno::EREMCHG.into()) } else { Ok(now) }
         })
-    }
-
-    fn make_dir(&self, marker: &str, token: u64) -> Result<Stored> {
-        let stored = self.create(marker, token)?;
-        self.0.lock().made.insert(marker.into(), stored.version.modified_ns);
-        Ok(stored)
     }
 
     fn download(
@@ -231,11 +234,18 @@ impl Cluster for Link {
         })
     }
 
-    fn create(&self, path: &str, token: u64) -> Result<Stored> {
+    fn create(&self, path: &str, creator: Creator) -> Result<Stored> {
+        let (Creator::Mkdir(token) | Creator::Other(token)) = creator;
         self.change(|bucket| {
             bucket.room(path, 0)?;
             match (bucket.tokens.insert((path.into(), token)), bucket.objects.get(path)) {
-                (_, None) => Ok(bucket.put(path, Vec::new(), None)),
+                (_, None) => {
+                    let stored = bucket.put(path, Vec::new(), None);
+                    if matches!(creator, Creator::Mkdir(_)) {
+                        bucket.made.insert(path.into(), stored.version.modified_ns);
+                    }
+                    Ok(stored)
+                }
                 (false, Some((_, own))) => Ok(own.clone()),
                 (true, Some(_)) => Err(Errno::EEXIST.into()),
             }
@@ -246,7 +256,7 @@ impl Cluster for Link {
         let mut sent = vec![0; (upload.range.end - upload.range.start) as usize];
         self.1.read(upload.file, upload.range.start, &mut sent)?;
         self.change(|bucket| {
-            bucket.moved(upload.path, upload.opened).map_or(Ok(()), |_| Err(Errno::EREMCHG))?;
+            bucket.expect_unmoved(&[upload.path], upload.opened)?;
             bucket.room(upload.path, upload.offset + sent.len() as u64)?;
             bucket.meets(upload.path, &upload.expect).then_some(()).ok_or(Errno::ESTALE)?;
             let old = bucket.get(upload.path).filter(|_| upload.offset > 0).unwrap_or_default();
@@ -262,9 +272,10 @@ impl Cluster for Link {
 
     fn copy(
         &self,
-        Transfer { from, to, is_exclusive, is_move, .. }: Transfer<'_>,
+        Transfer { from, to, is_exclusive, is_move, since, .. }: Transfer<'_>,
     ) -> Result<(Stored, String)> {
         self.change(|bucket| {
+            bucket.expect_unmoved(&[from, to], since)?;
             let (bytes, old) = bucket.objects.get(from).cloned().ok_or(Errno::ENOENT)?;
             (!is_exclusive || bucket.meets(to, &Expect::Absent)).then_some(()).ok_or(Errno::EEXIST)?;
             bucket.objects.retain(|key, _| !is_move || key != from);
@@ -272,8 +283,9 @@ impl Cluster for Link {
         })
     }
 
-    fn delete(&self, path: &str, expect: &Expect) -> Result<()> {
+    fn delete(&self, path: &str, expect: &Expect, since: Option<u64>) -> Result<()> {
         self.change(|bucket| {
+            bucket.expect_unmoved(&[path], since)?;
             if bucket.meets(path, expect) {
                 bucket.objects.remove(path);
             }
@@ -281,17 +293,13 @@ impl Cluster for Link {
         })
     }
 
-    fn delete_unless_moved(&self, path: &str, since: Option<u64>) -> Result<()> {
-        self.0.lock().moved(path, since).map_or(Ok(()), |_| Err(Errno::ESTALE))?;
-        self.delete(path, &Expect::Any)
-    }
-
-    fn rename_dir(&self, from: &str, to: &str, token: u64) -> Result<()> {
-        let (from, to) = (path::marker(from), path::marker(to));
+    fn rename_dir(&self, from: &str, to: &str, token: u64, since: Option<u64>) -> Result<()> {
+        let (keys, from, to) = ([from, to], path::marker(from), path::marker(to));
         self.change(|bucket| {
             if !bucket.tokens.insert((from.clone(), token)) {
                 return Ok(());
             }
+            bucket.expect_unmoved(&keys, since)?;
             bucket.below(&to).iter().all(String::is_empty).then_some(()).ok_or(Errno::ENOTEMPTY)?;
             let names = Some(bucket.below(&from)).filter(|names| !names.is_empty()).ok_or(Errno::ENOENT)?;
             bucket.renames.push((from.clone(), to.clone()));

@@ -65,7 +65,14 @@ fn a_held_directory_outlasts_its_files_but_not_its_removal() {
 #[test]
 fn a_change_that_waits_through_a_rename_spares_the_successor() {
     type Call = fn(&mut Kernel, u64, u64) -> Result<()>;
-    let calls: [Call; 3] = [
+    let calls: [Call; 8] = [
+        |host, dir, _| host.send(|files, request| files.rename((dir, b"a"), (ROOT, b"out"), false, request)),
+        |host, dir, _| host.send(|files, request| files.rename((ROOT, b"in"), (dir, b"a"), false, request)),
+        |host, dir, _| host.send(|files, request| files.rename((ROOT, b"open"), (dir, b"a"), false, request)),
+        |host, dir, _| {
+            host.send(|files, request| files.rename((ROOT, b"tmp"), (dir, b"new"), false, request))
+        },
+        |host, _, file| host.send(|files, request| files.link(file, (ROOT, b"out"), request).map(drop)),
         |host, dir, _| host.send(|files, request| files.unlink((dir, b"a"), request)),
         |host, dir, _| {
             host.send(|files, request| files.create((dir, b"b"), OpenFlags::default(), request).map(drop))
@@ -80,11 +87,33 @@ fn a_change_that_waits_through_a_rename_spares_the_successor() {
         fill(&mut peer, b"old");
         let dir = host.node("run").unwrap();
         host.files.change_dir(dir).unwrap();
+        host.make_dir("tmp").and_then(|()| host.save("in", "w", b"in")).unwrap();
+        host.open("open", "w").unwrap();
         let file = host.node("run/a").unwrap();
         replace(&mut peer, "run", "old");
         assert_eq!(call(&mut host, dir, file).unwrap_err().errno, Errno::ESTALE);
         assert_eq!(peer.load("run/a").unwrap(), b"new");
+        assert_eq!(peer.list("run").unwrap(), ["a"]);
     }
+}
+
+#[test]
+fn no_data_is_replaced_while_a_held_directory_cannot_be_checked() {
+    let (bucket, [mut host, mut peer]) = site(false);
+    ["other", "run"].into_iter().for_each(|dir| peer.make_dir(dir).unwrap());
+    let dirs = ["other", "run"].map(|dir| host.node(dir).unwrap());
+    dirs.into_iter().for_each(|dir| host.files.change_dir(dir).unwrap());
+    peer.remove("run").unwrap();
+    fill(&mut peer, b"new");
+    bucket.lock().fault = Some(Fault::MarkerOwnerDown);
+    host.save("run/log", "w", b"1").and_then(|()| host.save("run/log", "a", b"2")).unwrap();
+    let calls = [host.remove("run/a"), host.rename("run/log", "run/a"), host.save("run/a", "w", b"old")];
+    assert_eq!(calls.map(|call| call.unwrap_err().errno), [Errno::EIO; 3]);
+    assert_eq!(host.load("run/a").unwrap(), b"new");
+    bucket.lock().fault = None;
+    dirs.into_iter().for_each(|_| host.files.poll_renames());
+    bucket.lock().fault = Some(Fault::MarkerOwnerDown);
+    assert_eq!(dirs.map(|dir| look_up(&host, dir)), [Ok(false), Err(Errno::ESTALE)]);
 }
 
 #[test]
