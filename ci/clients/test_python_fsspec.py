@@ -508,9 +508,9 @@ def test_a_cache_sees_each_of_its_own_changes(fs, root, cache_over, tmp_path, ch
                 write(cache, a, tmp_path)
             assert read(a) == [b"" if name == "touch" else b"new"], name
     for change, expected in [
-        (lambda: cache.cp(a, b), "aac"), (lambda: cache.cp_file(c, a), "cbc"), (lambda: cache.mv(a, b), "ac"), (lambda: cache.rm_file(b), "ac"),
-        (lambda: cache.rm(top + "d", recursive=True), "c"), (lambda: cache.rename(top + "d/*", top + "e/"), "a"),
-        (lambda: cache.get_mapper(top + "d").delitems(["a", "b"]), "c"),
+        (lambda: cache.cp(a, b), "aac"), (lambda: cache.cp_file(c, a), "cbc"), (lambda: cache.mv(a, b), "ac"),
+        (lambda: cache.rm_file(b), "ac"), (lambda: cache.rm(top + "d", recursive=True), "c"),
+        (lambda: cache.rename(top + "d/*", top + "e/"), "a"), (lambda: cache.get_mapper(top + "d").delitems(["a", "b"]), "c"),
     ]:
         cache.pipe({a: b"a", b: b"b", c: b"c"})
         assert read(a, b, c) == [b"a", b"b", b"c"]
@@ -518,18 +518,65 @@ def test_a_cache_sees_each_of_its_own_changes(fs, root, cache_over, tmp_path, ch
         assert b"".join(read(a, b, c)).decode() == expected
 
 
-@pytest.mark.parametrize("check_files", [False, True])
-def test_a_block_cache_never_mixes_two_versions(fs, root, tmp_path, check_files):
-    cache = fsspec.filesystem("blockcache", fs=fs, cache_storage=str(tmp_path), check_files=check_files)
+def test_a_block_cache_never_mixes_two_versions(fs, root, tmp_path):
+    cache = fsspec.filesystem("blockcache", fs=fs, cache_storage=str(tmp_path))
     cache.pipe(root, b"1" * 30000)
-    for _ in range(2):
-        with cache.open(root, block_size=8192) as file:
-            assert file.read(1) == b"1"
-    cache.pipe(root, b"2" * 30000)
-    with pytest.raises(OSError, match="clear_cache"):
-        cache.open(root, block_size=8192)
-    cache.clear_cache()
-    assert cache.cat_file(root) == b"2" * 30000
+    with cache.open(root, block_size=8192) as file:
+        assert file.read(1) == b"1"
+        cache.pipe(root, packed := gzip.compress(b"2" * 30000, 0))
+        with pytest.raises(weir.ChangedError):
+            file.read()
+    assert cache.cat_file(root) == packed
+    with fsspec.filesystem("blockcache", fs=fs, cache_storage=str(tmp_path), compression="gzip").open(root) as file:
+        assert file.read() == b"2" * 30000
+
+
+@pytest.mark.parametrize("compression", [None, "gzip"])
+def test_a_download_does_not_outlive_a_change_beside_it(fs, root, cache_over, monkeypatch, compression):
+    def fetch_and_replace(file, start, end):
+        data = fetch(file, start, end)
+        cache.pipe(root, encode(b"new"))
+        return data
+
+    cache, fetch, encode = cache_over(fs, compression=compression), WeirFile._fetch_range, gzip.compress if compression else bytes
+    fs.pipe(root, encode(b"old"))
+    with monkeypatch.context() as patch, pytest.raises(weir.ChangedError):
+        patch.setattr(WeirFile, "_fetch_range", fetch_and_replace)
+        cache.cat_file(root)
+    assert cache.cat_file(root) == b"new"
+
+
+def test_a_directory_leaves_nothing_in_a_cache(fs, root, cache_over):
+    (cache := cache_over(cache_over(fs))).pipe(f"{root}/a", b"a")
+    assert cache.cat([f"{root}/*"]) == {f"{root}/a": b"a"}
+    with pytest.raises(IsADirectoryError):
+        cache.cat(root, recursive=True)
+    cache.pipe(root, b"file")
+    assert cache.cat(root) == b"file"
+
+
+@pytest.mark.parametrize("protocol", ["simplecache", "filecache", "blockcache"])
+def test_a_cache_takes_no_denial_for_a_missing_file(site, fs, root, tmp_path, protocol):
+    fs.pipe({f"{root}/open/a": b"1", f"{root}/secret/a": b"2"})
+    site.add(protocol, "--read", f"{root}/open/".replace("/", "://", 1))
+    cache = fsspec.filesystem(protocol, fs=fsspec.filesystem("weir", credentials=site.credentials(protocol)), cache_storage=str(tmp_path))
+    for call, expected in (cache.exists, [True, True, False]), (cache.isfile, [False, True, False]), (cache.isdir, [True, False, False]):
+        assert [call(f"{root}/open{name}") for name in ("", "/a", "/b")] == expected
+        with pytest.raises(PermissionError):
+            call(f"{root}/secret/a")
+
+
+def test_a_transaction_holds_above_a_directory(fs, root, cache_over):
+    for below in fs, cache_over(fs):
+        top = fsspec.filesystem("dir", path=root, fs=below, skip_instance_cache=True)
+        top.start_transaction()
+        top.pipe("a", b"old")
+        top.end_transaction()
+        with pytest.raises(NotImplementedError), top.transaction:
+            top.write_text("a", "new")
+            top.pipe("b", b"new")
+            top.touch("b", truncate=False)
+        assert fs.cat(root, recursive=True) == {f"{root}/a": b"old"}
 
 
 def test_a_cached_file_can_seek_or_compress(fs, root, cache_over):

@@ -11,14 +11,16 @@ import shutil
 from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 from pathlib import Path
-from typing import Any
+from typing import Any, BinaryIO
 
-from fsspec.core import OpenFiles
+from fsspec.compression import compr
+from fsspec.core import OpenFiles, get_compression
 from fsspec.implementations.cached import CachingFileSystem, SimpleCacheFileSystem, WholeFileCacheFileSystem, WriteCachedTransaction
 from fsspec.implementations.dirfs import DirFileSystem
 from fsspec.spec import AbstractFileSystem
 from fsspec.transaction import Transaction
 
+from weir._native import ChangedError
 from weir._staging import replacing
 
 Method = Callable[..., Any]
@@ -44,14 +46,16 @@ def transacting_cache(weir_path: str) -> tuple[Any, str] | None:
 
 
 def guard_caches(weir_class: Any) -> None:
+    def is_above_weir(fs: Any) -> bool:
+        return isinstance(_target(fs)[0], weir_class)
+
     def override(classes: list[type], name: str, method: Method) -> None:
         """`method` gets the original one before its arguments, and applies only above Weir."""
 
         def for_class(original: Method) -> Method:
             @functools.wraps(original)
             def guarded(self: Any, *arguments: Any, **options: Any) -> Any:
-                is_weir = isinstance(_target(self.fs)[0], weir_class)
-                return (functools.partial(method, original) if is_weir else original)(self, *arguments, **options)
+                return (functools.partial(method, original) if is_above_weir(self.fs) else original)(self, *arguments, **options)
 
             return guarded
 
@@ -60,15 +64,20 @@ def guard_caches(weir_class: Any) -> None:
             setattr(cls, name, for_class(original))
 
     def get_attribute(cache: Any, name: str, original: Method = CachingFileSystem.__getattribute__) -> Any:
-        if name in BYPASSING and isinstance(_target(cache)[0], weir_class):
+        if name in BYPASSING and is_above_weir(cache):
             return functools.partial(_bypass, cache, getattr(cache.fs, name))
-        return original(cache, name)
+        # Above a second cache, this would be fsspec's own method.
+        return getattr(cache.fs, name) if name == "expand_path" and is_above_weir(cache) else original(cache, name)
 
     CachingFileSystem.__getattribute__ = get_attribute
     whole_file = [WholeFileCacheFileSystem, SimpleCacheFileSystem]
     override([CachingFileSystem], "open", lambda _, *arguments, **options: weir_class.open(*arguments, **options))
     override(whole_file, "_open", _open)
-    override([CachingFileSystem], "_open", _open_blocks)
+    override([CachingFileSystem], "_open", _open_uncached)
+    override([CachingFileSystem], "info", lambda _, cache, path, **options: cache.fs.info(path, **options))
+    override([CachingFileSystem], "exists", lambda _, cache, path, **__: _entry_type(cache, path) is not None)
+    override([CachingFileSystem], "isfile", lambda _, cache, path: _entry_type(cache, path) == "file")
+    override([CachingFileSystem], "isdir", lambda _, cache, path: _entry_type(cache, path) == "directory")
     override(whole_file, "_get_cached_file_before_open", _download)
     override([WholeFileCacheFileSystem], "_make_local_details", _begin_download)
     for name in "cat", "cat_ranges", "open_many":
@@ -77,6 +86,11 @@ def guard_caches(weir_class: Any) -> None:
     override([WriteCachedTransaction], "complete", lambda _, *arguments, **options: Transaction.complete(*arguments, **options))
     override([OpenFiles], "__enter__", _enter_files)
     override([OpenFiles], "__exit__", _exit_files)
+    # `dir::` opens its files below itself, where its own transaction would not apply.
+    override([DirFileSystem], "start_transaction", lambda _, fs: fs.fs.start_transaction())
+    override([DirFileSystem], "end_transaction", lambda _, fs: fs.fs.end_transaction())
+    own = DirFileSystem.transaction.fget
+    DirFileSystem.transaction = property(lambda fs: fs.fs.transaction if is_above_weir(fs) else own(fs))
 
 
 def _target(fs: Any, path: str = "") -> tuple[Any, str]:
@@ -99,7 +113,7 @@ def _cached_copy(cache: Any, path: str) -> Path:
 
 
 def _cached_copies(fs: Any, weir_path: str) -> Iterator[Path]:
-    """The whole copies in a chain, from the outermost one. A block cache would take a deleted copy for zeros."""
+    """The whole copies in a chain, from the outermost one."""
     while isinstance(fs, CachingFileSystem | DirFileSystem):
         if isinstance(fs, WholeFileCacheFileSystem):
             yield _cached_copy(fs, _path_in(fs, weir_path))
@@ -120,14 +134,36 @@ def _bypass(cache: Any, method: Method, /, *arguments: Any, **options: Any) -> A
                 copy.unlink(missing_ok=True)
 
 
-def _open_blocks(original: Method, cache: Any, path: str, mode: str = "rb", **options: Any) -> Any:
+def _open_uncached(_: Method, cache: Any, path: str, mode: str = "rb", **options: Any) -> Any:
     """`blockcache` would mix the blocks of two versions, even with `check_files`."""
-    if "r" in mode:
-        cache._check_cache()
-        cached = cache._metadata.check_file(path := cache._strip_protocol(path), None)
-        if cached and cached[0]["uid"] != cache.fs.ukey(path):
-            raise OSError(errno.ESTALE, "the block cache has another version of this object: call its `clear_cache()`", path)
-    return original(cache, path, mode, **options)
+    weir, weir_path = _target(cache, cache._strip_protocol(path))
+    file = weir._open(weir_path, mode, **options)
+    codec = mode == "rb" and get_compression(path, cache.compression)
+    return compr[codec](file, mode="r") if codec else file
+
+
+def _entry_type(cache: Any, path: str) -> str | None:
+    """fsspec would take a denial or an outage for a missing file."""
+    try:
+        return str(cache.info(path)["type"])
+    except FileNotFoundError:
+        return None
+
+
+@contextlib.contextmanager
+def filling(fs: Any, path: str, copy: Path) -> Iterator[BinaryIO]:
+    """The file for a download. A writer that has replaced the object meanwhile may have found no copy to drop."""
+    entry = fs.info(path)
+    if entry["type"] != "file":
+        raise IsADirectoryError(errno.EISDIR, "a cache reads only files", path)
+    with replacing(copy) as file:
+        yield file
+    try:
+        if fs.info(path).get("version") != entry["version"]:
+            raise ChangedError(errno.ESTALE, "the object was replaced during its download", path)
+    except BaseException:
+        copy.unlink(missing_ok=True)
+        raise
 
 
 def _open(original: Method, cache: Any, path: str, mode: str = "rb", **options: Any) -> Any:
@@ -153,7 +189,8 @@ def _download(original: Method, cache: Any, path: str, **options: Any) -> None:
     if not cache.compression:
         _fill(original, cache, path, **options)
         return
-    with replacing(Path(cache._make_local_details(path))) as local, cache.fs.open(path, compression=cache.compression) as remote:
+    copy = Path(cache._make_local_details(path))
+    with filling(cache.fs, path, copy) as local, cache.fs.open(path, compression=cache.compression) as remote:
         shutil.copyfileobj(remote, local)
     cache.save_cache()
 

@@ -25,8 +25,8 @@ from fsspec.spec import AbstractBufferedFile, AbstractFileSystem
 from fsspec.utils import stringify_path
 
 from weir import Client, Info, Item
-from weir._cached_files import guard_caches, is_filling, note_change, transacting_cache
-from weir._staging import StagedParts, StagedWriter, replacing
+from weir._cached_files import filling, guard_caches, is_filling, note_change, transacting_cache
+from weir._staging import StagedParts, StagedWriter
 from weir._writer import Parts, Writer
 
 __all__ = ["WeirFile", "WeirFileSystem"]
@@ -257,6 +257,11 @@ class WeirFileSystem(AbstractFileSystem):
     def pipe_file(self, path: str, value: Any, mode: str = "overwrite", **options: Any) -> None:
         super().pipe_file(path, value, exclusive=mode == "create", **options)
 
+    def touch(self, path: str, truncate: bool = True, **options: Any) -> None:
+        if not truncate and (self._intrans or transacting_cache(self._strip_protocol(path))):
+            raise NotImplementedError(f"{path}: touch without truncate would replace an earlier write of its transaction")
+        super().touch(path, truncate, **options)
+
     # Copies and deletions. With a `plan`, fsspec only pairs sources with destinations, which are checked before any write.
 
     def put_file(self, lpath: Any, rpath: str, *more: Any, mode: str = "overwrite", plan: list[Any] | None = None, **options: Any) -> None:
@@ -276,8 +281,8 @@ class WeirFileSystem(AbstractFileSystem):
     def get_file(self, rpath: str, lpath: Any = None, *more: Any, plan: list[Any] | None = None, **options: Any) -> None:
         if plan is not None:
             plan.append((self._strip_protocol(rpath), lpath))
-        elif is_filling.get() and not self.isdir(rpath):
-            with replacing(Path(lpath)) as file:
+        elif is_filling.get():
+            with filling(self, rpath, Path(lpath)) as file:
                 super().get_file(rpath, file, *more, **options)
         else:
             super().get_file(rpath, lpath, *more, **options)
@@ -335,8 +340,8 @@ class WeirFileSystem(AbstractFileSystem):
         if len({identity(path) for pair in plan for path in pair}) < 2 * len(plan):
             raise OSError(errno.EINVAL, "the move would overwrite one of its own files", path1)
         etags = dict(filter(None, _in_parallel(self._copy_pair, plan)))
-        for source, _ in plan:
-            note_change(source)
+        for pair in plan:
+            note_change(pair[0])
         _in_parallel(lambda uri: self.client.delete(uri, etag=etags[uri]), etags)
 
     def _copy_pair(self, pair: tuple[str, str]) -> tuple[str, str] | None:
