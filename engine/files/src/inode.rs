@@ -87,6 +87,10 @@ pub struct Use {
     pub(crate) hold_checked_ns: u64,
     /// Whether an outage has failed that check.
     pub(crate) is_hold_in_doubt: bool,
+    /// The cluster's time at the last check that succeeded, in nanoseconds since 1970.
+    pub(crate) hold_confirmed_ns: u64,
+    /// The held directory below which a file was opened for writing, until the file moves.
+    pub(crate) held_dir: Option<u64>,
     pub(crate) mtime: Mtime,
 }
 

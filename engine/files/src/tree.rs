@@ -346,6 +346,7 @@ impl Tree {
         }
         (inode.path, inode.is_named) = (to.into(), is_named);
         (inode.using.epoch, inode.using.keys) = (inode.using.epoch.wrapping_add(1), 0);
+        inode.using.held_dir = None;
         self.index(node, inode);
         self.changed.push(Changed::Inode(node));
     }

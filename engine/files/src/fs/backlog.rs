@@ -226,6 +226,12 @@ impl FileSystem {
             if !is_due && self.with_draft(node, is_deferred) != Some(true) {
                 continue;
             }
+            if let Err(failure) = self.spare_successor(node) {
+                if failure.outage.is_none() {
+                    self.host.warn(&failure);
+                }
+                continue;
+            }
             // Appends go on meanwhile, unless a staging file may be replaced.
             let is_plain = self.with_draft(node, |draft| {
                 draft.is_log() && !draft.overwrites && draft.unsent() <= MOUNT_APPEND_BYTES_MAX

@@ -4,10 +4,12 @@
 //! replace and delete the new files. So each lookup below a held directory asks whether that still has its path. If not,
 //! the inode loses its name and gives `ESTALE`. The kernel repeats a call that has a path, and gets the successor.
 
-use super::FileSystem;
-use crate::inode::Hold;
+use super::{FileSystem, SECOND_NS};
+use crate::inode::{Hold, is_write_time};
 use crate::path_locks::Mode;
-use crate::{DirStamp, Errno, Failure, Inode, Outage, ROOT, Result, Retry, path};
+use crate::{
+    DirStamp, Entry, Errno, Expect, Failure, Inode, Outage, PageQuery, ROOT, Result, Retry, Version, path,
+};
 
 /// Requests of one poll.
 const POLLED_MAX: usize = 64;
@@ -60,24 +62,80 @@ impl FileSystem {
         Ok(())
     }
 
-    /// The same, after a request if a directory at or above `path` is held. Lookups must work while its marker's owner
-    /// is down. The caller holds no lock.
+    /// The same, after a request if a directory at or above `path` is held. The caller holds no lock.
     pub(super) fn check_held(&self, dir: u64, path: &str) -> Result<()> {
-        match self.nearest_hold(path).map(|(node, _)| self.check_hold(node)) {
-            Some(Err(failure)) if matches!(failure.outage, None | Some(Outage::Rename)) => Err(failure),
-            _ => self.expect_current(dir),
-        }
+        self.nearest_hold(path).map_or(Ok(()), |(node, _)| self.try_check_hold(node))?;
+        self.expect_current(dir)
     }
 
-    /// Before a call deletes or replaces data: waits for the check that an outage has kept from its lookup.
-    pub(super) fn confirm_held(&self, path: &str) -> Result<()> {
-        // Without a stamp, the outage has lasted for the whole hold, and nobody can have replaced the marker.
-        let Some((dir, Hold { since: Some(_), .. })) = self.nearest_hold(path) else { return Ok(()) };
-        if self.with_inode(dir, |dir| dir.using.is_hold_in_doubt)? {
-            self.with_waiting(|| self.check_hold(dir))?;
-            self.expect_current(dir)?;
+    /// The same for a call that would wait out an outage anyway.
+    pub(super) fn await_held(&self, dir: u64, path: &str) -> Result<()> {
+        if let Some((node, _)) = self.nearest_hold(path) {
+            self.with_waiting(|| self.check_hold(node))?;
+        }
+        self.expect_current(dir)
+    }
+
+    /// While a held directory cannot be checked, fails for a file that may belong to its successor.
+    pub(super) fn expect_predecessor(&self, path: &str, version: Version) -> Result<()> {
+        let Some((dir, Hold { since: Some(since), .. })) = self.nearest_hold(path) else { return Ok(()) };
+        let (using, tree) = (self.with_inode(dir, |dir| dir.using)?, self.tree());
+        let known = tree.named(path).and_then(|node| tree.get(node));
+        let latest_ns = version.modified_ns + if is_write_time(version.modified_ns) { 0 } else { SECOND_NS };
+        if using.is_hold_in_doubt
+            && latest_ns > using.hold_confirmed_ns.max(since.time_ns)
+            && !known.is_some_and(|inode| inode.is(Entry::File(version)))
+        {
+            let why = format!("{path} may be in a new directory, and the node that knows that is down");
+            return Err(Failure::of_outage(Outage::Cluster, why));
         }
         Ok(())
+    }
+
+    /// A new name would bring back a removed directory, and another host would then take that for its successor.
+    pub(super) fn expect_parent(&self, dir: u64) -> Result<()> {
+        let path = self.path_of(dir)?;
+        if self.nearest_hold(&path).is_some() {
+            let page =
+                self.cluster.list(&path, &PageQuery { after: String::new(), names: 2 }, 0, Retry::Never);
+            page.map_or(Ok(()), |page| self.unname_if_void(&mut self.tree(), (dir, &path), &page))?;
+        }
+        Ok(())
+    }
+
+    /// The held directory in which a writer has just looked a file up.
+    pub(super) fn confirmed_hold(&self, path: &str) -> Option<u64> {
+        let (dir, _) = self.nearest_hold(path)?;
+        self.with_inode(dir, |dir| !dir.using.is_hold_in_doubt).ok()?.then_some(dir)
+    }
+
+    /// Before the upload of an open file whose held directory may have been removed. The caller holds no lock.
+    pub(super) fn spare_successor(&self, node: u64) -> Result<()> {
+        let held_dir = || {
+            let is_open = |inode: &Inode| inode.unsaved().is_some_and(|draft| draft.backlog.is_none());
+            self.with_inode(node, |inode| inode.using.held_dir.filter(|_| is_open(inode))).ok()?
+        };
+        let Some(dir) = held_dir() else { return Ok(()) };
+        if self.with_inode(dir, Inode::is_named).unwrap_or(false) {
+            self.try_check_hold(dir)?;
+        }
+        let is_stale = self.with_inode(dir, |dir| !dir.is_named() && !dir.is_removed).unwrap_or(false);
+        // After a rename, the file follows.
+        if !is_stale || !matches!(self.follow_rename(node, Retry::Never), Ok(Some(_))) {
+            return Ok(());
+        }
+        let ([path], _lock) = self.lock(Mode::Exclusive, || Ok([self.path_of(node)?]))?;
+        if held_dir() != Some(dir) {
+            return Ok(());
+        }
+        if self.with_draft(node, |draft| draft.expect == Expect::Absent) == Some(true) {
+            // The other host has not seen this file, so it is kept. But it replaces nothing.
+            self.edit_draft(node, |draft| (draft.is_truncated, draft.restarts_log) = (false, false));
+            return Ok(());
+        }
+        self.abandon(node);
+        let why = format!("{path} is not stored, because another host has deleted it with its directory");
+        Err(Failure::new(Errno::ESTALE, why))
     }
 
     /// The index up to which no rename has moved the held directory above a file. A request may wait through later ones.
@@ -141,6 +199,14 @@ impl FileSystem {
         nodes.into_iter().take(POLLED_MAX).for_each(|node| drop(self.check_hold(node)));
     }
 
+    /// Files must work while the marker's owner is down, so the only errors are a running rename and a signal.
+    fn try_check_hold(&self, node: u64) -> Result<()> {
+        match self.check_hold(node) {
+            Err(failure) if matches!(failure.outage, None | Some(Outage::Rename)) => Err(failure),
+            _ => Ok(()),
+        }
+    }
+
     /// Asks whether a held directory has its path, and returns the present index. The only errors are an outage and a signal.
     fn check_hold(&self, node: u64) -> Result<Option<u64>> {
         let (dir, Some(Hold { since, .. }), epoch) =
@@ -152,6 +218,7 @@ impl FileSystem {
         let checked = self.cluster.check_dir(&dir, since);
         if let Some(using) = self.tree().using(node) {
             using.hold_checked_ns = self.host.now_ns();
+            using.hold_confirmed_ns = checked.as_ref().map_or(using.hold_confirmed_ns, |now| now.time_ns);
             using.is_hold_in_doubt = checked.as_ref().is_err_and(|failure| failure.outage.is_some());
         }
         match checked {

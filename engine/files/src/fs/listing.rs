@@ -64,13 +64,24 @@ impl FileSystem {
             Err(_) => return Ok(None),
         };
         let mut tree = self.tree();
-        if page.is_void() && node != ROOT && tree.own(&path).is_none() && !tree.has_own_below(&path) {
-            tree.edit(node, Inode::unname);
-            self.note(&path, None);
-            return Err(Errno::ESTALE.into());
-        }
+        self.unname_if_void(&mut tree, (node, &path), &page)?;
         self.note_page(&mut tree, node, &page);
         Ok(Some(page))
+    }
+
+    /// Fails with `ESTALE` if its first page shows that a directory is gone.
+    pub(super) fn unname_if_void(
+        &self,
+        tree: &mut Tree,
+        (node, path): (u64, &str),
+        page: &Page,
+    ) -> Result<()> {
+        if page.is_void() && node != ROOT && tree.own(path).is_none() && !tree.has_own_below(path) {
+            tree.edit(node, Inode::unname);
+            self.note(path, None);
+            return Err(Errno::ESTALE.into());
+        }
+        Ok(())
     }
 
     /// Opens a directory. One listing serves this call, and the thread's `fstat` and `readdir` that follow at once.

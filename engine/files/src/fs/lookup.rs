@@ -168,6 +168,9 @@ impl FileSystem {
         drop(tree);
         let (path, _lock) = self.lock_name(Mode::Lookup, name)?;
         let meaning = self.resolve(&path)?;
+        if let Meaning::File(stored) = &meaning {
+            self.expect_predecessor(&path, stored.version)?;
+        }
         Ok(self.enter(&mut self.tree(), &path, &meaning))
     }
 

@@ -10,6 +10,7 @@ use crate::{Errno, Inode, Outage, Result, Retry, path};
 impl FileSystem {
     /// Locks a file's path and runs an upload, again under the new path if the file has moved.
     pub(super) fn with_current_path(&self, node: u64, upload: impl Fn() -> Result<()>) -> Result<()> {
+        self.with_waiting(|| self.spare_successor(node))?;
         for _ in 0..ROUNDS_MAX {
             match self.lock_node(Mode::Exclusive, node).and_then(|_lock| upload()) {
                 Err(failure) if failure.errno == Errno::EREMCHG => {

@@ -19,6 +19,7 @@ impl FileSystem {
     /// Creates a directory. Of two hosts, one gets `EEXIST`.
     pub fn make_dir(&self, name: (u64, &[u8]), request: Request) -> Result<Named> {
         let (path, _lock) = self.lock_name(Mode::Exclusive, name)?;
+        self.expect_parent(name.0)?;
         let has_marker = self.store_marker(&path, Creator::Mkdir(self.token(request)))?;
         if has_marker {
             self.expect_no_rival(&path::marker(&path), &path)?;
@@ -90,11 +91,9 @@ impl FileSystem {
 
     /// Deletes a file. If its upload has failed, only the unsaved changes are dropped, and the earlier object stays.
     pub fn unlink(&self, name: (u64, &[u8]), request: Request) -> Result<()> {
-        let path = self.path_in(name)?;
-        let has_failed = self.failed_at(&path).is_some();
+        let has_failed = self.failed_at(&self.path_in(name)?).is_some();
         if !has_failed {
             self.expect_all_saved(None)?;
-            self.confirm_held(&path)?;
         }
         let (path, lock) = self.lock_name(Mode::Exclusive, name)?;
         match self.failed_at(&path) {
@@ -133,6 +132,7 @@ impl FileSystem {
     /// Deletes an empty directory.
     pub fn remove_dir(&self, name: (u64, &[u8]), request: Request) -> Result<()> {
         self.expect_all_saved(None)?;
+        self.await_held(name.0, &self.path_in(name)?)?;
         let (path, _lock) = self.lock_name(Mode::Exclusive, name)?;
         let (since, has_marker) = (self.held_since(&path), self.expect_empty(&path)?);
         self.keep_parent(&path, request);

@@ -51,6 +51,7 @@ impl FileSystem {
         let (mut draft, since) = (self.new_draft(&Inode::default()), self.held_since(&path));
         (draft.allowed, draft.opened) = self.allowance(&path, 0, Retry::UntilTimeout)?;
         self.expect_unmoved(&path, since, draft.opened)?;
+        self.expect_parent(name.0)?;
         // An empty object claims the name for all hosts.
         let claim = flags
             .is_exclusive
@@ -64,8 +65,10 @@ impl FileSystem {
                 draft = self.truncated(&draft, flags);
             }
         }
+        let held_dir = self.confirmed_hold(&path);
         let (opener, mut tree) = (self.host.process_of(request.thread), self.tree());
         let node = tree.create(&path, (request.id, opener), draft);
+        tree.using(node).into_iter().for_each(|using| using.held_dir = held_dir);
         if let Some(claim) = claim {
             self.note_uploaded(&mut tree, node, &claim, 0);
         }
@@ -91,9 +94,6 @@ impl FileSystem {
     /// Opens a file for writing. Its handle is the request's ID.
     pub fn open_to_write(&self, node: u64, flags: OpenFlags, request: Request) -> Result<()> {
         self.withdraw_lookup(node, request.thread);
-        if flags.truncates || !flags.appends {
-            self.confirm_held(&self.path_of(node)?)?;
-        }
         let now_ns = self.host.now_ns();
         let prolong = |(_, until_ns): &mut (String, u64)| *until_ns = now_ns + ARRIVED_MAX_NS;
         let is_second = self.reserved.lock().get_mut(&request.thread).map(prolong).is_some();
@@ -130,6 +130,7 @@ impl FileSystem {
         if !flags.truncates {
             self.revalidate(node, &path, flags, request.thread)?;
         }
+        let held_dir = self.confirmed_hold(&path);
         let (opener, mut tree) = (self.host.process_of(request.thread), self.tree());
         self.make_way(&mut tree, node, flags)?;
         tree.open(request.id, Handle { node, writer: Some(opener), is_passed: false });
@@ -150,7 +151,7 @@ impl FileSystem {
                 (draft.is_truncated, draft.restarts_log) = (false, false);
             }
             draft.is_linked = false;
-            (inode.draft, inode.backing) = (Some(draft), None);
+            (inode.draft, inode.backing, inode.using.held_dir) = (Some(draft), None, held_dir);
         });
         Ok(())
     }

@@ -24,20 +24,21 @@ impl FileSystem {
         let node = self.tree().named(&old).unwrap_or(0);
         if self.with_inode(node, |inode| inode.is_dir).unwrap_or(false) {
             self.follow_each(|_| true, Retry::UntilTimeout)?;
-            self.with_waiting(|| self.check_held(node, &old))?;
+            self.await_held(node, &old)?;
         }
-        self.confirm_held(&old)?;
-        self.confirm_held(&new)?;
         // A free name is a way out for a failed upload, however many there are.
         let failed = self.failed_at(&old);
         if failed.is_none() || self.tree().named(&new).is_some() {
             self.expect_all_saved(failed)?;
         }
-        let ([from, to], lock) = self.lock(Mode::Exclusive, paths)?;
+        let (to_dir, ([from, to], lock)) = (to.0, self.lock(Mode::Exclusive, paths)?);
         let Some(node) = self.tree().named(&from) else {
             return if request.is_resent { Ok(()) } else { Err(Errno::ESTALE.into()) };
         };
         let since = self.both_held_since(&from, &to);
+        if !path::is_within(&from, path::split(&to).0) {
+            self.expect_parent(to_dir)?;
+        }
         if !path::is_within(&to, path::split(&from).0) {
             self.keep_parent(&from, request);
         }
@@ -189,8 +190,9 @@ impl FileSystem {
 
     /// Publishes a file under a name that must be free. The new name is a copy, and gets its own inode.
     pub fn link(&self, node: u64, to: (u64, &[u8]), request: Request) -> Result<Named> {
-        let ([from, to], _lock) =
-            self.lock(Mode::Exclusive, || Ok([self.path_of(node)?, self.path_in(to)?]))?;
+        let (to_dir, ([from, to], _lock)) =
+            (to.0, self.lock(Mode::Exclusive, || Ok([self.path_of(node)?, self.path_in(to)?]))?);
+        self.expect_parent(to_dir)?;
         // `git clone` and `cp -l` mirror a tree, and need one inode for both names. After this error, git copies.
         if path::split(&from).1 == path::split(&to).1 {
             return Err(Errno::EPERM.into());

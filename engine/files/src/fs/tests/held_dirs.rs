@@ -98,22 +98,97 @@ fn a_change_that_waits_through_a_rename_spares_the_successor() {
 }
 
 #[test]
-fn no_data_is_replaced_while_a_held_directory_cannot_be_checked() {
+fn an_outage_of_the_check_withholds_only_the_files_of_a_possible_successor() {
     let (bucket, [mut host, mut peer]) = site(false);
     ["other", "run"].into_iter().for_each(|dir| peer.make_dir(dir).unwrap());
     let dirs = ["other", "run"].map(|dir| host.node(dir).unwrap());
     dirs.into_iter().for_each(|dir| host.files.change_dir(dir).unwrap());
+    peer.save("other/a", "w", b"old").unwrap();
+    host.files.poll_renames();
     peer.remove("run").unwrap();
     fill(&mut peer, b"new");
     bucket.lock().fault = Some(Fault::MarkerOwnerDown);
-    host.save("run/log", "w", b"1").and_then(|()| host.save("run/log", "a", b"2")).unwrap();
-    let calls = [host.remove("run/a"), host.rename("run/log", "run/a"), host.save("run/a", "w", b"old")];
+    for mode in ["w", "a", "w"] {
+        ["other/a", "other/b"].into_iter().for_each(|file| host.save(file, mode, b"own").unwrap());
+    }
+    host.rename("other/b", "other/a").and_then(|()| host.remove("other/a")).unwrap();
+    let calls = [host.load("run/a").map(drop), host.save("run/a", "a", b"old"), host.remove("run/sub")];
     assert_eq!(calls.map(|call| call.unwrap_err().errno), [Errno::EIO; 3]);
-    assert_eq!(host.load("run/a").unwrap(), b"new");
     bucket.lock().fault = None;
     dirs.into_iter().for_each(|_| host.files.poll_renames());
     bucket.lock().fault = Some(Fault::MarkerOwnerDown);
     assert_eq!(dirs.map(|dir| look_up(&host, dir)), [Ok(false), Err(Errno::ESTALE)]);
+}
+
+#[test]
+fn an_open_file_of_a_removed_directory_replaces_nothing() {
+    for (name, mode, idle) in
+        [("a", "w", 0), ("a", "a", 0), ("a", "a", 5), ("a", "r+", 0), ("unseen", "w", 0)]
+    {
+        let (bucket, [mut host, mut peer]) = site(false);
+        peer.make_dir("run").and_then(|()| peer.save("run/a", "w", b"old")).unwrap();
+        host.files.change_dir(host.node("run").unwrap()).unwrap();
+        let path = format!("run/{name}");
+        let handles = [host.open(&path, mode).unwrap(), host.open("run/free", "w").unwrap()];
+        handles
+            .into_iter()
+            .for_each(|handle| host.write(handle, (mode != "a").then_some(0), b"late").unwrap());
+        peer.remove("run/a").and_then(|()| peer.remove("run")).unwrap();
+        bucket.lock().fault = Some(Fault::MarkerOwnerDown);
+        host.files.poll_renames();
+        bucket.lock().fault = None;
+        peer.make_dir("run").and_then(|()| peer.save(&path, "w", b"new")).unwrap();
+        host.idle(idle);
+        assert_eq!(
+            handles.map(|handle| host.close(handle).map_err(|failure| failure.errno)),
+            [Err(Errno::ESTALE), Ok(())]
+        );
+        host.idle(10);
+        assert_eq!([&path, "run/free"].map(|path| peer.load(path).unwrap()), [&b"new"[..], b"late"]);
+        assert_eq!(
+            host.rename(&path, "kept").and_then(|()| peer.load("kept")).unwrap() == b"late",
+            name == "unseen"
+        );
+    }
+}
+
+#[test]
+fn an_open_file_follows_its_directory_out_of_or_into_a_held_path() {
+    let (_, [mut host, mut peer]) = site(false);
+    fill(&mut peer, b"old");
+    peer.make_dir("tmp").and_then(|()| peer.save("tmp/a", "w", b"tmp")).unwrap();
+    let handles = ["run", "tmp"].map(|dir| {
+        host.files.change_dir(host.node(dir).unwrap()).unwrap();
+        host.open(&format!("{dir}/a"), "a").unwrap()
+    });
+    peer.rename("run", "old").and_then(|()| peer.rename("tmp", "run")).unwrap();
+    for handle in handles {
+        host.write(handle, None, b"+").and_then(|()| host.close(handle)).unwrap();
+    }
+    assert_eq!(["old/a", "run/a"].map(|path| peer.load(path).unwrap()), [b"old+", b"tmp+"]);
+}
+
+#[test]
+fn no_new_name_brings_a_removed_directory_back() {
+    type Call = fn(&mut Kernel, (u64, &[u8])) -> Result<()>;
+    let calls: [Call; 4] = [
+        |host, name| host.send(|files, request| files.create(name, OpenFlags::default(), request).map(drop)),
+        |host, name| host.send(|files, request| files.make_dir(name, request).map(drop)),
+        |host, name| host.send(|files, request| files.rename((ROOT, b"in"), name, false, request)),
+        |host, name| {
+            let file = host.node("in")?;
+            host.send(|files, request| files.link(file, name, request).map(drop))
+        },
+    ];
+    for call in calls {
+        let (_, [mut host, mut peer]) = site(false);
+        host.make_dir("run").and_then(|()| host.save("in", "w", b"in")).unwrap();
+        let dir = host.node("run").unwrap();
+        host.files.change_dir(dir).unwrap();
+        peer.remove("run").unwrap();
+        assert_eq!(call(&mut host, (dir, b"new")).unwrap_err().errno, Errno::ESTALE);
+        assert_eq!(peer.list("").unwrap(), ["in"]);
+    }
 }
 
 #[test]
