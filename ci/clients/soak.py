@@ -93,6 +93,7 @@ def test_soak(tmp_path: pathlib.Path) -> None:
             with report.checking("emptying the cluster"):
                 jobs.clear()
                 soak.endpoint.weir("evict", "-r", "s3://remote")
+                monitor.abort_retried_uploads()
                 monitor.check_empty(120)
             monitor.check_crashes()
             if SECONDS >= GROWTH_SECONDS_MIN:

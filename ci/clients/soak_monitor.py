@@ -117,6 +117,16 @@ class Monitor:
             if keeps_growing(samples, TOLERANCES[resource]):
                 self.report.add_finding(f"growth of {subject}, {resource}: {quarters(samples)}")
 
+    def abort_retried_uploads(self) -> None:
+        """As at S3, a client that retries the start of an upload leaves one without parts, until it expires after a week."""
+        s3 = self.soak.endpoint.s3()
+        for upload in s3.list_multipart_uploads(Bucket="remote").get("Uploads", []):
+            named, initiated = {"Bucket": "remote", "Key": upload["Key"], "UploadId": upload["UploadId"]}, upload["Initiated"].timestamp()
+            # S3 times have whole seconds, and the request may precede the fault.
+            if any(began - 2 <= initiated <= ended for began, ended in self.report.event_times) and not s3.list_parts(**named).get("Parts"):
+                s3.abort_multipart_upload(**named)
+                self.report.count("uploads whose start was retried")
+
     def check_empty(self, seconds: float) -> None:
         """After all objects are deleted or evicted, their files must go within this time."""
         deadline = time.monotonic() + seconds

@@ -18,6 +18,8 @@ class Report:
         self._began, self._lock = time.monotonic(), threading.RLock()
         # The latest end of each kind of event. It is infinite while the event lasts.
         self._event_ends: dict[str, float] = {}
+        # The start and the end of each finished event, by the clock that dates objects.
+        self.event_times: list[tuple[float, float]] = []
         self._counts_at_last_check = self.counts.copy()
 
     def say(self, line: str) -> None:
@@ -37,11 +39,12 @@ class Report:
 
     @contextlib.contextmanager
     def event(self, name: str) -> Iterator[None]:
-        self._event_ends[name] = float("inf")
+        self._event_ends[name], began = float("inf"), time.time()
         with self.checking(f"event {name}"):
             yield
             self.count(f"events: {name}")
         self._event_ends[name] = time.monotonic()
+        self.event_times.append((began, time.time()))
 
     @contextlib.contextmanager
     def checking(self, what: str, may_fail_during: Collection[str] = ()) -> Iterator[None]:

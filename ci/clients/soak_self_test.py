@@ -16,6 +16,7 @@ from soak_monitor import Monitor, keeps_growing
 from soak_report import Report, Violation
 from soak_site import TTL_SECONDS, SoakSite, soak_site
 from soak_workloads import DirectWriter, Jobs, MountEpochs, PackageCheckpoints, PackageEpochs
+from weir._native import Upload
 
 pytestmark = [pytest.mark.root, needs_fuse]
 
@@ -77,6 +78,23 @@ def test_a_stale_and_an_older_version(soak: SoakSite) -> None:
     soak.write_origin("live/1", writer.body("live/1", 0))
     with pytest.raises(Violation, match="went back"):
         writer.read("live/1")
+
+
+def test_only_an_empty_upload_from_an_event_may_remain(soak: SoakSite) -> None:
+    def start(name: str) -> Upload:
+        return soak.client.upload(f"s3://remote/checkpoints/package/{name}")
+
+    kept = [start("before")]
+    time.sleep(3)
+    with soak.report.event("restart"):
+        start("retried")
+        kept.append(start("with a part"))
+        kept[1].write(b"x")
+    Monitor(soak).abort_retried_uploads()
+    left = soak.endpoint.s3().list_multipart_uploads(Bucket="remote")["Uploads"]
+    assert [os.path.basename(upload["Key"]) for upload in left] == ["before", "with a part"]
+    for upload in kept:
+        upload.abort()
 
 
 def test_leaks_and_a_crash(soak: SoakSite) -> None:
