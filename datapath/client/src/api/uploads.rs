@@ -75,7 +75,11 @@ impl Upload {
         let timeout =
             WRITE_TIMEOUT + Duration::from_secs(self.sent_bytes.load(Relaxed) / JOIN_BYTES_PER_SECOND);
         let request = self.request(Method::Post).timeout(timeout).complete_upload(&self.id, parts.into());
-        if is_exclusive { self.client.execute_if_absent(request) } else { self.client.execute(&request) }
+        match is_exclusive {
+            true => self.client.execute_if_absent(request),
+            // After a failover, the new owner has the upload, or an object with its ID.
+            false => self.client.execute(&request.idempotent()),
+        }
     }
 
     /// Discards the parts. It makes one short attempt, because it often follows an outage or Ctrl-C.

@@ -51,6 +51,17 @@ fn a_change_is_retried_only_if_that_is_safe() {
 }
 
 #[test]
+fn a_completion_is_retried_unless_it_is_exclusive() {
+    for is_exclusive in [false, true] {
+        let answers = vec![answer("200 OK", "", "id"), String::new(), answer("200 OK", "", "")];
+        let (client, requests) = node(answers);
+        let upload = direct(client.endpoint()).create_upload(&bucket("ais://data"), "key").unwrap();
+        assert_eq!(upload.complete(1, is_exclusive).is_err(), is_exclusive);
+        assert_eq!(requests.try_iter().count(), 3 - usize::from(is_exclusive));
+    }
+}
+
+#[test]
 fn a_source_of_another_length_completes_no_request() {
     for (has, declared) in [(4, 5), (6, 5), (1, 0), ((256 << 10) + 1, 256 << 10)] {
         let (client, requests) = node(vec![answer("200 OK", "", "")]);
