@@ -1,6 +1,7 @@
 //! Framing, retries, credentials and resumed reads.
 
 use std::io::Read;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use super::{bucket, direct, hung};
 use crate::mock::{answer, node, serve};
@@ -53,11 +54,15 @@ fn a_change_is_retried_only_if_that_is_safe() {
 #[test]
 fn a_completion_is_retried_unless_it_is_exclusive() {
     for is_exclusive in [false, true] {
-        let answers = vec![answer("200 OK", "", "id"), String::new(), answer("200 OK", "", "")];
-        let (client, requests) = node(answers);
-        let upload = direct(client.endpoint()).create_upload(&bucket("ais://data"), "key").unwrap();
+        let is_lost = AtomicBool::new(true);
+        let (url, requests) = serve(move |request| {
+            let breaks = request.contains("mpt-complete") && is_lost.swap(false, Relaxed);
+            if breaks { String::new() } else { answer("200 OK", "Connection: close\r\n", "id") }
+        });
+        let upload = direct(&url).create_upload(&bucket("ais://data"), "key").unwrap();
         assert_eq!(upload.complete(1, is_exclusive).is_err(), is_exclusive);
-        assert_eq!(requests.try_iter().count(), 3 - usize::from(is_exclusive));
+        let completions = requests.try_iter().filter(|request| request.contains("mpt-complete"));
+        assert_eq!(completions.count(), 2 - usize::from(is_exclusive));
     }
 }
 
