@@ -33,7 +33,7 @@ pub struct Inode {
     /// Set from an open for writing until the last handle has ended, and the file has left the backlog.
     pub draft: Option<Box<Draft>>,
     /// Set while programs may use a directory without its name.
-    pub(crate) hold: Option<Hold>,
+    pub(crate) hold: Option<Box<Hold>>,
     /// The state that follows from the handles, or only saves work.
     #[serde(skip)]
     pub using: Use,
@@ -48,6 +48,15 @@ pub(crate) struct Hold {
     pub(crate) is_working_dir: bool,
     /// When it last had its path, if the cluster has told that.
     pub(crate) since: Option<DirStamp>,
+    /// When it was last checked.
+    #[serde(skip)]
+    pub(crate) checked_ns: u64,
+    /// Whether an outage has failed that check.
+    #[serde(skip)]
+    pub(crate) is_in_doubt: bool,
+    /// The cluster's time at the last check that succeeded, in nanoseconds since 1970.
+    #[serde(skip)]
+    pub(crate) confirmed_ns: u64,
 }
 
 /// How an inode is used.
@@ -83,14 +92,8 @@ pub struct Use {
     pub(crate) counted_ns: u64,
     /// How many files of a directory in a row have had no write time.
     pub(crate) unstamped: u8,
-    /// When a held directory was last checked.
-    pub(crate) hold_checked_ns: u64,
-    /// Whether an outage has failed that check.
-    pub(crate) is_hold_in_doubt: bool,
-    /// The cluster's time at the last check that succeeded, in nanoseconds since 1970.
-    pub(crate) hold_confirmed_ns: u64,
-    /// The held directory below which a file was opened for writing, until the file moves.
-    pub(crate) held_dir: Option<u64>,
+    /// The held directory below which a file was opened for writing, until the file moves. Otherwise 0.
+    pub(crate) held_dir: u64,
     pub(crate) mtime: Mtime,
 }
 
@@ -129,6 +132,10 @@ impl Inode {
     /// The version that reads must deliver.
     pub fn readable(&self) -> Option<Version> {
         self.stored.map(|stored| Version { tag: self.read_tag.unwrap_or(stored.tag), ..stored })
+    }
+
+    pub(crate) fn hold(&self) -> Option<Hold> {
+        self.hold.as_deref().copied()
     }
 
     pub(crate) fn object(&self) -> Option<Stored> {

@@ -140,7 +140,7 @@ impl Tree {
 
     /// The held directories.
     pub(crate) fn holds(&self) -> impl Iterator<Item = (u64, &Inode, Hold)> {
-        self.held.iter().filter_map(|node| Some((*node, self.get(*node)?, self.get(*node)?.hold?)))
+        self.held.iter().filter_map(|node| Some((*node, self.get(*node)?, self.get(*node)?.hold()?)))
     }
 
     /// The files at or below a path that are open or in the backlog, also those of earlier versions, with their paths.
@@ -169,6 +169,11 @@ impl Tree {
     /// A draft, to change those of its fields that the log leaves out.
     pub(crate) fn unlogged_draft(&mut self, node: u64) -> Option<&mut Draft> {
         self.inodes.get_mut(&node)?.draft.as_deref_mut()
+    }
+
+    /// The same for a hold.
+    pub(crate) fn unlogged_hold(&mut self, node: u64) -> Option<&mut Hold> {
+        self.inodes.get_mut(&node)?.hold.as_deref_mut()
     }
 
     /// Changes an inode, and removes it if nothing needs it afterwards.
@@ -265,7 +270,7 @@ impl Tree {
             self.own.insert(key(&inode.path), node);
         }
         self.drafts.extend(inode.draft.as_ref().map(|_| node));
-        self.held.extend(inode.hold.filter(|_| inode.is_named).map(|_| node));
+        self.held.extend(inode.hold().filter(|_| inode.is_named).map(|_| node));
         self.inodes.insert(node, inode);
     }
 
@@ -346,7 +351,7 @@ impl Tree {
         }
         (inode.path, inode.is_named) = (to.into(), is_named);
         (inode.using.epoch, inode.using.keys) = (inode.using.epoch.wrapping_add(1), 0);
-        inode.using.held_dir = None;
+        inode.using.held_dir = 0;
         self.index(node, inode);
         self.changed.push(Changed::Inode(node));
     }

@@ -35,7 +35,7 @@ impl FileSystem {
         if self.options.is_writable && node != ROOT {
             let is_new = self.tree().edit(node, |dir| {
                 change(dir.hold.get_or_insert_default());
-                dir.hold.is_some_and(|hold| hold.since.is_none())
+                dir.hold().is_some_and(|hold| hold.since.is_none())
             });
             if is_new == Some(true) {
                 drop(self.check_hold(node));
@@ -78,12 +78,14 @@ impl FileSystem {
 
     /// While a held directory cannot be checked, fails for a file that may belong to its successor.
     pub(super) fn expect_predecessor(&self, path: &str, version: Version) -> Result<()> {
-        let Some((dir, Hold { since: Some(since), .. })) = self.nearest_hold(path) else { return Ok(()) };
-        let (using, tree) = (self.with_inode(dir, |dir| dir.using)?, self.tree());
+        let Some((_, hold @ Hold { since: Some(since), .. })) = self.nearest_hold(path) else {
+            return Ok(());
+        };
+        let tree = self.tree();
         let known = tree.named(path).and_then(|node| tree.get(node));
         let latest_ns = version.modified_ns + if is_write_time(version.modified_ns) { 0 } else { SECOND_NS };
-        if using.is_hold_in_doubt
-            && latest_ns > using.hold_confirmed_ns.max(since.time_ns)
+        if hold.is_in_doubt
+            && latest_ns > hold.confirmed_ns.max(since.time_ns)
             && !known.is_some_and(|inode| inode.is(Entry::File(version)))
         {
             let why = format!("{path} may be in a new directory, and the node that knows that is down");
@@ -103,17 +105,19 @@ impl FileSystem {
         Ok(())
     }
 
-    /// The held directory in which a writer has just looked a file up.
-    pub(super) fn confirmed_hold(&self, path: &str) -> Option<u64> {
-        let (dir, _) = self.nearest_hold(path)?;
-        self.with_inode(dir, |dir| !dir.using.is_hold_in_doubt).ok()?.then_some(dir)
+    /// The held directory in which a writer has just looked a file up, or 0.
+    pub(super) fn confirmed_hold(&self, path: &str) -> u64 {
+        self.nearest_hold(path).filter(|(_, hold)| !hold.is_in_doubt).map_or(0, |(dir, _)| dir)
     }
 
     /// Before the upload of an open file whose held directory may have been removed. The caller holds no lock.
     pub(super) fn spare_successor(&self, node: u64) -> Result<()> {
         let held_dir = || {
             let is_open = |inode: &Inode| inode.unsaved().is_some_and(|draft| draft.backlog.is_none());
-            self.with_inode(node, |inode| inode.using.held_dir.filter(|_| is_open(inode))).ok()?
+            self.with_inode(node, |inode| {
+                Some(inode.using.held_dir).filter(|dir| *dir != 0 && is_open(inode))
+            })
+            .ok()?
         };
         let Some(dir) = held_dir() else { return Ok(()) };
         if self.with_inode(dir, Inode::is_named).unwrap_or(false) {
@@ -164,17 +168,16 @@ impl FileSystem {
         }
         let tree = self.tree();
         let nodes = path::ancestors(path).chain([path]).filter_map(|dir| tree.named(dir));
-        nodes.filter_map(|node| Some((node, tree.get(node)?.hold?))).last()
+        nodes.filter_map(|node| Some((node, tree.get(node)?.hold()?))).last()
     }
 
     /// Checks one hold in turn, so that a later outage hides no `mkdir`. Then checks those whose index is behind, because the
     /// cluster forgets old renames.
     pub(super) fn poll_held_dirs(&self) {
         let tree = self.tree();
-        let mut holds =
-            Vec::from_iter(tree.holds().map(|(node, dir, hold)| {
-                (dir.using.hold_checked_ns, node, hold.since.map(|since| since.index))
-            }));
+        let mut holds = Vec::from_iter(
+            tree.holds().map(|(node, _, hold)| (hold.checked_ns, node, hold.since.map(|since| since.index))),
+        );
         drop(tree);
         holds.sort_unstable();
         let mut last_rename = None;
@@ -210,16 +213,16 @@ impl FileSystem {
     /// Asks whether a held directory has its path, and returns the present index. The only errors are an outage and a signal.
     fn check_hold(&self, node: u64) -> Result<Option<u64>> {
         let (dir, Some(Hold { since, .. }), epoch) =
-            self.with_inode(node, |dir| (dir.path().to_owned(), dir.hold, dir.using.epoch))?
+            self.with_inode(node, |dir| (dir.path().to_owned(), dir.hold(), dir.using.epoch))?
         else {
             return Ok(None);
         };
         let is_same = |inode: &Inode| inode.is_named() && inode.using.epoch == epoch;
         let checked = self.cluster.check_dir(&dir, since);
-        if let Some(using) = self.tree().using(node) {
-            using.hold_checked_ns = self.host.now_ns();
-            using.hold_confirmed_ns = checked.as_ref().map_or(using.hold_confirmed_ns, |now| now.time_ns);
-            using.is_hold_in_doubt = checked.as_ref().is_err_and(|failure| failure.outage.is_some());
+        if let Some(hold) = self.tree().unlogged_hold(node) {
+            hold.checked_ns = self.host.now_ns();
+            hold.confirmed_ns = checked.as_ref().map_or(hold.confirmed_ns, |now| now.time_ns);
+            hold.is_in_doubt = checked.as_ref().is_err_and(|failure| failure.outage.is_some());
         }
         match checked {
             Ok(now) => {
@@ -228,7 +231,7 @@ impl FileSystem {
                     since.map_or(now, |since| DirStamp { index: now.index.max(since.index), ..since });
                 if Some(stamp) != since {
                     let set = |hold: &mut Hold| hold.since = Some(stamp);
-                    self.tree().edit(node, |dir| is_same(dir).then(|| dir.hold.iter_mut().for_each(set)));
+                    self.tree().edit(node, |dir| is_same(dir).then(|| dir.hold.as_deref_mut().map(set)));
                 }
                 return Ok(Some(now.index));
             }
