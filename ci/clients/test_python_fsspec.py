@@ -661,3 +661,67 @@ def test_transactions(fs, root):
         fs.pipe(root, b"2")
         assert not fs.exists(root)
     assert fs.cat(root) == b"2"
+
+
+CHAINS = ["", "simplecache", "filecache", "blockcache", "dir", "dir simplecache", "filecache dir", "filecache simplecache"]
+
+
+def layers(fs, root, chain):
+    """The file systems of a chain, from Weir's, and the prefix of the outermost one's paths."""
+    found = [fs]
+    for protocol in chain.split():
+        found.append(fsspec.filesystem(protocol, fs=found[-1], skip_instance_cache=True, **({"path": root} if protocol == "dir" else {})))
+    return found, "" if "dir" in chain else root + "/"
+
+
+@pytest.mark.parametrize("chain", CHAINS)
+def test_no_change_overtakes_the_writes_of_a_transaction(fs, root, chain):
+    chain, top = layers(fs, root, chain)
+    front, a, b = chain[-1], top + "d/a", top + "b"
+    changes = [lambda: front.cp(a, b), lambda: front.cp_file(b, a), lambda: front.mv(a, b), lambda: front.rm([a]),
+               lambda: front.rm_file(a), lambda: front.rm(top + "d", recursive=True), lambda: front.rm(top + "d/*"),
+               lambda: front.rmdir(top + "d"), front.get_mapper(top + "d").clear, lambda: front.get_mapper(top + "d").pop("a")]
+    for layer in chain:
+        front.pipe({a: b"old", b: b"b", a + "2": b""})
+        for change in changes:
+            with pytest.raises(NotImplementedError, match="transaction"), layer.transaction:
+                change()
+        with ThreadPoolExecutor(1) as thread, layer.transaction:
+            front.pipe(a, b"first")
+            front.write_text(a, "new")
+            for change in *changes, layer.transaction.__enter__:
+                assert isinstance(thread.submit(change).exception(), NotImplementedError)
+            thread.submit(front.rm, a + "2").result()
+            assert front.cat(a) == b"old"
+        assert front.cat(a) == b"new" and fs.cat(root, recursive=True) == {f"{root}/d/a": b"new", f"{root}/b": b"b"}
+
+
+@pytest.mark.parametrize("protocol", ["simplecache", "filecache"])
+def test_a_read_only_cache_directory_hides_no_change(fs, root, tmp_path, protocol):
+    a, b, storage = f"{root}/a", f"{root}/b", [str(tmp_path / "shared"), str(tmp_path / "own")]
+    fs.pipe({a: b"old", b: b"old"})
+    fsspec.filesystem(protocol, fs=fs, cache_storage=storage[0]).cat(a)
+    cache = fsspec.filesystem(protocol, fs=fs, cache_storage=storage)
+    writes = [functools.partial(write, cache, a, tmp_path) for write in WRITES.values()]
+    for change in *writes, lambda: cache.pipe(a, b"new"), lambda: cache.cp(b, a), lambda: cache.mv(a, a + "2"), lambda: cache.rm(a):
+        with pytest.raises(OSError, match="read-only cached copy"):
+            change()
+    assert cache.cat([a, b]) == fs.cat(root, recursive=True) == {a: b"old", b: b"old"}
+    checking = fsspec.filesystem("filecache", fs=fs, cache_storage=storage, check_files=True)
+    for front, path in (cache, b), (checking, a):
+        for data in b"new", b"newer":
+            front.pipe(path, data)
+            assert [front.cat(path)] == front.cat_ranges([f"weir://{path}"], [0], [None]) == [data]
+
+
+def test_a_mapper_reports_a_denied_deletion(site, fs, root):
+    fs.pipe(f"{root}/a", b"1")
+    site.add("mapper", "--read", "ais://data")
+    denied = fsspec.filesystem("weir", credentials=site.credentials("mapper")).get_mapper(root)
+    for change in denied.clear, lambda: denied.pop("a"):
+        with pytest.raises(PermissionError):
+            change()
+    for _ in range(2):
+        fs.get_mapper(root).clear()
+        with pytest.raises(KeyError):
+            del fs.get_mapper(root)["a"]

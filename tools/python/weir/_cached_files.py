@@ -15,13 +15,14 @@ from typing import Any, BinaryIO
 
 from fsspec.compression import compr
 from fsspec.core import OpenFiles, get_compression
-from fsspec.implementations.cached import CachingFileSystem, SimpleCacheFileSystem, WholeFileCacheFileSystem, WriteCachedTransaction
+from fsspec.implementations.cached import CachingFileSystem, SimpleCacheFileSystem, WholeFileCacheFileSystem
 from fsspec.implementations.dirfs import DirFileSystem
+from fsspec.mapping import FSMap
 from fsspec.spec import AbstractFileSystem
-from fsspec.transaction import Transaction
 
 from weir._native import ChangedError
 from weir._staging import replacing
+from weir._transaction import WriteTransaction
 
 Method = Callable[..., Any]
 
@@ -29,20 +30,27 @@ Method = Callable[..., Any]
 is_filling = ContextVar("is_filling", default=False)
 
 # The methods that change objects, and that a cache passes to the file system below it.
-BYPASSING = frozenset("write_text write_bytes touch put put_file upload copy cp cp_file mv move rename rm rm_file delete".split())
-# During such a call: the outermost cache, and the paths that Weir may have changed.
-_bypassed: ContextVar[tuple[Any, list[str]] | None] = ContextVar("bypassed", default=None)
+BYPASSING = frozenset("write_text write_bytes touch put put_file upload copy cp cp_file mv move rename rm rm_file rmdir delete".split())
+# During such a call: the outermost cache, and the copies that Weir may have outdated.
+_bypassed: ContextVar[tuple[Any, list[Path]] | None] = ContextVar("bypassed", default=None)
 
 
 def note_change(weir_path: str) -> None:
+    """Call it before the change, which a cache may refuse."""
     if call := _bypassed.get():
-        call[1].append(weir_path)
+        call[1].extend(_copies_to_drop(call[0], weir_path))
+
+
+def transactions(fs: Any) -> list[WriteTransaction]:
+    """The running transactions of a chain, from the outermost one. During a bypass, the chain begins at that cache."""
+    top = call[0] if (call := _bypassed.get()) else fs
+    return [running for layer in [*_wrappers(top), _target(top)[0]] if layer._intrans and (running := layer._transaction)]
 
 
 def transacting_cache(weir_path: str) -> tuple[Any, str] | None:
-    """The bypassed cache and its name for the path, if a write must join its transaction."""
+    """The bypassed cache and its name for the path, if a write must join a transaction."""
     call = _bypassed.get()
-    return (call[0], _path_in(call[0], weir_path)) if call and call[0]._intrans else None
+    return (call[0], _path_in(call[0], weir_path)) if call and transactions(call[0]) else None
 
 
 def guard_caches(weir_class: Any) -> None:
@@ -66,6 +74,8 @@ def guard_caches(weir_class: Any) -> None:
     def get_attribute(cache: Any, name: str, original: Method = CachingFileSystem.__getattribute__) -> Any:
         if name in BYPASSING and is_above_weir(cache):
             return functools.partial(_bypass, cache, getattr(cache.fs, name))
+        if name == "transaction_type" and is_above_weir(cache):
+            return WriteTransaction
         # Above a second cache, this would be fsspec's own method.
         return getattr(cache.fs, name) if name == "expand_path" and is_above_weir(cache) else original(cache, name)
 
@@ -75,15 +85,18 @@ def guard_caches(weir_class: Any) -> None:
     override(whole_file, "_open", _open)
     override([CachingFileSystem], "_open", _open_uncached)
     override([CachingFileSystem], "info", lambda _, cache, path, **options: cache.fs.info(path, **options))
-    override([CachingFileSystem], "exists", lambda _, cache, path, **__: _entry_type(cache, path) is not None)
-    override([CachingFileSystem], "isfile", lambda _, cache, path: _entry_type(cache, path) == "file")
-    override([CachingFileSystem], "isdir", lambda _, cache, path: _entry_type(cache, path) == "directory")
+    # fsspec would take a denial or an outage for a missing file.
+    override([CachingFileSystem], "exists", lambda _, cache, path, **__: weir_class._type(cache, path) is not None)
+    override([CachingFileSystem], "isfile", lambda _, cache, path: weir_class._type(cache, path) == "file")
+    override([CachingFileSystem], "isdir", lambda _, cache, path: weir_class._type(cache, path) == "directory")
     override(whole_file, "_get_cached_file_before_open", _download)
     override([WholeFileCacheFileSystem], "_make_local_details", _begin_download)
-    for name in "cat", "cat_ranges", "open_many":
+    for name in "cat", "open_many":
         override(whole_file, name, _fill)
+    override(whole_file, "cat_ranges", _cat_ranges)
     override(whole_file, "pipe_file", _pipe_file)
-    override([WriteCachedTransaction], "complete", lambda _, *arguments, **options: Transaction.complete(*arguments, **options))
+    override([FSMap], "clear", _clear_mapper)
+    override([FSMap], "__delitem__", _delete_item)
     override([OpenFiles], "__enter__", _enter_files)
     override([OpenFiles], "__exit__", _exit_files)
     # `dir::` opens its files below itself, where its own transaction would not apply.
@@ -112,52 +125,55 @@ def _cached_copy(cache: Any, path: str) -> Path:
     return Path(cache.storage[-1], cache._mapper(path))
 
 
-def _cached_copies(fs: Any, weir_path: str) -> Iterator[Path]:
-    """The whole copies in a chain, from the outermost one."""
+def _wrappers(fs: Any) -> Iterator[Any]:
     while isinstance(fs, CachingFileSystem | DirFileSystem):
-        if isinstance(fs, WholeFileCacheFileSystem):
-            yield _cached_copy(fs, _path_in(fs, weir_path))
+        yield fs
         fs = fs.fs
+
+
+def _copies_to_drop(fs: Any, weir_path: str) -> Iterator[Path]:
+    """The whole copies in a chain, from the outermost one. Fails if a read-only directory would go on serving its own."""
+    for cache in _wrappers(fs):
+        if isinstance(cache, WholeFileCacheFileSystem):
+            copy = _cached_copy(cache, path := _path_in(cache, weir_path))
+            found = len(cache.storage) > 1 and not cache.check_files and cache._check_file(path)
+            if found and (served := Path(found[1] if isinstance(found, tuple) else found)) != copy:
+                reason = f"the read-only cached copy {served} would hide this change: delete it, or use filecache with check_files=True"
+                raise OSError(errno.EROFS, reason, weir_path)
+            yield copy
 
 
 def _bypass(cache: Any, method: Method, /, *arguments: Any, **options: Any) -> Any:
     if _bypassed.get():
         return method(*arguments, **options)
-    changed: list[str] = []
-    token = _bypassed.set((cache, changed))
+    outdated: list[Path] = []
+    token = _bypassed.set((cache, outdated))
     try:
         return method(*arguments, **options)
     finally:
         _bypassed.reset(token)
-        for path in changed:
-            for copy in _cached_copies(cache, path):
-                copy.unlink(missing_ok=True)
+        for copy in outdated:
+            copy.unlink(missing_ok=True)
 
 
 def _open_uncached(_: Method, cache: Any, path: str, mode: str = "rb", **options: Any) -> Any:
     """`blockcache` would mix the blocks of two versions, even with `check_files`."""
+    if mode != "rb":
+        return _open_to_write(cache, path, mode, **options)
     weir, weir_path = _target(cache, cache._strip_protocol(path))
     file = weir._open(weir_path, mode, **options)
-    codec = mode == "rb" and get_compression(path, cache.compression)
+    codec = get_compression(path, cache.compression)
     return compr[codec](file, mode="r") if codec else file
 
 
-def _entry_type(cache: Any, path: str) -> str | None:
-    """fsspec would take a denial or an outage for a missing file."""
-    try:
-        return str(cache.info(path)["type"])
-    except FileNotFoundError:
-        return None
-
-
 @contextlib.contextmanager
-def filling(fs: Any, path: str, copy: Path) -> Iterator[BinaryIO]:
-    """The file for a download. A writer that has replaced the object meanwhile may have found no copy to drop."""
+def filling(fs: Any, path: str, copy: Path) -> Iterator[tuple[BinaryIO, Any]]:
+    """The file and the entry for a download. A writer that has replaced the object meanwhile may have found no copy to drop."""
     entry = fs.info(path)
     if entry["type"] != "file":
         raise IsADirectoryError(errno.EISDIR, "a cache reads only files", path)
     with replacing(copy) as file:
-        yield file
+        yield file, entry
     try:
         if fs.info(path).get("version") != entry["version"]:
             raise ChangedError(errno.ESTALE, "the object was replaced during its download", path)
@@ -167,12 +183,18 @@ def filling(fs: Any, path: str, copy: Path) -> Iterator[BinaryIO]:
 
 
 def _open(original: Method, cache: Any, path: str, mode: str = "rb", **options: Any) -> Any:
-    if mode == "rb":
-        return original(cache, path, mode, **options)
-    path = cache._strip_protocol(path)
-    weir, weir_path = _target(cache, path)
-    file = weir._open(weir_path, mode, cached_copies=list(_cached_copies(cache, weir_path)), **options)
-    file.path = path
+    return (original if mode == "rb" else _open_to_write)(cache, path, mode, **options)
+
+
+def _open_to_write(cache: Any, path: str, mode: str, autocommit: bool = True, **options: Any) -> Any:
+    weir, weir_path = _target(cache, cache._strip_protocol(path))
+    # fsspec adds the file only to a transaction of the outermost layer.
+    below = transactions(cache) if autocommit and not cache._intrans else []
+    copies = list(_copies_to_drop(cache, weir_path))
+    file = weir._open(weir_path, mode, autocommit=autocommit and not below, cached_copies=copies, **options)
+    file.path = _path_in(below[0].fs if below else cache, weir_path)
+    if below:
+        below[0].files.append(file)
     return file
 
 
@@ -184,13 +206,18 @@ def _fill(original: Method, *arguments: Any, **options: Any) -> Any:
         is_filling.reset(token)
 
 
+def _cat_ranges(original: Method, cache: Any, paths: list[str], *arguments: Any, **options: Any) -> Any:
+    """`simplecache` would keep a URL's copy under a second name, which no change drops."""
+    return _fill(original, cache, [cache._strip_protocol(path) for path in paths], *arguments, **options)
+
+
 def _download(original: Method, cache: Any, path: str, **options: Any) -> None:
     """A cache that decompresses bypasses `get_file`."""
     if not cache.compression:
         _fill(original, cache, path, **options)
         return
     copy = Path(cache._make_local_details(path))
-    with filling(cache.fs, path, copy) as local, cache.fs.open(path, compression=cache.compression) as remote:
+    with filling(cache.fs, path, copy) as (local, entry), cache.fs.open(path, compression=cache.compression, entry=entry) as remote:
         shutil.copyfileobj(remote, local)
     cache.save_cache()
 
@@ -205,6 +232,20 @@ def _begin_download(original: Method, cache: Any, path: str) -> Any:
 def _pipe_file(_: Method, cache: Any, path: str, value: Any = None, mode: str = "overwrite", **options: Any) -> None:
     """`simplecache` would ignore the mode, and `filecache` would check it without a precondition."""
     AbstractFileSystem.pipe_file(cache, path, value, exclusive=mode == "create", **options)
+
+
+def _clear_mapper(_: Method, mapper: Any) -> None:
+    """fsspec would ignore every error."""
+    with contextlib.suppress(FileNotFoundError):
+        mapper.fs.rm(mapper.root, recursive=True)
+
+
+def _delete_item(_: Method, mapper: Any, key: str) -> None:
+    """fsspec would take every error for a missing key, which `pop` ignores."""
+    try:
+        mapper.delitems([key])
+    except mapper.missing_exceptions as error:
+        raise KeyError(key) from error
 
 
 def _enter_files(original: Method, files: Any) -> Any:

@@ -83,6 +83,10 @@ class Writer(io.BufferedIOBase):
             self.discard()
             raise _losses.unraised.pop()
 
+    @property
+    def uri(self) -> str:
+        return self._parts.uri
+
     def compress(self, codec: Callable[..., Any]) -> None:
         with self._step():
             self._stream = codec(self._parts, mode="w")

@@ -25,8 +25,9 @@ from fsspec.spec import AbstractBufferedFile, AbstractFileSystem
 from fsspec.utils import stringify_path
 
 from weir import Client, Info, Item
-from weir._cached_files import filling, guard_caches, is_filling, note_change, transacting_cache
+from weir._cached_files import filling, guard_caches, is_filling, note_change, transacting_cache, transactions
 from weir._staging import StagedParts, StagedWriter
+from weir._transaction import WriteTransaction
 from weir._writer import Parts, Writer
 
 __all__ = ["WeirFile", "WeirFileSystem"]
@@ -44,6 +45,7 @@ class WeirFileSystem(AbstractFileSystem):
     """The buckets of a cluster. It takes the arguments of `weir.Client`, and `s3://data/x` is its path `s3/data/x`."""
 
     protocol = "weir"
+    transaction_type = WriteTransaction
 
     def __init__(
         self, *, endpoint: str | None = None, token: str | None = None, credentials: str | os.PathLike[str] | None = None, **options: Any
@@ -133,7 +135,7 @@ class WeirFileSystem(AbstractFileSystem):
     def _expand(self, paths: Any, recursive: bool = False, maxdepth: int | None = None) -> dict[str, Entry]:
         """The paths that arguments select. An existing path is never a pattern, so `rm("a[1]")` spares `a1`."""
         found: dict[str, Entry] = {}
-        for path in map(self._strip_protocol, [paths] if isinstance(paths, str | os.PathLike) else paths):
+        for path in map(self._strip_protocol, _each(paths)):
             if has_magic(path) and (has_magic(_split(path)[0]) or not self.exists(path)):
                 found |= (matches := self.glob(path, maxdepth=maxdepth, detail=True))
                 for name, entry in matches.items():
@@ -258,7 +260,7 @@ class WeirFileSystem(AbstractFileSystem):
         super().pipe_file(path, value, exclusive=mode == "create", **options)
 
     def touch(self, path: str, truncate: bool = True, **options: Any) -> None:
-        if not truncate and (self._intrans or transacting_cache(self._strip_protocol(path))):
+        if not truncate and transactions(self):
             raise NotImplementedError(f"{path}: touch without truncate would replace an earlier write of its transaction")
         super().touch(path, truncate, **options)
 
@@ -282,8 +284,8 @@ class WeirFileSystem(AbstractFileSystem):
         if plan is not None:
             plan.append((self._strip_protocol(rpath), lpath))
         elif is_filling.get():
-            with filling(self, rpath, Path(lpath)) as file:
-                super().get_file(rpath, file, *more, **options)
+            with filling(self, rpath, Path(lpath)) as (file, entry):
+                super().get_file(rpath, file, *more, entry=entry, **options)
         else:
             super().get_file(rpath, lpath, *more, **options)
 
@@ -302,9 +304,14 @@ class WeirFileSystem(AbstractFileSystem):
         _refuse_clashes(local, self.isfile, ((source, parent) for source, path in local for parent in path.parents))
         super().get(*_unzip(plan), callback=callback, **options)
 
+    def _expect_no_transaction(self, call: str, *arguments: Any) -> None:
+        for transaction in transactions(self):
+            transaction.expect_independent(call, (self._strip_protocol(path) for paths in arguments for path in _each(paths)))
+
     def cp_file(self, path1: str, path2: str, plan: list[Any] | None = None, **_: Any) -> None:
         pair = self._strip_protocol(path1), self._strip_protocol(path2)
         if plan is None:
+            self._expect_no_transaction("cp", pair)
             self._copy_pair(pair)
         else:
             plan.append(pair)
@@ -312,6 +319,7 @@ class WeirFileSystem(AbstractFileSystem):
     def copy(
         self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, on_error: str | None = None, **_: Any
     ) -> None:
+        self._expect_no_transaction("cp", path1, path2)
         plan: list[tuple[str, str]] = []
         super().copy(path1, path2, recursive, maxdepth, plan=plan)
         _refuse_clashes(plan, self.isfile, ((source, source) for source, _ in plan))
@@ -323,6 +331,7 @@ class WeirFileSystem(AbstractFileSystem):
 
     def mv(self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, **_: Any) -> None:
         """Deletes exactly the versions that it has copied, and only after all copies have succeeded."""
+        self._expect_no_transaction("mv", path1, path2)
         if self._strip_protocol(path1) == self._strip_protocol(path2):
             return
         plan: list[tuple[str, str]] = []
@@ -339,9 +348,9 @@ class WeirFileSystem(AbstractFileSystem):
         plan = [(source, destination) for source, destination in plan if identity(source) != identity(destination)]
         if len({identity(path) for pair in plan for path in pair}) < 2 * len(plan):
             raise OSError(errno.EINVAL, "the move would overwrite one of its own files", path1)
-        etags = dict(filter(None, _in_parallel(self._copy_pair, plan)))
         for pair in plan:
             note_change(pair[0])
+        etags = dict(filter(None, _in_parallel(self._copy_pair, plan)))
         _in_parallel(lambda uri: self.client.delete(uri, etag=etags[uri]), etags)
 
     def _copy_pair(self, pair: tuple[str, str]) -> tuple[str, str] | None:
@@ -356,10 +365,12 @@ class WeirFileSystem(AbstractFileSystem):
         return None
 
     def rm_file(self, path: str) -> None:
+        self._expect_no_transaction("rm", path)
         note_change(path := self._strip_protocol(path))
         self.client.delete(_uri(path))
 
     def rmdir(self, path: str) -> None:
+        self._expect_no_transaction("rmdir", path)
         path = self._strip_protocol(path)
         if self.isfile(path):
             raise _error(errno.ENOTDIR, path)
@@ -376,6 +387,7 @@ class WeirFileSystem(AbstractFileSystem):
             elif _split(name)[1]:
                 self._delete(name + "/")
 
+        self._expect_no_transaction("rm", path)
         found = self._expand(path, recursive, maxdepth)
         if not path and path != [] or not all(map(PATH.match, found)):
             raise ValueError(f"expected paths within buckets, got {path!r}")
@@ -417,6 +429,10 @@ def _unpickle(cls: type[WeirFileSystem], options: dict[str, Any], endpoint: str)
     """As for a client, the receiver uses the credentials of its own environment, but the sender's cluster."""
     fs = cls(**options)
     return fs if fs.client.endpoint == endpoint else cls(**options | {"endpoint": endpoint})
+
+
+def _each(paths: Any) -> Any:
+    return [paths] if isinstance(paths, str | os.PathLike) else paths
 
 
 def _split(path: str) -> tuple[str, str]:
