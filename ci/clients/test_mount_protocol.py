@@ -303,6 +303,13 @@ def test_each_node_tells_a_reader_that_a_directory_was_replaced(world):
     check("made/", held, 410)
     check("made/", held, 403, user="stranger")
     bucket.ask("HEAD", "made/", check=0, user="lister", status=403)
+    report, version = {"dir-removed": 1}, int(first.header("weir-dir-map"))
+    check("gone/", held, 403, **report)
+    stamps = [(held, version), (held, version - 1), (1, version)]
+    assert [check("gone/", time_ns, 200, **{"dir-map": map}).header("weir-dir-gap") for time_ns, map in stamps] == [None, "1", "1"]
+    bucket.ask("HEAD", "gone/", check=0, status=200, **report)
+    later = check("gone/", held, 410).header("weir-dir-time")
+    assert check("made/", later, 200, **{"dir-map": version - 1}).header("weir-dir-gap") is None
     bucket.put("run/a", b"old")
     until("the rename ends", lambda: rename("run/", "old/", opened=since) == 200)
     bucket.put("run/sub/a", b"new")

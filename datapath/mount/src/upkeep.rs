@@ -55,11 +55,11 @@ pub(crate) fn start(
     if mount.settings.staging.is_some() {
         every("logs", LOOK_EVERY, Box::new(|mount| mount.files.upload_due(false)))?;
         every("retries", LOOK_EVERY, Box::new(|mount| mount.files.upload_due(true)))?;
-        every("renames", REPORT_EVERY, Box::new(|mount| mount.files.poll_renames()))?;
         every("leases", REPORT_EVERY, Box::new(|mount| mount.files.renew_leases()))?;
         // The previous mount may still be ending when this one starts.
         every("adopt", ADOPT_EVERY, Box::new(adopt))?;
     }
+    every("renames", REPORT_EVERY, Box::new(|mount| mount.files.poll_renames()))?;
     every("sizes", CONFIRM_EVERY, Box::new(|mount| mount.files.confirm_sizes()))?;
     let mut pruner = Pruner { command: notifier, child: None, next: 0 };
     every("prune", LOOK_EVERY, Box::new(move |mount| pruner.prune(mount)))?;

@@ -231,6 +231,7 @@ impl Node {
             reports: Default::default(),
             passable: Default::default(),
             delegations: weir_cluster::Delegations::default(),
+            removed_dirs: weir_cluster::RemovedDirs::since(weir_disks::committer::now_ns()),
             disks,
             walker: walker.port.clone(),
             loads: Loads::new(metrics.len()),

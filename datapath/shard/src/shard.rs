@@ -172,6 +172,8 @@ pub struct Shared {
     pub passable: crate::object::pass::Passable,
     /// The logs whose mounts may defer uploads.
     pub delegations: weir_cluster::Delegations,
+    /// The directories that mounts have removed.
+    pub removed_dirs: weir_cluster::RemovedDirs,
     /// The node's disks.
     pub disks: Disks,
     /// Sends work to the walker, which reads directories.

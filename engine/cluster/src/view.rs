@@ -88,6 +88,12 @@ impl ClusterView {
         self.jobs.prefix_renames().any(|(_, rename)| rename.covers(bucket, key))
     }
 
+    /// The log index of a bucket's last directory rename, or 0.
+    pub fn last_rename(&self, bucket: &Bucket) -> u64 {
+        let renames = self.jobs.iter().filter_map(|job| job.order.renames_prefix());
+        renames.filter(|rename| rename.bucket == *bucket).map(|rename| rename.copied_index).max().unwrap_or(0)
+    }
+
     /// The key to which directory renames after the log index `since` have moved `key`, if there were any.
     pub fn renamed_since(&self, bucket: &Bucket, key: &str, since: u64) -> Option<String> {
         if since >= self.index {

@@ -65,6 +65,11 @@ impl Failure {
     pub fn of_outage(outage: Outage, why: impl Into<String>) -> Self {
         Self { outage: Some(outage), ..Self::new(Errno::EIO, why) }
     }
+
+    /// Whether a call must heed it even if it can do without the request: a running rename, or a signal.
+    pub(crate) fn ends_optional_request(&self) -> bool {
+        self.outage == Some(Outage::Rename) || self.errno == Errno::EINTR
+    }
 }
 
 impl From<Errno> for Failure {

@@ -11,6 +11,8 @@ pub struct Inode {
     pub(crate) is_named: bool,
     /// Whether a call in this mount has taken its name, so that nobody expects its changes to be stored.
     pub is_removed: bool,
+    /// In a read-only mount, whether it is at or below a held directory that has lost its path.
+    pub(crate) is_retired: bool,
     /// The answers about it that the kernel has not given back.
     pub(crate) lookups: u64,
     /// `st_ino`. A stored file gets the same number each time.
@@ -39,7 +41,7 @@ pub struct Inode {
     pub using: Use,
 }
 
-/// How programs hold a directory of a writable mount.
+/// How programs hold a directory.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Hold {
     /// Its open descriptors.
@@ -57,6 +59,13 @@ pub(crate) struct Hold {
     /// The cluster's time at the last check that succeeded, in nanoseconds since 1970.
     #[serde(skip)]
     pub(crate) confirmed_ns: u64,
+}
+
+impl Hold {
+    /// The last moment at which the directory is known to have had its path.
+    pub(crate) fn confirmed(&self) -> Option<DirStamp> {
+        self.since.map(|since| DirStamp { time_ns: since.time_ns.max(self.confirmed_ns), ..since })
+    }
 }
 
 /// How an inode is used.

@@ -44,7 +44,7 @@ pub use log::LogError;
 pub use modes::Modes;
 pub use object::{Expect, LogId, Source, Stored};
 pub use page::Page;
-pub use ports::{Allowance, Cluster, Creator, DirStamp, Host, Retry, Staging, Transfer, Upload};
+pub use ports::{Allowance, Cluster, Creator, DirCheck, DirStamp, Host, Retry, Staging, Transfer, Upload};
 pub use reader::{Next, Reader};
 pub use tree::{Freed, Handle, ROOT, Tree};
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::Arc;
 
-use crate::{Entry, Page, path};
+use crate::{DirStamp, Entry, Page, path};
 
 /// Names of a usual page.
 const PAGE_NAMES: usize = 1000;
@@ -59,6 +59,8 @@ struct Directory {
     pages: BTreeMap<Box<str>, Arc<Page>>,
     /// The latest meaning of a name that the mount has changed or seen, and when.
     changes: HashMap<Box<str>, (Option<Entry>, u64)>,
+    /// The last moment at which the directory of these names is known to have had its path.
+    stamp: Option<DirStamp>,
 }
 
 /// A page or a change, in the order of arrival.
@@ -81,13 +83,24 @@ pub struct Listings {
     forgotten_ns: u64,
     /// Until this time, pages count as not fitting into memory.
     crowded_until_ns: u64,
+    /// When a directory was last found replaced. A page that was in flight then may be of the old one.
+    replaced_ns: u64,
 }
 
 impl Listings {
     /// Knows no name.
     pub fn new(lifetimes: Lifetimes, bytes_max: usize) -> Self {
         let (dirs, items) = Default::default();
-        Self { lifetimes, dirs, items, bytes: 0, bytes_max, forgotten_ns: 0, crowded_until_ns: 0 }
+        Self {
+            lifetimes,
+            dirs,
+            items,
+            bytes: 0,
+            bytes_max,
+            forgotten_ns: 0,
+            crowded_until_ns: 0,
+            replaced_ns: 0,
+        }
     }
 
     /// The meaning of a name for a call that began at `began_ns`. A page that was asked for since then always counts.
@@ -182,7 +195,11 @@ impl Listings {
 
     /// Keeps a page, in place of the older ones within its range.
     pub fn add(&mut self, dir: &str, page: Arc<Page>) {
-        let pages = &mut self.dirs.entry(dir.into()).or_default().pages;
+        if page.asked_ns < self.replaced_ns {
+            return;
+        }
+        let Directory { pages, stamp, .. } = self.dirs.entry(dir.into()).or_default();
+        *stamp = stamp.or(page.stamp);
         if pages.get(&page.after).is_some_and(|known| known.asked_ns > page.asked_ns) {
             return;
         }
@@ -200,6 +217,25 @@ impl Listings {
         let (key, at_ns, bytes) = (page.after.clone(), page.asked_ns, page.bytes());
         pages.insert(key.clone(), page);
         self.push(Item { dir: dir.into(), key, is_page: true, at_ns, bytes });
+    }
+
+    pub(crate) fn stamp(&self, dir: &str) -> Option<DirStamp> {
+        self.dirs.get(dir)?.stamp
+    }
+
+    /// Notes that a directory has not been replaced until this moment.
+    pub(crate) fn confirm(&mut self, dir: &str, now: DirStamp) {
+        if let Some(stamp) = self.dirs.get_mut(dir).and_then(|known| known.stamp.as_mut())
+            && stamp.index <= now.index
+        {
+            *stamp = DirStamp { time_ns: now.time_ns.max(stamp.time_ns), ..now };
+        }
+    }
+
+    /// Drops the names below a directory that was replaced.
+    pub(crate) fn forget_within(&mut self, dir: &str, now_ns: u64) {
+        self.dirs.retain(|known, _| !dir.is_empty() && !path::is_within(known, dir));
+        self.replaced_ns = now_ns;
     }
 
     /// Notes the present meaning of a path. A file also proves the directories above it.

@@ -2,7 +2,7 @@
 
 use std::sync::OnceLock;
 
-use crate::{Version, path};
+use crate::{DirStamp, Version, path};
 
 /// All keys of a directory after `after`, up to and including `until`.
 #[derive(Debug)]
@@ -23,6 +23,10 @@ pub struct Page {
     pub(crate) newest_ns: u64,
     /// The latest of the files that `newest_ns` leaves out.
     pub(crate) undated: Option<Box<Undated>>,
+    /// The earliest known time of its files and its marker, or `u64::MAX`.
+    oldest_ns: u64,
+    /// A moment before the listing. `None` if no mount can replace a directory.
+    pub stamp: Option<DirStamp>,
 }
 
 /// An uncached object under write-back. It is listed with the time of its upload, which may be long after its write.
@@ -43,7 +47,11 @@ impl Page {
         listed: impl IntoIterator<Item = (&'k str, Version)>,
     ) -> Self {
         let (mut kept, mut hidden, mut has_marker, mut newest_ns) = (Vec::new(), 0, false, 0);
+        let mut oldest_ns = u64::MAX;
         for (key, version) in listed {
+            if !key.ends_with('/') && version.modified_ns != 0 {
+                oldest_ns = oldest_ns.min(version.modified_ns);
+            }
             newest_ns = newest_ns.max(if key.ends_with('/') { 0 } else { version.modified_ns });
             match key {
                 "" => has_marker = true,
@@ -62,7 +70,19 @@ impl Page {
         };
         let rows = kept.into_iter().map(pack).collect();
         let (after, until) = (after.into(), until.map(Into::into));
-        Self { after, until, asked_ns, keys: keys.into(), rows, hidden, has_marker, newest_ns, undated: None }
+        Self {
+            after,
+            until,
+            asked_ns,
+            keys: keys.into(),
+            rows,
+            hidden,
+            has_marker,
+            newest_ns,
+            undated: None,
+            oldest_ns,
+            stamp: None,
+        }
     }
 
     /// Replaces the times that count for the directory. Each key has a time, and whether that is only of its upload.
@@ -94,6 +114,13 @@ impl Page {
     /// The latest listed time, of a write or an upload. 0 without files and marker.
     pub(crate) fn listed_ns(&self) -> u64 {
         self.newest_ns.max(self.undated.as_ref().map_or(0, |file| file.uploaded_ns))
+    }
+
+    /// The earliest time of its files and its marker, or `u64::MAX` if it has no key or no time. `None` if it has only directories.
+    pub(crate) fn oldest_ns(&self) -> Option<u64> {
+        let has_only_dirs =
+            !self.has_marker && !self.rows.is_empty() && self.keys_after("").all(|key| key.ends_with('/'));
+        (!has_only_dirs).then_some(self.oldest_ns)
     }
 
     /// The key after which the next page starts. `None` at the end of the directory.

@@ -69,8 +69,19 @@ pub struct Allowance {
 pub struct DirStamp {
     /// As [`Allowance::index`].
     pub index: u64,
-    /// Nanoseconds since 1970, by the clock that dates the directory's marker.
+    /// Nanoseconds since 1970, by a node's clock.
     pub time_ns: u64,
+    /// The version of the cluster map.
+    pub map_version: u64,
+}
+
+/// The answer that the cluster knows of no replacement of a directory.
+#[derive(Clone, Copy, Debug)]
+pub struct DirCheck {
+    /// The present moment.
+    pub now: DirStamp,
+    /// Whether it may have missed a removal, because the marker's owner has restarted or changed.
+    pub has_gap: bool,
 }
 
 /// The call that creates an empty object, with its idempotency token.
@@ -130,7 +141,9 @@ pub trait Cluster: Send + Sync {
     /// The new path of a file that was opened at this index, if it has moved, and the present index.
     fn locate(&self, path: &str, opened: u64, retry: Retry) -> Result<(Option<String>, u64)>;
     /// Fails with `EREMCHG` if a directory was renamed or replaced since a stamp. Makes one attempt.
-    fn check_dir(&self, dir: &str, since: Option<DirStamp>) -> Result<DirStamp>;
+    fn check_dir(&self, dir: &str, since: Option<DirStamp>, timeout: Option<Duration>) -> Result<DirCheck>;
+    /// Makes those checks fail for a directory that this mount has removed.
+    fn report_removal(&self, dir: &str) -> Result<()>;
     /// Passes a range to `take`, piece by piece. Fails with `ESTALE` if those bytes are gone.
     fn download(
         &self,

@@ -150,6 +150,11 @@ impl Tree {
         nodes.filter_map(|node| Some((node, self.get(node).filter(within)?.path().to_owned()))).collect()
     }
 
+    /// The named inodes at and below a path.
+    pub(crate) fn named_within(&self, dir: &str) -> Vec<u64> {
+        self.named.iter().filter(|(path, _)| path::is_within(path, dir)).map(|(_, node)| *node).collect()
+    }
+
     /// The `st_ino` that a path has with this meaning.
     pub fn number(path: &str, entry: Entry) -> u64 {
         let seed = if let Entry::File(version) = entry {
@@ -218,14 +223,6 @@ impl Tree {
     /// Takes a path away from its inode.
     pub fn unname(&mut self, path: &str) {
         if let Some(node) = self.named(path) {
-            self.edit(node, Inode::unname);
-        }
-    }
-
-    /// The same for the directories at and below a path.
-    pub(crate) fn unname_dirs_within(&mut self, dir: &str) {
-        let within = self.named.iter().filter(|(path, _)| path::is_within(path, dir)).map(|(_, node)| *node);
-        for node in Vec::from_iter(within.filter(|node| self.inodes[node].is_dir)) {
             self.edit(node, Inode::unname);
         }
     }

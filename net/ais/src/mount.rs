@@ -27,9 +27,15 @@ pub const CHECK_HEADER: &str = "Weir-Check";
 pub const ROOM_HEADER: &str = "Weir-Room";
 /// In that response: the log index of the bucket's last directory rename. In a later write or check: fails it with 410 if a directory above the key was renamed since.
 pub const OPENED_HEADER: &str = "Weir-Opened";
-/// In the check of a directory's marker: a time from an earlier response, in nanoseconds since 1970. Fails it with 410 if a rename
-/// or a `mkdir` has replaced the directory since. In the response: the owner's present time.
+/// In the check of a directory's marker: a time from an earlier response, in nanoseconds since 1970. Fails it with 410 if a rename,
+/// an `rmdir` or a `mkdir` has replaced the directory since. In the response: the owner's present time.
 pub const DIR_TIME_HEADER: &str = "Weir-Dir-Time";
+/// In that check: the version of the cluster map at that time. In the response: the present one.
+pub const DIR_MAP_HEADER: &str = "Weir-Dir-Map";
+/// In that response, with the value `1`: the owner may have missed an `rmdir`.
+pub const DIR_GAP_HEADER: &str = "Weir-Dir-Gap";
+/// In the check of a directory's marker, with the value `1`: reports an `rmdir`.
+pub const DIR_REMOVED_HEADER: &str = "Weir-Dir-Removed";
 /// The start of the [`CREATOR_HEADER`] of a `mkdir`. Other markers appear in directories that exist already.
 pub const MKDIR_PREFIX: &str = "mkdir-";
 /// In a 410: the new key, percent-encoded.
@@ -105,6 +111,16 @@ impl Pass {
     pub fn parse(text: &str) -> Option<Self> {
         [Self::IfReady, Self::Now, Self::Later].into_iter().find(|pass| pass.as_str() == text)
     }
+}
+
+/// The header fields of a listing or a check with which a mount can ask later whether a directory was replaced.
+pub fn dir_stamp(view: &ClusterView, bucket: &Bucket, now_ns: u64) -> [(&'static str, String); 3] {
+    [
+        (OPENED_HEADER, view.last_rename(bucket)),
+        (DIR_TIME_HEADER, now_ns),
+        (DIR_MAP_HEADER, view.smap.version),
+    ]
+    .map(|(name, number)| (name, number.to_string()))
 }
 
 /// Reads a report: the bucket, and the growth of each of [`COUNTS`].

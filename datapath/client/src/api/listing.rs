@@ -6,7 +6,7 @@ use weir_types::Bucket;
 
 use super::action;
 use super::objects::no_cache;
-use crate::{Client, Error, Method, Request, Result};
+use crate::{Client, Error, Headers, Method, Request, Result, Tries};
 
 /// The part of a bucket to list.
 #[derive(Clone, Debug, Default)]
@@ -37,6 +37,16 @@ impl ListQuery {
 impl Client {
     /// The page after a continuation token, which is empty for the first page.
     pub fn list_page(&self, bucket: &Bucket, query: &ListQuery, token: &str) -> Result<LsoRes> {
+        self.list_page_with_headers(bucket, query, token).map(|(page, _)| page)
+    }
+
+    /// The same, with the headers of the response.
+    pub fn list_page_with_headers(
+        &self,
+        bucket: &Bucket,
+        query: &ListQuery,
+        token: &str,
+    ) -> Result<(LsoRes, Headers)> {
         self.page_of("", bucket, query, token)
     }
 
@@ -47,7 +57,7 @@ impl Client {
             while entries.as_slice().is_empty() {
                 let (id, token) = next.take()?;
                 let page = match self.page_of(&id, bucket, &query, &token) {
-                    Ok(page) => page,
+                    Ok((page, _)) => page,
                     Err(error) => return Some(Err(error)),
                 };
                 entries = page.entries.into_iter();
@@ -57,7 +67,13 @@ impl Client {
         })
     }
 
-    fn page_of(&self, listing: &str, bucket: &Bucket, query: &ListQuery, token: &str) -> Result<LsoRes> {
+    fn page_of(
+        &self,
+        listing: &str,
+        bucket: &Bucket,
+        query: &ListQuery,
+        token: &str,
+    ) -> Result<(LsoRes, Headers)> {
         let message = json!({
             "uuid": listing,
             "props": query.props,
@@ -69,11 +85,15 @@ impl Client {
             "pagesize": query.page_size,
         });
         let request = Request::bucket(Method::Get, bucket).headers(query.is_fresh.then(no_cache));
-        let page: LsoRes = self.json(&request.json(&action("list", message)))?;
+        let request = request.json(&action("list", message));
+        let (page, headers): (LsoRes, _) =
+            self.receive_with(&request, &mut Tries::default(), |response| {
+                Ok((response.json()?, std::mem::take(&mut response.headers)))
+            })?;
         if !token.is_empty() && page.continuation_token == token {
             let (what, got) = (format!("the listing of {bucket}"), format!("{token:?} again"));
             return Err(Error::Protocol { what, expected: "a new continuation token", got });
         }
-        Ok(page)
+        Ok((page, headers))
     }
 }

@@ -26,7 +26,7 @@ mod stand_in;
 mod transform;
 mod write;
 
-use weir_ais::mount::{CHECK_HEADER, DIR_TIME_HEADER, KEEP_HEADER};
+use weir_ais::mount::{CHECK_HEADER, DIR_REMOVED_HEADER, DIR_TIME_HEADER, KEEP_HEADER};
 use weir_ais::{AisError, AisOp, ObjectOp, Where};
 use weir_auth::{BodyRule, Grant};
 use weir_conn::{Conn, ConnError, Scarce};
@@ -186,14 +186,22 @@ impl Ais<'_, '_> {
         self.admit_as_target(asked)?;
         self.caught_up(asked).await?;
         let checked = if matches!(op, ObjectOp::Head(_)) { self.mount_number(CHECK_HEADER)? } else { None };
-        let needed = if checked.is_some() { Access::PUT } else { access(&op) };
+        let needed = match checked {
+            Some(_) if self.mount_field(DIR_REMOVED_HEADER).is_some() => Access::DELETE_OBJECT,
+            Some(_) => Access::PUT,
+            None => access(&op),
+        };
         let located = match self.locate(asked.bucket, asked.name, needed).await {
             // A caller who may only write needs POST for its multipart uploads.
             Err(refusal) if matches!(op, ObjectOp::Post { .. }) => {
                 self.locate(asked.bucket, asked.name, Access::PUT).await.map_err(|_| refusal)?
             }
             // A caller who may list a directory can hold it. That check reveals no more than a listing.
-            Err(refusal) if checked.is_some() && self.mount_field(DIR_TIME_HEADER).is_some() => {
+            Err(refusal)
+                if checked.is_some()
+                    && needed == Access::PUT
+                    && self.mount_field(DIR_TIME_HEADER).is_some() =>
+            {
                 self.locate(asked.bucket, asked.name, Access::LIST_OBJECTS).await.map_err(|_| refusal)?
             }
             located => located?,

@@ -19,7 +19,6 @@ use weir_store::{Condition, Record, Terms};
 use weir_types::{Access, Bucket, ObjectName, reserved};
 
 use super::errors::{Refusal, about};
-use super::mount_sharing::last_rename;
 use super::redirect::Asked;
 use super::{Ais, words};
 
@@ -64,7 +63,8 @@ impl Ais<'_, '_> {
             moves::own(shard, place).await?;
         }
         let room = put::check(shard, place, bytes).await?;
-        let mut answer = Answer::new(200).header(mount::OPENED_HEADER, last_rename(place).to_string());
+        let mut answer =
+            Answer::new(200).header(mount::OPENED_HEADER, place.view.last_rename(&place.bucket).to_string());
         answer.headers.extend(room.map(|room| (mount::ROOM_HEADER.to_owned(), room.to_string())));
         self.answer(conn, Op::Head, answer).await
     }

@@ -14,7 +14,7 @@ use weir_shard::object::place::{KeyLock, Place};
 use weir_shard::object::remote_write::back;
 use weir_shard::object::{latest, mtime_ns};
 use weir_store::Record;
-use weir_types::{Access, ObjectName, reserved};
+use weir_types::{Access, CustomMeta, ObjectName, reserved};
 
 use super::Ais;
 use super::errors::Refusal;
@@ -30,9 +30,9 @@ fn renames(place: &Place) -> impl Iterator<Item = (&Job, &RenameOrder)> {
     all.filter(|(_, rename)| rename.bucket == place.bucket)
 }
 
-/// The log index of the bucket's last directory rename, or 0.
-pub(super) fn last_rename(place: &Place) -> u64 {
-    renames(place).map(|(_, rename)| rename.copied_index).max().unwrap_or(0)
+/// Whether a marker begins a new directory.
+pub(super) fn is_of_mkdir(custom: &CustomMeta) -> bool {
+    custom.get(reserved::CREATOR).is_some_and(|token| token.starts_with(mount::MKDIR_PREFIX))
 }
 
 impl Ais<'_, '_> {
@@ -86,7 +86,7 @@ impl Ais<'_, '_> {
             Some(key) => Ok(Some(
                 Answer::new(410)
                     .header(mount::MOVED_HEADER, utf8_percent_encode(&key, NON_ALPHANUMERIC).to_string())
-                    .header(mount::OPENED_HEADER, last_rename(place).to_string()),
+                    .header(mount::OPENED_HEADER, place.view.last_rename(&place.bucket).to_string()),
             )),
         }
     }
@@ -102,25 +102,34 @@ impl Ais<'_, '_> {
         Ok(is_moved(&from, asked.name) || is_moved(&to, name))
     }
 
-    /// The response for a check whether a marker's directory still has its path. It never asks the origin.
+    /// The response for the report of an `rmdir`, or for a check whether a marker's directory still has its path.
+    /// It never asks the origin.
     pub(super) async fn held_dir(&self, place: &Place) -> Result<Option<Answer>, AisError> {
+        let (shard, now_ns) = (self.request.shard, weir_disks::committer::now_ns());
+        if self.mount_field(mount::DIR_REMOVED_HEADER).is_some() {
+            shard.shared.removed_dirs.record(place.digest(), now_ns);
+            return Ok(Some(Answer::new(200)));
+        }
         let Some(held_ns) = self.mount_number(mount::DIR_TIME_HEADER)? else { return Ok(None) };
-        let now_ns = UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos();
         let since = self.mount_number(mount::OPENED_HEADER)?.unwrap_or(u64::MAX);
-        let is_later_mkdir = |record: &Record| {
-            let creator = record.custom.get(reserved::CREATOR);
-            creator.is_some_and(|token| token.starts_with(mount::MKDIR_PREFIX)) && mtime_ns(record) > held_ns
-        };
+        let marker = latest::in_cluster(shard, place).await.ok().flatten();
+        let marker = marker.as_ref().map(|(opened, _)| opened.object.record());
+        let is_removed = shard.shared.removed_dirs.is_removed(place.digest(), held_ns);
         let covers = |prefix: &String| place.name.as_str().starts_with(prefix);
-        let is_replaced = renames(place)
-            .any(|(_, rename)| rename.copied_index > since && (covers(&rename.from) || covers(&rename.to)))
-            || matches!(latest::in_cluster(self.request.shard, place).await,
-                Ok(Some((marker, _))) if is_later_mkdir(marker.object.record()));
-        Ok(Some(
-            Answer::new(if is_replaced { 410 } else { 200 })
-                .header(mount::OPENED_HEADER, last_rename(place).to_string())
-                .header(mount::DIR_TIME_HEADER, now_ns.to_string()),
-        ))
+        let is_replaced = is_removed == Some(true)
+            || marker.is_some_and(|marker| is_of_mkdir(&marker.custom) && mtime_ns(marker) > held_ns)
+            || renames(place).any(|(_, rename)| {
+                rename.copied_index > since && (covers(&rename.from) || covers(&rename.to))
+            });
+        // Under another map, another node may have got the report.
+        let is_same_map =
+            self.mount_number(mount::DIR_MAP_HEADER)?.is_none_or(|map| map == place.view.smap.version);
+        let is_certain =
+            is_removed.is_some() && is_same_map || marker.is_some_and(|marker| mtime_ns(marker) <= held_ns);
+        let gap = (!is_certain).then(|| (mount::DIR_GAP_HEADER, "1".to_owned()));
+        let fields = mount::dir_stamp(&place.view, &place.bucket, now_ns).into_iter().chain(gap);
+        let answer = Answer::new(if is_replaced { 410 } else { 200 });
+        Ok(Some(fields.fold(answer, |answer, (name, value)| answer.header(name, value))))
     }
 
     /// The field that tells a lookup under which key a log's delegation may still be.

@@ -23,6 +23,7 @@ use weir_types::{
 
 use super::Ais;
 use super::errors::{Refusal, about};
+use super::mount_sharing::is_of_mkdir;
 use super::write::origin_headers;
 use crate::archive::Aligned;
 use crate::archive::kept::tags_at_origin;
@@ -69,7 +70,15 @@ impl Ais<'_, '_> {
             {
                 self.answer(conn, Op::Put, Answer::new(412)).await
             }
-            _ => self.put(conn, body, place, attrs).await,
+            _ => {
+                let (is_mkdir, began_ns) = (is_of_mkdir(&attrs.custom), weir_disks::committer::now_ns());
+                let handled = self.put(conn, body, place, attrs).await?;
+                // An S3 client may have deleted the earlier directory, and the new marker may be evicted.
+                if is_mkdir && handled.status == 200 {
+                    shard.shared.removed_dirs.record(place.digest(), began_ns);
+                }
+                Ok(handled)
+            }
         }
     }
 

@@ -135,13 +135,14 @@ impl Mount {
                 Ok(Reply::space(tightest.unwrap_or((SPACE_BYTES, SPACE_BYTES)), NAME_BYTES_MAX as u32))
             }
             Call::Nothing => Ok(done),
-            Call::Access { mask } if self.settings.staging.is_some() => {
-                (mask.cast_signed() == libc::X_OK).then(|| files.change_dir(node)).transpose().map(|_| done)
-            }
-            Call::Access { .. } if self.settings.checks_modes => Ok(done),
-            Call::Access { .. } if self.settings.lifetime.is_some() => {
-                files.withdraw_lookup(node, thread);
-                Ok(done)
+            Call::Access { mask } if self.settings.staging.is_some() || self.settings.lifetime.is_some() => {
+                if self.settings.staging.is_none() {
+                    files.withdraw_lookup(node, thread);
+                }
+                (mask.cast_signed() == libc::X_OK)
+                    .then(|| files.change_dir(node, thread))
+                    .transpose()
+                    .map(|_| done)
             }
             // The kernel remembers this answer. It then allows any access, and refuses extended attributes.
             Call::Access { .. } | Call::Other(_) => Err(Errno::ENOSYS.into()),

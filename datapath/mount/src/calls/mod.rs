@@ -67,6 +67,7 @@ impl Mount {
             id: settings.id(),
             is_writable: settings.staging.is_some(),
             ttl: settings.lifetime,
+            sees_chdir: !settings.has_default_permissions,
             prefix_bytes: settings.prefix.len(),
             listing_bytes_max: settings.listing_bytes_max(),
             inodes_max: settings.inodes_max(),

@@ -6,7 +6,7 @@ use weir_ais::{EntryFlags, LsoEntry, LsoFlags};
 use weir_client::api::ListQuery;
 use weir_files::{Cluster as _, Errno, Failure, Page, PageQuery, Result, Retry, Version};
 
-use super::Client;
+use super::{Client, dir_stamp};
 use crate::counts::Count;
 use crate::failure::of_request;
 
@@ -38,7 +38,8 @@ impl Client {
             Retry::Never => &self.cluster.retrying(weir_client::Retry::Never),
             Retry::UntilTimeout => &self.cluster,
         };
-        let page = cluster.list_page(&self.settings.bucket, &listing, &token).map_err(of_request)?;
+        let (page, headers) =
+            cluster.list_page_with_headers(&self.settings.bucket, &listing, &token).map_err(of_request)?;
         let until = match page.continuation_token.as_str() {
             "" => None,
             token => {
@@ -58,6 +59,7 @@ impl Client {
         let is_late = |row: &LsoEntry| row.flags.has(EntryFlags::WRITE_BACK);
         let versions = rows().map(|(key, row)| (key, version(row, is_remote, has_mtimes)));
         let mut page = Page::new((&query.after, until), asked_ns, versions);
+        page.stamp = dir_stamp(&headers);
         if has_mtimes && rows().any(|(_, row)| is_late(row)) {
             page.date(rows().map(|(key, row)| {
                 let is_of_upload = is_late(row) && !row.flags.has(EntryFlags::CACHED);

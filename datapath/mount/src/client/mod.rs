@@ -11,9 +11,11 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 use weir_ais::headers::names::ATIME;
-use weir_ais::mount::{ETAG_HEADER, LOG_HEADER, MODIFIED_HEADER, MountMap};
+use weir_ais::mount::{
+    DIR_MAP_HEADER, DIR_TIME_HEADER, ETAG_HEADER, LOG_HEADER, MODIFIED_HEADER, MountMap, OPENED_HEADER,
+};
 use weir_client::{Error, Headers, Method, Node, Options, Request, Response, Routing, Tries};
-use weir_files::{Cluster as _, Errno, Failure, LogId, PageQuery, Result, Retry, Stored, Version};
+use weir_files::{Cluster as _, DirStamp, Errno, Failure, LogId, PageQuery, Result, Retry, Stored, Version};
 
 use crate::counts::Counts;
 use crate::staging::StagingDir;
@@ -116,6 +118,12 @@ impl Client {
             log: headers.get(LOG_HEADER).and_then(LogId::parse),
         }
     }
+}
+
+fn dir_stamp(headers: &Headers) -> Option<DirStamp> {
+    let [index, time_ns, map_version] =
+        [OPENED_HEADER, DIR_TIME_HEADER, DIR_MAP_HEADER].map(|name| headers.parsed(name));
+    Some(DirStamp { index: index?, time_ns: time_ns?, map_version: map_version? })
 }
 
 fn tries_of(retry: Retry) -> Tries {

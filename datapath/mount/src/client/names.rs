@@ -68,17 +68,9 @@ impl Client {
         })?;
         // An origin gives the copy of a multipart object another ETag.
         let is_of_old = new.etag == old.etag || head()?.is_some_and(|now| now.version.is_same(&old.version));
-        self.delete_object(transfer.from, &Expect::of(Some(&old)), None)?;
+        self.delete(transfer.from, &Expect::of(Some(&old)), None)?;
         let etag = if is_of_old { old.etag } else { new.etag.clone() };
         Ok((new, etag))
-    }
-
-    pub(super) fn delete_object(&self, path: &str, expect: &Expect, since: Option<u64>) -> Result<()> {
-        let request = self.about(Method::Delete, path).headers(opened(since)).timeout(patience(0));
-        match self.send_if(request, expect, &mut Tries::default()) {
-            Err(failure) if !matches!(failure.errno, Errno::ENOENT | Errno::ESTALE) => Err(failure),
-            _ => Ok(()),
-        }
     }
 
     /// Starts the job, and waits for its end.

@@ -1,20 +1,22 @@
 //! The client as `weir_files` sees it.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use percent_encoding::percent_decode_str;
 use weir_ais::mount::{
-    CHECK_HEADER, DELEGATE_HEADER, DIR_TIME_HEADER, MKDIR_PREFIX, MOVED_FROM_HEADER, MOVED_HEADER,
-    OPENED_HEADER, PROTOCOL, RECALL_HEADER, RETURN_HEADER, ROOM_HEADER,
+    CHECK_HEADER, DELEGATE_HEADER, DIR_GAP_HEADER, DIR_MAP_HEADER, DIR_REMOVED_HEADER, DIR_TIME_HEADER,
+    MKDIR_PREFIX, MOVED_FROM_HEADER, MOVED_HEADER, OPENED_HEADER, PROTOCOL, RECALL_HEADER, RETURN_HEADER,
+    ROOM_HEADER,
 };
 use weir_client::{Method, Request, Response, Tries};
 use weir_files::{
-    Allowance, Cluster, Creator, DirStamp, Errno, Expect, Failure, Page, PageQuery, Result, Retry, Source,
-    Stored, Transfer, Upload, path,
+    Allowance, Cluster, Creator, DirCheck, DirStamp, Errno, Expect, Failure, Page, PageQuery, Result, Retry,
+    Source, Stored, Transfer, Upload, path,
 };
 
-use super::write::opened;
-use super::{Client, tries_of};
+use super::write::{opened, patience};
+use super::{Client, dir_stamp, tries_of};
 use crate::ahead::PIECE_BYTES;
 use crate::failure::of_request;
 
@@ -134,18 +136,30 @@ impl Cluster for Client {
         }
     }
 
-    fn check_dir(&self, dir: &str, since: Option<DirStamp>) -> Result<DirStamp> {
+    fn check_dir(&self, dir: &str, since: Option<DirStamp>, timeout: Option<Duration>) -> Result<DirCheck> {
         if !self.is_upgraded() {
             return Err(Errno::EOPNOTSUPP.into());
         }
-        let (marker, held_ns) = (path::marker(dir), since.map_or(u64::MAX, |since| since.time_ns));
-        let request = self
+        // The prefix of the mount is the marker of its top directory.
+        let marker = if dir.is_empty() { String::new() } else { path::marker(dir) };
+        let mut request = self
             .check_of(&marker, 0, opened(since.map(|since| since.index)))
-            .header(DIR_TIME_HEADER, held_ns);
-        let answer = self.cluster.send_with(&request, &mut Tries::single()).map_err(of_request)?;
-        let [index, time_ns] =
-            [OPENED_HEADER, DIR_TIME_HEADER].map(|name| answer.headers.parsed(name).unwrap_or(u64::MAX));
-        Ok(DirStamp { index, time_ns })
+            .headers(since.map(|since| (DIR_MAP_HEADER, since.map_version.to_string())))
+            .header(DIR_TIME_HEADER, since.map_or(u64::MAX, |since| since.time_ns));
+        if let Some(timeout) = timeout {
+            request = request.timeout(timeout);
+        }
+        let answer = self.send(&request, &mut Tries::single())?;
+        let now = dir_stamp(&answer.headers).ok_or(Errno::EPROTO)?;
+        Ok(DirCheck { now, has_gap: answer.headers.get(DIR_GAP_HEADER).is_some() })
+    }
+
+    fn report_removal(&self, dir: &str) -> Result<()> {
+        if !self.is_upgraded() {
+            return Ok(());
+        }
+        let request = self.check_of(&path::marker(dir), 0, [(DIR_REMOVED_HEADER, "1".to_owned())]);
+        self.send(&request, &mut Tries::default()).map(drop)
     }
 
     fn create(&self, path: &str, creator: Creator) -> Result<Stored> {
@@ -169,7 +183,11 @@ impl Cluster for Client {
     }
 
     fn delete(&self, path: &str, expect: &Expect, since: Option<u64>) -> Result<()> {
-        self.delete_object(path, expect, since)
+        let request = self.about(Method::Delete, path).headers(opened(since)).timeout(patience(0));
+        match self.send_if(request, expect, &mut Tries::default()) {
+            Err(failure) if !matches!(failure.errno, Errno::ENOENT | Errno::ESTALE) => Err(failure),
+            _ => Ok(()),
+        }
     }
 
     fn rename_dir(&self, from: &str, to: &str, token: u64, since: Option<u64>) -> Result<()> {

@@ -3,12 +3,14 @@
 //! A directory is only a path. After another host has renamed or removed it and made a new one, relative calls would read,
 //! replace and delete the new files. So each lookup below a held directory asks whether that still has its path. If not,
 //! the inode loses its name and gives `ESTALE`. The kernel repeats a call that has a path, and gets the successor.
+//! A read-only mount asks only [when it meets a change](super::cached_dirs).
 
 use super::{FileSystem, SECOND_NS};
 use crate::inode::{Hold, is_write_time};
 use crate::path_locks::Mode;
 use crate::{
-    DirStamp, Entry, Errno, Expect, Failure, Inode, Outage, PageQuery, ROOT, Result, Retry, Version, path,
+    DirCheck, DirStamp, Entry, Errno, Expect, Failure, Inode, Outage, PageQuery, ROOT, Result, Retry, Tree,
+    path,
 };
 
 /// Requests of one poll.
@@ -21,31 +23,50 @@ pub(super) fn as_stale(failure: Failure) -> Failure {
 
 impl FileSystem {
     /// Notes a `chdir`, which the kernel reports as an `access`. It reports no end, and children inherit the directory.
-    pub fn change_dir(&self, node: u64) -> Result<()> {
-        if !self.options.is_writable || !self.with_inode(node, |inode| inode.is_dir)? {
+    pub fn change_dir(&self, node: u64, thread: u32) -> Result<()> {
+        if !self.holds_dirs() || !self.with_inode(node, |inode| inode.is_dir)? {
             return Ok(());
         }
-        self.with_waiting(|| self.check_held(node, &self.path_of(node)?))?;
-        self.hold(node, |hold| hold.is_working_dir = true);
-        Ok(())
+        match self.options.is_writable {
+            true => self.with_waiting(|| self.check_held(node, &self.path_of(node)?))?,
+            false => drop(self.revalidate_cached_dir(node, thread)?),
+        }
+        self.hold(node, |hold| hold.is_working_dir = true)
+    }
+
+    fn holds_dirs(&self) -> bool {
+        self.options.is_writable || self.caches_dirs()
     }
 
     /// The caller has checked the directory.
-    pub(super) fn hold(&self, node: u64, change: impl FnOnce(&mut Hold)) {
-        if self.options.is_writable && node != ROOT {
-            let is_new = self.tree().edit(node, |dir| {
-                change(dir.hold.get_or_insert_default());
-                dir.hold().is_some_and(|hold| hold.since.is_none())
-            });
-            if is_new == Some(true) {
-                drop(self.check_hold(node));
+    pub(super) fn hold(&self, node: u64, change: impl FnOnce(&mut Hold)) -> Result<()> {
+        if !self.holds_dirs() || node == ROOT {
+            return Ok(());
+        }
+        let mut listed = None;
+        if self.caches_dirs() {
+            // The hold is on the directory whose names are cached.
+            let (dir, listings) = (self.path_of(node)?, self.listings.lock());
+            listed = listings.stamp(&dir);
+            if listed.is_none() && listings.page_after(&dir, "", 0).is_ok() {
+                return Ok(());
             }
         }
+        let is_new = self.tree().edit(node, |dir| {
+            let hold = dir.hold.get_or_insert_default();
+            change(hold);
+            hold.since = hold.since.or(listed);
+            hold.since.is_none()
+        });
+        if is_new == Some(true) {
+            drop(self.check_hold(node));
+        }
+        Ok(())
     }
 
     /// Ends the hold of one descriptor.
     pub(super) fn release_dir(&self, node: u64) {
-        if self.options.is_writable {
+        if self.holds_dirs() {
             self.tree().edit(node, |dir| {
                 dir.hold.iter_mut().for_each(|hold| hold.opens = hold.opens.saturating_sub(1));
                 dir.hold.take_if(|hold| hold.opens == 0 && !hold.is_working_dir);
@@ -53,10 +74,14 @@ impl FileSystem {
         }
     }
 
+    fn is_stale(&self, inode: &Inode) -> bool {
+        inode.is_retired || self.options.is_writable && !inode.is_named() && !inode.is_removed
+    }
+
     /// Fails if this mount knows that another host has renamed or removed a directory.
     pub(super) fn expect_current(&self, dir: u64) -> Result<()> {
-        if self.options.is_writable && self.with_inode(dir, |dir| !dir.is_named() && !dir.is_removed)? {
-            let why = format!("another host has renamed or removed the directory {}", self.path_of(dir)?);
+        if self.with_inode(dir, |dir| self.is_stale(dir))? {
+            let why = format!("another host has renamed or removed {}", self.path_of(dir)?);
             return Err(Failure::new(Errno::ESTALE, why));
         }
         Ok(())
@@ -76,17 +101,12 @@ impl FileSystem {
         self.expect_current(dir)
     }
 
-    /// While a held directory cannot be checked, fails for a file that may belong to its successor.
-    pub(super) fn expect_predecessor(&self, path: &str, version: Version) -> Result<()> {
-        let Some((_, hold @ Hold { since: Some(since), .. })) = self.nearest_hold(path) else {
-            return Ok(());
-        };
-        let tree = self.tree();
-        let known = tree.named(path).and_then(|node| tree.get(node));
-        let latest_ns = version.modified_ns + if is_write_time(version.modified_ns) { 0 } else { SECOND_NS };
-        if hold.is_in_doubt
-            && latest_ns > hold.confirmed_ns.max(since.time_ns)
-            && !known.is_some_and(|inode| inode.is(Entry::File(version)))
+    /// While a held directory cannot be checked, fails if a file of this time may belong to its successor.
+    pub(super) fn expect_predecessor(&self, path: &str, time_ns: u64) -> Result<()> {
+        let latest_ns = time_ns.saturating_add(if is_write_time(time_ns) { 0 } else { SECOND_NS });
+        if let Some((_, hold)) = self.nearest_hold(path)
+            && hold.is_in_doubt
+            && hold.confirmed().is_some_and(|since| latest_ns > since.time_ns)
         {
             let why = format!("{path} may be in a new directory, and the node that knows that is down");
             return Err(Failure::of_outage(Outage::Cluster, why));
@@ -123,7 +143,7 @@ impl FileSystem {
         if self.with_inode(dir, Inode::is_named).unwrap_or(false) {
             self.try_check_hold(dir)?;
         }
-        let is_stale = self.with_inode(dir, |dir| !dir.is_named() && !dir.is_removed).unwrap_or(false);
+        let is_stale = self.with_inode(dir, |dir| self.is_stale(dir)).unwrap_or(false);
         // After a rename, the file follows.
         if !is_stale || !matches!(self.follow_rename(node, Retry::Never), Ok(Some(_))) {
             return Ok(());
@@ -162,10 +182,7 @@ impl FileSystem {
         }
     }
 
-    fn nearest_hold(&self, path: &str) -> Option<(u64, Hold)> {
-        if !self.options.is_writable {
-            return None;
-        }
+    pub(super) fn nearest_hold(&self, path: &str) -> Option<(u64, Hold)> {
         let tree = self.tree();
         let nodes = path::ancestors(path).chain([path]).filter_map(|dir| tree.named(dir));
         nodes.filter_map(|node| Some((node, tree.get(node)?.hold()?))).last()
@@ -203,32 +220,36 @@ impl FileSystem {
     }
 
     /// Files must work while the marker's owner is down, so the only errors are a running rename and a signal.
-    fn try_check_hold(&self, node: u64) -> Result<()> {
+    pub(super) fn try_check_hold(&self, node: u64) -> Result<()> {
         match self.check_hold(node) {
-            Err(failure) if matches!(failure.outage, None | Some(Outage::Rename)) => Err(failure),
+            Err(failure) if failure.ends_optional_request() => Err(failure),
             _ => Ok(()),
         }
     }
 
     /// Asks whether a held directory has its path, and returns the present index. The only errors are an outage and a signal.
     fn check_hold(&self, node: u64) -> Result<Option<u64>> {
-        let (dir, Some(Hold { since, .. }), epoch) =
+        let (dir, Some(held @ Hold { since, .. }), epoch) =
             self.with_inode(node, |dir| (dir.path().to_owned(), dir.hold(), dir.using.epoch))?
         else {
             return Ok(None);
         };
         let is_same = |inode: &Inode| inode.is_named() && inode.using.epoch == epoch;
-        let checked = self.cluster.check_dir(&dir, since);
+        let checked =
+            self.cluster.check_dir(&dir, since, None).and_then(|checked| self.close_gap(&dir, held, checked));
         if let Some(hold) = self.tree().unlogged_hold(node) {
             hold.checked_ns = self.host.now_ns();
-            hold.confirmed_ns = checked.as_ref().map_or(hold.confirmed_ns, |now| now.time_ns);
+            hold.confirmed_ns = checked.as_ref().map_or(hold.confirmed_ns, |checked| checked.now.time_ns);
             hold.is_in_doubt = checked.as_ref().is_err_and(|failure| failure.outage.is_some());
         }
         match checked {
-            Ok(now) => {
+            Ok(DirCheck { now, has_gap }) => {
                 // The first time stays, so that a check while the marker is unreadable hides no `mkdir`.
-                let stamp =
-                    since.map_or(now, |since| DirStamp { index: now.index.max(since.index), ..since });
+                let stamp = since.map_or(now, |since| DirStamp {
+                    index: now.index.max(since.index),
+                    time_ns: if has_gap { now.time_ns } else { since.time_ns },
+                    ..now
+                });
                 if Some(stamp) != since {
                     let set = |hold: &mut Hold| hold.since = Some(stamp);
                     self.tree().edit(node, |dir| is_same(dir).then(|| dir.hold.as_deref_mut().map(set)));
@@ -251,10 +272,49 @@ impl FileSystem {
         let _lock = self.lock(Mode::Lookup, || Ok([dir.clone()]))?;
         let mut tree = self.tree();
         if tree.get(node).is_some_and(is_same) {
-            tree.unname_dirs_within(&dir);
-            self.moved_dirs.lock().push(dir);
+            self.retire_dir(&mut tree, &dir);
         }
         Ok(None)
+    }
+
+    /// Decides by a directory's files if the cluster may have missed its removal. While listings fail, so does `rmdir`,
+    /// and the gap stays for a later check.
+    fn close_gap(&self, dir: &str, hold: Hold, checked: DirCheck) -> Result<DirCheck> {
+        let Some(last) = hold.confirmed().filter(|_| checked.has_gap) else { return Ok(checked) };
+        match self.unless_down(&self.undated_until_ns, || self.lacks_survivor(dir, last.time_ns)) {
+            Ok(true) => Err(Errno::EREMCHG.into()),
+            Ok(false) | Err(Failure { errno: Errno::EACCES, .. }) => Ok(checked),
+            Err(failure) if failure.ends_optional_request() => Err(failure),
+            Err(_) => Ok(DirCheck { now: DirStamp { index: checked.now.index, ..last }, has_gap: false }),
+        }
+    }
+
+    /// Fails all further calls in a directory that has lost its path. The files of a writable mount follow it instead.
+    pub(super) fn retire_dir(&self, tree: &mut Tree, dir: &str) {
+        for node in tree.named_within(dir) {
+            tree.edit(node, |inode| {
+                inode.is_retired = self.caches_dirs();
+                inode.is_named &= !inode.is_dir && !inode.is_retired;
+            });
+        }
+        if self.caches_dirs() {
+            self.listings.lock().forget_within(dir, self.host.now_ns());
+        }
+        self.moved_dirs.lock().push(dir.to_owned());
+    }
+
+    /// The same for a held directory whose path a lookup has found to have this meaning.
+    pub(super) fn retire_unless_dir(&self, tree: &mut Tree, path: &str, entry: Option<Entry>) {
+        let is_held = |inode: &Inode| inode.hold.is_some() || inode.is_dir && !self.options.sees_chdir;
+        if entry != Some(Entry::Dir)
+            && self.holds_dirs()
+            && tree
+                .named(path)
+                .and_then(|node| tree.get(node))
+                .is_some_and(|dir| is_held(dir) && !dir.is_own())
+        {
+            self.retire_dir(tree, path);
+        }
     }
 
     /// The names that the kernel should look up again, each with its directory. An open with `O_PATH` would not ask.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::{FileSystem, Named, Stat};
+use super::{FileSystem, Named, ROUNDS_MAX, Stat};
 use crate::path_locks::Mode;
 use crate::{Entry, Errno, Inode, Next, Outage, Page, PageQuery, ROOT, Reader, Result, Retry, Tree, path};
 
@@ -22,13 +22,18 @@ pub trait Names {
 
 impl FileSystem {
     fn list(&self, dir: &str, query: &PageQuery, retry: Retry) -> Result<Arc<Page>> {
-        let asked_ns = self.host.now_ns();
-        let page = self.cluster.list(dir, query, asked_ns, retry);
-        match &page {
-            Ok(_) => self.unlisted_since_ns.store(u64::MAX, Relaxed),
-            Err(_) => _ = self.unlisted_since_ns.fetch_min(asked_ns, Relaxed),
+        for _ in 0..ROUNDS_MAX {
+            let asked_ns = self.host.now_ns();
+            let page = self.cluster.list(dir, query, asked_ns, retry);
+            let page = page.inspect_err(|_| _ = self.unlisted_since_ns.fetch_min(asked_ns, Relaxed))?;
+            self.unlisted_since_ns.store(u64::MAX, Relaxed);
+            let admit = || self.admit_page(dir, &page);
+            let is_usable = if retry == Retry::Never { admit()? } else { self.with_waiting(admit)? };
+            if is_usable {
+                return Ok(Arc::new(page));
+            }
         }
-        page.map(Arc::new)
+        Err(Errno::ESTALE.into())
     }
 
     pub(super) fn fetch_page(&self, dir: &str, query: &PageQuery, retry: Retry) -> Result<Arc<Page>> {
@@ -77,6 +82,7 @@ impl FileSystem {
         page: &Page,
     ) -> Result<()> {
         if page.is_void() && node != ROOT && tree.own(path).is_none() && !tree.has_own_below(path) {
+            self.retire_unless_dir(tree, path, None);
             tree.edit(node, Inode::unname);
             self.note(path, None);
             return Err(Errno::ESTALE.into());
@@ -87,10 +93,13 @@ impl FileSystem {
     /// Opens a directory. One listing serves this call, and the thread's `fstat` and `readdir` that follow at once.
     pub fn open_dir(&self, node: u64, thread: u32) -> Result<()> {
         self.opened.lock().remove(&(node, thread));
-        let page = self.revalidate_dir(node)?.filter(|_| thread != 0);
-        self.opened.lock().extend(page.map(|page| ((node, thread), page)));
-        self.hold(node, |hold| hold.opens += 1);
-        Ok(())
+        let page = if self.caches_dirs() {
+            self.revalidate_cached_dir(node, thread)?
+        } else {
+            self.revalidate_dir(node)?
+        };
+        self.opened.lock().extend(page.filter(|_| thread != 0).map(|page| ((node, thread), page)));
+        self.hold(node, |hold| hold.opens += 1)
     }
 
     /// Closes a directory.
@@ -145,17 +154,15 @@ impl FileSystem {
                 }
                 // After a failure, the kernel would not know of the inodes that were counted.
                 Next::Page(after) if at == offset.max(DOTS.len() as u64) => {
-                    let cached = match self.options.is_writable {
-                        true => self
-                            .opened
-                            .lock()
-                            .remove(&(node, thread))
-                            .filter(|_| after.is_empty())
-                            .ok_or_else(|| PageQuery::after(after)),
-                        false => self.listings.lock().page_after(&dir, after, began_ns),
+                    let cached = match self.opened.lock().remove(&(node, thread)).filter(|_| after.is_empty())
+                    {
+                        Some(page) => Ok(page),
+                        None if self.options.is_writable => Err(PageQuery::after(after)),
+                        None => self.listings.lock().page_after(&dir, after, began_ns),
                     };
                     drop(tree);
                     let page = cached.or_else(|query| self.fetch_page(&dir, &query, Retry::UntilTimeout))?;
+                    self.expect_current(node)?;
                     tree = self.tree();
                     tree.add_page(handle, &page);
                 }

@@ -71,10 +71,15 @@ impl FileSystem {
             Err(failure) if failure.errno == Errno::EILSEQ => return Err(Errno::ENOENT.into()),
             path => path?,
         };
-        match self.options.ttl {
-            Some(_) => self.look_up_tracked((&path, thread), || self.find(name, &path)),
-            None => self.find(name, &path),
-        }
+        let named = match self.options.ttl {
+            Some(_) => self.look_up_tracked((&path, thread), || self.find(name, &path))?,
+            None => self.find(name, &path)?,
+        };
+        // The lookup itself may have found the directory replaced.
+        self.expect_current(name.0).map(|()| named).inspect_err(|_| {
+            self.withdraw_lookup(named.node, thread);
+            self.tree().forget(named.node, 1);
+        })
     }
 
     fn find(&self, name: (u64, &[u8]), path: &str) -> Result<Named> {
@@ -145,6 +150,7 @@ impl FileSystem {
         let Found::Known(entry, until_ns) = self.listings.lock().find(dir, name, began_ns) else {
             return None;
         };
+        self.retire_unless_dir(tree, path, entry);
         let node = tree.enter(path, entry).unwrap_or(0);
         if let Some(Entry::File(version)) = entry {
             self.note_listed_time(tree, node, (dir, name), version.modified_ns);
@@ -168,8 +174,11 @@ impl FileSystem {
         drop(tree);
         let (path, _lock) = self.lock_name(Mode::Lookup, name)?;
         let meaning = self.resolve(&path)?;
-        if let Meaning::File(stored) = &meaning {
-            self.expect_predecessor(&path, stored.version)?;
+        let known = self.tree().named(&path).unwrap_or(0);
+        if let Meaning::File(Stored { version, .. }) = meaning
+            && !self.with_inode(known, |inode| inode.is(Entry::File(version))).unwrap_or(false)
+        {
+            self.expect_predecessor(&path, version.modified_ns)?;
         }
         Ok(self.enter(&mut self.tree(), &path, &meaning))
     }
@@ -182,6 +191,7 @@ impl FileSystem {
         {
             entry = tree.get(node).and_then(|inode| inode.stored).map(Entry::File);
         }
+        self.retire_unless_dir(tree, path, entry);
         let node = tree.enter(path, entry).unwrap_or(0);
         match meaning {
             Meaning::File(stored) => _ = self.advance(tree, node, stored),
@@ -204,7 +214,7 @@ impl FileSystem {
         let unlisted = match self.first_page(path, Retry::Never) {
             Ok(page) if !page.is_void() => return Ok(Meaning::Dir(Some(page))),
             Ok(_) | Err(Failure { errno: Errno::EACCES, .. }) => None,
-            Err(failure) if failure.outage == Some(Outage::Rename) || failure.errno == Errno::EINTR => {
+            Err(failure) if failure.ends_optional_request() => {
                 return Err(failure);
             }
             Err(_) if last == Some(Some(Entry::Dir)) => return Ok(Meaning::Dir(None)),
@@ -271,12 +281,13 @@ impl FileSystem {
         let opened = self.opened.lock().get(&(node, thread)).cloned();
         let lacks_time = match opened {
             _ if !self.options.is_writable => true,
-            Some(page) => self.expect_current(node).map(|()| page.undated.is_some())?,
+            Some(page) => page.undated.is_some(),
             None => {
                 self.revalidate_dir(node)?.is_some_and(|page| page.newest_ns == 0 || page.undated.is_some())
             }
         };
         let estimate_ns = if lacks_time { self.date_dir(node) } else { Ok(None) };
+        self.expect_current(node)?;
         let ttl = match estimate_ns {
             _ if self.options.is_writable => Duration::ZERO,
             Ok(None) => self.options.ttl.unwrap_or(FOREVER).min(FOREVER),

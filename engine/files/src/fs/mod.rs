@@ -12,6 +12,7 @@
 //! | `revalidate`, `stale_sizes` | keep `stat` and `open` consistent in a read-only mount |
 //! | `names`, `rename` | create, delete and move names |
 //! | `moved`, `held_dirs` | the directory renames of other hosts: files that are being written follow, and held directories fail |
+//! | `cached_dirs`, `survivors` | notice a replaced directory in a read-only mount, and after a failover |
 //! | `versions` | when an inode takes a new version, and when it is replaced |
 //! | `read`, `open`, `write`, `close` | the life of a handle |
 //! | `upload` | sends a draft, and resolves conflicts |
@@ -19,6 +20,7 @@
 //! | `backlog` | uploads in the background, and keeps failed ones |
 
 mod backlog;
+mod cached_dirs;
 mod close;
 mod dir_times;
 mod file_times;
@@ -33,6 +35,7 @@ mod read;
 mod rename;
 mod revalidate;
 mod stale_sizes;
+mod survivors;
 #[cfg(test)]
 mod tests;
 mod upload;
@@ -75,6 +78,8 @@ pub struct Options {
     pub is_writable: bool,
     /// The TTL of cached metadata. `None` if the objects never change.
     pub ttl: Option<Duration>,
+    /// Whether the kernel reports `chdir`. If not, any directory may be a working directory.
+    pub sees_chdir: bool,
     /// The length of the prefix of all keys.
     pub prefix_bytes: usize,
     /// The memory for listings.
@@ -122,6 +127,9 @@ pub struct FileSystem {
     undated_until_ns: AtomicU64,
     /// Until then, a cached size is not worth a request.
     unconfirmed_until_ns: AtomicU64,
+    /// Until then, the identity of a directory is not worth an optional request.
+    unchecked_until_ns: AtomicU64,
+    openers: Mutex<cached_dirs::Openers>,
     /// The last directory whose time has taken a listing.
     last_dated: Mutex<Option<String>>,
     /// The held directories that other hosts have renamed, until the kernel is told.
@@ -157,6 +165,8 @@ impl FileSystem {
             unlisted_since_ns: u64::MAX.into(),
             undated_until_ns: 0.into(),
             unconfirmed_until_ns: 0.into(),
+            unchecked_until_ns: 0.into(),
+            openers: Mutex::default(),
             options,
             cluster,
             staging,

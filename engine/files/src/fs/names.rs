@@ -140,6 +140,7 @@ impl FileSystem {
             self.cluster.delete(&path::marker(&path), &Expect::Any, since).map_err(as_stale)?;
         }
         self.note_removed(&mut self.tree(), &path);
+        self.cluster.report_removal(&path).unwrap_or_else(|failure| self.host.warn(&failure));
         Ok(())
     }
 }

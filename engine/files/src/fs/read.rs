@@ -45,6 +45,8 @@ impl FileSystem {
         self.withdraw_lookup(node, request.thread);
         if self.options.is_writable {
             self.place_appends(node)?;
+        } else if self.caches_dirs() {
+            self.revalidate_trust(node, request.thread)?;
         }
         for _ in 0..ROUNDS_MAX {
             self.wait_for_writer(node);
@@ -63,6 +65,11 @@ impl FileSystem {
             })?;
             let Some(source) = source else { continue };
             let seen = (!is_trusted).then(|| fetcher.check(&source, using)).transpose();
+            match &seen {
+                Ok(Some(seen)) => self.admit_version(node, Some(seen))?,
+                Err(failure) if failure.errno == Errno::ENOENT => self.admit_version(node, None)?,
+                _ => {}
+            }
             let seen = seen.map_err(|failure| self.unless_gone(node, failure))?;
             if let Some(seen) = seen.as_ref().filter(|_| is_untracked) {
                 self.assume_stat(&source, seen);
@@ -85,6 +92,18 @@ impl FileSystem {
             {
                 self.edit_draft(node, |draft| draft.error = Some(failure.why));
             }
+        }
+        Ok(())
+    }
+
+    /// The cached bytes of a file do not outlast its directory.
+    fn revalidate_trust(&self, node: u64, thread: u32) -> Result<()> {
+        let dir =
+            |inode: &Inode| self.is_trusted(inode, false).then(|| path::split(inode.path()).0.to_owned());
+        if let Some(dir) = self.with_inode(node, dir)?
+            && self.check_cached(&dir, thread)?
+        {
+            self.tree().using(node).ok_or(Errno::ESTALE)?.trusted_until_ns = 0;
         }
         Ok(())
     }

@@ -243,7 +243,9 @@ impl FileSystem {
             // A slow origin must not refill the bucket.
             self.stats.lock().advance(thread, Step::Unknown, HEAD_NS + self.host.now_ns() - asked_ns);
         }
-        let (meaning, mut tree) = (answer?.map_or(Meaning::Absent, Meaning::File), self.tree());
+        let answer = answer?;
+        self.admit_version(node, answer.as_ref())?;
+        let (meaning, mut tree) = (answer.map_or(Meaning::Absent, Meaning::File), self.tree());
         let is_unchanged = |inode: &Inode| {
             inode.using.epoch == epoch && tree.named(path) == Some(node) && inode.draft.is_none()
         };
@@ -274,7 +276,9 @@ impl FileSystem {
             self.with_inode(node, |inode| (inode.path().to_owned(), inode.using.handles == 0))?;
         let is_revalidated =
             needs_head && is_idle && self.revalidate_file(node, &path, Some(thread), false).is_ok();
-        if is_revalidated && !self.with_inode(node, Inode::is_named)? {
+        if self
+            .with_inode(node, |inode| is_revalidated && !inode.is_named() || is_idle && inode.is_retired)?
+        {
             self.withdraw_lookup(node, thread);
             // The call may be an `open` whose mode the kernel checks.
             self.retried.lock().insert(thread, self.host.now_ns());

@@ -1,6 +1,7 @@
 //! The real calls of two mounts, with the bucket, the hosts and their kernels in memory.
 
 mod bucket;
+mod cached_dirs;
 mod held_dirs;
 mod host;
 mod kernel;
@@ -236,6 +237,8 @@ fn no_call_takes_a_moved_file_for_the_one_at_its_old_path() {
 fn a_walk_in_a_read_only_mount_waits_once_for_many_directories() {
     let (bucket, mut waits) = (Arc::<Mutex<Bucket>>::default(), 0);
     (100..400).for_each(|step| drop(bucket.lock().put(&format!("{step}/shard/weights"), vec![0], None)));
+    // Files of the last seconds would cost a check of their directory.
+    bucket.lock().clock += 60_000_000_000;
     let host = Kernel::on(&bucket, host::Machine { is_read_only: true, ..Default::default() });
     for (time, name) in (1..).zip(host.list("").unwrap()) {
         let before = bucket.lock().requests;

@@ -33,6 +33,8 @@ pub(super) struct Plan {
     pub(super) file_mode: u32,
     #[serde(default)]
     pub(super) checks_modes: bool,
+    #[serde(default)]
+    pub(super) has_default_permissions: bool,
 }
 
 impl Plan {
@@ -59,6 +61,7 @@ impl Plan {
             owner: self.owner,
             file_mode: self.file_mode,
             checks_modes: self.checks_modes,
+            has_default_permissions: self.has_default_permissions,
             dir: self.dir.clone(),
         })
     }

@@ -58,17 +58,21 @@ pub(super) async fn objects(
     // With `ARCH_DIR` the page must be JSON: the client's shard parses it to add the members of archives.
     let msgpack =
         !has(LsoFlags::ARCH_DIR) && accepts_msgpack(asked.head.header("accept").unwrap_or_default());
+    let is_of_mount = asked.head.header(RELAY_HEADER) == Some(weir_ais::mount::MARK);
+    let stamp = is_of_mount.then(|| rename_prefix::dir_stamp(core, &bucket)).flatten();
     let page = Box::pin(read(core, &bucket, &msg, asked));
     let page = rename_prefix::unless_renamed(core, (&bucket, &msg.prefix), asked, page).await?;
     let view = core.view().map_err(error::of)?;
     let limit = msg.page_entries(&bucket);
     let versions = speaks_s3(core, &bucket).map_err(error::of)?;
-    let is_of_mount = asked.head.header(RELAY_HEADER) == Some(weir_ais::mount::MARK);
     let rendered = on_worker(move || {
         let shown = Shown { version: msg.shown().version && versions, ..msg.shown() };
         let entries = page.entries(&view, &bucket, &msg, &shown, &target, is_of_mount)?;
         let answer = answer(&msg, entries, page.next(), limit);
-        Ok(encode(&answer, msgpack))
+        Ok(stamp
+            .into_iter()
+            .flatten()
+            .fold(encode(&answer, msgpack), |response, (name, value)| response.with(name, value)))
     });
     core.turns
         .run(weir_jobs::Stage::Response, Box::pin(rendered))

@@ -49,12 +49,11 @@ pub(super) async fn answer(
     let stem =
         format!("mv{:016x}", hrw::digest(&weir_ais::json(&(token, order.bid, &order.from, &order.to))));
     let find = || core.view().ok()?.jobs.iter().find(|job| job.id.as_str().starts_with(&stem)).cloned();
-    if find().is_none() && is_outdated(core, &order, asked)? {
+    let is_new = find().is_none();
+    if is_new && is_outdated(core, &order, asked)? {
         return Ok(ControlResponse::new(410));
     }
-    if find().is_none()
-        && let Err(error) = start(core, &stem, &order, asked).await
-    {
+    if is_new && let Err(error) = start(core, &stem, &order, asked).await {
         // A repetition at another node may have started the job. Only with a lease is this node sure to know that.
         let has_lease = core.raft.lease().holds(runtime::now());
         if find().is_none() {
@@ -143,6 +142,13 @@ fn locked() -> AisError {
 fn expect_no_overlap(core: &ControlCore, order: &RenameOrder) -> Result<(), AisError> {
     let view = core.view().map_err(error::of)?;
     if view.jobs.prefix_renames().any(|(_, other)| other.overlaps(order)) { Err(locked()) } else { Ok(()) }
+}
+
+/// The stamp for a mount's listing that begins now, if mounts can replace the bucket's directories.
+pub(super) fn dir_stamp(core: &ControlCore, bucket: &Bucket) -> Option<[(&'static str, String); 3]> {
+    let is_writable = !bucket.origin_kind().is_some_and(|kind| kind.is_read_only());
+    let view = core.view().ok().filter(|view| is_writable && view.is_finalized())?;
+    Some(weir_ais::mount::dir_stamp(&view, bucket, runtime::now_ns()))
 }
 
 /// Reads a page of a listing. A mount gets 423 instead if a rename of the prefix ran at any time during the read.

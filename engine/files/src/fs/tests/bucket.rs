@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 
@@ -38,9 +39,10 @@ pub(super) struct Bucket {
     /// The number of requests.
     pub(super) requests: u64,
     tokens: BTreeSet<(String, u64)>,
-    clock: u64,
-    /// The time of each marker's last `mkdir`.
+    pub(super) clock: u64,
+    /// The time of each marker's last `mkdir` or `rmdir`, since the last failover.
     made: BTreeMap<String, u64>,
+    map_version: u64,
     /// The holder of each delegation, and whether it is recalled.
     delegations: BTreeMap<String, (u64, bool)>,
     /// The directory renames. Their number is the log index.
@@ -64,6 +66,15 @@ impl Bucket {
     pub(super) fn put_at_origin(&mut self, key: &str, bytes: Vec<u8>) {
         self.clock = (self.clock + 1).next_multiple_of(1_000_000_000) - 1;
         self.put(key, bytes, None);
+    }
+
+    pub(super) fn fail_over(&mut self) {
+        self.made.clear();
+        self.map_version += 1;
+    }
+
+    fn stamp(&self) -> DirStamp {
+        DirStamp { index: self.renames.len() as u64, time_ns: self.clock, map_version: self.map_version }
     }
 
     pub(super) fn get(&self, key: &str) -> Option<Vec<u8>> {
@@ -158,9 +169,9 @@ impl Cluster for Link {
             let rows = bucket.objects.iter().filter_map(|(key, (_, stored))| {
                 Some((key.strip_prefix(&prefix)?.split_inclusive('/').next().unwrap_or(""), stored.version))
             });
-            (bucket.fault != Some(Fault::Unlisted))
-                .then(|| Page::new((&query.after, None), asked_ns, rows))
-                .ok_or_else(outage)
+            let mut page = Page::new((&query.after, None), asked_ns, rows);
+            page.stamp = Some(bucket.stamp());
+            (bucket.fault != Some(Fault::Unlisted)).then_some(page).ok_or_else(outage)
         })
     }
 
@@ -195,7 +206,7 @@ impl Cluster for Link {
         self.ask(|bucket| Ok((bucket.moved(path, Some(opened)), bucket.renames.len() as u64)))
     }
 
-    fn check_dir(&self, dir: &str, since: Option<DirStamp>) -> Result<DirStamp> {
+    fn check_dir(&self, dir: &str, since: Option<DirStamp>, _: Option<Duration>) -> Result<DirCheck> {
         self.ask(|bucket| {
             if bucket.fault == Some(Fault::MarkerOwnerDown) {
                 return Err(outage());
@@ -206,8 +217,17 @@ impl Cluster for Link {
                 renames.any(|(from, to)| marker.starts_with(from) || marker.starts_with(to))
                     || bucket.made.get(&marker).is_some_and(|at| *at > since.time_ns)
             };
-            let now = DirStamp { index: bucket.renames.len() as u64, time_ns: bucket.clock };
-            if since.is_some_and(is_replaced) { Err(Errno::EREMCHG.into()) } else { Ok(now) }
+            let has_gap = since.is_some_and(|since| since.map_version != bucket.map_version);
+            let checked = DirCheck { now: bucket.stamp(), has_gap };
+            if since.is_some_and(is_replaced) { Err(Errno::EREMCHG.into()) } else { Ok(checked) }
+        })
+    }
+
+    fn report_removal(&self, dir: &str) -> Result<()> {
+        self.ask(|bucket| {
+            bucket.clock += 1;
+            bucket.made.insert(path::marker(dir), bucket.clock);
+            Ok(())
         })
     }
 
@@ -320,6 +340,6 @@ impl Fetcher for &Link {
     }
 
     fn backing(&mut self, _: bool) -> Option<i32> {
-        None
+        self.1.has_node.then_some(1)
     }
 }

@@ -33,14 +33,14 @@ fn a_held_directory_never_becomes_its_successor() {
             let (_, [mut host, mut peer]) = site(false);
             fill(&mut peer, b"old");
             let [dir, below] = [held, "run/sub"].map(|dir| host.node(dir).unwrap());
-            if is_open { host.files.open_dir(dir, 1) } else { host.files.change_dir(dir) }.unwrap();
+            if is_open { host.files.open_dir(dir, 1) } else { host.files.change_dir(dir, 1) }.unwrap();
             peer.rename("run", "old").unwrap();
             fill(&mut peer, b"new");
             notice(&mut host);
             assert_eq!([look_up(&host, below), look_up(&host, dir)], [Err(Errno::ESTALE); 2]);
             let listed = host.files.read_dir((dir, 0), 1, 0, &mut Vec::new());
             assert!(
-                listed.is_err() && host.files.stat(dir, 1).is_err() && host.files.change_dir(dir).is_err()
+                listed.is_err() && host.files.stat(dir, 1).is_err() && host.files.change_dir(dir, 1).is_err()
             );
             assert_eq!(host.load("run/sub/a").unwrap(), b"new");
         }
@@ -53,7 +53,7 @@ fn a_held_directory_outlasts_its_files_but_not_its_removal() {
         let (bucket, [host, mut peer]) = site(false);
         ["run/a", "tmp/a"].into_iter().for_each(|key| drop(bucket.lock().put(key, vec![1], None)));
         let dir = host.node("run").unwrap();
-        host.files.change_dir(dir).unwrap();
+        host.files.change_dir(dir, 1).unwrap();
         peer.remove("run/a").unwrap();
         assert_eq!(look_up(&host, dir), Ok(false));
         peer.remove("run").unwrap();
@@ -86,7 +86,7 @@ fn a_change_that_waits_through_a_rename_spares_the_successor() {
         let (_, [mut host, mut peer]) = site(false);
         fill(&mut peer, b"old");
         let dir = host.node("run").unwrap();
-        host.files.change_dir(dir).unwrap();
+        host.files.change_dir(dir, 1).unwrap();
         host.make_dir("tmp").and_then(|()| host.save("in", "w", b"in")).unwrap();
         host.open("open", "w").unwrap();
         let file = host.node("run/a").unwrap();
@@ -102,7 +102,7 @@ fn an_outage_of_the_check_withholds_only_the_files_of_a_possible_successor() {
     let (bucket, [mut host, mut peer]) = site(false);
     ["other", "run"].into_iter().for_each(|dir| peer.make_dir(dir).unwrap());
     let dirs = ["other", "run"].map(|dir| host.node(dir).unwrap());
-    dirs.into_iter().for_each(|dir| host.files.change_dir(dir).unwrap());
+    dirs.into_iter().for_each(|dir| host.files.change_dir(dir, 1).unwrap());
     peer.save("other/a", "w", b"old").unwrap();
     host.files.poll_renames();
     peer.remove("run").unwrap();
@@ -127,7 +127,7 @@ fn an_open_file_of_a_removed_directory_replaces_nothing() {
     {
         let (bucket, [mut host, mut peer]) = site(false);
         peer.make_dir("run").and_then(|()| peer.save("run/a", "w", b"old")).unwrap();
-        host.files.change_dir(host.node("run").unwrap()).unwrap();
+        host.files.change_dir(host.node("run").unwrap(), 1).unwrap();
         let path = format!("run/{name}");
         let handles = [host.open(&path, mode).unwrap(), host.open("run/free", "w").unwrap()];
         handles
@@ -158,7 +158,7 @@ fn an_open_file_follows_its_directory_out_of_or_into_a_held_path() {
     fill(&mut peer, b"old");
     peer.make_dir("tmp").and_then(|()| peer.save("tmp/a", "w", b"tmp")).unwrap();
     let handles = ["run", "tmp"].map(|dir| {
-        host.files.change_dir(host.node(dir).unwrap()).unwrap();
+        host.files.change_dir(host.node(dir).unwrap(), 1).unwrap();
         host.open(&format!("{dir}/a"), "a").unwrap()
     });
     peer.rename("run", "old").and_then(|()| peer.rename("tmp", "run")).unwrap();
@@ -184,7 +184,7 @@ fn no_new_name_brings_a_removed_directory_back() {
         let (_, [mut host, mut peer]) = site(false);
         host.make_dir("run").and_then(|()| host.save("in", "w", b"in")).unwrap();
         let dir = host.node("run").unwrap();
-        host.files.change_dir(dir).unwrap();
+        host.files.change_dir(dir, 1).unwrap();
         peer.remove("run").unwrap();
         assert_eq!(call(&mut host, (dir, b"new")).unwrap_err().errno, Errno::ESTALE);
         assert_eq!(peer.list("").unwrap(), ["in"]);
@@ -197,7 +197,7 @@ fn a_held_directory_outlasts_other_renames_and_its_own() {
     fill(&mut peer, b"old");
     let dir = host.node("run").unwrap();
     replace(&mut peer, "run", "earlier");
-    host.files.change_dir(dir).unwrap();
+    host.files.change_dir(dir, 1).unwrap();
     peer.make_dir("run/sub").unwrap();
     replace(&mut peer, "run/sub", "moved");
     assert_eq!(look_up(&host, dir), Ok(true));
@@ -226,7 +226,7 @@ fn only_a_held_directory_costs_requests() {
     };
     host.list("run").unwrap();
     assert_eq!(requests(), 1);
-    dirs.into_iter().for_each(|dir| host.files.change_dir(dir).unwrap());
+    dirs.into_iter().for_each(|dir| host.files.change_dir(dir, 1).unwrap());
     assert_eq!(requests(), 3);
 }
 
@@ -244,5 +244,41 @@ fn a_directory_that_has_replaced_one_with_a_marker_outlasts_its_last_file() {
         look_up(&host, dir).unwrap();
         host.send(|files, request| files.unlink((dir, b"a"), request)).unwrap();
         assert_eq!(peer.list("c").unwrap(), [""; 0]);
+    }
+}
+
+#[test]
+fn a_removal_is_noticed_whoever_makes_the_successor() {
+    for (key, fails_over) in [("run/a", false), ("run/a", true), ("run/sub/a", true)] {
+        let (bucket, [host, mut peer]) = site(true);
+        bucket.lock().put("run/a", vec![1], None);
+        let dir = host.node("run").unwrap();
+        host.files.change_dir(dir, 1).and_then(|()| host.node("run/a")).unwrap();
+        peer.remove("run/a").and_then(|()| peer.remove("run")).unwrap();
+        bucket.lock().put(key, vec![1], None);
+        fails_over.then(|| bucket.lock().fail_over());
+        assert_eq!(look_up(&host, dir), Err(Errno::ESTALE));
+    }
+}
+
+#[test]
+fn a_held_directory_outlasts_a_failover_with_any_survivor() {
+    for (survivor, mode) in [(Some("run/b"), "w"), (Some("run/sub/deep/b"), "w"), (None, "a")] {
+        for fault in [None, Some(Fault::Unlisted)] {
+            let (bucket, [mut host, mut peer]) = site(false);
+            survivor.into_iter().chain(["run/a"]).for_each(|key| drop(bucket.lock().put(key, vec![1], None)));
+            let dir = host.node("run").unwrap();
+            host.files.change_dir(dir, 1).and_then(|()| host.node("run/a")).unwrap();
+            peer.save("run/a", mode, b"later").unwrap();
+            bucket.lock().fail_over();
+            for fault in [fault, None] {
+                bucket.lock().fault = fault;
+                assert_eq!(look_up(&host, dir), Ok(true));
+                host.idle(31);
+            }
+            let before = bucket.lock().requests;
+            host.files.poll_renames();
+            assert_eq!(bucket.lock().requests - before, 1);
+        }
     }
 }

@@ -13,6 +13,9 @@ pub(super) struct Machine {
     pub(super) id: u64,
     pub(super) is_read_only: bool,
     pub(super) is_immutable: bool,
+    pub(super) hides_chdir: bool,
+    /// Whether a node hands files over, so that later opens need no request.
+    pub(super) has_node: bool,
     pub(super) ended: Mutex<Vec<u32>>,
     pub(super) clock: AtomicU64,
     pub(super) is_killing: AtomicBool,

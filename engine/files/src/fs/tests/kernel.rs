@@ -38,6 +38,7 @@ fn start(link: &Arc<Link>) -> FileSystem {
         id: host.id,
         is_writable: !host.is_read_only,
         ttl,
+        sees_chdir: !host.hides_chdir,
         prefix_bytes: 0,
         listing_bytes_max: 1 << 20,
         inodes_max: 100,
