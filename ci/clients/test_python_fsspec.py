@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import errno
 import functools
 import gc
 import gzip
@@ -446,7 +447,7 @@ def test_a_cache_publishes_a_file_only_at_its_commit(fs, root, cache_over):
     fs.pipe(root, b"old")
     with (cache := cache_over(fs)).transaction:
         cache.pipe(root, b"new")
-        assert cache.cat_file(root) == cache_over(fs).cat(root) == b"old"
+        assert fs.cat_file(root) == cache_over(fs).cat(root) == b"old"
     assert fs.cat(root) == cache.cat(root) == b"new"
     with cache.open(root, "wb", autocommit=False) as file:
         file.write(b"discarded")
@@ -692,7 +693,10 @@ def test_no_change_overtakes_the_writes_of_a_transaction(fs, root, chain):
             for change in *changes, layer.transaction.__enter__:
                 assert isinstance(thread.submit(change).exception(), NotImplementedError)
             thread.submit(front.rm, a + "2").result()
-            assert front.cat(a) == b"old"
+            for read in front.cat, front.cat_file, front.open, lambda path: front.cat_ranges([path], [0], [1], on_error="raise"):
+                with pytest.raises(NotImplementedError, match="cannot be read"):
+                    read(a)
+            assert bytes(fs.client.read(f"{root}/d/a".replace("/", "://", 1))) == b"old" and front.cat(b) == b"b"
         assert front.cat(a) == b"new" and fs.cat(root, recursive=True) == {f"{root}/d/a": b"new", f"{root}/b": b"b"}
 
 
@@ -725,3 +729,49 @@ def test_a_mapper_reports_a_denied_deletion(site, fs, root):
         fs.get_mapper(root).clear()
         with pytest.raises(KeyError):
             del fs.get_mapper(root)["a"]
+
+
+def test_a_missing_key_of_a_mapper_is_no_pattern(fs, root):
+    (mapper := fs.get_mapper(root)).update({"x1": b"1", "y[1]": b"2"})
+    for key in "x[1]", "x?", "*":
+        assert mapper.get(key) is None
+        with pytest.raises(KeyError):
+            del mapper[key]
+    assert mapper.pop("y[1]") == b"2" and dict(mapper) == {"x1": b"1"}
+
+
+@pytest.mark.parametrize("cache", ["simplecache", "filecache", "blockcache"])
+def test_a_cache_takes_its_own_url(fs, root, cache):
+    front = fsspec.url_to_fs(url := f"{cache}::weir://{root}", weir=fs.storage_options)[0]
+    front.pipe(f"{url}/a", b"1")
+    assert front.isdir(url) and front.ls(url, detail=False) == front.glob(f"{url}/*") == [f"{root}/a"] and front.cat(f"{url}/a") == b"1"
+    front.rm(f"{url}/a")
+    with pytest.raises(FileNotFoundError):
+        front.cat(f"{root}/a")
+
+
+def test_a_saver_that_ignores_permission_errors_sees_each_refusal(site, fs):
+    site.weir("quota", "set", uri := f"ais://{site.bucket()}", "--bytes", "1KiB")
+    site.add("saver", "--read", uri)
+    denied = fsspec.filesystem("weir", credentials=site.credentials("saver"))
+    for front, number in (fs, errno.EDQUOT), (denied, errno.ECANCELED), (fsspec.filesystem("simplecache", fs=denied), errno.ECANCELED):
+        for data in bytes(2000), LARGE:
+            with pytest.raises(OSError) as raised, contextlib.suppress(PermissionError), front.transaction:
+                front.pipe(f"{uri}/last.ckpt", data)
+            assert raised.value.errno == number
+
+
+def test_a_change_reaches_the_caches_of_other_threads(fs, root, cache_over):
+    fs.pipe({f"{root}/a": b"0", f"{root}/b": b"2", f"{root}-other/a": b"0"})
+    (elsewhere := layers(fs, root + "-other", "dir simplecache")[0][-1]).cat("a")
+    readers, writer = [layers(fs, root, chain) for chain in CHAINS], cache_over(fs)
+
+    def read():
+        return {chain[-1].cat(top + "a") for chain, top in readers}
+
+    with writer.open(f"{root}/a", "wb") as file:
+        file.write(b"1")
+        assert read() == {b"0"}
+    assert read() == {b"1"}
+    writer.mv(f"{root}/b", f"{root}/a")
+    assert read() == {b"2"} and elsewhere.cat("a") == b"0"

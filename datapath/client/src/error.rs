@@ -85,6 +85,11 @@ impl Error {
             if !message.starts_with("bucket ") && !message.starts_with("remote bucket "))
     }
 
+    /// Whether a quota has refused a write. Its status is that of a missing permission.
+    pub fn is_over_quota(&self) -> bool {
+        matches!(self, Self::Refused { status: 403, message, .. } if message.contains("and its quota "))
+    }
+
     /// Whether a later attempt, or one at another node, may succeed.
     pub fn is_temporary(&self) -> bool {
         matches!(self, Self::Unreachable { .. } | Self::Handshake { .. } | Self::Broken { .. })

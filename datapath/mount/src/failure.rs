@@ -26,6 +26,7 @@ pub(crate) fn of_request(error: Error) -> Failure {
         _ if error.is_temporary() => {
             Failure::of_outage(error.header(ORIGIN_HEADER).map_or(Outage::Cluster, |_| Outage::Origin), why)
         }
+        _ if error.is_over_quota() => Failure::new(Errno::EDQUOT, why),
         Error::Refused { status, .. } => of_status(status, why),
         Error::Changed(_) => Failure::new(Errno::ESTALE, why),
         Error::Cancelled => Failure::new(Errno::EINTR, why),
@@ -36,7 +37,6 @@ pub(crate) fn of_request(error: Error) -> Failure {
 fn of_status(status: u16, why: String) -> Failure {
     let errno = match status {
         400 => Errno::EINVAL,
-        403 if why.contains("quota") => Errno::EDQUOT,
         401 | 403 => Errno::EACCES,
         404 => Errno::ENOENT,
         410 => Errno::EREMCHG,

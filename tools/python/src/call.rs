@@ -50,6 +50,7 @@ pub(crate) fn exception(failure: Failure) -> PyErr {
             return PyConnectionError::new_err(arguments(libc::EHOSTUNREACH));
         }
         Error::File { error, .. } | Error::Source(error) => error.raw_os_error().unwrap_or(libc::EIO),
+        error if error.is_over_quota() => libc::EDQUOT,
         Error::Refused { status: 401 | 403, .. } => libc::EACCES,
         Error::Refused { status: 404, .. } => libc::ENOENT,
         Error::Refused { status: 412, .. } => libc::EEXIST,

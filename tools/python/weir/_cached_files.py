@@ -7,7 +7,9 @@ Calls such as `put` and `rm` bypass the cache and its transaction.
 import contextlib
 import errno
 import functools
+import itertools
 import shutil
+import weakref
 from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 from pathlib import Path
@@ -20,6 +22,7 @@ from fsspec.implementations.dirfs import DirFileSystem
 from fsspec.mapping import FSMap
 from fsspec.spec import AbstractFileSystem
 
+from weir._mapper import MAPPER_METHODS
 from weir._native import ChangedError
 from weir._staging import replacing
 from weir._transaction import WriteTransaction
@@ -32,19 +35,27 @@ is_filling = ContextVar("is_filling", default=False)
 # The methods that change objects, and that a cache passes to the file system below it.
 BYPASSING = frozenset("write_text write_bytes touch put put_file upload copy cp cp_file mv move rename rm rm_file rmdir delete".split())
 # During such a call: the outermost cache, and the copies that Weir may have outdated.
-_bypassed: ContextVar[tuple[Any, list[Path]] | None] = ContextVar("bypassed", default=None)
+_bypassed: ContextVar[tuple[Any, list[Iterator[Path]]] | None] = ContextVar("bypassed", default=None)
+# The caches that this process has read. fsspec gives each thread its own, so `dcp.async_save` writes through another one.
+_readers: weakref.WeakValueDictionary[int, Any] = weakref.WeakValueDictionary()
 
 
 def note_change(weir_path: str) -> None:
     """Call it before the change, which a cache may refuse."""
     if call := _bypassed.get():
-        call[1].extend(_copies_to_drop(call[0], weir_path))
+        call[1].append(itertools.chain(list(_copies_to_drop(call[0], weir_path)), _copies_of_readers(weir_path)))
 
 
 def transactions(fs: Any) -> list[WriteTransaction]:
     """The running transactions of a chain, from the outermost one. During a bypass, the chain begins at that cache."""
     top = call[0] if (call := _bypassed.get()) else fs
     return [running for layer in [*_wrappers(top), _target(top)[0]] if layer._intrans and (running := layer._transaction)]
+
+
+def expect_readable(fs: Any, paths: list[str]) -> None:
+    for transaction in transactions(fs):
+        for path in paths:
+            transaction.expect_unwritten(_target(fs, fs._strip_protocol(path))[1])
 
 
 def transacting_cache(weir_path: str) -> tuple[Any, str] | None:
@@ -83,6 +94,7 @@ def guard_caches(weir_class: Any) -> None:
     whole_file = [WholeFileCacheFileSystem, SimpleCacheFileSystem]
     override([CachingFileSystem], "open", lambda _, *arguments, **options: weir_class.open(*arguments, **options))
     override(whole_file, "_open", _open)
+    override(whole_file, "_check_file", _check_file)
     override([CachingFileSystem], "_open", _open_uncached)
     override([CachingFileSystem], "info", lambda _, cache, path, **options: cache.fs.info(path, **options))
     # fsspec would take a denial or an outage for a missing file.
@@ -95,8 +107,8 @@ def guard_caches(weir_class: Any) -> None:
         override(whole_file, name, _fill)
     override(whole_file, "cat_ranges", _cat_ranges)
     override(whole_file, "pipe_file", _pipe_file)
-    override([FSMap], "clear", _clear_mapper)
-    override([FSMap], "__delitem__", _delete_item)
+    for name, method in MAPPER_METHODS.items():
+        override([FSMap], name, method)
     override([OpenFiles], "__enter__", _enter_files)
     override([OpenFiles], "__exit__", _exit_files)
     # `dir::` opens its files below itself, where its own transaction would not apply.
@@ -136,23 +148,30 @@ def _copies_to_drop(fs: Any, weir_path: str) -> Iterator[Path]:
     for cache in _wrappers(fs):
         if isinstance(cache, WholeFileCacheFileSystem):
             copy = _cached_copy(cache, path := _path_in(cache, weir_path))
-            found = len(cache.storage) > 1 and not cache.check_files and cache._check_file(path)
+            found = len(cache.storage) > 1 and not cache.check_files and type(cache)._check_file.__wrapped__(cache, path)
             if found and (served := Path(found[1] if isinstance(found, tuple) else found)) != copy:
                 reason = f"the read-only cached copy {served} would hide this change: delete it, or use filecache with check_files=True"
                 raise OSError(errno.EROFS, reason, weir_path)
             yield copy
 
 
+def _copies_of_readers(weir_path: str) -> Iterator[Path]:
+    """Iterate after the change, because another cache may begin to read until then."""
+    for reference in _readers.valuerefs():
+        if (cache := reference()) is not None and (not (top := _target(cache)[1]) or weir_path.startswith(top + "/")):
+            yield _cached_copy(cache, _path_in(cache, weir_path))
+
+
 def _bypass(cache: Any, method: Method, /, *arguments: Any, **options: Any) -> Any:
     if _bypassed.get():
         return method(*arguments, **options)
-    outdated: list[Path] = []
+    outdated: list[Iterator[Path]] = []
     token = _bypassed.set((cache, outdated))
     try:
         return method(*arguments, **options)
     finally:
         _bypassed.reset(token)
-        for copy in outdated:
+        for copy in itertools.chain.from_iterable(outdated):
             copy.unlink(missing_ok=True)
 
 
@@ -160,6 +179,7 @@ def _open_uncached(_: Method, cache: Any, path: str, mode: str = "rb", **options
     """`blockcache` would mix the blocks of two versions, even with `check_files`."""
     if mode != "rb":
         return _open_to_write(cache, path, mode, **options)
+    expect_readable(cache, [path])
     weir, weir_path = _target(cache, cache._strip_protocol(path))
     file = weir._open(weir_path, mode, **options)
     codec = get_compression(path, cache.compression)
@@ -186,11 +206,19 @@ def _open(original: Method, cache: Any, path: str, mode: str = "rb", **options: 
     return (original if mode == "rb" else _open_to_write)(cache, path, mode, **options)
 
 
+def _check_file(original: Method, cache: Any, path: str) -> Any:
+    """Each read of a whole-file cache begins here."""
+    expect_readable(cache, [path])
+    _readers[id(cache)] = cache
+    return original(cache, path)
+
+
 def _open_to_write(cache: Any, path: str, mode: str, autocommit: bool = True, **options: Any) -> Any:
     weir, weir_path = _target(cache, cache._strip_protocol(path))
     # fsspec adds the file only to a transaction of the outermost layer.
     below = transactions(cache) if autocommit and not cache._intrans else []
-    copies = list(_copies_to_drop(cache, weir_path))
+    own = list(_copies_to_drop(cache, weir_path))
+    copies = own and itertools.chain(own, _copies_of_readers(weir_path))
     file = weir._open(weir_path, mode, autocommit=autocommit and not below, cached_copies=copies, **options)
     file.path = _path_in(below[0].fs if below else cache, weir_path)
     if below:
@@ -232,20 +260,6 @@ def _begin_download(original: Method, cache: Any, path: str) -> Any:
 def _pipe_file(_: Method, cache: Any, path: str, value: Any = None, mode: str = "overwrite", **options: Any) -> None:
     """`simplecache` would ignore the mode, and `filecache` would check it without a precondition."""
     AbstractFileSystem.pipe_file(cache, path, value, exclusive=mode == "create", **options)
-
-
-def _clear_mapper(_: Method, mapper: Any) -> None:
-    """fsspec would ignore every error."""
-    with contextlib.suppress(FileNotFoundError):
-        mapper.fs.rm(mapper.root, recursive=True)
-
-
-def _delete_item(_: Method, mapper: Any, key: str) -> None:
-    """fsspec would take every error for a missing key, which `pop` ignores."""
-    try:
-        mapper.delitems([key])
-    except mapper.missing_exceptions as error:
-        raise KeyError(key) from error
 
 
 def _enter_files(original: Method, files: Any) -> Any:

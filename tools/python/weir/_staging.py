@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import io
+import itertools
 import os
 import uuid
 from collections.abc import Iterator
@@ -39,9 +40,10 @@ def replacing(path: Path) -> Iterator[BinaryIO]:
 class StagedParts(Parts):
     """Collects the bytes beside a local cache's copy of the object, and drops all such copies once they are uploaded."""
 
-    def __init__(self, client: Client, uri: str, part_bytes: int, exclusive: bool, cached_copies: list[Path]) -> None:
+    def __init__(self, client: Client, uri: str, part_bytes: int, exclusive: bool, cached_copies: Iterator[Path]) -> None:
         super().__init__(client, uri, part_bytes, exclusive)
-        self._cached_copies, self.path = cached_copies, _staging_path(cached_copies[0])
+        own = next(cached_copies)
+        self._cached_copies, self.path = itertools.chain([own], cached_copies), _staging_path(own)
         # A forked child would write a buffer a second time.
         self.file = io.FileIO(self.path, "x+")
 

@@ -155,8 +155,11 @@ class Writer(io.BufferedIOBase):
                 raise self._unwritten("an earlier call failed or ended it")
             try:
                 yield
-            except BaseException:
+            except BaseException as error:
                 self._abort()
+                # Lightning ignores a transaction's `PermissionError`, and then deletes its previous checkpoint.
+                if isinstance(error, PermissionError) and not self._autocommit:
+                    raise self._unwritten(f"it was denied: {error.strerror}") from error
                 raise
 
     def _abort(self) -> None:

@@ -25,7 +25,7 @@ from fsspec.spec import AbstractBufferedFile, AbstractFileSystem
 from fsspec.utils import stringify_path
 
 from weir import Client, Info, Item
-from weir._cached_files import filling, guard_caches, is_filling, note_change, transacting_cache, transactions
+from weir._cached_files import expect_readable, filling, guard_caches, is_filling, note_change, transacting_cache, transactions
 from weir._staging import StagedParts, StagedWriter
 from weir._transaction import WriteTransaction
 from weir._writer import Parts, Writer
@@ -36,6 +36,8 @@ __all__ = ["WeirFile", "WeirFileSystem"]
 THREADS_MAX = 16
 # A provider, an optional namespace and a bucket, and then the key.
 PATH = re.compile(r"([^/]+/(?:[@#][^/]*/)?[^/@#][^/]*)/?(.*)", re.DOTALL)
+# Libraries pass a whole chained URL to its file system.
+SCHEME = re.compile(r"^(?:(?:simplecache|filecache|blockcache|cached)::)*weir://")
 
 Entry = dict[str, Any]
 T = TypeVar("T")
@@ -68,7 +70,7 @@ class WeirFileSystem(AbstractFileSystem):
     def _strip_protocol(cls, path: Any) -> Any:
         if isinstance(path, list):
             return [cls._strip_protocol(one) for one in path]
-        return re.sub(r"^(\w+)://", r"\1/", stringify_path(path).removeprefix("weir://")).strip("/")
+        return re.sub(r"^(\w+)://", r"\1/", SCHEME.sub("", stringify_path(path))).strip("/")
 
     # Metadata
 
@@ -202,6 +204,7 @@ class WeirFileSystem(AbstractFileSystem):
         self, paths: list[str], starts: Any, ends: Any, max_gap: int | None = None, on_error: str = "return", **_: Any
     ) -> list[bytes | OSError]:
         """Reads with one batch for each owner. All ranges of a path come from one version."""
+        expect_readable(self, paths)
         uris = [_uri(self._strip_protocol(path)) for path in paths]
         starts, ends = (bounds if isinstance(bounds, Collection) else [bounds] * len(uris) for bounds in (starts, ends))
         ranges, counts = list(zip(uris, starts, ends, strict=True)), Counter(uris)
@@ -242,6 +245,7 @@ class WeirFileSystem(AbstractFileSystem):
     ) -> WeirFile | Writer:
         path = self._strip_protocol(path)
         if mode == "rb":
+            expect_readable(self, [path])
             return WeirFile(self, path, block_size=block_size, **options)
         cached_copies, keep_open = options.get("cached_copies"), options.get("keep_open", False)
         if (mode.replace("+", "") if cached_copies else mode) not in ("wb", "xb"):
