@@ -54,7 +54,7 @@ def test_a_read_only_mount_never_mixes_two_directories(writers, scheme, way, fla
                 else:
                     subprocess.run(["cp", "-r", top, tmp_path], check=True)
                     assert tree(tmp_path / top.name) == files
-        for letter, line in ("3", "tar -C run --sort=name -c ."), ("4", "cd run && cat z-3 && read go && cat b sub/c"):
+        for letter, line in ("3", "tar -C run --sort=name -c ."), ("4", "cd run/sub && cat ../z-3 && read go && cat ../b"):
             with subprocess.Popen(line, shell=True, cwd=mount.dir, stdin=-1, stdout=-1, stderr=-1) as job:
                 assert job.stdout.read(1)
                 files = publish(one, way, letter)

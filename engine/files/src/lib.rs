@@ -10,12 +10,14 @@
 //! | `reader.rs` | the position of a program in a directory |
 //! | `tree.rs` | the inodes and handles that the kernel knows |
 //! | `shown.rs` | the cached sizes that programs have got |
+//! | `check_budget.rs` | how often an open from the cache may ask whether its directory was replaced |
 //! | `draft.rs` | a file that is being written, and when it is stored |
 //! | `log.rs` | the records from which a new process gets the tree |
 //!
 //! Times with the suffix `_ns` that are not times of change come from the caller's monotonic clock.
 //! [Decision 91](../../../docs/decisions/0091-mount.md) has the reasons.
 
+mod check_budget;
 mod draft;
 mod failure;
 mod flocks;

@@ -17,6 +17,8 @@ const OVERLAPS_MAX: usize = 4;
 const ITEMS_MIN: usize = 8;
 /// How long an expired page stays, for lookups during an outage: a day.
 const STALE_MAX_NS: u64 = 86_400_000_000_000;
+/// For this long after a replacement, no absence is cached. A call that has waited for the first rename of a swap meets the gap.
+const SWAP_NS: u64 = 1_000_000_000;
 /// Memory of a page or a change besides its texts, in bytes.
 const ITEM_BYTES: usize = 384;
 
@@ -107,6 +109,8 @@ impl Listings {
     pub fn find(&self, dir: &str, name: &str, began_ns: u64) -> Found {
         let Lifetimes { name_ns, absence_ns } = self.lifetimes;
         let known = |entry: Option<Entry>, at_ns: u64| {
+            let is_in_swap = self.replaced_ns != 0 && at_ns < self.replaced_ns + SWAP_NS;
+            let absence_ns = if is_in_swap { 0 } else { absence_ns };
             let until_ns = at_ns.saturating_add(if entry.is_some() { name_ns } else { absence_ns });
             (until_ns >= began_ns).then_some(Found::Known(entry, until_ns))
         };

@@ -6,61 +6,23 @@
 //! | the mount checks | so that |
 //! |---|---|
 //! | before it uses a page or a version that a successor could have given | no program gets an old file after a new one |
-//! | before an open from the cache, if the thread has paused | a program that starts after a swap gets no old file |
+//! | before an open from the cache, within a [budget](crate::check_budget) or after any rename | a program that starts after a swap gets no old file |
 //!
 //! A page with an old file needs no check, so the scan of a dataset costs none.
 
-use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use xxhash_rust::xxh3::xxh3_64;
-
 use super::{FileSystem, SECOND_NS};
-use crate::{DirStamp, Errno, Failure, Page, PageQuery, ROOT, Result, Retry, Stored, path};
+use crate::{DirCheck, DirStamp, Errno, Failure, Outage, Page, PageQuery, ROOT, Result, Retry, Stored, path};
 
 /// A file must be older than a stamp by this much to prove that its directory is the same. The clocks of nodes and origins differ.
 const SKEW_NS: u64 = 5 * SECOND_NS;
-/// No directory is replaced within a shorter pause.
-const PAUSE_NS: u64 = SECOND_NS / 200;
-/// The size of a thread's token bucket, as the time in which it refills.
-const BURST_NS: u64 = 16 * SECOND_NS;
-/// The tokens for a check: about 30 in a burst, and then two a second.
-const CHECK_NS: u64 = SECOND_NS / 2;
 /// How long an open from the cache waits for its check.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
-/// The most threads. A full table starts again, which costs only requests.
-const THREADS_MAX: usize = 4096;
-
-/// The threads that have opened something from the cache.
-#[derive(Default)]
-pub(super) struct Openers(HashMap<u32, Opener>);
-
-#[derive(Default)]
-struct Opener {
-    /// When its token bucket is full again.
-    refilled_ns: u64,
-    last_ns: u64,
-    /// The digest of the directory of that open.
-    last_dir: u64,
-}
-
-impl Openers {
-    /// Notes an open, and returns whether it gets a check.
-    fn admit(&mut self, thread: u32, dir: &str, now_ns: u64) -> bool {
-        if self.0.len() >= THREADS_MAX {
-            self.0.clear();
-        }
-        let (opener, dir) = (self.0.entry(thread).or_default(), xxh3_64(dir.as_bytes()));
-        let is_scanning = opener.last_dir == dir && now_ns < opener.last_ns + PAUSE_NS;
-        let is_due = opener.refilled_ns < now_ns + if is_scanning { 0 } else { BURST_NS };
-        (opener.last_ns, opener.last_dir) = (now_ns, dir);
-        if is_due {
-            opener.refilled_ns = opener.refilled_ns.max(now_ns) + CHECK_NS;
-        }
-        is_due
-    }
-}
+/// For this long after such a check has failed, opens ask for their files instead.
+const UNCHECKED_NS: u64 = 4 * SECOND_NS;
 
 /// The facts of a response that bear on the identity of the directories above it.
 #[derive(Clone, Copy)]
@@ -88,13 +50,16 @@ impl FileSystem {
     pub(super) fn admit_page(&self, dir: &str, page: &Page) -> Result<bool> {
         let Some(stamp) = page.stamp.filter(|_| self.caches_dirs()) else { return Ok(true) };
         let evidence = Evidence { index: stamp.index, oldest_ns: page.oldest_ns() };
-        let mut listings = self.listings.lock();
-        if evidence.oldest_ns.is_some()
-            && listings.stamp(dir).is_some_and(|old| !evidence.may_be_of_successor(old))
-        {
-            listings.confirm(dir, stamp);
+        self.last_rename.fetch_max(stamp.index, Relaxed);
+        let old = self.listings.lock().stamp(dir);
+        match (old, evidence.oldest_ns) {
+            (Some(old), Some(_)) if !evidence.may_be_of_successor(old) => {
+                self.listings.lock().confirm(dir, stamp)
+            }
+            // No file renews this directory's stamp, with which a hold would begin.
+            (Some(_), None) if self.check_listings(dir, None, |_| true)? => return Ok(false),
+            _ => {}
         }
-        drop(listings);
         self.check_above(dir, evidence).map(|is_replaced| !is_replaced)
     }
 
@@ -120,7 +85,8 @@ impl FileSystem {
         {
             self.try_check_hold(node)?;
             if self.expect_current(node).is_ok() {
-                evidence.oldest_ns.map_or(Ok(()), |time_ns| self.expect_predecessor(dir, time_ns))?;
+                let time_ns = evidence.oldest_ns.filter(|time_ns| *time_ns != u64::MAX);
+                time_ns.map_or(Ok(()), |time_ns| self.expect_predecessor(dir, time_ns))?;
                 break;
             }
             is_replaced = true;
@@ -129,7 +95,7 @@ impl FileSystem {
     }
 
     /// Checks the nearest listed directory at or above `dir`, and after a replacement the next one. Returns whether there was one.
-    /// During an outage, the TTL applies.
+    /// With a timeout, it also returns `true` if it cannot tell.
     fn check_listings(
         &self,
         dir: &str,
@@ -146,10 +112,8 @@ impl FileSystem {
             if !is_replaced && !is_due(since) {
                 break;
             }
-            match self
-                .unless_down(&self.unchecked_until_ns, || self.cluster.check_dir(dir, Some(since), timeout))
-            {
-                Ok(checked) => self.listings.lock().confirm(dir, checked.now),
+            match self.renew_stamp(dir, since, timeout) {
+                Ok(now) => self.listings.lock().confirm(dir, now),
                 Err(Failure { errno: Errno::EREMCHG, .. }) => {
                     self.listings.lock().forget_within(dir, self.host.now_ns());
                     if !self.options.sees_chdir && !dir.is_empty() {
@@ -159,16 +123,44 @@ impl FileSystem {
                     continue;
                 }
                 Err(failure) if failure.ends_optional_request() => return Err(failure),
-                Err(_) => {}
+                Err(_) => is_replaced |= timeout.is_some(),
             }
             break;
         }
         Ok(is_replaced)
     }
 
-    /// Before a thread gets a directory's names or a file in it from the cache. Returns whether the directory was replaced.
+    /// Fails with `EREMCHG` if the directory was replaced.
+    fn renew_stamp(&self, dir: &str, since: DirStamp, timeout: Option<Duration>) -> Result<DirStamp> {
+        let (began_ns, last_rename) = (self.host.now_ns(), self.last_rename.load(Relaxed));
+        if timeout.is_some() && began_ns < self.unchecked_until_ns.load(Relaxed) {
+            return Err(Errno::EIO.into());
+        }
+        let renewed = match self.cluster.check_dir(dir, Some(since), timeout) {
+            Err(failure) if failure.outage == Some(Outage::Cluster) => {
+                match timeout {
+                    Some(_) => self.unchecked_until_ns.store(self.host.now_ns() + UNCHECKED_NS, Relaxed),
+                    None => _ = self.close_gap(dir, Some(since), DirCheck { now: since, has_gap: true })?,
+                }
+                Err(failure)
+            }
+            // Each open would add a denial to the audit log.
+            Err(Failure { errno: Errno::EACCES, .. }) => Ok(since),
+            checked => self.close_gap(dir, Some(since), checked?).map(|checked| checked.now),
+        }?;
+        self.last_rename.fetch_max(renewed.index, Relaxed);
+        // The cluster's index falls when it forgets its last rename.
+        Ok(DirStamp { index: renewed.index.max(last_rename), ..renewed })
+    }
+
+    /// Before a thread gets a directory's names or a file in it from the cache. Returns whether it must ask the cluster instead,
+    /// because the directory was replaced or cannot be checked.
     pub(super) fn check_cached(&self, dir: &str, thread: u32) -> Result<bool> {
-        if !self.openers.lock().admit(thread, dir, self.host.now_ns()) {
+        let now_ns = self.host.now_ns();
+        let is_admitted = now_ns < self.unchecked_until_ns.load(Relaxed)
+            || self.check_budget.lock().admit(thread, dir, now_ns);
+        let is_behind = |stamp: DirStamp| stamp.index < self.last_rename.load(Relaxed);
+        if !is_admitted && !self.listings.lock().stamp(dir).is_some_and(is_behind) {
             return Ok(false);
         }
         self.with_waiting(|| self.check_listings(dir, Some(CHECK_TIMEOUT), |_| true))

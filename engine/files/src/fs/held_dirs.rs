@@ -31,7 +31,14 @@ impl FileSystem {
             true => self.with_waiting(|| self.check_held(node, &self.path_of(node)?))?,
             false => drop(self.revalidate_cached_dir(node, thread)?),
         }
-        self.hold(node, |hold| hold.is_working_dir = true)
+        self.hold_working_dir(node)
+    }
+
+    /// Holds its ancestors too, because the kernel resolves `..` by itself.
+    fn hold_working_dir(&self, node: u64) -> Result<()> {
+        let path = self.path_of(node)?;
+        let above = Vec::from_iter(path::ancestors(&path).filter_map(|dir| self.tree().named(dir)));
+        above.into_iter().chain([node]).try_for_each(|dir| self.hold(dir, |hold| hold.is_working_dir = true))
     }
 
     fn holds_dirs(&self) -> bool {
@@ -213,10 +220,18 @@ impl FileSystem {
     pub(super) fn watch_held_dirs(&self, to: &str) {
         let tree = self.tree();
         let nodes = Vec::from_iter(
-            tree.holds().filter(|(_, dir, _)| path::is_within(dir.path(), to)).map(|(node, ..)| node),
+            tree.holds()
+                .filter(|(_, dir, _)| path::is_within(dir.path(), to))
+                .map(|(node, _, hold)| (node, hold)),
         );
         drop(tree);
-        nodes.into_iter().take(POLLED_MAX).for_each(|node| drop(self.check_hold(node)));
+        for (node, hold) in nodes.into_iter().take(POLLED_MAX) {
+            drop(if hold.is_working_dir {
+                self.hold_working_dir(node)
+            } else {
+                self.check_hold(node).map(drop)
+            });
+        }
     }
 
     /// Files must work while the marker's owner is down, so the only errors are a running rename and a signal.
@@ -235,8 +250,10 @@ impl FileSystem {
             return Ok(None);
         };
         let is_same = |inode: &Inode| inode.is_named() && inode.using.epoch == epoch;
-        let checked =
-            self.cluster.check_dir(&dir, since, None).and_then(|checked| self.close_gap(&dir, held, checked));
+        let checked = self
+            .cluster
+            .check_dir(&dir, since, None)
+            .and_then(|checked| self.close_gap(&dir, held.confirmed(), checked));
         if let Some(hold) = self.tree().unlogged_hold(node) {
             hold.checked_ns = self.host.now_ns();
             hold.confirmed_ns = checked.as_ref().map_or(hold.confirmed_ns, |checked| checked.now.time_ns);
@@ -275,18 +292,6 @@ impl FileSystem {
             self.retire_dir(&mut tree, &dir);
         }
         Ok(None)
-    }
-
-    /// Decides by a directory's files if the cluster may have missed its removal. While listings fail, so does `rmdir`,
-    /// and the gap stays for a later check.
-    fn close_gap(&self, dir: &str, hold: Hold, checked: DirCheck) -> Result<DirCheck> {
-        let Some(last) = hold.confirmed().filter(|_| checked.has_gap) else { return Ok(checked) };
-        match self.unless_down(&self.undated_until_ns, || self.lacks_survivor(dir, last.time_ns)) {
-            Ok(true) => Err(Errno::EREMCHG.into()),
-            Ok(false) | Err(Failure { errno: Errno::EACCES, .. }) => Ok(checked),
-            Err(failure) if failure.ends_optional_request() => Err(failure),
-            Err(_) => Ok(DirCheck { now: DirStamp { index: checked.now.index, ..last }, has_gap: false }),
-        }
     }
 
     /// Fails all further calls in a directory that has lost its path. The files of a writable mount follow it instead.

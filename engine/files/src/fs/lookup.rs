@@ -17,6 +17,8 @@ use crate::{
 
 /// How long listings must have failed before an old one may say that a directory is absent. A failover is over by then.
 const UNLISTED_MIN_NS: u64 = 10 * SECOND_NS;
+/// How long the kernel caches the name of a directory, if only its lookup can keep a `chdir` out of a replaced one.
+const UNSEEN_CHDIR_TTL: Duration = Duration::from_secs(1);
 
 /// The attributes of an inode.
 #[derive(Clone, Copy, Default, Debug)]
@@ -71,10 +73,17 @@ impl FileSystem {
             Err(failure) if failure.errno == Errno::EILSEQ => return Err(Errno::ENOENT.into()),
             path => path?,
         };
-        let named = match self.options.ttl {
+        let may_be_chdir = self.caches_dirs() && !self.options.sees_chdir;
+        if may_be_chdir && self.listings.lock().stamp(&path).is_some() {
+            self.check_cached(&path, thread)?;
+        }
+        let mut named = match self.options.ttl {
             Some(_) => self.look_up_tracked((&path, thread), || self.find(name, &path))?,
             None => self.find(name, &path)?,
         };
+        if may_be_chdir && named.stat.is_dir {
+            named.ttl = named.ttl.min(UNSEEN_CHDIR_TTL);
+        }
         // The lookup itself may have found the directory replaced.
         self.expect_current(name.0).map(|()| named).inspect_err(|_| {
             self.withdraw_lookup(named.node, thread);

@@ -51,6 +51,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use weir_types::limits::OBJECT_NAME_BYTES_MAX;
 
+use crate::check_budget::CheckBudget;
 use crate::path_locks::{Mode, PathLock, PathLocks};
 use crate::{
     Cluster, Draft, Entry, Errno, Host, Inode, Lifetimes, Listings, Page, Result, Staging, Tree, path,
@@ -129,7 +130,9 @@ pub struct FileSystem {
     unconfirmed_until_ns: AtomicU64,
     /// Until then, the identity of a directory is not worth an optional request.
     unchecked_until_ns: AtomicU64,
-    openers: Mutex<cached_dirs::Openers>,
+    check_budget: Mutex<CheckBudget>,
+    /// The highest [index](crate::DirStamp::index) that a read-only mount has seen.
+    last_rename: AtomicU64,
     /// The last directory whose time has taken a listing.
     last_dated: Mutex<Option<String>>,
     /// The held directories that other hosts have renamed, until the kernel is told.
@@ -166,7 +169,8 @@ impl FileSystem {
             undated_until_ns: 0.into(),
             unconfirmed_until_ns: 0.into(),
             unchecked_until_ns: 0.into(),
-            openers: Mutex::default(),
+            check_budget: Mutex::default(),
+            last_rename: 0.into(),
             options,
             cluster,
             staging,
@@ -192,6 +196,7 @@ impl FileSystem {
         let now_ns = self.host.now_ns();
         self.listings.lock().trim(now_ns);
         self.stats.lock().expire(now_ns);
+        self.check_budget.lock().expire(now_ns);
         self.opened.lock().retain(|_, page| now_ns < page.asked_ns + SECOND_NS);
         self.retried.lock().retain(|_, at_ns| now_ns < *at_ns + SECOND_NS);
         self.reserved.lock().retain(|_, (_, until_ns)| now_ns < *until_ns);

@@ -1,16 +1,28 @@
-//! Tells a held directory from its successor by its files, if the cluster's record of removals has a gap.
+//! Tells a directory from its successor by its files, if the cluster's record of removals has a gap.
 //!
 //! A directory is empty when it is removed. So it is still the same if one file from before the gap has survived.
 
 use super::FileSystem;
-use crate::{Inode, PageQuery, Result, Retry, Version, path};
+use crate::{DirCheck, DirStamp, Errno, Failure, Inode, PageQuery, Result, Retry, Version, path};
 
 /// Listings in which a survivor is searched.
-const PAGES_MAX: usize = 8;
+const PAGES_MAX: usize = 32;
 
 impl FileSystem {
+    /// Completes the check of a directory that had its path at `last`. While listings fail, so does `rmdir`, and the gap stays for
+    /// a later check.
+    pub(super) fn close_gap(&self, dir: &str, last: Option<DirStamp>, checked: DirCheck) -> Result<DirCheck> {
+        let Some(last) = last.filter(|_| checked.has_gap) else { return Ok(checked) };
+        match self.unless_down(&self.undated_until_ns, || self.lacks_survivor(dir, last.time_ns)) {
+            Ok(true) => Err(Errno::EREMCHG.into()),
+            Ok(false) | Err(Failure { errno: Errno::EACCES, .. }) => Ok(checked),
+            Err(failure) if failure.ends_optional_request() => Err(failure),
+            Err(_) => Ok(DirCheck { now: DirStamp { index: checked.now.index, ..last }, has_gap: false }),
+        }
+    }
+
     /// Whether a directory has files, and other hosts have written all of them after this time.
-    pub(super) fn lacks_survivor(&self, dir: &str, time_ns: u64) -> Result<bool> {
+    fn lacks_survivor(&self, dir: &str, time_ns: u64) -> Result<bool> {
         let (mut dirs, mut has_files) = (vec![dir.to_owned()], false);
         for _ in 0..PAGES_MAX {
             let Some(dir) = dirs.pop() else { break };

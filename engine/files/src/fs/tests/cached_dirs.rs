@@ -87,16 +87,15 @@ fn an_unreported_working_directory_fails_too() {
 #[test]
 fn a_program_that_starts_after_a_swap_gets_only_the_new_directory() {
     for (case, first) in
-        (0..4).flat_map(|case| ["run", "run/a", "run/b", "run/sub/c"].map(|first| (case, first)))
+        (0..8).flat_map(|case| ["run", "run/a", "run/b", "run/sub/c"].map(|first| (case, first)))
     {
         let (bucket, mut host, mut peer) = published(case & 1 != 0, false);
         ["run/a", "run/sub/c", "run/a"].iter().for_each(|path| drop(host.load(path).unwrap()));
         swap(&bucket, &mut peer, case & 2 != 0);
+        (case & 4 != 0).then(|| bucket.lock().fail_over());
         peer.save("run/added", "w", b"new").unwrap();
         host.idle(1);
         if first == "run" { host.list(first).map(drop) } else { host.load(first).map(drop) }.unwrap();
-        // Nothing old is left, so further checks are not needed.
-        bucket.lock().fault = Some(Fault::MarkerOwnerDown);
         assert_eq!(FILES.map(|name| host.load(&format!("run/{name}")).unwrap()), [b"new"; 3]);
         assert_eq!(host.list("run").unwrap(), ["a", "added", "b", "sub"]);
     }
@@ -128,7 +127,7 @@ fn a_held_directory_outlasts_the_replacement_of_all_its_entries() {
 }
 
 #[test]
-fn a_scan_costs_no_check_and_cached_opens_a_bounded_number() {
+fn a_scan_costs_no_check_and_cached_opens_one_for_each_directory() {
     let (bucket, mut host, _) = published(false, false);
     (0..100).for_each(|number| fill(&bucket, &format!("run/{number}"), b"old"));
     host.files.change_dir(host.node("run").unwrap(), 1).unwrap();
@@ -144,7 +143,84 @@ fn a_scan_costs_no_check_and_cached_opens_a_bounded_number() {
     };
     assert_eq!(
         [requests(0, list), requests(61, list), requests(0, open), requests(0, open)],
-        [100, 102, 100, 33]
+        [100, 102, 100, 100]
     );
     assert_eq!(requests(20, |host, _| host.open("run/0/a", "r").and_then(|file| host.close(file))), 1);
+}
+
+#[test]
+fn a_new_directory_without_files_can_be_held() {
+    let (bucket, mut host, mut peer) = published(false, false);
+    ["run/a", "run/b"].iter().for_each(|path| peer.remove(path).unwrap());
+    host.list("run").unwrap();
+    ["run/sub/c", "run/sub", "run"].iter().for_each(|path| peer.remove(path).unwrap());
+    fill(&bucket, "run/sub", b"new");
+    host.idle(61);
+    let dir = host.node("run").unwrap();
+    host.files.open_dir(dir, 1).unwrap();
+    assert_eq!(load_at(&mut host, dir, "sub/a").unwrap(), b"new");
+}
+
+#[test]
+fn the_parent_of_a_working_directory_is_held_too() {
+    for case in 0..4 {
+        let (bucket, reader, mut peer) = published(false, false);
+        let mut host = if case & 1 != 0 { reader } else { Kernel::new(&bucket, 3) };
+        let [parent, dir] = ["run", "run/sub"].map(|dir| host.node(dir).unwrap());
+        host.files.change_dir(dir, 1).unwrap();
+        swap(&bucket, &mut peer, case & 2 != 0);
+        assert_eq!(load_at(&mut host, parent, "a"), Err(Errno::ESTALE));
+    }
+}
+
+#[test]
+fn neither_an_outage_nor_a_busy_thread_hides_a_swap() {
+    for (before, after) in [(Some(Fault::Outage), None), (None, Some(Fault::MarkerOwnerDown)), (None, None)] {
+        let (bucket, mut host, mut peer) = published(false, false);
+        fill(&bucket, "data", b"");
+        host.load("run/a").and_then(|_| host.load("data/a")).unwrap();
+        bucket.lock().fault = before;
+        for path in ["run/a", "data/a"].repeat(50) {
+            assert_eq!(host.open(path, "r").and_then(|file| host.close(file)).is_ok(), before.is_none());
+        }
+        bucket.lock().fault = after;
+        swap(&bucket, &mut peer, true);
+        host.load("data/sub/c").unwrap();
+        assert_eq!(host.load("run/a").unwrap(), b"new");
+    }
+}
+
+#[test]
+fn the_gap_between_two_renames_is_not_cached() {
+    for hides_chdir in [false, true] {
+        let (bucket, mut host, mut peer) = published(false, hides_chdir);
+        host.load("run/a").unwrap();
+        fill(&bucket, "tmp", b"new");
+        peer.rename("run", "old").unwrap();
+        assert!(host.load("run/b").is_err() && host.list("run").is_err());
+        peer.rename("tmp", "run").unwrap();
+        assert_eq!(host.load("run/b").unwrap(), b"new");
+    }
+}
+
+#[test]
+fn a_rename_that_the_cluster_has_forgotten_costs_one_check() {
+    let (bucket, mut host, mut peer) = published(false, false);
+    host.load("run/a").unwrap();
+    peer.make_dir("x").and_then(|()| peer.rename("x", "y")).unwrap();
+    host.idle(6);
+    host.list("y").unwrap();
+    bucket.lock().renames.clear();
+    let before = bucket.lock().requests;
+    (0..50).for_each(|_| host.open("run/a", "r").and_then(|file| host.close(file)).unwrap());
+    assert_eq!(bucket.lock().requests - before, 1);
+}
+
+#[test]
+fn a_cached_open_that_cannot_be_checked_asks_for_its_file() {
+    let (bucket, mut host, mut peer) = published(false, false);
+    FILES.iter().for_each(|name| drop(host.load(&format!("run/{name}")).unwrap()));
+    bucket.lock().fault = Some(Fault::MarkerOwnerDown);
+    swap(&bucket, &mut peer, false);
+    assert_eq!(FILES.map(|name| host.load(&format!("run/{name}")).unwrap()), [b"new"; 3]);
 }
