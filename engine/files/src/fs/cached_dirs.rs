@@ -46,6 +46,28 @@ impl FileSystem {
         !self.options.is_writable && self.options.ttl.is_some()
     }
 
+    /// Whether any directory may be a working directory.
+    pub(super) fn hides_chdir(&self) -> bool {
+        self.caches_dirs() && !self.options.sees_chdir
+    }
+
+    /// Before a lookup that may be for a `chdir`: retires the path's directory if that was replaced.
+    pub(super) fn check_entered(&self, path: &str, thread: u32) -> Result<()> {
+        if self.listings.lock().stamp(path).is_some() {
+            return self.check_cached(path, thread).map(drop);
+        }
+        let node = self.tree().named(path);
+        node.map_or(Ok(()), |node| self.with_waiting(|| self.try_check_hold(node)))
+    }
+
+    /// After a lookup in such a directory. The stamp of its listing would be lost with the worker, or to free memory.
+    pub(super) fn hold_entered(&self, node: u64, dir: &str) {
+        let is_unheld = self.with_inode(node, |inode| inode.hold.is_none()).unwrap_or(false);
+        if is_unheld && self.listings.lock().stamp(dir).is_some() {
+            drop(self.hold(node, |_| ()));
+        }
+    }
+
     /// Checks the directories above a new page. Returns whether the page is usable: after a replacement, it may be of either.
     pub(super) fn admit_page(&self, dir: &str, page: &Page) -> Result<bool> {
         let Some(stamp) = page.stamp.filter(|_| self.caches_dirs()) else { return Ok(true) };

@@ -62,6 +62,7 @@ impl FileSystem {
         let is_new = self.tree().edit(node, |dir| {
             let hold = dir.hold.get_or_insert_default();
             change(hold);
+            hold.is_working_dir |= self.hides_chdir();
             hold.since = hold.since.or(listed);
             hold.since.is_none()
         });
@@ -310,7 +311,7 @@ impl FileSystem {
 
     /// The same for a held directory whose path a lookup has found to have this meaning.
     pub(super) fn retire_unless_dir(&self, tree: &mut Tree, path: &str, entry: Option<Entry>) {
-        let is_held = |inode: &Inode| inode.hold.is_some() || inode.is_dir && !self.options.sees_chdir;
+        let is_held = |inode: &Inode| inode.hold.is_some() || inode.is_dir && self.hides_chdir();
         if entry != Some(Entry::Dir)
             && self.holds_dirs()
             && tree

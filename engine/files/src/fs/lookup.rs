@@ -73,16 +73,19 @@ impl FileSystem {
             Err(failure) if failure.errno == Errno::EILSEQ => return Err(Errno::ENOENT.into()),
             path => path?,
         };
-        let may_be_chdir = self.caches_dirs() && !self.options.sees_chdir;
-        if may_be_chdir && self.listings.lock().stamp(&path).is_some() {
-            self.check_cached(&path, thread)?;
+        let may_be_chdir = self.hides_chdir();
+        if may_be_chdir {
+            self.check_entered(&path, thread)?;
         }
         let mut named = match self.options.ttl {
             Some(_) => self.look_up_tracked((&path, thread), || self.find(name, &path))?,
             None => self.find(name, &path)?,
         };
-        if may_be_chdir && named.stat.is_dir {
-            named.ttl = named.ttl.min(UNSEEN_CHDIR_TTL);
+        if may_be_chdir {
+            self.hold_entered(name.0, path::split(&path).0);
+            if named.stat.is_dir {
+                named.ttl = named.ttl.min(UNSEEN_CHDIR_TTL);
+            }
         }
         // The lookup itself may have found the directory replaced.
         self.expect_current(name.0).map(|()| named).inspect_err(|_| {

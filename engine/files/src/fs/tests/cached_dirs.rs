@@ -59,11 +59,15 @@ fn a_held_directory_gives_no_file_of_its_successor() {
         |host| host.files.poll_renames(),
         |host| assert_eq!(host.load("run/b").unwrap(), b"new"),
     ];
-    for (case, event) in (0..8).flat_map(|case| events.map(|event| (case, event))) {
+    for (case, event) in (0..16).flat_map(|case| events.map(|event| (case, event))) {
         for name in FILES {
-            let (bucket, mut host, mut peer) = published(case & 1 != 0, false);
+            let (bucket, mut host, mut peer) = published(case & 1 != 0, case & 8 != 0);
             let dir = host.node("run").unwrap();
-            if case & 2 != 0 { host.files.open_dir(dir, 1) } else { host.files.change_dir(dir, 1) }.unwrap();
+            match case & 10 {
+                0 => host.files.change_dir(dir, 1).unwrap(),
+                8 => {}
+                _ => host.files.open_dir(dir, 1).unwrap(),
+            }
             assert_eq!(load_at(&mut host, dir, "a").unwrap(), b"old");
             swap(&bucket, &mut peer, case & 4 != 0);
             event(&mut host);
@@ -74,13 +78,15 @@ fn a_held_directory_gives_no_file_of_its_successor() {
 }
 
 #[test]
-fn an_unreported_working_directory_fails_too() {
-    for name in FILES {
+fn an_unreported_chdir_enters_the_successor() {
+    for is_restarted in [false, true] {
         let (bucket, mut host, mut peer) = published(false, true);
-        let dir = host.node("run").unwrap();
-        load_at(&mut host, dir, "a").unwrap();
+        host.load("run/a").unwrap();
+        is_restarted.then(|| host.restart_worker());
         swap(&bucket, &mut peer, true);
-        assert_eq!(load_at(&mut host, dir, name), Err(Errno::ESTALE));
+        host.idle(1);
+        let dir = host.files.look_up((crate::ROOT, b"run"), 1).unwrap().node;
+        assert_eq!(FILES.map(|name| load_at(&mut host, dir, name).unwrap()), [b"new"; 3]);
     }
 }
 
