@@ -52,6 +52,7 @@ pub(crate) fn start(
         }),
     )?;
     every("probe", REPORT_EVERY, Box::new(|mount| mount.client.tend()))?;
+    every("origin", REPORT_EVERY, Box::new(|mount| mount.client.probe_origin()))?;
     if mount.settings.staging.is_some() {
         every("logs", LOOK_EVERY, Box::new(|mount| mount.files.upload_due(false)))?;
         every("retries", LOOK_EVERY, Box::new(|mount| mount.files.upload_due(true)))?;

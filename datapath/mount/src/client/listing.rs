@@ -4,7 +4,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use weir_ais::{EntryFlags, LsoEntry, LsoFlags};
 use weir_client::api::ListQuery;
-use weir_files::{Cluster as _, Errno, Failure, Page, PageQuery, Result, Retry, Version};
+use weir_files::{Cluster as _, Errno, Failure, Page, PageQuery, Result, Version};
 
 use super::{Client, dir_stamp};
 use crate::counts::Count;
@@ -17,10 +17,10 @@ impl Client {
 
     pub(super) fn list_with(
         &self,
+        cluster: &weir_client::Client,
         dir: &str,
         query: &PageQuery,
         asked_ns: u64,
-        retry: Retry,
         is_fresh: bool,
     ) -> Result<Page> {
         let (prefix, is_remote) = (self.prefix_of(dir), self.is_remote());
@@ -34,10 +34,6 @@ impl Client {
         };
         // The token of a page is the name after which it starts.
         let token = if query.after.is_empty() { String::new() } else { [&*prefix, &query.after].concat() };
-        let cluster = match retry {
-            Retry::Never => &self.cluster.retrying(weir_client::Retry::Never),
-            Retry::UntilTimeout => &self.cluster,
-        };
         let (page, headers) =
             cluster.list_page_with_headers(&self.settings.bucket, &listing, &token).map_err(of_request)?;
         let until = match page.continuation_token.as_str() {

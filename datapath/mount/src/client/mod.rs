@@ -5,9 +5,11 @@ mod names;
 mod port;
 mod read;
 mod report;
+mod stall;
 mod write;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use parking_lot::RwLock;
 use weir_ais::headers::names::ATIME;
@@ -31,6 +33,8 @@ pub(crate) struct Client {
     local: Option<Node>,
     /// The response to the last report.
     told: RwLock<MountMap>,
+    /// Whether the origin [seems to hang](stall).
+    is_stalled: AtomicBool,
     pub(crate) counts: Counts,
 }
 
@@ -77,8 +81,8 @@ impl Client {
             weir_client::Client::of(settings.profile.clone(), options).cancelled_by(process::is_interrupted);
         let local =
             settings.socket.clone().map(|path| Node::of_socket(path, weir_ring::sys::receive_with_file));
-        let client =
-            Self { settings, staging, cluster, local, told: RwLock::default(), counts: Counts::default() };
+        let (told, is_stalled, counts) = Default::default();
+        let client = Self { settings, staging, cluster, local, told, is_stalled, counts };
         client.follow(serde_json::from_slice(map).unwrap_or_default());
         Ok(client)
     }

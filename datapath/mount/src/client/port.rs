@@ -22,12 +22,16 @@ use crate::failure::of_request;
 
 type Field = (&'static str, String);
 
+fn unless_absent(answer: Result<Response>) -> Result<Option<Response>> {
+    match answer {
+        Err(failure) if failure.errno == Errno::ENOENT => Ok(None),
+        answer => answer.map(Some),
+    }
+}
+
 impl Client {
     fn head_with(&self, path: &str, field: Option<Field>, retry: Retry) -> Result<Option<Response>> {
-        match self.send(&self.about(Method::Head, path).headers(field), &mut tries_of(retry)) {
-            Err(failure) if failure.errno == Errno::ENOENT => Ok(None),
-            answer => answer.map(Some),
-        }
+        unless_absent(self.send(&self.about(Method::Head, path).headers(field), &mut tries_of(retry)))
     }
 
     fn check_of(&self, path: &str, size: u64, fields: impl IntoIterator<Item = Field>) -> Request<'_> {
@@ -60,7 +64,7 @@ impl Cluster for Client {
     }
 
     fn list(&self, dir: &str, query: &PageQuery, asked_ns: u64, retry: Retry) -> Result<Page> {
-        self.list_with(dir, query, asked_ns, retry, false)
+        self.ask_origin(retry, |cluster| self.list_with(cluster, dir, query, asked_ns, false))
     }
 
     fn caches_metadata(&self) -> bool {
@@ -68,12 +72,19 @@ impl Cluster for Client {
     }
 
     fn list_fresh(&self, dir: &str, query: &PageQuery, asked_ns: u64) -> Result<Page> {
-        self.list_with(dir, query, asked_ns, Retry::Never, self.caches_metadata())
+        self.ask_origin(Retry::Never, |cluster| {
+            self.list_with(cluster, dir, query, asked_ns, self.caches_metadata())
+        })
     }
 
     fn head(&self, path: &str, is_fresh: bool, retry: Retry) -> Result<Option<Stored>> {
-        let answer =
-            self.head_with(path, is_fresh.then(|| ("Cache-Control", "no-cache".to_owned())), retry)?;
+        // A node limits its wait for the origin, unless the request refuses the cache.
+        let answer = if is_fresh {
+            let request = self.about(Method::Head, path).header("Cache-Control", "no-cache");
+            unless_absent(self.ask_origin(retry, |cluster| cluster.send(&request).map_err(of_request)))?
+        } else {
+            self.head_with(path, None, retry)?
+        };
         Ok(answer.map(|answer| self.version(&answer.headers, answer.length.unwrap_or(0))))
     }
 
