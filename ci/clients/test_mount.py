@@ -104,7 +104,8 @@ def test_a_small_file_takes_one_get_at_its_owner_and_none_from_the_third_epoch_o
             return [new - old for new, old in zip(after, before, strict=True)]
 
         assert epoch()[:2] == [40, 0]
-        until("the page cache has all files", lambda: epoch() == [0, 0, 0])
+        # The HEADs that remain check the directory, twice a second.
+        until("the page cache has all files", lambda: epoch() in ([0, checks, 0] for checks in range(len(names) // 4)))
     with site.mount(filled(site, sizes) + "/set", "--ttl", "0") as mount:
         until("the gateway relays no read", lambda: epoch() == [40, 0, 0])
 
