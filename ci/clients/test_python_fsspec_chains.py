@@ -5,10 +5,13 @@
 import contextlib
 import errno
 import functools
+import itertools
+import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import fsspec
 import pytest
+import weir
 from test_python_fsspec import LARGE, WRITES, cache_over, fs, pytestmark, root, site  # noqa: F401
 
 CHAINS = ["", "simplecache", "filecache", "blockcache", "dir", "dir simplecache", "filecache dir", "filecache simplecache"]
@@ -84,6 +87,8 @@ def test_a_missing_key_of_a_mapper_is_no_pattern(fs, root):
         assert mapper.get(key) is None
         with pytest.raises(KeyError):
             del mapper[key]
+    assert mapper.getitems(["x[1]", "y[1]"], on_error="omit") == {"y[1]": b"2"}
+    fs.get_mapper(f"{root}/x[1]").clear()
     assert mapper.pop("y[1]") == b"2" and dict(mapper) == {"x1": b"1"}
 
 
@@ -122,3 +127,68 @@ def test_a_change_reaches_the_caches_of_other_threads(fs, root, cache_over):
     assert read() == {b"1"}
     writer.mv(f"{root}/b", f"{root}/a")
     assert read() == {b"2"} and elsewhere.cat("a") == b"0"
+
+
+@pytest.mark.parametrize("chain", ["", "simplecache", "filecache dir"])
+def test_a_mapper_s_failed_read_passes_for_no_missing_key(site, fs, root, chain):
+    fs.pipe(f"{root}/a", b"1")
+    site.add(user := f"blind{len(chain)}", "--read", f"ais://{site.bucket()}")
+    chain, top = layers(fsspec.filesystem("weir", credentials=site.credentials(user)), root, chain)
+    mapper = chain[-1].get_mapper(top)
+    for read in lambda: mapper.get("a"), lambda: mapper.getitems(["a"]), lambda: mapper.getitems(["a"], on_error="omit"):
+        with pytest.raises(RuntimeError) as raised:
+            read()
+        assert isinstance(raised.value.__cause__, PermissionError)
+    assert isinstance(mapper.getitems(["a"], on_error="return")["a"], RuntimeError)
+
+
+@pytest.mark.parametrize("protocol", ["simplecache", "filecache"])
+def test_a_dropped_copy_is_no_missing_object(fs, root, protocol, monkeypatch):
+    cache, path = fsspec.filesystem(protocol, fs=fs, skip_instance_cache=True), f"{root}/a"
+    check, versions = type(cache)._check_file, (b"%d" % number for number in itertools.count())
+
+    def check_before_a_write(*arguments):
+        found = check(*arguments)
+        if found:
+            cache.pipe(path, next(versions))
+        return found
+
+    cache.pipe(path, next(versions))
+    cache.cat(path)
+    monkeypatch.setattr(type(cache), "_check_file", check_before_a_write)
+    for read in cache.cat, cache.cat_file, lambda path: cache.cat_ranges([path], [-1], [None])[0], cache.get_mapper("").get:
+        assert read(path) == fs.cat(path)
+    assert next(versions) == b"5"
+    monkeypatch.setattr(fs, "info", lambda path, info=fs.info: (info(path), fs.pipe(path, next(versions)))[0])
+    with pytest.raises(weir.ChangedError):
+        cache.cat(path)
+
+
+def test_threads_fill_one_filecache(fs, root):
+    fs.pipe(files := {f"{root}/{number}": b"%d" % number for number in range(100)})
+    with ThreadPoolExecutor(8) as threads:
+        assert list(threads.map(fsspec.filesystem("filecache", fs=fs).cat_file, files)) == list(files.values())
+
+
+@pytest.mark.parametrize("chain", ["", "simplecache"])
+def test_a_transaction_ends_while_other_threads_write(fs, root, chain):
+    front, is_over = layers(fs, root, chain)[0][-1], threading.Event()
+
+    def count():
+        for number in range(2000):
+            front.pipe(f"{root}/count", b"%d" % number)
+            if is_over.is_set():
+                return number
+
+    with ThreadPoolExecutor(2) as threads:
+        with front.transaction as transaction:
+            log = threads.submit(front.open, f"{root}/log", "wb").result()
+            log.write(b"1")
+            counting = threads.submit(count)
+            while len(transaction.files) < 3:
+                is_over.wait(0.001)
+        is_over.set()
+        assert b"%d" % counting.result() == fs.cat(f"{root}/count") and not fs.exists(f"{root}/log")
+    with log:
+        log.write(b"2")
+    assert fs.cat(f"{root}/log") == b"12"

@@ -8,12 +8,11 @@ import contextlib
 import errno
 import functools
 import itertools
-import shutil
 import weakref
 from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import Any
 
 from fsspec.compression import compr
 from fsspec.core import OpenFiles, get_compression
@@ -22,15 +21,11 @@ from fsspec.implementations.dirfs import DirFileSystem
 from fsspec.mapping import FSMap
 from fsspec.spec import AbstractFileSystem
 
+from weir._cache_copy import find_copy, open_copy, own_copy
 from weir._mapper import MAPPER_METHODS
-from weir._native import ChangedError
-from weir._staging import replacing
 from weir._transaction import WriteTransaction
 
 Method = Callable[..., Any]
-
-# Whether a cache is downloading. Any other download writes in place, because its caller may hold the file open.
-is_filling = ContextVar("is_filling", default=False)
 
 # The methods that change objects, and that a cache passes to the file system below it.
 BYPASSING = frozenset("write_text write_bytes touch put put_file upload copy cp cp_file mv move rename rm rm_file rmdir delete".split())
@@ -94,18 +89,14 @@ def guard_caches(weir_class: Any) -> None:
     whole_file = [WholeFileCacheFileSystem, SimpleCacheFileSystem]
     override([CachingFileSystem], "open", lambda _, *arguments, **options: weir_class.open(*arguments, **options))
     override(whole_file, "_open", _open)
-    override(whole_file, "_check_file", _check_file)
     override([CachingFileSystem], "_open", _open_uncached)
     override([CachingFileSystem], "info", lambda _, cache, path, **options: cache.fs.info(path, **options))
     # fsspec would take a denial or an outage for a missing file.
     override([CachingFileSystem], "exists", lambda _, cache, path, **__: weir_class._type(cache, path) is not None)
     override([CachingFileSystem], "isfile", lambda _, cache, path: weir_class._type(cache, path) == "file")
     override([CachingFileSystem], "isdir", lambda _, cache, path: weir_class._type(cache, path) == "directory")
-    override(whole_file, "_get_cached_file_before_open", _download)
-    override([WholeFileCacheFileSystem], "_make_local_details", _begin_download)
-    for name in "cat", "open_many":
-        override(whole_file, name, _fill)
-    override(whole_file, "cat_ranges", _cat_ranges)
+    override(whole_file, "cat", lambda _, *arguments, **options: AbstractFileSystem.cat(*arguments, **options))
+    override(whole_file, "cat_ranges", lambda _, *arguments, **options: AbstractFileSystem.cat_ranges(*arguments, **options))
     override(whole_file, "pipe_file", _pipe_file)
     for name, method in MAPPER_METHODS.items():
         override([FSMap], name, method)
@@ -133,10 +124,6 @@ def _path_in(fs: Any, weir_path: str) -> Any:
     return fs._relpath(below) if isinstance(fs, DirFileSystem) else below
 
 
-def _cached_copy(cache: Any, path: str) -> Path:
-    return Path(cache.storage[-1], cache._mapper(path))
-
-
 def _wrappers(fs: Any) -> Iterator[Any]:
     while isinstance(fs, CachingFileSystem | DirFileSystem):
         yield fs
@@ -147,9 +134,8 @@ def _copies_to_drop(fs: Any, weir_path: str) -> Iterator[Path]:
     """The whole copies in a chain, from the outermost one. Fails if a read-only directory would go on serving its own."""
     for cache in _wrappers(fs):
         if isinstance(cache, WholeFileCacheFileSystem):
-            copy = _cached_copy(cache, path := _path_in(cache, weir_path))
-            found = len(cache.storage) > 1 and not cache.check_files and type(cache)._check_file.__wrapped__(cache, path)
-            if found and (served := Path(found[1] if isinstance(found, tuple) else found)) != copy:
+            copy = own_copy(cache, path := _path_in(cache, weir_path))
+            if len(cache.storage) > 1 and not cache.check_files and (served := find_copy(cache, path)) not in (None, copy):
                 reason = f"the read-only cached copy {served} would hide this change: delete it, or use filecache with check_files=True"
                 raise OSError(errno.EROFS, reason, weir_path)
             yield copy
@@ -159,7 +145,7 @@ def _copies_of_readers(weir_path: str) -> Iterator[Path]:
     """Iterate after the change, because another cache may begin to read until then."""
     for reference in _readers.valuerefs():
         if (cache := reference()) is not None and (not (top := _target(cache)[1]) or weir_path.startswith(top + "/")):
-            yield _cached_copy(cache, _path_in(cache, weir_path))
+            yield own_copy(cache, _path_in(cache, weir_path))
 
 
 def _bypass(cache: Any, method: Method, /, *arguments: Any, **options: Any) -> Any:
@@ -186,75 +172,22 @@ def _open_uncached(_: Method, cache: Any, path: str, mode: str = "rb", **options
     return compr[codec](file, mode="r") if codec else file
 
 
-@contextlib.contextmanager
-def filling(fs: Any, path: str, copy: Path) -> Iterator[tuple[BinaryIO, Any]]:
-    """The file and the entry for a download. A writer that has replaced the object meanwhile may have found no copy to drop."""
-    entry = fs.info(path)
-    if entry["type"] != "file":
-        raise IsADirectoryError(errno.EISDIR, "a cache reads only files", path)
-    with replacing(copy) as file:
-        yield file, entry
-    try:
-        if fs.info(path).get("version") != entry["version"]:
-            raise ChangedError(errno.ESTALE, "the object was replaced during its download", path)
-    except BaseException:
-        copy.unlink(missing_ok=True)
-        raise
-
-
-def _open(original: Method, cache: Any, path: str, mode: str = "rb", **options: Any) -> Any:
-    return (original if mode == "rb" else _open_to_write)(cache, path, mode, **options)
-
-
-def _check_file(original: Method, cache: Any, path: str) -> Any:
-    """Each read of a whole-file cache begins here."""
-    expect_readable(cache, [path])
+def _open(_: Method, cache: Any, path: str, mode: str = "rb", **options: Any) -> Any:
+    """Each read of a whole-file cache comes here."""
+    if mode != "rb":
+        return _open_to_write(cache, path, mode, **options)
+    expect_readable(cache, [path := cache._strip_protocol(path)])
     _readers[id(cache)] = cache
-    return original(cache, path)
+    return open_copy(cache, path, _target(cache, path))
 
 
-def _open_to_write(cache: Any, path: str, mode: str, autocommit: bool = True, **options: Any) -> Any:
+def _open_to_write(cache: Any, path: str, mode: str, **options: Any) -> Any:
     weir, weir_path = _target(cache, cache._strip_protocol(path))
-    # fsspec adds the file only to a transaction of the outermost layer.
-    below = transactions(cache) if autocommit and not cache._intrans else []
     own = list(_copies_to_drop(cache, weir_path))
     copies = own and itertools.chain(own, _copies_of_readers(weir_path))
-    file = weir._open(weir_path, mode, autocommit=autocommit and not below, cached_copies=copies, **options)
-    file.path = _path_in(below[0].fs if below else cache, weir_path)
-    if below:
-        below[0].files.append(file)
+    file = weir._open(weir_path, mode, cached_copies=copies, **options)
+    file.path = _path_in(next((running.fs for running in transactions(cache)), cache), weir_path)
     return file
-
-
-def _fill(original: Method, *arguments: Any, **options: Any) -> Any:
-    token = is_filling.set(True)
-    try:
-        return original(*arguments, **options)
-    finally:
-        is_filling.reset(token)
-
-
-def _cat_ranges(original: Method, cache: Any, paths: list[str], *arguments: Any, **options: Any) -> Any:
-    """`simplecache` would keep a URL's copy under a second name, which no change drops."""
-    return _fill(original, cache, [cache._strip_protocol(path) for path in paths], *arguments, **options)
-
-
-def _download(original: Method, cache: Any, path: str, **options: Any) -> None:
-    """A cache that decompresses bypasses `get_file`."""
-    if not cache.compression:
-        _fill(original, cache, path, **options)
-        return
-    copy = Path(cache._make_local_details(path))
-    with filling(cache.fs, path, copy) as (local, entry), cache.fs.open(path, compression=cache.compression, entry=entry) as remote:
-        shutil.copyfileobj(remote, local)
-    cache.save_cache()
-
-
-def _begin_download(original: Method, cache: Any, path: str) -> Any:
-    """fsspec records the new version first, so an expired copy would count as current if the download failed."""
-    if (copy := _cached_copy(cache, path)).exists() and not cache._check_file(path):
-        copy.unlink(missing_ok=True)
-    return original(cache, path)
 
 
 def _pipe_file(_: Method, cache: Any, path: str, value: Any = None, mode: str = "overwrite", **options: Any) -> None:
@@ -262,10 +195,8 @@ def _pipe_file(_: Method, cache: Any, path: str, value: Any = None, mode: str = 
     AbstractFileSystem.pipe_file(cache, path, value, exclusive=mode == "create", **options)
 
 
-def _enter_files(original: Method, files: Any) -> Any:
-    """A cache's bulk upload ignores exceptions, transactions, appending and compression, so each file is opened by itself."""
-    if "r" in files.mode:
-        return original(files)
+def _enter_files(_: Method, files: Any) -> Any:
+    """A cache's bulk transfers ignore exceptions, transactions, appending and compression, so each file is opened by itself."""
     with contextlib.ExitStack() as stack:
         opened = [stack.enter_context(file) for file in files]
         files.weir_stack = stack.pop_all()

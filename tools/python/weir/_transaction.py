@@ -24,12 +24,25 @@ class WriteTransaction(Transaction):
     def __init__(self, fs: Any, **options: Any) -> None:
         super().__init__(fs, **options)
         self._thread, self.files = threading.get_ident(), DeferredFiles()
+        self._ending, self._has_ended = threading.RLock(), False
 
     def start(self) -> None:
         # fsspec would drop these files.
-        if self.files:
+        if self.fs._intrans and self.files:
             raise NotImplementedError("this file system is already in a transaction: use another one, with skip_instance_cache=True")
-        self._thread, self.fs._intrans = threading.get_ident(), True
+        self._thread, self.files, self._has_ended, self.fs._intrans = threading.get_ident(), DeferredFiles(), False, True
+
+    def join(self, file: Writer) -> None:
+        """Another thread waits for a running commit, so that it neither prolongs that nor overtakes its own earlier writes."""
+        with self._ending:
+            if not self._has_ended:
+                file.defer()
+                self.files.append(file)
+
+    def complete(self, commit: bool = True) -> None:
+        with self._ending:
+            self._has_ended = True
+            super().complete(commit)
 
     def expect_independent(self, call: str, paths: Iterable[str]) -> None:
         """Threads share a file system, so another one may change the paths that cannot select a deferred write."""

@@ -75,6 +75,7 @@ class Writer(io.BufferedIOBase):
     def __init__(self, parts: Parts, autocommit: bool, keep_open: bool) -> None:
         self._parts, self._autocommit = parts, autocommit
         self._stream: Any = parts
+        self._thread, self._is_complete = threading.get_ident(), False
         self._offset, self._lock, self._is_pending, self._is_dropped = 0, threading.RLock(), True, False
         # An exception handler or a finalizer may write a file of its own, such as an emergency checkpoint. So `close` compares with these.
         self._handled, self._is_of_finalizer, self._pid = sys.exception(), in_finalizer(), os.getpid()
@@ -86,6 +87,9 @@ class Writer(io.BufferedIOBase):
     @property
     def uri(self) -> str:
         return self._parts.uri
+
+    def defer(self) -> None:
+        self._autocommit = False
 
     def compress(self, codec: Callable[..., Any]) -> None:
         with self._step():
@@ -118,17 +122,25 @@ class Writer(io.BufferedIOBase):
             raise_for_discard(self._parts.uri, error)
         with self._step():
             self._stream.close()
-        if self._autocommit:
-            self.commit()
+            self._is_complete = True
+            if self._autocommit:
+                self._publish()
 
     def commit(self) -> None:
+        """A file that another thread is still writing appears at its `close`."""
         with self._step():
-            if not self.closed:
+            if self._is_complete:
+                self._publish()
+            elif self._thread != threading.get_ident():
+                self._autocommit = True
+            else:
                 raise self._unwritten("it was committed before it was closed")
-            self._parts.publish()
-            self._is_pending = False
-            self._watch.end()
-            _losses.forget_cancelled(self._parts.uri)
+
+    def _publish(self) -> None:
+        self._parts.publish()
+        self._is_pending = False
+        self._watch.end()
+        _losses.forget_cancelled(self._parts.uri)
 
     def discard(self) -> None:
         super().close()

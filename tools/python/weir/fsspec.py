@@ -25,7 +25,7 @@ from fsspec.spec import AbstractBufferedFile, AbstractFileSystem
 from fsspec.utils import stringify_path
 
 from weir import Client, Info, Item
-from weir._cached_files import expect_readable, filling, guard_caches, is_filling, note_change, transacting_cache, transactions
+from weir._cached_files import expect_readable, guard_caches, note_change, transacting_cache, transactions
 from weir._staging import StagedParts, StagedWriter
 from weir._transaction import WriteTransaction
 from weir._writer import Parts, Writer
@@ -233,11 +233,16 @@ class WeirFileSystem(AbstractFileSystem):
         # A local cache borrows this method, so it cannot use `super`.
         if isinstance(self, WeirFileSystem) and "r" not in mode and (joined := transacting_cache(self._strip_protocol(path))):
             return joined[0].open(joined[1], mode, block_size, cache_options, compression, **options)
-        if mode.replace("+", "") not in ("wb", "xb") or not (codec := get_compression(stringify_path(path), compression)):
+        if mode.replace("+", "") not in ("wb", "xb"):
             return AbstractFileSystem.open(self, path, mode, block_size, cache_options, compression, **options)
+        codec = get_compression(stringify_path(path), compression)
+        file = AbstractFileSystem.open(self, path, mode, block_size, **{"autocommit": True} | options)
+        # fsspec would miss the transaction of a layer below, and join one that another thread has just ended.
+        if "autocommit" not in options and (running := transactions(self)):
+            running[0].join(file)
         # fsspec would return the compressor, which leaves closing the file to the garbage collector.
-        file = AbstractFileSystem.open(self, path, mode, block_size, **options)
-        file.compress(compr[codec])
+        if codec:
+            file.compress(compr[codec])
         return file
 
     def _open(
@@ -287,9 +292,6 @@ class WeirFileSystem(AbstractFileSystem):
     def get_file(self, rpath: str, lpath: Any = None, *more: Any, plan: list[Any] | None = None, **options: Any) -> None:
         if plan is not None:
             plan.append((self._strip_protocol(rpath), lpath))
-        elif is_filling.get():
-            with filling(self, rpath, Path(lpath)) as (file, entry):
-                super().get_file(rpath, file, *more, entry=entry, **options)
         else:
             super().get_file(rpath, lpath, *more, **options)
 
