@@ -192,3 +192,11 @@ def test_a_transaction_ends_while_other_threads_write(fs, root, chain):
     with log:
         log.write(b"2")
     assert fs.cat(f"{root}/log") == b"12"
+
+
+def test_an_abort_reports_the_files_of_other_threads(fs, root, caplog):
+    with ThreadPoolExecutor(1) as thread, pytest.raises(KeyError), fs.transaction:
+        fs.pipe(f"{root}/own", b"1")
+        thread.submit(fs.pipe, f"{root}/other", b"2").result()
+        raise KeyError
+    assert not fs.exists(root) and "discards 1 files" in caplog.text and "/other" in caplog.text

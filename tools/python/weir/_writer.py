@@ -75,7 +75,7 @@ class Writer(io.BufferedIOBase):
     def __init__(self, parts: Parts, autocommit: bool, keep_open: bool) -> None:
         self._parts, self._autocommit = parts, autocommit
         self._stream: Any = parts
-        self._thread, self._is_complete = threading.get_ident(), False
+        self.thread, self._is_complete = threading.get_ident(), False
         self._offset, self._lock, self._is_pending, self._is_dropped = 0, threading.RLock(), True, False
         # An exception handler or a finalizer may write a file of its own, such as an emergency checkpoint. So `close` compares with these.
         self._handled, self._is_of_finalizer, self._pid = sys.exception(), in_finalizer(), os.getpid()
@@ -131,7 +131,7 @@ class Writer(io.BufferedIOBase):
         with self._step():
             if self._is_complete:
                 self._publish()
-            elif self._thread != threading.get_ident():
+            elif self.thread != threading.get_ident():
                 self._autocommit = True
             else:
                 raise self._unwritten("it was committed before it was closed")
