@@ -6,6 +6,7 @@ import contextlib
 import errno
 import functools
 import itertools
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -164,10 +165,16 @@ def test_a_dropped_copy_is_no_missing_object(fs, root, protocol, monkeypatch):
         cache.cat(path)
 
 
-def test_threads_fill_one_filecache(fs, root):
+def test_threads_fill_one_filecache(fs, root, request):
+    request.addfinalizer(functools.partial(sys.setswitchinterval, sys.getswitchinterval()))
+    sys.setswitchinterval(1e-6)
     fs.pipe(files := {f"{root}/{number}": b"%d" % number for number in range(100)})
+    cache = fsspec.filesystem("filecache", fs=fs, skip_instance_cache=True)
+    # With many records, a thread adds one while another saves them.
+    for number in range(1000):
+        cache._metadata.update_file(str(number), {"blocks": True, "time": 0, "uid": ""})
     with ThreadPoolExecutor(8) as threads:
-        assert list(threads.map(fsspec.filesystem("filecache", fs=fs).cat_file, files)) == list(files.values())
+        assert list(threads.map(cache.cat_file, files)) == list(files.values())
 
 
 @pytest.mark.parametrize("chain", ["", "simplecache"])

@@ -61,5 +61,7 @@ def _download(cache: Any, path: str, weir: Any, weir_path: str) -> Path | None:
         if not is_current:
             copy.unlink(missing_ok=True)
     cache._cache_size = None
-    cache.save_cache()
+    # This fails if another thread adds a record meanwhile, and that thread saves them all.
+    with contextlib.suppress(RuntimeError):
+        cache.save_cache()
     return copy if is_current else None
