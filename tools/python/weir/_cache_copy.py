@@ -43,7 +43,6 @@ def _download(cache: Any, path: str, weir: Any, weir_path: str) -> Path | None:
     copy, entry = own_copy(cache, path), weir.info(weir_path)
     if entry["type"] != "file":
         raise IsADirectoryError(errno.EISDIR, "a cache reads only files", path)
-    cache._mkcache()
     if not isinstance(cache, SimpleCacheFileSystem):
         # The new record would make an expired copy current.
         if copy.exists() and not find_copy(cache, path):
