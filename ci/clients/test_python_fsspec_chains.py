@@ -6,6 +6,8 @@ import contextlib
 import errno
 import functools
 import itertools
+import json
+import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -201,9 +203,26 @@ def test_a_transaction_ends_while_other_threads_write(fs, root, chain):
     assert fs.cat(f"{root}/log") == b"12"
 
 
-def test_an_abort_reports_the_files_of_other_threads(fs, root, caplog):
-    with ThreadPoolExecutor(1) as thread, pytest.raises(KeyError), fs.transaction:
-        fs.pipe(f"{root}/own", b"1")
-        thread.submit(fs.pipe, f"{root}/other", b"2").result()
+ABORT = """
+import contextlib, json, sys
+from concurrent.futures import ThreadPoolExecutor
+import fsspec
+fs, root, way = fsspec.filesystem("weir", **json.loads(sys.argv[1])), *sys.argv[2:]
+with ThreadPoolExecutor(1) as thread, contextlib.suppress(KeyError, OSError), fs.transaction:
+    fs.pipe(f"{root}/own", b"1") if way != "failed commit" else fs.open(f"{root}/own", "wb")
+    thread.submit(fs.pipe, f"{root}/other", b"2").result()
+    if way != "failed commit":
         raise KeyError
-    assert not fs.exists(root) and "discards 1 files" in caplog.text and "/other" in caplog.text
+assert not fs.exists(root)
+if way == "rewritten":
+    fs.pipe(f"{root}/other", b"2")
+print("ended")
+"""
+
+
+@pytest.mark.parametrize("way, status", [("abort", 1), ("failed commit", 1), ("rewritten", 0)])
+def test_an_abort_reports_the_files_of_other_threads(fs, root, way, status):
+    options = json.dumps(fs.storage_options, default=str)
+    done = subprocess.run([sys.executable, "-c", ABORT, options, root, way], capture_output=True, text=True, timeout=120)
+    assert (done.returncode, done.stdout) == (status, "ended\n"), done.stderr
+    assert "/other" in done.stderr and "/own" not in done.stderr

@@ -1,6 +1,5 @@
 """A transaction defers only writes. It refuses the calls that would overtake them or outlast an abort."""
 
-import logging
 import re
 import threading
 from collections import deque
@@ -43,9 +42,6 @@ class WriteTransaction(Transaction):
     def complete(self, commit: bool = True) -> None:
         with self._ending:
             self._has_ended = True
-            if not commit and (others := [file.uri for file in self.files if file.thread != self._thread]):
-                message = "an aborted transaction discards %d files that other threads have written, such as %s"
-                logging.getLogger("weir").error(message, len(others), others[0])
             super().complete(commit)
 
     def expect_independent(self, call: str, paths: Iterable[str]) -> None:

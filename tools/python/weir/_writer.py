@@ -75,7 +75,8 @@ class Writer(io.BufferedIOBase):
     def __init__(self, parts: Parts, autocommit: bool, keep_open: bool) -> None:
         self._parts, self._autocommit = parts, autocommit
         self._stream: Any = parts
-        self.thread, self._is_complete = threading.get_ident(), False
+        self._deferring_thread: int | None = None
+        self._is_complete = False
         self._offset, self._lock, self._is_pending, self._is_dropped = 0, threading.RLock(), True, False
         # An exception handler or a finalizer may write a file of its own, such as an emergency checkpoint. So `close` compares with these.
         self._handled, self._is_of_finalizer, self._pid = sys.exception(), in_finalizer(), os.getpid()
@@ -89,7 +90,7 @@ class Writer(io.BufferedIOBase):
         return self._parts.uri
 
     def defer(self) -> None:
-        self._autocommit = False
+        self._autocommit, self._deferring_thread = False, threading.get_ident()
 
     def compress(self, codec: Callable[..., Any]) -> None:
         with self._step():
@@ -131,7 +132,7 @@ class Writer(io.BufferedIOBase):
         with self._step():
             if self._is_complete:
                 self._publish()
-            elif self.thread != threading.get_ident():
+            elif self._is_of_other_thread():
                 self._autocommit = True
             else:
                 raise self._unwritten("it was committed before it was closed")
@@ -144,7 +145,13 @@ class Writer(io.BufferedIOBase):
 
     def discard(self) -> None:
         super().close()
+        # That thread's `close` has returned, and the exception reaches only this one.
+        if self._is_complete and self._is_pending and self._is_of_other_thread():
+            _losses.note_cancelled(self._unwritten("another thread has aborted its transaction"))
         self._abort()
+
+    def _is_of_other_thread(self) -> bool:
+        return self._deferring_thread not in (None, threading.get_ident())
 
     def _dealloc_warn(self, _: object) -> None:
         """A text wrapper calls this if it is garbage-collected, and then `close`."""
