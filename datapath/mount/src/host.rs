@@ -17,6 +17,8 @@ use crate::state::State;
 
 pub(crate) struct Linux {
     pub(crate) device: File,
+    /// As `MAJOR:MINOR`.
+    pub(crate) device_number: String,
     pub(crate) state: State,
     pub(crate) staging: Arc<StagingDir>,
     pub(crate) client: Arc<Client>,
@@ -102,6 +104,18 @@ impl Host for Linux {
 
     fn extend(&self, node: u64, size: u64) {
         self.notify(&Reply::extend(node, size));
+    }
+
+    fn caller(&self) -> Option<u32> {
+        process::CALLER.get().map(|request| request.thread)
+    }
+
+    fn processes(&self) -> Vec<u32> {
+        process::all()
+    }
+
+    fn works_in_mount(&self, thread: u32) -> Option<bool> {
+        process::works_on(thread, &self.device_number)
     }
 
     fn process_of(&self, thread: u32) -> u32 {

@@ -8,6 +8,7 @@ use std::sync::Once;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use weir_files::Request;
 
 /// Descriptors of one process that a `close` looks through.
@@ -67,6 +68,20 @@ pub(crate) fn warn_if_invisible(writer: u32) {
                  disk: start the mount with hostPID, shareProcessNamespace or --pid=host"
             );
         });
+    }
+}
+
+pub(crate) fn all() -> Vec<u32> {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
+}
+
+/// [`weir_files::Host::works_in_mount`] for the device `MAJOR:MINOR`. It sends no file system a request, so none can block it.
+pub(crate) fn works_on(thread: u32, device: &str) -> Option<bool> {
+    match statx(CWD, format!("/proc/{thread}/cwd"), AtFlags::STATX_DONT_SYNC, StatxFlags::empty()) {
+        Ok(dir) => Some(format!("{}:{}", dir.stx_dev_major, dir.stx_dev_minor) == device),
+        Err(rustix::io::Errno::ACCESS | rustix::io::Errno::PERM) => None,
+        Err(_) => (thread != 0).then_some(false),
     }
 }
 

@@ -38,6 +38,8 @@ pub struct Settings {
     pub has_default_permissions: bool,
     /// The mount point.
     pub dir: PathBuf,
+    /// The number of its device, as `MAJOR:MINOR`.
+    pub device: String,
 }
 
 impl Settings {

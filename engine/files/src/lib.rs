@@ -9,6 +9,7 @@
 //! | `listings.rs` | keeps pages and the mount's own changes, and says what a name means |
 //! | `reader.rs` | the position of a program in a directory |
 //! | `tree.rs` | the inodes and handles that the kernel knows |
+//! | `holders.rs` | the open directories, and the processes in a replaced prefix |
 //! | `shown.rs` | the cached sizes that programs have got |
 //! | `check_budget.rs` | how often an open from the cache may ask whether its directory was replaced |
 //! | `draft.rs` | a file that is being written, and when it is stored |
@@ -22,6 +23,7 @@ mod draft;
 mod failure;
 mod flocks;
 mod fs;
+mod holders;
 mod inode;
 mod listings;
 mod log;

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::holders::OpenDir;
 use crate::reader::Position;
 use crate::shown::{Key, Shown};
 use crate::{Handle, Inode, Reader, Tree};
@@ -34,6 +35,8 @@ pub(crate) enum Changed {
     Position(u64),
     Flock(u64),
     Shown(Key),
+    OpenDir(u64),
+    WorkingDir(u32),
     Notes,
 }
 
@@ -48,6 +51,8 @@ enum Record<'t> {
     Inode(u64, Option<Cow<'t, Inode>>),
     Flock(u64, Option<bool>),
     Shown(Cow<'t, Key>, Cow<'t, [Shown]>),
+    OpenDir(u64, Option<Cow<'t, OpenDir>>),
+    WorkingDir(u32, Option<bool>),
 }
 
 impl Tree {
@@ -81,6 +86,8 @@ impl Tree {
             .chain(self.readers.keys().copied().map(Changed::Reader))
             .chain(self.flocks.keys().copied().map(Changed::Flock))
             .chain(self.shown.keys().cloned().map(Changed::Shown))
+            .chain(self.holders.open_dirs.keys().copied().map(Changed::OpenDir))
+            .chain(self.holders.working_dirs.keys().copied().map(Changed::WorkingDir))
             .chain([Changed::Notes]);
         std::iter::from_fn(move || {
             let parts = Vec::from_iter(all.by_ref().take(SNAPSHOT_RECORDS));
@@ -99,6 +106,12 @@ impl Tree {
                 Changed::Position(id) => Record::Position(id, self.readers.get(&id).map(Reader::position)),
                 Changed::Flock(id) => Record::Flock(id, self.flocks.get(&id).copied()),
                 Changed::Shown(ref key) => Record::Shown(Cow::Borrowed(key), Cow::Borrowed(self.shown(key))),
+                Changed::OpenDir(id) => {
+                    Record::OpenDir(id, self.holders.open_dirs.get(&id).map(Cow::Borrowed))
+                }
+                Changed::WorkingDir(id) => {
+                    Record::WorkingDir(id, self.holders.working_dirs.get(&id).copied())
+                }
                 Changed::Notes => Record::Notes(self.next_node, Cow::Borrowed(&self.notes)),
             };
             batch = postcard::to_extend(&record, batch).expect("a record has only plain fields");
@@ -139,6 +152,14 @@ impl Tree {
                             reader.resume(position);
                         }
                     }
+                    Record::OpenDir(id, Some(dir)) => {
+                        drop(tree.holders.open_dirs.insert(id, dir.into_owned()))
+                    }
+                    Record::OpenDir(id, None) => drop(tree.holders.open_dirs.remove(&id)),
+                    Record::WorkingDir(id, Some(is_stale)) => {
+                        _ = tree.holders.working_dirs.insert(id, is_stale)
+                    }
+                    Record::WorkingDir(id, None) => drop(tree.holders.working_dirs.remove(&id)),
                     Record::Notes(next, notes) => {
                         (tree.next_node, tree.notes) = (tree.next_node.max(next), notes.into())
                     }
@@ -152,6 +173,7 @@ impl Tree {
             inode.using.has_old_pages = true;
             tree.index(node, inode);
         }
+        tree.holders.reset();
         Ok(tree)
     }
 }

@@ -23,6 +23,11 @@ pub fn ancestors(path: &str) -> impl Iterator<Item = &str> {
     path.match_indices('/').map(|(at, _)| &path[..at])
 }
 
+/// The directories from the root down to a path, with both.
+pub(crate) fn descent(path: &str) -> impl Iterator<Item = &str> {
+    [""].into_iter().chain(ancestors(path)).chain(Some(path).filter(|path| !path.is_empty()))
+}
+
 /// Whether a path is `dir`, or below it. `dir` is not the root.
 pub(crate) fn is_within(path: &str, dir: &str) -> bool {
     path.strip_prefix(dir).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))

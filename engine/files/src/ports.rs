@@ -208,6 +208,12 @@ pub trait Host: Send + Sync {
     fn invalidate(&self, node: u64);
     /// Raises the kernel's size of an inode. `sendfile` uses that size without revalidating it.
     fn extend(&self, node: u64, size: u64);
+    /// The thread whose request this one is serving. It is 0 if the mount cannot see it.
+    fn caller(&self) -> Option<u32>;
+    /// All processes that the mount can see.
+    fn processes(&self) -> Vec<u32>;
+    /// Whether a thread is alive, with its working directory in this mount. `None` if the mount cannot inspect it.
+    fn works_in_mount(&self, thread: u32) -> Option<bool>;
     /// The process of a thread, or 0 if the mount cannot see it.
     fn process_of(&self, thread: u32) -> u32;
     /// The parent of that process, or 0.

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::holders::Holders;
 use crate::inode::Hold;
 use crate::log::Changed;
 use crate::shown::{Key, Shown, key};
@@ -58,6 +59,7 @@ pub struct Tree {
     /// The handles that hold an `flock`, and whether that is exclusive.
     pub(crate) flocks: BTreeMap<u64, bool>,
     pub(crate) shown: BTreeMap<Key, Vec<Shown>>,
+    pub(crate) holders: Holders,
     freed: Vec<Freed>,
 }
 
@@ -78,6 +80,7 @@ impl Default for Tree {
             held,
             flocks,
             shown,
+            holders: Holders::default(),
             freed,
         };
         tree.add("", Entry::Dir);
@@ -150,9 +153,11 @@ impl Tree {
         nodes.filter_map(|node| Some((node, self.get(node).filter(within)?.path().to_owned()))).collect()
     }
 
-    /// The named inodes at and below a path.
+    /// The named inodes at and below a path, without the root.
     pub(crate) fn named_within(&self, dir: &str) -> Vec<u64> {
-        self.named.iter().filter(|(path, _)| path::is_within(path, dir)).map(|(_, node)| *node).collect()
+        let is_within =
+            |path: &str| if dir.is_empty() { !path.is_empty() } else { path::is_within(path, dir) };
+        self.named.iter().filter(|(path, _)| is_within(path)).map(|(_, node)| *node).collect()
     }
 
     /// The `st_ino` that a path has with this meaning.

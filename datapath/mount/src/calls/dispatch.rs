@@ -115,14 +115,14 @@ impl Mount {
                 Ok(done)
             }
             Call::OpenDir => files
-                .open_dir(node, thread)
+                .open_dir((node, caller.id), thread)
                 .map(|()| done.opened(&Opened { handle: caller.id, ..Opened::default() })),
             Call::ReadDir { handle, offset, len, has_attributes } => {
                 let mut listed = Listed(self, Entries::new(len, has_attributes), has_attributes);
                 files.read_dir((node, handle), thread, offset, &mut listed).map(|()| listed.1.finish())
             }
             Call::ReleaseDir { handle } => {
-                files.close_dir((node, handle));
+                files.close_dir(handle);
                 Ok(done)
             }
             Call::StatFs => {

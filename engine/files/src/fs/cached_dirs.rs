@@ -64,7 +64,7 @@ impl FileSystem {
     pub(super) fn hold_entered(&self, node: u64, dir: &str) {
         let is_unheld = self.with_inode(node, |inode| inode.hold.is_none()).unwrap_or(false);
         if is_unheld && self.listings.lock().stamp(dir).is_some() {
-            drop(self.hold(node, |_| ()));
+            drop(self.hold(node, None, |_| ()));
         }
     }
 
@@ -105,8 +105,10 @@ impl FileSystem {
         while let Some((node, hold)) = self.nearest_hold(dir)
             && hold.confirmed().is_none_or(|since| evidence.may_be_of_successor(since))
         {
+            let identity = || self.with_inode(node, |dir| (dir.is_named(), dir.using.epoch)).ok();
+            let before = identity();
             self.try_check_hold(node)?;
-            if self.expect_current(node).is_ok() {
+            if identity().filter(|(is_named, _)| *is_named).is_some_and(|now| Some(now) == before) {
                 let time_ns = evidence.oldest_ns.filter(|time_ns| *time_ns != u64::MAX);
                 time_ns.map_or(Ok(()), |time_ns| self.expect_predecessor(dir, time_ns))?;
                 break;
@@ -124,10 +126,7 @@ impl FileSystem {
         timeout: Option<Duration>,
         is_due: impl Fn(DirStamp) -> bool,
     ) -> Result<bool> {
-        // A whole bucket cannot be replaced.
-        let top = (self.options.prefix_bytes > 0).then_some("");
-        let mut dirs = Vec::from_iter(top.into_iter().chain(path::ancestors(dir)));
-        dirs.extend(Some(dir).filter(|dir| !dir.is_empty()));
+        let dirs = Vec::from_iter(path::descent(dir).skip(usize::from(!self.has_prefix())));
         let mut is_replaced = false;
         for dir in dirs.into_iter().rev() {
             let Some(since) = self.listings.lock().stamp(dir) else { continue };
@@ -138,7 +137,10 @@ impl FileSystem {
                 Ok(now) => self.listings.lock().confirm(dir, now),
                 Err(Failure { errno: Errno::EREMCHG, .. }) => {
                     self.listings.lock().forget_within(dir, self.host.now_ns());
-                    if !self.options.sees_chdir && !dir.is_empty() {
+                    if dir.is_empty() {
+                        // Otherwise a program that enters now would count as having been in the old prefix.
+                        self.try_check_hold(ROOT)?;
+                    } else if !self.options.sees_chdir {
                         self.retire_dir(&mut self.tree(), dir);
                     }
                     is_replaced = true;

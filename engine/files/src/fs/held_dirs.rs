@@ -3,9 +3,11 @@
 //! A directory is only a path. After another host has renamed or removed it and made a new one, relative calls would read,
 //! replace and delete the new files. So each lookup below a held directory asks whether that still has its path. If not,
 //! the inode loses its name and gives `ESTALE`. The kernel repeats a call that has a path, and gets the successor.
-//! A read-only mount asks only [when it meets a change](super::cached_dirs).
+//! A read-only mount asks only [when it meets a change](super::cached_dirs), and [the root](super::mount_point) keeps its name.
 
+use super::mount_point::REPLACED_ROOT;
 use super::{FileSystem, SECOND_NS};
+use crate::holders::OpenDir;
 use crate::inode::{Hold, is_write_time};
 use crate::path_locks::Mode;
 use crate::{
@@ -27,28 +29,60 @@ impl FileSystem {
         if !self.holds_dirs() || !self.with_inode(node, |inode| inode.is_dir)? {
             return Ok(());
         }
-        match self.options.is_writable {
-            true => self.with_waiting(|| self.check_held(node, &self.path_of(node)?))?,
-            false => drop(self.revalidate_cached_dir(node, thread)?),
+        let checked = match self.options.is_writable {
+            true => self.with_waiting(|| self.check_held(node, &self.path_of(node)?)),
+            false => self.revalidate_cached_dir(node, thread).map(drop),
+        };
+        // After `ESTALE` the kernel repeats the call, which thus enters a replaced root again.
+        if checked.is_ok() || node == ROOT {
+            self.note_entered(thread);
         }
-        self.hold_working_dir(node)
+        checked.and_then(|()| self.hold_working_dir(node))
     }
 
-    /// Holds its ancestors too, because the kernel resolves `..` by itself.
+    /// A program holds these too, because the kernel resolves `..` by itself. `find` and `rm` climb out of deep trees that way.
+    fn dirs_above(&self, node: u64) -> Result<Vec<u64>> {
+        let (path, tree) = (self.path_of(node)?, self.tree());
+        Ok(path::descent(&path).filter(|dir| *dir != path).filter_map(|dir| tree.named(dir)).collect())
+    }
+
     fn hold_working_dir(&self, node: u64) -> Result<()> {
-        let path = self.path_of(node)?;
-        let above = Vec::from_iter(path::ancestors(&path).filter_map(|dir| self.tree().named(dir)));
-        above.into_iter().chain([node]).try_for_each(|dir| self.hold(dir, |hold| hold.is_working_dir = true))
+        let hold = |dir| self.hold(dir, None, |hold| hold.is_working_dir = true).map(drop);
+        self.dirs_above(node)?.into_iter().chain([node]).try_for_each(hold)
+    }
+
+    pub(super) fn hold_open_dir(&self, (node, handle): (u64, u64), thread: u32) -> Result<()> {
+        let count = |hold: &mut Hold| hold.opens += 1;
+        if self.tree().holders.open_dirs.contains_key(&handle) || !self.hold(node, None, count)? {
+            return Ok(());
+        }
+        let mut held = vec![node];
+        // While a directory has its path, so have its ancestors.
+        if let since @ Some(_) = self.with_inode(node, |dir| dir.hold()?.confirmed())? {
+            held.extend(
+                self.dirs_above(node)?
+                    .into_iter()
+                    .filter(|dir| matches!(self.hold(*dir, since, count), Ok(true))),
+            );
+        }
+        let process = if self.has_prefix() { self.host.process_of(thread) } else { 0 };
+        self.tree().set_open_dir(handle, Some(OpenDir { held, process, is_stale: false }));
+        Ok(())
     }
 
     fn holds_dirs(&self) -> bool {
         self.options.is_writable || self.caches_dirs()
     }
 
-    /// The caller has checked the directory.
-    pub(super) fn hold(&self, node: u64, change: impl FnOnce(&mut Hold)) -> Result<()> {
-        if !self.holds_dirs() || node == ROOT {
-            return Ok(());
+    /// The caller has checked the directory, and may know a stamp of it. Returns `false` if nobody can replace it.
+    pub(super) fn hold(
+        &self,
+        node: u64,
+        since: Option<DirStamp>,
+        change: impl FnOnce(&mut Hold),
+    ) -> Result<bool> {
+        if !self.holds_dirs() || node == ROOT && !self.has_prefix() {
+            return Ok(false);
         }
         let mut listed = None;
         if self.caches_dirs() {
@@ -56,26 +90,27 @@ impl FileSystem {
             let (dir, listings) = (self.path_of(node)?, self.listings.lock());
             listed = listings.stamp(&dir);
             if listed.is_none() && listings.page_after(&dir, "", 0).is_ok() {
-                return Ok(());
+                return Ok(false);
             }
         }
         let is_new = self.tree().edit(node, |dir| {
             let hold = dir.hold.get_or_insert_default();
             change(hold);
             hold.is_working_dir |= self.hides_chdir();
-            hold.since = hold.since.or(listed);
+            hold.since = hold.since.or(listed).or(since);
             hold.since.is_none()
         });
         if is_new == Some(true) {
             drop(self.check_hold(node));
         }
-        Ok(())
+        Ok(true)
     }
 
-    /// Ends the hold of one descriptor.
-    pub(super) fn release_dir(&self, node: u64) {
-        if self.holds_dirs() {
-            self.tree().edit(node, |dir| {
+    /// Ends the holds of one descriptor.
+    pub(super) fn release_dir(&self, handle: u64) {
+        let mut tree = self.tree();
+        for node in tree.set_open_dir(handle, None).into_iter().flat_map(|dir| dir.held) {
+            tree.edit(node, |dir| {
                 dir.hold.iter_mut().for_each(|hold| hold.opens = hold.opens.saturating_sub(1));
                 dir.hold.take_if(|hold| hold.opens == 0 && !hold.is_working_dir);
             });
@@ -88,11 +123,15 @@ impl FileSystem {
 
     /// Fails if this mount knows that another host has renamed or removed a directory.
     pub(super) fn expect_current(&self, dir: u64) -> Result<()> {
-        if self.with_inode(dir, |dir| self.is_stale(dir))? {
+        let tree = self.tree.lock();
+        let is_stale = self.is_stale(tree.get(dir).ok_or(Errno::ESTALE)?);
+        let suspect = self.host.caller().filter(|thread| tree.holders.may_be_stale(*thread));
+        drop(tree);
+        if is_stale {
             let why = format!("another host has renamed or removed {}", self.path_of(dir)?);
             return Err(Failure::new(Errno::ESTALE, why));
         }
-        Ok(())
+        suspect.map_or(Ok(()), |thread| self.expect_current_caller(thread))
     }
 
     /// The same, after a request if a directory at or above `path` is held. The caller holds no lock.
@@ -125,7 +164,7 @@ impl FileSystem {
     /// A new name would bring back a removed directory, and another host would then take that for its successor.
     pub(super) fn expect_parent(&self, dir: u64) -> Result<()> {
         let path = self.path_of(dir)?;
-        if self.nearest_hold(&path).is_some() {
+        if dir != ROOT && self.nearest_hold(&path).is_some() {
             let page =
                 self.cluster.list(&path, &PageQuery { after: String::new(), names: 2 }, 0, Retry::Never);
             page.map_or(Ok(()), |page| self.unname_if_void(&mut self.tree(), (dir, &path), &page))?;
@@ -147,11 +186,11 @@ impl FileSystem {
             })
             .ok()?
         };
-        let Some(dir) = held_dir() else { return Ok(()) };
-        if self.with_inode(dir, Inode::is_named).unwrap_or(false) {
+        if let Some(dir) = held_dir().filter(|dir| self.with_inode(*dir, Inode::is_named).unwrap_or(false)) {
             self.try_check_hold(dir)?;
         }
-        let is_stale = self.with_inode(dir, |dir| self.is_stale(dir)).unwrap_or(false);
+        let Some(dir) = held_dir() else { return Ok(()) };
+        let is_stale = self.with_inode(dir, |dir| self.is_stale(dir)).unwrap_or(dir == REPLACED_ROOT);
         // After a rename, the file follows.
         if !is_stale || !matches!(self.follow_rename(node, Retry::Never), Ok(Some(_))) {
             return Ok(());
@@ -192,7 +231,7 @@ impl FileSystem {
 
     pub(super) fn nearest_hold(&self, path: &str) -> Option<(u64, Hold)> {
         let tree = self.tree();
-        let nodes = path::ancestors(path).chain([path]).filter_map(|dir| tree.named(dir));
+        let nodes = path::descent(path).filter_map(|dir| tree.named(dir));
         nodes.filter_map(|node| Some((node, tree.get(node)?.hold()?))).last()
     }
 
@@ -285,6 +324,10 @@ impl FileSystem {
                 }
                 return Ok(None);
             }
+        }
+        if node == ROOT {
+            self.replace_root(epoch);
+            return Ok(None);
         }
         // It may be this mount's own rename, which gives the inode its new path.
         let _lock = self.lock(Mode::Lookup, || Ok([dir.clone()]))?;

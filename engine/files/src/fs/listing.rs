@@ -30,6 +30,7 @@ impl FileSystem {
             let admit = || self.admit_page(dir, &page);
             let is_usable = if retry == Retry::Never { admit()? } else { self.with_waiting(admit)? };
             if is_usable {
+                self.has_shown.fetch_or(!page.is_void(), Relaxed);
                 return Ok(Arc::new(page));
             }
         }
@@ -91,7 +92,7 @@ impl FileSystem {
     }
 
     /// Opens a directory. One listing serves this call, and the thread's `fstat` and `readdir` that follow at once.
-    pub fn open_dir(&self, node: u64, thread: u32) -> Result<()> {
+    pub fn open_dir(&self, (node, handle): (u64, u64), thread: u32) -> Result<()> {
         self.opened.lock().remove(&(node, thread));
         let page = if self.caches_dirs() {
             self.revalidate_cached_dir(node, thread)?
@@ -99,12 +100,12 @@ impl FileSystem {
             self.revalidate_dir(node)?
         };
         self.opened.lock().extend(page.filter(|_| thread != 0).map(|page| ((node, thread), page)));
-        self.hold(node, |hold| hold.opens += 1)
+        self.hold_open_dir((node, handle), thread)
     }
 
     /// Closes a directory.
-    pub fn close_dir(&self, (node, handle): (u64, u64)) {
-        self.release_dir(node);
+    pub fn close_dir(&self, handle: u64) {
+        self.release_dir(handle);
         self.tree().set_reader(handle, None);
     }
 

@@ -311,6 +311,7 @@ impl FileSystem {
 
     pub(super) fn named(&self, tree: &Tree, node: u64) -> Named {
         let stat = tree.get(node).map(|inode| self.stat_of(inode)).unwrap_or_default();
+        self.has_shown.fetch_or(node != 0, Relaxed);
         // A path through a directory needs no request. `stat` and `opendir` revalidate it.
         let ttl = self.options.ttl.filter(|_| stat.is_dir).unwrap_or_default().min(FOREVER);
         Named { node, stat, ttl, ..Named::default() }

@@ -12,6 +12,7 @@
 //! | `revalidate`, `stale_sizes` | keep `stat` and `open` consistent in a read-only mount |
 //! | `names`, `rename` | create, delete and move names |
 //! | `moved`, `held_dirs` | the directory renames of other hosts: files that are being written follow, and held directories fail |
+//! | `mount_point` | the same if the mounted prefix itself is replaced |
 //! | `cached_dirs`, `survivors` | notice a replaced directory in a read-only mount, and after a failover |
 //! | `versions` | when an inode takes a new version, and when it is replaced |
 //! | `read`, `open`, `write`, `close` | the life of a handle |
@@ -28,6 +29,7 @@ mod held_dirs;
 mod leases;
 mod listing;
 mod lookup;
+mod mount_point;
 mod moved;
 mod names;
 mod open;
@@ -45,7 +47,7 @@ mod write;
 use std::collections::HashMap;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -54,7 +56,7 @@ use weir_types::limits::OBJECT_NAME_BYTES_MAX;
 use crate::check_budget::CheckBudget;
 use crate::path_locks::{Mode, PathLock, PathLocks};
 use crate::{
-    Cluster, Draft, Entry, Errno, Host, Inode, Lifetimes, Listings, Page, Result, Staging, Tree, path,
+    Cluster, Draft, Entry, Errno, Host, Inode, Lifetimes, Listings, Page, ROOT, Result, Staging, Tree, path,
 };
 pub use listing::Names;
 pub use lookup::{Named, Stat};
@@ -133,6 +135,8 @@ pub struct FileSystem {
     check_budget: Mutex<CheckBudget>,
     /// The highest [index](crate::DirStamp::index) that a read-only mount has seen.
     last_rename: AtomicU64,
+    /// Whether programs may have seen that the present prefix exists.
+    has_shown: AtomicBool,
     /// The last directory whose time has taken a listing.
     last_dated: Mutex<Option<String>>,
     /// The held directories that other hosts have renamed, until the kernel is told.
@@ -162,6 +166,7 @@ impl FileSystem {
             Default::default();
         Self {
             leases: Mutex::new(leases::Leases::of(&tree)),
+            has_shown: tree.get(ROOT).is_some_and(|root| root.hold.is_some()).into(),
             tree: Mutex::new(tree),
             listings: Mutex::new(Listings::new(lifetimes, options.listing_bytes_max)),
             listing_turns: (0..256).map(|_| Mutex::default()).collect(),
@@ -200,6 +205,7 @@ impl FileSystem {
         self.opened.lock().retain(|_, page| now_ns < page.asked_ns + SECOND_NS);
         self.retried.lock().retain(|_, at_ns| now_ns < *at_ns + SECOND_NS);
         self.reserved.lock().retain(|_, (_, until_ns)| now_ns < *until_ns);
+        self.prune_holders();
     }
 
     fn with_inode<T>(&self, node: u64, look: impl FnOnce(&Inode) -> T) -> Result<T> {

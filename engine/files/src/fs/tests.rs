@@ -5,6 +5,7 @@ mod cached_dirs;
 mod held_dirs;
 mod host;
 mod kernel;
+mod mount_point;
 mod seeded;
 mod sizes;
 

@@ -63,6 +63,7 @@ impl Plan {
             checks_modes: self.checks_modes,
             has_default_permissions: self.has_default_permissions,
             dir: self.dir.clone(),
+            device: self.device.clone(),
         })
     }
 

@@ -66,7 +66,7 @@ fn a_held_directory_gives_no_file_of_its_successor() {
             match case & 10 {
                 0 => host.files.change_dir(dir, 1).unwrap(),
                 8 => {}
-                _ => host.files.open_dir(dir, 1).unwrap(),
+                _ => host.files.open_dir((dir, 1), 1).unwrap(),
             }
             assert_eq!(load_at(&mut host, dir, "a").unwrap(), b"old");
             swap(&bucket, &mut peer, case & 4 != 0);
@@ -115,7 +115,7 @@ fn a_directory_that_was_renamed_away_is_not_shown_as_empty() {
         is_listed.then(|| host.list("run").unwrap());
         peer.rename("run", "old").unwrap();
         host.idle(1);
-        assert_eq!(host.files.open_dir(dir, 1).unwrap_err().errno, Errno::ESTALE);
+        assert_eq!(host.files.open_dir((dir, 1), 1).unwrap_err().errno, Errno::ESTALE);
         assert_eq!(host.list("run").unwrap_err().errno, Errno::ENOENT);
     }
 }
@@ -163,7 +163,7 @@ fn a_new_directory_without_files_can_be_held() {
     fill(&bucket, "run/sub", b"new");
     host.idle(61);
     let dir = host.node("run").unwrap();
-    host.files.open_dir(dir, 1).unwrap();
+    host.files.open_dir((dir, 1), 1).unwrap();
     assert_eq!(load_at(&mut host, dir, "sub/a").unwrap(), b"new");
 }
 

@@ -33,7 +33,7 @@ fn a_held_directory_never_becomes_its_successor() {
             let (_, [mut host, mut peer]) = site(false);
             fill(&mut peer, b"old");
             let [dir, below] = [held, "run/sub"].map(|dir| host.node(dir).unwrap());
-            if is_open { host.files.open_dir(dir, 1) } else { host.files.change_dir(dir, 1) }.unwrap();
+            if is_open { host.files.open_dir((dir, 1), 1) } else { host.files.change_dir(dir, 1) }.unwrap();
             peer.rename("run", "old").unwrap();
             fill(&mut peer, b"new");
             notice(&mut host);
@@ -44,6 +44,22 @@ fn a_held_directory_never_becomes_its_successor() {
             );
             assert_eq!(host.load("run/sub/a").unwrap(), b"new");
         }
+    }
+}
+
+#[test]
+fn a_descriptor_holds_the_ancestors_until_it_is_closed() {
+    for is_closed in [false, true] {
+        let (_, [mut host, mut peer]) = site(false);
+        fill(&mut peer, b"old");
+        let [parent, dir] = ["run", "run/sub"].map(|dir| host.node(dir).unwrap());
+        for _resent in 0..2 {
+            host.files.open_dir((dir, 1), 1).unwrap();
+            host.restart_worker();
+        }
+        is_closed.then(|| host.files.close_dir(1));
+        replace(&mut peer, "run", "old");
+        assert_eq!(host.files.open_dir((parent, 2), 1).is_ok(), is_closed);
     }
 }
 

@@ -14,6 +14,11 @@ pub(super) struct Machine {
     pub(super) is_read_only: bool,
     pub(super) is_immutable: bool,
     pub(super) hides_chdir: bool,
+    /// Whether the keys count as those below a prefix. Process `10 * n` is then a child of `n`.
+    pub(super) has_prefix: bool,
+    pub(super) caller: Mutex<Option<u32>>,
+    /// The processes that work in the mount.
+    pub(super) inside: Mutex<Vec<u32>>,
     /// Whether a node hands files over, so that later opens need no request.
     pub(super) has_node: bool,
     pub(super) ended: Mutex<Vec<u32>>,
@@ -99,6 +104,18 @@ impl Host for Machine {
 
     fn extend(&self, _: u64, _: u64) {}
 
+    fn caller(&self) -> Option<u32> {
+        *self.caller.lock()
+    }
+
+    fn processes(&self) -> Vec<u32> {
+        (1..10).collect()
+    }
+
+    fn works_in_mount(&self, thread: u32) -> Option<bool> {
+        (thread != 0).then(|| self.inside.lock().contains(&thread))
+    }
+
     fn process_of(&self, thread: u32) -> u32 {
         if self.ended.lock().contains(&thread) { 0 } else { thread }
     }
@@ -108,8 +125,8 @@ impl Host for Machine {
         (process, if process < 100 { Duration::MAX } else { Duration::ZERO })
     }
 
-    fn parent_of(&self, _: u32) -> u32 {
-        0
+    fn parent_of(&self, thread: u32) -> u32 {
+        if self.has_prefix { thread / 10 } else { 0 }
     }
 
     fn is_killed(&self, _: u32) -> bool {

@@ -39,7 +39,7 @@ fn start(link: &Arc<Link>) -> FileSystem {
         is_writable: !host.is_read_only,
         ttl,
         sees_chdir: !host.hides_chdir,
-        prefix_bytes: 0,
+        prefix_bytes: host.has_prefix.into(),
         listing_bytes_max: 1 << 20,
         inodes_max: 100,
     };
@@ -184,10 +184,10 @@ impl Kernel {
 
     pub(super) fn list(&self, path: &str) -> Result<Vec<String>> {
         let (node, mut names) = (self.node(path)?, Vec::new());
-        self.files.open_dir(node, 1)?;
+        self.files.open_dir((node, 0), self.thread)?;
         // The mount's own names, the page, and the end.
         (0..3).try_for_each(|_| self.files.read_dir((node, 0), 1, names.len() as u64, &mut names))?;
-        self.files.close_dir((node, 0));
+        self.files.close_dir(0);
         names.sort();
         Ok(names.split_off(2))
     }
