@@ -1,4 +1,4 @@
-"""Makes fsspec's mapper over Weir take its keys literally, and report failures. Each function gets the original method."""
+"""Makes fsspec's mapper over Weir take its keys literally, and report failures. Each override gets the original method."""
 
 import contextlib
 from collections.abc import Callable, Iterable
@@ -8,7 +8,7 @@ from typing import Any
 Method = Callable[..., Any]
 
 
-def _get_items(_: Method | None, mapper: Any, keys: Iterable[str], on_error: str = "raise") -> dict[str, Any]:
+def _get_items(mapper: Any, keys: Iterable[str], on_error: str = "raise") -> dict[str, Any]:
     """fsspec would take a missing key such as `x[1]` for a pattern. zarr 2 takes any `OSError` or omission for a chunk of zeros."""
     paths = {key: mapper._key_to_str(key) for key in keys}
     try:
@@ -31,7 +31,7 @@ def _get_items(_: Method | None, mapper: Any, keys: Iterable[str], on_error: str
 
 
 def _get_item(_: Method, mapper: Any, key: str, default: Any = None) -> Any:
-    return _get_items(None, mapper, [key], "raise" if default is None else "omit").get(key, default)
+    return _get_items(mapper, [key], "raise" if default is None else "omit").get(key, default)
 
 
 def _delete_items(original: Method, mapper: Any, keys: Iterable[str]) -> None:
@@ -58,5 +58,6 @@ def _delete_item(_: Method, mapper: Any, key: str) -> None:
 
 
 MAPPER_METHODS: dict[str, Method] = {
-    "__getitem__": _get_item, "getitems": _get_items, "__delitem__": _delete_item, "delitems": _delete_items, "clear": _clear_mapper,
+    "__getitem__": _get_item, "getitems": lambda _, *arguments, **options: _get_items(*arguments, **options),
+    "__delitem__": _delete_item, "delitems": _delete_items, "clear": _clear_mapper,
 }
