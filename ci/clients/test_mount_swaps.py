@@ -117,7 +117,7 @@ def test_a_replaced_prefix_fails_only_the_programs_that_were_in_it(writers, sche
                 assert "Stale file handle" in errors and (job is jobs[0] or not output), job.args
         assert tree(one / "run") == files
         if "--file-mode" not in flags:
-            with start(f"cat b && read go && ! cat b && cd {top} && cat b sub/c", top) as job:
+            with start(f"cat b && read go && ! cat b && ! cd . && cd / && cd {top} && cat b sub/c", top) as job:
                 assert job.stdout.read(1) == "1"
                 publish(one, way, "2")
                 assert job.communicate("\n")[0] == "22"

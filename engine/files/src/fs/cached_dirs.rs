@@ -105,10 +105,10 @@ impl FileSystem {
         while let Some((node, hold)) = self.nearest_hold(dir)
             && hold.confirmed().is_none_or(|since| evidence.may_be_of_successor(since))
         {
-            let identity = || self.with_inode(node, |dir| (dir.is_named(), dir.using.epoch)).ok();
-            let before = identity();
+            let epoch = self.with_inode(node, |dir| dir.using.epoch).ok();
             self.try_check_hold(node)?;
-            if identity().filter(|(is_named, _)| *is_named).is_some_and(|now| Some(now) == before) {
+            if self.with_inode(node, |dir| dir.is_named() && Some(dir.using.epoch) == epoch).unwrap_or(false)
+            {
                 let time_ns = evidence.oldest_ns.filter(|time_ns| *time_ns != u64::MAX);
                 time_ns.map_or(Ok(()), |time_ns| self.expect_predecessor(dir, time_ns))?;
                 break;

@@ -29,15 +29,12 @@ impl FileSystem {
         if !self.holds_dirs() || !self.with_inode(node, |inode| inode.is_dir)? {
             return Ok(());
         }
-        let checked = match self.options.is_writable {
-            true => self.with_waiting(|| self.check_held(node, &self.path_of(node)?)),
-            false => self.revalidate_cached_dir(node, thread).map(drop),
-        };
-        // After `ESTALE` the kernel repeats the call, which thus enters a replaced root again.
-        if checked.is_ok() || node == ROOT {
-            self.note_entered(thread);
+        match self.options.is_writable {
+            true => self.with_waiting(|| self.check_held(node, &self.path_of(node)?))?,
+            false => drop(self.revalidate_cached_dir(node, thread)?),
         }
-        checked.and_then(|()| self.hold_working_dir(node))
+        self.note_entered(thread);
+        self.hold_working_dir(node)
     }
 
     /// A program holds these too, because the kernel resolves `..` by itself. `find` and `rm` climb out of deep trees that way.
@@ -97,7 +94,7 @@ impl FileSystem {
             let hold = dir.hold.get_or_insert_default();
             change(hold);
             hold.is_working_dir |= self.hides_chdir();
-            hold.since = hold.since.or(listed).or(since);
+            hold.since = hold.since.or(since).or(listed);
             hold.since.is_none()
         });
         if is_new == Some(true) {

@@ -3,6 +3,7 @@
 //! The root inode cannot become stale like other [held directories](super::held_dirs), because nobody could enter it again.
 //! Nor does a lookup say whether it began at a descriptor, the working directory or `/`. So the processes that held any
 //! directory of the mount fail instead, with all their paths, until they have closed or left it.
+//! A `chdir` from inside cannot end that, because it looks the same as `access` or `cd ..`.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -12,6 +13,7 @@ use crate::{Errno, Failure, ROOT, Result};
 
 /// Ancestors of a process from which it may have inherited a directory.
 const LINEAGE_MAX: usize = 64;
+const UNSEEN_REMEDY: &str = "a process that this mount cannot inspect may be in the old one. Mount again, as root and in the host's PID namespace";
 /// The held directory of the files that were open when the root was replaced.
 pub(super) const REPLACED_ROOT: u64 = u64::MAX;
 
@@ -57,43 +59,36 @@ impl FileSystem {
         let parent = |process: &u32| Some(self.host.parent_of(*process)).filter(|parent| *parent != 0);
         let lineage = std::iter::successors(Some(self.host.process_of(thread)), parent).take(LINEAGE_MAX);
         let (lineage, is_inside) = (Vec::from_iter(lineage), self.host.works_in_mount(thread));
-        let why = match self.tree().stale_holder(thread, &lineage, is_inside) {
+        let remedy = match self.tree().stale_holder(thread, &lineage, is_inside) {
             None => return Ok(()),
-            Some(UNSEEN) => {
-                "a process that this mount cannot inspect may be in the old one: mount it again, \
-                             as root and with hostPID or --pid=host"
-                    .to_owned()
-            }
-            Some(process) => format!("process {process} must close or leave the old one"),
+            Some(UNSEEN) => UNSEEN_REMEDY.to_owned(),
+            Some(process) => format!("process {process} must close its directories and leave the mount"),
         };
-        Err(Failure::new(
-            Errno::ESTALE,
-            format!("another host has replaced the mounted directory, and {why}"),
-        ))
+        Err(Failure::new(Errno::ESTALE, format!("another host has replaced the mounted prefix: {remedy}")))
     }
 
-    /// Notes that a thread enters the present prefix.
+    /// Notes a `chdir` that the search for working directories would miss.
     pub(super) fn note_entered(&self, thread: u32) {
-        if !self.has_prefix() {
-            return;
-        }
-        if self.host.works_in_mount(thread).is_none() {
-            // Another such process may still be in the old prefix.
+        if self.has_prefix() && self.host.works_in_mount(thread).is_none() {
             let mut tree = self.tree();
             let is_stale = tree.holders.working_dirs.get(&UNSEEN) == Some(&true);
             tree.set_working_dir(UNSEEN, Some(is_stale));
-        } else if self.tree.lock().holders.has_stale() {
-            let process = Some(self.host.process_of(thread)).filter(|process| *process != UNSEEN);
-            process.inspect(|process| self.tree().set_working_dir(*process, Some(false)));
         }
     }
 
-    /// Forgets the processes that have left the mount or ended.
+    /// Notes the processes that have left the mount or ended.
     pub(super) fn prune_holders(&self) {
-        let mut left = Vec::from_iter(self.tree.lock().holders.working_dirs.keys().copied());
-        left.retain(|process| self.host.works_in_mount(*process) == Some(false));
-        let mut tree = self.tree();
-        left.into_iter().for_each(|process| tree.set_working_dir(process, None));
-        tree.holders.reset();
+        let tree = self.tree.lock();
+        let (known, has_stale) = (tree.holders.working_dirs.clone(), tree.holders.has_stale());
+        drop(tree);
+        for (process, is_stale) in known.into_iter().filter(|(process, _)| *process != UNSEEN) {
+            let now = (has_stale && self.host.process_of(process) != 0)
+                .then(|| is_stale && self.host.works_in_mount(process) != Some(false));
+            let mut tree = self.tree();
+            if tree.holders.working_dirs.get(&process) == Some(&is_stale) {
+                tree.set_working_dir(process, now);
+            }
+        }
+        self.tree.lock().holders.reset();
     }
 }

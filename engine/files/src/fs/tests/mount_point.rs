@@ -41,7 +41,7 @@ fn load(host: &mut Kernel, process: u32, path: &str) -> Loaded {
 fn enter(host: &mut Kernel, process: u32, dir: &str) {
     let node = run_as(host, process).node(dir).unwrap();
     if !host.link.1.hides_chdir {
-        host.files.change_dir(node, process).or_else(|_| host.files.change_dir(node, process)).unwrap();
+        host.files.change_dir(node, process).unwrap();
     }
     host.link.1.inside.lock().push(process);
 }
@@ -87,7 +87,7 @@ fn only_the_holders_of_a_replaced_prefix_fail_and_only_until_they_leave() {
 }
 
 #[test]
-fn a_child_inherits_a_stale_working_directory_until_it_enters_again() {
+fn a_child_inherits_a_stale_working_directory_until_it_leaves() {
     for kind in 0..2 {
         let mut host = mounted(kind);
         publish(&host, "old");
@@ -97,10 +97,13 @@ fn a_child_inherits_a_stale_working_directory_until_it_enters_again() {
         host.idle(1);
         // Process 2 is the first to meet the successor.
         enter(&mut host, 2, "");
-        host.link.1.inside.lock().extend([10, 100, 11, 110, 20]);
+        host.link.1.inside.lock().extend([10, 100, 110, 20]);
         enter(&mut host, 11, "");
+        host.idle(1);
         let loaded = [1, 100, 10, 12, 11, 110, 2, 20].map(|process| load(&mut host, process, "a").is_ok());
         assert_eq!(loaded, [false, false, false, true, true, true, true, true]);
+        assert!(run_as(&mut host, 1).files.change_dir(ROOT, 1).is_err());
+        leave(&mut host, 1);
         enter(&mut host, 1, "");
         assert_eq!([1, 10].map(|process| load(&mut host, process, "b")), [Ok("new"), STALE]);
         publish(&host, "third");
