@@ -103,6 +103,8 @@ def test_a_replaced_prefix_fails_only_the_programs_that_were_in_it(writers, sche
             f"cd {top} && exec 3<&0 && {{ (cat b && read go <&3 && cat b) & }}",
             f"exec 3<{top} && cat {top}/b && read go && cat /dev/fd/3/sub/c",
         ]
+        if "--file-mode" not in flags:
+            lines.append(f"cd {top} && cat b && read go && setsid -f sh -c 'sleep 1; test -x .; cat b'")
         if "--write" in flags:
             lines.append(f"cd {top} && cat b && read go && rm -r b sub")
         with contextlib.ExitStack() as stack:
@@ -136,3 +138,21 @@ def test_find_does_not_climb_out_of_a_deep_tree_into_its_successor(writers, sour
             assert one.shell("mv run old && mv tmp run").returncode == 0
             assert "Stale file handle" in job.communicate("\n")[1] and job.returncode
     assert sorted(tree(one / "run")) == names
+
+
+@pytest.mark.parametrize("hosts, scheme", [("protected", "ais"), ("write-back", "s3")], indirect=["hosts"])
+def test_open_files_follow_a_renamed_prefix_which_is_not_shown_as_empty(writers, scheme):
+    one = writers[0]
+    publish(one, "mv", "0")
+    uri = f"{scheme}://{one.bucket}/run"
+    with one.site.mount(uri, "--write") as mount, one.site.mount(uri) as reader:
+        assert tree(reader.dir) == tree(mount.dir)
+        with open(mount / "b", "a") as log, open(mount / "sub/c", "w") as file:
+            os.rename(one / "run", one / "old")
+            assert [error(os.listdir, top.dir) for top in (mount, reader)] == ["ESTALE"] * 2
+            files = publish(one, "mv", "1")
+            assert tree(reader.dir) == tree(mount.dir) == files
+            log.write("late"), file.write("late")
+        assert [(one / "old" / name).read_text() for name in ("b", "sub/c")] == ["0late", "late"]
+        assert tree(one / "run") == files
+        os.unlink(mount / "b")

@@ -126,6 +126,10 @@ impl Host for Linux {
         Status::of(thread).parent()
     }
 
+    fn session_of(&self, thread: u32) -> u32 {
+        Status::of(thread).session()
+    }
+
     fn program_of(&self, process: u32) -> (u32, Duration) {
         process::program_of(process).unwrap_or((process, Duration::MAX))
     }

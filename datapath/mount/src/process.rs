@@ -128,6 +128,11 @@ impl Status {
         self.field("PPid:").and_then(|id| id.parse().ok()).unwrap_or(0)
     }
 
+    /// The ID of its session, or 0.
+    pub(crate) fn session(&self) -> u32 {
+        self.field("NSsid:").and_then(|ids| ids.split_whitespace().next()?.parse().ok()).unwrap_or(0)
+    }
+
     /// Whether it has a supplementary group.
     pub(crate) fn is_member(&self, group: u32) -> bool {
         self.field("Groups:").is_some_and(|all| all.split(' ').any(|id| id.parse() == Ok(group)))

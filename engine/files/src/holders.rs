@@ -7,9 +7,6 @@ use serde::{Deserialize, Serialize};
 use crate::Tree;
 use crate::log::Changed;
 
-/// Stands for all processes that the mount cannot inspect.
-pub(crate) const UNSEEN: u32 = 0;
-
 /// The descriptor of a directory.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct OpenDir {
@@ -21,30 +18,62 @@ pub(crate) struct OpenDir {
     pub(crate) is_stale: bool,
 }
 
+/// The processes that may have inherited one working directory. The narrowest known scope of a process decides.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub(crate) enum Scope {
+    /// A process and its descendants.
+    Process(u32),
+    /// Covers a child whose parent has ended.
+    Session(u32),
+    /// Covers a daemon.
+    Host,
+    /// All processes that the mount cannot inspect. They have no other scope.
+    Unseen,
+}
+
 #[derive(Default, Debug)]
 pub(crate) struct Holders {
     /// By their handles.
     pub(crate) open_dirs: BTreeMap<u64, OpenDir>,
-    /// Whether a process's working directory is from before a replacement. Otherwise its nearest ancestor here decides.
-    pub(crate) working_dirs: BTreeMap<u32, bool>,
-    /// The threads that were found not to be stale since the last pruning. `None` while no process is.
+    /// Whether a scope has last entered the mount before a replacement.
+    pub(crate) working_dirs: BTreeMap<Scope, bool>,
+    /// The threads that were found not to be stale since the last reset. `None` while no process is.
     admitted: Option<HashSet<u32>>,
 }
 
 impl Holders {
-    /// Forgets the verdicts about threads, whose IDs are reused.
+    /// Forgets the admitted threads, whose IDs are reused.
     pub(crate) fn reset(&mut self) {
         let has_stale = self.open_dirs.values().any(|dir| dir.is_stale)
             || self.working_dirs.values().any(|is_stale| *is_stale);
         self.admitted = has_stale.then(HashSet::new);
     }
 
-    pub(crate) fn has_stale(&self) -> bool {
-        self.admitted.is_some()
+    pub(crate) fn admit(&mut self, thread: u32) {
+        self.admitted.iter_mut().for_each(|admitted| _ = admitted.insert(thread));
     }
 
     pub(crate) fn may_be_stale(&self, thread: u32) -> bool {
         self.admitted.as_ref().is_some_and(|admitted| !admitted.contains(&thread))
+    }
+
+    /// The processes that are known to have a stale working directory.
+    pub(crate) fn stale_processes(&self) -> impl Iterator<Item = u32> {
+        self.working_dirs.iter().filter_map(|entry| match entry {
+            (Scope::Process(process), true) => Some(*process),
+            _ => None,
+        })
+    }
+
+    /// The one of these processes that has a stale descriptor.
+    pub(crate) fn stale_opener(&self, lineage: &[u32]) -> Option<u32> {
+        let mut openers = self.open_dirs.values().filter(|dir| dir.is_stale).map(|dir| dir.process);
+        openers.find(|process| lineage.contains(process))
+    }
+
+    /// The entry of the first known scope.
+    pub(crate) fn is_stale(&self, scopes: &[Scope]) -> Option<bool> {
+        scopes.iter().find_map(|scope| self.working_dirs.get(scope).copied())
     }
 }
 
@@ -59,45 +88,20 @@ impl Tree {
         old
     }
 
-    pub(crate) fn set_working_dir(&mut self, process: u32, is_stale: Option<bool>) {
-        if self.holders.working_dirs.remove(&process) != is_stale {
-            self.changed.push(Changed::WorkingDir(process));
+    pub(crate) fn set_working_dir(&mut self, scope: Scope, is_stale: Option<bool>) {
+        if self.holders.working_dirs.remove(&scope) != is_stale {
+            self.changed.push(Changed::WorkingDir(scope));
         }
-        self.holders.working_dirs.extend(is_stale.map(|is_stale| (process, is_stale)));
+        self.holders.working_dirs.extend(is_stale.map(|is_stale| (scope, is_stale)));
     }
 
-    /// Marks all open directories, and the working directories of these processes.
-    pub(crate) fn mark_holders_stale(&mut self, inside: impl IntoIterator<Item = u32>) {
+    /// Marks all open directories, and the working directories of these scopes.
+    pub(crate) fn mark_holders_stale(&mut self, inside: impl IntoIterator<Item = Scope>) {
         for (handle, dir) in &mut self.holders.open_dirs {
             dir.is_stale = true;
             self.changed.push(Changed::OpenDir(*handle));
         }
-        inside.into_iter().for_each(|process| self.set_working_dir(process, Some(true)));
+        inside.into_iter().for_each(|scope| self.set_working_dir(scope, Some(true)));
         self.holders.reset();
-    }
-
-    /// The process whose stale directory a thread has or may have inherited. `lineage` is its process, and that one's ancestors.
-    /// `is_inside` is as from [`Host::works_in_mount`](crate::Host::works_in_mount).
-    pub(crate) fn stale_holder(
-        &mut self,
-        thread: u32,
-        lineage: &[u32],
-        is_inside: Option<bool>,
-    ) -> Option<u32> {
-        let Holders { open_dirs, working_dirs, .. } = &self.holders;
-        if let Some(dir) = open_dirs.values().find(|dir| dir.is_stale && lineage.contains(&dir.process)) {
-            return Some(dir.process);
-        }
-        let lineage = if is_inside.is_some() { lineage } else { &[UNSEEN] };
-        if let Some(was_stale) = lineage.iter().find_map(|process| working_dirs.get(process)) {
-            let is_stale = *was_stale && is_inside != Some(false);
-            // The verdict outlasts that ancestor.
-            self.set_working_dir(lineage[0], Some(is_stale));
-            if is_stale {
-                return Some(lineage[0]);
-            }
-        }
-        self.holders.admitted.iter_mut().for_each(|admitted| _ = admitted.insert(thread));
-        None
     }
 }

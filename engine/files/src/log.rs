@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::holders::OpenDir;
+use crate::holders::{OpenDir, Scope};
 use crate::reader::Position;
 use crate::shown::{Key, Shown};
 use crate::{Handle, Inode, Reader, Tree};
@@ -36,7 +36,7 @@ pub(crate) enum Changed {
     Flock(u64),
     Shown(Key),
     OpenDir(u64),
-    WorkingDir(u32),
+    WorkingDir(Scope),
     Notes,
 }
 
@@ -52,7 +52,7 @@ enum Record<'t> {
     Flock(u64, Option<bool>),
     Shown(Cow<'t, Key>, Cow<'t, [Shown]>),
     OpenDir(u64, Option<Cow<'t, OpenDir>>),
-    WorkingDir(u32, Option<bool>),
+    WorkingDir(Scope, Option<bool>),
 }
 
 impl Tree {

@@ -3,6 +3,9 @@
 /// The longest name of a file that Linux allows, in bytes.
 pub const NAME_BYTES_MAX: usize = 255;
 
+/// Begins the path of an open file that a rename has moved out of the prefix. Its whole key follows.
+pub const OUTSIDE: &str = "../";
+
 /// Whether a file can have this name.
 pub fn is_name(name: &str) -> bool {
     !matches!(name, "" | "." | "..") && name.len() <= NAME_BYTES_MAX && !name.contains(['\0', '/'])
@@ -21,11 +24,6 @@ pub fn split(path: &str) -> (&str, &str) {
 /// The directories above a path, without the root.
 pub fn ancestors(path: &str) -> impl Iterator<Item = &str> {
     path.match_indices('/').map(|(at, _)| &path[..at])
-}
-
-/// The directories from the root down to a path, with both.
-pub(crate) fn descent(path: &str) -> impl Iterator<Item = &str> {
-    [""].into_iter().chain(ancestors(path)).chain(Some(path).filter(|path| !path.is_empty()))
 }
 
 /// Whether a path is `dir`, or below it. `dir` is not the root.

@@ -218,6 +218,8 @@ pub trait Host: Send + Sync {
     fn process_of(&self, thread: u32) -> u32;
     /// The parent of that process, or 0.
     fn parent_of(&self, thread: u32) -> u32;
+    /// The session of that process, or 0.
+    fn session_of(&self, thread: u32) -> u32;
     /// The last process in a process's ancestry that has called `exec`, and a lower bound of its age.
     fn program_of(&self, process: u32) -> (u32, Duration);
     /// Whether a signal is ending a thread's process.

@@ -89,7 +89,8 @@ impl Client {
 
     /// The name of the object that a path of the mount stands for.
     pub(crate) fn name(&self, path: &str) -> String {
-        [&self.settings.prefix, path].concat()
+        path.strip_prefix(weir_files::path::OUTSIDE)
+            .map_or_else(|| [&self.settings.prefix, path].concat(), str::to_owned)
     }
 
     /// A request about an object. Conditions, tokens and [`Failure::may_have_effect`] make the retry of a change safe.

@@ -11,8 +11,8 @@ use weir_ais::mount::{
 };
 use weir_client::{Method, Request, Response, Tries};
 use weir_files::{
-    Allowance, Cluster, Creator, DirCheck, DirStamp, Errno, Expect, Failure, Page, PageQuery, Result, Retry,
-    Source, Stored, Transfer, Upload, path,
+    Allowance, Cluster, Creator, DirCheck, DirStamp, Errno, Expect, Page, PageQuery, Result, Retry, Source,
+    Stored, Transfer, Upload, path,
 };
 
 use super::write::{opened, patience};
@@ -39,10 +39,11 @@ impl Client {
     }
 
     /// The path of a percent-encoded key.
-    fn path_of(&self, key: &str) -> Result<String> {
+    fn path_of(&self, key: &str) -> String {
         let key = percent_decode_str(key).decode_utf8_lossy();
-        let outside = || Failure::new(Errno::EXDEV, format!("it was moved out of the mount, to {key}"));
-        key.strip_prefix(&self.settings.prefix).map(str::to_owned).ok_or_else(outside)
+        let within =
+            key.strip_prefix(&self.settings.prefix).filter(|path| path.split('/').all(path::is_name));
+        within.map_or_else(|| [path::OUTSIDE, &key].concat(), str::to_owned)
     }
 
     fn id_in(&self, name: &'static str) -> Field {
@@ -96,12 +97,11 @@ impl Cluster for Client {
     fn look_up(&self, path: &str) -> Result<Option<Stored>> {
         let recall = |path: &str| self.head_with(path, Some(self.id_in(RECALL_HEADER)), Retry::Never);
         let mut answer = recall(path)?;
-        if let Some(Ok(old)) = answer
-            .as_ref()
-            .and_then(|answer| answer.headers.get(MOVED_FROM_HEADER))
-            .map(|key| self.path_of(key))
-        {
-            answer = recall(&old).and_then(|_| recall(path))?;
+        if let Some(old) = answer.as_ref().and_then(|answer| answer.headers.get(MOVED_FROM_HEADER)) {
+            answer = match recall(&self.path_of(old)) {
+                Err(failure) if failure.errno != Errno::EACCES => return Err(failure),
+                _ => recall(path)?,
+            };
         }
         Ok(answer.map(|answer| self.version(&answer.headers, answer.length.unwrap_or(0))))
     }
@@ -141,7 +141,7 @@ impl Cluster for Client {
         match self.cluster.send_with(&self.check_of(path, 0, opened(Some(since))), &mut tries_of(retry)) {
             Ok(answer) => Ok((None, answer.headers.parsed(OPENED_HEADER).unwrap_or(since))),
             Err(error) => match (error.header(MOVED_HEADER), error.header(OPENED_HEADER).map(str::parse)) {
-                (Some(key), Some(Ok(index))) => Ok((Some(self.path_of(key)?), index)),
+                (Some(key), Some(Ok(index))) => Ok((Some(self.path_of(key)), index)),
                 _ => Err(of_request(error)),
             },
         }

@@ -81,11 +81,43 @@ impl FileSystem {
         }
         // It needs a name to be read, renamed or deleted.
         tree.reclaim_name(node);
+        if failure.outage.is_none()
+            && !matches!(failure.errno, Errno::EREMCHG | Errno::EINTR)
+            && let Some(inode) = tree.get(node).filter(|inode| inode.path().starts_with(path::OUTSIDE))
+            && let Some(draft) = inode.unsaved()
+        {
+            let (aside, draft) = self.set_aside(inode.path(), "", draft.clone());
+            tree.set_path(node, &aside, true);
+            tree.edit(node, |inode| {
+                inode.replace(None);
+                inode.draft = Some(Box::new(draft));
+            });
+        }
         drop(tree);
         self.edit_draft(node, |draft| {
             (draft.backlog, draft.error, draft.due_ns) = (Some(Backlog::Failed), Some(failure.why.clone()), 0)
         });
         self.save_manifest(node).unwrap_or_else(|failure| self.host.warn(&failure));
+    }
+
+    /// The path and the draft of a new file in `dir` that has a staging file's bytes.
+    fn set_aside(&self, path: &str, dir: &str, draft: Draft) -> (String, Draft) {
+        let aside = path::join(dir, &format!("unsaved-{:016x}", draft.file));
+        self.host.warn(&Failure::new(Errno::EEXIST, format!("the unsaved {path} is stored as {aside}")));
+        let (expect, opened, in_doubt) = (Expect::Absent, None, None);
+        (
+            aside,
+            Draft {
+                expect,
+                opened,
+                in_doubt,
+                is_whole: true,
+                overwrites: true,
+                sent: 0,
+                charged: 0,
+                ..draft
+            },
+        )
     }
 
     /// Updates the manifest of a file in the backlog.
@@ -125,16 +157,8 @@ impl FileSystem {
             && tree.named(&path).and_then(|node| tree.get(node)).is_some_and(is_written)
         {
             // A program of this mount must not find older bytes under the name that it has written.
-            let aside = path::join(path::split(&path).0, &format!("unsaved-{:016x}", draft.file));
-            self.host.warn(&Failure::new(
-                Errno::EEXIST,
-                format!("an earlier mount's unsaved {path} is stored as {aside}"),
-            ));
-            tree.recover(
-                &aside,
-                None,
-                Draft { expect: Expect::Absent, overwrites: true, in_doubt: None, ..draft },
-            );
+            let (aside, draft) = self.set_aside(&path, path::split(&path).0, draft);
+            tree.recover(&aside, None, draft);
         } else {
             tree.recover(&path, base.as_ref(), draft);
         }

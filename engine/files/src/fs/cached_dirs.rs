@@ -64,7 +64,7 @@ impl FileSystem {
     pub(super) fn hold_entered(&self, node: u64, dir: &str) {
         let is_unheld = self.with_inode(node, |inode| inode.hold.is_none()).unwrap_or(false);
         if is_unheld && self.listings.lock().stamp(dir).is_some() {
-            drop(self.hold(node, None, |_| ()));
+            drop(self.hold(node, |_| ()));
         }
     }
 
@@ -126,7 +126,7 @@ impl FileSystem {
         timeout: Option<Duration>,
         is_due: impl Fn(DirStamp) -> bool,
     ) -> Result<bool> {
-        let dirs = Vec::from_iter(path::descent(dir).skip(usize::from(!self.has_prefix())));
+        let dirs = Vec::from_iter(self.replaceable_dirs(dir));
         let mut is_replaced = false;
         for dir in dirs.into_iter().rev() {
             let Some(since) = self.listings.lock().stamp(dir) else { continue };

@@ -38,32 +38,38 @@ impl FileSystem {
     }
 
     /// A program holds these too, because the kernel resolves `..` by itself. `find` and `rm` climb out of deep trees that way.
-    fn dirs_above(&self, node: u64) -> Result<Vec<u64>> {
-        let (path, tree) = (self.path_of(node)?, self.tree());
-        Ok(path::descent(&path).filter(|dir| *dir != path).filter_map(|dir| tree.named(dir)).collect())
+    fn dirs_above(&self, tree: &Tree, node: u64) -> Vec<u64> {
+        let path = tree.get(node).map_or("", Inode::path);
+        self.replaceable_dirs(path).filter(|dir| *dir != path).filter_map(|dir| tree.named(dir)).collect()
+    }
+
+    /// Those at and above a path, from the top.
+    pub(super) fn replaceable_dirs<'p>(&self, path: &'p str) -> impl Iterator<Item = &'p str> {
+        let root = self.has_prefix().then_some("");
+        root.into_iter().chain(path::ancestors(path)).chain(Some(path).filter(|path| !path.is_empty()))
     }
 
     fn hold_working_dir(&self, node: u64) -> Result<()> {
-        let hold = |dir| self.hold(dir, None, |hold| hold.is_working_dir = true).map(drop);
-        self.dirs_above(node)?.into_iter().chain([node]).try_for_each(hold)
+        let above = self.dirs_above(&self.tree(), node);
+        above
+            .into_iter()
+            .chain([node])
+            .try_for_each(|dir| self.hold(dir, |hold| hold.is_working_dir = true).map(drop))
     }
 
     pub(super) fn hold_open_dir(&self, (node, handle): (u64, u64), thread: u32) -> Result<()> {
         let count = |hold: &mut Hold| hold.opens += 1;
-        if self.tree().holders.open_dirs.contains_key(&handle) || !self.hold(node, None, count)? {
+        if self.tree.lock().holders.open_dirs.contains_key(&handle) || !self.hold(node, count)? {
             return Ok(());
         }
-        let mut held = vec![node];
+        let process = if self.has_prefix() { self.process_of_caller(thread) } else { 0 };
+        let mut tree = self.tree();
         // While a directory has its path, so have its ancestors.
-        if let since @ Some(_) = self.with_inode(node, |dir| dir.hold()?.confirmed())? {
-            held.extend(
-                self.dirs_above(node)?
-                    .into_iter()
-                    .filter(|dir| matches!(self.hold(*dir, since, count), Ok(true))),
-            );
-        }
-        let process = if self.has_prefix() { self.host.process_of(thread) } else { 0 };
-        self.tree().set_open_dir(handle, Some(OpenDir { held, process, is_stale: false }));
+        let since = tree.get(node).and_then(|dir| dir.hold()?.confirmed());
+        let mut held = self.dirs_above(&tree, node);
+        held.iter().for_each(|dir| _ = self.edit_hold(&mut tree, *dir, since, count));
+        held.push(node);
+        tree.set_open_dir(handle, Some(OpenDir { held, process, is_stale: false }));
         Ok(())
     }
 
@@ -71,13 +77,8 @@ impl FileSystem {
         self.options.is_writable || self.caches_dirs()
     }
 
-    /// The caller has checked the directory, and may know a stamp of it. Returns `false` if nobody can replace it.
-    pub(super) fn hold(
-        &self,
-        node: u64,
-        since: Option<DirStamp>,
-        change: impl FnOnce(&mut Hold),
-    ) -> Result<bool> {
+    /// The caller has checked the directory. Returns `false` if nobody can replace it.
+    pub(super) fn hold(&self, node: u64, change: impl FnOnce(&mut Hold)) -> Result<bool> {
         if !self.holds_dirs() || node == ROOT && !self.has_prefix() {
             return Ok(false);
         }
@@ -90,17 +91,28 @@ impl FileSystem {
                 return Ok(false);
             }
         }
-        let is_new = self.tree().edit(node, |dir| {
-            let hold = dir.hold.get_or_insert_default();
-            change(hold);
-            hold.is_working_dir |= self.hides_chdir();
-            hold.since = hold.since.or(since).or(listed);
-            hold.since.is_none()
-        });
-        if is_new == Some(true) {
+        let lacks_stamp = self.edit_hold(&mut self.tree(), node, listed, change);
+        if lacks_stamp {
             drop(self.check_hold(node));
         }
         Ok(true)
+    }
+
+    /// A new hold begins at `since`. Returns whether it still lacks a stamp.
+    fn edit_hold(
+        &self,
+        tree: &mut Tree,
+        node: u64,
+        since: Option<DirStamp>,
+        change: impl FnOnce(&mut Hold),
+    ) -> bool {
+        tree.edit(node, |dir| {
+            let hold = dir.hold.get_or_insert_default();
+            change(hold);
+            hold.is_working_dir |= self.hides_chdir();
+            hold.since = hold.since.or(since);
+            hold.since.is_none()
+        }) == Some(true)
     }
 
     /// Ends the holds of one descriptor.
@@ -199,6 +211,8 @@ impl FileSystem {
         if self.with_draft(node, |draft| draft.expect == Expect::Absent) == Some(true) {
             // The other host has not seen this file, so it is kept. But it replaces nothing.
             self.edit_draft(node, |draft| (draft.is_truncated, draft.restarts_log) = (false, false));
+            let successor = self.confirmed_hold(&path);
+            self.tree().using(node).into_iter().for_each(|using| using.held_dir = successor);
             return Ok(());
         }
         self.abandon(node);
@@ -228,7 +242,7 @@ impl FileSystem {
 
     pub(super) fn nearest_hold(&self, path: &str) -> Option<(u64, Hold)> {
         let tree = self.tree();
-        let nodes = path::descent(path).filter_map(|dir| tree.named(dir));
+        let nodes = self.replaceable_dirs(path).filter_map(|dir| tree.named(dir));
         nodes.filter_map(|node| Some((node, tree.get(node)?.hold()?))).last()
     }
 

@@ -27,10 +27,9 @@ impl FileSystem {
             let page = self.cluster.list(dir, query, asked_ns, retry);
             let page = page.inspect_err(|_| _ = self.unlisted_since_ns.fetch_min(asked_ns, Relaxed))?;
             self.unlisted_since_ns.store(u64::MAX, Relaxed);
-            let admit = || self.admit_page(dir, &page);
+            let admit = || Ok(self.admit_page(dir, &page)? && self.expect_prefix(dir, &page).map(|()| true)?);
             let is_usable = if retry == Retry::Never { admit()? } else { self.with_waiting(admit)? };
             if is_usable {
-                self.has_shown.fetch_or(!page.is_void(), Relaxed);
                 return Ok(Arc::new(page));
             }
         }

@@ -24,13 +24,15 @@ impl FileSystem {
 
     /// Updates the paths of the drafts that are at or below `path`, or that may have moved there. The caller holds no lock.
     pub(super) fn follow_renames(&self, path: &str, retry: Retry) -> Result<()> {
-        self.follow_each(|own| path::is_within(own, path) || path::split(own).1 == path::split(path).1, retry)
+        let is_within = |own: &str| path::is_within(own, path) || path.is_empty() && self.has_prefix();
+        self.follow_each(|own| is_within(own) || path::split(own).1 == path::split(path).1, retry)
     }
 
     /// The same for all drafts, because the cluster forgets old renames.
     pub fn poll_renames(&self) {
         drop(self.follow_each(|_| true, Retry::Never));
         self.poll_held_dirs();
+        self.prune_holders();
     }
 
     /// Takes one request, unless there was a rename. A failed upload must stay accessible in an outage, and its retries follow.
@@ -82,7 +84,12 @@ impl FileSystem {
         if !self.with_inode(node, is_same)? {
             return Ok(None);
         }
-        let (copy, mut tree) = (self.cluster.head(&to, false, retry)?, self.tree());
+        let copy = match self.cluster.head(&to, false, retry) {
+            // The upload reports that. Until then the file must not hide its successor.
+            Err(failure) if failure.errno == Errno::EACCES => None,
+            copy => copy?,
+        };
+        let mut tree = self.tree();
         let is_free = tree.own(&to).is_none_or(|own| own == node);
         tree.set_path(node, &to, is_free);
         tree.edit(node, stamp);

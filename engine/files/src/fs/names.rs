@@ -116,8 +116,13 @@ impl FileSystem {
             self.keep_open_files(&path, None)?;
             self.cluster.delete(&path, &Expect::Any, since).map_err(as_stale)?;
         }
-        self.note_removed(&mut self.tree(), &path);
+        self.note_deleted(&path);
         Ok(())
+    }
+
+    fn note_deleted(&self, path: &str) {
+        self.note_removed(&mut self.tree(), path);
+        self.last_filled.lock().take_if(|_| !path.contains('/'));
     }
 
     /// Fails with `ENOTEMPTY` unless the directory is empty at this moment. Returns whether it has a marker.
@@ -139,7 +144,7 @@ impl FileSystem {
         if has_marker {
             self.cluster.delete(&path::marker(&path), &Expect::Any, since).map_err(as_stale)?;
         }
-        self.note_removed(&mut self.tree(), &path);
+        self.note_deleted(&path);
         self.cluster.report_removal(&path).unwrap_or_else(|failure| self.host.warn(&failure));
         Ok(())
     }

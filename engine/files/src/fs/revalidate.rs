@@ -183,13 +183,20 @@ impl FileSystem {
         differs
     }
 
-    /// Ends a thread's previous call, and returns its state.
-    fn begin_lookup(&self, thread: u32, now_ns: u64) -> Caller {
+    /// A thread's process, which stays cached for a moment.
+    pub(super) fn process_of_caller(&self, thread: u32) -> u32 {
         let known = self.stats.lock().callers.get(&thread).map(|caller| caller.process);
         let (process, mut stats) = (known.unwrap_or_else(|| self.host.process_of(thread)), self.stats.lock());
         if known.is_none() && stats.callers.len() >= ENTRIES_MAX {
             stats.callers.clear();
         }
+        stats.callers.entry(thread).or_default().process = process;
+        process
+    }
+
+    /// Ends a thread's previous call, and returns its state.
+    fn begin_lookup(&self, thread: u32, now_ns: u64) -> Caller {
+        let (process, mut stats) = (self.process_of_caller(thread), self.stats.lock());
         let caller = stats.callers.entry(thread).or_insert_with(|| Caller { process, ..Caller::default() });
         if caller.refilled_ns < now_ns {
             (caller.since_ns, caller.refilled_ns) = (now_ns, now_ns);

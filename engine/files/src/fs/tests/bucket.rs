@@ -19,6 +19,8 @@ pub(super) enum Fault {
     Unlisted,
     /// Only the checks of directories fail.
     MarkerOwnerDown,
+    /// Only keys outside the prefix are denied.
+    DenialOutside,
     /// The next change is made, and then an outage begins.
     LostResponse,
     /// The worker dies after this many further changes.
@@ -90,6 +92,9 @@ impl Bucket {
             self.objects.iter().filter(|(other, _)| *other != key).map(|(_, object)| object.0.len()).sum();
         match self.quota.map(|quota| quota.saturating_sub(used as u64)) {
             _ if self.fault == Some(Fault::Denial) => Err(Errno::EACCES.into()),
+            _ if self.fault == Some(Fault::DenialOutside) && key.starts_with(path::OUTSIDE) => {
+                Err(Errno::EACCES.into())
+            }
             Some(room) if size > room => Err(Errno::EDQUOT.into()),
             room => Ok(room),
         }
@@ -166,7 +171,8 @@ impl Cluster for Link {
     fn list(&self, dir: &str, query: &PageQuery, asked_ns: u64, _: Retry) -> Result<Page> {
         self.ask(|bucket| {
             let prefix = if dir.is_empty() { String::new() } else { path::marker(dir) };
-            let rows = bucket.objects.iter().filter_map(|(key, (_, stored))| {
+            let within = bucket.objects.iter().filter(|(key, _)| !key.starts_with(path::OUTSIDE));
+            let rows = within.filter_map(|(key, (_, stored))| {
                 Some((key.strip_prefix(&prefix)?.split_inclusive('/').next().unwrap_or(""), stored.version))
             });
             let mut page = Page::new((&query.after, None), asked_ns, rows);

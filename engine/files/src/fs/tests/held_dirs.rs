@@ -169,6 +169,20 @@ fn an_open_file_of_a_removed_directory_replaces_nothing() {
 }
 
 #[test]
+fn a_new_file_of_a_removed_directory_is_stored_whole() {
+    let (_, [mut host, mut peer]) = site(false);
+    peer.make_dir("run").unwrap();
+    host.files.change_dir(host.node("run").unwrap(), 1).unwrap();
+    let handle = host.open("run/a", "w").unwrap();
+    peer.remove("run").and_then(|()| peer.make_dir("run")).unwrap();
+    for offset in 0..3 {
+        host.write(handle, Some(offset), b"x").unwrap();
+        host.idle(3);
+    }
+    assert_eq!(host.close(handle).and_then(|()| peer.load("run/a")).unwrap(), b"xxx");
+}
+
+#[test]
 fn an_open_file_follows_its_directory_out_of_or_into_a_held_path() {
     let (_, [mut host, mut peer]) = site(false);
     fill(&mut peer, b"old");

@@ -109,7 +109,7 @@ impl Host for Machine {
     }
 
     fn processes(&self) -> Vec<u32> {
-        (1..10).collect()
+        (1..200).collect()
     }
 
     fn works_in_mount(&self, thread: u32) -> Option<bool> {
@@ -126,7 +126,13 @@ impl Host for Machine {
     }
 
     fn parent_of(&self, thread: u32) -> u32 {
-        if self.has_prefix { thread / 10 } else { 0 }
+        Some(thread / 10).filter(|parent| self.has_prefix && self.process_of(*parent) != 0).unwrap_or(0)
+    }
+
+    fn session_of(&self, thread: u32) -> u32 {
+        std::iter::successors(Some(thread), |process| Some(process / 10))
+            .find(|process| *process < 10)
+            .unwrap()
     }
 
     fn is_killed(&self, _: u32) -> bool {

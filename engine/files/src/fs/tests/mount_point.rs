@@ -28,6 +28,14 @@ fn publish(host: &Kernel, text: &str) {
     bucket.clock += 60_000_000_000;
 }
 
+fn rename_away(host: &Kernel) {
+    let mut bucket = host.link.0.lock();
+    bucket.renames.push((String::new(), "../old/".into()));
+    for (key, (bytes, _)) in std::mem::take(&mut bucket.objects) {
+        bucket.put(&format!("../old/{key}"), bytes, None);
+    }
+}
+
 fn run_as(host: &mut Kernel, process: u32) -> &mut Kernel {
     (host.thread, *host.link.1.caller.lock()) = (process, Some(process));
     host
@@ -99,7 +107,6 @@ fn a_child_inherits_a_stale_working_directory_until_it_leaves() {
         enter(&mut host, 2, "");
         host.link.1.inside.lock().extend([10, 100, 110, 20]);
         enter(&mut host, 11, "");
-        host.idle(1);
         let loaded = [1, 100, 10, 12, 11, 110, 2, 20].map(|process| load(&mut host, process, "a").is_ok());
         assert_eq!(loaded, [false, false, false, true, true, true, true, true]);
         assert!(run_as(&mut host, 1).files.change_dir(ROOT, 1).is_err());
@@ -109,6 +116,87 @@ fn a_child_inherits_a_stale_working_directory_until_it_leaves() {
         publish(&host, "third");
         host.idle(1);
         assert_eq!([1, 2, 3].map(|process| load(&mut host, process, "b")), [STALE, STALE, Ok("third")]);
+    }
+}
+
+#[test]
+fn a_child_that_starts_after_the_replacement_stays_stale_without_its_parent() {
+    // Process 3 has a session of its own. After another process has entered, it could be a child of that one.
+    for (child, has_entrant) in [(10, false), (10, true), (3, false)] {
+        for case in 0..8 {
+            let mut host = mounted(case & 1);
+            publish(&host, "old");
+            enter(&mut host, 1, "");
+            assert_eq!(load(&mut host, 1, "a"), Ok("old"));
+            publish(&host, "new");
+            host.files.poll_renames();
+            has_entrant.then(|| enter(&mut host, 2, ""));
+            host.link.1.inside.lock().push(child);
+            leave(&mut host, 1);
+            if case & 2 == 0 {
+                enter(&mut host, 1, "")
+            } else {
+                host.link.1.ended.lock().push(1)
+            }
+            (case & 4 != 0).then(|| (0..2).for_each(|_| host.files.poll_renames()));
+            assert_eq!(load(&mut host, child, "a"), STALE, "{child} {case}");
+            leave(&mut host, child);
+            host.files.poll_renames();
+            assert!(host.files.tree().holders.working_dirs.is_empty());
+        }
+    }
+}
+
+#[test]
+fn a_prefix_that_was_renamed_away_is_not_shown_as_empty() {
+    for kind in 0..3 {
+        let mut host = mounted(kind);
+        publish(&host, "old");
+        host.list("").unwrap();
+        rename_away(&host);
+        host.idle(1);
+        for _ in 0..2 {
+            assert_eq!(host.list("").unwrap_err().errno, Errno::ESTALE);
+            host.files.stat(ROOT, 1).unwrap();
+        }
+        publish(&host, "new");
+        assert_eq!(host.list("").unwrap(), ["a", "b", "sub"]);
+        host.link.0.lock().objects.clear();
+        host.idle(61);
+        assert_eq!(host.list("").unwrap(), [""; 0]);
+    }
+    let mut host = mounted(0);
+    publish(&host, "old");
+    host.list("").unwrap();
+    rename_away(&host);
+    host.save("a", "w", b"new").and_then(|()| host.remove("a")).unwrap();
+    assert_eq!(host.list("").unwrap(), [""; 0]);
+}
+
+#[test]
+fn an_open_file_follows_its_prefix_or_is_stored_aside() {
+    for (mode, is_denied) in ["w", "a"].into_iter().flat_map(|mode| [(mode, false), (mode, true)]) {
+        let mut host = mounted(0);
+        publish(&host, "old");
+        let handle = host.open("a", mode).unwrap();
+        host.write(handle, (mode != "a").then_some(0), b"late").unwrap();
+        rename_away(&host);
+        publish(&host, "new");
+        host.link.0.lock().fault = is_denied.then_some(Fault::DenialOutside);
+        assert_eq!(load(&mut host, 1, "a"), Ok("new"));
+        assert_eq!(host.close(handle).is_err(), is_denied);
+        host.reboot();
+        host.remove("b").unwrap();
+        let names = host.list("").unwrap();
+        let aside =
+            names.iter().find(|name| name.starts_with("unsaved-")).map(|name| host.load(name).unwrap());
+        let moved = String::from_utf8(host.link.0.lock().get("../old/a").unwrap()).unwrap();
+        let expected = if mode == "a" { "oldlate" } else { "late" };
+        assert_eq!(
+            (&*moved, aside),
+            if is_denied { ("old", Some(b"late".into())) } else { (expected, None) }
+        );
+        assert_eq!(load(&mut host, 1, "a"), Ok("new"));
     }
 }
 
