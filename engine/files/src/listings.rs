@@ -176,11 +176,14 @@ impl Listings {
         usable.max_by_key(|page| page.asked_ns)
     }
 
+    fn is_current(&self, at_ns: u64, now_ns: u64) -> bool {
+        at_ns.saturating_add(self.lifetimes.name_ns) >= now_ns
+    }
+
     /// A current page that continues a listing after this key, or else the query for one.
     pub fn page_after(&self, dir: &str, after: &str, now_ns: u64) -> Result<Arc<Page>, PageQuery> {
         let fits = |page: &Page| {
-            page.asked_ns.saturating_add(self.lifetimes.name_ns) >= now_ns
-                && page.until().is_none_or(|until| after < until)
+            self.is_current(page.asked_ns, now_ns) && page.until().is_none_or(|until| after < until)
         };
         let query = || PageQuery::after(after);
         self.newest(dir, Included(after), fits).cloned().ok_or_else(query)
@@ -188,8 +191,13 @@ impl Listings {
 
     /// The names of a directory that have changed, and that a current page may not show yet.
     pub fn changes_in(&self, dir: &str, now_ns: u64) -> Vec<(String, Option<Entry>)> {
-        let changes = self.dirs.get(dir).into_iter().flat_map(|known| &known.changes);
-        let recent = changes.filter(|(_, (_, at_ns))| at_ns.saturating_add(self.lifetimes.name_ns) >= now_ns);
+        let Some(Directory { pages, changes, .. }) = self.dirs.get(dir) else { return Vec::new() };
+        let oldest_ns =
+            pages.values().map(|page| page.asked_ns).filter(|ns| self.is_current(*ns, now_ns)).min();
+        // An absence must not hide a name of pages that are all fetched after it.
+        let recent = changes.iter().filter(|(_, (entry, at_ns))| {
+            self.is_current(*at_ns, now_ns) && (entry.is_some() || oldest_ns.is_some_and(|ns| ns <= *at_ns))
+        });
         let latest = |name: &str, entry| match self.find(dir, name, now_ns) {
             Found::Known(latest, _) => latest,
             Found::Ask(_) => entry,

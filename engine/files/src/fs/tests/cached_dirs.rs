@@ -197,6 +197,19 @@ fn neither_an_outage_nor_a_busy_thread_hides_a_swap() {
 }
 
 #[test]
+fn an_earlier_absence_hides_no_name_of_a_new_listing() {
+    let (_, mut host, mut peer) = published(false, false);
+    peer.save("a", "w", b"old").and_then(|()| host.list("")).unwrap();
+    host.idle(30);
+    peer.remove("a").unwrap();
+    host.load("a").unwrap_err();
+    assert_eq!(host.list("").unwrap(), ["run"]);
+    peer.save("a", "w", b"new").unwrap();
+    host.idle(31);
+    assert_eq!(host.list("").unwrap(), ["a", "run"]);
+}
+
+#[test]
 fn the_gap_between_two_renames_is_not_cached() {
     for hides_chdir in [false, true] {
         let (bucket, mut host, mut peer) = published(false, hides_chdir);

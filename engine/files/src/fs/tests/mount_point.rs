@@ -152,9 +152,10 @@ fn a_prefix_that_was_renamed_away_is_not_shown_as_empty() {
     for kind in 0..3 {
         let mut host = mounted(kind);
         publish(&host, "old");
-        host.list("").unwrap();
+        host.list("").and_then(|_| host.load("a")).unwrap();
         rename_away(&host);
         host.idle(1);
+        host.load("a").unwrap_err();
         for _ in 0..2 {
             assert_eq!(host.list("").unwrap_err().errno, Errno::ESTALE);
             host.files.stat(ROOT, 1).unwrap();
