@@ -101,10 +101,9 @@ def test_a_replaced_prefix_fails_only_the_programs_that_were_in_it(writers, sche
             f"cd {top}/sub && cat c && read go && cat ../b",
             # The shell that has entered the mount is gone.
             f"cd {top} && exec 3<&0 && {{ (cat b && read go <&3 && cat b) & }}",
+            f"cd {top} && cat b && read go && setsid -f sh -c 'sleep 1; test -x .; cat b'",
             f"exec 3<{top} && cat {top}/b && read go && cat /dev/fd/3/sub/c",
         ]
-        if "--file-mode" not in flags:
-            lines.append(f"cd {top} && cat b && read go && setsid -f sh -c 'sleep 1; test -x .; cat b'")
         if "--write" in flags:
             lines.append(f"cd {top} && cat b && read go && rm -r b sub")
         with contextlib.ExitStack() as stack:
@@ -118,11 +117,10 @@ def test_a_replaced_prefix_fails_only_the_programs_that_were_in_it(writers, sche
                 output, errors = job.communicate("\n")
                 assert "Stale file handle" in errors and (job is jobs[0] or not output), job.args
         assert tree(one / "run") == files
-        if "--file-mode" not in flags:
-            with start(f"cat b && read go && ! cat b && ! cd . && cd / && cd {top} && cat b sub/c", top) as job:
-                assert job.stdout.read(1) == "1"
-                publish(one, way, "2")
-                assert job.communicate("\n")[0] == "22"
+        with start(f"cat b && read go && ! cat b && cd / && cd {top} && cat b sub/c", top) as job:
+            assert job.stdout.read(1) == "1"
+            publish(one, way, "2")
+            assert job.communicate("\n")[0] == "22"
 
 
 @pytest.mark.parametrize("hosts", ["protected"], indirect=True)

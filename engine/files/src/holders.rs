@@ -57,6 +57,11 @@ impl Holders {
         self.admitted.as_ref().is_some_and(|admitted| !admitted.contains(&thread))
     }
 
+    /// Whether a process that enters would inherit a verdict.
+    pub(crate) fn has_scopes(&self) -> bool {
+        self.working_dirs.contains_key(&Scope::Host)
+    }
+
     /// The processes that are known to have a stale working directory.
     pub(crate) fn stale_processes(&self) -> impl Iterator<Item = u32> {
         self.working_dirs.iter().filter_map(|entry| match entry {

@@ -12,7 +12,7 @@ use super::{FOREVER, FileSystem, ROUNDS_MAX, SECOND_NS};
 use crate::inode::Mtime;
 use crate::path_locks::Mode;
 use crate::{
-    Entry, Errno, Failure, Found, Inode, Outage, Page, PageQuery, Result, Retry, Stored, Tree, path,
+    Entry, Errno, Failure, Found, Inode, Outage, Page, PageQuery, ROOT, Result, Retry, Stored, Tree, path,
 };
 
 /// How long listings must have failed before an old one may say that a directory is absent. A failover is over by then.
@@ -301,7 +301,7 @@ impl FileSystem {
         let estimate_ns = if lacks_time { self.date_dir(node) } else { Ok(None) };
         self.expect_current(node)?;
         let ttl = match estimate_ns {
-            _ if self.options.is_writable => Duration::ZERO,
+            _ if self.options.is_writable || node == ROOT && self.watches_root() => Duration::ZERO,
             Ok(None) => self.options.ttl.unwrap_or(FOREVER).min(FOREVER),
             _ => UNDATED_TTL,
         };

@@ -68,6 +68,7 @@ impl FileSystem {
         if let Some(inside) = inside {
             let has_unseen = self.hides_chdir() || tree.holders.working_dirs.contains_key(&Scope::Unseen);
             tree.mark_holders_stale(inside.into_iter().chain(has_unseen.then_some(Scope::Unseen)));
+            self.host.invalidate(ROOT);
         }
     }
 
@@ -81,10 +82,15 @@ impl FileSystem {
         std::iter::successors(Some(self.host.process_of(thread)), parent).take(LINEAGE_MAX).collect()
     }
 
-    /// From the narrowest. Without the report of a `chdir`, the wide ones would catch each process that enters.
+    /// From the narrowest.
     fn scopes(&self, thread: u32, lineage: &[u32]) -> Vec<Scope> {
-        let wide = (!self.hides_chdir()).then(|| [Scope::Session(self.host.session_of(thread)), Scope::Host]);
-        lineage.iter().copied().map(Scope::Process).chain(wide.into_iter().flatten()).collect()
+        let wide = [Scope::Session(self.host.session_of(thread)), Scope::Host];
+        lineage.iter().copied().map(Scope::Process).chain(wide).collect()
+    }
+
+    /// Whether each path must ask for the root's attributes, because nothing else shows that a process enters.
+    pub(super) fn watches_root(&self) -> bool {
+        self.hides_chdir() && self.tree.lock().holders.has_scopes()
     }
 
     /// Whether a thread's working directory is stale, if that is in the mount. The answer outlasts its ancestors.
@@ -125,9 +131,7 @@ impl FileSystem {
                 return refuse(UNSEEN_REMEDY.into());
             }
             // It may be about to enter.
-            Some(false) if self.hides_chdir() && self.inherit_verdict(thread, &lineage) => {
-                self.note_left(&lineage[..1])
-            }
+            Some(false) if self.watches_root() => self.note_left(&lineage[..1]),
             _ => {}
         }
         let mut tree = self.tree();
@@ -146,7 +150,7 @@ impl FileSystem {
             let mut tree = self.tree();
             let is_stale = tree.holders.is_stale(&[Scope::Unseen]);
             tree.set_working_dir(Scope::Unseen, is_stale.or(Some(false)));
-        } else if self.tree.lock().holders.working_dirs.keys().any(|scope| *scope != Scope::Unseen) {
+        } else if self.tree.lock().holders.has_scopes() {
             let own = [self.host.process_of(thread)];
             self.note_left(&own);
             let (scopes, mut tree) = (self.scopes(thread, &own), self.tree());

@@ -48,7 +48,9 @@ fn load(host: &mut Kernel, process: u32, path: &str) -> Loaded {
 
 fn enter(host: &mut Kernel, process: u32, dir: &str) {
     let node = run_as(host, process).node(dir).unwrap();
-    if !host.link.1.hides_chdir {
+    if host.link.1.hides_chdir {
+        host.files.stat(ROOT, process).unwrap();
+    } else {
         host.files.change_dir(node, process).unwrap();
     }
     host.link.1.inside.lock().push(process);
@@ -123,8 +125,8 @@ fn a_child_inherits_a_stale_working_directory_until_it_leaves() {
 fn a_child_that_starts_after_the_replacement_stays_stale_without_its_parent() {
     // Process 3 has a session of its own. After another process has entered, it could be a child of that one.
     for (child, has_entrant) in [(10, false), (10, true), (3, false)] {
-        for case in 0..8 {
-            let mut host = mounted(case & 1);
+        for case in 0..12 {
+            let mut host = mounted(case / 4);
             publish(&host, "old");
             enter(&mut host, 1, "");
             assert_eq!(load(&mut host, 1, "a"), Ok("old"));
@@ -138,11 +140,11 @@ fn a_child_that_starts_after_the_replacement_stays_stale_without_its_parent() {
             } else {
                 host.link.1.ended.lock().push(1)
             }
-            (case & 4 != 0).then(|| (0..2).for_each(|_| host.files.poll_renames()));
+            (case & 1 != 0).then(|| (0..2).for_each(|_| host.files.poll_renames()));
             assert_eq!(load(&mut host, child, "a"), STALE, "{child} {case}");
             leave(&mut host, child);
             host.files.poll_renames();
-            assert!(host.files.tree().holders.working_dirs.is_empty());
+            assert!(!host.files.tree().holders.has_scopes());
         }
     }
 }
