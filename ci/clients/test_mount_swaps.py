@@ -8,6 +8,7 @@ import subprocess
 
 import pytest
 from harness.data import MIB
+from harness.losses import until
 from harness.mount import error, needs_fuse
 from test_mount_sharing import cluster, hosts  # noqa: F401
 from test_mount_writes import site  # noqa: F401
@@ -101,9 +102,10 @@ def test_a_replaced_prefix_fails_only_the_programs_that_were_in_it(writers, sche
             f"cd {top}/sub && cat c && read go && cat ../b",
             # The shell that has entered the mount is gone.
             f"cd {top} && exec 3<&0 && {{ (cat b && read go <&3 && cat b) & }}",
-            f"cd {top} && cat b && read go && setsid -f sh -c 'sleep 1; test -x .; cat b'",
             f"exec 3<{top} && cat {top}/b && read go && cat /dev/fd/3/sub/c",
         ]
+        if "--file-mode" not in flags:
+            lines.append(f"cd {top} && cat b && read go && setsid -f sh -c 'sleep 1; test -x .; cat b'")
         if "--write" in flags:
             lines.append(f"cd {top} && cat b && read go && rm -r b sub")
         with contextlib.ExitStack() as stack:
@@ -154,3 +156,22 @@ def test_open_files_follow_a_renamed_prefix_which_is_not_shown_as_empty(writers,
         assert [(one / "old" / name).read_text() for name in ("b", "sub/c")] == ["0late", "late"]
         assert tree(one / "run") == files
         os.unlink(mount / "b")
+
+
+@pytest.mark.parametrize("hosts", ["protected"], indirect=True)
+def test_a_file_that_leaves_the_reach_of_a_key_is_stored_aside(writers):
+    one = writers[0]
+    publish(one, "mv", "0")
+    uri = f"ais://{one.bucket}/run/"
+    one.site.add("confined", "--read", uri, "--write", uri)
+    with one.site.mount(uri, "--write", user="confined") as mount:
+        file = open(mount / "b", "w")
+        os.rename(one / "run", one / "old")
+        file.write("late")
+        assert error(file.close) == "EACCES" and not (one / "run").exists()
+        files = publish(one, "mv", "1")
+        until("the file is stored aside", lambda: list((one / "run").glob("unsaved-*")))
+        [aside] = mount.dir.glob("unsaved-*")
+        assert aside.read_text() == "late"
+        aside.unlink()
+    assert tree(one / "run") == files and (one / "old/b").read_text() == "0"

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, HashSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::Tree;
 use crate::log::Changed;
+use crate::{DirStamp, Tree};
 
 /// The descriptor of a directory.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -37,6 +37,8 @@ pub(crate) struct Holders {
     pub(crate) open_dirs: BTreeMap<u64, OpenDir>,
     /// Whether a scope has last entered the mount before a replacement.
     pub(crate) working_dirs: BTreeMap<Scope, bool>,
+    /// The last listing that has shown a key of the prefix, unless this mount may have emptied it since.
+    pub(crate) last_filled: Option<DirStamp>,
     /// The threads that were found not to be stale since the last reset. `None` while no process is.
     admitted: Option<HashSet<u32>>,
 }
@@ -98,6 +100,12 @@ impl Tree {
             self.changed.push(Changed::WorkingDir(scope));
         }
         self.holders.working_dirs.extend(is_stale.map(|is_stale| (scope, is_stale)));
+    }
+
+    pub(crate) fn set_last_filled(&mut self, stamp: Option<DirStamp>) {
+        if std::mem::replace(&mut self.holders.last_filled, stamp) != stamp {
+            self.changed.push(Changed::LastFilled);
+        }
     }
 
     /// Marks all open directories, and the working directories of these scopes.

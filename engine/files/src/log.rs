@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::holders::{OpenDir, Scope};
 use crate::reader::Position;
 use crate::shown::{Key, Shown};
-use crate::{Handle, Inode, Reader, Tree};
+use crate::{DirStamp, Handle, Inode, Reader, Tree};
 
 const HEAD_BYTES: usize = 12;
 /// Records in one batch of a snapshot.
@@ -37,6 +37,7 @@ pub(crate) enum Changed {
     Shown(Key),
     OpenDir(u64),
     WorkingDir(Scope),
+    LastFilled,
     Notes,
 }
 
@@ -53,6 +54,7 @@ enum Record<'t> {
     Shown(Cow<'t, Key>, Cow<'t, [Shown]>),
     OpenDir(u64, Option<Cow<'t, OpenDir>>),
     WorkingDir(Scope, Option<bool>),
+    LastFilled(Option<DirStamp>),
 }
 
 impl Tree {
@@ -88,7 +90,7 @@ impl Tree {
             .chain(self.shown.keys().cloned().map(Changed::Shown))
             .chain(self.holders.open_dirs.keys().copied().map(Changed::OpenDir))
             .chain(self.holders.working_dirs.keys().copied().map(Changed::WorkingDir))
-            .chain([Changed::Notes]);
+            .chain([Changed::LastFilled, Changed::Notes]);
         std::iter::from_fn(move || {
             let parts = Vec::from_iter(all.by_ref().take(SNAPSHOT_RECORDS));
             (!parts.is_empty()).then(|| self.batch(&parts))
@@ -112,6 +114,7 @@ impl Tree {
                 Changed::WorkingDir(id) => {
                     Record::WorkingDir(id, self.holders.working_dirs.get(&id).copied())
                 }
+                Changed::LastFilled => Record::LastFilled(self.holders.last_filled),
                 Changed::Notes => Record::Notes(self.next_node, Cow::Borrowed(&self.notes)),
             };
             batch = postcard::to_extend(&record, batch).expect("a record has only plain fields");
@@ -160,6 +163,7 @@ impl Tree {
                         _ = tree.holders.working_dirs.insert(id, is_stale)
                     }
                     Record::WorkingDir(id, None) => drop(tree.holders.working_dirs.remove(&id)),
+                    Record::LastFilled(stamp) => tree.holders.last_filled = stamp,
                     Record::Notes(next, notes) => {
                         (tree.next_node, tree.notes) = (tree.next_node.max(next), notes.into())
                     }

@@ -139,6 +139,7 @@ pub trait Cluster: Send + Sync {
     /// Returns the delegation, if this mount has it. After a failure it expires.
     fn return_delegation(&self, path: &str);
     /// The new path of a file that was opened at this index, if it has moved, and the present index.
+    /// If that path is denied, the result is the old key [outside](crate::path::OUTSIDE) the mount, and `opened`.
     fn locate(&self, path: &str, opened: u64, retry: Retry) -> Result<(Option<String>, u64)>;
     /// Fails with `EREMCHG` if a directory was renamed or replaced since a stamp. Makes one attempt.
     fn check_dir(&self, dir: &str, since: Option<DirStamp>, timeout: Option<Duration>) -> Result<DirCheck>;

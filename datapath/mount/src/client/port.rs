@@ -11,8 +11,8 @@ use weir_ais::mount::{
 };
 use weir_client::{Method, Request, Response, Tries};
 use weir_files::{
-    Allowance, Cluster, Creator, DirCheck, DirStamp, Errno, Expect, Page, PageQuery, Result, Retry, Source,
-    Stored, Transfer, Upload, path,
+    Allowance, Cluster, Creator, DirCheck, DirStamp, Errno, Expect, Failure, Page, PageQuery, Result, Retry,
+    Source, Stored, Transfer, Upload, path,
 };
 
 use super::write::{opened, patience};
@@ -142,7 +142,13 @@ impl Cluster for Client {
             Ok(answer) => Ok((None, answer.headers.parsed(OPENED_HEADER).unwrap_or(since))),
             Err(error) => match (error.header(MOVED_HEADER), error.header(OPENED_HEADER).map(str::parse)) {
                 (Some(key), Some(Ok(index))) => Ok((Some(self.path_of(key)), index)),
-                _ => Err(of_request(error)),
+                _ => match of_request(error) {
+                    // The owner denies a new path that the caller may not know. With the old index, so it does each upload.
+                    Failure { errno: Errno::EACCES, .. } if self.check(path, 0, retry).is_ok() => {
+                        Ok((Some([path::OUTSIDE, &self.name(path)].concat()), since))
+                    }
+                    failure => Err(failure),
+                },
             },
         }
     }

@@ -10,7 +10,7 @@ use super::upload::Occasion;
 use super::{FileSystem, SECOND_NS};
 use crate::draft::{Backlog, RECORDS_BYTES_MAX};
 use crate::path_locks::Mode;
-use crate::{Draft, Errno, Expect, Failure, Inode, Result, Retry, Stored, path};
+use crate::{Draft, Errno, Expect, Failure, Inode, Outage, Result, Retry, Stored, path};
 
 /// The shortest and the longest time between two uploads of a file in the background.
 const INTERVAL_NS: [u64; 2] = [2 * SECOND_NS, 60 * SECOND_NS];
@@ -75,14 +75,20 @@ impl FileSystem {
 
     /// Adds a closed file to the backlog, after its upload has failed.
     pub(super) fn keep_failed(&self, node: u64, failure: &Failure) {
+        let is_refused = failure.outage.is_none() && !matches!(failure.errno, Errno::EREMCHG | Errno::EINTR);
+        // A file in a prefix that was renamed away would bring it back, in the way of its successor.
+        let needs_place = is_refused
+            && self.path_of(node).is_ok_and(|path| path.starts_with(path::OUTSIDE))
+            && self
+                .first_page("", Retry::Never)
+                .map_or_else(|failure| failure.errno == Errno::EACCES, |page| !page.is_void());
         let mut tree = self.tree();
         if tree.get(node).and_then(Inode::unsaved).is_none() {
             return;
         }
         // It needs a name to be read, renamed or deleted.
         tree.reclaim_name(node);
-        if failure.outage.is_none()
-            && !matches!(failure.errno, Errno::EREMCHG | Errno::EINTR)
+        if needs_place
             && let Some(inode) = tree.get(node).filter(|inode| inode.path().starts_with(path::OUTSIDE))
             && let Some(draft) = inode.unsaved()
         {
@@ -284,6 +290,11 @@ impl FileSystem {
                 };
                 let Err(again) = self.with_current_path(node, upload) else { continue };
                 failure = again;
+            }
+            // After an error, no lookup would make the file follow that rename.
+            if failure.outage == Some(Outage::Rename) {
+                self.edit_draft(node, |draft| draft.due_ns = 0);
+                continue;
             }
             if draft.error.as_ref() != Some(&failure.why) {
                 self.host.warn(&failure);

@@ -56,8 +56,7 @@ use weir_types::limits::OBJECT_NAME_BYTES_MAX;
 use crate::check_budget::CheckBudget;
 use crate::path_locks::{Mode, PathLock, PathLocks};
 use crate::{
-    Cluster, DirStamp, Draft, Entry, Errno, Host, Inode, Lifetimes, Listings, Page, ROOT, Result, Staging,
-    Tree, path,
+    Cluster, Draft, Entry, Errno, Host, Inode, Lifetimes, Listings, Page, ROOT, Result, Staging, Tree, path,
 };
 pub use listing::Names;
 pub use lookup::{Named, Stat};
@@ -138,8 +137,6 @@ pub struct FileSystem {
     last_rename: AtomicU64,
     /// Whether programs may have seen that the present prefix exists.
     has_shown: AtomicBool,
-    /// The last listing that has shown a key, unless this mount may have emptied the prefix since.
-    last_filled: Mutex<Option<DirStamp>>,
     /// The last directory whose time has taken a listing.
     last_dated: Mutex<Option<String>>,
     /// The held directories that other hosts have renamed, until the kernel is told.
@@ -179,7 +176,6 @@ impl FileSystem {
             unchecked_until_ns: 0.into(),
             check_budget: Mutex::default(),
             last_rename: 0.into(),
-            last_filled: Mutex::default(),
             options,
             cluster,
             staging,

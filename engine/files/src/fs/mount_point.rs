@@ -25,13 +25,15 @@ impl FileSystem {
 
     /// Fails if a new page shows that another host has removed the prefix. `rsync --delete` would mirror an empty directory.
     pub(super) fn expect_prefix(&self, dir: &str, page: &Page) -> Result<()> {
-        if !page.is_void() {
-            self.has_shown.store(true, Relaxed);
-            *self.last_filled.lock() = page.stamp;
+        if !self.has_prefix() {
             return Ok(());
         }
-        let since =
-            self.last_filled.lock().filter(|_| self.has_prefix() && dir.is_empty() && page.after.is_empty());
+        if !page.is_void() {
+            self.has_shown.store(true, Relaxed);
+            self.tree().set_last_filled(page.stamp);
+            return Ok(());
+        }
+        let since = self.tree.lock().holders.last_filled.filter(|_| dir.is_empty() && page.after.is_empty());
         match since.map(|since| self.cluster.check_dir("", Some(since), None)) {
             Some(Err(failure)) if failure.errno == Errno::EREMCHG => {
                 Err(Failure::new(Errno::ESTALE, "another host has renamed or removed the mounted prefix"))
@@ -131,7 +133,7 @@ impl FileSystem {
                 return refuse(UNSEEN_REMEDY.into());
             }
             // It may be about to enter.
-            Some(false) if self.watches_root() => self.note_left(&lineage[..1]),
+            Some(false) if self.watches_root() => self.note_entered(thread),
             _ => {}
         }
         let mut tree = self.tree();

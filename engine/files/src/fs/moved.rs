@@ -80,6 +80,9 @@ impl FileSystem {
             }
             return Ok(Some(index));
         };
+        if to == from {
+            return Ok(None);
+        }
         let _lock = self.lock(Mode::Exclusive, || Ok([from.clone(), to.clone()]))?;
         if !self.with_inode(node, is_same)? {
             return Ok(None);
@@ -100,7 +103,7 @@ impl FileSystem {
             self.cluster.delegate(&to, Some(index));
             self.cluster.return_delegation(&from);
         }
-        self.save_manifest(node).map(|()| Some(index))
+        self.save_manifest(node).map(|()| Some(index).filter(|index| *index > opened))
     }
 
     /// After this mount's own rename to `to`: only later renames concern the files that it has moved.

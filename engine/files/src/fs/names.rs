@@ -121,8 +121,11 @@ impl FileSystem {
     }
 
     fn note_deleted(&self, path: &str) {
-        self.note_removed(&mut self.tree(), path);
-        self.last_filled.lock().take_if(|_| !path.contains('/'));
+        let mut tree = self.tree();
+        self.note_removed(&mut tree, path);
+        if !path.contains('/') {
+            tree.set_last_filled(None);
+        }
     }
 
     /// Fails with `ENOTEMPTY` unless the directory is empty at this moment. Returns whether it has a marker.

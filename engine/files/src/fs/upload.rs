@@ -113,7 +113,12 @@ impl FileSystem {
             self.send(node, draft, &upload, occasion.retry())
                 .and_then(|stored| self.commit(node, &stored, end))
         };
+        let has_moved = |opened| matches!(self.cluster.locate(path, opened, Retry::Never), Ok((Some(to), _)) if to != path);
         match sent {
+            // The cluster denies a rename's destination to a caller who may not know it.
+            Err(failure) if failure.errno == Errno::EACCES && draft.opened.is_some_and(has_moved) => {
+                Err(Failure { errno: Errno::EREMCHG, ..failure })
+            }
             Err(failure) if failure.errno == Errno::ESTALE => self.resolve_conflict(
                 node,
                 draft,

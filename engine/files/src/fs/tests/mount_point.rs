@@ -150,6 +150,23 @@ fn a_child_that_starts_after_the_replacement_stays_stale_without_its_parent() {
 }
 
 #[test]
+fn the_daemon_of_a_new_program_gets_the_successor() {
+    for kind in 0..3 {
+        let mut host = mounted(kind);
+        publish(&host, "old");
+        enter(&mut host, 1, "");
+        assert_eq!(load(&mut host, 1, "a"), Ok("old"));
+        publish(&host, "new");
+        host.files.poll_renames();
+        enter(&mut host, 2, "");
+        host.link.1.inside.lock().extend([20, 3]);
+        leave(&mut host, 2);
+        host.link.1.ended.lock().push(2);
+        assert_eq!([20, 3, 1].map(|process| load(&mut host, process, "a")), [Ok("new"), Ok("new"), STALE]);
+    }
+}
+
+#[test]
 fn a_prefix_that_was_renamed_away_is_not_shown_as_empty() {
     for kind in 0..3 {
         let mut host = mounted(kind);
@@ -161,6 +178,7 @@ fn a_prefix_that_was_renamed_away_is_not_shown_as_empty() {
         for _ in 0..2 {
             assert_eq!(host.list("").unwrap_err().errno, Errno::ESTALE);
             host.files.stat(ROOT, 1).unwrap();
+            host.restart_worker();
         }
         publish(&host, "new");
         assert_eq!(host.list("").unwrap(), ["a", "b", "sub"]);
@@ -184,11 +202,14 @@ fn an_open_file_follows_its_prefix_or_is_stored_aside() {
         let handle = host.open("a", mode).unwrap();
         host.write(handle, (mode != "a").then_some(0), b"late").unwrap();
         rename_away(&host);
-        publish(&host, "new");
         host.link.0.lock().fault = is_denied.then_some(Fault::DenialOutside);
-        assert_eq!(load(&mut host, 1, "a"), Ok("new"));
+        assert_eq!(load(&mut host, 1, "a"), Err(Errno::ENOENT));
         assert_eq!(host.close(handle).is_err(), is_denied);
         host.reboot();
+        host.idle(5);
+        assert!(host.link.0.lock().objects.keys().all(|key| key.starts_with("../")));
+        publish(&host, "new");
+        host.idle(5);
         host.remove("b").unwrap();
         let names = host.list("").unwrap();
         let aside =
