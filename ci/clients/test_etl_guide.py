@@ -85,6 +85,7 @@ def run(node, directory, blocks):
         command = [sys.executable, "-c", text] if language == "python" else ["sh", "-e", "-c", text]
         done = subprocess.run(command, cwd=directory, env=env, capture_output=True, text=True)
         assert done.returncode == 0, f"{text}\n{done.stderr}{node.log()}"
+        assert "success=False" not in done.stdout, done.stdout
         printed.append(done.stdout)
     return "".join(printed)
 
@@ -93,7 +94,7 @@ def images(node, bucket):
     body = requests.get(f"{node.url}/s3/{bucket}/1.tar").content
     with tarfile.open(fileobj=io.BytesIO(body)) as tar:
         assert tar.extractfile("1.txt").read() == b"red"
-        return Image.open(tar.extractfile("1.jpg")).size
+        return Image.open(io.BytesIO(tar.extractfile("1.jpg").read())).size
 
 
 def samples(node, name):
