@@ -74,6 +74,11 @@ pub(super) fn run_restarts(seed: u64) -> Result<Outcome, Wrong> {
     story(seed, |world| Cluster::of(world, 1, 4), Cluster::restarts)
 }
 
+/// Scenario: all targets announce their stop at once, as when an operator stops every host.
+pub(super) fn run_stop_of_all(seed: u64) -> Result<Outcome, Wrong> {
+    story(seed, |world| Cluster::of(world, 3, 4), Cluster::stop_of_all)
+}
+
 /// Scenario: a change fails at one target while a sync runs, which may have passed the name already.
 pub(super) fn run_failure_during_sync(seed: u64) -> Result<Outcome, Wrong> {
     story(seed, |world| Cluster::of(world, 1, 3), Cluster::failure_during_sync)
@@ -309,6 +314,24 @@ impl Cluster {
             self.use_names(Duration::from_millis(self.world.below(4000)))?;
         }
         self.pass(LOST_AFTER)?;
+        self.rest()?;
+        self.read_all()
+    }
+
+    fn stop_of_all(&mut self) -> Result<(), Wrong> {
+        self.start_all();
+        self.create_protected(2, None)?;
+        self.use_names(Duration::from_secs(1))?;
+        for (place, raft) in self.rafts().split_off(self.gateways) {
+            self.world.spawn_at(place, async move { raft.prepare_to_stop().await });
+        }
+        self.use_names(Duration::from_secs(2))?;
+        let lost = self.seen.newest().and_then(|view| Some(view.bmd.replicas()?.lost_count()));
+        if lost != Some(1) {
+            return Err(format!("expected one target out of sync, got {lost:?}"));
+        }
+        (0..self.len()).for_each(|place| self.kill(place, false));
+        self.bring_back();
         self.rest()?;
         self.read_all()
     }

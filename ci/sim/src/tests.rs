@@ -15,7 +15,7 @@ use crate::formats::{run_abandoned_removal, run_missed_finalization};
 use crate::gray::{run_gray, run_gray_mix};
 use crate::losses::{
     run_failure_during_sync, run_half_a_change, run_hand_over, run_last_replica, run_late_messages,
-    run_losses, run_new_disk_unheard, run_new_disks, run_paused_owner, run_restarts,
+    run_losses, run_new_disk_unheard, run_new_disks, run_paused_owner, run_restarts, run_stop_of_all,
 };
 use crate::outcomes::{run_discarded_move, run_lost_change, run_risky_writes};
 use crate::races::{run_late_opening, run_refusal_beside_listing, run_write_of_earlier_process};
@@ -405,6 +405,12 @@ fn a_new_owner_changes_nothing_while_the_former_one_may_answer_reads() {
 #[ignore = "slow: cargo xtask test"]
 fn a_target_that_announces_its_stop_hands_over_its_names_and_loses_nothing() {
     holds(run_restarts, number("WEIR_SIMULATE_SEEDS", SEEDS));
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test"]
+fn targets_that_stop_together_stay_in_sync_except_one() {
+    holds(run_stop_of_all, number("WEIR_SIMULATE_SEEDS", 3));
 }
 
 #[test]

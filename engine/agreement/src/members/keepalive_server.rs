@@ -105,7 +105,7 @@ impl RaftNode {
                     is_ready,
                 });
             }
-            (true, true) => self.mark_restarting(peers_state, &view, hello.nodes),
+            (true, true) => self.mark_restarting(peers_state, hello.nodes),
             _ => {}
         }
         lease.map_or(if is_lagging { KeepaliveAnswer::Lagging } else { KeepaliveAnswer::Wait }, |left| {

@@ -54,6 +54,8 @@ pub struct PeersState {
     pub(super) announcing: AtomicBool,
     /// IDs of processes whose admission is in progress, or that are being marked as restarting.
     pub(super) admitting: Mutex<HashSet<String>>,
+    /// Held while a process is being marked as restarting, so that the next one is judged by a view with that mark.
+    pub(super) marking_restart: Arc<tokio::sync::Mutex<()>>,
     /// The next batch of admissions.
     pub(super) applicants: Mutex<Vec<Applicant>>,
     pub(super) has_applicants: Notify,
@@ -115,6 +117,7 @@ impl PeersState {
             stopping: AtomicBool::new(false),
             announcing: AtomicBool::new(false),
             admitting: Mutex::default(),
+            marking_restart: Arc::default(),
             applicants: Mutex::default(),
             has_applicants: Notify::new(),
             changing_members: Arc::default(),

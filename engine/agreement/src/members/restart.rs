@@ -19,6 +19,7 @@ use weir_types::limits::RESTART_SECONDS_MAX;
 
 use super::PeersState;
 use super::backoff::EAGER;
+use crate::ControlError;
 use crate::raft::command::Command;
 use crate::raft::node::RaftNode;
 use crate::runtime;
@@ -97,11 +98,14 @@ impl RaftNode {
         Ok(())
     }
 
-    /// Step 3, in the background.
-    pub(super) fn mark_restarting(&self, peers_state: &PeersState, view: &ClusterView, nodes: Vec<Node>) {
+    /// Step 3, in the background, and for one process at a time.
+    pub(super) fn mark_restarting(&self, peers_state: &PeersState, nodes: Vec<Node>) {
+        let Ok(alone) = peers_state.marking_restart.clone().try_lock_owned() else { return };
+        let (Ok(view), Some(main)) = (self.view(), nodes.first().map(|node| node.id.to_string())) else {
+            return;
+        };
         let target = nodes.iter().find_map(|node| view.smap.targets.get(&node.id));
-        let Some(main) = nodes.first().map(|node| node.id.to_string()) else { return };
-        if !target.is_some_and(|target| may_restart(view, target))
+        if !target.is_some_and(|target| may_restart(&view, target))
             || !peers_state.admitting.lock().insert(main.clone())
         {
             return;
@@ -109,16 +113,24 @@ impl RaftNode {
         tracing::info!("{main} is stopping: marked offline");
         let leader = self.clone();
         runtime::spawn(async move {
-            for node in nodes {
-                let is_target = node.role == Role::Target;
-                let set =
-                    if is_target { NodeFlags::AWAY.with(NodeFlags::RESTARTING) } else { NodeFlags::AWAY };
-                leader.change(Command::SetFlags { node: node.id, set, clear: NodeFlags::default() }).await;
+            // No timeout: the entries would stay in the log, and the next process would be marked too.
+            if let Some(Err(error)) = leader.during_term(leader.write_restart_marks(nodes)).await {
+                tracing::warn!("the map is not changed: {error}");
             }
             if let Some(peers_state) = leader.peers_state() {
                 peers_state.admitting.lock().remove(&main);
             }
+            drop(alone);
         });
+    }
+
+    async fn write_restart_marks(&self, nodes: Vec<Node>) -> Result<(), ControlError> {
+        for node in nodes {
+            let is_target = node.role == Role::Target;
+            let set = if is_target { NodeFlags::AWAY.with(NodeFlags::RESTARTING) } else { NodeFlags::AWAY };
+            self.write(Command::SetFlags { node: node.id, set, clear: NodeFlags::default() }).await?;
+        }
+        Ok(())
     }
 
     /// Step 5.
