@@ -74,6 +74,8 @@ fn opens(archive: &str) {
     }
     world.run();
     let compare = |world: &World, when: &str| {
+        // An error names the node that answers.
+        world.wait_for_sync();
         let found: Vec<String> = recorded.iter().flat_map(|answer| answer.differences(world)).collect();
         assert!(found.is_empty(), "{archive}, {when}: {} differences:\n{}", found.len(), found.join("\n"));
     };

@@ -140,7 +140,17 @@ impl World {
         }
     }
 
+    /// Waits until every protected object has its replicas and its usual owner. A ready cluster need not have them: a
+    /// target that has announced its stop, or was slow to start, is out of sync for a while.
+    pub(crate) fn wait_for_sync(&self) {
+        until("the replicas are in sync", || {
+            self.of(1, "GET /metrics", &[], b"").text().contains("\nweir_replicas_settled 1\n").then_some(())
+        });
+    }
+
+    /// Kills a target when the cluster can spare it.
     pub(crate) fn kill_last(&mut self) {
+        self.wait_for_sync();
         self.running.pop().unwrap().kill();
     }
 
