@@ -299,6 +299,11 @@ impl Node {
         vec![format!("{scheme}://{}", self.config.listen)]
     }
 
+    /// The current view of the cluster.
+    pub fn view(&self) -> Arc<weir_cluster::ClusterView> {
+        self.control.view()
+    }
+
     /// Fails with the reason unless the node does its full share of the cluster's work.
     pub fn in_service(&self) -> Result<(), weir_control::NotInService> {
         self.control.in_service()

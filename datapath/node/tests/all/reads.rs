@@ -1,7 +1,10 @@
 //! Reads objects through HTTP in every possible way. It checks the bytes and header fields, and that no read
 //! returns old content.
 
-use crate::http::{Client, bytes, start};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crate::http::{Client, WAIT_MAX, bytes, start};
 use weir_types::limits::HOT_OBJECT_BYTES_MAX;
 
 /// Object sizes just below and above the limits at which the server changes its way of reading.
@@ -263,6 +266,28 @@ fn cached_answers_have_checksums_only_for_clients_that_ask() {
             assert_eq!(client.ask("GET /b/o", fields, b""), 200);
             assert_eq!((client.field("x-amz-checksum-crc32"), &client.body[..]), (expected, &b"hello"[..]));
             assert_eq!(client.fields("x-amz-request-id").len(), 1);
+        }
+    }
+}
+
+#[test]
+fn cached_reads_keep_no_old_cluster_state_alive() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path(), 1, 1);
+    let mut client = node.client();
+    // The first round alone proves nothing: a shard removes all routes once after its start.
+    for size in [1, 4096, 300_000] {
+        client.make_bucket(&format!("b-{size}"), "relaxed");
+        assert_eq!(client.ask(&format!("PUT /b-{size}/o"), "", &bytes(1, size)), 200);
+        for target in [format!("/b-{size}/o"), format!("/v1/objects/b-{size}/o"), format!("/b-{size}")] {
+            (0..3).for_each(|_| assert_eq!(client.ask(&format!("GET {target}"), "", b""), 200));
+        }
+        let buckets = Arc::downgrade(&node.node().view().bmd);
+        client.make_bucket(&format!("next-{size}"), "relaxed");
+        let begun = Instant::now();
+        while buckets.strong_count() > 0 {
+            assert!(begun.elapsed() < WAIT_MAX, "{size}: the old table of buckets is not freed");
+            std::thread::sleep(Duration::from_millis(10));
         }
     }
 }

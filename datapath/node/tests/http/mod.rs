@@ -11,7 +11,7 @@ use std::time::Duration;
 use weir_node::{Node, NodeConfig};
 
 /// Time limit for an expected event. After it, the test fails.
-const WAIT_MAX: Duration = Duration::from_secs(180);
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(180);
 
 /// A running node with one or more directories. It stops when dropped.
 pub(crate) struct Running {
@@ -59,6 +59,10 @@ impl Drop for Running {
 impl Running {
     pub(crate) fn client(&self) -> Client {
         Client::connect(self.addr)
+    }
+
+    pub(crate) fn node(&self) -> &Node {
+        self.node.as_ref().unwrap()
     }
 }
 

@@ -7,7 +7,7 @@
 
 use std::rc::Rc;
 
-use weir_cluster::hrw;
+use weir_cluster::{ClusterView, hrw};
 use weir_store::clock::Clock;
 
 use crate::object::opened::Dialect;
@@ -17,6 +17,8 @@ use crate::object::place::Place;
 const ROUTE_BYTES: usize = size_of::<Route>() + 128;
 /// Longest target to remember, in bytes.
 const TARGET_BYTES_MAX: usize = 512;
+/// Routes that one sweep checks. More would hold up the shard's requests.
+const SWEEP_ROUTES: usize = 1024;
 
 /// The object that a target stands for.
 pub(crate) struct Route {
@@ -26,22 +28,39 @@ pub(crate) struct Route {
 }
 
 /// The routes of a shard, by the digest of the target.
-pub(crate) struct Routes(Clock<Rc<Route>>);
+pub(crate) struct Routes {
+    kept: Clock<Rc<Route>>,
+    count_max: usize,
+    /// The log index of the view at the last sweep.
+    index: u64,
+    /// How many slots may still have a route of an older view.
+    unswept: usize,
+}
 
 impl Routes {
     /// Routes that take at most this much memory.
     pub(crate) fn new(bytes_max: usize) -> Self {
-        Self(Clock::new([0, bytes_max]))
+        Self { kept: Clock::new([0, bytes_max]), count_max: bytes_max / ROUTE_BYTES, index: 0, unswept: 0 }
     }
 
     /// Removes all routes.
     pub(crate) fn clear(&mut self) {
-        self.0.sweep(usize::MAX, |_| true);
+        self.kept.sweep(usize::MAX, |_| true);
+    }
+
+    /// Removes some routes of older views. Each keeps its whole view in memory, which the limit does not count.
+    pub(crate) fn sweep(&mut self, view: &ClusterView) {
+        if self.index != view.index {
+            (self.index, self.unswept) = (view.index, self.count_max);
+        }
+        let count = self.unswept.min(SWEEP_ROUTES);
+        self.kept.sweep(count, |route| route.place.view.index != view.index);
+        self.unswept -= count;
     }
 
     /// The route of a target, if it is known. Its place may be outdated.
     pub(crate) fn find(&mut self, target: &str) -> Option<Rc<Route>> {
-        self.0.find(hrw::digest(target.as_bytes())).filter(|route| *route.target == *target).cloned()
+        self.kept.find(hrw::digest(target.as_bytes())).filter(|route| *route.target == *target).cloned()
     }
 
     /// Remembers the object that a target stands for.
@@ -52,7 +71,7 @@ impl Routes {
         }
         let route = Route { target: target.into(), dialect, place: place.clone() };
         // The place has the names a second time.
-        self.0.keep(hrw::digest(target.as_bytes()), [0, ROUTE_BYTES + 2 * target.len()], Rc::new(route));
+        self.kept.keep(hrw::digest(target.as_bytes()), [0, ROUTE_BYTES + 2 * target.len()], Rc::new(route));
     }
 }
 

@@ -161,7 +161,7 @@ fn follow_disks(shard: &Shard) {
 }
 
 /// Does the shard's housekeeping until the node drains, then waits until all requests are answered.
-/// Housekeeping closes replaced objects and idle connections to peers.
+/// Housekeeping closes replaced objects and idle connections to peers, and removes outdated routes.
 ///
 /// A client may send its next request before it has read that the connection will be closed. So the shard
 /// ends only after it was quiet for `DRAIN_QUIET`.
@@ -171,6 +171,7 @@ async fn until_drained(shard: &Shard) {
     while !shard.is_draining() {
         shard.handle.sleep(HOUSEKEEPING_TICK).await;
         opened::sweep(shard);
+        shard.routes.borrow_mut().sweep(&shard.view());
         follow_disks(shard);
         shard.links.flush_reports(&shard.shared.reports);
         let now = shard.handle.now();
