@@ -1,6 +1,7 @@
 """`weir.torch` in real loaders, against hosts with HTTPS and keys."""
 
 import datetime
+import gc
 import gzip
 import io
 import itertools
@@ -261,6 +262,20 @@ def test_a_changed_dataset_fails_loudly(client, bucket, tmp_path):
     client.delete(f"{bucket}/001")
     with pytest.raises(FileNotFoundError, match=f"{bucket}/001"):
         list(loader)
+
+
+@pytest.mark.parametrize("persistent", [False, True])
+def test_retries_of_a_failed_pass_leave_no_workers_behind(client, bucket, persistent):
+    loader = DataLoader(filled(client, bucket, False, KEYS[:4]), 2, num_workers=1, persistent_workers=persistent)
+    client.delete(f"{bucket}/003")
+    others, errors = set(multiprocessing.active_children()), []
+    for _ in range(2):
+        errors.append(pytest.raises(FileNotFoundError, list, loader))
+        assert len(set(multiprocessing.active_children()) - others) == persistent
+        loader.load_state_dict(loader.state_dict())
+    # Later tests fork, and must not inherit the persistent iterator as garbage.
+    del loader, errors
+    gc.collect()
 
 
 def run_rank(rank, store, client, bucket):

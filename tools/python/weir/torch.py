@@ -261,7 +261,7 @@ class DataLoader(torch.utils.data.DataLoader[Any]):
         self._sampler.plan = plan
         if self._peers and count == 0:
             self._peers.agree(plan)
-        for received, batch in enumerate(super().__iter__(), 1):
+        for received, batch in enumerate(self._fetch(), 1):
             if self._pass is not this_pass:
                 raise RuntimeError("this iterator is stale: the loader has begun another pass, epoch or position")
             # A look at the first batch, which one rank may take alone, is not compared.
@@ -275,6 +275,17 @@ class DataLoader(torch.utils.data.DataLoader[Any]):
             if received < count:
                 raise RuntimeError(f"a StopIteration from the dataset or collate_fn ended the epoch after {received} of {count} batches")
             self._seek(self._epoch + 1, 0)
+
+    def _fetch(self) -> Iterator[Any]:
+        batches: Any = super().__iter__()
+        try:
+            yield from batches
+        except Exception:
+            # A worker's error leaves the iterator in a reference cycle. Its workers would run until the next garbage
+            # collection, and the workers of a retry would inherit it and run its finalizer.
+            if self.num_workers and not self.persistent_workers:
+                batches._shutdown_workers()
+            raise
 
     def _seek(self, epoch: int, position: int) -> None:
         self._epoch, self._start, self._position = epoch, position, position
