@@ -76,6 +76,7 @@ pub(super) fn run_restarts(seed: u64) -> Result<Outcome, Wrong> {
 
 /// Scenario: all targets announce their stop at once, as when an operator stops every host.
 pub(super) fn run_stop_of_all(seed: u64) -> Result<Outcome, Wrong> {
+    // A single voter would commit the first mark before the next announcement arrives.
     story(seed, |world| Cluster::of(world, 3, 4), Cluster::stop_of_all)
 }
 

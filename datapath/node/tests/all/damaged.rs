@@ -3,15 +3,13 @@
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
+use crate::http::until;
 use crate::support::{Running, start};
 
 /// Number of objects in the bucket, and their size in bytes, which is more than one block.
 const OBJECTS: usize = 40;
 const BYTES: usize = 300_000;
-/// Time limit for an expected event. After it, the test fails.
-const WAIT_MAX: Duration = Duration::from_secs(180);
 
 fn objects_on(dir: &Path) -> Vec<String> {
     let Ok(entries) = fs::read_dir(dir.join("mp1/@ais/kept/%ob")) else { return Vec::new() };
@@ -29,14 +27,6 @@ fn spoil(path: &PathBuf, way: usize) {
         _ => weir_ring::sys::fsetxattr(&file, c"user.weir", b"WR no record").unwrap(),
     }
     file.sync_all().unwrap();
-}
-
-fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !is_so() {
-        assert!(begun.elapsed() < WAIT_MAX, "{what}");
-        std::thread::sleep(Duration::from_millis(10));
-    }
 }
 
 /// A node whose first disk is leaving, and the damaged objects that remain on that disk.

@@ -2,9 +2,8 @@
 //! returns old content.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
-use crate::http::{Client, WAIT_MAX, bytes, start};
+use crate::http::{Client, bytes, start, until};
 use weir_types::limits::HOT_OBJECT_BYTES_MAX;
 
 /// Object sizes just below and above the limits at which the server changes its way of reading.
@@ -284,10 +283,6 @@ fn cached_reads_keep_no_old_cluster_state_alive() {
         }
         let buckets = Arc::downgrade(&node.node().view().bmd);
         client.make_bucket(&format!("next-{size}"), "relaxed");
-        let begun = Instant::now();
-        while buckets.strong_count() > 0 {
-            assert!(begun.elapsed() < WAIT_MAX, "{size}: the old table of buckets is not freed");
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        until(&format!("{size}: the old table of buckets is freed"), || buckets.strong_count() == 0);
     }
 }

@@ -140,12 +140,14 @@ impl World {
         }
     }
 
+    pub(crate) fn is_in_sync(&self) -> bool {
+        self.of(1, "GET /metrics", &[], b"").text().contains("\nweir_replicas_settled 1\n")
+    }
+
     /// Waits until every protected object has its replicas and its usual owner. A ready cluster need not have them: a
     /// target that has announced its stop, or was slow to start, is out of sync for a while.
     pub(crate) fn wait_for_sync(&self) {
-        until("the replicas are in sync", || {
-            self.of(1, "GET /metrics", &[], b"").text().contains("\nweir_replicas_settled 1\n").then_some(())
-        });
+        until("the replicas are in sync", || self.is_in_sync().then_some(()));
     }
 
     /// Kills a target when the cluster can spare it.

@@ -29,8 +29,7 @@ pub(crate) fn check(dir: &Path, recorded: &[Recorded], has_pending: bool) {
     world.run();
     until("the replicas are in sync, and no job runs", || {
         let jobs = world.of(1, "GET /v1/cluster?what=running_all", &[], b"{}").text();
-        let metrics = world.of(1, "GET /metrics", &[], b"").text();
-        (jobs.trim() == "[]" && metrics.contains("\nweir_replicas_settled 1\n")).then_some(())
+        (jobs.trim() == "[]" && world.is_in_sync()).then_some(())
     });
     world.finalize();
     if has_pending {
