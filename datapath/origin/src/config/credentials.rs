@@ -79,7 +79,7 @@ impl Credentials {
             "AWS_CONTAINER_CREDENTIALS_FULL_URI",
         ];
         let environment = Environment::of_process();
-        match (Self::of(&environment), environment.get("AWS_PROFILE")) {
+        match (Self::of(&environment), environment.profile()) {
             (Self::Anonymous, _) if !crate::endpoint::is_aws(endpoint) => Self::Anonymous,
             (Self::Anonymous, Some(name)) => Self::Profile(name.to_owned()),
             (Self::Anonymous, None) if environment.first(&ROLES).is_some() => Self::Chain,

@@ -20,7 +20,7 @@ pub(super) async fn find(
         | Credentials::Sas(_)
         | Credentials::Token(_)
         | Credentials::User(_) => Ok(credentials.fixed()),
-        Credentials::Profile(name) if environment.get("AWS_PROFILE") == Some(name.as_str()) => {
+        Credentials::Profile(name) if environment.profile() == Some(name.as_str()) => {
             profile_or_role(environment).await.map(Some)
         }
         Credentials::Profile(name) => of_profile(environment, name).await.map(Some),
@@ -49,7 +49,7 @@ async fn first(environment: &Environment) -> Result<Keys, OriginError> {
 /// role of the host.
 async fn profile_or_role(environment: &Environment) -> Result<Keys, OriginError> {
     let files = Files::read(environment)?;
-    let name = environment.get("AWS_PROFILE").or_else(|| files.profile("default").map(|_| "default"));
+    let name = environment.profile().or_else(|| files.profile("default").map(|_| "default"));
     if let Some(name) = name
         && let Some(keys) = profile::keys(environment, &files, name).await?
     {

@@ -37,6 +37,11 @@ impl Environment {
         names.iter().find_map(|name| self.get(name))
     }
 
+    /// The AWS profile that the environment names. The AWS CLI and boto3 also read the second variable.
+    pub(super) fn profile(&self) -> Option<&str> {
+        self.first(&["AWS_PROFILE", "AWS_DEFAULT_PROFILE"])
+    }
+
     /// Address of an AWS service: `AWS_ENDPOINT_URL_<service>`, `AWS_ENDPOINT_URL`, or the public one.
     pub(super) fn service(&self, service: &str, public: impl FnOnce() -> String) -> String {
         let own = format!("AWS_ENDPOINT_URL_{service}");

@@ -8,6 +8,10 @@ use super::sts::Role;
 use super::{Keys, metadata, process, sso};
 use crate::OriginError;
 
+/// The beginnings of the settings that name an identity.
+const IDENTITY_SETTINGS: [&str; 6] =
+    ["login_", "sso_", "web_identity_", "source_profile", "credential_", "aws_session_token"];
+
 /// Finds the credential. `None` if the profile has no setting for one.
 pub(super) async fn keys(
     environment: &Environment,
@@ -89,6 +93,19 @@ async fn own(
         (None, None, Some(command)) => {
             process::run(command).await.map(Some).map_err(|got| bad(format!("credential_process: {got}")))
         }
-        (None, None, None) => Ok(None),
+        (None, None, None) => {
+            let names_identity =
+                |setting: &&String| IDENTITY_SETTINGS.iter().any(|start| setting.starts_with(start));
+            match profile.keys().find(names_identity).map(String::as_str) {
+                None => Ok(None),
+                Some("login_session") => Err(bad(format!(
+                    "login_session of `aws login`, which Weir cannot use; expected another profile with \
+                     credential_process = aws configure export-credentials --profile {name} --format process"
+                ))),
+                Some(setting) => Err(bad(format!(
+                    "{setting}, but no complete credential; expected a key, role_arn, sso_account_id or credential_process"
+                ))),
+            }
+        }
     }
 }
