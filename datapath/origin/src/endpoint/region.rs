@@ -28,22 +28,34 @@ fn is_region(label: &str) -> bool {
     !number.is_empty() && number.bytes().all(|b| b.is_ascii_digit()) && parts.count() >= 2
 }
 
+/// Splits a label into its service and its region. The service is empty, except in old host names such as
+/// `s3-us-west-2.amazonaws.com`.
+fn of_label(label: &str) -> Option<(&str, &str)> {
+    let old = |service| Some((service, label.strip_prefix(service)?.strip_prefix('-')?));
+    match ["s3-fips", "s3"].into_iter().find_map(old).unwrap_or(("", label)) {
+        ("s3", "external-1") => Some(("s3", "us-east-1")),
+        (service, region) => is_region(region).then_some((service, region)),
+    }
+}
+
 /// The region that the host name of an AWS endpoint names.
 pub(crate) fn of_host(host: &str) -> Option<&str> {
-    split(host)?.0.last().copied().filter(|label| is_region(label))
+    Some(of_label(split(host)?.0.last()?)?.1)
 }
 
 /// The host name of the same endpoint in another region. A name without a region serves all regions and stays
 /// unchanged, except S3's global `s3.amazonaws.com`.
 pub(super) fn host_in(host: &str, region: &str) -> String {
-    match split(host) {
-        Some((mut labels, domain)) if of_host(host).is_some() => {
+    let Some((mut labels, domain)) = split(host) else { return host.to_owned() };
+    match labels.last().and_then(|label| of_label(label)) {
+        // Newer regions have no host names of the old form.
+        Some((service, _)) => {
             labels.pop();
-            labels.push(region);
+            labels.extend([service, region].into_iter().filter(|label| !label.is_empty()));
             labels.join(".") + domain
         }
-        Some((labels, domain)) if labels == ["s3"] => format!("s3.{region}{domain}"),
-        _ => host.to_owned(),
+        None if labels == ["s3"] => format!("s3.{region}{domain}"),
+        None => host.to_owned(),
     }
 }
 
@@ -65,6 +77,13 @@ mod tests {
             "s3.dualstack.ap-south-2.amazonaws.com",
         );
         check("s3.cn-north-1.amazonaws.com.cn", Some("cn-north-1"), "s3.ap-south-2.amazonaws.com.cn");
+        check("s3-us-west-2.amazonaws.com", Some("us-west-2"), "s3.ap-south-2.amazonaws.com");
+        check("s3-external-1.amazonaws.com", Some("us-east-1"), "s3.ap-south-2.amazonaws.com");
+        check(
+            "s3-fips-us-gov-west-1.amazonaws.com",
+            Some("us-gov-west-1"),
+            "s3-fips.ap-south-2.amazonaws.com",
+        );
         check("s3-accelerate.amazonaws.com", None, "s3-accelerate.amazonaws.com");
         check("vpce-1-2.s3.eu-west-1.vpce.amazonaws.com", None, "vpce-1-2.s3.eu-west-1.vpce.amazonaws.com");
         check("s3.eu-west-1.example.com", None, "s3.eu-west-1.example.com");
