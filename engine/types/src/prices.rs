@@ -20,7 +20,10 @@ impl Prices {
     /// `None` for a kind of origin that charges no fees. Every `s3://` bucket has AWS's prices.
     pub fn of(kind: OriginKind) -> Option<Self> {
         match kind.provider() {
-            Provider::Aws | Provider::Gcp | Provider::Azure => Some(Self::S3),
+            Provider::Aws | Provider::Azure => Some(Self::S3),
+            // These are the prices of buckets in several regions, because a node need not know a bucket's location. A
+            // limit on fees then also holds in a single region, where listings and writes cost half as much.
+            Provider::Gcp => Some(Self { read: 400, list: 10_000, write: 10_000 }),
             Provider::Oci => Some(Self { read: 340, list: 340, write: 340 }),
             Provider::Ais => None,
         }
