@@ -15,6 +15,8 @@ pub(crate) use credentials::{Keys, Renewal, sigv4, sigv4::Signable};
 /// Seconds that one call may wait while its origin asks for fewer requests. S3 clients wait 60 seconds for an answer
 /// by default, and try again after that.
 const THROTTLED_SECONDS_MAX: u64 = 60;
+/// Seconds that an origin may take for one page of a listing. Behind many delete markers, S3 can need two minutes.
+const LISTING_HEAD_SECONDS_MAX: u64 = 180;
 
 /// Settings of the origin threads. `Default` has no origin, one thread and the limits of `weir-types`.
 #[derive(Clone, Debug)]
@@ -36,6 +38,8 @@ pub struct OriginsConfig {
     pub connect_max: Duration,
     /// Time limit from the request to the response head.
     pub head_max: Duration,
+    /// The same for a page of a listing.
+    pub listing_head_max: Duration,
     /// Time limit between two pieces of a body. Time spent waiting for a slow reader does not count.
     pub stall_max: Duration,
     /// Time that one call may spend in pauses while the origin asks for fewer requests.
@@ -52,9 +56,18 @@ impl Default for OriginsConfig {
             environment: Environment::of_process(),
             connect_max: Duration::from_secs(limits::ORIGIN_CONNECT_SECONDS_MAX),
             head_max: Duration::from_secs(limits::ORIGIN_HEAD_SECONDS_MAX),
+            listing_head_max: Duration::from_secs(LISTING_HEAD_SECONDS_MAX),
             stall_max: Duration::from_secs(limits::ORIGIN_STALL_SECONDS_MAX),
             throttled_max: Duration::from_secs(THROTTLED_SECONDS_MAX),
         }
+    }
+}
+
+impl OriginsConfig {
+    /// The time limit for the response head of this task's request. Nobody waits for a listing with a quota.
+    pub(crate) fn head_limit(&self) -> Duration {
+        let is_awaited = crate::quota::is_listing() && !crate::quota::is_limited();
+        if is_awaited { self.listing_head_max } else { self.head_max }
     }
 }
 
@@ -93,6 +106,10 @@ pub struct OriginConfig {
     pub bucket: String,
     /// For S3: the URL of the SQS queue with the events of its buckets. It may be empty.
     pub events: String,
+    /// For S3: the `x-amz-server-side-encryption` of new objects whose writers ask for none. It may be empty.
+    pub sse: String,
+    /// The KMS key that goes with `sse`. It may be empty.
+    pub sse_kms_key_id: String,
 }
 
 impl OriginConfig {
@@ -111,6 +128,8 @@ impl OriginConfig {
             project: String::new(),
             bucket: String::new(),
             events: String::new(),
+            sse: String::new(),
+            sse_kms_key_id: String::new(),
         }
     }
 

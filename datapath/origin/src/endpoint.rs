@@ -45,6 +45,8 @@ pub(crate) struct Endpoint {
     pub(crate) refused_checksums: RefusedChecksums,
     /// Whether a weak ETag has turned out to say nothing about an object's encoding.
     pub(crate) has_weak_etags: AtomicBool,
+    /// Whether the server takes the `If-Match` of a change only without quotes, as Ceph does (its issue 68183).
+    pub(crate) needs_bare_etags: AtomicBool,
     pub(crate) list_order: crate::s3::KnownOrder,
     /// The region of each bucket that is outside of the endpoint's own region; at most [`BUCKETS_MAX`] entries.
     moved: Mutex<HashMap<BucketName, Arc<str>>>,
@@ -115,6 +117,16 @@ impl Endpoint {
         if config.requester_pays && config.credentials == Credentials::Anonymous {
             return bad("requester_pays without an access key; S3 must know whom to charge".into());
         }
+        match (config.sse.as_str(), config.sse_kms_key_id.as_str()) {
+            ("" | "AES256", "") => {}
+            ("aws:kms" | "aws:kms:dsse", key) if key.bytes().all(|b| b.is_ascii_graphic()) => {}
+            ("" | "AES256" | "aws:kms" | "aws:kms:dsse", key) => {
+                return bad(format!(
+                    "sse_kms_key_id {key:?}; expected the ID or ARN of a key, and sse = \"aws:kms\""
+                ));
+            }
+            (other, _) => return bad(format!("sse {other:?}; expected AES256, aws:kms or aws:kms:dsse")),
+        }
         let site = Site::new(config, &url)?;
         let path_style = config.path_style.unwrap_or(!region::is_aws(&site.authority));
         if !path_style && is_address(&site.authority) {
@@ -127,6 +139,7 @@ impl Endpoint {
             page: None,
             refused_checksums: RefusedChecksums::default(),
             has_weak_etags: AtomicBool::new(false),
+            needs_bare_etags: AtomicBool::new(false),
             list_order: crate::s3::KnownOrder::default(),
             moved: Mutex::default(),
             probed: Mutex::default(),
@@ -393,6 +406,11 @@ mod tests {
             ..OriginConfig::s3("http://h")
         };
         assert!(unpaid.check().unwrap_err().to_string().contains("access key"));
+        for (sse, key) in [("kms", ""), ("", "k"), ("AES256", "k"), ("aws:kms", "k\n")] {
+            let config =
+                OriginConfig { sse: sse.into(), sse_kms_key_id: key.into(), ..OriginConfig::s3("http://h") };
+            assert!(config.check().unwrap_err().to_string().contains("sse"), "{sse} {key}");
+        }
         let other = OriginConfig { kind: Provider::Gcp.into(), ..OriginConfig::s3("http://h") };
         assert!(Endpoint::new(&other).is_err());
         let aws =

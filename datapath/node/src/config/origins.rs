@@ -58,6 +58,10 @@ pub struct OriginConfig {
     pub bucket: String,
     /// For `s3`: the URL of an SQS queue that gets the event messages of its buckets.
     pub events: String,
+    /// For `s3`: the encryption of new objects whose writers ask for none: `AES256`, `aws:kms` or `aws:kms:dsse`.
+    pub sse: String,
+    /// The KMS key for `sse`.
+    pub sse_kms_key_id: String,
 }
 
 impl OriginConfig {
@@ -85,6 +89,8 @@ impl OriginConfig {
             kind,
             bucket: self.bucket.clone(),
             events: self.events.clone(),
+            sse: self.sse.clone(),
+            sse_kms_key_id: self.sse_kms_key_id.clone(),
             region: self.region.clone(),
             credentials,
             profiles: self.profiles.clone(),
@@ -153,6 +159,8 @@ impl OriginConfig {
             ("user", &self.user, kind == OriginKind::Hdfs),
             ("bucket", &self.bucket, kind == OriginKind::Web),
             ("events", &self.events, kind.speaks_s3()),
+            ("sse", &self.sse, kind.speaks_s3()),
+            ("sse_kms_key_id", &self.sse_kms_key_id, kind.speaks_s3()),
             ("access_key", &self.access_key, is_cloud),
             ("credentials", &self.credentials, is_cloud),
             ("key_file", &self.key_file, is_cloud),

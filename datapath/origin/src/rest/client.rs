@@ -254,15 +254,16 @@ impl Web {
         let answer = pin!(self.pools.send(&self.shared.config, site.reach(request.uri()), request));
         // Keep `sent` alive after the answer has arrived, because dropping it may close the connection.
         let sent = pin!(sent);
+        let head_max = self.shared.config.head_limit();
         let answer = match select(answer, sent).await {
             Either::Left((answer, _)) => Ok(answer),
-            Either::Right((_, answer)) => tokio::time::timeout(self.shared.config.head_max, answer).await,
+            Either::Right((_, answer)) => tokio::time::timeout(head_max, answer).await,
         };
         let response = match answer {
             Ok(Ok(response)) => response,
             Ok(Err(Unanswered::Unconnected(why) | Unanswered::Failed(why))) => return Err(silent(why)),
             Ok(Err(barred)) => return Err(Refusal::lasting(about.forbidden(barred.to_string()))),
-            Err(_) => return Err(silent(format!("no response within {:?}", self.shared.config.head_max))),
+            Err(_) => return Err(silent(format!("no response within {head_max:?}"))),
         };
         self.shared.problems.note_answer(site);
         crate::quota::charge(response.status());

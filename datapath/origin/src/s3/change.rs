@@ -1,12 +1,13 @@
 //! Requests that change something at an origin. A change without an answer may have been carried out, so each
 //! error says whether that is possible.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
 
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response};
 use hyper::body::Incoming;
+use weir_types::ObjectName;
 
 use super::answer::Refusal;
 use super::client::Client;
@@ -19,6 +20,8 @@ use crate::{ChangeConditions, OriginError, OriginFields, RemoteBucket, Written};
 /// The fraction of `throttled_max` that a change may spend in pauses between retries. S3 clients wait a minute for an
 /// answer, so the node must give up before that.
 const PATIENCE: f64 = 5.0 / 6.0;
+/// The header that asks for encryption. The names of the headers with its details begin with this one.
+const ENCRYPTION: &str = "x-amz-server-side-encryption";
 
 /// One request before it is signed.
 pub(super) struct Ask<'a> {
@@ -30,11 +33,21 @@ pub(super) struct Ask<'a> {
     pub(super) headers: Vec<(String, String)>,
     /// SHA-256 of the body, or [`signed::UNSIGNED`].
     pub(super) hash: String,
+    /// Whether the next tries send `If-Match` without quotes.
+    has_bare_etag: AtomicBool,
 }
 
 impl<'a> Ask<'a> {
     pub(super) fn new(method: Method, bucket: &'a RemoteBucket, key: &'a str, hash: String) -> Self {
-        Self { method, bucket, key, query: Vec::new(), headers: Vec::new(), hash }
+        Self {
+            method,
+            bucket,
+            key,
+            query: Vec::new(),
+            headers: Vec::new(),
+            hash,
+            has_bare_etag: AtomicBool::new(false),
+        }
     }
 
     pub(super) fn header(&mut self, name: &str, value: impl Into<String>) {
@@ -48,12 +61,45 @@ impl<'a> Ask<'a> {
         }
     }
 
-    fn request(&self, endpoint: &Endpoint, body: Outgoing) -> Result<Request<Outgoing>, http::Error> {
-        let target = endpoint.target(Some(&self.bucket.name), self.key, &self.query);
-        let mut headers = self.headers.clone();
-        if endpoint.config.requester_pays {
+    /// The ETag of `If-Match` without its quotes, if that header has a single strong one.
+    fn expected_etag(&self) -> Option<&str> {
+        let (_, value) = self.headers.iter().find(|(name, _)| name == "if-match")?;
+        value.strip_prefix('"')?.strip_suffix('"').filter(|etag| !etag.contains(['"', ',', '*']))
+    }
+
+    /// Whether this is a PutObject, a CopyObject or a CreateMultipartUpload.
+    fn begins_object(&self) -> bool {
+        match self.query.as_slice() {
+            [] => self.method == Method::PUT,
+            query => self.method == Method::POST && query == [("uploads", "")],
+        }
+    }
+
+    /// The headers, with the additions and the form that this endpoint needs.
+    fn headers_for(&self, endpoint: &Endpoint) -> Vec<(String, String)> {
+        let (mut headers, config) = (self.headers.clone(), &endpoint.config);
+        if config.requester_pays {
             headers.push(("x-amz-request-payer".into(), "requester".into()));
         }
+        if !config.sse.is_empty()
+            && self.begins_object()
+            && !headers.iter().any(|(name, _)| name.starts_with(ENCRYPTION))
+        {
+            headers.push((ENCRYPTION.into(), config.sse.clone()));
+            if !config.sse_kms_key_id.is_empty() {
+                headers.push((format!("{ENCRYPTION}-aws-kms-key-id"), config.sse_kms_key_id.clone()));
+            }
+        }
+        if let Some(etag) = self.expected_etag().filter(|_| self.has_bare_etag.load(Ordering::Relaxed)) {
+            headers.retain(|(name, _)| name != "if-match");
+            headers.push(("if-match".into(), etag.into()));
+        }
+        headers
+    }
+
+    fn request(&self, endpoint: &Endpoint, body: Outgoing) -> Result<Request<Outgoing>, http::Error> {
+        let target = endpoint.target(Some(&self.bucket.name), self.key, &self.query);
+        let mut headers = self.headers_for(endpoint);
         let asked = (self.method.as_str(), &target, self.hash.as_str());
         signed::sign(asked, &mut headers, (&endpoint.region, SystemTime::now()), endpoint.credentials());
         let mut request = target.request(&self.method);
@@ -70,6 +116,7 @@ impl<'a> Ask<'a> {
 /// The tries of one change.
 pub(super) struct Tries<'c> {
     client: &'c Client,
+    ask: &'c Ask<'c>,
     retries: Retries,
     unsure: bool,
 }
@@ -79,20 +126,33 @@ impl<'c> Tries<'c> {
     pub(super) async fn begin(
         client: &'c Client,
         endpoint: &Endpoint,
-        ask: &Ask<'_>,
+        ask: &'c Ask<'c>,
     ) -> Result<Self, OriginError> {
         let patience = client.core.shared.config.throttled_max.mul_f64(PATIENCE);
         endpoint.ready_to_change((&ask.bucket.name, ask.key), patience).await?;
-        Ok(Self { client, retries: Retries::new(patience), unsure: false })
+        ask.has_bare_etag.store(endpoint.needs_bare_etags.load(Ordering::Relaxed), Ordering::Relaxed);
+        Ok(Self { client, ask, retries: Retries::new(patience), unsure: false })
     }
 
     /// Waits before the next try, or returns the error if there is none. `whole`: the origin may have got the
     /// whole request.
     pub(super) async fn next(&mut self, refusal: Refusal, whole: bool) -> Result<(), OriginError> {
         self.unsure |= whole && refusal.error.may_be_carried_out();
+        if matches!(refusal.error, OriginError::Changed { .. }) && self.may_be_about_quotes().await {
+            self.ask.has_bare_etag.store(true, Ordering::Relaxed);
+            return Ok(());
+        }
         let patient = |t: Temporary| Temporary { throttled: t.throttled || whole, ..t };
         let refusal = Refusal { temporary: refusal.temporary.map(patient), ..refusal };
         self.client.pause(&mut self.retries, refusal).await.map_err(|error| self.ended_by(error))
+    }
+
+    /// Whether the object has the quoted ETag that the origin has just refused.
+    async fn may_be_about_quotes(&self) -> bool {
+        let etag = self.ask.expected_etag().filter(|_| !self.ask.has_bare_etag.load(Ordering::Relaxed));
+        let (Some(etag), Ok(object)) = (etag, ObjectName::new(self.ask.key)) else { return false };
+        let found = Box::pin(self.client.head(self.ask.bucket, &object)).await;
+        found.is_ok_and(|found| found.etag.as_deref() == Some(etag))
     }
 
     /// The error of the whole change, if `error` ends its tries.
@@ -112,6 +172,9 @@ impl Client {
     ) -> (Result<Response<Incoming>, Refusal>, bool) {
         let taken = body.report();
         let answer = self.exchange(endpoint, about, ask.request(endpoint, body), taken.over).await;
+        if answer.is_ok() && ask.has_bare_etag.load(Ordering::Relaxed) {
+            endpoint.needs_bare_etags.store(true, Ordering::Relaxed);
+        }
         (answer, taken.whole.load(Ordering::Acquire))
     }
 

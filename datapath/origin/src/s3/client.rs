@@ -198,18 +198,15 @@ impl Client {
         self.core.shared.counters.request(about.bucket, &request);
         let is_change = !request.method().is_safe();
         let signed_for = request.extensions().get::<SignedFor>().cloned().unwrap_or_default();
+        let head_max = self.core.shared.config.head_limit();
         let answer = match select(pin!(self.http.send(request)), pin!(sent)).await {
             Either::Left((answer, _)) => Ok(answer),
-            Either::Right((_, answer)) => {
-                tokio::time::timeout(self.core.shared.config.head_max, answer).await
-            }
+            Either::Right((_, answer)) => tokio::time::timeout(head_max, answer).await,
         };
         let response = match answer {
             Ok(Ok(response)) => response,
             Ok(Err(error)) => return Err(silent(error.to_string())),
-            Err(_) => {
-                return Err(silent(format!("no response within {:?}", self.core.shared.config.head_max)));
-            }
+            Err(_) => return Err(silent(format!("no response within {head_max:?}"))),
         };
         self.core.shared.problems.note_answer(endpoint);
         crate::quota::charge(response.status());
