@@ -42,6 +42,13 @@ impl FromStr for Uri {
     }
 }
 
+impl std::fmt::Display for Uri {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let slash = if self.name.is_empty() { "" } else { "/" };
+        write!(f, "{}{slash}{}", self.bucket, self.name)
+    }
+}
+
 impl Uri {
     /// A file of a web server.
     fn of_url(scheme: &str, rest: &str) -> Result<Self, String> {

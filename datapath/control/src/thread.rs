@@ -299,7 +299,7 @@ async fn carry_out(core: Arc<ControlCore>, call: Call, permit: OwnedSemaphorePer
             let _ = reply.send(core.bucket(&bucket, false).await);
         }
         Call::FindName(name, reply) => {
-            let _ = reply.send(core.bucket_by_name(&name).await);
+            let _ = reply.send(core.find_by_name(&name, "").await);
         }
     }
     drop(permit);

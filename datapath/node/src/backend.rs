@@ -407,6 +407,10 @@ impl Remote for NodeBackend {
         remote::look(self, bucket, origin).await
     }
 
+    async fn remote_probe(&self, bucket: &Bucket, name: &ObjectName) -> Result<(), Error> {
+        remote::probe(self, bucket, name).await
+    }
+
     async fn remote_exists(&self, bucket: &Bucket) -> Result<bool, Error> {
         remote::exists(self, bucket).await
     }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use weir_agreement::{Command, ControlError};
 use weir_cluster::{BucketPropsPatch, DocumentsChange};
 use weir_control::ControlHandle;
-use weir_types::{Bucket, BucketName, Provider};
+use weir_types::{Bucket, BucketName, Class, Classified, Provider, Reason};
 
 use crate::NodeError;
 
@@ -65,7 +65,14 @@ fn retry<T, F: Future<Output = Result<T, ControlError>>>(
 }
 
 async fn create_one(control: &ControlHandle, name: &BucketName) -> Result<(), ControlError> {
-    if control.bucket_by_name(name.clone()).await?.is_none() {
+    let found = match control.bucket_by_name(name.clone()).await {
+        Err(error) if error.class() == Class::Refused(Reason::Forbidden) => {
+            tracing::warn!("ais://{name} may hide a bucket of an origin from S3 clients: {error}");
+            None
+        }
+        found => found?,
+    };
+    if found.is_none() {
         let defaults = BucketPropsPatch::new([], false)?;
         control.create_bucket(Bucket::global(Provider::Ais, name.clone()), defaults).await?;
         tracing::info!("created the bucket ais://{name}");

@@ -7,14 +7,20 @@ use weir_types::{Bucket, Provider};
 use crate::plan::HostPlan;
 use crate::{NodeConfig, NodeError};
 
-/// Lists the first page of a bucket, or without one the buckets of the S3 origin.
-pub fn check_origin(config: &NodeConfig, bucket: Option<&Bucket>) -> Result<(), NodeError> {
+/// Lists the first page of a prefix in a bucket, or without one the buckets of the S3 origin.
+pub fn check_origin(config: &NodeConfig, place: Option<(&Bucket, &str)>) -> Result<(), NodeError> {
     let origins = crate::node::origins(config, HostPlan::of(config)?.sizes)?;
-    let listed = match bucket {
-        Some(bucket) => {
-            block_on(origins.handle().list_page(&RemoteBucket::of(bucket), ListQuery::default())).map(drop)
+    let listed = match place {
+        Some((bucket, prefix)) => {
+            let query = ListQuery { prefix: prefix.to_owned(), ..ListQuery::default() };
+            block_on(origins.handle().list_page(&RemoteBucket::of(bucket), query)).map(drop)
         }
         None => block_on(origins.handle().list_buckets(Provider::Aws)).map(drop),
     };
-    listed.map_err(|error| NodeError::Origin(error.to_string()))
+    listed.map_err(|error| match place {
+        Some((bucket, "")) if error.is_denied_by_policy() => NodeError::Origin(format!(
+            "{error}. If the policy allows only a prefix, use --bucket {bucket}/PREFIX/"
+        )),
+        _ => NodeError::Origin(error.to_string()),
+    })
 }

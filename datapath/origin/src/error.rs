@@ -199,6 +199,11 @@ impl OriginError {
         self.row().is_some_and(|row| row.rejects_credentials)
     }
 
+    /// Whether the origin knows this node's credentials, but their policy does not allow the request.
+    pub fn is_denied_by_policy(&self) -> bool {
+        matches!(self, Self::Denied { status: 403, .. }) && !self.is_about_credentials()
+    }
+
     /// Whether this answer to a change proves that the origin has not carried it out.
     pub(crate) fn is_clear_refusal(&self) -> bool {
         self.is_absence()

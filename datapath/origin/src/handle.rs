@@ -1,6 +1,7 @@
 //! The interface to the origin threads: a handle whose calls run there. It returns futures that need no
 //! runtime.
 
+use std::collections::HashSet;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -10,8 +11,9 @@ use std::thread::JoinHandle;
 
 use futures_channel::oneshot;
 use futures_util::FutureExt;
+use parking_lot::Mutex;
 use weir_threads::Place;
-use weir_types::limits::{ORIGIN_CALLS_WAITING_MAX, ORIGIN_RANGE_BYTES};
+use weir_types::limits::{BUCKETS_MAX, ORIGIN_CALLS_WAITING_MAX, ORIGIN_RANGE_BYTES};
 use weir_types::meter::{self, Cause, Meter};
 use weir_types::{Bucket, ObjectName, OriginKind, Provider, RangeSpec, VersionsPage, VersionsQuery};
 
@@ -63,6 +65,7 @@ impl Origins {
             calls_max,
             gates: Gates::default(),
             notes: Notes::default(),
+            assumed: Mutex::default(),
         };
         Ok(Self { handle: OriginsHandle { shared: Arc::new(shared), watch: None }, threads })
     }
@@ -100,6 +103,8 @@ struct Shared {
     calls_max: usize,
     gates: Gates,
     notes: Notes,
+    /// The buckets of [`OriginsHandle::assume_bucket`]. At most [`BUCKETS_MAX`].
+    assumed: Mutex<HashSet<RemoteBucket>>,
 }
 
 /// The answer to a call. Dropping it cancels the call.
@@ -166,8 +171,26 @@ impl OriginsHandle {
 
     /// Finds the bucket and the endpoint that has it. `BucketNotFound` if no origin has it.
     pub fn head_bucket(&self, bucket: &RemoteBucket) -> Call<OriginBucket> {
-        let bucket = bucket.clone();
-        self.at(bucket.kind(), move |origin| async move { origin.head_bucket(&bucket).await })
+        let (bucket, shared) = (bucket.clone(), self.shared.clone());
+        self.at(bucket.kind(), move |origin| async move {
+            match origin.head_bucket(&bucket).await {
+                Err(error) if error.is_denied_by_policy() && shared.assumed.lock().remove(&bucket) => {
+                    let (RemoteBucket { provider, name, .. }, unknown) = (bucket, String::new);
+                    Ok(OriginBucket { provider, name, endpoint: unknown(), region: unknown(), created: None })
+                }
+                found => found,
+            }
+        })
+    }
+
+    /// Lets the next [`Self::head_bucket`] find a bucket whose lookup a policy denies. Credentials that may only write
+    /// have no request that would prove the bucket's existence beforehand.
+    pub fn assume_bucket(&self, bucket: &RemoteBucket) {
+        let mut assumed = self.shared.assumed.lock();
+        if assumed.len() >= BUCKETS_MAX {
+            assumed.clear();
+        }
+        assumed.insert(bucket.clone());
     }
 
     /// Whether an origin has the bucket for this node. Fails if that stays open.
@@ -190,8 +213,8 @@ impl OriginsHandle {
         })
     }
 
-    /// Finds a bucket through one of its objects, for an access key that may read objects but not look up buckets.
-    /// Fails if the object cannot be read; otherwise [`OriginsHandle::head_bucket`] finds the bucket from then on.
+    /// Finds a bucket through a key or a prefix, for credentials that may not look up buckets. Fails unless the origin
+    /// allows a HEAD of that name or a listing around it. Otherwise [`OriginsHandle::head_bucket`] finds the bucket from then on.
     pub fn find_by_object(&self, bucket: &RemoteBucket, object: &ObjectName) -> Call<()> {
         let (bucket, object) = (bucket.clone(), object.clone());
         self.at(bucket.kind(), move |origin| async move { origin.find_by_object((&bucket, &object)).await })
@@ -210,9 +233,20 @@ impl OriginsHandle {
         query: ListQuery,
         quota: Option<weir_types::RequestQuota>,
     ) -> Call<ListPage> {
+        self.list_page_counting(bucket, query, quota, Arc::default())
+    }
+
+    /// Like [`Self::list_page_within`]. Adds one to `empty_pages` whenever the origin sends an empty page that is not the last.
+    pub fn list_page_counting(
+        &self,
+        bucket: &RemoteBucket,
+        query: ListQuery,
+        quota: Option<weir_types::RequestQuota>,
+        empty_pages: Arc<AtomicUsize>,
+    ) -> Call<ListPage> {
         let bucket = bucket.clone();
         self.at(bucket.kind(), move |origin| async move {
-            crate::quota::listing(quota, origin.list_page(&bucket, &query)).await
+            crate::quota::listing(quota, empty_pages, origin.list_page(&bucket, &query)).await
         })
     }
 
@@ -220,7 +254,7 @@ impl OriginsHandle {
     pub fn list_versions(&self, bucket: &RemoteBucket, query: VersionsQuery) -> Call<Option<VersionsPage>> {
         let bucket = bucket.clone();
         self.at(bucket.kind(), move |origin| async move {
-            crate::quota::listing(None, origin.list_versions(&bucket, &query)).await
+            crate::quota::listing(None, Arc::default(), origin.list_versions(&bucket, &query)).await
         })
     }
 

@@ -351,6 +351,11 @@ pub enum Selection {
 }
 
 impl Selection {
+    /// The first of [`Self::prefixes`].
+    pub fn first_prefix(&self) -> &str {
+        self.prefixes().next().unwrap_or_default()
+    }
+
     /// Texts of which each selected name begins with one.
     pub fn prefixes(&self) -> impl Iterator<Item = &str> {
         let (one, lists): (_, [&[String]; 2]) = match self {

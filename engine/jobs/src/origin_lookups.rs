@@ -1,4 +1,7 @@
 //! Lookups of remote buckets at their origins. Concurrent requests for one bucket share a single lookup.
+//!
+//! Credentials that are limited to a prefix may not look a bucket up. The key or prefix of the request at hand then shows
+//! that the bucket exists.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -7,7 +10,9 @@ use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 use weir_agreement::ControlError;
 use weir_cluster::BucketInfo;
-use weir_types::Bucket;
+use weir_types::{Absent, Bucket, BucketName, Class, Classified, ObjectName, Reason};
+
+use crate::core::Core;
 
 type Found = Result<BucketInfo, ControlError>;
 
@@ -27,6 +32,59 @@ impl OriginLookups {
         }
         found
     }
+}
+
+impl Core {
+    /// Like [`Self::bucket`], for a request about this key or prefix.
+    pub async fn bucket_with(&self, bucket: &Bucket, name: &str) -> Found {
+        match self.bucket(bucket, false).await {
+            Err(refusal) => self.probe_origin(bucket, name, refusal).await?,
+            found => return found,
+        }
+        self.add_remote(bucket).await
+    }
+
+    /// Returns the error of a bucket's lookup, unless that was denied and the origin allows this key or prefix.
+    pub async fn probe_origin(
+        &self,
+        bucket: &Bucket,
+        name: &str,
+        error: ControlError,
+    ) -> Result<(), ControlError> {
+        match ObjectName::new(name).ok().filter(|_| is_denial(&error)) {
+            Some(name) => Ok(self.backend.remote()?.remote_probe(bucket, &name).await?),
+            None => Err(error),
+        }
+    }
+
+    /// The bucket with this name, for the S3 API, which has no providers. A bucket that only an origin knows is added.
+    /// `prefix` may be empty. If no origin has the bucket and one denies the lookup, the result is that denial.
+    pub async fn find_by_name(
+        &self,
+        name: &BucketName,
+        prefix: &str,
+    ) -> Result<Option<(Bucket, BucketInfo)>, ControlError> {
+        if let Some((bucket, info)) = self.view()?.bmd.by_name(name)? {
+            return Ok(Some((bucket.clone(), info.clone())));
+        }
+        let mut denial = None;
+        for provider in self.backend.remote_providers() {
+            let bucket = Bucket::global(provider, name.clone());
+            match self.bucket_with(&bucket, prefix).await {
+                Ok(info) => return Ok(Some((bucket, info))),
+                Err(error) => match error.class() {
+                    Class::Absent(Absent::Bucket(_)) | Class::Refused(Reason::Unsupported) => {}
+                    Class::Refused(Reason::Forbidden) => denial = denial.or(Some(error)),
+                    _ => return Err(error),
+                },
+            }
+        }
+        denial.map_or(Ok(None), Err)
+    }
+}
+
+fn is_denial(error: &ControlError) -> bool {
+    error.class() == Class::Refused(Reason::Forbidden)
 }
 
 #[cfg(test)]

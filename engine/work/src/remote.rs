@@ -1,5 +1,8 @@
 //! The origins of remote buckets, and their listings.
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+
 use async_trait::async_trait;
 use weir_cluster::{BucketProps, ClusterView};
 use weir_store::{ListQuery, Record};
@@ -24,6 +27,12 @@ pub trait Remote: Send + Sync {
     /// Checks that the origin at `origin` has the bucket. Fails with [`crate::no_remote_bucket`] if it does
     /// not.
     async fn remote_head(&self, bucket: &Bucket, origin: &RemoteOrigin) -> Result<(), Error>;
+
+    /// Like [`Self::remote_head`], for credentials that may use only some keys: checks that the origin allows the use of
+    /// this key or prefix.
+    async fn remote_probe(&self, bucket: &Bucket, _name: &ObjectName) -> Result<(), Error> {
+        self.remote_head(bucket, &RemoteOrigin::default()).await
+    }
 
     /// Whether one of the node's origins has a bucket that the cluster does not know. Fails if that stays open.
     async fn remote_exists(&self, bucket: &Bucket) -> Result<bool, Error>;
@@ -145,6 +154,8 @@ pub struct RemoteQuery {
     pub as_read: bool,
     /// Limits the requests to the origin.
     pub quota: Option<weir_types::RequestQuota>,
+    /// Counts the empty pages that the origin sends while the call looks for the next name.
+    pub empty_pages: Arc<AtomicUsize>,
 }
 
 impl RemoteQuery {

@@ -56,6 +56,29 @@ pub struct ListObjects {
     pub fetch_owner: bool,
     /// The result of [`ListObjects::after`].
     pub(crate) after: Option<String>,
+    /// Set if the token is from an empty page.
+    pub wait: Option<Wait>,
+}
+
+/// The content of an empty page's token, besides the unchanged start.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Wait {
+    /// Names the search for the next names.
+    pub id: u64,
+    /// Counts the empty pages, because clients fail if a token repeats.
+    pub round: u32,
+}
+
+impl Wait {
+    /// Follows the start in a token. No name has this character, so earlier releases continue at the same place.
+    const MARK: char = '\0';
+
+    /// The start and the wait in the text of a token.
+    fn split(text: &str) -> Option<(&str, Self)> {
+        let (after, wait) = text.rsplit_once(Self::MARK)?;
+        let (id, round) = wait.split_once('.')?;
+        Some((after, Self { id: id.parse().ok()?, round: round.parse().ok()? }))
+    }
 }
 
 /// One object of a page.
@@ -166,10 +189,16 @@ impl ListObjects {
         let (marker, token) = (text("marker").unwrap_or_default(), text("continuation-token"));
         let start_after = text("start-after");
         let filled = |t: &Option<String>| t.clone().filter(|t| !t.is_empty());
+        let mut wait = None;
         let after = match version {
             ListVersion::V1 => (!marker.is_empty()).then(|| scope.after(&marker)),
             ListVersion::V2 => match filled(&token) {
-                Some(token) => Some(scope.after(&decode_token(&token)?)),
+                Some(token) => {
+                    let text = decode_token(&token)?;
+                    let split = Wait::split(&text);
+                    wait = split.map(|(_, wait)| wait);
+                    Some(split.map_or_else(|| scope.after(&text), |(after, _)| after.to_owned()))
+                }
                 None => filled(&start_after),
             },
         };
@@ -177,10 +206,10 @@ impl ListObjects {
             || query.filled("fetch-owner").is_some_and(|v| v.eq_ignore_ascii_case("true"));
         Ok(match version {
             ListVersion::V1 => {
-                Self { version, scope, marker, start_after: None, token: None, fetch_owner, after }
+                Self { version, scope, marker, start_after: None, token: None, fetch_owner, after, wait }
             }
             ListVersion::V2 => {
-                Self { version, scope, marker: String::new(), start_after, token, fetch_owner, after }
+                Self { version, scope, marker: String::new(), start_after, token, fetch_owner, after, wait }
             }
         })
     }
@@ -192,6 +221,18 @@ impl ListObjects {
 
     /// Writes the answer.
     pub fn render(&self, bucket: &str, page: &Page<'_>, owner: &Owner) -> Vec<u8> {
+        // An empty page has no last name to continue from.
+        self.render_until(bucket, page, page.last().filter(|_| page.truncated), owner)
+    }
+
+    /// Writes an empty page whose token continues at the same start. Only version 2 has tokens.
+    pub fn render_empty(&self, bucket: &str, id: u64, owner: &Owner) -> Vec<u8> {
+        let round = self.wait.map_or(0, |wait| wait.round.wrapping_add(1));
+        let next = format!("{}{}{id}.{round}", self.after().unwrap_or_default(), Wait::MARK);
+        self.render_until(bucket, &Page::default(), Some(&next), owner)
+    }
+
+    fn render_until(&self, bucket: &str, page: &Page<'_>, next: Option<&str>, owner: &Owner) -> Vec<u8> {
         let mut w = Writer::new("ListBucketResult");
         w.text("Name", bucket);
         // boto3 does not decode this element of version 1, so it is encoded only if XML could not hold it.
@@ -201,8 +242,6 @@ impl ListObjects {
                 .chars()
                 .all(|c| c == '\t' || c == '\n' || (' '..'\u{fffe}').contains(&c) || c > '\u{ffff}');
         w.text("Prefix", &if is_plain { prefix.into() } else { self.scope.show(prefix) });
-        // An empty page has no last name to continue from, so it is never marked as truncated.
-        let next = page.last().filter(|_| page.truncated);
         match self.version {
             ListVersion::V1 => {
                 w.text("Marker", &self.scope.show(&self.marker));

@@ -36,7 +36,9 @@ pub(super) async fn page(
     let origins = node.origin(remote.kind())?;
     let page = match query.only.as_ref().filter(|_| query.as_read || bucket.provider == Provider::Ais) {
         Some(name) => page_of_one(name, origins.head(&remote, name).await),
-        None => origins.list_page_within(&remote, list, query.quota.clone()).await,
+        None => {
+            origins.list_page_counting(&remote, list, query.quota.clone(), query.empty_pages.clone()).await
+        }
     };
     let page = page.map_err(|e| refusal(bucket, e))?;
     let entry = |e: ListEntry| RemoteEntry {
@@ -95,8 +97,20 @@ pub(super) async fn look(node: &NodeBackend, bucket: &Bucket, origin: &RemoteOri
     let remote = remote_bucket(bucket, origin);
     node.origin(remote.kind())?.head_bucket(&remote).await.map(drop).map_err(|error| match error {
         OriginError::Denied { status: 501, .. } => error.into(),
+        // Azure and Google do not allow every name that S3 allows.
+        OriginError::Denied { status: 400, ref code, .. }
+            if matches!(code.as_str(), "InvalidResourceName" | "OutOfRangeInput" | "invalid") =>
+        {
+            no_remote_bucket(bucket)
+        }
         error => refusal(bucket, error),
     })
+}
+
+/// Fails unless the origin allows the use of a key or prefix in a bucket that the cluster does not know.
+pub(super) async fn probe(node: &NodeBackend, bucket: &Bucket, name: &ObjectName) -> Result<(), Error> {
+    let remote = RemoteBucket::of(bucket);
+    node.origin(remote.kind())?.find_by_object(&remote, name).await.map_err(|error| refusal(bucket, error))
 }
 
 /// Whether an origin has the bucket. Fails if that stays open.

@@ -10,6 +10,7 @@ mod head;
 mod json;
 mod origins;
 mod outgoing;
+mod probes;
 mod problems;
 mod redirect;
 mod refusal;
@@ -30,6 +31,7 @@ pub(crate) use head::{
 pub(crate) use json::from_json;
 pub(crate) use origins::Client;
 pub(crate) use outgoing::{Outgoing, Source};
+pub(crate) use probes::{is_allowed, prefixes_around};
 pub(crate) use redirect::Hops;
 pub(crate) use refusal::{About, Refusal, Said};
 pub(crate) use retry::{Retries, Temporary};

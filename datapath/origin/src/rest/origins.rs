@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
-use weir_types::{ChecksumKind, Deleted, ObjectName, Provider, RangeSpec};
+use weir_types::{ChecksumKind, Deleted, ObjectName, OriginKind, Provider, RangeSpec};
 
 use super::service::{Bodies, Writes};
-use super::{About, Answer, Opened, Routes, Web};
+use super::{About, Answer, Opened, Routes, Web, is_allowed, prefixes_around};
 use crate::backend::{Accepts, Backend, Listed, Object};
 use crate::download::{self, Opens};
 use crate::endpoint::Site;
@@ -90,6 +90,7 @@ impl<S: Writes> Client<S> {
             if !(page.more && page.entries.is_empty() && page.common_prefixes.is_empty()) {
                 return Ok(page);
             }
+            crate::quota::note_empty_page();
             seen.insert(token);
             if seen.contains(&page.continuation) {
                 let about = About::bucket(origin.site(), bucket);
@@ -97,6 +98,18 @@ impl<S: Writes> Client<S> {
             }
             token = page.continuation;
         }
+    }
+
+    /// Whether the origin allows a listing around this key or prefix.
+    async fn may_list_around(&self, (bucket, name): Object<'_>) -> Result<bool, OriginError> {
+        let origin = self.route(bucket).await?;
+        for prefix in prefixes_around(name.as_str()) {
+            let query = ListQuery { prefix, delimiter: Some("/".into()), limit: 1, ..ListQuery::default() };
+            if is_allowed(origin.page(&self.web, bucket, &query, None).await)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     async fn delete_one(&self, object: Object<'_>, conditions: &ChangeConditions) -> Result<(), OriginError> {
@@ -154,7 +167,14 @@ impl<S: Writes> Backend for Client<S> {
 
     fn find_by_object<'a>(&'a self, object: Object<'a>) -> Answer<'a, ()> {
         Box::pin(async move {
-            self.head(object).await?;
+            match self.head(object).await {
+                Err(error) if matches!(object.0.kind(), OriginKind::Cloud(_)) => {
+                    if !is_allowed(Err::<(), _>(error.clone()))? && !self.may_list_around(object).await? {
+                        return Err(error);
+                    }
+                }
+                found => drop(found?),
+            }
             self.origins.note_read(object.0);
             Ok(())
         })

@@ -16,7 +16,7 @@ pub(crate) struct Routes<O> {
     all: Vec<Arc<O>>,
     /// At most [`BUCKETS_MAX`].
     found: Mutex<HashMap<RemoteBucket, Arc<O>>>,
-    /// Buckets from which an object was read, although the origin refuses to say whether they exist. At most
+    /// Buckets in which a name could be used, although the origin refuses to say whether they exist. At most
     /// [`BUCKETS_MAX`].
     read: Mutex<HashSet<RemoteBucket>>,
 }
@@ -64,7 +64,7 @@ impl<O: Reads> Routes<O> {
         }
     }
 
-    /// Notes that an object of the bucket was read. [`Self::look`] finds the bucket from then on, also if its origin
+    /// Notes that the origin has allowed the use of a name in the bucket. [`Self::look`] finds the bucket from then on, also if its origin
     /// refuses to say whether it is there.
     pub(crate) fn note_read(&self, bucket: &RemoteBucket) {
         let mut read = self.read.lock();

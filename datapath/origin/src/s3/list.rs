@@ -23,7 +23,7 @@ impl Client {
         bucket: &RemoteBucket,
         query: &ListQuery,
     ) -> Result<ListPage, OriginError> {
-        let endpoint = self.route(bucket, "").await?;
+        let endpoint = self.route_listing(bucket, &query.prefix).await?;
         let about = About::bucket(&endpoint, bucket);
         let list =
             |request| -> Answer<'_, ListPage> { Box::pin(self.list_objects(&endpoint, bucket, request)) };

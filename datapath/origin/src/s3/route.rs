@@ -10,17 +10,18 @@ use weir_types::limits::BUCKETS_MAX;
 
 use super::client::{Ask, Client};
 use crate::endpoint::{self, Address, Endpoint};
-use crate::rest::About;
+use crate::rest::{About, is_allowed, prefixes_around};
 use crate::{Credentials, OriginBucket, OriginConfig, OriginError, RemoteBucket};
 
 /// The known endpoints of buckets.
 #[derive(Debug, Default)]
 pub(crate) struct Routes {
-    /// Endpoints found by a search, for providers with more than one endpoint. At most [`BUCKETS_MAX`].
-    found: Mutex<HashMap<RemoteBucket, Arc<Endpoint>>>,
+    /// Endpoints found by a search, for providers with more than one endpoint. The flag is false for a guess among
+    /// endpoints that all refuse the lookup. At most [`BUCKETS_MAX`].
+    found: Mutex<HashMap<RemoteBucket, (Arc<Endpoint>, bool)>>,
     /// Endpoints made from the properties of buckets. At most [`BUCKETS_MAX`].
     own: Mutex<HashMap<Own, Arc<Endpoint>>>,
-    /// Buckets from which an object was read, although the origin refuses to say whether they exist. At most
+    /// Buckets in which a name could be used, although the origin refuses to say whether they exist. At most
     /// [`BUCKETS_MAX`].
     read: Mutex<HashSet<RemoteBucket>>,
 }
@@ -36,17 +37,17 @@ struct Own {
 
 impl Routes {
     fn find(&self, bucket: &RemoteBucket) -> Option<Arc<Endpoint>> {
-        self.found.lock().get(bucket).cloned()
+        self.found.lock().get(bucket).map(|(endpoint, _)| endpoint.clone())
     }
 
     /// Remembers where a bucket was found. The map's key includes the bucket's own endpoint and region, so buckets with
     /// the same name get separate entries.
-    fn keep(&self, bucket: &RemoteBucket, endpoint: &Arc<Endpoint>) {
+    fn keep(&self, bucket: &RemoteBucket, endpoint: &Arc<Endpoint>, is_sure: bool) {
         let mut routes = self.found.lock();
         if routes.len() >= BUCKETS_MAX {
             routes.clear();
         }
-        routes.insert(bucket.clone(), endpoint.clone());
+        routes.insert(bucket.clone(), (endpoint.clone(), is_sure));
     }
 
     fn note_read(&self, bucket: &RemoteBucket) {
@@ -64,14 +65,21 @@ impl Routes {
     fn forget(&self, bucket: &RemoteBucket) {
         self.found.lock().remove(bucket);
     }
+
+    fn forget_guess(&self, bucket: &RemoteBucket) {
+        let mut found = self.found.lock();
+        if found.get(bucket).is_some_and(|(_, is_sure)| !is_sure) {
+            found.remove(bucket);
+        }
+    }
 }
 
 /// The result of a search for a bucket.
 enum Found {
     /// This endpoint has it. The text is the bucket's region, if the endpoint stated it.
     There(Arc<Endpoint>, Option<String>),
-    /// No endpoint confirmed that it has the bucket, but this one refused to answer.
-    Hidden(Arc<Endpoint>, OriginError),
+    /// No endpoint confirmed that it has the bucket, but these refused to answer. The error is that of the first one.
+    Hidden(Vec<Arc<Endpoint>>, OriginError),
 }
 
 impl Client {
@@ -82,12 +90,23 @@ impl Client {
         bucket: &RemoteBucket,
         name: &str,
     ) -> Result<Arc<Endpoint>, OriginError> {
-        let endpoint = self.endpoint_of(bucket).await?;
+        let endpoint = self.endpoint_of(bucket, name).await?;
         self.core.shared.ready(&endpoint, Some((&bucket.name, name))).await?;
         Ok(endpoint)
     }
 
-    async fn endpoint_of(&self, bucket: &RemoteBucket) -> Result<Arc<Endpoint>, OriginError> {
+    /// Like [`Self::route`], for a listing. All listings of a bucket share one rate.
+    pub(super) async fn route_listing(
+        &self,
+        bucket: &RemoteBucket,
+        prefix: &str,
+    ) -> Result<Arc<Endpoint>, OriginError> {
+        let endpoint = self.endpoint_of(bucket, prefix).await?;
+        self.core.shared.ready(&endpoint, Some((&bucket.name, ""))).await?;
+        Ok(endpoint)
+    }
+
+    async fn endpoint_of(&self, bucket: &RemoteBucket, name: &str) -> Result<Arc<Endpoint>, OriginError> {
         match self.candidates(bucket)?.as_slice() {
             [one] => Ok(one.clone()),
             many => match self.core.routes.find(bucket) {
@@ -95,9 +114,14 @@ impl Client {
                 None => match self.search(bucket, many).await? {
                     Found::There(endpoint, _) => Ok(endpoint),
                     // Credentials that may read objects are not always allowed to look for buckets.
-                    Found::Hidden(endpoint, _) => {
-                        self.core.routes.keep(bucket, &endpoint);
-                        Ok(endpoint)
+                    Found::Hidden(hidden, _) => {
+                        let allowing = match hidden.as_slice() {
+                            [one] => Some(one),
+                            several => Box::pin(self.first_allowing(bucket, several, name)).await?,
+                        };
+                        let endpoint = allowing.unwrap_or(&hidden[0]);
+                        self.core.routes.keep(bucket, endpoint, allowing.is_some());
+                        Ok(endpoint.clone())
                     }
                 },
             },
@@ -109,7 +133,7 @@ impl Client {
         self.core.routes.forget(bucket);
         let (endpoint, region) = match self.search(bucket, &self.candidates(bucket)?).await? {
             Found::There(endpoint, region) => (endpoint, region),
-            Found::Hidden(endpoint, _) if self.core.routes.was_read(bucket) => (endpoint, None),
+            Found::Hidden(hidden, _) if self.core.routes.was_read(bucket) => (hidden[0].clone(), None),
             Found::Hidden(_, error) => return Err(error),
         };
         Ok(OriginBucket {
@@ -121,20 +145,44 @@ impl Client {
         })
     }
 
-    /// Finds a bucket through one of its objects, if the origin refuses to say whether the bucket exists. An access key
-    /// may be allowed to read objects but not to look up buckets. [`Client::head_bucket`] finds the bucket from then
-    /// on.
+    /// Finds a bucket through a key or a prefix, if the origin refuses to say whether the bucket exists.
+    /// [`Client::head_bucket`] finds the bucket from then on.
     pub(crate) async fn find_by_object(
         &self,
         bucket: &RemoteBucket,
         object: &ObjectName,
     ) -> Result<(), OriginError> {
-        if let Found::There(..) = self.search(bucket, &self.candidates(bucket)?).await? {
-            return Ok(());
+        if let Found::Hidden(hidden, refusal) = self.search(bucket, &self.candidates(bucket)?).await? {
+            if hidden.len() == 1 && refusal.is_about_credentials() {
+                return Err(refusal);
+            }
+            self.first_allowing(bucket, &hidden, object.as_str()).await?.ok_or(refusal)?;
+            self.core.routes.note_read(bucket);
         }
-        self.head(bucket, object).await?;
-        self.core.routes.note_read(bucket);
         Ok(())
+    }
+
+    /// The first endpoint that allows a HEAD of this key or prefix, or a listing around it.
+    async fn first_allowing<'e>(
+        &self,
+        bucket: &RemoteBucket,
+        endpoints: &'e [Arc<Endpoint>],
+        name: &str,
+    ) -> Result<Option<&'e Arc<Endpoint>>, OriginError> {
+        for endpoint in endpoints.iter().filter(|_| !name.is_empty()) {
+            let head = Ask { method: Method::HEAD, key: name, ..Ask::of_bucket(&bucket.name, &[]) };
+            if is_allowed(self.ask(endpoint, About::object(endpoint, bucket, name), &head).await)? {
+                return Ok(Some(endpoint));
+            }
+            for prefix in prefixes_around(name) {
+                let query = [("list-type", "2"), ("max-keys", "0"), ("delimiter", "/"), ("prefix", &prefix)];
+                let list = Ask::of_bucket(&bucket.name, &query);
+                if is_allowed(self.ask(endpoint, About::bucket(endpoint, bucket), &list).await)? {
+                    return Ok(Some(endpoint));
+                }
+            }
+        }
+        Ok(None)
     }
 
     /// Endpoints that may have the bucket. Never empty.
@@ -209,28 +257,29 @@ impl Client {
     }
 
     /// Returns the first endpoint, in the order of the configuration, that has the bucket. If none says so,
-    /// it returns the first that refused to answer.
+    /// it returns those that refused to answer.
     ///
     /// If an endpoint could not be reached, the search fails: `BucketNotFound` is reported only if all
     /// endpoints agree.
     async fn search(&self, bucket: &RemoteBucket, endpoints: &[Arc<Endpoint>]) -> Result<Found, OriginError> {
-        let (mut doubt, mut hidden) = (None, None);
+        let (mut doubt, mut hidden, mut refusal) = (None, Vec::new(), None);
         for endpoint in endpoints {
             match self.look(bucket, endpoint).await {
                 Ok(region) => {
-                    self.core.routes.keep(bucket, endpoint);
+                    self.core.routes.keep(bucket, endpoint, true);
                     return Ok(Found::There(endpoint.clone(), region));
                 }
                 Err(error) if error.is_absence() => {}
                 Err(error @ OriginError::Denied { status: 401 | 403, .. }) => {
-                    hidden = hidden.or(Some((endpoint, error)));
+                    hidden.push(endpoint.clone());
+                    refusal = refusal.or(Some(error));
                 }
                 Err(error) => doubt = doubt.or(Some(error)),
             }
         }
-        match (doubt, hidden) {
+        match (doubt, refusal) {
             (Some(error), _) => Err(error),
-            (None, Some((endpoint, error))) => Ok(Found::Hidden(endpoint.clone(), error)),
+            (None, Some(error)) => Ok(Found::Hidden(hidden, error)),
             (None, None) => Err(OriginError::BucketNotFound { bucket: bucket.canonical() }),
         }
     }
@@ -261,14 +310,16 @@ impl Client {
         }
     }
 
-    /// Forgets the endpoint of a bucket that no longer exists there.
+    /// Forgets the endpoint of a bucket that no longer exists there, or that was a wrong guess.
     pub(super) fn note<T>(
         &self,
         bucket: &RemoteBucket,
         answer: Result<T, OriginError>,
     ) -> Result<T, OriginError> {
-        if matches!(answer, Err(OriginError::BucketNotFound { .. })) {
-            self.core.routes.forget(bucket);
+        match answer {
+            Err(OriginError::BucketNotFound { .. }) => self.core.routes.forget(bucket),
+            Err(OriginError::Denied { status: 401 | 403, .. }) => self.core.routes.forget_guess(bucket),
+            _ => {}
         }
         answer
     }

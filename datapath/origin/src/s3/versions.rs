@@ -17,7 +17,7 @@ impl Client {
         bucket: &RemoteBucket,
         query: &VersionsQuery,
     ) -> Result<Option<VersionsPage>, OriginError> {
-        let endpoint = self.route(bucket, "").await?;
+        let endpoint = self.route_listing(bucket, &query.prefix).await?;
         let limit = query.limit.clamp(1, endpoint.page.unwrap_or(S3_PAGE_MAX));
         let query = VersionsQuery { limit, ..query.clone() };
         // The response also shows which server this is.
@@ -43,7 +43,7 @@ impl Client {
         bucket: &RemoteBucket,
         query: &VersionsQuery,
     ) -> Result<Option<VersionsPage>, OriginError> {
-        let endpoint = self.route(bucket, "").await?;
+        let endpoint = self.route_listing(bucket, &query.prefix).await?;
         let about = About::bucket(&endpoint, bucket);
         let limit = query.limit.to_string();
         let texts = [

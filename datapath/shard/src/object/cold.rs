@@ -11,8 +11,8 @@ use weir_origin::{OriginError, OriginObject, OriginStream, OriginsHandle, Remote
 use weir_s3::flexible::{FlexibleKind, StoredChecksum};
 use weir_store::{Attrs, ContentHeaders, Etag, FlightError, FlightHead, Record, RemoteIdentity, VersionRule};
 use weir_types::{
-    Bucket, BucketName, Checksum, ChecksumKind, CustomMeta, ObjectName, OriginKind, Provider,
-    RESERVED_META_PREFIX, RangeSpec, limits, reserved, tag_pairs,
+    Access, Bucket, BucketName, Checksum, ChecksumKind, Class, Classified, CustomMeta, ObjectName,
+    OriginKind, Provider, RESERVED_META_PREFIX, RangeSpec, Reason, limits, reserved, tag_pairs,
 };
 
 use crate::fail::Failure;
@@ -64,24 +64,65 @@ fn addressed(view: &ClusterView, bucket: &Bucket, props: &BucketProps) -> Remote
     at.in_region(props.origin().region.unwrap_or_default())
 }
 
-/// Finds the remote bucket for an S3 bucket name that the cluster does not know. An access key that may only read
-/// objects cannot look up buckets. So if the lookup fails, access to `object` proves that the bucket exists. Another
-/// account's bucket refuses both: the result is `None`, and the name stays free in the cluster.
+/// Finds the remote bucket for an S3 bucket name that the cluster does not know. Credentials that are limited to a prefix
+/// cannot look up buckets. So if the lookup is denied, access to `object` proves that the bucket exists. Another
+/// account's bucket denies both: the result is that denial, and the name stays free in the cluster.
 pub async fn find_bucket(
     shard: &Shard,
     name: &BucketName,
     object: &ObjectName,
 ) -> Result<Option<Bucket>, Failure> {
-    if let Some(found) = shard.find_bucket(name).await? {
-        return Ok(Some(found));
+    let denial = match shard.find_bucket(name).await {
+        Err(failure) if failure.class() == Class::Refused(Reason::Forbidden) => failure,
+        found => return found,
+    };
+    for bucket in clouds_named(shard, name) {
+        if is_readable(shard, &bucket, object).await {
+            return shard.find_bucket(name).await;
+        }
     }
-    match is_readable(shard, &Bucket::global(Provider::Aws, name.clone()), object).await {
-        true => shard.find_bucket(name).await,
-        false => Ok(None),
+    Err(denial)
+}
+
+/// Like [`find_bucket`], for a request that needs this permission. Credentials may allow a write although they allow no
+/// probe. So a write goes to the only origin that may have the bucket, and that origin decides.
+pub async fn find_bucket_for(
+    shard: &Shard,
+    name: &BucketName,
+    object: &ObjectName,
+    access: Access,
+) -> Result<Option<Bucket>, Failure> {
+    match find_bucket(shard, name, object).await {
+        Err(denial) if denial.class() == Class::Refused(Reason::Forbidden) => {
+            match assume_one(shard, clouds_named(shard, name), access).await {
+                true => shard.find_bucket(name).await,
+                false => Err(denial),
+            }
+        }
+        found => found,
     }
 }
 
-/// Whether an object can be read at its origin, although the cluster does not know its bucket.
+/// Lets the next lookup find the only one of these buckets that may exist, if the request is a write.
+pub(crate) async fn assume_one(shard: &Shard, buckets: Vec<Bucket>, access: Access) -> bool {
+    let (origins, mut possible) = (&shard.shared.origins, Vec::new());
+    for bucket in buckets.iter().map(RemoteBucket::of).filter(|_| access.allows(Access::PUT)) {
+        if origins.has_bucket(&bucket).await.unwrap_or_else(|error| error.is_denied_by_policy()) {
+            possible.push(bucket);
+        }
+    }
+    let [bucket] = possible.as_slice() else { return false };
+    origins.assume_bucket(bucket);
+    true
+}
+
+/// The buckets with this name that the node's origins could have.
+fn clouds_named(shard: &Shard, name: &BucketName) -> Vec<Bucket> {
+    let served = Provider::CLOUDS.into_iter().filter(|cloud| shard.shared.origins.serves(*cloud));
+    served.map(|cloud| Bucket::global(cloud, name.clone())).collect()
+}
+
+/// Whether the origin allows the use of an object's key, although the cluster does not know its bucket.
 pub(crate) async fn is_readable(shard: &Shard, bucket: &Bucket, object: &ObjectName) -> bool {
     shard.shared.origins.find_by_object(&RemoteBucket::of(bucket), object).await.is_ok()
 }

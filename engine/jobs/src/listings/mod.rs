@@ -10,6 +10,7 @@
 //! | `news` | tells owners of a fresh page, and of events |
 //! | `spans` | lists the pages with which owners confirm their copies |
 //! | `stored` | answers from stored listings, and fills them |
+//! | `waits` | gives S3 clients empty pages while the origin sends them |
 //! | `inventory` | listings that a user has saved to a disk |
 //! | `calls` | the requests between nodes |
 
@@ -20,6 +21,7 @@ mod news;
 mod outdated;
 mod spans;
 mod stored;
+mod waits;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -52,6 +54,7 @@ pub(crate) struct Listings {
     /// By the bucket and the end of the span.
     copies: SharedPages<Copies, (Bucket, Option<String>)>,
     held: spans::Held,
+    waits: waits::Waits,
     inventories: inventory::Inventories,
 }
 
@@ -62,6 +65,7 @@ impl Listings {
             fresh: SharedPages::default(),
             copies: SharedPages::default(),
             held: spans::Held::default(),
+            waits: waits::Waits::default(),
             inventories: inventory::Inventories::new(state_dir),
         }
     }
@@ -117,7 +121,9 @@ impl Core {
         query: &ListQuery,
     ) -> Result<(RemotePage, Copies), ControlError> {
         let asked_ns = runtime::now_ns();
-        let page = self.origin_page(bucket, self.remote_query(bucket, query.clone())?).await?;
+        let empty_pages = self.listings.waits.empty_pages(bucket, &query.prefix);
+        let asked = RemoteQuery { empty_pages, ..self.remote_query(bucket, query.clone())? };
+        let page = self.origin_page(bucket, asked).await?;
         let vacant = self.announce(bucket, query, &page).await?;
         let mut copies = self.copies_beside(bucket, query, &page, Some(&vacant)).await?;
         outdated::drop_copies(self, bucket, &page, asked_ns, &mut copies).await;
@@ -146,6 +152,7 @@ impl Core {
             runtime::sleep(TIDY).await;
             self.cache.tidy();
             self.listings.held.tidy();
+            self.listings.waits.tidy();
             // Without a lease, the view may lack buckets that exist.
             let has_lease = self.raft.lease().holds(runtime::now());
             let Some(view) = self.view().ok().filter(|_| has_lease) else { continue };

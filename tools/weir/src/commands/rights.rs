@@ -56,8 +56,8 @@ impl FromStr for Single {
 }
 
 impl Rights {
-    /// The right to read one bucket, or all.
-    pub(crate) fn to_read(bucket: Option<&weir_types::Bucket>) -> Self {
+    /// The right to read one bucket or prefix, or all buckets.
+    pub(crate) fn to_read(bucket: Option<&Uri>) -> Self {
         Self { read: vec![Place(bucket.map_or("*".into(), ToString::to_string))], ..Self::default() }
     }
 

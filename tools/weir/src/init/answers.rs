@@ -3,12 +3,12 @@
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 
-use weir_types::{Bucket, Provider};
+use weir_types::Provider;
 
 use super::{InitArgs, disks};
 use crate::error::ToolError;
 use crate::output::Output;
-use crate::uri::BucketUri;
+use crate::uri::Uri;
 
 const LOOPBACK: &str = "127.0.0.1";
 
@@ -16,7 +16,8 @@ pub(super) struct Answers {
     pub(super) disks: Vec<PathBuf>,
     pub(super) host: String,
     pub(super) listen: SocketAddr,
-    pub(super) bucket: Option<Bucket>,
+    /// The bucket, with a prefix that may be empty.
+    pub(super) bucket: Option<Uri>,
     /// The endpoint of the origin, if the user has named one.
     pub(super) origin: Option<String>,
     /// Whether no other program replaces or deletes the objects of the bucket.
@@ -43,10 +44,9 @@ impl Answers {
             )));
         }
         let dialogue = Dialogue(dialogue.0.filter(|_| args.join.is_none()));
-        let given = args.bucket.as_ref().map(|bucket| bucket.0.to_string());
         let question = "A bucket at the origin, as in s3://datasets [none]:";
-        let bucket =
-            dialogue.unless_given(given.as_deref(), question, |text| text.map(s3_bucket).transpose())?;
+        let bucket = dialogue
+            .unless_given(args.bucket.as_deref(), question, |text| text.map(s3_bucket).transpose())?;
         let dialogue = Dialogue(dialogue.0.filter(|_| bucket.is_some()));
         let origin =
             dialogue.unless_given(args.origin.as_deref(), "Its S3 endpoint [AWS]:", |url| match url {
@@ -115,12 +115,16 @@ impl Dialogue {
     }
 }
 
-fn s3_bucket(text: &str) -> Result<Bucket, ToolError> {
-    match text.parse().map_err(ToolError::Usage)? {
-        BucketUri(bucket) if bucket.provider == Provider::Aws => Ok(bucket),
-        BucketUri(other) => Err(ToolError::Usage(format!(
-            "{other}: expected an s3:// bucket. Add other origins to the configuration afterwards"
+fn s3_bucket(text: &str) -> Result<Uri, ToolError> {
+    match text.parse::<Uri>().map_err(ToolError::Usage)? {
+        uri if uri.bucket.provider != Provider::Aws => Err(ToolError::Usage(format!(
+            "{}: expected an s3:// bucket. Add other origins to the configuration afterwards",
+            uri.bucket
         ))),
+        Uri { bucket, name } if !name.is_empty() && !name.ends_with('/') => {
+            Ok(Uri { bucket, name: name + "/" })
+        }
+        uri => Ok(uri),
     }
 }
 

@@ -28,7 +28,6 @@ use crate::commands::rights::{self, Rights};
 use crate::commands::{cluster, token};
 use crate::error::ToolError;
 use crate::output::{Output, shell_word};
-use crate::uri::BucketUri;
 use crate::{logging, node};
 use answers::Answers;
 use files::{Files, Shared};
@@ -60,9 +59,10 @@ pub(crate) struct InitArgs {
     /// The port for clients. Other nodes use the next two
     #[arg(long, value_name = "PORT", default_value_t = 8080, value_parser = clap::value_parser!(u16).range(1..65534))]
     port: u16,
-    /// A bucket at the origin, as in s3://datasets. It is checked, and the first user may read it
+    /// A bucket at the origin, as in s3://datasets, or a directory in it, as in s3://shared/team-a/. It is checked, and
+    /// the first user may read it
     #[arg(long, value_name = "BUCKET", conflicts_with = "join")]
-    bucket: Option<BucketUri>,
+    bucket: Option<String>,
     /// The S3 endpoint, if it is not AWS. The keys in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY go into the
     /// configuration. Without them the node uses AWS's roles and profiles
     #[arg(long, value_name = "URL", conflicts_with = "join")]
@@ -139,7 +139,8 @@ pub(crate) fn run(common: &Common, args: &InitArgs) -> Result<(), ToolError> {
     early.check().and_then(|()| weir_node::check_directories(&early)).map_err(of_node)?;
     files.become_owner(account.as_ref(), &answers.disks, output)?;
     if !config.origins.is_empty() && args.join.is_none() {
-        weir_node::check_origin(&config, answers.bucket.as_ref()).map_err(of_node)?;
+        let place = answers.bucket.as_ref().map(|uri| (&uri.bucket, uri.name.as_str()));
+        weir_node::check_origin(&config, place).map_err(of_node)?;
     }
     let written = files.write(&answers, &shared, &text, names::of_certificate(&config))?;
     let doubts = weir_node::check(&config).map_err(of_node)?;
@@ -186,9 +187,13 @@ fn first_user(
     logging::start("error");
     let node = node::Running::start(config).map_err(of_node)?;
     let made = add_user(&client, &args.user, &rights).and_then(|key| {
-        if let Some(bucket) = answers.bucket.as_ref().filter(|_| answers.is_immutable) {
-            let rule =
-                CacheRuleMsg { bucket: bucket.to_string(), immutable: Some(true), ..CacheRuleMsg::default() };
+        if let Some(uri) = answers.bucket.as_ref().filter(|_| answers.is_immutable) {
+            let rule = CacheRuleMsg {
+                bucket: uri.bucket.to_string(),
+                prefix: uri.name.clone(),
+                immutable: Some(true),
+                ..CacheRuleMsg::default()
+            };
             client.set_cache_rule(&rule)?;
         }
         Ok((key, client.cluster_map()?))
@@ -231,8 +236,7 @@ fn next_steps(answers: &Answers, files: &Files, user: Option<(&str, &[Right])>) 
         );
     }
     if let Some((name, rights)) = user {
-        let bucket =
-            answers.bucket.as_ref().map(|bucket| format!(" s3://{}", bucket.name)).unwrap_or_default();
+        let bucket = answers.bucket.as_ref().map(|bucket| format!(" {bucket}")).unwrap_or_default();
         text += &format!(
             "\nRead as the user {} ({}). Clients on other hosts need a copy of {} and {}:\n  . {}\n  aws s3 ls{bucket}\n\n\
              Add a host. Copy {} to it as first-host, and delete the copy afterwards:\n  \

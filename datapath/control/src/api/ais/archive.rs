@@ -16,8 +16,8 @@ pub(super) async fn begin(core: &ControlCore, order: ArchiveOrder, mime: &str, a
     format_of(order.name.as_str(), mime)?;
     jobs::bounded(&order.selection)?;
     let at_archive = authorize(&asked.grant, &order).map_err(AisError::of)?;
-    let from = core.bucket(&order.from, false).await.map_err(error::of)?;
-    let to = core.bucket(&order.to, false).await.map_err(error::of)?;
+    let from = core.bucket_with(&order.from, order.selection.first_prefix()).await.map_err(error::of)?;
+    let to = core.bucket_with(&order.to, order.name.as_str()).await.map_err(error::of)?;
     on_mask(asked, READ, &order.from, &from, "ARCHIVE")?;
     on_mask(asked, at_archive, &order.to, &to, "ARCHIVE")?;
     let order = ArchiveOrder { from_bid: from.bid, to_bid: to.bid, ..order };

@@ -76,6 +76,16 @@ pub(super) async fn seen(
     dont_add: bool,
     cluster_only: bool,
 ) -> Result<BucketInfo, AisError> {
+    seen_with(core, (bucket, ""), dont_add, cluster_only).await
+}
+
+/// Like [`seen`], for a request about a prefix.
+pub(super) async fn seen_with(
+    core: &ControlCore,
+    (bucket, prefix): (&Bucket, &str),
+    dont_add: bool,
+    cluster_only: bool,
+) -> Result<BucketInfo, AisError> {
     let view = core.view().map_err(error::of)?;
     if let Some(info) = view.bmd.get(bucket) {
         return Ok(info.clone());
@@ -84,9 +94,11 @@ pub(super) async fn seen(
         return Err(ClusterError::BucketNotFound(bucket.clone()).into());
     }
     if !dont_add {
-        return core.bucket(bucket, false).await.map_err(error::of);
+        return core.bucket_with(bucket, prefix).await.map_err(error::of);
     }
-    core.look_at_origin(bucket).await.map_err(error::of)?;
+    if let Err(error) = core.look_at_origin(bucket).await {
+        core.probe_origin(bucket, prefix, error).await.map_err(error::of)?;
+    }
     Ok(BucketInfo { bid: 0, created_ns: 0, props: BucketProps::inherit(&view.config, bucket) })
 }
 

@@ -97,9 +97,10 @@ pub(super) async fn allow(
 ) -> Result<(), AisError> {
     jobs::bounded(&order.selection)?;
     let changes = authorize(&asked.grant, order, made).map_err(AisError::of)?;
-    let from = core.bucket(&order.from, false).await.map_err(error::of)?;
+    let from = core.bucket_with(&order.from, order.selection.first_prefix()).await.map_err(error::of)?;
     on_mask(asked, READ, &order.from, &from, "COPY-BUCKET")?;
-    match destination(core, &order.to).await? {
+    let first = [order.prepend.as_str(), order.selection.first_prefix()].concat();
+    match destination(core, &order.to, &first).await? {
         Some(to) => on_mask(asked, changes, &order.to, &to, "COPY-BUCKET")?,
         None => on_creation(asked, &order.to)?,
     }
@@ -141,9 +142,13 @@ async fn at_owners(core: &ControlCore) -> Result<(), AisError> {
 }
 
 /// The bucket that gets the copies; `None` if the job must create it. A remote bucket must exist at its origin.
-async fn destination(core: &ControlCore, bucket: &Bucket) -> Result<Option<BucketInfo>, AisError> {
+async fn destination(
+    core: &ControlCore,
+    bucket: &Bucket,
+    prefix: &str,
+) -> Result<Option<BucketInfo>, AisError> {
     match bucket.is_remote() {
-        true => core.bucket(bucket, false).await.map(Some).map_err(error::of),
+        true => core.bucket_with(bucket, prefix).await.map(Some).map_err(error::of),
         false => Ok(core.view().map_err(error::of)?.bmd.get(bucket).cloned()),
     }
 }

@@ -32,7 +32,7 @@ pub(super) async fn create(
 ) -> Answer {
     on_cluster(asked, Access::ADMIN)?;
     on_bucket(asked, Access::LIST_OBJECTS, &bucket)?;
-    let bid = core.bucket(&bucket, false).await.map_err(error::of)?.bid;
+    let bid = core.bucket_with(&bucket, &msg.prefix).await.map_err(error::of)?.bid;
     let view = core.view().map_err(error::of)?;
     let creates =
         |order: &JobOrder| matches!(order, JobOrder::CreateInventory { bid: other, .. } if *other == bid);

@@ -47,7 +47,9 @@ pub(super) async fn objects(
         // No HEAD request: the listing itself shows whether the origin has the bucket.
     } else {
         let cluster_only = has(LsoFlags::CACHED) || has(LsoFlags::BUCKET_PRESENT);
-        let info = bucket::seen(core, &bucket, has(LsoFlags::DONT_ADD_REMOTE), cluster_only).await?;
+        let info =
+            bucket::seen_with(core, (&bucket, &msg.prefix), has(LsoFlags::DONT_ADD_REMOTE), cluster_only)
+                .await?;
         on_mask(asked, Access::LIST_OBJECTS, &bucket, &info, "LIST-OBJECTS")?;
     }
     if msg.uuid.is_empty() {

@@ -24,7 +24,7 @@ pub(super) async fn checked(
     jobs::bounded(&order.selection)?;
     let needed = Access::GET | Access::LIST_OBJECTS;
     on_selection(asked, needed, &order.bucket, &order.selection)?;
-    let info = core.bucket(&order.bucket, false).await.map_err(error::of)?;
+    let info = core.bucket_with(&order.bucket, order.selection.first_prefix()).await.map_err(error::of)?;
     on_mask(asked, needed, &order.bucket, &info, "PREFETCH")?;
     Ok(PrefetchOrder { bid: info.bid, ..order })
 }

@@ -43,7 +43,7 @@ pub(super) async fn answer(
 ) -> Answer {
     let began = runtime::now();
     let access = authorize(&asked.grant, &order).map_err(AisError::of)?;
-    let info = core.bucket(&order.bucket, false).await.map_err(error::of)?;
+    let info = core.bucket_with(&order.bucket, &order.from).await.map_err(error::of)?;
     on_mask(asked, access, &order.bucket, &info, "RENAME-PREFIX")?;
     order.bid = info.bid;
     let stem =

@@ -43,7 +43,8 @@ pub(super) async fn begin(
         Denied::Missing => AisError::of(denied),
         _ => AisError::Forbidden(format!("the selection was refused because of {entry:?}: {denied}")),
     })?;
-    let info = core.bucket(&bucket, false).await.map_err(error::of)?;
+    let first = msg.entries.prefixes.iter().chain(&msg.entries.names).next();
+    let info = core.bucket_with(&bucket, first.map_or("", String::as_str)).await.map_err(error::of)?;
     on_mask(asked, access, &bucket, &info, verb)?;
     let digest = hrw::digest(&weir_ais::json(&(bucket.to_string(), &msg)));
     // An ID has room for 14 digits beside those of its owner.

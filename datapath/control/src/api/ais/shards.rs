@@ -51,7 +51,7 @@ async fn readable(
 ) -> Result<u64, AisError> {
     let needed = Access::GET | Access::LIST_OBJECTS;
     below(asked, needed, bucket, prefix)?;
-    let info = core.bucket(bucket, false).await.map_err(error::of)?;
+    let info = core.bucket_with(bucket, prefix).await.map_err(error::of)?;
     on_mask(asked, needed, bucket, &info, "GET")?;
     Ok(info.bid)
 }

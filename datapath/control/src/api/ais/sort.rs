@@ -117,7 +117,7 @@ async fn checked(
     let needed = Access::GET | Access::LIST_OBJECTS;
     on_bucket(asked, needed, &from)?;
     on_bucket(asked, Access::PUT, &to)?;
-    let info = core.bucket(&from, false).await.map_err(error::of)?;
+    let info = core.bucket_with(&from, input.first_prefix()).await.map_err(error::of)?;
     on_mask(asked, needed, &from, &info, "DSORT")?;
     match present(core, &to)? {
         Some(info) => on_mask(asked, Access::PUT, &to, &info, "DSORT")?,

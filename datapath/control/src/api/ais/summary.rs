@@ -38,7 +38,7 @@ pub(super) async fn answer(
     }
     let buckets = match query.bucket() {
         Some(bucket) => {
-            bucket::seen(core, &bucket, false, msg.present).await?;
+            bucket::seen_with(core, (&bucket, &msg.prefix), false, msg.present).await?;
             vec![bucket]
         }
         None => {
@@ -60,7 +60,7 @@ pub(super) async fn head(
     asked: &Asked<'_>,
 ) -> Answer {
     below(asked, Access::LIST_OBJECTS, bucket, &query.prefix)?;
-    let info = bucket::seen(core, bucket, false, false).await?;
+    let info = bucket::seen_with(core, (bucket, &query.prefix), false, false).await?;
     let (status, id, summary) = match query.uuid {
         None => (202, start(core, vec![bucket.clone()], query.prefix, query.remote), None),
         Some(id) => match outcome(&core.sessions.summaries, "summary-bck", &id)? {

@@ -12,7 +12,7 @@ use weir_cluster::BucketInfo;
 use weir_jobs::Stage;
 use weir_s3::render::CONTENT_TYPE;
 use weir_s3::{BucketOp, S3Code, S3Error, S3Op, bucket_documents, documents, render};
-use weir_types::{Bucket, BucketName, Provider};
+use weir_types::{Bucket, BucketName, Class, Classified, Provider, Reason};
 
 pub(super) use bucket::setting_at_origin;
 
@@ -143,7 +143,23 @@ async fn find(
             |denied| Provider::CLOUDS.into_iter().find_map(|origin| at(origin).ok()).ok_or(denied);
         let _permit = at(Provider::Ais).or_else(of_origin).map_err(S3Error::of)?;
     }
-    let (mut bucket, mut info) = core.bucket_by_name(name).await.map_err(S3Error::of)?.ok_or_else(missing)?;
+    // DeleteObjects has its keys in the body. The permissions for them are checked later.
+    let deleted = (!known && matches!(op, BucketOp::DeleteObjects(_)))
+        .then(|| documents::parse_delete(&asked.body).ok());
+    let first =
+        deleted.iter().flatten().flat_map(|asked| &asked.objects).find_map(|it| it.name.as_ref().ok());
+    let below = first.map_or(prefix(op), |key| key.as_str());
+    let found = match core.find_by_name(name, below).await {
+        // Clients create a bucket after a 404, and CreateBucket accepts a name that only another account has.
+        Err(error) if below.is_empty() && error.class() == Class::Refused(Reason::Forbidden) => {
+            match core.remote_bucket_named(name).await {
+                Ok(None) => None,
+                _ => return Err(S3Error::of(error)),
+            }
+        }
+        found => found.map_err(S3Error::of)?,
+    };
+    let (mut bucket, mut info) = found.ok_or_else(missing)?;
     let behind = Some(core.view().map_err(S3Error::of)?.behind(&bucket).into_owned())
         .filter(|behind| *behind != bucket);
     // DeleteBucket removes the `ais://` bucket itself, not the remote bucket that it may stand for.
@@ -153,6 +169,16 @@ async fn find(
     }
     permitted(&bucket, &info, op, &asked.grant)?;
     Ok((bucket, info))
+}
+
+/// The prefix of a listing. Empty for other operations.
+fn prefix(op: &BucketOp) -> &str {
+    match op {
+        BucketOp::ListObjects(query) => &query.scope.prefix,
+        BucketOp::ListVersions(query) => &query.scope.prefix,
+        BucketOp::ListUploads(query) => &query.scope.prefix,
+        _ => "",
+    }
 }
 
 /// Permits an operation if the caller has its right for all names that it touches.

@@ -26,6 +26,8 @@ use order::Order;
 
 /// Requests for one page. A server that cannot seek needs one for every 1000 keys, while the client waits.
 const REQUESTS_MAX: usize = 1024;
+/// Empty responses for one page. They do not count as requests, because S3 sends one for each run of delete markers.
+const EMPTY_RESPONSES_MAX: usize = 16 * 1024;
 /// Rows of a request that only tests for a key. MinIO and SeaweedFS can end a listing of single rows too early.
 const PROBE_ROWS: usize = 2;
 /// Sorts after every other character.
@@ -51,6 +53,7 @@ impl Server<'_> {
             order: self.order.current(),
             delimiter: query.delimiter.as_deref(),
             requests: 0,
+            empty_responses: 0,
             refused: 0,
         };
         // MinIO and SeaweedFS loop on other delimiters, and rclone takes each for a slash.
@@ -113,6 +116,7 @@ struct Pager<'p, 's> {
     /// The query's delimiter, unless the keys are grouped here.
     delimiter: Option<&'p str>,
     requests: usize,
+    empty_responses: usize,
     refused: usize,
 }
 
@@ -202,6 +206,11 @@ impl Pager<'_, '_> {
         count_request(&mut self.requests, self.server.about).map_err(Stop::Failed)?;
         let mut response = (self.server.list)(request.clone()).await.map_err(Stop::Failed)?;
         response.continuation.iter().for_each(|token| self.server.order.note_token(token));
+        if response.more && keys(&response).next().is_none() && self.empty_responses < EMPTY_RESPONSES_MAX {
+            crate::quota::note_empty_page();
+            self.empty_responses += 1;
+            self.requests -= 1;
+        }
         self.adopt_order()?;
         response.entries.retain(|entry| entry.name.as_str().starts_with(&request.prefix));
         response.common_prefixes.retain(|common| common.starts_with(&request.prefix));

@@ -46,7 +46,7 @@ async fn listable(
 ) -> Result<Bucket, AisError> {
     let bucket = behind(core, named)?;
     below(asked, Access::LIST_OBJECTS, &bucket, prefix)?;
-    let info = bucket::seen(core, &bucket, false, false).await?;
+    let info = bucket::seen_with(core, (&bucket, prefix), false, false).await?;
     on_mask(asked, Access::LIST_OBJECTS, &bucket, &info, "LIST-OBJECTS")?;
     Ok(bucket)
 }
