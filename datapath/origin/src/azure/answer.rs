@@ -5,14 +5,18 @@ use base64::engine::general_purpose::STANDARD;
 use http::{HeaderMap, Response, StatusCode};
 use weir_types::{Checksum, ChecksumKind};
 
+use super::directories::IS_FOLDER;
 use super::names;
 use crate::rest::{About, Said, content, modified, plain_etag, size, text, words};
 use crate::{OriginError, OriginObject, Written};
 
-/// The metadata in the head of an answer about a blob. A directory of a Data Lake account counts as absent.
+/// The metadata in the head of an answer about a blob. In a Data Lake account, a directory exists only as its marker, and a
+/// file only without a slash at its end.
 pub(super) fn facts<B>(about: About<'_>, response: &Response<B>) -> Result<OriginObject, OriginError> {
     let head = response.headers();
-    if text(head, "x-ms-resource-type").is_some_and(|kind| kind == "directory") {
+    if text(head, "x-ms-resource-type")
+        .is_some_and(|kind| (kind == "directory") != about.object.ends_with('/'))
+    {
         return Err(about.absent());
     }
     let size = size(response).ok_or_else(|| about.protocol("the size of the object", "none"))?;
@@ -23,7 +27,8 @@ pub(super) fn facts<B>(about: About<'_>, response: &Response<B>) -> Result<Origi
     };
     let md5 = md5.and_then(|md5| STANDARD.decode(md5).ok()).filter(|md5| md5.len() == 16);
     let user = |(name, value): (&http::HeaderName, &http::HeaderValue)| {
-        let name = names::decoded(name.as_str().strip_prefix("x-ms-meta-")?);
+        let name = Some(name.as_str()).filter(|name| *name != IS_FOLDER || !about.object.ends_with('/'))?;
+        let name = names::decoded(name.strip_prefix("x-ms-meta-")?);
         Some((name, String::from_utf8_lossy(value.as_bytes()).into_owned()))
     };
     Ok(OriginObject {

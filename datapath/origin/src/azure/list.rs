@@ -70,6 +70,7 @@ pub(super) async fn part(
             let mut known = origin.is_lake.lock();
             *known = Some(is_lake || *known == Some(true));
         } else if next.is_some() {
+            crate::quota::note_empty_page();
             marker = next;
             continue;
         }

@@ -6,6 +6,7 @@
 
 mod answer;
 mod blocks;
+mod directories;
 mod list;
 mod markers;
 mod names;
@@ -112,7 +113,24 @@ impl Azure {
 
     /// The path of an object. Fails for names that Azure would alter, because the request would reach another blob.
     async fn object_path(&self, web: &Web, (bucket, object): Object<'_>) -> Result<String, OriginError> {
-        let name = object.as_str();
+        self.path_of(web, bucket, object.as_str()).await
+    }
+
+    /// Like [`Self::object_path`], but in a Data Lake the marker `out/` has the path of the directory `out`.
+    async fn path_or_directory(
+        &self,
+        web: &Web,
+        (bucket, object): Object<'_>,
+    ) -> Result<String, OriginError> {
+        match directories::of_marker(object.as_str()) {
+            Some(directory) if self.has_directories(web, bucket).await? => {
+                self.path_of(web, bucket, directory).await
+            }
+            _ => self.object_path(web, (bucket, object)).await,
+        }
+    }
+
+    async fn path_of(&self, web: &Web, bucket: &RemoteBucket, name: &str) -> Result<String, OriginError> {
         let refused = |why| Err(About::object(&self.site, bucket, name).unsupported(why));
         if name.split('/').any(|part| part.ends_with('.')) {
             return refused("Azure has no names with a part that ends with a dot");

@@ -3,7 +3,7 @@
 use http::Method;
 use weir_types::RangeSpec;
 
-use super::{Azure, answer, bucket_path, list, pages};
+use super::{Azure, answer, bucket_path, directories, list, pages};
 use crate::backend::{Accepts, Object};
 use crate::endpoint::Site;
 use crate::rest::{self, About, Opened, Outgoing, Reads, Web, words};
@@ -45,12 +45,16 @@ impl Reads for Azure {
         query: &ListQuery,
         token: Option<&str>,
     ) -> Result<ListPage, OriginError> {
-        pages::page(self, web, bucket, query, token).await
+        let mut page = pages::page(self, web, bucket, query, token).await?;
+        if token.is_none() && !page.more && page.entries.is_empty() && page.common_prefixes.is_empty() {
+            page.entries.extend(directories::listed_marker(self, web, bucket, query).await?);
+        }
+        Ok(page)
     }
 
     async fn head(&self, web: &Web, object: Object<'_>) -> Result<OriginObject, OriginError> {
         let about = About::object(&self.site, object.0, object.1.as_str());
-        let path = self.object_path(web, object).await?;
+        let path = self.path_or_directory(web, object).await?;
         let build = || self.request(Method::HEAD, &path, &[], &[], Outgoing::default());
         let response = web.ask(self.asked(about), build).await?;
         answer::facts(about, &response)
@@ -75,7 +79,7 @@ impl Reads for Azure {
         headers.extend(if_match.map(|etag| ("if-match".to_owned(), format!("\"{etag}\""))));
         let except = accepts.except();
         headers.extend(except.map(|etag| ("if-none-match".to_owned(), format!("\"{etag}\""))));
-        let path = self.object_path(web, object).await?;
+        let path = self.path_or_directory(web, object).await?;
         let build = || self.request(Method::GET, &path, &[], &headers, Outgoing::default());
         let response = web.ask(self.asked(about), build).await?;
         Opened::new(about, range, answer::facts(about, &response)?, response)
@@ -83,9 +87,12 @@ impl Reads for Azure {
 
     async fn tags(&self, web: &Web, object: Object<'_>) -> Result<Vec<(String, String)>, OriginError> {
         let about = About::object(&self.site, object.0, object.1.as_str());
-        let path = self.object_path(web, object).await?;
+        let path = self.path_or_directory(web, object).await?;
         let build = || self.request(Method::GET, &path, &[("comp", "tags")], &[], Outgoing::default());
-        let answer = web.document(self.asked(about), build).await?;
+        let answer = match web.document(self.asked(about), build).await {
+            Ok(answer) => answer,
+            Err(error) => return self.unless_untagged(web, object, error).await.map(|()| Vec::new()),
+        };
         let (_, rows) = words(answer.body(), &["Tag"]).map_err(|got| about.protocol("tags", got))?;
         let of = |row: &rest::Words, name: &str| row.get(name).cloned().unwrap_or_default();
         Ok(rows.iter().map(|row| (of(row, "Key"), of(row, "Value"))).collect())
@@ -93,6 +100,18 @@ impl Reads for Azure {
 }
 
 impl Azure {
+    /// The error of a request about tags, unless Azure has refused it for a blob that has none. Of the data roles, only
+    /// the owner's may use tags, and a Data Lake account has no tags at all.
+    pub(super) async fn unless_untagged(
+        &self,
+        web: &Web,
+        object: Object<'_>,
+        error: OriginError,
+    ) -> Result<(), OriginError> {
+        let is_refused = matches!(error, OriginError::Denied { .. }) && !error.is_about_credentials();
+        if is_refused && self.head(web, object).await?.tags == 0 { Ok(()) } else { Err(error) }
+    }
+
     /// Converts a request for the last `n` bytes into a range from the object's start. Also returns the ETag of the
     /// version whose size was used.
     async fn last(

@@ -5,9 +5,9 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::{Method, Response};
 
-use super::{Azure, answer, blocks, names};
+use super::{Azure, answer, blocks, directories, names};
 use crate::backend::Object;
-use crate::rest::{About, Bodies, Source, Web, Writes, escaped};
+use crate::rest::{About, Bodies, Reads, Source, Web, Writes, escaped};
 use crate::{ChangeConditions, ObjectHeaders, OriginError, PutCall, Written};
 
 /// Header fields: names in lower case, and values.
@@ -55,11 +55,25 @@ impl Writes for Azure {
         headers.push(("x-ms-blob-type".into(), "BlockBlob".into()));
         headers.extend(conditions(&call.conditions));
         headers.extend(call.md5.get().map(|md5| ("content-md5".to_owned(), STANDARD.encode(md5))));
-        let path = self.object_path(web, object).await?;
+        let is_directory = call.bytes == 0 && directories::may_be_one(self, web, object).await?;
+        let path = if is_directory {
+            directories::prepare_put(self, web, object, &mut headers).await?;
+            self.path_or_directory(web, object).await?
+        } else {
+            self.object_path(web, object).await?
+        };
         let build = |body| self.request(Method::PUT, &path, &[], &headers, body);
         let read = |response: &Response<Vec<u8>>| Ok(answer::written(response.headers()));
         let body = Source::stream(&mut bodies, call.bytes);
-        web.change(self.asked(about), body, build, read).await
+        match web.change(self.asked(about), body, build, read).await {
+            // The directory may exist already.
+            Err(error @ (OriginError::Changed { .. } | OriginError::Denied { status: 409, .. }))
+                if is_directory && call.conditions == ChangeConditions::default() =>
+            {
+                self.head(web, object).await.map(Written::from).map_err(|_| error)
+            }
+            done => done,
+        }
     }
 
     /// Azure refuses to delete a blob that has snapshots. They are their owner's backups, so the node leaves it at that.
@@ -69,12 +83,15 @@ impl Writes for Azure {
         object: Object<'_>,
         terms: &ChangeConditions,
     ) -> Result<(), OriginError> {
-        let if_match = terms.if_match.as_deref();
-        let about = About { if_match, ..About::object(&self.site, object.0, object.1.as_str()) };
-        let headers = conditions(terms);
-        let path = self.object_path(web, object).await?;
-        let build = |body| self.request(Method::DELETE, &path, &[], &headers, body);
-        web.change(self.asked(about), Source::Memory(Bytes::new()), build, |_| Ok(())).await
+        if directories::may_be_one(self, web, object).await? {
+            return directories::delete(self, web, object, terms).await;
+        }
+        match self.delete_path(web, object, &self.object_path(web, object).await?, terms).await {
+            Err(error) if directories::is_not_empty(&error) => {
+                Err(About::object(&self.site, object.0, object.1.as_str()).absent())
+            }
+            deleted => deleted,
+        }
     }
 
     async fn begin(
@@ -131,7 +148,7 @@ impl Writes for Azure {
         tags: &[(String, String)],
     ) -> Result<(), OriginError> {
         let about = About::object(&self.site, object.0, object.1.as_str());
-        let path = self.object_path(web, object).await?;
+        let (path, is_removal) = (self.path_or_directory(web, object).await?, tags.is_empty());
         let tag = |(key, value): &(String, String)| {
             format!("<Tag><Key>{}</Key><Value>{}</Value></Tag>", escaped(key), escaped(value))
         };
@@ -141,6 +158,26 @@ impl Writes for Azure {
         ));
         let headers = [("content-type".to_owned(), "application/xml".to_owned())];
         let build = |body| self.request(Method::PUT, &path, &[("comp", "tags")], &headers, body);
-        web.change(self.asked(about), Source::Memory(xml), build, |_| Ok(())).await
+        match web.change(self.asked(about), Source::Memory(xml), build, |_| Ok(())).await {
+            Err(error) if is_removal => self.unless_untagged(web, object, error).await,
+            done => done,
+        }
+    }
+}
+
+impl Azure {
+    /// Deletes the blob or the empty directory at `path`. Errors name `object`.
+    pub(super) async fn delete_path(
+        &self,
+        web: &Web,
+        object: Object<'_>,
+        path: &str,
+        terms: &ChangeConditions,
+    ) -> Result<(), OriginError> {
+        let if_match = terms.if_match.as_deref();
+        let about = About { if_match, ..About::object(&self.site, object.0, object.1.as_str()) };
+        let headers = conditions(terms);
+        let build = |body| self.request(Method::DELETE, path, &[], &headers, body);
+        web.change(self.asked(about), Source::Memory(Bytes::new()), build, |_| Ok(())).await
     }
 }
