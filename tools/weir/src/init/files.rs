@@ -98,7 +98,10 @@ fn origin(answers: &Answers) -> Option<Table> {
     let of_aws = || answers.bucket.as_ref().map(|_| format!("https://s3.{region}.amazonaws.com"));
     let endpoint = answers.origin.clone().or_else(of_aws)?;
     let keys = env(&["AWS_ACCESS_KEY_ID"]).zip(env(&["AWS_SECRET_ACCESS_KEY"]));
-    let credential = match (keys.filter(|_| env(&["AWS_SESSION_TOKEN"]).is_none()), env(&["AWS_PROFILE"])) {
+    let credential = match (
+        keys.filter(|_| env(&["AWS_SESSION_TOKEN"]).is_none()),
+        env(&["AWS_PROFILE", "AWS_DEFAULT_PROFILE"]),
+    ) {
         (Some((id, secret)), _) => vec![("access_key", id), ("secret_key", secret)],
         (None, Some(profile)) => vec![("profile", profile)],
         (None, None) => vec![("credentials", "aws".into())],
