@@ -280,7 +280,11 @@ impl Objects for NodeBackend {
         }
         let mut all = Vec::new();
         for found in futures_util::future::try_join_all(asked).await? {
-            let listed = |u: UploadInfo| Upload { key: u.name, id: u.id, initiated_ns: u.record.created_ns };
+            let listed = |u: UploadInfo| {
+                let id_suffix =
+                    u.record.custom.get(weir_types::reserved::UPLOAD_ID_SUFFIX).map(str::to_owned);
+                Upload { key: u.name, id: u.id, initiated_ns: u.record.created_ns, id_suffix }
+            };
             all.extend(found?.into_iter().map(listed));
         }
         all.sort_by(|a, b| (&a.key, a.initiated_ns, &a.id).cmp(&(&b.key, b.initiated_ns, &b.id)));

@@ -3,9 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use weir_types::{
-    Checksum, Deleted, ObjectName, OriginKind, Provider, RangeSpec, VersionsPage, VersionsQuery,
-};
+use weir_types::{Deleted, ObjectName, OriginKind, Provider, RangeSpec, VersionsPage, VersionsQuery};
 
 use crate::azure::Azure;
 use crate::cluster::Cluster;
@@ -17,8 +15,8 @@ use crate::s3::{Client, Core};
 use crate::threads::Threads;
 use crate::web::WebServer;
 use crate::{
-    ChangeConditions, ListPage, ListQuery, ObjectHeaders, OriginBucket, OriginConfig, OriginError,
-    OriginObject, OriginPart, OriginStats, OriginStream, OriginsConfig, PutCall, RemoteBucket,
+    ChangeConditions, Completion, ListPage, ListQuery, ObjectHeaders, OriginBucket, OriginConfig,
+    OriginError, OriginObject, OriginPart, OriginStats, OriginStream, OriginsConfig, PutCall, RemoteBucket,
     UploadChecksum, Written,
 };
 
@@ -143,16 +141,6 @@ pub(crate) trait Backend: Send + Sync {
         _checksum: UploadChecksum,
     ) -> Answer<'a, (String, bool)> {
         Box::pin(async move { Ok((self.begin_upload(object, headers).await?, false)) })
-    }
-
-    fn complete_checked_upload<'a>(
-        &'a self,
-        object: Object<'a>,
-        upload: &'a str,
-        (parts, _checksums): (&'a [(u32, String)], &'a [Checksum]),
-        conditions: &'a ChangeConditions,
-    ) -> Answer<'a, Written> {
-        self.complete_upload(object, upload, parts, conditions)
     }
 
     fn abort_upload<'a>(&'a self, object: Object<'a>, upload: &'a str) -> Answer<'a, ()>;
@@ -382,7 +370,10 @@ impl Backend for Client {
         parts: &'a [(u32, String)],
         conditions: &'a ChangeConditions,
     ) -> Answer<'a, Written> {
-        self.complete_checked_upload((bucket, object), upload, (parts, &[]), conditions)
+        let completion = Completion { parts: parts.to_vec(), ..Completion::default() };
+        Box::pin(async move {
+            Ok(self.complete_by((bucket, object), upload, &completion, conditions).await?.written)
+        })
     }
 
     fn begin_checked_upload<'a>(
@@ -392,16 +383,6 @@ impl Backend for Client {
         checksum: UploadChecksum,
     ) -> Answer<'a, (String, bool)> {
         Box::pin(self.begin_checked_upload(object, headers, checksum))
-    }
-
-    fn complete_checked_upload<'a>(
-        &'a self,
-        (bucket, object): Object<'a>,
-        upload: &'a str,
-        parts: (&'a [(u32, String)], &'a [Checksum]),
-        conditions: &'a ChangeConditions,
-    ) -> Answer<'a, Written> {
-        Box::pin(self.complete_upload(bucket, object, upload, parts, conditions))
     }
 
     fn abort_upload<'a>(&'a self, (bucket, object): Object<'a>, upload: &'a str) -> Answer<'a, ()> {

@@ -53,5 +53,6 @@ pub use threads::bind_thread;
 
 pub use watch::Watch;
 pub use write::{
-    BodyDigest, BodySink, BodyTries, ChangeConditions, ObjectHeaders, PutCall, UploadChecksum, Written,
+    BodyDigest, BodySink, BodyTries, ChangeConditions, Completion, CopyCall, CopySource, EarlyHead,
+    ListedPart, Made, ObjectHeaders, PutCall, UploadChecksum, Written,
 };

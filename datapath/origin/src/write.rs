@@ -6,9 +6,9 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use futures_channel::mpsc;
 use futures_util::{SinkExt, StreamExt};
-use weir_types::{Checksum, ChecksumKind};
+use weir_types::{Checksum, ChecksumKind, ObjectName};
 
-use crate::{ContentHeaders, OriginFields, OriginObject};
+use crate::{ContentHeaders, OriginFields, OriginObject, RemoteBucket};
 
 /// Metadata that a write gives its object.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -66,6 +66,7 @@ pub struct PutCall {
     /// The MD5 of the body. After a lost answer, it shows whether this call or another writer stored the object.
     pub md5: BodyDigest,
     /// A flexible checksum of the body, for an S3 origin to keep. A part must have the kind that its upload keeps.
+    /// If the value of a part's checksum is empty, the call computes it and sends it after the body.
     pub checksum: Option<Checksum>,
     /// The object's metadata. Ignored for a part.
     pub headers: ObjectHeaders,
@@ -117,4 +118,104 @@ impl BodySink {
     pub async fn send(&mut self, bytes: Bytes) -> bool {
         self.0.send(bytes).await.is_ok()
     }
+}
+
+/// The head of the origin's answer to a copy or a completion. S3 sends it, with the new version, before it knows the
+/// result.
+pub type EarlyHead = Arc<OnceLock<Written>>;
+
+/// The object that a copy reads.
+#[derive(Clone, Debug)]
+pub struct CopySource {
+    /// Its bucket, with the version that is copied.
+    pub bucket: RemoteBucket,
+    /// Its name.
+    pub name: ObjectName,
+    /// The `x-amz-copy-source-if-*` header fields.
+    pub conditions: Vec<(&'static str, String)>,
+}
+
+/// An object, or a part of an upload, that the origin copies from one of its objects.
+#[derive(Clone, Debug)]
+pub struct CopyCall {
+    /// The object to copy.
+    pub source: CopySource,
+    /// Whether the copy gets the content headers and user metadata of `headers`, and not those of its source.
+    pub replaces_metadata: bool,
+    /// The same for the tags.
+    pub replaces_tags: bool,
+    /// The copy's metadata. Ignored for a part.
+    pub headers: ObjectHeaders,
+    /// Conditions on the destination. Ignored for a part.
+    pub conditions: ChangeConditions,
+    /// The kind of flexible checksum that the origin is to compute. Ignored for a part.
+    pub checksum: Option<ChecksumKind>,
+    /// The upload's ID and the part's number, for a part.
+    pub part: Option<(String, u32)>,
+    /// The first and the last byte of the source, for a part. `None` for all.
+    pub range: Option<(u64, u64)>,
+    /// Is set when the answer begins.
+    pub early: EarlyHead,
+}
+
+impl CopyCall {
+    /// A copy of the whole source, with its metadata and tags.
+    pub fn of(source: CopySource) -> Self {
+        Self {
+            source,
+            replaces_metadata: false,
+            replaces_tags: false,
+            headers: ObjectHeaders::default(),
+            conditions: ChangeConditions::default(),
+            checksum: None,
+            part: None,
+            range: None,
+            early: EarlyHead::default(),
+        }
+    }
+}
+
+/// The request that completes an upload.
+#[derive(Clone, Debug, Default)]
+pub struct Completion {
+    /// Number and ETag without quotes of each part, in order.
+    pub parts: Vec<(u32, String)>,
+    /// The checksum of each part if the upload keeps one, or else none at all.
+    pub checksums: Vec<Checksum>,
+    /// Header fields with the size or the checksum that the object must have. Only S3 origins get them.
+    pub expected: Vec<(&'static str, String)>,
+    /// Is set when the answer begins.
+    pub early: EarlyHead,
+}
+
+/// An object or a part that the origin has made of bytes that it had already.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Made {
+    /// The change.
+    pub written: Written,
+    /// Its flexible checksum, as in [`OriginObject::stated_checksum`].
+    pub checksum: Option<(ChecksumKind, String)>,
+    /// The version that was copied, if the source's bucket has versions.
+    pub source_version: Option<String>,
+}
+
+impl From<Written> for Made {
+    fn from(written: Written) -> Self {
+        Self { written, ..Self::default() }
+    }
+}
+
+/// A part of an open upload, as its origin lists it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListedPart {
+    /// Its number.
+    pub number: u32,
+    /// Size in bytes.
+    pub size: u64,
+    /// ETag without its quotes.
+    pub etag: String,
+    /// When it was written.
+    pub modified: Option<SystemTime>,
+    /// Its flexible checksum, in base64.
+    pub checksum: Option<(ChecksumKind, String)>,
 }

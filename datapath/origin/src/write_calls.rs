@@ -1,11 +1,12 @@
 //! The calls that change something at an origin.
 
 use futures_channel::mpsc;
-use weir_types::{Checksum, Deleted, ObjectName};
+use weir_types::{Deleted, ObjectName, OriginKind, Provider};
 
 use crate::handle::{Call, OriginsHandle};
 use crate::{
-    BodyTries, ChangeConditions, ObjectHeaders, OriginError, PutCall, RemoteBucket, UploadChecksum, Written,
+    BodyTries, ChangeConditions, Completion, CopyCall, ListedPart, Made, ObjectHeaders, OriginError, PutCall,
+    RemoteBucket, UploadChecksum, Written,
 };
 
 /// An error after which the change may have been carried out is [`OriginError::Unsure`]. After any other error
@@ -90,26 +91,50 @@ impl OriginsHandle {
         parts: Vec<(u32, String)>,
         conditions: ChangeConditions,
     ) -> Call<Written> {
-        self.complete_checked_upload(bucket, object, upload, (parts, Vec::new()), conditions)
+        let (handle, bucket, object) = (self.clone(), bucket.clone(), object.clone());
+        self.at(bucket.kind(), move |origin| async move {
+            let done = origin.complete_upload((&bucket, &object), &upload, &parts, &conditions).await?;
+            handle.notes().forget(&upload);
+            Ok(done)
+        })
     }
 
-    /// Like [`Self::complete_upload`], with the checksum of each part if the upload keeps one.
+    /// Like [`Self::complete_upload`], for the upload of a client.
     pub fn complete_checked_upload(
         &self,
         bucket: &RemoteBucket,
         object: &ObjectName,
         upload: String,
-        (parts, checksums): (Vec<(u32, String)>, Vec<Checksum>),
+        completion: Completion,
         conditions: ChangeConditions,
-    ) -> Call<Written> {
+    ) -> Call<Made> {
         let (bucket, object) = (bucket.clone(), object.clone());
-        let handle = self.clone();
-        self.at(bucket.kind(), move |origin| async move {
-            let done = origin
-                .complete_checked_upload((&bucket, &object), &upload, (&parts, &checksums), &conditions)
-                .await?;
-            handle.notes().forget(&upload);
-            Ok(done)
+        self.start(|clients| {
+            let (s3, origin) = (clients.s3.clone(), clients.of(bucket.kind()));
+            async move {
+                let object = (&bucket, &object);
+                match bucket.kind().speaks_s3() {
+                    true => s3.complete_by(object, &upload, &completion, &conditions).await,
+                    false => Ok(origin
+                        .complete_upload(object, &upload, &completion.parts, &conditions)
+                        .await?
+                        .into()),
+                }
+            }
+        })
+    }
+
+    /// The parts of an upload at an origin that speaks S3, by number.
+    pub fn list_parts(
+        &self,
+        bucket: &RemoteBucket,
+        object: &ObjectName,
+        upload: String,
+    ) -> Call<Vec<ListedPart>> {
+        let (bucket, object) = (bucket.clone(), object.clone());
+        self.start(|clients| {
+            let s3 = clients.s3.clone();
+            async move { s3.list_parts((&bucket, &object), &upload).await }
         })
     }
 
@@ -139,6 +164,42 @@ impl OriginsHandle {
         })
     }
 
+    /// Whether the origin of `bucket` has the source too, and has a request for this kind of copy.
+    pub fn can_copy(&self, bucket: &RemoteBucket, object: &ObjectName, call: &CopyCall) -> Call<bool> {
+        let (to, object, source) = (bucket.clone(), object.clone(), call.source.clone());
+        let is_same_bucket = RemoteBucket { version: None, ..source.bucket.clone() } == to;
+        let is_plain = is_plain(call);
+        self.start(|clients| {
+            let s3 = clients.s3.clone();
+            async move {
+                match to.kind() {
+                    kind if kind != source.bucket.kind() => Ok(false),
+                    kind if kind.speaks_s3() => {
+                        Ok(is_same_bucket
+                            || s3.has_both((&source.bucket, &source.name), (&to, &object)).await?)
+                    }
+                    kind => Ok(kind == OriginKind::Cloud(Provider::Gcp) && is_same_bucket && is_plain),
+                }
+            }
+        })
+    }
+
+    /// Has the origin make a copy that it [can](Self::can_copy) make.
+    pub fn copy_by(&self, bucket: &RemoteBucket, object: &ObjectName, call: CopyCall) -> Call<Made> {
+        let (bucket, object) = (bucket.clone(), object.clone());
+        self.start(|clients| {
+            let (s3, origin) = (clients.s3.clone(), clients.of(bucket.kind()));
+            async move {
+                let (from, to) = ((&call.source.bucket, &call.source.name), (&bucket, &object));
+                let headers = call.replaces_metadata.then_some(&call.headers);
+                match bucket.kind().speaks_s3() {
+                    true => s3.copy_by(to, &call).await,
+                    false => Ok(origin.copy(from, to, None, headers).await?.into()),
+                }
+            }
+        })
+    }
+
     /// Replaces an object's tags. An empty list removes them.
     pub fn set_tags(
         &self,
@@ -149,4 +210,19 @@ impl OriginsHandle {
         let (bucket, object) = (bucket.clone(), object.clone());
         self.at(bucket.kind(), move |origin| async move { origin.set_tags((&bucket, &object), &tags).await })
     }
+}
+
+/// Whether Google's request can express a copy. It takes metadata as a whole, and keeps the source's if it gets none.
+fn is_plain(call: &CopyCall) -> bool {
+    let is_described = match call.replaces_metadata {
+        true => call.headers.content.content_type.is_some(),
+        false => call.headers.storage_class.is_none(),
+    };
+    is_described
+        && call.headers.tags.is_empty()
+        && call.part.is_none()
+        && call.checksum.is_none()
+        && call.conditions == ChangeConditions::default()
+        && call.source.conditions.is_empty()
+        && call.source.bucket.version.is_none()
 }

@@ -16,6 +16,8 @@ pub const PART_CHECKSUMS: &str = "weir.part-checksums";
 pub const UPLOAD_CHECKSUM: &str = "weir.upload-checksum";
 /// ID of the upload at the origin, for an upload to a remote bucket.
 pub const ORIGIN_UPLOAD: &str = "weir.origin-upload";
+/// The end of the ID that S3 clients have for such an upload. It names the upload at the origin.
+pub const UPLOAD_ID_SUFFIX: &str = "weir.upload-id-suffix";
 /// A digest of the name of the user who began an upload.
 pub const UPLOADER: &str = "weir.uploader";
 /// Marks an upload that appends to an object. Its value is the number of parts that hold the object's old

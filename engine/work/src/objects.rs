@@ -169,4 +169,7 @@ pub struct Upload {
     pub id: String,
     /// Start time, nanoseconds since 1970.
     pub initiated_ns: u64,
+    /// The text that follows `id` in the ID that S3 clients have.
+    #[serde(default, with = "weir_types::tagged::added")]
+    pub id_suffix: Option<String>,
 }

@@ -121,6 +121,16 @@ impl Vouching {
         Self { users, ..self }
     }
 
+    /// A short MAC of a value that a client will hand back. Every node of the cluster computes the same one.
+    pub fn mac_of(&self, purpose: &str, value: &[u8]) -> String {
+        self.verifier.key().fingerprint(purpose, value)
+    }
+
+    /// Whether `came` is the [MAC](Self::mac_of) of this value. The time depends only on the lengths.
+    pub fn is_mac_of(&self, purpose: &str, value: &[u8], came: &str) -> bool {
+        crate::Secret::new(self.mac_of(purpose, value).into_bytes()).matches(came.as_bytes())
+    }
+
     /// The header fields that a request carries to the node that will answer it.
     pub fn fields(
         &self,

@@ -143,6 +143,11 @@ impl StoredChecksum {
         FlexibleKind::of(sum.kind).map(|kind| Self { kind, value: sum.value.clone(), parts: 0 })
     }
 
+    /// The checksum that an S3 service has stated in this form; `None` if it is malformed.
+    pub fn stated((kind, wire): (ChecksumKind, String)) -> Option<Self> {
+        Expected { kind: FlexibleKind::of(kind)?, wire }.decode()
+    }
+
     /// How the value was computed.
     pub fn checksum_type(&self) -> ChecksumType {
         if self.parts == 0 { ChecksumType::FullObject } else { ChecksumType::Composite }

@@ -22,6 +22,7 @@ mod error;
 pub mod events;
 pub mod flexible;
 pub mod form;
+pub mod late;
 pub mod lifecycle;
 pub mod listing;
 mod lock;

@@ -172,7 +172,7 @@ impl Writer {
     }
 
     fn begin(root: &'static str, attributes: &str) -> Self {
-        let out = format!("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<{root}{attributes}>");
+        let out = format!("{}<{root}{attributes}>", crate::late::DECLARATION);
         Self { out, open: vec![root] }
     }
 

@@ -68,7 +68,7 @@ impl Ais<'_, '_> {
             }
             None => None,
         };
-        uploads::put_part(shard, place, &upload, number, prepared, etag).await.map_err(named)?;
+        uploads::put_part(shard, place, &info.id, number, prepared, etag).await.map_err(named)?;
         self.answer(conn, Op::Multipart, Answer::new(200)).await
     }
 
@@ -90,6 +90,7 @@ impl Ais<'_, '_> {
                 .await;
         }
         let upload = uploads::info(shard, place, &id).await.map_err(named)?;
+        let id = upload.id.clone();
         let stored = uploads::parts(shard, place, &id).await.map_err(named)?;
         match (stored.len(), parts.len()) {
             (0, _) => return Err(AisError::Bad(format!("no chunks: upload {id:?} has no part")).into()),

@@ -1,25 +1,34 @@
 //! Multipart uploads.
 
+use std::sync::Arc;
+use std::time::SystemTime;
+
 use weir_conn::Conn;
+use weir_origin::{Completion, EarlyHead, ListedPart};
 use weir_s3::attrs::checksum_headers;
+use weir_s3::body::BodyPlan;
+use weir_s3::documents::NamedPart;
 use weir_s3::flexible::{ChecksumType, FlexibleKind, StoredChecksum, parts_to_text};
 use weir_s3::op::{CompleteUpload, CreateUpload, UploadPart, UploadPartCopy};
 use weir_s3::uploads::{ListParts, PartView, UploadView};
-use weir_s3::{multipart, render};
+use weir_s3::{S3Code, S3Error, multipart, render};
 use weir_shard::Op;
 use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
 use weir_shard::http::request::Handled;
 use weir_shard::object::place::Place;
-use weir_shard::object::uploads::Seams;
+use weir_shard::object::remote_write::PartOf;
+use weir_shard::object::uploads::{Seams, Upload};
 use weir_shard::object::{put, remote_write, uploads};
-use weir_store::{Etag, Expected, PartChoice, Record, StoreError, UploadInfo, is_replicated_upload};
+use weir_store::{Attrs, Etag, Expected, PartChoice, Record, StoreError, UploadInfo, is_replicated_upload};
 use weir_types::limits::PART_CHECKSUMS_BYTES_MAX;
-use weir_types::{ChecksumKind, reserved};
+use weir_types::{Checksum, ChecksumKind, reserved};
 
 use super::S3;
+use super::copy::with_source_version;
 use super::errors::Refusal;
 use super::facts::{Facts, attrs_in, part_view, storage_class, terms};
+use super::through::{conditions_out, lacks_room, refusal_under};
 use super::write::{etag_kind, of_write};
 
 const XML: &str = "application/xml";
@@ -35,7 +44,9 @@ impl S3<'_, '_> {
             op.attrs.encryption.refuse(self.request.shard.shared.disks_encrypted)?;
         }
         self.admit_lock(place, &op.attrs.lock)?;
-        put::room(place, None).await?;
+        if !place.bucket.is_remote() {
+            put::room(place, None).await?;
+        }
         let checksum = match op.checksum {
             Some(kind) => Some((kind, ChecksumType::resolve(kind, op.checksum_type)?)),
             None => None,
@@ -66,15 +77,66 @@ impl S3<'_, '_> {
     ) -> Result<Handled, Refusal> {
         let shard = self.request.shard;
         self.unwrap(body, &op.body)?;
-        put::room(place, op.body.length).await?;
-        remote_write::admit_part(shard, place, op.body.length).await?;
-        let upload = self.upload(place, &op.upload_id).await?;
-        let plan = match uploads::checksum_of(&upload.record.custom) {
+        let upload = self.upload_for_part(place, &op.upload_id, op.body.length).await?;
+        let plan = match upload.checksum() {
             Some((kind, _)) => op.body.wanting(kind)?,
             None => op.body,
         };
-        let kinds = part_kinds(place, plan.kinds());
-        let to_origin = remote_write::part_of(&upload, op.part).map(|part| part.with_md5(plan.md5));
+        let to_origin = upload.part(op.part).map(|part| part.with_md5(plan.md5));
+        let kept = match keeper(place, &upload, plan.length).await? {
+            Some(local) => {
+                Some(self.keep_part((conn, body), place, (local, op.part), &plan, to_origin.clone()).await)
+            }
+            None => None,
+        };
+        // Other writes may have taken the room meanwhile.
+        let is_full = matches!(&kept, Some(Err(Refusal::Answer(error, _))) if error.code == S3Code::InsufficientStorage);
+        let (etag, checksum) = match (kept, to_origin) {
+            (_, Some(_)) if is_full && body.received() > 0 && plan.length.is_some() => {
+                return Err(S3Error::new(S3Code::SlowDown, "the disk has just become full: try again").into());
+            }
+            (Some(kept), part) if !is_full || part.is_none() || plan.length.is_none() => kept?,
+            (_, part) => {
+                let part = part.ok_or(StoreError::Bug("an upload is neither here nor at its origin"))?;
+                let passed = Box::pin(part.pass(shard, (conn, body), place, &plan)).await??;
+                Box::pin(upload.note_passed(shard, place, &passed)).await?;
+                (passed.etag, passed.checksum)
+            }
+        };
+        let mut answer = Answer::new(200).header("etag", render::quoted(&etag));
+        for (name, value) in checksum_headers(checksum.as_slice(), None) {
+            // S3 sends no checksum type for a part.
+            if name != "x-amz-checksum-type" {
+                answer = answer.header(&name, value);
+            }
+        }
+        self.answer(conn, Op::Multipart, answer).await
+    }
+
+    /// Finds the upload of a part. If the origin has no such upload, the part must fit into the cluster.
+    async fn upload_for_part(&self, place: &Place, id: &str, bytes: Option<u64>) -> Result<Upload, Refusal> {
+        let (shard, is_remote) = (self.request.shard, place.bucket.is_remote());
+        if !is_remote {
+            put::room(place, bytes).await?;
+        }
+        let upload = Upload::find(shard, place, id).await?;
+        if is_remote && !upload.is_at_origin() {
+            put::room(place, bytes).await?;
+            remote_write::admit_part(shard, place, bytes).await?;
+        }
+        Ok(upload)
+    }
+
+    /// Stores a part here, and at the origin if that has the upload. Returns its ETag and its checksum.
+    async fn keep_part(
+        &self,
+        (conn, body): (&mut Conn, &mut Body),
+        place: &Place,
+        (upload, number): (&UploadInfo, u32),
+        plan: &BodyPlan,
+        to_origin: Option<PartOf>,
+    ) -> Result<(String, Option<StoredChecksum>), Refusal> {
+        let (shard, kinds) = (self.request.shard, part_kinds(place, plan.kinds()));
         let (writer, outgoing) = match &to_origin {
             Some(part) => {
                 Box::pin(remote_write::receive_part(shard, conn, body, place, &kinds, part)).await?
@@ -91,15 +153,8 @@ impl S3<'_, '_> {
             }
             None => prepared.md5_etag(),
         };
-        let part = uploads::put_part(shard, place, &op.upload_id, op.part, prepared, etag).await?;
-        let mut answer = Answer::new(200).header("etag", render::quoted(&part.record.etag_text()));
-        for (name, value) in checksum_headers(checksum.as_slice(), None) {
-            // S3 sends no checksum type for a part.
-            if name != "x-amz-checksum-type" {
-                answer = answer.header(&name, value);
-            }
-        }
-        self.answer(conn, Op::Multipart, answer).await
+        let part = uploads::put_part(shard, place, &upload.id, number, prepared, etag).await?;
+        Ok((part.record.etag_text(), checksum))
     }
 
     pub(super) async fn upload_part_copy(
@@ -108,26 +163,53 @@ impl S3<'_, '_> {
         place: &Place,
         op: UploadPartCopy,
     ) -> Result<Handled, Refusal> {
-        put::room(place, None).await?;
-        let upload = self.upload(place, &op.upload_id).await?;
+        let copy = async {
+            let upload = self.upload_for_part(place, &op.upload_id, None).await?;
+            let (part, version) = match Box::pin(self.copy_part_at_origin(place, &upload, &op)).await? {
+                Some(made) => {
+                    let (etag, modified) = (made.written.etag.unwrap_or_default(), made.written.modified);
+                    let part =
+                        ListedPart { number: op.part, size: 0, etag, modified, checksum: made.checksum };
+                    (listed_view(part), made.source_version)
+                }
+                None => (self.copy_part_bytes(place, &upload, &op).await?, None),
+            };
+            let checksum = part.checksum.filter(|_| upload.checksum().is_some());
+            let body = render::copy_part_result(&part.etag, part.mtime_ns, checksum.as_ref());
+            Ok(with_source_version(Answer::new(200).body(XML, body), version.as_deref()))
+        };
+        self.answer_when_done(conn, (Op::Multipart, place), &EarlyHead::default(), copy).await
+    }
+
+    /// Reads the source's range, and writes it as UploadPart does.
+    async fn copy_part_bytes(
+        &self,
+        place: &Place,
+        upload: &Upload,
+        op: &UploadPartCopy,
+    ) -> Result<PartView, Refusal> {
+        let (shard, kind) = (self.request.shard, upload.checksum().map(|(kind, _)| kind));
         let (source, _) = self.source(&op.source, &op.source_conditions, op.range, place).await?;
         let range = multipart::resolve_copy_range(op.range, source.size())?;
-        put::room(place, Some(range.len)).await?;
-        let asked = uploads::checksum_of(&upload.record.custom);
-        let kinds = part_kinds(place, asked.map(|(kind, _)| kind.kind()));
-        let prepared = place.or_failover(source.copy_in(range, place, &kinds).await).await?;
-        let etag = match remote_write::part_of(&upload, op.part) {
-            Some(part) => {
-                Box::pin(remote_write::finish_part(self.request.shard, place, &prepared, None, part)).await?
+        let (local, to_origin) = match (keeper(place, upload, Some(range.len)).await?, upload.part(op.part)) {
+            (Some(local), to_origin) => (local, to_origin),
+            (None, part) => {
+                let part = part.ok_or(StoreError::Bug("an upload is neither here nor at its origin"))?;
+                let passed = Box::pin(part.pass_copy(shard, place, (source, range), kind)).await?;
+                Box::pin(upload.note_passed(shard, place, &passed)).await?;
+                return Ok(passed);
             }
+        };
+        if to_origin.is_none() {
+            put::room(place, Some(range.len)).await?;
+        }
+        let kinds = part_kinds(place, kind.map(FlexibleKind::kind));
+        let prepared = place.or_failover(source.copy_in(range, place, &kinds).await).await?;
+        let etag = match to_origin {
+            Some(part) => Box::pin(remote_write::finish_part(shard, place, &prepared, None, part)).await?,
             None => prepared.md5_etag(),
         };
-        let part =
-            uploads::put_part(self.request.shard, place, &op.upload_id, op.part, prepared, etag).await?;
-        let view = part_view(&part, asked.map(|(kind, _)| kind));
-        let checksum = view.checksum.filter(|_| asked.is_some());
-        let body = render::copy_part_result(&view.etag, view.mtime_ns, checksum.as_ref());
-        self.answer(conn, Op::Multipart, Answer::new(200).body(XML, body)).await
+        Ok(part_view(&uploads::put_part(shard, place, &local.id, op.part, prepared, etag).await?, kind))
     }
 
     pub(super) async fn complete_upload(
@@ -139,70 +221,66 @@ impl S3<'_, '_> {
     ) -> Result<Handled, Refusal> {
         let document = self.document(conn, body, &op.body).await?;
         let named = weir_s3::documents::parse_complete(&document)?;
-        let upload = self.upload(place, &op.upload_id).await;
-        if (upload.is_err() || is_replicated_upload(&op.upload_id))
-            && let Some(record) = uploads::completed(self.request.shard, place, &op.upload_id).await?
-        {
-            return self.answer_completed(conn, place, &record).await;
-        }
-        let upload = upload?;
-        let asked = uploads::checksum_of(&upload.record.custom);
-        let stored = self.part_views(place, &op.upload_id, asked.map(|(kind, _)| kind)).await?;
-        let parts = multipart::check_parts(&named, &stored)?;
-        let size: u64 = parts.iter().map(|p| p.size).sum();
-        let checksum = asked.and_then(|(kind, form)| multipart::checksum(kind, form, &parts));
-        op.check(size, checksum.as_ref())?;
-        let mut attrs =
-            uploads::completed_attrs(&upload.record, checksum.as_ref().map(StoredChecksum::to_text), None)?;
-        let of_parts =
-            checksum.and_then(|sum| parts_to_text(sum.kind, parts.iter().map(|p| p.checksum.as_ref())));
-        if let Some(text) = of_parts.filter(|text| text.len() <= PART_CHECKSUMS_BYTES_MAX) {
-            // Checksums of parts are optional: if the server's other pairs leave no room, the object is stored without.
-            let _ = attrs.custom.set(reserved::PART_CHECKSUMS, text);
-        }
-        if let Some(origin) = remote_write::origin_upload(&upload) {
-            let parts = parts.iter().map(|p| (p.number, p.etag.clone())).collect();
-            let done = self.complete_through(place, &upload, (origin, parts), &op.conditions, attrs);
-            let record = Box::pin(done).await?;
-            return self.answer_completed(conn, place, &record).await;
-        }
-        let tags = parts.iter().map(|p| p.etag.as_str());
-        attrs.etag = etag_kind(place).map(|_| Etag::Text(multipart::etag(tags)));
-        let choice =
-            parts.iter().map(|p| PartChoice { number: p.number, etag: Some(p.etag.clone()) }).collect();
-        if place.bucket.is_remote() {
-            let conditions = super::through::conditions_out(&op.conditions)?;
-            let done = remote_write::complete_here(
-                self.request.shard,
-                place,
-                &upload,
-                (choice, Seams::Kept),
-                conditions,
-                attrs,
-            );
-            let record = Box::pin(done)
-                .await
-                .map_err(|failure| super::through::refusal_under(&op.conditions, failure))?;
-            return self.answer_completed(conn, place, &record).await;
-        }
-        let prepared =
-            uploads::assemble(self.request.shard, place, &op.upload_id, choice, Seams::Kept).await?;
-        let terms = terms(&op.conditions);
-        let record = uploads::commit(self.request.shard, place, prepared, attrs, terms, op.upload_id).await?;
-        self.answer_completed(conn, place, &record).await
+        let early = EarlyHead::default();
+        let complete =
+            async { Ok(self.of_completion(place, &*self.complete(place, &op, &named, &early).await?)) };
+        self.answer_when_done(conn, (Op::Multipart, place), &early, complete).await
     }
 
-    async fn answer_completed(
+    async fn complete(
         &self,
-        conn: &mut Conn,
         place: &Place,
-        record: &Record,
-    ) -> Result<Handled, Refusal> {
+        op: &CompleteUpload,
+        named: &[NamedPart],
+        early: &EarlyHead,
+    ) -> Result<Arc<Record>, Refusal> {
+        let (shard, id) = (self.request.shard, uploads::local_id(&op.upload_id));
+        let upload = Upload::find(shard, place, &op.upload_id).await;
+        let is_open = upload.as_ref().is_ok_and(|upload| upload.local.is_some());
+        if (!is_open || is_replicated_upload(id))
+            && !place.stands_in()
+            && let Some(record) = uploads::completed(shard, place, id).await?
+        {
+            return Ok(record);
+        }
+        let upload = upload?;
+        let stored = self.local_parts(place, &upload).await?;
+        let known = match multipart::check_parts(named, &stored) {
+            Err(error) if error.code == S3Code::InvalidPart && upload.may_have_other_parts(place) => None,
+            parts => Some(parts?),
+        };
+        let attrs = completed_attrs(&upload, op, known.as_deref())?;
+        let refusal = |failure| refusal_under(&op.conditions, failure);
+        let local = match &upload.local {
+            Some(local) if !upload.is_at_origin() => local,
+            _ => {
+                let completion =
+                    Completion { early: early.clone(), ..completion(&upload, op, named, known.as_deref()) };
+                let done = upload.complete(shard, place, completion, conditions_out(&op.conditions)?, attrs);
+                return Box::pin(done).await.map_err(refusal);
+            }
+        };
+        let etag =
+            etag_kind(place).map(|_| Etag::Text(multipart::etag(named.iter().map(|p| p.etag.as_str()))));
+        let attrs = Attrs { etag, ..attrs };
+        let choice =
+            named.iter().map(|p| PartChoice { number: p.number, etag: Some(p.etag.clone()) }).collect();
+        if place.bucket.is_remote() {
+            let conditions = conditions_out(&op.conditions)?;
+            let done =
+                remote_write::complete_here(shard, place, local, (choice, Seams::Kept), conditions, attrs);
+            return Box::pin(done).await.map_err(refusal);
+        }
+        let prepared = uploads::assemble(shard, place, id, choice, Seams::Kept).await?;
+        Ok(uploads::commit(shard, place, prepared, attrs, terms(&op.conditions), id.to_owned()).await?)
+    }
+
+    fn of_completion(&self, place: &Place, record: &Record) -> Answer {
         let facts = Facts::of(record);
         let (bucket, key) = (place.bucket.name.as_str(), place.name.as_str());
         let sum = facts.checksums.first();
         let body = render::complete_multipart(&self.location(), bucket, key, &facts.etag, sum);
-        self.answer(conn, Op::Multipart, of_write(place, record).body(XML, body)).await
+        of_write(place, record).body(XML, body)
     }
 
     pub(super) async fn abort_upload(
@@ -221,31 +299,110 @@ impl S3<'_, '_> {
         place: &Place,
         op: &ListParts,
     ) -> Result<Handled, Refusal> {
-        let upload = self.upload(place, &op.upload_id).await?;
-        let asked = uploads::checksum_of(&upload.record.custom);
-        let mut parts = self.part_views(place, &op.upload_id, asked.map(|(kind, _)| kind)).await?;
-        if asked.is_none() {
+        let shard = self.request.shard;
+        let upload = Upload::find(shard, place, &op.upload_id).await?;
+        let mut parts = self.local_parts(place, &upload).await?;
+        if let Some(listed) = Box::pin(upload.parts_at_origin(shard, place)).await? {
+            // A local part also has the checksum that its origin may not keep.
+            let view = |part: ListedPart| {
+                let local =
+                    parts.binary_search_by_key(&part.number, |local| local.number).ok().map(|at| &parts[at]);
+                local.filter(|local| local.etag == part.etag).cloned().unwrap_or_else(|| listed_view(part))
+            };
+            parts = listed.into_iter().map(view).collect();
+        }
+        if upload.checksum().is_none() {
             parts.iter_mut().for_each(|part| part.checksum = None);
         }
-        let owner = &self.request.shard.s3.owner;
-        let of = UploadView { checksum: asked, storage_class: storage_class(&upload.record) };
-        let body = op.render(place.bucket.name.as_str(), place.name.as_str(), &parts, of, owner);
+        let storage_class = upload.local.as_ref().and_then(|local| storage_class(&local.record));
+        let of = UploadView { checksum: upload.checksum(), storage_class };
+        let body = op.render(place.bucket.name.as_str(), place.name.as_str(), &parts, of, &shard.s3.owner);
         self.answer(conn, Op::Multipart, Answer::new(200).body(XML, body)).await
     }
 
-    async fn upload(&self, place: &Place, id: &str) -> Result<UploadInfo, Refusal> {
-        Ok(uploads::info(self.request.shard, place, id).await?)
+    /// The parts that this node knows.
+    async fn local_parts(&self, place: &Place, upload: &Upload) -> Result<Vec<PartView>, Refusal> {
+        let Some(local) = &upload.local else { return Ok(Vec::new()) };
+        let (parts, kind) = (uploads::parts(self.request.shard, place, &local.id).await?, upload.checksum());
+        let view =
+            |part| uploads::passed_part(part).unwrap_or_else(|| part_view(part, kind.map(|(kind, _)| kind)));
+        Ok(parts.iter().map(view).collect())
     }
+}
 
-    async fn part_views(
-        &self,
-        place: &Place,
-        id: &str,
-        kind: Option<FlexibleKind>,
-    ) -> Result<Vec<PartView>, Refusal> {
-        let parts = uploads::parts(self.request.shard, place, id).await?;
-        Ok(parts.iter().map(|part| part_view(part, kind)).collect())
+/// The local upload, if it is to keep a part of this size.
+async fn keeper<'u>(
+    place: &Place,
+    upload: &'u Upload,
+    bytes: Option<u64>,
+) -> Result<Option<&'u UploadInfo>, Refusal> {
+    match &upload.local {
+        Some(_) if upload.is_at_origin() && lacks_room(place, bytes).await? => Ok(None),
+        local => Ok(local.as_ref()),
     }
+}
+
+fn listed_view(part: ListedPart) -> PartView {
+    let since_1970 = part.modified.and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
+    PartView {
+        number: part.number,
+        size: part.size,
+        mtime_ns: since_1970.map_or(0, |time| time.as_nanos() as u64),
+        etag: part.etag,
+        checksum: part.checksum.and_then(StoredChecksum::stated),
+    }
+}
+
+/// The metadata of the completed object. If this node `knows` all parts, it checks the client's expectations.
+fn completed_attrs(
+    upload: &Upload,
+    op: &CompleteUpload,
+    known: Option<&[&PartView]>,
+) -> Result<Attrs, Refusal> {
+    let Some(local) = &upload.local else { return Ok(Attrs::default()) };
+    let Some(parts) = known else { return Ok(uploads::completed_attrs(&local.record, None, None)?) };
+    let checksum = upload.checksum().and_then(|(kind, form)| multipart::checksum(kind, form, parts));
+    op.check(parts.iter().map(|part| part.size).sum(), checksum.as_ref())?;
+    let mut attrs =
+        uploads::completed_attrs(&local.record, checksum.as_ref().map(StoredChecksum::to_text), None)?;
+    let of_parts =
+        checksum.and_then(|sum| parts_to_text(sum.kind, parts.iter().map(|p| p.checksum.as_ref())));
+    if let Some(text) = of_parts.filter(|text| text.len() <= PART_CHECKSUMS_BYTES_MAX) {
+        // Checksums of parts are optional: if the server's other pairs leave no room, the object is stored without.
+        let _ = attrs.custom.set(reserved::PART_CHECKSUMS, text);
+    }
+    Ok(attrs)
+}
+
+/// The origin's request. Unless all parts are `known` here, it has the client's checksums and expectations.
+fn completion(
+    upload: &Upload,
+    op: &CompleteUpload,
+    named: &[NamedPart],
+    known: Option<&[&PartView]>,
+) -> Completion {
+    let parts = named.iter().map(|part| (part.number, part.etag.clone())).collect();
+    let mut completion = Completion { parts, ..Completion::default() };
+    if known.is_none() {
+        completion.expected.extend(op.size.map(|size| ("x-amz-mp-object-size", size.to_string())));
+    }
+    let Some((kind, form)) = upload.checksum().filter(|_| upload.is_checked_at_origin()) else {
+        return completion;
+    };
+    let of_part = |(at, part): (usize, &NamedPart)| {
+        let sum = match known {
+            Some(known) => known.get(at)?.checksum.clone(),
+            None => part.checksums.iter().find(|sum| sum.kind == kind)?.decode(),
+        };
+        Some(Checksum { kind: kind.kind(), value: sum?.value })
+    };
+    // If a part lacks a checksum that the origin demands, its refusal says so.
+    completion.checksums = named.iter().enumerate().map_while(of_part).collect();
+    if let Some(sum) = op.expected.as_ref().filter(|_| known.is_none()) {
+        completion.expected.push((sum.kind.header(), sum.wire.clone()));
+        completion.expected.push(("x-amz-checksum-type", form.as_str().to_owned()));
+    }
+    completion
 }
 
 /// The checksums that are computed for a part: MD5 for its ETag, and the one that was asked for. The bucket's

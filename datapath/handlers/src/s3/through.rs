@@ -1,7 +1,5 @@
 //! Writes to remote buckets. The origin checks their conditions and gives their ETags.
 
-use std::sync::Arc;
-
 use weir_conn::Conn;
 use weir_origin::{ChangeConditions, OriginError, OriginFields};
 use weir_s3::attrs::ObjectAttrs;
@@ -14,8 +12,9 @@ use weir_shard::http::body::Body;
 use weir_shard::http::request::Handled;
 use weir_shard::object::place::Place;
 use weir_shard::object::remote_write::{self, RemoteWrite};
+use weir_shard::object::uploads::Upload;
 use weir_shard::{Failure, Op};
-use weir_store::{Attrs, Expected, Record, UploadInfo};
+use weir_store::{Attrs, Expected};
 use weir_types::{Access, Deleted, OriginKind};
 
 use super::S3;
@@ -123,35 +122,20 @@ impl S3<'_, '_> {
         .await
     }
 
-    /// Begins an upload at the origin and on this target. Returns the ID of the local upload.
+    /// Begins an upload to a remote bucket, and returns its ID.
     pub(super) async fn begin_upload_through(
         &self,
         place: &Place,
         sent: &ObjectAttrs,
         attrs: Attrs,
     ) -> Result<String, Refusal> {
-        Ok(remote_write::begin_upload(self.request.shard, place, headers(sent, &attrs), attrs).await?)
+        Ok(Upload::begin(self.request.shard, place, headers(sent, &attrs), attrs).await?)
     }
+}
 
-    /// Completes an upload at the origin, then here. Returns the object's metadata.
-    pub(super) async fn complete_through(
-        &self,
-        place: &Place,
-        upload: &UploadInfo,
-        origin: (String, Vec<(u32, String)>),
-        conditions: &WriteConditions,
-        attrs: Attrs,
-    ) -> Result<Arc<Record>, Refusal> {
-        let done = remote_write::complete(
-            self.request.shard,
-            place,
-            upload,
-            origin,
-            conditions_out(conditions)?,
-            attrs,
-        );
-        done.await.map_err(|failure| refusal_under(conditions, failure))
-    }
+/// Whether this many bytes go to the origin without a local copy.
+pub(super) async fn lacks_room(place: &Place, bytes: Option<u64>) -> Result<bool, Refusal> {
+    Ok(place.stands_in() || remote_write::is_passed(place, bytes).await?)
 }
 
 /// The refusal of a change that had these conditions. If one has failed at the origin, the refusal names it.
@@ -179,17 +163,18 @@ pub(super) fn conditions_out(conditions: &WriteConditions) -> Result<ChangeCondi
     if conditions.if_match_mtime.is_some() || conditions.if_match_size.is_some() {
         return Err(Failure::Unsupported("conditions on time or size are not passed on to an origin").into());
     }
-    let text = |tags: &EtagMatch| match tags {
-        EtagMatch::Any => "*".to_owned(),
-        EtagMatch::List(tags) => {
-            let tag = |tag: &weir_s3::conditions::Etag| {
-                format!("{}\"{}\"", if tag.weak { "W/" } else { "" }, tag.tag)
-            };
-            tags.iter().map(tag).collect::<Vec<_>>().join(", ")
-        }
-    };
     Ok(ChangeConditions {
-        if_match: conditions.if_match.as_ref().map(text),
-        if_none_match: conditions.if_none_match.as_ref().map(text),
+        if_match: conditions.if_match.as_ref().map(etags_out),
+        if_none_match: conditions.if_none_match.as_ref().map(etags_out),
     })
+}
+
+/// The value of a condition's header field.
+pub(super) fn etags_out(tags: &EtagMatch) -> String {
+    let tag =
+        |tag: &weir_s3::conditions::Etag| format!("{}\"{}\"", if tag.weak { "W/" } else { "" }, tag.tag);
+    match tags {
+        EtagMatch::Any => "*".to_owned(),
+        EtagMatch::List(tags) => tags.iter().map(tag).collect::<Vec<_>>().join(", "),
+    }
 }

@@ -2,7 +2,7 @@
 //! error says whether that is possible.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response};
@@ -15,7 +15,7 @@ use super::signed;
 use super::xml::Element;
 use crate::endpoint::Endpoint;
 use crate::rest::{About, Outgoing, Retries, Temporary};
-use crate::{ChangeConditions, OriginError, OriginFields, RemoteBucket, Written};
+use crate::{ChangeConditions, EarlyHead, OriginError, OriginFields, RemoteBucket, Written};
 
 /// The fraction of `throttled_max` that a change may spend in pauses between retries. S3 clients wait a minute for an
 /// answer, so the node must give up before that.
@@ -33,6 +33,10 @@ pub(super) struct Ask<'a> {
     pub(super) headers: Vec<(String, String)>,
     /// SHA-256 of the body, or [`signed::UNSIGNED`].
     pub(super) hash: String,
+    /// How much longer than usual the origin may take to begin its answer.
+    pub(super) silence: Duration,
+    /// Gets the head of an answer whose result follows in a document.
+    pub(super) early: Option<&'a EarlyHead>,
     /// Whether the next tries send `If-Match` without quotes.
     has_bare_etag: AtomicBool,
 }
@@ -46,6 +50,8 @@ impl<'a> Ask<'a> {
             query: Vec::new(),
             headers: Vec::new(),
             hash,
+            silence: Duration::ZERO,
+            early: None,
             has_bare_etag: AtomicBool::new(false),
         }
     }
@@ -171,7 +177,13 @@ impl Client {
         mut body: Outgoing,
     ) -> (Result<Response<Incoming>, Refusal>, bool) {
         let taken = body.report();
-        let answer = self.exchange(endpoint, about, ask.request(endpoint, body), taken.over).await;
+        let sent = async {
+            let _ = taken.over.await;
+            if !ask.silence.is_zero() {
+                tokio::time::sleep(ask.silence).await;
+            }
+        };
+        let answer = self.exchange(endpoint, about, ask.request(endpoint, body), sent).await;
         if answer.is_ok() && ask.has_bare_etag.load(Ordering::Relaxed) {
             endpoint.needs_bare_etags.store(true, Ordering::Relaxed);
         }
@@ -211,6 +223,9 @@ impl Client {
             let refused = match self.change_once(endpoint, about, ask, Outgoing::memory(body.clone())).await {
                 (Ok(response), _) => {
                     let head = response.headers().clone();
+                    if let Some(early) = ask.early {
+                        early.get_or_init(|| written(&head));
+                    }
                     match self.read_document(about, response, root).await.map(|(root, ())| root) {
                         Ok(document) => return Ok((document, head)),
                         Err(refusal) => (refusal, true),

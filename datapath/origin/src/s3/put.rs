@@ -1,5 +1,7 @@
 //! PutObject and UploadPart: the caller sends the body, and sends it again if the request must be repeated.
 
+mod trailer;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures_channel::mpsc;
@@ -70,15 +72,22 @@ impl Client {
         if let Some(md5) = stated {
             ask.header("content-md5", STANDARD.encode(md5));
         }
-        if let Some((name, value)) = checksum.and_then(checksums::field) {
-            ask.header(name, value);
+        let trailing = checksum.filter(|sum| sum.value.is_empty()).map(|sum| sum.kind);
+        match checksum.and_then(checksums::field) {
+            Some((name, _)) if trailing.is_some() => trailer::announce(&mut ask, name, call.bytes),
+            Some((name, value)) => ask.header(name, value),
+            None => {}
         }
         let mut tries = Tries::begin(self, endpoint, &ask).await?;
         loop {
             let (sink, chunks) = mpsc::channel(CHUNKS);
             // If the caller has gone, the call is cancelled.
             bodies.send(BodySink(sink)).await.map_err(|_| tries.ended_by(OriginError::Stopped))?;
-            let body = Outgoing::stream(chunks, call.bytes, String::new(), String::new());
+            let (chunks, bytes) = match trailing {
+                Some(kind) => trailer::framed(chunks, kind, call.bytes),
+                None => (chunks, call.bytes),
+            };
+            let body = Outgoing::stream(chunks, bytes, String::new(), String::new());
             let refused = match self.change_once(endpoint, about, &ask, body).await {
                 (Ok(response), _) if stated.is_some() => return Ok(written(response.headers())),
                 (Ok(response), _) => return checked_by_etag(about, call, response.headers()),

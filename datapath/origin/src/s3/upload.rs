@@ -1,11 +1,15 @@
 //! Multipart uploads, and copies and tags of objects.
 
+mod copy;
+mod list_parts;
+
+use std::time::SystemTime;
+
 use bytes::Bytes;
 use http::{HeaderMap, Method};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
-use weir_types::{Checksum, ChecksumKind, ObjectName};
+use weir_types::{ChecksumKind, ObjectName};
 
 use super::change::{Ask, written};
 use super::checksums::{self, Use};
@@ -17,14 +21,15 @@ use super::xml::Element;
 use crate::backend::Object;
 use crate::endpoint::Endpoint;
 use crate::rest::{About, plain_etag, text};
-use crate::{ChangeConditions, ObjectHeaders, OriginError, RemoteBucket, UploadChecksum, Written};
+use crate::{
+    ChangeConditions, Completion, CopyCall, CopySource, Made, ObjectHeaders, OriginError, RemoteBucket,
+    UploadChecksum, Written,
+};
 
 /// Most abort requests for one upload. A part whose answer was lost may reach the origin after the first abort.
 const ABORTS_MAX: usize = 3;
 /// The header that names the kind of an upload's checksums, in the request and in its answer.
 const ALGORITHM: &str = "x-amz-checksum-algorithm";
-/// The characters that are percent-encoded in the header with the path of a copy's source.
-const PATH: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
 
 impl Client {
     /// Begins an upload and returns its ID.
@@ -93,15 +98,14 @@ impl Client {
         }
     }
 
-    /// Completes an upload from these parts: number and ETag, in order. `checksums` is empty, or has one for each part.
-    pub(crate) async fn complete_upload(
+    /// Completes an upload.
+    pub(crate) async fn complete_by(
         &self,
-        bucket: &RemoteBucket,
-        object: &ObjectName,
+        (bucket, object): Object<'_>,
         upload: &str,
-        (parts, checksums): (&[(u32, String)], &[Checksum]),
+        Completion { parts, checksums, expected, early }: &Completion,
         conditions: &ChangeConditions,
-    ) -> Result<Written, OriginError> {
+    ) -> Result<Made, OriginError> {
         let endpoint = self.route(bucket, object.as_str()).await?;
         let about = About {
             if_match: conditions.if_match.as_deref(),
@@ -117,11 +121,13 @@ impl Client {
         let mut ask = Ask::new(Method::POST, bucket, object.as_str(), signed::hash(&body));
         ask.query = vec![("uploadId", upload)];
         ask.conditions(conditions);
+        expected.iter().for_each(|(name, value)| ask.header(name, value));
+        ask.early = Some(early);
         let root = "CompleteMultipartUploadResult";
         match self.change_by_document(&endpoint, about, &ask, &body, root).await {
-            Ok((document, head)) => Ok(described(&document, &head)),
+            Ok((document, head)) => Ok(made(&document, &head)),
             Err(error) => match self.completed_before(bucket, object, parts, &error).await {
-                Some(written) => Ok(written),
+                Some(written) => Ok(written.into()),
                 None => self.note(bucket, Err(error)),
             },
         }
@@ -180,21 +186,12 @@ impl Client {
         if_match: Option<&str>,
         headers: Option<&ObjectHeaders>,
     ) -> Result<Written, OriginError> {
-        let endpoint = self.route(to, object.as_str()).await?;
-        let about = About { if_match, ..About::object(&endpoint, to, object.as_str()) };
-        let mut ask = Ask::new(Method::PUT, to, object.as_str(), signed::hash(b""));
-        let path = utf8_percent_encode(source.as_str(), PATH);
-        ask.header("x-amz-copy-source", format!("/{}/{path}", from.name));
-        if let Some(etag) = if_match.and_then(super::facts::quoted_etag) {
-            ask.header("x-amz-copy-source-if-match", etag);
-        }
-        if let Some(headers) = headers {
-            ask.header("x-amz-metadata-directive", "REPLACE");
-            describe(&mut ask, headers);
-        }
-        let copied = self.change_by_document(&endpoint, about, &ask, &Bytes::new(), "CopyObjectResult").await;
-        let (document, head) = self.note(to, copied)?;
-        Ok(described(&document, &head))
+        let if_match = if_match.and_then(super::facts::quoted_etag);
+        let conditions = Vec::from_iter(if_match.map(|etag| ("x-amz-copy-source-if-match", etag)));
+        let source = CopySource { bucket: from.clone(), name: source.clone(), conditions };
+        let (replaces_metadata, headers) = (headers.is_some(), headers.cloned().unwrap_or_default());
+        let call = CopyCall { replaces_metadata, headers, ..CopyCall::of(source) };
+        Ok(self.copy_by((to, object), &call).await?.written)
     }
 
     /// Replaces an object's tags.
@@ -224,11 +221,26 @@ impl Client {
 }
 
 /// The result of a write, from the XML document of its answer. The version comes from the answer's `head`.
-fn described(document: &Element, head: &HeaderMap) -> Written {
-    let head = written(head);
+fn made(document: &Element, head: &HeaderMap) -> Made {
+    let of_head = written(head);
     let etag = Some(plain_etag(document.word_of("ETag"))).filter(|etag| !etag.is_empty());
-    let modified = OffsetDateTime::parse(document.word_of("LastModified"), &Rfc3339).ok().map(Into::into);
-    Written { etag, modified: modified.or(head.modified), ..head }
+    Made {
+        written: Written { etag, modified: modified_in(document).or(of_head.modified), ..of_head },
+        checksum: checksum_in(document),
+        source_version: text(head, "x-amz-copy-source-version-id").filter(|version| version != "null"),
+    }
+}
+
+fn modified_in(element: &Element) -> Option<SystemTime> {
+    OffsetDateTime::parse(element.word_of("LastModified"), &Rfc3339).ok().map(Into::into)
+}
+
+/// The flexible checksum among the children of an element.
+fn checksum_in(element: &Element) -> Option<(ChecksumKind, String)> {
+    checksums::KINDS.into_iter().find_map(|(kind, _, name)| {
+        let value = element.word_of(&format!("Checksum{name}"));
+        (!value.is_empty()).then(|| (kind, value.to_owned()))
+    })
 }
 
 /// The ETag that S3 gives an object of these parts: the MD5 of the parts' MD5s, and their number. `None` if a

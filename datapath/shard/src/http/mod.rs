@@ -7,4 +7,4 @@ pub mod body;
 pub mod fields;
 pub mod ids;
 pub mod request;
-pub(crate) mod streamed;
+pub mod streamed;

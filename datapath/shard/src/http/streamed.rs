@@ -1,13 +1,14 @@
-//! Sends bodies whose length may be unknown until they end: results of transformers.
+//! Sends bodies whose length may be unknown until they end: results of transformers, and of slow copies.
 
 use weir_conn::{Conn, ConnError};
 use weir_http::{BodyLength, CHUNK_END, LAST_CHUNK, write_chunk_head};
 
+use crate::http::answer::{Answer, add_field, start_head};
 use crate::http::request::Request;
 
 /// A body that is sent piece by piece, after its head. If it is dropped before [`Streamed::end`], the client
 /// sees that the body is incomplete.
-pub(crate) struct Streamed<'c> {
+pub struct Streamed<'c> {
     conn: &'c Conn,
     /// Bytes to send before the next piece: the head, or the framing of chunks.
     before: Vec<u8>,
@@ -35,8 +36,18 @@ impl<'c> Streamed<'c> {
         Self { conn, before: head, length }
     }
 
+    /// Begins an answer of unknown length, with the status and the header fields of `head`.
+    pub fn begin(request: &Request<'_>, conn: &'c Conn, head: &Answer) -> Self {
+        let (mut out, length) = (Vec::with_capacity(512), framing(request, None));
+        let mut written = request.shard.with_date(|date| start_head(&mut out, head.status, date));
+        head.headers.iter().for_each(|(name, value)| add_field(&mut written, name, value));
+        request.add_own_fields(&mut written);
+        written.finish(length, request.keep);
+        Self::new(conn, out, length)
+    }
+
     /// Sends the next piece.
-    pub(crate) async fn data(&mut self, bytes: &[u8]) -> Result<(), ConnError> {
+    pub async fn data(&mut self, bytes: &[u8]) -> Result<(), ConnError> {
         if bytes.is_empty() {
             return Ok(());
         }
@@ -52,7 +63,7 @@ impl<'c> Streamed<'c> {
     }
 
     /// Ends a body that is complete.
-    pub(crate) async fn end(mut self) -> Result<(), ConnError> {
+    pub async fn end(mut self) -> Result<(), ConnError> {
         if self.length == BodyLength::Chunked {
             self.before.extend_from_slice(LAST_CHUNK);
         }

@@ -2,16 +2,19 @@
 
 use std::rc::Rc;
 
-use weir_auth::Grant;
+use bytes::Bytes;
+use weir_auth::{Grant, Permit};
+use weir_cache::resolve::Resolved;
 use weir_conn::full;
 use weir_disks::{RingFile, uring::RingBuf};
+use weir_origin::{OriginObject, RemoteBucket};
 use weir_store::{Buffer as _, Durability, Expected, Prepared, Record};
-use weir_types::{Bucket, ByteRange, ChecksumKind, ObjectName, limits};
+use weir_types::{Bucket, BucketName, ByteRange, ChecksumKind, ObjectName, limits, reserved};
 
 use crate::fail::Failure;
 use crate::object::get::{self, Whole};
-use crate::object::place::{Place, There};
-use crate::object::{latest, outage, put};
+use crate::object::place::{Located, Place, There};
+use crate::object::{cold, latest, outage, put};
 use crate::peers::{Fetched, Wanted};
 use crate::shard::Shard;
 
@@ -41,6 +44,51 @@ pub async fn refresh(shard: &Rc<Shard>, place: &Place) -> Result<(), Failure> {
     Box::pin(latest::refresh(shard, place)).await
 }
 
+/// The bucket of a source as its origin knows it, if the origin's object is the one that the caller would read through
+/// the cluster. `bucket` is the name in the S3 API, and `permit` the caller's for reading the key.
+pub async fn at_origin(
+    shard: &Shard,
+    (grant, mut permit): (&Grant, Permit),
+    located: Located,
+    (bucket, key, version): (&BucketName, &ObjectName, Option<&str>),
+) -> Result<Option<RemoteBucket>, Failure> {
+    let place = match located {
+        Located::Here(place) if version.is_none() && is_pending(shard, &place).await? => return Ok(None),
+        Located::Here(place) => place,
+        Located::There(there) => {
+            // Only the owner judges tags, and knows the key's pending changes.
+            let writes_back = there.view.write_back.of(&there.bucket, key.as_str()).is_some();
+            if permit.take_proviso().is_some() || writes_back {
+                let record = Fetched::record_at(shard, grant, &there, (bucket, key, version)).await;
+                if record.is_none_or(|record| record.custom.get(reserved::PENDING).is_some()) {
+                    return Ok(None);
+                }
+            }
+            shard.place_as_stand_in(there.view.clone(), &there.bucket, key, permit)?
+        }
+    };
+    let remote = || RemoteBucket { version: version.map(Into::into), ..cold::remote_bucket(&place) };
+    Ok(cold::may_fetch(&place).then(remote))
+}
+
+/// Whether the key has a change that its origin lacks.
+pub(crate) async fn is_pending(shard: &Shard, place: &Place) -> Result<bool, Failure> {
+    Ok(place.writes_back()
+        && matches!(latest::state(shard, place).await?, Resolved::Pending(..) | Resolved::Deleted))
+}
+
+/// The tags of a source at its origin. Many roles may not read tags, so the request is sent only if there are any.
+pub async fn tags_at_origin(
+    shard: &Shard,
+    source: &weir_origin::CopySource,
+) -> Result<Vec<(String, String)>, Failure> {
+    let origins = &shard.shared.origins;
+    match origins.head(&source.bucket, &source.name).await? {
+        OriginObject { tags: 0, .. } => Ok(Vec::new()),
+        _ => Ok(origins.tags(&source.bucket, &source.name).await?),
+    }
+}
+
 /// An open object that is copied.
 pub enum Source<'s> {
     /// On this node.
@@ -52,6 +100,7 @@ pub enum Source<'s> {
 impl<'s> Source<'s> {
     /// Opens an object of this node for a copy into the bucket `to`.
     pub async fn here(shard: &'s Rc<Shard>, from: &Place, to: &Bucket) -> Result<Self, Failure> {
+        from.expect_disk()?;
         check(shard, from, to).await?;
         Ok(Self::Here(Box::new(get::open_whole(shard, from).await?)))
     }
@@ -98,6 +147,36 @@ impl<'s> Source<'s> {
             Self::There(fetched) => receive(*fetched, range, to, kinds).await,
         }
     }
+
+    /// Like [`Self::copy_in`], but gives each piece to `each`.
+    pub(crate) async fn read(
+        self,
+        shard: &Shard,
+        range: ByteRange,
+        mut each: impl AsyncFnMut(Bytes) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let mut fetched = match self {
+            Self::Here(whole) => {
+                let copy = async |piece: RingBuf, at: std::ops::Range<usize>| {
+                    let bytes = Bytes::copy_from_slice(piece.get(at).unwrap_or_default());
+                    drop(piece);
+                    each(bytes).await
+                };
+                return whole.read(range, copy).await;
+            }
+            Self::There(fetched) => expect_range(*fetched, range)?,
+        };
+        let mut buf = full(shard.handle.buffers().heap(limits::IO_BUFFER_BYTES));
+        loop {
+            let n;
+            (buf, n) = fetched.fill(buf).await?;
+            if n == 0 {
+                fetched.close();
+                return Ok(());
+            }
+            each(Bytes::copy_from_slice(buf.get(..n).unwrap_or_default())).await?;
+        }
+    }
 }
 
 /// Stores an object of another target in a work file. It is always written durably, because the original is
@@ -118,11 +197,15 @@ async fn receive(
     to: &Place,
     kinds: &[ChecksumKind],
 ) -> Result<Prepared<RingFile>, Failure> {
+    write(expect_range(fetched, range)?, range, to, (kinds, to.durability()), Vec::new()).await
+}
+
+fn expect_range(fetched: Fetched<'_>, range: ByteRange) -> Result<Fetched<'_>, Failure> {
     if fetched.range() != range {
         // The range is unexpected, so the object was replaced between two requests for it.
         return Err(weir_types::RangeError::Unsatisfiable { size: fetched.record().size }.into());
     }
-    write(fetched, range, to, (kinds, to.durability()), Vec::new()).await
+    Ok(fetched)
 }
 
 async fn write(

@@ -1,5 +1,7 @@
 //! Multipart uploads, for both APIs. The walker does the work that reads directories or assembles files.
 
+mod open;
+
 use std::sync::Arc;
 
 use weir_auth::Grant;
@@ -17,6 +19,8 @@ use crate::object::place::Place;
 use crate::object::replicas::uploads as replicas;
 use crate::object::{latest, moves, put, room};
 use crate::shard::Shard;
+pub(crate) use open::{AtOrigin, passed_etag};
+pub use open::{Upload, local_id, passed_part};
 use weir_types::{Classified as _, reserved};
 
 /// Whether an object remembers the sizes of the parts from which it was made.
@@ -122,14 +126,21 @@ pub(crate) fn if_open<T>(result: Result<T, Failure>) -> Result<Option<T>, Failur
 }
 
 /// The metadata of an upload of this name. First takes the upload from other targets that may hold it. Every
-/// request about an upload starts with this call.
-pub async fn info(shard: &Shard, place: &Place, id: &str) -> Result<UploadInfo, Failure> {
+/// request about an upload starts with this call, which takes the ID that the client has.
+pub async fn info(shard: &Shard, place: &Place, shown: &str) -> Result<UploadInfo, Failure> {
+    let absent = || StoreError::NoSuchUpload { id: shown.to_owned() }.into();
+    let (id, suffix) = shown.split_at(local_id(shown).len());
+    if place.stands_in() || id == open::NO_LOCAL_ID {
+        return Err(absent());
+    }
     moves::own_upload(shard, place, id).await?;
     let found = match has_replicas(&place.view, place.named(), id) {
         true => Box::pin(replicas::current(shard, place, id)).await,
         false => here(shard, place, id).await,
     };
-    place.or_failover(found).await
+    let upload = place.or_failover(found).await?;
+    let fits = suffix.is_empty() || upload.record.custom.get(reserved::UPLOAD_ID_SUFFIX) == Some(suffix);
+    if fits { Ok(upload) } else { Err(absent()) }
 }
 
 /// The metadata of an upload that is on this target.
@@ -232,6 +243,7 @@ pub fn completed_attrs(
     custom.remove(reserved::APPEND);
     custom.remove(reserved::APPEND_BASE);
     custom.remove(reserved::UPLOADER);
+    custom.remove(reserved::UPLOAD_ID_SUFFIX);
     if let Some(text) = checksum {
         custom.set(reserved::CHECKSUM, text).map_err(StoreError::from)?;
     }

@@ -130,6 +130,26 @@ impl<'s> Fetched<'s> {
         Ok(Self { shard, there, record, range, left, link, keep, _turn: turn })
     }
 
+    /// Asks the owner for the record of an object that the caller may read, without any of its bytes. `bucket` is the
+    /// name in the S3 API. `None` after any refusal or failure, and from a node of release 0.5.0.
+    pub(crate) async fn record_at(
+        shard: &Shard,
+        grant: &Grant,
+        there: &There,
+        (bucket, name, version): (&BucketName, &ObjectName, Option<&str>),
+    ) -> Option<Record> {
+        let _turn = shard.links.turn(&there.owner).ok()?;
+        let path = format!("/s3/{bucket}/{}", encoded(name.as_str()));
+        let query =
+            version.map_or("x-id=HeadObject".into(), |version| format!("versionId={}", encoded(version)));
+        let fields = &[(RECORD_HEADER, "1".to_owned())];
+        let asked = Asked { method: Method::Head, path, query, fields, body_bytes: 0 };
+        let (link, reply) = ask(shard, grant, there, &asked).await.ok()?;
+        let record = field(&link, &reply, RECORD_HEADER).filter(|_| reply.status == 200).and_then(record_of);
+        shard.links.keep_after(link, &reply, Some(0));
+        record
+    }
+
     /// Takes an object out of an answer whose head is already received.
     pub(super) fn of(
         shard: &'s Shard,

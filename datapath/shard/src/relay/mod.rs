@@ -34,6 +34,7 @@ use weir_disks::committer::now_ns;
 use weir_http::{BodyLength, HttpError, Method, Reply};
 pub use weir_replicas::moves::Around;
 use weir_replicas::moves::{Passed, ask_around};
+use weir_s3::late::LateOutcome;
 use weir_types::{HOT_HEADER, ObjectName};
 
 use crate::fail::Failure;
@@ -411,7 +412,14 @@ impl<'h> Relay<'_, 'h> {
         let mut head = Vec::with_capacity(1024);
         let length = self.write_head(&mut head, &link, reply);
         link.conn.consume(reply.bytes());
-        let passed = chunks::pass(conn, &mut link, self.there, (head, length)).await;
+        let (may_fail_late, mut outcome) =
+            (matches!(self.op, Op::Copy | Op::Multipart), LateOutcome::default());
+        let seen = |piece: &[u8]| {
+            if may_fail_late {
+                outcome.read(piece);
+            }
+        };
+        let passed = chunks::pass(conn, &mut link, self.there, (head, length), seen).await;
         let broken = passed.is_err();
         match passed {
             Ok(bytes) => {
@@ -422,7 +430,7 @@ impl<'h> Relay<'_, 'h> {
             }
             Err(failure) => failure.log_cut(&self.request.id_text()),
         }
-        Handled { op: self.op, status: reply.status, broken }
+        Handled { op: self.op, status: outcome.error_status().unwrap_or(reply.status), broken }
     }
 
     fn write_head(&self, out: &mut Vec<u8>, link: &Link, reply: &Reply) -> BodyLength {

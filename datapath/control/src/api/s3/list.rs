@@ -85,16 +85,17 @@ async fn versions_at_origin(
 
 /// ListMultipartUploads.
 pub(super) async fn uploads(core: &ControlCore, bucket: &Bucket, query: &ListUploads) -> Answer {
-    // The upload of a valid ID may have ended since the last page. The IDs of remote buckets are the node's own too.
-    if let Some(id) =
-        query.upload_marker.as_deref().filter(|id| weir_store::CommitId::parse(id.as_bytes()).is_none())
-    {
+    // The upload of a valid ID may have ended since the last page. The IDs of remote buckets begin with the node's own.
+    let is_valid =
+        |id: &str| id.split('.').next().and_then(|own| weir_store::CommitId::parse(own.as_bytes())).is_some();
+    if let Some(id) = query.upload_marker.as_deref().filter(|id| !is_valid(id)) {
         let text = format!("upload-id-marker: expected the ID of an upload, got {id:?}");
         return Err(weir_s3::S3Error::new(weir_s3::S3Code::InvalidArgument, text));
     }
     let mut uploads = core.uploads(bucket).await.map_err(S3Error::of)?;
     let (query, name, owner) = (query.clone(), bucket.name.clone(), core.config.s3.owner.clone());
     rendered(core, move || {
+        uploads.iter_mut().for_each(|upload| upload.id.extend(upload.id_suffix.take()));
         uploads.sort_by(|a, b| (&a.key, &a.id).cmp(&(&b.key, &b.id)));
         let entries: Vec<UploadEntry<'_>> = uploads
             .iter()

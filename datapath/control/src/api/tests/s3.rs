@@ -163,6 +163,7 @@ fn listings() {
         key: weir_types::ObjectName::new(key).unwrap(),
         id: id.into(),
         initiated_ns: 1,
+        id_suffix: None,
     };
     *node.memory.uploads.lock() = vec![upload("k", "2"), upload("j", "9"), upload("k", "1")];
     let (_, xml) = node.get("GET /bkt?uploads", "");

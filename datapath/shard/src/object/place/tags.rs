@@ -35,6 +35,11 @@ impl Place {
         Self { extends: true, ..self.clone() }
     }
 
+    /// Whether a policy may refuse a write here because of the tags that it gives the object.
+    pub fn judges_tags(&self) -> bool {
+        self.permit.at_commit().is_some()
+    }
+
     /// The tags of the object here, form-encoded. Empty if there is none.
     async fn present_tags(&self, shard: &Shard) -> Result<Arc<str>, Error> {
         match get::head(shard, self).await {

@@ -1,6 +1,9 @@
 //! Sends bodies to an origin: from the work file while it grows, or from a complete object. So a request can be
 //! repeated at any time.
 
+mod copy;
+pub(super) mod once;
+
 use std::convert::Infallible;
 use std::future::pending;
 use std::ops::Range;
@@ -28,6 +31,7 @@ use crate::fail::Failure;
 use crate::object::cold;
 use crate::object::get::Whole;
 use crate::object::place::Place;
+use crate::object::uploads::AtOrigin;
 use crate::shard::Shard;
 
 /// The request that a body belongs to.
@@ -50,6 +54,10 @@ pub struct PartOf {
 }
 
 impl PartOf {
+    pub(super) fn of(origin: &AtOrigin, number: u32) -> Self {
+        Self { upload: origin.id.clone(), number, md5: None, checksum: origin.kept_checksum() }
+    }
+
     /// Notes the MD5 that the client states. The caller must compare it with the body before the part is finished.
     #[must_use]
     pub fn with_md5(self, md5: Option<[u8; 16]>) -> Self {

@@ -1,30 +1,32 @@
-//! Multipart uploads of clients to remote buckets. Each upload exists twice: at the origin, and on this target, where
-//! its parts become the cached copy. The record of the local upload has the ID of the origin's upload.
+//! Multipart uploads of clients to remote buckets. The origin has the upload and judges its completion. The owner also
+//! keeps the parts for which it has room. If it has all of them, they become the cached copy.
 //!
 //! An upload that writes back exists only in the cluster.
 
-use std::collections::HashMap;
+mod complete;
+mod pass;
+
 use std::rc::Rc;
 use std::sync::Arc;
 
-use futures_util::future::OptionFuture;
 use weir_cache::back::Risk;
 use weir_conn::Conn;
 use weir_disks::{RingDisk, RingFile};
-use weir_origin::{ChangeConditions, ObjectHeaders, OriginError, UploadChecksum, Written};
+use weir_origin::{ChangeConditions, ListedPart, ObjectHeaders, OriginError, UploadChecksum};
 use weir_s3::flexible::ChecksumType;
 use weir_store::{Attrs, Etag, PartChoice, Prepared, Record, StoreError, UploadInfo, Writer};
-use weir_types::{Checksum, ChecksumKind, Class, Classified, CustomMeta, OriginKind, reserved};
+use weir_types::{ChecksumKind, Class, Classified, OriginKind, reserved};
 
 use super::send::{self, Outgoing, PartOf, Target};
-use super::{RemoteWrite, Through, back, receive, streamed};
+use super::{RemoteWrite, back, receive, streamed};
 use crate::fail::Failure;
 use crate::http::body::Body;
 use crate::object::place::Place;
 use crate::object::remote_key::RemoteKey;
-use crate::object::uploads::{self, Seams};
-use crate::object::{cold, pending, replicas};
+use crate::object::uploads::{self, AtOrigin, Seams, Upload};
+use crate::object::{cold, put};
 use crate::shard::Shard;
+pub use complete::complete;
 
 /// Key of the reserved metadata that marks an upload whose origin keeps the flexible checksum too.
 pub(super) const ORIGIN_CHECKSUM: &str = "weir.origin-checksum";
@@ -34,37 +36,94 @@ pub fn origin_upload(upload: &UploadInfo) -> Option<String> {
     reserved::value(&upload.record.custom, reserved::ORIGIN_UPLOAD).map(str::to_owned)
 }
 
+/// The upload at the origin that belongs to a local one.
+fn at_origin(upload: &UploadInfo) -> Option<AtOrigin> {
+    let custom = &upload.record.custom;
+    let (checksum, is_checked) = (uploads::checksum_of(custom), custom.get(ORIGIN_CHECKSUM).is_some());
+    origin_upload(upload).map(|id| AtOrigin { id, checksum, is_checked })
+}
+
 /// The part of the upload at the origin that has this number.
 pub fn part_of(upload: &UploadInfo, number: u32) -> Option<PartOf> {
-    let checksum = kept_at_origin(upload);
-    origin_upload(upload).map(|upload| PartOf { upload, number, md5: None, checksum })
+    at_origin(upload).map(|origin| PartOf::of(&origin, number))
 }
 
-/// The flexible checksum that the client chose when it began the upload.
-fn chosen(custom: &CustomMeta) -> Option<UploadChecksum> {
-    let (kind, form) = uploads::checksum_of(custom)?;
-    Some(UploadChecksum { kind: kind.kind(), is_composite: form == ChecksumType::Composite })
+fn speaks_s3(place: &Place) -> bool {
+    place.bucket.origin_kind().is_some_and(OriginKind::speaks_s3)
 }
 
-/// The kind of flexible checksum that the upload at the origin keeps.
-fn kept_at_origin(upload: &UploadInfo) -> Option<ChecksumKind> {
-    let custom = &upload.record.custom;
-    custom.get(ORIGIN_CHECKSUM).and(chosen(custom)).map(|checksum| checksum.kind)
-}
+impl Upload {
+    /// Begins an upload of an S3 client. Returns the client's ID. A node without room or a disk only tells the origin.
+    pub async fn begin(
+        shard: &Rc<Shard>,
+        place: &Place,
+        headers: ObjectHeaders,
+        mut attrs: Attrs,
+    ) -> Result<String, Failure> {
+        let has_room = !place.stands_in()
+            && match put::room_or_origin(place, Some(0)).await {
+                Err(failure) if failure.class() == Class::NoSpace => false,
+                room => room.map(|()| true)?,
+            };
+        if has_room && Box::pin(writes_back(shard, place, &headers)).await? {
+            return begin_back(shard, place, &headers, attrs).await;
+        }
+        let origin = begin_at_origin(shard, place, headers, &mut attrs).await?;
+        let id = async {
+            if !place.stands_in() {
+                // Other origins list no parts, so their owner must see every part.
+                let suffix = if speaks_s3(place) { origin.suffix(shard, place)? } else { String::new() };
+                match create_here(shard, place, &origin, &suffix, attrs).await {
+                    Err(failure) if failure.class() == Class::NoSpace => {}
+                    id => return Ok(id? + &suffix),
+                }
+            }
+            origin.lone_id(shard, place)
+        };
+        unless_failed(shard, place, &origin, id.await).await
+    }
 
-/// The flexible checksums of these parts, if the origin demands them.
-async fn checksums_for_origin(
-    shard: &Shard,
-    place: &Place,
-    upload: &UploadInfo,
-    parts: &[(u32, String)],
-) -> Result<Vec<Checksum>, Failure> {
-    let Some(kind) = kept_at_origin(upload) else { return Ok(Vec::new()) };
-    let stored = uploads::parts(shard, place, &upload.id).await?;
-    let sums: HashMap<u32, &Checksum> =
-        stored.iter().filter_map(|part| Some((part.number, part.record.checksum_of(kind)?))).collect();
-    // If a part lacks its checksum, the origin's refusal says so.
-    Ok(parts.iter().map_while(|(number, _)| sums.get(number).copied().cloned()).collect())
+    /// Finds an upload of any bucket by the ID that its client has.
+    pub async fn find(shard: &Shard, place: &Place, id: &str) -> Result<Self, Failure> {
+        let (local, origin) = match uploads::info(shard, place, id).await {
+            Ok(local) => {
+                let origin = at_origin(&local);
+                (Some(local), origin)
+            }
+            Err(failure) => (None, Some(AtOrigin::in_id(shard, place, id).ok_or(failure)?)),
+        };
+        Ok(Self { local, origin })
+    }
+
+    /// The part at the origin that has this number. `None` if the upload exists only in the cluster.
+    pub fn part(&self, number: u32) -> Option<PartOf> {
+        self.origin.as_ref().map(|origin| PartOf::of(origin, number))
+    }
+
+    /// Whether the origin may have parts that this node does not know.
+    pub fn may_have_other_parts(&self, place: &Place) -> bool {
+        self.origin.is_some() && (self.local.is_none() || speaks_s3(place))
+    }
+
+    /// The origin's list of the parts, if it [may have other ones](Self::may_have_other_parts).
+    pub async fn parts_at_origin(
+        &self,
+        shard: &Shard,
+        place: &Place,
+    ) -> Result<Option<Vec<ListedPart>>, Failure> {
+        let Some(AtOrigin { id, .. }) = self.origin.as_ref().filter(|_| self.may_have_other_parts(place))
+        else {
+            return Ok(None);
+        };
+        if !speaks_s3(place) {
+            return Err(Failure::Unsupported(
+                "only S3 origins list the parts of an upload that began without its owner: complete it with the ETags of its parts",
+            ));
+        }
+        let parts =
+            cold::origins(shard, place)?.list_parts(&cold::remote_bucket(place), &place.name, id.clone());
+        parts.await.map(Some).map_err(|error| of_upload(error.into(), id.clone()))
+    }
 }
 
 /// Begins an upload on this target and, unless the name has write-back, at the origin. Returns the ID of the local upload.
@@ -74,26 +133,81 @@ pub async fn begin_upload(
     headers: ObjectHeaders,
     mut attrs: Attrs,
 ) -> Result<String, Failure> {
-    let (origins, remote) = (cold::origins(shard, place)?, cold::remote_bucket(place));
     if Box::pin(writes_back(shard, place, &headers)).await? {
-        admit_part(shard, place, None).await?;
-        back::keep_request(&mut attrs.custom, &headers, None).map_err(StoreError::from)?;
-        return uploads::create(shard, place, attrs).await;
+        return begin_back(shard, place, &headers, attrs).await;
     }
+    let origin = begin_at_origin(shard, place, headers, &mut attrs).await?;
+    unless_failed(shard, place, &origin, create_here(shard, place, &origin, "", attrs).await).await
+}
+
+async fn begin_back(
+    shard: &Rc<Shard>,
+    place: &Place,
+    headers: &ObjectHeaders,
+    mut attrs: Attrs,
+) -> Result<String, Failure> {
+    cold::origins(shard, place)?;
+    admit_part(shard, place, None).await?;
+    back::keep_request(&mut attrs.custom, headers, None).map_err(StoreError::from)?;
+    uploads::create(shard, place, attrs).await
+}
+
+async fn begin_at_origin(
+    shard: &Shard,
+    place: &Place,
+    headers: ObjectHeaders,
+    attrs: &mut Attrs,
+) -> Result<AtOrigin, Failure> {
+    let (origins, remote) = (cold::origins(shard, place)?, cold::remote_bucket(place));
     headers.fields().store_in(&mut attrs.custom);
-    let (id, is_checked) = match chosen(&attrs.custom) {
-        Some(checksum) => origins.begin_checked_upload(&remote, &place.name, headers, checksum).await?,
+    let checksum = uploads::checksum_of(&attrs.custom);
+    let (id, is_checked) = match checksum {
+        Some((kind, form)) => {
+            let checksum =
+                UploadChecksum { kind: kind.kind(), is_composite: form == ChecksumType::Composite };
+            origins.begin_checked_upload(&remote, &place.name, headers, checksum).await?
+        }
         None => (origins.begin_upload(&remote, &place.name, headers).await?, false),
     };
-    let marked = if is_checked { attrs.custom.set(ORIGIN_CHECKSUM, "1") } else { Ok(()) };
-    let created = match marked.and_then(|()| attrs.custom.set(reserved::ORIGIN_UPLOAD, id.clone())) {
-        Ok(()) => uploads::create(shard, place, attrs).await,
-        Err(error) => Err(StoreError::from(error).into()),
-    };
-    if created.is_err() {
-        origins.abort_upload(&remote, &place.name, id).await?;
+    Ok(AtOrigin { id, checksum, is_checked })
+}
+
+/// Creates the local upload that belongs to one at the origin.
+async fn create_here(
+    shard: &Shard,
+    place: &Place,
+    origin: &AtOrigin,
+    suffix: &str,
+    mut attrs: Attrs,
+) -> Result<String, Failure> {
+    let checked = if origin.is_checked { "1" } else { "" };
+    let pairs = [
+        (reserved::ORIGIN_UPLOAD, &*origin.id),
+        (ORIGIN_CHECKSUM, checked),
+        (reserved::UPLOAD_ID_SUFFIX, suffix),
+    ];
+    for (key, value) in pairs.into_iter().filter(|(_, value)| !value.is_empty()) {
+        attrs.custom.set(key, value).map_err(StoreError::from)?;
     }
-    created
+    uploads::create(shard, place, attrs).await
+}
+
+/// Aborts a new upload at the origin if its client gets no ID.
+async fn unless_failed(
+    shard: &Shard,
+    place: &Place,
+    origin: &AtOrigin,
+    id: Result<String, Failure>,
+) -> Result<String, Failure> {
+    if id.is_err() {
+        abort_at_origin(shard, place, origin).await?;
+    }
+    id
+}
+
+async fn abort_at_origin(shard: &Shard, place: &Place, origin: &AtOrigin) -> Result<(), Failure> {
+    let remote = cold::remote_bucket(place);
+    Ok(cold::origins(shard, place)?.abort_upload(&remote, &place.name, origin.id.clone()).await?)
 }
 
 /// Whether a new upload exists only in the cluster.
@@ -101,10 +215,7 @@ async fn writes_back(shard: &Rc<Shard>, place: &Place, headers: &ObjectHeaders) 
     let Some(back) = back::Back::begin(shard, place)? else { return Ok(false) };
     let risk = back::risk(place, headers, &ChangeConditions::default(), false);
     // S3 checks the headers when an upload begins. A write-through would wait behind all uploads that begin after it.
-    if matches!(risk, Risk::Headers(_))
-        && !back.may_defer(risk)
-        && place.bucket.origin_kind().is_some_and(OriginKind::speaks_s3)
-    {
+    if matches!(risk, Risk::Headers(_)) && !back.may_defer(risk) && speaks_s3(place) {
         let (origins, remote) = (cold::origins(shard, place)?, cold::remote_bucket(place));
         let trial = origins.begin_own_upload(&remote, &place.name, headers.clone()).await?;
         if let Err(error) = origins.abort_upload(&remote, &place.name, trial).await {
@@ -198,97 +309,27 @@ pub async fn finish_part(
     }
 }
 
-/// Completes an upload at the origin, then assembles the cached copy from the same parts. If the origin has lost the
-/// parts, or would not check the conditions, it gets the assembled object instead. Returns the object's metadata.
-pub async fn complete(
-    shard: &Rc<Shard>,
-    place: &Place,
-    upload: &UploadInfo,
-    (id, parts): (String, Vec<(u32, String)>),
-    mut conditions: ChangeConditions,
-    attrs: Attrs,
-) -> Result<Arc<Record>, Failure> {
-    let queue = pending::queue(shard, place);
-    let _turn = back::choose_mode(shard, place, queue.as_deref(), Risk::NeedsOrigin, &mut conditions).await?;
-    let checksums = checksums_for_origin(shard, place, upload, &parts).await?;
-    let mut through = Through::begin(shard, place)?;
-    through.prepare_to_send().await?;
-    let (origins, remote) = (cold::origins(shard, place)?, cold::remote_bucket(place));
-    let choice = || {
-        let choose =
-            |(number, etag): &(u32, String)| PartChoice { number: *number, etag: Some(etag.clone()) };
-        parts.iter().map(choose).collect()
-    };
-    let complete = || {
-        origins.complete_checked_upload(
-            &remote,
-            &place.name,
-            id.clone(),
-            (parts.clone(), checksums),
-            conditions.clone(),
-        )
-    };
-    let done = OptionFuture::from(remote.completes_on(&conditions).then(complete)).await;
-    let done = match done.filter(|done| !done.as_ref().is_err_and(|error| remote.has_lost_parts(error))) {
-        Some(done) => done.map(|written| (written, None)).map_err(|error| of_upload(error.into(), id)),
-        None => Box::pin(send_assembled(shard, place, (upload, id), choice(), conditions)).await,
-    };
-    let (written, assembled) = through.answered(done).await?;
-    let assembled = match assembled {
-        Some(prepared) => Ok(prepared),
-        None => uploads::assemble(shard, place, &upload.id, choice(), Seams::Kept).await,
-    };
-    let record = match assembled {
-        Ok(prepared) => through.keep(prepared, attrs, written, Some(upload.id.clone())).await,
-        Err(failure) => {
-            tracing::warn!(name = %place.name, "the uploaded object is not cached: {failure}");
-            let attrs = super::as_remote(place, attrs, written);
-            Arc::new(cold::record_of(place, &weir_store::FlightHead { size: None, attrs }))
-        }
-    };
-    if record.upload.as_ref() == Some(&upload.id) {
-        replicas::uploads::remove_completed(shard, place, &upload.id).await;
-    } else if let Err(failure) = uploads::abort(shard, place, upload.id.clone()).await {
-        tracing::debug!(name = %place.name, "the parts of an upload are left here: {failure}");
-    }
-    Ok(record)
-}
-
-/// Assembles an upload, and writes the result to the origin in place of the upload `id` there.
-async fn send_assembled(
-    shard: &Shard,
-    place: &Place,
-    (upload, id): (&UploadInfo, String),
-    choice: Vec<PartChoice>,
-    conditions: ChangeConditions,
-) -> Result<(Written, Option<Prepared<RingFile>>), Failure> {
-    let prepared = uploads::assemble(shard, place, &upload.id, choice, Seams::Kept).await?;
-    let Record { custom, content, .. } = &upload.record;
-    let value = |key| reserved::value(custom, key).map(str::to_owned);
-    let headers = super::headers(
-        custom,
-        content,
-        value(reserved::TAGS).unwrap_or_default(),
-        value(cold::STORAGE_CLASS),
-    );
-    let target = Target::Object { size: prepared.size, headers: Box::new(headers), conditions };
-    let origins = cold::origins(shard, place)?;
-    let written = send::prepared(shard, place, &prepared, None, target).await?;
-    if let Err(error) = origins.abort_upload(&cold::remote_bucket(place), &place.name, id).await {
-        tracing::warn!("an upload is left at its origin: {error}");
-    }
-    Ok((written, Some(prepared)))
-}
-
 /// Aborts an upload here and, for a remote bucket, at its origin.
 pub async fn abort(shard: &Shard, place: &Place, id: String) -> Result<(), Failure> {
-    if place.bucket.is_remote()
-        && let Some(id) = origin_upload(&uploads::info(shard, place, &id).await?)
-    {
-        let remote = cold::remote_bucket(place);
-        cold::origins(shard, place)?.abort_upload(&remote, &place.name, id).await?;
+    if !place.bucket.is_remote() {
+        return uploads::abort(shard, place, id).await;
     }
-    uploads::abort(shard, place, id).await
+    let upload = Upload::find(shard, place, &id).await?;
+    if upload.local.is_none() {
+        // The origin client does not report that an upload has ended before its abort.
+        if let Err(failure @ Failure::Store(StoreError::NoSuchUpload { .. })) =
+            upload.parts_at_origin(shard, place).await
+        {
+            return Err(failure);
+        }
+    }
+    if let Some(origin) = &upload.origin {
+        abort_at_origin(shard, place, origin).await?;
+    }
+    match upload.local {
+        Some(local) => uploads::abort(shard, place, local.id).await,
+        None => Ok(()),
+    }
 }
 
 /// Turns the origin's "not found" into `NoSuchUpload`, because the upload is missing and not the object.

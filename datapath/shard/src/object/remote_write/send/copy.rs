@@ -1,0 +1,165 @@
+//! Copies into a remote bucket that need no disk: the origin makes them, or this node passes the source's bytes on.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use weir_cache::back::Risk;
+use weir_origin::{ChangeConditions, CopyCall, Made, OriginError, PutCall};
+use weir_s3::flexible::StoredChecksum;
+use weir_store::{Attrs, FlightHead, Record};
+use weir_types::{Checksum, ChecksumKind, reserved};
+
+use super::PartOf;
+use super::once::{Once, Sums};
+use crate::fail::Failure;
+use crate::object::place::Place;
+use crate::object::remote_write::{RemoteWrite, Through, as_remote, back};
+use crate::object::source::{self, Source};
+use crate::object::{cold, pending};
+use crate::shard::Shard;
+
+/// How long a copy waits for the earlier changes of its write-back rule. Then it is written back itself.
+const TURN_WAIT: Duration = Duration::from_millis(250);
+/// Sources up to this size, in bytes, are read and written if the destination has conditions. Many S3 services ignore
+/// those in a copy, and programs rely on them to commit small files.
+const CONDITIONAL_PUT_BYTES_MAX: u64 = 256 << 10;
+/// How long a finished change waits for the size of its object.
+const SIZE_WAIT: Duration = Duration::from_secs(1);
+
+impl RemoteWrite<'_> {
+    /// Has the origin make this object as a copy. Returns the object's metadata and the version of its source. `None` if
+    /// the origin has not changed, and the caller must copy the bytes.
+    pub async fn copy_at_origin(
+        self,
+        call: CopyCall,
+    ) -> Result<Option<(Arc<Record>, Option<String>)>, Failure> {
+        let (shard, place) = self.mode.key();
+        let (origins, remote) = (cold::origins(shard, place)?, cold::remote_bucket(place));
+        let mut call =
+            CopyCall { headers: self.headers.clone(), conditions: self.conditions.clone(), ..call };
+        if !origins.can_copy(&remote, &place.name, &call).await? || source::is_pending(shard, place).await? {
+            return Ok(None);
+        }
+        let is_conditional = call.conditions != ChangeConditions::default();
+        if is_conditional {
+            let found = origins.head(&call.source.bucket, &call.source.name).await;
+            if !found.is_ok_and(|source| source.size > CONDITIONAL_PUT_BYTES_MAX) {
+                return Ok(None);
+            }
+        }
+        let queue = pending::queue(shard, place);
+        let turn = back::choose_mode(shard, place, queue.as_deref(), Risk::NeedsOrigin, &mut call.conditions);
+        let Ok(Ok(_turn)) = shard.handle.timeout(TURN_WAIT, turn).await else { return Ok(None) };
+        if is_conditional {
+            back::check_at_origin(shard, place, &call.conditions).await?;
+        }
+        let has_source_conditions = !call.source.conditions.is_empty();
+        let mut through = self.mode.into_through()?;
+        through.prepare_to_send().await?;
+        let Through { shard, place, .. } = &*through;
+        let made = cold::origins(shard, place)?.copy_by(&remote, &place.name, call).await;
+        let made = match through.answered(made.map_err(Failure::from)).await {
+            Err(failure @ Failure::Origin(OriginError::Changed { .. })) if !has_source_conditions => {
+                return Err(failure);
+            }
+            Err(Failure::Origin(error)) if is_refusal(&error) => return Ok(None),
+            made => made?,
+        };
+        let version = made.source_version.clone();
+        Ok(Some((through.made(made, Attrs::default()).await, version)))
+    }
+
+    /// Writes a source to the origin without a local copy. Returns the object's metadata, and its checksum of this kind.
+    pub async fn pass_copy(
+        mut self,
+        source: Source<'_>,
+        kind: Option<ChecksumKind>,
+        attrs: Attrs,
+    ) -> Result<(Arc<Record>, Option<Checksum>), Failure> {
+        let (shard, place) = self.mode.key();
+        let queue = pending::queue(shard, place);
+        let _turn =
+            back::choose_mode(shard, place, queue.as_deref(), Risk::NeedsOrigin, &mut self.conditions)
+                .await?;
+        let (all, mut sums) = (source.all(), Sums::of(kind));
+        let call = PutCall {
+            bytes: all.len,
+            headers: self.headers,
+            conditions: self.conditions,
+            ..PutCall::default()
+        };
+        let mut through = self.mode.into_through()?;
+        through.prepare_to_send().await?;
+        let Through { shard, place, .. } = &*through;
+        let mut request = Once::begin(cold::origins(shard, place)?, place, call).await;
+        let send = async |piece: bytes::Bytes| {
+            sums.update(&piece);
+            request.send(piece).await
+        };
+        let (read, sums) = (source.read(shard, all, send).await, sums.finish());
+        let written = async {
+            read?;
+            request.finish(&sums).await
+        }
+        .await;
+        let written = through.answered(written).await?;
+        let head = FlightHead { size: Some(all.len), attrs: as_remote(&through.place, attrs, written) };
+        let record = cold::record_of(&through.place, &head);
+        through.write.stored(&record);
+        Ok((Arc::new(record), sums.into_iter().find(|sum| Some(sum.kind) == kind)))
+    }
+}
+
+impl PartOf {
+    /// Has the origin make this part as a copy. `None` if it has not, and the caller must copy the bytes.
+    pub async fn copy_at_origin(
+        &self,
+        shard: &Shard,
+        place: &Place,
+        call: CopyCall,
+    ) -> Result<Option<Made>, Failure> {
+        let (origins, remote) = (cold::origins(shard, place)?, cold::remote_bucket(place));
+        let call = CopyCall { part: Some((self.upload.clone(), self.number)), ..call };
+        if !origins.can_copy(&remote, &place.name, &call).await? {
+            return Ok(None);
+        }
+        match origins.copy_by(&remote, &place.name, call).await {
+            Err(error) if is_refusal(&error) => Ok(None),
+            made => Ok(Some(made?)),
+        }
+    }
+}
+
+/// Whether the origin has clearly refused a copy. Its reason may be about either key, or about copies as such. Reading
+/// and writing the bytes either succeeds, or shows which key is meant.
+fn is_refusal(error: &OriginError) -> bool {
+    error.is_absence()
+        || matches!(
+            error,
+            OriginError::Denied { .. } | OriginError::Changed { .. } | OriginError::Range { .. }
+        )
+}
+
+impl Through {
+    /// The metadata of an object that the origin has made without this node seeing all of its bytes.
+    pub(in crate::object::remote_write) async fn made(
+        &mut self,
+        made: Made,
+        mut attrs: Attrs,
+    ) -> Arc<Record> {
+        if let Some(sum) = made.checksum.and_then(StoredChecksum::stated) {
+            // If the pair does not fit, the client's answer has no checksum.
+            let _ = attrs.custom.set(reserved::CHECKSUM, sum.to_text());
+        }
+        // Stored listings show the object during an outage of the origin, and need its size for that.
+        let head = self.shard.shared.origins.head(&cold::remote_bucket(&self.place), &self.place.name);
+        let found = self.shard.handle.timeout(SIZE_WAIT, head).await.ok().and_then(Result::ok);
+        let size = found.filter(|found| found.etag == made.written.etag).map(|found| found.size);
+        let head = FlightHead { size, attrs: as_remote(&self.place, attrs, made.written) };
+        let record = cold::record_of(&self.place, &head);
+        if size.is_some() {
+            self.write.stored(&record);
+        }
+        Arc::new(record)
+    }
+}
