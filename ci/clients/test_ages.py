@@ -12,6 +12,14 @@ from harness.tier import Tier, ask
 
 boto3 = pytest.importorskip("boto3")
 
+# The first requests of programs that read a file in ranges.
+OPENINGS = {
+    "head": lambda tier, name: tier.s3("HEAD", name),
+    "footer": lambda tier, name: tier.s3("GET", name, Range="bytes=-10"),
+    "header": lambda tier, name: tier.s3("GET", name, Range="bytes=0-16383"),
+    "ais-header": lambda tier, name: tier.ais("GET", name, headers=[("Range", "bytes=0-16383")]),
+}
+
 
 @pytest.fixture(scope="module")
 def cluster(assemble, origin):
@@ -44,15 +52,50 @@ def test_a_client_gets_the_present_version_by(cluster, origin, sign):
 
 
 @pytest.mark.parametrize("size", [3 * data.MIB, 20 * data.MIB])
-@pytest.mark.parametrize("first", ["HEAD", "GET"])
+@pytest.mark.parametrize("first", OPENINGS)
 def test_a_query_of_a_partial_object_begins_with_the_present_version(cluster, origin, size, first):
-    tier, name = Tier(cluster.nodes[0].port, origin, "queries"), f"{first}-{size}"
-    tier.make(name, size, "old")
-    tier.read(name, 0, 10, "old")
-    assert tier.s3("GET", name, Range="bytes=-10").status == 206
-    tier.make(name, size, "new")
-    assert tier.s3(first, name, Range="bytes=-10").header("etag") == '"new"'
-    tier.read(name, 0, 10, "new")
+    name = f"{first}-{size}"
+    Tier(cluster.nodes[0].port, origin, "queries").make(name, size, "old")
+    # One of the nodes relays.
+    for node, old, new in zip(cluster.nodes, ["old", "new"], ["new", "newer"], strict=True):
+        tier = Tier(node.port, origin, "queries")
+        tier.read(name, 1, 10, old)
+        assert tier.s3("GET", name, Range="bytes=-10").status == 206
+        tier.make(name, size, new)
+        assert OPENINGS[first](tier, name).status in (200, 206)
+        tier.read(name, 1, 10, new)
+
+
+def test_a_range_from_byte_0_costs_no_request_if_it_has_the_whole_object_or_names_the_version(tier):
+    sizes = {"small": 1000, "large": 9 * data.MIB}
+    for name, size in sizes.items():
+        tier.make(name, size)
+        assert tier.s3("GET", name).status == 200
+        tier.wait_until_cached(name, "whole")
+    with tier.counting() as seen:
+        for name, size in sizes.items():
+            assert tier.s3("GET", name, Range=f"bytes=0-{50 * data.MIB}").body == data.content(name, size)
+            tier.read(name, 0, 10, If_Match=f'"{name}"')
+        tier.read("small", 0, 10)
+    assert seen == {"gets": 0, "heads": 0, "bytes": 0}
+
+
+@pytest.mark.parametrize("name", ["array/zarr.json", ".zmetadata", "t/_delta_log/_last_checkpoint", "t/metadata/version-hint.text"])
+def test_a_pointer_file_is_current_unless_a_rule_states_a_ttl(cluster, origin, name):
+    tier = Tier(cluster.nodes[0].port, origin, f"pointers-{len(name)}")
+    tier.rule(metadata_ttl="1h")
+    assert name.split("/")[-1] in weir(cluster.url, "cache")
+    assert [tier.s3(method, name).status for method in ("HEAD", "GET")] == [404, 404]
+    for seed, size in [("first", 10), ("second", 10), ("third", 20)]:
+        tier.make(name, size, seed)
+        assert tier.s3("GET", name).body == data.content(seed, size)
+    with tier.counting() as seen:
+        assert tier.ais("GET", name).body == data.content("third", 20)
+    assert seen == {"gets": 0, "heads": 1, "bytes": 0}
+    tier.make(name, 30, "fourth")
+    for rule in [{"max_age": "1h"}, {"immutable": True}]:
+        tier.rule(prefix=name[:2], **rule)
+        assert tier.s3("GET", name).body == data.content("third", 20)
 
 
 @pytest.mark.parametrize("flag", ["--latest", "--sync"])

@@ -48,6 +48,13 @@ def test_an_append_through_weir_keeps_the_direct_appends(direct, node):
     assert list(array(direct, "appended", mode="r")[:]) == [1, 2, 3, 4, 5, 6]
 
 
+def test_an_append_of_whole_chunks_needs_no_rule(direct, node):
+    array(node.url, "chunks", mode="w", shape=(1,), chunks=(1,), dtype="i4")[:] = 1
+    for url, value in [(direct, 2), (node.url, 3), (direct, 4), (node.url, 5)]:
+        array(url, "chunks", mode="r+").append(numpy.array([value], "i4"))
+    assert list(array(direct, "chunks", mode="r")[:]) == [1, 2, 3, 4, 5]
+
+
 def test_a_reader_of_an_array_sees_a_direct_append_after_the_age(direct, node):
     set_age(node, "read/", "2s")
     array(direct, "read", mode="w", shape=(1,), chunks=(8,), dtype="i4")[:] = 1

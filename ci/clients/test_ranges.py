@@ -186,7 +186,7 @@ def test_a_new_version_at_the_origin_is_never_mixed_with_old_blocks(node, tier):
     tier.make("mixed", 20 * MIB, "old")
     tier.read("mixed", 0, 2 * MIB, "old")
     tier.make("mixed", 20 * MIB, "new")
-    tier.read("mixed", 0, 2 * MIB, "old")
+    tier.read("mixed", 1, MIB, "old")
     assert tier.s3("GET", "mixed", Range=f"bytes={MIB}-{3 * MIB}", If_Match='"old"').status == 412
     tier.read("mixed", 0, 4 * MIB, "new")
     tier.wait_until_cached("mixed", 4 * MIB)
@@ -201,7 +201,7 @@ def test_a_long_read_that_meets_a_new_version_is_cut_short(tier):
     tier.read("o", 0, 10 * MIB, "old")
     tier.make("o", 20 * MIB, "new")
     with pytest.raises((Closed, ConnectionError)):
-        tier.s3("GET", "o", Range=f"bytes=0-{15 * MIB}")
+        tier.s3("GET", "o", Range=f"bytes=1-{15 * MIB}")
     tier.read("o", 0, 15 * MIB, "new")
 
 
@@ -254,7 +254,7 @@ def test_damaged_bytes_are_read_from_the_origin_again(node, tier, damage, size):
     for _ in range(2):
         tier.read(name, 0, length)
     with tier.counting() as seen:
-        tier.read(name, 0, length)
+        tier.read(name, 1, length - 1)
     assert seen == NOTHING
 
 
@@ -372,5 +372,5 @@ def test_blocks_move_with_their_disks(start, origin):
         wait_for(lambda disk=disk: str(disk).encode() not in once(node.port, "GET", "/v1/daemon?what=mountpaths").body)
     with tier.counting() as seen:
         for name in "abcdef":
-            tier.read(name, 0, 3 * MIB)
+            tier.read(name, 1, 3 * MIB - 1)
     assert seen == NOTHING

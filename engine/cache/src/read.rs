@@ -140,7 +140,7 @@ pub fn judge(cache: &Cache, name: Name<'_>, demand: Demand, copy: &Record) -> Re
         let suffices =
             |listed| listed >= need.unasked.max(term) && signs.after(name.digest, listed).is_none();
         let listed = cache.spans.confirm(wish, copy, suffices);
-        if listed > known && demand.want == Want::Opening {
+        if listed > known && demand.want.for_size(copy.size) == Want::Opening {
             // The next page may have another version. The ranges that follow must still find this time.
             cache.answers.confirm(name.digest, version::id(Some(copy)), listed);
         }
@@ -168,6 +168,11 @@ pub fn judge(cache: &Cache, name: Name<'_>, demand: Demand, copy: &Record) -> Re
         ends,
         ..proof
     })
+}
+
+/// Whether every read of the name asks the origin.
+pub fn is_always_revalidated(name: Name<'_>) -> bool {
+    Rule::of(name).age == Age::Max(0)
 }
 
 /// Whether this target is marked offline. Stand-ins then answer for it without waiting for their reports.

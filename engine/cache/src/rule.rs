@@ -2,21 +2,22 @@
 //!
 //! | the request or the rule | the origin must have had this version |
 //! |---|---|
-//! | `latest-ver`, the source of a write to an origin, `versioning.validate_warm_get`, a `max_age` of 0 | after the request came |
+//! | `latest-ver`, the source of a write to an origin, `versioning.validate_warm_get`, a `max_age` of 0, a pointer file without a `max_age` | after the request came |
 //! | `immutable`, or a commit of the hub | at any time. No row below applies |
 //! | `Cache-Control: no-cache`, a failed condition, an event | after the request came |
 //! | a HEAD of a partial or large object that has a `max_age` | after the request came |
 //! | a HEAD of another object | within five sixths of its `max_age` |
 //! | any read | within its `max_age` |
 //!
-//! A HEAD is stricter so that the ranges that follow it are still of its version. A read of a footer counts as a HEAD.
+//! A HEAD is stricter so that the ranges that follow it are still of its version. A read of a header or a footer counts as
+//! a HEAD, unless its range asks for the whole object.
 
 use std::time::Duration;
 
-use weir_cluster::IMMUTABLE;
+use weir_cluster::{IMMUTABLE, is_pointer_file};
 use weir_store::Record;
 use weir_types::limits::OPENED_UNASKED_BYTES_MAX;
-use weir_types::{NULL_VERSION, OriginKind, hub};
+use weir_types::{NULL_VERSION, OriginKind, RangeSpec, hub};
 
 use crate::cache::{Moment, Name, nanos};
 use crate::injected::{Bug, injected};
@@ -36,7 +37,12 @@ pub enum Want {
     /// A read.
     #[default]
     Usual,
-    /// A HEAD, or a read of the last bytes. With one of these, a program begins to read an object in ranges.
+    /// A range at one end of the object. It is an opening, unless the object has at most `whole_up_to` bytes.
+    Edge {
+        /// The size up to which the response has the whole object, so that no further range follows.
+        whole_up_to: u64,
+    },
+    /// A HEAD. With it, a program begins to read an object in ranges.
     Opening,
     /// The request or an event suggests that the origin has another version.
     Suspicious,
@@ -46,6 +52,28 @@ pub enum Want {
     Latest,
     /// The object is about to be written to an origin, so its metadata must be the latest too.
     Source,
+}
+
+impl Want {
+    /// The kind of a read of this range, for a client that has not chosen a version yet.
+    pub fn of_range(range: Option<RangeSpec>) -> Self {
+        match range {
+            Some(RangeSpec::From(0, Some(last))) => Self::Edge { whole_up_to: last.saturating_add(1) },
+            // Video decoders ask for all bytes, read the header, and then seek.
+            Some(RangeSpec::From(0, None) | RangeSpec::Last(_)) => Self::Edge { whole_up_to: 0 },
+            Some(RangeSpec::From(..)) | None => Self::Usual,
+        }
+    }
+
+    /// The kind of the request for an object of this size. It is never [`Want::Edge`].
+    #[inline]
+    pub(crate) fn for_size(self, size: u64) -> Self {
+        match self {
+            Self::Edge { whole_up_to } if size <= whole_up_to => Self::Usual,
+            Self::Edge { .. } => Self::Opening,
+            other => other,
+        }
+    }
 }
 
 /// How old the knowledge about a name may get.
@@ -95,7 +123,9 @@ impl Rule {
         let versioning = view.bmd.get(bucket).map(|info| &info.props.versioning);
         let follows_origin = versioning.is_some_and(|versioning| versioning.follows_origin());
         let usual = if is_of_commit(name) { Some(IMMUTABLE) } else { view.cache.default_max_age() };
-        let age = match policy.max_age.or(usual) {
+        let is_pointer = usual != Some(IMMUTABLE) && is_pointer_file(name.name.as_str());
+        let of_key = policy.max_age.or(is_pointer.then_some(Duration::ZERO));
+        let age = match of_key.or(usual) {
             _ if follows_origin => Age::Max(0),
             Some(IMMUTABLE) => Age::Immutable,
             Some(age) if !injected(Bug::NeverAges) => Age::Max(nanos(age)),
@@ -104,7 +134,7 @@ impl Rule {
         // The bytes of a named version never change, but the origin may purge it.
         let last = match name.version.filter(|version| *version != NULL_VERSION) {
             Some(_) => policy.max_age.or(usual).or(Some(Duration::MAX)),
-            None => ttl.map(|ttl| policy.max_age.map_or(ttl, |age| ttl.min(age))),
+            None => ttl.map(|ttl| of_key.map_or(ttl, |age| ttl.min(age))),
         };
         Self {
             age,
@@ -121,6 +151,7 @@ impl Rule {
 
     /// The need of a request that would get this copy.
     pub(crate) fn need(&self, demand: Demand, copy: &Record) -> Need {
+        let demand = Demand { want: demand.want.for_size(copy.size), ..demand };
         let is_partial = copy.partial().is_some() && !injected(Bug::HeaderTrusted);
         let is_read_in_ranges = is_partial || copy.size > OPENED_UNASKED_BYTES_MAX;
         let age = if let Age::Max(age) = self.age { age } else { u64::MAX };
@@ -134,6 +165,7 @@ impl Rule {
     pub(crate) fn need_of_answer(&self, demand: Demand, object: Option<&Record>) -> Need {
         let unasked = demand.came.saturating_sub(self.answers_last.unwrap_or(0));
         let is_long = object.is_some_and(|object| object.size > OPENED_UNASKED_BYTES_MAX);
+        let demand = Demand { want: demand.want.for_size(object.map_or(0, |object| object.size)), ..demand };
         self.for_want(demand, is_long, Need { unasked, in_outage: 0 })
     }
 
@@ -147,7 +179,7 @@ impl Rule {
             Want::Opening if is_read_in_ranges && self.age != Age::Unlimited => {
                 Need { unasked: came, ..usual }
             }
-            Want::Opening | Want::Usual => usual,
+            Want::Opening | Want::Edge { .. } | Want::Usual => usual,
         }
     }
 }

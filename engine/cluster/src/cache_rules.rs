@@ -19,6 +19,17 @@ pub use pins::{PinCount, PinSizes};
 /// The `max_age` of names that no other program changes. For earlier releases, too, such a copy never gets old.
 pub const IMMUTABLE: Duration = Duration::MAX;
 
+/// The file names with which Zarr, Delta Lake and Iceberg find the current state of an array or a table. Writers replace these
+/// files in place, and build on their content. So each read revalidates them, unless a rule states a `max_age`.
+pub const POINTER_FILES: [&str; 7] =
+    ["zarr.json", ".zarray", ".zattrs", ".zgroup", ".zmetadata", "_last_checkpoint", "version-hint.text"];
+
+/// Whether the last component of an object key is one of [`POINTER_FILES`].
+pub fn is_pointer_file(key: &str) -> bool {
+    let is_directory = |above: &str| above.is_empty() || above.ends_with('/');
+    POINTER_FILES.iter().any(|file| key.strip_suffix(file).is_some_and(is_directory))
+}
+
 /// How the cache treats one object.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Policy {

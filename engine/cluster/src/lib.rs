@@ -62,7 +62,10 @@ pub use archive_order::ArchiveOrder;
 pub use bmd::{Bmd, BucketInfo, RESERVED_BUCKET_NAMES, RemovalMark};
 pub use bucket_props::{BackendBucket, BucketProps, BucketPropsPatch, Origin};
 pub use budgets::{Budgets, BudgetsChange, Quota};
-pub use cache_rules::{CacheChange, CacheRule, CacheRules, Edit, IMMUTABLE, PinCount, PinSizes, Policy};
+pub use cache_rules::{
+    CacheChange, CacheRule, CacheRules, Edit, IMMUTABLE, POINTER_FILES, PinCount, PinSizes, Policy,
+    is_pointer_file,
+};
 pub use config::{ClusterConfig, ConfigPatch, Space};
 pub use copy_order::{CopyKind, CopyOrder};
 pub use credits::Credits;

@@ -14,6 +14,9 @@ pub struct CacheJson {
     /// As in [`DefaultTtlJson`]. The outer `None` comes from release 0.3.0, which has no default TTL.
     #[serde(default, deserialize_with = "present")]
     pub default_max_age: Option<Option<String>>,
+    /// The file names that each read revalidates, unless a rule states a TTL. Releases up to 0.5.0 have none.
+    #[serde(default)]
+    pub pointer_files: Vec<String>,
     /// The targets whose share the figures lack.
     pub missing_targets: Vec<NodeId>,
     /// The targets whose first count of cached objects is still running.

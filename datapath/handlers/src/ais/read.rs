@@ -43,6 +43,10 @@ impl Ais<'_, '_> {
         }
         // No object has a byte at the last position, so a malformed range downloads nothing.
         let early = range.map(|range| range.unwrap_or(RangeSpec::From(u64::MAX >> 1, None)));
+        // A mount has chosen the version when it opened the file.
+        if !self.request.is_of_mount() {
+            latest::note_range(place, early);
+        }
         let readable = get::open(shard, place, early).await.map_err(named)?;
         let size = readable.record.size;
         if range.is_some_and(|range| range.is_ok_and(|range| range.resolve(size).is_err())) && place.suspect()

@@ -241,6 +241,7 @@ impl Hub<'_, '_> {
         // HTTP lets a server ignore a range that it cannot read.
         let asked = head.header("range").and_then(|range| RangeSpec::parse(range).ok());
         place.set_counted(weir_auth::has_ticket(head));
+        latest::note_range(place, asked);
         let readable = get::open(shard, place, asked).await?;
         let size = readable.record.size;
         let range = asked

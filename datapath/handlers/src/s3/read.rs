@@ -53,6 +53,12 @@ impl S3<'_, '_> {
     ) -> Result<Handled, Refusal> {
         let shard = self.request.shard;
         place.set_counted(weir_auth::has_ticket(&self.request.head));
+        if get.conditions.if_match.is_none() {
+            latest::note_range(
+                place,
+                if get.part == Some(1) { Some(RangeSpec::From(0, None)) } else { get.range },
+            );
+        }
         let mut part = None;
         if place.bucket.is_remote() && may_send_nothing(get) {
             // Boxed: otherwise each connection would hold the state of this future.

@@ -12,7 +12,7 @@ use weir_cache::resolve::{self, Lookup, Resolved};
 use weir_cache::version::is_same;
 use weir_disks::RingFile;
 use weir_store::{Change, Record, StoreError};
-use weir_types::{Access, Bucket, Error, ObjectName};
+use weir_types::{Access, Bucket, Error, ObjectName, RangeSpec};
 
 use crate::fail::Failure;
 use crate::object::opened::{self, Opened};
@@ -33,11 +33,18 @@ pub fn is_always_asked(place: &Place) -> bool {
     place.bucket.is_remote() && place.info().props.versioning.follows_origin()
 }
 
-/// Whether the same read would ask the origin again, however soon it came.
-pub(crate) fn revalidates_each_time(place: &Place) -> bool {
-    let has_no_ttl =
-        || place.policy().max_age.or(place.view.cache.default_max_age()).is_some_and(|ttl| ttl.is_zero());
-    is_always_asked(place) || place.bucket.is_remote() && (place.demand().want != Want::Usual || has_no_ttl())
+/// Notes the range of a client that has not chosen a version yet, and so may be opening a file. After a redirect, the
+/// client's first request has done that.
+pub fn note_range(place: &Place, range: Option<RangeSpec>) {
+    if !place.is_counted.get() {
+        place.raise(Want::of_range(range));
+    }
+}
+
+/// Whether the same read would ask the origin again after a redirect, however soon it came.
+pub(crate) fn revalidates_each_time(shard: &Shard, place: &Place) -> bool {
+    place.bucket.is_remote()
+        && (place.demand().want >= Want::Opening || read::is_always_revalidated(place.cached_name(shard)))
 }
 
 /// Resolves a key of any bucket. A local bucket has the whole object, or the key counts as deleted.

@@ -1,5 +1,7 @@
 use weir_cluster::{Fault, Me, NodeFlags};
 
+use weir_types::{ObjectName, RangeSpec};
+
 use super::*;
 use crate::testing::{Rig, pass, record};
 
@@ -82,5 +84,42 @@ fn a_local_error_is_no_outage_of_the_origin() {
         let (cache, name) = (&rig.cache, rig.name(0));
         Question::begin(cache, name, Arc::default()).answered(cache, name, None, &Err(error));
         assert_eq!(cache.outages.is_down(name, cache.now()), expected);
+    }
+}
+
+#[test]
+fn a_range_at_an_end_is_an_opening_unless_it_asks_for_the_whole_object() {
+    use RangeSpec::{From, Last};
+    const MIB: u64 = 1 << 20;
+    let check = |size, age, range, asks: bool| {
+        let rig = Rig::new();
+        let copy = Record { size, ..fresh_copy(&rig) };
+        pass(age);
+        let demand = Demand { came: rig.cache.now(), want: Want::of_range(Some(range)) };
+        assert_eq!(judge(&rig.cache, rig.name(0), demand, &copy).is_err(), asks, "{size} {age} {range:?}");
+    };
+    for range in [From(0, Some(0)), From(0, Some(16_383)), From(0, None), Last(8)] {
+        check(18 * MIB, 1.0, range, true);
+        check(MIB, 1.0, range, false);
+        check(MIB, 55.0, range, true);
+    }
+    check(18 * MIB, 1.0, From(0, Some(18 * MIB - 2)), true);
+    for range in [From(0, Some(18 * MIB - 1)), From(0, Some(u64::MAX)), From(1, Some(9)), From(1, None)] {
+        check(18 * MIB, 55.0, range, false);
+    }
+}
+
+#[test]
+fn each_read_revalidates_a_pointer_file() {
+    let mut rig = Rig::new();
+    let pointers =
+        ["zarr.json", "a/b/.zarray", "t/_delta_log/_last_checkpoint", "t/metadata/version-hint.text"];
+    let others = ["my-zarr.json", "zarr.json/0", "a.zarray", "t/_last_checkpoint.crc"];
+    for ttl in [Some(Duration::from_secs(60)), None] {
+        Arc::make_mut(&mut rig.view.cache).set_default_max_age(ttl);
+        for key in pointers.into_iter().chain(others) {
+            rig.names[0].0 = ObjectName::new(key).unwrap();
+            assert_eq!(proof(&rig, 0, &fresh_copy(&rig)).is_none(), pointers.contains(&key), "{key}");
+        }
     }
 }

@@ -77,7 +77,18 @@ fn show(context: &Context, bucket: Option<BucketUri>) -> Result<(), ToolError> {
             writeln!(out)?;
             rules::print(out, rows)?;
         }
-        answer.default_max_age.iter().try_for_each(|age| writeln!(out, "\n{}", default_age(age.as_deref())))
+        answer
+            .default_max_age
+            .iter()
+            .try_for_each(|age| writeln!(out, "\n{}", default_age(age.as_deref())))?;
+        if !answer.pointer_files.is_empty() {
+            let files = printable(&answer.pointer_files.join(", "));
+            writeln!(
+                out,
+                "Without a --max-age or --immutable rule, every read revalidates these files: {files}"
+            )?;
+        }
+        Ok(())
     })?;
     context.output.notes(&Vec::from_iter(buckets.iter().flat_map(rules::problems).chain(gaps(&answer))));
     Ok(())

@@ -178,6 +178,7 @@ async fn show(core: &ControlCore, bucket: Option<Bucket>, asked: &Asked<'_>) -> 
         super::json(&json!(CacheJson {
             buckets: Vec::from_iter(buckets.iter().map(row)),
             default_max_age: Some(view.cache.default_max_age().map(print_duration)),
+            pointer_files: weir_cluster::POINTER_FILES.map(String::from).into(),
             missing_targets: sums.missing,
             counting_targets: sums.counting,
             counted_seconds_ago: sums.counted_seconds_ago,

@@ -171,6 +171,9 @@ impl<'b> Reads<'b> {
         let range = item.range.filter(|_| self.mode.reads_items() && item.archpath.is_none());
         let range =
             range.map(|range| RangeSpec::From(range.start, range.len.map(|len| last(range.start, len))));
+        if item.pinned.is_none() {
+            latest::note_range(place, range);
+        }
         let mut readable = get::open(self.shard, place, range).await;
         if readable.as_ref().is_err_and(Failure::is_not_found) && !place.holders().is_empty() {
             // Another target may still hold the object.

@@ -164,9 +164,6 @@ pub async fn open(shard: &Rc<Shard>, place: &Place, range: Option<RangeSpec>) ->
     if place.version().is_some() {
         return Box::pin(remote::open_version(shard, place, range)).await.inspect(note_lookup);
     }
-    if matches!(range, Some(RangeSpec::Last(_))) {
-        place.raise(weir_cache::Want::Opening);
-    }
     open_key(shard, place, true, range).await.inspect(note_lookup)
 }
 

@@ -61,7 +61,10 @@ import { random } from './sha256.js';
  * @property {boolean} may_stop
  */
 
-/** @param {string} [bucket] @returns {Promise<{buckets: BucketCache[], default_max_age: string | null}>} */
+/**
+ * @param {string} [bucket]
+ * @returns {Promise<{buckets: BucketCache[], default_max_age: string | null, pointer_files?: string[]}>}
+ */
 export const showCache = bucket => ask('GET', '/v1/cache', { query: { bucket } });
 
 /** @param {string} bucket @param {string} prefix @param {object} settings */

@@ -28,6 +28,7 @@ export async function rulesView({ place, signal }) {
     const {
       buckets: [cache],
       default_max_age,
+      pointer_files,
     } = await showCache(bucket);
     rules = settingsOf(cache);
     /** @param {Settings} rule */
@@ -54,6 +55,7 @@ export async function rulesView({ place, signal }) {
           'p',
           { class: 'note' },
           `For each setting, the longest matching prefix wins. Without a rule, ${age}.`,
+          pointer_files ? ` Every read revalidates these files, unless a rule sets a TTL: ${pointer_files.join(', ')}` : '',
         ),
       ]),
       cache.write_back &&
