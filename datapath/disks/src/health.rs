@@ -83,8 +83,15 @@ fn is_the_one(root: &Path, uuid: &str) -> Result<(), String> {
     match fs::read_to_string(&path) {
         Ok(text) if text.contains(uuid) => Ok(()),
         Ok(_) => Err(format!("{}: it is another mountpath", path.display())),
+        Err(error) if is_shortage(&error) => Ok(()),
         Err(error) => Err(format!("{}: {error}", path.display())),
     }
+}
+
+/// Whether the process lacked descriptors, threads or memory. That says nothing about a disk.
+pub fn is_shortage(error: &io::Error) -> bool {
+    let is_busy = |errno| DiskError::from_errno("check", "", errno).kind == DiskErrorKind::Busy;
+    error.raw_os_error().map_or(error.kind() == io::ErrorKind::OutOfMemory, is_busy)
 }
 
 /// Reads the first bytes of some objects.

@@ -34,7 +34,7 @@ pub use admission::Admission;
 pub use background::{WalkerPort, Walkers};
 pub use committer::{CommitError, CommitPort, CommitterConfig, CommitterThread, serve_changes};
 pub use count::count_all;
-pub use health::{HealthBounds, check_disk};
+pub use health::{HealthBounds, check_disk, is_shortage};
 pub use promote_dirs::{PromotableDir, PromoteDirs, PromoteError};
 pub use promotion::Promotion;
 pub use resilver::Pass;

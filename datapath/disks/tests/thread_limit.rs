@@ -1,6 +1,6 @@
-//! A process at its limit of threads, as in a container with a low `--pids-limit`.
+//! A process at its limit of threads, as in a container with a low `--pids-limit`, or of open files.
 
-use weir_disks::Role;
+use weir_disks::{HealthBounds, Role, check_disk};
 use weir_ring::IoBackend;
 use weir_store::{Disk as _, DiskPath};
 
@@ -19,4 +19,17 @@ fn syncs_succeed_when_no_thread_can_start() {
         reactor.block_on(disk.sync_all()).unwrap();
         reactor.block_on(disk.sync_dir(&DiskPath::root())).unwrap();
     });
+}
+
+#[test]
+fn a_health_check_that_can_open_no_file_does_not_fail_the_disk() {
+    let dir = tempfile::tempdir().unwrap();
+    for (errno, passes) in
+        [(libc::EMFILE, true), (libc::ENFILE, true), (libc::ENOMEM, true), (libc::EIO, false)]
+    {
+        refusing(&[libc::SYS_openat], errno, || {
+            let checked = check_disk(dir.path(), "m1", HealthBounds { files: 4, errors: 1 });
+            assert_eq!(checked.is_ok(), passes, "{errno}: {checked:?}");
+        });
+    }
 }

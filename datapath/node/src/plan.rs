@@ -73,7 +73,7 @@ impl HostPlan {
         let files = self.hardware.open_files;
         let (bound, memory) = (self.memory_bounds(config).sum() as u64 >> 20, self.hardware.memory >> 20);
         let of_files = (files < self.threads.shards() as u64 * FILES_PER_SHARD).then(|| {
-            format!("only {files} files may be open: connections beyond that are refused (ulimit -n)")
+            format!("only {files} files may be open: connections are refused when three quarters are in use (ulimit -n)")
         });
         let of_memory = (bound > memory).then(|| {
             format!("the node may take {bound} MiB of memory, and has {memory} MiB: give it more, or lower `shards` or `buffers`")

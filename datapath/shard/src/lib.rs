@@ -25,6 +25,7 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod balance;
+mod descriptors;
 mod drain;
 mod fail;
 pub mod http;

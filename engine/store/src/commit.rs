@@ -79,6 +79,8 @@ pub struct Committer<D: Disk> {
     journal: Option<Journal<D>>,
     /// Whether changes have waited for an empty segment of the journal since the last batch arrived.
     has_waited: bool,
+    /// Set if the last write-back that failed lacked descriptors or memory instead of space.
+    shortage: Option<StoreError>,
     /// Work on the index of names.
     upkeep: names::Upkeep<D>,
     #[cfg(any(test, feature = "sim"))]
@@ -99,6 +101,7 @@ impl<D: Disk> Committer<D> {
             uploads: open_uploads::OpenUploads::default(),
             journal: None,
             has_waited: false,
+            shortage: None,
             upkeep: names::Upkeep::default(),
             #[cfg(any(test, feature = "sim"))]
             injected: None,

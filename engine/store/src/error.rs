@@ -21,7 +21,7 @@ pub enum DiskErrorKind {
     NoSpace,
     /// The name or attribute is too long for this file system.
     TooLong,
-    /// There are no free buffers, descriptors or queue entries at the moment.
+    /// The process lacks descriptors, threads, memory or queue entries at the moment. The disk is healthy.
     Busy,
     /// The disk does not respond. The operation may still take effect.
     Stalled,
@@ -65,10 +65,11 @@ impl DiskError {
             21 => K::IsDirectory,   // EISDIR
             // ENOTDIR, ELOOP: a file or a symbolic link is in the way. The store follows no links.
             20 | 40 => K::NotDirectory,
-            39 => K::NotEmpty,                 // ENOTEMPTY
-            28 | 122 => K::NoSpace,            // ENOSPC, EDQUOT
-            36 | 7 | 34 => K::TooLong,         // ENAMETOOLONG, E2BIG, ERANGE
-            11 | 12 | 16 | 23 | 24 => K::Busy, // EAGAIN, ENOMEM, EBUSY, ENFILE, EMFILE
+            39 => K::NotEmpty,         // ENOTEMPTY
+            28 | 122 => K::NoSpace,    // ENOSPC, EDQUOT
+            36 | 7 | 34 => K::TooLong, // ENAMETOOLONG, E2BIG, ERANGE
+            // EAGAIN, ENOMEM, EBUSY, ENFILE, EMFILE, and ECANCELED from an io_uring that could not start a worker.
+            11 | 12 | 16 | 23 | 24 | 125 => K::Busy,
             // EPERM, EACCES, EXDEV, EINVAL: the call was wrong or not allowed, but the disk is
             // healthy.
             1 | 13 | 18 | 22 => K::Refused,
@@ -259,15 +260,18 @@ pub enum StoreError {
     Bug(&'static str),
 }
 
+const NO_DESCRIPTORS: &str = "too many open files: raise the node's limit (`ulimit -n`, LimitNOFILE)";
+pub(crate) const NO_RESOURCES: &str =
+    "the node is out of memory, threads or open files: try again, and raise its limits if this persists";
+
 impl From<DiskError> for StoreError {
     fn from(error: DiskError) -> Self {
         match error.kind {
             DiskErrorKind::NoSpace => Self::NoSpace(error),
             DiskErrorKind::Stalled => Self::Stalled(error.path),
             // ENFILE and EMFILE.
-            _ if matches!(error.errno, Some(23 | 24)) => {
-                Self::Unavailable("too many open files: raise the node's limit (`ulimit -n`, LimitNOFILE)")
-            }
+            _ if matches!(error.errno, Some(23 | 24)) => Self::Unavailable(NO_DESCRIPTORS),
+            DiskErrorKind::Busy => Self::Unavailable(NO_RESOURCES),
             _ => Self::Disk(error),
         }
     }
@@ -287,6 +291,11 @@ impl StoreError {
     /// Whether the disk does not respond.
     pub fn is_stall(&self) -> bool {
         matches!(self, Self::Stalled(_))
+    }
+
+    /// Whether the process lacked descriptors, threads or memory. That says nothing about the disk or its data.
+    pub fn is_shortage(&self) -> bool {
+        matches!(self, Self::Unavailable(NO_DESCRIPTORS | NO_RESOURCES))
     }
 
     /// Whether this is an I/O error of the disk. After it, nobody knows which writes are durable.

@@ -124,6 +124,8 @@ pub struct Mountpath<F> {
     record_bytes_max: usize,
     options: MountpathOptions,
     poison: OnceLock<String>,
+    /// Whether the disk has an outdated index of names, which a shortage of descriptors keeps the committer from removing.
+    pub(crate) has_stale_index: AtomicBool,
     fenced: OnceLock<CommitClock>,
     closed: AtomicBool,
     verified: Verified,
@@ -171,6 +173,7 @@ impl<F: Clone + Send + Sync + 'static> Mountpath<F> {
             record_bytes_max,
             options,
             poison: OnceLock::new(),
+            has_stale_index: AtomicBool::new(false),
             fenced: OnceLock::new(),
             closed: AtomicBool::new(false),
             verified: Verified::new(),
@@ -258,6 +261,11 @@ impl<F> Mountpath<F> {
         self.poison.get().map(String::as_str)
     }
 
+    /// Whether the committer must not change the disk: for good, or until it has removed a stale index.
+    pub(crate) fn is_halted(&self) -> bool {
+        self.poisoned().is_some() || self.has_stale_index.load(Ordering::Relaxed)
+    }
+
     /// Makes all running reads and writes fail, because the mountpath leaves the node.
     pub fn close(&self) {
         self.closed.store(true, Ordering::Relaxed);
@@ -337,7 +345,11 @@ impl<F> Mountpath<F> {
     }
 
     pub(crate) fn refuse_poisoned(&self) -> Result<(), StoreError> {
-        self.poisoned().map_or(Ok(()), |why| Err(StoreError::Poisoned(why.to_owned())))
+        match self.poisoned() {
+            Some(why) => Err(StoreError::Poisoned(why.to_owned())),
+            None if self.is_halted() => Err(StoreError::Unavailable(crate::error::NO_RESOURCES)),
+            None => Ok(()),
+        }
     }
 
     /// The next commit ID. It is greater than every earlier one, even after a restart, because the epoch is

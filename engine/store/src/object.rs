@@ -202,7 +202,8 @@ impl<D: Disk> Object<D> {
     async fn read_file(&self, file: &D::File, chunk: Chunk) -> Result<D::Buf, StoreError> {
         read_full(&self.disk, file, chunk.offset, chunk.len).await.map_err(|error| {
             let error = StoreError::from(error);
-            self.mountpath.read_errors.fetch_add(u64::from(!error.is_stall()), Ordering::Relaxed);
+            let is_of_disk = !error.is_stall() && !error.is_shortage();
+            self.mountpath.read_errors.fetch_add(u64::from(is_of_disk), Ordering::Relaxed);
             error
         })
     }

@@ -160,6 +160,20 @@ impl RingDisk {
         self.watched(wait, begin(&self.0.ring)).await?
     }
 
+    /// Syncs a file or a directory. If the ring had no free entry or no worker thread, the sync has not begun. A committer
+    /// would take that for a failed sync, so the system call follows.
+    async fn fsync(&self, fd: &Fd, is_data_only: bool) -> io::Result<()> {
+        match self.call(Wait::Write, |ring| ring.fsync(fd, is_data_only)).await {
+            Err(e)
+                if self.0.watch.is_none()
+                    && matches!(e.raw_os_error(), Some(libc::EAGAIN | libc::ECANCELED)) =>
+            {
+                sys::fsync(fd)
+            }
+            done => done,
+        }
+    }
+
     /// A buffer from the heap instead of the pool. For work that must not wait for a second pool buffer while
     /// it holds one.
     pub fn heap(&self, bytes: usize) -> RingBuf {
@@ -382,15 +396,11 @@ impl Disk for RingDisk {
     }
 
     async fn sync(&self, file: &RingFile) -> Result<(), DiskError> {
-        self.call(Wait::Write, |ring| ring.fsync(file.fd(), false))
-            .await
-            .map_err(|e| at("sync", file.path(), &e))
+        self.fsync(file.fd(), false).await.map_err(|e| at("sync", file.path(), &e))
     }
 
     async fn sync_data(&self, file: &RingFile) -> Result<(), DiskError> {
-        self.call(Wait::Write, |ring| ring.fsync(file.fd(), true))
-            .await
-            .map_err(|e| at("sync_data", file.path(), &e))
+        self.fsync(file.fd(), true).await.map_err(|e| at("sync_data", file.path(), &e))
     }
 
     async fn sync_all(&self) -> Result<(), DiskError> {
@@ -483,7 +493,7 @@ impl Disk for RingDisk {
 
     async fn sync_dir(&self, path: &DiskPath) -> Result<(), DiskError> {
         let dir = self.in_dir(path, |dir| Ok(dir.clone())).map_err(|e| at("sync_dir", path, &e))?;
-        self.call(Wait::Write, |ring| ring.fsync(&dir, false)).await.map_err(|e| at("sync_dir", path, &e))
+        self.fsync(&dir, false).await.map_err(|e| at("sync_dir", path, &e))
     }
 
     async fn open_dir(&self, path: &DiskPath) -> Result<RingDir, DiskError> {

@@ -91,12 +91,23 @@ impl RingDisk {
     }
 
     /// Runs an operation in a directory, which may still be open from earlier. If another thread has removed
-    /// that directory, the operation fails with ENOENT. Then the path is opened again.
+    /// that directory, the operation fails with ENOENT. Then the path is opened again. If the process has no free
+    /// descriptor, the committer closes the directories that it keeps open.
     pub(super) fn in_dir<T>(
         &self,
         path: &DiskPath,
         mut run: impl FnMut(&Fd) -> io::Result<T>,
     ) -> io::Result<T> {
+        match self.in_dir_once(path, &mut run) {
+            Err(e) if matches!(e.raw_os_error(), Some(libc::EMFILE | libc::ENFILE)) => {
+                self.0.dirs.borrow_mut().clear();
+                self.in_dir_once(path, &mut run)
+            }
+            done => done,
+        }
+    }
+
+    fn in_dir_once<T>(&self, path: &DiskPath, run: &mut impl FnMut(&Fd) -> io::Result<T>) -> io::Result<T> {
         let kept = self.0.dirs.borrow().get(path).cloned();
         if let Some(dir) = kept {
             match run(&dir) {

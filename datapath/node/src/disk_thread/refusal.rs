@@ -61,7 +61,7 @@ pub(super) fn is_absent(error: &StartError) -> bool {
         StartError::Mountpath { error, .. } => {
             matches!(**error, StoreError::Disk(_) | StoreError::Identity(IdentityError::Missing { .. }))
         }
-        StartError::Io { .. } => true,
+        StartError::Io { error, .. } => !weir_disks::is_shortage(error),
         StartError::Ring(_) | StartError::InUse { .. } => false,
     }
 }

@@ -23,7 +23,9 @@ pub use name_service::restrict_name_services;
 pub use names::{FileKind, linkat_tmpfile, mkdirat, open_dir, openat2, renameat2, rmdirat, unlinkat};
 pub use optional::missing_calls;
 pub use passing::{close_backing, open_backing, receive_with_file, send_with_file};
-pub use process::{Limits, boot_id, cpus_allowed, page_bytes, pin_to_cpu, raise_limits, set_time_slice};
+pub use process::{
+    Limits, boot_id, cpus_allowed, open_files_max, page_bytes, pin_to_cpu, raise_limits, set_time_slice,
+};
 pub use socket::{
     incoming_cpu, is_quiet, listen, local_address, nodelay, peer_address, pipe, read_pipe, receive_low_water,
     send_buffer_bytes, send_now, send_room, set_linger_reset, set_pipe_bytes, shutdown, splice_now,

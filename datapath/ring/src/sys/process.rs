@@ -100,6 +100,11 @@ pub fn raise_limits() -> io::Result<Limits> {
     })
 }
 
+/// The present limit of open files.
+pub fn open_files_max() -> u64 {
+    getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(soft, _)| soft)
+}
+
 fn raise(resource: Resource, beyond: bool) -> io::Result<()> {
     if beyond && setrlimit(resource, u64::MAX, u64::MAX).is_ok() {
         return Ok(());

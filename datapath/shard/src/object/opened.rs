@@ -470,7 +470,11 @@ impl OpenCache {
 /// Caches an object if no change was in progress when it was opened, and if its disk is still in service.
 fn keep(shard: &Shard, opened: Rc<Opened>) {
     let is_settled = opened.generation.is_some() && opened.first().1.is_some();
-    if is_settled && shard.shared.disks.load().has(opened.disk) {
+    let holds_reserve = opened
+        .object
+        .files()
+        .any(|file| crate::descriptors::is_reserved(file.fd(), crate::shard::Side::Public));
+    if is_settled && !holds_reserve && shard.shared.disks.load().has(opened.disk) {
         let mut cache = shard.opened.borrow_mut();
         cache.kept.keep(opened.key.0, opened.costs(), opened);
         cache.report(shard);

@@ -12,6 +12,7 @@ use weir_ring::{Fd, Mailbox, sys};
 use weir_types::limits;
 
 use super::connection::{Handlers, connection};
+use crate::descriptors;
 use crate::shard::{Inbound, NewConnection, Shard, Side};
 
 /// How often a shard that waits for a connection checks whether the node is draining.
@@ -78,7 +79,10 @@ fn assign<H: Handlers>(shard: &Rc<Shard>, connection: NewConnection, near: Optio
         Side::Public => limits::CONNECTIONS_MAX,
         Side::Peers => limits::CONNECTIONS_MAX + limits::RELAYED_CONNECTIONS_MAX,
     };
-    match shard.shared.loads.assign(most, near) {
+    let loads = &shard.shared.loads;
+    let has_descriptor = !descriptors::is_reserved(&connection.0, connection.2)
+        || descriptors::are_few(loads.counts().iter().sum());
+    match has_descriptor.then(|| loads.assign(most, near)).flatten() {
         Some(to) if to == shard.index => start::<H>(shard, connection),
         Some(to) => {
             if shard.shared.inbound[to].send(Inbound::Connection(connection)).is_err() {
@@ -86,7 +90,7 @@ fn assign<H: Handlers>(shard: &Rc<Shard>, connection: NewConnection, near: Optio
             }
         }
         None => {
-            // Every shard is full. The connection is closed, because a queue would grow without bound.
+            // The node is full. The connection is closed, because a queue would grow without bound.
             Scarce::Connections.note_shortage();
             shard.metrics.overloaded.fetch_add(1, Ordering::Relaxed);
         }

@@ -47,7 +47,7 @@ impl<D: Disk> Committer<D> {
                 self.execute_in_rounds(run).await;
             }
         }
-        if self.mountpath().poisoned().is_none() {
+        if !self.mountpath().is_halted() {
             self.poll_flush().await;
         }
         self.refresh_work_files().await;

@@ -60,7 +60,16 @@ impl<D: Disk> Committer<D> {
                 done => done,
             }
         });
-        let done: Result<(), DiskError> = join_all(syncs).await.into_iter().collect();
+        let errors = join_all(syncs).await.into_iter().filter_map(Result::err);
+        let done = match errors.min_by_key(|error| error.kind == DiskErrorKind::Busy) {
+            None => Ok(()),
+            // A directory could not be opened. These calls need no new descriptor. The second one is there because
+            // ext4 does not report an aborted log to the first.
+            Some(error) if error.kind == DiskErrorKind::Busy => {
+                disk.sync_all().await.and(disk.sync_dir(&DiskPath::root()).await)
+            }
+            Some(error) => Err(error),
+        };
         if let Err(error) = done {
             // Not `NoSpace`, because that error promises that nothing of the change is kept.
             let error = StoreError::Disk(error);
@@ -128,7 +137,7 @@ impl<D: Disk> Committer<D> {
     /// empty directory that comes back after a power loss holds nothing.
     pub(super) async fn remove_empty(&mut self, from: DiskPath, until: &DiskPath) {
         let mut dir = from;
-        while dir != *until && dir.is_within(until) && self.mountpath().poisoned().is_none() {
+        while dir != *until && dir.is_within(until) && !self.mountpath().is_halted() {
             match self.volume.disk.rmdir(&dir).await {
                 Ok(()) => {}
                 Err(e) if e.kind == DiskErrorKind::NotFound => {}
@@ -162,7 +171,7 @@ impl<D: Disk> Committer<D> {
 
     /// Removes a file that is no longer needed. If the removal fails, the sweep finds the file later.
     pub(super) async fn discard(&mut self, path: &DiskPath) {
-        if self.mountpath().poisoned().is_some() {
+        if self.mountpath().is_halted() {
             return;
         }
         match self.volume.disk.unlink(path).await {

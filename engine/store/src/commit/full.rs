@@ -17,8 +17,10 @@ impl<D: Disk> Committer<D> {
         if self.was_stuck() && group.iter().any(is_put) {
             // The removals that wait for write-back may free the space.
             while self.write_back_some(FILED_AT_ONCE).await {}
-            if self.is_stuck().await && self.mountpath().poisoned().is_none() {
-                group.extract_if(.., |request| is_put(request)).for_each(|put| (put.reply)(Err(no_space())));
+            if self.is_stuck().await && !self.mountpath().is_halted() {
+                group
+                    .extract_if(.., |request| is_put(request))
+                    .for_each(|put| (put.reply)(Err(self.why_stuck())));
             }
         }
         group
@@ -55,9 +57,9 @@ impl<D: Disk> Committer<D> {
         while self.write_back_some(FILED_AT_ONCE).await {}
         self.journal.as_ref().is_some_and(|j| j.backlog.is_stuck())
     }
-}
 
-/// The refusal of a change that needs room in the journal.
-pub(super) fn no_space() -> StoreError {
-    StoreError::NoSpace(DiskError::of_file("journal", DiskErrorKind::NoSpace))
+    /// The refusal of a change that needs room in the journal.
+    pub(super) fn why_stuck(&self) -> StoreError {
+        self.shortage.clone().unwrap_or_else(|| DiskError::of_file("journal", DiskErrorKind::NoSpace).into())
+    }
 }

@@ -57,7 +57,8 @@ impl<D: Disk> Committer<D> {
     ///
     /// The committer's thread calls this when there is nothing to commit, and from time to time under constant load.
     pub async fn do_housekeeping(&mut self, mut goes_on: impl FnMut() -> bool) -> bool {
-        if self.mountpath().poisoned().is_some() {
+        self.drop_stale_names().await;
+        if self.mountpath().is_halted() {
             return false;
         }
         self.refresh_work_files().await;
@@ -80,7 +81,7 @@ impl<D: Disk> Committer<D> {
 
     /// Does the next small piece of housekeeping. Returns `false` if there is none.
     async fn tend_once(&mut self) -> bool {
-        if self.mountpath().poisoned().is_some() {
+        if self.mountpath().is_halted() {
             return false;
         }
         self.remove_doomed().await
@@ -114,7 +115,7 @@ impl<D: Disk> Committer<D> {
 
     /// Removes abandoned work files and creates work files in advance.
     pub(super) async fn refresh_work_files(&mut self) {
-        if self.mountpath().poisoned().is_some() {
+        if self.mountpath().is_halted() {
             return;
         }
         let abandoned = std::mem::take(&mut *self.mountpath().abandoned.lock());
@@ -122,7 +123,7 @@ impl<D: Disk> Committer<D> {
             self.discard(&path).await;
         }
         let wanted = self.mountpath().options().ready_files;
-        while self.mountpath().ready.lock().len() < wanted && self.mountpath().poisoned().is_none() {
+        while self.mountpath().ready.lock().len() < wanted && !self.mountpath().is_halted() {
             match work::create(&self.volume.disk, self.mountpath(), false).await {
                 Ok(ready) => self.mountpath().ready.lock().push_back(ready),
                 Err(error) => return self.note_leftover(error),

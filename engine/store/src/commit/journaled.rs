@@ -15,7 +15,6 @@ use std::sync::atomic::Ordering;
 use weir_types::limits::JOURNAL_ATTRS_BYTES_MAX;
 use weir_types::{Bucket, ObjectName};
 
-use super::full::no_space;
 use super::journal_plan::{Group, Planned};
 use super::writeback::FILED_AT_ONCE;
 use super::{Bug, Committer};
@@ -180,7 +179,7 @@ impl<D: Disk> Committer<D> {
             let Some(journal) = &mut self.journal else { return Ok(()) };
             let ended = journal.end_emptying().await;
             if !self.note_emptied(ended)? && self.is_stuck().await {
-                return Err(no_space());
+                return Err(self.why_stuck());
             }
         }
     }

@@ -7,6 +7,8 @@
 
 use std::sync::atomic::Ordering;
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use futures_util::future::{LocalBoxFuture, join};
 use weir_types::{Bucket, ObjectName};
 
@@ -77,13 +79,21 @@ impl<D: Disk> Committer<D> {
         // No task may write another manifest after this.
         self.upkeep = Upkeep { rebuilds: self.upkeep.rebuilds, ..Upkeep::default() };
         let removed = sorted::discard(&self.volume.disk).await;
-        if let Err(error) = &removed {
-            // The next startup must not trust the remaining files. To ensure this, refuse all further changes, so that
-            // the journal stays as it is.
+        // The next startup must not trust the remaining files. To ensure this, refuse all further changes, so that
+        // the journal stays as it is. After a shortage, housekeeping tries again.
+        if let Some(error) = removed.as_ref().err().filter(|error| error.kind != DiskErrorKind::Busy) {
             self.mountpath().fail(error.to_string());
         }
+        self.mountpath().has_stale_index.store(removed.is_err(), Relaxed);
         self.mountpath().names.stop();
         Ok(removed?)
+    }
+
+    /// Retries the removal of an index that a shortage has prevented.
+    pub(super) async fn drop_stale_names(&mut self) {
+        if self.mountpath().has_stale_index.load(Relaxed) && self.mountpath().poisoned().is_none() {
+            self.upkeep.lost = self.drop_names().await.is_ok();
+        }
     }
 
     /// Handles an error of the index. A failed write poisons the mountpath, as any other does. After other
@@ -226,13 +236,13 @@ impl<D: Disk> Committer<D> {
     /// not be durable.
     pub(super) async fn doubt(&mut self, (bucket, name): &(Bucket, Option<ObjectName>)) {
         self.mountpath().index.forget(bucket);
-        let found = match (self.mountpath().poisoned(), name) {
+        let found = match (self.mountpath().is_halted(), name) {
             // The mountpath is poisoned, so stop using the index and let listings walk the directories. The next
             // startup finds the changed names in the journal.
-            (Some(_), _) => return self.mountpath().names.stop(),
+            (true, _) => return self.mountpath().names.stop(),
             // A bucket's removal failed, and the journal may have no entry for it. Write a new manifest instead.
-            (None, None) => return self.publish_names().await,
-            (None, Some(name)) => {
+            (false, None) => return self.publish_names().await,
+            (false, Some(name)) => {
                 let row = self.mountpath().names.key_of(bucket, name).map(|key| (key, ChangedRow::Unknown));
                 self.log_rows(row.as_slice()).await;
                 let key = (bucket.clone(), name.clone());
@@ -290,7 +300,7 @@ impl<D: Disk> Committer<D> {
 
     /// Waits until the first `changes` changes are in runs.
     pub(super) async fn flush_names(&mut self, changes: u64) {
-        while self.mountpath().poisoned().is_none() && !self.mountpath().names.has_flushed(changes) {
+        while !self.mountpath().is_halted() && !self.mountpath().names.has_flushed(changes) {
             self.begin_flush();
             let Some(flush) = self.upkeep.flush.take() else { return };
             if let Err(error) = flush.await {
@@ -318,8 +328,7 @@ impl<D: Disk> Committer<D> {
     /// waits forever. The future can be dropped at any time.
     pub async fn save_names(&mut self) {
         let tasks = [&mut self.upkeep.flush, &mut self.upkeep.ending];
-        let mut tasks =
-            tasks.map(|task| (task.is_some() && self.volume.mountpath.poisoned().is_none(), task));
+        let mut tasks = tasks.map(|task| (task.is_some() && !self.volume.mountpath.is_halted(), task));
         let ended = std::future::poll_fn(|cx| {
             for (_, task) in tasks.iter_mut().filter(|(runs, _)| *runs) {
                 if let Some(running) = task
@@ -362,8 +371,8 @@ impl<D: Disk> Committer<D> {
                 self.note_build(error).await;
                 false
             }
-            Err(_) => {
-                let _ = self.drop_names().await;
+            Err(error) => {
+                self.upkeep.lost = self.drop_names().await.is_ok() && error.is_shortage();
                 false
             }
         }

@@ -31,7 +31,7 @@ impl<D: Disk> Committer<D> {
     /// segment whose changes are all written back. Returns whether more names can be written back at once.
     pub async fn write_back_some(&mut self, max: usize) -> bool {
         for _ in 0..max {
-            if self.mountpath().poisoned().is_some() {
+            if self.mountpath().is_halted() {
                 return false;
             }
             let Some(journal) = &mut self.journal else { return false };
@@ -40,14 +40,11 @@ impl<D: Disk> Committer<D> {
             // The change stays acknowledged. It also stays in the journal, which keeps a segment until all
             // its changes are written back.
             self.stick(key);
-            match error {
-                StoreError::NoSpace(_) => {}
-                StoreError::Disk(e) if e.kind == DiskErrorKind::Busy => {}
-                error => {
-                    self.mountpath().poison(&error);
-                    return false;
-                }
+            if !matches!(error, StoreError::NoSpace(_)) && !error.is_shortage() {
+                self.mountpath().poison(&error);
+                return false;
             }
+            self.shortage = Some(error).filter(StoreError::is_shortage);
         }
         self.step_emptying().await;
         self.journal.as_ref().is_some_and(|j| j.backlog.waiting() > 0)
@@ -80,13 +77,12 @@ impl<D: Disk> Committer<D> {
         let lag = &self.mountpath().lag_ticks;
         lag.store(lag.load(Relaxed).saturating_sub(1), Relaxed);
         self.step_emptying().await;
-        self.mountpath().poisoned().is_none() && self.journal.as_ref().is_some_and(|j| !j.is_settled())
+        !self.mountpath().is_halted() && self.journal.as_ref().is_some_and(|j| !j.is_settled())
     }
 
     /// Whether names wait for write-back.
     pub fn has_pending_write_back(&self) -> bool {
-        self.mountpath().poisoned().is_none()
-            && self.journal.as_ref().is_some_and(|j| j.backlog.waiting() > 0)
+        !self.mountpath().is_halted() && self.journal.as_ref().is_some_and(|j| j.backlog.waiting() > 0)
     }
 
     /// Clean shutdown: writes every change to its file and empties the journal. It calls `goes_on` after
@@ -120,7 +116,7 @@ impl<D: Disk> Committer<D> {
     }
 
     async fn step_emptying(&mut self) {
-        if self.mountpath().poisoned().is_some() {
+        if self.mountpath().is_halted() {
             return;
         }
         let is_written_back = self.journal.as_ref().is_some_and(|j| j.is_written_back());
@@ -350,7 +346,7 @@ impl<D: Disk> Committer<D> {
     /// Prepares a change that bypasses the journal: the journal's entries for its name must become void first. Before a
     /// bucket is destroyed, makes room for the journal entry that records the removal.
     pub(super) async fn settle(&mut self, request: &Request<D::File>) -> Result<(), StoreError> {
-        if self.journal.is_none() || self.mountpath().poisoned().is_some() {
+        if self.journal.is_none() || self.mountpath().is_halted() {
             return Ok(());
         }
         match &request.change {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::{DiskErrorKind, Record, StoreError};
+use crate::{Record, StoreError};
 
 /// The state of one holder's copy.
 pub(super) enum Here {
@@ -56,8 +56,7 @@ impl Seen {
 pub(super) fn damage(error: StoreError) -> Result<Here, StoreError> {
     match error {
         error if error.is_not_found() => Ok(Here::Absent),
-        StoreError::Disk(e) if e.kind == DiskErrorKind::Busy => Err(StoreError::Disk(e)),
-        error if error.is_stall() => Err(error),
+        error if error.is_shortage() || error.is_stall() => Err(error),
         error => Ok(Here::Damaged(error)),
     }
 }

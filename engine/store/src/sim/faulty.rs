@@ -27,7 +27,13 @@ pub enum Fault {
     /// A read returns half of its bytes. A write stores half of its bytes and then finds no space. Other
     /// calls succeed.
     Short,
+    /// The process has no free descriptor, from this call until [`Faulty::end_shortage`].
+    Shortage,
 }
+
+/// The calls that may open a file or a directory.
+const OPENING: [&str; 10] =
+    ["open", "create", "reopen", "mkdir", "rename", "unlink", "rmdir", "sync_dir", "open_dir", "list_dir"];
 
 /// A simulated disk that fails once, at the n-th call.
 #[derive(Clone)]
@@ -41,6 +47,7 @@ struct Plan {
     at: u64,
     fault: Fault,
     dead: bool,
+    is_short: bool,
     fired: Option<&'static str>,
     opens: usize,
     opens_most: usize,
@@ -55,7 +62,8 @@ enum Verdict {
 impl Faulty {
     /// Fails at call `at`, where the first call is 1. With 0, it never fails.
     pub fn new(inner: SimDisk, at: u64, fault: Fault) -> Self {
-        let plan = Plan { calls: 0, at, fault, dead: false, fired: None, opens: 0, opens_most: 0 };
+        let plan =
+            Plan { calls: 0, at, fault, dead: false, is_short: false, fired: None, opens: 0, opens_most: 0 };
         Self { inner, plan: Arc::new(Mutex::new(plan)) }
     }
 
@@ -84,17 +92,27 @@ impl Faulty {
         self.plan.lock().dead
     }
 
+    /// Ends a [`Fault::Shortage`] that has begun.
+    pub fn end_shortage(&self) {
+        self.plan.lock().is_short = false;
+    }
+
     fn verdict(&self, operation: &'static str) -> Verdict {
         let mut plan = self.plan.lock();
         if plan.dead {
             return Verdict::Fail { kind: DiskErrorKind::Io, applied: false };
         }
         plan.calls += 1;
-        if plan.calls != plan.at {
+        if plan.calls == plan.at {
+            (plan.fired, plan.is_short) = (Some(operation), plan.fault == Fault::Shortage);
+        } else if !plan.is_short {
             return Verdict::Go;
         }
-        plan.fired = Some(operation);
         match plan.fault {
+            Fault::Shortage if OPENING.contains(&operation) => {
+                Verdict::Fail { kind: DiskErrorKind::Busy, applied: false }
+            }
+            Fault::Shortage => Verdict::Go,
             Fault::Die { applied } => {
                 plan.dead = true;
                 Verdict::Fail { kind: DiskErrorKind::Io, applied }
@@ -232,7 +250,10 @@ impl Disk for Faulty {
         self.run("rmdir", self.inner.rmdir(path)).await
     }
     async fn sync_dir(&self, path: &DiskPath) -> Done<()> {
-        self.run("sync_dir", self.inner.sync_dir(path)).await
+        // The root is always open.
+        let operation =
+            if path.is_root() && self.plan.lock().fault == Fault::Shortage { "sync" } else { "sync_dir" };
+        self.run(operation, self.inner.sync_dir(path)).await
     }
     async fn open_dir(&self, path: &DiskPath) -> Done<SimDir> {
         self.run("open_dir", self.inner.open_dir(path)).await

@@ -1,5 +1,6 @@
 //! Fault tests: one disk call of a script fails, at every call in turn. The fault is an I/O error, a full
-//! disk, or a call that does only half of its work. Acknowledged changes must survive. Changes refused for
+//! disk, a shortage of descriptors, or a call that does only half of its work.
+//! Acknowledged changes must survive. Changes refused for
 //! lack of space must leave nothing. After an I/O error of a write, the mountpath must refuse all writes.
 
 use crate::common::crashes::Way;
@@ -20,13 +21,20 @@ fn run(way: Way, at: u64, fault: Fault, bug: Option<InjectedBug>) -> Result<(), 
     for (i, batch) in script().iter().enumerate() {
         oracle.run(&mut node, batch);
         node.pass_time(i);
+        if i % 3 == 2 {
+            disk.end_shortage();
+        }
     }
     let Some(operation) = disk.fired() else { return Err(format!("call {at} was not reached")) };
     let wrong = |what: String| format!("{fault:?} at call {at} ({operation}): {what}");
+    disk.end_shortage();
     node.settle();
     oracle.check(&node, None).map_err(wrong)?;
     if fault == Fault::NoSpace && node.mountpath.poisoned().is_some() && !operation.starts_with("sync") {
         return Err(wrong(format!("poisoned: {:?}", node.mountpath.poisoned())));
+    }
+    if fault == Fault::Shortage {
+        node.put("other", "more", b"x").map_err(|e| wrong(format!("after the shortage: {e}")))?;
     }
     if matches!(fault, Fault::Io { .. }) && writes(operation) {
         let refused = node.put("b", "more", b"x");
@@ -118,6 +126,13 @@ fn half_of_what_was_asked_at_every_call() {
 #[ignore = "slow: cargo xtask ci"]
 fn half_of_what_was_asked_at_every_call_with_a_journal() {
     at_every_call(Way::Journal, Fault::Short);
+}
+
+#[test]
+#[ignore = "slow: cargo xtask ci"]
+fn no_descriptors_from_every_call_on() {
+    at_every_call(Way::Files, Fault::Shortage);
+    at_every_call(Way::Journal, Fault::Shortage);
 }
 
 #[test]
