@@ -7,7 +7,7 @@ use crate::flags;
 use crate::steps::{Steps, cargo, program, root, target};
 
 /// The versions whose data and state every later one must open, oldest first.
-pub(crate) const RELEASES: [&str; 4] = ["d10e579", "14351e95", "9bec2aef", "4af956ea"];
+pub(crate) const RELEASES: [&str; 5] = ["d10e579", "14351e95", "9bec2aef", "4af956ea", "fe57ae35"];
 
 /// Runs the test with the program of the older version, which it builds unless `--program` names one.
 pub(crate) fn run(steps: &mut Steps, arguments: &[String]) {
@@ -42,6 +42,7 @@ pub(crate) fn run(steps: &mut Steps, arguments: &[String]) {
         command.envs([("WEIR_OLD_IS_SECURE", "1"), ("WEIR_OLD_HAS_STATUS", "1")]);
     }
     command.envs((!RELEASES[..3].contains(&from)).then_some(("WEIR_OLD_HAS_WRITE_BACK", "1")));
+    command.envs((!RELEASES[..4].contains(&from)).then_some(("WEIR_OLD_HAS_NEWEST_FORMAT", "1")));
     command.env("WEIR_ARCHIVE", root().join(format!("tools/weir/tests/stored/{name}.tar.gz")));
     steps.command(&what, command);
 }

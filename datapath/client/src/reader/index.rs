@@ -184,6 +184,13 @@ mod tests {
     }
 
     #[test]
+    fn the_fingerprint_of_saved_checkpoints_stays() {
+        let samples = [("s3://data/a.tar", 7, "000"), ("ais://data/b.jpg", 8, "b")]
+            .map(|(uri, version, stem)| Sample { uri: uri.into(), version, stem: stem.into(), ..sample(0) });
+        assert_eq!(index(samples).fingerprint, 0xf8a9_b84c_bb0e_18fc);
+    }
+
+    #[test]
     fn a_sample_of_three_members_takes_under_60_bytes() {
         let bytes = index((9_005_000..9_006_000).map(sample)).file.metadata().unwrap().len();
         assert!(bytes < 60_000, "{bytes}");

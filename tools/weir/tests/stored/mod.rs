@@ -6,6 +6,7 @@
 //! `cargo xtask upgrade --record REVISION` makes such an archive.
 
 mod answers;
+mod fifth;
 mod fourth;
 mod record;
 mod second;
@@ -27,6 +28,8 @@ const FIRST: &str = "d10e579.tar.gz";
 const SECOND: &str = "14351e95.tar.gz";
 /// The archive of the third release.
 const THIRD: &str = "9bec2aef.tar.gz";
+/// The archive of the fourth release.
+const FOURTH: &str = "4af956ea.tar.gz";
 
 /// The directory of the archives.
 fn archives() -> PathBuf {
@@ -51,7 +54,7 @@ fn unpack(archive: &Path, dir: &Path) {
 #[ignore = "slow: cargo xtask ci"]
 fn data_of_released_versions_opens() {
     // One after the other, because the stored nodes have fixed addresses.
-    ["4af956ea.tar.gz", THIRD, SECOND, FIRST].into_iter().for_each(opens);
+    ["fe57ae35.tar.gz", FOURTH, THIRD, SECOND, FIRST].into_iter().for_each(opens);
 }
 
 fn opens(archive: &str) {
@@ -62,11 +65,12 @@ fn opens(archive: &str) {
     let begun: Vec<Begun> = serde_json::from_slice(&read("begun.json")).unwrap();
     assert!(recorded.len() > 100 && begun.len() == 2, "{} answers, {begun:?}", recorded.len());
     let has_third = ![FIRST, SECOND].contains(&archive);
+    let has_fourth = has_third && archive != THIRD;
+    let has_fifth = has_fourth && archive != FOURTH;
     if has_third {
-        third::files::check(dir.path());
+        third::files::check(dir.path(), has_fifth);
     }
 
-    let has_fourth = has_third && archive != THIRD;
     let mut world = World::new(dir.path(), Path::new(WEIR));
     world.origin.reset();
     if has_fourth {
@@ -86,7 +90,9 @@ fn opens(archive: &str) {
     let ttl = serde_json::json!(has_fourth.then_some(fourth::DEFAULT_TTL));
     assert_eq!(cache.get("default_max_age"), Some(&ttl), "the default TTL has changed");
     // Restart, so that the nodes also read the state that this version has written, in both formats.
-    world.finalize();
+    if !has_fifth {
+        world.finalize();
+    }
     world.restart();
     assert!((0..world.nodes.len()).all(|node| !world.needs_finalize(node)));
     compare(&world, "second start");
@@ -96,8 +102,14 @@ fn opens(archive: &str) {
         assert_eq!(world.of(node, "PUT /data/new", &[], &new).status, 200);
         assert_eq!(world.of(node, "GET /data/new", &[], b"").body, new);
     }
+    if has_fifth {
+        fifth::check_before_write_back(&world);
+    }
     if has_fourth {
         fourth::check(&world);
+    }
+    if has_fifth {
+        fifth::check_write_back(&world);
     }
     if has_third {
         third::check(&world);
@@ -105,11 +117,14 @@ fn opens(archive: &str) {
     if archive != FIRST {
         second::check(&mut world);
     }
+    if has_fifth {
+        fifth::check_after_loss(&world);
+    }
     if has_third {
         third::check_after_loss(&world);
         drop(world);
         let dir = tempfile::tempdir().unwrap();
         unpack(&archives().join(archive), dir.path());
-        third::backup::check(dir.path(), &recorded, has_fourth);
+        third::backup::check(dir.path(), &recorded, has_fourth, has_fifth);
     }
 }

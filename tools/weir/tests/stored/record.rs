@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 
 use super::answers::Recorded;
 use super::world::{ALONE, NODES, World, configure};
-use super::{FIRST, SECOND, THIRD, fourth, second, third};
+use super::{FIRST, FOURTH, SECOND, THIRD, fifth, fourth, second, third};
 
 /// Bytes that stand for themselves in the path of a signed request.
 const PATH: AsciiSet = NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'.').remove(b'_').remove(b'~');
@@ -77,6 +77,11 @@ fn has_third() -> bool {
 /// Whether the archive is that of the fourth version, or of a later one.
 fn has_fourth() -> bool {
     has_third() && std::env::var("WEIR_ARCHIVE").is_ok_and(|archive| !archive.ends_with(THIRD))
+}
+
+/// Whether the archive is that of the fifth version, or of a later one.
+fn has_fifth() -> bool {
+    has_fourth() && std::env::var("WEIR_ARCHIVE").is_ok_and(|archive| !archive.ends_with(FOURTH))
 }
 
 /// Settings of the cluster. The first version also accepts settings that have no effect.
@@ -304,9 +309,15 @@ fn record() {
     if !is_first() {
         second::store(&world, tempfile::tempdir().unwrap().path());
     }
+    if has_fifth() {
+        fifth::set_rule(&world);
+    }
     if has_fourth() {
         // Before the backups of the next step.
         fourth::store(&world);
+    }
+    if has_fifth() {
+        fifth::store(&world);
     }
     if has_third() {
         third::store(&world);
@@ -330,6 +341,9 @@ fn record() {
     }
     if has_fourth() {
         answers.extend(fourth::ask_for_all(&world));
+    }
+    if has_fifth() {
+        answers.extend(fifth::ask_for_all(&world));
     }
     std::fs::write(kept.path().join("answers.json"), serde_json::to_vec_pretty(&answers).unwrap()).unwrap();
     std::fs::write(kept.path().join("begun.json"), serde_json::to_vec(&begun).unwrap()).unwrap();

@@ -23,7 +23,7 @@ pub(super) fn store(world: &World, node: usize) {
 }
 
 /// Restores the nodes of a newly unpacked archive, and checks their data.
-pub(crate) fn check(dir: &Path, recorded: &[Recorded], has_pending: bool) {
+pub(crate) fn check(dir: &Path, recorded: &[Recorded], has_pending: bool, is_tagged: bool) {
     let mut world = World::new(dir, Path::new(WEIR));
     restore(&world);
     world.run();
@@ -31,12 +31,17 @@ pub(crate) fn check(dir: &Path, recorded: &[Recorded], has_pending: bool) {
         let jobs = world.of(1, "GET /v1/cluster?what=running_all", &[], b"{}").text();
         (jobs.trim() == "[]" && world.is_in_sync()).then_some(())
     });
-    world.finalize();
+    if !is_tagged {
+        world.finalize();
+    }
     if has_pending {
         fourth::resume_after_restore(&world);
     }
-    // Answers of the AIS API also tell of gateways, jobs and inventories, which a restore does not bring back.
-    let is_kept = |answer: &&Recorded| !answer.line.contains(" /v1/") && !answer.line.contains(EXPIRING);
+    // Answers of the AIS API also tell of gateways, jobs and inventories, which a restore does not bring back. It also
+    // aborts replicated uploads, because it cannot tell which replicas were in sync.
+    let is_kept = |answer: &&Recorded| {
+        ![" /v1/", EXPIRING, "/replicas?uploads"].iter().any(|part| answer.line.contains(part))
+    };
     let found = Vec::from_iter(recorded.iter().filter(is_kept).flat_map(|answer| answer.differences(&world)));
     assert!(found.is_empty(), "after the restore: {} differences:\n{}", found.len(), found.join("\n"));
     for node in ENTRIES {

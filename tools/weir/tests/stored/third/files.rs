@@ -12,8 +12,9 @@ use crate::stored::world::{ALONE, NODES};
 /// The beginning of a record of format 2.
 const FORMAT_2: &[u8] = b"WR\x02\x00";
 
-/// Checks the directories of an archive on which no node has started yet.
-pub(crate) fn check(dir: &Path) {
+/// Checks the directories of an archive on which no node has started yet. `is_tagged` says that it has cluster format 2.
+pub(crate) fn check(dir: &Path, is_tagged: bool) {
+    let backup = if is_tagged { b"WEIRST02" } else { b"WEIRST01" };
     for node in ENTRIES {
         let files = Files::of(dir, node);
         let expect =
@@ -25,7 +26,7 @@ pub(crate) fn check(dir: &Path) {
         );
         expect("a sidecar", files.any("/%ck/", |bytes| bytes.starts_with(b"WEIRCK01")));
         expect("an inventory", files.any("/control/inventories/", |bytes| bytes.ends_with(b"weirinv1")));
-        expect("a backup", fs::read(backup::path(dir, node)).unwrap().starts_with(b"WEIRST01"));
+        expect("a backup", fs::read(backup::path(dir, node)).unwrap().starts_with(backup));
 
         let is_header =
             |path: &PathBuf| fs::read(path).unwrap().is_empty() && has(&record(path), b"weir.blocks");
