@@ -205,12 +205,7 @@ impl Remote for Node {
         Ok(Vec::new())
     }
 
-    async fn delete_remote(
-        &self,
-        _: &Bucket,
-        _: &RemoteOrigin,
-        _: Vec<ObjectName>,
-    ) -> Result<Vec<Result<(), Error>>, Error> {
+    async fn delete_remote(&self, _: &Bucket, _: Vec<ObjectName>) -> Result<Vec<Result<(), Error>>, Error> {
         Err(unsupported("deleting many remote objects"))
     }
 

@@ -12,8 +12,8 @@ use weir_cache::back::{Queue, Risk, Waiter};
 use weir_cache::resolve::{Download, Extent, LOOKUPS_MAX, Lookup, Resolved, Storage, resolve};
 use weir_cache::version::{self, is_same};
 use weir_cache::{
-    Answer, Cache, Demand, Doubts, Moment, Name, Next, Owner, Proof, Question, Said, Want, WriteThrough,
-    back, read,
+    Answer, Attempt, Cache, Client, Demand, Doubts, Moment, Name, Next, Owner, Proof, Question, Said,
+    SendPermit, Want, WriteThrough, bypass, read,
 };
 use weir_cluster::ClusterView;
 use weir_replicas::moves::{self, Mover};
@@ -39,6 +39,8 @@ pub(super) enum Call {
     Head(Want),
     Get(Want),
     Change(State),
+    /// A change whose client may give up, and which a stand-in may write.
+    Save(crate::writers::Save),
     /// The change with this number, under write-back.
     Later(u64, State, Risk),
     /// The disk needs room.
@@ -54,12 +56,15 @@ pub(super) struct RemoteKey<'a> {
     pub(super) place: &'a Place<'a>,
     bid: u64,
     demand: Demand,
+    pub(super) client: Client,
+    stands_in: bool,
 }
 
 impl Place<'_> {
     pub(super) fn remote_key(&self, want: Want) -> Result<RemoteKey<'_>, StoreError> {
         let bid = self.view.bmd.get(&self.key.0).ok_or(StoreError::Unavailable("it has no such bucket"))?.bid;
-        Ok(RemoteKey { place: self, bid, demand: Demand { came: self.shard.cache.now(), want } })
+        let demand = Demand { came: self.shard.cache.now(), want };
+        Ok(RemoteKey { place: self, bid, demand, client: Client::Cluster, stands_in: false })
     }
 
     /// Has the origin carry out the pending change with this number.
@@ -70,7 +75,7 @@ impl Place<'_> {
         state: State,
     ) -> Result<(), StoreError> {
         let key = self.remote_key(Want::Usual)?;
-        key.change(state, key.send(call, number, state)).await
+        key.change(state, async |permit| key.send(call, (number, state), permit).await).await
     }
 
     /// Carries out a request for a remote object that this target owns.
@@ -78,7 +83,7 @@ impl Place<'_> {
         let want = match call {
             Call::Head(want) | Call::Get(want) => want,
             Call::Event => Want::Suspicious,
-            Call::Change(_) | Call::Later(..) | Call::Evict | Call::Forget => Want::Usual,
+            Call::Change(_) | Call::Save(_) | Call::Later(..) | Call::Evict | Call::Forget => Want::Usual,
         };
         let key = self.remote_key(want)?;
         let done = match call {
@@ -86,9 +91,15 @@ impl Place<'_> {
             Call::Get(_) => key.get().await.map(Some),
             Call::Change(state) => {
                 return key
-                    .change(state, async { Ok(origin::change(key.name(), state, None).await) })
+                    .change(state, async |_| Ok(origin::change(key.name(), state, None).await))
                     .await
                     .map(|()| state);
+            }
+            Call::Save(save) => {
+                return Box::pin(
+                    RemoteKey { client: save.client(), stands_in: !self.is_own(), ..key }.save(save),
+                )
+                .await;
             }
             Call::Evict => key.evict().await.map(|()| None),
             Call::Later(number, state, risk) => {
@@ -96,7 +107,7 @@ impl Place<'_> {
             }
             Call::Event => read::note_event(&key).await.map(|()| None).or(Ok(None)),
             Call::Forget => {
-                let write = WriteThrough::begin(&self.shard.cache, key.place().1);
+                let write = WriteThrough::begin(&self.shard.cache, key.place().1, Client::Cluster);
                 write.delete_copies(key.delete_copies()).await.map(|_| None)
             }
         };
@@ -216,13 +227,18 @@ impl RemoteKey<'_> {
     pub(super) async fn change(
         &self,
         state: State,
-        send: impl Future<Output = Result<Answer, StoreError>>,
+        send: impl AsyncFnOnce(&SendPermit) -> Result<Answer, StoreError>,
     ) -> Result<(), StoreError> {
         let (cache, name, _) = self.place();
-        let mut write = WriteThrough::begin(cache, name);
+        let mut write = WriteThrough::begin(cache, name, self.client.clone());
         runtime::sleep(by_chance(BODY_MAX / 4)).await;
-        let old = write.prepare(cache, name, self.delete_copies()).await?;
-        let next = write.answered(send.await?);
+        let bypass = async || bypass::open(cache, self, name).await.map_err(Failed::from);
+        let invalidate = async {
+            if self.stands_in { bypass().await.map(|()| None) } else { Ok(self.delete_copies().await?) }
+        };
+        let old = write.prepare(cache, name, invalidate).await?;
+        let answer = send(write.permit()).await?;
+        let next = write.answered(answer);
         let keep = async |record: &Record, attrs| {
             let bytes = content::bytes_of(write_of(record));
             let prepared = content::prepare(&self.place.shard.store.volume, bytes, true).await;
@@ -237,7 +253,9 @@ impl RemoteKey<'_> {
             return Err(StoreError::Unavailable("the origin has not confirmed the change"));
         }
         let now = self.place.shard.place(self.place.key)?;
-        if let Some(owner) = owner(&now.view, now.key).filter(|_| !now.is_own()) {
+        if self.stands_in {
+            bypass().await?;
+        } else if let Some(owner) = owner(&now.view, now.key).filter(|_| !now.is_own()) {
             now.ask(&owner.id, What::Remote(Call::Forget)).await?;
         }
         let Some(record) = state.map(|number| origin::record_of(self.name(), number)) else {
@@ -253,10 +271,17 @@ impl RemoteKey<'_> {
     }
 
     /// Sends a pending change. Like the client of a real origin, this may repeat a request that got no answer.
-    async fn send(&self, call: &EntryCall, number: u64, state: State) -> Result<Answer, StoreError> {
-        let shard = self.place.shard;
+    async fn send(
+        &self,
+        call: &EntryCall,
+        (number, state): (u64, State),
+        permit: &SendPermit,
+    ) -> Result<Answer, StoreError> {
+        let mut attempt = Attempt::First;
         loop {
-            if !back::may_send(&*shard.view()?, shard.raft.lease(), runtime::now(), &call.bucket, &call.name)
+            if permit
+                .check(&*self.place.shard.view()?, std::mem::replace(&mut attempt, Attempt::Retry))
+                .is_err()
             {
                 return Err(StoreError::NoLease);
             }
@@ -292,7 +317,7 @@ impl Owner for RemoteKey<'_> {
     fn place(&self) -> (&Cache, Name<'_>, Demand) {
         let (Place { shard, view, key }, bid) = (self.place, self.bid);
         let (lease, (bucket, name), digest) = (shard.raft.lease(), key, digest(key));
-        let name = Name { view, lease, bucket, bid, name, digest, version: None, stands_in: false };
+        let name = Name { view, lease, bucket, bid, name, digest, version: None, stands_in: self.stands_in };
         (&shard.cache, name, self.demand)
     }
 
@@ -314,10 +339,8 @@ impl Owner for RemoteKey<'_> {
         Ok(found(self.commit(Change::Evict { bucket, name }).await).map(drop)?)
     }
 
-    /// The metadata of a version never changes here, and the ages are too short for stamps.
-    async fn amend(&self, _: &Record, _: &Record, stamp: Option<Moment>) {
-        assert_eq!(stamp, None);
-    }
+    /// The metadata of a version never changes here, and a lost stamp only costs a request.
+    async fn amend(&self, _: &Record, _: &Record, _: Option<Moment>) {}
 
     async fn within<T>(&self, time: Duration, work: impl Future<Output = T>) -> Option<T> {
         runtime::timeout(time, work).await.inspect_err(|_| origin::with(Origin::note_failure)).ok()
@@ -336,6 +359,12 @@ impl Waiter for RemoteKey<'_> {
     async fn pause(&self, time: Duration) -> bool {
         runtime::sleep(time).await;
         true
+    }
+}
+
+impl bypass::Proposer for RemoteKey<'_> {
+    async fn propose(&self, change: weir_cluster::failover::BypassChange) -> Result<u64, Error> {
+        Ok(self.place.shard.raft.propose(weir_agreement::Command::Bypass(Box::new(change))).await?.index)
     }
 }
 

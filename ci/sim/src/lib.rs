@@ -29,6 +29,7 @@
 //! | `readers` | programs that read them while others write to the origin |
 //! | `races` | fixed orders of their requests |
 //! | `sights` | judges the answers that those programs get |
+//! | `writers` | programs that write through, give up and retry, also while an owner is down |
 //! | `pending` | accepts and sends the changes that the origin gets later |
 //! | `savers` | programs that save checkpoints that way |
 //! | `outcomes` | refusals, discards and lost disks, and the operator who deals with them |
@@ -90,6 +91,7 @@ mod target;
 mod tests;
 mod wire;
 mod world;
+mod writers;
 
 use std::sync::LazyLock;
 

@@ -12,7 +12,7 @@ use crate::blocks::BLOCKS;
 use crate::cached::{Failed, RemoteKey};
 use crate::content::{self, write_of};
 use crate::shard::{BODY_MAX, Place, found};
-use crate::store::{File, digest, put};
+use crate::store::{File, put};
 use crate::wire::{Reply, What};
 use crate::world::by_chance;
 
@@ -42,7 +42,7 @@ impl Place<'_> {
             };
             bytes = content::read_all(&file).await?;
         }
-        Ok(Some(Box::new((migrate::offered(&self.shard.cache, digest(self.key), &record), bytes))))
+        Ok(Some(Box::new((migrate::offered(&self.shard.cache, &self.view, self.named(), &record), bytes))))
     }
 }
 

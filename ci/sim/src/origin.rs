@@ -45,6 +45,8 @@ pub(super) struct Origin {
     pub(super) refused_name: Option<ObjectName>,
     /// The changes that programs have made through write-back.
     pub(super) promises: crate::promises::Promises,
+    /// The programs that write through with timeouts.
+    pub(super) writers: crate::writers::Writers,
     /// The times at which a node found that the origin does not answer.
     failures: Vec<Duration>,
     /// Number of pages that owners have ordered to confirm their copies.

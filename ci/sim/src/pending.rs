@@ -33,7 +33,7 @@ impl RemoteKey<'_> {
         let queue = self.place.queue().ok_or(StoreError::Unavailable("the name has no write-back"))?;
         if let WriteMode::Through(_lock) = queue.choose_mode(self, name, risk).await.map_err(Failed::from)? {
             let sent = origin::change_if(name.name, state, Some(number), risk == Risk::NeedsOrigin);
-            self.change(state, async { Ok(sent.await) }).await?;
+            self.change(state, async |_| Ok(sent.await)).await?;
             queue.note_accepted(risk).await;
             return Ok(state);
         }
@@ -45,6 +45,7 @@ impl RemoteKey<'_> {
             name: name.name,
             bytes: prepared.size,
             has_parts: state.map(|_| origin::is_large(name.name)),
+            client: &self.client,
         };
         let commit = async |label: Label, ()| {
             let mut attrs = content::attrs_of(number);

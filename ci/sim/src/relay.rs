@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use weir_agreement::runtime;
 use weir_cache::back::may_stand_in;
+use weir_cache::bypass;
 use weir_cluster::failover::{
     self, Evidence, OutageWatch, RetryBudget, VERDICT_WITHIN, WAIT_MAX, has_successor, is_down,
     may_have_quorum,
@@ -34,7 +35,10 @@ impl Request {
     }
 
     fn allows_stand_in(self, view: &ClusterView, (bucket, name): &Key) -> bool {
-        self.is_read() && bucket.is_remote() && may_stand_in(view, bucket, name.as_str())
+        match self {
+            Self::Remote(Call::Save(_)) => bypass::is_allowed(view, bucket, name.as_str()),
+            _ => self.is_read() && bucket.is_remote() && may_stand_in(view, bucket, name.as_str()),
+        }
     }
 }
 
@@ -74,7 +78,10 @@ impl Shard {
             return Err(StoreError::Unavailable("it is marked offline"));
         }
         match request {
-            _ if !place.is_own() && request.allows_stand_in(&place.view, key) => {
+            Request::Remote(call @ Call::Save(save)) if save.is_for_stand_in => {
+                place.serve_remote(call).await.map(Reply::Read)
+            }
+            _ if !place.is_own() && request.is_read() && request.allows_stand_in(&place.view, key) => {
                 match origin::read(&key.1, None).await {
                     Err(FlightError::NotFound) => Ok(Reply::Read(None)),
                     read => Ok(Reply::Read(Some(content::write_of(&*read?)))),
@@ -233,6 +240,9 @@ impl Failover<'_> {
         let Some(next) = self.stand_in() else { return false };
         self.failed.push(std::mem::replace(&mut self.node, next));
         self.place.view = self.place.shard.current();
+        if let Request::Remote(Call::Save(save)) = &mut self.request {
+            save.is_for_stand_in = true;
+        }
         true
     }
 

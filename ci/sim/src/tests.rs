@@ -31,6 +31,7 @@ use crate::scenarios::{
 };
 use crate::schemes::{run_half_the_slices, run_racks, run_reshaping};
 use crate::spread::run_hot_object;
+use crate::writers::run_writers;
 
 /// Number of seeds in a normal test run. `cargo xtask night` and `cargo xtask simulate` run more: they set
 /// `WEIR_SIMULATE_SEEDS` and `WEIR_SIMULATE_FROM`.
@@ -520,6 +521,25 @@ injected! {
     run_migrations:
     finds_a_migrated_copy_that_counts_as_fresh OfCache::MigratedCountsAsFresh,
     finds_a_copy_that_migrates_without_revalidation OfCache::MigratedUnchecked,
+}
+
+#[test]
+#[ignore = "slow: cargo xtask ci"]
+fn no_acknowledged_write_is_undone_or_hidden_by_a_returning_owner() {
+    run_random(run_writers, 5);
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test"]
+fn finds_a_retry_that_undoes_a_later_write() {
+    finds_by(run_writers, OfCache::OvertakenChangeSent);
+}
+
+injected! {
+    run_writers:
+    finds_a_write_whose_client_has_left OfCache::AbandonedChangeSent,
+    finds_a_stand_in_that_does_not_wait_for_the_lease OfCache::BypassUnacknowledged,
+    finds_an_overwritten_copy_after_a_bypass OfCache::ClosedBypassIgnored,
 }
 
 /// Number of seeds of the simulation of write-back in a normal test run.

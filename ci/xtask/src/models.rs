@@ -6,12 +6,13 @@ use crate::steps::{self, Steps, cargo};
 /// From this number of seeds on, an optimised build of the simulation is worth its compile time.
 const OPTIMISED_SEEDS_MIN: u64 = 1000;
 /// The random stories of the simulation, and their tests.
-const STORIES: [(&str, &str); 8] = [
+const STORIES: [(&str, &str); 9] = [
     ("agreement", "tests::nothing"),
     ("cache-nodes", "tests::cache_nodes_with"),
     ("losses", "tests::losing"),
     ("cache", "tests::programs"),
     ("migration", "tests::no_migrated"),
+    ("write-through", "tests::no_acknowledged_write"),
     ("write-back", "tests::the_origin_gets"),
     ("gray", "tests::gray_failure_of_one"),
     ("gray-mix", "tests::gray_failures_of_several"),

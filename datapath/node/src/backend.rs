@@ -32,8 +32,6 @@ use weir_work::{
     TransformCall, Upload, not_configured,
 };
 
-use remote::remote_bucket;
-
 use crate::disk_thread::{DiskManagerPort, Labels};
 use crate::health::HealthChecks;
 use crate::{cleanup, etl, metrics, mounts};
@@ -444,10 +442,9 @@ impl Remote for NodeBackend {
     async fn delete_remote(
         &self,
         bucket: &Bucket,
-        origin: &RemoteOrigin,
         objects: Vec<ObjectName>,
     ) -> Result<Vec<Result<(), Error>>, Error> {
-        remote::delete(self, bucket, remote_bucket(bucket, origin), objects).await
+        self.give(weir_shard::object::remote_write::delete_many(bucket.clone(), objects)).await
     }
 
     async fn fetch_objects(&self, bucket: &Bucket, names: Vec<ObjectName>) -> Result<FetchReport, Error> {

@@ -47,6 +47,14 @@ impl ControlPort for Port {
         async move { Ok(control.report_bypassed(owner, digests).await?) }.boxed()
     }
 
+    fn propose_bypass(
+        &self,
+        change: weir_cluster::failover::BypassChange,
+    ) -> BoxFuture<'static, Result<u64, Error>> {
+        let applied = self.0.propose(weir_agreement::Command::Bypass(Box::new(change)));
+        async move { Ok(applied.await?.index) }.boxed()
+    }
+
     fn find_bucket(&self, name: BucketName) -> BoxFuture<'static, Result<Option<Bucket>, Error>> {
         let control = self.0.clone();
         async move {

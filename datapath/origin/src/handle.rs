@@ -128,10 +128,14 @@ impl<T> Future for Call<T> {
 impl<T> Unpin for Call<T> {}
 
 impl OriginsHandle {
-    /// A handle whose calls are under a watch. One that must not go on ends with [`OriginError::Stopped`].
+    /// A handle whose calls are under a watch. One that it stops ends with a 503.
     #[must_use]
     pub fn watched(&self, watch: crate::Watch) -> Self {
         Self { shared: self.shared.clone(), watch: Some(watch) }
+    }
+
+    pub(crate) fn unwatched(&self) -> Self {
+        Self { shared: self.shared.clone(), watch: None }
     }
 
     /// Whether any origin of this kind is configured. Attached clusters need no configuration.

@@ -142,7 +142,8 @@ impl OriginsHandle {
     pub fn abort_upload(&self, bucket: &RemoteBucket, object: &ObjectName, upload: String) -> Call<()> {
         let (bucket, object) = (bucket.clone(), object.clone());
         let handle = self.clone();
-        self.at(bucket.kind(), move |origin| async move {
+        // The parts of a change that its watch has stopped must go too.
+        self.unwatched().at(bucket.kind(), move |origin| async move {
             origin.abort_upload((&bucket, &object), &upload).await?;
             handle.notes().forget(&upload);
             Ok(())

@@ -90,6 +90,11 @@ pub trait ControlPort: Send + Sync {
     fn adopt_bucket(&self, bucket: Bucket) -> BoxFuture<'static, Result<bool, Error>>;
     /// Has an owner revalidate the keys with these digests. Yields `false` if it is dead or stays silent.
     fn report_bypassed(&self, owner: NodeId, digests: Vec<u64>) -> BoxFuture<'static, Result<bool, Error>>;
+    /// See [`weir_cache::bypass::Proposer`].
+    fn propose_bypass(
+        &self,
+        change: weir_cluster::failover::BypassChange,
+    ) -> BoxFuture<'static, Result<u64, Error>>;
     /// The bucket that an S3 bucket name stands for. Asks the origins if the cluster does not know it.
     fn find_bucket(&self, name: BucketName) -> BoxFuture<'static, Result<Option<Bucket>, Error>>;
 }

@@ -9,6 +9,7 @@ use weir_types::{Bucket, CacheTally, ObjectName};
 
 use crate::answers::Answers;
 use crate::back::Pending;
+use crate::bypass::Proposals;
 use crate::checks::Checks;
 use crate::guard::CacheGuard;
 use crate::injected::{Bug, injected};
@@ -39,7 +40,11 @@ impl Time {
     }
 
     pub(crate) fn now(&self) -> Moment {
-        self.began.1 + nanos((self.now)().saturating_duration_since(self.began.0))
+        self.began.1 + nanos(self.instant().saturating_duration_since(self.began.0))
+    }
+
+    pub(crate) fn instant(&self) -> Instant {
+        (self.now)()
     }
 }
 
@@ -60,13 +65,13 @@ pub struct Name<'n> {
     pub digest: u64,
     /// The version that the request names.
     pub version: Option<&'n str>,
-    /// Whether this process reads for an owner that is away. Writes do not pass it, so it may remember nothing.
+    /// Whether this process acts for an owner that is away, or has no usable disk. It may remember nothing then.
     pub stands_in: bool,
 }
 
 /// The knowledge of one process about origins. All its threads share it.
 pub struct Cache {
-    time: Time,
+    pub(crate) time: Time,
     term: Term,
     pending: Pending,
     pub(crate) guard: CacheGuard,
@@ -74,6 +79,7 @@ pub struct Cache {
     pub(crate) checks: Checks,
     pub(crate) migrations: Migrations,
     pub(crate) outages: Outages,
+    pub(crate) proposals: Proposals,
     pub(crate) sizes: Sizes,
     pub(crate) spans: Spans,
     revalidations: CacheTally,
@@ -106,6 +112,7 @@ impl Cache {
             checks,
             migrations: Migrations::default(),
             outages,
+            proposals: Proposals::default(),
             sizes,
             spans,
             revalidations,

@@ -90,6 +90,8 @@ struct Name {
     doubt_until: Option<Moment>,
     /// The version that the last of these requests has seen.
     seen: Option<u64>,
+    /// The flag that tells the last write that was sent of the next one.
+    last_sent: Option<Arc<AtomicBool>>,
     waiting: Vec<Waker>,
 }
 
@@ -281,6 +283,16 @@ impl GuardedWrite {
             // This fails only if the file's thread has panicked. The write then goes on without a mark.
             let _ = file.mark(&self.key.0, &self.key.1).await;
         }
+    }
+
+    /// Makes this write the last one in the name's order. The returned flag is set when another write follows it.
+    pub(crate) fn overtake(&self) -> Arc<AtomicBool> {
+        let (mut names, own) = (self.guard.0.names.lock(), Arc::default());
+        let name = names.names.get_mut(&self.key).expect("the write is registered");
+        if let Some(earlier) = name.last_sent.replace(Arc::clone(&own)) {
+            earlier.store(true, Ordering::SeqCst);
+        }
+        own
     }
 
     /// Notes that the origin has answered, so the write cannot take effect later.

@@ -73,6 +73,14 @@ pub enum Bug {
     RefusalNeverRepaired,
     /// A conditional write is acknowledged before it is sent, and loses its condition.
     ConditionWrittenBack,
+    /// A change is sent although its client has closed the connection.
+    AbandonedChangeSent,
+    /// A change is retried although a later one of its key has been sent.
+    OvertakenChangeSent,
+    /// A stand-in writes as soon as its view shows a bypass, while the owner may still have a lease.
+    BypassUnacknowledged,
+    /// A target trusts its old copies again once it has closed a bypass.
+    ClosedBypassIgnored,
 }
 
 thread_local! {

@@ -9,6 +9,8 @@
 //! | `resolve` | the state of a key: pending, deleted, whole, partial, arriving or unknown. **Begin here** |
 //! | `read` | the revalidation of a cached object |
 //! | `through` | the steps of a write to the origin |
+//! | `order` | which requests of a change may still be sent |
+//! | `bypass` | the steps of a write that cannot invalidate the owner's copy |
 //! | `back` | the steps of a write that the origin gets later |
 //! | `migrate` | the steps by which a cached object follows its key to a new owner |
 //! | `rule` | how young the knowledge about a name must be for a request |
@@ -30,12 +32,14 @@
 
 mod answers;
 pub mod back;
+pub mod bypass;
 mod cache;
 mod checks;
 mod guard;
 mod injected;
 pub mod listing;
 pub mod migrate;
+mod order;
 mod outages;
 pub mod read;
 pub mod resolve;
@@ -53,6 +57,7 @@ pub mod written;
 pub use cache::{Cache, Moment, Name};
 pub use guard::{CacheGuard, Doubts, GuardedWrite, KeepPermit};
 pub use injected::{Bug, inject, injected};
+pub use order::{Attempt, Client, SendPermit, Withheld, is_sender};
 pub use read::{Owner, Proof, Question, Said};
 pub use rule::{Demand, Want};
 pub use through::{Answer, Next, WriteThrough};

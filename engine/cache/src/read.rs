@@ -20,6 +20,7 @@
 //! | an event | gets a sign, and is checked | gets a sign | is forgotten | reads the write log |
 //! | a write through Weir | is removed | leaves no copy | is forgotten | reads the write log |
 //! | a stand-in's report | gets a sign, and is checked | gets a sign | gets a sign | is kept |
+//! | a bypass | is checked | is checked | is checked | reads the stand-in's write log |
 //! | a new term | is checked | is checked | is forgotten | is read again |
 
 use std::pin::pin;
@@ -123,7 +124,8 @@ pub fn judge(cache: &Cache, name: Name<'_>, demand: Demand, copy: &Record) -> Re
     if lacks_lease {
         need.in_outage = came;
     }
-    let is_bypassed = lacks_lease || rule.age != Age::Immutable && is_bypassed(name);
+    let is_bypassed =
+        lacks_lease || rule.outdated_until > came || rule.age != Age::Immutable && is_bypassed(name);
     if is_bypassed {
         need.unasked = came;
     }
@@ -185,7 +187,10 @@ fn is_bypassed(Name { view, .. }: Name<'_>) -> bool {
 fn may_change(cache: &Cache, name: Name<'_>, rule: Rule) -> bool {
     let is_inherited =
         || cache.guard.is_inherited(name.bucket, name.name) && !injected(Bug::InheritedWriteIgnored);
-    rule.age != Age::Immutable || cache.guard.writes_of(name.digest) > 0 || is_inherited()
+    rule.age != Age::Immutable
+        || rule.outdated_until > 0
+        || cache.guard.writes_of(name.digest) > 0
+        || is_inherited()
 }
 
 /// The result of a check.
@@ -493,12 +498,15 @@ impl Question {
             let is_long = matches!(rule.age, Age::Max(age) if age >= RECORDED_AGE_SECONDS_MIN * SECOND);
             let is_recent =
                 self.asked() < version::stamp_of(&copy).saturating_add(RECORDED_AGE_SECONDS_MIN * SECOND / 2);
-            return owner.amend(&copy, there, (is_long && !is_recent).then_some(self.asked())).await;
+            let ends_bypass =
+                version::stamp_of(&copy) < rule.outdated_until && rule.outdated_until <= self.asked();
+            let stamp = (is_long && !is_recent || ends_bypass).then_some(self.asked());
+            return owner.amend(&copy, there, stamp).await;
         }
         // As in AIS, such a request leaves a copy whose object is gone. With a greatest age, the next read removes it.
         let stays =
             there.is_none() && !rule.synchronizes && (rule.follows_origin || demand.want >= Want::Latest);
-        if stays && rule.age == Age::Unlimited {
+        if stays && rule.age == Age::Unlimited && rule.outdated_until == 0 {
             return;
         }
         // Only the origin knows which of two overlapping requests saw the later version.

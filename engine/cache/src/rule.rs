@@ -3,6 +3,7 @@
 //! | the request or the rule | the origin must have had this version |
 //! |---|---|
 //! | `latest-ver`, the source of a write to an origin, `versioning.validate_warm_get`, a `max_age` of 0, a pointer file without a `max_age` | after the request came |
+//! | a write may have [bypassed](crate::bypass) this target | after that write, or after the request came |
 //! | `immutable`, or a commit of the hub | at any time. No row below applies |
 //! | `Cache-Control: no-cache`, a failed condition, an event | after the request came |
 //! | a HEAD of a partial or large object that has a `max_age` | after the request came |
@@ -105,6 +106,8 @@ pub(crate) struct Rule {
     /// Whether other targets take writes of the name while its owner is away. Knowledge from an earlier term is then
     /// useless, whatever the age, and also while the origin is down.
     pub(crate) has_other_owners: bool,
+    /// Knowledge from before this time is useless, because a write may have bypassed this target.
+    pub(crate) outdated_until: Moment,
 }
 
 /// The earliest times at which the origin must have had a version.
@@ -146,6 +149,7 @@ impl Rule {
             stores_listings: ttl.is_some(),
             has_other_owners: view.write_back.has_had(bucket, name.name.as_str())
                 && !injected(Bug::OldCopyAfterReturn),
+            outdated_until: crate::bypass::outdated_until(view, bucket, name.name.as_str()),
         }
     }
 
@@ -170,6 +174,8 @@ impl Rule {
     }
 
     fn for_want(&self, Demand { came, want }: Demand, is_read_in_ranges: bool, usual: Need) -> Need {
+        let least = self.outdated_until.min(came);
+        let usual = Need { unasked: usual.unasked.max(least), in_outage: usual.in_outage.max(least) };
         match want {
             Want::Latest | Want::Source => Need { unasked: came, in_outage: came },
             _ if self.age == Age::Immutable => usual,

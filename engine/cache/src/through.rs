@@ -12,20 +12,23 @@
 //! | 6. commit the work file under the identity that the origin gave ([`WriteThrough::keep`]) | the new object | none |
 //! | 7. answer the client | the new object | the new object |
 //!
-//! docs/decisions/0032-write-through.md has the reasons.
+//! Each request of steps 2 and 5 needs the change's [`SendPermit`]. If step 4 is impossible, a [bypass](crate::bypass) takes
+//! its place. docs/decisions/0032-write-through.md has the reasons.
 
 use weir_store::{Attrs, Record};
-use weir_types::{LoggedWrite, WriteOutcome};
+use weir_types::{Error, LoggedWrite, WriteOutcome};
 
 use crate::cache::{Cache, Moment, Name};
 use crate::guard::{GuardedWrite, KeepPermit};
 use crate::injected::{Bug, injected};
+use crate::order::{Client, SendPermit};
 use crate::rule::Rule;
 use crate::{migrate, version};
 
 /// A change of a remote object, from its registration to the client's answer. Drop it before that answer.
 pub struct WriteThrough {
     guarded: GuardedWrite,
+    permit: SendPermit,
     keeps_copies: bool,
     /// Set once the origin may carry the change out. Its drop tells the stored listings.
     sent: Option<(Moment, LoggedWrite)>,
@@ -50,6 +53,7 @@ pub enum Answer {
 #[must_use]
 pub enum Next {
     /// If the name has got another owner meanwhile, have that target delete its copy: it may have cached the old object.
+    /// After a bypass, make sure that it is still open.
     TellNewOwner,
     /// Store the deleted copy again, if [`WriteThrough::restore`] allows it.
     Restore,
@@ -59,12 +63,18 @@ pub enum Next {
 
 impl WriteThrough {
     /// Step 1.
-    pub fn begin(cache: &Cache, name: Name<'_>) -> Self {
-        assert!(!name.stands_in, "only the owner writes a name");
+    pub fn begin(cache: &Cache, name: Name<'_>, client: Client) -> Self {
         cache.term_began(name);
         migrate::note_seen(cache, name, None);
         let guarded = cache.guard.write(name.bucket, name.name);
-        Self { guarded, keeps_copies: !Rule::of(name).no_cache, sent: None, is_answered: false }
+        let (permit, keeps_copies) =
+            (SendPermit::new(cache, name, client), !name.stands_in && !Rule::of(name).no_cache);
+        Self { guarded, permit, keeps_copies, sent: None, is_answered: false }
+    }
+
+    /// Decides whether a request of this change may leave.
+    pub fn permit(&self) -> &SendPermit {
+        &self.permit
     }
 
     /// Deletes the copies by `delete`, after the commit of any older one has ended.
@@ -74,17 +84,35 @@ impl WriteThrough {
     }
 
     /// Step 4. Afterwards the origin may carry out the change.
-    pub async fn prepare<T, E>(
+    pub async fn prepare<T, E: From<Error>>(
         &mut self,
         cache: &Cache,
         name: Name<'_>,
         delete: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {
         let deleted = self.delete_copies(delete).await?;
+        // An abandoned change must not overtake its client's retry.
+        self.permit.client().expect_waiting().map_err(Error::from)?;
         self.guarded.sent().await;
+        self.permit.note_ready(self.guarded.overtake());
         cache.sizes.forget(name.digest);
         self.sent = Some((cache.now(), name.view.ledger.writes.begin(name.bucket, name.name)));
         Ok(deleted)
+    }
+
+    /// Like [`Self::prepare`], for a change of tags. The copy stays, so the change needs no step 5.
+    pub async fn prepare_to_amend<E>(
+        &self,
+        invalidate: impl Future<Output = Result<(), E>>,
+    ) -> Result<(), E> {
+        self.delete_copies(invalidate).await?;
+        self.permit.note_ready(self.guarded.overtake());
+        Ok(())
+    }
+
+    /// The permission to give the copy the result of such a change.
+    pub fn amend(&self) -> Option<KeepPermit> {
+        self.guarded.keep()
     }
 
     /// Step 5.

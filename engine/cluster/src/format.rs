@@ -13,8 +13,10 @@ impl Format {
     pub const POSITIONAL: Self = Self(1);
     /// Release 0.5.0: fields are identified by their names ([`weir_types::tagged`]).
     pub const TAGGED: Self = Self(2);
+    /// Release 0.6.0: the state has [`Bypasses`](crate::failover::Bypasses), so write-through can fail over.
+    pub const BYPASSES: Self = Self(3);
     /// The newest format that this release supports.
-    pub const NEWEST: Self = Self::TAGGED;
+    pub const NEWEST: Self = Self::BYPASSES;
 
     /// Whether this format uses the tagged encoding.
     pub fn is_tagged(self) -> bool {

@@ -42,6 +42,8 @@ pub struct ClusterView {
     pub cache: Arc<CacheRules>,
     /// The rules for write-back.
     pub write_back: Arc<crate::WriteBacks>,
+    /// The prefixes that were written without invalidating a target's cache.
+    pub bypasses: Arc<crate::failover::Bypasses>,
     /// The policies and other documents of buckets.
     pub documents: Arc<Documents>,
     /// The node IDs of this process.
@@ -70,6 +72,7 @@ impl ClusterView {
             budgets: Arc::default(),
             cache: Arc::default(),
             write_back: Arc::default(),
+            bypasses: Arc::default(),
             documents: Arc::default(),
             me: Arc::default(),
             ledger: Arc::default(),

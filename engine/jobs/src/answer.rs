@@ -126,7 +126,11 @@ impl PeerService {
             }
             PeerCall::Remove { bucket, objects, index } => {
                 self.raft.await_applied(index).await?;
-                PeerAnswer::Removed(gather::removed(backend, self.raft.views()?, &bucket, objects).await)
+                let state = (&*self.raft.view()?, self.raft.lease());
+                PeerAnswer::Removed(match gather::expect_timely(state, &bucket, &objects, index) {
+                    Ok(()) => gather::removed(backend, self.raft.views()?, &bucket, objects).await,
+                    Err(error) => vec![weir_work::peer::Removed::Later(error.to_string()); objects.len()],
+                })
             }
             PeerCall::Forward { to, call } => {
                 let answer = links::forward(&self.raft, &to, &call).await;

@@ -25,6 +25,7 @@
 
 mod answer;
 mod budgets;
+mod bypasses;
 mod core;
 mod dsort;
 mod etl;

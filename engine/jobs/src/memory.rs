@@ -451,12 +451,7 @@ impl Remote for Memory {
         self.origin_up().map(|()| self.origin.lock().keys().cloned().collect())
     }
 
-    async fn delete_remote(
-        &self,
-        _: &Bucket,
-        _: &RemoteOrigin,
-        _: Vec<ObjectName>,
-    ) -> Result<Vec<Result<(), Error>>, Error> {
+    async fn delete_remote(&self, _: &Bucket, _: Vec<ObjectName>) -> Result<Vec<Result<(), Error>>, Error> {
         Err(unsupported("deleting from a remote bucket"))
     }
 

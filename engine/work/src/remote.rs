@@ -48,12 +48,12 @@ pub trait Remote: Send + Sync {
     /// All buckets at the origins of `provider` that the node's credentials can see.
     async fn remote_buckets(&self, kind: OriginKind) -> Result<Vec<Bucket>, Error>;
 
-    /// Deletes remote objects at their origin, with as few requests as possible, and their copies on this node.
+    /// Deletes remote objects at their origin, with as few requests as possible, and their copies on this node. For
+    /// a key of another owner, this node is the stand-in.
     /// The results are in the order of `objects`. It is no error if an object does not exist.
     async fn delete_remote(
         &self,
         bucket: &Bucket,
-        origin: &RemoteOrigin,
         objects: Vec<ObjectName>,
     ) -> Result<Vec<Result<(), Error>>, Error>;
 

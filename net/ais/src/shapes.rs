@@ -314,6 +314,7 @@ mod tests {
             budgets: Arc::default(),
             documents: Arc::default(),
             write_back: Default::default(),
+            bypasses: Default::default(),
             cache: Arc::default(),
             ledger: Arc::default(),
             health: Arc::default(),

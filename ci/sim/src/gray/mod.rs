@@ -71,7 +71,7 @@ impl Cluster {
     }
 
     /// Each host has a target, and the first ones have a gateway too.
-    fn of_hosts(world: Rc<World>, hosts: usize, gateways: usize) -> Self {
+    pub(super) fn of_hosts(world: Rc<World>, hosts: usize, gateways: usize) -> Self {
         world.has_failover.set(true);
         let mut cluster = Self::of(world, gateways, hosts - gateways);
         cluster.processes[..gateways].iter_mut().for_each(|process| process.config.roles = Roles::Both);

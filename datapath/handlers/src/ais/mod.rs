@@ -37,7 +37,7 @@ use weir_shard::http::fields::VERSION_HEADER;
 use weir_shard::http::request::{Handled, Request, overloaded};
 use weir_shard::object::moves;
 use weir_shard::object::place::{Located, Place, PlaceError, There};
-use weir_shard::peers::stand_in::is_allowed;
+use weir_shard::peers::stand_in::{is_allowed, may_write};
 use weir_shard::peers::{Intent, is_reachable};
 use weir_shard::records::note;
 use weir_shard::relay::{Around, Held};
@@ -101,7 +101,11 @@ pub(crate) async fn serve(
         }
         AisOp::Object { bucket, object, op, marker } => {
             let is_read = stand_in::can_answer(&op) && ais.mount_field(CHECK_HEADER).is_none();
-            let intent = if is_read { Intent::Read } else { Intent::AtOwner };
+            let intent = match is_read {
+                true => Intent::Read,
+                false if stand_in::can_write(&op) && !request.is_of_mount() => Intent::Write,
+                false => Intent::AtOwner,
+            };
             let asked =
                 redirect::Asked { bucket: &bucket, name: &object, marker: marker.as_ref(), kind, intent };
             ais.object(conn, body, &asked, op).await
@@ -191,7 +195,7 @@ impl Ais<'_, '_> {
             Some(_) => Access::PUT,
             None => access(&op),
         };
-        let located = match self.locate(asked.bucket, asked.name, needed).await {
+        let located = match self.locate_for(asked.intent, (asked.bucket, asked.name), needed).await {
             // A caller who may only write needs POST for its multipart uploads.
             Err(refusal) if matches!(op, ObjectOp::Post { .. }) => {
                 self.locate(asked.bucket, asked.name, Access::PUT).await.map_err(|_| refusal)?
@@ -229,11 +233,15 @@ impl Ais<'_, '_> {
             return Ok(handled);
         }
         let place = match located {
+            Located::Here(place) if asked.intent == Intent::Write => place.for_write_through(),
             Located::Here(place) => place,
             Located::There(there) => return Box::pin(self.of_other(conn, body, asked, op, &there)).await,
         };
         if let Some(answer) = announced::to_this_node(self.request, conn, asked, &op) {
             return self.answer(conn, asked.kind, answer).await;
+        }
+        if place.stands_in() {
+            return Box::pin(self.at_origin(conn, body, &place, op)).await;
         }
         let mut was_here = false;
         if self.request.held().is_none() {
@@ -286,6 +294,8 @@ impl Ais<'_, '_> {
             Box::pin(self.copy_without_owner(conn, body, asked, op, owner)).await
         } else if has_stand_ins && stand_in::can_answer(&op) {
             self.read_remote(conn, body, asked, op, owner).await
+        } else if asked.intent == Intent::Write && may_write(&owner.view, &owner.bucket, asked.name) {
+            self.write_remote(conn, body, asked, op, owner).await
         } else {
             self.elsewhere(conn, body, asked, owner).await
         }
@@ -379,6 +389,16 @@ impl Ais<'_, '_> {
     /// Finds the node that owns an object, if the caller has the right `needed` in its bucket and the
     /// bucket's own mask allows it.
     async fn locate(&self, bucket: &Bucket, name: &ObjectName, needed: Access) -> Result<Located, Refusal> {
+        self.locate_for(Intent::AtOwner, (bucket, name), needed).await
+    }
+
+    /// The same for a request that a stand-in may be able to answer.
+    async fn locate_for(
+        &self,
+        intent: Intent,
+        (bucket, name): (&Bucket, &ObjectName),
+        needed: Access,
+    ) -> Result<Located, Refusal> {
         let shard = self.request.shard;
         let view = shard.view();
         let found = view.behind(bucket);
@@ -386,7 +406,7 @@ impl Ais<'_, '_> {
         let permit = self.grant.admit_to_object(needed, bucket, name.as_str()).map_err(AisError::of)?;
         let placed = match self.request.held() {
             Some(_) => shard.place_under(view.clone(), bucket, name, permit),
-            None => shard.place(bucket, name, permit).await,
+            None => shard.place_for(intent, bucket, name, permit).await,
         };
         if matches!(placed, Ok(_) | Err(PlaceError::Elsewhere(_))) {
             note::bucket(bucket);
@@ -396,7 +416,7 @@ impl Ais<'_, '_> {
                 if place.bucket.is_remote() && self.request.head.refuses_caches() {
                     place.raise(weir_shard::Want::NoCache);
                 }
-                Ok(Located::Here(self.at_asked_version(place)))
+                Ok(Located::Here(self.at_asked_version(place).for_changes_of(self.request)))
             }
             Err(PlaceError::Elsewhere(there)) => Ok(Located::There(there)),
             Err(PlaceError::Masked) => {

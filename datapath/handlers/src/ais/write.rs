@@ -195,6 +195,10 @@ impl Ais<'_, '_> {
             DeleteAction::Evict if !bucket.is_remote() => {
                 return Err(AisError::NotRemote { action: "evict", bucket }.into());
             }
+            DeleteAction::Evict if place.stands_in() => {
+                let what = "the target that caches this object is offline, or its disk has failed".into();
+                return Err(AisError::Unavailable { what, retry_s: 1 }.into());
+            }
             DeleteAction::Evict => {
                 let evicted =
                     Box::pin(weir_shard::object::latest::evict_all(self.request.shard, place)).await;

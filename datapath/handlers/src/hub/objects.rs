@@ -59,7 +59,7 @@ impl Hub<'_, '_> {
         let (shard, Object { bucket, name, .. }) = (self.request.shard, object);
         let permit = object.grant.require_object(Access::GET, bucket, name.as_str()).map_err(HubError::of)?;
         let here = |place: Place| Located::Here(Place::lent(place, object.token.clone()));
-        let owner = match shard.place(bucket, name, permit.clone()).await {
+        let owner = match shard.place_for(peers::Intent::Read, bucket, name, permit.clone()).await {
             Ok(place) => return Ok(here(place)),
             Err(PlaceError::Elsewhere(owner)) => *owner,
             // A node without origins cannot add the bucket to the cluster, but the owner can.

@@ -2,7 +2,7 @@
 
 use weir_auth::Denied;
 use weir_cluster::{Node, failover};
-use weir_conn::Conn;
+use weir_conn::{Conn, ConnError};
 use weir_s3::body::BodyPlan;
 use weir_s3::conditions::WriteConditions;
 use weir_s3::documents::{DeleteRequest, DeleteTarget};
@@ -10,7 +10,8 @@ use weir_s3::{BucketOp, S3Code, S3Error, S3Op};
 use weir_shard::http::body::Body;
 use weir_shard::http::request::Handled;
 use weir_shard::object::cold;
-use weir_shard::{ControlOp, Op};
+use weir_shard::peers::stand_in;
+use weir_shard::{ControlOp, Failure, Op};
 use weir_types::BucketName;
 use weir_types::limits::XML_BYTES_MAX;
 
@@ -50,7 +51,9 @@ impl S3<'_, '_> {
         if let Some((bucket, asked)) = self.versions_to_delete(&op, &bytes).await {
             return self.delete_versions(conn, bucket, asked).await;
         }
-        self.wait_for_owners(&op, &bytes).await;
+        if op.name() == "DeleteObjects" {
+            Box::pin(self.wait_for_owners(&op, &bytes)).await?;
+        }
         let answered = self.request.control(ControlOp::S3(Box::new(op)), self.grant.clone(), bytes).await;
         let answer =
             answered.ok_or_else(|| S3Error::new(S3Code::SlowDown, "the control core's queue is full"))?;
@@ -61,20 +64,31 @@ impl S3<'_, '_> {
     }
 
     /// Lets a DeleteObjects wait for the failover of its keys, because clients do not retry the errors of single keys.
-    async fn wait_for_owners(&self, op: &S3Op, body: &[u8]) {
-        let S3Op::Bucket { bucket, op: BucketOp::DeleteObjects(_) } = op else { return };
+    /// The control core cannot see the client's connection, so a remote deletion ends here if that is closed.
+    async fn wait_for_owners(&self, op: &S3Op, body: &[u8]) -> Result<(), Refusal> {
+        let S3Op::Bucket { bucket, op: of_bucket } = op else { return Ok(()) };
         let (shard, view) = (self.request.shard, self.request.shard.view());
+        let Ok(Some(bucket)) = shard.bucket_by_name(bucket) else { return Ok(()) };
         let is_faulty = |node: &Node| !node.holds_replicas() || failover::is_down(&view, node);
         if view.smap.targets.values().any(is_faulty)
-            && let Ok(Some(bucket)) = shard.bucket_by_name(bucket)
             && let Ok(asked) = weir_s3::documents::parse_delete(body)
-            && let Some(name) = asked
-                .objects
-                .iter()
-                .flat_map(|object| &object.name)
-                .find(|name| shard.awaits_failover(&view, &bucket, name))
         {
-            shard.wait_for_failover(&bucket, name).await;
+            let names = || asked.objects.iter().flat_map(|object| &object.name);
+            if let Some(name) = names().find(|name| shard.awaits_failover(&view, &bucket, name)) {
+                shard.wait_for_failover(&bucket, name).await;
+            }
+            // The first bypass waits for the end of the owner's lease.
+            if let Some(name) = names().find(|name| {
+                stand_in::may_write(&view, &bucket, name)
+                    && view.owner(&bucket, name.as_str()).is_some_and(|owner| failover::is_down(&view, owner))
+                    && self.grant.require_object(of_bucket.need(), &bucket, name.as_str()).is_ok()
+            }) {
+                stand_in::open_bypass(shard, &bucket, name).await?;
+            }
+        }
+        match bucket.is_remote() && self.request.is_abandoned() {
+            true => Err(Failure::from(ConnError::Closed).into()),
+            false => Ok(()),
         }
     }
 

@@ -123,15 +123,18 @@ async fn serve_admitted(
         }
         (Ok(()), S3Op::Object { bucket, key, version, op }) => {
             let version = version.as_deref();
-            let done = match s3.locate(&bucket, &key, op.need(version.is_some())).await {
+            let done = match s3.locate_for(intent(&op), (&bucket, &key), op.need(version.is_some())).await {
                 Ok(Located::Here(place)) => match versions::place_of(place, &op, version) {
-                    Ok(place) => s3.here(conn, body, &bucket, &place, op, (kind, fate)).await,
+                    Ok(place) => s3.here(conn, body, &bucket, &usable(place, &op), op, (kind, fate)).await,
                     Err(error) => Err(error.into()),
                 },
                 Ok(Located::There(there))
                     if request.side == Side::Peers
-                        && fate.is_none()
-                        && stand_in::is_allowed(&there.view, &there.bucket, &key) =>
+                        && match intent(&op) {
+                            Intent::Read => stand_in::is_allowed(&there.view, &there.bucket, &key),
+                            Intent::Write => request.is_for_stand_in(),
+                            Intent::AtOwner => false,
+                        } =>
                 {
                     Box::pin(s3.stand_in(conn, body, (&key, version), op, &there)).await
                 }
@@ -190,6 +193,16 @@ fn identified(request: &Request<'_>, answer: Answer) -> Answer {
 impl<'h> S3<'_, 'h> {
     /// Finds the node that owns an object, if the caller has the right `needed` in its bucket.
     async fn locate(&self, bucket: &BucketName, key: &ObjectName, needed: Need) -> Result<Located, Refusal> {
+        self.locate_for(Intent::Read, (bucket, key), needed).await
+    }
+
+    /// The same for a request that may be a change.
+    async fn locate_for(
+        &self,
+        intent: Intent,
+        (bucket, key): (&BucketName, &ObjectName),
+        needed: Need,
+    ) -> Result<Located, Refusal> {
         let shard = self.request.shard;
         let proxied = proxy::bucket(self.request, bucket).map(|bucket| Ok(Some(bucket)));
         let known = match proxied.unwrap_or_else(|| shard.bucket_by_name(bucket)).map_err(S3Error::of)? {
@@ -210,10 +223,10 @@ impl<'h> S3<'_, 'h> {
         let permit = self.permit(needed, &found, key)?;
         let placed = match self.request.held() {
             Some(_) => shard.place_under(shard.view(), &found, key, permit),
-            None => shard.place(&found, key, permit).await,
+            None => shard.place_for(intent, &found, key, permit).await,
         };
         match placed {
-            Ok(place) => Ok(Located::Here(place)),
+            Ok(place) => Ok(Located::Here(place.for_changes_of(self.request))),
             Err(PlaceError::Elsewhere(there)) => Ok(Located::There(there)),
             Err(error) => Err(Failure::from(error).into()),
         }
@@ -250,13 +263,12 @@ impl<'h> S3<'_, 'h> {
             .flatten();
         let head = reached.as_ref().map_or(self.request.head, |reached| reached.head());
         let request = &Request { head, ..*self.request };
-        let (kind, fate) = nature(op);
-        let intent = if fate.is_none() { Intent::Read } else { Intent::AtOwner };
+        let (kind, intent) = (nature(op).0, intent(op));
         let relay = Relay { request, grant: &self.grant, there, op: kind, host_bucket, mode: Mode::Owner };
         Ok(relay.serve_with_failover(conn, body, payload, (key, intent)).await?)
     }
 
-    /// Reads a remote object from its origin, for a node that has given up on the owner.
+    /// Reads or writes a remote object at its origin, for a node that has given up on the owner.
     async fn stand_in(
         &self,
         conn: &mut Conn,
@@ -267,7 +279,9 @@ impl<'h> S3<'_, 'h> {
     ) -> Result<Handled, Refusal> {
         let permit = self.permit(op.need(version.is_some()), &owner.bucket, key)?;
         let place = self.request.shard.place_as_stand_in(owner.view.clone(), &owner.bucket, key, permit);
-        let place = versions::place_of(place.map_err(Failure::from)?, &op, version)?;
+        let place = place.map_err(Failure::from)?.for_changes_of(self.request);
+        let place = usable(versions::place_of(place, &op, version)?, &op);
+        self.refuse_guesses(&place, &op).await?;
         // Boxed: each connection would hold the state of this future twice.
         Box::pin(self.object(conn, body, &place, op)).await
     }
@@ -306,7 +320,7 @@ impl<'h> S3<'_, 'h> {
         let shard = self.request.shard;
         self.refuse_guesses(place, &op).await?;
         let mut was_here = false;
-        if self.request.held().is_none() {
+        if self.request.held().is_none() && !place.stands_in() {
             let host_bucket = self.request.is_virtual_hosted().then_some(bucket.as_str());
             let held = Held { request: self.request, grant: &self.grant, op: kind, host_bucket };
             match fate {
@@ -461,6 +475,25 @@ impl<'h> S3<'_, 'h> {
         }
         Ok(self.request.answer(conn, op, identified(self.request, answer)).await?)
     }
+}
+
+/// The nodes that can carry an operation out. An upload needs its owner unless its ID names the upload at the origin.
+fn intent(op: &ObjectOp) -> Intent {
+    let of_upload = |id: &str| if uploads::local_id(id) == id { Intent::AtOwner } else { Intent::Write };
+    match op {
+        ObjectOp::UploadPart(part) => of_upload(&part.upload_id),
+        ObjectOp::UploadPartCopy(part) => of_upload(&part.upload_id),
+        ObjectOp::CompleteUpload(complete) => of_upload(&complete.upload_id),
+        ObjectOp::ListParts(list) => of_upload(&list.upload_id),
+        ObjectOp::AbortUpload { upload_id } => of_upload(upload_id),
+        _ if nature(op).1.is_none() => Intent::Read,
+        _ => Intent::Write,
+    }
+}
+
+/// The place for an operation, without its disk if that has failed and the origin can do without it.
+fn usable(place: Place, op: &ObjectOp) -> Place {
+    if place.bucket.is_remote() && intent(op) == Intent::Write { place.for_write_through() } else { place }
 }
 
 fn step(op: &ObjectOp) -> Step {

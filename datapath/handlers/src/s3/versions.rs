@@ -13,6 +13,9 @@ use weir_shard::object::place::{Located, Place};
 use weir_shard::peers;
 use weir_types::{Access, Bucket, BucketName, Deleted, NULL_VERSION};
 
+use weir_shard::Failure;
+use weir_shard::peers::{Intent, stand_in};
+
 use super::S3;
 use super::errors::Refusal;
 use super::through::conditions_out;
@@ -97,8 +100,18 @@ impl S3<'_, '_> {
         let if_match = conditions_out(&target.conditions)?.if_match;
         let (shard, name, version) = (self.request.shard, target.name.clone()?, target.version.as_deref());
         let op = ObjectOp::Delete(DeleteObject::default());
-        match self.locate(bucket, &name, op.need(version.is_some())).await? {
+        let need = op.need(version.is_some());
+        let located = match self.locate_for(Intent::Write, (bucket, &name), need).await? {
+            Located::There(there) if stand_in::writes_here(shard, &there, &name) => {
+                let permit = self.permit(need, &there.bucket, &name)?;
+                let place = shard.place_as_stand_in(there.view.clone(), &there.bucket, &name, permit);
+                Located::Here(place.map_err(Failure::from)?.for_changes_of(self.request))
+            }
+            located => located,
+        };
+        match located {
             Located::Here(place) => {
+                let place = place.for_write_through();
                 if target.conditions.names_etag() && !self.grant.may_know(&place.bucket, name.as_str()) {
                     return Err(S3Error::of(self.grant.denial(Access::HEAD_OBJECT)).into());
                 }

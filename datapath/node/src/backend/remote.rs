@@ -1,23 +1,12 @@
-//! Lists the objects of an origin, and deletes many at once. A bulk deletion has the same steps as a single one
-//! (`weir_shard`, `object/remote_write`). The cached copies are deleted first, so no outdated copy is left if the node dies.
+//! Lists the objects of an origin.
 
-use futures_util::{StreamExt, stream};
-use weir_cache::GuardedWrite;
-use weir_disks::CommitError;
 use weir_origin::{ListEntry, ListPage, OriginError, OriginObject, RemoteBucket};
-use weir_store::{Change, Durability, Terms};
-use weir_types::limits::ORIGIN_DELETES_MAX;
 use weir_types::{
     Bucket, Error, ObjectName, OriginKind, Provider, Reason, Upstream, VersionsPage, VersionsQuery,
 };
 use weir_work::{KeyState, RemoteEntry, RemoteOrigin, RemotePage, RemoteQuery, no_remote_bucket};
 
 use super::NodeBackend;
-
-/// Copies that are deleted at a time: enough to fill a committer's batch.
-const TOGETHER_MAX: usize = 64;
-
-type Deleted = Result<(), Error>;
 
 /// One page of the objects that the origin of a bucket lists.
 pub(super) async fn page(
@@ -147,78 +136,6 @@ pub(super) fn of_cluster(error: OriginError) -> Error {
         OriginError::Denied { .. } | OriginError::Config { .. } => Error::invalid(error),
         _ => error.into(),
     }
-}
-
-/// Deletes the objects. The results are in the same order.
-pub(super) async fn delete(
-    node: &NodeBackend,
-    bucket: &Bucket,
-    remote: RemoteBucket,
-    objects: Vec<ObjectName>,
-) -> Result<Vec<Deleted>, Error> {
-    let mut all = Vec::with_capacity(objects.len());
-    for some in objects.chunks(ORIGIN_DELETES_MAX) {
-        all.extend(delete_some(node, bucket, &remote, some).await?);
-    }
-    Ok(all)
-}
-
-async fn delete_some(
-    node: &NodeBackend,
-    bucket: &Bucket,
-    remote: &RemoteBucket,
-    objects: &[ObjectName],
-) -> Result<Vec<Deleted>, Error> {
-    let origins = node.origin(remote.kind())?;
-    let begun = objects.iter().map(|name| {
-        let write = node.cache.guard().write(bucket, name);
-        async move { delete_copy(node, bucket, name, write).await }
-    });
-    let begun: Vec<Result<GuardedWrite, Error>> =
-        stream::iter(begun.collect::<Vec<_>>()).buffered(TOGETHER_MAX).collect().await;
-    let ready = objects.iter().zip(&begun).filter(|(_, write)| write.is_ok());
-    let names: Vec<ObjectName> = ready.map(|(name, _)| name.clone()).collect();
-    let count = names.len();
-    let deleted = match origins.delete_many(remote, names).await {
-        Ok(deleted) => deleted,
-        Err(error) => vec![Err(error); count],
-    };
-    let mut deleted = deleted.into_iter();
-    let outcome = |write: Result<GuardedWrite, Error>| {
-        let mut write = write?;
-        let outcome = deleted.next().unwrap_or(Err(OriginError::Stopped));
-        if !matches!(outcome, Err(OriginError::Unsure(_))) {
-            write.answered();
-        }
-        outcome.map_err(|error| match error {
-            OriginError::Denied { .. } => error.into(),
-            error => refusal(bucket, error),
-        })
-    };
-    Ok(begun.into_iter().map(outcome).collect())
-}
-
-/// Deletes the node's copy of an object. Afterwards the origin may delete the object.
-async fn delete_copy(
-    node: &NodeBackend,
-    bucket: &Bucket,
-    name: &ObjectName,
-    mut write: GuardedWrite,
-) -> Result<GuardedWrite, Error> {
-    write.no_copy_is_made().await;
-    let change = Change::Delete {
-        bucket: bucket.clone(),
-        name: name.clone(),
-        terms: Terms::default(),
-        durability: Durability::Durable,
-    };
-    match node.walker.change(change).await {
-        Ok(_) => {}
-        Err(CommitError::Store(error)) if error.is_not_found() => {}
-        Err(error) => return Err(error.into()),
-    }
-    write.sent().await;
-    Ok(write)
 }
 
 /// The error of a request about a bucket. Every refusal by the origin counts as a lack of rights on that bucket.

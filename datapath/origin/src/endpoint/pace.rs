@@ -65,6 +65,7 @@ impl Paces {
             let now = Instant::now();
             let wait = self.with(bucket, |pace| pace.reserve(now, end.saturating_duration_since(now)))?;
             if !wait.is_zero() {
+                crate::watch::note_backoff();
                 tokio::time::sleep(wait).await;
             }
             if self.with(bucket, |pace| pace.leave(now, Instant::now())) {

@@ -249,6 +249,11 @@ impl Web {
             Refusal::lasting(OriginError::Denied { place: about.place(), status, code, got })
         })?;
         crate::quota::admit().map_err(Refusal::lasting)?;
+        request
+            .body()
+            .watched
+            .may_send()
+            .map_err(|why| Refusal::lasting(crate::watch::withheld(about, why)))?;
         self.shared.counters.request(about.bucket, &request);
         let changed = (!request.method().is_safe()).then_some(about.object);
         let answer = pin!(self.pools.send(&self.shared.config, site.reach(request.uri()), request));
@@ -262,6 +267,9 @@ impl Web {
         let response = match answer {
             Ok(Ok(response)) => response,
             Ok(Err(Unanswered::Unconnected(why) | Unanswered::Failed(why))) => return Err(silent(why)),
+            Ok(Err(Unanswered::Withheld(why))) => {
+                return Err(Refusal::lasting(crate::watch::withheld(about, why)));
+            }
             Ok(Err(barred)) => return Err(Refusal::lasting(about.forbidden(barred.to_string()))),
             Err(_) => return Err(silent(format!("no response within {head_max:?}"))),
         };

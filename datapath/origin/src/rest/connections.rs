@@ -5,22 +5,26 @@ mod connector;
 mod proxies;
 
 use std::error::Error;
+use std::future::poll_fn;
 use std::io;
 use std::net::IpAddr;
 use std::path::Path;
+use std::pin::Pin;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use http::{Request, Response, Uri, header};
 use hyper::body::Incoming;
-use hyper_util::client::legacy::Client;
+use hyper_util::client::legacy::connect::capture_connection;
+use hyper_util::client::legacy::{self, Client};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use rustls::pki_types::CertificateDer;
 use weir_trust::Trust;
 use weir_types::Reach;
 use weir_types::limits::IO_BUFFER_BYTES;
 
+use super::outgoing::BrokenOff;
 use super::{Outgoing, chain};
 use crate::config::Environment;
 use crate::{OriginsConfig, threads};
@@ -77,18 +81,34 @@ impl Pool {
         {
             request.headers_mut().insert(header::PROXY_AUTHORIZATION, login.clone());
         }
-        let whole = request.body().whole();
-        let client = threads::own(&self.clients).unwrap_or(&self.clients[0]);
-        client.request(request).await.map_err(|error| {
-            if !error.is_connect() {
-                return Unanswered::Failed(chain(&error));
+        let (whole, watched) = (request.body().whole(), request.body().watched.clone());
+        let connection = watched.is_some().then(|| capture_connection(&mut request));
+        let mut answer = threads::own(&self.clients).unwrap_or(&self.clients[0]).request(request);
+        let answer = poll_fn(|cx| {
+            // A request without a body leaves in the poll that finds its connection.
+            if connection.as_ref().is_some_and(|connection| connection.connection_metadata().is_none()) {
+                watched.may_send().map_err(Unanswered::Withheld)?;
             }
+            Pin::new(&mut answer).poll(cx).map_err(|error| unanswered(&error))
+        });
+        answer.await.inspect_err(|unanswered| {
             // Without a connection the origin has got nothing, not even a request without a body.
-            whole.store(false, Ordering::Release);
-            let mut causes = std::iter::successors(error.source(), |cause| (*cause).source());
-            let barred = causes.find_map(|cause| cause.downcast_ref::<Unanswered>());
-            barred.cloned().unwrap_or_else(|| Unanswered::Unconnected(chain(&error)))
+            if !matches!(unanswered, Unanswered::Failed(_)) {
+                whole.store(false, Ordering::Release);
+            }
         })
+    }
+}
+
+fn unanswered(error: &legacy::Error) -> Unanswered {
+    let mut causes = std::iter::successors(error.source(), |cause| (*cause).source());
+    if error.is_connect() {
+        let barred = causes.find_map(|cause| cause.downcast_ref::<Unanswered>());
+        return barred.cloned().unwrap_or_else(|| Unanswered::Unconnected(chain(error)));
+    }
+    match causes.find_map(|cause| cause.downcast_ref()) {
+        Some(BrokenOff::Withheld(why)) => Unanswered::Withheld(why.clone()),
+        _ => Unanswered::Failed(chain(error)),
     }
 }
 
@@ -139,6 +159,9 @@ pub(crate) enum Unanswered {
     Unconnected(String),
     #[error("{0}")]
     Failed(String),
+    /// The caller's [`Watch`](crate::Watch) has stopped the request before its last byte.
+    #[error("{0}")]
+    Withheld(String),
 }
 
 /// One pool for each [`Reach`], with and without TLS. Each pool is created at its first use.

@@ -10,7 +10,9 @@ use futures_channel::{mpsc, oneshot};
 use futures_util::{FutureExt, SinkExt, StreamExt};
 use hyper::body::{Body, Frame, SizeHint};
 
+use self::BrokenOff::WrongLength;
 use crate::OriginError;
+use crate::watch::Watched;
 use crate::write::BodySink;
 
 /// Capacity of the channel from the caller to the connection, in chunks of the body.
@@ -28,6 +30,7 @@ pub(crate) struct Outgoing {
     /// Dropping it resolves [`Taken::over`].
     taken: Option<oneshot::Sender<()>>,
     whole: Arc<AtomicBool>,
+    pub(crate) watched: Watched,
 }
 
 /// The source of a change's body. Each retry reads the body again from its first byte.
@@ -74,10 +77,15 @@ pub(crate) struct Taken {
     pub(crate) whole: Arc<AtomicBool>,
 }
 
-/// The caller ended the body early or sent too many bytes, so the request is broken off.
+/// Why a request is broken off.
 #[derive(Debug, thiserror::Error)]
-#[error("the body ended {0} bytes early, or had more than announced")]
-pub(crate) struct WrongLength(u64);
+pub(crate) enum BrokenOff {
+    #[error("the body ended {0} bytes early, or had more than announced")]
+    WrongLength(u64),
+    /// See [`crate::Watch::may_send`].
+    #[error("{0}")]
+    Withheld(String),
+}
 
 impl Outgoing {
     pub(crate) fn memory(bytes: Bytes) -> Self {
@@ -105,10 +113,11 @@ impl Outgoing {
         (self.before.len() + self.after.len()) as u64 + stream
     }
 
-    /// Reports when the connection has taken the whole body. An empty body counts as taken with the request's head.
+    /// Makes this the body of a change, and reports when the connection has taken all of it. An empty body counts as taken with the request's head.
     pub(crate) fn report(&mut self) -> Taken {
         let (taken, over) = oneshot::channel();
         let is_empty = self.left() == 0;
+        self.watched = Watched::of_task();
         self.whole.store(is_empty, Ordering::Release);
         self.taken = (!is_empty).then_some(taken);
         Taken { over, whole: self.whole() }
@@ -122,12 +131,12 @@ impl Outgoing {
 
 impl Body for Outgoing {
     type Data = Bytes;
-    type Error = WrongLength;
+    type Error = BrokenOff;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, WrongLength>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, BrokenOff>>> {
         if let Some((promised, len)) = &mut self.promised {
             *self = ready!(promised.poll_unpin(cx)).map_err(|_| WrongLength(*len))?;
         }
@@ -146,6 +155,7 @@ impl Body for Outgoing {
         } else {
             return Poll::Ready(None);
         };
+        self.watched.may_send().map_err(BrokenOff::Withheld)?;
         if self.left() == 0 {
             self.whole.store(true, Ordering::Release);
             self.taken = None;

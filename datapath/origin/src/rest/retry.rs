@@ -92,6 +92,7 @@ impl Retries {
         };
         self.done += 1;
         self.waited += pause;
+        crate::watch::note_backoff();
         goes_on.then_some(pause)
     }
 }

@@ -195,6 +195,8 @@ impl Client {
             }
         })?;
         crate::quota::admit().map_err(|error| Refusal { error, temporary: None })?;
+        let stopped = |why| Refusal { error: crate::watch::withheld(about, why), temporary: None };
+        request.body().watched.may_send().map_err(stopped)?;
         self.core.shared.counters.request(about.bucket, &request);
         let is_change = !request.method().is_safe();
         let signed_for = request.extensions().get::<SignedFor>().cloned().unwrap_or_default();
@@ -205,6 +207,7 @@ impl Client {
         };
         let response = match answer {
             Ok(Ok(response)) => response,
+            Ok(Err(crate::rest::Unanswered::Withheld(why))) => return Err(stopped(why)),
             Ok(Err(error)) => return Err(silent(error.to_string())),
             Err(_) => return Err(silent(format!("no response within {head_max:?}"))),
         };

@@ -27,9 +27,9 @@ pub use process::{
     Limits, boot_id, cpus_allowed, open_files_max, page_bytes, pin_to_cpu, raise_limits, set_time_slice,
 };
 pub use socket::{
-    incoming_cpu, is_quiet, listen, local_address, nodelay, peer_address, pipe, read_pipe, receive_low_water,
-    send_buffer_bytes, send_now, send_room, set_linger_reset, set_pipe_bytes, shutdown, splice_now,
-    tcp_socket, user_timeout,
+    has_hung_up, incoming_cpu, is_quiet, listen, local_address, nodelay, peer_address, pipe, read_pipe,
+    receive_low_water, send_buffer_bytes, send_now, send_room, set_linger_reset, set_pipe_bytes, shutdown,
+    splice_now, tcp_socket, user_timeout,
 };
 pub use tls::{
     TlsCipher, TlsKey, TlsRecord, attach_tls, is_other_record, receive_record, send_record, set_receive_key,

@@ -124,6 +124,13 @@ pub fn is_quiet(socket: &impl AsFd) -> bool {
     recv(socket.as_fd().as_raw_fd(), &mut [0], flags) == Err(nix::errno::Errno::EAGAIN)
 }
 
+/// Whether the peer has closed or reset the connection, even if its last bytes are still unread.
+pub fn has_hung_up(socket: &impl AsFd) -> bool {
+    let mut entry = libc::pollfd { fd: socket.as_fd().as_raw_fd(), events: libc::POLLRDHUP, revents: 0 };
+    // SAFETY: `entry` is one valid `pollfd` that outlives the call, and the borrow keeps its descriptor open.
+    unsafe { libc::poll(&raw mut entry, 1, 0) > 0 }
+}
+
 /// Sets how many bytes must have arrived before the socket counts as readable (SO_RCVLOWAT). The end of the
 /// stream, errors and a full receive window always make it readable.
 pub fn receive_low_water(socket: RawFd, bytes: usize) -> io::Result<()> {

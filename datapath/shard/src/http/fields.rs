@@ -18,6 +18,8 @@ pub(crate) const HELD_BLOCKS: &str = "blocks";
 pub(crate) const WANT_HEADER: &str = "weir-want";
 /// In an answer to [`HELD_BLOCKS`]: the node that has the blocks, or that should serve a client.
 pub(crate) const NODE_HEADER: &str = "weir-node";
+/// In a relayed write: its sender cannot reach the key's owner, and asks this node to write to the origin instead.
+pub(crate) const STAND_IN_HEADER: &str = "weir-stand-in";
 /// In a relayed GET: the ID of the relaying node, if it can keep blocks.
 pub(crate) const KEEPER_HEADER: &str = "weir-keeper";
 /// In the answer to such a GET: the bytes that the owner leaves to that node, and the object's name in hex.

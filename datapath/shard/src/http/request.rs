@@ -18,7 +18,7 @@ use crate::fail::Failure;
 use crate::http::answer::{Answer, add_field};
 use crate::http::audit::Trail;
 use crate::http::body::NextRequest;
-use crate::http::fields::{HELD_HEADER, MAP_HEADER};
+use crate::http::fields::{HELD_HEADER, MAP_HEADER, STAND_IN_HEADER};
 use crate::metrics::{Op, is_redirect};
 use crate::records::note;
 use crate::records::peer::{CACHE_STATUS, cache_status};
@@ -37,6 +37,8 @@ pub struct Request<'r> {
     pub head: Head<'r>,
     /// The socket's peer: the client, a proxy, or a node that relays. See [`Request::client`].
     pub peer: SocketAddr,
+    /// The socket.
+    pub socket: &'r weir_ring::Fd,
     /// The listener that accepted its connection.
     pub side: Side,
     /// The proof that it needs if it comes from a node.
@@ -91,6 +93,21 @@ impl Request<'_> {
             Side::Public => self.shard.gate.source(&self.head, address, is_secure),
             Side::Peers => Source { address, is_secure, is_forwarded: false },
         }
+    }
+
+    /// Whether it changes nothing, so that it may be sent twice.
+    pub(crate) fn is_read(&self) -> bool {
+        matches!(self.head.method, Method::Get | Method::Head)
+    }
+
+    /// Whether the sender has closed its connection, and so waits for no response.
+    pub fn is_abandoned(&self) -> bool {
+        weir_ring::sys::has_hung_up(self.socket)
+    }
+
+    /// Whether a peer has chosen this node to write for the key's owner.
+    pub fn is_for_stand_in(&self) -> bool {
+        self.side == Side::Peers && self.head.header(STAND_IN_HEADER).is_some()
     }
 
     /// The address of [`Request::source`].

@@ -36,10 +36,13 @@ pub fn may_fetch(place: &Place) -> bool {
 
 /// The client for the origins of the object's provider. Without one, this node cannot tell whether the object
 /// exists. Another node of the cluster may still have an origin configured.
-pub(crate) fn origins<'s>(shard: &'s Shard, place: &Place) -> Result<&'s OriginsHandle, Failure> {
+///
+/// For the place of a write-through, each change by this client needs the write's permit.
+pub(crate) fn origins<'s>(shard: &'s Shard, place: &'s Place) -> Result<&'s OriginsHandle, Failure> {
     static LOGGED: Once = Once::new();
     let kind = OriginKind::of(place.bucket.provider, &place.bucket.namespace);
-    let found = Some(&shard.shared.origins).filter(|origins| origins.serves(kind));
+    let found =
+        Some(place.watched.as_ref().unwrap_or(&shard.shared.origins)).filter(|origins| origins.serves(kind));
     found.ok_or_else(|| {
         LOGGED.call_once(|| {
             tracing::error!(

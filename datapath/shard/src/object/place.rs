@@ -3,6 +3,7 @@
 mod disk_faults;
 mod restart;
 mod tags;
+mod write_through;
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -10,14 +11,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use weir_auth::Permit;
-use weir_cache::{Demand, Want};
+use weir_cache::{Client, Demand, Want};
 use weir_cluster::{BucketInfo, ClusterError, ClusterView, Fill, NodeId, Policy, Protected, Replicas, hrw};
 use weir_disks::{
     CommitError, Disk, DiskSet, RingDisk, RingFile,
     change::{self, Home},
     relocate::What,
 };
-use weir_origin::LentToken;
+use weir_origin::{LentToken, OriginsHandle};
 use weir_replicas::{Arrival, Named, admission, moves};
 use weir_store::{Change, Durability, Outcome, Slot, StoreError, Volume};
 use weir_types::{Access, Aging, Bucket, BucketName, ObjectName, limits};
@@ -26,7 +27,7 @@ use crate::fail::Failure;
 pub use crate::fail::PlaceError;
 use crate::http::request::Request;
 use crate::object::cold;
-use crate::peers::stand_in;
+use crate::peers::{Intent, stand_in};
 use crate::shard::Shard;
 pub use crate::there::There;
 
@@ -71,6 +72,10 @@ pub struct Place {
     is_of_mount: Cell<bool>,
     /// Whether the evictor knows of the read already. A second count would make one pass look like reuse.
     pub(crate) is_counted: Cell<bool>,
+    /// The party that waits for a change of a remote object.
+    pub(crate) client: Client,
+    /// During such a change, the handle whose requests need its permit.
+    pub(crate) watched: Option<OriginsHandle>,
 }
 
 /// The locks that a request holds across a commit, in the order in which it takes them.
@@ -89,7 +94,7 @@ pub enum KeyLock {
 enum Role {
     /// It owns the name, or did so before.
     Holder,
-    /// The owner of a remote object is away, and this node reads from the origin for it.
+    /// The owner of a remote object is away or has no usable disk, and this node uses the origin for it.
     StandIn,
     /// The name is that of a block of this object.
     Block(Rc<Place>),
@@ -226,8 +231,8 @@ impl Place {
         self.write_back().is_some()
     }
 
-    /// Whether this node reads a remote object for its absent owner. It then ignores its own disks: writes of the name
-    /// do not pass this node, so a copy here could be outdated.
+    /// Whether this node acts for the owner of a remote object, which is absent or has no usable disk. It then keeps no
+    /// copy and trusts none: other writes of the name do not pass its disks.
     pub fn stands_in(&self) -> bool {
         matches!(self.role, Role::StandIn)
     }
@@ -266,6 +271,8 @@ impl Place {
             judged_tags: None,
             extends: false,
             is_for_rename: false,
+            client: Client::Cluster,
+            watched: None,
         })
     }
 
@@ -530,6 +537,18 @@ impl Shard {
         &self,
         bucket: &Bucket,
         name: &ObjectName,
+        permit: Permit,
+    ) -> Result<Place, PlaceError> {
+        self.place_for(Intent::AtOwner, bucket, name, permit).await
+    }
+
+    /// Like [`Shard::place`]. A request that a stand-in can answer does not wait for its owner, and an owner without a
+    /// disk in service gets the place of a stand-in for it.
+    pub async fn place_for(
+        &self,
+        intent: Intent,
+        bucket: &Bucket,
+        name: &ObjectName,
         mut permit: Permit,
     ) -> Result<Place, PlaceError> {
         if let Some(proviso) = permit.take_proviso() {
@@ -555,9 +574,16 @@ impl Shard {
         if !info.props.access.allows(permit.access()) {
             return Err(PlaceError::Masked);
         }
-        match self.own_place(view, bucket, name, permit.clone()) {
+        let usable = |view| match self.own_place(view, bucket, name, permit.clone()) {
+            Err(PlaceError::NoDisk) if intent.allows_stand_in(&self.view(), bucket, name) => {
+                self.place_as_stand_in(self.view(), bucket, name, permit.clone())
+            }
+            placed => placed,
+        };
+        match usable(view) {
             Err(error) if error.may_pass() => {
-                Box::pin(self.wait_for_owner(bucket, name, permit.access())).await
+                let intent = if restart::only_reads(permit.access()) { Intent::Read } else { intent };
+                Box::pin(self.wait_for_owner(bucket, name, intent)).await
             }
             Ok(place) if self.is_undisputed(&place.view) => return Ok(place),
             Err(PlaceError::Elsewhere(_))
@@ -575,7 +601,7 @@ impl Shard {
         let is_promised = |view: &ClusterView| is_write && self.is_promised(view, bucket, name);
         Box::pin(self.wait_while(weir_cluster::failover::WAIT_MAX, is_promised)).await;
         let is_confirmed = self.is_ownership_confirmed(bucket, name);
-        let place = self.own_place(self.view(), bucket, name, permit)?;
+        let place = usable(self.view())?;
         if is_confirmed && !is_promised(&place.view) { Ok(place) } else { Err(PlaceError::Unconfirmed) }
     }
 
@@ -649,10 +675,12 @@ impl Shard {
             judged_tags: None,
             extends: false,
             is_for_rename: false,
+            client: Client::Cluster,
+            watched: None,
         })
     }
 
-    /// Makes the place of a remote object whose owner is away. Reads of it go to the origin, and keep nothing.
+    /// Makes the place of a remote object whose owner is away. Its requests go to the origin, and keep nothing.
     pub fn place_as_stand_in(
         &self,
         view: Arc<ClusterView>,

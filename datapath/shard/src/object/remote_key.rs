@@ -137,6 +137,12 @@ impl Waiter for RemoteKey<'_> {
     }
 }
 
+impl weir_cache::bypass::Proposer for RemoteKey<'_> {
+    async fn propose(&self, change: weir_cluster::failover::BypassChange) -> Result<u64, weir_types::Error> {
+        self.shard.shared.control.propose_bypass(change).await
+    }
+}
+
 impl Storage for RemoteKey<'_> {
     type Object = latest::Found;
     type File = RingFile;

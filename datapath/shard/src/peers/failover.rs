@@ -9,7 +9,7 @@ use weir_cluster::failover::{
     OutageWatch, RetryBudget, VERDICT_WITHIN, has_successor, is_down, may_have_quorum,
 };
 use weir_cluster::{ClusterView, NodeId};
-use weir_types::ObjectName;
+use weir_types::{Bucket, ObjectName};
 
 use super::{LOOK, LinkError, failed, is_gone, is_silent, stand_in, unless};
 use crate::fail::Failure;
@@ -23,8 +23,21 @@ use crate::there::There;
 pub enum Intent {
     /// Any node can, if it may ask the object's origin.
     Read,
+    /// The same for a change that the origin can make alone. It goes to another node only if no node has received it.
+    Write,
     /// Only the owner can.
     AtOwner,
+}
+
+impl Intent {
+    /// Whether a stand-in can answer such a request for this key.
+    pub fn allows_stand_in(self, view: &ClusterView, bucket: &Bucket, name: &ObjectName) -> bool {
+        match self {
+            Self::Read => stand_in::is_allowed(view, bucket, name),
+            Self::Write => stand_in::may_write(view, bucket, name),
+            Self::AtOwner => false,
+        }
+    }
 }
 
 /// The way of one request. It costs nothing until a node fails.
@@ -85,6 +98,11 @@ impl<'f> Failover<'f> {
         self.outage.has_recovered(&self.shard.view(), &self.there.owner)
             && self.has_replicas()
             && self.budget.allows_resend(&self.shard.shared.lease, self.shard.handle.now())
+    }
+
+    /// Whether the node to ask writes for the key's owner.
+    pub(crate) fn writes_for_owner(&self) -> bool {
+        self.intent == Intent::Write && !self.failed.is_empty()
     }
 
     /// Whether another node could serve the key.
@@ -149,8 +167,7 @@ impl<'f> Failover<'f> {
 
     fn stand_in(&self) -> Option<There> {
         let failed = [&self.failed[..], std::slice::from_ref(&self.there.owner)].concat();
-        (self.intent == Intent::Read)
-            .then(|| stand_in::next(self.shard, &self.there.bucket, self.name, &failed))?
+        stand_in::next(self.shard, (&self.there.bucket, self.name), self.intent, &failed)
     }
 
     fn take_stand_in(&mut self) -> bool {

@@ -1,15 +1,15 @@
-//! Chooses the *stand-in*: the node that reads a remote object from its origin while the owner is away.
+//! Chooses the *stand-in*: the node that reads or writes a remote object at its origin while the owner is away.
 //!
 //! A stand-in ignores its disks and keeps nothing, so it is right whatever the owner does meanwhile. Nodes therefore
 //! need not agree on it, and need no quorum. A target that a peer asks for a remote
-//! object of another owner always stands in. Changes of the name still need the owner.
+//! object of another owner always stands in. A write needs a quorum for its [bypass](weir_cache::bypass).
 
 use std::time::Duration;
 
 use weir_cluster::{ClusterView, Features, Node, NodeId, failover, hrw};
 use weir_types::{Bucket, Error, ObjectName};
 
-use super::{LinkError, is_reachable};
+use super::{Intent, LinkError, is_reachable};
 use crate::fail::Failure;
 use crate::shard::Shard;
 use crate::there::There;
@@ -27,25 +27,54 @@ pub fn is_allowed(view: &ClusterView, bucket: &Bucket, name: &ObjectName) -> boo
         && weir_cache::back::may_stand_in(view, bucket, name.as_str())
 }
 
+/// Whether a stand-in may change an object.
+pub fn may_write(view: &ClusterView, bucket: &Bucket, name: &ObjectName) -> bool {
+    weir_cache::bypass::is_allowed(view, bucket, name.as_str())
+}
+
+/// Whether the owner is known to be down, and this node can change the object in its place.
+pub fn writes_here(shard: &Shard, There { view, bucket, owner }: &There, name: &ObjectName) -> bool {
+    view.smap.targets.get(owner).is_some_and(|owner| failover::is_down(view, owner))
+        && may_write(view, bucket, name)
+        && can_stand_in(shard, view, bucket, Intent::Write)
+}
+
+fn can_stand_in(shard: &Shard, view: &ClusterView, bucket: &Bucket, intent: Intent) -> bool {
+    bucket.origin_kind().is_some_and(|kind| shard.shared.origins.serves(kind))
+        && (intent == Intent::Read || failover::is_write_logged(view, bucket))
+}
+
+/// Opens a key's bypass ahead of a write that the control core will send to a stand-in.
+pub async fn open_bypass(shard: &Shard, bucket: &Bucket, name: &ObjectName) -> Result<(), Failure> {
+    let place =
+        shard.place_as_stand_in(shard.view(), bucket, name, crate::object::pending::permit(bucket)?)?;
+    crate::object::remote_write::open_bypass(shard, &place).await
+}
+
 /// Whether a peer gave no answer. An error that it answered with does not count.
 pub fn is_unanswered(failure: &Failure) -> bool {
     matches!(failure, Failure::Peer { error: LinkError::Away(_) | LinkError::Conn(_), .. })
 }
 
 /// The next stand-in after the nodes in `failed`, which may be this node. `None` if there is none, or the object may have none.
-pub(super) fn next(shard: &Shard, bucket: &Bucket, name: &ObjectName, failed: &[NodeId]) -> Option<There> {
-    let view = Some(shard.view()).filter(|view| is_allowed(view, bucket, name))?;
-    let has_origin = bucket.origin_kind().is_some_and(|kind| shard.shared.origins.serves(kind));
+pub(super) fn next(
+    shard: &Shard,
+    (bucket, name): (&Bucket, &ObjectName),
+    intent: Intent,
+    failed: &[NodeId],
+) -> Option<There> {
+    let view = Some(shard.view()).filter(|view| intent.allows_stand_in(view, bucket, name))?;
+    let has_origin = can_stand_in(shard, &view, bucket, intent);
     let owner =
         failover::stand_in(&view, hrw::object_digest(bucket, name.as_str()), failed, has_origin)?.clone();
     Some(There { view, bucket: bucket.clone(), owner })
 }
 
 /// A stand-in for a name of `owner` that accepts connections, so that a client can be redirected to it. It may be this node.
-pub async fn choose(shard: &Shard, owner: &There, name: &ObjectName) -> Option<There> {
+pub async fn choose(shard: &Shard, owner: &There, name: &ObjectName, intent: Intent) -> Option<There> {
     let mut failed = vec![owner.owner.clone()];
     loop {
-        let there = next(shard, &owner.bucket, name, &failed)?;
+        let there = next(shard, (&owner.bucket, name), intent, &failed)?;
         if there.is_this_node() || is_reachable(shard, &there).await {
             report(shard, &there.bucket, name);
             return Some(there);

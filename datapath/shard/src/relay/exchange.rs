@@ -6,7 +6,7 @@ use std::net::Shutdown;
 use std::pin::pin;
 
 use futures_util::future::select;
-use weir_conn::Conn;
+use weir_conn::{Conn, ConnError};
 use weir_http::{Method, Reply};
 use weir_ring::{Fd, sys};
 
@@ -48,6 +48,8 @@ impl<'h> Relay<'_, 'h> {
         let (shard, asked) = (self.request.shard, &self.request.head);
         let to = address(self.there).map_err(|e| self.failed(e))?;
         let mut slot = Slot::take(shard, &self.there.owner, self.grant).await?;
+        // The request may have waited here, or in the socket of a frozen process.
+        self.expect_client()?;
         let (is_empty, waits) = match carried {
             Carried::Nothing => (true, false),
             Carried::Bytes(n) => (n == 0, n > AT_ONCE_BYTES_MAX),
@@ -75,12 +77,19 @@ impl<'h> Relay<'_, 'h> {
                     false => sending.await,
                 };
                 match sent? {
-                    Outcome::Sent => (self.wait(&mut slot, abandons, pin!(link.reply(within))).await?, true),
+                    Outcome::Sent => {
+                        self.expect_client()?;
+                        (self.wait(&mut slot, abandons, pin!(link.reply(within))).await?, true)
+                    }
                     Outcome::Refused => (link.reply(LAST_WORDS).await, false),
                 }
             }
         };
         Ok(Response { link, reply: reply.map_err(|e| self.failed(e))?, is_sent, slot })
+    }
+
+    fn expect_client(&self) -> Result<(), Failure> {
+        if self.is_abandoned_change() { Err(ConnError::Closed.into()) } else { Ok(()) }
     }
 
     /// Whether the node has refused the request for a reason of its own. The AIS API reports an origin's failure as 502.

@@ -5,7 +5,7 @@
 
 use crate::http::fields::{
     FILE_HEADER, FOLLOWER_HEADER, HELD_HEADER, KEEPER_HEADER, MAP_HEADER, NEED_HEADER, PART_HEADER,
-    UPLOAD_HEADER, VERSION_HEADER,
+    STAND_IN_HEADER, UPLOAD_HEADER, VERSION_HEADER,
 };
 use crate::records::peer::CLIENT_HEADER;
 use weir_auth::{GRANT_HEADER, INDEX_HEADER, PEER_HEADER};
@@ -13,7 +13,7 @@ use weir_http::{Framing, Head, HttpError, RequestHead};
 
 /// Fields that are not passed on. They belong to the connection, the framing or the credential, or are set
 /// only by nodes. `Date` is left out because no node reads it.
-const SETTLED: [&str; 27] = [
+const SETTLED: [&str; 28] = [
     "host",
     "connection",
     "keep-alive",
@@ -40,6 +40,7 @@ const SETTLED: [&str; 27] = [
     FOLLOWER_HEADER,
     VERSION_HEADER,
     NEED_HEADER,
+    STAND_IN_HEADER,
     CLIENT_HEADER,
 ];
 

@@ -42,7 +42,7 @@ use crate::http::answer::{add_field, start_head};
 use crate::http::body::Body;
 use crate::http::fields::{
     FAILOVER_HEADER, FOLLOWER_HEADER, HELD_HEADER, HELD_READ, KEEPER_HEADER, MAP_HEADER, OFFER_HEADER,
-    UNVERIFIED_HEADER,
+    STAND_IN_HEADER, UNVERIFIED_HEADER,
 };
 use crate::http::request::{Handled, Request};
 use crate::http::streamed::framing;
@@ -84,7 +84,9 @@ pub struct Relay<'r, 'h> {
 pub enum Mode {
     /// The node owns the name, or stands in for its owner.
     Owner,
-    /// The same, for the rest of a body. The node must send the bytes itself, even if the object is hot.
+    /// The node writes to the origin for an owner that is down.
+    StandIn,
+    /// The same as [`Self::Owner`], for the rest of a body. The node must send the bytes itself, even if the object is hot.
     Resumed,
     /// The node does not own the name but may hold the object. If it has none, the result is [`Failure::NotHeld`].
     Held,
@@ -177,7 +179,7 @@ impl<'h> Relay<'_, 'h> {
         payload: Payload,
     ) -> Result<Handled, Failure> {
         conn.holds(Scarce::Relays);
-        let abandons = &|| is_gone(self.request.shard, &self.there.owner);
+        let abandons = &|| self.is_abandoned_change() || is_gone(self.request.shard, &self.there.owner);
         let attempt = Attempt { carried: carried(body, payload), abandons, is_spent: &Cell::new(false) };
         let response = self.exchange(conn, body, attempt).await?;
         if self.mode == Mode::Held && response.reply.status == 404 {
@@ -234,10 +236,13 @@ impl<'h> Relay<'_, 'h> {
         let (carried, is_spent) = (carried(body, payload), &Cell::new(false));
         loop {
             let abandons = &|| {
-                way.abandons() || is_read(self.request.head.method) && !is_spent.get() && way.should_resend()
+                self.is_abandoned_change()
+                    || way.abandons()
+                    || is_read(self.request.head.method) && !is_spent.get() && way.should_resend()
             };
             let attempt = Attempt { carried, abandons, is_spent };
-            let asked = Relay { there: &way.there, ..*self }.exchange(conn, body, attempt).await;
+            let mode = if way.writes_for_owner() { Mode::StandIn } else { self.mode };
+            let asked = Relay { there: &way.there, mode, ..*self }.exchange(conn, body, attempt).await;
             if !asked.as_ref().map_or_else(stand_in::is_unanswered, |response| self.is_refused(response)) {
                 return asked;
             }
@@ -254,6 +259,11 @@ impl<'h> Relay<'_, 'h> {
                 return asked;
             }
         }
+    }
+
+    /// Whether the client has given up a change of a remote object. Closing the link passes that on to the owner.
+    fn is_abandoned_change(&self) -> bool {
+        self.there.bucket.is_remote() && !self.request.is_read() && self.request.is_abandoned()
     }
 
     fn is_s3(&self) -> bool {
@@ -282,6 +292,7 @@ impl<'h> Relay<'_, 'h> {
         let mut vouched = Vec::with_capacity(own.len() + 3);
         vouched.extend(own);
         vouched.extend(client_field(&self.there.view));
+        vouched.extend((self.mode == Mode::StandIn).then(|| (STAND_IN_HEADER, "1".to_owned())));
         if self.mode == Mode::Held {
             vouched.push((HELD_HEADER, HELD_READ.to_owned()));
             vouched.push((MAP_HEADER, self.there.view.smap.version.to_string()));

@@ -33,7 +33,8 @@ pub(super) async fn serve(
         Err(error) if error.is_not_found() || error.is_damage() => return Ok(None),
         found => found?,
     };
-    let record = weir_cache::migrate::offered(&shard.shared.cache, place.digest(), file.object.record());
+    let record =
+        weir_cache::migrate::offered(&shard.shared.cache, &place.view, place.named(), file.object.record());
     // The body is `first`, and then this range of the file.
     let (mut first, mut range, mut parts) = (Vec::new(), ByteRange { start: 0, len: 0 }, 0);
     match (wanted, record.partial()) {

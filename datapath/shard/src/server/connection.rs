@@ -43,7 +43,7 @@ pub(crate) async fn connection<H: Handlers>(
     peer: Option<SocketAddr>,
     side: Side,
 ) {
-    let mut conn = Conn::new(shard.handle.clone(), sock);
+    let mut conn = Conn::new(shard.handle.clone(), sock.clone());
     conn.is_local = peer.is_none();
     let peer = peer.unwrap_or(SocketAddr::from(([127, 0, 0, 1], 0)));
     if (side == Side::Peers || shard.handshakes.is_some())
@@ -98,6 +98,7 @@ pub(crate) async fn connection<H: Handlers>(
             shard,
             head: parsed,
             peer,
+            socket: &sock,
             side,
             proof,
             id,

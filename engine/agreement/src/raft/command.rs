@@ -295,6 +295,8 @@ pub enum Command {
         /// Those to remove from the map, if they are still offline.
         removed: Vec<NodeId>,
     },
+    /// Opens or closes a bypass of a target's cache. Only a cluster of [`Format::BYPASSES`] has this.
+    Bypass(Box<weir_cluster::failover::BypassChange>),
 }
 
 /// The contents of [`Command::EndWalk`], or without `owners` those of [`Command::EndPart`].

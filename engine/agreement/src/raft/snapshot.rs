@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use weir_cluster::failover::Bypasses;
 use weir_cluster::{
     Bmd, Budgets, CacheRules, ClusterConfig, ClusterView, Documents, Domains, Etls, Format, Jobs, NodeId,
     PendingMoves, Replicas, Smap, Users, WriteBacks,
@@ -57,6 +58,8 @@ pub(super) struct Image {
     default_max_age: Option<Duration>,
     #[serde(default, with = "added")]
     write_back: WriteBacks,
+    #[serde(default, with = "added")]
+    bypasses: Bypasses,
 }
 
 /// Encodes a view in its own format.
@@ -111,6 +114,7 @@ impl Image {
             documents: Documents::clone(&view.documents),
             default_max_age: view.cache.default_max_age(),
             write_back: WriteBacks::clone(&view.write_back),
+            bypasses: Bypasses::clone(&view.bypasses),
         }
     }
 
@@ -135,6 +139,7 @@ impl Image {
             budgets: Arc::new(self.budgets),
             cache: Arc::new(self.cache),
             write_back: Arc::new(self.write_back),
+            bypasses: Arc::new(self.bypasses),
             documents: Arc::new(self.documents),
             ledger: Arc::default(),
             health: Arc::default(),

@@ -93,6 +93,9 @@ impl State {
             if !view.documents.is_empty() && !Arc::ptr_eq(&view.bmd, &bmd) {
                 Arc::make_mut(&mut view.documents).follow(&view.bmd);
             }
+            if !(view.bypasses.is_empty() || Arc::ptr_eq(&view.bmd, &bmd) && Arc::ptr_eq(&view.smap, &smap)) {
+                Arc::make_mut(&mut view.bypasses).follow(&view.smap, &view.bmd);
+            }
         }
         Ok(Applied { index, bucket: bucket.map(Box::new) })
     }
@@ -132,6 +135,7 @@ impl State {
                     documents: Arc::default(),
                     cache: Arc::default(),
                     write_back: Arc::default(),
+                    bypasses: Arc::default(),
                     ledger: Arc::default(),
                     health: Arc::default(),
                     me: Arc::default(),
@@ -276,6 +280,12 @@ impl State {
             }
             (Some(view), Command::WriteBack(change)) => {
                 write_back::apply(view, &change, index)?;
+                None
+            }
+            (Some(view), Command::Bypass(change)) => {
+                let bypasses = Arc::make_mut(&mut view.bypasses);
+                bypasses.apply(*change, index, &view.smap);
+                bypasses.follow(&view.smap, &view.bmd);
                 None
             }
             (Some(view), Command::Documents(change)) => {

@@ -45,12 +45,12 @@ mod turn;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::RwLock;
-use weir_cluster::{ClusterView, Lease, WriteBack};
+use weir_cluster::{ClusterView, WriteBack};
 use weir_types::limits::ORIGIN_DOUBT_SECONDS;
-use weir_types::{Bucket, EntryId, Error, ObjectName};
+use weir_types::{Bucket, EntryId, Error};
 
 pub use bell::Bell;
 pub use entry::{Entry, Label, Stored};
@@ -151,11 +151,6 @@ impl Pending {
     pub fn set_late(&self, time: Duration) {
         self.late.store(nanos(time), Ordering::Relaxed);
     }
-}
-
-/// Whether this process may send a change of a name to its origin. Otherwise another owner may be sending later ones.
-pub fn may_send(view: &ClusterView, lease: &Lease, now: Instant, bucket: &Bucket, name: &ObjectName) -> bool {
-    lease.holds(now) && view.is_own(bucket, name.as_str())
 }
 
 /// Whether only one target would get a new entry, although the cluster has more.

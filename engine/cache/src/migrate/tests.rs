@@ -52,7 +52,7 @@ fn a_copy_keeps_its_stamp_only_if_no_owner_can_know_of_another_version() {
     check("another version", false, |rig| see(rig, Ok(record(2))));
     check("two versions", false, |rig| [2, 1].into_iter().for_each(|size| see(rig, Ok(record(size)))));
     check("a deletion", false, |rig| see(rig, Err(FlightError::NotFound)));
-    check("a write", false, |rig| drop(WriteThrough::begin(&rig.cache, rig.name(0))));
+    check("a write", false, |rig| drop(WriteThrough::begin(&rig.cache, rig.name(0), crate::Client::Cluster)));
     check("an eviction", false, |rig| invalidate(&rig.cache, rig.name(0)));
     check("a listing", false, |rig| rig.cache.note_outdated(rig.name(0).digest));
     check("an owner in between", false, |rig| *rig = after(&["holder01", "holder02"]));
@@ -72,9 +72,11 @@ fn a_copy_keeps_its_stamp_only_if_no_owner_can_know_of_another_version() {
 fn a_sign_at_the_holder_travels_with_the_copy() {
     let (holder, owner) = (Rig::new(), after(&["holder01"]));
     let digest = holder.name(0).digest;
-    assert!(accepts(&owner, &mut offered(&holder.cache, digest, &stamped(5))));
+    let named = weir_replicas::Named { bucket: &holder.bucket, name: holder.name(0).name, digest };
+    let offer = || offered(&holder.cache, &holder.view, named, &stamped(5));
+    assert!(accepts(&owner, &mut offer()));
     holder.cache.note_outdated(digest);
-    assert!(!accepts(&owner, &mut offered(&holder.cache, digest, &stamped(5))));
+    assert!(!accepts(&owner, &mut offer()));
 }
 
 #[test]

@@ -4,7 +4,7 @@
 //!
 //! | who might know | ruled out if |
 //! |---|---|
-//! | the holder | it has no sign that is later than the stamp |
+//! | the holder | it has no sign and no bypass that is later than the stamp |
 //! | a third target | the key came straight from the holder, and never had write-back |
 //! | an earlier process of this target | this process is older than the rebalance |
 //! | this process | it has not written or invalidated the key, and has seen no sign and no other version |
@@ -12,14 +12,15 @@
 use std::collections::{BTreeMap, HashMap};
 
 use parking_lot::Mutex;
-use weir_cluster::NodeId;
+use weir_cluster::{ClusterView, NodeId};
+use weir_replicas::Named;
 use weir_store::Record;
 use weir_types::limits::MIGRATION_KEYS_MAX;
 use weir_types::reserved;
 
 use crate::cache::{Cache, Moment, Name};
 use crate::read::Question;
-use crate::version;
+use crate::{bypass, version};
 
 /// The state of this process's migrations.
 #[derive(Default)]
@@ -70,9 +71,11 @@ pub fn invalidate(cache: &Cache, name: Name<'_>) {
 }
 
 /// The record that a holder sends for its copy. It has no stamp if the holder would revalidate the copy itself.
-pub fn offered(cache: &Cache, digest: u64, copy: &Record) -> Record {
-    let mut offered = copy.clone();
-    if cache.guard.signs().after(digest, version::stamp_of(copy)).is_some() {
+pub fn offered(cache: &Cache, view: &ClusterView, named: Named<'_>, copy: &Record) -> Record {
+    let (mut offered, stamp) = (copy.clone(), version::stamp_of(copy));
+    if cache.guard.signs().after(named.digest, stamp).is_some()
+        || stamp < bypass::outdated_until(view, named.bucket, named.name.as_str())
+    {
         offered.custom.remove(reserved::CONFIRMED);
     }
     offered

@@ -2,12 +2,13 @@
 //!
 //! | key | while its owner is down |
 //! |---|---|
-//! | remote, without write-back | a read goes to a stand-in, which asks the origin |
+//! | remote, without write-back | a request goes to a stand-in, which asks the origin. A write first opens a [`Bypass`] |
 //! | protected, or with write-back | a request waits until the leader has given the key to a replica |
 //! | any other | a request fails |
 //!
 //! No rule lets a replica answer before the failover, because it may hold a write that was never acknowledged.
 
+mod bypasses;
 mod detector;
 mod retry;
 #[cfg(test)]
@@ -21,6 +22,7 @@ use weir_types::limits::{
 };
 
 use crate::{ClusterView, Lease, Node, NodeId, hrw};
+pub use bypasses::{Bypass, BypassChange, Bypasses};
 pub use detector::{Detector, Evidence};
 pub use retry::{OutageWatch, RetryBudget, VERDICT_WITHIN};
 
@@ -83,7 +85,7 @@ pub fn may_write_after_wait(before: &ClusterView, after: &ClusterView) -> bool {
         && (&before.users, &before.documents, &before.bmd) == (&after.users, &after.documents, &after.bmd)
 }
 
-/// The node that reads a remote object from its origin after the nodes in `failed` could not serve it. The first choice
+/// The node that reads or writes a remote object at its origin after the nodes in `failed` could not serve it. The first choice
 /// goes by rank, which spreads an owner's keys over all targets. If that one fails too, this node may be the one that is
 /// cut off. So it comes next, provided that it `has_origin`.
 pub fn stand_in<'v>(
@@ -100,4 +102,9 @@ pub fn stand_in<'v>(
         FAILOVER_NODES_MAX.. => None,
         _ => own.or(next.map(|node| &node.id)),
     }
+}
+
+/// Whether listings would reflect a write that this process sends as a stand-in. Cached ones ask only targets for their writes.
+pub fn is_write_logged(view: &ClusterView, bucket: &Bucket) -> bool {
+    view.me.target.is_some() || view.cache.metadata_ttl(bucket).is_none()
 }

@@ -34,7 +34,7 @@ pub use count::count_by_pages;
 pub(crate) use count::counted;
 pub(crate) use failover::unless_stalled;
 pub use merge::Merge;
-pub(crate) use remove::{own, removed};
+pub(crate) use remove::{expect_timely, own, removed};
 pub use union::union;
 
 /// The targets that have just reported no object in the span of a listing.

@@ -8,11 +8,13 @@ use arc_swap::ArcSwap;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use weir_agreement::{ControlError, PeerAnswer, PeerCall, runtime};
-use weir_cluster::{ClusterView, Node, hrw};
+use weir_cache::bypass;
+use weir_cluster::failover::{self, Bypass};
+use weir_cluster::{ClusterView, Lease, Node, hrw};
 use weir_store::{StoreError, Terms};
-use weir_types::{Absent, Bucket, Class, Classified, Error, ObjectName, Reason, WriteOutcome};
+use weir_types::{Absent, Bucket, Class, Classified, Error, ObjectName, Reason};
 use weir_work::peer::{Removed, WireTerms};
-use weir_work::{Backend, RemoteOrigin, unsupported};
+use weir_work::{Backend, unsupported};
 
 use super::away::LOOK;
 use crate::core::Core;
@@ -29,7 +31,8 @@ impl Core {
     /// Like [`Self::remove_objects`], and waits for the failover of protected keys.
     ///
     /// A removal with an unknown outcome is not sent again, because it could remove a newer object. SDKs do not retry
-    /// the errors of single keys either. So the whole request fails, as soon as its retry will work.
+    /// the errors of single keys either. So the whole request fails, as soon as its retry will work. The same holds if
+    /// the origin throttles: the owner cannot see whether the client still waits, and so sends no late retry.
     pub async fn remove_for_client(
         &self,
         bucket: &Bucket,
@@ -44,6 +47,16 @@ impl Core {
             .unzip();
         let has_owners = !names.is_empty() && self.await_owners(bucket, &names, began).await?;
         let outcomes = self.remove_objects(bucket, objects).await;
+        let mut failures = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
+        if let Some(error) = failures.find(|error| error.class().is_temporary())
+            && bucket.is_remote()
+            && names.is_empty()
+        {
+            if matches!(error, ControlError::Unreachable(_)) {
+                runtime::sleep(FAILED_PAUSE).await;
+            }
+            return Err(error.clone());
+        }
         let failure = (places.into_iter().filter_map(|place| outcomes.get(place)?.clone().err()))
             .find(|error| error.class() == Class::Unavailable);
         if has_owners && let Some(error) = failure {
@@ -96,7 +109,7 @@ impl Core {
         let mut of_owner: BTreeMap<_, (&Node, Vec<usize>, Vec<Removal>)> = BTreeMap::new();
         for (i, (name, terms)) in objects.into_iter().enumerate() {
             outcomes.push(Err(ControlError::Unreachable("no target is in service".into())));
-            if let Some(owner) = view.owner(bucket, name.as_str()) {
+            if let Some(owner) = remover(&view, bucket, &name) {
                 let (_, places, theirs) =
                     of_owner.entry(&owner.id).or_insert((owner, Vec::new(), Vec::new()));
                 places.push(i);
@@ -147,8 +160,37 @@ impl Core {
     }
 }
 
+fn needs_stand_in(view: &ClusterView, bucket: &Bucket, name: &ObjectName) -> bool {
+    bypass::is_allowed(view, bucket, name.as_str())
+        && view.owner(bucket, name.as_str()).is_some_and(|owner| failover::is_down(view, owner))
+}
+
+/// The target that removes an object: its owner, or a stand-in. That is this target if possible, because another one may
+/// not have noticed the owner's failure yet.
+fn remover<'v>(view: &'v ClusterView, bucket: &Bucket, name: &ObjectName) -> Option<&'v Node> {
+    let owner = view.owner(bucket, name.as_str())?;
+    let others = || view.smap.active_targets().filter(|target| !failover::is_down(view, target));
+    let stand_in = || others().find(|target| view.me.is(target)).or_else(|| others().next());
+    needs_stand_in(view, bucket, name).then(stand_in).flatten().or(Some(owner))
+}
+
+/// Refuses a deletion of remote objects that may have waited in the socket of a frozen process. Its sender had the log
+/// `index`, and has given up if a stand-in has taken over since.
+pub(crate) fn expect_timely(
+    (view, lease): (&ClusterView, &Lease),
+    bucket: &Bucket,
+    objects: &[(ObjectName, WireTerms)],
+    index: u64,
+) -> Result<(), StoreError> {
+    let is_overtaken = |(name, _): &(ObjectName, _)| matches!(bypass::of_own(view, bucket, name.as_str()), Some(Bypass::Open { index: opened }) if opened > index);
+    match bucket.is_remote() && (!lease.holds(runtime::now()) || objects.iter().any(is_overtaken)) {
+        true => Err(StoreError::NoLease),
+        false => Ok(()),
+    }
+}
+
 /// Removes objects for another node. This target's view is no older than the sender's, and it removes only
-/// names that it owns.
+/// names that it owns or stands in for.
 pub(crate) async fn removed(
     backend: &dyn Backend,
     views: &ArcSwap<ClusterView>,
@@ -217,11 +259,16 @@ async fn at_origin(
 ) -> Vec<Result<bool, ControlError>> {
     let (mut outcomes, mut places, mut names) = (Vec::new(), Vec::new(), Vec::new());
     let (mut later_places, mut later) = (Vec::new(), Vec::new());
+    let is_own_write_through = |name: &ObjectName| {
+        view.is_own(bucket, name.as_str()) && view.write_back.of(bucket, name.as_str()).is_none()
+    };
     for (name, terms) in objects {
         let owned = match views {
             _ if !terms.is_empty() => {
                 Err(unsupported("a condition in a request that deletes many remote objects"))
             }
+            // The shard invalidates the copies of former owners itself.
+            Some(_) if needs_stand_in(view, bucket, &name) || is_own_write_through(&name) => Ok(()),
             Some(views) => own(backend, views, bucket, &name).await,
             None => Ok(()),
         };
@@ -236,13 +283,8 @@ async fn at_origin(
         outcomes.push(owned.map(|()| true).map_err(ControlError::from));
     }
     let count = names.len();
-    let mut logged: Vec<_> = names.iter().map(|name| view.ledger.writes.begin(bucket, name)).collect();
-    let deleted =
-        async { backend.remote()?.delete_remote(bucket, &RemoteOrigin::of(view, bucket), names).await }.await;
+    let deleted = async { backend.remote()?.delete_remote(bucket, names).await }.await;
     let deleted = deleted.unwrap_or_else(|error| (0..count).map(|_| Err(error.clone())).collect());
-    for (logged, _) in logged.iter_mut().zip(&deleted).filter(|(_, deleted)| deleted.is_ok()) {
-        logged.outcome = WriteOutcome::Deleted;
-    }
     let accepted = match later.is_empty() {
         true => Ok(Vec::new()),
         false => async { backend.entries()?.delete_later(bucket, later).await }.await,

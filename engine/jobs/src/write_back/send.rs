@@ -163,7 +163,9 @@ impl Core {
         let rule = view.write_back.at(&queue.bucket, &queue.prefix);
         rule.is_some_and(|rule| back::is_released(rule, call))
             && match has_effect {
-                true => back::may_send(&view, self.raft.lease(), runtime::now(), &call.bucket, &call.name),
+                true => {
+                    weir_cache::is_sender(&view, self.raft.lease(), runtime::now(), &call.bucket, &call.name)
+                }
                 false => view.is_own(&call.bucket, call.name.as_str()),
             }
     }

@@ -138,7 +138,10 @@ impl Ais<'_, '_> {
             }
         }
         let away = there(owners.first().ok_or_else(no_target)?.0);
-        match stand_in::choose(shard, &away, &first.object).await.filter(|there| !there.is_this_node()) {
+        match stand_in::choose(shard, &away, &first.object, weir_shard::peers::Intent::Read)
+            .await
+            .filter(|there| !there.is_this_node())
+        {
             Some(there) => Ok(there),
             // The client may reach a target that this node cannot.
             None => {

@@ -7,7 +7,7 @@ use weir_types::{Access, Bucket, ObjectName, limits};
 
 use super::{Place, PlaceError};
 use crate::fail::Failure;
-use crate::peers::stand_in;
+use crate::peers::{Intent, stand_in};
 use crate::shard::Shard;
 
 const RESTART_WAIT_MAX: Duration = Duration::from_secs(limits::RESTART_WAIT_SECONDS_MAX);
@@ -34,10 +34,10 @@ impl Shard {
         self.wait_while(RESTART_WAIT_MAX, is_restarting).await
     }
 
-    /// Waits until the name's owner is back, or the name has another owner. Reads of remote objects
-    /// do not wait, because a stand-in answers them.
-    pub(super) async fn wait_for_owner(&self, bucket: &Bucket, name: &ObjectName, needed: Access) {
-        if only_reads(needed) && stand_in::is_allowed(&self.view(), bucket, name) {
+    /// Waits until the name's owner is back, or the name has another owner. Requests that a stand-in
+    /// can answer do not wait.
+    pub(super) async fn wait_for_owner(&self, bucket: &Bucket, name: &ObjectName, intent: Intent) {
+        if intent.allows_stand_in(&self.view(), bucket, name) {
             return;
         }
         let digest = hrw::object_digest(bucket, name.as_str());

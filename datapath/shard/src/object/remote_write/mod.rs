@@ -7,6 +7,7 @@
 //! [Decision 32](../../../../../docs/decisions/0032-write-through.md) has the reasons.
 
 pub mod back;
+mod many;
 mod parts;
 mod pass;
 mod send;
@@ -35,12 +36,13 @@ use crate::object::place::Place;
 use crate::object::{cold, pending, put, version};
 use crate::shard::Shard;
 use back::Back;
+pub use many::delete_many;
 pub use pass::{Passing, is_passed};
 pub(crate) use send::part_of_cut;
 pub use send::{Outgoing, PartOf};
 pub use tags::set_tags;
 use through::Through;
-pub(crate) use through::forget;
+pub(crate) use through::{forget, open_bypass};
 pub use upload::{
     abort, admit_part, begin_upload, complete, complete_here, finish_part, origin_upload, part_of,
     receive_part,
@@ -78,14 +80,15 @@ pub async fn delete(
         .and_then(|record| version::blocks_id(place, &record));
     let mut through = Through::begin(shard, place)?;
     through.prepare_to_send().await?;
-    let deleted = cold::origins(shard, place)?.delete(&cold::remote_bucket(place), &place.name, conditions);
+    let deleted =
+        cold::origins(shard, &through.place)?.delete(&cold::remote_bucket(place), &place.name, conditions);
     let deleted = deleted.await.map_err(Failure::from);
     let deleted = through.answered(deleted).await?;
     // Without a version of it, the name may have an older one. Its state then stays unknown to stored listings.
     if place.version().is_none() {
         through.write.log(WriteOutcome::Deleted);
     }
-    if let Some(id) = blocks {
+    if let Some(id) = blocks.filter(|_| !place.stands_in()) {
         shard.shared.walker.state().blocks.remove(&place.bucket, &place.name, id).await;
     }
     Ok(deleted)

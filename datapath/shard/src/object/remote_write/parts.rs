@@ -66,8 +66,8 @@ pub(super) async fn write_through(
     let mut through = Through::begin(shard, place)?;
     through.prepare_to_send().await?;
     let target = Target::Object { size, headers: Box::new(back::headers_of(&upload.record).0), conditions };
-    let written =
-        through.answered(send::send(shard, place, &Source::Parts(&all), (None, None), target).await).await?;
+    let written = send::send(shard, &through.place, &Source::Parts(&all), (None, None), target).await;
+    let written = through.answered(written).await?;
     let record =
         cold::record_of(place, &FlightHead { size: Some(size), attrs: as_remote(place, attrs, written) });
     through.write.stored(&record);

@@ -2,41 +2,85 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
-use weir_cache::{Answer, Next, WriteThrough};
+use weir_cache::{Answer, Attempt, Next, SendPermit, WriteThrough, bypass};
 use weir_disks::{RingDisk, RingFile, relocate};
-use weir_origin::{OriginError, Written};
-use weir_store::{Access, Attrs, Buffer as _, Change, Durability, Expected, Object, Prepared, Record, Terms};
+use weir_origin::{OriginError, OriginsHandle, Watch, Written};
+use weir_store::{
+    Access, Attrs, Buffer as _, Change, Durability, Expected, Object, Prepared, Record, StoreError, Terms,
+};
 use weir_types::{ChecksumKind, limits};
 
 use super::{as_remote, options};
 use crate::fail::Failure;
 use crate::object::place::Place;
+use crate::object::remote_key::RemoteKey;
 use crate::object::{cold, moves, put};
+use crate::peers::stand_in;
 use crate::shard::Shard;
 
 /// A change of a remote object, from its registration to the client's answer.
 pub(super) struct Through {
     pub(super) shard: Rc<Shard>,
+    /// Use this place for the change's requests, so that they are sent [in order](weir_cache::SendPermit).
     pub(super) place: Place,
     pub(super) write: WriteThrough,
     /// The deleted copy. It is stored again if the origin refuses the change.
     old: Option<Object<RingDisk>>,
+    /// Whether a bypass has taken the place of step 4.
+    has_bypass: bool,
 }
 
 impl Through {
     pub(super) fn begin(shard: &Rc<Shard>, place: &Place) -> Result<Self, Failure> {
+        Self::reporting(shard, place, Arc::default())
+    }
+
+    /// Like [`Self::begin`]. See [`Watch::is_unanswered`].
+    pub(super) fn reporting(
+        shard: &Rc<Shard>,
+        place: &Place,
+        is_unanswered: Arc<AtomicBool>,
+    ) -> Result<Self, Failure> {
         cold::origins(shard, place)?;
-        let write = WriteThrough::begin(&shard.shared.cache, place.cached_name(shard));
-        Ok(Self { shard: shard.clone(), place: place.clone(), write, old: None })
+        let write = WriteThrough::begin(&shard.shared.cache, place.cached_name(shard), place.client.clone());
+        let watch = Watch { is_unanswered, ..watch(shard, vec![write.permit().clone()]) };
+        let mut place = place.clone();
+        place.watched = Some(shard.shared.origins.watched(watch));
+        Ok(Self { shard: shard.clone(), place, write, old: None, has_bypass: false })
     }
 
     /// Step 4. Afterwards the origin may carry out the change.
     pub(super) async fn prepare_to_send(&mut self) -> Result<(), Failure> {
-        let Self { shard, place, write, old } = self;
-        *old =
-            write.prepare(&shard.shared.cache, place.cached_name(shard), delete_copies(shard, place)).await?;
+        let Self { shard, place, write, old, has_bypass } = self;
+        let invalidate = async {
+            let may_bypass = stand_in::may_write(&place.view, &place.bucket, &place.name);
+            if !place.stands_in() {
+                match delete_copies(shard, place).await {
+                    Ok(_) if may_bypass && place.may_be_on_disabled_disk() => {}
+                    Err(failure) if may_bypass && is_fault(&failure) => {}
+                    deleted => return deleted,
+                }
+            }
+            *has_bypass = true;
+            Box::pin(open_bypass(shard, place)).await.map(|()| None)
+        };
+        *old = write.prepare(&shard.shared.cache, place.cached_name(shard), invalidate).await?;
         Ok(())
+    }
+
+    /// Like [`Self::prepare_to_send`], for a change that leaves the object's bytes, and so its copy.
+    pub(super) async fn prepare_to_amend(&mut self) -> Result<(), Failure> {
+        let Self { shard, place, write, .. } = self;
+        let invalidate =
+            async { if place.stands_in() { Box::pin(open_bypass(shard, place)).await } else { Ok(()) } };
+        write.prepare_to_amend(invalidate).await
+    }
+
+    /// Gives up the deleted copy, so that it holds no descriptor.
+    pub(super) fn close_old_copy(&mut self) {
+        self.old = None;
     }
 
     /// Notes the origin's answer.
@@ -50,6 +94,12 @@ impl Through {
             Err(_) => Answer::Refused,
         });
         match (next, self.old.take()) {
+            (Next::TellNewOwner, _) if self.has_bypass => {
+                if let Err(failure) = Box::pin(open_bypass(&self.shard, &self.place)).await {
+                    tracing::warn!(bucket = %self.place.bucket, name = %self.place.name,
+                        "the owner may cache the overwritten object: {failure}");
+                }
+            }
             (Next::TellNewOwner, _) => self.tell_new_owner().await,
             (Next::Restore, Some(old)) => {
                 if let Err(failure) = self.restore(&old).await {
@@ -73,7 +123,7 @@ impl Through {
         let head = weir_store::FlightHead { size: Some(prepared.size), attrs: attrs.clone() };
         let record = Record { checksums: prepared.checksums.clone(), ..cold::record_of(&self.place, &head) };
         self.write.stored(&record);
-        let Some(_permit) = self.write.keep(&mut attrs) else {
+        let Some(_permit) = self.write.keep(&mut attrs).filter(|_| !self.has_bypass) else {
             return Arc::new(record);
         };
         match put::commit(&self.shard, &self.place, prepared, attrs, Terms::default(), upload).await {
@@ -119,6 +169,35 @@ impl Through {
                 "{} may have a stale cached object, which cannot be invalidated: {failure}", there.owner);
         }
     }
+}
+
+/// The handle for requests that change all these keys at once.
+pub(super) fn watched(shard: &Shard, permits: Vec<SendPermit>) -> OriginsHandle {
+    shard.shared.origins.watched(watch(shard, permits))
+}
+
+fn watch(shard: &Shard, permits: Vec<SendPermit>) -> Watch {
+    let views = shard.shared.view.clone();
+    let may_send = move |is_retry| {
+        let (view, attempt) = (views.load(), if is_retry { Attempt::Retry } else { Attempt::First });
+        permits.iter().try_for_each(|permit| permit.check(&view, attempt)).map_err(|why| why.to_string())
+    };
+    Watch { is_unanswered: Arc::default(), may_send: Arc::new(may_send) }
+}
+
+/// Has every target that may have a copy of the object revalidate it.
+pub(crate) async fn open_bypass(shard: &Shard, place: &Place) -> Result<(), Failure> {
+    Ok(bypass::open(&shard.shared.cache, &RemoteKey::new(shard, place), place.cached_name(shard)).await?)
+}
+
+/// Whether a copy could not be deleted because of its disk or its host.
+fn is_fault(failure: &Failure) -> bool {
+    use StoreError::{Away, Disk, NoSpace, Poisoned, Stalled, Unavailable};
+    stand_in::is_unanswered(failure)
+        || matches!(
+            failure,
+            Failure::Store(Away { .. } | Disk(_) | NoSpace(_) | Poisoned(_) | Stalled(_) | Unavailable(_))
+        )
 }
 
 /// Deletes this node's copy, because another target has changed the object at its origin.

@@ -30,7 +30,7 @@ async fn the_format_changes_only_at_the_finalization() {
     for snapshot_entries in [1000, 1] {
         let dir = tempfile::tempdir().unwrap();
         let config = MemberConfig { format: Format::POSITIONAL, snapshot_entries, ..config(dir.path()) };
-        for (name, format) in [("before", Format::POSITIONAL), ("after", Format::TAGGED)] {
+        for (name, format) in [("before", Format::POSITIONAL), ("after", Format::NEWEST)] {
             let node = start(&config).await;
             if format.is_tagged() {
                 assert!(node.finalize().await.unwrap() && !node.finalize().await.unwrap());
@@ -38,7 +38,7 @@ async fn the_format_changes_only_at_the_finalization() {
             node.propose(create(name)).await.unwrap();
             node.propose(begin(name, 1)).await.unwrap();
             let backup = node.backup().await.unwrap();
-            assert!(backup.starts_with(format!("WEIRST0{format}").as_bytes()));
+            assert!(backup.starts_with(format!("WEIRST0{}", format.min(Format::TAGGED)).as_bytes()));
             assert!(Saved::decode(&backup).unwrap().known_buckets().unwrap().contains(&bucket(name)));
             node.shutdown().await;
             drop(node);

@@ -8,11 +8,11 @@ use weir_store::Record;
 use weir_types::{EntryId, Error, ObjectName};
 
 use super::{Changing, Queue, Views};
-use crate::Moment;
 use crate::back::entry::{self, Entry, Label};
 use crate::back::table::Table;
 use crate::back::{Waiter, lacks_second_target, limits};
 use crate::injected::{Bug, injected};
+use crate::{Client, Moment};
 
 /// Only concurrent changes can go to the origin together. So while small writes of several clients pile up, each waits this
 /// long before its commit, and overlaps with the others.
@@ -32,6 +32,8 @@ pub struct New<'n> {
     pub bytes: u64,
     /// Whether the origin gets the object in parts. `None` for a deletion.
     pub has_parts: Option<bool>,
+    /// The client. Once it has given up, a stamp would put this change after its next one.
+    pub client: &'n Client,
 }
 
 impl Queue {
@@ -56,6 +58,7 @@ impl Queue {
         let checked = check().await?;
         // The view is read under the table's lock. So a round that knows of the rule's end also counts this entry.
         let stamps = self.of_own(views, new.name, |table, rule, view| {
+            new.client.expect_waiting()?;
             self.expect_room(table, (view, rule), new.name, new.bytes)?;
             table.begin_commit(new.id, new.bytes);
             let after = before.greatest.max(table.last_stamp(new.name));

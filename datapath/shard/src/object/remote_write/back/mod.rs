@@ -132,7 +132,7 @@ impl<'s> Back<'s> {
         self.wait_for_second_target().await;
         let Self { shard, place, queue, id, transfers } = self;
         prepared.durability = Durability::Durable;
-        let new = New { id, name: &place.name, bytes: prepared.size, has_parts };
+        let new = New { id, name: &place.name, bytes: prepared.size, has_parts, client: &place.client };
         let check = async || conditions::defer(shard, &place, conditions.clone()).await;
         let commit = async |label: Label, expected: Option<expected::Expected>| {
             attrs.custom.remove(reserved::EXPECTED);

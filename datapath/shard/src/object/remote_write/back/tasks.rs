@@ -2,14 +2,12 @@
 
 use std::pin::pin;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use futures_util::{StreamExt, stream};
-use weir_cache::back::may_send;
-use weir_origin::{ChangeConditions, ObjectHeaders, OriginError, Watch, Written};
+use weir_origin::{ChangeConditions, ObjectHeaders, OriginError, Written};
 use weir_store::{Attrs, Record};
 use weir_types::{Bucket, Classified, EntryId, Error, ObjectName, reserved};
 use weir_work::{EntryCall, Staged};
@@ -70,19 +68,9 @@ pub fn send(call: EntryCall, staged: Option<Staged>) -> Task<()> {
             }
             return Ok(());
         };
-        let mut through = Through::begin(shard, place)?;
+        let mut through = Through::reporting(shard, place, call.progress.is_unanswered.clone())?;
         through.prepare_to_send().await?;
-        let (lease, began) = (shard.shared.lease.clone(), shard.handle.now());
-        if !may_send(&shard.view(), &lease, began, &call.bucket, &call.name) {
-            let lost = Error::unavailable(
-                "this target has lost contact with the cluster, or ownership of the object",
-            );
-            return through.answered(Err(lost.into())).await;
-        }
-        // After a gap in the lease, another owner may have sent this change and later ones.
-        let may_go_on = Arc::new(move || lease.stale_since(began, Instant::now()).is_none());
-        let watch = Watch { is_unanswered: call.progress.is_unanswered.clone(), may_go_on };
-        let origins = cold::origins(shard, place)?.watched(watch);
+        let origins = cold::origins(shard, &through.place)?.clone();
         let (remote, (mut headers, checksum)) = (cold::remote_bucket(place), headers_of(whole.record()));
         write_time::stamp(place, whole.record(), &mut headers);
         let request = async |conditions: ChangeConditions| match staged.clone() {

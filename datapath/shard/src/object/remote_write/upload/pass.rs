@@ -1,12 +1,9 @@
-//! Parts that go to the origin without a local copy. A small one waits in memory, so its request can be repeated. After a
-//! temporary failure of any other one, the client gets 503 and sends it again.
-
-use std::sync::atomic::{AtomicU64, Ordering};
+//! Parts that go to the origin without a local copy.
 
 use bytes::Bytes;
 use weir_conn::{Conn, full};
 use weir_disks::committer::now_ns;
-use weir_origin::{BodyDigest, PutCall, Written};
+use weir_origin::{BodyDigest, OriginsHandle, PutCall};
 use weir_s3::S3Code;
 use weir_s3::body::{BodyPlan, Declared};
 use weir_s3::flexible::{FlexibleKind, StoredChecksum};
@@ -18,58 +15,23 @@ use super::of_upload;
 use crate::fail::Failure;
 use crate::http::body::Body;
 use crate::object::place::Place;
-use crate::object::remote_write::send::once::{Once, Sums};
-use crate::object::remote_write::{PartOf, md5_of};
+use crate::object::remote_write::PartOf;
+use crate::object::remote_write::send::once::{Passage, Sums};
 use crate::object::source::Source;
 use crate::object::uploads::{self, Upload};
 use crate::object::{cold, put};
 use crate::shard::Shard;
 
-/// The largest part that waits in memory, in bytes. Most SDKs send parts of 5 to 16 MiB.
-const HELD_PART_BYTES_MAX: u64 = 16 << 20;
-/// Bytes of all parts that wait in this node's memory.
-const HELD_BYTES_MAX: u64 = 256 << 20;
-
-static HELD_BYTES: AtomicU64 = AtomicU64::new(0);
-
-/// A part in memory, with its share of [`HELD_BYTES_MAX`].
-struct Held {
-    pieces: Vec<Bytes>,
-    bytes: u64,
-}
-
-impl Held {
-    fn reserve(bytes: u64) -> Option<Self> {
-        let add = |held: u64| {
-            (bytes <= HELD_PART_BYTES_MAX && held + bytes <= HELD_BYTES_MAX).then(|| held + bytes)
-        };
-        HELD_BYTES.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
-        Some(Self { pieces: Vec::new(), bytes })
-    }
-}
-
-impl Drop for Held {
-    fn drop(&mut self) {
-        HELD_BYTES.fetch_sub(self.bytes, Ordering::Relaxed);
-    }
-}
-
-/// The way of a part to the origin.
-enum Way {
-    Held(Held),
-    Streamed(Once),
-}
-
 /// A part whose bytes are arriving.
-struct Passage<'p> {
-    shard: &'p Shard,
+struct PassingPart<'p> {
+    origins: &'p OriginsHandle,
     place: &'p Place,
     part: &'p PartOf,
     bytes: u64,
-    way: Way,
+    passage: Passage,
 }
 
-impl<'p> Passage<'p> {
+impl<'p> PassingPart<'p> {
     /// `stated` is the flexible checksum, if the client has sent it before the body.
     async fn begin(
         (shard, place): (&'p Shard, &'p Place),
@@ -77,66 +39,33 @@ impl<'p> Passage<'p> {
         bytes: u64,
         stated: Option<StoredChecksum>,
     ) -> Result<Self, Failure> {
-        let way = match Held::reserve(bytes) {
-            Some(held) => Way::Held(held),
-            None => {
-                let value = stated.map(|sum| sum.value).unwrap_or_default();
-                let call = part.call(bytes, part.md5, part.checksum.map(|kind| Checksum { kind, value }));
-                Way::Streamed(Once::begin(cold::origins(shard, place)?, place, call).await)
-            }
+        let (origins, value) =
+            (cold::origins(shard, place)?, stated.map(|sum| sum.value).unwrap_or_default());
+        let call = PutCall {
+            bytes,
+            md5: BodyDigest::new(part.md5.map(Into::into).unwrap_or_default()),
+            checksum: part.checksum.map(|kind| Checksum { kind, value }),
+            part: Some((part.upload.clone(), part.number)),
+            ..PutCall::default()
         };
-        Ok(Self { shard, place, part, bytes, way })
+        Ok(Self { origins, place, part, bytes, passage: Passage::begin(origins, place, call).await })
     }
 
     async fn add(&mut self, piece: Bytes) -> Result<(), Failure> {
-        match &mut self.way {
-            Way::Held(held) => held.pieces.push(piece),
-            Way::Streamed(request) => {
-                request.send(piece).await.map_err(|failure| of_upload(failure, self.part.upload.clone()))?;
-            }
-        }
-        Ok(())
+        self.passage.add(piece).await.map_err(|failure| of_upload(failure, self.part.upload.clone()))
     }
 
     /// Ends the request of a part that is complete and correct. `checksum` is the one that its client gets.
     async fn finish(self, sums: &[Checksum], checksum: Option<StoredChecksum>) -> Result<PartView, Failure> {
-        let Self { shard, place, part, bytes, way } = self;
-        let written = match way {
-            Way::Streamed(request) => request.finish(sums).await,
-            Way::Held(held) => {
-                let demanded = sums.iter().find(|sum| Some(sum.kind) == part.checksum).cloned();
-                send_held(shard, place, &held, part.call(bytes, md5_of(sums), demanded)).await
-            }
-        };
+        let Self { origins, place, part, bytes, passage } = self;
+        let written = passage.finish(origins, place, (sums, part.checksum)).await;
         let etag =
             written.map_err(|failure| of_upload(failure, part.upload.clone()))?.etag.unwrap_or_default();
         Ok(PartView { number: part.number, size: bytes, mtime_ns: now_ns(), etag, checksum })
     }
 }
 
-async fn send_held(shard: &Shard, place: &Place, held: &Held, call: PutCall) -> Result<Written, Failure> {
-    let (mut tries, answer) =
-        cold::origins(shard, place)?.put(&cold::remote_bucket(place), &place.name, call);
-    let feed = async {
-        while let Some(mut sink) = tries.next().await {
-            for piece in &held.pieces {
-                if !sink.send(piece.clone()).await {
-                    break;
-                }
-            }
-        }
-        std::future::pending().await
-    };
-    Ok(futures_util::future::select(answer, std::pin::pin!(feed)).await.factor_first().0?)
-}
-
 impl PartOf {
-    fn call(&self, bytes: u64, md5: Option<[u8; 16]>, checksum: Option<Checksum>) -> PutCall {
-        let (md5, part) =
-            (BodyDigest::new(md5.map(Into::into).unwrap_or_default()), (self.upload.clone(), self.number));
-        PutCall { bytes, md5, checksum, part: Some(part), ..PutCall::default() }
-    }
-
     /// Passes a client's body on. The inner error says that the body is not as `plan` announces it.
     pub async fn pass(
         &self,
@@ -150,7 +79,7 @@ impl PartOf {
             Some(Declared::Header(expected)) => expected.decode(),
             Some(Declared::Trailer(_)) | None => None,
         };
-        let mut passage = Passage::begin((shard, place), self, bytes, stated).await?;
+        let mut passage = PassingPart::begin((shard, place), self, bytes, stated).await?;
         let (mut sums, mut buf) =
             (Sums::of(plan.kinds()), full(conn.handle.buffers().heap(limits::IO_BUFFER_BYTES)));
         while !body.at_end() {
@@ -178,7 +107,7 @@ impl PartOf {
         (source, range): (Source<'_>, ByteRange),
         kind: Option<FlexibleKind>,
     ) -> Result<PartView, Failure> {
-        let mut passage = Passage::begin((shard, place), self, range.len, None).await?;
+        let mut passage = PassingPart::begin((shard, place), self, range.len, None).await?;
         let mut sums = Sums::of(kind.map(FlexibleKind::kind));
         let add = async |piece: Bytes| {
             sums.update(&piece);
