@@ -1,4 +1,4 @@
-//! While the owner of a remote object is away, every other node serves the object from its origin.
+//! While the owner of a remote object is away, every other node reads and writes the object at its origin.
 
 use std::path::Path;
 
@@ -112,7 +112,7 @@ impl World {
 
 #[test]
 #[ignore = "slow: cargo xtask test"]
-fn objects_of_a_killed_owner_are_read_but_not_kept_or_changed() {
+fn objects_of_a_killed_owner_are_read_but_not_kept() {
     let mut world = World::start();
     let (victim, lost) = world.victim();
     let shards: Vec<_> =
@@ -150,9 +150,6 @@ fn objects_of_a_killed_owner_are_read_but_not_kept_or_changed() {
                 );
                 ok(&world.cluster, &format!("DELETE /s3/local/{copy}"), &[], b"");
             }
-        }
-        for line in ["PUT /s3/remote/o0", "DELETE /s3/remote/o0"] {
-            assert_eq!(world.cluster.of(0, line, &[], b"").status, 503, "{line}");
         }
         world.wait_until_one_is_away();
     }
@@ -203,6 +200,49 @@ fn reads_that_wait_for_a_frozen_owner_go_to_a_stand_in() {
     let asked = world.origin.count("GET") + world.origin.count("RANGE");
     reads(world.port(0), 0, 1);
     assert_eq!(world.origin.count("GET") + world.origin.count("RANGE"), asked);
+}
+
+#[test]
+#[ignore = "slow: cargo xtask ci"]
+fn an_owner_that_returns_serves_no_immutable_object_that_was_written_without_it() {
+    let mut world = World::start();
+    let victim = world.owner("o0");
+    let of_victim = |directory: &str, count| {
+        let names = (0..).map(|number| format!("{directory}/{number}"));
+        Vec::from_iter(names.filter(|name| world.owner(name) == victim).take(count))
+    };
+    let (written, untouched) = (of_victim("out", 6), of_victim("data", 1).remove(0));
+    let mut set = crate::nodes::weir_at(world.port(0));
+    crate::nodes::output_of(set.args(["cache", "set", "s3://remote", "--immutable"]));
+    for name in written.iter().chain([&untouched]) {
+        world.origin.put(name, b"old");
+        ok(&world.cluster, &format!("GET /s3/remote/{name}"), &[], b"");
+    }
+    world.cluster.nodes[victim].kill();
+
+    let s3 = |at: usize| format!("/s3/remote/{}", written[at]);
+    let ais = |at: usize| format!("/v1/objects/remote/{}?provider=aws", written[at]);
+    let large = content(1, 700_001);
+    let bodies = [Some(&b"new"[..]), Some(&large), Some(b""), None, None, None];
+    for (path, body) in [s3(0), s3(1), ais(2), s3(3), ais(4)].into_iter().zip(bodies) {
+        let method = if body.is_some() { "PUT" } else { "DELETE" };
+        ok(&world.cluster, &format!("{method} {path}"), &[], body.unwrap_or_default());
+    }
+    world.wait_until_one_is_away();
+    let many = format!("<Delete><Object><Key>{}</Key></Object></Delete>", written[5]);
+    assert!(ok(&world.cluster, "POST /s3/remote?delete", &[], many.as_bytes()).text().contains("<Deleted>"));
+
+    world.cluster.nodes[victim].start();
+    world.cluster.agreed(None);
+    for (at, body) in bodies.into_iter().enumerate() {
+        let read = world.cluster.of(victim, &format!("GET {}", s3(at)), &[], b"");
+        assert!((read.status == 200).then_some(&read.body[..]) == body, "{at}: {}", read.head);
+        assert!(world.origin.object(&written[at]).map(|object| object.body).as_deref() == body, "{at}");
+    }
+    let asked = || world.origin.count("HEAD") + world.origin.count("GET");
+    let before = asked();
+    assert_eq!(world.cluster.of(victim, &format!("GET /s3/remote/{untouched}"), &[], b"").body, b"old");
+    assert_eq!(asked(), before, "other directories stay immutable");
 }
 
 /// Each host is a gateway and a target. The first one leads, so the others must serve without a leader.

@@ -1,6 +1,7 @@
 //! Remote buckets behind a cluster of several targets.
 
 mod away;
+mod order;
 mod outdated;
 
 use std::path::Path;
