@@ -91,6 +91,10 @@ fn the_key_of_each_source_arrives() {
              [profile empty]\nregion = x\n\
              [profile circle]\nrole_arn = r\nsource_profile = circle2\n[profile circle2]\nrole_arn = r\nsource_profile = circle\n\
              [profile person]\nrole_arn = r\nsource_profile = keys\nmfa_serial = m\n\
+             [profile login]\nlogin_session = arn:aws:iam::1:user/ann\n\
+             [profile half-sso]\nsso_session = corp\nsso_role_name = admin\n\
+             [profile half-web]\nweb_identity_token_file = {token}\n\
+             [profile half-role]\nsource_profile = keys\n\
              [profile fails]\ncredential_process = /bin/false\n"
         ),
     );
@@ -137,6 +141,16 @@ fn the_key_of_each_source_arrives() {
     for credentials in [Credentials::Chain, profile("empty")] {
         check(credentials, &[pod[0], pod[1], ("AWS_PROFILE", "empty")], Ok("POD-web-token"));
     }
+    // A profile that names an identity never becomes the host's role.
+    for (name, why) in [
+        ("login", "export-credentials --profile login"),
+        ("half-sso", "sso_role_name, but no complete"),
+        ("half-web", "web_identity_token_file, but no complete"),
+        ("half-role", "source_profile, but no complete"),
+    ] {
+        check(Credentials::Chain, &[pod[0], pod[1], ("AWS_PROFILE", name)], Err(why));
+    }
+    check(Credentials::Chain, &[pod[0], pod[1], ("AWS_DEFAULT_PROFILE", "keys")], Ok("FILE+t"));
     check(Credentials::Chain, &[("AWS_PROFILE", "absent")], Err("no such profile"));
     check(Credentials::Chain, &[("AWS_EC2_METADATA_DISABLED", "true")], Err("anonymous"));
     let foreign = [("AWS_CONTAINER_CREDENTIALS_FULL_URI", "http://credentials.example.com/x")];

@@ -229,3 +229,19 @@ proptest! {
         prop_assert_eq!(got, expected);
     }
 }
+
+#[test]
+fn the_token_of_an_empty_page_is_new_and_keeps_the_start() {
+    for (first, start) in [("", ""), ("&start-after=a/b", "a/b")] {
+        let parse =
+            |rest: &str| ListObjects::parse(&query(&format!("list-type=2&delimiter=/{rest}"))).unwrap();
+        let mut listing = parse(first);
+        for round in 0..2 {
+            let page = inside(listing.render_empty("b", 7, &owner()));
+            assert!(page.contains("<KeyCount>0<") && page.contains("<IsTruncated>true<"), "{page}");
+            let token = page.split_once("<NextContinuationToken>").unwrap().1.split('<').next().unwrap();
+            listing = parse(&format!("&continuation-token={token}"));
+            assert_eq!((listing.after(), listing.wait), (Some(start), Some(Wait { id: 7, round })));
+        }
+    }
+}

@@ -143,7 +143,7 @@ fn a_name_that_azure_would_alter_changes_no_other_blob() {
         (Blobs::start(), "d\\f", true),
         (Blobs::start(), "d//f", false),
         (Blobs::start_lake(), "d//f", true),
-        (Blobs::start_lake(), "d/f/", true),
+        (Blobs::start_lake(), "d/f//", true),
     ] {
         let (_running, handle) = start(anonymous(&azure));
         let (data, name, etag) = (bucket("data"), object(name), azure.put("data", "d/f", b"old"));

@@ -1,6 +1,8 @@
-//! Origins other than S3, each against a server of its own kind on loopback.
+//! Origins, each against a server of its own kind on loopback.
 
+mod accounts;
 mod azure;
+mod azure_directories;
 mod azure_listings;
 mod blobs;
 mod gcs;

@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use weir_agreement::ControlError;
-use weir_s3::listing::{Entry, ListObjects, ListVersions, Page, Scope};
+use weir_agreement::{ControlError, runtime};
+use weir_s3::listing::{Entry, ListObjects, ListVersion, ListVersions, Page, Scope};
 use weir_s3::uploads::{ListUploads, UploadEntry};
 use weir_s3::{S3Error, STORAGE_CLASS_KEY};
 use weir_store::{ListQuery, Row, StoreError};
@@ -29,6 +29,8 @@ struct Found {
     entries: Vec<Listed>,
     prefixes: Vec<String>,
     truncated: bool,
+    /// Whether the origin has sent only empty pages so far.
+    is_unfinished: bool,
 }
 
 /// ListObjects, versions 1 and 2.
@@ -38,9 +40,17 @@ pub(super) async fn objects(
     query: &ListObjects,
     asked: &Asked<'_>,
 ) -> Answer {
-    let found = find(core, bucket, &query.scope, query.after(), asked).await.map_err(S3Error::of)?;
+    // Only a token can continue after an empty page.
+    let new_id = || u64::from_le_bytes(runtime::random());
+    let has_tokens = query.version == ListVersion::V2 && bucket.is_remote();
+    let wait = has_tokens.then(|| query.wait.map_or_else(new_id, |wait| wait.id));
+    let found = find(core, bucket, (&query.scope, query.after()), wait, asked).await.map_err(S3Error::of)?;
     let (query, name, owner) = (query.clone(), bucket.name.clone(), core.config.s3.owner.clone());
-    rendered(core, move || query.render(name.as_str(), &found.page(), &owner)).await
+    rendered(core, move || match wait.filter(|_| found.is_unfinished) {
+        Some(id) => query.render_empty(name.as_str(), id, &owner),
+        None => query.render(name.as_str(), &found.page(), &owner),
+    })
+    .await
 }
 
 /// ListObjectVersions. Each object has one version, unless an origin lists more.
@@ -61,7 +71,7 @@ pub(super) async fn versions(
         let (query, name, owner) = (query.clone(), bucket.name.clone(), core.config.s3.owner.clone());
         return rendered(core, move || query.render_versions(name.as_str(), &page, &owner)).await;
     }
-    let found = find(core, bucket, &query.scope, query.after(), asked).await.map_err(S3Error::of)?;
+    let found = find(core, bucket, (&query.scope, query.after()), None, asked).await.map_err(S3Error::of)?;
     let (query, name, owner) = (query.clone(), bucket.name.clone(), core.config.s3.owner.clone());
     rendered(core, move || query.render(name.as_str(), &found.page(), &owner)).await
 }
@@ -128,11 +138,12 @@ impl Found {
     }
 }
 
+/// `wait` is the ID of the search for this page, if the client may get an empty page meanwhile.
 async fn find(
     core: &Arc<ControlCore>,
     bucket: &Bucket,
-    scope: &Scope,
-    after: Option<&str>,
+    (scope, after): (&Scope, Option<&str>),
+    wait: Option<u64>,
     asked: &Asked<'_>,
 ) -> Result<Found, ControlError> {
     if scope.max_keys == 0 {
@@ -145,7 +156,7 @@ async fn find(
         limit: scope.max_keys,
     };
     if bucket.is_listed_by_origin(&query.prefix) {
-        return remote(core, bucket, &query, asked).await;
+        return remote(core, bucket, &query, wait, asked).await;
     }
     let page = core.list_page(bucket, &query).await?;
     let entry = |row: Row<'_>| {
@@ -159,7 +170,12 @@ async fn find(
         })
     };
     let entries = page.rows.iter().map(entry).collect::<Result<_, StoreError>>().map_err(Error::from)?;
-    Ok(Found { entries, prefixes: page.common_prefixes, truncated: page.next.is_some() })
+    Ok(Found {
+        entries,
+        prefixes: page.common_prefixes,
+        truncated: page.next.is_some(),
+        is_unfinished: false,
+    })
 }
 
 /// Lists a remote bucket: from its inventory if the client asks for that and there is one.
@@ -167,15 +183,21 @@ async fn remote(
     core: &Arc<ControlCore>,
     bucket: &Bucket,
     query: &ListQuery,
+    wait: Option<u64>,
     asked: &Asked<'_>,
 ) -> Result<Found, ControlError> {
     let saved = match asked.inventory() {
         Some(name) => core.inventory_page(bucket, name, query).await?,
         None => None,
     };
-    let page = match saved {
-        Some(page) => page,
-        None => core.jobs.client_page(bucket, query, asked.head.refuses_caches()).await?.0,
+    let is_fresh = asked.head.refuses_caches();
+    let page = match (saved, wait) {
+        (Some(page), _) => page,
+        (None, None) => core.jobs.client_page(bucket, query, is_fresh).await?.0,
+        (None, Some(id)) => match core.jobs.page_unless_empty(bucket, query, is_fresh, id).await? {
+            Some(page) => page,
+            None => return Ok(Found { is_unfinished: true, ..Found::default() }),
+        },
     };
     let entries = page.entries.into_iter().map(|e| Listed {
         size: e.size,
@@ -184,5 +206,10 @@ async fn remote(
         storage_class: e.storage_class,
         key: e.name.into(),
     });
-    Ok(Found { entries: entries.collect(), prefixes: page.common_prefixes, truncated: page.more })
+    Ok(Found {
+        entries: entries.collect(),
+        prefixes: page.common_prefixes,
+        truncated: page.more,
+        is_unfinished: false,
+    })
 }

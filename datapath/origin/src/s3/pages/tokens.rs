@@ -24,10 +24,14 @@ impl Pager<'_, '_> {
             false => self.limit,
         };
         let mut request = ListQuery { continuation: token, ..self.request(prefix, start, rows) };
-        let (mut run, mut seen) = (Run::default(), HashSet::new());
+        let (first, mut run, mut seen) = (request.clone(), Run::default(), HashSet::new());
         loop {
             let mut response = self.send(&request).await?;
-            self.check_order(&request, &response, after).await?;
+            // Empty responses have no order, and the probes for it would have to pass them again.
+            if !response.more || keys(&response).next().is_some() {
+                self.check_order(if run.rows.is_empty() { &first } else { &request }, &response, after)
+                    .await?;
+            }
             // MinIO can call a full response the last one if it has met a directory marker.
             let has_more = response.more || is_minio && keys(&response).count() >= request.limit;
             run.until = keys(&response).max().filter(|last| has_more && *last > after).map(str::to_owned);
