@@ -26,6 +26,9 @@ pub(super) enum Refusal {
     Denied(String),
     Origin(String),
     Busy(String),
+    /// The origin has sent only empty pages so far, and the search goes on. A node of 0.5.0 cannot read this, and then
+    /// lists by itself.
+    Unfinished,
 }
 
 impl Refusal {
@@ -46,6 +49,9 @@ impl Refusal {
             Self::Denied(what) => Error::new(Reason::Forbidden, what),
             Self::Origin(why) => Error::new(Upstream::Down, why),
             Self::Busy(why) => Error::busy(why),
+            Self::Unfinished => {
+                Error::busy(format!("the origin of {bucket} has sent only empty pages so far"))
+            }
         }
     }
 }
@@ -75,9 +81,12 @@ pub(crate) fn answer(
         let inventories = &core.listings.inventories;
         match call {
             ListingCall::Page { bucket, part, ttl } => {
-                match stored::page(&core, &bucket, &part.into(), ttl).await {
-                    Ok(page) => encoded(&Ok::<_, Refusal>(page)),
-                    Err(error) => encoded(&Err::<(), _>(Refusal::of(error)?)),
+                let query: weir_store::ListQuery = part.into();
+                let page = Box::pin(stored::page(&core, &bucket, &query, ttl));
+                match core.listings.waits.unless_empty((&bucket, &query.prefix), page).await {
+                    Some(Ok(page)) => encoded(&Ok::<_, Refusal>(page)),
+                    Some(Err(error)) => encoded(&Err::<(), _>(Refusal::of(error)?)),
+                    None => encoded(&Err::<(), _>(Refusal::Unfinished)),
                 }
             }
             ListingCall::Writes { bucket, since } => {

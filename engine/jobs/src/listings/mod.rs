@@ -25,6 +25,7 @@ mod waits;
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use weir_agreement::{ControlError, runtime};
@@ -94,12 +95,18 @@ impl Core {
         let Some(ttl) = view.cache.metadata_ttl(bucket).filter(|_| view.bmd.get(bucket).is_some()) else {
             return self.fresh_page(bucket, query).await.map(|(page, copies)| (page, Some(copies)));
         };
-        if let Some(keeper) = keeper(&view, bucket).filter(|keeper| !view.me.is(keeper)) {
+        while let Some(keeper) = keeper(&view, bucket).filter(|keeper| !view.me.is(keeper)) {
             let call = ListingCall::Page { bucket: bucket.clone(), part: query.clone().into(), ttl };
             match self.ask_about_listing::<Result<(Names, bool), Refusal>>(keeper, call).await {
                 Ok(Ok((names, more))) => return Ok((names.page(more), None)),
+                Ok(Err(Refusal::Unfinished)) => {
+                    self.listings.waits.empty_pages(bucket, &query.prefix).fetch_add(1, Ordering::Relaxed);
+                }
                 Ok(Err(refusal)) => return Err(refusal.error(bucket).into()),
-                Err(error) => tracing::debug!("this node caches the listing of {bucket} itself: {error}"),
+                Err(error) => {
+                    tracing::debug!("this node caches the listing of {bucket} itself: {error}");
+                    break;
+                }
             }
         }
         let (names, more) = stored::page(self, bucket, query, ttl).await?;

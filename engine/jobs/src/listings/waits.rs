@@ -61,6 +61,16 @@ impl Waits {
         count
     }
 
+    /// The result of a listing. `None` if it takes a while, and the origin has sent an empty page meanwhile.
+    pub(super) async fn unless_empty<T>(
+        &self,
+        (bucket, prefix): (&Bucket, &str),
+        mut listing: impl Future<Output = T> + Unpin,
+    ) -> Option<T> {
+        let empty_pages = self.empty_pages(bucket, prefix);
+        until_empty_page(&mut listing, &empty_pages, empty_pages.load(Ordering::Relaxed)).await
+    }
+
     /// Ends the abandoned searches.
     pub(super) fn tidy(&self) {
         self.detached.lock().retain(|_, (_, left)| runtime::since(*left) < ABANDONED);
@@ -73,18 +83,34 @@ impl Waits {
             let empty_pages = self.empty_pages(&key.2, &key.3[0]);
             Search { page, has_own_task: false, reported: empty_pages.load(Ordering::Relaxed), empty_pages }
         });
-        let mut pause = WAIT_MIN;
         loop {
-            if let Ok(page) = runtime::timeout(pause, &mut search.page).await {
+            if let Some(page) = until_empty_page(&mut search.page, &search.empty_pages, search.reported).await
+            {
                 return Some(page);
             }
-            let (count, mut detached) = (search.empty_pages.load(Ordering::Relaxed), self.detached.lock());
-            if count != search.reported && detached.len() < DETACHED_MAX {
-                detached.insert(key, (Search { reported: count, ..search.on_own_task() }, runtime::now()));
+            search.reported = search.empty_pages.load(Ordering::Relaxed);
+            let mut detached = self.detached.lock();
+            if detached.len() < DETACHED_MAX {
+                detached.insert(key, (search.on_own_task(), runtime::now()));
                 return None;
             }
-            pause = LOOK;
         }
+    }
+}
+
+/// Awaits a listing for [`WAIT_MIN`], and after that until the count of empty pages differs from `known`.
+async fn until_empty_page<T>(
+    listing: &mut (impl Future<Output = T> + Unpin),
+    empty_pages: &AtomicUsize,
+    known: usize,
+) -> Option<T> {
+    let mut pause = WAIT_MIN;
+    loop {
+        let result = runtime::timeout(pause, &mut *listing).await.ok();
+        if result.is_some() || empty_pages.load(Ordering::Relaxed) != known {
+            return result;
+        }
+        pause = LOOK;
     }
 }
 

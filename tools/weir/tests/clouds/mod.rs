@@ -1,6 +1,7 @@
 //! Remote buckets of other kinds than S3, through a node: the AIS API, the S3 API, and `weir`. Their origins are
 //! servers of this process.
 
+mod accounts;
 mod attached;
 mod hdfs;
 mod hub;

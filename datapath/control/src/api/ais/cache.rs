@@ -92,7 +92,7 @@ async fn set(core: &ControlCore, order: CacheOrder, asked: &Asked<'_>) -> Answer
     let (prefix, back) = (change.prefix.clone(), order.write_back);
     if change.sets() || back.switch == Edit::Set(()) {
         // A rule for a misspelled bucket would never have an effect.
-        core.bucket(&bucket, false).await.map_err(error::of)?;
+        core.bucket_with(&bucket, &prefix).await.map_err(error::of)?;
     }
     if back == WriteBackOrder::default() || has_effect(&*core.view().map_err(error::of)?, &change) {
         change.sizes = cache::pin_sizes(core, &change, order.size).await.map_err(error::of)?;
