@@ -10,13 +10,16 @@ use weir_s3::op::{Absent, GetAttributes, GetObject};
 use weir_s3::tags::{OBJECT_TAGS_MAX, Tags};
 use weir_s3::uploads::PartView;
 use weir_s3::{S3Code, S3Error, Setting, render};
+use weir_shard::Side;
 use weir_shard::hot;
 use weir_shard::http::answer::{Answer, add_field, report, start_head};
+use weir_shard::http::fields::RECORD_HEADER;
 use weir_shard::http::request::Handled;
 use weir_shard::object::latest;
 use weir_shard::object::opened::{self, Dialect};
 use weir_shard::object::place::Place;
 use weir_shard::object::{cold, get, partial, remote_write};
+use weir_shard::peers::record_text;
 use weir_shard::records::peer::add_costs;
 use weir_shard::relay::spread;
 use weir_shard::{Failure, Op, Shard, Want};
@@ -164,6 +167,12 @@ impl S3<'_, '_> {
             && self.request.head.query.split('&').any(|pair| pair.starts_with("cached="))
         {
             true => Some((CACHED_BYTES, cached_bytes(self.request.shard, place).await.to_string())),
+            // The node that makes a copy of the object asks whether the origin has this version.
+            false
+                if self.request.side == Side::Peers && self.request.head.header(RECORD_HEADER).is_some() =>
+            {
+                Some((RECORD_HEADER, record_text(&record)))
+            }
             false => place.expiration(&record).map(|end| (EXPIRATION, end)),
         };
         let mut head = self.object_head(get, &facts, &record, &selection, more);

@@ -10,13 +10,15 @@ use super::{Link, PIECE_BYTES, failed};
 use crate::fail::Failure;
 use crate::http::streamed::Streamed;
 use crate::object::place::There;
+use crate::peers::while_here;
+use crate::shard::Shard;
 
 /// Sends the head `before` and then the data of the chunks that arrive. Returns the number of data bytes.
 /// `seen` gets each piece too.
 pub(super) async fn pass(
     conn: &Conn,
     link: &mut Link,
-    there: &There,
+    (shard, there): (&Shard, &There),
     (before, length): (Vec<u8>, BodyLength),
     mut seen: impl FnMut(&[u8]),
 ) -> Result<u64, Failure> {
@@ -36,8 +38,8 @@ pub(super) async fn pass(
             return Ok(passed);
         }
         if taken == 0 {
-            let more = link.conn.more(within, PIECE_BYTES).await;
-            more.map_err(|error| failed(there, error.into()))?;
+            let more = async { Ok(link.conn.more(within, PIECE_BYTES).await?) };
+            while_here(shard, there, more).await.map_err(|error| failed(there, error))?;
         }
     }
 }

@@ -430,7 +430,7 @@ impl<'h> Relay<'_, 'h> {
                 outcome.read(piece);
             }
         };
-        let passed = chunks::pass(conn, &mut link, self.there, (head, length), seen).await;
+        let passed = chunks::pass(conn, &mut link, (shard, self.there), (head, length), seen).await;
         let broken = passed.is_err();
         match passed {
             Ok(bytes) => {

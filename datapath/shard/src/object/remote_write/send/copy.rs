@@ -19,10 +19,10 @@ use crate::object::{cold, pending};
 use crate::shard::Shard;
 
 /// How long a copy waits for the earlier changes of its write-back rule. Then it is written back itself.
-const TURN_WAIT: Duration = Duration::from_millis(250);
-/// Sources up to this size, in bytes, are read and written if the destination has conditions. Many S3 services ignore
-/// those in a copy, and programs rely on them to commit small files.
-const CONDITIONAL_PUT_BYTES_MAX: u64 = 256 << 10;
+const TURN_WAIT: Duration = Duration::from_secs(1);
+/// Sources up to this size, in bytes, are read and written if the destination has conditions or write-back. Many S3
+/// services ignore the conditions of a copy, and programs rely on them to commit small files.
+const SMALL_BYTES_MAX: u64 = 256 << 10;
 /// How long a finished change waits for the size of its object.
 const SIZE_WAIT: Duration = Duration::from_secs(1);
 
@@ -41,9 +41,9 @@ impl RemoteWrite<'_> {
             return Ok(None);
         }
         let is_conditional = call.conditions != ChangeConditions::default();
-        if is_conditional {
+        if is_conditional || place.writes_back() {
             let found = origins.head(&call.source.bucket, &call.source.name).await;
-            if !found.is_ok_and(|source| source.size > CONDITIONAL_PUT_BYTES_MAX) {
+            if !found.is_ok_and(|source| source.size > SMALL_BYTES_MAX) {
                 return Ok(None);
             }
         }
