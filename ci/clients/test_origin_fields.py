@@ -117,6 +117,7 @@ def test_a_lock_reaches_the_origin_for_those_who_administer_the_bucket(team, nod
     assert refusal(s3.delete_object, **locked, VersionId=version) == refusal(direct.delete_object, **locked, VersionId=version)
     assert read(s3, locked, VersionId=version)
     s3.copy_object(**locked, CopySource=locked, MetadataDirective="REPLACE")
+    assert read(s3, locked)
     assert agreed(team, s3, direct, locked, "ObjectLock") == {}
     with pytest.raises(s3.exceptions.ClientError, match="InvalidRequest.*does not lock"):
         write({**at, "Bucket": "own"}, **LOCK)
@@ -145,6 +146,31 @@ def test_a_copy_in_the_cluster_has_no_fields_of_its_source(team, s3, at):
     s3.copy_object(Bucket="own", Key="by-call", CopySource=at)
     for name in ("by-job", "by-call"):
         assert shown(s3, {"Bucket": "own", "Key": name}, "ServerSide") == {}
+
+
+def test_the_origin_copies_only_what_the_caller_may_read_and_write(team, node, s3, direct):
+    def rule(effect, action, key, **more):
+        return {"Effect": effect, "Principal": {"AWS": "arn:aws:iam:::user/writer"}, "Action": action,
+                "Resource": f"arn:aws:s3:::{bucket}/{key}", **more}
+
+    bucket = f"judged{node}"
+    direct.create_bucket(Bucket=bucket)
+    for key, tags in [("open/plain", ""), ("open/tagged", "public=no"), ("open/public", "public=yes"), ("secret", "")]:
+        direct.put_object(Bucket=bucket, Key=key, Body=b"x", Tagging=tags)
+    s3.head_bucket(Bucket=bucket)
+    writes = ["s3:PutObject", "s3:PutObjectTagging"]
+    team.must("PUT", f"/s3/{bucket}?policy", {"Version": "2012-10-17", "Statement": [
+        rule("Allow", "s3:GetObject", "open/*"), rule("Allow", writes, "to/*"),
+        rule("Deny", writes, "*", Condition={"StringEquals": {"s3:RequestObjectTag/public": "yes"}})]})
+    writer = team.s3("writer", node)
+    for n in range(4):
+        to = {"Bucket": bucket, "Key": f"to/{n}"}
+        part = to | {"UploadId": writer.create_multipart_upload(**to)["UploadId"], "PartNumber": 1}
+        assert refusal(writer.upload_part_copy, **part, CopySource=f"{bucket}/secret") == "AccessDenied"
+        for source, code in [("secret", "AccessDenied"), ("open/public", "AccessDenied"), ("open/plain", None), ("open/tagged", None)]:
+            assert refusal(writer.copy_object, **to, CopySource=f"{bucket}/{source}") == code, source
+        assert direct.get_object_tagging(**to)["TagSet"] == [{"Key": "public", "Value": "no"}]
+    assert refusal(writer.copy_object, Bucket=bucket, Key="open/new", CopySource=f"{bucket}/open/plain") == "AccessDenied"
 
 
 def test_the_number_of_tags_follows_their_changes(team, s3, direct, at):

@@ -1,9 +1,14 @@
 """Requests byte for byte: what no client library would send, and a small keep-alive client that is cheap."""
 
+import re
 import socket
 
 # The client's TLS settings for each port that speaks HTTPS.
 CONTEXTS = {}
+# A slow copy or completion has status 200 and its error in the body. These are the statuses of faster answers, other than 400.
+LATE_STATUSES = {b"AccessDenied": 403, b"QuotaExceeded": 403, b"NoSuchBucket": 404, b"NoSuchKey": 404, b"NoSuchUpload": 404,
+                 b"PreconditionFailed": 412, b"InternalError": 500, b"ServiceUnavailable": 503, b"SlowDown": 503,
+                 b"InsufficientStorage": 507}
 
 
 class Answer:
@@ -82,7 +87,9 @@ class Wire:
             headers = [(k.decode("latin-1").lower(), v.strip().decode("latin-1")) for k, v in
                        (line.split(b":", 1) for line in rest)]
             if status >= 200:
-                return Answer(status, headers, self._body(method, status, dict(headers)))
+                body = self._body(method, status, dict(headers))
+                late = ("transfer-encoding", "chunked") in headers and re.match(rb"<\?xml[^>]*>\s*<Error><Code>(\w+)<", body)
+                return Answer(LATE_STATUSES.get(late[1], 400) if late and status == 200 else status, headers, body)
 
     def _body(self, method, status, headers):
         if method in ("HEAD", b"HEAD") or status in (204, 304):

@@ -291,8 +291,9 @@ fn parse(head: &str) -> (Asked, usize, String) {
         _ if key.is_empty() && has("delete") => "DELETES",
         _ if key.is_empty() => "BUCKET",
         _ if has("tagging") => "TAGS",
-        "PUT" if has("uploadId") => "PART",
         "PUT" if headers.contains_key("x-amz-copy-source") => "COPY",
+        "PUT" if has("uploadId") => "PART",
+        "GET" if has("uploadId") => "PARTS",
         "PUT" => "PUT",
         "POST" if has("uploads") => "CREATE",
         "POST" => "COMPLETE",
@@ -381,14 +382,31 @@ fn carry_out(state: &mut State, asked: &Asked) -> Reply {
             parts.insert(number, part);
             (200, vec![etag], Vec::new())
         }
+        "PARTS" => {
+            let Some((_, _, parts)) = state.uploads.get(&id) else { return error(404, "NoSuchUpload") };
+            let part = |(number, Stored { body, etag, .. }): (&u32, &Stored)| {
+                format!(
+                    "<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag><Size>{}</Size></Part>",
+                    body.len()
+                )
+            };
+            let parts: String = parts.iter().map(part).collect();
+            (200, Vec::new(), format!("<ListPartsResult>{parts}</ListPartsResult>").into_bytes())
+        }
         "ABORT" => match state.uploads.remove(&id) {
             Some(_) => (204, Vec::new(), Vec::new()),
             None => error(404, "NoSuchUpload"),
         },
         "COMPLETE" => {
-            let Some((key, headers, parts)) = state.uploads.remove(&id) else {
-                return error(404, "NoSuchUpload");
+            let Some((_, _, parts)) = state.uploads.get(&id) else { return error(404, "NoSuchUpload") };
+            let is_known = |named: &str| {
+                let part = named.split_once('<').and_then(|(number, _)| parts.get(&number.parse().ok()?));
+                part.is_some_and(|part| named.contains(&part.etag))
             };
+            if !text.split("<PartNumber>").skip(1).all(is_known) {
+                return error(400, "InvalidPart");
+            }
+            let (key, headers, parts) = state.uploads.remove(&id).unwrap();
             let named = text
                 .split("<PartNumber>")
                 .skip(1)
@@ -407,9 +425,24 @@ fn carry_out(state: &mut State, asked: &Asked) -> Reply {
             let from = percent_encoding::percent_decode_str(from).decode_utf8_lossy().into_owned();
             let from = from.trim_start_matches('/').split_once('/').unwrap().1.to_owned();
             let Some(mut object) = state.objects.get(&from).cloned() else { return error(404, "NoSuchKey") };
-            if asked.headers.contains_key("x-amz-metadata-directive") {
-                object.headers = headers();
+            if let Some(number) = asked.query.get("partNumber") {
+                let Some((_, _, parts)) = state.uploads.get_mut(&id) else {
+                    return error(404, "NoSuchUpload");
+                };
+                let range =
+                    asked.headers.get("x-amz-copy-source-range").and_then(|range| range[6..].split_once('-'));
+                let (first, end) = range.map_or((0, object.body.len()), |(a, b)| {
+                    (a.parse().unwrap(), b.parse::<usize>().unwrap() + 1)
+                });
+                let Some(body) = object.body.get(first..end) else { return error(400, "InvalidArgument") };
+                let part = stored(body.to_vec(), BTreeMap::new());
+                let document = format!("<CopyPartResult><ETag>{}</ETag></CopyPartResult>", part.etag);
+                parts.insert(number.parse().unwrap(), part);
+                return (200, Vec::new(), document.into_bytes());
             }
+            let is_replaced = asked.headers.contains_key("x-amz-metadata-directive");
+            object.headers.retain(|name, _| !is_replaced && name != "x-amz-acl");
+            object.headers.extend::<BTreeMap<_, _>>(headers());
             let etag = object.etag.clone();
             state.objects.insert(asked.key.clone(), object);
             (

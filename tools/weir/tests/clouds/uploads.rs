@@ -93,3 +93,24 @@ fn writers_of_one_blob_do_not_break_each_other() {
     let put = node.ask("PUT /s3/data/o", &[], &large);
     assert!(put.status == 200 && azure.blob("data", "o").unwrap().body == large, "{}", put.text());
 }
+
+#[test]
+#[ignore = "slow: cargo xtask ci"]
+fn a_full_node_knows_the_blocks_that_it_has_passed_on() {
+    let azure = Blobs::start();
+    let node = World::anonymous("az", &azure.server);
+    node.weir(&["ls", "az://data"]);
+    crate::write_through::world::fill_up(node.port);
+    let parts = [content(1, 5 << 20), content(2, 10)];
+    let upload = Upload::of(&node, "/s3/data/o", &parts);
+    let listed = node.ask(&upload.line.replace("POST", "GET"), &[], b"").text();
+    assert!(listed.contains("<Size>5242880</Size>") && listed.contains("<Size>10</Size>"), "{listed}");
+    let done = upload.complete(&[]);
+    assert_eq!(done.status, 200, "{done:?}");
+    assert!(azure.blob("data", "o").unwrap().body == parts.concat());
+    assert!(node.ask("GET /s3/data/o", &[], b"").body == parts.concat());
+
+    // This ID would make the node send header fields of the client's choice.
+    let forged = "origin.0.MDEyMzQ1Njc4OWFiY2RlZi5XMTA.0000000000000000";
+    assert_eq!(node.ask(&format!("PUT /s3/data/o?partNumber=1&uploadId={forged}"), &[], b"x").status, 404);
+}

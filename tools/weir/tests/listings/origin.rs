@@ -82,6 +82,7 @@ impl State {
         let pairs = query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
         let query: BTreeMap<String, String> =
             pairs.map(|(key, value)| (decode(key), decode(value))).collect();
+        const COPY_SOURCE: &str = "x-amz-copy-source: /b/";
         let document = |text: String| (200, String::new(), text.into_bytes());
         let tagged = |etag: String| (200, format!("ETag: \"{etag}\"\r\n"), Vec::new());
         if let Some(status) = self.refusal {
@@ -108,6 +109,14 @@ impl State {
             "PUT" if query.contains_key("uploadId") => {
                 self.part = body;
                 tagged("part".into())
+            }
+            "PUT" if line.contains(COPY_SOURCE) => {
+                let source = line.split_once(COPY_SOURCE).unwrap().1;
+                let content = self.objects[source.lines().next().unwrap()].0.clone();
+                document(format!(
+                    "<CopyObjectResult><ETag>{}</ETag></CopyObjectResult>",
+                    self.put(&name, &content)
+                ))
             }
             "PUT" => tagged(self.put(&name, &body)),
             "DELETE" => {

@@ -13,6 +13,8 @@ use super::WAIT_MAX;
 const NARROW: (u32, usize) = (1400, 4096);
 /// The bytes of a body that the message of a failed test shows.
 const SHOWN_BYTES_MAX: usize = 2000;
+/// The end of a body in chunks.
+const LAST_CHUNK: &[u8] = b"\r\n0\r\n\r\n";
 
 /// An answer, as far as it was received.
 #[derive(Clone)]
@@ -36,8 +38,31 @@ impl Answer {
         let (head, body) = bytes.split_at(head_end(bytes)?);
         match Self::of_head(head)? {
             Self { status: 100, .. } => Self::parse(body),
+            answer if answer.is_late() => Some(answer.with_late_result(body)),
             answer => Some(Self { body: body.to_vec(), ..answer }),
         }
+    }
+
+    /// Whether the head has left before the result was known, as after a slow copy or completion.
+    pub(crate) fn is_late(&self) -> bool {
+        self.field("transfer-encoding").is_some() && self.field("content-type") == Some("application/xml")
+    }
+
+    /// The document in these chunks, with the status that a faster answer would have had.
+    fn with_late_result(self, chunks: &[u8]) -> Self {
+        let text: String = String::from_utf8_lossy(chunks).split("\r\n").skip(1).step_by(2).collect();
+        let status = match text.split_once("<Error><Code>").and_then(|(_, rest)| rest.split_once('<')) {
+            _ if !chunks.ends_with(LAST_CHUNK) => 503,
+            None => 200,
+            Some(("AccessDenied" | "QuotaExceeded", _)) => 403,
+            Some((code, _)) if code.starts_with("NoSuch") => 404,
+            Some(("PreconditionFailed", _)) => 412,
+            Some(("InternalError", _)) => 500,
+            Some(("ServiceUnavailable" | "SlowDown", _)) => 503,
+            Some(("InsufficientStorage", _)) => 507,
+            Some(_) => 400,
+        };
+        Self { status, body: text.into_bytes(), ..self }
     }
 
     fn of_head(bytes: &[u8]) -> Option<Self> {
@@ -157,6 +182,12 @@ impl<S: Read + Write> Connection<S> {
             Answer::of_head(&head).ok_or_else(|| format!("no status: {}", head.escape_ascii()))?;
         if answer.status == 100 {
             return Ok(answer);
+        }
+        if answer.is_late() {
+            while !self.pending.ends_with(LAST_CHUNK) {
+                self.receive()?;
+            }
+            return Ok(answer.with_late_result(&std::mem::take(&mut self.pending)));
         }
         let announced = answer.field("content-length").map_or(0, |n| n.parse().unwrap());
         let length = if method == "HEAD" || answer.status == 304 { 0 } else { announced };

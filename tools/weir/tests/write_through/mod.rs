@@ -3,6 +3,7 @@
 
 mod behind;
 mod chaos;
+mod copies;
 mod damage;
 mod delete_job;
 mod latest;
@@ -282,7 +283,7 @@ fn metadata_reaches_the_origin_and_the_copy() {
     assert!(tags.contains("<Key>k</Key>"), "{tags}");
     assert_eq!(world.copy("o"), Copy::Current);
     let copy = ask(world.port, "PUT /s3/remote/copy", &["x-amz-copy-source: /remote/o"], b"").unwrap();
-    assert_eq!((copy.status, world.copy("copy")), (200, Copy::Current), "{copy:?}");
+    assert_eq!((copy.status, world.copy("copy")), (200, Copy::None), "{copy:?}");
     assert_eq!(world.origin.object("copy").unwrap().headers["x-amz-meta-color"], "blue");
 }
 

@@ -41,12 +41,7 @@ impl World {
 
     /// Makes the node treat its disk as full.
     pub(crate) fn fill_up(&self) {
-        let order = br#"{"action":"set-config","value":{"space":{"cleanupwm":1,"lowwm":1,"highwm":1,"out_of_space":1}}}"#;
-        assert_eq!(ask(self.port, "PUT /v1/cluster", &[], order).unwrap().status, 200);
-        until("more than 1 % of the disk is used, and the node sees it", || {
-            let figures = ask(self.port, "GET /metrics", &[], b"")?.text();
-            figures.lines().any(|l| l.starts_with("weir_disk_fill{") && l.ends_with(" 2")).then_some(())
-        });
+        fill_up(self.port);
     }
 
     pub(crate) fn copy(&self, name: &str) -> Copy {
@@ -79,4 +74,15 @@ impl World {
 fn start(dir: &tempfile::TempDir, port: u16, origin: &FaultOrigin) -> Process {
     let mut command = Single { shards: 2, ..Single::new(dir.path(), port) }.command();
     Process::spawn(command.args(["--origin", &origin.url()])).ready(port)
+}
+
+/// Makes the node at this port treat its disk as full.
+pub(crate) fn fill_up(port: u16) {
+    let order =
+        br#"{"action":"set-config","value":{"space":{"cleanupwm":1,"lowwm":1,"highwm":1,"out_of_space":1}}}"#;
+    assert_eq!(ask(port, "PUT /v1/cluster", &[], order).unwrap().status, 200);
+    until("more than 1 % of the disk is used, and the node sees it", || {
+        let figures = ask(port, "GET /metrics", &[], b"")?.text();
+        figures.lines().any(|l| l.starts_with("weir_disk_fill{") && l.ends_with(" 2")).then_some(())
+    });
 }
