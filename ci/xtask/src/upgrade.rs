@@ -42,7 +42,7 @@ pub(crate) fn run(steps: &mut Steps, arguments: &[String]) {
         command.envs([("WEIR_OLD_IS_SECURE", "1"), ("WEIR_OLD_HAS_STATUS", "1")]);
     }
     command.envs((!RELEASES[..3].contains(&from)).then_some(("WEIR_OLD_HAS_WRITE_BACK", "1")));
-    command.envs((!RELEASES[..4].contains(&from)).then_some(("WEIR_OLD_HAS_NEWEST_FORMAT", "1")));
+    command.envs((!RELEASES[..4].contains(&from)).then_some(("WEIR_OLD_HAS_USAGE", "1")));
     command.env("WEIR_ARCHIVE", root().join(format!("tools/weir/tests/stored/{name}.tar.gz")));
     steps.command(&what, command);
 }

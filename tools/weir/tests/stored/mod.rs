@@ -90,9 +90,7 @@ fn opens(archive: &str) {
     let ttl = serde_json::json!(has_fourth.then_some(fourth::DEFAULT_TTL));
     assert_eq!(cache.get("default_max_age"), Some(&ttl), "the default TTL has changed");
     // Restart, so that the nodes also read the state that this version has written, in both formats.
-    if !has_fifth {
-        world.finalize();
-    }
+    world.finalize();
     world.restart();
     assert!((0..world.nodes.len()).all(|node| !world.needs_finalize(node)));
     compare(&world, "second start");
