@@ -10,7 +10,7 @@ use weir_cache::back::page::PendingPage;
 use weir_cluster::{BucketInfo, BucketPropsPatch, ClusterView, DownloadOrder, Job, Reach};
 use weir_store::ListQuery;
 use weir_types::limits::Sizes;
-use weir_types::{Absent, Bucket, BucketName, Class, Classified, Error, Provider, Reason};
+use weir_types::{Bucket, BucketName, Error, Provider};
 use weir_work::{Backend, LocalPage, RemoteOrigin, RemoteQuery, no_remote_bucket};
 
 use crate::answer::{CoreLink, PeerService};
@@ -298,26 +298,6 @@ impl Core {
         self.raft.propose(Command::AddRemoteBucket { bucket: bucket.clone(), now_ns }).await?.into_bucket()
     }
 
-    /// The bucket with this name, for the S3 API, which has no providers. A bucket that only an origin
-    /// knows is added.
-    pub async fn bucket_by_name(
-        &self,
-        name: &BucketName,
-    ) -> Result<Option<(Bucket, BucketInfo)>, ControlError> {
-        if let Some((bucket, info)) = self.view()?.bmd.by_name(name)? {
-            return Ok(Some((bucket.clone(), info.clone())));
-        }
-        for provider in self.backend.remote_providers() {
-            let bucket = Bucket::global(provider, name.clone());
-            match self.find_remote(&bucket).await {
-                Ok(info) => return Ok(Some((bucket, info))),
-                Err(e) if is_absence(&e) => {}
-                Err(e) => return Err(e),
-            }
-        }
-        Ok(None)
-    }
-
     /// The remote bucket that a new `ais://` bucket with this name would hide from S3 clients. `None` only if the origins
     /// of all providers say that they have none.
     pub async fn remote_bucket_named(&self, name: &BucketName) -> Result<Option<Bucket>, ControlError> {
@@ -357,12 +337,4 @@ impl Core {
         found.dedup();
         found
     }
-}
-
-/// Whether an error counts as a missing bucket: the origin lacks the bucket, is not configured, or denies access.
-fn is_absence(error: &ControlError) -> bool {
-    matches!(
-        error.class(),
-        Class::Absent(Absent::Bucket(_)) | Class::Refused(Reason::Unsupported | Reason::Forbidden)
-    )
 }

@@ -106,8 +106,14 @@ pub async fn find_bucket_for(
     }
 }
 
+/// Whether a request may go to a bucket whose lookup has failed. The next lookup then finds the bucket.
+pub(crate) async fn may_exist(shard: &Shard, bucket: &Bucket, object: &ObjectName, access: Access) -> bool {
+    is_readable(shard, bucket, object).await
+        || bucket.provider != Provider::Ais && assume_one(shard, vec![bucket.clone()], access).await
+}
+
 /// Lets the next lookup find the only one of these buckets that may exist, if the request is a write.
-pub(crate) async fn assume_one(shard: &Shard, buckets: Vec<Bucket>, access: Access) -> bool {
+async fn assume_one(shard: &Shard, buckets: Vec<Bucket>, access: Access) -> bool {
     let (origins, mut possible) = (&shard.shared.origins, Vec::new());
     for bucket in buckets.iter().map(RemoteBucket::of).filter(|_| access.allows(Access::PUT)) {
         if origins.has_bucket(&bucket).await.unwrap_or_else(|error| error.is_denied_by_policy()) {
@@ -126,7 +132,7 @@ fn clouds_named(shard: &Shard, name: &BucketName) -> Vec<Bucket> {
 }
 
 /// Whether the origin allows the use of an object's key, although the cluster does not know its bucket.
-pub(crate) async fn is_readable(shard: &Shard, bucket: &Bucket, object: &ObjectName) -> bool {
+async fn is_readable(shard: &Shard, bucket: &Bucket, object: &ObjectName) -> bool {
     shard.shared.origins.find_by_object(&RemoteBucket::of(bucket), object).await.is_ok()
 }
 

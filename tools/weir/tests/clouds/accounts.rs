@@ -42,6 +42,8 @@ fn a_role_for_one_prefix_can_begin_with_any_request() {
         ("POST /s3/upload/team/new?uploads", 200),
         ("DELETE /s3/delete/team/old", 204),
         ("PUT /v1/objects/ais-put/team/new?provider=aws", 200),
+        ("PUT /s3/write-only/drop/new", 200),
+        ("PUT /v1/objects/ais-write-only/drop/new?provider=aws", 200),
         ("GET /s3/denied?list-type=2&prefix=other/", 403),
         ("GET /s3/denied/other/key", 403),
         ("HEAD /s3/denied", 403),
