@@ -164,3 +164,34 @@ def test_a_full_node_passes_parts_on_with_their_checksums(world, full, bucket, k
     there = origin.get_object(**at, ChecksumMode="ENABLED")
     assert (done["ETag"], done[field]) == (there["ETag"], there[field]) and there["Body"].read() == b"".join(bodies)
     assert "Uploads" not in full.list_multipart_uploads(Bucket=bucket)
+
+
+def test_uploads_and_copies_go_on_while_their_owner_is_down(world, assemble, bucket):
+    origin = world[2]
+    cluster = assemble("owner-down", targets=2, origins=[origin.meta.endpoint_url])
+    s3, first = direct(cluster.url), data.content("first", 5 * data.MIB)
+    origin.put_object(Bucket=bucket, Key="from", Body=BODY)
+
+    def begin(key):
+        upload = {"Bucket": bucket, "Key": key}
+        upload["UploadId"] = s3.create_multipart_upload(**upload, ChecksumAlgorithm="CRC32")["UploadId"]
+        return upload, s3.upload_part(**upload, PartNumber=1, Body=first)
+
+    def complete(upload, *sent):
+        parts = [{"PartNumber": n, "ETag": part["ETag"], "ChecksumCRC32": part["ChecksumCRC32"]} for n, part in enumerate(sent, 1)]
+        assert [part["Size"] for part in s3.list_parts(**upload)["Parts"]] == [len(first), len(BODY)]
+        s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts})
+        assert s3.get_object(Bucket=bucket, Key=upload["Key"])["Body"].read() == first + BODY
+
+    # Each target owns some of these keys.
+    before = [begin(f"before{n}") for n in range(8)]
+    cluster.targets[0].kill9()
+    wait_for(lambda: all(isinstance(outcome(s3.list_parts, **upload), dict) for upload, _ in before))
+    for n, (upload, part) in enumerate(before):
+        complete(upload, part, s3.upload_part_copy(**upload, PartNumber=2, CopySource=f"{bucket}/from")["CopyPartResult"])
+        s3.copy_object(Bucket=bucket, Key=f"copy{n}", CopySource=f"{bucket}/before{n}")
+    during = [begin(f"during{n}") for n in range(8)]
+    cluster.targets[0].start()
+    cluster.wait()
+    for upload, part in during:
+        complete(upload, part, s3.upload_part(**upload, PartNumber=2, Body=BODY))
