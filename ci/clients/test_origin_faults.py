@@ -152,7 +152,7 @@ class Run:
         try:
             call(self.key, body)
         except Exception as error:
-            self.errors.append(repr(error)[:300])
+            self.errors.append(repr(error)[:600])
             return False
         return True
 
@@ -206,9 +206,13 @@ def run_both(origin, hosts, name, faults):
     """Runs the program on both routes at once, and checks the end of each key."""
     repeats.expect(repeats.During.KILL)
     routes = Route(origin, f"{name}-direct", [origin.url], faults), Route(origin, f"{name}-weir", hosts, faults)
+    began = time.monotonic()
     with ThreadPoolExecutor(2 * len(routes[0].runs)) as pool:
         for running in [pool.submit(route.run, run) for route in routes for run in route.runs]:
             running.result()
+    for route in routes:
+        last, errors = max(run.acknowledged for run in route.runs), sum(len(run.errors) for run in route.runs)
+        print(f"{route.bucket}: all calls acknowledged after {last - began:.0f} s, with {errors} errors")
     deadline = time.monotonic() + HANG_SECONDS
     while (left := origin.last_change + QUIET_SECONDS - time.monotonic()) > 0:
         assert time.monotonic() < deadline, "the origin still gets changes, although all clients have ended"

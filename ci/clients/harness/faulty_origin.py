@@ -14,7 +14,7 @@ import urllib.parse
 
 # Each fault but the first meets only the first change of its key.
 FAULTS = {
-    "throttled": "all changes get 503 for THROTTLED_SECONDS",
+    "throttled": "all changes get 503 for THROTTLED_SECONDS, from the first such change in the bucket on",
     "hung": "the request gets no answer and has no effect, and its connection is reset after `release`",
     "reset": "the connection is reset, and the request has no effect",
     "lost": "the request takes effect, and the connection is reset",
@@ -44,6 +44,7 @@ class FaultyOrigin(http.server.ThreadingHTTPServer):
         super().__init__(("127.0.0.1", 0), Passage)
         self.behind, self.url = urllib.parse.urlsplit(url).netloc, f"http://127.0.0.1:{self.server_port}"
         self.keys, self.last_change = collections.defaultdict(Key), time.monotonic()
+        self.throttled_since = {}
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def __exit__(self, *_):
@@ -96,7 +97,7 @@ class Passage(http.server.BaseHTTPRequestHandler):
         with key.lock:
             is_first, key.first_change = key.first_change is None, key.first_change or arrived
         fault = key.fault if is_first else None
-        if key.fault == "throttled" and arrived < key.first_change + THROTTLED_SECONDS:
+        if key.fault == "throttled" and arrived < origin.throttled_since.setdefault(name.split("/")[0], arrived) + THROTTLED_SECONDS:
             text = b"<Error><Code>SlowDown</Code><Message>Please reduce your request rate.</Message></Error>"
             return self.answer(503, [("content-length", len(text))], text)
         if fault in ("hung", "delayed"):
