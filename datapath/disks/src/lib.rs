@@ -12,6 +12,7 @@ mod blocks;
 pub mod change;
 pub mod committer;
 mod count;
+pub mod descriptors;
 pub mod faults;
 pub mod handles;
 pub mod health;

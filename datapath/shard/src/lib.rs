@@ -25,7 +25,6 @@
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod balance;
-mod descriptors;
 mod drain;
 mod fail;
 pub mod http;

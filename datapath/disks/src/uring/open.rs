@@ -124,7 +124,7 @@ impl RingDisk {
 
     /// Keeps a directory open for the committer.
     fn keep_dir(&self, path: &DiskPath, dir: Fd) {
-        if self.0.role == Role::Committer && !path.is_root() {
+        if self.0.role == Role::Committer && !path.is_root() && !crate::descriptors::is_reserved(&dir) {
             let mut dirs = self.0.dirs.borrow_mut();
             if dirs.len() >= limits::OPEN_DIRS_MAX {
                 dirs.clear();

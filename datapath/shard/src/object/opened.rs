@@ -470,10 +470,7 @@ impl OpenCache {
 /// Caches an object if no change was in progress when it was opened, and if its disk is still in service.
 fn keep(shard: &Shard, opened: Rc<Opened>) {
     let is_settled = opened.generation.is_some() && opened.first().1.is_some();
-    let holds_reserve = opened
-        .object
-        .files()
-        .any(|file| crate::descriptors::is_reserved(file.fd(), crate::shard::Side::Public));
+    let holds_reserve = opened.object.files().any(|file| weir_disks::descriptors::is_reserved(file.fd()));
     if is_settled && !holds_reserve && shard.shared.disks.load().has(opened.disk) {
         let mut cache = shard.opened.borrow_mut();
         cache.kept.keep(opened.key.0, opened.costs(), opened);

@@ -8,11 +8,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use weir_conn::{Scarce, is_on_this_host};
+use weir_disks::descriptors;
 use weir_ring::{Fd, Mailbox, sys};
 use weir_types::limits;
 
 use super::connection::{Handlers, connection};
-use crate::descriptors;
 use crate::shard::{Inbound, NewConnection, Shard, Side};
 
 /// How often a shard that waits for a connection checks whether the node is draining.
@@ -80,8 +80,11 @@ fn assign<H: Handlers>(shard: &Rc<Shard>, connection: NewConnection, near: Optio
         Side::Peers => limits::CONNECTIONS_MAX + limits::RELAYED_CONNECTIONS_MAX,
     };
     let loads = &shard.shared.loads;
-    let has_descriptor = !descriptors::is_reserved(&connection.0, connection.2)
-        || descriptors::are_few(loads.counts().iter().sum());
+    let is_reserved = match connection.2 {
+        Side::Public => descriptors::is_reserved(&connection.0),
+        Side::Peers => descriptors::is_reserved_from_peers(&connection.0),
+    };
+    let has_descriptor = !is_reserved || descriptors::are_few(loads.counts().iter().sum());
     match has_descriptor.then(|| loads.assign(most, near)).flatten() {
         Some(to) if to == shard.index => start::<H>(shard, connection),
         Some(to) => {
