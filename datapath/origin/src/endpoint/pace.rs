@@ -26,6 +26,9 @@ const GROWTH_MAX: f64 = 0.5;
 /// Slowest growth, if the origin asks for pauses of at most a second. At this growth, the next refusal comes after
 /// about 20 seconds.
 const GROWTH_MIN: f64 = 0.002;
+/// Up to this rate in requests per second, a refusal does not slow the growth, and above it only in steps. Such a rate is
+/// what an outage leaves behind, and requests time out until it has risen.
+const RATE_LOW: f64 = 4.0;
 /// A refusal divides the growth by this.
 const BRAKE: f64 = 12.0;
 /// A limit is tentative for this time. The burst that caused it is still being retried, also by other nodes, so a
@@ -44,12 +47,23 @@ const PERIOD: Duration = Duration::from_secs(1);
 
 /// A limit ends after this time without a request that had to wait. The origin may have refused a short burst only.
 const UNUSED_MAX: Duration = Duration::from_secs(10);
+/// The rate delays a change by at most this time. Clients give up after as little as 3 s and then ask for another turn, so
+/// behind a longer queue they would fail although the origin has recovered.
+const CHANGE_DELAY_MAX: Duration = Duration::from_millis(500);
 
 /// The paces of all buckets of an endpoint.
 #[derive(Debug, Default)]
-pub(super) struct Paces(Mutex<HashMap<BucketName, Pace>>);
+pub(super) struct Paces {
+    buckets: Mutex<HashMap<BucketName, Pace>>,
+    delay_max: Option<Duration>,
+}
 
 impl Paces {
+    /// The paces of changes. The default is for reads.
+    pub(super) fn of_changes() -> Self {
+        Self { delay_max: Some(CHANGE_DELAY_MAX), ..Self::default() }
+    }
+
     /// Waits until the bucket's rate allows one more request for this name, which may be empty. If the wait would exceed `wait_max`, fails at once and
     /// returns the length of the wait.
     pub(super) async fn turn(
@@ -95,13 +109,16 @@ impl Paces {
     }
 
     fn with<T>(&self, bucket: &BucketName, work: impl FnOnce(&mut Pace) -> T) -> T {
-        let mut paces = self.0.lock();
+        let mut paces = self.buckets.lock();
         if paces.len() >= BUCKETS_MAX && !paces.contains_key(bucket) {
             paces.clear();
         }
         match paces.get_mut(bucket) {
             Some(pace) => work(pace),
-            None => work(paces.entry(bucket.clone()).or_insert_with(|| Pace::new(Instant::now()))),
+            None => {
+                let pace = Pace { delay_max: self.delay_max, ..Pace::new(Instant::now()) };
+                work(paces.entry(bucket.clone()).or_insert(pace))
+            }
         }
     }
 }
@@ -135,6 +152,8 @@ struct Pace {
     used: Instant,
     /// The directory of the refused names, with its slash, and the time of the last refusal.
     scope: Option<(String, Instant)>,
+    /// The longest wait for the rate, after any pause that the origin has asked for.
+    delay_max: Option<Duration>,
 }
 
 impl Pace {
@@ -153,6 +172,7 @@ impl Pace {
             busy: None,
             used: now,
             scope: None,
+            delay_max: None,
         }
     }
 
@@ -180,7 +200,8 @@ impl Pace {
     fn reserve(&mut self, now: Instant, wait_max: Duration) -> Result<Duration, Duration> {
         self.rise(now);
         let open = now.max(self.closed_until);
-        let at = if self.rate.is_some() { open.max(self.next) } else { open };
+        let next = self.delay_max.map_or(self.next, |delay| self.next.min(open + delay));
+        let at = if self.rate.is_some() { open.max(next) } else { open };
         if at - now > wait_max {
             return Err(at - now);
         }
@@ -257,7 +278,11 @@ impl Pace {
                 taken
             }
         };
-        self.rate = Some(rate.max(floor));
+        let rate = rate.max(floor);
+        self.rate = Some(rate);
+        if pause <= PERIOD {
+            self.growth = self.growth.max(GROWTH_MAX * (RATE_LOW / rate).min(1.0).powi(2));
+        }
         self.lowered = now;
         self.changed = self.closed_until.max(now);
         self.next = self.changed;

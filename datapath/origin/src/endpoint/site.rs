@@ -83,7 +83,7 @@ impl Site {
             base,
             renewal: Arc::new(renewal),
             paces: pace::Paces::default(),
-            change_paces: pace::Paces::default(),
+            change_paces: pace::Paces::of_changes(),
             usual: Usual::default(),
             waiting: Waiting::default(),
             silent: AtomicBool::new(false),

@@ -160,6 +160,26 @@ fn an_origin_that_was_down_is_not_held_back() {
 }
 
 #[test]
+fn the_rate_recovers_soon_after_an_origin_has_refused_everything() {
+    for (clients, outage) in [(4, 10), (16, 10), (64, 30), (256, 5)] {
+        let changes = Some((Duration::from_secs(outage), 500.0));
+        let mut origin = Origin { changes, ..Origin::new(0.0, 1.0) };
+        let (taken, _) = run((1, clients), &mut origin, Duration::ZERO, outage + 15, outage + 20);
+        assert!(taken >= 250.0, "{clients} clients, {outage} s: {taken}");
+    }
+}
+
+#[test]
+fn abandoned_turns_do_not_keep_a_change_waiting() {
+    let now = Instant::now();
+    let mut pace = Pace { delay_max: Some(CHANGE_DELAY_MAX), ..Pace::new(now) };
+    assert!((0..2).all(|_| pace.leave(now, now)));
+    pace.refuse(now, Duration::ZERO);
+    assert!((0..1000).all(|_| pace.reserve(now, CHANGE_DELAY_MAX) == Ok(CHANGE_DELAY_MAX)));
+    assert!(pace.refuse(now, Duration::from_secs(7)) >= Duration::from_secs(7));
+}
+
+#[test]
 fn the_lull_after_a_refused_burst_is_not_taken_for_the_limit() {
     let begin = Instant::now();
     let (mut pace, at) = (Pace::new(begin), |second| begin + Duration::from_secs(second));
