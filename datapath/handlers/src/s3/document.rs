@@ -9,7 +9,7 @@ use weir_s3::documents::{DeleteRequest, DeleteTarget};
 use weir_s3::{BucketOp, S3Code, S3Error, S3Op};
 use weir_shard::http::body::Body;
 use weir_shard::http::request::Handled;
-use weir_shard::object::cold;
+use weir_shard::object::{cold, remote_write};
 use weir_shard::peers::stand_in;
 use weir_shard::{ControlOp, Failure, Op};
 use weir_types::BucketName;
@@ -83,7 +83,7 @@ impl S3<'_, '_> {
                     && view.owner(&bucket, name.as_str()).is_some_and(|owner| failover::is_down(&view, owner))
                     && self.grant.require_object(of_bucket.need(), &bucket, name.as_str()).is_ok()
             }) {
-                stand_in::open_bypass(shard, &bucket, name).await?;
+                remote_write::open_bypass_ahead(shard, &bucket, name).await?;
             }
         }
         match bucket.is_remote() && self.request.is_abandoned() {

@@ -44,13 +44,6 @@ fn can_stand_in(shard: &Shard, view: &ClusterView, bucket: &Bucket, intent: Inte
         && (intent == Intent::Read || failover::is_write_logged(view, bucket))
 }
 
-/// Opens a key's bypass ahead of a write that the control core will send to a stand-in.
-pub async fn open_bypass(shard: &Shard, bucket: &Bucket, name: &ObjectName) -> Result<(), Failure> {
-    let place =
-        shard.place_as_stand_in(shard.view(), bucket, name, crate::object::pending::permit(bucket)?)?;
-    crate::object::remote_write::open_bypass(shard, &place).await
-}
-
 /// Whether a peer gave no answer. An error that it answered with does not count.
 pub fn is_unanswered(failure: &Failure) -> bool {
     matches!(failure, Failure::Peer { error: LinkError::Away(_) | LinkError::Conn(_), .. })

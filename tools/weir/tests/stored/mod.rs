@@ -123,6 +123,6 @@ fn opens(archive: &str) {
         drop(world);
         let dir = tempfile::tempdir().unwrap();
         unpack(&archives().join(archive), dir.path());
-        third::backup::check(dir.path(), &recorded, has_fourth, has_fifth);
+        third::backup::check(dir.path(), &recorded, has_fourth);
     }
 }

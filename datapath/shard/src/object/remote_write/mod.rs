@@ -42,7 +42,8 @@ pub(crate) use send::part_of_cut;
 pub use send::{Outgoing, PartOf};
 pub use tags::set_tags;
 use through::Through;
-pub(crate) use through::{forget, open_bypass};
+pub(crate) use through::forget;
+pub use through::open_bypass_ahead;
 pub use upload::{
     abort, admit_part, begin_upload, complete, complete_here, finish_part, origin_upload, part_of,
     receive_part,

@@ -10,13 +10,13 @@ use weir_origin::{OriginError, OriginsHandle, Watch, Written};
 use weir_store::{
     Access, Attrs, Buffer as _, Change, Durability, Expected, Object, Prepared, Record, StoreError, Terms,
 };
-use weir_types::{ChecksumKind, limits};
+use weir_types::{Bucket, ChecksumKind, ObjectName, limits};
 
 use super::{as_remote, options};
 use crate::fail::Failure;
 use crate::object::place::Place;
 use crate::object::remote_key::RemoteKey;
-use crate::object::{cold, moves, put};
+use crate::object::{cold, moves, pending, put};
 use crate::peers::stand_in;
 use crate::shard::Shard;
 
@@ -186,8 +186,13 @@ fn watch(shard: &Shard, permits: Vec<SendPermit>) -> Watch {
 }
 
 /// Has every target that may have a copy of the object revalidate it.
-pub(crate) async fn open_bypass(shard: &Shard, place: &Place) -> Result<(), Failure> {
+async fn open_bypass(shard: &Shard, place: &Place) -> Result<(), Failure> {
     Ok(bypass::open(&shard.shared.cache, &RemoteKey::new(shard, place), place.cached_name(shard)).await?)
+}
+
+/// Opens a key's bypass ahead of a write that the control core will send to a stand-in.
+pub async fn open_bypass_ahead(shard: &Shard, bucket: &Bucket, name: &ObjectName) -> Result<(), Failure> {
+    open_bypass(shard, &shard.place_as_stand_in(shard.view(), bucket, name, pending::permit(bucket)?)?).await
 }
 
 /// Whether a copy could not be deleted because of its disk or its host.

@@ -23,7 +23,7 @@ pub(super) fn store(world: &World, node: usize) {
 }
 
 /// Restores the nodes of a newly unpacked archive, and checks their data.
-pub(crate) fn check(dir: &Path, recorded: &[Recorded], has_pending: bool, is_tagged: bool) {
+pub(crate) fn check(dir: &Path, recorded: &[Recorded], has_pending: bool) {
     let mut world = World::new(dir, Path::new(WEIR));
     restore(&world);
     world.run();
@@ -31,9 +31,7 @@ pub(crate) fn check(dir: &Path, recorded: &[Recorded], has_pending: bool, is_tag
         let jobs = world.of(1, "GET /v1/cluster?what=running_all", &[], b"{}").text();
         (jobs.trim() == "[]" && world.is_in_sync()).then_some(())
     });
-    if !is_tagged {
-        world.finalize();
-    }
+    world.finalize();
     if has_pending {
         fourth::resume_after_restore(&world);
     }
