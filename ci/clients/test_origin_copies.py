@@ -28,6 +28,7 @@ PAST, FUTURE = (datetime.datetime(year, 1, 1, tzinfo=datetime.UTC) for year in (
 @pytest.fixture(scope="module")
 def world(scratch, assemble):
     with minio(scratch) as url, Gate(url) as gate:
+        gate.begins_early = True
         yield assemble("copies", targets=2, origins=[gate.url]), gate, direct(url)
 
 

@@ -31,6 +31,8 @@ class Gate(http.server.ThreadingHTTPServer):
     request_queue_size = 256
     # Seconds that each request takes longer.
     delay = 0
+    # Whether a change that waits gets status 200 at once, as a long copy does at S3.
+    begins_early = False
 
     def __init__(self, url):
         super().__init__(("127.0.0.1", 0), Passage)
@@ -84,6 +86,8 @@ class Passage(http.server.BaseHTTPRequestHandler):
         gate.calls[self.command] += 1
         body = self.rfile.read(length // 2 if fault == "cut" else length)
         fault = "denied" if body.startswith(DENIED) else fault
+        if has_begun := gate.begins_early and is_change and not gate.is_open.is_set():
+            self.answer(200, [("connection", "close")], b"")
         while is_change and fault != "cut" and not gate.is_open.wait(0.05):
             # The node has given up, so its request must not take effect any time later.
             fault = "cut" if select.select([self.connection], [], [], 0)[0] else fault
@@ -91,7 +95,7 @@ class Passage(http.server.BaseHTTPRequestHandler):
             status, code = REFUSALS[fault]
             text = f"<Error><Code>{code}</Code><Message>the gate says {code}</Message></Error>".encode()
             return self.answer(status, [("content-length", len(text))], text)
-        self.close_connection = fault is not None or len(body) < length
+        self.close_connection = has_begun or fault is not None or len(body) < length
         if fault == "cut" or len(body) < length:
             return None
         if fault == "late":
@@ -104,6 +108,8 @@ class Passage(http.server.BaseHTTPRequestHandler):
             content = answer.read()
         if is_change and answer.status < 300:
             gate.changes.append(("DELETE" if self.command == "DELETE" else "PUT", urllib.parse.unquote(path)[1:]))
+        if has_begun:
+            return self.wfile.write(content)
         fields = [(name, value) for name, value in answer.getheaders() if name.lower() not in ("transfer-encoding", "content-length")]
         size = answer.getheader("content-length", 0) if self.command == "HEAD" else len(content)
         return None if fault else self.answer(answer.status, [*fields, ("content-length", size)], content)

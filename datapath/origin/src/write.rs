@@ -1,5 +1,6 @@
 //! Values of the interface for writes: metadata, conditions, and the body that the caller sends.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::SystemTime;
 
@@ -122,7 +123,36 @@ impl BodySink {
 
 /// The head of the origin's answer to a copy or a completion. S3 sends it, with the new version, before it knows the
 /// result.
-pub type EarlyHead = Arc<OnceLock<Written>>;
+#[derive(Clone, Debug, Default)]
+pub struct EarlyHead {
+    head: Arc<OnceLock<Written>>,
+    is_calling: Arc<AtomicBool>,
+}
+
+impl EarlyHead {
+    /// The head, once it has arrived.
+    pub fn get(&self) -> Option<&Written> {
+        self.head.get()
+    }
+
+    /// Notes the head, unless an earlier try had one.
+    pub fn set(&self, head: Written) {
+        self.head.get_or_init(|| head);
+    }
+
+    /// Whether an S3 origin is being asked, and has not begun its answer.
+    pub fn is_awaited(&self) -> bool {
+        self.is_calling.load(Ordering::Acquire) && self.get().is_none()
+    }
+
+    /// Runs the call that gets this head.
+    pub(crate) async fn awaited_by<T>(&self, call: impl Future<Output = T>) -> T {
+        self.is_calling.store(true, Ordering::Release);
+        let result = call.await;
+        self.is_calling.store(false, Ordering::Release);
+        result
+    }
+}
 
 /// The object that a copy reads.
 #[derive(Clone, Debug)]

@@ -114,7 +114,12 @@ impl OriginsHandle {
             async move {
                 let object = (&bucket, &object);
                 match bucket.kind().speaks_s3() {
-                    true => s3.complete_by(object, &upload, &completion, &conditions).await,
+                    true => {
+                        completion
+                            .early
+                            .awaited_by(s3.complete_by(object, &upload, &completion, &conditions))
+                            .await
+                    }
                     false => Ok(origin
                         .complete_upload(object, &upload, &completion.parts, &conditions)
                         .await?
@@ -194,7 +199,7 @@ impl OriginsHandle {
                 let (from, to) = ((&call.source.bucket, &call.source.name), (&bucket, &object));
                 let headers = call.replaces_metadata.then_some(&call.headers);
                 match bucket.kind().speaks_s3() {
-                    true => s3.copy_by(to, &call).await,
+                    true => call.early.awaited_by(s3.copy_by(to, &call)).await,
                     false => Ok(origin.copy(from, to, None, headers).await?.into()),
                 }
             }

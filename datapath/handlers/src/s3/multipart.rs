@@ -163,22 +163,24 @@ impl S3<'_, '_> {
         place: &Place,
         op: UploadPartCopy,
     ) -> Result<Handled, Refusal> {
+        let early = EarlyHead::default();
         let copy = async {
             let upload = self.upload_for_part(place, &op.upload_id, None).await?;
-            let (part, version) = match Box::pin(self.copy_part_at_origin(place, &upload, &op)).await? {
-                Some(made) => {
-                    let (etag, modified) = (made.written.etag.unwrap_or_default(), made.written.modified);
-                    let part =
-                        ListedPart { number: op.part, size: 0, etag, modified, checksum: made.checksum };
-                    (listed_view(part), made.source_version)
-                }
-                None => (self.copy_part_bytes(place, &upload, &op).await?, None),
-            };
+            let (part, version) =
+                match Box::pin(self.copy_part_at_origin(place, &upload, &op, &early)).await? {
+                    Some(made) => {
+                        let (etag, modified) = (made.written.etag.unwrap_or_default(), made.written.modified);
+                        let part =
+                            ListedPart { number: op.part, size: 0, etag, modified, checksum: made.checksum };
+                        (listed_view(part), made.source_version)
+                    }
+                    None => (self.copy_part_bytes(place, &upload, &op).await?, None),
+                };
             let checksum = part.checksum.filter(|_| upload.checksum().is_some());
             let body = render::copy_part_result(&part.etag, part.mtime_ns, checksum.as_ref());
             Ok(with_source_version(Answer::new(200).body(XML, body), version.as_deref()))
         };
-        self.answer_when_done(conn, (Op::Multipart, place), &EarlyHead::default(), copy).await
+        self.answer_when_done(conn, (Op::Multipart, place), &early, copy).await
     }
 
     /// Reads the source's range, and writes it as UploadPart does.

@@ -224,7 +224,7 @@ impl Client {
                 (Ok(response), _) => {
                     let head = response.headers().clone();
                     if let Some(early) = ask.early {
-                        early.get_or_init(|| written(&head));
+                        early.set(written(&head));
                     }
                     match self.read_document(about, response, root).await.map(|(root, ())| root) {
                         Ok(document) => return Ok((document, head)),

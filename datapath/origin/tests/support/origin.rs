@@ -39,6 +39,8 @@ pub(crate) enum Fault {
     Hold,
     /// The request waits for the release first, and is then carried out.
     HoldBefore,
+    /// Like `HoldBefore`, but the answer begins at once with status 200, as S3's does for a long copy.
+    HoldAfterHead,
 }
 
 /// One stored object.
@@ -238,6 +240,13 @@ fn serve(stream: &TcpStream, shared: &(Mutex<State>, Condvar)) -> io::Result<()>
             Some(Fault::HoldBefore) => {
                 hold(shared);
                 carry_out(&mut shared.0.lock().unwrap(), &asked)
+            }
+            Some(Fault::HoldAfterHead) => {
+                let mut stream = stream;
+                stream.write_all(b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n")?;
+                hold(shared);
+                stream.write_all(&carry_out(&mut shared.0.lock().unwrap(), &asked).2)?;
+                return stream.shutdown(Shutdown::Both);
             }
             Some(Fault::RefuseEarly(..) | Fault::RefuseAndReset(..)) => unreachable!("answered above"),
         };

@@ -121,7 +121,7 @@ fn slow_copies_and_completions_send_white_space_before_their_result() {
     ];
     let mut connection = Connection::open(world.port);
     for (kind, line, field, body, root) in rows {
-        world.origin.fail(kind, &[HoldBefore]);
+        world.origin.fail(kind, &[HoldAfterHead]);
         connection.send(&line, &[field, &format!("Content-Length: {}", body.len())]).unwrap();
         connection.write(body.as_bytes()).unwrap();
         // The chunks of the XML declaration and of one space.
@@ -139,4 +139,15 @@ fn slow_copies_and_completions_send_white_space_before_their_result() {
         let figures = ask(world.port, "GET /metrics", &[], b"")?.text();
         figures.lines().any(|line| line == "weir_client_errors_total{op=\"multipart\"} 1").then_some(())
     });
+
+    // The node is as silent as its origin, so the refusal keeps its status.
+    world.origin.fail("COMPLETE", &[HoldBefore]);
+    let length = format!("Content-Length: {}", parts[1].len());
+    let line = format!("POST /s3/remote/from?uploadId={refused}");
+    connection.send(&line, &["If-None-Match: *", &length]).unwrap();
+    connection.write(parts[1].as_bytes()).unwrap();
+    std::thread::sleep(std::time::Duration::from_secs(2));
+    world.origin.release();
+    let answer = connection.answer("POST").unwrap();
+    assert!(answer.head.starts_with("HTTP/1.1 412"), "{answer:?}");
 }

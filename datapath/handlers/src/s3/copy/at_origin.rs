@@ -60,12 +60,13 @@ impl S3<'_, '_> {
         place: &Place,
         upload: &Upload,
         op: &UploadPartCopy,
+        early: &EarlyHead,
     ) -> Result<Option<Made>, Refusal> {
         let Some(part) = upload.part(op.part) else { return Ok(None) };
         let Some(source) = self.source_at_origin(&op.source, &op.source_conditions, place).await? else {
             return Ok(None);
         };
-        let call = CopyCall { range: op.range, ..CopyCall::of(source) };
+        let call = CopyCall { range: op.range, early: early.clone(), ..CopyCall::of(source) };
         Ok(part.copy_at_origin(self.request.shard, place, call).await?)
     }
 

@@ -20,6 +20,8 @@ use crate::s3::{S3, identified, words};
 
 /// Faster work gets its true status and all its header fields. pyarrow gives up after 3 s without a byte.
 const SILENCE_MAX: Duration = Duration::from_millis(1500);
+/// How soon the origin's head is passed on after that time.
+const ORIGIN_POLL: Duration = Duration::from_millis(50);
 /// The time between two spaces. AWS's C++ SDK demands one byte per second.
 const SPACE_EVERY: Duration = Duration::from_millis(500);
 
@@ -33,8 +35,14 @@ impl S3<'_, '_> {
         work: impl Future<Output = Result<Answer, Refusal>>,
     ) -> Result<Handled, Refusal> {
         let mut work = pin!(work);
-        if let Ok(done) = conn.handle.timeout(SILENCE_MAX, &mut work).await {
-            return self.answer(conn, op, done?).await;
+        let mut silence = SILENCE_MAX;
+        loop {
+            match conn.handle.timeout(silence, &mut work).await {
+                Ok(done) => return self.answer(conn, op, done?).await,
+                // A silent origin may hang. Some clients, such as obstore, retry a timeout only before the head.
+                Err(_) if early.is_awaited() => silence = ORIGIN_POLL,
+                Err(_) => break,
+            }
         }
         let version = early.get().and_then(|written| written.version.clone());
         let mut body = Streamed::begin(self.request, conn, &self.early_head(early.get()));

@@ -85,7 +85,7 @@ impl Upload {
         };
         let (made, assembled) = through.answered(done).await?;
         // The client's answer may begin while the parts are joined.
-        early.get_or_init(|| made.written.clone());
+        early.set(made.written.clone());
         let assembled = match (assembled, kept) {
             (None, Some((local, choice))) => uploads::assemble(shard, place, &local.id, choice, Seams::Kept)
                 .await
