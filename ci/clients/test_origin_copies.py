@@ -167,6 +167,19 @@ def test_a_full_node_passes_parts_on_with_their_checksums(world, full, bucket, k
     assert "Uploads" not in full.list_multipart_uploads(Bucket=bucket)
 
 
+def test_uploads_that_began_at_the_origin_are_listed_and_can_be_aborted(world, bucket):
+    s3, origin = direct(world[0].url), world[2]
+    own = s3.create_multipart_upload(Bucket=bucket, Key="b")["UploadId"]
+    for key in ("a +%é", "b", "c"):
+        origin.create_multipart_upload(Bucket=bucket, Key=key)
+    pages = s3.get_paginator("list_multipart_uploads").paginate(Bucket=bucket, PaginationConfig={"PageSize": 1})
+    listed = [(row["Key"], row["UploadId"]) for page in pages for row in page["Uploads"]]
+    assert [key for key, _ in listed] == ["a +%é", "b", "b", "c"] and ("b", own) in listed
+    for key, upload in listed:
+        s3.abort_multipart_upload(Bucket=bucket, Key=key, UploadId=upload)
+    assert not origin.list_multipart_uploads(Bucket=bucket).get("Uploads")
+
+
 def test_uploads_and_copies_go_on_while_their_owner_is_down(world, assemble, bucket):
     origin = world[2]
     cluster = assemble("owner-down", targets=2, origins=[origin.meta.endpoint_url])
@@ -188,6 +201,9 @@ def test_uploads_and_copies_go_on_while_their_owner_is_down(world, assemble, buc
     before = [begin(f"before{n}") for n in range(8)]
     cluster.targets[0].kill9()
     wait_for(lambda: all(isinstance(outcome(s3.list_parts, **upload), dict) for upload, _ in before))
+    listed = s3.list_multipart_uploads(Bucket=bucket)["Uploads"]
+    assert [row["Key"] for row in listed] == [upload["Key"] for upload, _ in before]
+    assert all(len(s3.list_parts(Bucket=bucket, Key=row["Key"], UploadId=row["UploadId"])["Parts"]) == 1 for row in listed)
     for n, (upload, part) in enumerate(before):
         complete(upload, part, s3.upload_part_copy(**upload, PartNumber=2, CopySource=f"{bucket}/from")["CopyPartResult"])
         s3.copy_object(Bucket=bucket, Key=f"copy{n}", CopySource=f"{bucket}/before{n}")

@@ -417,6 +417,15 @@ impl Remote for NodeBackend {
         remote::exists(self, bucket).await
     }
 
+    async fn remote_uploads(
+        &self,
+        bucket: &Bucket,
+        origin: &RemoteOrigin,
+        prefix: &str,
+    ) -> Result<Vec<Upload>, Error> {
+        remote::uploads(self, bucket, origin, prefix).await
+    }
+
     async fn remote_versions(
         &self,
         bucket: &Bucket,

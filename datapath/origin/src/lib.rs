@@ -54,5 +54,5 @@ pub use threads::bind_thread;
 pub use watch::Watch;
 pub use write::{
     BodyDigest, BodySink, BodyTries, ChangeConditions, Completion, CopyCall, CopySource, EarlyHead,
-    ListedPart, Made, ObjectHeaders, PutCall, UploadChecksum, Written,
+    ListedPart, ListedUpload, Made, ObjectHeaders, PutCall, UploadChecksum, Written,
 };

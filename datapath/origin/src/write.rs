@@ -218,6 +218,17 @@ pub struct Completion {
     pub early: EarlyHead,
 }
 
+/// An open upload at an origin.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListedUpload {
+    /// The key of the object that it will make.
+    pub key: String,
+    /// The origin's ID.
+    pub id: String,
+    /// When it began.
+    pub initiated: Option<SystemTime>,
+}
+
 /// An object or a part that the origin has made of bytes that it had already.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Made {

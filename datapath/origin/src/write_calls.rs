@@ -5,8 +5,8 @@ use weir_types::{Deleted, ObjectName, OriginKind, Provider};
 
 use crate::handle::{Call, OriginsHandle};
 use crate::{
-    BodyTries, ChangeConditions, Completion, CopyCall, ListedPart, Made, ObjectHeaders, OriginError, PutCall,
-    RemoteBucket, UploadChecksum, Written,
+    BodyTries, ChangeConditions, Completion, CopyCall, ListedPart, ListedUpload, Made, ObjectHeaders,
+    OriginError, PutCall, RemoteBucket, UploadChecksum, Written,
 };
 
 /// An error after which the change may have been carried out is [`OriginError::Unsure`]. After any other error
@@ -126,6 +126,15 @@ impl OriginsHandle {
                         .into()),
                 }
             }
+        })
+    }
+
+    /// The open uploads below a prefix, at an origin that speaks S3.
+    pub fn list_uploads(&self, bucket: &RemoteBucket, prefix: String) -> Call<Vec<ListedUpload>> {
+        let bucket = bucket.clone();
+        self.start(|clients| {
+            let s3 = clients.s3.clone();
+            async move { s3.list_uploads(&bucket, &prefix).await }
         })
     }
 

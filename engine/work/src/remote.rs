@@ -8,7 +8,7 @@ use weir_cluster::{BucketProps, ClusterView};
 use weir_store::{ListQuery, Record};
 use weir_types::{Bucket, Error, Fetched, ObjectName, OriginKind, VersionsPage, VersionsQuery};
 
-use crate::KeyState;
+use crate::{KeyState, Upload};
 
 /// The origins of remote buckets, and the attached clusters.
 #[async_trait]
@@ -23,6 +23,16 @@ pub trait Remote: Send + Sync {
         origin: &RemoteOrigin,
         query: VersionsQuery,
     ) -> Result<Option<VersionsPage>, Error>;
+
+    /// The open uploads below a prefix at an S3 origin, with IDs that S3 clients can use.
+    async fn remote_uploads(
+        &self,
+        bucket: &Bucket,
+        _origin: &RemoteOrigin,
+        _prefix: &str,
+    ) -> Result<Vec<Upload>, Error> {
+        Err(Error::new(weir_types::Reason::Unsupported, format!("the origin of {bucket} lists no uploads")))
+    }
 
     /// Checks that the origin at `origin` has the bucket. Fails with [`crate::no_remote_bucket`] if it does
     /// not.

@@ -1,10 +1,10 @@
 //! Lists the objects of an origin.
 
-use weir_origin::{ListEntry, ListPage, OriginError, OriginObject, RemoteBucket};
+use weir_origin::{ListEntry, ListPage, ListedUpload, OriginError, OriginObject, RemoteBucket};
 use weir_types::{
     Bucket, Error, ObjectName, OriginKind, Provider, Reason, Upstream, VersionsPage, VersionsQuery,
 };
-use weir_work::{KeyState, RemoteEntry, RemoteOrigin, RemotePage, RemoteQuery, no_remote_bucket};
+use weir_work::{KeyState, RemoteEntry, RemoteOrigin, RemotePage, RemoteQuery, Upload, no_remote_bucket};
 
 use super::NodeBackend;
 
@@ -79,6 +79,27 @@ pub(super) async fn versions(
         OriginError::Denied { status: 400, .. } => error.into(),
         error => refusal(bucket, error),
     })
+}
+
+/// The open uploads at an S3 origin, without those of keys that are invalid here.
+pub(super) async fn uploads(
+    node: &NodeBackend,
+    bucket: &Bucket,
+    origin: &RemoteOrigin,
+    prefix: &str,
+) -> Result<Vec<Upload>, Error> {
+    let remote = remote_bucket(bucket, origin);
+    let listed = node.origin(remote.kind())?.list_uploads(&remote, prefix.to_owned()).await;
+    let upload = |ListedUpload { key, id, initiated }| {
+        let since_1970 = initiated.and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
+        Some(Upload {
+            key: ObjectName::new(key.as_str()).ok()?,
+            id: weir_shard::object::uploads::id_at_s3(id),
+            initiated_ns: since_1970.and_then(|time| time.as_nanos().try_into().ok()).unwrap_or(0),
+            id_suffix: None,
+        })
+    };
+    Ok(listed.map_err(|error| refusal(bucket, error))?.into_iter().filter_map(upload).collect())
 }
 
 /// Fails unless the origin has the bucket.

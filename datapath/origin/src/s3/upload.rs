@@ -1,6 +1,7 @@
 //! Multipart uploads, and copies and tags of objects.
 
 mod copy;
+mod list;
 mod list_parts;
 
 use std::time::SystemTime;

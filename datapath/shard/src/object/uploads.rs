@@ -20,7 +20,7 @@ use crate::object::replicas::uploads as replicas;
 use crate::object::{latest, moves, put, room};
 use crate::shard::Shard;
 pub(crate) use open::{AtOrigin, passed_etag};
-pub use open::{Upload, local_id, passed_part};
+pub use open::{Upload, id_at_s3, local_id, passed_part};
 use weir_types::{Classified as _, reserved};
 
 /// Whether an object remembers the sizes of the parts from which it was made.

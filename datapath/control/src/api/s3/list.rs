@@ -1,11 +1,10 @@
-//! Listings of objects and uploads for S3 clients.
+//! Listings of objects for S3 clients.
 
 use std::borrow::Cow;
 use std::sync::Arc;
 
 use weir_agreement::{ControlError, runtime};
 use weir_s3::listing::{Entry, ListObjects, ListVersion, ListVersions, Page, Scope};
-use weir_s3::uploads::{ListUploads, UploadEntry};
 use weir_s3::{S3Error, STORAGE_CLASS_KEY};
 use weir_store::{ListQuery, Row, StoreError};
 use weir_types::{Bucket, Error, VersionsPage};
@@ -91,29 +90,6 @@ async fn versions_at_origin(
     }
     core.await_arrival(bucket, prefix, changed).await?;
     Ok(core.backend.remote()?.remote_versions(bucket, &origin, query.query()).await?)
-}
-
-/// ListMultipartUploads.
-pub(super) async fn uploads(core: &ControlCore, bucket: &Bucket, query: &ListUploads) -> Answer {
-    // The upload of a valid ID may have ended since the last page. The IDs of remote buckets begin with the node's own.
-    let is_valid =
-        |id: &str| id.split('.').next().and_then(|own| weir_store::CommitId::parse(own.as_bytes())).is_some();
-    if let Some(id) = query.upload_marker.as_deref().filter(|id| !is_valid(id)) {
-        let text = format!("upload-id-marker: expected the ID of an upload, got {id:?}");
-        return Err(weir_s3::S3Error::new(weir_s3::S3Code::InvalidArgument, text));
-    }
-    let mut uploads = core.uploads(bucket).await.map_err(S3Error::of)?;
-    let (query, name, owner) = (query.clone(), bucket.name.clone(), core.config.s3.owner.clone());
-    rendered(core, move || {
-        uploads.iter_mut().for_each(|upload| upload.id.extend(upload.id_suffix.take()));
-        uploads.sort_by(|a, b| (&a.key, &a.id).cmp(&(&b.key, &b.id)));
-        let entries: Vec<UploadEntry<'_>> = uploads
-            .iter()
-            .map(|u| UploadEntry { key: u.key.as_str(), upload_id: &u.id, initiated_ns: u.initiated_ns })
-            .collect();
-        query.render(name.as_str(), &entries, &owner)
-    })
-    .await
 }
 
 impl Listed {

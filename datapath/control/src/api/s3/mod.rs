@@ -3,6 +3,7 @@
 mod bucket;
 mod delete;
 mod list;
+mod uploads;
 
 use std::sync::Arc;
 
@@ -100,7 +101,7 @@ async fn on_bucket(core: &Arc<ControlCore>, name: BucketName, op: BucketOp, aske
         BucketOp::PutVersioning(_) => bucket::put_versioning(&asked.body),
         BucketOp::ListObjects(query) => list::objects(core, &bucket, &query, asked).await,
         BucketOp::ListVersions(query) => list::versions(core, &bucket, &query, asked).await,
-        BucketOp::ListUploads(query) => list::uploads(core, &bucket, &query).await,
+        BucketOp::ListUploads(query) => uploads::list(core, &bucket, &query).await,
         BucketOp::DeleteObjects(_) => delete::objects(core, &bucket, asked).await,
         BucketOp::GetAcl => Ok(document(render::private_acl(&core.config.s3.owner))),
         BucketOp::PutAcl(..) => {

@@ -49,6 +49,11 @@ pub fn local_id(id: &str) -> &str {
     id.split('.').next().unwrap_or_default()
 }
 
+/// The client's ID for an upload of which only its ID at an S3 origin is known.
+pub fn id_at_s3(id: String) -> String {
+    format!("{NO_LOCAL_ID}.{}", AtOrigin { id, checksum: None, is_checked: false }.to_text())
+}
+
 impl Upload {
     /// The flexible checksum that the client has chosen.
     pub fn checksum(&self) -> Option<(FlexibleKind, ChecksumType)> {
