@@ -83,10 +83,7 @@ fn show(context: &Context, bucket: Option<BucketUri>) -> Result<(), ToolError> {
             .try_for_each(|age| writeln!(out, "\n{}", default_age(age.as_deref())))?;
         if !answer.pointer_files.is_empty() {
             let files = printable(&answer.pointer_files.join(", "));
-            writeln!(
-                out,
-                "Without a --max-age or --immutable rule, every read revalidates these files: {files}"
-            )?;
+            writeln!(out, "Every read revalidates these files, unless a rule sets a TTL: {files}")?;
         }
         Ok(())
     })?;
