@@ -76,9 +76,12 @@ impl Cluster {
         self.bring_back();
         let until = self.world.elapsed() + AGE;
         while self.world.elapsed() < until {
-            let call = [Call::Get(Want::Usual), Call::Head(Want::Usual)][self.any(2)];
-            self.begin_program(sights.clone(), name(), call);
-            self.pass(Duration::from_millis(self.world.below(20)))?;
+            // Evictions keep a download in progress, whenever the write takes effect.
+            match [Call::Get(Want::Usual), Call::Head(Want::Usual)].get(self.any(3)) {
+                Some(call) => self.begin_program(sights.clone(), name(), *call),
+                None => self.evict(name()),
+            }
+            self.pass(Duration::from_millis(self.world.below(8)))?;
         }
         sights.judge()
     }
