@@ -312,6 +312,9 @@ def test_each_node_tells_a_reader_that_a_directory_was_replaced(world):
     assert check("made/", later, 200, **{"dir-map": version - 1}).header("weir-dir-gap") is None
     bucket.put("run/a", b"old")
     until("the rename ends", lambda: rename("run/", "old/", opened=since) == 200)
+    # The other nodes answer 423, which mounts retry, until they have applied the end of the rename.
+    for node in filter(None, [*bucket.site.nodes, bucket.site.cache]):
+        until("the lock ends", lambda node=node: once(node.port, "HEAD", bucket.target("run/a"), None, bucket.fields()).status != 423)
     bucket.put("run/sub/a", b"new")
     for key in "run/", "old/":
         check(key, held, 410, opened=since)

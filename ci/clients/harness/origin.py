@@ -228,6 +228,8 @@ def bucket_or_put(state, method, bucket, key, params, headers, body):
         return Reply(200)
     if bucket not in state.buckets:
         return Reply(404, "NoSuchBucket")
+    if "x-amz-copy-source" in headers:
+        return Reply(501, "NotImplemented")
     state.calls[method] += 1
     if "tagging" in params and method in ("PUT", "DELETE"):
         return Reply(200 if method == "PUT" else 204)
