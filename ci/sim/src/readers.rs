@@ -207,7 +207,15 @@ impl Cluster {
             25..27 => Call::Head(Want::Suspicious),
             27 => Call::Get(Want::Latest),
             28..45 => Call::Head(Want::Opening),
-            45..49 => return self.evict(name),
+            45..49 => {
+                let Some((place, shard)) = self.any_shard() else { return };
+                // An eviction makes the next read fetch the newest version, as another program's read can.
+                return self.world.spawn_at(place, async move {
+                    let query = sights.begin_query(&name);
+                    drop(shard.request_remote(&name, Call::Evict).await);
+                    sights.end_query(query);
+                });
+            }
             _ => Call::Get(Want::Usual),
         };
         self.begin_program(sights, name, call);
