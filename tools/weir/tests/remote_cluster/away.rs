@@ -5,8 +5,8 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use super::{ok, origin_for, tar};
-use crate::archive_rig::{members, redirected, whole};
-use crate::nodes::{Answer, Cluster, Node, ask, content, free_ports, until};
+use crate::archive_rig::{follow, members, redirected, whole};
+use crate::nodes::{Answer, Cluster, During, Node, ask, content, free_ports, repeat, until};
 use crate::origin::FaultOrigin;
 
 const OBJECTS: usize = 12;
@@ -226,9 +226,16 @@ fn an_owner_that_returns_serves_no_immutable_object_that_was_written_without_it(
     let bodies = [Some(&b"new"[..]), Some(&large), Some(b""), None, None, None];
     for (path, body) in [s3(0), s3(1), ais(2), s3(3), ais(4)].into_iter().zip(bodies) {
         let method = if body.is_some() { "PUT" } else { "DELETE" };
-        ok(&world.cluster, &format!("{method} {path}"), &[], body.unwrap_or_default());
+        if path.starts_with("/v1") {
+            // Until then, the gateway may redirect to the owner.
+            world.wait_until_one_is_away();
+        }
+        // The dying process may still accept the first write, which then gets 503 and must be retried.
+        let line = format!("{method} {path}");
+        let send = || Some(follow(&world.cluster, &line, &[], body.unwrap_or_default()));
+        let answer = repeat(During::Change, &line, send);
+        assert!(answer.status < 300, "{line}: {}", answer.text());
     }
-    world.wait_until_one_is_away();
     let many = format!("<Delete><Object><Key>{}</Key></Object></Delete>", written[5]);
     assert!(ok(&world.cluster, "POST /s3/remote?delete", &[], many.as_bytes()).text().contains("<Deleted>"));
 
