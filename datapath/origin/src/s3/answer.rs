@@ -108,6 +108,8 @@ fn status_of(code: &str) -> u16 {
     match code {
         "AccessDenied" | "InvalidAccessKeyId" | "InvalidObjectState" | "SignatureDoesNotMatch" => 403,
         "NoSuchBucket" | "NoSuchKey" | "NoSuchUpload" | "NoSuchVersion" => 404,
+        "ConditionalRequestConflict" => 409,
+        "PreconditionFailed" => 412,
         // An error without a code is not from an S3 service, so it says nothing about the outcome.
         "InternalError" | "" => 500,
         "NotImplemented" => 501,
