@@ -170,6 +170,8 @@ def test_a_full_node_passes_parts_on_with_their_checksums(world, full, bucket, k
 def test_uploads_that_began_at_the_origin_are_listed_and_can_be_aborted(world, bucket):
     s3, origin = direct(world[0].url), world[2]
     own = s3.create_multipart_upload(Bucket=bucket, Key="b")["UploadId"]
+    origin.create_bucket(Bucket=f"{bucket}-other")
+    origin.create_multipart_upload(Bucket=f"{bucket}-other", Key="secret")
     for key in ("a +%é", "b", "c"):
         origin.create_multipart_upload(Bucket=bucket, Key=key)
     pages = s3.get_paginator("list_multipart_uploads").paginate(Bucket=bucket, PaginationConfig={"PageSize": 1})
@@ -177,7 +179,7 @@ def test_uploads_that_began_at_the_origin_are_listed_and_can_be_aborted(world, b
     assert [key for key, _ in listed] == ["a +%é", "b", "b", "c"] and ("b", own) in listed
     for key, upload in listed:
         s3.abort_multipart_upload(Bucket=bucket, Key=key, UploadId=upload)
-    assert not origin.list_multipart_uploads(Bucket=bucket).get("Uploads")
+    assert not any(origin.list_multipart_uploads(Bucket=bucket, Prefix=key).get("Uploads") for key, _ in listed)
 
 
 def test_uploads_and_copies_go_on_while_their_owner_is_down(world, assemble, bucket):

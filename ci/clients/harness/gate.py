@@ -31,7 +31,7 @@ class Gate(http.server.ThreadingHTTPServer):
     request_queue_size = 256
     # Seconds that each request takes longer.
     delay = 0
-    # Whether a change that waits gets status 200 at once, as a long copy does at S3.
+    # Whether a copy or completion that waits gets status 200 at once, as at S3.
     begins_early = False
 
     def __init__(self, url):
@@ -86,7 +86,8 @@ class Passage(http.server.BaseHTTPRequestHandler):
         gate.calls[self.command] += 1
         body = self.rfile.read(length // 2 if fault == "cut" else length)
         fault = "denied" if body.startswith(DENIED) else fault
-        if has_begun := gate.begins_early and is_change and not gate.is_open.is_set():
+        is_long = is_upload or "x-amz-copy-source" in self.headers
+        if has_begun := gate.begins_early and is_change and is_long and not gate.is_open.is_set():
             self.answer(200, [("connection", "close")], b"")
         while is_change and fault != "cut" and not gate.is_open.wait(0.05):
             # The node has given up, so its request must not take effect any time later.

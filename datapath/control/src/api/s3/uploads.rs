@@ -31,6 +31,7 @@ pub(super) async fn list(core: &ControlCore, bucket: &Bucket, query: &ListUpload
     let (query, name, owner) = (query.clone(), bucket.name.clone(), core.config.s3.owner.clone());
     rendered(core, move || {
         uploads.sort_by(|a, b| (&a.key, &a.id).cmp(&(&b.key, &b.id)));
+        uploads.dedup_by(|a, b| a.id == b.id);
         let entries: Vec<UploadEntry<'_>> = uploads
             .iter()
             .map(|u| UploadEntry { key: u.key.as_str(), upload_id: &u.id, initiated_ns: u.initiated_ns })

@@ -45,6 +45,11 @@ impl KnownOrder {
         self.current() == Order::Directories
     }
 
+    /// Whether the server has shown itself to be MinIO.
+    pub(crate) fn is_minio(&self) -> bool {
+        self.current() == Order::Minio
+    }
+
     /// Looks at the headers of a response.
     pub(crate) fn note_answer(&self, headers: &HeaderMap) {
         let Some(server) = headers.get(http::header::SERVER) else { return };

@@ -1,5 +1,9 @@
 //! ListMultipartUploads.
 
+use std::collections::BTreeSet;
+
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+
 use crate::rest::About;
 use crate::s3::client::{Ask, Client};
 use crate::s3::list::{decode, instant, is_encoded};
@@ -7,10 +11,27 @@ use crate::{ListedUpload, OriginError, RemoteBucket};
 
 /// Pages of up to 1,000 uploads that one listing may have.
 const PAGES_MAX: usize = 100;
+/// Keys whose uploads are listed at a time.
+const KEYS_AT_ONCE: usize = 16;
 
 impl Client {
     /// All open uploads of the keys with this prefix.
     pub(crate) async fn list_uploads(
+        &self,
+        bucket: &RemoteBucket,
+        prefix: &str,
+    ) -> Result<Vec<ListedUpload>, OriginError> {
+        let uploads = self.uploads_below(bucket, prefix).await?;
+        if !prefix.is_empty() || !self.route_listing(bucket, prefix).await?.list_order.is_minio() {
+            return Ok(uploads);
+        }
+        // Without a prefix, some versions of MinIO list the uploads of all buckets, whose keys the caller must not see.
+        let keys = BTreeSet::from_iter(uploads.into_iter().map(|upload| upload.key));
+        let of_key = |key: String| async move { self.uploads_below(bucket, &key).await };
+        stream::iter(keys).map(of_key).buffered(KEYS_AT_ONCE).try_concat().await
+    }
+
+    async fn uploads_below(
         &self,
         bucket: &RemoteBucket,
         prefix: &str,
