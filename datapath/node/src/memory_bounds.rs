@@ -8,7 +8,7 @@ use weir_types::limits::{self, Fit, Sizes};
 /// Stored listings, answers of origins about single names, and the progress of readers in partial objects, in bytes.
 const REMOTE_FACTS_BYTES_MAX: usize = limits::STORED_LISTINGS_BYTES_MAX
     + limits::ORIGIN_ANSWERS_BYTES_MAX
-    + (limits::CONFIRMATIONS_MAX + limits::SHOWN_SIZES_MAX + limits::SIGNS_MAX) * 100
+    + (2 * limits::CONFIRMATIONS_MAX + limits::SHOWN_SIZES_MAX + limits::SIGNS_MAX) * 100
     + limits::PARTIAL_OBJECTS_FOLLOWED_MAX * (4 << 10);
 
 /// The most memory that each part of a node can use, in bytes.

@@ -17,9 +17,14 @@ const ANSWER_BYTES: usize = 512;
 pub(crate) struct Answers {
     /// The answers about names without a copy.
     kept: Stripes<Clock<(Subject, Moment, Said)>>,
-    /// For names with a copy: its version, and the time from which on the origin had that.
-    confirmed: Stripes<Clock<(u64, Moment)>>,
+    /// What requests for single names said about copies.
+    pub(crate) confirmed: Confirmations,
+    /// What clients' listings said about them. A long listing must not displace the other confirmations.
+    pub(crate) listed: Confirmations,
 }
+
+/// For names with a copy: a hash of its version, and the time from which on the origin had that.
+pub(crate) struct Confirmations(Stripes<Clock<(u64, Moment)>>);
 
 /// A name between two writes.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -42,7 +47,8 @@ impl Default for Answers {
     fn default() -> Self {
         Self {
             kept: Stripes::new(|| Clock::new([usize::MAX, fitted(ORIGIN_ANSWERS_BYTES_MAX) / STRIPES])),
-            confirmed: Stripes::new(|| Clock::new([fitted(CONFIRMATIONS_MAX) / STRIPES, 0])),
+            confirmed: Confirmations::new(),
+            listed: Confirmations::new(),
         }
     }
 }
@@ -73,15 +79,21 @@ impl Answers {
         let goes = |(of, ..): &(Subject, Moment, Said)| of.bucket == *bucket && is_meant(of.name.as_str());
         self.kept.each(|kept| kept.sweep(usize::MAX, goes));
     }
+}
+
+impl Confirmations {
+    fn new() -> Self {
+        Self(Stripes::new(|| Clock::new([fitted(CONFIRMATIONS_MAX) / STRIPES, 0])))
+    }
 
     /// The last time from which on the origin is known to have had this version. 0 if there is none.
-    pub(crate) fn confirmed(&self, digest: u64, version: u64) -> Moment {
-        let mut confirmed = self.confirmed.lock(digest);
+    pub(crate) fn last(&self, digest: u64, version: u64) -> Moment {
+        let mut confirmed = self.0.lock(digest);
         confirmed.find(digest).filter(|(of, _)| *of == version).map_or(0, |(_, asked)| *asked)
     }
 
     pub(crate) fn confirm(&self, digest: u64, version: u64, asked: Moment) {
-        let mut confirmed = self.confirmed.lock(digest);
+        let mut confirmed = self.0.lock(digest);
         if confirmed.find(digest).is_none_or(|(of, earlier)| *of != version || *earlier < asked) {
             confirmed.keep(digest, [1, 0], (version, asked));
         }

@@ -160,9 +160,13 @@ impl Cache {
 
     /// The beginning of the present term, or a later time.
     pub(crate) fn term_began(&self, name: Name<'_>) -> Moment {
+        self.notice_term(name.view, name.lease)
+    }
+
+    /// Begins a new term if the cluster map or the lease is new. Returns the beginning of the present one.
+    pub fn notice_term(&self, view: &ClusterView, lease: &Lease) -> Moment {
         let (term, order) = (&self.term, Ordering::SeqCst);
-        let known =
-            [(&term.map_version, name.view.smap.version), (&term.lease_resumed, name.lease.resumed())];
+        let known = [(&term.map_version, view.smap.version), (&term.lease_resumed, lease.resumed())];
         let is_new = || known.iter().any(|(known, now)| known.load(order) < *now);
         if is_new() {
             let _alone = term.change.lock();
@@ -211,6 +215,14 @@ impl Cache {
         if let Some(sizes) = sizes {
             self.forget_answers(bucket, |name| name >= first && is_within(name) == Some(true));
             sizes.iter().for_each(|(digest, size)| self.sizes.note(*digest, *size));
+        }
+    }
+
+    /// Notes the digests and [marks](crate::version::mark) on a client's page, whose request began at `asked` or later.
+    pub fn note_listed(&self, marks: &[(u64, u64)], asked: Moment) {
+        // A later time is one of an earlier process, whose clock was ahead.
+        if asked <= self.now() {
+            marks.iter().for_each(|(digest, mark)| self.answers.listed.confirm(*digest, *mark, asked));
         }
     }
 

@@ -141,17 +141,20 @@ pub fn judge(cache: &Cache, name: Name<'_>, demand: Demand, copy: &Record) -> Re
     if let Some(wish) = watch.as_ref().filter(|wish| is_listable && !wish.is_young(known)) {
         let suffices =
             |listed| listed >= need.unasked.max(term) && signs.after(name.digest, listed).is_none();
-        let listed = cache.spans.confirm(wish, copy, suffices);
+        let mut listed = wish.mark_of(copy).map_or(0, |mark| cache.answers.listed.last(name.digest, mark));
+        if !(wish.is_young(listed) && suffices(listed)) {
+            listed = listed.max(cache.spans.confirm(wish, copy, suffices));
+        }
         if listed > known && demand.want.for_size(copy.size) == Want::Opening {
             // The next page may have another version. The ranges that follow must still find this time.
-            cache.answers.confirm(name.digest, version::id(Some(copy)), listed);
+            cache.answers.confirmed.confirm(name.digest, version::id(Some(copy)), listed);
         }
         known = known.max(listed);
     }
     let sign = signs.after(name.digest, known).filter(|_| may_change(cache, name, rule));
     need.unasked = need.unasked.max(term).max(sign.unwrap_or(0).min(came));
     if known < need.unasked {
-        known = known.max(cache.answers.confirmed(name.digest, version::id(Some(copy))));
+        known = known.max(cache.answers.confirmed.last(name.digest, version::id(Some(copy))));
     }
     assert!(need.in_outage <= need.unasked && need.unasked <= came, "a check that begins now must be enough");
     if known < need.unasked || rule.no_cache {
@@ -215,7 +218,7 @@ pub async fn check<O: Owner>(owner: &O, copy: &Record, mut due: Due) -> Result<C
     if rule.no_cache {
         return owner.remove(copy).await.map(|()| Checked::Outdated(None));
     }
-    let is_confirmed = || cache.answers.confirmed(name.digest, version::id(Some(copy))) >= need.unasked;
+    let is_confirmed = || cache.answers.confirmed.last(name.digest, version::id(Some(copy))) >= need.unasked;
     let asked =
         once(cache, name, need.unasked, || is_confirmed().then(|| Ok(Arc::new(copy.clone()))), async {
             if is_listable {
@@ -480,7 +483,7 @@ impl Question {
         self.guarded.saw(version::id(there));
         let is_known = known.zip(there).is_some_and(|(known, there)| is_same(known, there));
         if is_known {
-            cache.answers.confirm(name.digest, version::id(there), self.asked());
+            cache.answers.confirmed.confirm(name.digest, version::id(there), self.asked());
         } else if Rule::of(name).stores_listings && !injected(Bug::ReadUnlogged) {
             let etag = |there: &Record| there.remote.as_ref().and_then(|remote| remote.etag.clone());
             let seen = WriteOutcome::Seen(there.map(|there| (there.size, etag(there))));

@@ -136,6 +136,7 @@ impl Core {
         runtime::spawn(core.clone().count_quotas_forever());
         runtime::spawn(core.clone().tidy_listings_forever());
         runtime::spawn(core.clone().confirm_copies_forever());
+        runtime::spawn(core.clone().notice_terms_forever());
         runtime::spawn(core.clone().clear_marks_forever());
         runtime::spawn(core.clone().close_bypasses_forever());
         if core.raft.peers_state().is_some() {

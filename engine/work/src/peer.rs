@@ -241,6 +241,10 @@ pub enum ListingCall {
     /// Like `Listed`, for this user. The answer is `true` if the target has no cached object in the page's span, and knows
     /// no newer owners. Only a finalized cluster sends this.
     ListedIsVacant { news: PageNews, owners: KnownOwners, caller: Option<u64> },
+    /// The time on the clock of its cache. This call and the next need cluster format 3.
+    Clock,
+    /// A client's page, requested at this time on that clock or later, has objects with these digests and marks.
+    Confirm { asked: u64, marks: Vec<(u64, u64)> },
 }
 
 /// Asks for the page of a flat listing that has the names directly after `after`.

@@ -123,3 +123,35 @@ fn each_read_revalidates_a_pointer_file() {
         }
     }
 }
+
+#[test]
+fn a_clients_listing_revalidates_the_version_that_it_shows_unless_a_sign_or_a_term_follows() {
+    let mut rig = Rig::new();
+    let copy = fresh_copy(&rig);
+    let list = |rig: &Rig, asked| {
+        let kind = rig.bucket.origin_kind().unwrap();
+        let marks = [(0, "e"), (1, "e"), (2, "other")].map(|(key, etag)| {
+            let digest = rig.name(key).digest;
+            (digest, version::mark(kind, digest, copy.size, Some(etag), None))
+        });
+        rig.cache.note_listed(&marks, asked);
+        pass(1.0);
+    };
+    let trusted = |rig: &Rig| [0, 1, 2].map(|key| proof(rig, key, &copy).is_some());
+    pass(100.0);
+    list(&rig, rig.cache.now() + SECOND / 2);
+    assert_eq!(trusted(&rig), [false; 3]);
+    list(&rig, rig.cache.now());
+    assert_eq!(trusted(&rig), [true, true, false]);
+    rig.cache.doubt_copy(rig.name(1).digest);
+    pass(57.0);
+    assert_eq!(trusted(&rig), [true, false, false]);
+    pass(3.0);
+    assert_eq!(trusted(&rig), [false; 3]);
+    list(&rig, rig.cache.now());
+    Arc::make_mut(&mut rig.view.smap).version += 1;
+    rig.cache.notice_term(&rig.view, &rig.lease);
+    assert_eq!(trusted(&rig), [false; 3]);
+    list(&rig, rig.cache.now());
+    assert_eq!(trusted(&rig), [true, true, false]);
+}

@@ -135,6 +135,11 @@ impl<'w> Wish<'w> {
         self.terms.is_young(known, self.now)
     }
 
+    /// The mark that a page has for this copy while it is current.
+    pub(crate) fn mark_of(&self, copy: &Record) -> Option<u64> {
+        version::mark_of(self.kind, self.name.digest, copy)
+    }
+
     /// When a copy that is read often must be judged again, so that it finds or orders a page in time.
     pub(crate) fn next_look(&self, known: Moment) -> Moment {
         self.terms.renewal(known).max(self.now.saturating_add(self.terms.age / 32))
@@ -210,7 +215,7 @@ impl Spans {
         copy: &Record,
         suffices: impl Fn(Moment) -> bool,
     ) -> Moment {
-        let Wish { name: of, kind, terms, now } = *wish;
+        let Wish { name: of, terms, now, .. } = *wish;
         let (all, name) = (self.read(), of.name.as_str());
         let Some(watch) = all.buckets.get(&of.bid) else { return 0 };
         let Some((span, page)) = watch.pages.with(name) else {
@@ -228,7 +233,7 @@ impl Spans {
             }
             return 0;
         };
-        let at = version::mark_of(kind, of.digest, copy).and_then(|mark| page.find(mark));
+        let at = wish.mark_of(copy).and_then(|mark| page.find(mark));
         let uses = at.filter(|_| suffices(page.asked)).and_then(|at| page.note_use(at));
         let earns = uses.is_some_and(|uses| uses <= watch.break_even * EARNED_PRICES_MAX);
         let is_young = wish.is_young(page.asked);

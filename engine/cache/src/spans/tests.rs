@@ -103,10 +103,10 @@ fn run(rig: &Rig, seconds: f64, rate: f64, origin: Origin, pick: impl Fn(u64) ->
             if judge(cache, name, Demand { came: cache.now(), want: Want::Usual }, &copy).is_err() {
                 costs.checks += 1;
                 cache.spans.note_check(name, cache.now());
-                cache.answers.confirm(name.digest, id, cache.now());
+                cache.answers.confirmed.confirm(name.digest, id, cache.now());
             } else if origin == Origin::Gaps && number.is_multiple_of(3) {
                 assert!(
-                    cache.answers.confirmed(name.digest, id) + 60 * SECOND >= cache.now(),
+                    cache.answers.confirmed.last(name.digest, id) + 60 * SECOND >= cache.now(),
                     "no page has {number}"
                 );
             }

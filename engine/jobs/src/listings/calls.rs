@@ -116,6 +116,11 @@ pub(crate) fn answer(
             ListingCall::ListedIsVacant { news, owners, caller } => {
                 encoded(&Caller(caller).scope(core.hear_is_vacant(news, owners)).await?)
             }
+            ListingCall::Clock => encoded(&core.cache.now()),
+            ListingCall::Confirm { asked, marks } => {
+                core.cache.note_listed(&marks, asked);
+                encoded(&())
+            }
             ListingCall::Changed { bucket, names } => {
                 encoded(&core.backend.remote()?.note_events(&bucket, names).await?)
             }

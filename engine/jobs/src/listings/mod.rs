@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `copies` | finds the cluster's copies of the objects on a page |
 //! | `outdated` | drops the copies that a fresh page shows to be old |
+//! | `confirm` | lets a fresh page revalidate the other copies |
 //! | `news` | tells owners of a fresh page, and of events |
 //! | `spans` | lists the pages with which owners confirm their copies |
 //! | `stored` | answers from stored listings, and fills them |
@@ -15,6 +16,7 @@
 //! | `calls` | the requests between nodes |
 
 mod calls;
+mod confirm;
 mod copies;
 mod inventory;
 mod news;
@@ -127,13 +129,14 @@ impl Core {
         bucket: &Bucket,
         query: &ListQuery,
     ) -> Result<(RemotePage, Copies), ControlError> {
-        let asked_ns = runtime::now_ns();
+        let (began, asked_ns) = (runtime::now(), runtime::now_ns());
         let empty_pages = self.listings.waits.empty_pages(bucket, &query.prefix);
         let asked = RemoteQuery { empty_pages, ..self.remote_query(bucket, query.clone())? };
         let page = self.origin_page(bucket, asked).await?;
         let vacant = self.announce(bucket, query, &page).await?;
         let mut copies = self.copies_beside(bucket, query, &page, Some(&vacant)).await?;
         outdated::drop_copies(self, bucket, &page, asked_ns, &mut copies).await;
+        self.confirm_listed(bucket, &page, began, &copies).await;
         Ok((page, copies))
     }
 

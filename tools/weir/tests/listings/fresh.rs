@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use super::world::{CACHED, CACHED_ONLY, DIFF, NO_RECURSION, World, names, number};
+use crate::nodes::until;
 
 fn cached(world: &World, prefix: &str) -> Vec<String> {
     let listing = world.ais(0, json!({ "prefix": prefix, "flags": CACHED_ONLY }));
@@ -96,4 +97,21 @@ fn a_listing_leaves_open_what_an_absent_target_has() {
             assert_eq!(world.entries(node, json!({ "flags": flags })), Err(503), "it would look complete");
         }
     }
+}
+
+#[test]
+#[ignore = "slow: cargo xtask ci"]
+fn a_listing_revalidates_the_cached_objects_in_it() {
+    let world = World::start(2);
+    let all: Vec<String> = (10..22).map(|i| format!("dir/{i}")).collect();
+    all.iter().for_each(|name| world.cached(name, b"old"));
+    world.ok(0, "PUT /v1/cache", br#"{"bucket": "s3://b", "max_age": "8s"}"#);
+    // The objects expire before each try. A try on a loaded machine may outlast the TTL.
+    until("no read after a listing needs the origin", || {
+        std::thread::sleep(std::time::Duration::from_secs(8));
+        world.s3(0, "list-type=2&prefix=dir/&delimiter=/&max-keys=5");
+        let heads = world.origin.state().heads;
+        all.iter().for_each(|name| assert_eq!(world.get(name).text(), "old"));
+        (world.origin.state().heads == heads).then_some(())
+    });
 }
