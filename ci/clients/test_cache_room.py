@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import random
 
 import pytest
 from harness import data
@@ -61,6 +62,27 @@ def test_blocks_that_come_ahead_of_their_reader_are_not_evicted_before_it(scratc
                 for start in range(0, size, 2 * data.MIB):
                     tier.read("large", start, 2 * data.MIB)
             assert sent["bytes"] <= 1.3 * size
+
+
+def test_a_full_cache_passes_random_small_ranges_through_and_keeps_those_that_return(scratch, origin):
+    with small_node(scratch("small-ranges"), origin, "200m") as node:
+        tier, small, chance = Tier(node.port, origin, "small-ranges"), 16 << 10, random.Random(1)
+        for name in ("filler", "random", "repeated", "forward"):
+            tier.make(name, 1 << 30)
+        for start in range(0, 400 * data.MIB, 16 * data.MIB):
+            tier.read("filler", start, 8 * data.MIB)
+        with tier.counting() as sent:
+            for start in chance.sample(range(0, 1 << 30, 2 * small), 100):
+                tier.read("random", start, small)
+        assert sent["bytes"] <= 4 * 100 * small
+        with tier.counting() as sent:
+            for _ in range(50):
+                tier.read("repeated", 5 * data.MIB, small)
+        assert sent["gets"] <= 10
+        with tier.counting() as sent:
+            for start in range(0, 4 * data.MIB, small):
+                tier.read("forward", start, small)
+        assert sent["gets"] <= 25
 
 
 @pytest.fixture(scope="module")

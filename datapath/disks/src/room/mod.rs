@@ -9,6 +9,7 @@
 //! | `history` | remembers the reads of names |
 //! | `awaited` | the blocks that were downloaded ahead of their readers |
 //! | `policy` | decides the order of eviction |
+//! | `ranges` | decides which small ranges a full disk caches |
 //! | `queue` | the fills and writes that wait for room |
 //! | `budget` | this target's share of a rule's budget |
 //! | `tally` | the bytes under a budget |
@@ -27,6 +28,7 @@ mod history;
 pub(crate) mod partial;
 mod policy;
 mod queue;
+mod ranges;
 mod round;
 #[cfg(test)]
 mod simulation;
@@ -45,6 +47,7 @@ use parking_lot::Mutex;
 use weir_cluster::{ClusterView, Fill, JobOrder};
 use weir_replicas::Named;
 use weir_store::{Disk as _, Space, Volume};
+use weir_types::ByteRange;
 use weir_types::limits::{self, EVICTION_PARTS as PARTS};
 
 use crate::committer::now_ns;
@@ -55,11 +58,15 @@ pub use budget::Reserved;
 use history::{History, State};
 use policy::Trend;
 use queue::{Ask, Need, Queue};
+use ranges::Misses;
 use stretches::{Position, Stretches};
 
 /// A write of less than one of this many parts of a disk needs no look at the free space, unless the disk is nearly
 /// full.
 const SMALL_WRITE_PARTS: u64 = 1024;
+
+/// A disk that has evicted counts as full until one of this many parts is free below the mark at which eviction begins.
+const ROOM_PARTS: u64 = 8;
 
 /// Inodes are counted like the bytes of a disk on which each file has this size.
 const FILE_BYTES: u64 = 4096;
@@ -75,6 +82,9 @@ pub struct Room {
     attached_ms: u64,
     history: History,
     awaited: Awaited,
+    misses: Misses,
+    /// Whether a fill or a write has needed an eviction since the disk last had room.
+    has_evicted: AtomicBool,
     trend: Trend,
     queue: Queue,
     /// The budgets of the target. All disks have the same.
@@ -100,6 +110,8 @@ impl Room {
             ),
             attached_ms: now_ms(),
             awaited: Awaited::default(),
+            misses: Misses::default(),
+            has_evicted: AtomicBool::new(false),
             trend: Trend::default(),
             queue: Queue::default(),
             budgets: ArcSwap::default(),
@@ -144,6 +156,25 @@ impl Room {
     /// The time of the name's last read in nanoseconds since 1970, if this process remembers one.
     pub fn last_read_ns(&self, digest: u64) -> Option<u64> {
         self.history.past(digest).map(|past| past.read_ms.saturating_mul(1_000_000))
+    }
+
+    /// Whether to cache the blocks of a range that is missing from the object with this digest.
+    pub async fn admits_range(
+        &self,
+        volume: &Volume<RingDisk>,
+        view: &ClusterView,
+        digest: u64,
+        range: ByteRange,
+    ) -> bool {
+        if range.len >= ranges::SMALL_BYTES || !self.has_evicted.load(Ordering::Relaxed) {
+            return true;
+        }
+        let space = space_now(volume).await;
+        if !is_due(&view.config.space, space, space.total() / ROOM_PARTS) {
+            self.has_evicted.store(false, Ordering::Relaxed);
+            return true;
+        }
+        self.misses.admits(digest, range, space.total())
     }
 
     /// Room for a copy of `bytes`, if it may be stored. Waits for the evictor if that is behind.
@@ -241,8 +272,12 @@ impl Room {
             let limit_of = |space: Space| marks(watermarks, space.total()).limit(ask.need);
             let files = of_files(space);
             let (limit, has_inode) = (limit_of(space), files.used <= limit_of(files));
+            let is_due = is_due(watermarks, space, ask.bytes);
+            if is_due {
+                self.has_evicted.store(true, Ordering::Relaxed);
+            }
             if self.queue.take(ask, limit.checked_sub(space.used).filter(|_| has_inode)) {
-                if is_due(watermarks, space, ask.bytes) {
+                if is_due {
                     self.wake();
                 }
                 return space;

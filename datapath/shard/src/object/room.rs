@@ -6,6 +6,7 @@ use weir_cluster::Fill;
 use weir_disks::room::Reserved;
 use weir_replicas::Named;
 use weir_store::{DiskError, DiskErrorKind, StoreError};
+use weir_types::ByteRange;
 
 use crate::fail::Failure;
 use crate::object::place::Place;
@@ -18,6 +19,11 @@ pub(crate) async fn for_copy(place: &Place, bytes: u64) -> Option<Reserved> {
         return None;
     }
     place.disk().room.for_copy(place.volume(), &place.view, named(place), bytes).await
+}
+
+/// Whether to cache the blocks of a missing range of this object. Otherwise the reader gets just its bytes from the origin.
+pub(crate) async fn admits_range(place: &Place, range: ByteRange) -> bool {
+    place.disk().room.admits_range(place.volume(), &place.view, place.digest(), range).await
 }
 
 /// Whether to keep a block of an extra copy.

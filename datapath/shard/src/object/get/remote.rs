@@ -143,7 +143,11 @@ async fn by_flight(
         (Download::Follower(flight, head), _) => (flight, head, None),
         (Download::Leader(lead), None) => led(fill::start(shard, place, lead, None)).await,
         (Download::Leader(lead), Some(range)) => {
-            if place.is_out_of_space() && room::for_copy(place, limits::CACHE_BLOCK_BYTES).await.is_none() {
+            // The size is unknown, so a suffix counts from the greatest one.
+            let asked = range.resolve(u64::MAX).unwrap_or(ByteRange { start: 0, len: 0 });
+            if !room::admits_range(place, asked).await
+                || place.is_out_of_space() && room::for_copy(place, limits::CACHE_BLOCK_BYTES).await.is_none()
+            {
                 // Without room, a request for whole blocks would only cost the origin more bytes.
                 lead.fail(FlightError::NoSpace);
                 return Ok(Look::Unkept);

@@ -257,6 +257,14 @@ impl Cursor {
         if let Some(stretch) = self.previous_owner(at).await {
             return Ok(stretch);
         }
+        let is_ahead = remote.id().is_some_and(|id| remote.shard.shared.partials.is_marked(id, number));
+        if self.is_clients
+            && !self.is_first
+            && !is_ahead
+            && !room::admits_range(&remote.place, self.range).await
+        {
+            return self.origin(at).await;
+        }
         let joined = match self.ahead(number, true).filter(|_| remote.unread.borrow().is_none()) {
             Some(ahead) => download::request(remote, Some(number), ahead).await,
             None => None,

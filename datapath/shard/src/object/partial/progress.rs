@@ -143,6 +143,12 @@ impl Partials {
         self.with(id, true, |progress| progress.mark(numbers));
     }
 
+    /// Whether a block was requested ahead, and nobody has read it yet.
+    pub(super) fn is_marked(&self, id: BlocksId, number: u64) -> bool {
+        let word = self.with(id, false, |progress| progress.marked.get(&(number / 64)).copied()).flatten();
+        word.is_some_and(|word| word & 1 << (number % 64) != 0)
+    }
+
     pub(super) fn stored_before(&self, id: BlocksId) -> u64 {
         self.with(id, false, |progress| progress.stored_before).unwrap_or(0)
     }
