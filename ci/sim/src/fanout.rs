@@ -50,9 +50,10 @@ impl Clients {
         let list = async || drop(core.list_page(&plain, &query).await.unwrap());
         self.expect("plain listing", self.targets, 0, list()).await;
         self.expect("plain listings", 2 * self.targets, 0, join_all((0..CLIENTS).map(|_| list()))).await;
-        self.expect("remote listing", self.targets + 1, 0, self.list_remote()).await;
+        // Each round makes two more calls to the owner of the cached key, which revalidate it.
+        self.expect("remote listing", self.targets + 1 + 2, 0, self.list_remote()).await;
         let all = join_all((0..CLIENTS).map(|_| self.list_remote()));
-        self.expect("remote listings", 2 * (self.targets + 1), 0, all).await;
+        self.expect("remote listings", 2 * (self.targets + 1) + 4, 0, all).await;
     }
 
     async fn cached_listings(self) {

@@ -25,7 +25,7 @@ fn objects_show_that_a_hidden_bucket_is_there() {
     // The origin's 403 may mean that the bucket belongs to somebody else or does not exist. So the node does not
     // register the bucket.
     assert_eq!(node.ask("GET /one/none", b"").0, 403);
-    assert_eq!(node.ask("HEAD /one", b"").0, 404);
+    assert_eq!(node.ask("HEAD /one", b"").0, 403);
     assert_eq!(node.ask("GET /one/o", b""), (200, "hello".into()));
     assert_eq!(node.ask("HEAD /one", b"").0, 200);
     assert_eq!(node.ask("GET /one/none", b"").0, 403);
