@@ -1,7 +1,6 @@
 //! The interface to the origin threads: a handle whose calls run there. It returns futures that need no
 //! runtime.
 
-use std::collections::HashSet;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -11,9 +10,8 @@ use std::thread::JoinHandle;
 
 use futures_channel::oneshot;
 use futures_util::FutureExt;
-use parking_lot::Mutex;
 use weir_threads::Place;
-use weir_types::limits::{BUCKETS_MAX, ORIGIN_CALLS_WAITING_MAX, ORIGIN_RANGE_BYTES};
+use weir_types::limits::{ORIGIN_CALLS_WAITING_MAX, ORIGIN_RANGE_BYTES};
 use weir_types::meter::{self, Cause, Meter};
 use weir_types::{Bucket, ObjectName, OriginKind, Provider, RangeSpec, VersionsPage, VersionsQuery};
 
@@ -65,7 +63,6 @@ impl Origins {
             calls_max,
             gates: Gates::default(),
             notes: Notes::default(),
-            assumed: Mutex::default(),
         };
         Ok(Self { handle: OriginsHandle { shared: Arc::new(shared), watch: None }, threads })
     }
@@ -103,8 +100,6 @@ struct Shared {
     calls_max: usize,
     gates: Gates,
     notes: Notes,
-    /// The buckets of [`OriginsHandle::assume_bucket`]. At most [`BUCKETS_MAX`].
-    assumed: Mutex<HashSet<RemoteBucket>>,
 }
 
 /// The answer to a call. Dropping it cancels the call.
@@ -175,26 +170,8 @@ impl OriginsHandle {
 
     /// Finds the bucket and the endpoint that has it. `BucketNotFound` if no origin has it.
     pub fn head_bucket(&self, bucket: &RemoteBucket) -> Call<OriginBucket> {
-        let (bucket, shared) = (bucket.clone(), self.shared.clone());
-        self.at(bucket.kind(), move |origin| async move {
-            match origin.head_bucket(&bucket).await {
-                Err(error) if error.is_denied_by_policy() && shared.assumed.lock().remove(&bucket) => {
-                    let (RemoteBucket { provider, name, .. }, unknown) = (bucket, String::new);
-                    Ok(OriginBucket { provider, name, endpoint: unknown(), region: unknown(), created: None })
-                }
-                found => found,
-            }
-        })
-    }
-
-    /// Lets the next [`Self::head_bucket`] find a bucket whose lookup a policy denies. Credentials that may only write
-    /// have no request that would prove the bucket's existence beforehand.
-    pub fn assume_bucket(&self, bucket: &RemoteBucket) {
-        let mut assumed = self.shared.assumed.lock();
-        if assumed.len() >= BUCKETS_MAX {
-            assumed.clear();
-        }
-        assumed.insert(bucket.clone());
+        let bucket = bucket.clone();
+        self.at(bucket.kind(), move |origin| async move { origin.head_bucket(&bucket).await })
     }
 
     /// Whether an origin has the bucket for this node. Fails if that stays open.

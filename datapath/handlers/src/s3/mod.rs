@@ -209,7 +209,7 @@ impl<'h> S3<'_, 'h> {
             None => {
                 // A caller without the right must not cause requests to origins, nor add their buckets.
                 self.grant.expect_by_name(needed.access, bucket).map_err(S3Error::of)?;
-                Box::pin(cold::find_bucket_for(shard, bucket, key, needed.access)).await?
+                Box::pin(cold::find_bucket(shard, bucket, key)).await?
             }
             known => known,
         };

@@ -11,8 +11,8 @@ use weir_origin::{OriginError, OriginObject, OriginStream, OriginsHandle, Remote
 use weir_s3::flexible::{FlexibleKind, StoredChecksum};
 use weir_store::{Attrs, ContentHeaders, Etag, FlightError, FlightHead, Record, RemoteIdentity, VersionRule};
 use weir_types::{
-    Access, Bucket, BucketName, Checksum, ChecksumKind, Class, Classified, CustomMeta, ObjectName,
-    OriginKind, Provider, RESERVED_META_PREFIX, RangeSpec, Reason, limits, reserved, tag_pairs,
+    Bucket, BucketName, Checksum, ChecksumKind, Class, Classified, CustomMeta, ObjectName, OriginKind,
+    Provider, RESERVED_META_PREFIX, RangeSpec, Reason, limits, reserved, tag_pairs,
 };
 
 use crate::fail::Failure;
@@ -87,44 +87,6 @@ pub async fn find_bucket(
     Err(denial)
 }
 
-/// Like [`find_bucket`], for a request that needs this permission. Credentials may allow a write although they allow no
-/// probe. So a write goes to the only origin that may have the bucket, and that origin decides.
-pub async fn find_bucket_for(
-    shard: &Shard,
-    name: &BucketName,
-    object: &ObjectName,
-    access: Access,
-) -> Result<Option<Bucket>, Failure> {
-    match find_bucket(shard, name, object).await {
-        Err(denial) if denial.class() == Class::Refused(Reason::Forbidden) => {
-            match assume_one(shard, clouds_named(shard, name), access).await {
-                true => shard.find_bucket(name).await,
-                false => Err(denial),
-            }
-        }
-        found => found,
-    }
-}
-
-/// Whether a request may go to a bucket whose lookup has failed. The next lookup then finds the bucket.
-pub(crate) async fn may_exist(shard: &Shard, bucket: &Bucket, object: &ObjectName, access: Access) -> bool {
-    is_readable(shard, bucket, object).await
-        || bucket.provider != Provider::Ais && assume_one(shard, vec![bucket.clone()], access).await
-}
-
-/// Lets the next lookup find the only one of these buckets that may exist, if the request is a write.
-async fn assume_one(shard: &Shard, buckets: Vec<Bucket>, access: Access) -> bool {
-    let (origins, mut possible) = (&shard.shared.origins, Vec::new());
-    for bucket in buckets.iter().map(RemoteBucket::of).filter(|_| access.allows(Access::PUT)) {
-        if origins.has_bucket(&bucket).await.unwrap_or_else(|error| error.is_denied_by_policy()) {
-            possible.push(bucket);
-        }
-    }
-    let [bucket] = possible.as_slice() else { return false };
-    origins.assume_bucket(bucket);
-    true
-}
-
 /// The buckets with this name that the node's origins could have.
 fn clouds_named(shard: &Shard, name: &BucketName) -> Vec<Bucket> {
     let served = Provider::CLOUDS.into_iter().filter(|cloud| shard.shared.origins.serves(*cloud));
@@ -132,7 +94,7 @@ fn clouds_named(shard: &Shard, name: &BucketName) -> Vec<Bucket> {
 }
 
 /// Whether the origin allows the use of an object's key, although the cluster does not know its bucket.
-async fn is_readable(shard: &Shard, bucket: &Bucket, object: &ObjectName) -> bool {
+pub(crate) async fn is_readable(shard: &Shard, bucket: &Bucket, object: &ObjectName) -> bool {
     shard.shared.origins.find_by_object(&RemoteBucket::of(bucket), object).await.is_ok()
 }
 

@@ -563,7 +563,7 @@ impl Shard {
         }
         if view.bucket(bucket).is_err() && self.may_adopt(bucket) {
             let mut adopted = self.shared.control.adopt_bucket(bucket.clone()).await;
-            if adopted.is_err() && Box::pin(cold::may_exist(self, bucket, name, permit.access())).await {
+            if adopted.is_err() && Box::pin(cold::is_readable(self, bucket, name)).await {
                 adopted = self.shared.control.adopt_bucket(bucket.clone()).await;
             }
             if adopted? {
