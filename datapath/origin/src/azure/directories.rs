@@ -4,10 +4,8 @@
 
 use http::Method;
 use weir_types::ObjectName;
-use weir_types::limits::S3_PAGE_MAX;
 
 use super::Azure;
-use super::list::{self, Row, Scope};
 use super::write::Fields;
 use crate::backend::Object;
 use crate::rest::{About, Outgoing, Reads, Web, text};
@@ -15,8 +13,6 @@ use crate::{ChangeConditions, ListEntry, ListQuery, OriginError, RemoteBucket};
 
 /// The metadata with which Put Blob makes a directory.
 pub(super) const IS_FOLDER: &str = "x-ms-meta-hdi_isfolder";
-/// Empty directories that the deletion of one marker removes below it.
-const EMPTY_DIRECTORIES_MAX: usize = 5 * S3_PAGE_MAX;
 
 /// The directory that a key is the marker of.
 pub(super) fn of_marker(name: &str) -> Option<&str> {
@@ -66,8 +62,7 @@ pub(super) async fn prepare_put(
     Ok(())
 }
 
-/// Deletes a marker. As in S3, the files below it stay, and then the directory does too. Empty directories below it go,
-/// because a recursive listing does not show their markers to the client that deletes the tree.
+/// Deletes a marker. As in S3, everything below it stays, and then the directory does too.
 pub(super) async fn delete(
     origin: &Azure,
     web: &Web,
@@ -77,26 +72,9 @@ pub(super) async fn delete(
     origin.head(web, object).await?;
     let path = origin.path_or_directory(web, object).await?;
     match origin.delete_path(web, object, &path, terms).await {
-        Err(error) if is_not_empty(&error) => {}
-        deleted => return deleted,
+        Err(error) if is_not_empty(&error) => Ok(()),
+        deleted => deleted,
     }
-    let scope = Scope { prefix: object.1.to_string(), delimiter: None };
-    let first = list::part(origin, web, (object.0, &scope), None, EMPTY_DIRECTORIES_MAX).await?;
-    if first.next.is_some() || first.rows.iter().any(|(_, row)| !matches!(row, Row::Directory)) {
-        return Ok(());
-    }
-    let mut paths = vec![path];
-    for (name, _) in &first.rows {
-        paths.push(origin.path_of(web, object.0, name).await?);
-    }
-    // Azure lists a directory before its content.
-    for path in paths.iter().rev() {
-        match origin.delete_path(web, object, path, &ChangeConditions::default()).await {
-            Err(error) if !error.is_absence() && !is_not_empty(&error) => return Err(error),
-            _ => {}
-        }
-    }
-    Ok(())
 }
 
 /// Whether Azure has refused to delete a directory that has content.

@@ -83,6 +83,8 @@ fn a_marker_is_a_directory_and_never_a_file() {
     ["out/f/", "out/", "out"].into_iter().for_each(|name| drop(delete(name)));
     assert_eq!(stored(), ["directory out", "directory out/a", "directory out/a/b", "file out/f"]);
     ["out/f", "out/"].into_iter().for_each(|name| drop(delete(name)));
+    assert_eq!(stored(), ["directory out", "directory out/a", "directory out/a/b"]);
+    ["out/a/b/", "out/a/", "out/"].into_iter().for_each(|name| drop(delete(name)));
     assert_eq!(stored(), [""; 0]);
 }
 
