@@ -11,6 +11,8 @@ use crate::request::Query;
 use crate::storage;
 use crate::xml::Writer;
 
+/// The beginning of an upload's ID if only the origin has a record of the upload. A dot and the origin's ID follow.
+pub const NO_LOCAL_ID: &str = "origin";
 /// Maximum number of buckets per page. This is S3's limit, and it also applies if the request names none.
 const BUCKETS_PAGE_MAX: usize = 10_000;
 

@@ -130,7 +130,7 @@ pub(crate) fn if_open<T>(result: Result<T, Failure>) -> Result<Option<T>, Failur
 pub async fn info(shard: &Shard, place: &Place, shown: &str) -> Result<UploadInfo, Failure> {
     let absent = || StoreError::NoSuchUpload { id: shown.to_owned() }.into();
     let (id, suffix) = shown.split_at(local_id(shown).len());
-    if place.stands_in() || id == open::NO_LOCAL_ID {
+    if place.stands_in() || id == weir_s3::uploads::NO_LOCAL_ID {
         return Err(absent());
     }
     moves::own_upload(shard, place, id).await?;

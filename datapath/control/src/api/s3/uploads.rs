@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join;
 use weir_agreement::{ControlError, runtime};
-use weir_s3::uploads::{ListUploads, UploadEntry};
+use weir_s3::uploads::{ListUploads, NO_LOCAL_ID, UploadEntry};
 use weir_s3::{S3Code, S3Error};
 use weir_store::CommitId;
 use weir_types::Bucket;
@@ -21,8 +21,10 @@ const ORIGIN_WAIT: Duration = Duration::from_secs(10);
 
 pub(super) async fn list(core: &ControlCore, bucket: &Bucket, query: &ListUploads) -> Answer {
     // The upload of a valid ID may have ended since the last page.
-    let is_valid =
-        |id: &str| bucket.is_remote() && id.contains('.') || CommitId::parse(id.as_bytes()).is_some();
+    let is_valid = |id: &str| match id.split_once('.').filter(|_| bucket.is_remote()) {
+        Some((local, _)) => local == NO_LOCAL_ID || CommitId::parse(local.as_bytes()).is_some(),
+        None => CommitId::parse(id.as_bytes()).is_some(),
+    };
     if let Some(id) = query.upload_marker.as_deref().filter(|id| !is_valid(id)) {
         let text = format!("upload-id-marker: expected the ID of an upload, got {id:?}");
         return Err(S3Error::new(S3Code::InvalidArgument, text));

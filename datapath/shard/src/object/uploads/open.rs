@@ -12,7 +12,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use weir_s3::flexible::{ChecksumType, FlexibleKind, StoredChecksum};
-use weir_s3::uploads::PartView;
+use weir_s3::uploads::{NO_LOCAL_ID, PartView};
 use weir_store::{PartInfo, UploadInfo};
 use weir_types::{ChecksumKind, OriginKind};
 
@@ -20,8 +20,6 @@ use crate::fail::Failure;
 use crate::object::place::Place;
 use crate::shard::Shard;
 
-/// Stands for the local ID of an upload that has none.
-pub(super) const NO_LOCAL_ID: &str = "origin";
 /// Tells the seals of uploads from other MACs of the same key.
 const SEAL_PURPOSE: &str = "upload ID";
 /// In the ETag of an empty local part that stands for a passed one. The size and the checksum follow.
