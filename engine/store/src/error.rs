@@ -245,6 +245,9 @@ pub enum StoreError {
     /// The disk that the change needs is not in service, or is leaving it. Another try may find another disk.
     #[error("the disk cannot take this request: {0}")]
     Unavailable(&'static str),
+    /// The process lacks descriptors, threads or memory. That says nothing about the disk or its data.
+    #[error("the disk cannot take this request: {0}")]
+    Shortage(&'static str),
     /// A request for a protected object failed because of its other targets. For example, one did not make the change,
     /// the owners are changing, or no replica has the data.
     #[error("the bucket's objects are on several targets: {0}")]
@@ -270,8 +273,8 @@ impl From<DiskError> for StoreError {
             DiskErrorKind::NoSpace => Self::NoSpace(error),
             DiskErrorKind::Stalled => Self::Stalled(error.path),
             // ENFILE and EMFILE.
-            _ if matches!(error.errno, Some(23 | 24)) => Self::Unavailable(NO_DESCRIPTORS),
-            DiskErrorKind::Busy => Self::Unavailable(NO_RESOURCES),
+            _ if matches!(error.errno, Some(23 | 24)) => Self::Shortage(NO_DESCRIPTORS),
+            DiskErrorKind::Busy => Self::Shortage(NO_RESOURCES),
             _ => Self::Disk(error),
         }
     }
@@ -295,7 +298,7 @@ impl StoreError {
 
     /// Whether the process lacked descriptors, threads or memory. That says nothing about the disk or its data.
     pub fn is_shortage(&self) -> bool {
-        matches!(self, Self::Unavailable(NO_DESCRIPTORS | NO_RESOURCES))
+        matches!(self, Self::Shortage(_))
     }
 
     /// Whether this is an I/O error of the disk. After it, nobody knows which writes are durable.
@@ -326,6 +329,7 @@ impl Classified for StoreError {
             | Self::NoLease
             | Self::NotOwner
             | Self::Unavailable(_)
+            | Self::Shortage(_)
             | Self::Stalled(_)
             | Self::Replicas(_)
             | Self::Contended(_)

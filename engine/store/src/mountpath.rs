@@ -347,7 +347,7 @@ impl<F> Mountpath<F> {
     pub(crate) fn refuse_poisoned(&self) -> Result<(), StoreError> {
         match self.poisoned() {
             Some(why) => Err(StoreError::Poisoned(why.to_owned())),
-            None if self.is_halted() => Err(StoreError::Unavailable(crate::error::NO_RESOURCES)),
+            None if self.is_halted() => Err(StoreError::Shortage(crate::error::NO_RESOURCES)),
             None => Ok(()),
         }
     }

@@ -325,7 +325,7 @@ impl<'q> Attempt<'q> {
     fn end(self, round: &Round, freed: &Result<Freed, StoreError>, took: Duration) {
         let refused = freed.as_ref().map_or(Some(0), |freed| freed.refused_bytes);
         match freed {
-            Ok(_) | Err(StoreError::Unavailable(_)) => {}
+            Ok(_) | Err(StoreError::Unavailable(_) | StoreError::Shortage(_)) => {}
             Err(error) => tracing::warn!("cached objects cannot be evicted: {error}"),
         }
         let Some(bytes) = refused else { return };
