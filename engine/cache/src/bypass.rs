@@ -52,6 +52,12 @@ pub fn is_allowed(view: &ClusterView, bucket: &Bucket, key: &str) -> bool {
     view.format >= Format::BYPASSES && bucket.is_remote() && view.write_back.of(bucket, key).is_none()
 }
 
+/// Whether the owner of a key is known to be down, and a stand-in may write in its place.
+pub fn is_needed(view: &ClusterView, bucket: &Bucket, key: &str) -> bool {
+    is_allowed(view, bucket, key)
+        && view.owner(bucket, key).is_some_and(|owner| failover::is_down(view, owner))
+}
+
 /// Steps 1 and 3. Waits through an election.
 pub async fn open(cache: &Cache, proposer: &impl Proposer, name: Name<'_>) -> Result<(), Error> {
     let (proposals, key) = (&cache.proposals, name.name.as_str());

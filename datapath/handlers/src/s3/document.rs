@@ -79,8 +79,7 @@ impl S3<'_, '_> {
             }
             // The first bypass waits for the end of the owner's lease.
             if let Some(name) = names().find(|name| {
-                stand_in::may_write(&view, &bucket, name)
-                    && view.owner(&bucket, name.as_str()).is_some_and(|owner| failover::is_down(&view, owner))
+                stand_in::is_needed(&view, &bucket, name.as_str())
                     && self.grant.require_object(of_bucket.need(), &bucket, name.as_str()).is_ok()
             }) {
                 remote_write::open_bypass_ahead(shard, &bucket, name).await?;

@@ -8,8 +8,6 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use http::{HeaderMap, Method};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 use weir_types::{ChecksumKind, ObjectName};
 
 use super::change::{Ask, written};
@@ -233,7 +231,7 @@ fn made(document: &Element, head: &HeaderMap) -> Made {
 }
 
 fn modified_in(element: &Element) -> Option<SystemTime> {
-    OffsetDateTime::parse(element.word_of("LastModified"), &Rfc3339).ok().map(Into::into)
+    super::list::instant(element.word_of("LastModified"))
 }
 
 /// The flexible checksum among the children of an element.

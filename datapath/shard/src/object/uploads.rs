@@ -19,7 +19,7 @@ use crate::object::place::Place;
 use crate::object::replicas::uploads as replicas;
 use crate::object::{latest, moves, put, room};
 use crate::shard::Shard;
-pub(crate) use open::{AtOrigin, passed_etag};
+pub(crate) use open::{AtOrigin, passed_etag, speaks_s3};
 pub use open::{Upload, id_at_s3, local_id, passed_part};
 use weir_types::{Classified as _, reserved};
 

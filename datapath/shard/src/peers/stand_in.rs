@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+pub use weir_cache::bypass::is_needed;
 use weir_cluster::{ClusterView, Features, Node, NodeId, failover, hrw};
 use weir_types::{Bucket, Error, ObjectName};
 
@@ -33,10 +34,8 @@ pub fn may_write(view: &ClusterView, bucket: &Bucket, name: &ObjectName) -> bool
 }
 
 /// Whether the owner is known to be down, and this node can change the object in its place.
-pub fn writes_here(shard: &Shard, There { view, bucket, owner }: &There, name: &ObjectName) -> bool {
-    view.smap.targets.get(owner).is_some_and(|owner| failover::is_down(view, owner))
-        && may_write(view, bucket, name)
-        && can_stand_in(shard, view, bucket, Intent::Write)
+pub fn writes_here(shard: &Shard, There { view, bucket, .. }: &There, name: &ObjectName) -> bool {
+    is_needed(view, bucket, name.as_str()) && can_stand_in(shard, view, bucket, Intent::Write)
 }
 
 fn can_stand_in(shard: &Shard, view: &ClusterView, bucket: &Bucket, intent: Intent) -> bool {

@@ -160,18 +160,13 @@ impl Core {
     }
 }
 
-fn needs_stand_in(view: &ClusterView, bucket: &Bucket, name: &ObjectName) -> bool {
-    bypass::is_allowed(view, bucket, name.as_str())
-        && view.owner(bucket, name.as_str()).is_some_and(|owner| failover::is_down(view, owner))
-}
-
 /// The target that removes an object: its owner, or a stand-in. That is this target if possible, because another one may
 /// not have noticed the owner's failure yet.
 fn remover<'v>(view: &'v ClusterView, bucket: &Bucket, name: &ObjectName) -> Option<&'v Node> {
     let owner = view.owner(bucket, name.as_str())?;
     let others = || view.smap.active_targets().filter(|target| !failover::is_down(view, target));
     let stand_in = || others().find(|target| view.me.is(target)).or_else(|| others().next());
-    needs_stand_in(view, bucket, name).then(stand_in).flatten().or(Some(owner))
+    bypass::is_needed(view, bucket, name.as_str()).then(stand_in).flatten().or(Some(owner))
 }
 
 /// Refuses a deletion of remote objects that may have waited in the socket of a frozen process. Its sender had the log
@@ -268,7 +263,9 @@ async fn at_origin(
                 Err(unsupported("a condition in a request that deletes many remote objects"))
             }
             // The shard invalidates the copies of former owners itself.
-            Some(_) if needs_stand_in(view, bucket, &name) || is_own_write_through(&name) => Ok(()),
+            Some(_) if bypass::is_needed(view, bucket, name.as_str()) || is_own_write_through(&name) => {
+                Ok(())
+            }
             Some(views) => own(backend, views, bucket, &name).await,
             None => Ok(()),
         };

@@ -15,7 +15,7 @@ use weir_disks::{RingDisk, RingFile};
 use weir_origin::{ChangeConditions, ListedPart, ObjectHeaders, OriginError, UploadChecksum};
 use weir_s3::flexible::ChecksumType;
 use weir_store::{Attrs, Etag, PartChoice, Prepared, Record, StoreError, UploadInfo, Writer};
-use weir_types::{ChecksumKind, Class, Classified, OriginKind, reserved};
+use weir_types::{ChecksumKind, Class, Classified, reserved};
 
 use super::send::{self, Outgoing, PartOf, Target};
 use super::{RemoteWrite, back, receive, streamed};
@@ -23,7 +23,7 @@ use crate::fail::Failure;
 use crate::http::body::Body;
 use crate::object::place::Place;
 use crate::object::remote_key::RemoteKey;
-use crate::object::uploads::{self, AtOrigin, Seams, Upload};
+use crate::object::uploads::{self, AtOrigin, Seams, Upload, speaks_s3};
 use crate::object::{cold, put};
 use crate::shard::Shard;
 pub use complete::complete;
@@ -46,10 +46,6 @@ fn at_origin(upload: &UploadInfo) -> Option<AtOrigin> {
 /// The part of the upload at the origin that has this number.
 pub fn part_of(upload: &UploadInfo, number: u32) -> Option<PartOf> {
     at_origin(upload).map(|origin| PartOf::of(&origin, number))
-}
-
-fn speaks_s3(place: &Place) -> bool {
-    place.bucket.origin_kind().is_some_and(OriginKind::speaks_s3)
 }
 
 impl Upload {

@@ -81,7 +81,7 @@ impl AtOrigin {
     /// The text that follows the local ID.
     pub(crate) fn suffix(&self, shard: &Shard, place: &Place) -> Result<String, Failure> {
         let text = self.to_text();
-        if !needs_seal(place) {
+        if speaks_s3(place) {
             return Ok(format!(".{text}"));
         }
         let why = "an upload to this kind of origin needs a disk with room, or a cluster of several nodes";
@@ -97,7 +97,7 @@ impl AtOrigin {
     /// The upload that a client's ID names.
     pub(crate) fn in_id(shard: &Shard, place: &Place, id: &str) -> Option<Self> {
         let (_, suffix) = id.split_once('.').filter(|_| place.bucket.is_remote())?;
-        if !needs_seal(place) {
+        if speaks_s3(place) {
             return Self::from_text(suffix);
         }
         let (text, seal) = suffix.rsplit_once('.')?;
@@ -126,8 +126,9 @@ impl AtOrigin {
     }
 }
 
-fn needs_seal(place: &Place) -> bool {
-    !place.bucket.origin_kind().is_some_and(OriginKind::speaks_s3)
+/// Whether the place's origin speaks S3. The IDs of uploads to other origins need a seal.
+pub(crate) fn speaks_s3(place: &Place) -> bool {
+    place.bucket.origin_kind().is_some_and(OriginKind::speaks_s3)
 }
 
 fn sealed(place: &Place, text: &str) -> Vec<u8> {
