@@ -33,6 +33,7 @@ impl<'t> Escapes<'t> {
 impl Iterator for Escapes<'_> {
     type Item = Result<u8, HttpError>;
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         let at = self.at;
         let byte = *self.text.get(at)?;
@@ -61,11 +62,18 @@ impl FusedIterator for Escapes<'_> {}
 
 /// The decoded bytes of `text`; borrowed if nothing is encoded.
 pub fn percent_decode_bytes(text: &str, plus: Plus) -> Result<Cow<'_, [u8]>, HttpError> {
-    let encoded = |b: u8| b == b'%' || (b == b'+' && plus == Plus::Space);
-    if !text.bytes().any(encoded) {
+    if !is_encoded(text, plus) {
         return Ok(Cow::Borrowed(text.as_bytes()));
     }
-    Escapes::new(text, plus).collect::<Result<Vec<u8>, _>>().map(Cow::Owned)
+    let mut bytes = Vec::with_capacity(text.len());
+    for byte in Escapes::new(text, plus) {
+        bytes.push(byte?);
+    }
+    Ok(Cow::Owned(bytes))
+}
+
+fn is_encoded(text: &str, plus: Plus) -> bool {
+    memchr::memchr2(b'%', if plus == Plus::Space { b'+' } else { b'%' }, text.as_bytes()).is_some()
 }
 
 /// The decoded text of a path or a part of it; `+` stays a plus sign. Bytes that are not UTF-8 are an error.
@@ -103,17 +111,23 @@ impl<'q> QueryPairs<'q> {
     /// The next pair as sent, not decoded.
     pub fn next_raw(&mut self) -> Option<(&'q str, &'q str)> {
         while let Some(rest) = self.rest {
-            let (pair, rest) = match rest.split_once('&') {
+            let (pair, rest) = match split_at_byte(rest, b'&') {
                 Some((pair, rest)) => (pair, Some(rest)),
                 None => (rest, None),
             };
             self.rest = rest;
             if !pair.is_empty() {
-                return Some(pair.split_once('=').unwrap_or((pair, "")));
+                return Some(split_at_byte(pair, b'=').unwrap_or((pair, "")));
             }
         }
         None
     }
+}
+
+/// Like `split_once`, for an ASCII character. The queries of presigned URLs are long, and are split several times.
+fn split_at_byte(text: &str, byte: u8) -> Option<(&str, &str)> {
+    let at = memchr::memchr(byte, text.as_bytes())?;
+    Some((text.get(..at)?, text.get(at + 1..)?))
 }
 
 impl<'q> Iterator for QueryPairs<'q> {

@@ -46,11 +46,9 @@ pub(crate) struct Query(Vec<(String, String)>);
 impl Query {
     /// Decodes a raw query. It is an error if the result is not UTF-8.
     pub(crate) fn parse(raw: &str) -> Result<Self> {
-        let pair = |part: &str| {
-            let (name, value) = part.split_once('=').unwrap_or((part, ""));
-            Ok((decode_form(name)?, decode_form(value)?))
-        };
-        raw.split('&').filter(|p| !p.is_empty()).map(pair).collect::<Result<_>>().map(Self)
+        let mut pairs = weir_http::query_pairs(raw);
+        let decoded = |(name, value)| Ok((decode_form(name)?, decode_form(value)?));
+        std::iter::from_fn(|| pairs.next_raw()).map(decoded).collect::<Result<_>>().map(Self)
     }
 
     /// Whether the parameter is present, with or without a value.
@@ -91,6 +89,9 @@ impl Query {
 
 /// Decodes `application/x-www-form-urlencoded` text: `%xx` and `+`.
 pub(crate) fn decode_form(raw: &str) -> Result<String> {
+    if memchr::memchr2(b'%', b'+', raw.as_bytes()).is_none() {
+        return Ok(raw.to_owned());
+    }
     let spaced = if raw.contains('+') { Cow::Owned(raw.replace('+', " ")) } else { Cow::Borrowed(raw) };
     decode(&spaced)
 }

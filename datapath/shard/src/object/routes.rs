@@ -65,7 +65,7 @@ impl Routes {
 
     /// Remembers the object that a target stands for.
     pub(crate) fn note(&mut self, target: &str, dialect: Dialect, place: &Place) {
-        // A presigned target is usually used once.
+        // Such a target is usually used once.
         if target.len() > TARGET_BYTES_MAX || target.contains("X-Amz-") {
             return;
         }
@@ -75,9 +75,25 @@ impl Routes {
     }
 }
 
-/// Removes the parameters that a redirecting gateway adds, because they differ in each request. Returns the
-/// rest of the target, and the log index that they carry. `None` if other parameters follow them.
+/// Whether the query has only the signature of a presigned URL. The gate checks that for each request.
+fn is_signature(query: &str) -> bool {
+    const NAMES: [&str; 7] =
+        ["Algorithm", "Credential", "Date", "Expires", "SignedHeaders", "Signature", "Security-Token"];
+    let mut pairs = weir_http::query_pairs(query);
+    query.starts_with("X-Amz-")
+        && std::iter::from_fn(|| pairs.next_raw())
+            .all(|(name, _)| name.strip_prefix("X-Amz-").is_some_and(|name| NAMES.contains(&name)))
+}
+
+/// Removes the parameters that a signer or a redirecting gateway adds, because they differ in each request. Returns the
+/// rest of the target, and the log index that they carry. `None` if other parameters follow those of a gateway.
 pub(crate) fn unmarked(target: &str) -> Option<(&str, u64)> {
+    if let Some((path, query)) = target.split_once('?')
+        && !path.starts_with("/v1/")
+        && is_signature(query)
+    {
+        return Some((path, 0));
+    }
     let may_be_marked = target.starts_with("/v1/") && target.contains('&');
     let Some((rest, marks)) = may_be_marked.then(|| target.split_once("&utm=")).flatten() else {
         return Some((target, 0));
@@ -104,6 +120,12 @@ mod tests {
             ("/v1/objects/b/o?pid=p1&utm=5&vpams=9&latest-ver=true", None),
             ("/v1/objects/b/o?pid=p1&latest-ver=true&utm=5&vpams=9", None),
             ("/v1/objects/b/o?x=1&utm=5", None),
+            ("/b/o?X-Amz-Date=1&X-Amz-Signature=2", Some(("/b/o", 0))),
+            ("/b/o?X-Amz-Date=1&tagging", Some(("/b/o?X-Amz-Date=1&tagging", 0))),
+            (
+                "/b/o?X-Amz-Date=1&X-Amz-Checksum-Mode=ENABLED",
+                Some(("/b/o?X-Amz-Date=1&X-Amz-Checksum-Mode=ENABLED", 0)),
+            ),
             ("/s3/b/o&utm=5", Some(("/s3/b/o&utm=5", 0))),
         ] {
             assert_eq!(unmarked(target), expected, "{target}");

@@ -1,6 +1,8 @@
 //! The canonical request: the bytes that client and server both hash. As S3 requires, the path is encoded
 //! once and never normalised.
 
+use std::borrow::Cow;
+
 use sha2::{Digest, Sha256};
 use weir_http::{Escapes, Head, Plus, QueryPairs};
 
@@ -38,7 +40,7 @@ fn request(head: &Head<'_>, claim: &Claim<'_>, payload: PayloadLine<'_>) -> Resu
     let mut text = String::with_capacity(512);
     text.push_str(head.method.as_str());
     text.push('\n');
-    encode_into(&mut text, head.path, Plus::Literal, true)?;
+    text.push_str(&encoded(head.path, Plus::Literal, true)?);
     text.push('\n');
     query_into(&mut text, head.query)?;
     text.push('\n');
@@ -76,14 +78,12 @@ fn removed_by_proxy(name: &str) -> Option<&'static str> {
 
 /// Encodes the parameters and sorts them by name and value. Leaves out the signature itself.
 fn query_into(out: &mut String, query: &str) -> Result<(), Denied> {
-    let mut pairs = Vec::new();
+    let mut pairs = Vec::with_capacity(8);
     let mut raw = QueryPairs::with_plus(query, Plus::Space);
     while let Some((name, value)) = raw.next_raw() {
-        let mut encoded = (String::with_capacity(name.len()), String::with_capacity(value.len()));
-        encode_into(&mut encoded.0, name, Plus::Space, false)?;
-        encode_into(&mut encoded.1, value, Plus::Space, false)?;
-        if encoded.0 != "X-Amz-Signature" {
-            pairs.push(encoded);
+        let name = encoded(name, Plus::Space, false)?;
+        if name != "X-Amz-Signature" {
+            pairs.push((name, encoded(value, Plus::Space, false)?));
         }
     }
     pairs.sort_unstable();
@@ -100,24 +100,40 @@ fn query_into(out: &mut String, query: &str) -> Result<(), Denied> {
 
 /// Decodes `text` and encodes it again. Some clients escape more or less than AWS specifies, and must still
 /// match.
-fn encode_into(out: &mut String, text: &str, plus: Plus, is_path: bool) -> Result<(), Denied> {
+fn encoded(text: &str, plus: Plus, is_path: bool) -> Result<Cow<'_, str>, Denied> {
     const DIGITS: [char; 16] =
         ['0', '1', '2', '3', '4', '5', '6', '7', '8', '9', 'A', 'B', 'C', 'D', 'E', 'F'];
-    for byte in Escapes::new(text, plus) {
-        let byte = byte.map_err(|_| Denied::BadEscape)?;
-        if byte.is_ascii_alphanumeric()
-            || matches!(byte, b'-' | b'.' | b'_' | b'~')
-            || (is_path && byte == b'/')
-        {
-            out.push(char::from(byte));
-        } else {
-            out.push('%');
-            out.push(DIGITS[usize::from(byte >> 4)]);
-            out.push(DIGITS[usize::from(byte & 15)]);
+    let is_literal = |byte: u8| UNRESERVED[usize::from(byte)] || is_path && byte == b'/';
+    // The slashes of a presigned URL's credential arrive in their canonical form.
+    let mut rest = text.as_bytes();
+    while let Some(at) = rest.iter().position(|byte| !is_literal(*byte)) {
+        match rest.get(at..).and_then(|rest| rest.strip_prefix(b"%2F")).filter(|_| !is_path) {
+            Some(after) => rest = after,
+            None => break,
         }
     }
-    Ok(())
+    if rest.iter().all(|byte| is_literal(*byte)) {
+        return Ok(text.into());
+    }
+    let mut out = String::with_capacity(text.len());
+    for byte in Escapes::new(text, plus) {
+        match byte.map_err(|_| Denied::BadEscape)? {
+            byte if is_literal(byte) => out.push(char::from(byte)),
+            byte => out.extend(['%', DIGITS[usize::from(byte >> 4)], DIGITS[usize::from(byte & 15)]]),
+        }
+    }
+    Ok(out.into())
 }
+
+/// For each byte: whether it stands for itself in the canonical form.
+const UNRESERVED: [bool; 256] = {
+    let (mut table, mut byte) = ([false; 256], 0u8);
+    while byte < 128 {
+        table[byte as usize] = byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~');
+        byte += 1;
+    }
+    table
+};
 
 /// Appends a header value with each run of white space reduced to one space.
 fn words_into(out: &mut String, value: &str) {
