@@ -19,8 +19,8 @@ pub mod health;
 #[cfg(debug_assertions)]
 pub mod injected;
 mod mirror;
+pub mod page_cache;
 mod promote_dirs;
-mod promotion;
 pub mod relocate;
 pub mod resilver;
 pub mod room;
@@ -37,7 +37,6 @@ pub use committer::{CommitError, CommitPort, CommitterConfig, CommitterThread, s
 pub use count::count_all;
 pub use health::{HealthBounds, check_disk, is_shortage};
 pub use promote_dirs::{PromotableDir, PromoteDirs, PromoteError};
-pub use promotion::Promotion;
 pub use resilver::Pass;
 pub use root::RootId;
 pub use set::{Away, Disk, DiskId, DiskSet, Disks, Duty};

@@ -35,6 +35,11 @@ impl DiskId {
         static LAST: AtomicU64 = AtomicU64::new(0);
         Self(LAST.fetch_add(1, Ordering::Relaxed) + 1)
     }
+
+    /// For hashes.
+    pub fn number(self) -> u64 {
+        self.0
+    }
 }
 
 /// One mountpath as the threads of a node share it.

@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use weir_cluster::hrw;
 use weir_disks::faults::{DiskWatch, Monitor};
+use weir_disks::page_cache::PageCache;
 use weir_disks::{
     Admission, Away, CommitterConfig, CommitterThread, Disk, DiskId, DiskSet, Disks, Duty, RingFile,
     WalkerPort,
@@ -41,10 +42,12 @@ use port::{ASKS_MAX, Ask};
 pub(crate) use port::{DiskManagerPort, DiskThread};
 
 use crate::registry::{Registry, Standing};
-use crate::{NodeError, preflight};
+use crate::{NodeError, memory, preflight};
 
 /// Interval between checks for failed disks.
 const LOOK: Duration = Duration::from_millis(100);
+/// Interval between measurements of the available memory.
+const MEMORY_LOOK: Duration = Duration::from_secs(1);
 /// How long to wait for changes in progress at the committers. A disk that takes longer has failed, and the
 /// thread stops waiting for it.
 const SETTLE_MAX: Duration = Duration::from_secs(limits::DISK_CHANGE_SECONDS_MAX / 2);
@@ -203,8 +206,12 @@ impl DiskManager {
         self.emptied.count.clone()
     }
 
-    /// Starts the thread that accepts changes.
-    pub(crate) fn run(self, walker: WalkerPort) -> Result<DiskThread, NodeError> {
+    /// Starts the thread that accepts changes. It also tells `pages` how much memory the page cache may have.
+    pub(crate) fn run(
+        self,
+        walker: WalkerPort,
+        pages: Option<Arc<PageCache>>,
+    ) -> Result<DiskThread, NodeError> {
         if self.has_lost {
             self.mark_loss(&walker);
         }
@@ -213,7 +220,7 @@ impl DiskManager {
         let monitor =
             monitor.map_err(|error| NodeError::Io { what: "monitor of the disks".into(), error })?;
         let work = move || {
-            self.serve(&asks, &walker);
+            self.serve(&asks, &walker, pages.as_deref());
             drop(monitor);
         };
         let thread = weir_threads::spawn("disks", Place::Service, work);
@@ -221,7 +228,8 @@ impl DiskManager {
         Ok(DiskThread { port: DiskManagerPort(sender), thread })
     }
 
-    fn serve(mut self, asks: &Receiver<Ask>, walker: &WalkerPort) {
+    fn serve(mut self, asks: &Receiver<Ask>, walker: &WalkerPort, pages: Option<&PageCache>) {
+        let mut measured = Instant::now();
         if !self.was_even {
             walker.state().replicas.out_of_sync.mark();
         }
@@ -242,6 +250,10 @@ impl DiskManager {
             self.look(walker);
             self.mark_stale_pending(walker);
             self.tend_emptied(walker);
+            if let Some(pages) = pages.filter(|_| measured.elapsed() >= MEMORY_LOOK) {
+                memory::page_cache_bytes().into_iter().for_each(|bytes| pages.set_room(bytes));
+                measured = Instant::now();
+            }
         }
         // No thread changes objects any more.
         let even = walker.state().are_even();

@@ -1,35 +1,61 @@
 //! The memory that the node may use: that of the machine, or less if a control group limits it.
 
+use std::fs::read_to_string;
 use std::path::{Path, PathBuf};
 
 /// The limit in bytes; `None` if the kernel does not say.
 pub(crate) fn bytes_max() -> Option<u64> {
-    let machine = std::fs::read_to_string("/proc/meminfo").ok().and_then(|text| total_of(&text));
-    let own = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    machine("MemTotal:").into_iter().chain(limits().into_iter().map(|(limit, _)| limit)).min()
+}
+
+/// The bytes that the node may keep in the page cache now. An eighth of the available memory stays for downloads and writes.
+pub(crate) fn page_cache_bytes() -> Option<u64> {
+    let of_groups = limits().into_iter().map(|(limit, dir)| limit.saturating_sub(unreclaimable(&dir)));
+    machine("MemAvailable:").into_iter().chain(of_groups).min().map(|bytes| bytes / 8 * 7)
+}
+
+fn machine(name: &str) -> Option<u64> {
+    field(&read_to_string("/proc/meminfo").ok()?, name)?.checked_mul(1024)
+}
+
+/// The limits of the process's control groups, each with its directory.
+fn limits() -> Vec<(u64, PathBuf)> {
+    let own = read_to_string("/proc/self/cgroup").unwrap_or_default();
     let hierarchies = [
         (group_of(&own), "/sys/fs/cgroup", "memory.max"),
         // Above this limit the kernel slows the node down.
         (group_of(&own), "/sys/fs/cgroup", "memory.high"),
         (memory_group_of(&own), "/sys/fs/cgroup/memory", "memory.limit_in_bytes"),
     ];
-    let groups =
-        hierarchies.into_iter().filter_map(|(group, top, file)| limit_of(group?, Path::new(top), file));
-    machine.into_iter().chain(groups).min()
+    hierarchies.into_iter().filter_map(|(group, top, file)| limit_of(group?, Path::new(top), file)).collect()
 }
 
 /// The lowest limit of a control group and its parents. In a container, the path of the process's group may not exist
 /// below `top`. In that case `top` itself is the process's group.
-fn limit_of(group: &str, top: &Path, file: &str) -> Option<u64> {
+fn limit_of(group: &str, top: &Path, file: &str) -> Option<(u64, PathBuf)> {
     let own: PathBuf = top.join(group.trim_start_matches('/'));
     let up = own.ancestors().take_while(|dir| dir.starts_with(top));
-    up.filter_map(|dir| std::fs::read_to_string(dir.join(file)).ok()?.trim().parse().ok()).min()
+    up.filter_map(|dir| Some((number_in(&dir.join(file))?, dir.to_owned()))).min()
 }
 
-/// `MemTotal` of /proc/meminfo.
-fn total_of(meminfo: &str) -> Option<u64> {
-    let line = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
-    let kib: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
-    kib.checked_mul(1024)
+fn number_in(file: &Path) -> Option<u64> {
+    read_to_string(file).ok()?.trim().parse().ok()
+}
+
+/// The memory of a control group that is no cache of the kernel, in bytes.
+fn unreclaimable(group: &Path) -> u64 {
+    let stat = read_to_string(group.join("memory.stat")).unwrap_or_default();
+    let sum = |names: &[&str]| names.iter().filter_map(|name| field(&stat, name)).sum();
+    match number_in(&group.join("memory.current")) {
+        Some(used) => used.saturating_sub(sum(&["active_file", "inactive_file", "slab_reclaimable"])),
+        None => sum(&["total_active_anon", "total_inactive_anon", "total_unevictable"]),
+    }
+}
+
+/// The number after this word in a file such as /proc/meminfo.
+fn field(text: &str, name: &str) -> Option<u64> {
+    let mut lines = text.lines().map(str::split_whitespace);
+    lines.find_map(|mut words| words.next().filter(|first| *first == name).and(words.next()))?.parse().ok()
 }
 
 /// The process's group in the unified hierarchy, from /proc/self/cgroup.
@@ -56,15 +82,29 @@ mod tests {
         for (dir, limit) in [("", "max"), ("a", "1000\n"), ("a/b", "9223372036854771712\n")] {
             std::fs::write(top.path().join(dir).join("limit"), limit).unwrap();
         }
-        assert_eq!(limit_of("/a/b", top.path(), "limit"), Some(1000));
+        assert_eq!(limit_of("/a/b", top.path(), "limit"), Some((1000, top.path().join("a"))));
         assert_eq!(limit_of("/", top.path(), "limit"), None);
         assert_eq!(limit_of("/elsewhere", top.path(), "limit"), None);
     }
 
     #[test]
+    fn cached_files_leave_room_in_a_group_of_either_version() {
+        let group = tempfile::tempdir().unwrap();
+        let write = |file, text| std::fs::write(group.path().join(file), text).unwrap();
+        write(
+            "memory.stat",
+            "active_anon 1\ntotal_active_anon 10\ntotal_inactive_anon 20\ntotal_active_file 500\n",
+        );
+        assert_eq!(unreclaimable(group.path()), 30);
+        write("memory.stat", "anon 30\ninactive_file 200\nactive_file 500\nslab_reclaimable 60\n");
+        write("memory.current", "800\n");
+        assert_eq!(unreclaimable(group.path()), 40);
+    }
+
+    #[test]
     fn kernel_memory_limits_are_parsed() {
-        assert_eq!(total_of("MemTotal:       24571320 kB\nMemFree: 1 kB\n"), Some(24_571_320 * 1024));
-        assert_eq!(total_of("MemFree: 1 kB\n"), None);
+        assert_eq!(field("MemTotal:       24571320 kB\nMemFree: 1 kB\n", "MemTotal:"), Some(24_571_320));
+        assert_eq!(field("MemFree: 1 kB\n", "MemTotal:"), None);
         assert_eq!(group_of("1:name=x:/y\n0::/system.slice/weir\n"), Some("/system.slice/weir"));
         let old = "4:cpu,memory:/docker/ab\n0::/\n";
         assert_eq!((memory_group_of(old), memory_group_of("0::/x\n")), (Some("/docker/ab"), None));

@@ -144,7 +144,8 @@ impl Node {
         }
         let (disks, labels, emptied) = (disk_manager.disks(), disk_manager.labels(), disk_manager.emptied());
         let walker = Walkers::start(disks.clone()).map_err(shard_error)?;
-        let disk_manager = disk_manager.run(walker.port.clone())?;
+        let page_cache = plan.page_cache();
+        let disk_manager = disk_manager.run(walker.port.clone(), Some(page_cache.clone()))?;
         let origins = origins(&config, plan.sizes)?;
         let doubts = config.dir.join(DOUBTS);
         let doubt = Duration::from_secs(limits::ORIGIN_DOUBT_SECONDS);
@@ -223,6 +224,7 @@ impl Node {
             control: Arc::new(Port(control.clone())),
             origins: origins.handle(),
             cache,
+            page_cache,
             partials: Default::default(),
             heat: Default::default(),
             tickets: Default::default(),

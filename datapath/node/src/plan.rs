@@ -1,7 +1,9 @@
 //! Fits a node to its host: where its threads run, and how large its caches and windows are.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use weir_disks::page_cache::PageCache;
 use weir_ring::{ReactorConfig, fallback_reason, sys};
 use weir_shard::Reading;
 use weir_threads::{Place, Plan, Topology, Wishes};
@@ -23,8 +25,6 @@ pub(crate) struct HostPlan {
     /// How far the tables and queues of a fixed size shrink for the memory.
     pub(crate) fit: Fit,
     hardware: Hardware,
-    /// The memory of the node, if the kernel names it.
-    memory: Option<u64>,
 }
 
 impl HostPlan {
@@ -46,11 +46,10 @@ impl HostPlan {
             |limits| limits.open_files,
         );
         config.io_backend.select().map_err(|error| NodeError::Ring(error.to_string()))?;
-        let memory = memory::bytes_max();
-        let hardware =
-            Hardware { cores: threads.cores(), memory: memory.unwrap_or(Hardware::SMALL.memory), open_files };
+        let memory = memory::bytes_max().unwrap_or(Hardware::SMALL.memory);
+        let hardware = Hardware { cores: threads.cores(), memory, open_files };
         let sizes = Sizes::of(hardware, threads.shards());
-        let full = Self { sizes, fit: Fit::FULL, threads, hardware, memory };
+        let full = Self { sizes, fit: Fit::FULL, threads, hardware };
         // A quarter stays for connections, the program and the page cache.
         let is_small_enough =
             |fit| full.fitted(fit).memory_bounds(config).sum() as u64 <= hardware.memory / 4 * 3;
@@ -96,18 +95,20 @@ impl HostPlan {
             open_files: self.sizes.open_objects / shards,
             hot_bytes: self.sizes.hot_bytes / shards,
             zero_copy: config.zero_copy,
-            page_cache_bytes: self.memory.unwrap_or(u64::MAX) / shards as u64,
         }
     }
 
+    /// The rule for a page cache that may have all memory which nothing else uses.
+    pub(crate) fn page_cache(&self) -> Arc<PageCache> {
+        let cache = PageCache::new(self.hardware.memory);
+        cache.set_room(memory::page_cache_bytes().unwrap_or(self.hardware.memory / 2));
+        Arc::new(cache)
+    }
+
     pub(crate) fn memory_bounds(&self, config: &NodeConfig) -> MemoryBounds {
-        MemoryBounds::of(
-            self.threads.shards(),
-            self.buffers(config),
-            config.mountpaths.len(),
-            self.sizes,
-            self.fit,
-        )
+        let (shards, disks) = (self.threads.shards(), config.mountpaths.len());
+        let bounds = MemoryBounds::of(shards, self.buffers(config), disks, self.sizes, self.fit);
+        MemoryBounds { reads: bounds.reads + PageCache::bytes_max(self.hardware.memory), ..bounds }
     }
 
     /// The plan in words, a line for each topic.

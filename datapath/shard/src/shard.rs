@@ -21,7 +21,8 @@ use weir_auth::{Gate, Grant, Vouching};
 use weir_cluster::{ClusterView, Lease, NodeId};
 use weir_conn::{Handshakes, KernelTls, PeerConns, TlsSettings};
 use weir_disks::ThisTarget;
-use weir_disks::{Disks, PromoteDirs, Promotion, WalkerPort, committer::now_ns, handles::Volumes};
+use weir_disks::page_cache::{PageCache, Pages};
+use weir_disks::{Disks, PromoteDirs, WalkerPort, committer::now_ns, handles::Volumes};
 use weir_etl::Transformers;
 use weir_http::{DateText, OwnedHead};
 use weir_origin::OriginsHandle;
@@ -161,6 +162,8 @@ pub struct Shared {
     pub origins: OriginsHandle,
     /// The knowledge of the node about the objects at origins.
     pub cache: Arc<weir_cache::Cache>,
+    /// The ranges that the page cache holds.
+    pub page_cache: Arc<PageCache>,
     /// How far the readers of partial objects have come.
     pub partials: Partials,
     /// The recent reads that other nodes have brought to this owner.
@@ -243,8 +246,6 @@ pub struct Reading {
     pub hot_bytes: usize,
     /// Whether to send large bodies without copying. The shard stops that if the kernel copies anyway.
     pub zero_copy: bool,
-    /// This shard's share of the largest possible page cache, in bytes.
-    pub page_cache_bytes: u64,
 }
 
 /// The state that the tasks of one shard share.
@@ -271,8 +272,8 @@ pub struct Shard {
     /// Handshakes with new clients. `None` if the public listener speaks plain HTTP.
     pub(crate) handshakes: Option<Handshakes>,
     pub(crate) zero_copy: Cell<bool>,
-    /// Decides whether to bring objects into the page cache.
-    pub(crate) promotion: Promotion,
+    /// Decides which reads go through the page cache.
+    pub(crate) pages: Pages,
     /// Number of archives that this shard is scanning for their members.
     pub scans: Rc<Cell<usize>>,
     /// Buffer for heads that are sent at once.
@@ -329,12 +330,12 @@ impl Shard {
                 .with_loopback(loopback(shared.clone())),
             early_streams: Cell::new(0),
             metrics: shared.metrics[index].clone(),
+            pages: Pages::new(shared.page_cache.clone()),
             shared,
             volumes,
             opened: RefCell::new(OpenCache::new(reading.open_files, reading.hot_bytes - route_bytes)),
             routes: RefCell::new(Routes::new(route_bytes)),
             zero_copy: Cell::new(reading.zero_copy),
-            promotion: Promotion::new(reading.page_cache_bytes),
             scans: Rc::default(),
             scratch: RefCell::default(),
             date: RefCell::new(DateText::new()),

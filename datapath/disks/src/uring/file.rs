@@ -60,8 +60,8 @@ pub enum Residency {
     Whole,
     /// Not all of it, or the kernel cannot tell.
     Part,
-    /// Part of the range is missing, and some of the missing pages were evicted from the page cache.
-    Evicted,
+    /// None of it.
+    Absent,
 }
 
 impl RingFile {
@@ -92,6 +92,11 @@ impl RingFile {
         Ok(())
     }
 
+    /// The time of the file's last write as of its open, in nanoseconds since 1970.
+    pub fn modified_ns(&self) -> u64 {
+        self.0.stat.map_or(0, |stat| stat.mtime_ns)
+    }
+
     pub(super) fn path(&self) -> &DiskPath {
         &self.0.path
     }
@@ -106,7 +111,7 @@ impl RingFile {
         }
         match self.residency_of_all(offset, 1) {
             Residency::Whole => self.residency_of_all(offset, bytes),
-            missing => missing,
+            Residency::Part | Residency::Absent => Residency::Part,
         }
     }
 
@@ -117,7 +122,7 @@ impl RingFile {
         let pages = (offset + bytes).div_ceil(page_bytes) - offset / page_bytes;
         match sys::cachestat(&self.0.fd, offset, bytes) {
             Ok(cache) if cache.cached >= pages => Residency::Whole,
-            Ok(cache) if cache.evicted > 0 => Residency::Evicted,
+            Ok(cache) if cache.cached == 0 => Residency::Absent,
             _ => Residency::Part,
         }
     }

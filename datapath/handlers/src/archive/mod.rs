@@ -98,7 +98,6 @@ impl From<StoreError> for MemberError {
 pub(crate) struct Archive {
     shard: Rc<Shard>,
     opened: Rc<Opened>,
-    again: bool,
     members: Rc<Members>,
     source: Rc<Source>,
 }
@@ -160,7 +159,7 @@ impl Archive {
             }
         };
         let members = Members::of(shard, &opened, format).await;
-        Ok(Self { shard: shard.clone(), opened, again: source.found.again, members, source })
+        Ok(Self { shard: shard.clone(), opened, members, source })
     }
 
     /// Finds a member that can be read.
@@ -215,9 +214,9 @@ impl Archive {
     /// The unpacked tar up to the end of its last member. `None` if the archive is not compressed.
     fn unpacked(&self, end: u64) -> Option<Part> {
         let codec = self.members.format().codec()?;
-        let (opened, again) = (self.opened.clone(), self.again);
+        let opened = self.opened.clone();
         let content = Content::Packed { codec, packed: opened.object.all(), from: 0 };
-        Some(Part { opened, again, content, size: end, sum: None, check: None })
+        Some(Part { opened, content, size: end, sum: None, check: None })
     }
 
     /// The bytes of a tar or of a file of records, unpacked if they are compressed.
@@ -227,8 +226,7 @@ impl Archive {
             return Err(ArchiveError::Misnamed(Format::Zip).into());
         }
         let (opened, size) = (self.opened.clone(), self.opened.object.size());
-        let plain =
-            Part { opened, again: self.again, content: Content::Range(0), size, sum: None, check: None };
+        let plain = Part { opened, content: Content::Range(0), size, sum: None, check: None };
         Ok(self.unpacked(end).unwrap_or(plain))
     }
 
@@ -265,7 +263,7 @@ impl Archive {
 
     /// A member, or a range of it, that can be sent.
     pub(crate) async fn part(&self, entry: &Entry<'_>, wanted: ByteRange) -> Result<Part, MemberError> {
-        let (opened, again, all) = (self.opened.clone(), self.again, self.opened.object.all());
+        let (opened, all) = (self.opened.clone(), self.opened.object.all());
         let range = |start: u64| Content::Range(start + wanted.start);
         let packed =
             |codec, packed, start: u64| Content::Packed { codec, packed, from: start + wanted.start };
@@ -290,6 +288,6 @@ impl Archive {
         self.source.found.count(&self.shard, &self.source.place, wanted.len);
         let sum = entry.crc32c.filter(|_| wanted.len == entry.size);
         let check = zip::Check::of(entry).filter(|_| wanted.len == entry.size).map(Box::new);
-        Ok(Part { opened, again, content, size: wanted.len, sum, check })
+        Ok(Part { opened, content, size: wanted.len, sum, check })
     }
 }

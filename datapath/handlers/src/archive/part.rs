@@ -35,7 +35,6 @@ pub(super) enum Content {
 /// An object or a member, or a range of it.
 pub(crate) struct Part {
     pub(super) opened: Rc<Opened>,
-    pub(super) again: bool,
     pub(super) content: Content,
     pub(super) size: u64,
     /// crc32c of these bytes, if it is known.
@@ -109,7 +108,7 @@ impl Part {
         let range = ByteRange { start, len: self.size };
         match self.size > limits::BATCH_SMALL_BYTES_MAX {
             // Like a GET, this may bring an object that is read again into the page cache.
-            true => get::choose_way_of(shard, &self.opened, self.again, range)?,
+            true => get::choose_way_of(shard, &self.opened, range)?,
             false => get::choose_way(&self.opened, range)?,
         }
         let (mut pieces, mut check, mut end) = (Pieces::of(&self.opened, range), self.check.clone(), 0);
@@ -200,7 +199,7 @@ impl Part {
         }
         if let Some(range) = self.plain() {
             // `get::send` falls back to another copy of the object if this one is damaged.
-            let readable = Readable::of(self.opened.clone(), self.again);
+            let readable = Readable::of(self.opened.clone(), false);
             let sent = get::send(shard, conn, place, readable, range, head).await;
             return sent
                 .map_err(|SendFailure { error, head_left }| Unsent { error: error.into(), head_left });
@@ -222,10 +221,10 @@ impl Part {
         place: &Place,
     ) -> Result<(), MemberError> {
         if let Some(range) = self.plain() {
-            return Ok(get::body(shard, out, &self.opened, self.again, range).await?);
+            return Ok(get::body(shard, out, &self.opened, range).await?);
         }
         if let Content::Range(start) = self.content {
-            get::choose_way_of(shard, &self.opened, self.again, ByteRange { start, len: self.size })?;
+            get::choose_way_of(shard, &self.opened, ByteRange { start, len: self.size })?;
         }
         let (mut reader, mut is_first_copy) = (self.reader(shard)?, true);
         loop {
@@ -254,7 +253,7 @@ impl Part {
             return None;
         }
         let range = ByteRange { start, len: self.size };
-        let is_cached = get::choose_way_of_member(shard, &self.opened, self.again, range).ok()?;
+        let is_cached = get::choose_way_of_member(shard, &self.opened, range).ok()?;
         let size = self.size as usize;
         let is_whole = |bytes: &[u8]| weir_archive::crc32c(bytes) == sum;
         if is_cached && self.size <= limits::BATCH_SMALL_BYTES_MAX {

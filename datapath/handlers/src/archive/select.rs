@@ -128,7 +128,7 @@ impl Selection<'_> {
     }
 
     async fn send_steps(&self, out: &mut Outgoing<'_>, place: &Place) -> Result<(), MemberError> {
-        let Archive { shard, opened, again, members, .. } = self.archive;
+        let Archive { shard, opened, members, .. } = self.archive;
         let mut stream = members.format().codec().map(|codec| Stream::of(self.archive, codec, None));
         let linked = self.load_linked().await?;
         for step in &self.steps {
@@ -141,7 +141,7 @@ impl Selection<'_> {
                         }
                         None => {
                             let len = opened.object.size().saturating_sub(range.start).min(range.len);
-                            body(shard, out, opened, *again, ByteRange { len, ..*range }).await?;
+                            body(shard, out, opened, ByteRange { len, ..*range }).await?;
                             len
                         }
                     };

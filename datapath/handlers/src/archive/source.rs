@@ -40,8 +40,8 @@ impl Source {
     /// A range of the object. `sum` is the crc32c of that range, if it is known.
     pub(crate) fn part(&self, shard: &Shard, range: ByteRange, sum: Option<u32>) -> Part {
         self.found.count(shard, &self.place, range.len);
-        let (opened, again) = (self.found.opened.clone(), self.found.again);
-        Part { opened, again, content: Content::Range(range.start), size: range.len, sum, check: None }
+        let opened = self.found.opened.clone();
+        Part { opened, content: Content::Range(range.start), size: range.len, sum, check: None }
     }
 
     /// See [`Seekable::replacement`].

@@ -128,7 +128,7 @@ fn write_back(
     let manager = DiskManager::open(manager, &config.mountpaths)?;
     let paths = manager.disks().now().disks.iter().map(|disk| PathBuf::clone(&disk.path)).collect();
     let walker = Walkers::start(manager.disks()).map_err(shard_error)?;
-    let ended = manager.run(walker.port.clone())?.join().and(walker.join());
+    let ended = manager.run(walker.port.clone(), None)?.join().and(walker.join());
     ended.map(|()| paths).map_err(|_| NodeError::Recovery("a thread of the disks has panicked".into()))
 }
 

@@ -15,11 +15,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use weir_cluster::hrw;
+use weir_disks::page_cache::Read;
 use weir_disks::{CommitError, DiskId, DiskSet, RingDisk, RingFile, relocate};
 use weir_http::FieldLines;
 use weir_store::clock::{Clock, Costs, Seen};
 use weir_store::{CommitId, Object, Record, Slot, StoreError, Volume};
-use weir_types::limits;
+use weir_types::{ByteRange, limits};
 
 use crate::object::partial::Remote;
 use crate::object::place::Place;
@@ -160,6 +162,18 @@ impl Opened {
         self.lines[dialect as usize].get()
     }
 
+    /// A read of its file, in whole checksum blocks.
+    pub(crate) fn read_of(&self, range: ByteRange) -> Read {
+        let Record { commit, blocks, .. } = &**self.object.record();
+        // With the time of the last write, a change by another program is verified too.
+        let modified_ns = self.object.file().map_or(0, RingFile::modified_ns);
+        Read {
+            content: commit.sequence ^ hrw::mix(commit.map_version ^ modified_ns),
+            block_bytes: if range == self.object.all() { 1 } else { blocks.block_bytes().into() },
+            ..file_read(self.key, self.disk, range)
+        }
+    }
+
     fn is_of(&self, place: &Place) -> bool {
         self.key == (place.digest(), place.bid()) && *self.object.name() == place.name
     }
@@ -175,11 +189,10 @@ impl Opened {
     }
 }
 
-/// Notes a read of an object from byte `start` on. Returns whether this shard remembers an earlier one.
-pub(crate) fn is_read_again(shard: &Shard, opened: &Opened, start: u64) -> bool {
-    // The product spreads the offsets over the table. It is never 0, which would give the digest of the name.
-    let offset = ((start + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15)).rotate_left(32);
-    shard.opened.borrow_mut().seen.again(opened.key.0 ^ offset)
+/// A read of a file, as the rule of the page cache sees it. `key` is the digest of the name, and the ID of its bucket.
+fn file_read(key: (u64, u64), disk: DiskId, range: ByteRange) -> Read {
+    let file = key.0 ^ hrw::mix(key.1 ^ hrw::mix(disk.number()));
+    Read { file, content: 0, range, block_bytes: 1 }
 }
 
 /// Opens an object: from the cache, or from its disk. Also returns whether this shard remembers an earlier read of it.

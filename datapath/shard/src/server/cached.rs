@@ -52,7 +52,7 @@ pub(super) async fn serve(
             let name = id.name(&place.name, of.start / CACHE_BLOCK_BYTES);
             place = Rc::new(place.block(shard, &place.bucket.blocks(), name)?);
             expect_disk(&place)?;
-            let Some((block, _)) = partial::open_block(shard, &place).await else { return Ok(None) };
+            let Some(block) = partial::open_block(shard, &place).await else { return Ok(None) };
             (file, range) = (block, ByteRange { start: of.start % CACHE_BLOCK_BYTES, ..of });
         }
         _ => return Ok(None),
@@ -67,7 +67,7 @@ pub(super) async fn serve(
     head.finish(BodyLength::Length(first.len() as u64 + range.len), request.keep);
     bytes.append(&mut first);
     let mut out = Outgoing::new(conn, bytes);
-    let sent = get::body(shard, &mut out, &file, false, range).await;
+    let sent = get::body(shard, &mut out, &file, range).await;
     match &sent {
         Ok(()) => out.flush().await?,
         Err(Failure::Store(error)) => latest::discard(shard, &place, error).await,

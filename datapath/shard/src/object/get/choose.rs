@@ -5,7 +5,8 @@
 //! fastest. Above that, sendfile is fastest for bytes in the page cache. For bytes that must come from the
 //! disk, reads past the page cache are faster than reads through it.
 
-use weir_disks::uring::Residency;
+use weir_disks::page_cache::Verdict;
+
 /// Shorter ranges are copied, because the two extra system calls of sendfile cost more than the copy. In
 /// bytes.
 pub(super) const SENDFILE_BYTES_MIN: u64 = 16 << 10;
@@ -34,12 +35,8 @@ pub(crate) struct Facts {
     pub(crate) bytes: u64,
     /// The object's bytes are in memory.
     pub(crate) in_memory: bool,
-    /// How much of the range is in the page cache.
-    pub(crate) residency: Residency,
-    /// Whether the whole object was verified while it was in the page cache.
-    pub(crate) checked: bool,
-    /// Whether missing bytes should be brought into the page cache.
-    pub(crate) promote: bool,
+    /// The verdict of the page cache's rule.
+    pub(crate) pages: Verdict,
     /// The abilities of the connection.
     pub(crate) transport: Transport,
 }
@@ -55,17 +52,16 @@ pub(crate) struct Transport {
 
 /// Chooses the way for one request.
 pub(crate) fn choose(facts: Facts) -> Strategy {
-    match facts.residency {
+    match facts.pages {
         _ if facts.in_memory => Strategy::Memory,
-        Residency::Whole
-            if facts.checked && facts.transport.sendfile && facts.bytes >= SENDFILE_BYTES_MIN =>
+        Verdict { is_verified: true, .. }
+            if facts.transport.sendfile && facts.bytes >= SENDFILE_BYTES_MIN =>
         {
             Strategy::Sendfile
         }
-        Residency::Whole => Strategy::Cached,
-        Residency::Part | Residency::Evicted if facts.promote => Strategy::Cached,
-        Residency::Part | Residency::Evicted if facts.transport.zero_copy => Strategy::ZeroCopy,
-        Residency::Part | Residency::Evicted => Strategy::Direct,
+        Verdict { is_cached: true, .. } | Verdict { loads: true, .. } => Strategy::Cached,
+        _ if facts.transport.zero_copy => Strategy::ZeroCopy,
+        _ => Strategy::Direct,
     }
 }
 
@@ -75,28 +71,28 @@ mod tests {
 
     #[test]
     fn choices() {
-        use Residency::{Evicted, Part, Whole};
         use Strategy as S;
         let plain = Transport { sendfile: true, zero_copy: false };
         let card = Transport { sendfile: true, zero_copy: true };
         let neither = Transport { sendfile: false, zero_copy: false };
-        let check = |bytes, in_memory, residency, checked, promote, transport, expected| {
-            let facts = Facts { bytes, in_memory, residency, checked, promote, transport };
+        let check = |bytes, in_memory, pages, transport, expected| {
+            let facts = Facts { bytes, in_memory, pages, transport };
             assert_eq!(choose(facts), expected, "{facts:?}");
         };
+        let missed = Verdict::default();
+        let (loaded, cached) = (Verdict { loads: true, ..missed }, Verdict { is_cached: true, ..missed });
+        let verified = Verdict { is_verified: true, ..cached };
         let (small, large) = (4096, 1 << 20);
         for transport in [plain, card, neither] {
-            check(small, true, Part, false, true, transport, S::Memory);
-            check(large, false, Whole, false, true, transport, S::Cached);
-            check(large, false, Part, true, true, transport, S::Cached);
-            check(small, false, Whole, true, true, transport, S::Cached);
+            check(small, true, loaded, transport, S::Memory);
+            check(large, false, cached, transport, S::Cached);
+            check(large, false, loaded, transport, S::Cached);
+            check(small, false, verified, transport, S::Cached);
         }
-        check(large, false, Whole, true, true, plain, S::Sendfile);
-        check(large, false, Whole, true, true, neither, S::Cached);
-        check(large, false, Part, false, false, plain, S::Direct);
-        check(large, false, Part, false, false, card, S::ZeroCopy);
-        check(large, false, Evicted, true, true, plain, S::Cached);
-        check(large, false, Evicted, true, false, plain, S::Direct);
-        check(small, false, Evicted, false, false, card, S::ZeroCopy);
+        check(large, false, verified, plain, S::Sendfile);
+        check(large, false, verified, neither, S::Cached);
+        check(large, false, missed, plain, S::Direct);
+        check(large, false, missed, card, S::ZeroCopy);
+        check(small, false, missed, card, S::ZeroCopy);
     }
 }

@@ -26,7 +26,7 @@ pub(super) fn is_for_memory(opened: &Opened) -> bool {
 pub(super) async fn bring(shard: &Shard, place: &Place, opened: Rc<Opened>) -> Result<Rc<Opened>, Failure> {
     let object = &opened.object;
     let mut content = Vec::with_capacity(object.size() as usize);
-    super::reading::choose_way(&opened, object.all())?;
+    super::choose_way_of(shard, &opened, object.all())?;
     for chunk in object.chunks(object.all()) {
         content.extend_from_slice(object.read(chunk).await?.bytes());
     }

@@ -17,9 +17,10 @@ use std::sync::Arc;
 
 use weir_cache::resolve::{Extent, Lookup, Resolved};
 use weir_conn::Conn;
+use weir_disks::page_cache::{Read, Verdict};
 use weir_disks::{RingFile, uring::Residency};
 use weir_store::{Flight, Record, StoreError};
-use weir_types::{ByteRange, Classified as _, RangeSpec, limits};
+use weir_types::{ByteRange, Classified as _, RangeSpec};
 
 use crate::fail::Failure;
 use crate::object::latest;
@@ -36,6 +37,9 @@ pub use out::Outgoing;
 pub(crate) use prefix::PrefixSum;
 pub use reading::choose_way;
 pub use whole::{Whole, open_whole};
+
+/// The smallest direct read, in bytes.
+const PAGE_BYTES: u64 = 4096;
 
 /// An object that is open for reading.
 pub struct Readable {
@@ -204,8 +208,6 @@ async fn open_key(
 pub struct Seekable {
     /// The object.
     pub opened: Rc<Opened>,
-    /// Whether this shard remembers an earlier read of it.
-    pub again: bool,
     is_warm: bool,
     /// The place of a pending object in its internal bucket.
     entry: Option<Box<Place>>,
@@ -261,19 +263,19 @@ impl Readable {
     /// The second step of [`open_seekable`], for a caller that first looks at the metadata.
     pub async fn into_seekable(self, shard: &Rc<Shard>, place: &Place) -> Result<Seekable, Failure> {
         let Self { record, source, is_warm } = self;
-        let (opened, again) = match source {
+        let opened = match source {
             Source::Pending(entry) => {
                 let opened = entry.0.opened().ok_or(StoreError::Bug("an entry is on this node"))?.clone();
-                return Ok(Seekable { opened, again: false, is_warm, entry: Some(Box::new(entry.1)) });
+                return Ok(Seekable { opened, is_warm, entry: Some(Box::new(entry.1)) });
             }
             Source::Local { .. } if record.is_stub() => {
-                Box::pin(opened::restored(shard, place, record.commit)).await?
+                Box::pin(opened::restored(shard, place, record.commit)).await?.0
             }
-            Source::Local { opened, again } => (opened, again),
-            Source::Remote(cursor, header) => (Opened::through(place, cursor.give_back(), header), false),
+            Source::Local { opened, .. } => opened,
+            Source::Remote(cursor, header) => Opened::through(place, cursor.give_back(), header),
             Source::Flight(flight, _) => Box::pin(after_flight(shard, place, &flight, &record)).await?,
         };
-        Ok(Seekable { opened, again, is_warm, entry: None })
+        Ok(Seekable { opened, is_warm, entry: None })
     }
 }
 
@@ -282,14 +284,14 @@ async fn after_flight(
     place: &Place,
     flight: &Flight<RingFile>,
     record: &Record,
-) -> Result<(Rc<Opened>, bool), Failure> {
+) -> Result<Rc<Opened>, Failure> {
     match flight.finished().await.map_err(Failure::from) {
         Err(failure) if flight_file::is_of_this_node(&failure) => {}
         finished => finished?,
     }
     Ok(match latest::state(shard, place).await? {
-        Resolved::Whole(found) => found,
-        _ => (Opened::through(place, Remote::of(shard, place, record), None), false),
+        Resolved::Whole((opened, _)) => opened,
+        _ => Opened::through(place, Remote::of(shard, place, record), None),
     })
 }
 
@@ -342,7 +344,7 @@ pub async fn send(
             // Boxed: this path is rare, and each connection would hold the state of its future.
             Box::pin(sliced::body(shard, &mut out, place, &readable.record, range)).await
         }
-        Source::Local { opened, again } => match body(shard, &mut out, &opened, again, range).await {
+        Source::Local { opened, .. } => match body(shard, &mut out, &opened, range).await {
             Err(Failure::Store(error)) if place.has_spare(opened.object.record()) => {
                 Box::pin(rest_of_copy(shard, &mut out, place, &opened, range, error)).await
             }
@@ -390,7 +392,7 @@ pub async fn rest_of_copy(
     };
     let Some(other) = other else { return Err(error.into()) };
     let rest = out.rest_of(range);
-    body(shard, out, &other, false, rest).await
+    body(shard, out, &other, rest).await
 }
 
 /// Why a body was not sent completely.
@@ -406,12 +408,11 @@ pub async fn body(
     shard: &Shard,
     out: &mut Outgoing<'_>,
     opened: &Opened,
-    again: bool,
     range: ByteRange,
 ) -> Result<(), Failure> {
     match opened.remote() {
         Some(remote) => Box::pin(remote::body(shard, out, remote.cursor(range))).await,
-        None => of_file(shard, out, opened, again, range).await,
+        None => of_file(shard, out, opened, range).await,
     }
 }
 
@@ -421,19 +422,29 @@ async fn of_file(
     shard: &Shard,
     out: &mut Outgoing<'_>,
     opened: &Opened,
-    again: bool,
     range: ByteRange,
 ) -> Result<(), Failure> {
     let mut rest = range;
     while rest.len > 0 {
-        let mut facts = facts(shard, opened, again, rest);
-        facts.transport.sendfile &= out.sum.is_none();
-        match choose(facts) {
+        let pages = verdict(shard, opened, &opened.read_of(rest));
+        let transport = Transport { sendfile: out.sum.is_none(), zero_copy: shard.zero_copy.get() };
+        match choose(Facts {
+            bytes: rest.len,
+            in_memory: opened.object.content().is_some(),
+            pages,
+            transport,
+        }) {
             Strategy::Memory => {
                 let content = opened.object.content().map(AsRef::as_ref).unwrap_or_default();
                 return memory::send(out, content, rest).await;
             }
-            Strategy::Cached => return reading::cached(out, opened, rest).await,
+            Strategy::Cached => {
+                reading::cached(out, opened, rest).await?;
+                if pages.is_repeated {
+                    shard.pages.note_verified(&opened.read_of(rest));
+                }
+                return Ok(());
+            }
             Strategy::Direct => return reading::direct(out, opened, rest).await,
             // Boxed: otherwise each read of a small object would hold the state of these futures.
             Strategy::ZeroCopy => return Box::pin(reading::zero_copy(shard, out, opened, rest)).await,
@@ -447,62 +458,34 @@ async fn of_file(
 }
 
 /// Chooses whether reads of a range go through the page cache. For callers that read and send the range themselves.
-pub fn choose_way_of(shard: &Shard, opened: &Opened, again: bool, range: ByteRange) -> Result<(), Failure> {
-    take_way(opened, facts(shard, opened, again, range))
+pub fn choose_way_of(shard: &Shard, opened: &Opened, range: ByteRange) -> Result<(), Failure> {
+    take_way(opened, verdict(shard, opened, &opened.read_of(range)))
 }
 
-/// Like [`choose_way_of`], for a member that is read without the blocks around it. The reads of other members then do not
-/// bring a large one into the page cache. Returns whether the page cache has the member.
-pub fn choose_way_of_member(
-    shard: &Shard,
-    opened: &Opened,
-    again: bool,
-    range: ByteRange,
-) -> Result<bool, Failure> {
-    let known = facts_of(shard, opened, again, range, true);
-    take_way(opened, known).map(|()| known.residency == Residency::Whole)
+/// Like [`choose_way_of`], for a member that is read without the blocks around it. Returns whether the page cache has the
+/// member.
+pub fn choose_way_of_member(shard: &Shard, opened: &Opened, range: ByteRange) -> Result<bool, Failure> {
+    let pages = verdict(shard, opened, &Read { block_bytes: PAGE_BYTES, ..opened.read_of(range) });
+    take_way(opened, pages).map(|()| pages.is_cached)
 }
 
-fn take_way(opened: &Opened, known: Facts) -> Result<(), Failure> {
-    reading::through_cache(opened, known.residency == Residency::Whole || known.promote)
+fn take_way(opened: &Opened, pages: Verdict) -> Result<(), Failure> {
+    reading::through_cache(opened, pages.is_cached || pages.loads)
 }
 
-/// A range of this many bytes enters the page cache only if the same range was read before.
-const ONCE_RANGE_BYTES_MIN: u64 = 1 << 20;
-
-fn facts(shard: &Shard, opened: &Opened, again: bool, range: ByteRange) -> Facts {
-    // Smaller ranges share their blocks with others.
-    let is_alone = range.len >= ONCE_RANGE_BYTES_MIN || range.start + range.len == opened.object.size();
-    facts_of(shard, opened, again, range, is_alone)
-}
-
-/// `is_alone` says that reads of other ranges do not need the pages of this one.
-fn facts_of(shard: &Shard, opened: &Opened, again: bool, range: ByteRange, is_alone: bool) -> Facts {
-    let in_memory = opened.object.content().is_some();
-    let residency = match opened.object.file() {
-        Some(file) if !again && opened.object.size() <= limits::HOT_OBJECT_BYTES_MAX => {
-            let ask = || file.residency(range.start, range.len) == Residency::Whole;
-            if shard.promotion.has_small(ask) { Residency::Whole } else { Residency::Part }
-        }
-        Some(file) => file.residency(range.start, range.len),
-        None => Residency::Part,
+/// Notes a read, and asks the rule of the page cache about it.
+fn verdict(shard: &Shard, opened: &Opened, read: &Read) -> Verdict {
+    let ByteRange { start, len } = read.range;
+    let Some(file) = opened.object.file().filter(|_| len > 0) else { return Verdict::default() };
+    let ask = |is_expected| match is_expected {
+        true => file.residency_of_all(start, len),
+        false => file.residency(start, len),
     };
-    if residency == Residency::Whole {
-        shard.promotion.found();
-    }
-    let evicted = residency == Residency::Evicted;
-    // A client that reads an object once may ask for its name often: with a HEAD, and for each range.
-    let is_large = is_alone && range.len > limits::HOT_OBJECT_BYTES_MAX;
-    let again = if is_large { opened::is_read_again(shard, opened, range.start) } else { again };
-    let candidate = again && !in_memory && residency != Residency::Whole;
-    Facts {
-        bytes: range.len,
-        in_memory,
-        residency,
-        checked: opened.checked.get(),
-        promote: candidate && shard.promotion.admits(range.len, evicted),
-        transport: Transport { sendfile: true, zero_copy: shard.zero_copy.get() },
-    }
+    let pages = shard.pages.read(read, ask);
+    // Another shard may have verified the whole file.
+    let is_checked = opened.checked.get() || pages.is_verified && read.range == opened.object.all();
+    opened.checked.set(is_checked && pages.is_cached);
+    Verdict { is_verified: pages.is_verified || opened.checked.get(), ..pages }
 }
 
 /// The file of an object whose whole body may be sent by sendfile. Whether the page cache has the file is
@@ -522,11 +505,11 @@ pub(crate) async fn send_file(
     let mut rest = opened.object.all();
     sendfile::body(conn, opened, file, &mut rest).await?;
     if rest.len == 0 {
-        shard.promotion.found();
+        shard.pages.read(&opened.read_of(opened.object.all()), |_| Residency::Whole);
     } else {
         // Boxed: this path is rare, and each connection would hold the state of its future.
         let mut out = Outgoing::headless(conn);
-        Box::pin(body(shard, &mut out, opened, true, rest)).await?;
+        Box::pin(body(shard, &mut out, opened, rest)).await?;
     }
     Ok(())
 }

@@ -230,9 +230,9 @@ pub(super) async fn body(shard: &Shard, out: &mut Outgoing<'_>, mut cursor: Curs
                 let len = buf.len();
                 out.send(buf, 0..len).await?;
             }
-            Step::File { opened, again, range } => {
+            Step::File { opened, range } => {
                 let before = out.sent;
-                match of_file(shard, out, &opened, again, range).await {
+                match of_file(shard, out, &opened, range).await {
                     Err(Failure::Store(error)) => Box::pin(cursor.recover(out.sent - before, error)).await?,
                     sent => sent?,
                 }

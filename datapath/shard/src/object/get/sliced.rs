@@ -32,7 +32,7 @@ pub(super) async fn body(
         return Err(StoreError::Contended("the object was replaced while its slices were read").into());
     }
     let rest = out.rest_of(range);
-    super::body(shard, out, &opened, false, rest).await
+    super::body(shard, out, &opened, rest).await
 }
 
 /// Returns `None` if a slice cannot be read, and an error if the client's connection fails.

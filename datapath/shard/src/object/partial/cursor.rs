@@ -30,7 +30,7 @@ const SKIPPED_BYTES_MAX: u64 = 2 * CACHE_BLOCK_BYTES;
 /// The next bytes of a range.
 pub(crate) enum Step {
     /// A range of a file on this node. If reading it fails, call [`Cursor::recover`].
-    File { opened: Rc<Opened>, again: bool, range: ByteRange },
+    File { opened: Rc<Opened>, range: ByteRange },
     /// Bytes in memory.
     Bytes(RingBuf),
 }
@@ -46,7 +46,7 @@ struct Stretch {
 }
 
 enum Source {
-    File(Rc<Opened>, bool, Place),
+    File(Rc<Opened>, Place),
     Arriving(Arc<Flight<RingFile>>, Place),
     Origin(Feed),
 }
@@ -147,10 +147,10 @@ impl Cursor {
             };
             let (start, len) = (self.at - base, end - self.at);
             let (buf, source) = match source {
-                Source::File(opened, again, place) => {
+                Source::File(opened, place) => {
                     self.last_file = Some((place, self.at));
                     self.advance(len, is_hit);
-                    return Ok(Some(Step::File { opened, again, range: ByteRange { start, len } }));
+                    return Ok(Some(Step::File { opened, range: ByteRange { start, len } }));
                 }
                 Source::Arriving(flight, place) => {
                     let size = (self.remote.record.size - base).min(CACHE_BLOCK_BYTES);
@@ -211,7 +211,7 @@ impl Cursor {
                 false => self.origin(at).await,
             };
         };
-        let Some((opened, again)) = open_block(&remote.shard, &block).await else {
+        let Some(opened) = open_block(&remote.shard, &block).await else {
             // Boxed: a warm read would hold the state of this future.
             return Box::pin(self.missing(at, block)).await;
         };
@@ -230,7 +230,7 @@ impl Cursor {
         if let Some(ahead) = ahead.filter(|ahead| !ahead.is_empty()) {
             Box::pin(download::request(remote, None, ahead)).await;
         }
-        Ok(self.of_block(number, Source::File(opened, again, block), is_hit))
+        Ok(self.of_block(number, Source::File(opened, block), is_hit))
     }
 
     fn of_block(&self, number: u64, source: Source, is_hit: bool) -> Stretch {
@@ -271,8 +271,8 @@ impl Cursor {
         };
         match joined {
             Some(Joined::Present) => {
-                if let Some((opened, again)) = open_block(&remote.shard, &block).await {
-                    return Ok(self.of_block(number, Source::File(opened, again, block), false));
+                if let Some(opened) = open_block(&remote.shard, &block).await {
+                    return Ok(self.of_block(number, Source::File(opened, block), false));
                 }
             }
             Some(Joined::Follows(flight)) => match flight.head().await.map_err(Failure::from) {
@@ -294,9 +294,9 @@ impl Cursor {
 
     /// The rest of the range in the whole copy, if that has replaced the blocks.
     async fn whole(&self) -> Option<Stretch> {
-        let (opened, again) = self.remote.current().await?;
+        let opened = self.remote.current().await?;
         let is_whole = opened.object.record().partial().is_none();
-        let source = || Source::File(opened, again, Place::clone(&self.remote.place));
+        let source = || Source::File(opened, Place::clone(&self.remote.place));
         is_whole.then(|| Stretch { source: source(), base: 0, end: self.end(), is_hit: true })
     }
 

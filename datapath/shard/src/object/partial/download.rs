@@ -72,7 +72,7 @@ pub(super) async fn request(remote: &Rc<Remote>, needed: Option<u64>, ahead: Ran
     // Without the header, nobody would find the blocks. It is gone if the object was written, evicted or completed.
     if !claimed.is_empty()
         && remote.place.version().is_none()
-        && remote.current().await.is_none_or(|(now, _)| now.object.record().partial().is_none())
+        && remote.current().await.is_none_or(|now| now.object.record().partial().is_none())
     {
         return None;
     }

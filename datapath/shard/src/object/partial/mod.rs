@@ -118,9 +118,9 @@ impl Remote {
     }
 
     /// The header or the whole copy that the name has now, if it is of this version.
-    async fn current(&self) -> Option<(Rc<Opened>, bool)> {
-        let found = opened::open_record(&self.shard, &self.place).await.ok();
-        found.filter(|(opened, _)| cold::is_same(opened.object.record(), &self.record))
+    async fn current(&self) -> Option<Rc<Opened>> {
+        let (opened, _) = opened::open_record(&self.shard, &self.place).await.ok()?;
+        cold::is_same(opened.object.record(), &self.record).then_some(opened)
     }
 
     /// Asks the origin for a range of this version. If the origin has another one, the node's copy is dropped, and the
@@ -161,9 +161,9 @@ impl Remote {
 }
 
 /// Opens a block. A damaged one is removed, so that it can be downloaded again.
-pub(crate) async fn open_block(shard: &Shard, block: &Place) -> Option<(Rc<Opened>, bool)> {
+pub(crate) async fn open_block(shard: &Shard, block: &Place) -> Option<Rc<Opened>> {
     match opened::open(shard, block).await {
-        Ok(opened) => return Some(opened),
+        Ok((opened, _)) => return Some(opened),
         Err(error) if error.is_damage() => Box::pin(latest::discard(shard, block, &error)).await,
         Err(_) => {}
     }

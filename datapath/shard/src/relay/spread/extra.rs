@@ -45,8 +45,8 @@ impl Extra {
     /// Sends the range. After a failure, `out` tells how far it came.
     pub(crate) async fn send(self: &Rc<Self>, out: &mut Outgoing<'_>) -> Result<(), Failure> {
         let (range, numbers) = (self.part.range, blocks_of_bytes(self.part.range));
-        if let Some((place, opened, again)) = Box::pin(self.open_joined()).await {
-            return self.send_stored(out, &place, (&opened, again), range).await;
+        if let Some((place, opened)) = Box::pin(self.open_joined()).await {
+            return self.send_stored(out, &place, &opened, range).await;
         }
         // A reader looks ahead only while blocks are missing, because each look is a message to a committer.
         let (mut claimed_before, mut were_missing) = (0, false);
@@ -70,8 +70,8 @@ impl Extra {
                     found = partial::open_block(&self.shard, &place).await;
                 }
             }
-            let (opened, again) = found.ok_or_else(|| place.absent())?;
-            self.send_stored(out, &place, (&opened, again), wanted).await?;
+            let opened = found.ok_or_else(|| place.absent())?;
+            self.send_stored(out, &place, &opened, wanted).await?;
         }
         Ok(())
     }
@@ -80,11 +80,11 @@ impl Extra {
         &self,
         out: &mut Outgoing<'_>,
         place: &Place,
-        (opened, again): (&Opened, bool),
+        opened: &Opened,
         range: ByteRange,
     ) -> Result<(), Failure> {
         room::note_extra_read(place);
-        let sent = get::body(&self.shard, out, opened, again, range).await;
+        let sent = get::body(&self.shard, out, opened, range).await;
         if let Err(Failure::Store(error)) = &sent {
             Box::pin(latest::discard(&self.shard, place, error)).await;
         }

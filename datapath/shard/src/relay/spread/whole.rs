@@ -114,12 +114,12 @@ impl Extra {
     }
 
     /// Opens the file into which the blocks were joined, if there is one.
-    pub(super) async fn open_joined(&self) -> Option<(Place, Rc<Opened>, bool)> {
+    pub(super) async fn open_joined(&self) -> Option<(Place, Rc<Opened>)> {
         if self.is_one_block() || self.object.view.me.target.is_some() {
             return None;
         }
         let place = self.whole().ok()?;
-        partial::open_block(&self.shard, &place).await.map(|(opened, again)| (place, opened, again))
+        partial::open_block(&self.shard, &place).await.map(|opened| (place, opened))
     }
 
     /// Writes the file with all bytes, or waits for the task that does.
@@ -170,7 +170,7 @@ impl Extra {
         let mut end = first;
         while end < stripe_end {
             match partial::open_block(&self.shard, &self.block(end)?).await {
-                Some((opened, _)) if end == first && opened.object.size() == self.bytes(end..end + 1).len => {
+                Some(opened) if end == first && opened.object.size() == self.bytes(end..end + 1).len => {
                     let chunks = opened.object.chunks(opened.object.all());
                     return Ok(Source::Block(opened, chunks));
                 }
