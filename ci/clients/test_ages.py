@@ -114,7 +114,7 @@ def test_immutable_objects_are_never_asked_for(tier):
     tier.make("large", 20 * data.MIB)
     tier.s3("GET", "small")
     tier.read("large", 0, 10)
-    tier.wait_until_cached("large", data.MIB)
+    tier.wait_until_cached("large", 10)
     with tier.counting() as seen:
         for name in ("small", "large"):
             assert tier.s3("HEAD", name, Cache_Control="no-cache").status == 200

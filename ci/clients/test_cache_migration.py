@@ -62,7 +62,7 @@ class Site(Cluster):
             self.settle()
         epoch(tier, partial)
         for name in partial:
-            tier.wait_until_cached(name, MIB + 100)
+            tier.wait_until_cached(name, 300_090)
         return tier
 
     def cached(self, tier):

@@ -80,10 +80,10 @@ def test_100_readers_of_a_footer_cost_one_small_request(cluster, origin, form, c
     origin.set(delay_ms=0)
     assert {(answer.status, answer.body) for answer in answers} == {(206, data.content(name, FOOTER, size - FOOTER))}
     assert (cold["gets"], cold["heads"]) == (1, 0) and cold["bytes"] <= 2 * MIB
-    tiers[0].wait_until_cached(name, MIB + 12345)
+    tiers[0].wait_until_cached(name, FOOTER if form.startswith("bytes=-") else MIB + 12345)
     with tiers[0].counting() as warm:
         for tier in tiers:
-            tier.read(name, size - MIB, MIB)
+            tier.read(name, size - 100, 90)
             assert tiers[0].ais("GET", name, headers=[("Range", form)]).body == answers[0].body
             assert tier.s3("HEAD", name).header("content-length") == str(size)
     assert warm == NOTHING
@@ -96,11 +96,52 @@ def test_readers_of_the_same_missing_blocks_share_one_request(tier):
     tier.origin.set(delay_ms=50)
     with tier.counting() as seen:
         together([lambda: tier.read("o", 50 * MIB - 5, MIB + 10)] * 50)
-        tier.wait_until_cached("o", 4 * MIB)
-    assert seen == {"gets": 1, "heads": 0, "bytes": 3 * MIB}
+        tier.wait_until_cached("o", MIB + 11)
+    assert seen == {"gets": 1, "heads": 0, "bytes": MIB + 10}
 
 
-@pytest.mark.parametrize(("size", "form"), [(MIB, "0-8388607"), (3 * MIB + 1, "0-"), (1000, "5-9"), (70_000, "-65536"), (1, "0-0")])
+@pytest.mark.parametrize("length", [1, 16 << 10, 110_000, 700_000, 3 * MIB + 7])
+def test_a_range_costs_its_own_bytes_once(node, tier, length):
+    tier.rule(immutable=True)
+    tier.make("o", GIB)
+    starts = [number * 5 * MIB + number * 99_991 % MIB for number in random.Random(1).sample(range(200), 12)]
+    for expected in ({"gets": 12, "heads": 0, "bytes": 12 * length}, NOTHING):
+        with tier.counting() as seen:
+            for start in starts:
+                tier.read("o", start, length)
+        assert seen == expected
+        if length == 110_000:
+            node.kill9()
+            node.start()
+
+
+def test_ranges_that_never_repeat_end_with_their_block(tier):
+    tier.make("o", GIB)
+    chance = random.Random(1)
+    with tier.counting() as seen:
+        for _ in range(200):
+            tier.read("o", 7 * MIB + chance.randrange(MIB - FOOTER), FOOTER)
+        tier.wait_until_cached("o", MIB)
+    assert seen["gets"] <= 18 and seen["bytes"] <= 2 * MIB + FOOTER
+
+
+@pytest.mark.parametrize("size", [MIB, 3 * MIB, 20 * MIB])
+def test_a_warm_range_reads_little_more_than_its_bytes_from_the_disk(node, tier, size):
+    name, starts = f"fine-{size}", range(1000, MIB - FOOTER, 2 * FOOTER + 1111)
+    tier.make(name, size)
+    Read(tier.port, f"/s3/{tier.bucket}/{name}", name, size)
+    with found(node.mountpaths, f"@aws/*/%ob/{name}")[0].open("r+b") as file:
+        # Only a read of these bytes would find the damage, and ask the origin.
+        for start in starts:
+            file.seek((start + FOOTER) // (32 << 10) * (32 << 10) + (32 << 10))
+            file.write(b"damage")
+    with tier.counting() as seen:
+        for start in starts:
+            tier.read(name, start, FOOTER)
+    assert seen == NOTHING
+
+
+@pytest.mark.parametrize(("size", "form"), [(MIB, "0-8388607"), (3 * MIB + 1, "0-"), (1000, "0-65535"), (60_000, "-65536"), (1, "0-0")])
 def test_a_range_that_brings_the_whole_object_caches_it(tier, size, form):
     tier.make("o", size)
     with tier.counting() as seen:
@@ -115,7 +156,7 @@ def test_a_read_that_sends_nothing_downloads_nothing(tier, state):
     tier.make("o", GIB)
     if state == "partial":
         tier.read("o", 0, 1)
-        tier.wait_until_cached("o", MIB)
+        tier.wait_until_cached("o", 1)
     with tier.counting() as seen:
         for status, name, headers in [
             (304, "o", {"If_None_Match": '"o"'}),
@@ -151,7 +192,7 @@ def test_a_whole_read_takes_only_the_gaps_from_the_origin(tier, how):
     size = 9 * MIB + 5
     tier.make("o", size)
     for start in (0, 4 * MIB, 9 * MIB):
-        tier.read("o", start, 5)
+        tier.read("o", start, min(MIB, size - start))
     tier.wait_until_cached("o", 2 * MIB + 5)
     with tier.counting() as seen:
         if how == "prefetch":
@@ -270,8 +311,7 @@ def test_any_name_has_blocks(tier, name):
 
 def test_a_failing_origin_is_reported_and_leaves_no_hole(tier):
     tier.make("o", 9 * MIB)
-    tier.read("o", 0, 1)
-    tier.wait_until_cached("o", MIB)
+    tier.read("o", 0, MIB)
     tier.origin.set(fail=500)
     assert tier.s3("GET", "o", Range=f"bytes=0-{2 * MIB}").status == 503
     tier.read("o", 0, MIB)
@@ -289,14 +329,14 @@ def batch(tier, *items):
         return [tar.extractfile(member).read() for member in tar]
 
 
-def test_a_range_in_a_batch_takes_its_blocks_only(tier):
+def test_a_range_in_a_batch_takes_its_bytes_only(tier):
     tier.make("o", GIB)
     item = {"objname": "o", "start": 7 * MIB, "length": 100}
     with tier.counting() as seen:
         for _ in range(2):
             assert batch(tier, item) == [data.content("o", 100, 7 * MIB)]
-            tier.wait_until_cached("o", MIB)
-    assert (seen["gets"], seen["bytes"]) == (1, MIB)
+            tier.wait_until_cached("o", 100)
+    assert (seen["gets"], seen["bytes"]) == (1, 100)
 
 
 def shards(tier):

@@ -346,7 +346,11 @@ impl Conn {
 
     /// Sends a head. The body must follow at once.
     pub async fn send_head(&self, head: &[u8]) -> Result<(), ConnError> {
-        self.send_copy(head, true).await
+        let sent = if self.tls.is_none() { self.send_now(head, &[], true)? } else { 0 };
+        match head.get(sent..).filter(|rest| !rest.is_empty()) {
+            Some(rest) => self.send_copy(rest, true).await,
+            None => Ok(()),
+        }
     }
 
     /// Sends a head and the beginning of its body, as much as the socket takes at once. `more` says that

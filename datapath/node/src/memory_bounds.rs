@@ -9,7 +9,8 @@ use weir_types::limits::{self, Fit, Sizes};
 const REMOTE_FACTS_BYTES_MAX: usize = limits::STORED_LISTINGS_BYTES_MAX
     + limits::ORIGIN_ANSWERS_BYTES_MAX
     + (2 * limits::CONFIRMATIONS_MAX + limits::SHOWN_SIZES_MAX + limits::SIGNS_MAX) * 100
-    + limits::PARTIAL_OBJECTS_FOLLOWED_MAX * (4 << 10);
+    + limits::PARTIAL_OBJECTS_FOLLOWED_MAX * (4 << 10)
+    + limits::FRAGMENTED_BLOCKS_MAX * 400;
 
 /// The most memory that each part of a node can use, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

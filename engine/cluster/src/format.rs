@@ -15,6 +15,9 @@ impl Format {
     pub const TAGGED: Self = Self(2);
     /// Release 0.6.0: the state has [`Bypasses`](crate::failover::Bypasses), so write-through can fail over.
     pub const BYPASSES: Self = Self(3);
+    /// Release 0.6.0: cached copies have small checksum blocks, which earlier releases would get wrong in a copy that shares
+    /// their extents. And targets hand over the fragments of blocks.
+    pub const SMALL_RANGES: Self = Self(3);
     /// The newest format that this release supports.
     pub const NEWEST: Self = Self::BYPASSES;
 

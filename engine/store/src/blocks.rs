@@ -1,4 +1,5 @@
-//! Block checksums: the crc32c of each block of an object. The block size depends only on the object's size.
+//! Block checksums: the crc32c of each block of an object. The block size depends on the object's size, and on whether it is a
+//! cached copy.
 
 use weir_types::checksum::Crc32c;
 use weir_types::limits::CHECKSUM_BLOCK_BYTES_MAX;
@@ -8,6 +9,11 @@ pub(crate) const BLOCK_BYTES_MIN: u32 = 4096;
 /// Maximum number of blocks of an object smaller than `BLOCKS_AIMED * CHECKSUM_BLOCK_BYTES_MAX` bytes. The limit keeps
 /// the object's record small.
 const BLOCKS_AIMED: u64 = 8;
+
+/// The block of a cached copy, in bytes. An unaligned range of 64 KiB then reads 1.5 times its bytes.
+const FINE_BLOCK_BYTES: u32 = 32 << 10;
+/// A larger copy gets larger blocks, so that its writer holds at most 16 MiB of checksums.
+const FINE_BLOCKS_MAX: u64 = 4 << 20;
 
 /// crc32c of `bytes`.
 pub(crate) fn crc32c(bytes: &[u8]) -> u32 {
@@ -70,6 +76,12 @@ pub(crate) fn block_bytes(size: u64) -> u32 {
     bytes
 }
 
+/// Like [`block_bytes`], for an object that is read in small ranges.
+fn fine_block_bytes(size: u64) -> u32 {
+    let least = size.div_ceil(FINE_BLOCKS_MAX).next_power_of_two().max(FINE_BLOCK_BYTES.into());
+    least.min(block_bytes(size).into()) as u32
+}
+
 /// Number of blocks of an object.
 pub(crate) fn block_count(size: u64, block_bytes: u32) -> u64 {
     size.div_ceil(u64::from(block_bytes.max(1)))
@@ -83,6 +95,8 @@ pub(crate) struct Summer {
     open: Crc32c,
     open_bytes: u32,
     size: u64,
+    /// Whether the block size stays as it is.
+    is_fixed: bool,
 }
 
 /// The result of a [`Summer`].
@@ -101,7 +115,13 @@ impl Summer {
             open: Crc32c::default(),
             open_bytes: 0,
             size: 0,
+            is_fixed: false,
         }
+    }
+
+    /// With small blocks, for an object of this size.
+    pub(crate) fn fine(size: u64) -> Self {
+        Self { block_bytes: fine_block_bytes(size), is_fixed: true, ..Self::new(size) }
     }
 
     /// Starts after existing data: full blocks of the largest size, whose checksums are `done`.
@@ -139,7 +159,7 @@ impl Summer {
     /// the size hint was too small.
     fn coarsen(&mut self) {
         let full = self.open_bytes == 0 && self.size >= u64::from(self.block_bytes) * BLOCKS_AIMED;
-        if full && self.block_bytes < CHECKSUM_BLOCK_BYTES_MAX {
+        if full && !self.is_fixed && self.block_bytes < CHECKSUM_BLOCK_BYTES_MAX {
             self.done = regroup(&self.done, self.size, self.block_bytes, self.block_bytes * 2);
             self.block_bytes *= 2;
         }
@@ -150,7 +170,7 @@ impl Summer {
         if open_bytes > 0 {
             self.done.push(self.open.finish());
         }
-        let want = block_bytes(size);
+        let want = if self.is_fixed { self.block_bytes } else { block_bytes(size) };
         // The hint may have been wrong. If it was too large, the larger block size stays, because blocks
         // cannot be split here.
         let sums = if want > self.block_bytes {
@@ -205,6 +225,9 @@ mod tests {
         check(1 << 20, 128 << 10);
         check(2 << 20, 256 << 10);
         check(5 << 40, 256 << 10);
+        let fine =
+            [0, 110_000, 1 << 20, 128 << 30, 129 << 30, 5 << 40].map(|size| fine_block_bytes(size) >> 10);
+        assert_eq!(fine, [4, 16, 32, 32, 64, 256]);
     }
 
     #[test]

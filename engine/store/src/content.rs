@@ -18,9 +18,31 @@ pub struct Content<F> {
 }
 
 #[derive(Clone)]
-enum Source<F> {
+pub(crate) enum Source<F> {
     File(F),
     Memory(Arc<[u8]>),
+}
+
+impl<F> Source<F> {
+    /// Reads `len` bytes, or up to the end.
+    pub(crate) async fn read<D: Disk<File = F>>(
+        &self,
+        disk: &D,
+        offset: u64,
+        len: usize,
+    ) -> Result<D::Buf, StoreError> {
+        match self {
+            Self::File(file) => Ok(read_full(disk, file, offset, len).await?),
+            Self::Memory(content) => {
+                let start = usize::try_from(offset).unwrap_or(usize::MAX);
+                let bytes = content.get(start..).and_then(|b| b.get(..len)).unwrap_or_default();
+                let mut buf = disk.buffer(bytes.len()).await?;
+                buf.set_len(bytes.len());
+                buf.copy_from_slice(bytes);
+                Ok(buf)
+            }
+        }
+    }
 }
 
 impl<F: Clone + Send + Sync + 'static> Prepared<F> {
@@ -50,17 +72,7 @@ impl<F: Clone + Send + Sync + 'static> Content<F> {
 
     /// Reads a chunk without checking it. The receiver must verify the checksum of the whole content.
     pub async fn read<D: Disk<File = F>>(&self, disk: &D, chunk: Chunk) -> Result<D::Buf, StoreError> {
-        let buf = match &self.source {
-            Source::File(file) => read_full(disk, file, chunk.offset, chunk.len).await?,
-            Source::Memory(content) => {
-                let start = usize::try_from(chunk.offset).unwrap_or(usize::MAX);
-                let bytes = content.get(start..).and_then(|b| b.get(..chunk.len)).unwrap_or_default();
-                let mut buf = disk.buffer(bytes.len()).await?;
-                buf.set_len(bytes.len());
-                buf.copy_from_slice(bytes);
-                buf
-            }
-        };
+        let buf = self.source.read(disk, chunk.offset, chunk.len).await?;
         match buf.len() == chunk.len {
             true => Ok(buf),
             false => Err(StoreError::Contended("the work file changed while it was sent to another target")),

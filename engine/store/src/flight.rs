@@ -14,8 +14,9 @@ use parking_lot::Mutex;
 use weir_types::meter;
 use weir_types::{Absent, Class, Classified, Upstream};
 
+use crate::content::Source;
 use crate::writer::Body;
-use crate::{Attrs, Disk, Prepared, StoreError, Writer, object};
+use crate::{Attrs, Disk, Prepared, StoreError, Writer};
 
 /// Facts about an object that the origin sends before its first byte.
 #[derive(Clone, Debug, Default)]
@@ -93,7 +94,7 @@ pub struct Flight<F> {
 }
 
 struct State<F> {
-    head: Option<(Arc<FlightHead>, F)>,
+    head: Option<(Arc<FlightHead>, Source<F>)>,
     written: u64,
     end: Option<Result<(), FlightError>>,
     wakers: BTreeMap<u64, Waker>,
@@ -192,6 +193,22 @@ impl<F> Flight<F> {
 }
 
 impl<F: Clone + Send + Sync + 'static> Flight<F> {
+    /// The work file, if the origin has answered and the bytes are in one.
+    pub fn file(&self) -> Option<F> {
+        match &self.state.lock().head {
+            Some((_, Source::File(file))) => Some(file.clone()),
+            Some((_, Source::Memory(_))) | None => None,
+        }
+    }
+
+    /// The whole content of a small object that has arrived at once.
+    pub fn content(&self) -> Option<Arc<[u8]>> {
+        match &self.state.lock().head {
+            Some((_, Source::Memory(content))) => Some(content.clone()),
+            Some((_, Source::File(_))) | None => None,
+        }
+    }
+
     /// Reads up to `len` bytes at `offset` through the caller's disk, but never more than the leader has
     /// written.
     pub async fn read<D: Disk<File = F>>(
@@ -209,7 +226,7 @@ impl<F: Clone + Send + Sync + 'static> Flight<F> {
         };
         let len = (len as u64).min(written.saturating_sub(offset)) as usize;
         let Some(file) = file else { return Ok(disk.buffer(0).await?) };
-        let buf = object::read_full(disk, &file, offset, len).await?;
+        let buf = file.read(disk, offset, len).await?;
         if buf.len() != len {
             let error =
                 FlightError::Store(format!("work file has {} bytes at {offset}: expected {len}", buf.len()));
@@ -230,17 +247,17 @@ impl<F> Lead<F> {
         &self.flight
     }
 
-    /// Notes that the origin answered. Followers can begin to read from `writer`'s work file.
+    /// Notes that the origin answered. Followers can begin to read the bytes of `writer`.
     pub fn begin<D: Disk<File = F>>(&self, head: FlightHead, writer: &Writer<D>)
     where
         F: Clone,
     {
-        let Some(file) = writer.file() else {
-            // Followers need a work file to read from, so the flight fails without one.
+        let Some(source) = writer.source() else {
+            // Followers would have nothing to read from.
             return self.flight.break_off(FlightError::Abandoned);
         };
-        let entry = (Arc::new(head), file.clone());
-        self.flight.update(|state| state.head = Some(entry));
+        let entry = (Arc::new(head), source);
+        self.flight.update(|state| (state.head, state.written) = (Some(entry), writer.written()));
     }
 
     /// Notes that `written` bytes can be read.
@@ -285,7 +302,7 @@ impl<F: Clone + Send + Sync + 'static> Prepared<F> {
     pub fn flight(&self) -> Option<Arc<Flight<F>>> {
         let Body::File(work) = &self.body else { return None };
         let flight = Flight::new(0);
-        let entry = (Arc::new(FlightHead::default()), work.file().clone());
+        let entry = (Arc::new(FlightHead::default()), Source::File(work.file().clone()));
         flight
             .update(|state| (state.head, state.written, state.end) = (Some(entry), self.size, Some(Ok(()))));
         Some(flight)

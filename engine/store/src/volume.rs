@@ -4,7 +4,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
 
-use weir_types::{Bucket, ObjectName};
+use weir_types::{Bucket, ChecksumKind, ObjectName};
 
 use crate::layout::BucketDirs;
 use crate::object::{Object, Source};
@@ -176,6 +176,13 @@ impl<D: Disk> Volume<D> {
     /// Begins a new object.
     pub async fn writer(&self, options: &WriteOptions<'_>) -> Result<Writer<D>, StoreError> {
         Writer::begin(self.disk.clone(), self.mountpath().clone(), options).await
+    }
+
+    /// Begins a small, relaxed object whose content is complete. It computes one checksum of each kind.
+    pub fn writer_with(&self, content: Arc<[u8]>, kinds: &[ChecksumKind]) -> Result<Writer<D>, StoreError> {
+        self.mountpath.refuse_poisoned()?;
+        self.mountpath.refuse_closed()?;
+        Ok(Writer::of_content(self.disk.clone(), self.mountpath().clone(), content, kinds))
     }
 
     /// Finds the file of a name: first under the plain path, then under the escaped one. A plain file without

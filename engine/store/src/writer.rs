@@ -9,7 +9,8 @@ use weir_types::limits::{CHECKSUM_BLOCK_BYTES_MAX, CHECKSUM_BLOCKS_INLINE_MAX, I
 use weir_types::{ChecksumKind, shared_copy};
 
 use crate::ahead::Ahead;
-use crate::blocks::{Summer, Sums};
+use crate::blocks::{Summer, Sums, regroup};
+use crate::content::Source;
 use crate::record::PART_RUNS_INLINE_MAX;
 use crate::shard_index::Indexing;
 use crate::work::WorkFile;
@@ -105,8 +106,7 @@ impl<D: Disk> Writer<D> {
         options: &WriteOptions<'_>,
     ) -> Result<Self, StoreError> {
         mountpath.refuse_poisoned()?;
-        let hashed = options.kinds.iter().filter(|kind| **kind != ChecksumKind::None);
-        let hashers = hashed.map(|kind| (*kind, Hasher::new(*kind))).collect();
+        let hashers = hashers(options.kinds);
         let in_lanes = options.kinds.contains(&ChecksumKind::Md5)
             && options.size_hint.is_none_or(|size| size >= lanes::BYTES_MIN as u64);
         let member = in_lanes.then(lanes::Member::new);
@@ -161,6 +161,43 @@ impl<D: Disk> Writer<D> {
         };
         writer.allocate(1).await?;
         Ok(writer)
+    }
+
+    /// A writer that has the whole content already. The committer writes the file.
+    pub(crate) fn of_content(
+        disk: D,
+        mountpath: Arc<Mountpath<D::File>>,
+        content: Arc<[u8]>,
+        kinds: &[ChecksumKind],
+    ) -> Self {
+        let (size, mut hashers) = (content.len() as u64, hashers(kinds));
+        let mut summer = Summer::new(size);
+        summer.update(&content);
+        hashers.iter_mut().for_each(|(_, hasher)| hasher.update(&content));
+        Self {
+            disk,
+            mountpath,
+            body: Gathering::Memory { size, pieces: Vec::new(), whole: Some(content) },
+            summer,
+            hashers,
+            indexing: Indexing::Nothing,
+            _member: None,
+            durability: Durability::Relaxed,
+            planned: 0,
+            allocated: 0,
+            ahead: Ahead::default(),
+            failed: None,
+        }
+    }
+
+    /// Gives an object of this size small checksum blocks, so that a small range costs about its own bytes. Above 1 MiB
+    /// they need a sidecar.
+    ///
+    /// # Panics
+    /// After the first write.
+    pub fn use_fine_blocks(&mut self, size: u64) {
+        assert_eq!(self.summer.size(), 0, "the block size of a started object");
+        self.summer = Summer::fine(size);
     }
 
     /// Allocates the next step of the planned space, unless the file has room for `bytes`.
@@ -295,7 +332,9 @@ impl<D: Disk> Writer<D> {
         if blocks <= CHECKSUM_BLOCKS_INLINE_MAX as u64 || !Arc::ptr_eq(old.mountpath(), &self.mountpath) {
             return Ok(0);
         }
-        let (mut sums, bytes) = (old.sums().await?, blocks * u64::from(CHECKSUM_BLOCK_BYTES_MAX));
+        let (block_bytes, bytes) =
+            (old.record().blocks.block_bytes(), blocks * u64::from(CHECKSUM_BLOCK_BYTES_MAX));
+        let mut sums = regroup(&old.sums().await?, old.size(), block_bytes, CHECKSUM_BLOCK_BYTES_MAX);
         let shared = self.disk.clone_range(file, 0, bytes, work.file(), 0).await;
         if !self.mountpath.written(shared.map_err(StoreError::from))? {
             return Ok(0);
@@ -316,6 +355,14 @@ impl<D: Disk> Writer<D> {
         match &self.body {
             Gathering::File(work) => Some(work.file()),
             Gathering::Memory { .. } => None,
+        }
+    }
+
+    /// The bytes so far, for the followers of a flight. `None` if they are in memory and incomplete.
+    pub(crate) fn source(&self) -> Option<Source<D::File>> {
+        match &self.body {
+            Gathering::File(work) => Some(Source::File(work.file().clone())),
+            Gathering::Memory { whole, .. } => whole.clone().map(Source::Memory),
         }
     }
 
@@ -368,6 +415,11 @@ impl<D: Disk> Writer<D> {
         }
         Ok(prepared)
     }
+}
+
+fn hashers(kinds: &[ChecksumKind]) -> Vec<(ChecksumKind, Hasher)> {
+    let hashed = kinds.iter().filter(|kind| **kind != ChecksumKind::None);
+    hashed.map(|kind| (*kind, Hasher::new(*kind))).collect()
 }
 
 fn check_stated(expected: &Expected, size: u64, computed: &[Checksum]) -> Result<(), StoreError> {

@@ -2,6 +2,9 @@
 //!
 //! A block is an object of an internal bucket. Its name contains the version that it was read from, so its bytes
 //! never become outdated: a new version has other blocks.
+//!
+//! A *fragment* is a part of a block that a client has asked for. It is stored like a block, under a number that says
+//! which bytes it has.
 
 use std::fmt;
 
@@ -14,6 +17,9 @@ use crate::{Bucket, BucketName, ByteRange, Namespace, ObjectName, Provider};
 const NAMESPACE: &str = "weir-blocks";
 /// Bytes of an object's name that the names of its blocks begin with. The rest of the 1024 is for ID and number.
 const STEM_BYTES_MAX: usize = 960;
+/// The number of a fragment has this bit, then its first byte, and then its length in the lowest [`LENGTH_BITS`].
+const FRAGMENT: u64 = 1 << 63;
+const LENGTH_BITS: u32 = CACHE_BLOCK_BYTES.ilog2();
 
 /// Identifies the blocks of one version of one remote object.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -89,6 +95,29 @@ pub fn blocks_of_bytes(range: ByteRange) -> std::ops::Range<u64> {
     first..if range.len == 0 { first } else { block_count(range.start.saturating_add(range.len)) }
 }
 
+/// The number of the block or fragment with exactly the bytes that `range` has in this block. Beyond 8 TiB it is the block's.
+pub fn number_within(block: u64, range: ByteRange, size: u64) -> u64 {
+    let whole = bytes_of_number(block, size);
+    let start = range.start.max(whole.start);
+    match range.start.saturating_add(range.len).min(whole.start + whole.len).saturating_sub(start) {
+        len if len == 0 || len == whole.len || start >= FRAGMENT >> LENGTH_BITS => block,
+        len => FRAGMENT | start << LENGTH_BITS | len,
+    }
+}
+
+/// Whether this is the number of a fragment.
+pub fn is_fragment(number: u64) -> bool {
+    number >= FRAGMENT
+}
+
+/// The bytes that a block or a fragment has of an object of `size` bytes.
+pub fn bytes_of_number(number: u64, size: u64) -> ByteRange {
+    match number.checked_sub(FRAGMENT) {
+        Some(fields) => ByteRange { start: fields >> LENGTH_BITS, len: fields % CACHE_BLOCK_BYTES },
+        None => bytes_of_blocks(number..number + 1, size),
+    }
+}
+
 impl Bucket {
     /// The internal bucket that holds the blocks of this remote bucket. It exists on the disks only, and is not in
     /// the cluster's list of buckets.
@@ -157,6 +186,23 @@ mod tests {
         assert_eq!([blocks(0, 0), blocks(0, 1), blocks(0, B), blocks(B - 1, 2)], [0..0, 0..1, 0..1, 0..2]);
         assert_eq!(bytes_of_blocks(1..9, 2 * B + 5), ByteRange { start: B, len: B + 5 });
         assert_eq!(bytes_of_blocks(3..u64::MAX, 2 * B + 5).len, 0);
+    }
+
+    #[test]
+    fn a_number_tells_the_bytes_that_a_range_has_in_a_block() {
+        const B: u64 = CACHE_BLOCK_BYTES;
+        let parts = |start, len, size| {
+            let range = ByteRange { start, len };
+            let numbers = blocks_of_bytes(range).map(|block| number_within(block, range, size));
+            Vec::from_iter(
+                numbers
+                    .map(|n| (is_fragment(n), bytes_of_number(n, size).start, bytes_of_number(n, size).len)),
+            )
+        };
+        assert_eq!(parts(0, 1, 9), [(true, 0, 1)]);
+        assert_eq!(parts(1, 2 * B, 9 * B), [(true, 1, B - 1), (false, B, B), (true, 2 * B, 1)]);
+        assert_eq!(parts(B - 1, 6, B + 5), [(true, B - 1, 1), (false, B, 5)]);
+        assert_eq!(parts((8 << 40) - 1, 2, 9 << 40), [(true, (8 << 40) - 1, 1), (false, 8 << 40, B)]);
     }
 
     #[test]

@@ -50,7 +50,9 @@ mod write_log;
 
 pub use access::Access;
 pub use backoff::Backoff;
-pub use blocks::{BlocksId, block_count, blocks_of_bytes, bytes_of_blocks};
+pub use blocks::{
+    BlocksId, block_count, blocks_of_bytes, bytes_of_blocks, bytes_of_number, is_fragment, number_within,
+};
 pub use bucket::{Bucket, BucketName, BucketNameError, Namespace, Provider, SORT_ID_PREFIX};
 pub use cache_counts::{CacheCounts, CacheTally};
 pub use checksum::{Checksum, ChecksumKind};

@@ -193,7 +193,7 @@ fn the_figures_are_those_of_the_origin_and_the_same_everywhere() {
         until("a block is cached", || (figures(&cluster)["partial_objects"] == 1).then_some(()));
     }
     let head = weir(&cluster, "head s3://b/large");
-    assert!(head.contains("cached     1.0 MiB of 40.0 MiB"), "{head}");
+    assert!(head.contains("cached     100 B of 40.0 MiB"), "{head}");
 
     let now = figures(&cluster);
     let grown = now["origin_requests"].as_u64().unwrap() - before["origin_requests"].as_u64().unwrap();

@@ -39,7 +39,7 @@ mod tally;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use futures_util::task::AtomicWaker;
@@ -59,13 +59,17 @@ use history::{History, State};
 use policy::Trend;
 use queue::{Ask, Need, Queue};
 use ranges::Misses;
+pub use ranges::RangeRoom;
 use stretches::{Position, Stretches};
 
 /// A write of less than one of this many parts of a disk needs no look at the free space, unless the disk is nearly
 /// full.
 const SMALL_WRITE_PARTS: u64 = 1024;
 
-/// A disk that has evicted counts as full until one of this many parts is free below the mark at which eviction begins.
+/// A disk counts as crowded for this many milliseconds after it has evicted a copy that was not idle. Then small ranges enter
+/// it again, and the next eviction shows whether the old copies are still in use.
+const CROWDED_MS: u64 = 300_000;
+/// That ends early once one of this many parts is free below the mark at which eviction begins.
 const ROOM_PARTS: u64 = 8;
 
 /// Inodes are counted like the bytes of a disk on which each file has this size.
@@ -83,8 +87,8 @@ pub struct Room {
     history: History,
     awaited: Awaited,
     misses: Misses,
-    /// Whether a fill or a write has needed an eviction since the disk last had room.
-    has_evicted: AtomicBool,
+    /// Until this time, new copies are not expected to stay. In milliseconds since 1970.
+    crowded_until_ms: AtomicU64,
     trend: Trend,
     queue: Queue,
     /// The budgets of the target. All disks have the same.
@@ -111,7 +115,7 @@ impl Room {
             attached_ms: now_ms(),
             awaited: Awaited::default(),
             misses: Misses::default(),
-            has_evicted: AtomicBool::new(false),
+            crowded_until_ms: AtomicU64::new(0),
             trend: Trend::default(),
             queue: Queue::default(),
             budgets: ArcSwap::default(),
@@ -158,23 +162,28 @@ impl Room {
         self.history.past(digest).map(|past| past.read_ms.saturating_mul(1_000_000))
     }
 
-    /// Whether to cache the blocks of a range that is missing from the object with this digest.
-    pub async fn admits_range(
+    /// How much to cache of a range that is missing from the object with this digest.
+    pub async fn for_range(
         &self,
         volume: &Volume<RingDisk>,
         view: &ClusterView,
         digest: u64,
         range: ByteRange,
-    ) -> bool {
-        if range.len >= ranges::SMALL_BYTES || !self.has_evicted.load(Ordering::Relaxed) {
-            return true;
+    ) -> RangeRoom {
+        if now_ms() >= self.crowded_until_ms.load(Ordering::Relaxed) {
+            return RangeRoom::Ample;
         }
         let space = space_now(volume).await;
         if !is_due(&view.config.space, space, space.total() / ROOM_PARTS) {
-            self.has_evicted.store(false, Ordering::Relaxed);
-            return true;
+            self.crowded_until_ms.store(0, Ordering::Relaxed);
+            return RangeRoom::Ample;
         }
-        self.misses.admits(digest, range, space.total())
+        if self.misses.admits(digest, range) { RangeRoom::Exact } else { RangeRoom::None }
+    }
+
+    /// Notes the eviction of a copy that clients still use: a new one would not stay either.
+    fn note_crowded(&self) {
+        self.crowded_until_ms.store(now_ms() + CROWDED_MS, Ordering::Relaxed);
     }
 
     /// Room for a copy of `bytes`, if it may be stored. Waits for the evictor if that is behind.
@@ -273,9 +282,6 @@ impl Room {
             let files = of_files(space);
             let (limit, has_inode) = (limit_of(space), files.used <= limit_of(files));
             let is_due = is_due(watermarks, space, ask.bytes);
-            if is_due {
-                self.has_evicted.store(true, Ordering::Relaxed);
-            }
             if self.queue.take(ask, limit.checked_sub(space.used).filter(|_| has_inode)) {
                 if is_due {
                     self.wake();

@@ -213,6 +213,11 @@ impl Round {
     async fn evict(&self, disk: &Opened, own: &[Candidate]) -> Result<u64, StoreError> {
         let survey = self.question(0);
         let (mut freed, mut partials) = (0, BTreeSet::new());
+        if self.budget.is_none()
+            && own.iter().any(|candidate| matches!(candidate.rank.1, Rank::Surplus(_) | Rank::Valued(_)))
+        {
+            disk.disk.room.note_crowded();
+        }
         for batch in own.chunks(limits::EVICTIONS_TOGETHER_MAX) {
             disk.expect_in_service()?;
             let done = join_all(batch.iter().map(|candidate| self.evict_one(disk, &survey, candidate))).await;

@@ -1,9 +1,12 @@
 //! The work file of a flight: the leader writes it as the bytes arrive, and tells the followers how far they can read.
 
+use std::iter::repeat_n;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join;
+use weir_cluster::Format;
 use weir_disks::{RingDisk, RingFile, uring::RingBuf};
 use weir_store::{
     Attrs, Buffer as _, Change, Durability, Flight, FlightError, FlightHead, Lead, Prepared, Put, StoreError,
@@ -21,8 +24,14 @@ const ALIGN: usize = 4096;
 /// How long received bytes wait for more before they are written and shown to the readers.
 const GATHER_MAX: Duration = Duration::from_millis(4);
 
-/// Writes the bytes that `next` returns to a work file, and reports the progress to the followers. Computes one checksum
-/// of each kind. If `is_direct`, the bytes bypass the page cache.
+/// An object up to this size in bytes needs no work file while it arrives: its readers get it from memory, and the committer
+/// writes it.
+const SMALL_BYTES_MAX: u64 = limits::IO_BUFFER_BYTES as u64;
+/// A small object whose next bytes take longer than this is streamed like a large one.
+const SMALL_PAUSE_MAX: Duration = Duration::from_millis(100);
+
+/// Stores the bytes that `next` returns, and reports the progress to the followers. Computes one checksum of each kind.
+/// If `is_direct`, the bytes bypass the page cache.
 pub(crate) async fn write<B: AsRef<[u8]>>(
     shard: &Shard,
     (place, lead): (&Place, &Lead<RingFile>),
@@ -32,13 +41,47 @@ pub(crate) async fn write<B: AsRef<[u8]>>(
     mut next: impl AsyncFnMut() -> Result<Option<B>, Failure>,
 ) -> Result<Writer<RingDisk>, Failure> {
     let (volume, size_hint) = (place.volume(), head.size);
-    // The store writes large durable objects directly. Their syncs cost little, because the disk has the bytes already.
-    let durability = if is_direct { Durability::Durable } else { Durability::Relaxed };
-    let options = WriteOptions { size_hint, durability, cached: !is_direct, small_in_memory: false, kinds };
-    let mut writer = volume.writer(&options).await?;
-    lead.begin(head, &writer);
-    let mut gathered = Gathered::new(volume.disk(), size_hint);
-    let mut came = next().await?;
+    let begin = async |first: &[u8]| {
+        // The store writes large durable objects directly. Their syncs cost little, because the disk has the bytes already.
+        let durability = if is_direct { Durability::Durable } else { Durability::Relaxed };
+        let options =
+            WriteOptions { size_hint, durability, cached: !is_direct, small_in_memory: false, kinds };
+        let mut writer = volume.writer(&options).await?;
+        if let Some(size) = size_hint.filter(|_| place.view.format >= Format::SMALL_RANGES) {
+            writer.use_fine_blocks(size);
+        }
+        lead.begin(head.clone(), &writer);
+        let mut gathered = Gathered::new(volume.disk(), size_hint);
+        gathered.take(first);
+        gathered.flush(&mut writer, false).await?;
+        lead.advance(writer.written());
+        Ok::<_, Failure>((writer, gathered))
+    };
+    let small = size_hint.filter(|size| *size <= SMALL_BYTES_MAX).map(|size| size as usize);
+    let (mut content, mut filled) = (small.map(|size| Arc::from_iter(repeat_n(0, size))), 0);
+    let ((mut writer, mut gathered), mut came) = loop {
+        let mut coming = pin!(next());
+        let Some(whole): Option<&mut [u8]> = content.as_mut().and_then(Arc::get_mut) else {
+            break (begin(&[]).await?, coming.await?);
+        };
+        let Ok(came) = shard.handle.timeout(SMALL_PAUSE_MAX, coming.as_mut()).await else {
+            break try_join(begin(&whole[..filled]), coming).await?;
+        };
+        let came = came?;
+        let bytes = came.as_ref().map_or(&[][..], AsRef::as_ref);
+        match whole.get_mut(filled..filled + bytes.len()) {
+            Some(room) if came.is_some() || small == Some(0) => room.copy_from_slice(bytes),
+            // The writer reports a wrong size.
+            _ => break (begin(&whole[..filled]).await?, came),
+        }
+        filled += bytes.len();
+        if let Some(content) = content.take_if(|content| content.len() == filled) {
+            let writer = volume.writer_with(content, kinds)?;
+            lead.begin(head, &writer);
+            return Ok(writer);
+        }
+    };
+    drop(content);
     while let Some(chunk) = came {
         let mut bytes = chunk.as_ref();
         while !bytes.is_empty() {
@@ -74,27 +117,17 @@ pub(crate) async fn write<B: AsRef<[u8]>>(
     Ok(writer)
 }
 
-/// Waits for the first bytes of `wanted`, and reads those that have arrived. `size` is that of the whole file. The piece
-/// with the last byte is held back until the file is complete, verified and committed. So a client never gets all bytes
-/// of a damaged object.
+/// Waits for the first bytes of `wanted`, and reads those that have arrived. `size` is that of the whole file.
 pub(crate) async fn read(
     flight: &Flight<RingFile>,
     disk: &RingDisk,
     size: u64,
     wanted: ByteRange,
 ) -> Result<RingBuf, Failure> {
-    let progress = flight.wait(wanted.start).await?;
     // A file that bypasses the page cache can be read only from aligned positions.
     let before = wanted.start as usize % ALIGN;
     let most = wanted.len.min((limits::IO_BUFFER_BYTES - before) as u64);
-    let len = progress.written.saturating_sub(wanted.start).min(most);
-    if wanted.start + len == size && !progress.finished {
-        flight.finished().await?;
-    }
-    if len == 0 && wanted.len > 0 {
-        let short = format!("the object ended at {} bytes: expected {size}", progress.written);
-        return Err(FlightError::Origin(short).into());
-    }
+    let len = arrived(flight, size, ByteRange { len: most, ..wanted }).await?;
     let mut buf = flight.read(disk, wanted.start - before as u64, before + len as usize).await?;
     if before > 0 {
         let before = before.min(buf.len());
@@ -102,6 +135,21 @@ pub(crate) async fn read(
         buf.set_len(buf.len() - before);
     }
     Ok(buf)
+}
+
+/// Waits for the first bytes of `wanted`, and returns how many have arrived. Those with the file's last byte are held back
+/// until the file is complete, verified and committed. So a client never gets all bytes of a damaged object.
+pub(crate) async fn arrived(flight: &Flight<RingFile>, size: u64, wanted: ByteRange) -> Result<u64, Failure> {
+    let progress = flight.wait(wanted.start).await?;
+    let len = progress.written.saturating_sub(wanted.start).min(wanted.len);
+    if wanted.start + len == size && !progress.finished {
+        flight.finished().await?;
+    }
+    if len == 0 && wanted.len > 0 {
+        let short = format!("the object ended at {} bytes: expected {size}", progress.written);
+        return Err(FlightError::Origin(short).into());
+    }
+    Ok(len)
 }
 
 /// Commits the work file, which ends the flight. Returns whether the file has its name now.

@@ -31,6 +31,8 @@ use crate::shard::Shard;
 const ENTRY_BYTES: usize = 1024;
 /// Entries that one sweep checks. More would hold up the shard's requests.
 const SWEEP_ENTRIES: usize = 2048;
+/// A full cache takes one of this many objects. Most of it then stays through an epoch over more objects than fit.
+const ADMITTED_WHEN_FULL: u64 = 16;
 /// A shard remembers one first read for this many bytes of its cache, so that it can fill the cache with small objects.
 const BYTES_OF_SEEN: usize = 2048;
 
@@ -195,7 +197,13 @@ fn file_read(key: (u64, u64), disk: DiskId, range: ByteRange) -> Read {
     Read { file, content: 0, range, block_bytes: 1 }
 }
 
-/// Opens an object: from the cache, or from its disk. Also returns whether this shard remembers an earlier read of it.
+/// Notes that a client reads the file of this place while it is downloaded. The next read is then its second.
+pub(crate) fn note_fill(shard: &Shard, place: &Place, len: u64) {
+    let (key, range) = ((place.digest(), place.bid()), ByteRange { start: 0, len: len.max(1) });
+    shard.pages.note_fill(&file_read(key, place.disk().id, range));
+}
+
+/// Opens an object: from the cache, or from its disk. Also returns whether this shard caches it, as one that is read again.
 /// A partial object counts as absent.
 pub async fn open(shard: &Shard, place: &Place) -> Result<(Rc<Opened>, bool), StoreError> {
     let opened = open_record(shard, place).await?;
@@ -276,7 +284,7 @@ async fn open_here(shard: &Shard, place: &Place) -> Result<(Rc<Opened>, bool), S
         }
         Err(error) => return Err(error),
     };
-    let again = shard.opened.borrow_mut().seen.again(place.digest());
+    let again = shard.opened.borrow_mut().admits(place.digest(), opened.object.size());
     // An object may be in memory because its file is not written yet. It is cached like any other and counts
     // towards the limit on bytes.
     if again {
@@ -441,8 +449,11 @@ pub fn keep_derived(shard: &Shard, opened: &Rc<Opened>) {
 /// The cache of open objects of one shard. Its files and bytes are bounded.
 pub(crate) struct OpenCache {
     kept: Clock<Rc<Opened>>,
+    files_max: usize,
     bytes_max: usize,
     seen: Seen,
+    /// Counts the second reads since the cache was last found with room.
+    refused: u64,
     /// Counts the opened objects that have copies, to choose the next copy.
     turns: usize,
 }
@@ -451,7 +462,21 @@ impl OpenCache {
     /// Keeps at most `files_max` files open, and `bytes_max` bytes in memory.
     pub(crate) fn new(files_max: usize, bytes_max: usize) -> Self {
         let seen = Seen::new((bytes_max / BYTES_OF_SEEN).max(limits::SEEN_OBJECTS));
-        Self { kept: Clock::new([files_max, bytes_max]), bytes_max, seen, turns: 0 }
+        Self { kept: Clock::new([files_max, bytes_max]), files_max, bytes_max, seen, refused: 0, turns: 0 }
+    }
+
+    /// Notes an open. Returns whether to cache the object.
+    fn admits(&mut self, digest: u64, size: u64) -> bool {
+        let [files, bytes] = self.kept.costs();
+        let is_full = match size <= limits::HOT_OBJECT_BYTES_MAX {
+            true => bytes + size as usize + ENTRY_BYTES > self.bytes_max,
+            false => files >= self.files_max,
+        };
+        if !self.seen.again(digest) {
+            return false;
+        }
+        self.refused = if is_full { self.refused.wrapping_add(1) } else { 0 };
+        !is_full || hrw::mix(self.refused).is_multiple_of(ADMITTED_WHEN_FULL)
     }
 
     fn next_turn(&mut self) -> usize {

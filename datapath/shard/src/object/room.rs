@@ -3,7 +3,7 @@
 use std::pin::pin;
 
 use weir_cluster::Fill;
-use weir_disks::room::Reserved;
+use weir_disks::room::{RangeRoom, Reserved};
 use weir_replicas::Named;
 use weir_store::{DiskError, DiskErrorKind, StoreError};
 use weir_types::ByteRange;
@@ -21,9 +21,9 @@ pub(crate) async fn for_copy(place: &Place, bytes: u64) -> Option<Reserved> {
     place.disk().room.for_copy(place.volume(), &place.view, named(place), bytes).await
 }
 
-/// Whether to cache the blocks of a missing range of this object. Otherwise the reader gets just its bytes from the origin.
-pub(crate) async fn admits_range(place: &Place, range: ByteRange) -> bool {
-    place.disk().room.admits_range(place.volume(), &place.view, place.digest(), range).await
+/// How much to cache of a missing range of this object.
+pub(crate) async fn for_range(place: &Place, range: ByteRange) -> RangeRoom {
+    place.disk().room.for_range(place.volume(), &place.view, place.digest(), range).await
 }
 
 /// Whether to keep a block of an extra copy.

@@ -5,8 +5,8 @@ use std::rc::Rc;
 use weir_conn::Conn;
 use weir_http::BodyLength;
 use weir_store::ListQuery;
-use weir_types::limits::{CACHE_BLOCK_BYTES, S3_PAGE_MAX};
-use weir_types::{BlocksId, ByteRange, block_count};
+use weir_types::limits::{CACHE_BLOCK_BYTES, PARTS_MAX, S3_PAGE_MAX};
+use weir_types::{BlocksId, ByteRange, block_count, bytes_of_number, is_fragment, number_within};
 
 use crate::fail::Failure;
 use crate::http::answer::{add_field, start_head};
@@ -45,15 +45,37 @@ pub(super) async fn serve(
             (range, parts) = (file.object.all(), sizes.len());
         }
         (Wanted::Bitmap(id), Some(held)) if id == held => {
-            first = bitmap(shard, &place, id, record.size).await?
+            first = vec![0u8; block_count(record.size).div_ceil(8) as usize];
+            let mark = |number: u64| {
+                first.get_mut((number / 8) as usize).into_iter().for_each(|byte| *byte |= 1 << (number % 8));
+            };
+            each_number(shard, &place, id, mark).await?;
+        }
+        (Wanted::Fragments(id), Some(held)) if id == held => {
+            let add = |number: u64| {
+                if is_fragment(number) && parts < PARTS_MAX as usize {
+                    first.extend(number.to_le_bytes());
+                    parts += 1;
+                }
+            };
+            each_number(shard, &place, id, add).await?;
         }
         (Wanted::Range(id, of), None) if version::blocks_id(&place, &record) == Some(id) => range = of,
         (Wanted::Range(id, of), Some(held)) if id == held => {
-            let name = id.name(&place.name, of.start / CACHE_BLOCK_BYTES);
-            place = Rc::new(place.block(shard, &place.bucket.blocks(), name)?);
-            expect_disk(&place)?;
-            let Some(block) = partial::open_block(shard, &place).await else { return Ok(None) };
-            (file, range) = (block, ByteRange { start: of.start % CACHE_BLOCK_BYTES, ..of });
+            let (block, mut found) = (of.start / CACHE_BLOCK_BYTES, None);
+            for number in [block, number_within(block, of, record.size)] {
+                let at = place.block(shard, &place.bucket.blocks(), id.name(&place.name, number))?;
+                expect_disk(&at)?;
+                if found.is_none() {
+                    found = partial::open_block(shard, &at).await.map(|opened| (number, opened, at));
+                }
+            }
+            let Some((number, opened, at)) = found else { return Ok(None) };
+            range = ByteRange {
+                start: of.start.saturating_sub(bytes_of_number(number, record.size).start),
+                ..of
+            };
+            (file, place) = (opened, Rc::new(at));
         }
         _ => return Ok(None),
     }
@@ -76,9 +98,13 @@ pub(super) async fn serve(
     Ok(out.head_left().then_some(Handled { op: Op::Control, status: 200, broken: sent.is_err() }))
 }
 
-/// The body for [`Wanted::Bitmap`].
-async fn bitmap(shard: &Shard, place: &Place, id: BlocksId, size: u64) -> Result<Vec<u8>, Failure> {
-    let mut bitmap = vec![0u8; block_count(size).div_ceil(8) as usize];
+/// Calls `each` with the number of each block and fragment of a version.
+async fn each_number(
+    shard: &Shard,
+    place: &Place,
+    id: BlocksId,
+    mut each: impl FnMut(u64),
+) -> Result<(), Failure> {
     for disk in &place.set().disks {
         let mut after = Some(String::new());
         while let Some(start_after) = after {
@@ -89,13 +115,12 @@ async fn bitmap(shard: &Shard, place: &Place, id: BlocksId, size: u64) -> Result
                 .walker
                 .call(disk, move |volume| async move { volume.list(&blocks, &query).await });
             let page = page.await??;
-            for (.., number) in page.rows.iter().filter_map(|row| BlocksId::of_name(row.name)) {
-                if let Some(byte) = bitmap.get_mut((number / 8) as usize) {
-                    *byte |= 1 << (number % 8);
-                }
-            }
+            page.rows
+                .iter()
+                .filter_map(|row| BlocksId::of_name(row.name))
+                .for_each(|(.., number)| each(number));
             after = page.next;
         }
     }
-    Ok(bitmap)
+    Ok(())
 }

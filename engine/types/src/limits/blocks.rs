@@ -1,6 +1,6 @@
 //! Limits of partial objects: remote objects of which a target keeps some blocks.
 
-/// Size of a block, in bytes. A reader of a footer costs its origin one or two of them. This is part of the format.
+/// Size of a block, in bytes. This is part of the format.
 pub const CACHE_BLOCK_BYTES: u64 = 1 << 20;
 /// Blocks that one request to an origin asks for. A longer gap takes several requests at once.
 pub const BLOCKS_OF_REQUEST_MAX: u64 = 8;
@@ -10,6 +10,8 @@ pub const BLOCKS_AHEAD_FIRST: u64 = 64;
 pub const BLOCKS_AHEAD_MAX: u64 = 1024;
 /// Partial objects whose readers a node follows, in order to read ahead. Each takes at most 4 KiB.
 pub const PARTIAL_OBJECTS_FOLLOWED_MAX: usize = 8192;
+/// Blocks whose fragments a node has in mind. Each takes at most 400 bytes. Other fragments serve only their exact range.
+pub const FRAGMENTED_BLOCKS_MAX: usize = 64 << 10;
 /// Partial objects that have all their blocks and wait to become plain files. Further ones stay in blocks.
 pub const PARTIAL_COMPLETIONS_MAX: usize = 1024;
 /// Memory for the answers of origins about single names, in bytes: about 80,000 objects.

@@ -20,7 +20,7 @@ impl World {
         let field = |name| self.ask(&format!("HEAD {target}"), &[], b"").field(name).map(str::to_owned);
         self.read_range(target, body, MIB + 5, 2 * MIB);
         self.read_range(target, body, BYTES - 4, BYTES);
-        assert_eq!(field("weir-cached-bytes"), Some((MIB + 9).to_string()), "{target}");
+        assert_eq!(field("weir-cached-bytes"), Some((MIB - 5 + 4).to_string()), "{target}");
         self.read_range(target, body, 0, 3 * MIB);
         until("the object is whole", || field("ais-present").filter(|present| present == "true"));
         self.read_range(target, body, 0, BYTES);

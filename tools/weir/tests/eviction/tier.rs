@@ -111,10 +111,10 @@ impl Tier {
         blocks: impl Iterator<Item = usize>,
     ) -> usize {
         let before = self.origin.counts().gets;
-        for at in blocks.map(|block| block * MIB + 5) {
+        for at in blocks.map(|block| block * MIB) {
             let got =
-                self.of(&format!("GET /s3/b/{name}"), &[&format!("Range: bytes={at}-{}", at + 999)], b"");
-            assert!(got.status == 206 && got.body == content[at..at + 1000], "{name}: {}", got.head);
+                self.of(&format!("GET /s3/b/{name}"), &[&format!("Range: bytes={at}-{}", at + MIB - 1)], b"");
+            assert!(got.status == 206 && got.body == content[at..at + MIB], "{name}: {}", got.head);
         }
         self.origin.counts().gets - before
     }

@@ -14,9 +14,9 @@ fn flags(world: &World, name: &str) -> u64 {
     number(&entries[0]["flags"])
 }
 
-/// Reads a few bytes of an object, which makes it partial.
+/// Reads a MiB of an object, which makes it partial.
 fn touch(world: &World, name: &str) -> Vec<u8> {
-    let answer = world.cluster.of(0, &format!("GET /s3/b/{name}"), &["Range: bytes=9000000-9000009"], b"");
+    let answer = world.cluster.of(0, &format!("GET /s3/b/{name}"), &["Range: bytes=9000000-10048575"], b"");
     assert_eq!(answer.status, 206);
     until("the object is partial", || (flags(world, name) == PARTIAL).then_some(answer.body.clone()))
 }
@@ -64,7 +64,7 @@ fn a_partial_object_is_not_cached_and_can_be_evicted() {
     // A listing drops a partial object that has changed, like a whole one.
     world.origin.state().put("p1", &content(2, SIZE));
     world.s3(0, "list-type=2");
-    assert_eq!(touch(&world, "p1"), content(2, SIZE)[9_000_000..][..10]);
+    assert_eq!(touch(&world, "p1"), content(2, SIZE)[9_000_000..][..1 << 20]);
 
     for selection in ["p", "p{1..2}", ""] {
         let count = world.job(&delete, "evict-listrange", json!({ "template": selection }));

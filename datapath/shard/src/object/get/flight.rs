@@ -6,14 +6,14 @@ use weir_disks::{RingDisk, RingFile};
 use weir_store::{Flight, Record};
 use weir_types::{ByteRange, limits};
 
-use super::PrefixSum;
 use super::out::Outgoing;
 use super::remote::rest_from_origin;
+use super::{PrefixSum, memory, sendfile};
 use crate::fail::Failure;
 use crate::object::flight_file::{self, is_of_this_node};
 use crate::object::partial::retried;
 use crate::object::place::Place;
-use crate::object::{cold, counts};
+use crate::object::{cold, counts, opened};
 use crate::shard::Shard;
 
 /// Size of the first piece that each reader of a flight gets, in bytes. It is small, so that all readers have
@@ -56,6 +56,7 @@ pub(super) async fn body(
     if ends_download && !is_for_keeper || is_near(ByteRange { len, ..range }, flight.written()) {
         let followed = follow(out, place.volume().disk(), flight, record.size, range).await;
         counts::read(shard, place, out.sent, false);
+        opened::note_fill(shard, place, record.size);
         // If a keeper has sent earlier bytes, only that node can compare them with a second read.
         let may_resume = !ends_download || out.sum.is_some();
         if !(may_resume && followed.as_ref().is_err_and(is_of_this_node)) {
@@ -80,11 +81,24 @@ async fn follow(
     size: u64,
     range: ByteRange,
 ) -> Result<(), Failure> {
+    if let Some(content) = flight.content() {
+        flight.finished().await?;
+        return memory::send(out, &content, range).await;
+    }
     loop {
         let rest = out.rest_of(range);
         let most = if out.sent == 0 { FIRST_BYTES } else { limits::IO_BUFFER_BYTES as u64 };
-        let buf =
-            flight_file::read(flight, disk, size, ByteRange { len: rest.len.min(most), ..rest }).await?;
+        let wanted = ByteRange { len: rest.len.min(most), ..rest };
+        // The leader has just computed the checksums of these pages, so they need no copy.
+        if let Some(file) = flight.file().filter(|_| out.head_left() && out.sum.is_none()) {
+            let len = flight_file::arrived(flight, size, wanted).await?;
+            match sendfile::of_file(out, &file, ByteRange { len, ..rest }, false).await? {
+                sent if sent == rest.len => return Ok(()),
+                0 => {}
+                _ => continue,
+            }
+        }
+        let buf = flight_file::read(flight, disk, size, wanted).await?;
         let len = buf.len();
         // The object may be empty.
         if len > 0 {

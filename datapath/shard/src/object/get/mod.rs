@@ -53,7 +53,7 @@ pub struct Readable {
 enum Source {
     Local {
         opened: Rc<Opened>,
-        /// Whether this shard remembers an earlier read of the object.
+        /// Whether this shard caches the object, as one that is read again.
         again: bool,
     },
     /// A download, and its reader.
@@ -115,7 +115,7 @@ impl Readable {
         }
     }
 
-    /// Whether this node has the object, and this shard remembers an earlier read of it.
+    /// Whether this node has the object, and this shard caches it.
     pub(crate) fn is_read_again(&self) -> bool {
         matches!(self.source, Source::Local { again: true, .. })
     }
@@ -503,10 +503,11 @@ pub(crate) async fn send_file(
     file: &RingFile,
 ) -> Result<(), Failure> {
     let mut rest = opened.object.all();
-    sendfile::body(conn, opened, file, &mut rest).await?;
+    sendfile::body(conn, file, &mut rest, false).await?;
     if rest.len == 0 {
         shard.pages.read(&opened.read_of(opened.object.all()), |_| Residency::Whole);
     } else {
+        opened.checked.set(false);
         // Boxed: this path is rare, and each connection would hold the state of its future.
         let mut out = Outgoing::headless(conn);
         Box::pin(body(shard, &mut out, opened, rest)).await?;

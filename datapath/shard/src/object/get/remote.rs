@@ -13,6 +13,7 @@ use std::sync::Arc;
 use weir_cache::read;
 use weir_cache::resolve::{Download, LOOKUPS_MAX, Lookup, Resolved};
 use weir_disks::RingFile;
+use weir_disks::room::RangeRoom;
 use weir_origin::OriginError;
 use weir_store::{FlightError, Record, StoreError};
 use weir_types::{ByteRange, Classified, EntryId, RangeSpec, limits};
@@ -145,10 +146,9 @@ async fn by_flight(
         (Download::Leader(lead), Some(range)) => {
             // The size is unknown, so a suffix counts from the greatest one.
             let asked = range.resolve(u64::MAX).unwrap_or(ByteRange { start: 0, len: 0 });
-            if !room::admits_range(place, asked).await
+            if room::for_range(place, asked).await == RangeRoom::None
                 || place.is_out_of_space() && room::for_copy(place, limits::CACHE_BLOCK_BYTES).await.is_none()
             {
-                // Without room, a request for whole blocks would only cost the origin more bytes.
                 lead.fail(FlightError::NoSpace);
                 return Ok(Look::Unkept);
             }

@@ -8,13 +8,13 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use weir_cache::migrate::{self, Migration, Migrator, from_holder};
 use weir_cache::version::is_same;
-use weir_cluster::NodeId;
+use weir_cluster::{Format, NodeId};
 use weir_disks::{RingFile, uring::RingBuf};
 use weir_store::{
     Change, Expected, FlightError, FlightHead, Lead, Outcome, Piece, Record, StoreError, Terms,
 };
 use weir_types::limits::{CACHE_BLOCK_BYTES, IO_BUFFER_BYTES, MIGRATION_STALL_SECONDS, MOVE_SECONDS_MAX};
-use weir_types::{Access, BlocksId, Bucket, ByteRange, Error, ObjectName, block_count, bytes_of_blocks};
+use weir_types::{Access, BlocksId, Bucket, ByteRange, Error, ObjectName, block_count, bytes_of_number};
 
 use super::own_grant;
 use crate::fail::Failure;
@@ -42,6 +42,8 @@ pub(crate) enum Wanted {
     Whole,
     /// One bit for each block of a version, the lowest bit first. It is set if the holder has the block.
     Bitmap(BlocksId),
+    /// The numbers of a version's fragments, in the place of the sizes of parts. An object may have more than fit.
+    Fragments(BlocksId),
     /// Bytes of a version that lie within one block.
     Range(BlocksId, ByteRange),
 }
@@ -52,6 +54,7 @@ impl fmt::Display for Wanted {
             Self::Record => f.write_str("record"),
             Self::Whole => f.write_str("whole"),
             Self::Bitmap(id) => write!(f, "bitmap {id}"),
+            Self::Fragments(id) => write!(f, "fragments {id}"),
             Self::Range(id, ByteRange { start, len }) => write!(f, "range {id} {start} {len}"),
         }
     }
@@ -64,6 +67,7 @@ impl Wanted {
             ["record"] => Some(Self::Record),
             ["whole"] => Some(Self::Whole),
             ["bitmap", id] => BlocksId::parse(id).map(Self::Bitmap),
+            ["fragments", id] => BlocksId::parse(id).map(Self::Fragments),
             ["range", id, start, len] => {
                 let (start, len): (u64, u64) = (start.parse().ok()?, len.parse().ok()?);
                 start.checked_add(len).filter(|_| len <= CACHE_BLOCK_BYTES - start % CACHE_BLOCK_BYTES)?;
@@ -149,6 +153,20 @@ impl RemoteKey<'_> {
         Ok(Some(body.into()))
     }
 
+    /// The numbers of the fragments that a holder has.
+    async fn fragments(&self, holder: &NodeId, id: BlocksId) -> Result<Vec<u64>, Failure> {
+        if self.place.view.format < Format::SMALL_RANGES {
+            return Ok(Vec::new());
+        }
+        let (grant, there) = (own_grant(&self.place.bucket), self.place.at(holder));
+        let from = Taking { shard: self.shard, grant: &grant, there: &there, name: &self.place.name };
+        let Some((fetched, numbers)) = from.take_cached(Wanted::Fragments(id).to_string()).await? else {
+            return Ok(Vec::new());
+        };
+        fetched.close();
+        Ok(numbers)
+    }
+
     /// If this drops the lead, the download's readers continue at the origin.
     async fn receive_whole(&self, migration: &Migration<'_>, lead: Lead<RingFile>) -> Result<bool, Failure> {
         let (shard, place, holder, copy) = (self.shard, self.place, migration.holder, &migration.copy);
@@ -204,7 +222,7 @@ impl RemoteKey<'_> {
         &self,
         holder: &NodeId,
         place: Place,
-        id: BlocksId,
+        (id, number): (BlocksId, u64),
         range: ByteRange,
     ) -> Result<Option<u64>, Failure> {
         expect_disk(&place)?;
@@ -227,7 +245,7 @@ impl RemoteKey<'_> {
         if bytes.is_none() {
             return Ok(Some(0));
         }
-        let block = Claimed { number: range.start / CACHE_BLOCK_BYTES, place, lead, reserved };
+        let block = Claimed { number, place, lead, reserved };
         block.store(self.shard, range.len, async || Ok(bytes.take())).await?;
         Ok(Some(range.len))
     }
@@ -304,6 +322,9 @@ impl Migrator for RemoteKey<'_> {
         let bitmap = self.body(holder, Wanted::Bitmap(id), count.div_ceil(8));
         let bitmap = self.shard.handle.timeout(Duration::from_secs(MOVE_SECONDS_MAX), bitmap).await;
         let Some(bitmap) = bitmap.map_err(stalled)?? else { return Ok(0) };
+        let fragments =
+            self.shard.handle.timeout(Duration::from_secs(MOVE_SECONDS_MAX), self.fragments(holder, id));
+        let fragments = fragments.await.map_err(stalled)??;
         let is_held = |n: &u64| bitmap.get((n / 8) as usize).is_some_and(|byte| byte >> (n % 8) & 1 == 1);
         let (object, blocks) = (Rc::new(self.place.clone()), self.place.bucket.blocks());
         let one = async |number: u64| {
@@ -312,9 +333,10 @@ impl Migrator for RemoteKey<'_> {
                 return Ok(None);
             }
             let place = object.block(self.shard, &blocks, id.name(&object.name, number))?;
-            self.receive_block(holder, place, id, bytes_of_blocks(number..number + 1, header.size)).await
+            self.receive_block(holder, place, (id, number), bytes_of_number(number, header.size)).await
         };
-        let mut arrivals = stream::iter((0..count).filter(is_held)).map(&one).buffered(BLOCKS_TOGETHER_MAX);
+        let mut arrivals =
+            stream::iter((0..count).filter(is_held).chain(fragments)).map(&one).buffered(BLOCKS_TOGETHER_MAX);
         let mut bytes = 0;
         while let Some(arrived) = arrivals.next().await.transpose()?.flatten() {
             bytes += arrived;
@@ -336,7 +358,13 @@ mod tests {
     fn a_range_lies_within_one_block() {
         let id = BlocksId::of(&ObjectName::new("o").unwrap(), 1, "e", "");
         let range = |start, len| Wanted::Range(id, ByteRange { start, len });
-        for good in [Wanted::Record, Wanted::Whole, Wanted::Bitmap(id), range(1, CACHE_BLOCK_BYTES - 1)] {
+        for good in [
+            Wanted::Record,
+            Wanted::Whole,
+            Wanted::Bitmap(id),
+            Wanted::Fragments(id),
+            range(1, CACHE_BLOCK_BYTES - 1),
+        ] {
             assert_eq!(Wanted::parse(&good.to_string()), Some(good));
         }
         for bad in [range(1, CACHE_BLOCK_BYTES), range(u64::MAX, 1), range(0, u64::MAX)] {

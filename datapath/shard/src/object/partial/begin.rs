@@ -1,25 +1,22 @@
-//! The first range of a remote object. One request, widened to whole blocks, brings the object's metadata and its first
-//! blocks. Other readers wait for it as followers of the object's flight, and then find the header.
+//! The first range of a remote object. One request brings the object's metadata and its first
+//! blocks or fragments. Other readers wait for it as followers of the object's flight, and then find the header.
 
 use std::rc::Rc;
 
 use weir_disks::RingFile;
 use weir_origin::{OriginError, OriginStream};
 use weir_store::{FlightError, FlightHead, Lead, Terms};
-use weir_types::limits::{BLOCKS_OF_REQUEST_MAX, CACHE_BLOCK_BYTES};
-use weir_types::{BlocksId, RangeSpec, block_count, reserved};
+use weir_types::limits::CACHE_BLOCK_BYTES;
+use weir_types::{BlocksId, ByteRange, RangeSpec, block_count, blocks_of_bytes, number_within, reserved};
 
 use super::feed::Feed;
-use super::{Remote, download, strong};
+use super::{REQUEST_BYTES_MAX, Remote, download, strong};
 use crate::fail::Failure;
 use crate::object::cold;
 use crate::object::fill::{self, Started};
 use crate::object::flight_file::{self, flight_error};
 use crate::object::place::Place;
 use crate::shard::Shard;
-
-/// The most bytes of the first request, besides those that widen it.
-const REQUEST_BYTES_MAX: u64 = BLOCKS_OF_REQUEST_MAX * CACHE_BLOCK_BYTES;
 
 /// The result of the first request.
 pub(crate) enum Began {
@@ -38,8 +35,9 @@ pub(crate) async fn begin(
     lead: Lead<RingFile>,
     range: RangeSpec,
 ) -> Result<Began, Failure> {
+    let asked = if is_exact(range) { range } else { widened(range) };
     let guarded = cold::question(shard, place, lead.flight().outdated().clone());
-    let stream = match cold::read_origin(shard, place, &guarded, Some(widened(range)), None).await {
+    let stream = match cold::read_origin(shard, place, &guarded, Some(asked), None).await {
         Ok(stream) => stream,
         // The followers have other ranges. Dropping the lead lets them begin again.
         Err(Failure::Origin(OriginError::Range { .. })) => return Ok(Began::Outside),
@@ -58,11 +56,36 @@ pub(crate) async fn begin(
         return Ok(Began::Part(Remote::passing(shard, place, stream)));
     };
     let remote = Remote::new(shard, place, cold::record_of(place, &head), Some(id), None);
-    let numbers = block_count(stream.range.start)..block_count(stream.range.start + stream.range.len);
     // The blocks are claimed before the header appears. Otherwise another reader would ask for them a second time.
-    download::from_answer(&remote, numbers, Feed::from(stream)).await;
+    let (got, size) = (stream.range, stream.facts.size);
+    let wanted = match is_exact(range) {
+        true => {
+            shard.shared.partials.is_sequential(id, got, got.start);
+            let numbers = blocks_of_bytes(got).map(|block| number_within(block, got, size));
+            // Far into a huge object, a part of a block has no number.
+            let numbers = numbers.filter(|number| is_within(remote.bytes(*number), got));
+            download::Wanted { exact: numbers.collect(), ahead: 0..0 }
+        }
+        false => download::Wanted {
+            exact: Vec::new(),
+            ahead: block_count(got.start)..block_count(got.start + got.len),
+        },
+    };
+    download::from_answer(&remote, wanted, Feed::from(stream)).await;
     commit_header(shard, place, lead, &head, id).await;
     Ok(Began::Part(remote))
+}
+
+/// Whether the first request asks for just this range.
+fn is_exact(range: RangeSpec) -> bool {
+    match range {
+        RangeSpec::From(first, last) => last.is_some_and(|last| last - first < REQUEST_BYTES_MAX - 1),
+        RangeSpec::Last(bytes) => (1..REQUEST_BYTES_MAX).contains(&bytes),
+    }
+}
+
+fn is_within(inner: ByteRange, outer: ByteRange) -> bool {
+    inner.start >= outer.start && inner.start + inner.len <= outer.start + outer.len
 }
 
 /// The range of whole blocks that covers the beginning of `range`. The size of the object is unknown, so a range at its
@@ -111,20 +134,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_request_has_whole_blocks() {
+    fn the_first_request_of_a_long_range_has_whole_blocks() {
         use RangeSpec::{From, Last};
         const B: u64 = CACHE_BLOCK_BYTES;
         for (asked, expected) in [
-            (From(0, Some(0)), From(0, Some(B - 1))),
-            (From(B - 1, Some(B)), From(0, Some(2 * B - 1))),
             (From(0, Some(8 * B - 1)), From(0, Some(8 * B - 1))),
             (From(B + 5, None), From(B, Some(9 * B - 1))),
-            (From(u64::MAX, Some(u64::MAX)), From(u64::MAX - B + 1, Some(u64::MAX))),
+            (From(u64::MAX, None), From(u64::MAX - B + 1, Some(u64::MAX))),
             (Last(0), Last(B)),
-            (Last(65_536), Last(65_535 + B)),
             (Last(u64::MAX), Last(9 * B - 1)),
         ] {
-            assert_eq!(widened(asked), expected, "{asked:?}");
+            assert_eq!((is_exact(asked), widened(asked)), (false, expected), "{asked:?}");
         }
+        assert!([From(0, Some(0)), From(5, Some(8 * B + 3)), Last(65_536)].into_iter().all(is_exact));
     }
 }

@@ -1,7 +1,9 @@
-//! Reads a range of a remote object in order. Each stretch comes from the first of these that has it: a block on a disk,
+//! Reads a range of a remote object in order. Each stretch comes from the first of these that has it: a block or fragment on a disk,
 //! the whole copy that has replaced the blocks, a previous owner, a block that is arriving, the origin.
 
-use std::cell::Cell;
+mod plan;
+
+use std::cell::{Cell, OnceCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -10,15 +12,16 @@ use weir_disks::{RingFile, uring::RingBuf};
 use weir_origin::OriginError;
 use weir_store::{Buffer as _, Flight, FlightError, StoreError};
 use weir_types::limits::{BLOCKS_OF_REQUEST_MAX, CACHE_BLOCK_BYTES, IO_BUFFER_BYTES};
-use weir_types::{ByteRange, block_count, blocks_of_bytes, bytes_of_blocks};
+use weir_types::{ByteRange, block_count, blocks_of_bytes, is_fragment, number_within};
 
+use super::download::Wanted;
 use super::feed::Feed;
 use super::progress::BlockRead;
 use super::{Remote, download, open_block};
 use crate::fail::Failure;
 use crate::object::fill::Joined;
 use crate::object::get::PrefixSum;
-use crate::object::opened::Opened;
+use crate::object::opened::{self, Opened};
 use crate::object::place::Place;
 use crate::object::{counts, flight_file, latest, moves, room};
 
@@ -47,7 +50,8 @@ struct Stretch {
 
 enum Source {
     File(Rc<Opened>, Place),
-    Arriving(Arc<Flight<RingFile>>, Place),
+    /// A download of this many bytes.
+    Arriving(Arc<Flight<RingFile>>, u64, Place),
     Origin(Feed),
 }
 
@@ -67,6 +71,8 @@ pub(crate) struct Cursor {
     last_file: Option<(Place, u64)>,
     /// Whether a previous owner has sent bytes of the range.
     is_migrating: Cell<bool>,
+    /// The later blocks and fragments, once this read has asked for just the rest of its range.
+    requested: OnceCell<Vec<u64>>,
 }
 
 impl Cursor {
@@ -80,6 +86,7 @@ impl Cursor {
             is_first: false,
             last_file: None,
             is_migrating: Cell::new(false),
+            requested: OnceCell::new(),
         }
     }
 
@@ -152,11 +159,10 @@ impl Cursor {
                     self.advance(len, is_hit);
                     return Ok(Some(Step::File { opened, range: ByteRange { start, len } }));
                 }
-                Source::Arriving(flight, place) => {
-                    let size = (self.remote.record.size - base).min(CACHE_BLOCK_BYTES);
+                Source::Arriving(flight, size, place) => {
                     let wanted = ByteRange { start, len: len.min(IO_BUFFER_BYTES as u64) };
                     match flight_file::read(&flight, place.volume().disk(), size, wanted).await {
-                        Ok(buf) => (buf, Source::Arriving(flight, place)),
+                        Ok(buf) => (buf, Source::Arriving(flight, size, place)),
                         Err(failure) if flight_file::is_of_this_node(&failure) => {
                             self.open = [Box::pin(self.without_block(self.at)).await?].into();
                             continue;
@@ -204,22 +210,24 @@ impl Cursor {
     /// Opens the source of the bytes at `at`.
     async fn stretch(&self, at: u64) -> Result<Stretch, Failure> {
         let (remote, number) = (&self.remote, at / CACHE_BLOCK_BYTES);
-        let Some(block) = remote.block(number) else {
+        if remote.id().is_none() {
             return match self.is_migrating.get() {
                 // The whole object may have arrived meanwhile.
                 true => Box::pin(self.without_block(at)).await,
                 false => self.origin(at).await,
             };
-        };
-        let Some(opened) = open_block(&remote.shard, &block).await else {
+        }
+        let Some((stored, opened, block)) = self.stored(at).await else {
             // Boxed: a warm read would hold the state of this future.
-            return Box::pin(self.missing(at, block)).await;
+            return Box::pin(self.missing(at)).await;
         };
         // The table of readers has a lock. Small reads take it once for each block.
-        let ahead = (at.is_multiple_of(CACHE_BLOCK_BYTES) || self.is_first)
+        let ahead = (stored == number && (at.is_multiple_of(CACHE_BLOCK_BYTES) || self.is_first))
             .then(|| self.ahead(number, false))
             .flatten();
-        let is_hit = ahead.is_none();
+        let is_hit = ahead.is_none()
+            && !self.is_first
+            && self.requested.get().is_none_or(|later| !later.contains(&stored));
         // The download of a block counts as its first read, also if it came ahead of its reader.
         if self.is_clients && is_hit && !remote.place.is_counted.get() {
             room::note_read(&remote.shard, &block);
@@ -228,13 +236,40 @@ impl Cursor {
             room::note_reached(&block);
         }
         if let Some(ahead) = ahead.filter(|ahead| !ahead.is_empty()) {
-            Box::pin(download::request(remote, None, ahead)).await;
+            Box::pin(download::request(remote, None, Wanted { exact: Vec::new(), ahead })).await;
         }
-        Ok(self.of_block(number, Source::File(opened, block), is_hit))
+        Ok(self.of_block(stored, Source::File(opened, block), is_hit))
+    }
+
+    /// The number of the block or fragment with just the bytes from `at` on that the range has in their block.
+    fn exact(&self, at: u64) -> u64 {
+        let rest = ByteRange { start: at, len: self.end() - at };
+        number_within(at / CACHE_BLOCK_BYTES, rest, self.remote.record.size)
+    }
+
+    /// Opens the block or fragment with the bytes at `at`, if a disk has one.
+    async fn stored(&self, at: u64) -> Option<(u64, Rc<Opened>, Place)> {
+        let (remote, exact) = (&self.remote, self.exact(at));
+        let open = async |number| {
+            let place = remote.block(number)?;
+            Some((number, open_block(&remote.shard, &place).await?, place))
+        };
+        let known = remote.cover(exact).first().copied();
+        if let Some(number) = known
+            && let Some(found) = open(number).await
+        {
+            return Some(found);
+        }
+        if let Some(found) = open(at / CACHE_BLOCK_BYTES).await {
+            return Some(found);
+        }
+        let found = open(Some(exact).filter(|exact| is_fragment(*exact) && known != Some(*exact))?).await?;
+        remote.fragments()?.add(exact);
+        Some(found)
     }
 
     fn of_block(&self, number: u64, source: Source, is_hit: bool) -> Stretch {
-        let block = bytes_of_blocks(number..number + 1, self.remote.record.size);
+        let block = self.remote.bytes(number);
         Stretch { source, base: block.start, end: self.end().min(block.start + block.len), is_hit }
     }
 
@@ -247,36 +282,30 @@ impl Cursor {
         ahead.filter(|_| self.remote.place.keeps_copies())
     }
 
-    /// The source for a block that is not on its disk.
-    async fn missing(&self, at: u64, block: Place) -> Result<Stretch, Failure> {
-        let (remote, number) = (&self.remote, at / CACHE_BLOCK_BYTES);
-        room::note_reached(&block);
+    /// The source for bytes that are not on the disks.
+    async fn missing(&self, at: u64) -> Result<Stretch, Failure> {
+        let remote = &self.remote;
         if let Some(whole) = self.whole().await {
             return Ok(whole);
         }
         if let Some(stretch) = self.previous_owner(at).await {
             return Ok(stretch);
         }
-        let is_ahead = remote.id().is_some_and(|id| remote.shard.shared.partials.is_marked(id, number));
-        if self.is_clients
-            && !self.is_first
-            && !is_ahead
-            && !room::admits_range(&remote.place, self.range).await
-        {
-            return self.origin(at).await;
-        }
-        let joined = match self.ahead(number, true).filter(|_| remote.unread.borrow().is_none()) {
-            Some(ahead) => download::request(remote, Some(number), ahead).await,
-            None => None,
-        };
-        match joined {
+        let Some((number, more)) = self.plan(at).await else { return self.origin(at).await };
+        let Some(place) = remote.block(number) else { return self.origin(at).await };
+        room::note_reached(&place);
+        match download::request(remote, Some(number), more).await {
             Some(Joined::Present) => {
-                if let Some(opened) = open_block(&remote.shard, &block).await {
-                    return Ok(self.of_block(number, Source::File(opened, block), false));
+                if let Some(opened) = open_block(&remote.shard, &place).await {
+                    return Ok(self.of_block(number, Source::File(opened, place), false));
                 }
             }
             Some(Joined::Follows(flight)) => match flight.head().await.map_err(Failure::from) {
-                Ok(_) => return Ok(self.of_block(number, Source::Arriving(flight, block), false)),
+                Ok(_) => {
+                    opened::note_fill(&remote.shard, &place, remote.bytes(number).len);
+                    let source = Source::Arriving(flight, remote.bytes(number).len, place);
+                    return Ok(self.of_block(number, source, false));
+                }
                 Err(failure) if flight_file::is_of_this_node(&failure) => {}
                 Err(failure) => return Err(failure),
             },

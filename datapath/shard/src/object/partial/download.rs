@@ -1,5 +1,5 @@
-//! Downloads missing blocks. Each block has a flight of its own, so one download serves all its readers. Neighbouring
-//! blocks share a request.
+//! Downloads missing blocks and fragments. Each has a flight of its own, so one download serves all its readers. Neighbours
+//! share a request.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -9,12 +9,11 @@ use weir_cluster::hrw;
 use weir_disks::RingFile;
 use weir_disks::room::Reserved;
 use weir_replicas::NameGuard;
-use weir_store::{Attrs, Expected, FlightError, FlightHead, Lead};
-use weir_types::bytes_of_blocks;
-use weir_types::limits::BLOCKS_OF_REQUEST_MAX;
+use weir_store::{Attrs, Change, Expected, FlightError, FlightHead, Lead};
+use weir_types::{ByteRange, is_fragment};
 
 use super::feed::Feed;
-use super::{Remote, complete};
+use super::{REQUEST_BYTES_MAX, Remote, complete};
 use crate::fail::Failure;
 use crate::object::fill::{self, Joined};
 use crate::object::flight_file::{self, flight_error};
@@ -22,7 +21,7 @@ use crate::object::place::Place;
 use crate::object::room;
 use crate::shard::Shard;
 
-/// A block that this shard must download.
+/// A block or fragment that this shard must download.
 pub(crate) struct Claimed {
     pub(crate) number: u64,
     pub(crate) place: Place,
@@ -65,40 +64,57 @@ pub(crate) async fn turn_to_claim<'s>(shard: &'s Shard, object: &Place) -> NameG
     shard.shared.walker.state().replicas.locks.lock(hrw::mix(object.digest().rotate_left(1))).await
 }
 
-/// Has those of these blocks downloaded that are neither on the disks nor arriving. `needed` is a block that the caller
-/// waits for. It comes before `ahead`, and the result is its state, never [`Joined::Leads`].
-pub(super) async fn request(remote: &Rc<Remote>, needed: Option<u64>, ahead: Range<u64>) -> Option<Joined> {
-    let (mut claimed, joined) = claim(remote, needed, ahead).await;
+/// The blocks and fragments to download beside the one that a reader waits for.
+#[derive(Default)]
+pub(super) struct Wanted {
+    /// Just these, in order.
+    pub(super) exact: Vec<u64>,
+    /// Then these blocks. A reader's arrival at each of them may begin further downloads.
+    pub(super) ahead: Range<u64>,
+}
+
+/// Has those of these downloaded that are neither on the disks nor arriving. The caller waits for `needed`. It comes
+/// before the others, and the result is its state, never [`Joined::Leads`].
+pub(super) async fn request(remote: &Rc<Remote>, needed: Option<u64>, more: Wanted) -> Option<Joined> {
+    let (mut claimed, joined) = claim(remote, needed, more).await;
     // Without the header, nobody would find the blocks. It is gone if the object was written, evicted or completed.
     if !claimed.is_empty()
         && remote.place.version().is_none()
         && remote.current().await.is_none_or(|now| now.object.record().partial().is_none())
     {
+        claimed.iter().for_each(|block| forget(remote, block.number));
         return None;
     }
     claimed
         .iter()
         .filter(|block| needed != Some(block.number))
         .for_each(|block| room::note_ahead(&block.place));
-    while let Some(first) = claimed.first().map(|block| block.number) {
-        let is_next = |(block, number): &(&Claimed, u64)| block.number == *number;
-        let neighbours = claimed.iter().zip(first..first + BLOCKS_OF_REQUEST_MAX).take_while(is_next).count();
+    while let Some(first) = claimed.first().map(|block| remote.bytes(block.number).start) {
+        let ends = claimed.iter().map(|block| remote.bytes(block.number)).scan(first, |at, bytes| {
+            (bytes.start == std::mem::replace(at, bytes.start + bytes.len)).then_some(*at)
+        });
+        let neighbours = ends.take_while(|end| end - first <= REQUEST_BYTES_MAX).count();
         start(remote, claimed.drain(..neighbours).collect(), None);
     }
     joined
 }
 
-/// Keeps these blocks of an answer that has begun to arrive. If it keeps none, the object's reader gets the answer.
-pub(super) async fn from_answer(remote: &Rc<Remote>, numbers: Range<u64>, feed: Feed) {
-    match claim(remote, None, numbers).await.0 {
+/// Keeps these parts of an answer that has begun to arrive. If it keeps none, the object's reader gets the answer.
+pub(super) async fn from_answer(remote: &Rc<Remote>, wanted: Wanted, feed: Feed) {
+    match claim(remote, None, wanted).await.0 {
         claimed if claimed.is_empty() => *remote.unread.borrow_mut() = Some(feed),
         claimed => start(remote, claimed, Some(feed)),
     }
 }
 
-/// Takes the lead of each missing block for which there is room.
-async fn claim(remote: &Remote, needed: Option<u64>, ahead: Range<u64>) -> (Vec<Claimed>, Option<Joined>) {
+fn forget(remote: &Remote, number: u64) {
+    remote.fragments().into_iter().for_each(|known| known.remove(number));
+}
+
+/// Takes the lead of each missing block or fragment for which there is room.
+async fn claim(remote: &Remote, needed: Option<u64>, more: Wanted) -> (Vec<Claimed>, Option<Joined>) {
     let (shard, object) = (&remote.shard, &remote.place);
+    let Wanted { exact, ahead } = more;
     let join = async |number| {
         let place = remote.block(number)?;
         Some((number, fill::join(shard, &place).await.ok()?, place))
@@ -107,14 +123,17 @@ async fn claim(remote: &Remote, needed: Option<u64>, ahead: Range<u64>) -> (Vec<
     if !shard.view().bucket(&object.bucket).is_ok_and(|info| info.bid == object.bid()) {
         return (Vec::new(), None);
     }
-    let turn = turn_to_claim(shard, object).await;
-    let answers = join_all(needed.into_iter().chain(ahead).map(join)).await;
+    let numbers = Vec::from_iter(
+        needed.into_iter().chain(exact).chain(ahead.clone().flat_map(|block| remote.tiles(block))),
+    );
+    let turn = if numbers.len() > 1 { Some(turn_to_claim(shard, object).await) } else { None };
+    let answers = join_all(numbers.into_iter().map(join)).await;
     drop(turn);
     let (mut claimed, mut of_needed, mut has_room) = (Vec::new(), None, true);
     for (number, joined, place) in answers.into_iter().flatten() {
         let joined = match joined {
             Joined::Leads(lead) => {
-                let bytes = bytes_of_blocks(number..number + 1, remote.record.size).len;
+                let bytes = remote.bytes(number).len;
                 let reserved = if has_room { room::for_copy(&place, bytes).await } else { None };
                 has_room = reserved.is_some();
                 let flight = lead.flight().clone();
@@ -130,9 +149,10 @@ async fn claim(remote: &Remote, needed: Option<u64>, ahead: Range<u64>) -> (Vec<
             of_needed = Some(joined);
         }
     }
-    if let Some(id) = remote.id() {
-        let unasked = claimed.iter().map(|block| block.number).filter(|number| needed != Some(*number));
-        shard.shared.partials.mark(id, unasked);
+    if let Some((id, known)) = remote.id().zip(remote.fragments()) {
+        let numbers = claimed.iter().map(|block| block.number);
+        numbers.clone().for_each(|number| known.add(number));
+        shard.shared.partials.mark(id, numbers.filter(|number| ahead.contains(number)));
     }
     (claimed, of_needed)
 }
@@ -149,11 +169,14 @@ async fn download(remote: Rc<Remote>, blocks: Vec<Claimed>, feed: Option<Feed>) 
     let mut feed = match feed {
         Some(feed) => Ok(feed),
         None => {
-            let range = bytes_of_blocks(first.number..last.number + 1, remote.record.size);
+            let (start, last) = (remote.bytes(first.number).start, remote.bytes(last.number));
+            let range = ByteRange { start, len: last.start + last.len - start };
             remote.ask(range).await.map_err(|failure| flight_error(&failure))
         }
     };
+    let mut replaced = Vec::new();
     for block in blocks {
+        let number = block.number;
         match &mut feed {
             Ok(open) => {
                 if let Err(error) = store(&remote, block, open).await {
@@ -162,16 +185,27 @@ async fn download(remote: Rc<Remote>, blocks: Vec<Claimed>, feed: Option<Feed>) 
             }
             Err(error) => block.lead.fail(error.clone()),
         }
+        match remote.fragments() {
+            _ if feed.is_err() => forget(&remote, number),
+            Some(known) if !is_fragment(number) => replaced.extend(known.replace(number)),
+            _ => {}
+        }
     }
-    if feed.is_ok() {
-        drop(feed);
+    let is_complete = feed.is_ok();
+    drop(feed);
+    for place in replaced.into_iter().filter_map(|number| remote.block(number)) {
+        // A fragment that stays becomes idle, and the evictor takes it.
+        let (bucket, name) = (place.bucket.clone(), place.name.clone());
+        drop(place.change(&remote.shard, Change::Evict { bucket, name }).await);
+    }
+    if is_complete {
         complete::if_all_there(&remote).await;
     }
 }
 
 /// Writes one block as its bytes arrive, and commits it.
 async fn store(remote: &Remote, block: Claimed, feed: &mut Feed) -> Result<(), FlightError> {
-    let bytes = bytes_of_blocks(block.number..block.number + 1, remote.record.size);
+    let bytes = remote.bytes(block.number);
     let next = async || Ok(feed.next(bytes.start, bytes.start + bytes.len).await?);
     block.store(&remote.shard, bytes.len, next).await.map_err(|failure| {
         tracing::warn!(bucket = %remote.place.bucket, name = %remote.place.name, "cold range not cached: {failure}");

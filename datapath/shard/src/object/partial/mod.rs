@@ -1,4 +1,4 @@
-//! Partial objects: a range of a remote object is cached in blocks.
+//! Partial objects: a range of a remote object is cached in blocks, or in fragments of them.
 //!
 //! The name of a partial object has a header, which says which version the blocks are of. The header is a copy like
 //! any other: writes and evictions remove it, and [`weir_cache::CacheGuard`] admits it. The blocks need no such care,
@@ -9,6 +9,7 @@
 //! | `begin.rs` | the first range of an object: one request brings its metadata and its first blocks |
 //! | `cursor.rs` | reads a range: from blocks on the disks, from blocks that are arriving, or from the origin |
 //! | `download.rs` | claims missing blocks, and downloads neighbours with one request |
+//! | `fragments.rs` | remembers the fragments of a block, and decides when to download all of it |
 //! | `progress.rs` | decides how far to read ahead |
 //! | `complete.rs` | turns an object that has all its blocks into a plain file |
 //!
@@ -19,6 +20,7 @@ mod complete;
 mod cursor;
 mod download;
 mod feed;
+mod fragments;
 mod pieces;
 mod progress;
 
@@ -29,7 +31,8 @@ use std::sync::Arc;
 use weir_cache::resolve::Resolved;
 use weir_origin::{OriginError, OriginStream};
 use weir_store::Record;
-use weir_types::{BlocksId, Bucket, ByteRange, RangeSpec, reserved};
+use weir_types::limits::{BLOCKS_OF_REQUEST_MAX, CACHE_BLOCK_BYTES};
+use weir_types::{BlocksId, Bucket, ByteRange, RangeSpec, bytes_of_number, reserved};
 
 use crate::fail::Failure;
 use crate::object::latest;
@@ -43,6 +46,9 @@ pub(crate) use download::{Claimed, turn_to_claim};
 use feed::Feed;
 pub use pieces::Pieces;
 pub use progress::Partials;
+
+/// The most bytes of one request. A range of this length or more is widened to whole blocks, and a shorter one is not.
+const REQUEST_BYTES_MAX: u64 = BLOCKS_OF_REQUEST_MAX * CACHE_BLOCK_BYTES;
 
 /// One version of a remote object that the node has no whole copy of.
 pub(crate) struct Remote {
@@ -105,14 +111,44 @@ impl Remote {
         Pieces::remote(Cursor::new(self.clone(), range, false))
     }
 
-    /// The place of a block. `None` if the node keeps no blocks of the object, or has no disk.
+    /// The place of a block or fragment. `None` if the node keeps no blocks of the object, or has no disk.
     fn block(&self, number: u64) -> Option<Place> {
         let (id, bucket) = self.blocks.as_ref()?;
         self.place.block(&self.shard, bucket, id.name(&self.place.name, number)).ok()
     }
 
-    /// Whether a block is on its disk. This does not count as a read of it.
+    /// The node's knowledge of its fragments. `None` if the node keeps no blocks of it.
+    fn fragments(&self) -> Option<fragments::OfObject<'_>> {
+        Some(self.shard.shared.partials.fragments.of(self.place.bid(), self.id()?))
+    }
+
+    /// The bytes of a block or fragment.
+    fn bytes(&self, number: u64) -> ByteRange {
+        bytes_of_number(number, self.record.size)
+    }
+
+    /// The known fragments that together have the bytes of a block or fragment. Empty if a byte is missing.
+    fn cover(&self, number: u64) -> Vec<u64> {
+        self.fragments().map_or_else(Vec::new, |known| known.cover(self.bytes(number)))
+    }
+
+    /// The numbers to download for a whole block: its own, or those of its fragments and of the gaps between them.
+    fn tiles(&self, block: u64) -> Vec<u64> {
+        let tiles = self.fragments().map(|known| known.tiles(self.bytes(block)));
+        tiles.filter(|tiles| !tiles.is_empty()).unwrap_or_else(|| vec![block])
+    }
+
+    /// Whether the bytes of a block or fragment are on the disks. This does not count as a read of them.
     async fn has(&self, number: u64) -> bool {
+        let (cover, block) = (self.cover(number), self.bytes(number).start / CACHE_BLOCK_BYTES);
+        let mut is_covered = !cover.is_empty();
+        for fragment in cover {
+            is_covered = is_covered && self.has_file(fragment).await;
+        }
+        is_covered || self.has_file(block).await
+    }
+
+    async fn has_file(&self, number: u64) -> bool {
         let Some(block) = self.block(number) else { return false };
         block.volume().head(&block.bucket, &block.name).await.is_ok()
     }

@@ -11,16 +11,22 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use weir_store::clock::Clock;
-use weir_types::BlocksId;
 use weir_types::limits::{
-    BLOCKS_AHEAD_FIRST, BLOCKS_AHEAD_MAX, BLOCKS_OF_REQUEST_MAX, PARTIAL_COMPLETIONS_MAX,
+    BLOCKS_AHEAD_FIRST, BLOCKS_AHEAD_MAX, BLOCKS_OF_REQUEST_MAX, CACHE_BLOCK_BYTES, PARTIAL_COMPLETIONS_MAX,
     PARTIAL_OBJECTS_FOLLOWED_MAX, fitted,
 };
+use weir_types::{BlocksId, ByteRange};
+
+use super::fragments::Fragments;
 
 /// Parts of the table, each with its own lock, so that shards rarely wait for each other.
 const STRIPES: usize = 64;
 /// Forward readers that are followed in one object. Parallel downloads use 10 to 30 requests at a time.
 const RUNS_MAX: usize = 32;
+/// A range continues another one if at most this many bytes lie between them, such as the header of a tar's member.
+const GAP_BYTES_MAX: u64 = 4096;
+/// A reader is sequential from the range on that is this many steps into a series. A single step is often chance.
+const STEPS_MIN: u8 = 2;
 /// Groups of 64 blocks of one object in which unread blocks are known.
 const MARK_WORDS_MAX: usize = 64;
 
@@ -28,12 +34,15 @@ const MARK_WORDS_MAX: usize = 64;
 pub struct Partials {
     stripes: Box<[Mutex<Clock<Mutex<Progress>>>]>,
     completions: AtomicUsize,
+    pub(super) fragments: Fragments,
 }
 
 #[derive(Default)]
 struct Progress {
     /// The run that advanced last is at the end.
     runs: Vec<Run>,
+    /// The latest missed ranges, the newest last: the range, and how many before it it continues.
+    missed: Vec<(ByteRange, u8)>,
     /// Blocks that were downloaded ahead, and that nobody has read: a bit for each, by the block's number over 64.
     marked: BTreeMap<u64, u64>,
     /// All blocks before this one were found on the disks.
@@ -96,6 +105,22 @@ impl Progress {
         Some(ahead)
     }
 
+    /// Notes a range whose bytes from `at` on are missing. Returns whether its reader is sequential.
+    fn is_sequential(&mut self, range: ByteRange, at: u64) -> bool {
+        let continues = |end: u64| range.start.checked_sub(end).is_some_and(|gap| gap <= GAP_BYTES_MAX);
+        // Readers of the same range must get the same answer, or they would not share its download.
+        let before = self.missed.iter().rev().find_map(|(earlier, steps)| match *earlier == range {
+            true => Some(*steps),
+            false => continues(earlier.start + earlier.len).then_some(steps.saturating_add(1)),
+        });
+        self.missed.retain(|(earlier, _)| *earlier != range);
+        self.missed.drain(..usize::from(self.missed.len() == RUNS_MAX));
+        self.missed.push((range, before.unwrap_or(0)));
+        let enters_next_block = at % CACHE_BLOCK_BYTES <= GAP_BYTES_MAX
+            && self.runs.iter().any(|run| run.read.end == at / CACHE_BLOCK_BYTES);
+        before >= Some(STEPS_MIN) || enters_next_block
+    }
+
     fn mark(&mut self, numbers: impl Iterator<Item = u64>) {
         for number in numbers {
             *self.marked.entry(number / 64).or_default() |= 1 << (number % 64);
@@ -118,7 +143,11 @@ impl Progress {
 impl Default for Partials {
     fn default() -> Self {
         let stripe = |_| Mutex::new(Clock::new([fitted(PARTIAL_OBJECTS_FOLLOWED_MAX) / STRIPES, usize::MAX]));
-        Self { stripes: (0..STRIPES).map(stripe).collect(), completions: AtomicUsize::new(0) }
+        Self {
+            stripes: (0..STRIPES).map(stripe).collect(),
+            completions: AtomicUsize::new(0),
+            fragments: Fragments::default(),
+        }
     }
 }
 
@@ -136,6 +165,11 @@ impl Partials {
     /// Notes a read. Returns the blocks to download ahead, or `None` if the read is a plain hit.
     pub(super) fn read(&self, id: BlocksId, read: &BlockRead) -> Option<Range<u64>> {
         self.with(id, read.is_missing, |progress| progress.read(read))?
+    }
+
+    /// Notes a range whose bytes from `at` on are missing. Returns whether its reader is sequential.
+    pub(super) fn is_sequential(&self, id: BlocksId, range: ByteRange, at: u64) -> bool {
+        self.with(id, true, |progress| progress.is_sequential(range, at)).unwrap_or(false)
     }
 
     /// Notes blocks that are downloaded before anybody reads them.
@@ -260,6 +294,14 @@ mod tests {
             (0..4).map(|reader| reader * 2000 + step).for_each(|number| cache.read(number..number + 1));
         }
         assert_eq!(cache.misses, 8);
+    }
+
+    #[test]
+    fn a_reader_is_sequential_from_its_third_range_on() {
+        let mut progress = Progress::default();
+        let starts = [9_000_000, 0, 10_000, 10_000, 50_000, 20_512, 20_512, 30_512, 40_000];
+        let answers = starts.map(|start| progress.is_sequential(ByteRange { start, len: 10_000 }, start));
+        assert_eq!(answers, [false, false, false, false, false, true, true, true, false]);
     }
 
     #[test]

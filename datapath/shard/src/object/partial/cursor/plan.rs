@@ -1,0 +1,67 @@
+//! Decides what a miss downloads.
+//!
+//! | the reader | gets |
+//! |---|---|
+//! | is sequential, or asks for whole blocks or a long range | blocks, and read-ahead |
+//! | misses in a block that [fragments](super::super::fragments) serve badly | its bytes from the origin, while the block arrives |
+//! | asks a [crowded disk](RangeRoom) for a small range | its bytes from the origin |
+//! | any other | just its range, in fragments and the blocks between them |
+
+use weir_disks::room::RangeRoom;
+use weir_types::limits::CACHE_BLOCK_BYTES;
+use weir_types::{block_count, is_fragment};
+
+use super::super::REQUEST_BYTES_MAX;
+use super::super::download::{self, Wanted};
+use super::super::fragments::Advice;
+use super::Cursor;
+use crate::object::room;
+
+impl Cursor {
+    /// The block or fragment to wait for, and those to download with it. `None` if the bytes at `at` pass the disks.
+    pub(super) async fn plan(&self, at: u64) -> Option<(u64, Wanted)> {
+        let (remote, block, exact) = (&self.remote, at / CACHE_BLOCK_BYTES, self.exact(at));
+        let is_kept = self.is_clients && remote.place.keeps_copies() && remote.unread.borrow().is_none();
+        let (id, partials) = (remote.id().filter(|_| is_kept)?, &remote.shard.shared.partials);
+        let known = remote.fragments()?;
+        let advice = |number| known.advice(remote.bytes(number));
+        let in_blocks = || {
+            let is_behind = |tile: &u64| remote.bytes(*tile).start + remote.bytes(*tile).len <= at;
+            let mut tiles = remote.tiles(block).into_iter().skip_while(is_behind);
+            Some((tiles.next()?, Wanted { exact: tiles.collect(), ahead: self.ahead(block, true)? }))
+        };
+        let alone = |number| Some((number, Wanted::default()));
+        let later = (block + 1..block_count(self.end())).map(|block| self.exact(block * CACHE_BLOCK_BYTES));
+        if self.range.len >= REQUEST_BYTES_MAX || partials.is_marked(id, block) {
+            return in_blocks();
+        }
+        if self.is_first || self.requested.get().is_some() {
+            return alone(if advice(exact) == Advice::Arriving { block } else { exact });
+        }
+        if !is_fragment(exact) && !later.clone().any(is_fragment) {
+            return in_blocks();
+        }
+        let (is_sequential, advised) = (partials.is_sequential(id, self.range, at), advice(exact));
+        match remote.cover(exact)[..] {
+            [wider] if wider != exact => return alone(wider),
+            [_] => {}
+            _ if is_sequential => return in_blocks(),
+            _ if advised == Advice::Arriving && is_fragment(exact) => return alone(block),
+            _ => match room::for_range(&remote.place, self.range).await {
+                RangeRoom::None => return None,
+                RangeRoom::Ample if advised == Advice::Block && is_fragment(exact) => {
+                    download::request(remote, None, Wanted { exact: vec![block], ahead: 0..0 }).await;
+                    return None;
+                }
+                RangeRoom::Ample | RangeRoom::Exact => {}
+            },
+        }
+        let mut missing = Vec::new();
+        for number in later {
+            if advice(number) != Advice::Arriving && !remote.has(number).await {
+                missing.push(number);
+            }
+        }
+        Some((exact, Wanted { exact: self.requested.get_or_init(|| missing).clone(), ahead: 0..0 }))
+    }
+}
