@@ -193,14 +193,6 @@ impl<F> Flight<F> {
 }
 
 impl<F: Clone + Send + Sync + 'static> Flight<F> {
-    /// The work file, if the origin has answered and the bytes are in one.
-    pub fn file(&self) -> Option<F> {
-        match &self.state.lock().head {
-            Some((_, Source::File(file))) => Some(file.clone()),
-            Some((_, Source::Memory(_))) | None => None,
-        }
-    }
-
     /// The whole content of a small object that has arrived at once.
     pub fn content(&self) -> Option<Arc<[u8]>> {
         match &self.state.lock().head {
@@ -256,8 +248,9 @@ impl<F> Lead<F> {
             // Followers would have nothing to read from.
             return self.flight.break_off(FlightError::Abandoned);
         };
+        let written = if matches!(source, Source::Memory(_)) { writer.written() } else { 0 };
         let entry = (Arc::new(head), source);
-        self.flight.update(|state| (state.head, state.written) = (Some(entry), writer.written()));
+        self.flight.update(|state| (state.head, state.written) = (Some(entry), state.written.max(written)));
     }
 
     /// Notes that `written` bytes can be read.

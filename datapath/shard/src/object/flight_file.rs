@@ -117,31 +117,20 @@ pub(crate) async fn write<B: AsRef<[u8]>>(
     Ok(writer)
 }
 
-/// Waits for the first bytes of `wanted`, and reads those that have arrived. `size` is that of the whole file.
+/// Waits for the first bytes of `wanted`, and reads those that have arrived. `size` is that of the whole file. The piece
+/// with the last byte is held back until the file is complete, verified and committed. So a client never gets all bytes
+/// of a damaged object.
 pub(crate) async fn read(
     flight: &Flight<RingFile>,
     disk: &RingDisk,
     size: u64,
     wanted: ByteRange,
 ) -> Result<RingBuf, Failure> {
+    let progress = flight.wait(wanted.start).await?;
     // A file that bypasses the page cache can be read only from aligned positions.
     let before = wanted.start as usize % ALIGN;
     let most = wanted.len.min((limits::IO_BUFFER_BYTES - before) as u64);
-    let len = arrived(flight, size, ByteRange { len: most, ..wanted }).await?;
-    let mut buf = flight.read(disk, wanted.start - before as u64, before + len as usize).await?;
-    if before > 0 {
-        let before = before.min(buf.len());
-        buf.copy_within(before.., 0);
-        buf.set_len(buf.len() - before);
-    }
-    Ok(buf)
-}
-
-/// Waits for the first bytes of `wanted`, and returns how many have arrived. Those with the file's last byte are held back
-/// until the file is complete, verified and committed. So a client never gets all bytes of a damaged object.
-pub(crate) async fn arrived(flight: &Flight<RingFile>, size: u64, wanted: ByteRange) -> Result<u64, Failure> {
-    let progress = flight.wait(wanted.start).await?;
-    let len = progress.written.saturating_sub(wanted.start).min(wanted.len);
+    let len = progress.written.saturating_sub(wanted.start).min(most);
     if wanted.start + len == size && !progress.finished {
         flight.finished().await?;
     }
@@ -149,7 +138,13 @@ pub(crate) async fn arrived(flight: &Flight<RingFile>, size: u64, wanted: ByteRa
         let short = format!("the object ended at {} bytes: expected {size}", progress.written);
         return Err(FlightError::Origin(short).into());
     }
-    Ok(len)
+    let mut buf = flight.read(disk, wanted.start - before as u64, before + len as usize).await?;
+    if before > 0 {
+        let before = before.min(buf.len());
+        buf.copy_within(before.., 0);
+        buf.set_len(buf.len() - before);
+    }
+    Ok(buf)
 }
 
 /// Commits the work file, which ends the flight. Returns whether the file has its name now.
@@ -161,10 +156,13 @@ pub(crate) async fn commit(
     terms: Terms,
 ) -> bool {
     let (bucket, name) = (place.bucket.clone(), place.name.clone());
+    let flight = lead.flight().clone();
     let put = Put { bucket, name, prepared, terms, attrs, flight: Some(lead), upload: None };
     let committed = place.change(shard, Change::Put(Box::new(put))).await;
     if let Err(error) = &committed {
         tracing::warn!(bucket = %place.bucket, name = %place.name, "cold object not committed: {error}");
+        // The committer of a stalled disk still has the lead.
+        flight.break_off(FlightError::Store(error.to_string()));
     }
     committed.is_ok()
 }

@@ -12,7 +12,7 @@
 use std::collections::HashSet;
 use std::sync::atomic::Ordering;
 
-use weir_types::limits::JOURNAL_ATTRS_BYTES_MAX;
+use weir_types::limits::{JOURNAL_ATTRS_BYTES_MAX, JOURNAL_OBJECT_BYTES_MAX};
 use weir_types::{Bucket, ObjectName};
 
 use super::journal_plan::{Group, Planned};
@@ -38,7 +38,8 @@ impl<D: Disk> Committer<D> {
         };
         match change {
             Change::Put(put) => {
-                let in_memory = matches!(put.prepared.body, Body::Memory(_));
+                let in_memory = matches!(put.prepared.body, Body::Memory(_))
+                    && put.prepared.size <= JOURNAL_OBJECT_BYTES_MAX;
                 let plain = put.flight.is_none() && put.upload.is_none();
                 in_memory
                     && plain

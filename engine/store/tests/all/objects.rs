@@ -28,6 +28,38 @@ fn versions_grow_and_overwrites_replace() {
 }
 
 #[test]
+fn fine_blocks_bound_a_read_and_survive_a_copy_that_shares_extents() {
+    let (mut n, all) = (Node::fresh(), bytes(9, (9 << 20) + 5));
+    n.disk.inner().set_shares(true);
+    let mut store = |key: &str, content: &[u8], source: Option<&str>| {
+        let prepared = block_on(async {
+            let mut writer = n.volume().writer(&WriteOptions::default()).await.unwrap();
+            match source {
+                Some(source) => {
+                    let old = n.volume().open(&bucket("b"), &name(source)).await.unwrap();
+                    assert_eq!(writer.continue_object(&old, old.size()).await.unwrap(), 9 << 20);
+                }
+                None => writer.use_fine_blocks(content.len() as u64),
+            }
+            let mut buf = weir_store::Disk::buffer(&n.disk, content.len()).await.unwrap();
+            buf.extend_from_slice(&content[writer.written() as usize..]);
+            writer.write(buf).await.1.unwrap();
+            writer.finish(&weir_store::Expected::default()).await.unwrap()
+        });
+        n.one(put("b", key, prepared, Attrs::default())).unwrap();
+        assert!(n.content("b", key).unwrap() == content, "{key}");
+        let object = block_on(n.volume().open(&bucket("b"), &name(key))).unwrap();
+        object.chunks(ByteRange { start: 700_001, len: 64 << 10 }).map(|chunk| chunk.len).sum::<usize>() >> 10
+    };
+    let read = [
+        store("inline", &all[..1 << 20], None),
+        store("large", &all, None),
+        store("copy", &all, Some("large")),
+    ];
+    assert_eq!(read, [96, 96, 256]);
+}
+
+#[test]
 fn every_size_around_the_edges_comes_back_in_any_range() {
     let mut n = Node::fresh();
     let all = bytes(9, 9 << 20);

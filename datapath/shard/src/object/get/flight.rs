@@ -8,7 +8,7 @@ use weir_types::{ByteRange, limits};
 
 use super::out::Outgoing;
 use super::remote::rest_from_origin;
-use super::{PrefixSum, memory, sendfile};
+use super::{PrefixSum, memory};
 use crate::fail::Failure;
 use crate::object::flight_file::{self, is_of_this_node};
 use crate::object::partial::retried;
@@ -88,17 +88,8 @@ async fn follow(
     loop {
         let rest = out.rest_of(range);
         let most = if out.sent == 0 { FIRST_BYTES } else { limits::IO_BUFFER_BYTES as u64 };
-        let wanted = ByteRange { len: rest.len.min(most), ..rest };
-        // The leader has just computed the checksums of these pages, so they need no copy.
-        if let Some(file) = flight.file().filter(|_| out.head_left() && out.sum.is_none()) {
-            let len = flight_file::arrived(flight, size, wanted).await?;
-            match sendfile::of_file(out, &file, ByteRange { len, ..rest }, false).await? {
-                sent if sent == rest.len => return Ok(()),
-                0 => {}
-                _ => continue,
-            }
-        }
-        let buf = flight_file::read(flight, disk, size, wanted).await?;
+        let buf =
+            flight_file::read(flight, disk, size, ByteRange { len: rest.len.min(most), ..rest }).await?;
         let len = buf.len();
         // The object may be empty.
         if len > 0 {

@@ -440,7 +440,8 @@ async fn of_file(
             }
             Strategy::Cached => {
                 reading::cached(out, opened, rest).await?;
-                if pages.is_repeated {
+                // The kernel reads ahead, so a part of a file may enter the page cache again without a check.
+                if pages.is_repeated && rest == opened.object.all() {
                     shard.pages.note_verified(&opened.read_of(rest));
                 }
                 return Ok(());
@@ -483,9 +484,8 @@ fn verdict(shard: &Shard, opened: &Opened, read: &Read) -> Verdict {
     };
     let pages = shard.pages.read(read, ask);
     // Another shard may have verified the whole file.
-    let is_checked = opened.checked.get() || pages.is_verified && read.range == opened.object.all();
-    opened.checked.set(is_checked && pages.is_cached);
-    Verdict { is_verified: pages.is_verified || opened.checked.get(), ..pages }
+    opened.checked.update(|is_checked| pages.is_verified || is_checked && pages.is_cached);
+    Verdict { is_verified: opened.checked.get(), ..pages }
 }
 
 /// The file of an object whose whole body may be sent by sendfile. Whether the page cache has the file is
@@ -503,11 +503,10 @@ pub(crate) async fn send_file(
     file: &RingFile,
 ) -> Result<(), Failure> {
     let mut rest = opened.object.all();
-    sendfile::body(conn, file, &mut rest, false).await?;
+    sendfile::body(conn, opened, file, &mut rest, false).await?;
     if rest.len == 0 {
         shard.pages.read(&opened.read_of(opened.object.all()), |_| Residency::Whole);
     } else {
-        opened.checked.set(false);
         // Boxed: this path is rare, and each connection would hold the state of its future.
         let mut out = Outgoing::headless(conn);
         Box::pin(body(shard, &mut out, opened, rest)).await?;

@@ -20,28 +20,19 @@ pub(super) async fn send(
     range: ByteRange,
 ) -> Result<Option<ByteRange>, Failure> {
     let Some(file) = opened.object.file() else { return Ok(Some(range)) };
-    let sent = of_file(out, file, range, true).await?;
-    opened.checked.update(|checked| checked && sent == range.len);
-    Ok((sent < range.len).then_some(ByteRange { start: range.start + sent, len: range.len - sent }))
-}
-
-/// Sends a range of a file, as far as the page cache has it. Returns the number of sent bytes.
-pub(super) async fn of_file(
-    out: &mut Outgoing<'_>,
-    file: &RingFile,
-    range: ByteRange,
-    is_cached: bool,
-) -> Result<u64, Failure> {
     out.head_alone().await?;
     let mut rest = range;
-    let done = body(out.conn, file, &mut rest, is_cached).await;
+    let done = body(out.conn, opened, file, &mut rest, true).await;
     out.sent += range.len - rest.len;
-    done.map(|()| range.len - rest.len)
+    done?;
+    Ok((rest.len > 0).then_some(rest))
 }
 
-/// Sends the rest of a body. Stops if the page cache no longer has it. `is_cached` says that the caller has just asked.
+/// Sends the rest of a body. Stops if the page cache no longer has it, and then marks the object as not
+/// verified. `is_cached` says that the caller has just asked.
 pub(super) async fn body(
     conn: &Conn,
+    opened: &Opened,
     file: &RingFile,
     rest: &mut ByteRange,
     mut is_cached: bool,
@@ -53,6 +44,7 @@ pub(super) async fn body(
         let turn = rest.len.min(TURN_BYTES_MAX);
         // Checked in every turn: pages may be evicted while the client receives.
         if !std::mem::take(&mut is_cached) && file.residency_of_all(rest.start, turn) != Residency::Whole {
+            opened.checked.set(false);
             return Ok(());
         }
         file.set_direct(false).map_err(weir_store::StoreError::from)?;
