@@ -116,8 +116,10 @@ def test_a_read_only_token(c, guarded):
 
 def test_presigned(c, guarded):
     good = c.generate_presigned_url("get_object", {"Bucket": "locked", "Key": "o"}, ExpiresIn=60)
-    with urllib.request.urlopen(good) as answer:
-        assert answer.read() == b"secret content"
+    # The later reads take the fast path of each shard, which must refuse the bad URLs too.
+    for _ in range(12):
+        with urllib.request.urlopen(good) as answer:
+            assert answer.read() == b"secret content"
     other_key = c.generate_presigned_url("get_object", {"Bucket": "locked", "Key": "other"}, ExpiresIn=60)
     put = c.generate_presigned_url("put_object", {"Bucket": "locked", "Key": "o"}, ExpiresIn=60)
     signature = good.rsplit("=", 1)[1]

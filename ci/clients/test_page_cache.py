@@ -1,5 +1,6 @@
 """Which reads bring a large object into the page cache."""
 
+import http.client
 import io
 import subprocess
 import tarfile
@@ -19,12 +20,16 @@ def cached_bytes(path):
     return int(subprocess.run([program("fincore"), "-bno", "RES", path], check=True, capture_output=True, text=True).stdout)
 
 
+def drop_pages(path):
+    subprocess.run(["dd", f"of={path}", "oflag=nocache", "conv=notrunc,fdatasync", "count=0", "status=none"], check=True)
+    assert cached_bytes(path) == 0
+
+
 def stored(node, name, content):
     """Writes an object, and returns its file, of which the page cache has nothing."""
     assert [once(node.port, "PUT", *what).status for what in (("/data", b""), (f"/data/{name}", content))] == [200, 200]
     (path,) = found(node.mountpaths, f"@ais/data/%ob/{name}")
-    subprocess.run(["dd", f"of={path}", "oflag=nocache", "conv=notrunc,fdatasync", "count=0", "status=none"], check=True)
-    assert cached_bytes(path) == 0
+    drop_pages(path)
     return path
 
 
@@ -49,3 +54,16 @@ def test_only_the_second_read_of_the_same_bytes_takes_pages(start, way):
     for is_cached in (False, True):
         assert b"".join(once(node.port, method, "/data/o", headers=fields).body for method, fields in WAYS[way]) == content
         assert min(cached_bytes(path), SIZE) == (SIZE if is_cached else 0)
+
+
+def test_any_shard_knows_a_second_read_and_lost_pages_return(start):
+    node, content = start("shards", mountpaths=1, shards=8), data.content("o", SIZE)
+    path, connections = stored(node, "o", content), []
+    for _ in range(2):
+        for is_cached in (False, True, True):
+            # An open connection makes the next one go to another shard.
+            connections.append(http.client.HTTPConnection("127.0.0.1", node.port))
+            connections[-1].request("GET", "/data/o")
+            assert connections[-1].getresponse().read() == content
+            assert min(cached_bytes(path), SIZE) == (SIZE if is_cached else 0)
+        drop_pages(path)

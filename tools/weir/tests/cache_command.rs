@@ -211,10 +211,10 @@ fn the_figures_are_those_of_the_origin_and_the_same_everywhere() {
     for (field, name, expected) in [
         ("cached_objects", "objects", sizes.len()),
         ("partial_objects", "partial_objects", 1),
-        ("cached_bytes", "bytes", whole + MIB),
+        ("cached_bytes", "bytes", whole + 100),
         ("hit_bytes", "hit_bytes_total", 3 * whole + 100),
         ("missed_bytes", "missed_bytes_total", whole + 100),
-        ("origin_bytes", "origin_bytes_total", whole + MIB),
+        ("origin_bytes", "origin_bytes_total", whole + 100),
     ] {
         let all = [now[field].as_u64(), live[field].as_u64(), Some(metric(&cluster, name))];
         assert_eq!(all, [Some(expected as u64); 3], "{field}");
@@ -231,7 +231,7 @@ fn the_figures_are_those_of_the_origin_and_the_same_everywhere() {
         let sum =
             |fields: &[&str]| fields.iter().map(|field| now[field].as_u64().unwrap() as usize).sum::<usize>();
         let all = (sum(&["cached_bytes", "evicted_bytes"]), sum(&["cached_objects", "evicted_objects"]));
-        (sum(&["cached_bytes"]) <= 2048 && all == (whole + MIB, sizes.len() + 1))
+        (sum(&["cached_bytes"]) <= 2048 && all == (whole + 100, sizes.len() + 1))
             .then(|| sum(&["evicted_bytes"]))
     });
     assert!(metric(&cluster, "evicted_bytes_total") >= evicted as u64);

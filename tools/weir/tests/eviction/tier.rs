@@ -103,7 +103,7 @@ impl Tier {
         until("no eviction is due", || mountpaths.iter().all(is_below_the_mark).then_some(()));
     }
 
-    /// Reads a little of some blocks of an object. Returns the number of GETs that the origin got meanwhile.
+    /// Reads some blocks of an object. Returns the number of GETs that the origin got meanwhile.
     pub(crate) fn read_blocks(
         &self,
         name: &str,
