@@ -8,6 +8,7 @@ import traceback
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 sys.path.append(str(ROOT / "ci/clients"))
+import caches
 import cluster
 import jobs
 import pages
@@ -15,7 +16,7 @@ import provenance
 from benchmark import Benchmark, Failure
 from runner import Runner, build_package, build_weir_perf
 
-BENCHMARKS = {each.name: each for each in [*cluster.BENCHMARKS, *jobs.BENCHMARKS]}
+BENCHMARKS = {each.name: each for each in [*caches.BENCHMARKS, *cluster.BENCHMARKS, *jobs.BENCHMARKS]}
 
 
 def parse() -> argparse.Namespace:

@@ -31,6 +31,8 @@ class Benchmark:
     full: str = ""
     trial: str = ""
     memory_gib: int = 6
+    # Twice its time on two slow cores.
+    seconds_max: int = 240
 
 
 def number(value: float) -> str:

@@ -1,4 +1,4 @@
-"""Stores results, and writes them between the markers `<!-- NAME -->` and `<!-- end -->` of the two READMEs."""
+"""Stores results, and writes them between the markers `<!-- NAME -->` and `<!-- end -->` of the pages."""
 
 import json
 import pathlib
@@ -11,7 +11,7 @@ from harness.node import ROOT
 
 RESULTS = "perf/results"
 # Each page, and the file that has its prose.
-PAGES = {"perf/README.md": "perf/page/README.in", "README.md": "README.md"}
+PAGES = {"perf/README.md": "perf/page/README.in", "perf/LIMITS.md": "perf/page/LIMITS.in", "README.md": "README.md"}
 # The benchmarks that the project's README repeats, and its links to them.
 HEADLINES = {"disks": "[Scaling](perf/README.md#disks)", "https": "[Efficiency](perf/README.md#https)",
              "loaders": "[PyTorch](perf/README.md#data-loaders)"}

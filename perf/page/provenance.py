@@ -16,6 +16,7 @@ PROGRAMS = {
     "nginx": "nginx -v",
     "s3fs": "s3fs --version",
     "rclone": "rclone version",
+    "DuckDB": "duckdb --version",
     "MinIO": '"${MINIO:-minio}" --version',
     "AIStore": 'test -x "${AIS_NODE:?}" && git -C "${AIS_SOURCE:?}" rev-parse --short=9 HEAD',
 }

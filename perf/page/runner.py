@@ -17,14 +17,14 @@ from benchmark import Benchmark, Failure
 from harness.node import ROOT
 
 TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
-# Twice the time of the longest benchmark on two slow cores. A trial may run on a busy machine.
-SECONDS_MAX, TRIAL_SECONDS_MAX = 240, 900
+# A trial may run on a busy machine.
+TRIAL_SECONDS_MAX = 900
 CLEANUP_SECONDS_MAX = 60
 PIECE_BYTES = 256 << 20
 
 
 def build_package() -> pathlib.Path:
-    written = [":!perf/results", ":!perf/README.md", ":!README.md"]
+    written = [":!perf/results", ":!perf/README.md", ":!perf/LIMITS.md", ":!README.md"]
     if subprocess.run(["git", "diff", "--quiet", "HEAD", "--", *written], cwd=ROOT).returncode:
         raise Failure("the results name a commit: commit your changes first")
     subprocess.run(["cargo", "xtask", "package", "archive"], cwd=ROOT, check=True)
@@ -43,11 +43,13 @@ class Runner:
     weir_perf: pathlib.Path
     is_trial: bool
     held: list[mmap.mmap] = field(default_factory=list)
+    seconds_max: int = TRIAL_SECONDS_MAX
 
     def run(self, benchmark: Benchmark) -> dict[str, Any]:
         line, began = f"{benchmark.command} {benchmark.trial if self.is_trial else benchmark.full}".strip(), time.monotonic()
         print(f"{benchmark.name}: {line}", flush=True)
         if not self.is_trial:
+            self.seconds_max = benchmark.seconds_max
             self.leave_memory(benchmark.memory_gib << 30)
         program, *words = line.split()
         with tempfile.TemporaryDirectory(prefix="weir-page-", dir="/var/tmp") as scratch:
@@ -86,7 +88,7 @@ class Runner:
         private = ["unshare", "--mount", *map(str, command)]
         child = subprocess.Popen(private, cwd=ROOT, env=os.environ | variables, stdin=subprocess.DEVNULL, process_group=0)
         try:
-            if child.wait(TRIAL_SECONDS_MAX if self.is_trial else SECONDS_MAX):
+            if child.wait(self.seconds_max):
                 raise Failure(f"{command[0]} ended with status {child.returncode}")
         finally:
             if child.poll() is None:

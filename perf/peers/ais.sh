@@ -11,7 +11,8 @@ if [[ $RIG_URL = https:* ]]; then
   export AIS_USE_HTTPS=true AIS_SERVER_KEY=${RIG_TLS_KEY:?the flag --https} AIS_SKIP_VERIFY_CRT=true
   trust=(--cacert "$RIG_TLS_CA")
 fi
-make_backend_conf() { echo "{}"; }
+# S3_ENDPOINT names an origin. AIS_NODE must then be built with the tag aws.
+make_backend_conf() { if [ -n "${S3_ENDPOINT:-}" ]; then echo '{"aws": {}}'; else echo "{}"; fi; }
 make_tracing_conf() { echo '"tracing": {"enabled": false},'; }
 # shellcheck disable=SC1007,SC1091,SC2034 # AIS's script reads these variables.
 configure() { # role, port

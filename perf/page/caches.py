@@ -1,0 +1,51 @@
+"""The benchmarks of Weir as a cache in front of S3, with their aims and tables."""
+
+from statistics import median
+
+from benchmark import Benchmark, Figure, at_most, number, ratios, spread, table
+
+# The epochs of each case, by dataset and cache.
+Epochs = dict[str, dict[str, dict[str, list[dict[str, float]]]]]
+
+PEERS = ["nginx", "AIStore", "rclone"]
+# The title of each case, and its aim as a ratio to nginx.
+CASES = {"first": ("first", 1.1), "memory": ("later, from memory", 1.0), "disk": ("later, from the disk", 0.7)}
+TINY_TO_NGINX_MAX = 0.45
+RANGE_FROM_DISK_MAX = 1.6
+COLD_TO_ORIGIN_MAX, WARM_TO_LOCAL_MAX = 1.1, 1.25
+
+
+def caches(datasets: Epochs) -> Figure:
+    def cost(dataset: str, cache: str, case: str, field: str = "us") -> float:
+        return median(epoch[field] for epoch in datasets[dataset][cache][case])
+
+    lines = []
+    for case, (title, aim) in CASES.items():
+        for dataset in (name for name, found in datasets.items() if case in found["Weir"]):
+            own, peers = cost(dataset, "Weir", case), [cost(dataset, peer, case) for peer in PEERS]
+            most = TINY_TO_NGINX_MAX if (dataset, case) == ("4 KiB", "memory") else aim
+            cells = [f"**{number(peer)}**" if peer < own else number(peer) for peer in peers]
+            lines.append([title, dataset, number(own), *cells, number(own / peers[0]), at_most(most, own / peers[0])])
+    read = cost("ranges of 64 KiB", "Weir", "disk", "disk")
+    text = table(["epoch", "dataset", "Weir", *PEERS, "to nginx", "aim"], lines)
+    return Figure(f"{text}\n\nFrom the disk, a range reads {number(read)} times its bytes (aim {at_most(RANGE_FROM_DISK_MAX, read)}).")
+
+
+def queries(engines: dict[str, dict[str, list[float]]]) -> Figure:
+    lines = []
+    for name, cases in engines.items():
+        cold = median(ratios(cases["cold"], cases["origin"]))
+        times = [number(median(cases[case])) for case in ("local", "origin", "cold", "warm")]
+        lines.append([name, *times, number(median(cases["cold bytes"]) / median(cases["origin bytes"])),
+                      f"{number(cold)} ({at_most(COLD_TO_ORIGIN_MAX, cold)})"])
+    text = table(["work", "local files, s", "origin alone, s", "cold, s", "warm, s", "cold bytes to direct", "cold time to direct"], lines)
+    tpch = next(iter(engines.values()))
+    warm = ratios(tpch["warm"], tpch["local"])
+    return Figure(f"{text}\n\nWarm TPC-H takes {spread(warm)} times as long as on local files (aim {at_most(WARM_TO_LOCAL_MAX, median(warm))}).")
+
+
+BENCHMARKS = [
+    Benchmark("caches", "pytest perf/figures/cache_figures.py", caches, ["nginx", "AIStore", "rclone"], memory_gib=12, seconds_max=1500),
+    Benchmark("queries", "pytest perf/figures/query_figures.py", queries, ["DuckDB", "tpchgen-cli", "polars", "pyarrow", "pylance"],
+              seconds_max=1200),
+]
