@@ -106,15 +106,19 @@ def test_queries(tmp_path: pathlib.Path) -> None:
         node.start()
         assert once(node.port, "HEAD", "/s3/tpch").status == 200
         cached = Tables("tpch", node.url)
-        cases = {"local": Tables(str(tmp_path / "tables")), "origin": Tables("tpch", origin.url), "cold": cached, "warm": cached}
+        cases = {"local": Tables(str(tmp_path / "tables")), "origin": Tables("tpch", origin.url),
+                 "cold": cached, "warm": cached, "immutable": cached}
         for name, engine in list(ENGINES.items()) * ROUNDS:
             answers = []
             for case, tables in cases.items():
+                if case == "immutable":
+                    weir(node.url, "cache", "set", "s3://tpch", "--immutable")
                 origin.reset()
                 answer, seconds = run(engine, tables)
                 answers.append(answer)
                 results[name].setdefault(case, []).append(seconds)
                 results[name].setdefault(f"{case} bytes", []).append(origin.counts()["bytes"])
             assert all(answer == answers[0] for answer in answers), name
+            weir(node.url, "cache", "unset", "s3://tpch")
             weir(node.url, "evict", "--recursive", "s3://tpch")
     save_result(results)

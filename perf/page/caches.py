@@ -38,10 +38,12 @@ def queries(engines: dict[str, dict[str, list[float]]]) -> Figure:
         times = [number(median(cases[case])) for case in ("local", "origin", "cold", "warm")]
         lines.append([name, *times, number(median(cases["cold bytes"]) / median(cases["origin bytes"])),
                       f"{number(cold)} ({at_most(COLD_TO_ORIGIN_MAX, cold)})"])
-    text = table(["work", "local files, s", "origin alone, s", "cold, s", "warm, s", "cold bytes to direct", "cold time to direct"], lines)
+    head = ["work", "local files, s", "origin alone, s", "cold, s", "warm, s", "cold bytes to direct", "cold time to direct"]
+    text = table(head, lines)
     tpch = next(iter(engines.values()))
-    warm = ratios(tpch["warm"], tpch["local"])
-    return Figure(f"{text}\n\nWarm TPC-H takes {spread(warm)} times as long as on local files (aim {at_most(WARM_TO_LOCAL_MAX, median(warm))}).")
+    warm, immutable = (ratios(tpch[case], tpch["local"]) for case in ("warm", "immutable"))
+    return Figure(f"{text}\n\nWarm TPC-H takes {spread(warm)} times as long as on local files "
+                  f"(aim {at_most(WARM_TO_LOCAL_MAX, median(warm))}), and {spread(immutable)} times in a bucket marked `--immutable`.")
 
 
 BENCHMARKS = [
