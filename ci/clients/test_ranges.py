@@ -115,6 +115,31 @@ def test_a_range_costs_its_own_bytes_once(node, tier, length):
             node.start()
 
 
+def test_a_range_that_opens_a_file_costs_one_request(tier):
+    tier.make("o", GIB)
+    tier.read("o", 5 * MIB, 100)
+    for expected in ({"gets": 1, "heads": 0, "bytes": 100}, {"gets": 0, "heads": 1, "bytes": 0}):
+        with tier.counting() as seen:
+            tier.read("o", 0, 100)
+        assert seen == expected
+    for seed, length in (("second", 100), ("third", 200)):
+        tier.make("o", GIB, seed)
+        tier.read("o", 0, length, seed)
+
+
+def test_an_evicted_object_costs_its_next_reader_no_further_bytes(tier):
+    tier.rule(immutable=True)
+    tier.make("o", GIB)
+    for start in range(0, 6 * MIB, 700_000):
+        tier.read("o", start, 700_000)
+    tier.read("o", 100 * MIB + 5, 900_000)
+    assert tier.evict("o").status < 300
+    with tier.counting() as seen:
+        for start in (200 * MIB + 5, 100 * MIB + 50_000, 7 * MIB + 50_000, 50_000):
+            tier.read("o", start, 100)
+    assert seen == {"gets": 4, "heads": 0, "bytes": 400}
+
+
 def test_ranges_that_never_repeat_end_with_their_block(tier):
     tier.make("o", GIB)
     chance = random.Random(1)
@@ -228,7 +253,7 @@ def test_a_new_version_at_the_origin_is_never_mixed_with_old_blocks(node, tier):
     tier.read("mixed", 0, 2 * MIB, "old")
     tier.make("mixed", 20 * MIB, "new")
     tier.read("mixed", 1, MIB, "old")
-    assert tier.s3("GET", "mixed", Range=f"bytes={MIB}-{3 * MIB}", If_Match='"old"').status == 412
+    assert tier.s3("GET", "mixed", Range=f"bytes={MIB}-{3 * MIB - 1}", If_Match='"old"').status == 412
     tier.read("mixed", 0, 4 * MIB, "new")
     tier.wait_until_cached("mixed", 4 * MIB)
     assert len(blocks(node, "mixed")) == 4

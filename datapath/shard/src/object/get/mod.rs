@@ -12,14 +12,17 @@ mod sendfile;
 mod sliced;
 mod whole;
 
+use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use weir_cache::Want;
 use weir_cache::resolve::{Extent, Lookup, Resolved};
 use weir_conn::Conn;
 use weir_disks::page_cache::{Read, Verdict};
 use weir_disks::{RingFile, uring::Residency};
 use weir_store::{Flight, Record, StoreError};
+use weir_types::limits::CACHE_BLOCK_BYTES;
 use weir_types::{ByteRange, Classified as _, RangeSpec};
 
 use crate::fail::Failure;
@@ -193,8 +196,17 @@ async fn open_key(
 ) -> Result<Readable, Failure> {
     let key = RemoteKey::for_bytes(shard, place);
     let lookup = Lookup { revalidates, reads: Some(range.map_or(Extent::All, |_| Extent::Range)) };
-    let state = latest::existing(place, latest::resolve(&key, lookup).await?)?;
-    match state {
+    // Downloaders begin each file with a long range, which mostly has all of it.
+    let is_edge =
+        matches!(place.demand().want, Want::Edge { whole_up_to } if whole_up_to < CACHE_BLOCK_BYTES);
+    let state = match range.filter(|_| is_edge && revalidates && place.bucket.is_remote()) {
+        Some(range) => match Box::pin(remote::open_edge(shard, place, (&key, lookup), range)).await? {
+            ControlFlow::Break(readable) => return Ok(readable),
+            ControlFlow::Continue(state) => state,
+        },
+        None => latest::resolve(&key, lookup).await?,
+    };
+    match latest::existing(place, state)? {
         Resolved::Whole(found) if !key.has_missed.get() => {
             room::note_read(shard, place);
             local(shard, place, found).await

@@ -7,6 +7,7 @@
 //!
 //! If the node cannot keep the bytes, they come straight from the origin.
 
+use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -73,6 +74,31 @@ pub(super) async fn open(
         state = latest::existing(place, Box::pin(latest::resolve(&key, again)).await?)?;
     };
     Box::pin(unkept(shard, place, header, range)).await
+}
+
+/// Opens a range with which a program opens a file. That revalidates a partial object. A download of missing bytes does so
+/// too, so it goes first and saves the other request.
+pub(super) async fn open_edge(
+    shard: &Rc<Shard>,
+    place: &Place,
+    (key, lookup): (&RemoteKey<'_>, Lookup),
+    range: RangeSpec,
+) -> Result<ControlFlow<Readable, State>, Failure> {
+    let early = match latest::state(shard, place).await? {
+        Resolved::Partial((header, _)) if cold::may_fetch(place) => Some((
+            header.object.record().clone(),
+            in_blocks(of_header(shard, place, &header), range, false).await?,
+        )),
+        _ => None,
+    };
+    Ok(match (early, latest::resolve(key, lookup).await?) {
+        (Some((before, Look::Open(readable))), Resolved::Partial((header, _)))
+            if *header.object.record() == before =>
+        {
+            ControlFlow::Break(readable.under(Some(header)))
+        }
+        (_, state) => ControlFlow::Continue(state),
+    })
 }
 
 async fn of_entry(shard: &Shard, place: &Place, found: Found, id: EntryId) -> Result<Readable, Failure> {

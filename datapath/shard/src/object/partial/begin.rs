@@ -58,6 +58,7 @@ pub(crate) async fn begin(
     let remote = Remote::new(shard, place, cold::record_of(place, &head), Some(id), None);
     // The blocks are claimed before the header appears. Otherwise another reader would ask for them a second time.
     let (got, size) = (stream.range, stream.facts.size);
+    shard.shared.partials.restart(id);
     let wanted = match is_exact(range) {
         true => {
             shard.shared.partials.is_sequential(id, got, got.start);

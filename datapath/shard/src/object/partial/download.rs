@@ -151,7 +151,7 @@ async fn claim(remote: &Remote, needed: Option<u64>, more: Wanted) -> (Vec<Claim
     }
     if let Some((id, known)) = remote.id().zip(remote.fragments()) {
         let numbers = claimed.iter().map(|block| block.number);
-        numbers.clone().for_each(|number| known.add(number));
+        numbers.clone().for_each(|number| known.expect(number));
         shard.shared.partials.mark(id, numbers.filter(|number| ahead.contains(number)));
     }
     (claimed, of_needed)
@@ -188,6 +188,7 @@ async fn download(remote: Rc<Remote>, blocks: Vec<Claimed>, feed: Option<Feed>) 
         match remote.fragments() {
             _ if feed.is_err() => forget(&remote, number),
             Some(known) if !is_fragment(number) => replaced.extend(known.replace(number)),
+            Some(known) if !known.arrived(number) => replaced.push(number),
             _ => {}
         }
     }

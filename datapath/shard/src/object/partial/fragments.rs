@@ -25,8 +25,8 @@ pub(super) struct Fragments(Box<[Mutex<Clock<Mutex<Block>>>]>);
 struct Block {
     /// The fragments that are stored or arriving. The evictor may have taken some.
     numbers: Vec<u64>,
-    /// Whether the whole block is arriving.
-    is_arriving: bool,
+    /// Those that are arriving, and the block itself if it is.
+    arriving: Vec<u64>,
 }
 
 /// The way to get a missing part of a block.
@@ -45,6 +45,17 @@ fn bytes(fragment: u64) -> std::ops::Range<u64> {
 }
 
 impl Block {
+    fn is_arriving(&self) -> bool {
+        self.arriving.iter().any(|number| !is_fragment(*number))
+    }
+
+    fn add(&mut self, number: u64) {
+        if is_fragment(number) && !self.numbers.contains(&number) {
+            self.numbers.drain(..usize::from(self.numbers.len() >= FRAGMENTS_MAX));
+            self.numbers.push(number);
+        }
+    }
+
     /// The fragments that together have `wanted`, in order. Empty if a byte is missing.
     fn cover(&self, wanted: ByteRange) -> Vec<u64> {
         let (mut cover, mut at) = (Vec::new(), wanted.start);
@@ -70,7 +81,7 @@ impl Block {
             at = bytes(tile).end;
             tiles.push(tile);
         }
-        if known < OVERLAP_BYTES_MAX || tiles.len() > TILES_MAX || self.is_arriving {
+        if known < OVERLAP_BYTES_MAX || tiles.len() > TILES_MAX || self.is_arriving() {
             Vec::new()
         } else {
             tiles
@@ -85,7 +96,7 @@ impl Block {
             (overlap + range.end.min(end).saturating_sub(range.start), range.end.max(end))
         });
         match self.numbers.len() {
-            _ if self.is_arriving => Advice::Arriving,
+            _ if self.is_arriving() => Advice::Arriving,
             count if count >= FRAGMENTS_MAX || overlap >= OVERLAP_BYTES_MAX => Advice::Block,
             _ => Advice::Fragment,
         }
@@ -117,7 +128,7 @@ impl OfObject<'_> {
     fn with<T>(&self, at: u64, change: impl FnOnce(&mut Block) -> T) -> T {
         let key = mix(self.key ^ mix(at / CACHE_BLOCK_BYTES));
         let mut stripe = self.table.0[(key >> 32) as usize % STRIPES].lock();
-        let is_empty = |block: &Block| block.numbers.is_empty() && !block.is_arriving;
+        let is_empty = |block: &Block| block.numbers.is_empty() && block.arriving.is_empty();
         let Some(mut block) = stripe.find(key).map(Mutex::lock) else {
             let mut block = Block::default();
             let result = change(&mut block);
@@ -148,22 +159,37 @@ impl OfObject<'_> {
         self.with(wanted.start, |block| block.advice(wanted))
     }
 
-    /// Notes a fragment that is stored or arriving, or a block that is arriving.
-    pub(super) fn add(&self, number: u64) {
+    /// The fragments that were stored in the block with the byte `at`.
+    pub(super) fn stored(&self, at: u64) -> Vec<u64> {
+        self.with(at, |block| block.numbers.iter().copied().filter(|n| !block.arriving.contains(n)).collect())
+    }
+
+    /// Notes that the download of a block or fragment begins.
+    pub(super) fn expect(&self, number: u64) {
         self.with(bytes(number).start, |block| {
-            if !is_fragment(number) {
-                block.is_arriving = true;
-            } else if !block.numbers.contains(&number) {
-                block.numbers.drain(..usize::from(block.numbers.len() >= FRAGMENTS_MAX));
-                block.numbers.push(number);
-            }
+            block.add(number);
+            block.arriving.retain(|known| *known != number);
+            block.arriving.push(number);
         });
     }
 
-    /// Notes that a fragment is not on its disk, or that the download of a block has failed.
+    /// Notes that a fragment is on its disk.
+    pub(super) fn add(&self, fragment: u64) {
+        self.with(bytes(fragment).start, |block| block.add(fragment));
+    }
+
+    /// Notes that a fragment has arrived. Returns false if its block has replaced it meanwhile.
+    pub(super) fn arrived(&self, fragment: u64) -> bool {
+        self.with(bytes(fragment).start, |block| {
+            block.arriving.extract_if(.., |known| *known == fragment).count() > 0
+                || block.numbers.contains(&fragment)
+        })
+    }
+
+    /// Notes that a block or fragment is neither on its disk nor arriving.
     pub(super) fn remove(&self, number: u64) {
         self.with(bytes(number).start, |block| {
-            block.is_arriving &= is_fragment(number);
+            block.arriving.retain(|known| *known != number);
             block.numbers.retain(|known| *known != number);
         });
     }
@@ -205,7 +231,7 @@ mod tests {
         let tiles = |known: &[(u64, u64)]| {
             let numbers =
                 known.iter().map(|&(start, len)| number_within(0, ByteRange { start, len }, u64::MAX));
-            let tiles = Block { numbers: numbers.collect(), is_arriving: false }
+            let tiles = Block { numbers: numbers.collect(), arriving: Vec::new() }
                 .tiles(ByteRange { start: 0, len: 900_000 });
             Vec::from_iter(tiles.into_iter().map(|tile| bytes(tile).end))
         };

@@ -148,6 +148,16 @@ impl Remote {
         is_covered || self.has_file(block).await
     }
 
+    /// Forgets the fragments that the evictor has taken from the block with the byte `at`.
+    async fn forget_evicted(&self, at: u64) {
+        let Some(known) = self.fragments() else { return };
+        for fragment in known.stored(at) {
+            if !self.has_file(fragment).await {
+                known.remove(fragment);
+            }
+        }
+    }
+
     async fn has_file(&self, number: u64) -> bool {
         let Some(block) = self.block(number) else { return false };
         block.volume().head(&block.bucket, &block.name).await.is_ok()

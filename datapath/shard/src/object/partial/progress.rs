@@ -172,6 +172,13 @@ impl Partials {
         self.with(id, true, |progress| progress.is_sequential(range, at)).unwrap_or(false)
     }
 
+    /// Forgets the readers of an object that was evicted, so that new ones do not inherit their read-ahead.
+    pub(super) fn restart(&self, id: BlocksId) {
+        self.with(id, false, |old| {
+            *old = Progress { is_completing: old.is_completing, ..Progress::default() }
+        });
+    }
+
     /// Notes blocks that are downloaded before anybody reads them.
     pub(super) fn mark(&self, id: BlocksId, numbers: impl Iterator<Item = u64>) {
         self.with(id, true, |progress| progress.mark(numbers));

@@ -24,8 +24,13 @@ impl Cursor {
         let is_kept = self.is_clients && remote.place.keeps_copies() && remote.unread.borrow().is_none();
         let (id, partials) = (remote.id().filter(|_| is_kept)?, &remote.shard.shared.partials);
         let known = remote.fragments()?;
+        // An evicted fragment must not make a miss download more than its own bytes.
+        if !remote.cover(exact).is_empty() || known.advice(remote.bytes(exact)) == Advice::Block {
+            remote.forget_evicted(at).await;
+        }
         let advice = |number| known.advice(remote.bytes(number));
-        let in_blocks = || {
+        let in_blocks = async || {
+            remote.forget_evicted(at).await;
             let is_behind = |tile: &u64| remote.bytes(*tile).start + remote.bytes(*tile).len <= at;
             let mut tiles = remote.tiles(block).into_iter().skip_while(is_behind);
             Some((tiles.next()?, Wanted { exact: tiles.collect(), ahead: self.ahead(block, true)? }))
@@ -33,19 +38,19 @@ impl Cursor {
         let alone = |number| Some((number, Wanted::default()));
         let later = (block + 1..block_count(self.end())).map(|block| self.exact(block * CACHE_BLOCK_BYTES));
         if self.range.len >= REQUEST_BYTES_MAX || partials.is_marked(id, block) {
-            return in_blocks();
+            return in_blocks().await;
         }
         if self.is_first || self.requested.get().is_some() {
             return alone(if advice(exact) == Advice::Arriving { block } else { exact });
         }
         if !is_fragment(exact) && !later.clone().any(is_fragment) {
-            return in_blocks();
+            return in_blocks().await;
         }
         let (is_sequential, advised) = (partials.is_sequential(id, self.range, at), advice(exact));
         match remote.cover(exact)[..] {
             [wider] if wider != exact => return alone(wider),
             [_] => {}
-            _ if is_sequential => return in_blocks(),
+            _ if is_sequential => return in_blocks().await,
             _ if advised == Advice::Arriving && is_fragment(exact) => return alone(block),
             _ => match room::for_range(&remote.place, self.range).await {
                 RangeRoom::None => return None,
