@@ -140,6 +140,19 @@ def test_an_evicted_object_costs_its_next_reader_no_further_bytes(tier):
     assert seen == {"gets": 4, "heads": 0, "bytes": 400}
 
 
+def test_ranges_within_fragments_need_no_origin_after_a_kill(node, tier):
+    tier.rule(immutable=True)
+    tier.make("o", GIB)
+    for start, length in ((5_000_000, 900_000), (5_900_000, 100_000), (50 * MIB + 9, 3 * MIB)):
+        tier.read("o", start, length)
+    node.kill9()
+    node.start()
+    with tier.counting() as seen:
+        for start, length in ((5_300_000, 100), (5_100_000, 850_000), (50 * MIB + 99, 3 * MIB - 200)):
+            tier.read("o", start, length)
+    assert seen == NOTHING
+
+
 def test_ranges_that_never_repeat_end_with_their_block(tier):
     tier.make("o", GIB)
     chance = random.Random(1)

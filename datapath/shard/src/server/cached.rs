@@ -4,9 +4,8 @@ use std::rc::Rc;
 
 use weir_conn::Conn;
 use weir_http::BodyLength;
-use weir_store::ListQuery;
-use weir_types::limits::{CACHE_BLOCK_BYTES, PARTS_MAX, S3_PAGE_MAX};
-use weir_types::{BlocksId, ByteRange, block_count, bytes_of_number, is_fragment, number_within};
+use weir_types::limits::{CACHE_BLOCK_BYTES, PARTS_MAX};
+use weir_types::{ByteRange, block_count, bytes_of_number, is_fragment, number_within};
 
 use crate::fail::Failure;
 use crate::http::answer::{add_field, start_head};
@@ -18,7 +17,6 @@ use crate::object::moves::cached::{Wanted, expect_disk};
 use crate::object::place::Place;
 use crate::object::{latest, opened, partial, version};
 use crate::peers::record_text;
-use crate::shard::Shard;
 
 /// Answers the owner. `None` if this target lacks the bytes.
 pub(super) async fn serve(
@@ -49,7 +47,7 @@ pub(super) async fn serve(
             let mark = |number: u64| {
                 first.get_mut((number / 8) as usize).into_iter().for_each(|byte| *byte |= 1 << (number % 8));
             };
-            each_number(shard, &place, id, mark).await?;
+            partial::each_number(shard, &place, id, mark).await?;
         }
         (Wanted::Fragments(id), Some(held)) if id == held => {
             let add = |number: u64| {
@@ -58,7 +56,7 @@ pub(super) async fn serve(
                     parts += 1;
                 }
             };
-            each_number(shard, &place, id, add).await?;
+            partial::each_number(shard, &place, id, add).await?;
         }
         (Wanted::Range(id, of), None) if version::blocks_id(&place, &record) == Some(id) => range = of,
         (Wanted::Range(id, of), Some(held)) if id == held => {
@@ -96,31 +94,4 @@ pub(super) async fn serve(
         Err(_) => {}
     }
     Ok(out.head_left().then_some(Handled { op: Op::Control, status: 200, broken: sent.is_err() }))
-}
-
-/// Calls `each` with the number of each block and fragment of a version.
-async fn each_number(
-    shard: &Shard,
-    place: &Place,
-    id: BlocksId,
-    mut each: impl FnMut(u64),
-) -> Result<(), Failure> {
-    for disk in &place.set().disks {
-        let mut after = Some(String::new());
-        while let Some(start_after) = after {
-            let (blocks, prefix) = (place.bucket.blocks(), id.prefix(&place.name));
-            let query = ListQuery { prefix, start_after, limit: S3_PAGE_MAX, ..ListQuery::default() };
-            let page = shard
-                .shared
-                .walker
-                .call(disk, move |volume| async move { volume.list(&blocks, &query).await });
-            let page = page.await??;
-            page.rows
-                .iter()
-                .filter_map(|row| BlocksId::of_name(row.name))
-                .for_each(|(.., number)| each(number));
-            after = page.next;
-        }
-    }
-    Ok(())
 }

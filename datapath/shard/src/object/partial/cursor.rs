@@ -217,7 +217,11 @@ impl Cursor {
                 false => self.origin(at).await,
             };
         }
-        let Some((stored, opened, block)) = self.stored(at).await else {
+        let mut found = self.stored(at).await;
+        if found.is_none() && Box::pin(remote.recall()).await {
+            found = self.stored(at).await;
+        }
+        let Some((stored, opened, block)) = found else {
             // Boxed: a warm read would hold the state of this future.
             return Box::pin(self.missing(at)).await;
         };

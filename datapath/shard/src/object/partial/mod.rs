@@ -10,6 +10,7 @@
 //! | `cursor.rs` | reads a range: from blocks on the disks, from blocks that are arriving, or from the origin |
 //! | `download.rs` | claims missing blocks, and downloads neighbours with one request |
 //! | `fragments.rs` | remembers the fragments of a block, and decides when to download all of it |
+//! | `stored.rs` | lists the blocks and fragments on the disks |
 //! | `progress.rs` | decides how far to read ahead |
 //! | `complete.rs` | turns an object that has all its blocks into a plain file |
 //!
@@ -23,6 +24,7 @@ mod feed;
 mod fragments;
 mod pieces;
 mod progress;
+mod stored;
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -46,6 +48,7 @@ pub(crate) use download::{Claimed, turn_to_claim};
 use feed::Feed;
 pub use pieces::Pieces;
 pub use progress::Partials;
+pub(crate) use stored::each_number;
 
 /// The most bytes of one request. A range of this length or more is widened to whole blocks, and a shorter one is not.
 const REQUEST_BYTES_MAX: u64 = BLOCKS_OF_REQUEST_MAX * CACHE_BLOCK_BYTES;

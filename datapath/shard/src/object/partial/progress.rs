@@ -25,8 +25,9 @@ const STRIPES: usize = 64;
 const RUNS_MAX: usize = 32;
 /// A range continues another one if at most this many bytes lie between them, such as the header of a tar's member.
 const GAP_BYTES_MAX: u64 = 4096;
-/// A reader is sequential from the range on that is this many steps into a series. A single step is often chance.
-const STEPS_MIN: u8 = 2;
+/// A reader is sequential once it has read this many adjacent ranges with this many bytes. Two ranges are often chance, and
+/// a few tiny ones are the header of a record.
+const SERIES_MIN: [(u8, u64); 2] = [(2, 128 << 10), (12, 0)];
 /// Groups of 64 blocks of one object in which unread blocks are known.
 const MARK_WORDS_MAX: usize = 64;
 
@@ -41,13 +42,15 @@ pub struct Partials {
 struct Progress {
     /// The run that advanced last is at the end.
     runs: Vec<Run>,
-    /// The latest missed ranges, the newest last: the range, and how many before it it continues.
-    missed: Vec<(ByteRange, u8)>,
+    /// The latest missed ranges, the newest last: the range, and the number and bytes of the ranges that it continues.
+    missed: Vec<(ByteRange, (u8, u64))>,
     /// Blocks that were downloaded ahead, and that nobody has read: a bit for each, by the block's number over 64.
     marked: BTreeMap<u64, u64>,
     /// All blocks before this one were found on the disks.
     stored_before: u64,
     is_completing: bool,
+    /// Whether the table of fragments has learned those that were stored before.
+    is_recalled: bool,
 }
 
 /// Neighbouring blocks that were read in order.
@@ -109,16 +112,18 @@ impl Progress {
     fn is_sequential(&mut self, range: ByteRange, at: u64) -> bool {
         let continues = |end: u64| range.start.checked_sub(end).is_some_and(|gap| gap <= GAP_BYTES_MAX);
         // Readers of the same range must get the same answer, or they would not share its download.
-        let before = self.missed.iter().rev().find_map(|(earlier, steps)| match *earlier == range {
-            true => Some(*steps),
-            false => continues(earlier.start + earlier.len).then_some(steps.saturating_add(1)),
+        let series = self.missed.iter().rev().find_map(|&(earlier, (count, bytes))| match earlier == range {
+            true => Some((count, bytes)),
+            false => continues(earlier.start + earlier.len)
+                .then_some((count.saturating_add(1), bytes + earlier.len)),
         });
+        let (count, bytes) = series.unwrap_or_default();
         self.missed.retain(|(earlier, _)| *earlier != range);
         self.missed.drain(..usize::from(self.missed.len() == RUNS_MAX));
-        self.missed.push((range, before.unwrap_or(0)));
+        self.missed.push((range, (count, bytes)));
         let enters_next_block = at % CACHE_BLOCK_BYTES <= GAP_BYTES_MAX
             && self.runs.iter().any(|run| run.read.end == at / CACHE_BLOCK_BYTES);
-        before >= Some(STEPS_MIN) || enters_next_block
+        SERIES_MIN.iter().any(|least| count >= least.0 && bytes >= least.1) || enters_next_block
     }
 
     fn mark(&mut self, numbers: impl Iterator<Item = u64>) {
@@ -174,9 +179,17 @@ impl Partials {
 
     /// Forgets the readers of an object that was evicted, so that new ones do not inherit their read-ahead.
     pub(super) fn restart(&self, id: BlocksId) {
-        self.with(id, false, |old| {
-            *old = Progress { is_completing: old.is_completing, ..Progress::default() }
+        self.with(id, true, |old| {
+            *old = Progress { is_completing: old.is_completing, is_recalled: true, ..Progress::default() };
         });
+    }
+
+    pub(super) fn is_recalled(&self, id: BlocksId) -> bool {
+        self.with(id, false, |progress| progress.is_recalled).unwrap_or(false)
+    }
+
+    pub(super) fn set_recalled(&self, id: BlocksId) {
+        self.with(id, true, |progress| progress.is_recalled = true);
     }
 
     /// Notes blocks that are downloaded before anybody reads them.
@@ -306,9 +319,17 @@ mod tests {
     #[test]
     fn a_reader_is_sequential_from_its_third_range_on() {
         let mut progress = Progress::default();
-        let starts = [9_000_000, 0, 10_000, 10_000, 50_000, 20_512, 20_512, 30_512, 40_000];
-        let answers = starts.map(|start| progress.is_sequential(ByteRange { start, len: 10_000 }, start));
+        let starts = [9_000_000, 0, 100_000, 100_000, 500_000, 200_512, 200_512, 300_512, 400_000];
+        let answers = starts.map(|start| progress.is_sequential(ByteRange { start, len: 100_000 }, start));
         assert_eq!(answers, [false, false, false, false, false, true, true, true, false]);
+    }
+
+    #[test]
+    fn a_few_tiny_ranges_make_no_reader_sequential() {
+        let mut progress = Progress::default();
+        let mut is_sequential = |start, len| progress.is_sequential(ByteRange { start, len }, start);
+        assert!(![(0, 30), (30, 4), (34, 500_000)].into_iter().any(|(start, len)| is_sequential(start, len)));
+        assert_eq!((0..20).position(|n| is_sequential(5_000_000 + n * 512, 512)), Some(12));
     }
 
     #[test]
