@@ -164,7 +164,7 @@ impl Pages {
         if after != before {
             self.shared.table.set(slot, key, after);
         }
-        let is_missed = !is_cached && !(is_held && state == State::Hit);
+        let is_missed = !(is_cached || is_held && state == State::Hit);
         if is_missed || (is_held || state != State::Seen) && (state, now) != (before.state, before.period) {
             let change = Change {
                 bytes,
