@@ -42,10 +42,13 @@ impl Ais<'_, '_> {
             self.refresh(place).await?;
         }
         // No object has a byte at the last position, so a malformed range downloads nothing.
-        let early = range.map(|range| range.unwrap_or(RangeSpec::From(u64::MAX >> 1, None)));
+        let mut early = range.map(|range| range.unwrap_or(RangeSpec::From(u64::MAX >> 1, None)));
         // A mount has chosen the version when it opened the file.
         if !self.request.is_of_mount() {
             latest::note_range(place, early);
+        } else if early == Some(RangeSpec::From(0, Some(0))) {
+            // It opens a file with one byte. The first read must not wait for the origin a second time.
+            early = Some(RangeSpec::From(0, Some(weir_types::limits::CACHE_BLOCK_BYTES - 1)));
         }
         let readable = get::open(shard, place, early).await.map_err(named)?;
         let size = readable.record.size;
