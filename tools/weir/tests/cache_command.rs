@@ -189,11 +189,14 @@ fn the_figures_are_those_of_the_origin_and_the_same_everywhere() {
     assert_eq!(figures(&cluster)["hit_rate"], 0.75);
     weir(&cluster, "ls s3://b");
     for _ in 0..2 {
-        assert_eq!(cluster.of(0, "GET /s3/b/large", &["Range: bytes=9000000-9000099"], b"").body.len(), 100);
+        assert_eq!(
+            cluster.of(0, "GET /s3/b/large", &["Range: bytes=9000000-9010239"], b"").body.len(),
+            10240
+        );
         until("a block is cached", || (figures(&cluster)["partial_objects"] == 1).then_some(()));
     }
     let head = weir(&cluster, "head s3://b/large");
-    assert!(head.contains("cached     100 B of 40.0 MiB"), "{head}");
+    assert!(head.contains("cached     10.0 KiB of 40.0 MiB"), "{head}");
 
     let now = figures(&cluster);
     let grown = now["origin_requests"].as_u64().unwrap() - before["origin_requests"].as_u64().unwrap();
@@ -211,10 +214,10 @@ fn the_figures_are_those_of_the_origin_and_the_same_everywhere() {
     for (field, name, expected) in [
         ("cached_objects", "objects", sizes.len()),
         ("partial_objects", "partial_objects", 1),
-        ("cached_bytes", "bytes", whole + 100),
-        ("hit_bytes", "hit_bytes_total", 3 * whole + 100),
-        ("missed_bytes", "missed_bytes_total", whole + 100),
-        ("origin_bytes", "origin_bytes_total", whole + 100),
+        ("cached_bytes", "bytes", whole + 10240),
+        ("hit_bytes", "hit_bytes_total", 3 * whole + 10240),
+        ("missed_bytes", "missed_bytes_total", whole + 10240),
+        ("origin_bytes", "origin_bytes_total", whole + 10240),
     ] {
         let all = [now[field].as_u64(), live[field].as_u64(), Some(metric(&cluster, name))];
         assert_eq!(all, [Some(expected as u64); 3], "{field}");
@@ -231,7 +234,7 @@ fn the_figures_are_those_of_the_origin_and_the_same_everywhere() {
         let sum =
             |fields: &[&str]| fields.iter().map(|field| now[field].as_u64().unwrap() as usize).sum::<usize>();
         let all = (sum(&["cached_bytes", "evicted_bytes"]), sum(&["cached_objects", "evicted_objects"]));
-        (sum(&["cached_bytes"]) <= 2048 && all == (whole + 100, sizes.len() + 1))
+        (sum(&["cached_bytes"]) <= 2048 && all == (whole + 10240, sizes.len() + 1))
             .then(|| sum(&["evicted_bytes"]))
     });
     assert!(metric(&cluster, "evicted_bytes_total") >= evicted as u64);

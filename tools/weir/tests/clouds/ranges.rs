@@ -21,7 +21,7 @@ impl World {
         self.read_range(target, body, MIB + 5, 2 * MIB);
         self.read_range(target, body, BYTES - 4, BYTES);
         assert_eq!(field("weir-cached-bytes"), Some((MIB - 5 + 4).to_string()), "{target}");
-        self.read_range(target, body, 0, 3 * MIB);
+        self.read_range(target, body, 0, BYTES - 4);
         until("the object is whole", || field("ais-present").filter(|present| present == "true"));
         self.read_range(target, body, 0, BYTES);
     }
