@@ -12,6 +12,7 @@ import re
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass
+from statistics import median
 
 import cache_peers
 import pytest
@@ -70,19 +71,24 @@ def warm_free_memory() -> None:
 
 
 def measure(cache: Cache, dataset: Dataset, origin: Origin, scratch: pathlib.Path) -> dict[str, list[dict[str, float]]]:
+    def later_epoch() -> dict[str, float]:
+        origin.reset()
+        return epoch(cache, dataset, scratch) | {"origin": origin.counts()["bytes"] / (dataset.objects * dataset.size)}
+
     def later_epochs() -> list[dict[str, float]]:
-        return [epoch(cache, dataset, scratch) for _ in range(2 + ROUNDS)][2:]
+        epochs = [later_epoch() for _ in range(2 + ROUNDS)][2:]
+        # The last ranges of each connection differ from epoch to epoch, and a cache may read ahead of them.
+        assert median(each["origin"] for each in epochs) <= 0.1, f"{cache.home.name} has not kept the dataset"
+        return epochs
 
     warm_free_memory()
     cases = {"first": [epoch(cache, dataset, scratch, settle=1)]}
-    origin.reset()
     cases["memory"] = later_epochs()
     if dataset.size > mmap.PAGESIZE:
         with cache.group.limited(PAGES_BYTES):
             # Weir looks at its limit once a second.
             time.sleep(1.5)
             cases["disk"] = later_epochs()
-    assert origin.counts()["bytes"] <= dataset.objects * dataset.size // 10, "the cache has not kept the dataset"
     return cases
 
 

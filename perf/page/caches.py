@@ -28,7 +28,8 @@ def caches(datasets: Epochs) -> Figure:
             lines.append([title, dataset, number(own), *cells, number(own / peers[0]), at_most(most, own / peers[0])])
     read = cost("ranges of 64 KiB", "Weir", "disk", "disk")
     text = table(["epoch", "dataset", "Weir", *PEERS, "to nginx", "aim"], lines)
-    return Figure(f"{text}\n\nFrom the disk, a range reads {number(read)} times its bytes (aim {at_most(RANGE_FROM_DISK_MAX, read)}).")
+    return Figure(f"{text}\n\nIn the last row some ranges stay in memory, and the disk reads {number(read)} times the sent bytes "
+                  f"(aim {at_most(RANGE_FROM_DISK_MAX, read)}).")
 
 
 def queries(engines: dict[str, dict[str, list[float]]]) -> Figure:
