@@ -50,6 +50,8 @@ impl Cursor {
         match remote.cover(exact)[..] {
             [wider] if wider != exact => return alone(wider),
             [_] => {}
+            // The block may have arrived since this reader missed it.
+            _ if is_fragment(exact) && remote.has_file(block).await => return alone(block),
             _ if is_sequential => return in_blocks().await,
             _ if advised == Advice::Arriving && is_fragment(exact) => return alone(block),
             _ => match room::for_range(&remote.place, self.range).await {
