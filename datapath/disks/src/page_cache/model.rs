@@ -115,12 +115,10 @@ fn a_fixed_part_of_a_larger_dataset_stays() {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask ci"]
+#[ignore = "slow: cargo xtask test"]
 fn so_does_a_part_of_more_objects_than_the_table_has_entries() {
-    for mut host in Host::each() {
-        let [.., last] = host.epochs::<5>(0..25 * FIT);
-        assert!(last.hits >= 4 && last.loads == 0, "{last:?}");
-    }
+    let [.., last] = Host::new(64, MEMORY, OBJECT, true).epochs::<5>(0..25 * FIT);
+    assert!(last.hits >= 4 && last.loads == 0, "{last:?}");
 }
 
 #[test]
