@@ -112,6 +112,13 @@ pub struct Verdict {
     pub is_repeated: bool,
 }
 
+impl Verdict {
+    /// Whether the read goes through the page cache.
+    pub fn uses_cache(self) -> bool {
+        self.is_cached || self.loads
+    }
+}
+
 /// One shard's access to the [`PageCache`].
 pub struct Pages {
     shared: Arc<PageCache>,

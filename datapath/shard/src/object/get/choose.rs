@@ -59,7 +59,7 @@ pub(crate) fn choose(facts: Facts) -> Strategy {
         {
             Strategy::Sendfile
         }
-        Verdict { is_cached: true, .. } | Verdict { loads: true, .. } => Strategy::Cached,
+        pages if pages.uses_cache() => Strategy::Cached,
         _ if facts.transport.zero_copy => Strategy::ZeroCopy,
         _ => Strategy::Direct,
     }

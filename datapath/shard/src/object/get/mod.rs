@@ -483,7 +483,7 @@ pub fn choose_way_of_member(shard: &Shard, opened: &Opened, range: ByteRange) ->
 }
 
 fn take_way(opened: &Opened, pages: Verdict) -> Result<(), Failure> {
-    reading::through_cache(opened, pages.is_cached || pages.loads)
+    reading::through_cache(opened, pages.uses_cache())
 }
 
 /// Notes a read, and asks the rule of the page cache about it.

@@ -24,11 +24,11 @@ impl Cursor {
         let is_kept = self.is_clients && remote.place.keeps_copies() && remote.unread.borrow().is_none();
         let (id, partials) = (remote.id().filter(|_| is_kept)?, &remote.shard.shared.partials);
         let known = remote.fragments()?;
+        let advice = |number| known.advice(remote.bytes(number));
         // An evicted fragment must not make a miss download more than its own bytes.
-        if !remote.cover(exact).is_empty() || known.advice(remote.bytes(exact)) == Advice::Block {
+        if !remote.cover(exact).is_empty() || advice(exact) == Advice::Block {
             remote.forget_evicted(at).await;
         }
-        let advice = |number| known.advice(remote.bytes(number));
         let in_blocks = async || {
             remote.forget_evicted(at).await;
             let is_behind = |tile: &u64| remote.bytes(*tile).start + remote.bytes(*tile).len <= at;
