@@ -43,7 +43,7 @@ impl Mounts {
     pub(crate) fn note(&self, user: &str, report: Unsaved) {
         let (mut reports, key) = (self.current(), (user.to_owned(), report.mount.clone()));
         reports.remove(&key);
-        if report.unsaved > 0
+        if report.unsaved + report.notices > 0
             && reports.len() < REPORTS_MAX
             && reports.keys().filter(|(other, _)| other == user).count() < REPORTS_OF_USER_MAX
         {

@@ -233,6 +233,7 @@ impl Node {
             reports: Default::default(),
             passable: Default::default(),
             delegations: weir_cluster::Delegations::default(),
+            moved_keys: weir_cluster::MovedKeys::default(),
             removed_dirs: weir_cluster::RemovedDirs::since(weir_disks::committer::now_ns()),
             disks,
             walker: walker.port.clone(),

@@ -182,6 +182,8 @@ pub struct Shared {
     pub delegations: weir_cluster::Delegations,
     /// The directories that mounts have removed.
     pub removed_dirs: weir_cluster::RemovedDirs,
+    /// The keys to which renames have moved its objects.
+    pub moved_keys: weir_cluster::MovedKeys,
     /// The node's disks.
     pub disks: Disks,
     /// Sends work to the walker, which reads directories.

@@ -41,6 +41,8 @@ pub const WRITTEN: &str = "weir.written";
 pub const DOWNLOAD: &str = "weir.download";
 /// The ID that a mount has given all versions of a log.
 pub const LOG: &str = "weir.log";
+/// The last ETags that the bytes had before a mount's rename or `touch`, with commas between them.
+pub const FORMER_ETAGS: &str = "weir.former-etags";
 /// The idempotency token of the mount that has created the object exclusively.
 pub const CREATOR: &str = "weir.creator";
 
@@ -86,7 +88,7 @@ pub fn carry_over(from: &CustomMeta, to: &mut CustomMeta) -> Result<(), crate::C
 /// The metadata that stays valid when an object's content changes.
 pub fn without_content(custom: &CustomMeta) -> CustomMeta {
     let mut out = custom.clone();
-    [CHECKSUM, PART_CHECKSUMS, APPENDED, DOWNLOAD, CONFIRMED, LOG, CREATOR]
+    [CHECKSUM, PART_CHECKSUMS, APPENDED, DOWNLOAD, CONFIRMED, LOG, FORMER_ETAGS, CREATOR]
         .into_iter()
         .chain(OF_WRITE_BACK)
         .for_each(|key| out.remove(key));

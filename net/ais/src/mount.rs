@@ -38,7 +38,11 @@ pub const DIR_GAP_HEADER: &str = "Weir-Dir-Gap";
 pub const DIR_REMOVED_HEADER: &str = "Weir-Dir-Removed";
 /// The start of the [`CREATOR_HEADER`] of a `mkdir`. Other markers appear in directories that exist already.
 pub const MKDIR_PREFIX: &str = "mkdir-";
-/// In a 410: the new key, percent-encoded.
+/// In a HEAD, with the value `1`: asks for the keys to which recent renames have moved objects from this key.
+pub const TRACE_HEADER: &str = "Weir-Trace";
+/// The ETags that an object's bytes had before, with commas between them.
+pub const FORMER_ETAGS_HEADER: &str = "Weir-Former-Etags";
+/// In a 410: the new key, percent-encoded. In the response to a trace: all keys, with commas between them.
 pub const MOVED_HEADER: &str = "Weir-Moved-To";
 /// In the response to a lookup of a log that has just moved: its old key, percent-encoded, which may still have a delegation.
 pub const MOVED_FROM_HEADER: &str = "Weir-Moved-From";
@@ -145,6 +149,12 @@ pub struct Unsaved {
     pub file: String,
     /// The error of that file's last upload.
     pub cause: String,
+    /// The number of recent files that it has stored under another name, or dropped.
+    #[serde(default)]
+    pub notices: u64,
+    /// What happened to the last of them.
+    #[serde(default)]
+    pub notice: String,
 }
 
 /// The nodes that a mount may ask. Every user of the bucket gets this, as every user gets redirects.

@@ -112,17 +112,30 @@ fn unsaved(live: &Live, found: &mut Vec<Problem>) {
     let reports = live.nodes.iter().flat_map(|node| &node.unsaved);
     let mounts =
         std::collections::BTreeMap::from_iter(reports.map(|(user, report)| ((&report.mount, user), report)));
+    let mut mounts = Vec::from_iter(mounts);
+    mounts.sort_by_key(|(_, report)| report.unsaved == 0);
     for ((_, user), report) in mounts.iter().take(MOUNTS_MAX) {
-        let weir_ais::mount::Unsaved { unsaved, host, dir, file, cause, .. } = report;
-        let others = if *unsaved > 1 { format!(" and {} more", unsaved - 1) } else { String::new() };
-        found.push(critical(
-            format!("The mount {dir:?} of {user} on {host:?} cannot save {file:?}{others}: {cause:?}"),
-            "Fix the cause, and the mount retries. Or mv the file to another name, or rm it to drop the unsaved changes",
-        ));
+        let weir_ais::mount::Unsaved { unsaved, host, dir, file, cause, notices, notice, .. } = report;
+        let others = |count: u64| if count > 1 { format!(" and {} more", count - 1) } else { String::new() };
+        if *unsaved > 0 {
+            found.push(critical(
+                format!("The mount {dir:?} of {user} on {host:?} cannot save {file:?}{}: {cause:?}", others(*unsaved)),
+                "Fix the cause, and the mount retries. Or mv the file to another name, or rm it to drop the unsaved changes",
+            ));
+        }
+        if *notices > 0 {
+            found.push(warning(
+                format!("The mount {dir:?} of {user} on {host:?} reports {notice:?}{}", others(*notices)),
+                "Check the job that wrote the file. This warning ends after an hour, or when the file is rewritten or removed",
+            ));
+        }
     }
-    if mounts.len() > MOUNTS_MAX {
+    if let Some((_, next)) = mounts.get(MOUNTS_MAX) {
         let problem = format!("{} more mounts have unsaved files", mounts.len() - MOUNTS_MAX);
-        found.push(critical(problem, "The log of each mount names its files"));
+        found.push(if next.unsaved > 0 { critical } else { warning }(
+            problem,
+            "The log of each mount names its files",
+        ));
     }
 }
 

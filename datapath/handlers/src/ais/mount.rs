@@ -11,7 +11,7 @@ use weir_origin::{ChangeConditions, OriginError};
 use weir_shard::http::answer::Answer;
 use weir_shard::http::request::Handled;
 use weir_shard::object::place::{Located, Place};
-use weir_shard::object::{latest, moves, mtime_ns, outage, pass, put};
+use weir_shard::object::{copies, latest, moves, mtime_ns, outage, pass, put};
 use weir_shard::records::note;
 use weir_shard::relay::spread;
 use weir_shard::{Failure, Op};
@@ -209,9 +209,11 @@ impl Ais<'_, '_> {
 /// The header fields that name a version.
 pub(super) fn version_fields(record: &Record) -> impl Iterator<Item = (&'static str, String)> {
     let log = record.custom.get(reserved::LOG).map(|log| (mount::LOG_HEADER, log.to_owned()));
+    let former = Vec::from_iter(copies::former_etags(record));
     [(mount::ETAG_HEADER, record.etag_text()), (mount::MODIFIED_HEADER, mtime_ns(record).to_string())]
         .into_iter()
         .chain(log)
+        .chain((!former.is_empty()).then(|| (mount::FORMER_ETAGS_HEADER, former.join(","))))
 }
 
 fn identified(answer: Answer, record: &Record) -> Answer {

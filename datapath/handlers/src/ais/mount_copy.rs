@@ -56,6 +56,7 @@ impl Ais<'_, '_> {
             let copied = field(mount::SOURCE_ETAG_HEADER)
                 .zip(field(mount::SIZE_HEADER).and_then(|size| size.parse().ok()));
             let (etag, size) = copied.ok_or(Failure::Unsupported("a move needs a finalized cluster"))?;
+            shard.shared.moved_keys.record(deleted.digest(), name.as_str());
             copies::delete_source(shard, &deleted, etag, size).await.map_err(named)?;
         }
         drop(locks);

@@ -24,6 +24,10 @@ use super::redirect::Asked;
 const RECALL_MAX: Duration = Duration::from_secs(5);
 /// Pause between two checks for that return.
 const RECALL_POLL: Duration = Duration::from_millis(10);
+/// The most renames of one key that a trace names.
+const TRACED_MAX: usize = 32;
+/// A trace takes no further key beyond this many bytes.
+const TRACE_BYTES_MAX: usize = 4096;
 
 fn renames(place: &Place) -> impl Iterator<Item = (&Job, &RenameOrder)> {
     let all = place.view.jobs.iter().filter_map(|job| Some((&**job, job.order.renames_prefix()?)));
@@ -47,6 +51,9 @@ impl Ais<'_, '_> {
         let shard = self.request.shard;
         if let Some(moved) = self.moved(place)? {
             return self.answer(conn, Op::Put, moved).await;
+        }
+        if matches!(op, ObjectOp::Head(_)) && self.mount_number(mount::TRACE_HEADER)?.is_some() {
+            return self.answer(conn, Op::Head, self.trace(place)).await;
         }
         if let Some(id) = self.mount_number(mount::RECALL_HEADER)? {
             let began = Instant::now();
@@ -89,6 +96,32 @@ impl Ais<'_, '_> {
                     .header(mount::OPENED_HEADER, place.view.last_rename(&place.bucket).to_string()),
             )),
         }
+    }
+
+    /// The response with the keys to which renames have moved objects from this one: those that this node remembers, and then
+    /// those that the records of jobs imply.
+    fn trace(&self, place: &Place) -> Answer {
+        let of_dirs =
+            renames(place).filter(|(_, rename)| rename.copied_index > 0).filter_map(|(_, rename)| {
+                Some((
+                    rename.copied_index,
+                    [&rename.to, place.name.as_str().strip_prefix(&rename.from)?].concat(),
+                ))
+            });
+        let mut of_dirs = Vec::from_iter(of_dirs);
+        of_dirs.sort_unstable();
+        let remembered = self.request.shard.shared.moved_keys.destinations(place.digest(), TRACED_MAX);
+        let (mut keys, mut bytes) = (Vec::new(), 0);
+        for key in
+            remembered.into_iter().chain(of_dirs.into_iter().rev().map(|(_, key)| key).take(TRACED_MAX))
+        {
+            let text = utf8_percent_encode(&key, NON_ALPHANUMERIC).to_string();
+            if self.grant.may_know(&place.bucket, &key) && !keys.contains(&text) && bytes < TRACE_BYTES_MAX {
+                bytes += text.len();
+                keys.push(text);
+            }
+        }
+        Answer::new(200).header(mount::MOVED_HEADER, keys.join(","))
     }
 
     /// Whether a rename has moved the directory of a copy's source or destination since the caller's lookups.

@@ -12,7 +12,7 @@ use weir_shard::http::request::Handled;
 use weir_shard::object::get::{self, Whole};
 use weir_shard::object::place::{KeyLock, Place};
 use weir_shard::object::remote_write::{self, RemoteWrite};
-use weir_shard::object::{latest, outage, put, source};
+use weir_shard::object::{copies, latest, outage, put, source};
 use weir_shard::{Failure, Op};
 use weir_store::{Attrs, Condition, Prepared, Record, StoreError, Terms};
 use weir_types::checksum::Hasher;
@@ -155,7 +155,10 @@ impl Ais<'_, '_> {
                 return Err(StoreError::Precondition { what: "If-Match", name, got }.into());
             }
             put::room(place, Some(offset + bytes)).await?;
-            let attrs = self.inherited(place, old, marks).await?;
+            let mut attrs = self.inherited(place, old, marks).await?;
+            if bytes == 0 {
+                copies::note_same_bytes(old, &mut attrs.custom);
+            }
             let prepared = self.concatenate(conn, body, place, &whole, offset + bytes).await?;
             self.replace(&place.extending(), old, prepared, attrs).await
         };

@@ -7,7 +7,7 @@ use weir_auth::Grant;
 use weir_cache::resolve::Resolved;
 use weir_origin::{ChangeConditions, OriginError};
 use weir_store::{Attrs, Condition, Record, StoreError, Terms};
-use weir_types::{Access, Checksum, ChecksumKind, ObjectName, reserved};
+use weir_types::{Access, Checksum, ChecksumKind, CustomMeta, ObjectName, reserved};
 use weir_work::CopyCall;
 
 use crate::fail::Failure;
@@ -28,6 +28,8 @@ const IF_ABSENT: &str = "absent";
 pub const ALWAYS: &str = "always";
 /// The same for the copy of a rename: see [`Place::for_rename`]. A size and checksums may follow, which skip it.
 pub const RENAME: &str = "rename";
+/// The most former ETags that an object keeps.
+const FORMER_ETAGS_MAX: usize = 4;
 
 /// Copies an object of this node. The result is its size in bytes, or `None` if there is no such object.
 pub fn task(call: CopyCall) -> Task<Option<u64>> {
@@ -95,12 +97,31 @@ pub async fn renamed(
     if_absent: bool,
 ) -> Result<Option<std::sync::Arc<Record>>, Failure> {
     let mut attrs = attrs_of_copy(source.record(), to);
+    // An origin may give the copy another ETag.
+    if to.bucket.is_remote() {
+        note_same_bytes(source.record(), &mut attrs.custom);
+    }
     if weir_origin::OriginFields::stored(&source.record().custom).has_tags() {
         let tags = cold::tags_there(shard, from, name, None).await?;
         let text = weir_types::tags_text(tags.iter().map(|(key, value)| (key.as_str(), value.as_str())));
         attrs.custom.set(reserved::TAGS, text).map_err(StoreError::from)?;
     }
     store(shard, source, to, attrs, if_absent).await
+}
+
+/// The ETags that an object's bytes had before its present one, the latest first.
+pub fn former_etags(record: &Record) -> impl Iterator<Item = &str> {
+    let lists = [reserved::FIRST_ETAG, reserved::FORMER_ETAGS].map(|key| record.custom.get(key));
+    lists.into_iter().flatten().flat_map(|etags| etags.split(','))
+}
+
+/// Notes in the metadata of a new object that it has the bytes of `old`, so that a mount's readers can go on with it.
+pub fn note_same_bytes(old: &Record, custom: &mut CustomMeta) {
+    let etag = old.etag_text();
+    let others = former_etags(old).filter(|other| *other != etag);
+    let etags = Vec::from_iter([&*etag].into_iter().chain(others).take(FORMER_ETAGS_MAX));
+    // If the metadata has no room, those readers get `ESTALE`.
+    let _ = custom.set(reserved::FORMER_ETAGS, etags.join(","));
 }
 
 /// Deletes the source of a rename, if it is still the version that was copied.
@@ -137,6 +158,7 @@ fn attrs_of_copy(record: &Record, to: &Place) -> Attrs {
     custom.remove(cold::STORAGE_CLASS);
     weir_origin::OriginFields::default().store_in(&mut custom);
     custom.remove(reserved::CREATOR);
+    custom.remove(reserved::FORMER_ETAGS);
     if !to.is_for_rename {
         custom.remove(reserved::LOG);
     }

@@ -43,6 +43,9 @@ async fn carry_out(
         }
         RenameStep::Delete { .. } => return Ok(None),
     }
+    if let RenameStep::Move(to) = step {
+        shard.shared.moved_keys.record(place.digest(), to.as_str());
+    }
     if !matches!(step, RenameStep::Copy(_)) {
         copies::delete_source(shard, &place, &version, bytes).await?;
     }

@@ -22,14 +22,17 @@ pub(super) async fn answer(core: &ControlCore, bucket: Bucket, asked: &Asked<'_>
     // A user may have lost the permission to write. The readers of a public bucket never had it.
     let is_known = may_write || *caller != Principal::Anonymous;
     if is_known && query.text("mount").is_some() {
-        let [mount, host, dir, file, cause] = ["mount", "host", "dir", "file", "cause"].map(|name| {
-            let text = query.get(name).unwrap_or_default();
-            text.chars().take(TEXT_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
-        });
-        let unsaved = query.text("unsaved").map_or(Ok(0), |count| count.parse::<u32>());
-        let unsaved =
-            unsaved.map_err(|_| AisError::Bad("unsaved: expected a number of files".into()))?.into();
-        core.mounts.note(caller.name(), Unsaved { mount, unsaved, host, dir, file, cause });
+        let [mount, host, dir, file, cause, notice] = ["mount", "host", "dir", "file", "cause", "notice"]
+            .map(|name| {
+                let text = query.get(name).unwrap_or_default();
+                text.chars().take(TEXT_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
+            });
+        let count = |name| {
+            let count = query.text(name).map_or(Ok(0), |count| count.parse::<u32>());
+            count.map(u64::from).map_err(|_| AisError::Bad(format!("{name}: expected a number of files")))
+        };
+        let (unsaved, notices) = (count("unsaved")?, count("notices")?);
+        core.mounts.note(caller.name(), Unsaved { mount, unsaved, host, dir, file, cause, notices, notice });
     }
     let space = if is_known && query.flag("space") { core.mounts.space(core, &bucket).await } else { None };
     let view = core.view().map_err(error::of)?;
