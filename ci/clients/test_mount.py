@@ -4,7 +4,6 @@ import concurrent.futures
 import errno
 import json
 import mmap
-import multiprocessing
 import os
 import pathlib
 import random
@@ -186,37 +185,15 @@ def test_programs_copy_a_replaced_file_whole(site, tmp_path, flags, old, size):
 
 
 @pytest.mark.parametrize("flags", [["--ttl=1h"], ["--ttl=1h", "--file-mode", "640"], ["--immutable"]], ids=["plain", "modes", "immutable"])
-def test_a_scan_that_gets_a_stale_size_fails_once(site, flags):
-    sizes = {"longer": 9000, "shorter": 7, "inherited": 9000, "unseen": 9000}
+def test_a_stale_size_fails_no_open(site, flags):
+    sizes = {"longer": 9000, "shorter": 7}
     bucket = filled(site, dict.fromkeys([*sizes, "other"], 4096))
     with site.mount(bucket, *flags, beside=site.nodes[1]) as mount:
         for name, size in sizes.items():
-            path, new = mount / name, data.content("second", size)
             assert all((mount / "other").exists() for _ in range(50))
             put(site, bucket, name, "second", size)
-            assert all((mount / "other").exists() for _ in range(5))
-            if name == "unseen" and "--immutable" not in flags:
-                assert path.read_bytes() == new
-            elif path.stat().st_size != size:
-                if name == "inherited":
-                    assert subprocess.run(["cat", path], capture_output=True).returncode == 1
-                if name != "inherited" or "--immutable" in flags:
-                    assert error(open, path) == "EIO"
-                assert f"{name} was replaced" in mount.log()
-            assert sized_read(path) == new
-
-
-def test_a_stale_size_fails_each_running_program_once(site):
-    bucket = filled(site, {"file": 4096})
-    with site.mount(bucket, "--immutable", beside=site.nodes[1]) as mount:
-        path = mount / "file"
-        assert path.stat().st_size == 4096
-        put(site, bucket, "file", "second", 9000)
-        assert [subprocess.run(["cat", path], capture_output=True).returncode for _ in range(2)] == [1, 0]
-        for status in 1, 0:
-            (worker := multiprocessing.get_context("fork").Process(target=path.read_bytes)).start()
-            worker.join()
-            assert worker.exitcode == status
+            assert (mount / name).stat().st_size in (4096, size)
+            assert (mount / name).read_bytes() == sized_read(mount / name) == data.content("second", size)
 
 
 @needs_passthrough
@@ -411,6 +388,14 @@ def test_many_names_and_open_files_stay_within_the_memory(site, origin):
         assert mount.memory() < budget * MIB
         for file in opened:
             os.close(file)
+
+
+def test_a_long_listing_in_a_writable_mount_takes_few_requests(site, origin):
+    origin.make("listed", "images/", 10, count=2000)
+    with site.mount("s3://listed", "--write") as mount:
+        before = site.requests("head")
+        assert subprocess.check_output(["ls", "-l", mount / "images"]).count(b" 10 ") >= 2000
+        assert site.requests("head") - before < 50
 
 
 def test_a_repository_of_the_hub_is_a_directory(scratch):

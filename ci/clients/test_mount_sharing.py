@@ -88,7 +88,6 @@ def test_one_host_wins_at_an_origin_without_conditions(cluster, scratch):
             late.write(b"late")
             (two / "log").write_bytes(b"first")
             assert error(late.close) == "ESTALE"
-            os.unlink(one / "log")
             assert error(os.link, one / "log", one / "copy") == "EINVAL"
         cluster.weir("remote", "detach", "lab")
 
@@ -105,6 +104,25 @@ def test_open_files_follow_the_rename_of_another_host(hosts):
         log.write(b"2")
     (two / "tmp/shard").write_bytes(b"next")
     assert {name: (one / name).stat().st_size for name in one.names()} == {"stép 1%/log": 2, "stép 1%/shard": 2 * MIB, "tmp/shard": 4}
+
+
+@pytest.mark.parametrize("hosts", ["protected", "remote", "write-back"], indirect=True)
+def test_a_reader_keeps_its_version_through_renames_and_a_touch(hosts):
+    one, content = hosts[0], data.content("weights", 2 * MIB)
+    one.put_in_parts("current/weights", content)
+    with one.site.mount(one.mount.source) as reader, contextlib.ExitStack() as stack:
+        files = [stack.enter_context(open(host / "current/weights", "rb", 0)) for host in (hosts[1], reader)]
+        pages = stack.enter_context(mmap.mmap(files[1].fileno(), 0, prot=mmap.PROT_READ))
+        old = os.fstat(files[0].fileno()).st_mtime_ns
+        assert one.shell("touch current/weights").stderr == "" and (hosts[1] / "current/weights").stat().st_mtime_ns > old
+        assert one.s3.head_object(Bucket=one.bucket, Key="current/weights")["Metadata"] == {"job": "7"}
+        lines = ["true", "mv current previous; mkdir current; echo new >current/weights", "mv previous/weights w; mv w previous/w"]
+        for step, line in enumerate(lines):
+            assert one.shell(line).stderr == ""
+            assert [os.pread(file.fileno(), 9, step * 400_000) for file in files] == [content[step * 400_000 :][:9]] * 2, line
+        assert one.shell("mv previous oldest").stderr == "" and pages[-9:] == content[-9:]
+        (one / "oldest/w").write_bytes(bytes(2 * MIB))
+        assert error(os.pread, files[0].fileno(), 9, MIB + 500_000) == "ESTALE"
 
 
 @pytest.mark.parametrize("hosts, way", [("protected", "mv mv"), ("protected", "rm mkdir"), ("remote", "rm mkdir"),
@@ -139,6 +157,11 @@ def test_a_program_in_a_replaced_directory_cannot_reach_its_successor(hosts, way
     # `cp` opens its target with O_PATH, which asks the mount nothing.
     publish("fourth")
     subprocess.run(["cp", __file__, two / "run"], check=True)
+    # These programs are outside the directory, which a shell has once entered.
+    for line in [f"cp {__file__} run/", "mkdir run/new", "ln run/a run/new", "mv run/a run/new"]:
+        assert two.shell("cd run && ls").returncode == 0
+        publish(line[:2])
+        assert (two.shell(line).stderr, len(os.listdir(one / "run"))) == ("", 3 if line[:2] == "mv" else 4)
 
 
 @pytest.mark.parametrize("hosts", ["remote"], indirect=True)
@@ -197,12 +220,12 @@ def test_a_killed_job_leaves_its_log(hosts):
         ("sh -c 'echo b; kill $$' >>log", b"a\nb\n"),
         ("sh -c 'echo c; kill -9 $$' >log 2>&1", b"c\n"),
         (f'{sys.executable} -c "{pool}"', b"d\n"),
+        ("sh -c 'echo e; kill -9 $$' >log", b"e\n"),
+        ("(timeout 0.1 sh -c 'echo f; exec sleep 9'; echo g) >log", b"f\ng\n"),
+        ("sh -c 'kill $$' >log", b""),
     ]:
         hosts[0].shell(line)
         until(line, lambda expected=expected: hosts[1].get("log") == expected)
-    hosts[0].shell("sh -c 'echo e; kill -9 $$' >log")
-    until("the partial text", lambda: hosts[1].get("log.weir-partial") == b"e\n")
-    assert hosts[1].get("log") == b"d\n"
 
 
 def test_a_lock_and_a_map_outlast_their_version(hosts):
@@ -217,7 +240,7 @@ def test_a_lock_and_a_map_outlast_their_version(hosts):
     assert waiter.result().stdout == "new"
 
 
-def test_a_failed_upload_blocks_deletions_and_survives_the_mount(cluster):
+def test_a_failed_upload_blocks_the_deletion_of_its_predecessor_and_survives_the_mount(cluster):
     bucket = cluster.bucket()
     cluster.add("trainer", "--read", f"ais://{bucket}", "--write", f"ais://{bucket}")
     with cluster.mount(bucket, "--write", user="trainer") as mount:
@@ -226,7 +249,9 @@ def test_a_failed_upload_blocks_deletions_and_survives_the_mount(cluster):
         file.write(b"new weights")
         denial = {"Effect": "Deny", "Principal": {"AWS": "trainer"}, "Action": "s3:PutObject", "Resource": f"arn:aws:s3:::{bucket}/weights"}
         cluster.s3().put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Version": "2012-10-17", "Statement": [denial]}))
-        assert error(file.close) == error(os.unlink, mount / "old") == error(os.rename, mount / "old", mount / "older") == "EACCES"
+        assert error(file.close) == error(os.unlink, mount / "old") == "EACCES"
+        other = "mkdir other && echo 1 >other/a && sed -i s/1/2/ other/a && mv other/a other/b && rm -r other"
+        subprocess.run(other, shell=True, cwd=mount.dir, check=True)
         until("the report", lambda: "weights" in cluster.run("top").stdout)
         cluster.weir("quota", "set", f"ais://{bucket}", "--bytes", "1MiB")
         until("df shows the quota", lambda: shutil.disk_usage(mount.dir).total == MIB)

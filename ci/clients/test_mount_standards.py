@@ -58,7 +58,7 @@ def test_pjdfstest_fails_only_at_documented_refusals(scratch, tmp_path):
     causes = [next((cause for cause, pattern in REFUSALS.items() if re.search(pattern, f"{name} {why}")), name) for name, why in failures]
     counts = collections.Counter(causes)
     assert set(counts) <= set(REFUSALS)
-    manual = " ".join((ROOT / "docs/reference/mount.md").read_text().split())
+    manual = " ".join((ROOT / "docs/decisions/0091-mount.md").read_text().split())
     score = re.search(r"(\d+) failed, (\d+) skipped, (\d+) passed", done.stdout)
     stated = ["passes {2} cases, fails {0} and skips {1}".format(*score.groups()),
               *(f"| {cause} | {count} |" for cause, count in counts.items())]

@@ -57,12 +57,6 @@ def test_a_read_only_mount_never_mixes_two_directories(writers, scheme, way, fla
                 else:
                     subprocess.run(["cp", "-r", top, tmp_path], check=True)
                     assert tree(tmp_path / top.name) == files
-        for letter, line in ("3", "tar -C run --sort=name -c ."), ("4", "cd run/sub && cat ../z-3 && read go && cat ../b"):
-            with subprocess.Popen(line, shell=True, cwd=mount.dir, stdin=-1, stdout=-1, stderr=-1) as job:
-                assert job.stdout.read(1)
-                files = publish(one, way, letter)
-                assert b"Stale file handle" in job.communicate(b"\n")[1] and job.returncode
-            assert tree(mount / "run") == files
 
 
 @pytest.mark.parametrize("hosts, remover, maker", [("protected", "mount", "s3"), ("remote", "mount", "s3"), ("remote", "mount", "mount"),
@@ -88,52 +82,27 @@ def start(line, cwd):
 
 
 @pytest.mark.parametrize("hosts, scheme, way, flags", [
-    ("protected", "ais", "mv", ["--write"]), ("protected", "ais", "rm", ["--file-mode", "444"]), ("remote", "s3", "rm", ["--write"]),
-    ("write-back", "s3", "mv", []),
+    ("protected", "ais", "mv", ["--write"]), ("protected", "ais", "rm", ["--file-mode", "444"]), ("write-back", "s3", "mv", []),
 ], indirect=["hosts"])
-def test_a_replaced_prefix_fails_only_the_programs_that_were_in_it(writers, scheme, way, flags):
+def test_a_program_in_a_replaced_prefix_reaches_its_successor_by_path(writers, scheme, way, flags):
     one = writers[0]
     publish(one, way, "0")
-    with one.site.mount(f"{scheme}://{one.bucket}/run", *flags) as mount:
-        top = mount.dir
-        lines = [
-            f"tar -C {top} --sort=name -c .",
-            f"cd {top} && cat b && read go && cat b",
-            f"cd {top}/sub && cat c && read go && cat ../b",
-            # The shell that has entered the mount is gone.
-            f"cd {top} && exec 3<&0 && {{ (cat b && read go <&3 && cat b) & }}",
-            f"exec 3<{top} && cat {top}/b && read go && cat /dev/fd/3/sub/c",
-        ]
-        if "--file-mode" not in flags:
-            lines.append(f"cd {top} && cat b && read go && setsid -f sh -c 'sleep 1; test -x .; cat b'")
-        if "--write" in flags:
-            lines.append(f"cd {top} && cat b && read go && rm -r b sub")
-        with contextlib.ExitStack() as stack:
-            jobs = [stack.enter_context(start(line, "/")) for line in lines]
-            by_path = stack.enter_context(start(f"cd {top} && cd / && cat {top}/b && read go && cat {top}/b", "/"))
-            assert all(job.stdout.read(1) for job in [*jobs, by_path])
-            files = publish(one, way, "1")
-            assert by_path.communicate("\n") == ("1", "")
-            assert tree(top) == files
-            for job in jobs:
-                output, errors = job.communicate("\n")
-                assert "Stale file handle" in errors and (job is jobs[0] or not output), job.args
-        assert tree(one / "run") == files
-        with start(f"cat b && read go && ! cat b && cd / && cd {top} && cat b sub/c", top) as job:
-            assert job.stdout.read(1) == "1"
-            publish(one, way, "2")
-            assert job.communicate("\n")[0] == "22"
+    with one.site.mount(f"{scheme}://{one.bucket}/run", *flags) as mount, contextlib.ExitStack() as stack:
+        lines = ["cat b && read go && cat b sub/c", f"cd sub && cat c && read go && cat {mount.dir}/b {mount.dir}/sub/c"]
+        jobs = [stack.enter_context(start(line, mount.dir)) for line in lines]
+        assert [job.stdout.read(1) for job in jobs] == ["0"] * 2
+        publish(one, way, "1")
+        assert [job.communicate("\n") for job in jobs] == [("11", "")] * 2
 
 
 @pytest.mark.parametrize("hosts", ["protected"], indirect=True)
-@pytest.mark.parametrize("source, path", [("", "run"), ("/run", "")])
-def test_find_does_not_climb_out_of_a_deep_tree_into_its_successor(writers, source, path):
+def test_find_does_not_climb_out_of_a_deep_tree_into_its_successor(writers):
     one, names = writers[0], ["1/2/3/4/5/6/7/file", "other"]
     for dir, name in itertools.product(["run", "tmp"], names):
         one.put(f"{dir}/{name}", b"")
-    with one.site.mount(f"ais://{one.bucket}{source}", "--write") as mount:
+    with one.site.mount(one.bucket, "--write") as mount:
         pause = r"-name file -exec sh -c 'echo; read go' \;"
-        with start(f"find {mount.dir / path} {pause} -o -name other -delete", "/") as job:
+        with start(f"find {mount / 'run'} {pause} -o -name other -delete", "/") as job:
             assert job.stdout.read(1)
             assert one.shell("mv run old && mv tmp run").returncode == 0
             assert "Stale file handle" in job.communicate("\n")[1] and job.returncode

@@ -9,7 +9,7 @@ import pytest
 from harness.data import MIB
 from harness.gate import DENIED
 from harness.losses import until
-from harness.mount import error, needs_fuse
+from harness.mount import needs_fuse
 from test_mount_protocol import Bucket, world  # noqa: F401
 
 pytestmark = needs_fuse
@@ -89,16 +89,15 @@ def test_writing_the_same_bytes_again_advances_the_time(bucket):
 
 @pytest.mark.parametrize("bucket", ["remote"], indirect=True)
 @pytest.mark.parametrize("flag", ["--ttl=1h", "--ttl=0", "--write"])
-def test_cached_metadata_truncates_no_file_that_changed_at_the_origin(bucket, flag):
+def test_cached_metadata_fails_no_open_of_a_file_that_changed_at_the_origin(bucket, flag):
     bucket.site.weir("cache", "set", bucket.uri, "--metadata-ttl", "1h")
     bucket.direct.put_object(**bucket.at("file"), Body=b"old")
     with bucket.site.mount(bucket.uri, flag) as mount:
         path = mount / "file"
         assert path.stat().st_size == 3
         bucket.direct.put_object(**bucket.at("file"), Body=b"longer")
-        if path.stat().st_size == 3:
-            assert error(open, path) == "EIO"
-        assert (path.stat().st_size, path.read_bytes()) == (6, b"longer")
+        assert path.stat().st_size == 6 or flag != "--ttl=1h"
+        assert (path.read_bytes(), path.stat().st_size) == (b"longer", 6)
 
 
 @pytest.mark.parametrize("bucket", ["write-back"], indirect=True)

@@ -6,6 +6,7 @@ import itertools
 import mmap
 import os
 import random
+import shutil
 import subprocess
 import sys
 import threading
@@ -57,6 +58,13 @@ class Written:
 
     def put(self, name, content):
         self.site.must("PUT", f"/s3/{self.bucket}/{name}", content)
+
+    def put_in_parts(self, name, content):
+        """No copy at an origin gets this object's ETag."""
+        where = {"Bucket": self.bucket, "Key": name}
+        where["UploadId"] = self.s3.create_multipart_upload(**where, Metadata={"job": "7"})["UploadId"]
+        part = self.s3.upload_part(**where, PartNumber=1, Body=content)
+        self.s3.complete_multipart_upload(**where, MultipartUpload={"Parts": [{"PartNumber": 1, "ETag": part["ETag"]}]})
 
     def names(self, markers=False):
         return [row["Key"] for row in self.s3.list_objects_v2(Bucket=self.bucket).get("Contents", []) if markers or row["Key"][-1] != "/"]
@@ -123,35 +131,31 @@ def test_fsync_stores_and_a_renamed_open_file_goes_on(out):
     assert out.names() == ["b"]
 
 
-def test_a_killed_writer_leaves_the_good_object(out):
-    half = "import os, threading, time; f = open('model', 'wb', buffering=0); f.write(b'half'); "
+def test_a_killed_writer_leaves_a_good_binary_object(out):
+    half = "import os, threading, time; f = open('model', 'wb', buffering=0); f.write(bytes(4)); "
     thread = "threading.Thread(target=time.sleep, args=[99], daemon=True).start(); "
-    (out / "model").write_bytes(b"good")
+    (out / "model").write_bytes(b"good\0")
     for line in [
         f'{sys.executable} -c "{half}os.kill(os.getpid(), 9)"',
         f'{sys.executable} -c "{half}{thread}os.kill(os.getpid(), 15)"',
         f'{sys.executable} -c "{half}os.abort()"',
-        "sh -c 'echo half; kill -9 $$' >model",
-        "dash -c \"sh -c 'echo half; kill -9 \\$\\$' >model; true\"",
+        "dash -c \"sh -c 'printf \\\"\\\\0\\\"; kill -9 \\$\\$' >model; true\"",
         "sh -c 'kill -9 $$' >model",
-        "(sh -c 'head -c 99 /dev/zero; kill $$'; true) >model",
-        f'{sys.executable} -c "import os; os.ftruncate(1, 100); os.kill(os.getpid(), 9)" >new',
+        f'{sys.executable} -c "import os; os.ftruncate(1, 100); os.kill(os.getpid(), 9)" >model',
     ]:
         out.shell(f"ulimit -c 0; {line}")
-        if "half" in line:
-            assert until("the partial text", lambda: out.get("model.weir-partial")).strip() == b"half"
-            os.unlink(out / "model.weir-partial")
-        assert (out.get("model"), (out / "model").read_bytes(), out.names()) == (b"good", b"good", ["model"]), line
-        assert os.listdir(out.mount.dir) == ["model"] and not (out / "new").exists()
-    # These end in order, whatever their status is.
+        assert (out.get("model"), (out / "model").read_bytes(), out.names()) == (b"good\0", b"good\0", ["model"]), line
+    until("the warning", lambda: "its writer was killed" in out.site.run("top").stdout)
     for line, expected in [
-        (f'{sys.executable} -c "{half}{thread}os._exit(3)"', b"half"),
-        ("(echo a; sh -c 'kill -9 $$'; echo b) >model", b"a\nb\n"),
+        (f'{sys.executable} -c "{half}{thread}os._exit(3)"', bytes(4)),
+        ("(sh -c 'printf \"a\\0\"; kill -9 $$'; echo b) >model", b"a\0b\n"),
         ("exec 3>model; echo c >&3; echo d >&3", b"c\nd\n"),
-        (f'{sys.executable} -c "{half}os.execvp(\'true\', [\'true\'])"', b"half"),
+        (f'{sys.executable} -c "{half}os.execvp(\'true\', [\'true\'])"', bytes(4)),
+        (f'rm model; {sys.executable} -c "{half}f.write(bytes({2 * MIB})); os.kill(os.getpid(), 15)"', bytes(4 + 2 * MIB)),
     ]:
         out.shell(line)
         assert out.get("model") == expected, line
+    until("the warning's end", lambda: "its writer was killed" not in out.site.run("top").stdout)
 
 
 @pytest.mark.parametrize("out", ["plain", "remote"], indirect=True)
@@ -162,9 +166,10 @@ def test_the_loser_of_a_race_gets_an_error(out):
         file.write(b"mine")
         out.put(name, b"theirs")
         assert error(file.close) == "ESTALE"
-        assert (out / name).read_bytes() == b"mine"
-        os.unlink(out / name)
         assert out.get(name) == (out / name).read_bytes() == b"theirs"
+        [aside] = out.mount.dir.glob("unsaved-*")
+        until("the upload", lambda name=aside.name: out.get(name) == b"mine")
+        aside.unlink()
 
 
 def test_a_writer_whose_name_was_taken_gets_an_error(site):
@@ -177,16 +182,12 @@ def test_a_writer_whose_name_was_taken_gets_an_error(site):
         file.truncate(0)
         file.write(b"mine")
         assert (error(os.fsync, file.fileno()), error(file.close)) == ("ESTALE", "ESTALE")
-        os.rename(mount / "a", mount / "b")
-        assert [(mount / name).read_bytes() for name in "ab"] == [b"theirs", b"mine"]
+        assert [path.read_bytes() for path in sorted(mount.dir.iterdir())] == [b"theirs", b"mine"]
 
 
 @pytest.mark.parametrize("out", ["plain", "remote"], indirect=True)
 def test_an_open_multipart_object_can_be_renamed(out):
-    where = {"Bucket": out.bucket, "Key": "log"}
-    where["UploadId"] = out.s3.create_multipart_upload(**where)["UploadId"]
-    part = out.s3.upload_part(**where, PartNumber=1, Body=b"one")
-    out.s3.complete_multipart_upload(**where, MultipartUpload={"Parts": [{"PartNumber": 1, "ETag": part["ETag"]}]})
+    out.put_in_parts("log", b"one")
     with open(out / "log", "ab") as file:
         os.rename(out / "log", out / "log.1")
         file.write(b" two")
@@ -253,7 +254,7 @@ def test_a_refusal_comes_before_close(site):
         with site.mount(bucket, "--write", user=user) as mount:
             done = subprocess.run(["sh", "-c", f"head -c {size} /dev/zero >a"], cwd=mount.dir, capture_output=True, text=True)
             assert os.strerror(getattr(errno, expected)) in done.stderr
-            assert os.listdir(mount.dir) == [] and not (mount / "a").exists()
+            assert os.listdir(mount.dir) == ["a"][: user == "root"]
             assert "a cannot be written" in mount.log()
 
 
@@ -264,6 +265,11 @@ def test_a_full_staging_disk_leaves_the_good_object(site):
         with pytest.raises(OSError), open(mount / "a", "wb", buffering=0) as file:
             assert error(lambda: [file.write(bytes(MIB)) for _ in range(4)]) == "ENOSPC"
         assert site.must("GET", f"/s3/{bucket}/a").body == (mount / "a").read_bytes() == b"good"
+        with open(mount / "array", "wb", buffering=0) as file:
+            assert error(os.posix_fallocate, file.fileno(), 0, 3 * MIB) == "ENOSPC"
+            until("the room", lambda: shutil.disk_usage(mount.dir).free > MIB)
+            os.posix_fallocate(file.fileno(), 0, MIB)
+        assert site.must("GET", f"/s3/{bucket}/array").body == bytes(MIB)
 
 
 def test_refused_calls_have_a_fitting_error(out):

@@ -54,7 +54,7 @@ class Mount:
     """A mount on `dir`. `mount / name` is a path in it."""
 
     def __init__(self, source, dir_, *flags, environment=None, program=None):
-        self.dir, self.log_path = dir_, dir_.with_suffix(".log")
+        self.source, self.dir, self.log_path = source, dir_, dir_.with_suffix(".log")
         # A dead mount has no attributes, which `exist_ok` would ask for.
         with contextlib.suppress(FileExistsError):
             dir_.mkdir(parents=True)

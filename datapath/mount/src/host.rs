@@ -17,8 +17,6 @@ use crate::state::State;
 
 pub(crate) struct Linux {
     pub(crate) device: File,
-    /// As `MAJOR:MINOR`.
-    pub(crate) device_number: String,
     pub(crate) state: State,
     pub(crate) staging: Arc<StagingDir>,
     pub(crate) client: Arc<Client>,
@@ -106,39 +104,19 @@ impl Host for Linux {
         self.notify(&Reply::extend(node, size));
     }
 
-    fn caller(&self) -> Option<u32> {
-        process::CALLER.get().map(|request| request.thread)
-    }
-
-    fn processes(&self) -> Vec<u32> {
-        process::all()
-    }
-
-    fn works_in_mount(&self, thread: u32) -> Option<bool> {
-        process::works_on(thread, &self.device_number)
+    fn working_dir(&self) -> Option<u64> {
+        process::working_dir()
     }
 
     fn process_of(&self, thread: u32) -> u32 {
         Status::of(thread).process()
     }
 
-    fn parent_of(&self, thread: u32) -> u32 {
-        Status::of(thread).parent()
-    }
-
-    fn session_of(&self, thread: u32) -> u32 {
-        Status::of(thread).session()
-    }
-
-    fn program_of(&self, process: u32) -> (u32, Duration) {
-        process::program_of(process).unwrap_or((process, Duration::MAX))
-    }
-
     fn is_killed(&self, thread: u32) -> bool {
         Status::of(thread).is_killed()
     }
 
-    fn can_write(&self, thread: u32, number: u64, descriptor: Option<u32>) -> bool {
-        process::can_write(thread, number, descriptor)
+    fn can_write(&self, thread: u32, number: u64) -> bool {
+        process::can_write(thread, number)
     }
 }

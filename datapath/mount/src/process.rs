@@ -5,7 +5,7 @@ use std::cell::Cell;
 use std::collections::VecDeque;
 use std::fs;
 use std::sync::Once;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
@@ -13,13 +13,10 @@ use weir_files::Request;
 
 /// Descriptors of one process that a `close` looks through.
 const DESCRIPTORS_MAX: usize = 8192;
-/// Positions among the fields of `stat` that follow the program's name.
-const PARENT_FIELD: usize = 1;
-const FLAGS_FIELD: usize = 6;
-const START_FIELD: usize = 19;
+/// The position of the exit status among the fields of `stat` that follow the program's name.
 const EXIT_STATUS_FIELD: usize = 49;
-/// The unit of the times in `stat` and `uptime`.
-const TICK_MS: u64 = 10;
+/// How long a killed process waits for the upload of its file, which then goes on in the background.
+const KILLED_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Interrupted requests that are remembered. The kernel's message may overtake the request, or come after its answer.
 const INTERRUPTS_MAX: usize = 4096;
@@ -29,8 +26,8 @@ const ENDING: [i32; 5] = [libc::SIGINT, libc::SIGTERM, libc::SIGHUP, libc::SIGQU
 static INTERRUPTS: Mutex<VecDeque<u64>> = Mutex::new(VecDeque::new());
 
 thread_local! {
-    /// The request that this thread is answering.
-    pub(crate) static CALLER: Cell<Option<Request>> = const { Cell::new(None) };
+    /// The request that this thread is answering, and since when.
+    pub(crate) static CALLER: Cell<Option<(Request, Instant)>> = const { Cell::new(None) };
 }
 
 /// Notes that the caller of a request has got a signal.
@@ -48,11 +45,13 @@ pub(crate) fn has_interrupt(id: u64) -> bool {
 pub(crate) fn is_interrupted(is_outage: bool) -> bool {
     match CALLER.get() {
         None => false,
-        Some(Request { thread: 0, id, .. }) => is_outage && has_interrupt(id),
-        Some(Request { thread, .. }) => {
+        Some((Request { thread: 0, id, .. }, _)) => is_outage && has_interrupt(id),
+        Some((Request { thread, .. }, began)) => {
             let status = Status::of(thread);
+            if status.is_killed() {
+                return is_outage || began.elapsed() > KILLED_WAIT_MAX;
+            }
             status.has_pending(libc::SIGKILL)
-                || status.is_killed()
                 || is_outage && ENDING.iter().any(|signal| status.has_pending(*signal))
         }
     }
@@ -64,45 +63,17 @@ pub(crate) fn warn_if_invisible(writer: u32) {
     if writer == 0 {
         WARNED.call_once(|| {
             tracing::warn!(
-                "a writer is outside this mount's PID namespace, so a kill would leave its file partly written, as on a local \
-                 disk: start the mount with hostPID, shareProcessNamespace or --pid=host"
+                "a writer is outside this mount's PID namespace, so half a checkpoint of a killed writer would replace a \
+                 whole one: start the mount with hostPID, shareProcessNamespace or --pid=host"
             );
         });
     }
 }
 
-pub(crate) fn all() -> Vec<u32> {
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
-}
-
-/// [`weir_files::Host::works_in_mount`] for the device `MAJOR:MINOR`. It sends no file system a request, so none can block it.
-pub(crate) fn works_on(thread: u32, device: &str) -> Option<bool> {
-    match statx(CWD, format!("/proc/{thread}/cwd"), AtFlags::STATX_DONT_SYNC, StatxFlags::empty()) {
-        Ok(dir) => Some(format!("{}:{}", dir.stx_dev_major, dir.stx_dev_minor) == device),
-        Err(rustix::io::Errno::ACCESS | rustix::io::Errno::PERM) => None,
-        Err(_) => (thread != 0).then_some(false),
-    }
-}
-
-fn stat_fields<const N: usize>(thread: u32, positions: [usize; N]) -> [Option<u64>; N] {
-    let stat = fs::read(format!("/proc/{thread}/stat")).unwrap_or_default();
-    let stat = String::from_utf8_lossy(&stat);
-    positions.map(|position| stat.rsplit(')').next()?.split_whitespace().nth(position)?.parse().ok())
-}
-
-/// See [`weir_files::Host::program_of`].
-pub(crate) fn program_of(mut process: u32) -> Option<(u32, Duration)> {
-    let now: u64 =
-        fs::read_to_string("/proc/uptime").ok()?.split(' ').next()?.replace('.', "").parse().ok()?;
-    loop {
-        let [parent, flags, start] = stat_fields(process, [PARENT_FIELD, FLAGS_FIELD, START_FIELD]);
-        // A daemon's parent has exited, and process 1 has adopted it.
-        if flags? & libc::PF_FORKNOEXEC as u64 == 0 || parent? <= 1 {
-            return Some((process, Duration::from_millis(now.saturating_sub(start? + 1) * TICK_MS)));
-        }
-        process = parent? as u32;
-    }
+/// See [`weir_files::Host::working_dir`]. It sends no file system a request, so none can block it.
+pub(crate) fn working_dir() -> Option<u64> {
+    let path = format!("/proc/{}/cwd", CALLER.get()?.0.thread);
+    statx(CWD, path, AtFlags::STATX_DONT_SYNC, StatxFlags::INO).ok().map(|dir| dir.stx_ino)
 }
 
 /// The file `status` of a thread.
@@ -123,16 +94,6 @@ impl Status {
         self.field("Tgid:").and_then(|id| id.parse().ok()).unwrap_or(0)
     }
 
-    /// The ID of that process's parent, or 0.
-    pub(crate) fn parent(&self) -> u32 {
-        self.field("PPid:").and_then(|id| id.parse().ok()).unwrap_or(0)
-    }
-
-    /// The ID of its session, or 0.
-    pub(crate) fn session(&self) -> u32 {
-        self.field("NSsid:").and_then(|ids| ids.split_whitespace().next()?.parse().ok()).unwrap_or(0)
-    }
-
     /// Whether it has a supplementary group.
     pub(crate) fn is_member(&self, group: u32) -> bool {
         self.field("Groups:").is_some_and(|all| all.split(' ').any(|id| id.parse() == Ok(group)))
@@ -150,22 +111,22 @@ impl Status {
         if self.field("VmSize:").is_some() {
             return false;
         }
-        let [status] = stat_fields(self.0, [EXIT_STATUS_FIELD]);
-        status.is_some_and(|status| status & 0x7f != 0)
+        let stat = fs::read(format!("/proc/{}/stat", self.0)).unwrap_or_default();
+        let stat = String::from_utf8_lossy(&stat);
+        let status =
+            stat.rsplit(')').next().and_then(|fields| fields.split_whitespace().nth(EXIT_STATUS_FIELD));
+        status.and_then(|status| status.parse::<u64>().ok()).is_some_and(|status| status & 0x7f != 0)
     }
 }
 
 /// Whether a thread has a descriptor that can write the file with this `st_ino`.
-pub(crate) fn can_write(thread: u32, number: u64, descriptor: Option<u32>) -> bool {
+pub(crate) fn can_write(thread: u32, number: u64) -> bool {
     let is_of_file = |info: String| {
         let field = |name| info.lines().find_map(|line| Some(line.strip_prefix(name)?.trim()));
         let flags = field("flags:").and_then(|flags| i32::from_str_radix(flags, 8).ok());
         field("ino:").and_then(|ino| ino.parse().ok()) == Some(number)
             && flags.is_some_and(|flags| flags & libc::O_ACCMODE != libc::O_RDONLY)
     };
-    if let Some(descriptor) = descriptor {
-        return fs::read_to_string(format!("/proc/{thread}/fdinfo/{descriptor}")).is_ok_and(is_of_file);
-    }
     let descriptors = fs::read_dir(format!("/proc/{thread}/fdinfo")).into_iter().flatten().flatten();
     descriptors
         .take(DESCRIPTORS_MAX)

@@ -34,12 +34,8 @@ pub struct Settings {
     pub file_mode: u32,
     /// Whether the worker enforces them.
     pub checks_modes: bool,
-    /// Whether the kernel does.
-    pub has_default_permissions: bool,
     /// The mount point.
     pub dir: PathBuf,
-    /// The number of its device, as `MAJOR:MINOR`.
-    pub device: String,
 }
 
 impl Settings {

@@ -3,10 +3,13 @@
 use std::collections::HashMap;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
+use std::ops::Range;
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use nix::errno::Errno;
+use nix::fcntl::{FallocateFlags, fallocate};
 use parking_lot::Mutex;
 use weir_files::{Result, Staging};
 
@@ -65,7 +68,7 @@ impl StagingDir {
     }
 
     /// Allocates [`RESERVE`], if there is room.
-    pub(crate) fn reserve(&self) {
+    pub(crate) fn keep_reserve(&self) {
         if let Ok(file) =
             self.dir().and_then(|dir| File::options().append(true).create(true).open(dir.join(RESERVE)))
         {
@@ -109,6 +112,22 @@ impl Staging for StagingDir {
 
     fn resize(&self, file: u64, size: u64) -> Result<()> {
         self.file(file).and_then(|file| file.set_len(size)).map_err(of_staging)
+    }
+
+    fn reserve(&self, file: u64, range: Range<u64>) -> Result<()> {
+        let (file, len) = (self.file(file).map_err(of_staging)?, range.end - range.start);
+        match fallocate(
+            &*file,
+            FallocateFlags::FALLOC_FL_KEEP_SIZE,
+            range.start.cast_signed(),
+            len.cast_signed(),
+        ) {
+            // Such a file system can only tell whether the bytes would fit at present.
+            Err(Errno::EOPNOTSUPP) if len <= self.free_bytes() => Ok(()),
+            Err(Errno::EOPNOTSUPP) => Err(of_staging(Errno::ENOSPC.into())),
+            Err(_) if len == 0 => Ok(()),
+            done => done.map_err(|errno| of_staging(errno.into())),
+        }
     }
 
     fn free_bytes(&self) -> u64 {

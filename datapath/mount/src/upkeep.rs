@@ -22,8 +22,6 @@ const REPORT_EVERY: Duration = Duration::from_secs(2);
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// Time between two searches for the staging directories of ended mounts.
 const ADOPT_EVERY: Duration = Duration::from_secs(10);
-/// Time between two checks of the cached sizes that programs have got.
-const CONFIRM_EVERY: Duration = Duration::from_secs(1);
 /// Inodes that are looked at with one lock of the tree.
 const INODES_TOGETHER: usize = 1024;
 
@@ -59,9 +57,8 @@ pub(crate) fn start(
         every("leases", REPORT_EVERY, Box::new(|mount| mount.files.renew_leases()))?;
         // The previous mount may still be ending when this one starts.
         every("adopt", ADOPT_EVERY, Box::new(adopt))?;
+        every("renames", REPORT_EVERY, Box::new(|mount| mount.files.poll_renames()))?;
     }
-    every("renames", REPORT_EVERY, Box::new(|mount| mount.files.poll_renames()))?;
-    every("sizes", CONFIRM_EVERY, Box::new(|mount| mount.files.confirm_sizes()))?;
     let mut pruner = Pruner { command: notifier, child: None, next: 0 };
     every("prune", LOOK_EVERY, Box::new(move |mount| pruner.prune(mount)))?;
     every(
@@ -89,7 +86,7 @@ pub(crate) fn recover(mount: &Mount) {
 }
 
 fn adopt(mount: &Mount) {
-    mount.host.staging.reserve();
+    mount.host.staging.keep_reserve();
     let Some((dir, source)) =
         mount.settings.staging.as_ref().filter(|dir| dir.exists()).zip(mount.client.source())
     else {
@@ -104,7 +101,7 @@ fn adopt(mount: &Mount) {
 
 /// Sends the figures, and saves the map of the answer for the next worker.
 pub(crate) fn report(mount: &Mount) {
-    match mount.client.report(&mount.files.unsaved()) {
+    match mount.client.report(&mount.files.unsaved(), &mount.files.notices()) {
         Ok(map) => mount.files.tree().set_notes(map),
         Err(failure) => tracing::debug!("no report: {}", failure.why),
     }

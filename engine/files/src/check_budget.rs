@@ -7,9 +7,8 @@ use std::collections::HashMap;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::path;
+use crate::{SECOND_NS, path};
 
-const SECOND_NS: u64 = 1_000_000_000;
 /// The checks in a second for those three.
 const RATES: [u64; 3] = [2, 16, 64];
 /// The size of a token bucket, as the time in which it refills.

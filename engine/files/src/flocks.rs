@@ -1,9 +1,33 @@
 //! `flock` within one mount. The kernel would keep locks by inode, but each version of a file has its own.
 
-use crate::Tree;
-use crate::log::Changed;
+use std::collections::HashMap;
+
+use crate::tree::Changed;
+use crate::{Expect, Tree, path};
+
+/// The version of each lease that extends a lock to other hosts, and since when this mount knows it.
+pub(crate) struct Leases {
+    /// By handle, with the key.
+    pub(crate) held: HashMap<u64, (String, Expect, u64)>,
+    /// Those of other hosts, by key.
+    pub(crate) seen: HashMap<String, (Expect, u64)>,
+}
 
 impl Tree {
+    /// The leases of an earlier worker. Their first renewal finds their versions.
+    pub(crate) fn leases(&self) -> Leases {
+        let exclusive = self.flocks.iter().filter(|(_, is_exclusive)| **is_exclusive);
+        let held = exclusive.filter_map(|(handle, _)| {
+            Some((*handle, (self.key_of_lease(*handle)?, Expect::Etag("unknown".into()), 0)))
+        });
+        Leases { held: held.collect(), seen: HashMap::new() }
+    }
+
+    pub(crate) fn key_of_lease(&self, handle: u64) -> Option<String> {
+        let path = self.get(self.handle(handle)?.node)?.path();
+        path::is_lock_file(path).then(|| format!("{path}.lease"))
+    }
+
     /// Replaces a handle's lock by an exclusive one, a shared one or none. Returns `false` if another handle is in the
     /// way. As in Linux, the handle then has no lock.
     pub fn flock(&mut self, handle: u64, is_exclusive: Option<bool>) -> bool {

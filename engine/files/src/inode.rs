@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{DirStamp, Draft, Entry, Expect, Handle, LogId, Source, Stored, Version};
+use crate::{DirStamp, Draft, Entry, Expect, LogId, Source, Stored, Version};
 
 /// A file or a directory.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
@@ -11,8 +11,6 @@ pub struct Inode {
     pub(crate) is_named: bool,
     /// Whether a call in this mount has taken its name, so that nobody expects its changes to be stored.
     pub is_removed: bool,
-    /// In a read-only mount, whether it is at or below a held directory that has lost its path.
-    pub(crate) is_retired: bool,
     /// The answers about it that the kernel has not given back.
     pub(crate) lookups: u64,
     /// `st_ino`. A stored file gets the same number each time.
@@ -34,38 +32,24 @@ pub struct Inode {
     pub backing: Option<i32>,
     /// Set from an open for writing until the last handle has ended, and the file has left the backlog.
     pub draft: Option<Box<Draft>>,
-    /// Set while programs may use a directory without its name.
-    pub(crate) hold: Option<Box<Hold>>,
+    /// In a writable mount, a moment at which this directory had its path.
+    pub(crate) stamp: Option<DirStamp>,
+    /// Whether this directory has been a working directory. The kernel does not report when that ends.
+    pub(crate) was_entered: bool,
     /// The state that follows from the handles, or only saves work.
     #[serde(skip)]
     pub using: Use,
 }
 
-/// How programs hold a directory.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
-pub(crate) struct Hold {
-    /// Its open descriptors.
-    pub(crate) opens: u32,
-    /// Whether it has been a working directory.
-    pub(crate) is_working_dir: bool,
-    /// When it last had its path, if the cluster has told that.
-    pub(crate) since: Option<DirStamp>,
-    /// When it was last checked.
-    #[serde(skip)]
-    pub(crate) checked_ns: u64,
-    /// Whether an outage has failed that check.
-    #[serde(skip)]
-    pub(crate) is_in_doubt: bool,
-    /// The cluster's time at the last check that succeeded, in nanoseconds since 1970.
-    #[serde(skip)]
-    pub(crate) confirmed_ns: u64,
-}
-
-impl Hold {
-    /// The last moment at which the directory is known to have had its path.
-    pub(crate) fn confirmed(&self) -> Option<DirStamp> {
-        self.since.map(|since| DirStamp { time_ns: since.time_ns.max(self.confirmed_ns), ..since })
-    }
+/// An open file, or an open directory of a writable mount.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Handle {
+    /// Its inode.
+    pub node: u64,
+    /// The process that has opened it for writing, or 0 if that is unknown. `None` for a reader.
+    pub writer: Option<u32>,
+    /// Whether the kernel reads the inode's backing file.
+    pub is_passed: bool,
 }
 
 /// How an inode is used.
@@ -101,8 +85,10 @@ pub struct Use {
     pub(crate) counted_ns: u64,
     /// How many files of a directory in a row have had no write time.
     pub(crate) unstamped: u8,
-    /// The held directory below which a file was opened for writing, until the file moves. Otherwise 0.
-    pub(crate) held_dir: u64,
+    /// The directory in which a file was opened for writing, until the file moves. Otherwise 0.
+    pub(crate) dir: u64,
+    /// Whether the cluster refuses to check this directory.
+    pub(crate) is_unchecked: bool,
     pub(crate) mtime: Mtime,
 }
 
@@ -143,12 +129,13 @@ impl Inode {
         self.stored.map(|stored| Version { tag: self.read_tag.unwrap_or(stored.tag), ..stored })
     }
 
-    pub(crate) fn hold(&self) -> Option<Hold> {
-        self.hold.as_deref().copied()
-    }
-
     pub(crate) fn object(&self) -> Option<Stored> {
-        Some(Stored { version: self.readable()?, etag: self.etag.to_string(), log: self.log })
+        Some(Stored {
+            version: self.readable()?,
+            etag: self.etag.to_string(),
+            log: self.log,
+            ..Stored::default()
+        })
     }
 
     /// The object for a reader.
@@ -232,6 +219,21 @@ impl Inode {
     /// Whether the mount decides about its name, whatever the bucket has.
     pub(crate) fn is_own(&self) -> bool {
         self.is_named && (self.is_made || self.changed().is_some())
+    }
+
+    /// Whether it is a directory that has lost its path through another client.
+    pub(crate) fn is_stale_dir(&self) -> bool {
+        self.is_dir && !self.is_named && !self.is_removed
+    }
+
+    /// Panics unless its invariants hold.
+    pub(crate) fn verify(&self) {
+        let Use { handles, writers, passed, .. } = self.using;
+        assert!(writers + passed <= handles, "{self:?} has too few handles");
+        // The kernel would open the node's own file for writing.
+        assert!(writers == 0 || passed == 0, "{self:?} is both written and passed through");
+        assert!(!self.is_dir || self.stored.is_none() && self.draft.is_none(), "{self:?} is a file too");
+        assert!(!self.is_named || !self.is_removed, "{self:?} has kept its name");
     }
 
     pub(crate) fn is(&self, entry: Entry) -> bool {

@@ -1,29 +1,38 @@
 //! A bucket as a tree of files: the state of `weir mount` and its rules. No socket, no file, no clock.
 //!
-//! | file | job |
+//! The rules are those of the [contract](../../../docs/reference/mount.md#contract). Where that is silent, the mount does what
+//! Linux's NFS client does. [Decision 91](../../../docs/decisions/0091-mount.md) has the reasons.
+//!
+//! A module uses only those above it in this table. `tests/layers.rs` checks that.
+//!
+//! | module | job |
 //! |---|---|
-//! | `fs/` | carries out the calls of programs |
-//! | `ports.rs` | the cluster, the staging files and the host, as those calls see them |
-//! | `path.rs` | turns the names of objects into paths, and back |
-//! | `page.rs` | one page of a directory's listing |
-//! | `listings.rs` | keeps pages and the mount's own changes, and says what a name means |
-//! | `reader.rs` | the position of a program in a directory |
-//! | `tree.rs` | the inodes and handles that the kernel knows |
-//! | `holders.rs` | the open directories, and the processes in a replaced prefix |
-//! | `shown.rs` | the cached sizes that programs have got |
-//! | `check_budget.rs` | how often an open from the cache may ask whether its directory was replaced |
-//! | `draft.rs` | a file that is being written, and when it is stored |
-//! | `log.rs` | the records from which a new process gets the tree |
+//! | `path` | turns object keys into paths, and back |
+//! | `failure` | why a call fails |
+//! | `modes` | the permission bits |
+//! | `path_locks` | orders the calls that concern one path |
+//! | `object` | an object and its version, as a node shows them |
+//! | `page` | one page of a directory's listing |
+//! | `listings` | keeps pages and the mount's own changes, and says what a name means |
+//! | `reader` | the position of a program in a directory |
+//! | `callers` | the last calls of each thread, which tell a scan from a single `stat` |
+//! | `check_budget` | how often an open from the cache may ask whether its directory was replaced |
+//! | `draft` | a file that is being written |
+//! | `inode` | a file or a directory that the kernel knows |
+//! | `tree` | all inodes and handles, and their invariants |
+//! | `flocks` | the locks of open files |
+//! | `log` | the records from which a new process gets the tree |
+//! | `ports` | the cluster, the staging files and the host, as the calls see them |
+//! | `fs` | carries out the calls of programs |
 //!
 //! Times with the suffix `_ns` that are not times of change come from the caller's monotonic clock.
-//! [Decision 91](../../../docs/decisions/0091-mount.md) has the reasons.
 
+mod callers;
 mod check_budget;
 mod draft;
 mod failure;
 mod flocks;
 mod fs;
-mod holders;
 mod inode;
 mod listings;
 mod log;
@@ -34,57 +43,19 @@ pub mod path;
 mod path_locks;
 mod ports;
 mod reader;
-mod shown;
 mod tree;
-
-use serde::{Deserialize, Serialize};
 
 pub use draft::Draft;
 pub use failure::{Errno, Failure, Outage, Result};
 pub use fs::{Fetcher, FileSystem, Named, Names, OpenFlags, Options, Request, Stat, TreeGuard, Way, Write};
-pub use inode::{Inode, Use};
+pub use inode::{Handle, Inode, Use};
 pub use listings::{Found, Lifetimes, Listings, PageQuery};
 pub use log::LogError;
 pub use modes::Modes;
-pub use object::{Expect, LogId, Source, Stored};
+pub use object::{DirStamp, Entry, Expect, LogId, Source, Stored, Version};
 pub use page::Page;
-pub use ports::{Allowance, Cluster, Creator, DirCheck, DirStamp, Host, Retry, Staging, Transfer, Upload};
+pub use ports::{Allowance, Cluster, Creator, DirCheck, Host, Retry, Staging, Transfer, Upload};
 pub use reader::{Next, Reader};
-pub use tree::{Freed, Handle, ROOT, Tree};
+pub use tree::{Freed, ROOT, Tree};
 
-/// One content of an object.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
-pub struct Version {
-    /// Size in bytes.
-    pub size: u64,
-    /// The time of its last change, in nanoseconds since 1970. 0 if it is unknown.
-    pub modified_ns: u64,
-    /// Tells it from the other contents of its name.
-    pub tag: u64,
-}
-
-impl Version {
-    /// An object of the cluster. Its time of change is exact, and listings and reads both show it.
-    pub fn of_cluster(size: u64, modified_ns: u64) -> Self {
-        Self { size, modified_ns, tag: modified_ns }
-    }
-
-    /// An object of an origin.
-    pub fn of_origin(size: u64, modified_ns: u64, etag: &str) -> Self {
-        Self { size, modified_ns, tag: weir_types::checksum::etag_digest(etag) }
-    }
-
-    /// Whether both have the same bytes.
-    pub fn is_same(&self, other: &Self) -> bool {
-        (self.size, self.tag) == (other.size, other.tag)
-    }
-}
-
-/// The meaning of a name in the bucket.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Entry {
-    /// Objects exist below it. They hide an object of the same name.
-    Dir,
-    /// An object.
-    File(Version),
-}
+const SECOND_NS: u64 = 1_000_000_000;

@@ -17,8 +17,8 @@ const OVERLAPS_MAX: usize = 4;
 const ITEMS_MIN: usize = 8;
 /// How long an expired page stays, for lookups during an outage: a day.
 const STALE_MAX_NS: u64 = 86_400_000_000_000;
-/// For this long after a replacement, no absence is cached. A call that has waited for the first rename of a swap meets the gap.
-const SWAP_NS: u64 = 1_000_000_000;
+/// For this long after a replacement, no absence is cached. A lookup may be in the gap between the two renames of a swap.
+const SWAP_NS: u64 = 2_000_000_000;
 /// Memory of a page or a change besides its texts, in bytes.
 const ITEM_BYTES: usize = 384;
 
@@ -154,9 +154,14 @@ impl Listings {
         }
     }
 
+    /// The newest page that covers a name, of any age.
+    pub(crate) fn page_of(&self, dir: &str, name: &str) -> Option<&Arc<Page>> {
+        self.newest(dir, Excluded(name), |page| page.reaches(name))
+    }
+
     /// See [`Page::is_undated`].
     pub(crate) fn is_undated(&self, dir: &str, name: &str) -> bool {
-        self.newest(dir, Excluded(name), |page| page.reaches(name)).is_some_and(|page| page.is_undated(name))
+        self.page_of(dir, name).is_some_and(|page| page.is_undated(name))
     }
 
     /// Whether current pages were dropped lately for lack of memory.

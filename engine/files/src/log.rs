@@ -12,9 +12,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::holders::{OpenDir, Scope};
 use crate::reader::Position;
-use crate::shown::{Key, Shown};
+use crate::tree::Changed;
 use crate::{DirStamp, Handle, Inode, Reader, Tree};
 
 const HEAD_BYTES: usize = 12;
@@ -26,35 +25,21 @@ const SNAPSHOT_RECORDS: usize = 1024;
 #[error("the saved state of the mount has a record that this version does not know")]
 pub struct LogError;
 
-/// A part of the tree that the log lacks.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Changed {
-    Inode(u64),
-    Handle(u64),
-    Reader(u64),
-    Position(u64),
-    Flock(u64),
-    Shown(Key),
-    OpenDir(u64),
-    WorkingDir(Scope),
-    LastFilled,
-    Notes,
-}
-
 #[derive(Serialize, Deserialize)]
 enum Record<'t> {
-    OldInode(u64, Option<released::OldInode>),
+    Inode040(u64, Option<released::Inode040>),
     Handle(u64, Option<Handle>),
     /// The next inode's number, and the caller's notes.
     Notes(u64, Cow<'t, [u8]>),
     Reader(u64, Option<Cow<'t, Reader>>),
     Position(u64, Option<Position>),
-    Inode(u64, Option<Cow<'t, Inode>>),
+    Inode050(u64, Option<released::Inode050>),
     Flock(u64, Option<bool>),
-    Shown(Cow<'t, Key>, Cow<'t, [Shown]>),
-    OpenDir(u64, Option<Cow<'t, OpenDir>>),
-    WorkingDir(Scope, Option<bool>),
+    ShownSizes(released::ShownSizes),
+    OpenDir(released::OpenDir),
+    WorkingDir(released::WorkingDir),
     LastFilled(Option<DirStamp>),
+    Inode(u64, Option<Cow<'t, Inode>>),
 }
 
 impl Tree {
@@ -87,9 +72,6 @@ impl Tree {
             .chain(handles)
             .chain(self.readers.keys().copied().map(Changed::Reader))
             .chain(self.flocks.keys().copied().map(Changed::Flock))
-            .chain(self.shown.keys().cloned().map(Changed::Shown))
-            .chain(self.holders.open_dirs.keys().copied().map(Changed::OpenDir))
-            .chain(self.holders.working_dirs.keys().copied().map(Changed::WorkingDir))
             .chain([Changed::LastFilled, Changed::Notes]);
         std::iter::from_fn(move || {
             let parts = Vec::from_iter(all.by_ref().take(SNAPSHOT_RECORDS));
@@ -107,14 +89,7 @@ impl Tree {
                 Changed::Reader(id) => Record::Reader(id, self.readers.get(&id).map(Cow::Borrowed)),
                 Changed::Position(id) => Record::Position(id, self.readers.get(&id).map(Reader::position)),
                 Changed::Flock(id) => Record::Flock(id, self.flocks.get(&id).copied()),
-                Changed::Shown(ref key) => Record::Shown(Cow::Borrowed(key), Cow::Borrowed(self.shown(key))),
-                Changed::OpenDir(id) => {
-                    Record::OpenDir(id, self.holders.open_dirs.get(&id).map(Cow::Borrowed))
-                }
-                Changed::WorkingDir(id) => {
-                    Record::WorkingDir(id, self.holders.working_dirs.get(&id).copied())
-                }
-                Changed::LastFilled => Record::LastFilled(self.holders.last_filled),
+                Changed::LastFilled => Record::LastFilled(self.last_filled),
                 Changed::Notes => Record::Notes(self.next_node, Cow::Borrowed(&self.notes)),
             };
             batch = postcard::to_extend(&record, batch).expect("a record has only plain fields");
@@ -132,20 +107,18 @@ impl Tree {
             while !records.is_empty() {
                 let record;
                 (record, records) = postcard::take_from_bytes(records).map_err(|_| LogError)?;
+                let mut set = |node: u64, inode: Option<Inode>| {
+                    tree.next_node = tree.next_node.max(node.saturating_add(1));
+                    inodes.remove(&node);
+                    inodes.extend(inode.map(|inode| (node, inode)));
+                };
                 match record {
-                    Record::Inode(node, Some(inode)) => {
-                        tree.next_node = tree.next_node.max(node.saturating_add(1));
-                        inodes.insert(node, inode.into_owned());
-                    }
-                    Record::OldInode(node, Some(inode)) => {
-                        tree.next_node = tree.next_node.max(node.saturating_add(1));
-                        inodes.insert(node, inode.upgrade(node));
-                    }
+                    Record::Inode(node, inode) => set(node, inode.map(Cow::into_owned)),
+                    Record::Inode040(node, inode) => set(node, inode.map(|old| old.upgrade(node))),
+                    Record::Inode050(node, inode) => set(node, inode.map(released::Inode050::upgrade)),
+                    Record::ShownSizes(_) | Record::OpenDir(_) | Record::WorkingDir(_) => {}
                     Record::Flock(id, Some(is_exclusive)) => drop(tree.flocks.insert(id, is_exclusive)),
-                    Record::Shown(key, all) if all.is_empty() => drop(tree.shown.remove(&*key)),
-                    Record::Shown(key, all) => drop(tree.shown.insert(key.into_owned(), all.into_owned())),
                     Record::Flock(id, None) => drop(tree.flocks.remove(&id)),
-                    Record::Inode(node, None) | Record::OldInode(node, None) => drop(inodes.remove(&node)),
                     Record::Handle(id, Some(handle)) => drop(tree.handles.insert(id, handle)),
                     Record::Handle(id, None) => drop(tree.handles.remove(&id)),
                     Record::Reader(id, Some(reader)) => drop(tree.readers.insert(id, reader.into_owned())),
@@ -155,15 +128,7 @@ impl Tree {
                             reader.resume(position);
                         }
                     }
-                    Record::OpenDir(id, Some(dir)) => {
-                        drop(tree.holders.open_dirs.insert(id, dir.into_owned()))
-                    }
-                    Record::OpenDir(id, None) => drop(tree.holders.open_dirs.remove(&id)),
-                    Record::WorkingDir(id, Some(is_stale)) => {
-                        _ = tree.holders.working_dirs.insert(id, is_stale)
-                    }
-                    Record::WorkingDir(id, None) => drop(tree.holders.working_dirs.remove(&id)),
-                    Record::LastFilled(stamp) => tree.holders.last_filled = stamp,
+                    Record::LastFilled(stamp) => tree.last_filled = stamp,
                     Record::Notes(next, notes) => {
                         (tree.next_node, tree.notes) = (tree.next_node.max(next), notes.into())
                     }
@@ -177,7 +142,6 @@ impl Tree {
             inode.using.has_old_pages = true;
             tree.index(node, inode);
         }
-        tree.holders.reset();
         Ok(tree)
     }
 }
@@ -202,6 +166,7 @@ mod tests {
 
     /// Everything about a tree that the kernel can notice.
     fn seen(tree: &Tree) -> String {
+        tree.verify();
         let inode = |(node, inode): (u64, &Inode)| {
             let counts = (inode.using.handles, inode.using.writers, inode.using.passed);
             (node, postcard::to_stdvec(inode).unwrap(), counts)
@@ -225,13 +190,21 @@ mod tests {
             2 => tree.forget(node, 1),
             3 if is_new => drop(tree.create(path, (id, 9), draft)),
             4 if is_new && tree.get(node).is_some() => {
-                tree.open(id, Handle { node, writer: None, is_passed: id < 2 })
+                let is_passed = id < 2 && tree.get(node).unwrap().using.writers == 0;
+                tree.open(id, Handle { node, writer: None, is_passed })
             }
             5 if path != "a" => tree.rename("a", path),
             6 => drop(tree.edit(node, |inode| inode.is_made = id < 3)),
             7 => tree.set_notes(vec![id as u8]),
             _ => tree.close(id),
         }
+    }
+
+    fn restore_batch(records: &[u8]) -> Tree {
+        Tree::restore(
+            &[&(records.len() as u32).to_le_bytes()[..], &xxh3_64(records).to_le_bytes(), records].concat(),
+        )
+        .unwrap()
     }
 
     #[test]
@@ -241,12 +214,25 @@ mod tests {
             0, 2, 1, 1, b'a', 1, 0, 1, 9, 0, 0, 0, 0, 0, 1, 1, 1, 0, 0, 0, 3, 0, 1, 0, 1, 5, 1, 7, 1, 2, 1,
             4, 0,
         ];
-        let log =
-            [&(records.len() as u32).to_le_bytes()[..], &xxh3_64(&records).to_le_bytes(), &records].concat();
-        let tree = Tree::restore(&log).unwrap();
+        let tree = restore_batch(&records);
         let (node, inode, draft) = tree.drafts().next().unwrap();
         assert_eq!((tree.own("a"), inode.using.writers), (Some(node), 1));
         assert_eq!((draft.file, draft.is_whole, &draft.expect), (2, true, &crate::Expect::Absent));
+    }
+
+    #[test]
+    fn the_log_of_release_0_5_keeps_its_directories_and_unsaved_files() {
+        // Written by that release: the working directory `d`, a descriptor, a shown size, and a rewrite of `d/a`.
+        let text = "050201016401000001f2d3c793d39380bf11010000000000c3dd9ae7c8bbf0fb1800000101010100eedddfd1c9bbf0fb1802\
+                    080e01020102db6a000700017201db6adb6a80897a9e9cc4eac8bbf0fb189e9cc4eac8bbf0fb1800000000000090aa83d4c9\
+                    bbf0fb18000114010301db6a0005030103642f6101000001cce0fea3bfc0d0e215000000000000000001c9a8e2e4eee2a791\
+                    ee010100010101010000000002203134393630336536633033353136333632613864613233663632346462393435030100001a\
+                    000000019cc6ab81d8c9d0cc0e01000000";
+        let byte = |at: usize| u8::from_str_radix(&text[at..at + 2], 16).unwrap();
+        let tree = restore_batch(&Vec::from_iter((0..text.len()).step_by(2).map(byte)));
+        let ((node, _, draft), dir) = (tree.drafts().next().unwrap(), tree.get(2).unwrap());
+        assert!(dir.was_entered && dir.stamp.is_some() && tree.own("d/a") == Some(node));
+        assert!(draft.is_binary && draft.overwrites && draft.is_truncated && draft.charged == 3);
     }
 
     #[test]

@@ -5,7 +5,53 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::Version;
+/// One content of an object.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Version {
+    /// Size in bytes.
+    pub size: u64,
+    /// The time of its last change, in nanoseconds since 1970. 0 if it is unknown.
+    pub modified_ns: u64,
+    /// Tells it from the other contents of its name.
+    pub tag: u64,
+}
+
+impl Version {
+    /// An object of the cluster. Its time of change is exact, and listings and reads both show it.
+    pub fn of_cluster(size: u64, modified_ns: u64) -> Self {
+        Self { size, modified_ns, tag: modified_ns }
+    }
+
+    /// An object of an origin.
+    pub fn of_origin(size: u64, modified_ns: u64, etag: &str) -> Self {
+        Self { size, modified_ns, tag: weir_types::checksum::etag_digest(etag) }
+    }
+
+    /// Whether both have the same bytes.
+    pub fn is_same(&self, other: &Self) -> bool {
+        (self.size, self.tag) == (other.size, other.tag)
+    }
+}
+
+/// The meaning of a name in the bucket.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Entry {
+    /// Objects exist below it. They hide an object of the same name.
+    Dir,
+    /// An object.
+    File(Version),
+}
+
+/// A moment at which a directory had its path.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct DirStamp {
+    /// The log index of the bucket's last directory rename.
+    pub index: u64,
+    /// Nanoseconds since 1970, by a node's clock.
+    pub time_ns: u64,
+    /// The version of the cluster map.
+    pub map_version: u64,
+}
 
 /// All versions of an object share this ID while mounts only append to it. So each is a prefix of the later ones.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -39,6 +85,9 @@ pub struct Stored {
     pub etag: String,
     /// Set for a log.
     pub log: Option<LogId>,
+    /// The ETags that these bytes had before a rename, a `touch` or a write-back upload.
+    #[serde(skip)]
+    pub former_etags: Vec<String>,
 }
 
 /// The object that a reader expects.
@@ -58,6 +107,13 @@ impl Stored {
     /// The object for a reader.
     pub fn at(&self, path: &str) -> Source {
         Source { path: path.into(), version: self.version, log: self.log, is_here: false }
+    }
+
+    /// Whether it has the bytes of another object, perhaps under another key.
+    pub(crate) fn is_copy_of(&self, old: &Self) -> bool {
+        self.version.size == old.version.size
+            && !old.etag.is_empty()
+            && (self.etag == old.etag || self.former_etags.contains(&old.etag))
     }
 
     /// Whether it begins with all bytes of `source`.

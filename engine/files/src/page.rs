@@ -149,7 +149,7 @@ impl Page {
     }
 
     /// The number of keys before `key`.
-    fn position(&self, key: &str) -> usize {
+    pub(crate) fn position(&self, key: &str) -> usize {
         let (mut low, mut high) = (0, self.rows.len());
         while low < high {
             let middle = low.midpoint(high);

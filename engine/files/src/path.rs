@@ -42,6 +42,29 @@ pub(crate) fn is_table_name(path: &str) -> bool {
     [".csv", ".tsv", ".jsonl", ".ndjson"].iter().any(|suffix| path.ends_with(suffix))
 }
 
+/// Whether the file is below a directory `.locks`, where Hugging Face's cache has its locks.
+pub(crate) fn is_lock_file(path: &str) -> bool {
+    path.rsplit('/').skip(1).any(|dir| dir == ".locks")
+}
+
+/// Whether the file `old` may belong to the checkpoint that the file `new` is to succeed. It does if both are in one directory,
+/// or if their paths branch into two directories that differ only in digits or have a file at the same place.
+pub(crate) fn may_precede(old: &str, new: &str, exists: impl FnOnce(&str) -> bool) -> bool {
+    let common = ancestors(old)
+        .zip(ancestors(new))
+        .take_while(|(a, b)| a == b)
+        .last()
+        .map_or(0, |(dir, _)| dir.len() + 1);
+    let letters = |name: &str| name.replace(|c: char| c.is_ascii_digit(), "");
+    match (old[common..].split_once('/'), new[common..].split_once('/')) {
+        (None, None) => true,
+        (Some((dir, _)), Some((other, rest))) => {
+            letters(dir) == letters(other) || exists(&format!("{}{dir}/{rest}", &old[..common]))
+        }
+        _ => false,
+    }
+}
+
 /// The key of a directory's marker, with which all its keys begin.
 pub fn marker(dir: &str) -> String {
     format!("{dir}/")
@@ -61,6 +84,21 @@ pub(crate) fn before(key: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_checkpoint_succeeds_its_neighbours_and_not_the_files_of_other_jobs() {
+        for (old, new, expected) in [
+            ("run/old.pt", "run/new.pt", true),
+            ("run/step-9/config", "run/step-10/global_step10/weights", true),
+            ("run/final/config", "run/tmp/weights", true),
+            ("run/logs/events", "run/tmp/weights", false),
+            ("other/step-1/weights", "run/step-2/weights", false),
+            ("other/step-1", "features.bin", false),
+            ("notes.txt", "run/weights", false),
+        ] {
+            assert_eq!(may_precede(old, new, |path| path == "run/final/weights"), expected, "{old} {new}");
+        }
+    }
 
     #[test]
     fn a_listing_can_start_just_before_any_name() {

@@ -1,11 +1,9 @@
-//! Everything that a [`FileSystem`](crate::FileSystem) needs from outside. All calls block.
+//! Everything that a `FileSystem` needs from outside. All calls block.
 
 use std::ops::Range;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
-use crate::{Expect, Failure, Freed, LogId, Page, PageQuery, Result, Source, Stored, Tree};
+use crate::{DirStamp, Expect, Failure, Freed, LogId, Page, PageQuery, Result, Source, Stored, Tree};
 
 /// Whether a request is retried during an outage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -64,17 +62,6 @@ pub struct Allowance {
     pub index: Option<u64>,
 }
 
-/// A moment at which a directory had its path.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct DirStamp {
-    /// As [`Allowance::index`].
-    pub index: u64,
-    /// Nanoseconds since 1970, by a node's clock.
-    pub time_ns: u64,
-    /// The version of the cluster map.
-    pub map_version: u64,
-}
-
 /// The answer that the cluster knows of no replacement of a directory.
 #[derive(Clone, Copy, Debug)]
 pub struct DirCheck {
@@ -120,12 +107,8 @@ pub trait Cluster: Send + Sync {
     fn is_upgraded(&self) -> bool;
     /// A page of a directory. `asked_ns` is the present time.
     fn list(&self, dir: &str, query: &PageQuery, asked_ns: u64, retry: Retry) -> Result<Page>;
-    /// Whether a HEAD or a listing may miss a direct change at the origin that a read finds.
+    /// Whether a HEAD that is not fresh, or a listing, may miss a direct change at the origin.
     fn caches_metadata(&self) -> bool;
-    /// One attempt of [`Cluster::list`] that misses no such change.
-    fn list_fresh(&self, dir: &str, query: &PageQuery, asked_ns: u64) -> Result<Page> {
-        self.list(dir, query, asked_ns, Retry::Never)
-    }
     /// The present version of an object. For a remote one, `is_fresh` has its origin answer.
     fn head(&self, path: &str, is_fresh: bool, retry: Retry) -> Result<Option<Stored>>;
     /// When the cluster accepted an object, in nanoseconds since 1970. Makes one attempt.
@@ -141,6 +124,8 @@ pub trait Cluster: Send + Sync {
     /// The new path of a file that was opened at this index, if it has moved, and the present index.
     /// If that path is denied, the result is the old key [outside](crate::path::OUTSIDE) the mount, and `opened`.
     fn locate(&self, path: &str, opened: u64, retry: Retry) -> Result<(Option<String>, u64)>;
+    /// The paths to which recent renames have moved objects from this path, the latest first.
+    fn destinations(&self, path: &str) -> Result<Vec<String>>;
     /// Fails with `EREMCHG` if a directory was renamed or replaced since a stamp. Makes one attempt.
     fn check_dir(&self, dir: &str, since: Option<DirStamp>, timeout: Option<Duration>) -> Result<DirCheck>;
     /// Makes those checks fail for a directory that this mount has removed.
@@ -178,9 +163,11 @@ pub trait Staging: Send + Sync {
     fn size(&self, file: u64) -> u64;
     /// Truncates or extends a file.
     fn resize(&self, file: u64, size: u64) -> Result<()>;
+    /// Reserves the space of a range, and keeps the size.
+    fn reserve(&self, file: u64, range: Range<u64>) -> Result<()>;
     /// The free space in bytes.
     fn free_bytes(&self) -> u64;
-    /// Makes a file durable with a manifest, which a later mount passes to [`recover`](crate::FileSystem::recover).
+    /// Makes a file durable with a manifest, which a later mount passes to `FileSystem::recover`.
     /// `None` removes the manifest.
     fn set_manifest(&self, file: u64, manifest: Option<&[u8]>) -> Result<()>;
 }
@@ -209,22 +196,12 @@ pub trait Host: Send + Sync {
     fn invalidate(&self, node: u64);
     /// Raises the kernel's size of an inode. `sendfile` uses that size without revalidating it.
     fn extend(&self, node: u64, size: u64);
-    /// The thread whose request this one is serving. It is 0 if the mount cannot see it.
-    fn caller(&self) -> Option<u32>;
-    /// All processes that the mount can see.
-    fn processes(&self) -> Vec<u32>;
-    /// Whether a thread is alive, with its working directory in this mount. `None` if the mount cannot inspect it.
-    fn works_in_mount(&self, thread: u32) -> Option<bool>;
+    /// The `st_ino` of the working directory of the program that this thread serves. `None` if the mount cannot inspect it.
+    fn working_dir(&self) -> Option<u64>;
     /// The process of a thread, or 0 if the mount cannot see it.
     fn process_of(&self, thread: u32) -> u32;
-    /// The parent of that process, or 0.
-    fn parent_of(&self, thread: u32) -> u32;
-    /// The session of that process, or 0.
-    fn session_of(&self, thread: u32) -> u32;
-    /// The last process in a process's ancestry that has called `exec`, and a lower bound of its age.
-    fn program_of(&self, process: u32) -> (u32, Duration);
     /// Whether a signal is ending a thread's process.
     fn is_killed(&self, thread: u32) -> bool;
-    /// Whether a thread can write the file with this `st_ino`: by the given descriptor, or else by any.
-    fn can_write(&self, thread: u32, number: u64, descriptor: Option<u32>) -> bool;
+    /// Whether a thread has a descriptor that can write the file with this `st_ino`.
+    fn can_write(&self, thread: u32, number: u64) -> bool;
 }

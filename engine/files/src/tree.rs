@@ -6,28 +6,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::holders::Holders;
-use crate::inode::Hold;
-use crate::log::Changed;
-use crate::shown::{Key, Shown, key};
-use crate::{Draft, Entry, Inode, Page, Reader, Stored, Use, Version, path};
+use crate::{DirStamp, Draft, Entry, Handle, Inode, Page, Reader, Stored, Use, Version, path};
 
 /// The inode of the mount's top directory.
 pub const ROOT: u64 = 1;
-
-/// An open file.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Handle {
-    /// Its inode.
-    pub node: u64,
-    /// The process that has opened it for writing, or 0 if that is unknown. `None` for a reader.
-    pub writer: Option<u32>,
-    /// Whether the kernel reads the inode's backing file.
-    pub is_passed: bool,
-}
 
 /// A resource that no inode needs any more.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -36,6 +20,26 @@ pub enum Freed {
     Backing(i32),
     /// A staging file, by its ID.
     Staging(u64),
+}
+
+/// A part of the tree that the log lacks.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Changed {
+    Inode(u64),
+    Handle(u64),
+    Reader(u64),
+    Position(u64),
+    Flock(u64),
+    LastFilled,
+    Notes,
+}
+
+/// A directory and a name, so that the names of one directory are neighbours.
+type Key = (Box<str>, Box<str>);
+
+fn key(path: &str) -> Key {
+    let (dir, name) = path::split(path);
+    (dir.into(), name.into())
 }
 
 /// All inodes and handles.
@@ -54,19 +58,20 @@ pub struct Tree {
     own: BTreeMap<Key, u64>,
     /// The inodes that have a draft.
     drafts: BTreeSet<u64>,
-    /// The named directories that have a hold.
-    held: BTreeSet<u64>,
+    /// The named directories.
+    dirs: BTreeMap<Box<str>, u64>,
+    stale_dirs: BTreeSet<u64>,
     /// The handles that hold an `flock`, and whether that is exclusive.
     pub(crate) flocks: BTreeMap<u64, bool>,
-    pub(crate) shown: BTreeMap<Key, Vec<Shown>>,
-    pub(crate) holders: Holders,
+    /// The last listing that has shown a key of the mounted prefix, unless this mount may have emptied it since.
+    pub(crate) last_filled: Option<DirStamp>,
     freed: Vec<Freed>,
 }
 
 impl Default for Tree {
     fn default() -> Self {
-        let (inodes, handles, readers, changed, notes, named, own, drafts, held, flocks, shown, freed) =
-            Default::default();
+        let (inodes, handles, readers, changed, notes, flocks, last_filled, freed) = Default::default();
+        let (named, own, drafts, dirs, stale_dirs) = Default::default();
         let mut tree = Self {
             inodes,
             handles,
@@ -77,10 +82,10 @@ impl Default for Tree {
             named,
             own,
             drafts,
-            held,
+            dirs,
+            stale_dirs,
             flocks,
-            shown,
-            holders: Holders::default(),
+            last_filled,
             freed,
         };
         tree.add("", Entry::Dir);
@@ -141,23 +146,25 @@ impl Tree {
             .filter_map(|node| Some((*node, self.get(*node)?, self.get(*node)?.draft.as_deref()?)))
     }
 
-    /// The held directories.
-    pub(crate) fn holds(&self) -> impl Iterator<Item = (u64, &Inode, Hold)> {
-        self.held.iter().filter_map(|node| Some((*node, self.get(*node)?, self.get(*node)?.hold()?)))
+    /// The directories that have lost their paths through other clients, and that the kernel still knows.
+    pub(crate) fn stale_dirs(&self) -> impl Iterator<Item = &Inode> {
+        self.stale_dirs.iter().map(|node| &self.inodes[node])
     }
 
     /// The files at or below a path that are open or in the backlog, also those of earlier versions, with their paths.
     pub(crate) fn in_use_within(&self, path: &str) -> BTreeMap<u64, String> {
         let nodes = self.handles.values().map(|handle| handle.node).chain(self.drafts.iter().copied());
-        let within = |inode: &&Inode| !inode.is_removed && path::is_within(&inode.path, path);
+        let within =
+            |inode: &&Inode| !inode.is_dir && !inode.is_removed && path::is_within(&inode.path, path);
         nodes.filter_map(|node| Some((node, self.get(node).filter(within)?.path().to_owned()))).collect()
     }
 
-    /// The named inodes at and below a path, without the root.
-    pub(crate) fn named_within(&self, dir: &str) -> Vec<u64> {
-        let is_within =
-            |path: &str| if dir.is_empty() { !path.is_empty() } else { path::is_within(path, dir) };
-        self.named.iter().filter(|(path, _)| is_within(path)).map(|(_, node)| *node).collect()
+    /// The named directories at and below a path that is not the root.
+    pub(crate) fn dirs_within(&self, dir: &str) -> Vec<u64> {
+        let marker = path::marker(dir);
+        let below = self.dirs.range(Box::<str>::from(&*marker)..);
+        let below = below.take_while(|(path, _)| path.starts_with(&marker)).map(|(_, node)| node);
+        self.dirs.get(dir).into_iter().chain(below).copied().collect()
     }
 
     /// The `st_ino` that a path has with this meaning.
@@ -181,11 +188,6 @@ impl Tree {
         self.inodes.get_mut(&node)?.draft.as_deref_mut()
     }
 
-    /// The same for a hold.
-    pub(crate) fn unlogged_hold(&mut self, node: u64) -> Option<&mut Hold> {
-        self.inodes.get_mut(&node)?.hold.as_deref_mut()
-    }
-
     /// Changes an inode, and removes it if nothing needs it afterwards.
     pub fn edit<T>(&mut self, node: u64, change: impl FnOnce(&mut Inode) -> T) -> Option<T> {
         let inode = self.inodes.get_mut(&node)?;
@@ -207,17 +209,19 @@ impl Tree {
         self.freed.extend(backing.filter(|_| inode.backing != backing).map(Freed::Backing));
         if was_named && !inode.is_named {
             self.named.remove(&inode.path);
+            self.dirs.remove(&inode.path);
         }
-        if inode.is_named && inode.hold.is_some() {
-            self.held.insert(node);
+        if is_needed && inode.is_stale_dir() {
+            self.stale_dirs.insert(node);
         } else if inode.is_dir {
-            self.held.remove(&node);
+            self.stale_dirs.remove(&node);
         }
         match (was_own, inode.is_own()) {
             (false, true) => drop(self.own.insert(key(&inode.path), node)),
             (true, false) => drop(self.own.remove(&key(&inode.path))),
             _ => {}
         }
+        inode.verify();
         if !is_needed {
             self.inodes.remove(&node);
         }
@@ -267,12 +271,13 @@ impl Tree {
     pub(crate) fn index(&mut self, node: u64, inode: Inode) {
         if inode.is_named {
             self.named.insert(inode.path.clone(), node);
+            self.dirs.extend(inode.is_dir.then(|| (inode.path.clone(), node)));
         }
         if inode.is_own() {
             self.own.insert(key(&inode.path), node);
         }
         self.drafts.extend(inode.draft.as_ref().map(|_| node));
-        self.held.extend(inode.hold().filter(|_| inode.is_named).map(|_| node));
+        self.stale_dirs.extend(inode.is_stale_dir().then_some(node));
         self.inodes.insert(node, inode);
     }
 
@@ -313,7 +318,10 @@ impl Tree {
 
     /// Gives an inode its path back, unless another file is being written there.
     pub(crate) fn reclaim_name(&mut self, node: u64) {
-        let path = self.get(node).filter(|inode| !inode.is_named).map(|inode| inode.path.clone());
+        let path = self
+            .get(node)
+            .filter(|inode| !inode.is_named && !inode.is_removed)
+            .map(|inode| inode.path.clone());
         if let Some(path) = path.filter(|path| self.own(path).is_none()) {
             self.set_path(node, &path, true);
         }
@@ -337,7 +345,7 @@ impl Tree {
             // Earlier renames of the new path do not concern it.
             self.edit(node, |inode| {
                 inode.draft.iter_mut().for_each(|draft| draft.opened = None);
-                inode.hold.iter_mut().for_each(|hold| hold.since = None);
+                inode.stamp = None;
             });
         }
     }
@@ -346,6 +354,7 @@ impl Tree {
         let Some(mut inode) = self.inodes.remove(&node) else { return };
         if inode.is_named {
             self.named.remove(&inode.path);
+            self.dirs.remove(&inode.path);
             self.own.remove(&key(&inode.path));
         }
         if is_named {
@@ -353,7 +362,7 @@ impl Tree {
         }
         (inode.path, inode.is_named) = (to.into(), is_named);
         (inode.using.epoch, inode.using.keys) = (inode.using.epoch.wrapping_add(1), 0);
-        inode.using.held_dir = 0;
+        inode.using.dir = 0;
         self.index(node, inode);
         self.changed.push(Changed::Inode(node));
     }
@@ -374,7 +383,7 @@ impl Tree {
     /// Removes a handle. The draft of its inode ends with the last one.
     pub fn close(&mut self, id: u64) {
         if let Some(handle) = self.handles.remove(&id) {
-            self.flock(id, None);
+            self.changed.extend(self.flocks.remove(&id).map(|_| Changed::Flock(id)));
             self.changed.push(Changed::Handle(id));
             self.count_handle(handle, -1);
         }
@@ -383,7 +392,10 @@ impl Tree {
     fn count_handle(&mut self, handle: Handle, step: i32) {
         match self.inodes.get_mut(&handle.node) {
             // Most opens change nothing that the log keeps of the inode.
-            Some(inode) if inode.draft.is_none() && inode.lookups > 0 => inode.using.count(handle, step),
+            Some(inode) if inode.draft.is_none() && inode.lookups > 0 => {
+                inode.using.count(handle, step);
+                inode.verify();
+            }
             _ => drop(self.edit(handle.node, |inode| inode.using.count(handle, step))),
         }
     }
@@ -406,6 +418,32 @@ impl Tree {
         if let Some(reader) = self.readers.get_mut(&id) {
             reader.add(page);
             self.changed.push(Changed::Position(id));
+        }
+    }
+
+    pub(crate) fn set_last_filled(&mut self, stamp: Option<DirStamp>) {
+        if std::mem::replace(&mut self.last_filled, stamp) != stamp {
+            self.changed.push(Changed::LastFilled);
+        }
+    }
+
+    /// Panics unless the indexes and the counts agree with the inodes and handles. It visits all of them.
+    #[cfg(test)]
+    pub(crate) fn verify(&self) {
+        let nodes = |is_meant: fn(&Inode) -> bool| {
+            BTreeSet::from_iter(self.from(0).filter(|(_, inode)| is_meant(inode)).map(|(node, _)| node))
+        };
+        assert_eq!(nodes(Inode::is_named), self.named.values().copied().collect());
+        assert_eq!(nodes(Inode::is_own), self.own.values().copied().collect());
+        assert_eq!(nodes(|dir| dir.is_dir && dir.is_named), self.dirs.values().copied().collect());
+        assert_eq!(nodes(Inode::is_stale_dir), self.stale_dirs);
+        assert_eq!(nodes(|inode| inode.draft.is_some()), self.drafts);
+        assert!(self.named.iter().all(|(path, node)| self.inodes[node].path == *path));
+        assert!(self.flocks.keys().all(|handle| self.handles.contains_key(handle)));
+        for (node, inode) in self.from(0) {
+            let handles = self.handles.values().filter(|handle| handle.node == node).count();
+            assert_eq!(inode.using.handles as usize, handles, "{inode:?}");
+            inode.verify();
         }
     }
 

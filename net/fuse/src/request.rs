@@ -40,10 +40,12 @@ pub enum Call<'b> {
     /// Inodes, each with the number of lookups that the kernel gives back.
     Forget(Vec<(u64, u64)>),
     GetAttr,
+    /// It `touches` if it sets the time of modification to the present.
     SetAttr {
         handle: Option<u64>,
         size: Option<u64>,
         owner: Option<u64>,
+        touches: bool,
     },
     MakeDir {
         name: &'b [u8],
@@ -247,7 +249,12 @@ impl<'b> Fields<'b> {
         let valid = self.u32()?;
         self.skip(4)?;
         let mut field = |bit: u32| self.u64().map(|value| (valid & 1 << bit != 0).then_some(value));
-        Ok(Call::SetAttr { handle: field(6)?, size: field(3)?, owner: field(9)? })
+        Ok(Call::SetAttr {
+            handle: field(6)?,
+            size: field(3)?,
+            owner: field(9)?,
+            touches: valid & 1 << 8 != 0,
+        })
     }
 }
 

@@ -1,6 +1,7 @@
 //! Maps each request of the kernel to its call.
 
 use std::sync::atomic::Ordering::SeqCst;
+use std::time::Instant;
 
 use weir_files::path::NAME_BYTES_MAX;
 use weir_files::{Errno, Failure, Named, Names, OpenFlags, Request as Caller, Result, Write};
@@ -73,7 +74,7 @@ impl Mount {
     /// `None` if the request needs no answer from the caller.
     pub(crate) fn carry_out(&self, request: &Request<'_>) -> Option<Result<Bytes>> {
         let caller = Caller { id: request.id(), thread: request.thread, is_resent: request.is_resent() };
-        CALLER.set(Some(caller).filter(|_| !matches!(request.call, Call::Release { .. })));
+        CALLER.set(Some((caller, Instant::now())).filter(|_| !matches!(request.call, Call::Release { .. })));
         match request.call {
             Call::Forget(ref nodes) => {
                 let mut tree = self.files.tree();
@@ -135,14 +136,8 @@ impl Mount {
                 Ok(Reply::space(tightest.unwrap_or((SPACE_BYTES, SPACE_BYTES)), NAME_BYTES_MAX as u32))
             }
             Call::Nothing => Ok(done),
-            Call::Access { mask } if self.settings.staging.is_some() || self.settings.lifetime.is_some() => {
-                if self.settings.staging.is_none() {
-                    files.withdraw_lookup(node, thread);
-                }
-                (mask.cast_signed() == libc::X_OK)
-                    .then(|| files.change_dir(node, thread))
-                    .transpose()
-                    .map(|_| done)
+            Call::Access { mask } if self.settings.staging.is_some() => {
+                (mask.cast_signed() == libc::X_OK).then(|| files.change_dir(node)).transpose().map(|_| done)
             }
             // The kernel remembers this answer. It then allows any access, and refuses extended attributes.
             Call::Access { .. } | Call::Other(_) => Err(Errno::ENOSYS.into()),
@@ -181,13 +176,18 @@ impl Mount {
                 Ok(Reply::written(data.len()))
             }
             Call::Allocate { handle, offset, len, mode } => match mode.cast_signed() {
-                0 => files.allocate(handle, offset.saturating_add(len)).map(|()| done),
-                libc::FALLOC_FL_KEEP_SIZE => Ok(done),
+                mode @ (0 | libc::FALLOC_FL_KEEP_SIZE) => {
+                    files.allocate(handle, offset..offset.saturating_add(len), mode != 0).map(|()| done)
+                }
                 _ => Err(Errno::EOPNOTSUPP.into()),
             },
-            // Modes, owners and times are accepted and not kept.
-            Call::SetAttr { handle, size, owner } => {
-                size.map_or(Ok(()), |size| files.truncate(node, handle.is_some(), (owner, size), caller))?;
+            // Modes, owners and other times than the present are accepted and not kept.
+            Call::SetAttr { handle, size, owner, touches } => {
+                match size {
+                    Some(size) => files.truncate(node, handle.is_some(), (owner, size), caller)?,
+                    None if touches => files.touch(node)?,
+                    None => {}
+                }
                 Ok(Reply::attributes(&self.attributes(&files.stat(node, caller.thread)?)))
             }
             Call::MakeDir { name } => files.make_dir((node, name), caller).map(entry),

@@ -62,18 +62,11 @@ impl Mount {
         let (state, tree) = State::restore(state)?;
         let staging = StagingDir::new(settings.staging.clone());
         let client = Arc::new(Client::new(settings.clone(), staging.clone(), tree.notes())?);
-        let host = Arc::new(Linux {
-            device,
-            device_number: settings.device.clone(),
-            state,
-            staging: staging.clone(),
-            client: client.clone(),
-        });
+        let host = Arc::new(Linux { device, state, staging: staging.clone(), client: client.clone() });
         let options = Options {
             id: settings.id(),
             is_writable: settings.staging.is_some(),
             ttl: settings.lifetime,
-            sees_chdir: !settings.has_default_permissions,
             prefix_bytes: settings.prefix.len(),
             listing_bytes_max: settings.listing_bytes_max(),
             inodes_max: settings.inodes_max(),

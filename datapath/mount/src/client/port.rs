@@ -7,7 +7,7 @@ use percent_encoding::percent_decode_str;
 use weir_ais::mount::{
     CHECK_HEADER, DELEGATE_HEADER, DIR_GAP_HEADER, DIR_MAP_HEADER, DIR_REMOVED_HEADER, DIR_TIME_HEADER,
     MKDIR_PREFIX, MOVED_FROM_HEADER, MOVED_HEADER, OPENED_HEADER, PROTOCOL, RECALL_HEADER, RETURN_HEADER,
-    ROOM_HEADER,
+    ROOM_HEADER, TRACE_HEADER,
 };
 use weir_client::{Method, Request, Response, Tries};
 use weir_files::{
@@ -70,12 +70,6 @@ impl Cluster for Client {
 
     fn caches_metadata(&self) -> bool {
         self.told.read().caches_metadata
-    }
-
-    fn list_fresh(&self, dir: &str, query: &PageQuery, asked_ns: u64) -> Result<Page> {
-        self.ask_origin(Retry::Never, |cluster| {
-            self.list_with(cluster, dir, query, asked_ns, self.caches_metadata())
-        })
     }
 
     fn head(&self, path: &str, is_fresh: bool, retry: Retry) -> Result<Option<Stored>> {
@@ -151,6 +145,12 @@ impl Cluster for Client {
                 },
             },
         }
+    }
+
+    fn destinations(&self, path: &str) -> Result<Vec<String>> {
+        let answer = self.head_with(path, Some((TRACE_HEADER, "1".into())), Retry::Never)?;
+        let keys = answer.as_ref().and_then(|answer| answer.headers.get(MOVED_HEADER)).unwrap_or_default();
+        Ok(keys.split_terminator(',').map(|key| self.path_of(key)).collect())
     }
 
     fn check_dir(&self, dir: &str, since: Option<DirStamp>, timeout: Option<Duration>) -> Result<DirCheck> {

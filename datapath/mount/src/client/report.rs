@@ -59,11 +59,11 @@ impl Client {
     }
 
     /// Reports the mount's figures, to the node on this host if there is one. Returns the map for the next worker.
-    pub(crate) fn report(&self, unsaved: &[(String, String)]) -> Result<Vec<u8>> {
+    pub(crate) fn report(&self, unsaved: &[(String, String)], notices: &[String]) -> Result<Vec<u8>> {
         let node = self.local().cloned().map_or_else(|| self.gateway(), Ok)?;
         let told = self.counts.report(|counts| {
             let counts = counts.iter().map(|(name, count)| (*name, count.to_string()));
-            self.report_to(&node, &Vec::from_iter(counts.chain(self.describe(unsaved))))
+            self.report_to(&node, &Vec::from_iter(counts.chain(self.describe(unsaved, notices))))
         })?;
         let saved = weir_ais::json(&told);
         self.follow(told);
@@ -71,24 +71,28 @@ impl Client {
     }
 
     /// The parameters of [`weir_ais::mount::Unsaved`].
-    fn describe(&self, unsaved: &[(String, String)]) -> Vec<(&'static str, String)> {
+    fn describe(&self, unsaved: &[(String, String)], notices: &[String]) -> Vec<(&'static str, String)> {
         let mut pairs = Vec::from_iter(
             self.settings.staging.as_ref().map(|_| ("mount", format!("{:016x}", self.settings.id()))),
         );
         if let Some((file, cause)) = unsaved.first() {
-            let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-            let (count, dir) = (unsaved.len().to_string(), self.settings.dir.to_string_lossy());
-            let texts = [
-                ("unsaved", &*count),
-                ("host", host.trim()),
-                ("dir", &dir),
-                ("file", file),
-                ("cause", cause),
-            ];
-            pairs.extend(
-                texts.map(|(name, text)| (name, text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned())),
-            );
+            pairs.extend([
+                ("unsaved", unsaved.len().to_string()),
+                ("file", file.clone()),
+                ("cause", cause.clone()),
+            ]);
         }
+        if let Some(notice) = notices.first() {
+            pairs.extend([("notices", notices.len().to_string()), ("notice", notice.clone())]);
+        }
+        if pairs.len() > 1 {
+            let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+            pairs.extend([
+                ("host", host.trim().to_owned()),
+                ("dir", self.settings.dir.to_string_lossy().into()),
+            ]);
+        }
+        pairs.iter_mut().for_each(|(_, text)| text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX)));
         pairs
     }
 

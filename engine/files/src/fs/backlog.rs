@@ -1,54 +1,28 @@
 //! Uploads for which no program waits: open logs, and the *backlog* of closed files.
 //!
-//! A file of the backlog has a manifest beside its staging file, so it survives the mount. Until it is uploaded, nothing is
-//! deleted or renamed: its program may have ignored the error, and go on to remove the previous checkpoint.
+//! A file of the backlog has a manifest beside its staging file, so it survives the mount. Its program may have ignored the
+//! error of `close`, and go on to delete the previous checkpoint. So such deletions fail until the file is uploaded.
 
-use serde::{Deserialize, Serialize};
 use weir_types::limits::MOUNT_APPEND_BYTES_MAX;
 
-use super::upload::Occasion;
-use super::{FileSystem, SECOND_NS};
-use crate::draft::{Backlog, RECORDS_BYTES_MAX};
+use super::staging::Manifest;
+use super::state::FileSystem;
+use super::upload::{INTERVAL_NS, Occasion};
+use crate::draft::{Backlog, Pattern, RECORDS_BYTES_MAX};
 use crate::path_locks::Mode;
-use crate::{Draft, Errno, Expect, Failure, Inode, Outage, Result, Retry, Stored, path};
+use crate::{Draft, Errno, Expect, Failure, Inode, Outage, Result, Retry, path};
 
-/// The shortest and the longest time between two uploads of a file in the background.
-const INTERVAL_NS: [u64; 2] = [2 * SECOND_NS, 60 * SECOND_NS];
-/// Each append rewrites its object. The least cost of that, and its cost for each byte, in nanoseconds of the interval.
-const LOCAL_COST_NS: (u64, u64) = (0, 30);
-/// The same if the origin gets the whole object: one upload in 5 s, and 4 MB a second.
-const REMOTE_COST_NS: (u64, u64) = (5 * SECOND_NS, 250);
-/// A cheaper upload is never deferred.
-const DEFERRED_COST_MIN_NS: u64 = SECOND_NS / 8;
-/// Uploads of one log in a burst, before its `close` stops waiting for them.
-const BURST: u64 = 16;
+/// The most refused files for which a deletion asks the cluster whether its directory has their predecessor.
+const COMPARED_MAX: usize = 16;
 
-/// The facts from which another mount uploads a staging file.
-#[derive(Serialize, Deserialize)]
-struct Manifest {
-    path: String,
-    base: Option<Stored>,
-    draft: Draft,
+/// The draft of a file that is no log, if its upload has failed.
+fn failed(inode: &Inode) -> Option<&Draft> {
+    inode
+        .unsaved()
+        .filter(|draft| draft.backlog == Some(Backlog::Failed) && !draft.only_appends() && !inode.may_grow())
 }
 
 impl FileSystem {
-    fn cost_ns(&self, inode: &Inode) -> u64 {
-        let (least, of_byte) = if self.cluster.is_remote() { REMOTE_COST_NS } else { LOCAL_COST_NS };
-        inode.size().saturating_mul(of_byte).clamp(least, INTERVAL_NS[1])
-    }
-
-    /// Takes an upload out of the file's token bucket.
-    pub(super) fn charge_upload(&self, inode: &mut Inode) {
-        let (now_ns, cost_ns) = (self.host.now_ns(), self.cost_ns(inode));
-        inode.using.refilled_ns = inode.using.refilled_ns.clamp(now_ns, now_ns + BURST * cost_ns) + cost_ns;
-    }
-
-    pub(super) fn is_throttled(&self, inode: &Inode) -> bool {
-        let cost_ns = self.cost_ns(inode);
-        cost_ns >= DEFERRED_COST_MIN_NS
-            && inode.using.refilled_ns > self.host.now_ns() + (BURST - 1) * cost_ns
-    }
-
     /// Leaves a closed log to the background if that bucket is empty. TensorBoard reopens its file for each event.
     pub(super) fn defer(&self, node: u64) -> bool {
         let backlog = |inode: &Inode| {
@@ -73,72 +47,49 @@ impl FileSystem {
         self.path_of(node).is_ok_and(|path| self.cluster.delegate(&path, opened))
     }
 
-    /// Adds a closed file to the backlog, after its upload has failed.
+    /// Adds a closed file to the backlog, after its upload has failed. If no retry can store it under its name, it gets another.
     pub(super) fn keep_failed(&self, node: u64, failure: &Failure) {
+        let Ok(path) = self.path_of(node) else { return };
         let is_refused = failure.outage.is_none() && !matches!(failure.errno, Errno::EREMCHG | Errno::EINTR);
-        // A file in a prefix that was renamed away would bring it back, in the way of its successor.
-        let needs_place = is_refused
-            && self.path_of(node).is_ok_and(|path| path.starts_with(path::OUTSIDE))
-            && self
-                .first_page("", Retry::Never)
-                .map_or_else(|failure| failure.errno == Errno::EACCES, |page| !page.is_void());
+        let aside_dir = match path.starts_with(path::OUTSIDE) {
+            // A file in a prefix that was renamed away would bring it back, in the way of its successor.
+            true => (is_refused && self.has_root()).then_some(""),
+            false => (failure.errno == Errno::ESTALE
+                && self.with_draft(node, Draft::only_appends) == Some(false))
+            .then(|| path::split(&path).0),
+        };
         let mut tree = self.tree();
-        if tree.get(node).and_then(Inode::unsaved).is_none() {
-            return;
+        let Some(draft) = tree.get(node).and_then(Inode::unsaved) else { return };
+        let mut draft = Draft {
+            backlog: Some(Backlog::Failed),
+            error: Some(failure.why.clone()),
+            due_ns: 0,
+            ..draft.clone()
+        };
+        if let Some(dir) = aside_dir {
+            tree.set_path(node, &self.set_aside(dir, &mut draft, &failure.why), true);
+            tree.edit(node, |inode| inode.replace(None));
         }
         // It needs a name to be read, renamed or deleted.
         tree.reclaim_name(node);
-        if needs_place
-            && let Some(inode) = tree.get(node).filter(|inode| inode.path().starts_with(path::OUTSIDE))
-            && let Some(draft) = inode.unsaved()
-        {
-            let (aside, draft) = self.set_aside(inode.path(), "", draft.clone());
-            tree.set_path(node, &aside, true);
-            tree.edit(node, |inode| {
-                inode.replace(None);
-                inode.draft = Some(Box::new(draft));
-            });
-        }
+        tree.edit(node, |inode| inode.draft = Some(Box::new(draft)));
         drop(tree);
-        self.edit_draft(node, |draft| {
-            (draft.backlog, draft.error, draft.due_ns) = (Some(Backlog::Failed), Some(failure.why.clone()), 0)
-        });
         self.save_manifest(node).unwrap_or_else(|failure| self.host.warn(&failure));
     }
 
-    /// The path and the draft of a new file in `dir` that has a staging file's bytes.
-    fn set_aside(&self, path: &str, dir: &str, draft: Draft) -> (String, Draft) {
-        let aside = path::join(dir, &format!("unsaved-{:016x}", draft.file));
-        self.host.warn(&Failure::new(Errno::EEXIST, format!("the unsaved {path} is stored as {aside}")));
-        let (expect, opened, in_doubt) = (Expect::Absent, None, None);
-        (
-            aside,
-            Draft {
-                expect,
-                opened,
-                in_doubt,
-                is_whole: true,
-                overwrites: true,
-                sent: 0,
-                charged: 0,
-                ..draft
-            },
-        )
+    fn has_root(&self) -> bool {
+        self.first_page("", Retry::Never)
+            .map_or_else(|failure| failure.errno == Errno::EACCES, |page| !page.is_void())
     }
 
-    /// Updates the manifest of a file in the backlog.
-    pub(super) fn save_manifest(&self, node: u64) -> Result<()> {
-        let Ok(inode) = self.with_inode(node, Inode::clone) else { return Ok(()) };
-        inode.changed().map_or(Ok(()), |draft| self.write_manifest(&inode, draft))
-    }
-
-    pub(super) fn write_manifest(&self, inode: &Inode, draft: &Draft) -> Result<()> {
-        if draft.backlog.is_none() {
-            return Ok(());
-        }
-        let manifest = Manifest { path: inode.path().into(), base: inode.object(), draft: draft.clone() };
-        let text = serde_json::to_vec(&manifest).expect("a manifest has only plain fields");
-        self.staging.set_manifest(manifest.draft.file, Some(&text))
+    /// Turns a draft into that of a new file in `dir`, which is uploaded at once. Returns its path.
+    fn set_aside(&self, dir: &str, draft: &mut Draft, why: &str) -> String {
+        let aside = path::join(dir, &format!("unsaved-{:016x}", self.host.random()));
+        self.add_notice(&aside, format!("{why}; its bytes are in {aside}"));
+        (draft.expect, draft.opened, draft.in_doubt) = (Expect::Absent, None, None);
+        (draft.is_whole, draft.is_truncated, draft.overwrites) = (true, false, false);
+        (draft.pattern, draft.sent, draft.charged, draft.due_ns) = (Pattern::Random, 0, 0, 1);
+        aside
     }
 
     /// Adds a file of an earlier mount to the backlog, unless it is known.
@@ -163,7 +114,8 @@ impl FileSystem {
             && tree.named(&path).and_then(|node| tree.get(node)).is_some_and(is_written)
         {
             // A program of this mount must not find older bytes under the name that it has written.
-            let (aside, draft) = self.set_aside(&path, path::split(&path).0, draft);
+            let why = format!("{path} of an earlier mount is not stored: this mount has written it again");
+            let aside = self.set_aside(path::split(&path).0, &mut draft, &why);
             tree.recover(&aside, None, draft);
         } else {
             tree.recover(&path, base.as_ref(), draft);
@@ -179,7 +131,7 @@ impl FileSystem {
             .collect()
     }
 
-    /// Uploads a file if it is in the backlog. The caller has locked its path.
+    /// Uploads a file if it is in the backlog. Fails with `ESTALE` if that sets it aside. The caller has locked its path.
     pub(super) fn clear_backlog(&self, node: u64, occasion: Occasion) -> Result<()> {
         if self.with_draft(node, |draft| draft.backlog.is_some()) != Some(true) {
             return Ok(());
@@ -189,7 +141,12 @@ impl FileSystem {
                 // The kernel and programs would draw conclusions about their own file from the other errors.
                 let is_plain = matches!(
                     failure.errno,
-                    Errno::EACCES | Errno::EDQUOT | Errno::ENOSPC | Errno::EINTR | Errno::EREMCHG
+                    Errno::EACCES
+                        | Errno::EDQUOT
+                        | Errno::ENOSPC
+                        | Errno::EINTR
+                        | Errno::EREMCHG
+                        | Errno::ESTALE
                 );
                 Failure::new(if is_plain { failure.errno } else { Errno::EIO }, failure.why)
             },
@@ -212,20 +169,36 @@ impl FileSystem {
         }
     }
 
-    /// Uploads the backlog, or fails.
-    pub(super) fn expect_all_saved(&self, except: Option<u64>) -> Result<()> {
-        let mut backlog =
-            self.select(|draft| draft.backlog.is_some()).into_iter().filter(|node| Some(*node) != except);
-        backlog.try_for_each(|node| self.lock_and_clear(node)).map_err(|failure| Failure {
-            why: format!("nothing is deleted or renamed while {}", failure.why),
-            ..failure
-        })
+    /// Before a file is deleted or replaced: uploads the refused files whose predecessor it may be a part of, or fails.
+    pub(super) fn spare_checkpoints(&self, deleted: &str, except: &[&str]) -> Result<()> {
+        let tree = self.tree();
+        // After a failed `write`, the program knows.
+        let is_meant = |inode: &Inode| {
+            failed(inode).is_some_and(|draft| draft.refused_end == 0) && !except.contains(&inode.path())
+        };
+        let refused = tree.drafts().filter(|(_, inode, _)| is_meant(inode));
+        let (refused, mut heads) =
+            (Vec::from_iter(refused.map(|(node, inode, _)| (node, inode.path().to_owned()))), 0);
+        drop(tree);
+        let mut exists = |path: &str| {
+            heads += 1;
+            heads <= COMPARED_MAX && !matches!(self.cluster.head(path, false, Retry::Never), Ok(None))
+        };
+        for (node, _) in refused.iter().filter(|(_, path)| path::may_precede(deleted, path, &mut exists)) {
+            // After a conflict, the other writer's file is the successor.
+            if let Err(failure) = self.lock_and_clear(*node)
+                && failure.errno != Errno::ESTALE
+            {
+                return Err(Failure { why: format!("{deleted} is kept while {}", failure.why), ..failure });
+            }
+        }
+        Ok(())
     }
 
-    /// The inode of a path, if its upload has failed.
+    /// The inode of a path, if its upload has failed and it is no log.
     pub(super) fn failed_at(&self, path: &str) -> Option<u64> {
-        let node = self.tree().named(path)?;
-        (self.with_draft(node, |draft| draft.backlog)? == Some(Backlog::Failed)).then_some(node)
+        let tree = self.tree();
+        tree.named(path).filter(|node| tree.get(*node).and_then(failed).is_some())
     }
 
     /// Drops the changes of a file whose upload has failed. The caller has locked its path.

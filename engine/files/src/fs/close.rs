@@ -1,17 +1,23 @@
-//! `close` and `fsync`. After a `close`, a file is in the cluster or in the backlog.
+//! `close` and `fsync`. After its writer's `close`, a file is in the cluster or in the backlog, unless it is [torn](Draft::is_torn).
+//!
+//! The kernel reports every end of a descriptor alike, by FLUSH: a `close`, that of a duplicate, and the death of a process.
+//! After the last descriptor and map it sends RELEASE, for which no program waits.
 
 use std::cell::Cell;
 
-use super::FileSystem;
+use super::state::FileSystem;
 use super::upload::Occasion;
-use crate::draft::{Closer, Role, Verdict};
+use crate::draft::SNIFF_BYTES;
 use crate::path_locks::Mode;
-use crate::{Draft, Errno, Expect, Failure, Inode, Result, Retry, Upload};
-
-/// Ends the name under which a killed writer's text is stored, if that must not replace its object.
-pub(super) const PARTIAL_SUFFIX: &str = ".weir-partial";
+use crate::{Draft, Errno, Failure, Inode, Result, Retry};
 
 impl FileSystem {
+    /// The inode and the opener of a handle that may write.
+    pub(super) fn writer(&self, handle: u64) -> Result<(u64, u32)> {
+        let handle = self.tree().handle(handle).ok_or(Errno::EBADF)?;
+        Ok((handle.node, handle.writer.ok_or(Errno::EBADF)?))
+    }
+
     /// The end of one descriptor of a handle, in the thread `thread` of the process `owner`.
     pub fn flush(&self, handle: u64, owner: u64, thread: u32) -> Result<()> {
         let Ok((node, opener)) = self.writer(handle) else { return Ok(()) };
@@ -20,47 +26,61 @@ impl FileSystem {
         else {
             return Ok(());
         };
-        let process = Some(self.host.process_of(thread)).filter(|process| *process != 0);
-        let is_opener = process == Some(opener);
-        let closer = || Closer {
-            is_killed: self.host.is_killed(thread),
-            is_still_open: self.host.can_write(thread, number, None)
-                || !is_opener && self.host.can_write(opener, number, None),
-        };
-        match draft.at_close(owner, Role { is_opener, is_script: process == Some(draft.script) }, closer) {
-            Verdict::Wait => Ok(()),
-            // Programs take an interrupted `close` for a success.
-            Verdict::Store => self.store(node, Occasion::Sync).map_err(|failure| match failure.errno {
+        // All processes that the mount cannot see have the ID 0.
+        let process = self.host.process_of(thread);
+        let is_writer = draft.has_written(owner) || draft.writers.is_empty() && process == opener;
+        // A child that has only inherited the descriptor has no say.
+        if !is_writer && (process != opener || process == 0) {
+            return Ok(());
+        }
+        if draft.is_abandoned {
+            return Err(Errno::ESTALE.into());
+        }
+        let is_killed = self.host.is_killed(thread);
+        let is_half = is_killed && draft.overwrites && self.is_binary(node, &draft);
+        if is_writer && is_half != draft.is_killed {
+            self.edit_draft(node, |draft| draft.is_killed = is_half);
+        }
+        if self.host.can_write(thread, number) || process != opener && self.host.can_write(opener, number) {
+            return Ok(());
+        }
+        if self.with_draft(node, Draft::is_torn) == Some(true) {
+            // A process that still has it open may complete it. Until then, its name shows the object.
+            self.tree().edit(node, Inode::unname);
+            return Err(Errno::ESTALE.into());
+        }
+        if is_half {
+            // Another process writes it.
+            return Ok(());
+        }
+        // Programs take an interrupted `close` for a success.
+        self.store(node, if is_killed { Occasion::Once } else { Occasion::Sync }).map_err(|failure| {
+            match failure.errno {
                 Errno::EINTR => Failure { errno: Errno::EIO, ..failure },
                 _ => failure,
-            }),
-            Verdict::Salvage => self.store(node, Occasion::Once),
-            Verdict::Lost => Err(Errno::ESTALE.into()),
-            Verdict::Abandon => {
-                if draft.may_be_log() {
-                    drop(self.follow_rename(node, Retry::Never));
-                }
-                // The changes must go even if the signal ends this wait.
-                let _lock = self.lock_node(Mode::Exclusive, node);
-                Err(self.abandon_killed(node))
             }
-        }
+        })
     }
 
-    fn abandon_killed(&self, node: u64) -> Failure {
-        let (path, text) = self
-            .with_inode(node, |inode| {
-                (inode.path().to_owned(), inode.unsaved().filter(|draft| draft.may_be_log()).cloned())
+    /// Whether a file has NUL bytes. Before its first write, the object that it replaces decides.
+    fn is_binary(&self, node: u64, draft: &Draft) -> bool {
+        let mut start = vec![0; draft.len.min(SNIFF_BYTES as u64) as usize];
+        let of_object = |start: &mut Vec<u8>| {
+            let path = self.path_of(node)?;
+            let Some(old) = self.cluster.head(&path, false, Retry::Never)? else { return Ok(()) };
+            self.cluster.download(&old.at(&path), 0..old.version.size.min(SNIFF_BYTES as u64), &mut |piece| {
+                start.extend(piece);
+                Ok(())
             })
-            .unwrap_or_default();
-        self.abandon(node);
-        let aside = format!("{path}{PARTIAL_SUFFIX}");
-        let kept = text.map(|text| {
-            self.cluster.upload(&Upload::whole(&aside, text.file, text.len, Expect::Any), Retry::Never)
-        });
-        let outcome =
-            if matches!(kept, Some(Ok(_))) { format!("stored as {aside}") } else { "not stored".into() };
-        Failure::new(Errno::ESTALE, format!("{path} is {outcome}, because its writer was killed"))
+        };
+        draft.is_binary
+            || if start.is_empty() {
+                of_object(&mut start)
+            } else {
+                self.staging.read(draft.file, 0, &mut start)
+            }
+            .is_err()
+            || start.contains(&0)
     }
 
     /// Uploads a closed file, or adds it to the backlog.
@@ -75,10 +95,6 @@ impl FileSystem {
                 return Ok(());
             }
             let Err(failure) = self.upload(node, occasion) else { return Ok(()) };
-            let is_unclosed = self.with_draft(node, |draft| draft.backlog.is_none()) == Some(true);
-            if occasion == Occasion::Once && failure.errno == Errno::ESTALE && is_unclosed {
-                return Err(self.abandon_killed(node));
-            }
             self.keep_failed(node, &failure);
             is_kept.set(true);
             Err(failure)
@@ -91,36 +107,33 @@ impl FileSystem {
         })
     }
 
-    /// Drops the changes, and gives the name back to the object that it had.
-    pub(super) fn abandon(&self, node: u64) {
-        self.tree().edit(node, |inode| {
-            if let Some(draft) = inode.draft.as_mut().filter(|draft| draft.is_changed) {
-                (draft.is_abandoned, draft.backlog, draft.error) = (true, None, None);
-                inode.unname();
-            }
-        });
-        self.host.invalidate(node);
-    }
-
     /// `fsync`, or the end of a write with `O_SYNC`.
     pub fn sync(&self, handle: u64) -> Result<()> {
         let node = self.tree().handle(handle).ok_or(Errno::EBADF)?.node;
         self.with_current_path(node, || self.upload(node, Occasion::Sync))
     }
 
-    /// The end of a handle. No program waits for it. It uploads the changes that a shared map has made after `close`.
+    /// The end of a handle. It uploads the changes that no `close` has, such as those of a shared map.
     pub fn release(&self, handle: u64) {
         self.end_lease(handle);
         let Ok((node, _)) = self.writer(handle) else { return self.tree().close(handle) };
         let _lock = self.lock_node(Mode::Exclusive, node);
-        let is_unsaved = |inode: &Inode| {
-            inode.using.writers == 1 && inode.unsaved().is_some_and(|draft| draft.backlog.is_none())
+        let unsaved = |inode: &Inode| {
+            let draft =
+                inode.unsaved().filter(|draft| inode.using.writers == 1 && draft.backlog.is_none())?;
+            Some((inode.path().to_owned(), draft.is_torn(), draft.is_killed))
         };
-        if self.with_inode(node, is_unsaved).unwrap_or(false)
-            && let Err(failure) = self.upload(node, Occasion::Sync)
-        {
-            self.keep_failed(node, &failure);
-            self.host.warn(&failure);
+        match self.with_inode(node, unsaved) {
+            Ok(Some((path, true, is_killed))) => {
+                self.abandon(node);
+                let cause = if is_killed { "its writer was killed" } else { "a write has failed" };
+                self.add_notice(&path, format!("{path} keeps its earlier content, because {cause}"));
+            }
+            Ok(Some(_)) => self.upload(node, Occasion::Sync).unwrap_or_else(|failure| {
+                self.keep_failed(node, &failure);
+                self.host.warn(&failure);
+            }),
+            _ => {}
         }
         self.tree().close(handle);
     }

@@ -1,15 +1,13 @@
 //! Derives the time of a directory from listings. Programs sort checkpoints by it.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::Duration;
+use std::sync::atomic::Ordering::Relaxed;
 
-use super::FileSystem;
-use super::names::MANY_KEYS;
-use crate::{Errno, Outage, Page, ROOT, Result, Retry, Tree, path};
+use super::state::FileSystem;
+use crate::{Errno, Page, ROOT, Result, Retry, Tree, path};
 
-/// How long no `stat` waits for a listing to get a directory's time, after one has failed.
-pub(super) const UNDATED_TTL: Duration = Duration::from_secs(30);
+/// A deletion in a directory with more keys needs no listing to know that the directory stays.
+pub(super) const MANY_KEYS: u32 = 64;
 /// The least step of a directory's time, in nanoseconds. Programs keep times in floating point.
 const STEP_NS: u64 = 1000;
 /// The most listings for the time of one directory.
@@ -73,7 +71,7 @@ impl FileSystem {
         if file.written_ns.get().is_none() {
             let path = path::marker(dir) + &*file.key;
             let written_ns =
-                match self.unless_down(&self.undated_until_ns, || self.cluster.write_time_ns(&path)) {
+                match self.unless_down(&self.soft.undated_until_ns, || self.cluster.write_time_ns(&path)) {
                     Err(failure) if failure.errno == Errno::EACCES => file.uploaded_ns,
                     answer => answer.ok()??,
                 };
@@ -86,10 +84,13 @@ impl FileSystem {
     fn prefetch_siblings(&self, dir: &str) {
         let (now_ns, (parent, _), listings) = (self.host.now_ns(), path::split(dir), self.listings.lock());
         let is_uncached = |dir: &str| listings.page_after(dir, "", now_ns).is_err();
-        if !is_uncached(dir) || listings.is_crowded(now_ns) || now_ns < self.undated_until_ns.load(Relaxed) {
+        if !is_uncached(dir)
+            || listings.is_crowded(now_ns)
+            || now_ns < self.soft.undated_until_ns.load(Relaxed)
+        {
             return;
         }
-        let Some(last) = self.last_dated.lock().replace(dir.to_owned()) else { return };
+        let Some(last) = self.soft.last_dated.lock().replace(dir.to_owned()) else { return };
         let (last_parent, name) = path::split(&last);
         let Some(page) = listings.page_after(parent, name, now_ns).ok().filter(|_| last_parent == parent)
         else {
@@ -114,24 +115,9 @@ impl FileSystem {
     /// During an outage, a page of any age will do.
     fn page_for_time(&self, dir: &str) -> Result<Arc<Page>> {
         let (now_ns, cached) = (self.host.now_ns(), |at_ns| self.listings.lock().page_after(dir, "", at_ns));
-        let fetch =
-            |query| self.unless_down(&self.undated_until_ns, || self.fetch_page(dir, &query, Retry::Never));
+        let fetch = |query| {
+            self.unless_down(&self.soft.undated_until_ns, || self.fetch_page(dir, &query, Retry::Never))
+        };
         cached(now_ns).or_else(fetch).or_else(|failure| cached(0).map_err(|_| failure))
-    }
-
-    /// Sends a request, unless one of its kind has met an outage within [`UNDATED_TTL`].
-    pub(super) fn unless_down<T>(
-        &self,
-        down_until_ns: &AtomicU64,
-        request: impl FnOnce() -> Result<T>,
-    ) -> Result<T> {
-        if self.host.now_ns() < down_until_ns.load(Relaxed) {
-            return Err(Errno::EIO.into());
-        }
-        request().inspect_err(|failure| {
-            if failure.outage.is_some_and(|outage| outage != Outage::Rename) {
-                down_until_ns.store(self.host.now_ns() + UNDATED_TTL.as_nanos() as u64, Relaxed);
-            }
-        })
     }
 }

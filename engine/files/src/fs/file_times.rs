@@ -1,8 +1,8 @@
 //! Finds the write time of an uncached file under write-back, which a listing shows with the time of its upload.
 
-use super::{FileSystem, SECOND_NS};
+use super::state::FileSystem;
 use crate::inode::{Mtime, is_write_time};
-use crate::{Errno, Inode, Tree, path};
+use crate::{Errno, Inode, SECOND_NS, Tree, path};
 
 /// After so many files of a directory in a row have had no write time, its others are taken for objects of S3 clients too.
 /// Otherwise the scan of a dataset would send the origin a request for each file.
@@ -40,10 +40,11 @@ impl FileSystem {
         if unstamped >= UNSTAMPED_MAX {
             return;
         }
-        let time_ns = match self.unless_down(&self.undated_until_ns, || self.cluster.write_time_ns(&path)) {
-            Err(failure) if failure.errno != Errno::EACCES => return,
-            answer => answer.ok().flatten().unwrap_or(0),
-        };
+        let time_ns =
+            match self.unless_down(&self.soft.undated_until_ns, || self.cluster.write_time_ns(&path)) {
+                Err(failure) if failure.errno != Errno::EACCES => return,
+                answer => answer.ok().flatten().unwrap_or(0),
+            };
         let mut tree = self.tree();
         tree.edit(node, |inode| inode.date(time_ns));
         if let Some(dir) = tree.using(dir) {

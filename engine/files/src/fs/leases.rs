@@ -3,46 +3,16 @@
 //!
 //! The holder keeps rewriting the object `FILE.lease`. Another host takes that over once it has not changed for its TTL.
 
-use std::collections::HashMap;
-
-use super::{FileSystem, SECOND_NS};
-use crate::{Errno, Expect, Failure, Freed, Result, Retry, Tree, Upload};
+use super::state::FileSystem;
+use crate::{Errno, Expect, Failure, Freed, Result, Retry, SECOND_NS, Upload};
 
 const RENEW_NS: u64 = 5 * SECOND_NS;
 const TTL_NS: u64 = 30 * SECOND_NS;
 
-/// The version of each lease, and since when this mount knows it.
-pub(super) struct Leases {
-    /// By handle, with the key.
-    held: HashMap<u64, (String, Expect, u64)>,
-    /// Those of other hosts, by key.
-    seen: HashMap<String, (Expect, u64)>,
-}
-
-impl Leases {
-    /// The leases of an earlier worker. Their first renewal finds their versions.
-    pub(super) fn of(tree: &Tree) -> Self {
-        let exclusive = tree.flocks.iter().filter(|(_, is_exclusive)| **is_exclusive);
-        let held = exclusive.filter_map(|(handle, _)| {
-            Some((*handle, (key_of(tree, *handle)?, Expect::Etag("unknown".into()), 0)))
-        });
-        Self { held: held.collect(), seen: HashMap::new() }
-    }
-}
-
-fn key_of(tree: &Tree, handle: u64) -> Option<String> {
-    let path = tree.get(tree.handle(handle)?.node)?.path();
-    is_lock_file(path).then(|| format!("{path}.lease"))
-}
-
-pub(super) fn is_lock_file(path: &str) -> bool {
-    path.rsplit('/').skip(1).any(|dir| dir == ".locks")
-}
-
 impl FileSystem {
     /// The key of the lease that an exclusive lock of a handle needs, if it needs one.
     pub fn lease_key(&self, handle: u64) -> Option<String> {
-        key_of(&self.tree(), handle).filter(|_| self.options.is_writable)
+        self.tree().key_of_lease(handle).filter(|_| self.options.is_writable)
     }
 
     /// Takes the exclusive lock of a handle with its lease. Returns `false` if somebody else has either.

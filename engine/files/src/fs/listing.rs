@@ -3,9 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::{FileSystem, Named, ROUNDS_MAX, Stat};
+use super::lookup::{Named, Stat};
+use super::state::FileSystem;
 use crate::path_locks::Mode;
-use crate::{Entry, Errno, Inode, Next, Outage, Page, PageQuery, ROOT, Reader, Result, Retry, Tree, path};
+use crate::{
+    Entry, Errno, Handle, Inode, Next, Outage, Page, PageQuery, ROOT, Reader, Result, Retry, Tree, path,
+};
 
 /// The offsets of `.` and `..`.
 const DOTS: [&str; 2] = [".", ".."];
@@ -21,37 +24,6 @@ pub trait Names {
 }
 
 impl FileSystem {
-    fn list(&self, dir: &str, query: &PageQuery, retry: Retry) -> Result<Arc<Page>> {
-        for _ in 0..ROUNDS_MAX {
-            let asked_ns = self.host.now_ns();
-            let page = self.cluster.list(dir, query, asked_ns, retry);
-            let page = page.inspect_err(|_| _ = self.unlisted_since_ns.fetch_min(asked_ns, Relaxed))?;
-            self.unlisted_since_ns.store(u64::MAX, Relaxed);
-            let admit = || Ok(self.admit_page(dir, &page)? && self.expect_prefix(dir, &page).map(|()| true)?);
-            let is_usable = if retry == Retry::Never { admit()? } else { self.with_waiting(admit)? };
-            if is_usable {
-                return Ok(Arc::new(page));
-            }
-        }
-        Err(Errno::ESTALE.into())
-    }
-
-    pub(super) fn fetch_page(&self, dir: &str, query: &PageQuery, retry: Retry) -> Result<Arc<Page>> {
-        self.list(dir, query, retry).inspect(|page| self.listings.lock().add(dir, page.clone()))
-    }
-
-    /// The first page of a path that may be no directory.
-    pub(super) fn first_page(&self, path: &str, retry: Retry) -> Result<Arc<Page>> {
-        if !self.fits(&path::marker(path)) {
-            return Ok(Arc::new(Page::new(("", None), 0, [])));
-        }
-        let page = self.list(path, &PageQuery::after(""), retry)?;
-        if !page.is_void() || path.is_empty() {
-            self.listings.lock().add(path, page.clone());
-        }
-        Ok(page)
-    }
-
     /// In a writable mount, fails with `ESTALE` if a directory is gone. Returns its first page, unless listings fail.
     pub(super) fn revalidate_dir(&self, node: u64) -> Result<Option<Arc<Page>>> {
         if !self.options.is_writable || self.with_inode(node, |dir| dir.is_removed)? {
@@ -59,53 +31,77 @@ impl FileSystem {
         }
         // If a rename runs, the listing waits for it.
         drop(self.follow_renames(&self.path_of(node)?, Retry::Never));
-        self.with_waiting(|| self.check_held(node, &self.path_of(node)?))?;
+        self.expect_current(node)?;
         let ([path], _lock) = self.lock(Mode::Lookup, || Ok([self.path_of(node)?]))?;
         let page = match self.first_page(&path, Retry::Never) {
             Ok(page) => page,
             Err(failure) if failure.outage == Some(Outage::Rename) => {
-                self.first_page(&path, Retry::UntilTimeout)?
+                self.first_page(&path, Retry::UntilTimeout).inspect(|_| self.note_gap(&path))?
             }
             Err(_) => return Ok(None),
         };
         let mut tree = self.tree();
-        self.unname_if_void(&mut tree, (node, &path), &page)?;
+        if page.is_void() && node != ROOT && tree.own(&path).is_none() && !tree.has_own_below(&path) {
+            self.note_meaning(&mut tree, &path, None);
+            tree.edit(node, Inode::unname);
+            self.note(&path, None);
+            return Err(Errno::ESTALE.into());
+        }
         self.note_page(&mut tree, node, &page);
         Ok(Some(page))
     }
 
-    /// Fails with `ESTALE` if its first page shows that a directory is gone.
-    pub(super) fn unname_if_void(
-        &self,
-        tree: &mut Tree,
-        (node, path): (u64, &str),
-        page: &Page,
-    ) -> Result<()> {
-        if page.is_void() && node != ROOT && tree.own(path).is_none() && !tree.has_own_below(path) {
-            self.retire_unless_dir(tree, path, None);
-            tree.edit(node, Inode::unname);
-            self.note(path, None);
+    /// Before an `opendir` in a read-only mount: makes sure that the directory has a current first page, unless listings fail.
+    /// Returns that page if it has fetched it.
+    fn revalidate_cached_dir(&self, node: u64, thread: u32) -> Result<Option<Arc<Page>>> {
+        let dir = self.path_of(node)?;
+        let cached = self.listings.lock().page_after(&dir, "", self.host.now_ns());
+        if cached.is_ok_and(|page| !page.is_void()) && !self.check_cached(&dir, thread)? || node == ROOT {
+            return Ok(None);
+        }
+        let page = self.try_fetch_page(&dir, "")?;
+        // Some origins have empty directories, which only their parents list.
+        let (parent, key) = (path::split(&dir).0, path::marker(path::split(&dir).1));
+        if page.as_ref().is_some_and(|page| page.is_void())
+            && self.cluster.lists_all(parent)
+            && let Some(above) = self.try_fetch_page(parent, &path::before(path::split(&dir).1))?
+            && above.reaches(&key)
+            && above.get(&key).is_none()
+        {
             return Err(Errno::ESTALE.into());
         }
-        Ok(())
+        Ok(page)
     }
 
     /// Opens a directory. One listing serves this call, and the thread's `fstat` and `readdir` that follow at once.
     pub fn open_dir(&self, (node, handle): (u64, u64), thread: u32) -> Result<()> {
-        self.opened.lock().remove(&(node, thread));
         let page = if self.caches_dirs() {
             self.revalidate_cached_dir(node, thread)?
         } else {
-            self.revalidate_dir(node)?
+            self.check_current(node).and_then(|()| self.revalidate_dir(node))?
         };
-        self.opened.lock().extend(page.filter(|_| thread != 0).map(|page| ((node, thread), page)));
-        self.hold_open_dir((node, handle), thread)
+        self.with_caller(thread, |caller| caller.page = page.map(|page| (node, page)));
+        if self.options.is_writable {
+            self.tree().open(handle, Handle { node, writer: None, is_passed: false });
+        }
+        Ok(())
+    }
+
+    /// The first page of a directory, if a thread's last call has fetched it. All threads that the mount cannot see have one ID.
+    pub(super) fn fetched_page(&self, node: u64, thread: u32, is_last_use: bool) -> Option<Arc<Page>> {
+        let (dir, page) =
+            self.with_caller(
+                thread,
+                |caller| if is_last_use { caller.page.take() } else { caller.page.clone() },
+            )?;
+        (dir == node && thread != 0 && page.asked_ns > self.soft.changed_ns.load(Relaxed)).then_some(page)
     }
 
     /// Closes a directory.
     pub fn close_dir(&self, handle: u64) {
-        self.release_dir(handle);
-        self.tree().set_reader(handle, None);
+        let mut tree = self.tree();
+        tree.close(handle);
+        tree.set_reader(handle, None);
     }
 
     fn new_reader(&self, tree: &Tree, dir: &str) -> Reader {
@@ -154,8 +150,7 @@ impl FileSystem {
                 }
                 // After a failure, the kernel would not know of the inodes that were counted.
                 Next::Page(after) if at == offset.max(DOTS.len() as u64) => {
-                    let cached = match self.opened.lock().remove(&(node, thread)).filter(|_| after.is_empty())
-                    {
+                    let cached = match self.fetched_page(node, thread, true).filter(|_| after.is_empty()) {
                         Some(page) => Ok(page),
                         None if self.options.is_writable => Err(PageQuery::after(after)),
                         None => self.listings.lock().page_after(&dir, after, began_ns),

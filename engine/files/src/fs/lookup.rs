@@ -1,24 +1,27 @@
-//! Looks names up. A read-only mount answers from listings within their TTL. A writable one asks the cluster each time,
-//! and so does any mount whose listing fails.
+//! Finds the meaning of a name. A read-only mount answers from listings within their TTL. A writable one asks the cluster,
+//! except during a scan, and so does any mount whose listing fails.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::dir_times::UNDATED_TTL;
-use super::{FOREVER, FileSystem, ROUNDS_MAX, SECOND_NS};
+use super::state::{FOREVER, FileSystem, ROUNDS_MAX, nanos};
+use crate::callers::{Step, Visit};
 use crate::inode::Mtime;
 use crate::path_locks::Mode;
 use crate::{
-    Entry, Errno, Failure, Found, Inode, Outage, Page, PageQuery, ROOT, Result, Retry, Stored, Tree, path,
+    Entry, Errno, Failure, Found, Inode, Outage, Page, PageQuery, Result, Retry, SECOND_NS, Stored, Tree,
+    Version, path,
 };
 
 /// How long listings must have failed before an old one may say that a directory is absent. A failover is over by then.
 const UNLISTED_MIN_NS: u64 = 10 * SECOND_NS;
-/// How long the kernel caches the name of a directory, if only its lookup can keep a `chdir` out of a replaced one.
-const UNSEEN_CHDIR_TTL: Duration = Duration::from_secs(1);
+/// A table of more bytes is data, or already a log.
+const NEW_TABLE_BYTES_MAX: u64 = 64 << 10;
+/// So is an older one: a day.
+const NEW_TABLE_AGE_MAX_NS: u64 = 86_400 * SECOND_NS;
 
 /// The attributes of an inode.
 #[derive(Clone, Copy, Default, Debug)]
@@ -48,8 +51,6 @@ pub struct Named {
     pub stat: Stat,
     /// When the listing that has given this answer expires, or 0.
     pub(super) listed_until_ns: u64,
-    /// Whether a listing or an earlier answer stands in for a failed HEAD.
-    pub(super) is_fallback: bool,
 }
 
 impl Named {
@@ -67,53 +68,17 @@ pub(super) enum Meaning {
 }
 
 impl FileSystem {
-    /// Looks a name up in a directory.
-    pub fn look_up(&self, name: (u64, &[u8]), thread: u32) -> Result<Named> {
-        let path = match self.path_in(name) {
-            Err(failure) if failure.errno == Errno::EILSEQ => return Err(Errno::ENOENT.into()),
-            path => path?,
-        };
-        let may_be_chdir = self.hides_chdir();
-        if may_be_chdir {
-            self.check_entered(&path, thread)?;
-        }
-        let mut named = match self.options.ttl {
-            Some(_) => self.look_up_tracked((&path, thread), || self.find(name, &path))?,
-            None => self.find(name, &path)?,
-        };
-        if may_be_chdir {
-            self.hold_entered(name.0, path::split(&path).0);
-            if named.stat.is_dir {
-                named.ttl = named.ttl.min(UNSEEN_CHDIR_TTL);
-            }
-        }
-        // The lookup itself may have found the directory replaced.
-        self.expect_current(name.0).map(|()| named).inspect_err(|_| {
-            self.withdraw_lookup(named.node, thread);
-            self.tree().forget(named.node, 1);
-        })
-    }
-
-    fn find(&self, name: (u64, &[u8]), path: &str) -> Result<Named> {
-        self.with_waiting(|| match (!self.options.is_writable).then(|| self.look_up_listed(path)) {
-            Some(Err(Failure { outage: Some(_), .. })) | None => self.look_up_now(name, path),
+    pub(super) fn find(&self, name: (u64, &[u8]), path: &str, thread: u32) -> Result<Named> {
+        let attempt = || match (!self.options.is_writable).then(|| self.look_up_listed(path)) {
+            Some(Err(Failure { outage: Some(_), .. })) | None => self.look_up_now(name, path, thread),
             Some(named) => named,
-        })
-    }
-
-    /// Repeats a call through an outage or a directory rename.
-    pub(super) fn with_waiting<T>(&self, call: impl Fn() -> Result<T>) -> Result<T> {
-        let mut backoff = weir_types::Backoff::default();
+        };
         loop {
-            let failure = match call() {
-                Err(failure) => failure,
-                done => return done,
-            };
-            let now = Duration::from_nanos(self.host.now_ns());
-            let pause = failure.outage.and_then(|outage| backoff.next(outage == Outage::Rename, now));
-            self.host.sleep(pause.ok_or(failure)?);
-            if self.host.is_interrupted(true) {
-                return Err(Errno::EINTR.into());
+            let found = self.through_rename(path, attempt);
+            let is_missing =
+                matches!(found, Ok(Named { node: 0, .. }) | Err(Failure { errno: Errno::ESTALE, .. }));
+            if !is_missing || !self.wait_in_gap(path) {
+                return found;
             }
         }
     }
@@ -162,7 +127,6 @@ impl FileSystem {
         let Found::Known(entry, until_ns) = self.listings.lock().find(dir, name, began_ns) else {
             return None;
         };
-        self.retire_unless_dir(tree, path, entry);
         let node = tree.enter(path, entry).unwrap_or(0);
         if let Some(Entry::File(version)) = entry {
             self.note_listed_time(tree, node, (dir, name), version.modified_ns);
@@ -174,9 +138,9 @@ impl FileSystem {
         })
     }
 
-    fn look_up_now(&self, name: (u64, &[u8]), path: &str) -> Result<Named> {
+    fn look_up_now(&self, name: (u64, &[u8]), path: &str, thread: u32) -> Result<Named> {
+        self.with_caller(thread, |caller| (caller.step, caller.page) = (Step::Unknown, None));
         self.follow_renames(path, Retry::Never)?;
-        self.check_held(name.0, path)?;
         self.catch_up(path)?;
         let mut tree = self.tree();
         // This needs no lock, so that it does not wait for the file's upload.
@@ -185,14 +149,53 @@ impl FileSystem {
         }
         drop(tree);
         let (path, _lock) = self.lock_name(Mode::Lookup, name)?;
-        let meaning = self.resolve(&path)?;
-        let known = self.tree().named(&path).unwrap_or(0);
-        if let Meaning::File(Stored { version, .. }) = meaning
-            && !self.with_inode(known, |inode| inode.is(Entry::File(version))).unwrap_or(false)
-        {
-            self.expect_predecessor(&path, version.modified_ns)?;
+        if let Some(named) = self.options.is_writable.then(|| self.look_up_scanned(&path, thread)).flatten() {
+            return Ok(named);
         }
-        Ok(self.enter(&mut self.tree(), &path, &meaning))
+        let meaning = self.resolve(&path)?;
+        let named = self.enter(&mut self.tree(), &path, &meaning);
+        self.with_caller(thread, |caller| match meaning {
+            Meaning::Dir(page) => caller.page = page.map(|page| (named.node, page)),
+            _ => caller.step = Step::Confirmed(named.node),
+        });
+        Ok(named)
+    }
+
+    /// Answers a thread that scans a directory, as `ls -l` does, from a listing of the last second.
+    fn look_up_scanned(&self, path: &str, thread: u32) -> Option<Named> {
+        let ((dir, name), now_ns, ttl_ns) = (path::split(path), self.host.now_ns(), nanos(self.options.ttl));
+        let page = self
+            .listings
+            .lock()
+            .page_of(dir, name)
+            .filter(|page| ttl_ns > 0 && page.get(name).is_some())?
+            .clone();
+        let place = xxh3_64_with_seed(page.after.as_bytes(), xxh3_64(dir.as_bytes()));
+        let (visit, (asked_ns, arrived_ns)) = self.with_caller(thread, |caller| {
+            Some((caller.scan.note(place, page.position(name))?, caller.scan.fetched_ns))
+        })?;
+        // A slow origin must not use up that second.
+        let age_ns = ttl_ns.min(SECOND_NS);
+        let mut oldest_ns =
+            now_ns.saturating_sub(age_ns).min(if now_ns < arrived_ns + age_ns { asked_ns } else { now_ns });
+        if page.asked_ns < oldest_ns || visit == Visit::Later {
+            let fetch = || self.fetch_page(dir, &PageQuery::after(&page.after), Retry::Never);
+            (visit != Visit::Repeated).then(|| self.unless_down(&self.soft.undated_until_ns, fetch))?.ok()?;
+            self.with_caller(thread, |caller| caller.scan.fetched_ns = (now_ns, self.host.now_ns()));
+            oldest_ns = now_ns;
+        }
+        let (mut tree, began_ns) = (self.tree(), oldest_ns + ttl_ns);
+        let Found::Known(Some(entry @ Entry::File(_)), _) = self.listings.lock().find(dir, name, began_ns)
+        else {
+            return None;
+        };
+        // The mount may know a later version than the listing.
+        let is_later = |inode: &Inode| !inode.is(entry) && inode.using.checked_ns >= oldest_ns;
+        let known = tree.named(path).and_then(|node| tree.get(node));
+        if known.is_some_and(|inode| inode.is_dir || inode.is_in_use() || is_later(inode)) {
+            return None;
+        }
+        self.enter_listed(&mut tree, path, began_ns).map(|named| Named { ttl: Duration::ZERO, ..named })
     }
 
     /// Counts an answer about a path.
@@ -203,15 +206,14 @@ impl FileSystem {
         {
             entry = tree.get(node).and_then(|inode| inode.stored).map(Entry::File);
         }
-        self.retire_unless_dir(tree, path, entry);
+        self.note_meaning(tree, path, entry);
         let node = tree.enter(path, entry).unwrap_or(0);
         match meaning {
             Meaning::File(stored) => _ = self.advance(tree, node, stored),
             Meaning::Dir(Some(page)) => self.note_page(tree, node, page),
             _ => {}
         }
-        let is_fallback = matches!(meaning, Meaning::File(stored) if stored.etag.is_empty());
-        Named { is_fallback, ..self.named(tree, node) }
+        self.named(tree, node)
     }
 
     /// Asks the cluster about a path, once. The last listing stands in for the answers that an outage withholds.
@@ -244,7 +246,8 @@ impl FileSystem {
             },
             (Ok(None), Some(failure)) => (
                 failure,
-                self.host.now_ns().saturating_sub(self.unlisted_since_ns.load(Relaxed)) > UNLISTED_MIN_NS,
+                (1..self.host.now_ns().saturating_sub(UNLISTED_MIN_NS))
+                    .contains(&self.soft.unlisted_since_ns.load(Relaxed)),
             ),
             (Err(failure), _) => return Err(failure),
         };
@@ -273,51 +276,14 @@ impl FileSystem {
         }
     }
 
-    /// The attributes of an inode. After `ESTALE`, the kernel looks the name up again.
-    pub fn stat(&self, node: u64, thread: u32) -> Result<Stat> {
-        if self.with_inode(node, |inode| inode.is_dir)? {
-            return self.stat_dir(node, thread);
-        }
-        // After a lookup, the kernel would retry only once.
-        let is_looked_up = self.answer_probe(node, thread)? || self.options.is_writable;
-        self.follow(node);
-        self.date_file(node);
-        let is_valid = |inode: &Inode| {
-            inode.is_named() || inode.using.handles > 0 || is_looked_up && inode.stored.is_some()
-        };
-        self.with_inode(node, |inode| is_valid(inode).then(|| self.stat_of(inode)))?
-            .ok_or_else(|| Errno::ESTALE.into())
-    }
-
-    fn stat_dir(&self, node: u64, thread: u32) -> Result<Stat> {
-        let opened = self.opened.lock().get(&(node, thread)).cloned();
-        let lacks_time = match opened {
-            _ if !self.options.is_writable => true,
-            Some(page) => page.undated.is_some(),
-            None => {
-                self.revalidate_dir(node)?.is_some_and(|page| page.newest_ns == 0 || page.undated.is_some())
-            }
-        };
-        let estimate_ns = if lacks_time { self.date_dir(node) } else { Ok(None) };
-        self.expect_current(node)?;
-        let ttl = match estimate_ns {
-            _ if self.options.is_writable || node == ROOT && self.watches_root() => Duration::ZERO,
-            Ok(None) => self.options.ttl.unwrap_or(FOREVER).min(FOREVER),
-            _ => UNDATED_TTL,
-        };
-        let stat = self.with_inode(node, |dir| self.stat_of(dir))?;
-        Ok(Stat { ttl, modified_ns: stat.modified_ns.max(estimate_ns.ok().flatten().unwrap_or(0)), ..stat })
-    }
-
     pub(super) fn named(&self, tree: &Tree, node: u64) -> Named {
         let stat = tree.get(node).map(|inode| self.stat_of(inode)).unwrap_or_default();
-        self.has_shown.fetch_or(node != 0, Relaxed);
         // A path through a directory needs no request. `stat` and `opendir` revalidate it.
         let ttl = self.options.ttl.filter(|_| stat.is_dir).unwrap_or_default().min(FOREVER);
         Named { node, stat, ttl, ..Named::default() }
     }
 
-    fn stat_of(&self, inode: &Inode) -> Stat {
+    pub(super) fn stat_of(&self, inode: &Inode) -> Stat {
         let stored_ns = inode.stored.map_or(inode.modified_ns, |stored| stored.modified_ns);
         let ttl = match self.options.is_writable {
             // A directory's time takes a listing, which only `stat` is worth.
@@ -335,6 +301,15 @@ impl FileSystem {
             is_removed: inode.is_removed,
             ttl,
         }
+    }
+
+    /// Loggers save a table's header and first rows, and then append. A passed file would not show that.
+    pub(super) fn is_new_table(&self, inode: &Inode) -> bool {
+        let is_new = |stored: Version| {
+            stored.size <= NEW_TABLE_BYTES_MAX
+                && self.host.wall_ns() < stored.modified_ns.saturating_add(NEW_TABLE_AGE_MAX_NS)
+        };
+        self.options.ttl.is_some() && path::is_table_name(inode.path()) && inode.stored.is_some_and(is_new)
     }
 }
 

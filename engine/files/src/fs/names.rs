@@ -2,24 +2,23 @@
 
 use std::sync::Arc;
 
-use super::held_dirs::as_stale;
-use super::lookup::Meaning;
-use super::{FileSystem, Named, Request, SECOND_NS};
+use super::dir_times::MANY_KEYS;
+use super::dirs::as_stale;
+use super::lookup::{Meaning, Named};
+use super::state::{FileSystem, Request};
 use crate::path_locks::Mode;
-use crate::{Creator, Entry, Errno, Expect, Failure, Page, Result, Retry, Tree, Use, path};
+use crate::{Creator, Entry, Errno, Expect, Failure, Page, Result, Retry, SECOND_NS, Tree, Use, path};
 
 /// Directories without a marker or an object that a mount keeps in memory.
 const OWN_NAMES_MAX: usize = 100_000;
-/// A deletion in a directory with more keys needs no listing to know that the directory stays.
-pub(super) const MANY_KEYS: u32 = 64;
-/// How long that number holds. Another host may replace the directory.
+/// How long the count of a directory's keys holds. Another host may replace the directory.
 const COUNT_TTL_NS: u64 = SECOND_NS;
 
 impl FileSystem {
     /// Creates a directory. Of two hosts, one gets `EEXIST`.
     pub fn make_dir(&self, name: (u64, &[u8]), request: Request) -> Result<Named> {
-        let (path, _lock) = self.lock_name(Mode::Exclusive, name)?;
-        self.expect_parent(name.0)?;
+        self.check_parent(name.0)?;
+        let (path, lock) = self.lock_name(Mode::Exclusive, name)?;
         let has_marker = self.store_marker(&path, Creator::Mkdir(self.token(request)))?;
         if has_marker {
             self.expect_no_rival(&path::marker(&path), &path)?;
@@ -37,7 +36,10 @@ impl FileSystem {
         self.note(&path, Some(Entry::Dir));
         // With this page, files can be created in it while listings fail.
         self.listings.lock().add(&path, Arc::new(Page::new(("", None), self.host.now_ns(), [])));
-        Ok(self.named(&tree, node))
+        let named = self.named(&tree, node);
+        drop((tree, lock));
+        drop(self.check_stamp(node));
+        Ok(named)
     }
 
     /// A file and a directory claim one name under two keys. Each creator checks the other key afterwards, so at most one wins.
@@ -60,7 +62,11 @@ impl FileSystem {
     /// Gives a path's directory a marker, if it would vanish with that path. Failing that, it stays in this mount.
     pub(super) fn keep_parent(&self, path: &str, request: Request) {
         let (dir, mut tree) = (path::split(path).0, self.tree());
-        let Some(node) = tree.named(dir).filter(|_| !dir.is_empty()) else { return };
+        if dir.is_empty() {
+            return;
+        }
+        // The successor of a stale directory may have no inode.
+        let node = tree.named(dir).unwrap_or(0);
         let is_recent = |using: &&mut Use| self.host.now_ns() < using.counted_ns + COUNT_TTL_NS;
         if let Some(using) = tree.using(node).filter(|using| using.keys > MANY_KEYS).filter(is_recent) {
             using.keys -= 1;
@@ -85,15 +91,18 @@ impl FileSystem {
     pub(super) fn note_removed(&self, tree: &mut Tree, path: &str) {
         tree.remove(path);
         self.touch_parent(tree, path);
-        tree.clear_shown(path);
+        self.end_notices(path);
         self.note(path, None);
     }
 
-    /// Deletes a file. If its upload has failed, only the unsaved changes are dropped, and the earlier object stays.
+    /// Deletes a file. If its upload has failed and it is no log, only the unsaved changes are dropped, and the earlier object stays.
     pub fn unlink(&self, name: (u64, &[u8]), request: Request) -> Result<()> {
-        let has_failed = self.failed_at(&self.path_in(name)?).is_some();
+        self.check_parent(name.0)?;
+        let path = self.path_in(name)?;
+        let has_failed = self.failed_at(&path).is_some();
         if !has_failed {
-            self.expect_all_saved(None)?;
+            self.upload_deferred();
+            self.spare_checkpoints(&path, &[])?;
         }
         let (path, lock) = self.lock_name(Mode::Exclusive, name)?;
         match self.failed_at(&path) {
@@ -105,7 +114,7 @@ impl FileSystem {
             }
             None => {}
         }
-        let (since, node) = (self.held_since(&path), self.tree().named(&path).unwrap_or(0));
+        let (since, node) = (self.checked_index(&[&path]), self.tree().named(&path).unwrap_or(0));
         if node == 0 && request.is_resent {
             return Ok(());
         }
@@ -139,10 +148,9 @@ impl FileSystem {
 
     /// Deletes an empty directory.
     pub fn remove_dir(&self, name: (u64, &[u8]), request: Request) -> Result<()> {
-        self.expect_all_saved(None)?;
-        self.await_held(name.0, &self.path_in(name)?)?;
+        self.check_parent(name.0)?;
         let (path, _lock) = self.lock_name(Mode::Exclusive, name)?;
-        let (since, has_marker) = (self.held_since(&path), self.expect_empty(&path)?);
+        let (since, has_marker) = (self.checked_index(&[&path]), self.expect_empty(&path)?);
         self.keep_parent(&path, request);
         if has_marker {
             self.cluster.delete(&path::marker(&path), &Expect::Any, since).map_err(as_stale)?;

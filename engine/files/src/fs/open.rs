@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use super::lookup::Named;
+use super::state::{FileSystem, Request};
 use super::upload::Occasion;
-use super::{FileSystem, Named, Request, SECOND_NS, leases};
 use crate::draft::{Backlog, Pattern};
 use crate::path_locks::Mode;
-use crate::{Creator, Draft, Entry, Errno, Expect, Failure, Handle, Inode, Result, Retry, Tree};
+use crate::{Creator, Draft, Entry, Errno, Failure, Handle, Inode, Result, Retry, SECOND_NS, Tree, path};
 
 /// How long readers wait for a writer that comes again for a new inode.
 const RESERVED_MAX_NS: u64 = 2 * SECOND_NS;
@@ -25,50 +26,36 @@ pub struct OpenFlags {
 }
 
 impl FileSystem {
-    /// A draft without changes of an inode's object.
-    pub(super) fn new_draft(&self, inode: &Inode) -> Draft {
-        let (object, modified_ns) = (inode.object(), self.host.wall_ns());
-        let charged = object.as_ref().map_or(0, |object| object.version.size);
-        Draft {
-            file: self.host.random(),
-            is_whole: charged == 0,
-            expect: Expect::of(object.as_ref()),
-            charged,
-            modified_ns,
-            ..Draft::default()
-        }
-    }
-
     /// Creates a file whose name was absent a moment ago, and opens it. Its handle is the request's ID.
     pub fn create(&self, name: (u64, &[u8]), flags: OpenFlags, request: Request) -> Result<Named> {
+        self.check_parent(name.0)?;
         let (path, _lock) = self.lock_name(Mode::Exclusive, name)?;
-        self.reserved.lock().remove(&request.thread);
+        self.soft.reserved.lock().remove(&request.thread);
         let tree = self.tree();
         if let Some(repeated) = tree.handle(request.id) {
             return Ok(self.named(&tree, repeated.node));
         }
         drop(tree);
-        let (mut draft, since) = (self.new_draft(&Inode::default()), self.held_since(&path));
+        let (mut draft, since) = (self.new_draft(&Inode::default()), self.checked_index(&[&path]));
         (draft.allowed, draft.opened) = self.allowance(&path, 0, Retry::UntilTimeout)?;
         self.expect_unmoved(&path, since, draft.opened)?;
-        self.expect_parent(name.0)?;
         // An empty object claims the name for all hosts.
         let claim = flags
             .is_exclusive
             .then(|| self.cluster.create(&path, Creator::Other(self.token(request))))
             .transpose()?;
         if claim.is_some() {
-            self.expect_no_rival(&path, &crate::path::marker(&path))?;
+            self.expect_no_rival(&path, &path::marker(&path))?;
         } else {
             draft.is_changed = true;
             if flags.truncates {
-                draft = self.truncated(&draft, flags);
+                draft = self.truncated(&draft);
             }
         }
-        let held_dir = self.confirmed_hold(&path);
+        let dir = self.parent_of(&path);
         let (opener, mut tree) = (self.host.process_of(request.thread), self.tree());
         let node = tree.create(&path, (request.id, opener), draft);
-        tree.using(node).into_iter().for_each(|using| using.held_dir = held_dir);
+        tree.using(node).into_iter().for_each(|using| using.dir = dir);
         if let Some(claim) = claim {
             self.note_uploaded(&mut tree, node, &claim, 0);
         }
@@ -76,7 +63,7 @@ impl FileSystem {
         Ok(self.named(&tree, node))
     }
 
-    fn truncated(&self, old: &Draft, flags: OpenFlags) -> Draft {
+    fn truncated(&self, old: &Draft) -> Draft {
         Draft {
             expect: old.expect.clone(),
             charged: old.charged,
@@ -84,7 +71,6 @@ impl FileSystem {
             opened: old.opened,
             overwrites: old.charged > 0,
             pattern: Pattern::Sequential,
-            restarts_log: flags.appends,
             is_changed: true,
             is_truncated: true,
             ..self.new_draft(&Inode::default())
@@ -93,27 +79,28 @@ impl FileSystem {
 
     /// Opens a file for writing. Its handle is the request's ID.
     pub fn open_to_write(&self, node: u64, flags: OpenFlags, request: Request) -> Result<()> {
-        self.withdraw_lookup(node, request.thread);
         let now_ns = self.host.now_ns();
         let prolong = |(_, until_ns): &mut (String, u64)| *until_ns = now_ns + ARRIVED_MAX_NS;
-        let is_second = self.reserved.lock().get_mut(&request.thread).map(prolong).is_some();
+        let is_second = self.soft.reserved.lock().get_mut(&request.thread).map(prolong).is_some();
         let opened = self.add_writer(node, flags, request);
         match &opened {
             Err(failure) if failure.errno == Errno::ESTALE && !is_second => {
                 self.reserve(node, request.thread)
             }
-            _ => drop(self.reserved.lock().remove(&request.thread)),
+            _ => drop(self.soft.reserved.lock().remove(&request.thread)),
         }
         opened
     }
 
     fn add_writer(&self, node: u64, flags: OpenFlags, request: Request) -> Result<()> {
-        let ([path], _lock) = self.lock(Mode::Exclusive, || Ok([self.path_of(node)?]))?;
         if self.tree().handle(request.id).is_some() {
             return Ok(());
         }
+        self.check_parent_of(node)?;
+        self.confirm_open(node, request.thread)?;
+        let ([path], _lock) = self.lock(Mode::Exclusive, || Ok([self.path_of(node)?]))?;
         // A waiter truncates its empty lock file on each poll, which is not worth an upload.
-        let is_poll = leases::is_lock_file(&path) && self.with_inode(node, Inode::size)? == 0;
+        let is_poll = path::is_lock_file(&path) && self.with_inode(node, Inode::size)? == 0;
         let flags = OpenFlags { truncates: flags.truncates && !is_poll, ..flags };
         let (backlog, only_adds) =
             (self.with_draft(node, |draft| draft.backlog).flatten(), flags.appends && !flags.truncates);
@@ -123,14 +110,15 @@ impl FileSystem {
         self.make_way(&mut self.tree(), node, flags)?;
         let size = if flags.truncates { 0 } else { self.with_inode(node, Inode::size)? };
         let is_checked = only_adds && backlog == Some(Backlog::Deferred);
-        let since = self.held_since(&path);
+        let since = self.checked_index(&[&path]);
         let allowance =
             (!is_checked).then(|| self.allowance(&path, size, Retry::UntilTimeout)).transpose()?;
         self.expect_unmoved(&path, since, allowance.and_then(|(_, index)| index))?;
         if !flags.truncates {
             self.revalidate(node, &path, flags, request.thread)?;
         }
-        let held_dir = self.confirmed_hold(&path);
+        let dir = self.parent_of(&path);
+        self.end_notices(&path);
         let (opener, mut tree) = (self.host.process_of(request.thread), self.tree());
         self.make_way(&mut tree, node, flags)?;
         tree.open(request.id, Handle { node, writer: Some(opener), is_passed: false });
@@ -143,15 +131,15 @@ impl FileSystem {
                 }
             }
             if flags.truncates {
-                *draft = self.truncated(&draft, flags);
+                *draft = self.truncated(&draft);
                 if draft.overwrites {
                     inode.replace(None);
                 }
             } else if !draft.is_changed {
-                (draft.is_truncated, draft.restarts_log) = (false, false);
+                draft.is_truncated = false;
             }
             draft.is_linked = false;
-            (inode.draft, inode.backing, inode.using.held_dir) = (Some(draft), None, held_dir);
+            (inode.draft, inode.backing, inode.using.dir) = (Some(draft), None, dir);
         });
         Ok(())
     }
@@ -204,13 +192,14 @@ impl FileSystem {
         if next.is_some_and(|next| next.using.handles > 0 && next.draft.is_none()) {
             tree.unname(&path);
         }
-        self.reserved.lock().insert(thread, (path, self.host.now_ns() + RESERVED_MAX_NS));
+        self.soft.reserved.lock().insert(thread, (path, self.host.now_ns() + RESERVED_MAX_NS));
     }
 
     /// Whether a reader must let a writer open this inode first.
     pub(super) fn is_reserved(&self, inode: &Inode) -> bool {
         inode.is_named()
             && self
+                .soft
                 .reserved
                 .lock()
                 .values()

@@ -3,18 +3,14 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use super::state::{FileSystem, ROUNDS_MAX, Request};
 use super::upload::Occasion;
-use super::{FileSystem, ROUNDS_MAX, Request, SECOND_NS};
 use crate::path_locks::Mode;
-use crate::{Errno, Handle, Inode, Result, Source, Stored, Use, Version, path};
+use crate::{Errno, Failure, Handle, Inode, Result, Retry, Source, Stored, Use, path};
 
 /// The longest time for which an open needs no request. A revoked permission takes effect after it, and the node's evictor
 /// learns that the file is in use.
 const TRUST_MAX: Duration = Duration::from_secs(600);
-/// A table of more bytes is data, or already a log.
-const NEW_TABLE_BYTES_MAX: u64 = 64 << 10;
-/// So is an older one: a day.
-const NEW_TABLE_AGE_MAX_NS: u64 = 86_400 * SECOND_NS;
 
 /// Begins to get the bytes of a file that is being opened.
 pub trait Fetcher {
@@ -41,8 +37,7 @@ impl FileSystem {
         if request.is_resent {
             self.tree().close(request.id);
         }
-        let is_untracked = self.is_untracked(node, request);
-        self.withdraw_lookup(node, request.thread);
+        self.confirm_open(node, request.thread)?;
         if self.options.is_writable {
             self.place_appends(node)?;
         } else if self.caches_dirs() {
@@ -60,23 +55,20 @@ impl FileSystem {
             }
             drop(tree);
             let _lock = self.lock_node(Mode::Lookup, node)?;
-            let (source, using, is_trusted) = self.with_inode(node, |inode| {
-                (inode.source(), inode.using, self.is_trusted(inode, is_untracked))
-            })?;
+            let (source, using, is_trusted) =
+                self.with_inode(node, |inode| (inode.source(), inode.using, self.is_trusted(inode)))?;
             let Some(source) = source else { continue };
             let seen = (!is_trusted).then(|| fetcher.check(&source, using)).transpose();
             match &seen {
                 Ok(Some(seen)) => self.admit_version(node, Some(seen))?,
+                Err(failure) if failure.errno == Errno::ENOENT && self.options.is_writable => {
+                    self.note_gap(&source.path)
+                }
                 Err(failure) if failure.errno == Errno::ENOENT => self.admit_version(node, None)?,
                 _ => {}
             }
             let seen = seen.map_err(|failure| self.unless_gone(node, failure))?;
-            if let Some(seen) = seen.as_ref().filter(|_| is_untracked) {
-                self.assume_stat(&source, seen);
-            }
             if let Some(way) = self.add_reader((node, using.epoch), request, seen, fetcher)? {
-                self.check_shown_size(node, request, is_untracked)
-                    .inspect_err(|_| self.tree().close(request.id))?;
                 return Ok(way);
             }
         }
@@ -98,8 +90,7 @@ impl FileSystem {
 
     /// The cached bytes of a file do not outlast its directory.
     fn revalidate_trust(&self, node: u64, thread: u32) -> Result<()> {
-        let dir =
-            |inode: &Inode| self.is_trusted(inode, false).then(|| path::split(inode.path()).0.to_owned());
+        let dir = |inode: &Inode| self.is_trusted(inode).then(|| path::split(inode.path()).0.to_owned());
         if let Some(dir) = self.with_inode(node, dir)?
             && self.check_cached(&dir, thread)?
         {
@@ -109,24 +100,11 @@ impl FileSystem {
     }
 
     /// Whether an open needs no request. One that a rename has overtaken goes on, because the kernel retries only once.
-    fn is_trusted(&self, inode: &Inode, is_untracked: bool) -> bool {
-        // Close-to-open consistency rests on the lookup, which the bind mount of a file skips.
-        if is_untracked && self.options.is_writable && inode.is_named() {
-            return false;
-        }
+    fn is_trusted(&self, inode: &Inode) -> bool {
         let using = inode.using;
         let has_bytes =
             if inode.backing.is_some() { using.handles == using.passed } else { using.has_all_pages };
         has_bytes && (inode.is_named() || inode.is_removed) && self.host.now_ns() < using.trusted_until_ns
-    }
-
-    /// Loggers save a table's header and first rows, and then append. A passed file would not show that.
-    pub(super) fn is_new_table(&self, inode: &Inode) -> bool {
-        let is_new = |stored: Version| {
-            stored.size <= NEW_TABLE_BYTES_MAX
-                && self.host.wall_ns() < stored.modified_ns.saturating_add(NEW_TABLE_AGE_MAX_NS)
-        };
-        self.options.ttl.is_some() && path::is_table_name(inode.path()) && inode.stored.is_some_and(is_new)
     }
 
     /// Chooses the way, and adds the handle. `None` if the inode has changed since `epoch`.
@@ -189,12 +167,14 @@ impl FileSystem {
                 return Ok(Vec::new().into());
             }
             let stale = match fetch(source.clone(), range) {
-                Err(failure) if failure.errno == Errno::ESTALE => failure,
+                Err(failure) if matches!(failure.errno, Errno::ESTALE | Errno::ENOENT) => {
+                    Failure { errno: Errno::ESTALE, ..failure }
+                }
                 bytes => return bytes,
             };
             // This mount may be renaming or replacing the object. Afterwards the inode knows where the bytes are.
             let _lock = self.lock_node(Mode::Lookup, node)?;
-            if object()? == Some(source) {
+            if object()? == Some(source) && !self.follow_copy(node, Retry::UntilTimeout)? {
                 self.tree().using(node).ok_or(Errno::ESTALE)?.trusted_until_ns = 0;
                 return Err(stale);
             }

@@ -1,9 +1,9 @@
 //! Renames and links. The cluster copies first and deletes second, so a crash may leave both names, and never none.
 
-use super::held_dirs::as_stale;
-use super::lookup::Meaning;
+use super::dirs::as_stale;
+use super::lookup::{Meaning, Named};
+use super::state::{FileSystem, Request};
 use super::upload::Occasion;
-use super::{FileSystem, Named, Request};
 use crate::path_locks::Mode;
 use crate::{
     Creator, Draft, Entry, Errno, Expect, Failure, Inode, Result, Retry, Stored, Transfer, Tree, path,
@@ -19,26 +19,29 @@ impl FileSystem {
         request: Request,
     ) -> Result<()> {
         let paths = || Ok([self.path_in(from)?, self.path_in(to)?]);
+        self.check_parent(from.0)?;
+        if to.0 != from.0 {
+            self.check_parent(to.0)?;
+        }
         let [old, new] = paths()?;
         // The kernel has just looked up a file, but it caches the names of directories.
         let node = self.tree().named(&old).unwrap_or(0);
         if self.with_inode(node, |inode| inode.is_dir).unwrap_or(false) {
             self.follow_each(|_| true, Retry::UntilTimeout)?;
-            self.await_held(node, &old)?;
+            // An earlier attempt may have renamed it.
+            if !request.is_resent {
+                self.check_current(node)?;
+            }
+        } else if self.tree().named(&new).is_some() {
+            self.spare_checkpoints(&new, &[&old, &new])?;
         }
-        // A free name is a way out for a failed upload, however many there are.
-        let failed = self.failed_at(&old);
-        if failed.is_none() || self.tree().named(&new).is_some() {
-            self.expect_all_saved(failed)?;
-        }
-        let (to_dir, ([from, to], lock)) = (to.0, self.lock(Mode::Exclusive, paths)?);
+        // The new name may announce that a log is complete.
+        self.upload_deferred();
+        let ([from, to], lock) = self.lock(Mode::Exclusive, paths)?;
         let Some(node) = self.tree().named(&from) else {
             return if request.is_resent { Ok(()) } else { Err(Errno::ESTALE.into()) };
         };
-        let since = self.both_held_since(&from, &to);
-        if !path::is_within(&from, path::split(&to).0) {
-            self.expect_parent(to_dir)?;
-        }
+        let since = self.checked_index(&[&from, &to]);
         if !path::is_within(&to, path::split(&from).0) {
             self.keep_parent(&from, request);
         }
@@ -52,7 +55,7 @@ impl FileSystem {
             self.rename_dir((&from, &to), since, request).map_err(as_stale)?;
             self.watch_renames(&to);
             drop(lock);
-            self.watch_held_dirs(&to);
+            self.restamp(&to);
             return Ok(());
         }
         self.keep_open_files(&to, None)?;
@@ -105,7 +108,7 @@ impl FileSystem {
         };
         // An earlier attempt may have succeeded. An origin can give its copy another ETag.
         let is_gone = failure.errno == Errno::ENOENT;
-        let is_copy = |new: &Stored| new.etag == old.etag || is_gone && new.version.size == old.version.size;
+        let is_copy = |new: &Stored| new.is_copy_of(&old) || is_gone && new.version.size == old.version.size;
         let new =
             self.cluster.head(transfer.to, false, Retry::UntilTimeout)?.filter(is_copy).ok_or(failure)?;
         if transfer.is_move && !is_gone {
@@ -123,7 +126,9 @@ impl FileSystem {
         let (nodes, mut open) = (self.tree().in_use_within(from), Vec::new());
         for (node, path) in nodes {
             // Its `close` may have failed while this call waited for the lock.
-            self.clear_backlog(node, Occasion::Retry)?;
+            if self.failed_at(&path) == Some(node) {
+                self.clear_backlog(node, Occasion::Retry)?;
+            }
             if self.with_draft(node, |draft| draft.in_doubt.is_some()) == Some(true) {
                 self.upload(node, Occasion::Retry)?;
             }
@@ -135,6 +140,9 @@ impl FileSystem {
             open.into_iter().filter_map(|(node, path, old)| Some((node, old, head(&path).ok()??))),
         );
         let mut tree = self.tree();
+        for dir in [from, to] {
+            self.listings.lock().forget_within(dir, self.host.now_ns());
+        }
         self.note_renamed(&mut tree, from, to, Entry::Dir);
         for (node, old, new) in &moved {
             // An origin can give its copy another ETag.
@@ -171,28 +179,15 @@ impl FileSystem {
         tree.rename(from, to);
         self.note_removed(tree, from);
         self.touch_parent(tree, to);
-        tree.clear_shown(to);
+        self.end_notices(to);
         self.note(to, Some(entry));
-    }
-
-    /// Lets an open file go on with the copy of the version with this ETag, if that was its own.
-    pub(super) fn note_moved(&self, tree: &mut Tree, node: u64, etag: &str, new: &Stored) {
-        tree.edit(node, |inode| {
-            if inode.stored.is_some() && *inode.etag == *etag {
-                inode.identify(new);
-            }
-            for draft in inode.draft.iter_mut().filter(|draft| draft.expect == Expect::Etag(etag.into())) {
-                draft.expect = Expect::of(Some(new));
-            }
-        });
-        self.host.invalidate(node);
     }
 
     /// Publishes a file under a name that must be free. The new name is a copy, and gets its own inode.
     pub fn link(&self, node: u64, to: (u64, &[u8]), request: Request) -> Result<Named> {
-        let (to_dir, ([from, to], _lock)) =
-            (to.0, self.lock(Mode::Exclusive, || Ok([self.path_of(node)?, self.path_in(to)?]))?);
-        self.expect_parent(to_dir)?;
+        self.check_parent_of(node).and_then(|()| self.check_parent(to.0))?;
+        let ([from, to], _lock) =
+            self.lock(Mode::Exclusive, || Ok([self.path_of(node)?, self.path_in(to)?]))?;
         // `git clone` and `cp -l` mirror a tree, and need one inode for both names. After this error, git copies.
         if path::split(&from).1 == path::split(&to).1 {
             return Err(Errno::EPERM.into());
@@ -206,7 +201,7 @@ impl FileSystem {
                 .filter(|handle| handle.node == node)
                 .filter_map(|handle| handle.writer),
         );
-        if writers.into_iter().any(|writer| writer != caller && self.host.can_write(writer, number, None)) {
+        if writers.into_iter().any(|writer| writer != caller && self.host.can_write(writer, number)) {
             return Err(Failure::new(
                 Errno::EPERM,
                 format!("{from} cannot be linked while another process writes it"),
@@ -217,7 +212,7 @@ impl FileSystem {
         }
         let size =
             self.with_inode(node, |inode| inode.is_named().then(|| inode.size()))?.ok_or(Errno::ESTALE)?;
-        let since = self.both_held_since(&from, &to);
+        let since = self.checked_index(&[&from, &to]);
         let transfer = Transfer { from: &from, to: &to, size, is_exclusive: true, is_move: false, since };
         let (new, _) = self.copy(node, transfer, request).map_err(as_stale)?;
         self.edit_draft(node, |draft| draft.is_linked = true);

@@ -1,13 +1,12 @@
 //! The real calls of two mounts, with the bucket, the hosts and their kernels in memory.
 
 mod bucket;
-mod cached_dirs;
-mod held_dirs;
+mod dirs;
 mod host;
 mod kernel;
-mod mount_point;
+mod prefix;
 mod seeded;
-mod sizes;
+mod swaps;
 
 use std::sync::Arc;
 
@@ -21,6 +20,12 @@ fn site(is_remote: bool) -> (Arc<Mutex<Bucket>>, [Kernel; 2]) {
     let bucket = Arc::<Mutex<Bucket>>::default();
     bucket.lock().is_remote = is_remote;
     (bucket.clone(), [1, 2].map(|number| Kernel::new(&bucket, number)))
+}
+
+/// The contents of the files that were set aside in a directory.
+fn aside(host: &mut Kernel, dir: &str) -> Vec<Vec<u8>> {
+    let names = host.list(dir).unwrap().into_iter().filter(|name| name.starts_with("unsaved-"));
+    names.map(|name| host.load(&crate::path::join(dir, &name)).unwrap()).collect()
 }
 
 #[test]
@@ -40,22 +45,56 @@ fn a_log_that_is_reopened_for_each_event_costs_its_origin_few_uploads() {
 }
 
 #[test]
-fn a_late_retry_replaces_no_newer_object_and_has_two_ways_out() {
+fn a_refused_file_can_be_removed_and_its_late_retry_replaces_no_newer_object() {
     let (bucket, [mut host, _]) = site(false);
-    host.save("previous", "w", b"0").unwrap();
-    for name in ["a", "b"] {
-        let handle = host.open(name, "w").unwrap();
-        host.write(handle, Some(0), b"mine").unwrap();
-        bucket.lock().fault = Some(Fault::Outage);
-        host.close(handle).unwrap_err();
-        bucket.lock().fault = None;
-        bucket.lock().put(name, b"newer".into(), None);
-    }
+    ["previous", "b"].into_iter().for_each(|name| host.save(name, "w", b"0").unwrap());
+    let handles = ["a", "b", "c", "train.log"].map(|name| host.open(name, "w").unwrap());
+    handles.into_iter().for_each(|handle| host.write(handle, Some(0), b"mine").unwrap());
+    bucket.lock().quota = Some(0);
+    handles.into_iter().for_each(|handle| _ = host.close(handle).unwrap_err());
     host.reboot();
     host.idle(10);
-    assert_eq!((host.files.unsaved().len(), host.remove("previous").unwrap_err().errno), (2, Errno::EIO));
-    host.rename("a", "kept").and(host.remove("b")).and(host.remove("previous")).unwrap();
-    assert_eq!(["a", "b", "kept"].map(|name| host.load(name).unwrap()), [&b"newer"[..], b"newer", b"mine"]);
+    assert_eq!((host.files.unsaved().len(), host.remove("previous").unwrap_err().errno), (4, Errno::EDQUOT));
+    ["b", "c"].into_iter().for_each(|name| host.remove(name).unwrap());
+    bucket.lock().quota = None;
+    bucket.lock().put("a", b"newer".into(), None);
+    host.remove("previous").unwrap();
+    host.idle(3);
+    assert_eq!(["a", "b"].map(|name| host.load(name).unwrap()), [&b"newer"[..], b"0"]);
+    assert_eq!((aside(&mut host, ""), host.files.notices().len()), (vec![b"mine".into()], 1));
+}
+
+#[test]
+fn neither_a_log_nor_a_file_whose_write_has_failed_blocks_anything() {
+    for (name, mode, more) in [("run/events", "a", 0), ("run/train.log", "w", 0), ("run/new", "w", 200)] {
+        let (bucket, [mut host, _]) = site(false);
+        host.make_dir("run").and(host.save("run/old", "w", &[0; 60])).unwrap();
+        bucket.lock().quota = Some(100);
+        let handle = host.open(name, mode).unwrap();
+        host.write(handle, (mode != "a").then_some(0), b"line").unwrap();
+        assert!(more == 0 || host.write(handle, Some(4), &vec![0; more]).is_err());
+        bucket.lock().quota = Some(60);
+        host.close(handle).unwrap_err();
+        host.remove("run/old").unwrap();
+        host.idle(3);
+        assert_eq!(bucket.lock().get(name).unwrap(), b"line");
+    }
+}
+
+#[test]
+fn a_failed_write_leaves_the_object_unless_the_program_repeats_it() {
+    for (length, expected) in [(10, &b"old"[..]), (200, &[1; 204])] {
+        let (bucket, [mut host, _]) = site(false);
+        bucket.lock().quota = Some(100);
+        let handle = host.save("a", "w", b"old").and_then(|()| host.open("a", "w")).unwrap();
+        host.write(handle, Some(0), &[1; 4])
+            .and_then(|()| host.write(handle, Some(4), &[1; 200]))
+            .unwrap_err();
+        host.idle(3);
+        bucket.lock().quota = None;
+        host.write(handle, Some(4), &vec![1; length]).unwrap();
+        assert_eq!((host.close(handle).is_ok(), &*host.load("a").unwrap()), (length == 200, expected));
+    }
 }
 
 #[test]
@@ -100,6 +139,7 @@ fn a_late_recovery_leaves_a_rewritten_name_alone() {
     new.link.1.files.lock().append(&mut old.link.1.files.lock());
     old.link.1.manifests.lock().values().for_each(|manifest| new.files.recover(manifest).unwrap());
     new.rename("tmp", "model").unwrap();
+    new.idle(1);
     assert!(bucket.lock().objects.values().map(|(bytes, _)| bytes).eq([b"new", b"old"]));
 }
 
@@ -139,17 +179,58 @@ fn a_reader_beside_one_of_two_appenders_gets_the_stored_order() {
 }
 
 #[test]
-fn a_killed_rerun_replaces_its_log_and_nothing_else() {
-    let (_, [mut host, mut other]) = site(false);
-    for (name, bytes, expected) in
-        [("train.log", b"new", b"new"), ("state.json", b"new", b"old"), ("000001.log", b"ne\0", b"old")]
-    {
-        let handle = host.save(name, "w", b"old").and_then(|()| host.open(name, "w")).unwrap();
-        host.write(handle, Some(0), bytes).unwrap();
+fn a_killed_writer_replaces_any_file_but_a_binary_one() {
+    let cases: [(&[u8], &[u8], bool); 5] = [
+        (b"old", b"new", true),
+        (b"old\0", b"new", true),
+        (b"old", b"", true),
+        (b"old", b"new\0", false),
+        (b"old\0", b"", false),
+    ];
+    for (old, new, is_stored) in cases {
+        let (_, [mut host, mut other]) = site(false);
+        let handle = host.save("a", "w", old).and_then(|()| host.open("a", "w")).unwrap();
+        host.write(handle, Some(0), new).unwrap();
         host.kill(handle);
-        assert_eq!(other.load(name).unwrap(), expected, "{name}");
+        assert_eq!(other.load("a").unwrap(), if is_stored { new } else { old });
+        assert_eq!(host.files.notices().is_empty(), is_stored);
     }
-    assert_eq!(other.list("").unwrap(), ["000001.log", "state.json", "state.json.weir-partial", "train.log"]);
+}
+
+#[test]
+fn a_writer_and_a_follower_go_on_after_another_host_has_rotated_their_log() {
+    for is_remote in [false, true] {
+        let (bucket, [mut host, mut other]) = site(is_remote);
+        let (writer, mut third) = (host.open("log", "a").unwrap(), Kernel::new(&bucket, 3));
+        host.write(writer, None, b"1").and(host.files.sync(writer)).unwrap();
+        let tail = third.open("log", "r").unwrap();
+        other.rename("log", "log.1").and(other.save("log", "w", b"new")).unwrap();
+        host.write(writer, None, b"2").and(host.close(writer)).unwrap();
+        assert_eq!(["log", "log.1"].map(|name| other.load(name).unwrap()), [&b"new"[..], b"12"]);
+        let polls = [0, 1].map(|_| (third.idle(2), third.read(tail, 1).unwrap()).1);
+        assert_eq!(polls[1], b"2");
+    }
+}
+
+#[test]
+fn a_scan_takes_few_requests_and_an_open_after_it_finds_the_present_version() {
+    for is_read_only in [false, true] {
+        let (bucket, names) = (site(false).0, Vec::from_iter((0..300).map(|number| number.to_string())));
+        let mut host = Kernel::on(
+            &bucket,
+            host::Machine { is_read_only, has_node: !is_read_only, ..Default::default() },
+        );
+        for size in 1..3 {
+            names.iter().for_each(|name| drop(bucket.lock().put(name, vec![0; size], None)));
+            host.list("").and_then(|_| host.load("0")).unwrap();
+            host.idle(20);
+            let before = bucket.lock().requests;
+            assert!(names.iter().all(|name| host.size(name).unwrap() == size as u64));
+            assert!(bucket.lock().requests - before < 80);
+        }
+        bucket.lock().put("299", b"new".into(), None);
+        assert_eq!(host.load("299").unwrap(), b"new");
+    }
 }
 
 #[test]

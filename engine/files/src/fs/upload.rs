@@ -3,17 +3,35 @@
 //! | the precondition fails, and | outcome |
 //! |---|---|
 //! | the object has these bytes | an earlier attempt has stored them |
+//! | another host has renamed the object | they follow it |
 //! | they were written with `O_APPEND` | they follow the other writer's bytes |
-//! | the object is gone, or the program that truncated the file is waiting | they replace it |
+//! | the object is gone, or the program that truncated the file has not closed it yet | they replace it |
 //! | otherwise | a conflict: `ESTALE` |
+
+use std::sync::atomic::Ordering::Relaxed;
 
 use weir_types::limits::MOUNT_APPEND_BYTES_MAX;
 
-use super::FileSystem;
-use crate::{Draft, Entry, Errno, Expect, Failure, Inode, LogId, Result, Retry, Stored, Tree, Upload, path};
+use super::state::FileSystem;
+use crate::{
+    Allowance, Draft, Entry, Errno, Expect, Failure, Inode, LogId, Result, Retry, SECOND_NS, Stored, Tree,
+    Upload, path,
+};
 
 /// Attempts of an append while other hosts keep winning the race.
 const RACES_MAX: u64 = 1000;
+/// A file grows by at most this many bytes between two checks of the quota and the permission.
+const UNCHECKED_BYTES_MAX: u64 = 64 << 20;
+/// The shortest and the longest time between two uploads of a file in the background.
+pub(super) const INTERVAL_NS: [u64; 2] = [2 * SECOND_NS, 60 * SECOND_NS];
+/// Each append rewrites its object. The least cost of that, and its cost for each byte, in nanoseconds of the interval.
+const LOCAL_COST_NS: (u64, u64) = (0, 30);
+/// The same if the origin gets the whole object: one upload in 5 s, and 4 MB a second.
+const REMOTE_COST_NS: (u64, u64) = (5 * SECOND_NS, 250);
+/// A cheaper upload is never deferred.
+const DEFERRED_COST_MIN_NS: u64 = SECOND_NS / 8;
+/// Uploads of one log in a burst, before its `close` stops waiting for them.
+const BURST: u64 = 16;
 
 /// Why a draft is uploaded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -70,6 +88,10 @@ impl FileSystem {
 
     /// Returns `false` if it has only prepared the next attempt.
     fn attempt(&self, node: u64, (inode, draft): (&Inode, &Draft), occasion: Occasion) -> Result<bool> {
+        assert!(
+            !draft.is_abandoned && (draft.overwrites || draft.sent <= draft.len),
+            "{draft:?} cannot be sent"
+        );
         let (path, base) = (inode.path(), inode.object().filter(|_| !draft.overwrites));
         if let Some(base) = base.as_ref().filter(|_| draft.only_appends() && draft.unsent() == 0) {
             return self.commit(node, base, draft.len);
@@ -181,9 +203,15 @@ impl FileSystem {
         {
             return self.commit(node, now, upload.range.end);
         }
-        let may_replace = now.is_none()
-            || draft.is_truncated
-                && (occasion == Occasion::Sync || draft.restarts_log && draft.backlog.is_none());
+        let base = self.with_inode(node, Inode::source)?;
+        if base.is_some_and(|base| now.as_ref().is_none_or(|now| !now.contains(&base)))
+            && self.follow_copy(node, occasion.retry())?
+        {
+            // The caller locks the new path.
+            return if self.path_of(node)? == upload.path { Ok(false) } else { Err(Errno::EREMCHG.into()) };
+        }
+        let may_replace =
+            now.is_none() || draft.is_truncated && (occasion == Occasion::Sync || draft.backlog.is_none());
         if draft.only_appends() {
             self.tree().edit(node, |inode| inode.rebase(now.as_ref()));
             self.host.invalidate(node);
@@ -230,7 +258,7 @@ impl FileSystem {
                 self.note_multipart(node, path, id)
             });
         let stays_in_dir = path::split(&self.path_of(node)?).0 == path::split(path).0;
-        let opened = if stays_in_dir { draft.opened } else { self.held_since(path) };
+        let opened = if stays_in_dir { draft.opened } else { self.checked_index(&[path]) };
         let upload = Upload { opened, note_id, ..Upload::whole(path, draft.file, draft.len, expect) };
         match self.cluster.upload(&upload, Retry::UntilTimeout) {
             Err(failure) if failure.errno == Errno::ESTALE => {
@@ -269,10 +297,48 @@ impl FileSystem {
                 (draft.expect, draft.charged) = (Expect::of(Some(stored)), stored.version.size);
             }
         });
-        tree.clear_shown(&path);
-        // A page from before the upload lacks the name.
-        self.opened.lock().clear();
+        self.soft.changed_ns.store(self.host.now_ns(), Relaxed);
         self.note(&path, Some(Entry::File(stored.version)));
         self.host.invalidate(node);
+    }
+
+    pub(super) fn cost_ns(&self, inode: &Inode) -> u64 {
+        let (least, of_byte) = if self.cluster.is_remote() { REMOTE_COST_NS } else { LOCAL_COST_NS };
+        inode.size().saturating_mul(of_byte).clamp(least, INTERVAL_NS[1])
+    }
+
+    /// Takes an upload out of the file's token bucket.
+    fn charge_upload(&self, inode: &mut Inode) {
+        let (now_ns, cost_ns) = (self.host.now_ns(), self.cost_ns(inode));
+        inode.using.refilled_ns = inode.using.refilled_ns.clamp(now_ns, now_ns + BURST * cost_ns) + cost_ns;
+    }
+
+    pub(super) fn is_throttled(&self, inode: &Inode) -> bool {
+        let cost_ns = self.cost_ns(inode);
+        cost_ns >= DEFERRED_COST_MIN_NS
+            && inode.using.refilled_ns > self.host.now_ns() + (BURST - 1) * cost_ns
+    }
+
+    /// Fails if the cluster would refuse a file of this size. Returns the size at which to ask again, and the log index.
+    pub(super) fn allowance(&self, path: &str, size: u64, retry: Retry) -> Result<(u64, Option<u64>)> {
+        let Allowance { room, index } = match self.cluster.check(path, size, retry) {
+            Err(failure) if failure.outage.is_some() && retry == Retry::Never => Allowance::default(),
+            checked => checked.map_err(|failure| Failure {
+                why: format!("{path} cannot be written: {}", failure.why),
+                ..failure
+            })?,
+        };
+        let Some(room) = room else { return Ok((size + UNCHECKED_BYTES_MAX, index)) };
+        let tree = self.tree();
+        let others = tree.drafts().filter(|(_, inode, _)| inode.is_named() && inode.path() != path);
+        let unsaved: u64 = others.map(|(_, inode, draft)| inode.size().saturating_sub(draft.charged)).sum();
+        let spare = room.saturating_sub(unsaved).checked_sub(size).ok_or_else(|| {
+            Failure::new(
+                Errno::EDQUOT,
+                format!("{path} and the other unsaved files of the mount exceed the quota"),
+            )
+        })?;
+        // Other writers share the rest.
+        Ok((size + (spare / 8).min(UNCHECKED_BYTES_MAX), index))
     }
 }

@@ -1,9 +1,10 @@
 //! A new version of a file is a new inode, so that no reader mixes two. Only a log grows within its inode.
 
-use super::{FileSystem, SECOND_NS};
+use super::state::FileSystem;
+use crate::callers::{Caller, Step};
 use crate::inode::{Mtime, is_write_time};
 use crate::path_locks::Mode;
-use crate::{Draft, Entry, Errno, Expect, Failure, Inode, Outage, Result, Retry, Stored, Tree};
+use crate::{Draft, Entry, Errno, Expect, Failure, Inode, Outage, Result, SECOND_NS, Stored, Tree};
 
 impl FileSystem {
     /// Returns whether an inode stands for this object, after it has grown to it if it can.
@@ -72,10 +73,9 @@ impl FileSystem {
             stored.version.modified_ns = self.host.wall_ns();
         }
         self.note(&path, Some(Entry::File(stored.version)));
-        if self.stat_ttl_ns().is_some() {
-            self.stats.lock().note_replaced(&path, self.host.now_ns());
-        }
-        let is_retry = self.retried.lock().insert(thread, self.host.now_ns()).is_some();
+        let now_ns = self.host.now_ns();
+        let last_ns = self.with_caller(thread, |caller| std::mem::replace(&mut caller.sent_back_ns, now_ns));
+        let is_retry = last_ns != 0 && now_ns < last_ns + SECOND_NS;
         if !is_idle || is_named && !is_retry {
             tree.edit(node, Inode::unname);
             return Err(Errno::ESTALE.into());
@@ -88,6 +88,36 @@ impl FileSystem {
         self.host.extend(node, stored.version.size);
         self.host.invalidate(node);
         Ok(())
+    }
+
+    /// Before an open. In a writable mount it asks for the file, unless the caller's lookup has just done so: a listing may
+    /// have answered that, and the bind mount of a file needs none.
+    pub(super) fn confirm_open(&self, node: u64, thread: u32) -> Result<()> {
+        let is_shown = |inode: &Inode| inode.is_named() && inode.changed().is_none();
+        if self.options.ttl.is_none()
+            || self.with_caller(thread, Caller::open) == Step::Confirmed(node)
+            || !self.options.is_writable
+            || !self.with_inode(node, is_shown)?
+        {
+            return Ok(());
+        }
+        self.with_waiting(|| {
+            let ([path], _lock) = self.lock(Mode::Lookup, || Ok([self.path_of(node)?]))?;
+            let (answer, mut tree) = (self.cluster.look_up(&path), self.tree());
+            match answer {
+                _ if !tree.get(node).is_some_and(is_shown) => Ok(()),
+                Ok(Some(stored)) => self.expect_version(&mut tree, node, thread, &stored),
+                Ok(None) => {
+                    drop(tree);
+                    Err(self.unless_gone(node, Errno::ENOENT.into()))
+                }
+                Err(failure) if failure.ends_optional_request() => Err(failure),
+                // The open's own request decides.
+                Err(_) => {
+                    tree.using(node).map(|using| using.trusted_until_ns = 0).ok_or(Errno::ESTALE.into())
+                }
+            }
+        })
     }
 
     /// If the object is gone, takes the inode's name, and has the kernel look it up again.
@@ -128,39 +158,27 @@ impl FileSystem {
         }
     }
 
-    /// Lets an open file grow with the appends of other hosts. It asks at most once a second.
-    pub(super) fn follow(&self, node: u64) {
-        let now_ns = self.host.now_ns();
-        let is_due = |inode: &Inode| {
-            inode.using.handles > inode.using.passed
-                && !inode.is_removed
-                && inode.changed().is_none()
-                && inode.using.checked_ns + SECOND_NS < now_ns
-        };
-        if self.options.ttl.is_none() || !self.with_inode(node, is_due).unwrap_or(false) {
-            return;
-        }
-        self.tree().using(node).into_iter().for_each(|using| using.checked_ns = now_ns);
-        if let Ok(([path], _lock)) = self.lock(Mode::Lookup, || Ok([self.path_of(node)?]))
-            && let Ok(Some(stored)) = self.cluster.head(&path, false, Retry::Never)
-        {
-            self.advance(&mut self.tree(), node, &stored);
-        }
+    /// Lets an open file go on with the copy of the version with this ETag, if that was its own.
+    pub(super) fn note_moved(&self, tree: &mut Tree, node: u64, etag: &str, new: &Stored) {
+        tree.edit(node, |inode| {
+            if inode.stored.is_some() && *inode.etag == *etag {
+                inode.identify(new);
+            }
+            for draft in inode.draft.iter_mut().filter(|draft| draft.expect == Expect::Etag(etag.into())) {
+                draft.expect = Expect::of(Some(new));
+            }
+        });
+        self.host.invalidate(node);
     }
 
-    /// Downloads the open versions of a path before this mount deletes or replaces it. A program that has mapped one would
-    /// otherwise get SIGBUS. A file that would take more than half of the free staging space is left out.
-    pub(super) fn keep_open_files(&self, path: &str, except: Option<u64>) -> Result<()> {
-        let nodes = self.tree().in_use_within(path);
-        for (node, _) in nodes.into_iter().filter(|(node, _)| Some(*node) != except) {
-            let size = self
-                .with_inode(node, |inode| (inode.using.handles > inode.using.passed).then(|| inode.size()));
-            if size.ok().flatten().is_some_and(|size| size <= self.staging.free_bytes() / 2)
-                && let Err(failure @ Failure { errno: Errno::EINTR, .. }) = self.stage(node, u64::MAX)
-            {
-                return Err(failure);
+    /// Drops the changes, and gives the name back to the object that it had.
+    pub(super) fn abandon(&self, node: u64) {
+        self.tree().edit(node, |inode| {
+            if let Some(draft) = inode.draft.as_mut().filter(|draft| draft.is_changed) {
+                (draft.is_abandoned, draft.backlog, draft.error) = (true, None, None);
+                inode.unname();
             }
-        }
-        Ok(())
+        });
+        self.host.invalidate(node);
     }
 }

@@ -174,7 +174,6 @@ fn plan(common: &Common, args: &MountArgs, output: Output) -> Result<Plan, ToolE
         owner: (args.uid.unwrap_or(getuid().as_raw()), args.gid.unwrap_or(getgid().as_raw())),
         file_mode: args.file_mode.unwrap_or(0o644),
         checks_modes: args.write && args.enforces_modes(),
-        has_default_permissions: !args.write && args.enforces_modes(),
         device: String::new(),
         dir,
     })

@@ -33,8 +33,6 @@ pub(super) struct Plan {
     pub(super) file_mode: u32,
     #[serde(default)]
     pub(super) checks_modes: bool,
-    #[serde(default)]
-    pub(super) has_default_permissions: bool,
 }
 
 impl Plan {
@@ -61,9 +59,7 @@ impl Plan {
             owner: self.owner,
             file_mode: self.file_mode,
             checks_modes: self.checks_modes,
-            has_default_permissions: self.has_default_permissions,
             dir: self.dir.clone(),
-            device: self.device.clone(),
         })
     }
 

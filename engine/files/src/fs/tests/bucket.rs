@@ -14,7 +14,6 @@ use crate::*;
 pub(super) enum Fault {
     Outage,
     Denial,
-    OriginOutage,
     /// Only listings fail.
     Unlisted,
     /// Only the checks of directories fail.
@@ -49,6 +48,8 @@ pub(super) struct Bucket {
     delegations: BTreeMap<String, (u64, bool)>,
     /// The directory renames. Their number is the log index.
     pub(super) renames: Vec<(String, String)>,
+    /// The old and the new key of each moved object.
+    moves: Vec<(String, String)>,
 }
 
 impl Bucket {
@@ -60,14 +61,25 @@ impl Bucket {
         } else {
             Version::of_cluster(size, self.clock)
         };
-        self.objects.insert(key.into(), (bytes, Stored { version, etag, log }));
+        self.objects.insert(key.into(), (bytes, Stored { version, etag, log, ..Stored::default() }));
         self.objects[key].1.clone()
     }
 
-    /// An origin's times have whole seconds.
-    pub(super) fn put_at_origin(&mut self, key: &str, bytes: Vec<u8>) {
-        self.clock = (self.clock + 1).next_multiple_of(1_000_000_000) - 1;
-        self.put(key, bytes, None);
+    /// An origin gives the copy another ETag.
+    fn copy(&mut self, from: &str, to: &str, is_move: bool) -> Stored {
+        let (bytes, old) = self.objects[from].clone();
+        if is_move {
+            self.objects.remove(from);
+            self.moves.push((from.into(), to.into()));
+        }
+        self.put(to, bytes, old.log.filter(|_| is_move));
+        let new = &mut self.objects.get_mut(to).unwrap().1;
+        if self.is_remote {
+            (new.etag, new.former_etags) =
+                (format!("{}-{}", new.etag, self.clock), [vec![old.etag], old.former_etags].concat());
+            new.version = Version::of_origin(new.version.size, self.clock, &new.etag);
+        }
+        new.clone()
     }
 
     pub(super) fn fail_over(&mut self) {
@@ -129,7 +141,6 @@ impl Link {
         bucket.requests += 1;
         match bucket.fault {
             Some(Fault::Outage) => Err(outage()),
-            Some(Fault::OriginOutage) => Err(Failure::of_outage(Outage::Origin, "outage")),
             _ => work(&mut bucket),
         }
     }
@@ -210,6 +221,12 @@ impl Cluster for Link {
 
     fn locate(&self, path: &str, opened: u64, _: Retry) -> Result<(Option<String>, u64)> {
         self.ask(|bucket| Ok((bucket.moved(path, Some(opened)), bucket.renames.len() as u64)))
+    }
+
+    fn destinations(&self, path: &str) -> Result<Vec<String>> {
+        self.ask(|bucket| {
+            Ok(bucket.moves.iter().rev().filter(|(from, _)| from == path).map(|(_, to)| to.clone()).collect())
+        })
     }
 
     fn check_dir(&self, dir: &str, since: Option<DirStamp>, _: Option<Duration>) -> Result<DirCheck> {
@@ -302,10 +319,9 @@ impl Cluster for Link {
     ) -> Result<(Stored, String)> {
         self.change(|bucket| {
             bucket.expect_unmoved(&[from, to], since)?;
-            let (bytes, old) = bucket.objects.get(from).cloned().ok_or(Errno::ENOENT)?;
+            let (_, old) = bucket.objects.get(from).cloned().ok_or(Errno::ENOENT)?;
             (!is_exclusive || bucket.meets(to, &Expect::Absent)).then_some(()).ok_or(Errno::EEXIST)?;
-            bucket.objects.retain(|key, _| !is_move || key != from);
-            Ok((bucket.put(to, bytes, old.log.filter(|_| is_move)), old.etag))
+            Ok((bucket.copy(from, to, is_move), old.etag))
         })
     }
 
@@ -330,10 +346,10 @@ impl Cluster for Link {
             let names = Some(bucket.below(&from)).filter(|names| !names.is_empty()).ok_or(Errno::ENOENT)?;
             bucket.renames.push((from.clone(), to.clone()));
             for name in &names {
-                let (bytes, _) = bucket.objects.remove(&format!("{from}{name}")).unwrap();
                 if !name.is_empty() || names.len() == 1 {
-                    bucket.put(&format!("{to}{name}"), bytes, None);
+                    bucket.copy(&format!("{from}{name}"), &format!("{to}{name}"), true);
                 }
+                bucket.objects.remove(&from);
             }
             Ok(())
         })

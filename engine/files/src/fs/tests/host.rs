@@ -12,16 +12,12 @@ use crate::*;
 pub(super) struct Machine {
     pub(super) id: u64,
     pub(super) is_read_only: bool,
-    pub(super) is_immutable: bool,
-    pub(super) hides_chdir: bool,
-    /// Whether the keys count as those below a prefix. Process `10 * n` is then a child of `n`.
+    /// Whether the keys count as those below a prefix.
     pub(super) has_prefix: bool,
-    pub(super) caller: Mutex<Option<u32>>,
-    /// The processes that work in the mount.
-    pub(super) inside: Mutex<Vec<u32>>,
+    /// The `st_ino` of the caller's working directory. With 0, the mount cannot inspect it.
+    pub(super) working_dir: AtomicU64,
     /// Whether a node hands files over, so that later opens need no request.
     pub(super) has_node: bool,
-    pub(super) ended: Mutex<Vec<u32>>,
     pub(super) clock: AtomicU64,
     pub(super) is_killing: AtomicBool,
     pub(super) log: Mutex<Vec<u8>>,
@@ -47,6 +43,10 @@ impl Staging for Machine {
 
     fn resize(&self, file: u64, size: u64) -> Result<()> {
         self.files.lock().entry(file).or_default().resize(size as usize, 0);
+        Ok(())
+    }
+
+    fn reserve(&self, _: u64, _: std::ops::Range<u64>) -> Result<()> {
         Ok(())
     }
 
@@ -104,42 +104,19 @@ impl Host for Machine {
 
     fn extend(&self, _: u64, _: u64) {}
 
-    fn caller(&self) -> Option<u32> {
-        *self.caller.lock()
-    }
-
-    fn processes(&self) -> Vec<u32> {
-        (1..200).collect()
-    }
-
-    fn works_in_mount(&self, thread: u32) -> Option<bool> {
-        (thread != 0).then(|| self.inside.lock().contains(&thread))
+    fn working_dir(&self) -> Option<u64> {
+        Some(self.working_dir.load(Relaxed)).filter(|number| *number != 0)
     }
 
     fn process_of(&self, thread: u32) -> u32 {
-        if self.ended.lock().contains(&thread) { 0 } else { thread }
-    }
-
-    /// The processes from 100 on have just started.
-    fn program_of(&self, process: u32) -> (u32, Duration) {
-        (process, if process < 100 { Duration::MAX } else { Duration::ZERO })
-    }
-
-    fn parent_of(&self, thread: u32) -> u32 {
-        Some(thread / 10).filter(|parent| self.has_prefix && self.process_of(*parent) != 0).unwrap_or(0)
-    }
-
-    fn session_of(&self, thread: u32) -> u32 {
-        std::iter::successors(Some(thread), |process| Some(process / 10))
-            .find(|process| *process < 10)
-            .unwrap()
+        thread
     }
 
     fn is_killed(&self, _: u32) -> bool {
         self.is_killing.load(Relaxed)
     }
 
-    fn can_write(&self, _: u32, _: u64, _: Option<u32>) -> bool {
+    fn can_write(&self, _: u32, _: u64) -> bool {
         false
     }
 }

@@ -32,13 +32,17 @@ impl Names for Vec<String> {
     }
 }
 
+/// The kernel repeats a call by path once.
+fn again_if_stale<T>(mut call: impl FnMut() -> Result<T>) -> Result<T> {
+    call().or_else(|failure| if failure.errno == Errno::ESTALE { call() } else { Err(failure) })
+}
+
 fn start(link: &Arc<Link>) -> FileSystem {
-    let (host, ttl) = (&link.1, (!link.1.is_immutable).then_some(Duration::from_secs(60)));
+    let (host, ttl) = (&link.1, Some(Duration::from_secs(60)));
     let options = Options {
         id: host.id,
         is_writable: !host.is_read_only,
         ttl,
-        sees_chdir: !host.hides_chdir,
         prefix_bytes: host.has_prefix.into(),
         listing_bytes_max: 1 << 20,
         inodes_max: 100,
@@ -82,6 +86,7 @@ impl Kernel {
             }
             done => done.unwrap_or_else(|payload| resume_unwind(payload)),
         }
+        .inspect(|_| self.files.tree().verify())
     }
 
     /// Lets some seconds pass.
@@ -108,6 +113,15 @@ impl Kernel {
         }
     }
 
+    /// Makes a directory the caller's working directory.
+    pub(super) fn enter(&self, path: &str) -> u64 {
+        let node =
+            again_if_stale(|| self.node(path).and_then(|node| self.files.change_dir(node).map(|()| node)))
+                .unwrap();
+        self.link.1.working_dir.store(self.files.tree().get(node).unwrap().number, Relaxed);
+        node
+    }
+
     /// `stat` of a file in the top directory.
     pub(super) fn size(&self, name: &str) -> Result<u64> {
         let attempt = || match self.files.look_up((ROOT, name.as_bytes()), self.thread)? {
@@ -115,16 +129,14 @@ impl Kernel {
             Named { node, stat, .. } if stat.ttl.is_zero() => self.files.stat(node, self.thread),
             Named { stat, .. } => Ok(stat),
         };
-        Ok(attempt()
-            .or_else(|failure| if failure.errno == Errno::ESTALE { attempt() } else { Err(failure) })?
-            .size)
+        Ok(again_if_stale(attempt)?.size)
     }
 
     /// The modes are those of `fopen`.
     pub(super) fn open(&mut self, path: &str, mode: &str) -> Result<u64> {
         let flags = OpenFlags { truncates: mode == "w", appends: mode == "a", is_exclusive: mode == "x" };
         let link = self.link.clone();
-        let mut attempt = || {
+        again_if_stale(|| {
             let (name, node) = self.name(path)?;
             self.send(|files, request| {
                 match (node, mode) {
@@ -136,8 +148,7 @@ impl Kernel {
                 }
                 .map(|()| request.id)
             })
-        };
-        attempt().or_else(|failure| if failure.errno == Errno::ESTALE { attempt() } else { Err(failure) })
+        })
     }
 
     /// Each write comes twice, as after a crash just before its answer.
@@ -183,8 +194,9 @@ impl Kernel {
     }
 
     pub(super) fn list(&self, path: &str) -> Result<Vec<String>> {
-        let (node, mut names) = (self.node(path)?, Vec::new());
-        self.files.open_dir((node, 0), self.thread)?;
+        let open =
+            || self.node(path).and_then(|node| self.files.open_dir((node, 0), self.thread).map(|()| node));
+        let (node, mut names) = (again_if_stale(open)?, Vec::new());
         // The mount's own names, the page, and the end.
         (0..3).try_for_each(|_| self.files.read_dir((node, 0), 1, names.len() as u64, &mut names))?;
         self.files.close_dir(0);
@@ -193,26 +205,36 @@ impl Kernel {
     }
 
     pub(super) fn make_dir(&mut self, path: &str) -> Result<()> {
-        let (name, 0) = self.name(path)? else { return Err(Errno::EEXIST.into()) };
-        self.send(|files, request| files.make_dir(name, request).map(drop))
+        again_if_stale(|| {
+            let (name, 0) = self.name(path)? else { return Err(Errno::EEXIST.into()) };
+            self.send(|files, request| files.make_dir(name, request).map(drop))
+        })
     }
 
     pub(super) fn remove(&mut self, path: &str) -> Result<()> {
-        let (name, is_dir) = (self.name(path)?.0, self.files.stat(self.node(path)?, 1)?.is_dir);
-        self.send(
-            |files, request| {
-                if is_dir { files.remove_dir(name, request) } else { files.unlink(name, request) }
-            },
-        )
+        again_if_stale(|| {
+            let (name, is_dir) = (self.name(path)?.0, self.files.stat(self.node(path)?, 1)?.is_dir);
+            self.send(
+                |files, request| {
+                    if is_dir { files.remove_dir(name, request) } else { files.unlink(name, request) }
+                },
+            )
+        })
     }
 
     pub(super) fn rename(&mut self, from: &str, to: &str) -> Result<()> {
-        let (from, to) = (self.node(from).and(self.name(from))?.0, self.name(to)?.0);
-        self.send(|files, request| files.rename(from, to, false, request))
+        again_if_stale(|| {
+            let (from, to) = (self.node(from).and(self.name(from))?.0, self.name(to)?.0);
+            self.send(|files, request| files.rename(from, to, false, request))
+        })
     }
 
     pub(super) fn link(&mut self, from: &str, to: &str) -> Result<()> {
-        let (node, (to, 0)) = (self.node(from)?, self.name(to)?) else { return Err(Errno::EEXIST.into()) };
-        self.send(|files, request| files.link(node, to, request).map(drop))
+        again_if_stale(|| {
+            let (node, (to, 0)) = (self.node(from)?, self.name(to)?) else {
+                return Err(Errno::EEXIST.into());
+            };
+            self.send(|files, request| files.link(node, to, request).map(drop))
+        })
     }
 }

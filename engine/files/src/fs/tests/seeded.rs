@@ -1,6 +1,15 @@
-//! Two mounts and an S3 writer against a model. `PROPTEST_RNG_SEED` gives the first seed of a longer run.
+//! The five points of the contract, on two mounts and an S3 writer. `PROPTEST_RNG_SEED` gives the first seed of a longer run.
+//!
+//! | point | stated by |
+//! |---|---|
+//! | 1. close-to-open | [`Model`]: all hosts see one file system |
+//! | 2. an open file is one version, and follows a rename | [`Model::allows`] |
+//! | 3. a file is stored however its writer ends | [`Model::step`], and the test of appends |
+//! | 4. a refused write blocks only the deletion of its predecessor | the test of checkpoints |
+//! | 5. a change inside a removed directory is stale | [`Model::step`] |
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering::Relaxed;
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
@@ -9,8 +18,7 @@ use rand::{Rng as _, SeedableRng as _};
 use super::bucket::Fault;
 use super::kernel::Kernel;
 use super::site;
-use crate::fs::close::PARTIAL_SUFFIX;
-use crate::{Result, path};
+use crate::{Errno, Result, path};
 
 const DIRS: [&str; 2] = ["d", "e"];
 const FILES: [&str; 6] = ["a", "b", "d/a", "d/b", "e/a", "e/b"];
@@ -26,6 +34,8 @@ fn seeds() -> impl Iterator<Item = (u64, StdRng)> {
 struct Model {
     files: BTreeMap<String, Vec<u8>>,
     dirs: BTreeSet<&'static str>,
+    /// The path of the file that a reader has open, until that is replaced or deleted.
+    read: Option<String>,
 }
 
 impl Model {
@@ -41,14 +51,36 @@ impl Model {
     fn set(&mut self, path: &str, bytes: Option<Vec<u8>>) -> bool {
         bytes
             .filter(|_| self.has_dir(path::split(path).0))
-            .map(|bytes| self.files.insert(path.into(), bytes))
+            .map(|bytes| (self.files.insert(path.into(), bytes), self.read.take_if(|read| read == path)))
             .is_some()
+    }
+
+    fn remove(&mut self, path: &str) -> bool {
+        self.read.take_if(|read| read == path);
+        self.files.remove(path).is_some()
+    }
+
+    fn rename(&mut self, from: &str, to: &str) -> bool {
+        let is_possible = self.set(to, self.files.get(from).cloned());
+        self.read.iter_mut().filter(|read| is_possible && *read == from).for_each(|read| *read = to.into());
+        is_possible && self.remove(from)
+    }
+
+    /// Whether a reader on another host, who has opened these bytes, may get this outcome. A log may have grown.
+    fn allows(&self, opened: &[u8], outcome: &Result<Vec<u8>>) -> bool {
+        match outcome {
+            Ok(bytes) => {
+                bytes.starts_with(opened) && (bytes == opened || self.files.values().any(|now| now == bytes))
+            }
+            Err(failure) => failure.errno == Errno::ESTALE && self.read.is_none(),
+        }
     }
 
     fn rename_dir(&mut self, from: &str, to: &'static str) -> bool {
         let is_possible = self.list(to).is_none_or(|names| names.is_empty()) && self.dirs.remove(from);
         if is_possible {
             self.dirs.insert(to);
+            self.read = self.read.take().map(|path| path.replace(from, to));
             self.files = std::mem::take(&mut self.files)
                 .into_iter()
                 .map(|(path, bytes)| (path.replace(from, to), bytes))
@@ -61,10 +93,12 @@ impl Model {
     fn step(&mut self, [host, peer]: &mut [Kernel; 2], random: &mut StdRng) -> (Result<()>, bool) {
         let ([path, other], [dir, other_dir]) =
             (FILES.choose_multiple_array(random).unwrap(), DIRS.choose_multiple_array(random).unwrap());
-        let (old, bytes) =
-            (self.files.get(path).cloned(), vec![random.random::<u8>(); random.random_range(1..9)]);
+        let (old, bytes) = (
+            self.files.get(path).cloned(),
+            vec![random.random::<u8>().saturating_sub(64); random.random_range(1..9)],
+        );
         let new = Some(bytes.clone());
-        match random.random_range(0..14) {
+        match random.random_range(0..15) {
             0 => (host.save(path, "w", &bytes), self.set(path, new)),
             1 => (host.save(path, "x", &bytes), old.is_none() && self.set(path, new)),
             2 | 3 => (
@@ -75,8 +109,8 @@ impl Model {
                 host.save(path, "r+", &bytes),
                 self.set(path, old.map(|old| [&bytes, &old[bytes.len().min(old.len())..]].concat())),
             ),
-            5 => (host.remove(path), self.files.remove(path).is_some()),
-            6 => (host.rename(path, other), self.set(other, old) && self.files.remove(path).is_some()),
+            5 => (host.remove(path), self.remove(path)),
+            6 => (host.rename(path, other), self.rename(path, other)),
             7 if path::split(path).1 != path::split(other).1 => {
                 (host.link(path, other), !self.files.contains_key(other) && self.set(other, old))
             }
@@ -87,12 +121,7 @@ impl Model {
                 let killed = host
                     .open(path, "w")
                     .and_then(|handle| host.write(handle, Some(0), &bytes).map(|()| host.kill(handle)));
-                let aside = host.link.0.lock().objects.remove(&format!("{path}{PARTIAL_SUFFIX}"));
-                assert_eq!(
-                    aside.map(|(text, _)| text),
-                    new.clone().filter(|_| old.is_some() && bytes[0] != 0)
-                );
-                (killed, self.set(path, old.or(new)))
+                (killed, old.is_some() && bytes[0] == 0 || self.set(path, new))
             }
             12 if self.set(path, new.clone()) => {
                 let handle = host.open(path, "w").unwrap();
@@ -105,6 +134,16 @@ impl Model {
                 // This would fail if the file had stayed behind.
                 assert_eq!(peer.rename("moved", dir).is_ok(), self.has_dir(dir));
                 (closed, true)
+            }
+            13 if self.has_dir(dir) => {
+                let inside = host.enter(dir);
+                for path in self.list(dir).unwrap().iter().map(|name| path::join(dir, name)) {
+                    assert!(peer.remove(&path).is_ok() && self.remove(&path));
+                }
+                peer.remove(dir).and_then(|()| peer.make_dir(dir)).unwrap();
+                let late = host.send(|files, request| files.make_dir((inside, b"late"), request));
+                assert_eq!(late.unwrap_err().errno, Errno::ESTALE);
+                (host.save(path, "w", &bytes), self.set(path, new))
             }
             _ if self.set(path, new) => {
                 let handle = host.open("tmp", "x").unwrap();
@@ -119,7 +158,7 @@ impl Model {
 }
 
 #[test]
-fn every_host_sees_each_closed_change_although_workers_crash() {
+fn all_hosts_see_one_file_system_although_workers_crash() {
     for (seed, mut random) in seeds() {
         let ((bucket, mut hosts), mut model) = (site(seed % 2 == 0), Model::default());
         for step in 0..150 {
@@ -129,17 +168,23 @@ fn every_host_sees_each_closed_change_although_workers_crash() {
             }
             bucket.lock().fault = Some(Fault::Crash(random.random_range(0..6)));
             hosts.rotate_left(random.random_range(0..2));
-            let (reader, renames) = (hosts[0].open(path, "r"), bucket.lock().renames.len());
+            let (reader, opened) = (hosts[1].open(path, "r"), model.files.get(path).cloned());
+            let (own_reader, peer_ns) = (hosts[0].open(path, "r"), hosts[1].link.1.clock.load(Relaxed));
+            model.read = Some(path.into());
             let (outcome, expected) = model.step(&mut hosts, &mut random);
-            let (host, has_peer_renamed) = (&mut hosts[0], bucket.lock().renames.len() > renames + 1);
             assert_eq!(outcome.is_ok(), expected, "seed {seed}, step {step}: {outcome:?}");
-            if let Ok(reader) = reader {
-                host.read(reader, 0)
-                    .or_else(|failure| if has_peer_renamed { Ok(Vec::new()) } else { Err(failure) })
-                    .and(host.close(reader))
-                    .unwrap_or_else(|failure| panic!("seed {seed}, step {step}: {failure:?}"));
+            let has_peer_changed = hosts[1].link.1.clock.load(Relaxed) > peer_ns;
+            hosts[0].idle(2);
+            if let (Ok(reader), Ok(own_reader), Some(opened)) = (reader, own_reader, opened) {
+                let (theirs, own) = (hosts[1].read(reader, 0), hosts[0].read(own_reader, 0));
+                // A mount's own changes fail none of its readers.
+                let is_readable = own.is_ok() || model.read.is_none() && has_peer_changed;
+                assert!(
+                    model.allows(&opened, &theirs) && is_readable,
+                    "seed {seed}, step {step}: {theirs:?} {own:?}"
+                );
+                hosts[1].close(reader).and(hosts[0].close(own_reader)).unwrap();
             }
-            host.idle(2);
             let (host, path) = (&mut hosts[random.random_range(0..2)], *FILES.choose(&mut random).unwrap());
             let dir = path::split(path).0;
             assert_eq!(
@@ -178,7 +223,7 @@ fn heal(hosts: &mut [Kernel], seed: u64) {
 }
 
 #[test]
-fn a_job_that_ignores_close_always_has_a_whole_checkpoint() {
+fn a_job_that_ignores_close_always_has_a_whole_checkpoint_and_blocks_no_other() {
     let whole = [0, 1];
     for (seed, mut random) in seeds() {
         let (bucket, [mut host, _]) = site(seed % 2 == 0);
@@ -199,6 +244,9 @@ fn a_job_that_ignores_close_always_has_a_whole_checkpoint() {
                 host.reboot();
             }
             disturb(&mut host, random);
+            bucket.lock().put("other/job", vec![], None);
+            let is_healthy = bucket.lock().fault.is_none();
+            assert!(!is_healthy || host.remove("other/job").is_ok(), "seed {seed}, step {step}");
             if saved.is_ok() && host.remove(&std::mem::replace(&mut last, name)).is_ok() {
                 let bucket = bucket.lock();
                 assert!(
