@@ -119,6 +119,11 @@ impl Client {
         Ok(Upload { client: Self(self.0.clone()), uri, upload, parts: 0, is_exclusive: exclusive })
     }
 
+    fn append(&self, py: Python<'_>, uri: String) -> PyResult<Append> {
+        let handle = self.about(py, &uri, |client, uri| client.append(&uri.bucket, &uri.name, None, &[]))?;
+        Ok(Append { client: Self(self.0.clone()), uri, handle })
+    }
+
     #[pyo3(signature = (uri, *, etag = None))]
     fn delete(&self, py: Python<'_>, uri: &str, etag: Option<&str>) -> PyResult<()> {
         self.about(py, uri, |client, uri| match etag {
@@ -239,5 +244,33 @@ impl Upload {
 
     fn abort(&self, py: Python<'_>) -> PyResult<()> {
         self.client.about(py, &self.uri, |client, _| self.upload.through(client).abort())
+    }
+}
+
+#[pyclass(module = "weir._native")]
+pub(crate) struct Append {
+    client: Client,
+    uri: String,
+    handle: api::AppendHandle,
+}
+
+#[pymethods]
+impl Append {
+    fn write(&mut self, py: Python<'_>, part: &Bound<'_, PyAny>) -> PyResult<()> {
+        let part = Lent::of(part)?;
+        self.handle = self.client.about(py, &self.uri, |client, uri| {
+            client.append(&uri.bucket, &uri.name, Some(&self.handle), part.bytes())
+        })?;
+        Ok(())
+    }
+
+    fn complete(&self, py: Python<'_>) -> PyResult<()> {
+        self.client
+            .about(py, &self.uri, |client, uri| client.flush_appends(&uri.bucket, &uri.name, &self.handle))
+    }
+
+    fn abort(&self, py: Python<'_>) -> PyResult<()> {
+        self.client
+            .about(py, &self.uri, |client, uri| client.abort_appends(&uri.bucket, &uri.name, &self.handle))
     }
 }

@@ -12,7 +12,7 @@ mod _native {
     use crate::{
         buffer::Buffer,
         call::ChangedError,
-        client::{Client, Info, Item, Upload},
+        client::{Append, Client, Info, Item, Upload},
         dataset::{Index, Prefetch, Schedule},
         route::{Node, Router},
     };

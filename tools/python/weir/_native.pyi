@@ -57,6 +57,16 @@ class Upload:
     def complete(self) -> None: ...
     def abort(self) -> None: ...
 
+@final
+class Append:
+    """An append to an object, which changes at `complete`. Among concurrent appends, the last one to complete wins."""
+
+    def write(self, part: ReadableBuffer) -> None:
+        """Sends the next of at most 9,999 parts, of any size."""
+
+    def complete(self) -> None: ...
+    def abort(self) -> None: ...
+
 class Client:
     """Use the subclass `weir.Client`, which can be pickled and reads into tensors."""
 
@@ -90,6 +100,9 @@ class Client:
         """Stores an object of any size. With `exclusive`, an existing object raises `FileExistsError`."""
 
     def upload(self, uri: str, *, exclusive: bool = False) -> Upload: ...
+    def append(self, uri: str) -> Append:
+        """Starts from the object's current content, or from nothing if it is missing."""
+
     def delete(self, uri: str, *, etag: str | None = None) -> None: ...
     def copy(self, source: str, destination: str) -> str:
         """Copies the current version, and returns its ETag. With that, `delete` raises `ChangedError` for any other."""

@@ -4,6 +4,7 @@
 //! zero. Fields that only a later release sends are ignored, and [`Json`] keeps them.
 
 mod activity;
+mod appends;
 mod buckets;
 mod bulk;
 mod cache;
@@ -40,6 +41,7 @@ pub use nodes::{LogLevel, MountpathAction};
 pub use object_props::ObjectProps;
 pub use sorts::SortJob;
 pub use uploads::Upload;
+pub use weir_ais::AppendHandle;
 
 use crate::{Client, Error, Request, Result};
 

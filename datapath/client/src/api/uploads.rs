@@ -14,6 +14,8 @@ use crate::{Body, Client, Method, Request, Result, Retry};
 
 /// A node gets another second for each this many bytes that it joins.
 const JOIN_BYTES_PER_SECOND: u64 = 10 << 20;
+/// An abort often follows an outage or Ctrl-C, so it must end soon.
+pub(super) const ABORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The smallest part of [`Client::write_object`], in bytes.
 const PART_BYTES_MIN: usize = 64 << 20;
 
@@ -82,10 +84,10 @@ impl Upload {
         }
     }
 
-    /// Discards the parts. It makes one short attempt, because it often follows an outage or Ctrl-C.
+    /// Discards the parts, with one short attempt.
     pub fn abort(&self) -> Result<()> {
         let request = self.request(Method::Delete).abort_upload(&self.id);
-        self.client.retrying(Retry::Never).execute(&request.timeout(Duration::from_secs(5)))
+        self.client.retrying(Retry::Never).execute(&request.timeout(ABORT_TIMEOUT))
     }
 
     fn request(&self, method: Method) -> Request<'_> {
