@@ -1,27 +1,22 @@
 """The fsspec file system against three hosts with HTTPS and keys."""
 
-import asyncio
-import contextlib
 import functools
 import gc
 import gzip
-import io
 import multiprocessing
 import pickle
 import signal
 import subprocess
 import sys
+import tarfile
 import threading
 import uuid
-from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import fsspec
 import pytest
 import weir
 from harness.data import content
 from harness.mount_site import Site
-from weir.fsspec import WeirFile
 
 MIB = 1 << 20
 # More than one part.
@@ -216,7 +211,8 @@ def test_an_open_file_reads_one_version(fs, root):
 def test_a_forked_child_reads_but_leaves_an_upload_to_its_parent(fs, root):
     def child():
         assert fs.cat(f"{root}/a") == reading.read() == b"1"
-        with pytest.raises(OSError, match="another process"):
+        writing.__del__()
+        with pytest.raises(OSError, match="only the process"):
             writing.close()
         writing.discard()
 
@@ -230,401 +226,135 @@ def test_a_forked_child_reads_but_leaves_an_upload_to_its_parent(fs, root):
 
 
 @pytest.mark.parametrize("compression", [None, "gzip"])
-@pytest.mark.parametrize("mode, data", [("wb", b"new"), ("wt", "new")])
-@pytest.mark.parametrize("by_url", [False, True])
-def test_only_a_file_that_is_closed_without_an_error_appears(fs, root, monkeypatch, by_url, mode, data, compression):
-    def opened():
-        if by_url:
-            return fsspec.open(f"weir://{root}", mode, compression, **fs.storage_options)
-        return fs.open(root, mode, compression=compression)
-
-    fs.pipe(root, b"old")
-    for cause, raised in (KeyboardInterrupt, KeyboardInterrupt), (SystemExit, OSError):
-        with pytest.raises(raised, match="not written"), opened() as file:
+@pytest.mark.parametrize("mode, data", [("wb", b"new"), ("wt", "new"), ("a", "new")])
+def test_an_exception_in_its_own_block_discards_a_file(fs, root, caplog, mode, data, compression):
+    fs.pipe(root, b"")
+    for error in KeyError, KeyboardInterrupt, SystemExit:
+        with pytest.raises(error), fs.open(root, mode, compression=compression) as file:
             file.write(data)
-            raise cause
-    reports = []
-    monkeypatch.setattr("weir._losses._unclosed", set())
-    monkeypatch.setattr("weir._losses._raise_on_return", lambda *_, is_seen: None)
-    monkeypatch.setattr(sys, "unraisablehook", lambda report: reports.append(str(report.exc_value)))
-    opened().__enter__().write(data)
+            raise error
+        assert f"{root} was not written, because {error.__name__}" in caplog.messages[-1]
+    with pytest.raises(LookupError):
+        fs.open(root, "w", encoding="unknown")
+    del file
     gc.collect()
-    assert any("never closed" in report for report in reports) and fs.cat(root) == b"old"
-    try:
-        raise MemoryError
-    except MemoryError:
-        with opened() as file:
-            file.write(data)
-    assert (gzip.decompress if compression else bytes)(fs.cat(root)) == b"new"
-    with pytest.raises(OSError, match="never closed"):
-        fs.touch(root)
-
-
-@pytest.mark.parametrize("code", ["json.dump(1, fs.open(path, 'w'))", "file = fs.open(path, 'wb')",
-                                  "file = fs.open(path, 'wb'); import os; os.execlp('true', 'true')",
-                                  "fsspec.filesystem('simplecache', fs=fs).open(path, 'wb').write(b'1')",
-                                  "fsspec.filesystem('simplecache', fs=fs).open(path, 'w').write('1')",
-                                  "file = fsspec.filesystem('filecache', fs=fs).open(path, 'wb')"])
-def test_a_lost_file_fails_the_process(site, fs, root, code):
-    start = f"import fsspec, json; path = {root!r}; fs = fsspec.filesystem('weir', credentials='{site.credentials('root')}'); "
-    done = subprocess.run([sys.executable, "-c", start + code], capture_output=True, text=True)
-    assert done.returncode == 1 and "never closed" in done.stderr and not fs.exists(root)
-
-
-def test_a_dropped_file_fails_a_task_of_any_runner(fs, root, monkeypatch):
-    monkeypatch.setattr("weir._losses._unclosed", set())
-    monkeypatch.setattr(sys, "unraisablehook", id)
-    with ThreadPoolExecutor(1) as runner:
-        assert "never closed" in str(runner.submit(lambda: fs.open(root, "w").write("lost")).exception())
-        runner.submit(fs.touch, root).result()
-
-
-def test_a_dropped_file_ends_no_event_loop(fs, root, monkeypatch):
-    async def fail():
-        file = fs.open(root, "w")
-        file.write(1 / 0)
-
-    async def main():
-        asyncio.get_running_loop().set_exception_handler(lambda *_: None)
-        asyncio.ensure_future(fail())
-        await asyncio.sleep(0.01)
-        with pytest.raises(OSError, match="never closed"):
-            fs.touch(root)
-
-    monkeypatch.setattr("weir._losses._unclosed", set())
-    monkeypatch.setattr(sys, "unraisablehook", id)
-    asyncio.run(main())
-
-
-CONSUMER = """
-import asyncio, contextlib, fsspec, sys
-fs = fsspec.filesystem('weir', credentials=sys.argv[1])
-async def consume():
-    with fs.open(sys.argv[2], 'w'): await asyncio.Queue().get()
-async def main():
-    task = asyncio.create_task(consume())
-    await asyncio.sleep(0)
-    """
-
-
-@pytest.mark.parametrize("code, status", [("task.cancel(); await asyncio.gather(task, return_exceptions=True)", 1), ("pass", 1),
-                                          ("with contextlib.suppress(TimeoutError): await asyncio.wait_for(task, 0)", 1),
-                                          ("task.cancel(); await asyncio.wait([task]); fs.touch(sys.argv[2])", 0)])
-def test_the_file_of_a_cancelled_task_fails_the_process(site, root, code, status):
-    command = [sys.executable, "-c", f"{CONSUMER}{code}\nasyncio.run(main())", site.credentials("root"), root]
-    done = subprocess.run(command, capture_output=True, text=True)
-    assert done.returncode == status and "its task was cancelled" in done.stderr
-
-
-WORKERS = """
-import asyncio, atexit, concurrent.futures, fsspec, multiprocessing, os, sys, threading
-def opened(): return fsspec.filesystem('weir', credentials=sys.argv[1]).open(sys.argv[2], 'w')
-def drop(): file = opened(); file.write('1')
-def keep(): sys.kept = opened()
-def close(): opened().close()
-def close_later(): threading.Thread(target=lambda file: (threading.main_thread().join(), file.close()), args=[opened()]).start()
-def process(work, *args, method='fork'):
-    (worker := multiprocessing.get_context(method).Process(target=work, args=args)).start()
-    worker.join()
-    return worker.exitcode
-def keep_in_thread(): concurrent.futures.ThreadPoolExecutor().submit(keep).result()
-def keep_until_killed(): keep(); os.kill(os.getpid(), 9)
-def close_kept(): sys.kept.close()
-def close_after_message():
-    with opened(): multiprocessing.SimpleQueue().put(1)
-def lines():
-    with opened(): yield
-async def consume():
-    with opened(): await asyncio.Queue().get()
-async def leave(): await asyncio.wait([asyncio.create_task(consume())], timeout=0)
-def cancel(): asyncio.run(leave())
-def retry(): cancel(); close()
-def cached():
-    with fsspec.open_files([f'simplecache::weir://{sys.argv[2]}'], 'wb', weir={'credentials': sys.argv[1]}): pass
-    with fsspec.open(f'simplecache::weir://{sys.argv[2]}', 'w', weir={'credentials': sys.argv[1]}): pass
-def abandon(): next(lines())
-def pool(work, method='fork', initializer=None):
-    with multiprocessing.get_context(method).Pool(1, initializer) as workers: workers.apply(work)
-def executor(*tasks, method='fork', initializer=None):
-    with concurrent.futures.ProcessPoolExecutor(1, multiprocessing.get_context(method), initializer) as workers:
-        for task in tasks: workers.submit(task).result()
-if __name__ == '__main__': """
-LOSING = ["sys.exit(process(keep))", "sys.exit(process(drop, method='forkserver'))", "pool(drop)", "keep(); os._exit(0)",
-          "executor(drop)", "import weir; pool(keep)", "import weir; pool(keep, 'spawn')", "import weir; process(pool, keep)",
-          "import weir; process(pool, keep, method='spawn')", "pool(keep)", "pool(int, 'spawn', keep)", "pool(int, initializer=drop)",
-          "pool(keep_in_thread)", "executor(keep, method='spawn')", "executor(int, initializer=keep)", "pool(abandon)",
-          "executor(cancel)", "import weir; process(cancel)"]
-CLOSING = ["import weir; pool(close)", "import weir; sys.exit(process(close_later))", "import weir; process(keep_until_killed); close()",
-           "pool(close_after_message)", "executor(close_kept, close, initializer=keep)", "pool(retry)", "executor(cached)",
-           "import weir; executor(keep, close_kept)", "import weir; executor(keep, close_kept, method='spawn')",
-           "atexit.register(lambda: sys.kept.close()); keep(); sys.exit(process(int))"]
-
-
-@pytest.mark.parametrize("code", LOSING + CLOSING)
-def test_a_file_that_a_worker_loses_fails_the_program(site, fs, root, tmp_path, code):
-    (program := tmp_path / "program.py").write_text(WORKERS + code)
-    done = subprocess.run([sys.executable, program, site.credentials("root"), root], capture_output=True, text=True, timeout=120)
-    for note in Path("/dev/shm").glob("weir-unclosed-*"):
-        with contextlib.suppress(FileNotFoundError):
-            if note.readlink().name == Path(root).name:
-                note.unlink()
-    is_lost = code in LOSING
-    assert (done.returncode, "never closed" in done.stderr, fs.exists(root)) == (is_lost, is_lost, not is_lost), done.stderr
-
-
-@pytest.mark.parametrize("cache", ["simplecache", "filecache"])
-@pytest.mark.parametrize("mode, data", [("wb", b"new"), ("w", "new")])
-def test_a_local_cache_publishes_only_whole_files(fs, root, cache, mode, data):
-    def cached():
-        return fsspec.filesystem(cache, fs=fs, skip_instance_cache=True)
-
-    fs.pipe(root, b"old")
-    with pytest.raises(KeyError), cached().open(root, mode) as file:
+    assert fs.cat(root) == b""
+    with fs.open(root, mode, compression=compression, keep_open=True) as file:
         file.write(data)
-        raise KeyError
-    with pytest.raises(FileExistsError), cached().open(root, mode.replace("w", "x")):
-        pass
-    urls = [f"{cache}::weir://{root}{suffix}" for suffix in ("", "-2")]
-    with pytest.raises(KeyError), fsspec.open_files(urls, mode, weir=fs.storage_options) as files:
-        for file in files:
-            file.write(data * 10_000)
-        raise KeyError
-    with pytest.raises(FileExistsError), fsspec.open_files(urls[:1], mode.replace("w", "x"), weir=fs.storage_options):
-        pass
-    assert not fs.exists(root + "-2")
-    with pytest.raises(OSError, match="before it was closed"), (one := cached()).transaction:
-        (file := one.open(root, mode)).write(data)
-    assert fs.cat(root) == b"old"
-    with fsspec.open_files([f"{cache}::weir://{root}"], mode, weir=fs.storage_options) as [file]:
-        file.write(data)
-    assert fs.cat(root) == b"new"
+    assert (gzip.decompress if compression else bytes)(fs.cat(root)) == b"new" and len(caplog.messages) == 3
 
 
-@pytest.mark.parametrize("cache", ["", "simplecache::", "filecache::"])
-def test_a_local_cache_changes_no_outcome_of_a_write(fs, root, cache):
-    url, options = f"{cache}weir://{root}", {"weir": fs.storage_options} if cache else fs.storage_options
-    front = fsspec.url_to_fs(url, **options)[0]
-
-    def content():
-        assert front.cat(root) == fs.cat(root)
-        return fs.cat(root)
-
-    with pytest.raises(FileNotFoundError), front.transaction:
-        front.touch("ais/absent/a")
-    with front.open(root, "wb") as last, front.open(root, "wb") as first:
-        first.write(b"longer")
-        last.write(b"OLD")
-    with front.open(root) as source, front.open(root, "wb") as target:
-        target.write(source.read().lower())
-    with pytest.raises(KeyError), front.transaction:
-        with fsspec.open_files([url], "wb", **options) as [file]:
-            file.write(b"aborted")
-        raise KeyError
-    with pytest.raises(KeyError), front.transaction, fsspec.open_files([url, url + "-2"], "wb", **options) as files:
-        raise KeyError
-    assert content() == b"old" and all(file.closed for file in files)
-    with front.transaction, fsspec.open_files([url], "wt", compression="gzip", encoding="utf-16", **options) as [file]:
-        file.write("new")
-    assert gzip.decompress(content()).decode("utf-16") == "new"
-    with fsspec.open(url, "wb", **options) as file:
-        io.TextIOWrapper(file).write("wrapped")
-    for mode in "ab", "r+b":
-        with pytest.raises(NotImplementedError, match="as a whole"):
-            front.open(root, mode)
-    with pytest.raises(NotImplementedError, match="as a whole"), fsspec.open_files([url], "a", **options):
-        pass
-    assert content() == b"wrapped" and not (cache and list(Path(front.storage[-1]).glob(".weir-*")))
-
-
-@pytest.fixture(params=["simplecache", "filecache"])
-def cache_over(request, tmp_path):
-    yield lambda fs, **options: fsspec.filesystem(request.param, fs=fs, cache_storage=str(tmp_path), skip_instance_cache=True, **options)
-    assert not list(tmp_path.glob(".weir-*"))
-
-
-def test_a_cache_publishes_a_file_only_at_its_commit(fs, root, cache_over):
-    fs.pipe(root, b"old")
-    with (cache := cache_over(fs)).transaction:
-        cache.pipe(root, b"new")
-        assert fs.cat_file(root) == cache_over(fs).cat(root) == b"old"
-    assert fs.cat(root) == cache.cat(root) == b"new"
-    with cache.open(root, "wb", autocommit=False) as file:
-        file.write(b"discarded")
-    file.discard()
-    with pytest.raises(FileExistsError):
-        cache.pipe_file(root, b"second", mode="create")
-    with cache.open(root, "wb") as file, contextlib.suppress(KeyError), io.TextIOWrapper(file) as text:
-        text.write("half")
-        raise KeyError
-    parent, name = root.rsplit("/", 1)
-    below = cache_over(fsspec.filesystem("dir", path=parent, fs=fs))
-    with pytest.raises(KeyError), below.open(name, "wb") as file:
-        file.write(b"half")
-        raise KeyError
-    assert fs.cat(root) == b"new"
-    below.pipe(name, b"below")
-    assert fs.cat(root) == b"below"
-
-
-def local_file(directory):
-    (directory / "local").write_text("new")
-    return str(directory / "local")
-
-
-WRITES = {
-    "write_text": lambda cache, path, _: cache.write_text(path, "new"),
-    "write_bytes": lambda cache, path, _: cache.write_bytes(path, b"new"),
-    "touch": lambda cache, path, _: cache.touch(path),
-    "put": lambda cache, path, directory: cache.put(local_file(directory), path),
-    "put_file": lambda cache, path, directory: cache.put_file(local_file(directory), path),
+# Each of these programs stores `new` at its `path`, as it does on s3fs.
+WRITERS = {
+    "dropped": "fs.open(path, 'w').write('new')",
+    "in a cycle": "cycle = [fs.open(path, 'w')]; cycle[0].write('new'); cycle.append(cycle); del cycle; gc.collect()",
+    "left to the exit": "file = fs.open(path, 'w'); file.write('new')",
+    "left in a module": "sys.kept = fs.open(path, 'a'); sys.kept.write('new')",
+    "left.gz": "file = fs.open(path, 'wt', compression='infer'); file.write('new')",
+    "wrapped.gz": "with gzip.open(fs.open(path, 'wb'), 'wt') as file: file.write('new')",
+    "wrapped.tar": "with tarfile.open(fileobj=fs.open(path, 'wb'), mode='w') as tar: tar.addfile(tarfile.TarInfo('new'))",
+    "wrapped.zip": "with zipfile.ZipFile(fs.open(path, 'wb'), 'w') as archive: archive.writestr('a', 'new')",
+    "except": "file = fs.open(path, 'w')\ntry: file.write('new'); 1 / 0\nexcept Exception: file.close()",
+    "finally": "with suppress(SystemExit), closing(fs.open(path, 'w')) as file: file.write('new'); sys.exit(0)",
+    "by URL": "with suppress(EOFError), fsspec.open('weir://' + path, 'w', **fs.storage_options) as f: f.write('new'); raise EOFError",
+    "atexit": "file = fs.open(path, 'w'); atexit.register(file.close); file.write('new')",
+    "generator": "def sink():\n with closing(fs.open(path, 'w')) as f:\n  while True: f.write((yield))\n"
+                 "lines = sink(); next(lines); lines.send('new'); lines.close()",
+    "retried": "for text in 'half', 'new': file = fs.open(path, 'w'); file.write(text)\nfile.close()",
+    "forced": "file = fs.open(path, 'wb'); file.write(b'new'); file.flush(force=True); assert fs.exists(file.path); file.close()",
+    "probed": "with fs.open(path, 'wb') as file:\n with suppress(TypeError): file.write('')\n file.write(b'new')",
+    "unclosed in a transaction": "with fs.transaction: fs.open(path, 'w').write('new')",
+    "retried in a transaction": "with fs.transaction:\n with suppress(EOFError), fs.open(path, 'w'): raise EOFError\n"
+                                " fs.pipe(path, b'new')",
+    "across tasks": "with multiprocessing.get_context('fork').Pool(1) as pool:\n"
+                    " for task in f'sys.log = fs.open({path!r}, \"w\")', 'sys.log.write(\"new\")', 'sys.log.close()':\n"
+                    "  pool.apply(run, [task])",
 }
+RUN_WRITERS = """
+import atexit, fsspec, gc, gzip, multiprocessing, sys, tarfile, zipfile
+from contextlib import closing, suppress
+fs, scopes = fsspec.filesystem('weir', credentials=sys.argv[1]), []
+def run(code, **names):
+    scopes.append(globals() | names)
+    exec(code, scopes[-1])
+for name, code in {writers!r}.items():
+    run(code, path=sys.argv[2] + '/' + name)
+"""
 
 
-@pytest.mark.parametrize("chain", ["plain", "dir", "cache"])
-def test_a_cache_sees_each_of_its_own_changes(fs, root, cache_over, tmp_path, chain):
-    below = {"plain": fs, "dir": fsspec.filesystem("dir", path=root, fs=fs),
-             "cache": fsspec.filesystem("filecache", fs=fs, cache_storage=str(tmp_path / "inner"))}[chain]
-    cache, top = cache_over(below), "" if chain == "dir" else root + "/"
-    a, b, c = (top + name for name in ("d/a", "d/b", "e/a"))
-
-    def read(*paths):
-        contents = []
-        for path in paths:
-            with contextlib.suppress(FileNotFoundError), cache.open(path) as file:
-                contents.append(file.read())
-        return contents
-
-    for name, write in WRITES.items():
-        cache.pipe(a, b"old")
-        assert read(a) == [b"old"]
-        with pytest.raises(KeyError), cache.transaction:
-            write(cache, a, tmp_path)
-            raise KeyError
-        assert fs.cat(f"{root}/d/a") == b"old", name
-        for scope in contextlib.nullcontext, lambda: cache.transaction:
-            cache.pipe(a, b"old")
-            assert read(a) == [b"old"]
-            with scope():
-                write(cache, a, tmp_path)
-            assert read(a) == [b"" if name == "touch" else b"new"], name
-    for change, expected in [
-        (lambda: cache.cp(a, b), "aac"), (lambda: cache.cp_file(c, a), "cbc"), (lambda: cache.mv(a, b), "ac"),
-        (lambda: cache.rm_file(b), "ac"), (lambda: cache.rm(top + "d", recursive=True), "c"),
-        (lambda: cache.rename(top + "d/*", top + "e/"), "a"), (lambda: cache.get_mapper(top + "d").delitems(["a", "b"]), "c"),
-    ]:
-        cache.pipe({a: b"a", b: b"b", c: b"c"})
-        assert read(a, b, c) == [b"a", b"b", b"c"]
-        change()
-        assert b"".join(read(a, b, c)).decode() == expected
+@pytest.fixture(scope="module")
+def written(site):
+    """One process runs all writers, because starting Python takes longer than any of them."""
+    command = [sys.executable, "-c", RUN_WRITERS.format(writers=WRITERS), site.credentials("root"), "ais/data/written"]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=120)
+    assert done.returncode == 0 and all("retried in a transaction" in line for line in done.stderr.splitlines()), done.stderr
+    return "ais/data/written"
 
 
-def test_a_block_cache_never_mixes_two_versions(fs, root, tmp_path):
-    cache = fsspec.filesystem("blockcache", fs=fs, cache_storage=str(tmp_path))
-    cache.pipe(root, b"1" * 30000)
-    with cache.open(root, block_size=8192) as file:
-        assert file.read(1) == b"1"
-        cache.pipe(root, packed := gzip.compress(b"2" * 30000, 0))
-        with pytest.raises(weir.ChangedError):
-            file.read()
-    assert cache.cat_file(root) == packed
-    with fsspec.filesystem("blockcache", fs=fs, cache_storage=str(tmp_path), compression="gzip").open(root) as file:
-        assert file.read() == b"2" * 30000
+@pytest.mark.parametrize("name", WRITERS)
+def test_any_close_stores_a_file(fs, written, name):
+    with fs.open(f"{written}/{name}", compression="infer") as file:
+        assert (tarfile.open(fileobj=file).getnames()[0].encode() if name.endswith(".tar") else file.read()) == b"new"
 
 
-@pytest.mark.parametrize("compression", [None, "gzip"])
-def test_a_download_does_not_outlive_a_change_beside_it(fs, root, cache_over, monkeypatch, compression):
-    def fetch_and_replace(file, start, end):
-        data = fetch(file, start, end)
-        cache.pipe(root, encode(b"new"))
-        return data
-
-    cache, fetch, encode = cache_over(fs, compression=compression), WeirFile._fetch_range, gzip.compress if compression else bytes
-    fs.pipe(root, encode(b"old"))
-    with monkeypatch.context() as patch, pytest.raises(weir.ChangedError):
-        patch.setattr(WeirFile, "_fetch_range", fetch_and_replace)
-        cache.cat_file(root)
-    assert cache.cat_file(root) == b"new"
-
-
-def test_a_directory_leaves_nothing_in_a_cache(fs, root, cache_over):
-    (cache := cache_over(cache_over(fs))).pipe(f"{root}/a", b"a")
-    assert cache.cat([f"{root}/*"]) == {f"{root}/a": b"a"}
-    with pytest.raises(IsADirectoryError):
-        cache.cat(root, recursive=True)
-    cache.pipe(root, b"file")
-    assert cache.cat(root) == b"file"
-
-
-@pytest.mark.parametrize("protocol", ["simplecache", "filecache", "blockcache"])
-def test_a_cache_takes_no_denial_for_a_missing_file(site, fs, root, tmp_path, protocol):
-    fs.pipe({f"{root}/open/a": b"1", f"{root}/secret/a": b"2"})
-    site.add(protocol, "--read", f"{root}/open/".replace("/", "://", 1))
-    cache = fsspec.filesystem(protocol, fs=fsspec.filesystem("weir", credentials=site.credentials(protocol)), cache_storage=str(tmp_path))
-    for call, expected in (cache.exists, [True, True, False]), (cache.isfile, [False, True, False]), (cache.isdir, [True, False, False]):
-        assert [call(f"{root}/open{name}") for name in ("", "/a", "/b")] == expected
-        with pytest.raises(PermissionError):
-            call(f"{root}/secret/a")
-
-
-def test_a_transaction_holds_above_a_directory(fs, root, cache_over):
-    for below in fs, cache_over(fs):
-        top = fsspec.filesystem("dir", path=root, fs=below, skip_instance_cache=True)
-        top.start_transaction()
-        top.pipe("a", b"old")
-        top.end_transaction()
-        with pytest.raises(NotImplementedError), top.transaction:
-            top.write_text("a", "new")
-            top.pipe("b", b"new")
-            top.touch("b", truncate=False)
-        assert fs.cat(root, recursive=True) == {f"{root}/a": b"old"}
-
-
-def test_a_cached_file_can_seek_or_compress(fs, root, cache_over):
-    cache = cache_over(fs)
-    with cache.open(root, "w+b") as file:
-        file.write(b"....body, rest")
-        file.seek(0)
-        file.write(b"head")
-        assert (file.read(4), file.truncate(), file.tell()) == (b"body", 8, 8)
-        subprocess.run(["printf", "+fd"], stdout=file, check=True)
-        with open(file.name, "ab") as by_name:
-            by_name.write(LARGE)
-    assert fs.cat(root) == b"headbody+fd" + LARGE
-    for mode, data in ("wb", b"binary"), ("wt", "text"):
-        with cache.open(root, mode, compression="gzip") as file:
+@local_and_remote
+def test_appends(site, fs, root):
+    fs.open(root, "ab").close()
+    assert fs.cat(root) == b""
+    for mode, data in ("a", "one"), ("ab", b""), ("ab", LARGE):
+        with fs.open(root, mode) as file:
             file.write(data)
-            assert not file.seekable()
-        assert gzip.decompress(fs.cat(root)) == (data.encode() if "t" in mode else data)
+    with pytest.raises(KeyError), fs.open(root, "ab") as file:
+        assert file.tell() == 3 + len(LARGE)
+        file.write(LARGE)
+        raise KeyError
+    with fs.transaction:
+        for text in "two", "three":
+            with fs.open(root, "a") as file:
+                file.write(text)
+        assert fs.size(root) == 3 + len(LARGE)
+    assert fs.cat(root) == b"one" + LARGE + b"twothree"
+    assert b"<Upload>" not in site.must("GET", f"/s3/{root.split('/')[1]}?uploads").body
 
 
-def read_all(cache, path):
-    with fsspec.core.OpenFiles([fsspec.core.OpenFile(cache, path)], fs=cache) as [file]:
-        return file.read()
+def test_an_append_starts_from_the_origins_current_version(fs, origin):
+    fs.pipe(path := "s3/fsspec-remote/log", b"old")
+    origin.make("fsspec-remote", "log", 99)
+    with fs.open(path, "ab") as file:
+        file.write(b"new")
+    assert fs.size(path) == 102 and fs.cat(path).endswith(b"new")
 
 
-@pytest.mark.parametrize("read, compression", [
-    (read_all, None), (lambda cache, path: cache.cat(path), None),
-    (lambda cache, path: cache.cat_ranges([path], [0], [None], on_error="raise")[0], None),
-    (lambda cache, path: cache.cat_file(path), None), (lambda cache, path: cache.cat_file(path), "gzip"),
-])
-def test_an_interrupted_download_leaves_no_cached_copy(fs, root, cache_over, monkeypatch, read, compression):
-    def store(data):
-        fs.pipe(root, gzip.compress(data, 0) if compression else data)
+UNPATCHED = """
+import asyncio, concurrent.futures.process, inspect, multiprocessing.pool, multiprocessing.util, os, pickle, sys
+import fsspec.implementations.cached, fsspec.implementations.dirfs, fsspec.mapping
 
-    def fetch_first_block(file, start, end):
-        if start:
-            raise KeyboardInterrupt
-        return fetch(file, start, end)
+def attributes():
+    found = {('config', name): value for name, value in multiprocessing.current_process()._config.items()}
+    found['trace', ''], found['profile', ''] = sys.gettrace(), sys.getprofile()
+    for module in modules:
+        for owner in module, *filter(inspect.isclass, list(vars(module).values())):
+            found |= {(owner, name): value for name, value in vars(owner).items() if not inspect.ismodule(value)}
+    return found
 
-    cache, fetch = cache_over(fs, compression=compression, check_files=True), WeirFile._fetch_range
-    if cache.protocol == "filecache":
-        store(b"expired")
-        assert read(cache, root) == b"expired"
-    store(LARGE)
-    with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
-        patch.setattr(WeirFile, "_fetch_range", fetch_first_block)
-        read(cache, root)
-    assert read(cache, root) == LARGE
+roots = 'os', 'sys', 'multiprocessing', 'asyncio', 'concurrent', 'threading', 'fsspec'
+modules = [module for name, module in sys.modules.items() if name.split('.')[0] in roots]
+before = attributes()
+import weir
+weir.Client(credentials=sys.argv[1]).buckets()
+fs = fsspec.filesystem('weir', credentials=sys.argv[1])
+with fs.transaction, fs.open(sys.argv[2] + '/a', 'w') as file:
+    file.write('1')
+fs.open(sys.argv[2] + '/a', 'a').write('2')
+assert pickle.loads(pickle.dumps(fs.get_mapper(sys.argv[2])))['a'] == b'12'
+after = attributes()
+print([key for key in before.keys() | after.keys() if before.get(key, 0) is not after.get(key, 0)])
+"""
+
+
+def test_weir_changes_nothing_outside_its_own_classes(site, root):
+    done = subprocess.run([sys.executable, "-c", UNPATCHED, site.credentials("root"), root], capture_output=True, text=True, timeout=120)
+    assert done.stdout == "[]\n", done.stdout + done.stderr
 
 
 def test_get_writes_into_a_file_that_its_caller_holds(fs, root, tmp_path):
@@ -639,7 +369,7 @@ def test_a_failed_part_fails_all_later_calls(site, fs):
     with pytest.raises(FileNotFoundError):
         file.write(LARGE)
     site.weir("create", "ais://later")
-    for call in lambda: file.write(b"rest"), file.close:
+    for call in lambda: file.write(b"rest"), file.flush, file.commit, file.close:
         with pytest.raises(OSError, match="not written"):
             call()
     assert fs.ls("ais/later") == []

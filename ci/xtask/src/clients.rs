@@ -25,8 +25,6 @@ enum Environment {
     Jobs,
     /// MLflow and Label Studio.
     Platforms,
-    /// Ray, Dask and Celery.
-    Runners,
 }
 
 impl Environment {
@@ -56,7 +54,6 @@ impl Environment {
             "test_mount_savers.py" | "test_write_back_savers.py" => &[Self::Savers],
             "test_mount_jobs.py" | "test_python_torch.py" | "test_python_libraries.py" => &[Self::Jobs],
             "test_platforms.py" => &[Self::Platforms],
-            "test_python_runners.py" => &[Self::Runners],
             _ => &[Self::Newer],
         }
     }
@@ -68,7 +65,6 @@ impl Environment {
             Self::Older => python::pytest(steps, "1.26.0", "ci/clients/requirements-1.26.txt"),
             Self::Emulators => python::pytest(steps, "emulators", "ci/clients/requirements-emulators.txt"),
             Self::Platforms => python::pytest(steps, "platforms", "ci/clients/requirements-platforms.txt"),
-            Self::Runners => python::pytest(steps, "runners", "ci/clients/requirements-runners.txt"),
             Self::Hub => python::pytest_on(
                 steps,
                 torch.exists().then_some(&torch),
@@ -169,7 +165,6 @@ pub(crate) fn long(steps: &mut Steps) {
         Environment::Savers,
         Environment::Jobs,
         Environment::Platforms,
-        Environment::Runners,
     ] {
         environment.run_each(steps, "1", ", big", |command| command.args(["-m", "big"]));
     }

@@ -8,8 +8,7 @@ import sys
 import weakref
 from typing import TYPE_CHECKING, Any, TypeVar
 
-# `_losses` also reports the files of workers, so a parent needs it even if it writes none.
-from weir import _losses, _native  # noqa: F401
+from weir import _native
 from weir._native import Buffer, ChangedError, Info, Item
 
 if TYPE_CHECKING:

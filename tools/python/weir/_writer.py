@@ -1,209 +1,246 @@
-"""A file that becomes an object when the program closes it without an error. Any other end discards it, and says so."""
+"""A file that becomes an object at `close`, as on s3fs, unless an exception leaves its own `with` block."""
 
 from __future__ import annotations
 
 import contextlib
 import errno
 import io
+import logging
 import os
-import sys
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, NoReturn
 
-from weir import _losses
-from weir._finalizer import in_finalizer
-from weir._native import Client, Upload
+from fsspec.spec import AbstractBufferedFile
 
 if TYPE_CHECKING:
     from _typeshed import ReadableBuffer
+
+    from weir._native import Append, Client, Upload
 
 PART_BYTES_MIN = 16 << 20
 PART_BYTES_MAX = 4 << 30
 # Parts double in size after this many, so that the 10,000 parts of an upload hold any object.
 PARTS_PER_SIZE = 1000
 
+log = logging.getLogger("weir")
+
 
 class Parts(io.RawIOBase):
-    """Uploads bytes in parts, or with one request if they are less than a part."""
+    """Uploads bytes in parts, or with one request if they are less than a part. Only the process that created it sends anything."""
 
-    def __init__(self, client: Client, uri: str, part_bytes: int, exclusive: bool) -> None:
-        self.uri = uri
-        self._client, self._part_bytes, self._exclusive = client, max(part_bytes, PART_BYTES_MIN), exclusive
+    def __init__(self, client: Client, uri: str, mode: str, part_bytes: int) -> None:
+        self.uri, self.old_size = uri, None
+        self._client, self._appends, self._exclusive = client, mode == "ab", mode == "xb"
+        self._part_bytes = min(max(part_bytes, PART_BYTES_MIN), PART_BYTES_MAX)
         self._buffer, self._count, self._is_aborted = bytearray(), 0, False
-        self._upload: Upload | None = None
+        self._upload: Upload | Append | None = None
+        # Python may close a file after it has cleared the globals of this module, so publishing uses none of them.
+        self._pid, self._getpid = os.getpid(), os.getpid
+        if self._appends:
+            with contextlib.suppress(FileNotFoundError):
+                self.old_size = client.stat(uri).size
+
+    def is_inherited(self) -> bool:
+        return self._pid != self._getpid()
 
     def writable(self) -> bool:
         return True
 
+    def close(self) -> None:
+        """A compressor or the garbage collector may call this before the last write."""
+
     def write(self, data: ReadableBuffer, /) -> int:
-        view = memoryview(data)
-        rest = view.cast("B") if view.nbytes else b""
+        if type(data) is bytes and len(self._buffer) + len(data) < self._part_bytes:
+            self._buffer += data
+            return len(data)
+        rest = whole = _as_bytes(data)
         while rest and not self._is_aborted:
-            size = min(self._part_bytes << self._count // PARTS_PER_SIZE, PART_BYTES_MAX)
-            room = size - len(self._buffer)
+            room = self._part_bytes - len(self._buffer)
             self._buffer += rest[:room]
             rest = rest[room:]
-            if len(self._buffer) == size:
-                self._upload = self._upload or self._client.upload(self.uri, exclusive=self._exclusive)
-                self._upload.write(self._buffer)
-                self._buffer, self._count = bytearray(), self._count + 1
-        return view.nbytes
+            if len(self._buffer) == self._part_bytes:
+                self._send_part()
+                self._count += 1
+                if self._count % PARTS_PER_SIZE == 0:
+                    self._part_bytes = min(2 * self._part_bytes, PART_BYTES_MAX)
+        return len(whole)
 
     def publish(self) -> None:
-        if not self._upload:
+        self._expect_own()
+        if self._upload or self._appends and (self._buffer or self.old_size is None):
+            self._send_part().complete()
+        elif not self._appends:
             self._client.write(self.uri, self._buffer, exclusive=self._exclusive)
-        else:
-            if self._buffer:
-                self._upload.write(self._buffer)
-            self._upload.complete()
         self._buffer, self._upload = bytearray(), None
 
     def abort(self) -> None:
         upload, self._upload, self._buffer, self._is_aborted = self._upload, None, bytearray(), True
-        if upload:
+        if upload and not self.is_inherited():
             # The cluster's cleanup job removes an upload that remains.
             with contextlib.suppress(OSError):
                 upload.abort()
 
+    def _send_part(self) -> Upload | Append:
+        self._expect_own()
+        if not self._upload:
+            self._upload = self._client.append(self.uri) if self._appends else self._client.upload(self.uri, exclusive=self._exclusive)
+        if self._buffer:
+            self._upload.write(self._buffer)
+            self._buffer = bytearray()
+        return self._upload
 
-class Writer(io.BufferedIOBase):
-    """Without `autocommit`, the object appears only at the `commit` that follows `close`."""
+    def _expect_own(self) -> None:
+        if self.is_inherited():
+            raise OSError(errno.ECANCELED, "only the process that opened a file can write it", self.uri)
 
-    mode = "wb"
 
-    def __init__(self, parts: Parts, autocommit: bool, keep_open: bool) -> None:
-        self._parts, self._autocommit = parts, autocommit
+class Writer(AbstractBufferedFile):
+    """Without `autocommit`, the object appears at `commit`. After a failure all calls fail, because the object would have a gap."""
+
+    # A text wrapper reads this at each write, and fsspec's property is slow.
+    closed = True
+    forced: bool
+    loc: int
+    # fsspec would look up the object to hash a file that appends.
+    __hash__ = object.__hash__
+
+    def __init__(self, fs: Any, path: str, parts: Parts, mode: str, autocommit: bool) -> None:
+        self._parts, self._lock, self._thread = parts, threading.RLock(), threading.get_ident()
         self._stream: Any = parts
-        self._deferring_thread: int | None = None
-        self._is_complete = False
-        self._offset, self._lock, self._is_pending, self._is_dropped = 0, threading.RLock(), True, False
-        # An exception handler or a finalizer may write a file of its own, such as an emergency checkpoint. So `close` compares with these.
-        self._handled, self._is_of_finalizer, self._pid = sys.exception(), in_finalizer(), os.getpid()
-        self._watch = _losses.Watch(parts.uri, keep_open)
-        if _losses.unraised and not self._handled:
-            self.discard()
-            raise _losses.unraised.pop()
-
-    @property
-    def uri(self) -> str:
-        return self._parts.uri
-
-    def defer(self) -> None:
-        self._autocommit, self._deferring_thread = False, threading.get_ident()
+        # Whether it is neither published, discarded nor failed.
+        self._is_pending = True
+        # The number and the text of the first error.
+        self._failure: tuple[int, str] | None = None
+        super().__init__(fs, path, "ab" if mode == "ab" else "wb", autocommit=autocommit)
+        self.loc = parts.old_size or 0
 
     def compress(self, codec: Callable[..., Any]) -> None:
-        with self._step():
-            self._stream = codec(self._parts, mode="w")
-
-    def writable(self) -> bool:
-        return True
-
-    def tell(self) -> int:
-        return self._offset
+        """fsspec would return the compressor, whose `close` leaves the file open."""
+        self._stream = codec(self._parts, mode="w")
 
     def write(self, data: ReadableBuffer, /) -> int:
-        if self.closed:
-            raise ValueError(f"write to a closed file: {self._parts.uri}")
-        with self._step():
-            self._watch.note_use()
-            self._stream.write(data)
-            self._offset += (size := memoryview(data).nbytes)
-            return size
+        # An argument of the wrong type leaves the file usable.
+        view = data if type(data) is bytes else _as_bytes(data)
+        with self._lock:
+            if self.forced or self._failure:
+                self._refuse()
+            try:
+                self._stream.write(view)
+            except BaseException as error:
+                self._fail(error)
+            self.loc += len(view)
+        return len(view)
+
+    def flush(self, force: bool = False) -> None:
+        """As in fsspec, `force` ends the file. Otherwise nothing is sent, because `write` sends each full part."""
+        with self._lock:
+            if self.closed or self._failure or force and self.forced:
+                self._refuse()
+            if force:
+                self._finish()
 
     def close(self) -> None:
-        # A finalizer's call is ignored. The program may still close the file itself.
-        is_dropped, self._is_dropped = self._is_dropped, False
-        if self.closed or is_dropped or in_finalizer() and not self._is_of_finalizer:
-            return
-        super().close()
-        # Text wrappers, `fsspec.open`, pandas and pyarrow close a file after an exception without passing that on.
-        if (error := sys.exception()) is not None and error is not self._handled:
-            self.discard()
-            raise_for_discard(self._parts.uri, error)
-        with self._step():
-            self._stream.close()
-            self._is_complete = True
-            if self._autocommit:
-                self._publish()
+        with self._lock:
+            if not self.closed:
+                self.closed = True
+                if self._failure:
+                    self._refuse()
+                self._finish()
 
     def commit(self) -> None:
-        """A file that another thread is still writing appears at its `close`."""
-        with self._step():
-            if self._is_complete:
+        """Closes the file if necessary. But a file that another thread is still writing appears at its `close`."""
+        with self._lock:
+            if self._failure:
+                self._refuse()
+            if self.forced or self._thread == threading.get_ident():
+                self.close()
                 self._publish()
-            elif self._is_of_other_thread():
-                self._autocommit = True
-            else:
-                raise self._unwritten("it was committed before it was closed")
-
-    def _publish(self) -> None:
-        self._parts.publish()
-        self._is_pending = False
-        self._watch.end()
-        _losses.forget_cancelled(self._parts.uri)
+            self.autocommit = True
 
     def discard(self) -> None:
-        super().close()
-        # That thread's `close` has returned, and the exception reaches only this one.
-        if self._is_complete and self._is_pending and self._is_of_other_thread():
-            _losses.note_cancelled(self._unwritten("another thread has aborted its transaction"))
-        self._abort()
+        if self._thread == threading.get_ident():
+            self._discard()
+        else:
+            self.discard_because("another thread has aborted it or its transaction")
 
-    def _is_of_other_thread(self) -> bool:
-        return self._deferring_thread not in (None, threading.get_ident())
+    def discard_because(self, reason: str) -> None:
+        if self._discard():
+            log.warning("weir://%s was not written, because %s", self.path, reason)
 
-    def _dealloc_warn(self, _: object) -> None:
-        """A text wrapper calls this if it is garbage-collected, and then `close`."""
-        self._is_dropped = True
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        if kind:
+            self.discard_because(f"{kind.__name__} left its `with` block")
+        else:
+            self.close()
 
     def __del__(self) -> None:
-        """Publishing here could replace an object with half a file: Python hides from a finalizer whether an exception caused it."""
-        if self._is_pending and not self._is_forked():
-            super().close()
-            self._parts.abort()
-            self._watch.lose(self._unwritten("it was never closed: use `with`" if self._autocommit else "it was never committed"))
+        if not self.closed and not self._failure and not self._parts.is_inherited():
+            self.close()
 
-    @contextlib.contextmanager
-    def _step(self) -> Iterator[None]:
-        """After a step has failed, all later ones fail too, because the object would have a gap."""
-        if self._is_forked():
-            raise self._unwritten("another process opened it")
-        with self._lock:
-            if not self._is_pending:
-                raise self._unwritten("an earlier call failed or ended it")
+    def _finish(self) -> None:
+        if not self.forced:
+            self.forced = True
             try:
-                yield
+                self._stream.close()
             except BaseException as error:
-                self._abort()
-                # Lightning ignores a transaction's `PermissionError`, and then deletes its previous checkpoint.
-                if isinstance(error, PermissionError) and not self._autocommit:
-                    raise self._unwritten(f"it was denied: {error.strerror}") from error
-                raise
+                self._fail(error)
+            if self.autocommit:
+                self._publish()
 
-    def _abort(self) -> None:
-        self._is_pending = False
-        if not self._is_forked():
-            self._watch.end()
+    def _publish(self) -> None:
+        if self._is_pending:
+            try:
+                self._parts.publish()
+            except BaseException as error:
+                self._fail(error)
+            self._is_pending = False
+
+    def _discard(self) -> bool:
+        """Returns whether that has lost any data. It also forgets a failure, so that a transaction can go on without this file."""
+        if self._parts.is_inherited():
+            # A thread of the parent may have held the lock at the fork.
+            self.closed = self.forced = True
+            return False
+        with self._lock:
+            was_pending, self._is_pending, self._failure = self._is_pending, False, None
+            self.closed = self.forced = True
             self._parts.abort()
+            return was_pending
 
-    def _is_forked(self) -> bool:
-        return self._pid != os.getpid()
+    def _fail(self, error: BaseException) -> NoReturn:
+        # Lightning ignores a transaction's `PermissionError`, and then deletes its previous checkpoint.
+        hides_denial = isinstance(error, PermissionError) and not self.autocommit
+        number = error.errno if isinstance(error, OSError) and not hides_denial else None
+        reason = getattr(error, "strerror", None) or repr(error)
+        self._is_pending, self._failure = False, (number or errno.ECANCELED, f"the file was not written, because a call failed: {reason}")
+        self._parts.abort()
+        if hides_denial:
+            self._refuse()
+        raise error
 
-    def _unwritten(self, reason: str) -> OSError:
-        return unwritten(self._parts.uri, reason)
+    def _refuse(self) -> NoReturn:
+        if self._failure:
+            raise OSError(*self._failure, self._parts.uri)
+        raise ValueError(f"I/O operation on a closed file: {self._parts.uri}")
 
 
-def unwritten(uri: str, reason: str) -> OSError:
-    return OSError(errno.ECANCELED, f"the file was not written, because {reason}", uri)
+class TextWriter(io.TextIOWrapper):
+    """Holds no text back, because the garbage collector or a commit may close the file below it first."""
+
+    def __init__(self, file: Writer, **options: Any) -> None:
+        super().__init__(file, write_through=True, **options)
+
+    def __exit__(self, kind: type[BaseException] | None, *more: Any) -> None:
+        if kind and isinstance(self.buffer, Writer):
+            self.buffer.__exit__(kind, *more)
+        else:
+            self.close()
+
+    def __del__(self) -> None:
+        """Leaves closing to the file's own finalizer, because that of `io` would hide an error."""
 
 
-def raise_for_discard(uri: str, error: BaseException) -> NoReturn:
-    """Reports a file that was closed during this exception."""
-    if isinstance(error, GeneratorExit | StopIteration) or isinstance(error, SystemExit) and not error.code:
-        raise unwritten(uri, f"it was closed during {error!r}")
-    if type(error).__name__ == "CancelledError":
-        _losses.note_cancelled(unwritten(uri, "its task was cancelled: close it before that"))
-    # If the exception is propagating, raising it again changes nothing. If it was caught, the loss must not be silent.
-    error.add_note(f"{uri} was not written, because it was closed during this exception")
-    raise error
+def _as_bytes(data: ReadableBuffer) -> memoryview:
+    view = memoryview(data)
+    return view.cast("B") if view.nbytes else memoryview(b"")

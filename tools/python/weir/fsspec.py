@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import contextvars
 import errno
 import functools
 import itertools
@@ -24,11 +23,10 @@ from fsspec.core import get_compression
 from fsspec.spec import AbstractBufferedFile, AbstractFileSystem
 from fsspec.utils import stringify_path
 
-from weir import Client, Info, Item
-from weir._cached_files import expect_readable, guard_caches, note_change, transacting_cache, transactions
-from weir._staging import StagedParts, StagedWriter
+from weir import ChangedError, Client, Info, Item
+from weir._mapper import WeirMap
 from weir._transaction import WriteTransaction
-from weir._writer import Parts, Writer
+from weir._writer import Parts, TextWriter, Writer
 
 __all__ = ["WeirFile", "WeirFileSystem"]
 
@@ -191,6 +189,7 @@ class WeirFileSystem(AbstractFileSystem):
         return self.cat_ranges([path], start, end, on_error="raise")[0]
 
     def cat(self, path: Any, recursive: bool = False, on_error: str = "raise", **options: Any) -> Any:
+        """An outage always raises, because fsspec's mapper would omit those keys, and zarr would take them for chunks of zeros."""
         found = self._expand(path, recursive, options.get("maxdepth"))
         if on_error != "omit":
             _refuse_markers(found)
@@ -198,13 +197,15 @@ class WeirFileSystem(AbstractFileSystem):
         if isinstance(path, str | os.PathLike) and paths == [self._strip_protocol(path)]:
             return self.cat_file(paths[0], **options)
         contents = self.cat_ranges(paths, options.get("start"), options.get("end"), on_error=on_error)
+        for content in contents:
+            if not isinstance(content, bytes | FileNotFoundError | PermissionError | ChangedError):
+                raise content
         return {name: content for name, content in zip(paths, contents, strict=True) if on_error == "return" or isinstance(content, bytes)}
 
     def cat_ranges(
         self, paths: list[str], starts: Any, ends: Any, max_gap: int | None = None, on_error: str = "return", **_: Any
     ) -> list[bytes | OSError]:
         """Reads with one batch for each owner. All ranges of a path come from one version."""
-        expect_readable(self, paths)
         uris = [_uri(self._strip_protocol(path)) for path in paths]
         starts, ends = (bounds if isinstance(bounds, Collection) else [bounds] * len(uris) for bounds in (starts, ends))
         ranges, counts = list(zip(uris, starts, ends, strict=True)), Counter(uris)
@@ -225,52 +226,51 @@ class WeirFileSystem(AbstractFileSystem):
             # Any other error ends the call, because each further path would wait out the same outage.
             return error
 
+    def get_mapper(self, root: str = "", check: bool = False, create: bool = False, missing_exceptions: Any = None) -> WeirMap:
+        return WeirMap(root, self, check, create, missing_exceptions)
+
     # Files
 
     def open(
         self, path: str, mode: str = "rb", block_size: Any = None, cache_options: Any = None, compression: str | None = None, **options: Any
     ) -> Any:
-        # A local cache borrows this method, so it cannot use `super`.
-        if isinstance(self, WeirFileSystem) and "r" not in mode and (joined := transacting_cache(self._strip_protocol(path))):
-            return joined[0].open(joined[1], mode, block_size, cache_options, compression, **options)
-        if mode.replace("+", "") not in ("wb", "xb"):
-            return AbstractFileSystem.open(self, path, mode, block_size, cache_options, compression, **options)
+        if "r" in mode:
+            return super().open(path, mode, block_size, cache_options, compression, **options)
         codec = get_compression(stringify_path(path), compression)
-        file = AbstractFileSystem.open(self, path, mode, block_size, **{"autocommit": True} | options)
-        # fsspec would miss the transaction of a layer below, and join one that another thread has just ended.
-        if "autocommit" not in options and (running := transactions(self)):
-            running[0].join(file)
-        # fsspec would return the compressor, which leaves closing the file to the garbage collector.
-        if codec:
-            file.compress(compr[codec])
-        return file
+        text = {name: options.pop(name) for name in ("encoding", "errors", "newline") if name in options}
+        file = super().open(path, mode.replace("t", "").replace("b", "") + "b", block_size, **{"autocommit": True} | options)
+        try:
+            if codec:
+                file.compress(compr[codec])
+            opened = file if "b" in mode else TextWriter(file, **text)
+        except BaseException:
+            file.discard()
+            raise
+        # fsspec would join a transaction that another thread has just ended.
+        if "autocommit" not in options and (transaction := self._running_transaction()):
+            transaction.join(file)
+        return opened
 
     def _open(
         self, path: str, mode: str = "rb", block_size: Any = None, autocommit: bool = True, exclusive: bool = False, **options: Any
     ) -> WeirFile | Writer:
         path = self._strip_protocol(path)
         if mode == "rb":
-            expect_readable(self, [path])
             return WeirFile(self, path, block_size=block_size, **options)
-        cached_copies, keep_open = options.get("cached_copies"), options.get("keep_open", False)
-        if (mode.replace("+", "") if cached_copies else mode) not in ("wb", "xb"):
-            raise NotImplementedError(f"{path}: expected the mode r, w or x, got {mode!r}: an object can only be replaced as a whole")
-        uri, exclusive = _uri(path), exclusive or "x" in mode
+        if mode not in ("wb", "xb", "ab"):
+            raise NotImplementedError(f"{path}: expected the mode r, w, x or a, got {mode!r}: an object cannot be changed in place")
+        uri, mode = _uri(path), "xb" if exclusive else mode
         # This only fails early. The write has a precondition too.
-        if exclusive and isinstance(self._try_stat(uri), Info):
+        if mode == "xb" and isinstance(self._try_stat(uri), Info):
             raise _error(errno.EEXIST, path)
-        upload = self.client, uri, block_size if isinstance(block_size, int) else 0, exclusive
-        if cached_copies:
-            return StagedWriter(StagedParts(*upload, cached_copies), autocommit, keep_open)
-        note_change(path)
-        return Writer(Parts(*upload), autocommit, keep_open)
+        return Writer(self, path, Parts(self.client, uri, mode, block_size if isinstance(block_size, int) else 0), mode, autocommit)
 
     def pipe_file(self, path: str, value: Any, mode: str = "overwrite", **options: Any) -> None:
         super().pipe_file(path, value, exclusive=mode == "create", **options)
 
     def touch(self, path: str, truncate: bool = True, **options: Any) -> None:
-        if not truncate and transactions(self):
-            raise NotImplementedError(f"{path}: touch without truncate would replace an earlier write of its transaction")
+        if not truncate:
+            self._expect_independent("touch", path)
         super().touch(path, truncate, **options)
 
     # Copies and deletions. With a `plan`, fsspec only pairs sources with destinations, which are checked before any write.
@@ -310,14 +310,17 @@ class WeirFileSystem(AbstractFileSystem):
         _refuse_clashes(local, self.isfile, ((source, parent) for source, path in local for parent in path.parents))
         super().get(*_unzip(plan), callback=callback, **options)
 
-    def _expect_no_transaction(self, call: str, *arguments: Any) -> None:
-        for transaction in transactions(self):
+    def _running_transaction(self) -> WriteTransaction | None:
+        return self._transaction if self._intrans else None
+
+    def _expect_independent(self, call: str, *arguments: Any) -> None:
+        if transaction := self._running_transaction():
             transaction.expect_independent(call, (self._strip_protocol(path) for paths in arguments for path in _each(paths)))
 
     def cp_file(self, path1: str, path2: str, plan: list[Any] | None = None, **_: Any) -> None:
         pair = self._strip_protocol(path1), self._strip_protocol(path2)
         if plan is None:
-            self._expect_no_transaction("cp", pair)
+            self._expect_independent("cp", pair)
             self._copy_pair(pair)
         else:
             plan.append(pair)
@@ -325,9 +328,10 @@ class WeirFileSystem(AbstractFileSystem):
     def copy(
         self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, on_error: str | None = None, **_: Any
     ) -> None:
-        self._expect_no_transaction("cp", path1, path2)
+        self._expect_independent("cp", path1)
         plan: list[tuple[str, str]] = []
         super().copy(path1, path2, recursive, maxdepth, plan=plan)
+        self._expect_independent("cp", *plan)
         _refuse_clashes(plan, self.isfile, ((source, source) for source, _ in plan))
         if recursive:
             found = self._expand(path1, recursive, maxdepth)
@@ -337,11 +341,12 @@ class WeirFileSystem(AbstractFileSystem):
 
     def mv(self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, **_: Any) -> None:
         """Deletes exactly the versions that it has copied, and only after all copies have succeeded."""
-        self._expect_no_transaction("mv", path1, path2)
+        self._expect_independent("mv", path1)
         if self._strip_protocol(path1) == self._strip_protocol(path2):
             return
         plan: list[tuple[str, str]] = []
         super().copy(path1, path2, recursive, maxdepth, plan=plan)
+        self._expect_independent("mv", *plan)
         if not plan:
             raise _error(errno.EISDIR, path1)
         backing_bucket = functools.cache(self.client._backing_bucket)
@@ -354,14 +359,11 @@ class WeirFileSystem(AbstractFileSystem):
         plan = [(source, destination) for source, destination in plan if identity(source) != identity(destination)]
         if len({identity(path) for pair in plan for path in pair}) < 2 * len(plan):
             raise OSError(errno.EINVAL, "the move would overwrite one of its own files", path1)
-        for pair in plan:
-            note_change(pair[0])
         etags = dict(filter(None, _in_parallel(self._copy_pair, plan)))
         _in_parallel(lambda uri: self.client.delete(uri, etag=etags[uri]), etags)
 
     def _copy_pair(self, pair: tuple[str, str]) -> tuple[str, str] | None:
         """Copies an object, or the marker of a directory if it has one. Returns the URI and the ETag of what it has copied."""
-        note_change(pair[1])
         for source, destination in pair, (pair[0] + "/", pair[1] + "/"):
             try:
                 return _uri(source), self.client.copy(_uri(source), _uri(destination))
@@ -371,12 +373,11 @@ class WeirFileSystem(AbstractFileSystem):
         return None
 
     def rm_file(self, path: str) -> None:
-        self._expect_no_transaction("rm", path)
-        note_change(path := self._strip_protocol(path))
-        self.client.delete(_uri(path))
+        self._expect_independent("rm", path)
+        self.client.delete(_uri(self._strip_protocol(path)))
 
     def rmdir(self, path: str) -> None:
-        self._expect_no_transaction("rmdir", path)
+        self._expect_independent("rmdir", path)
         path = self._strip_protocol(path)
         if self.isfile(path):
             raise _error(errno.ENOTDIR, path)
@@ -393,14 +394,13 @@ class WeirFileSystem(AbstractFileSystem):
             elif _split(name)[1]:
                 self._delete(name + "/")
 
-        self._expect_no_transaction("rm", path)
+        self._expect_independent("rm", path)
         found = self._expand(path, recursive, maxdepth)
         if not path and path != [] or not all(map(PATH.match, found)):
             raise ValueError(f"expected paths within buckets, got {path!r}")
         _in_parallel(remove, found)
 
     def _delete(self, path: str) -> None:
-        note_change(path)
         with contextlib.suppress(FileNotFoundError):
             self.client.delete(_uri(path))
 
@@ -521,13 +521,10 @@ def _in_parallel(work: Callable[[Any], T], items: Collection[Any]) -> list[T]:
 
     try:
         for _ in range(min(len(items), THREADS_MAX)):
-            threading.Thread(target=contextvars.copy_context().run, args=[run], daemon=True).start()
+            threading.Thread(target=run, daemon=True).start()
         for _ in items:
             if error := outcomes.get():
                 raise error
     finally:
         waiting.clear()
     return [results[at] for at in range(len(items))]
-
-
-guard_caches(WeirFileSystem)
