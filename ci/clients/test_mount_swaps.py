@@ -95,6 +95,21 @@ def test_a_program_in_a_replaced_prefix_reaches_its_successor_by_path(writers, s
         assert [job.communicate("\n") for job in jobs] == [("11", "")] * 2
 
 
+@pytest.mark.parametrize("hosts, way", [("protected", "mv"), ("protected", "rm")], indirect=["hosts"])
+def test_a_writable_mount_tells_a_replaced_directory_before_any_change(writers, way):
+    one, other = writers[:2]
+    publish(one, way, "0")
+    with start("cat b && read go && cat sub/c", other / "run") as job:
+        assert job.stdout.read(1) == "0"
+        publish(one, way, "1")
+        assert "Stale file handle" in job.communicate("\n")[1]
+    os.listdir(other / "run")
+    publish(one, way, "2")
+    # As rsync enters its destination.
+    enter = "import os; os.stat('run'); os.fchdir(os.open('run', os.O_PATH)); print(open('b').read())"
+    assert other.shell(f'python3 -c "{enter}"').stdout == "2\n"
+
+
 @pytest.mark.parametrize("hosts", ["protected"], indirect=True)
 def test_find_does_not_climb_out_of_a_deep_tree_into_its_successor(writers):
     one, names = writers[0], ["1/2/3/4/5/6/7/file", "other"]

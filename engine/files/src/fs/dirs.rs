@@ -7,9 +7,11 @@
 //!
 //! The root is never stale, because nobody could enter it again.
 
+use super::lookup::Stat;
 use super::state::FileSystem;
+use super::swaps::is_after;
 use crate::path_locks::{Mode, PathLock};
-use crate::{DirStamp, Entry, Errno, Failure, Inode, PageQuery, ROOT, Result, Retry, Tree, path};
+use crate::{DirStamp, Entry, Errno, Failure, Inode, Page, PageQuery, ROOT, Result, Retry, Tree, path};
 
 /// The most directories that get a new stamp at once after this mount has renamed them. The others get it at their next change.
 const RESTAMPED_MAX: usize = 64;
@@ -74,6 +76,23 @@ impl FileSystem {
         };
         let is_inside = self.tree.lock().stale_dirs().any(is_held);
         if is_inside { self.expect_current(dir) } else { Ok(()) }
+    }
+
+    /// Whether a file may be that of a successor, and a program may be inside a directory above it.
+    pub(super) fn may_mislead(&self, path: &str, file: &Stat) -> bool {
+        let tree = self.tree.lock();
+        let is_older = |since| is_after(since, file.modified_ns);
+        path::ancestors(path)
+            .filter_map(|dir| tree.get(tree.named(dir)?))
+            .any(|dir| (dir.was_entered || dir.using.handles > 0) && dir.stamp.is_some_and(is_older))
+    }
+
+    /// Lets a `stat` find a replacement, because the kernel would not repeat a later `fchdir`.
+    pub(super) fn check_if_new(&self, node: u64, page: &Page) {
+        let since = self.with_inode(node, |dir| dir.stamp).ok().flatten();
+        if since.is_some_and(|since| is_after(since, page.oldest_ns().unwrap_or(u64::MAX))) {
+            drop(self.check_stamp(node));
+        }
     }
 
     /// Before a change in a directory. The caller holds no lock.

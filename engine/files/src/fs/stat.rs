@@ -24,11 +24,14 @@ impl FileSystem {
         if self.caches_dirs() && self.options.ttl != Some(Duration::ZERO) {
             return self.look_up_cached((&path, thread), find);
         }
+        let known = self.tree.lock().named(&path);
         let named = find()?;
         if self.options.is_writable
             && self.with_inode(named.node, |dir| dir.is_dir && dir.stamp.is_none()).unwrap_or(false)
         {
             drop(self.check_stamp(named.node));
+        } else if named.is_file() && known != Some(named.node) && self.may_mislead(&path, &named.stat) {
+            drop(self.check_stamp(name.0));
         }
         // That may have found the parent replaced.
         self.expect_reachable(name.0).map(|()| named).inspect_err(|_| self.tree().forget(named.node, 1))
@@ -143,7 +146,10 @@ impl FileSystem {
             match self.fetched_page(node, thread, !is_open) {
                 Some(page) if is_open => page.undated.is_some(),
                 Some(page) => lacks_time(page),
-                None => self.revalidate_dir(node)?.is_some_and(lacks_time),
+                None => self
+                    .revalidate_dir(node)?
+                    .inspect(|page| self.check_if_new(node, page))
+                    .is_some_and(lacks_time),
             }
         };
         let estimate_ns = if lacks_time { self.date_dir(node) } else { Ok(None) };

@@ -40,9 +40,13 @@ struct Evidence {
 
 impl Evidence {
     fn may_be_of_successor(self, since: DirStamp) -> bool {
-        self.index > since.index
-            || self.oldest_ns.is_some_and(|ns| ns.saturating_add(SKEW_NS) > since.time_ns)
+        self.index > since.index || self.oldest_ns.is_some_and(|ns| is_after(since, ns))
     }
+}
+
+/// Whether a file of this time may have been written or renamed after a stamp.
+pub(super) fn is_after(since: DirStamp, file_ns: u64) -> bool {
+    file_ns.saturating_add(SKEW_NS) > since.time_ns
 }
 
 impl FileSystem {
