@@ -107,7 +107,8 @@ def test_a_writable_mount_tells_a_replaced_directory_before_any_change(writers, 
     publish(one, way, "2")
     # As rsync enters its destination.
     enter = "import os; os.stat('run'); os.fchdir(os.open('run', os.O_PATH)); print(open('b').read())"
-    assert other.shell(f'python3 -c "{enter}"').stdout == "2\n"
+    done = other.shell(f'python3 -c "{enter}"')
+    assert (done.stdout, done.stderr) == ("2\n", "")
 
 
 @pytest.mark.parametrize("hosts", ["protected"], indirect=True)

@@ -142,14 +142,14 @@ impl FileSystem {
         let lacks_time = !self.options.is_writable || {
             // An open directory keeps its page for `readdir`.
             let is_open = self.with_inode(node, |dir| dir.using.handles > 0)?;
-            let lacks_time = |page: Arc<Page>| page.newest_ns == 0 || page.undated.is_some();
+            let lacks_time = |page: Arc<Page>| {
+                self.check_if_new(node, &page);
+                page.newest_ns == 0 || page.undated.is_some()
+            };
             match self.fetched_page(node, thread, !is_open) {
                 Some(page) if is_open => page.undated.is_some(),
                 Some(page) => lacks_time(page),
-                None => self
-                    .revalidate_dir(node)?
-                    .inspect(|page| self.check_if_new(node, page))
-                    .is_some_and(lacks_time),
+                None => self.revalidate_dir(node)?.is_some_and(lacks_time),
             }
         };
         let estimate_ns = if lacks_time { self.date_dir(node) } else { Ok(None) };
