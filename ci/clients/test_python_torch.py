@@ -5,6 +5,7 @@ import gc
 import gzip
 import io
 import itertools
+import json
 import multiprocessing
 import os
 import pickle
@@ -23,6 +24,7 @@ from harness.team import TOKEN_KEY
 
 torch = pytest.importorskip("torch", reason="needs PyTorch: cargo xtask test runs it")
 import weir
+from torch.utils.data import ConcatDataset, DistributedSampler, Subset
 from weir.torch import DataLoader, Dataset
 
 KEYS = [f"{number:03}" for number in range(101)]
@@ -123,6 +125,111 @@ def test_abandoned_passes_get_new_samples(dataset):
     loader = DataLoader(dataset, 8, True)
     look, *firsts = (tuple(consume([loader], steps)[:8]) for steps in (1, 2, 2, 1, 1))
     assert look == firsts[0] and len(set(firsts)) == 4
+
+
+def test_a_look_within_a_pass_leaves_it_alone(dataset):
+    loader, keys = DataLoader(dataset, 50, True), []
+    for batch in loader:
+        keys += batch
+        state = loader.state_dict()
+        next(iter(loader))
+    assert (sorted(keys), state["epoch"], state["position"]) == (KEYS, 0, 101)
+
+
+def test_a_state_of_release_0_5_keeps_its_order(client, bucket):
+    loader = DataLoader(filled(client, bucket, False, KEYS[:8]), 3, True)
+    loader.load_state_dict({"fingerprint": loader.dataset.fingerprint, "seed": 1, "epoch": 1, "position": 2})
+    assert consume([loader]) == [KEYS[number] for number in (2, 1, 5, 3, 7, 6)]
+
+
+def test_frameworks_set_the_epoch_of_the_sampler(dataset):
+    loader = DataLoader(dataset, 8, True)
+    orders = [consume([loader]) for _ in range(4)]
+    batches = iter(loader)
+    loader.sampler.set_epoch(2)
+    assert consume([batches], 3) == orders[2][:24] and [dataset.keys()[index] for index in loader.sampler] == orders[3]
+    state, resumed = loader.state_dict(), []
+    # Fabric counts the passes of its process.
+    loader.load_state_dict(state)
+    for passes in 0, 1:
+        loader.sampler.set_epoch(passes)
+        resumed.append(consume([loader]))
+    assert resumed == [orders[2][24:], orders[3]]
+    # Lightning makes its iterator first.
+    (other := DataLoader(dataset, 4, True)).load_state_dict(state)
+    iter(other)
+    with pytest.raises(ValueError, match="batch_size=8/ranks"):
+        other.sampler.set_epoch(2)
+
+
+class Upper(Dataset):
+    def __getitem__(self, index):
+        return super().__getitem__(index)["__key__"].upper()
+
+
+class Reversed(Dataset):
+    def __getitem__(self, index):
+        return super().__getitem__(len(self) - 1 - index)["__key__"]
+
+
+@pytest.mark.parametrize("workers", [0, 2])
+def test_parts_and_other_samplers_keep_the_prefetch(site, client, bucket, workers):
+    def requests():
+        return site.metric("weir_client_requests_total")
+
+    filled(client, bucket, False, [f"{part}/{key}" for part in "ab" for key in KEYS[:40]])
+    first, second = Dataset(f"{bucket}/a", client=client, transform=verified_key), Upper(f"{bucket}/b", client=client)
+    both = Subset(ConcatDataset([Subset(first, torch.arange(10, 40)), second]), range(5, 70))
+    weighted = list(torch.utils.data.WeightedRandomSampler(range(65), 100))
+    for options in {}, {"sampler": weighted}, {"batch_sampler": [[index] for index in weighted]}:
+        expected, before = consume([torch.utils.data.DataLoader(both, **options)]), requests()
+        assert consume([DataLoader(both, num_workers=workers, **options)]) == expected
+        assert 0 < requests() - before < 30
+    for unforeseen in Reversed(f"{bucket}/a", client=client), ConcatDataset([KEYS[:9], first]):
+        assert consume([DataLoader(unforeseen, 4, num_workers=workers)]) == consume([torch.utils.data.DataLoader(unforeseen, 4)])
+
+
+def test_another_sampler_resumes_after_its_received_batches(dataset):
+    before, after, larger = (DataLoader(dataset, size, sampler=DistributedSampler(dataset, 1, 0)) for size in (8, 8, 16))
+    before.set_epoch(3)
+    whole, begun = consume([before]), consume([before], 2)
+    after.load_state_dict(before.state_dict())
+    assert (begun + consume([after]), after.epoch) == (whole, 3)
+    with pytest.raises(ValueError, match="Keep the batch size"):
+        larger.load_state_dict(before.state_dict())
+
+
+def test_a_rebuilt_loader_may_skip_batches_but_not_divide_them(dataset):
+    loader = job(dataset, 2, 4)[0]
+    order = consume([job(dataset, 2, 4)[0]])
+    skipping, dividing = (itertools.islice(loader.batch_sampler, 2, None, stride) for stride in (1, 2))
+    assert consume([torch.utils.data.DataLoader(dataset, batch_sampler=skipping)]) == order[8:]
+    with pytest.raises(ValueError, match="rank=0 and world_size=1"):
+        list(torch.utils.data.DataLoader(dataset, batch_sampler=dividing))
+
+
+def test_members_are_bytes_and_suffixes_ignore_case(client, bucket):
+    for key in "a.json", "b.JSON", "c.txt":
+        client.write(f"{bucket}/{key}", b"[7]")
+    dataset = Dataset(bucket, suffixes=".Json", client=client)
+    assert (dataset.keys(), json.loads(dataset[1]["data"]), type(dataset[0]["data"])) == (["a.json", "b.JSON"], [7], bytes)
+
+
+@pytest.mark.parametrize("shards", [False, True])
+def test_a_moved_copy_resumes(site, client, bucket, shards):
+    before = DataLoader(filled(client, bucket, shards, KEYS[:20]), 3, True)
+    copy = filled(client, f"ais://{site.bucket()}", shards, KEYS[:20])
+    seen, after = consume([before], 2), DataLoader(copy, 5, True)
+    after.load_state_dict(before.state_dict())
+    assert sorted(seen + consume([after])) == KEYS[:20]
+    with pytest.raises(weir.ChangedError, match="strict=False"):
+        DataLoader(Subset(copy, range(19, -1, -1))).load_state_dict(before.state_dict())
+
+
+def test_a_slow_listing_of_shards_shows_its_progress(client, bucket, monkeypatch, capsys):
+    monkeypatch.setattr(weir._index, "QUIET_SECONDS", 0)
+    filled(client, bucket, True)
+    assert re.findall(r"\] (\d+/\d+) shards", capsys.readouterr().err) == ["16/18", "18/18"]
 
 
 def test_overlapping_uris_are_refused(client, bucket):
@@ -259,6 +366,8 @@ def test_a_changed_dataset_fails_loudly(client, bucket, tmp_path):
     with pytest.raises(weir.ChangedError, match="the checkpoint"):
         DataLoader(Dataset(bucket, client=client)).load_state_dict(loader.state_dict())
     DataLoader(Dataset(bucket, client=client, index_dir=tmp_path)).load_state_dict(loader.state_dict())
+    (anyway := DataLoader(Dataset(bucket, client=client), collate_fn=len, strict=False)).load_state_dict(loader.state_dict())
+    assert list(anyway) == [1, 1]
     client.delete(f"{bucket}/001")
     with pytest.raises(FileNotFoundError, match=f"{bucket}/001"):
         list(loader)
@@ -280,10 +389,15 @@ def test_retries_of_a_failed_pass_leave_no_workers_behind(client, bucket, persis
 
 def run_rank(rank, store, client, bucket):
     os.environ["GLOO_SOCKET_IFNAME"] = "lo"
-    torch.distributed.init_process_group("gloo", f"file://{store}", datetime.timedelta(seconds=120), 2, rank)
     dataset, errors = Dataset(bucket, client=client, transform=verified_key), []
-    keys = consume([DataLoader(dataset, 2, True)])
-    for other, seed in (Dataset(f"{bucket}/00{{{rank}..5}}", client=client), 0), (dataset, rank):
+    loader = DataLoader(dataset, 2, True)
+    torch.distributed.init_process_group("gloo", f"file://{store}", datetime.timedelta(seconds=120), 2, rank)
+    keys = consume([loader])
+    if rank == 0:
+        weir._ranks.ALONE_SECONDS = 0
+        with pytest.warns(match="no other rank has begun"):
+            list(DataLoader(Subset(dataset, range(8)), 2))
+    for other, seed in (Subset(dataset, range(rank, rank + 6)), 0), (dataset, rank):
         try:
             list(DataLoader(other, 2, True, seed=seed))
         except (weir.ChangedError, ValueError) as error:

@@ -15,6 +15,8 @@ SECTIONS = {
     "test_production_guide": ("start", ["Production setup", "Administration", "Adding hosts"]),
     "test_training_guide": ("training", ["Creating shards", "Quick start", "Packing and shuffling shards", "WebDataset",
                                          "PyTorch with the AIStore SDK", "PyTorch with Amazon's S3 connector", "Lhotse", "TensorFlow"]),
+    "test_python_lightning": ("training", ["Lightning"]),
+    "test_python_trainer": ("training", ["Hugging Face Trainer"]),
     "test_serving_guide": ("training", ["Caching the Hugging Face Hub"]),
     "test_mount_programs": ("mount", ["Reading and writing"]),
     "test_checkpoint_guide": ("checkpoints", None),

@@ -4,15 +4,14 @@ use std::fs::File;
 use std::os::fd::{AsRawFd as _, RawFd};
 use std::path::PathBuf;
 use std::process;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use pyo3::exceptions::{PyIndexError, PyOSError, PyRuntimeError, PyValueError};
 use pyo3::intern;
 use pyo3::prelude::*;
-use pyo3::types::PyDict;
+use pyo3::types::{PyBytes, PyDict};
 use weir_client::reader::{self, Dataset, Loaded};
 
-use crate::buffer::Buffer;
 use crate::call::call;
 use crate::client::Client;
 
@@ -39,9 +38,17 @@ impl Index {
         uris: Vec<String>,
         shards: bool,
         suffixes: Vec<String>,
+        progress: Py<PyAny>,
     ) -> PyResult<(String, Option<String>)> {
         let (file, dataset) = (File::create(path)?, Dataset { uris, has_shards: shards, suffixes });
-        let (fingerprint, warning) = call(py, &client.0, |client| dataset.list(client, file))?;
+        // Ctrl-C may be raised in the callback.
+        let mut raised = None;
+        let report = |listed, all| {
+            raised = Python::attach(|py| progress.call1(py, (listed, all)).err());
+            raised.is_none()
+        };
+        let listed = call(py, &client.0, |client| dataset.list(client, file, report));
+        let (fingerprint, warning) = raised.map_or(listed, Err)?;
         Ok((format!("{fingerprint:016x}"), warning))
     }
 
@@ -72,6 +79,21 @@ impl Index {
         client: &Client,
         indices: Vec<i64>,
     ) -> PyResult<Vec<Bound<'py, PyDict>>> {
+        let numbers = self.numbers(indices)?;
+        dicts(py, call(py, &client.0, |client| client.read_samples(&self.index, &numbers))?)
+    }
+
+    fn describe(&self, indices: Vec<i64>) -> PyResult<Vec<(String, String, u64)>> {
+        let describe = |number| {
+            let sample = self.index.sample(number)?;
+            Ok((sample.key().into(), sample.uri, sample.parts.iter().map(|part| part.size).sum()))
+        };
+        self.numbers(indices)?.into_iter().map(describe).collect()
+    }
+}
+
+impl Index {
+    fn numbers(&self, indices: Vec<i64>) -> PyResult<Vec<u64>> {
         let len = self.index.samples;
         let number = |index: i64| {
             let number =
@@ -80,22 +102,7 @@ impl Index {
                 PyIndexError::new_err(format!("index {index} is outside a dataset of {len} samples"))
             })
         };
-        let numbers = indices.into_iter().map(number).collect::<PyResult<Vec<_>>>()?;
-        dicts(py, call(py, &client.0, |client| client.read_samples(&self.index, &numbers))?)
-    }
-
-    fn prefetch(
-        &self,
-        client: &Client,
-        schedule: &Schedule,
-        first: u64,
-        stride: usize,
-        budget: u64,
-    ) -> Prefetch {
-        let schedule = schedule.0.clone();
-        let numbers = (first..schedule.steps()).step_by(stride).flat_map(move |step| schedule.batch(step));
-        let samples = reader::Prefetch::new(&client.0, self.index.clone(), numbers, budget);
-        Prefetch { client: client.0.clone(), samples: Some(samples.into()), process: process::id() }
+        indices.into_iter().map(number).collect()
     }
 }
 
@@ -143,15 +150,28 @@ pub(crate) struct Prefetch {
 
 #[pymethods]
 impl Prefetch {
+    #[new]
+    fn new(client: &Client, budget: u64) -> Self {
+        let samples = reader::Prefetch::new(&client.0, budget);
+        Self { client: client.0.clone(), samples: Some(samples.into()), process: process::id() }
+    }
+
+    fn extend(&self, index: &Index, indices: Vec<i64>) -> PyResult<()> {
+        self.samples()?.extend(index.index.clone(), index.numbers(indices)?);
+        Ok(())
+    }
+
     fn take<'py>(&self, py: Python<'py>, count: usize) -> PyResult<Vec<Bound<'py, PyDict>>> {
-        let own = self
-            .samples
-            .as_ref()
-            .filter(|_| self.process == process::id())
-            .and_then(|samples| samples.try_lock().ok());
-        let samples = &mut *own
-            .ok_or_else(|| PyRuntimeError::new_err("another thread or process owns this prefetch"))?;
+        let samples = &mut *self.samples()?;
         dicts(py, call(py, &self.client, |waiter| samples.take(count, waiter))?)
+    }
+}
+
+impl Prefetch {
+    fn samples(&self) -> PyResult<MutexGuard<'_, reader::Prefetch>> {
+        let own = self.samples.as_ref().filter(|_| self.process == process::id());
+        own.and_then(|samples| samples.try_lock().ok())
+            .ok_or_else(|| PyRuntimeError::new_err("another thread or process owns this prefetch"))
     }
 }
 
@@ -168,7 +188,7 @@ fn dicts(py: Python<'_>, samples: Vec<Loaded>) -> PyResult<Vec<Bound<'_, PyDict>
         dict.set_item(intern!(py, "__key__"), sample.key())?;
         dict.set_item(intern!(py, "__url__"), &sample.uri)?;
         for (part, content) in sample.parts.iter().zip(contents) {
-            dict.set_item(&part.extension, Buffer::from(content))?;
+            dict.set_item(&part.extension, PyBytes::new(py, &content))?;
         }
         Ok(dict)
     };

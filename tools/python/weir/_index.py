@@ -8,6 +8,7 @@ import fcntl
 import hashlib
 import json
 import os
+import sys
 import tempfile
 import time
 import warnings
@@ -17,6 +18,9 @@ from typing import NamedTuple, TextIO
 
 from weir import Client
 from weir._native import Index
+
+# A listing that ends sooner shows no progress.
+QUIET_SECONDS = 2
 
 
 class Source(NamedTuple):
@@ -29,10 +33,24 @@ class Source(NamedTuple):
 
     def write(self, path: str | Path) -> str:
         """Lists into a file, and returns the fingerprint."""
-        fingerprint, warning = Index.write(path, *self)
+        fingerprint, warning = Index.write(path, *self, _Progress(self.uris[0]))
         if warning:
             warnings.warn(warning, stacklevel=5)
         return fingerprint
+
+
+class _Progress:
+    """A bar for a slow listing of shards. A log file gets a line every half minute."""
+
+    def __init__(self, uri: str) -> None:
+        self._uri, self._due, self._is_shown = uri, time.monotonic() + QUIET_SECONDS, False
+
+    def __call__(self, listed: int, shards: int) -> None:
+        if sys.stderr and (self._is_shown if listed == shards else time.monotonic() >= self._due):
+            redraws = sys.stderr.isatty() and listed < shards
+            line = f"weir: listing {self._uri} [{'#' * (20 * listed // shards):20}] {listed}/{shards} shards"
+            print(line, end="\r" if redraws else "\n", file=sys.stderr, flush=True)
+            self._due, self._is_shown = time.monotonic() + (0.2 if redraws else 30), True
 
 
 class Handle(NamedTuple):

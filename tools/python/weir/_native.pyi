@@ -6,7 +6,7 @@ Calls release the GIL and end on Ctrl-C. A failure is an `OSError` with the URI 
 """
 
 import os
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Self, final, overload
 
 from _typeshed import ReadableBuffer, WriteableBuffer
@@ -144,6 +144,10 @@ class Schedule:
 
 @final
 class Prefetch:
+    """Reads samples in order, at most `budget` bytes ahead."""
+
+    def __new__(cls, client: Client, budget: int) -> Self: ...
+    def extend(self, index: Index, indices: list[int]) -> None: ...
     def take(self, count: int) -> list[dict[str, Any]]: ...
 
 @final
@@ -152,8 +156,15 @@ class Index:
 
     def __new__(cls, path: str | os.PathLike[str]) -> Self: ...
     @staticmethod
-    def write(path: str | os.PathLike[str], client: Client, uris: list[str], shards: bool, suffixes: list[str]) -> tuple[str, str | None]:
-        """Returns the fingerprint, and a warning if data may be left out."""
+    def write(
+        path: str | os.PathLike[str],
+        client: Client,
+        uris: list[str],
+        shards: bool,
+        suffixes: list[str],
+        progress: Callable[[int, int], None],
+    ) -> tuple[str, str | None]:
+        """Returns the fingerprint, and a warning if data may be left out. `progress` gets the listed shards, and all."""
 
     @property
     def fingerprint(self) -> str: ...
@@ -161,5 +172,5 @@ class Index:
     def fileno(self) -> int: ...
     def __len__(self) -> int: ...
     def read(self, client: Client, indices: list[int]) -> list[dict[str, Any]]: ...
-    def prefetch(self, client: Client, schedule: Schedule, first: int, stride: int, budget: int) -> Prefetch:
-        """Reads the steps `first`, `first + stride` and so on, at most `budget` bytes ahead."""
+    def describe(self, indices: Sequence[int]) -> list[tuple[str, str, int]]:
+        """The key, the URI and the bytes of each sample."""

@@ -1,4 +1,5 @@
-//! Lists the samples of a dataset into an index. It holds one page of objects and a few shards at a time.
+//! Lists the samples of a dataset into an index. It holds the names of all shards, but only one page of objects and the
+//! members of a few shards at a time.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io::Write;
@@ -20,13 +21,19 @@ pub struct Dataset {
     pub uris: Vec<String>,
     /// Whether the objects are archives of samples.
     pub has_shards: bool,
-    /// If there are any, they select among the objects of a directory.
+    /// If there are any, they select among the objects of a directory, in upper or lower case.
     pub suffixes: Vec<String>,
 }
 
 impl Dataset {
     /// Writes the index. Returns its fingerprint, and a warning if data may be left out.
-    pub fn list(&self, client: &Client, out: impl Write) -> Result<(u64, Option<String>), Failure> {
+    /// `progress` gets the number of listed shards, and that of all, and returns whether to go on.
+    pub fn list(
+        &self,
+        client: &Client,
+        out: impl Write,
+        mut progress: impl FnMut(usize, usize) -> bool,
+    ) -> Result<(u64, Option<String>), Failure> {
         let mut lister = Lister {
             dataset: self,
             client,
@@ -39,7 +46,15 @@ impl Dataset {
         while uris.peek().is_some() {
             lister.add_uris(uris.by_ref().take(LOOKUPS_MAX).collect::<Result<_, _>>()?)?;
         }
-        lister.add_shards()?;
+        let (shards, mut listed) = (std::mem::take(&mut lister.shards), 0);
+        for some in shards.chunks(THREADS_MAX) {
+            lister.add_shards(some)?;
+            listed += some.len();
+            progress(listed, shards.len())
+                .then_some(())
+                .ok_or(Error::Cancelled)
+                .map_err(Failure::of("listing"))?;
+        }
         let warnings =
             lister.warnings.iter().map(|(what, (count, first))| format!("{count} {what}, such as {first}"));
         let warning = warnings.reduce(|all, next| format!("{all}; {next}"));
@@ -49,7 +64,7 @@ impl Dataset {
     fn selects(&self, key: &str) -> bool {
         let is_wanted = match self.suffixes.is_empty() {
             true => !self.has_shards || is_shard(key),
-            false => self.suffixes.iter().any(|suffix| key.ends_with(suffix)),
+            false => self.suffixes.iter().any(|suffix| key.to_lowercase().ends_with(&suffix.to_lowercase())),
         };
         is_wanted && !is_clutter(key)
     }
@@ -66,7 +81,7 @@ struct Lister<'a, W: Write> {
     dataset: &'a Dataset,
     client: &'a Client,
     index: IndexWriter<W>,
-    /// The shards whose members are listed next.
+    /// The shards whose members are listed last.
     shards: Vec<(Uri, Version)>,
     /// For each warning, the number of its cases and the first one.
     warnings: BTreeMap<&'static str, (usize, String)>,
@@ -146,7 +161,7 @@ impl<W: Write> Lister<'_, W> {
         };
         if self.dataset.has_shards {
             self.shards.push((object(), version));
-            return if self.shards.len() == THREADS_MAX { self.add_shards() } else { Ok(()) };
+            return Ok(());
         }
         let parts = vec![Part { extension: "data".into(), size: info.size, location: Location::Object }];
         self.index
@@ -158,12 +173,12 @@ impl<W: Write> Lister<'_, W> {
         self.warnings.entry(what).or_insert((0, case)).0 += 1;
     }
 
-    fn add_shards(&mut self) -> Result<(), Failure> {
+    fn add_shards(&mut self, shards: &[(Uri, Version)]) -> Result<(), Failure> {
         let client = self.client;
-        let listed = client.map_in_parallel(&self.shards, |(shard, version)| {
+        let listed = client.map_in_parallel(shards, |(shard, version)| {
             client.samples_in(&Item { version: Some(*version), ..shard.clone().into() })
         });
-        for ((shard, Version(version)), grouped) in std::mem::take(&mut self.shards).into_iter().zip(listed) {
+        for ((shard, Version(version)), grouped) in shards.iter().cloned().zip(listed) {
             let uri = Item::from(shard).to_string();
             let grouped = grouped.map_err(Failure::of(&uri))?;
             for member in grouped.skipped {

@@ -4,11 +4,10 @@
 //! larger budget keeps batches large in a large cluster.
 
 use std::collections::VecDeque;
-use std::iter::Peekable;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
-use std::{io, thread, vec};
+use std::{thread, vec};
 
 use super::{Failure, Index, Loaded, Sample};
 use crate::wire::TICK;
@@ -19,7 +18,6 @@ const WINDOWS: u64 = 3;
 /// The memory that describes a part, in bytes. It bounds a window of tiny samples.
 const PART_OVERHEAD_BYTES: u64 = 1024;
 
-type Samples = Peekable<Box<dyn Iterator<Item = io::Result<Sample>> + Send>>;
 type Window = Result<Vec<Result<Loaded, Failure>>, Failure>;
 
 /// A stream of samples. Dropping it cancels its requests.
@@ -27,27 +25,28 @@ pub struct Prefetch {
     client: Client,
     is_dropped: Arc<AtomicBool>,
     budget: u64,
-    unread: Samples,
+    /// The numbers of the samples that no window has yet, in runs of one dataset.
+    unread: VecDeque<(Arc<Index>, vec::IntoIter<u64>)>,
+    /// The sample before those, which did not fit into the last window.
+    peeked: Option<Sample>,
     /// Each with its share of the budget.
     loading: VecDeque<(u64, Receiver<Window>)>,
     ready: vec::IntoIter<Result<Loaded, Failure>>,
 }
 
 impl Prefetch {
-    /// Reads the samples with these numbers. It holds at most `budget` bytes, or one sample if that is more.
-    pub fn new(
-        client: &Client,
-        index: Arc<Index>,
-        numbers: impl Iterator<Item = u64> + Send + 'static,
-        budget: u64,
-    ) -> Self {
+    /// An empty stream that holds at most `budget` bytes, or one sample if that is more.
+    pub fn new(client: &Client, budget: u64) -> Self {
         let is_dropped = Arc::new(AtomicBool::new(false));
         let flag = is_dropped.clone();
-        let unread: Box<dyn Iterator<Item = _> + Send> =
-            Box::new(numbers.map(move |number| index.sample(number)));
-        let (client, (loading, ready)) =
+        let (client, (unread, peeked, loading, ready)) =
             (client.cancelled_by(move |_| flag.load(Relaxed)), Default::default());
-        Self { client, is_dropped, budget, unread: unread.peekable(), loading, ready }
+        Self { client, is_dropped, budget, unread, peeked, loading, ready }
+    }
+
+    /// Appends the samples with these numbers.
+    pub fn extend(&mut self, index: Arc<Index>, numbers: Vec<u64>) {
+        self.unread.push_back((index, numbers.into_iter()));
     }
 
     /// The next `count` samples, or fewer at the end. The hook of `waiter` can end the wait. An error loses the position.
@@ -68,18 +67,30 @@ impl Prefetch {
         Ok(taken)
     }
 
+    fn peek(&mut self) -> Result<Option<&Sample>, Failure> {
+        while self.peeked.is_none()
+            && let Some((index, numbers)) = self.unread.front_mut()
+        {
+            match numbers.next() {
+                Some(number) => self.peeked = Some(index.sample(number).map_err(Failure::of_index)?),
+                None => drop(self.unread.pop_front()),
+            }
+        }
+        Ok(self.peeked.as_ref())
+    }
+
     /// Fills the budget. No sample is ready, so only the loading windows count.
     fn start_windows(&mut self) -> Result<(), Failure> {
-        while let Some(first) = self.unread.peek().map(cost) {
+        while let Some(first) = self.peek()?.map(cost) {
             let limit = first.max(self.budget / WINDOWS);
             let held: u64 = self.loading.iter().map(|(bytes, _)| bytes).sum();
             if !self.loading.is_empty() && held + limit > self.budget {
                 break;
             }
             let (mut samples, mut bytes) = (Vec::new(), 0);
-            while let Some(sample) = self.unread.next_if(|sample| bytes + cost(sample) <= limit) {
-                bytes += cost(&sample);
-                samples.push(sample.map_err(Failure::of_index)?);
+            while let Some(next) = self.peek()?.map(cost).filter(|next| bytes + next <= limit) {
+                bytes += next;
+                samples.extend(self.peeked.take());
             }
             let (client, (sender, window)) = (self.client.clone(), mpsc::sync_channel(1));
             let load = move || drop(sender.send(client.load_samples(samples)));
@@ -97,8 +108,8 @@ impl Drop for Prefetch {
     }
 }
 
-fn cost(sample: &io::Result<Sample>) -> u64 {
-    sample.iter().flat_map(|sample| &sample.parts).map(|part| part.size + PART_OVERHEAD_BYTES).sum()
+fn cost(sample: &Sample) -> u64 {
+    sample.parts.iter().map(|part| part.size + PART_OVERHEAD_BYTES).sum()
 }
 
 fn wait(window: &Receiver<Window>, waiter: &Client) -> Window {
@@ -130,9 +141,12 @@ mod tests {
         writer.finish().unwrap();
         let (index, (client, _)) = (Arc::new(Index::open(file).unwrap()), crate::mock::node(Vec::new()));
         for (budget, windows, samples) in [(0, 1, 1), (25_000, 2, 2), (310_000, 3, 30), (1 << 30, 1, 100)] {
-            let mut prefetch = Prefetch::new(&client, index.clone(), [0; 100].into_iter(), budget);
+            let mut prefetch = Prefetch::new(&client, budget);
+            (0..50).for_each(|_| prefetch.extend(index.clone(), vec![0; 2]));
             prefetch.take(0, &client).unwrap();
-            assert_eq!((prefetch.loading.len(), 100 - prefetch.unread.by_ref().count()), (windows, samples));
+            let unread = prefetch.unread.iter().map(|(_, numbers)| numbers.len()).sum::<usize>();
+            let started = 100 - unread - prefetch.peeked.iter().count();
+            assert_eq!((prefetch.loading.len(), started), (windows, samples));
         }
     }
 }

@@ -1,0 +1,62 @@
+"""Finds this process's rank, and compares a pass with that of other ranks. It uses the group's store, because a collective could hang."""
+
+import collections
+import os
+import time
+import warnings
+
+import torch.distributed as dist
+
+from weir import ChangedError
+
+# How long a rank waits at the end of a pass for another one to begin it.
+ALONE_SECONDS = 5
+
+# The passes of this process over each dataset, and the datasets that it has read alone.
+_passes: collections.Counter[str] = collections.Counter()
+_alone: set[str] = set()
+
+
+def has_group() -> bool:
+    return bool(dist.is_available() and dist.is_initialized())
+
+
+def place() -> tuple[int, int]:
+    """The rank and the number of ranks."""
+    return (dist.get_rank(), dist.get_world_size()) if has_group() else (0, 1)
+
+
+def warn_without_group() -> None:
+    if not has_group() and int(os.environ.get("WORLD_SIZE") or 1) > 1:
+        warnings.warn("each rank reads all samples until init_process_group is called. To choose, pass rank and world_size", stacklevel=2)
+
+
+class Comparison:
+    """Raises unless the ranks that have begun this pass over a dataset have the same listing and the same order."""
+
+    def __init__(self, location: str, ranks: int, fingerprint: str, order: str) -> None:
+        self._dataset = f"weir/{os.environ.get('TORCHELASTIC_RESTART_COUNT')}/{ranks}/{location}"
+        _passes[self._dataset] += 1
+        self._store, key = dist.distributed_c10d._get_default_store(), f"{self._dataset}/{_passes[self._dataset]}"
+        self._arrivals = f"{key}/ranks"
+        self._store.add(self._arrivals, 1)
+        first_fingerprint, _, first_order = self._store.compare_set(key, "", f"{fingerprint} {order}").decode().partition(" ")
+        if first_fingerprint != fingerprint:
+            raise ChangedError(
+                f"this rank's dataset has the fingerprint {fingerprint}, but another rank's has {first_fingerprint}. "
+                "Use index_dir to keep one listing while objects change, and give random_split the same seed on all ranks"
+            )
+        if first_order != order:
+            raise ValueError(f"this rank has {order}, but another has {first_order}. All ranks need the same arguments and the same state")
+
+    def warn_if_alone(self) -> None:
+        deadline = time.monotonic() + ALONE_SECONDS
+        while self._dataset not in _alone and self._store.add(self._arrivals, 0) < 2:
+            if time.monotonic() > deadline:
+                _alone.add(self._dataset)
+                warnings.warn(
+                    "this rank has read only its share of a dataset that no other rank has begun. "
+                    "To read all samples on one rank, pass rank=0 and world_size=1",
+                    stacklevel=2,
+                )
+            time.sleep(0.01)
