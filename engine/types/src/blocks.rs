@@ -130,6 +130,17 @@ impl Bucket {
         Self::of_blocks(0)
     }
 
+    /// The internal bucket with the pages that list the members of remote shards, of all buckets.
+    pub fn of_member_pages() -> Self {
+        Self::of_blocks(1)
+    }
+
+    /// The name in [`Bucket::of_member_pages`] of the page that begins at member `first` of a shard in this bucket.
+    pub fn member_page_name(&self, shard: &ObjectName, version: u64, first: u64) -> ObjectName {
+        let id = digest(&[&self.to_string(), shard.as_str(), &version.to_string()]);
+        BlocksId(id).extra_name(first)
+    }
+
     fn of_blocks(number: u128) -> Self {
         let name = format!("{number:032x}");
         Self {
@@ -139,7 +150,7 @@ impl Bucket {
         }
     }
 
-    /// Whether this is a bucket that [`Bucket::blocks`] or [`Bucket::of_extra_copies`] returns.
+    /// Whether this is a bucket that [`Bucket::blocks`], [`Bucket::of_extra_copies`] or [`Bucket::of_member_pages`] returns.
     pub fn holds_blocks(&self) -> bool {
         self.namespace.name == NAMESPACE && !self.is_remote() && BlocksId::parse(self.name.as_str()).is_some()
     }

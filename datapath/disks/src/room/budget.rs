@@ -14,6 +14,7 @@ use weir_types::limits::BUDGET_PARTS;
 
 use super::policy::Trend;
 use super::queue::{Ask, Queue};
+use super::ranges::Crowded;
 use super::stretches::Stretches;
 use super::survey::Part;
 use super::tally::Tally;
@@ -26,6 +27,7 @@ pub(super) struct Budget {
     pub(super) share: u64,
     pub(super) tally: Mutex<Tally>,
     pub(super) trend: Trend,
+    pub(super) crowded: Crowded,
     pub(super) queue: Queue,
     pub(super) stretches: Mutex<HashMap<DiskId, Stretches>>,
     pub(super) counted: Mutex<Option<Counted>>,
@@ -62,8 +64,8 @@ impl Budget {
     }
 
     fn new(parts: [Part; 2], share: u64) -> Self {
-        let (tally, trend, queue, stretches, counted, has_round) = Default::default();
-        Self { parts, share, tally, trend, queue, stretches, counted, has_round }
+        let (tally, trend, crowded, queue, stretches, counted, has_round) = Default::default();
+        Self { parts, share, tally, trend, crowded, queue, stretches, counted, has_round }
     }
 
     /// Whether the copy or block of this name counts towards the budget.

@@ -181,7 +181,7 @@ impl Evictor {
         let parts = chosen.flat_map(|(bucket, info)| {
             Part::both(bucket, "", !info.props.lru.enabled || bucket.is_of_hub(weir_types::hub::API))
         });
-        let parts = parts.chain([Part::extra()]).collect();
+        let parts = parts.chain([Part::extra(), Part::member_pages()]).collect();
         let mut stretches =
             Vec::from_iter(disks.iter().map(|disk| std::mem::take(&mut *disk.room.stretches.lock())));
         let round = round(view, disks, parts, None, goal);

@@ -9,7 +9,7 @@
 //! | `history` | remembers the reads of names |
 //! | `awaited` | the blocks that were downloaded ahead of their readers |
 //! | `policy` | decides the order of eviction |
-//! | `ranges` | decides which small ranges a full disk caches |
+//! | `ranges` | decides which small ranges a full disk or budget caches |
 //! | `queue` | the fills and writes that wait for room |
 //! | `budget` | this target's share of a rule's budget |
 //! | `tally` | the bytes under a budget |
@@ -39,7 +39,7 @@ mod tally;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
 use futures_util::task::AtomicWaker;
@@ -58,19 +58,13 @@ pub use budget::Reserved;
 use history::{History, State};
 use policy::Trend;
 use queue::{Ask, Need, Queue};
-use ranges::Misses;
 pub use ranges::RangeRoom;
+use ranges::{Crowded, Misses, ROOM_PARTS};
 use stretches::{Position, Stretches};
 
 /// A write of less than one of this many parts of a disk needs no look at the free space, unless the disk is nearly
 /// full.
 const SMALL_WRITE_PARTS: u64 = 1024;
-
-/// A disk counts as crowded for this many milliseconds after it has evicted a copy that was not idle. Then small ranges enter
-/// it again, and the next eviction shows whether the old copies are still in use.
-const CROWDED_MS: u64 = 300_000;
-/// That ends early once one of this many parts is free below the mark at which eviction begins.
-const ROOM_PARTS: u64 = 8;
 
 /// Inodes are counted like the bytes of a disk on which each file has this size.
 const FILE_BYTES: u64 = 4096;
@@ -87,8 +81,7 @@ pub struct Room {
     history: History,
     awaited: Awaited,
     misses: Misses,
-    /// Until this time, new copies are not expected to stay. In milliseconds since 1970.
-    crowded_until_ms: AtomicU64,
+    crowded: Crowded,
     trend: Trend,
     queue: Queue,
     /// The budgets of the target. All disks have the same.
@@ -115,7 +108,7 @@ impl Room {
             attached_ms: now_ms(),
             awaited: Awaited::default(),
             misses: Misses::default(),
-            crowded_until_ms: AtomicU64::new(0),
+            crowded: Crowded::default(),
             trend: Trend::default(),
             queue: Queue::default(),
             budgets: ArcSwap::default(),
@@ -162,28 +155,29 @@ impl Room {
         self.history.past(digest).map(|past| past.read_ms.saturating_mul(1_000_000))
     }
 
-    /// How much to cache of a range that is missing from the object with this digest.
+    /// How much to cache of a range that is missing from an object.
     pub async fn for_range(
         &self,
         volume: &Volume<RingDisk>,
         view: &ClusterView,
-        digest: u64,
+        named: Named<'_>,
         range: ByteRange,
     ) -> RangeRoom {
-        if now_ms() >= self.crowded_until_ms.load(Ordering::Relaxed) {
-            return RangeRoom::Ample;
+        let has_room = async || {
+            let space = space_now(volume).await;
+            !is_due(&view.config.space, space, space.total() / ROOM_PARTS)
+        };
+        let mut is_crowded = self.crowded.holds(now_ms(), has_room).await;
+        let budgets = self.budgets.load_full();
+        for budget in budgets.iter().filter(|budget| budget.covers(named.bucket, named.name.as_str())) {
+            let has_room = async || budget.used() <= budget.share - budget.share / ROOM_PARTS;
+            is_crowded |= budget.crowded.holds(now_ms(), has_room).await;
         }
-        let space = space_now(volume).await;
-        if !is_due(&view.config.space, space, space.total() / ROOM_PARTS) {
-            self.crowded_until_ms.store(0, Ordering::Relaxed);
-            return RangeRoom::Ample;
+        match is_crowded {
+            false => RangeRoom::Ample,
+            true if self.misses.admits(named.digest, range) => RangeRoom::Exact,
+            true => RangeRoom::None,
         }
-        if self.misses.admits(digest, range) { RangeRoom::Exact } else { RangeRoom::None }
-    }
-
-    /// Notes the eviction of a copy that clients still use: a new one would not stay either.
-    fn note_crowded(&self) {
-        self.crowded_until_ms.store(now_ms() + CROWDED_MS, Ordering::Relaxed);
     }
 
     /// Room for a copy of `bytes`, if it may be stored. Waits for the evictor if that is behind.

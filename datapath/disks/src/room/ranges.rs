@@ -1,7 +1,9 @@
-//! Decides whether a crowded disk caches a small range that is missing. Pure.
+//! Decides whether a crowded disk or budget caches a small range that is missing. Pure.
 //!
 //! Random small ranges of a dataset that does not fit would each cost a file that is evicted before its next read.
 //! So such a range passes through, unless it repeats or continues a recent miss.
+
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use weir_cluster::hrw::mix;
@@ -13,6 +15,11 @@ use weir_types::limits::CACHE_BLOCK_BYTES;
 const SMALL_BYTES: u64 = CACHE_BLOCK_BYTES / 4;
 /// The offsets at which recent misses begin and end. Each takes 8 bytes.
 const OFFSETS_MAX: usize = 16 << 10;
+/// A disk or budget counts as crowded for this many milliseconds after it has evicted a copy that was not idle. Then small
+/// ranges enter it again, and the next eviction shows whether the old copies are still in use.
+const CROWDED_MS: u64 = 300_000;
+/// That ends early once one of this many parts is free below the mark at which eviction begins.
+pub(super) const ROOM_PARTS: u64 = 8;
 
 /// How much a disk caches of a missing range.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -23,6 +30,29 @@ pub enum RangeRoom {
     Exact,
     /// Nothing.
     None,
+}
+
+/// The time until which new copies are not expected to stay, in milliseconds since 1970.
+#[derive(Default)]
+pub(super) struct Crowded(AtomicU64);
+
+impl Crowded {
+    /// Notes the eviction of a copy that clients still use: a new one would not stay either.
+    pub(super) fn begin(&self, now_ms: u64) {
+        self.0.store(now_ms + CROWDED_MS, Ordering::Relaxed);
+    }
+
+    /// Whether it still holds. It ends for good once there is room.
+    pub(super) async fn holds(&self, now_ms: u64, has_room: impl AsyncFnOnce() -> bool) -> bool {
+        if now_ms >= self.0.load(Ordering::Relaxed) {
+            return false;
+        }
+        let has_room = has_room().await;
+        if has_room {
+            self.0.store(0, Ordering::Relaxed);
+        }
+        !has_room
+    }
 }
 
 pub(super) struct Misses(Mutex<Seen>);

@@ -169,7 +169,16 @@ impl Round {
         let keeps_awaited = self.goal.need() < Need::Write;
         let fetching_ms = fetching_since_ms(&self.view).filter(|_| keeps_awaited);
         let (held_since_ms, takes_pins) = (fetching_ms.unwrap_or(u64::MAX), self.goal.need() == Need::Store);
-        Survey { view: &self.view, parts: &self.parts, held_since_ms, keeps_awaited, takes_pins, bytes }
+        let page_bytes_max = self.goal.total / limits::MEMBER_PAGE_PARTS / self.disks.len().max(1) as u64;
+        Survey {
+            view: &self.view,
+            parts: &self.parts,
+            held_since_ms,
+            keeps_awaited,
+            takes_pins,
+            page_bytes_max,
+            bytes,
+        }
     }
 
     /// The bytes that an eviction frees: a budget counts sizes, and a file system counts its blocks.
@@ -213,10 +222,8 @@ impl Round {
     async fn evict(&self, disk: &Opened, own: &[Candidate]) -> Result<u64, StoreError> {
         let survey = self.question(0);
         let (mut freed, mut partials) = (0, BTreeSet::new());
-        if self.budget.is_none()
-            && own.iter().any(|candidate| matches!(candidate.rank.1, Rank::Surplus(_) | Rank::Valued(_)))
-        {
-            disk.disk.room.note_crowded();
+        if own.iter().any(|candidate| matches!(candidate.rank.1, Rank::Surplus(_) | Rank::Valued(_))) {
+            self.budget.as_ref().map_or(&disk.disk.room.crowded, |budget| &budget.crowded).begin(now_ms());
         }
         for batch in own.chunks(limits::EVICTIONS_TOGETHER_MAX) {
             disk.expect_in_service()?;
@@ -232,7 +239,7 @@ impl Round {
                 }
             }
             for (part, (objects, bytes)) in
-                counts.into_iter().filter(|(at, _)| self.parts[*at].tier != Tier::Extra)
+                counts.into_iter().filter(|(at, _)| self.parts[*at].remote.is_remote())
             {
                 self.view.ledger.evicted(&self.parts[part].remote, objects, bytes);
             }

@@ -36,7 +36,7 @@ pub(super) enum Tier {
     Pinned,
 }
 
-/// The copies or the blocks of a remote bucket's objects with one prefix, or all extra copies.
+/// The copies or the blocks of a remote bucket's objects with one prefix, or all extra copies, or all pages of members.
 #[derive(Clone)]
 pub(super) struct Part {
     pub(super) remote: Bucket,
@@ -56,6 +56,11 @@ impl Part {
     pub(super) fn extra() -> Self {
         let stored = Bucket::of_extra_copies();
         Self { remote: stored.clone(), stored, prefix: String::new(), tier: Tier::Extra }
+    }
+
+    pub(super) fn member_pages() -> Self {
+        let stored = Bucket::of_member_pages();
+        Self { remote: stored.clone(), stored, prefix: String::new(), tier: Tier::Usual }
     }
 
     pub(super) fn has_blocks(&self) -> bool {
@@ -184,6 +189,8 @@ pub(super) struct Survey<'s> {
     pub(super) keeps_awaited: bool,
     /// Whether pinned copies may go.
     pub(super) takes_pins: bool,
+    /// The most bytes of pages of members that count as pinned on one disk.
+    pub(super) page_bytes_max: u64,
     /// The bytes to find.
     pub(super) bytes: u64,
 }
@@ -219,11 +226,15 @@ impl Survey<'_> {
                 Some((bucket, name)) if part.stored == *bucket => name.as_str(),
                 _ => "",
             };
+            let mut pinned_bytes =
+                if part.stored == Bucket::of_member_pages() { self.page_bytes_max } else { 0 };
             let visit = |name: &str, listed: &ListedObject| {
                 if listed.modified_ns / 1_000_000 < paired_ms {
                     all.sample(number, part, name, listed, now_ms);
                 }
-                if let Some((rank, past)) = self.rank(&disk.disk, order, part, name, listed) {
+                if let Some((rank, past)) =
+                    self.rank(&disk.disk, order, part, (name, listed), &mut pinned_bytes)
+                {
                     let candidate = Candidate {
                         rank,
                         disk: at,
@@ -251,13 +262,15 @@ impl Survey<'_> {
     }
 
     /// `None` for a name that must stay. A header stays, because its eviction would drop all blocks of its object.
+    ///
+    /// A name that is in use counts as pinned if it fits into `pinned_bytes`, from which it then takes its size.
     fn rank(
         &self,
         disk: &Disk,
         order: &Order,
         part: &Part,
-        name: &str,
-        listed: &ListedObject,
+        (name, listed): (&str, &ListedObject),
+        pinned_bytes: &mut u64,
     ) -> Option<((Tier, Rank), Past)> {
         let rules = self.view.cache.of(&part.remote, part.object_of(name)?);
         let arrived_ms = listed.modified_ns / 1_000_000;
@@ -267,14 +280,15 @@ impl Survey<'_> {
         }
         let known = disk.room.history.past(digest);
         let past = known.unwrap_or(Past { read_ms: arrived_ms, reads: 1, state: State::Cached });
-        if rules.pinned && !self.takes_pins || listed.partial().is_some() || self.is_held(past) {
+        let is_pinned = rules.pinned || takes_share(pinned_bytes, listed.size, past.read_ms.max(arrived_ms));
+        if is_pinned && !self.takes_pins || listed.partial().is_some() || self.is_held(past) {
             return None;
         }
         let past = Past { read_ms: past.read_ms.max(arrived_ms), ..past };
         let rank = if rules.no_cache {
             (Tier::Usual, Rank::Unwanted)
         } else {
-            (if rules.pinned { Tier::Pinned } else { part.tier }, order.rank(arrived_ms, past))
+            (if is_pinned { Tier::Pinned } else { part.tier }, order.rank(arrived_ms, past))
         };
         Some((rank, past))
     }
@@ -323,6 +337,13 @@ impl Surveyed {
             }
         }
     }
+}
+
+/// Subtracts a page of members from the bytes that may still count as pinned, if it fits and is in use.
+fn takes_share(left: &mut u64, bytes: u64, read_ms: u64) -> bool {
+    let is_in_use = || now_ms().saturating_sub(read_ms) / 1000 < limits::MEMBER_PAGE_IDLE_SECONDS_MAX;
+    let rest = left.checked_sub(on_disk(bytes)).filter(|_| is_in_use());
+    rest.inspect(|rest| *left = *rest).is_some()
 }
 
 /// About the space that a file of this size takes.

@@ -218,8 +218,8 @@ pub async fn part(
 
 /// Whether the origin allows caching the object. Only a web server's `Cache-Control` applies to this node. In
 /// a cloud store, that field is just metadata for the object's readers.
-pub(crate) fn may_keep(place: &Place, head: &FlightHead) -> bool {
-    let mut rules = head.attrs.content.cache_control.iter().flat_map(|rules| rules.split(','));
+pub(crate) fn may_keep(place: &Place, content: &ContentHeaders) -> bool {
+    let mut rules = content.cache_control.iter().flat_map(|rules| rules.split(','));
     let forbids =
         |rule: &str| ["no-store", "private"].iter().any(|word| rule.trim().eq_ignore_ascii_case(word));
     place.bucket.origin_kind() != Some(OriginKind::Web) || !rules.any(forbids)

@@ -211,7 +211,7 @@ async fn fill(
     // them, because their requests overlapped with the write too.
     let permit = || {
         let is_current = begun.as_ref().is_none_or(|begun| begun.keep().is_some());
-        download.keep().filter(|_| is_current && cold::may_keep(place, &head))
+        download.keep().filter(|_| is_current && cold::may_keep(place, &head.attrs.content))
     };
     let Some(reserved) = room::for_copy(place, size).await else {
         let Source::Origin(stream) = source else { return lead.fail(FlightError::NoSpace) };

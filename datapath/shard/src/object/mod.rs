@@ -9,6 +9,7 @@ pub(crate) mod flight_file;
 pub mod get;
 pub(crate) mod idle;
 pub mod latest;
+pub mod member_pages;
 pub mod moves;
 pub mod opened;
 pub mod outage;

@@ -70,6 +70,8 @@ pub struct Place {
     has_asked: Cell<bool>,
     /// Whether a mount has sent the request.
     is_of_mount: Cell<bool>,
+    /// Whether the request reads samples of a shard.
+    pub(crate) reads_samples: Cell<bool>,
     /// Whether the evictor knows of the read already. A second count would make one pass look like reuse.
     pub(crate) is_counted: Cell<bool>,
     /// The party that waits for a change of a remote object.
@@ -206,6 +208,11 @@ impl Place {
         self.is_of_mount.set(true);
     }
 
+    /// Notes that the request reads samples of a shard. A shuffle makes some of them follow each other by chance.
+    pub fn note_samples(&self) {
+        self.reads_samples.set(true);
+    }
+
     pub(crate) fn is_of_mount(&self) -> bool {
         self.is_of_mount.get()
     }
@@ -265,6 +272,7 @@ impl Place {
             demand: self.demand.clone(),
             has_asked: Cell::new(false),
             is_of_mount: Cell::new(false),
+            reads_samples: Cell::new(false),
             is_counted: Cell::new(false),
             token: None,
             version: None,
@@ -670,6 +678,7 @@ impl Shard {
             is_counted: Cell::new(false),
             has_asked: Cell::new(false),
             is_of_mount: Cell::new(false),
+            reads_samples: Cell::new(false),
             token: None,
             version: None,
             judged_tags: None,

@@ -23,7 +23,7 @@ pub(crate) async fn for_copy(place: &Place, bytes: u64) -> Option<Reserved> {
 
 /// How much to cache of a missing range of this object.
 pub(crate) async fn for_range(place: &Place, range: ByteRange) -> RangeRoom {
-    place.disk().room.for_range(place.volume(), &place.view, place.digest(), range).await
+    place.disk().room.for_range(place.volume(), &place.view, named(place), range).await
 }
 
 /// Whether to keep a block of an extra copy.
@@ -32,7 +32,7 @@ pub(crate) async fn for_extra(place: &Place, bytes: u64) -> bool {
         && place.disk().room.for_extra(place.volume(), &place.view, named(place), bytes).await
 }
 
-/// Notes a read of such a block.
+/// Notes a read of such a block, or of a page of members.
 pub(crate) fn note_extra_read(place: &Place) {
     place.disk().room.note_read(named(place));
 }

@@ -5,6 +5,11 @@
 pub const EVICTION_PARTS: u64 = 64;
 /// The bytes under a budget stay within one of this many parts of it, above and below.
 pub const BUDGET_PARTS: u64 = 32;
+/// The pages that list the members of remote shards count as pinned up to one of this many parts of a disk. A page is
+/// read once in a job, so it would be idle, but its loss costs the download of a whole shard.
+pub const MEMBER_PAGE_PARTS: u64 = 16;
+/// A page that was not read for this many seconds is evicted like any copy. Nothing tells that its shard is gone.
+pub const MEMBER_PAGE_IDLE_SECONDS_MAX: u64 = 30 * 24 * 3600;
 /// Objects that a target chooses at a time for eviction from one mountpath.
 pub const EVICTIONS_MAX: usize = 32_768;
 /// Evictions in the queue of one committer. A user's change may wait for all of them.

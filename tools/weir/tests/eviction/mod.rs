@@ -1,5 +1,6 @@
 //! Tiers that are too small for their data. The origin's count of requests tells what they have kept.
 
+mod shards;
 mod tier;
 
 use serde_json::json;

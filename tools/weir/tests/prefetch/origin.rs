@@ -30,6 +30,8 @@ pub(crate) struct Counts {
 struct State {
     objects: BTreeMap<String, Object>,
     counts: Counts,
+    /// Bytes of objects that GETs have asked for.
+    sent: usize,
     /// Number of GETs to answer. All further ones wait. `None` answers all.
     served_max: Option<usize>,
     /// If set, the next answer to a GET without a range breaks off after this many bytes.
@@ -73,6 +75,10 @@ impl Origin {
 
     pub(crate) fn counts(&self) -> Counts {
         self.shared.state.lock().unwrap().counts
+    }
+
+    pub(crate) fn sent(&self) -> usize {
+        self.shared.state.lock().unwrap().sent
     }
 
     /// Answers this many GETs, and lets all others wait until the next call.
@@ -182,8 +188,9 @@ impl Shared {
         let is_other = fields.get("if-range").is_some_and(|expected| *expected != etag);
         let range = range.filter(|_| !is_other).and_then(|range| bytes(range, content.len()));
         let cut = state.cut.take_if(|_| method == "GET" && range.is_none());
-        drop(state);
         let (first, end) = range.unwrap_or((0, content.len()));
+        state.sent += if method == "GET" { end - first } else { 0 };
+        drop(state);
         let status = match range {
             None => "200 OK\r\n".to_owned(),
             Some(_) => format!("206 -\r\nContent-Range: bytes {first}-{}/{}\r\n", end - 1, content.len()),

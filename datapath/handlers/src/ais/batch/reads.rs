@@ -14,6 +14,7 @@ use weir_archive::ArchiveError;
 use weir_auth::Grant;
 use weir_conn::BULK_BYTES_MIN;
 use weir_shard::object::get::{self, Readable};
+use weir_shard::object::member_pages::PageFile;
 use weir_shard::object::place::{Place, PlaceError};
 use weir_shard::object::{cold, latest, moves, source};
 use weir_shard::peers::stand_in;
@@ -124,6 +125,11 @@ impl<'b> Reads<'b> {
                 object,
             }));
         }
+        if self.mode == Mode::DirectMembers
+            && let Some(outcome) = Box::pin(self.stored_page(item, &place)).await?
+        {
+            return Ok(Break(outcome));
+        }
         let (readable, object) = loop {
             let readable = self.readable(item, &place).await?;
             let object = Identity::of(&readable.record);
@@ -145,6 +151,19 @@ impl<'b> Reads<'b> {
             shared.push_front((item, (source.clone(), object)));
         }
         Ok(Continue((source, object)))
+    }
+
+    /// The file for the page of members that an item asks for.
+    fn page_file(&self, item: &BatchItem, place: &Place) -> Option<PageFile> {
+        PageFile::of(self.shard, place, item.pinned?.0, item.range.map_or(0, |range| range.start))
+    }
+
+    /// A page of members without a read of its shard, if one is stored and the shard still has the item's version.
+    async fn stored_page(&self, item: &BatchItem, place: &Place) -> Result<Option<Outcome>, Failure> {
+        let Some(file) = self.page_file(item, place) else { return Ok(None) };
+        let Some(page) = file.load(self.shard).await else { return Ok(None) };
+        let object = Identity::of(&*latest::record(self.shard, place).await?);
+        Ok((!self.expects_another(item, object)).then(|| Outcome { found: Ok(page.into()), object }))
     }
 
     async fn place(&self, item: &BatchItem) -> Result<Place, Failure> {
@@ -173,6 +192,9 @@ impl<'b> Reads<'b> {
             range.map(|range| RangeSpec::From(range.start, range.len.map(|len| last(range.start, len))));
         if item.pinned.is_none() {
             latest::note_range(place, range);
+        }
+        if item.crc32c.is_some() {
+            place.note_samples();
         }
         let mut readable = get::open(self.shard, place, range).await;
         if readable.as_ref().is_err_and(Failure::is_not_found) && !place.holders().is_empty() {
@@ -245,7 +267,13 @@ impl<'b> Reads<'b> {
         Ok(Found::from(match self.mode {
             Mode::Members => archive.files(first, most).await?,
             Mode::Entries => archive.entries(first, most).await?,
-            Mode::DirectMembers => archive.page(first).await?,
+            Mode::DirectMembers => {
+                let (page, place) = (archive.page(first).await?, source.stored_at());
+                if let Some(file) = self.page_file(item, place) {
+                    file.store(self.shard, (place, source.record()), &page).await;
+                }
+                page
+            }
             Mode::Indexed => archive.indexed_files().await?.into_iter().flat_map(u64::to_le_bytes).collect(),
             _ => return self.ready(archive.without_compression().await?, source).await,
         }))

@@ -50,7 +50,7 @@ pub(crate) async fn begin(
         return Ok(Began::Whole(fill::start(shard, place, lead, Some((stream, guarded)))));
     }
     let head = cold::head_of_download(place, &guarded, &stream.facts, None);
-    let id = id_of(place, &stream).filter(|_| cold::may_keep(place, &head));
+    let id = id_of(place, &stream).filter(|_| cold::may_keep(place, &head.attrs.content));
     let Some((id, _permit)) = id.and_then(|id| Some((id, guarded.keep()?))) else {
         lead.fail(FlightError::NoSpace);
         return Ok(Began::Part(Remote::passing(shard, place, stream)));
@@ -61,7 +61,7 @@ pub(crate) async fn begin(
     shard.shared.partials.restart(id);
     let wanted = match is_exact(range) {
         true => {
-            shard.shared.partials.is_sequential(id, got, got.start);
+            shard.shared.partials.is_sequential(id, got, got.start, place.reads_samples.get());
             let numbers = blocks_of_bytes(got).map(|block| number_within(block, got, size));
             // Far into a huge object, a part of a block has no number.
             let numbers = numbers.filter(|number| is_within(remote.bytes(*number), got));

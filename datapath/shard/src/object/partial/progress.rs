@@ -25,9 +25,11 @@ const STRIPES: usize = 64;
 const RUNS_MAX: usize = 32;
 /// A range continues another one if at most this many bytes lie between them, such as the header of a tar's member.
 const GAP_BYTES_MAX: u64 = 4096;
-/// A reader is sequential once it has read this many adjacent ranges with this many bytes. Two ranges are often chance, and
-/// a few tiny ones are the header of a record.
-const SERIES_MIN: [(u8, u64); 2] = [(2, 128 << 10), (12, 0)];
+/// A reader is sequential once it has read this many adjacent ranges.
+const SERIES_MIN: u8 = 12;
+/// Or this many with this many bytes. Two ranges are often chance, and a few tiny ones are the header of a record. This does
+/// not hold for samples: each may have several members, and a shuffle of a small shard often yields three neighbours.
+const SHORT_SERIES_MIN: (u8, u64) = (2, 128 << 10);
 /// Groups of 64 blocks of one object in which unread blocks are known.
 const MARK_WORDS_MAX: usize = 64;
 
@@ -109,7 +111,7 @@ impl Progress {
     }
 
     /// Notes a range whose bytes from `at` on are missing. Returns whether its reader is sequential.
-    fn is_sequential(&mut self, range: ByteRange, at: u64) -> bool {
+    fn is_sequential(&mut self, range: ByteRange, at: u64, is_sample: bool) -> bool {
         let continues = |end: u64| range.start.checked_sub(end).is_some_and(|gap| gap <= GAP_BYTES_MAX);
         // Readers of the same range must get the same answer, or they would not share its download.
         let series = self.missed.iter().rev().find_map(|&(earlier, (count, bytes))| match earlier == range {
@@ -123,7 +125,8 @@ impl Progress {
         self.missed.push((range, (count, bytes)));
         let enters_next_block = at % CACHE_BLOCK_BYTES <= GAP_BYTES_MAX
             && self.runs.iter().any(|run| run.read.end == at / CACHE_BLOCK_BYTES);
-        SERIES_MIN.iter().any(|least| count >= least.0 && bytes >= least.1) || enters_next_block
+        let is_short_series = !is_sample && count >= SHORT_SERIES_MIN.0 && bytes >= SHORT_SERIES_MIN.1;
+        count >= SERIES_MIN || is_short_series || enters_next_block
     }
 
     fn mark(&mut self, numbers: impl Iterator<Item = u64>) {
@@ -173,8 +176,8 @@ impl Partials {
     }
 
     /// Notes a range whose bytes from `at` on are missing. Returns whether its reader is sequential.
-    pub(super) fn is_sequential(&self, id: BlocksId, range: ByteRange, at: u64) -> bool {
-        self.with(id, true, |progress| progress.is_sequential(range, at)).unwrap_or(false)
+    pub(super) fn is_sequential(&self, id: BlocksId, range: ByteRange, at: u64, is_sample: bool) -> bool {
+        self.with(id, true, |progress| progress.is_sequential(range, at, is_sample)).unwrap_or(false)
     }
 
     /// Forgets the readers of an object that was evicted, so that new ones do not inherit their read-ahead.
@@ -320,14 +323,35 @@ mod tests {
     fn a_reader_is_sequential_from_its_third_range_on() {
         let mut progress = Progress::default();
         let starts = [9_000_000, 0, 100_000, 100_000, 500_000, 200_512, 200_512, 300_512, 400_000];
-        let answers = starts.map(|start| progress.is_sequential(ByteRange { start, len: 100_000 }, start));
+        let answers =
+            starts.map(|start| progress.is_sequential(ByteRange { start, len: 100_000 }, start, false));
         assert_eq!(answers, [false, false, false, false, false, true, true, true, false]);
+    }
+
+    #[test]
+    fn samples_in_order_are_sequential_and_shuffled_ones_are_not() {
+        let first_sequential = |numbers: &[u64], is_sample| {
+            let mut progress = Progress::default();
+            let mut ranges = numbers.iter().map(|n| ByteRange { start: n * 110_592, len: 110_000 });
+            ranges.position(|range| progress.is_sequential(range, range.start, is_sample))
+        };
+        let mut numbers = Vec::from_iter(0..150);
+        assert_eq!(first_sequential(&numbers, true), Some(12));
+        let mut mistaken = [0, 0];
+        for seed in 0..100 {
+            numbers.sort_by_key(|n| weir_cluster::hrw::mix(seed * 1000 + n));
+            for is_sample in [false, true] {
+                mistaken[usize::from(is_sample)] +=
+                    u32::from(first_sequential(&numbers, is_sample).is_some());
+            }
+        }
+        assert!(mistaken[0] > 50 && mistaken[1] == 0, "{mistaken:?}");
     }
 
     #[test]
     fn a_few_tiny_ranges_make_no_reader_sequential() {
         let mut progress = Progress::default();
-        let mut is_sequential = |start, len| progress.is_sequential(ByteRange { start, len }, start);
+        let mut is_sequential = |start, len| progress.is_sequential(ByteRange { start, len }, start, false);
         assert!(![(0, 30), (30, 4), (34, 500_000)].into_iter().any(|(start, len)| is_sequential(start, len)));
         assert_eq!((0..20).position(|n| is_sequential(5_000_000 + n * 512, 512)), Some(12));
     }

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | is sequential, or asks for whole blocks or a long range | blocks, and read-ahead |
 //! | misses in a block that [fragments](super::super::fragments) serve badly | its bytes from the origin, while the block arrives |
-//! | asks a [crowded disk](RangeRoom) for a small range | its bytes from the origin |
+//! | asks a [crowded disk or budget](RangeRoom) for a small range | its bytes from the origin |
 //! | any other | just its range, in fragments and the blocks between them |
 
 use weir_disks::room::RangeRoom;
@@ -46,7 +46,8 @@ impl Cursor {
         if !is_fragment(exact) && !later.clone().any(is_fragment) {
             return in_blocks().await;
         }
-        let (is_sequential, advised) = (partials.is_sequential(id, self.range, at), advice(exact));
+        let is_sequential = partials.is_sequential(id, self.range, at, remote.place.reads_samples.get());
+        let advised = advice(exact);
         match remote.cover(exact)[..] {
             [wider] if wider != exact => return alone(wider),
             [_] => {}
