@@ -47,6 +47,16 @@ def root(request):
 local_and_remote = pytest.mark.parametrize("root", ["ais/data", "s3/fsspec-remote"], indirect=True)
 
 
+@local_and_remote
+def test_removing_a_missing_key_is_no_error_as_on_s3fs(fs, root):
+    fs.pipe(f"{root}/a", b"a")
+    fs.rm([f"{root}/a", f"{root}/b"]), fs.rm_file(f"{root}/a")
+    assert not fs.exists(f"{root}/a")
+    for remove in fs.rm, fs.rm_file:
+        pytest.raises(FileNotFoundError, remove, "ais/missing/a")
+    pytest.raises(KeyError, fs.get_mapper(root).__delitem__, "a")
+
+
 def test_paths_above_the_keys(fs):
     fs.pipe("ais://data/top", b"1")
     assert fs.cat("weir://ais/data/top") == b"1" and fs.modified("ais/data/top").year > 2000

@@ -45,6 +45,7 @@ class WeirMap(FSMap):
     def __delitem__(self, key: str) -> None:
         """fsspec would take every error for a missing key, which `pop` ignores."""
         try:
+            self.fs.info(self._key_to_str(key))
             self.delitems([key])
         except self.missing_exceptions as error:
             raise KeyError(key) from error

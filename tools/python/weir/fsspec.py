@@ -374,7 +374,11 @@ class WeirFileSystem(AbstractFileSystem):
 
     def rm_file(self, path: str) -> None:
         self._expect_independent("rm", path)
-        self.client.delete(_uri(self._strip_protocol(path)))
+        try:
+            self.client.delete(_uri(path := self._strip_protocol(path)))
+        except FileNotFoundError:
+            # As on S3, only a missing bucket is an error.
+            self.info(_split(path)[0])
 
     def rmdir(self, path: str) -> None:
         self._expect_independent("rmdir", path)
@@ -387,7 +391,9 @@ class WeirFileSystem(AbstractFileSystem):
 
     def rm(self, path: Any, recursive: bool = False, maxdepth: int | None = None) -> None:
         def remove(name: str) -> None:
-            if (found[name]["type"] or self.info(name)["type"]) != "directory":
+            if (kind := found[name]["type"] or self._type(name)) is None:
+                self.info(_split(name)[0])
+            elif kind != "directory":
                 self._delete(name)
             elif not recursive:
                 self.rmdir(name)
