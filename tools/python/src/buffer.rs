@@ -2,9 +2,13 @@
 
 #![allow(unsafe_code, reason = "the buffer protocol passes raw pointers")]
 
+use std::any::Any;
 use std::ffi::c_int;
-use std::slice;
-use std::sync::atomic::{AtomicPtr, Ordering::Relaxed};
+use std::hint::black_box;
+use std::ops::{Deref, DerefMut};
+use std::sync::atomic::{AtomicBool, AtomicPtr, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::{ptr, slice};
 
 use pyo3::buffer::PyUntypedBuffer;
 use pyo3::exceptions::PyValueError;
@@ -14,6 +18,10 @@ use pyo3::types::{PyBytes, PyMemoryView, PyString};
 use weir_client::reader;
 
 const HUGE_PAGE_BYTES: usize = 2 << 20;
+/// Smaller parts of samples are copied, because Python shares the smallest `bytes`.
+const UNFILLED_BYTES_MIN: u64 = 512;
+/// Nearly the largest block by which glibc still adapts its thresholds.
+const HEAP_BLOCK_BYTES: usize = 30 << 20;
 
 /// Received bytes. Each view holds a reference to the buffer, so the memory is reused only after the last view.
 #[pyclass(frozen, sequence, module = "weir")]
@@ -67,6 +75,85 @@ impl Buffer {
     #[pyo3(signature = (encoding = "utf-8", errors = "strict"))]
     fn decode<'py>(this: &Bound<'py, Self>, encoding: &str, errors: &str) -> PyResult<Bound<'py, PyAny>> {
         this.py().get_type::<PyString>().call1((this, encoding, errors))
+    }
+}
+
+/// A new `bytes` object, which Python sees only after a part of a sample has been received into it.
+pub(crate) struct Unfilled {
+    start: AtomicPtr<u8>,
+    len: usize,
+    /// The object is the one with this number.
+    owner: (Arc<Owner>, usize),
+}
+
+/// The objects that were allocated together.
+struct Owner(Vec<Option<Py<PyAny>>>);
+
+/// Keeps a prefetch thread from dropping an owner: PyO3 would queue its objects under a lock, which a fork could leave held
+/// in a worker. This lock is taken only with the GIL, which a fork has too.
+static OWNERS: Mutex<Vec<Arc<Owner>>> = Mutex::new(Vec::new());
+
+impl Unfilled {
+    pub(crate) fn allocate(sizes: &[u64]) -> Vec<Option<Box<dyn reader::Room>>> {
+        // Until a process has freed a large block, such as a tensor, glibc returns each batch's pages to the kernel.
+        // Faulting them in again would double the cost of a sample.
+        static HAS_FREED: AtomicBool = AtomicBool::new(false);
+        if !HAS_FREED.swap(true, Relaxed) {
+            drop(black_box(Vec::<u8>::with_capacity(HEAP_BLOCK_BYTES)));
+        }
+        let rooms = |py: Python<'_>| {
+            Self::release(py);
+            let owner = Arc::new(Owner(sizes.iter().map(|size| new_bytes(py, *size)).collect()));
+            OWNERS.lock().unwrap_or_else(PoisonError::into_inner).push(owner.clone());
+            let room = |(number, size): (usize, &u64)| {
+                // SAFETY: it is a `bytes` object.
+                let start = unsafe { ffi::PyBytes_AsString(owner.0[number].as_ref()?.as_ptr()) }.cast::<u8>();
+                Some(Box::new(Self {
+                    start: start.into(),
+                    len: *size as usize,
+                    owner: (owner.clone(), number),
+                }) as _)
+            };
+            sizes.iter().enumerate().map(room).collect()
+        };
+        Python::try_attach(rooms).unwrap_or_default()
+    }
+
+    /// Gives up the objects that have been handed out, and those of cancelled reads.
+    pub(crate) fn release(_: Python<'_>) {
+        OWNERS.lock().unwrap_or_else(PoisonError::into_inner).retain(|owner| Arc::strong_count(owner) > 1);
+    }
+
+    /// The received content as `bytes`. It is copied only if it had no room.
+    pub(crate) fn bytes_of(py: Python<'_>, mut content: reader::Buffer) -> Py<PyAny> {
+        let filled = content.take_room().and_then(|room| (room as Box<dyn Any>).downcast::<Self>().ok());
+        let shared = filled.and_then(|filled| Some(filled.owner.0.0[filled.owner.1].as_ref()?.clone_ref(py)));
+        shared.unwrap_or_else(|| PyBytes::new(py, &content).into_any().unbind())
+    }
+}
+
+fn new_bytes(py: Python<'_>, size: u64) -> Option<Py<PyAny>> {
+    let len = isize::try_from(size).ok().filter(|_| size >= UNFILLED_BYTES_MIN)?;
+    // SAFETY: without a source, the call returns a new reference to `len` bytes that are still to be written, or null.
+    let bytes = unsafe { Bound::from_owned_ptr_or_err(py, ffi::PyBytes_FromStringAndSize(ptr::null(), len)) };
+    bytes.ok().map(Bound::unbind)
+}
+
+impl reader::Room for Unfilled {}
+
+impl Deref for Unfilled {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        // SAFETY: the owner has the only reference to the object, and keeps its `len` bytes at `start`.
+        unsafe { slice::from_raw_parts(self.start.load(Relaxed), self.len) }
+    }
+}
+
+impl DerefMut for Unfilled {
+    fn deref_mut(&mut self) -> &mut [u8] {
+        // SAFETY: as in `deref`. Python allows the creator of a `bytes` object to write it until it is shared.
+        unsafe { slice::from_raw_parts_mut(*self.start.get_mut(), self.len) }
     }
 }
 

@@ -9,9 +9,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use pyo3::exceptions::{PyIndexError, PyOSError, PyRuntimeError, PyValueError};
 use pyo3::intern;
 use pyo3::prelude::*;
-use pyo3::types::{PyBytes, PyDict};
+use pyo3::types::PyDict;
 use weir_client::reader::{self, Dataset, Loaded};
 
+use crate::buffer::Unfilled;
 use crate::call::call;
 use crate::client::Client;
 
@@ -80,7 +81,10 @@ impl Index {
         indices: Vec<i64>,
     ) -> PyResult<Vec<Bound<'py, PyDict>>> {
         let numbers = self.numbers(indices)?;
-        dicts(py, call(py, &client.0, |client| client.read_samples(&self.index, &numbers))?)
+        dicts(
+            py,
+            call(py, &client.0, |client| client.read_samples(&self.index, &numbers, Unfilled::allocate))?,
+        )
     }
 
     fn describe(&self, indices: Vec<i64>) -> PyResult<Vec<(String, String, u64)>> {
@@ -152,7 +156,7 @@ pub(crate) struct Prefetch {
 impl Prefetch {
     #[new]
     fn new(client: &Client, budget: u64) -> Self {
-        let samples = reader::Prefetch::new(&client.0, budget);
+        let samples = reader::Prefetch::new(&client.0, budget, Unfilled::allocate);
         Self { client: client.0.clone(), samples: Some(samples.into()), process: process::id() }
     }
 
@@ -188,9 +192,11 @@ fn dicts(py: Python<'_>, samples: Vec<Loaded>) -> PyResult<Vec<Bound<'_, PyDict>
         dict.set_item(intern!(py, "__key__"), sample.key())?;
         dict.set_item(intern!(py, "__url__"), &sample.uri)?;
         for (part, content) in sample.parts.iter().zip(contents) {
-            dict.set_item(&part.extension, PyBytes::new(py, &content))?;
+            dict.set_item(&part.extension, Unfilled::bytes_of(py, content))?;
         }
         Ok(dict)
     };
-    samples.into_iter().map(dict).collect()
+    let dicts = samples.into_iter().map(dict).collect();
+    Unfilled::release(py);
+    dicts
 }

@@ -2,12 +2,13 @@
 //! hot one, one that needs a failover, or any item of a cluster that has no direct batches.
 
 use std::collections::HashMap;
+use std::sync::Mutex;
 
 use weir_ais::ItemRange;
 use weir_ais::direct::{self, Frame, Status};
 use weir_types::ObjectName;
 
-use super::{Buffer, Item};
+use super::{Buffer, Item, Room};
 use crate::{Body, Client, Error, Method, Node, Request, Response, Result, To, Tries};
 
 /// An item and its progress.
@@ -16,21 +17,33 @@ struct Slot<'a> {
     result: Option<Result<Buffer>>,
     /// The ID of the target that should serve a hot object.
     replica: Option<String>,
+    room: Option<Box<dyn Room>>,
 }
 
 impl Client {
     /// Reads items, and returns their results in the same order.
     pub fn read_many(&self, items: &[Item]) -> Vec<Result<Buffer>> {
+        self.read_many_into(items, Vec::new())
+    }
+
+    /// The same, with room for the items.
+    pub(super) fn read_many_into(
+        &self,
+        items: &[Item],
+        rooms: Vec<Option<Box<dyn Room>>>,
+    ) -> Vec<Result<Buffer>> {
         // An invalid key would fail its whole batch.
         let refusal = |item: &Item| {
             ObjectName::new(&*item.object.name).err().map(|error| Err(Error::Config(error.to_string())))
         };
-        let mut slots =
-            Vec::from_iter(items.iter().map(|item| Slot { item, result: refusal(item), replica: None }));
+        let mut rooms = rooms.into_iter();
+        let slot = |item| Slot { item, result: refusal(item), replica: None, room: rooms.next().flatten() };
+        let mut slots = Vec::from_iter(items.iter().map(slot));
         let batches = self.read_batches(&mut slots);
-        let open = Vec::from_iter(slots.iter().filter(|slot| slot.result.is_none()));
-        let get = |slot: &&Slot<'_>| {
-            batches.clone().and_then(|()| self.get_item(slot.item, slot.replica.as_deref()))
+        let open = Vec::from_iter(slots.iter_mut().filter(|slot| slot.result.is_none()).map(Mutex::new));
+        let get = |slot: &Mutex<&mut Slot<'_>>| {
+            let slot = &mut **slot.lock().expect("only one task has the slot");
+            batches.clone().and_then(|()| self.get_item(slot.item, slot.replica.as_deref(), &mut slot.room))
         };
         let mut gets = self.map_in_parallel(&open, get).into_iter();
         slots
@@ -65,7 +78,7 @@ impl Client {
                 response => response?,
             };
             let received = slots.iter_mut().try_for_each(|slot| {
-                let (frame, content) = self.receive_frame(&mut response, done)?;
+                let (frame, content) = self.receive_frame(&mut response, done, &mut slot.room)?;
                 match frame.status {
                     Status::UseGet => slot.replica = String::from_utf8(content.to_vec()).ok(),
                     status if status.is_temporary() => {}
@@ -97,14 +110,19 @@ impl Client {
     }
 
     /// The final frame of the item with this number, and its bytes.
-    pub(super) fn receive_frame(&self, response: &mut Response, number: usize) -> Result<(Frame, Buffer)> {
+    pub(super) fn receive_frame(
+        &self,
+        response: &mut Response,
+        number: usize,
+        room: &mut Option<Box<dyn Room>>,
+    ) -> Result<(Frame, Buffer)> {
         loop {
             self.check_cancelled()?;
             let mut header = [0; Frame::BYTES];
             response.fill(&mut header)?;
             let frame =
                 Frame::read(&header, number).map_err(|error| response.unexpected("a frame", error))?;
-            let mut content = Buffer::new(frame.len)?;
+            let mut content = Buffer::within(room, frame.len)?;
             self.fill_in_steps(&mut content, |room| response.fill(room))?;
             if frame.status != Status::Wait {
                 return Ok((frame, content));

@@ -2,7 +2,7 @@
 
 use super::listing::has_version;
 use super::parallel::THREADS_MAX;
-use super::{Buffer, Item, Version};
+use super::{Buffer, Item, Room, Version};
 use crate::{Client, Download, Error, Method, Request, Result, To, Uri};
 
 /// The smallest part of a parallel read, in bytes. A smaller one would not repay its request and its thread.
@@ -44,10 +44,15 @@ impl Client {
     }
 
     /// Reads an item, from the target with the ID `replica` if there is one.
-    pub(super) fn get_item(&self, item: &Item, replica: Option<&str>) -> Result<Buffer> {
+    pub(super) fn get_item(
+        &self,
+        item: &Item,
+        replica: Option<&str>,
+        room: &mut Option<Box<dyn Room>>,
+    ) -> Result<Buffer> {
         for _ in 0..=RESTARTS_MAX {
             let Some(mut download) = self.open_item(item, replica)? else { return Ok(Buffer::default()) };
-            let mut content = Buffer::new(download.left())?;
+            let mut content = Buffer::within(room, download.left())?;
             match self.fill_in_steps(&mut content, |room| download.fill(room)) {
                 Err(Error::Changed(_)) => {}
                 filled => return filled.map(|()| content),

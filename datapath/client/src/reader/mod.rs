@@ -28,7 +28,7 @@ use std::ops::Range;
 pub use dataset::Dataset;
 pub use index::{Index, IndexWriter};
 pub use listing::Info;
-pub use pool::Buffer;
+pub use pool::{Allocate, Buffer, Room};
 pub use prefetch::Prefetch;
 pub use sample::{Loaded, Location, Part, Sample};
 pub use schedule::Schedule;

@@ -2,6 +2,7 @@
 //!
 //! Each item has its own allocation, so a program that keeps one label does not keep its whole batch.
 
+use std::any::Any;
 use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 use std::sync::Mutex;
@@ -49,14 +50,35 @@ impl Pool {
     }
 }
 
+/// Memory of the caller, into which an item is received without a copy.
+pub trait Room: DerefMut<Target = [u8]> + Any + Send + Sync {}
+
+/// Returns room for items of these sizes, as far as the caller wants to provide it.
+pub type Allocate = fn(&[u64]) -> Vec<Option<Box<dyn Room>>>;
+
 /// The bytes of one item.
 #[derive(Default)]
 pub struct Buffer {
     memory: Vec<u8>,
     len: usize,
+    /// It takes the place of `memory`.
+    room: Option<Box<dyn Room>>,
 }
 
 impl Buffer {
+    /// The caller's room, if the bytes are in it.
+    pub fn take_room(&mut self) -> Option<Box<dyn Room>> {
+        self.room.take()
+    }
+
+    /// A buffer in `room` if that has this length, and otherwise a new one.
+    pub(super) fn within(room: &mut Option<Box<dyn Room>>, len: u64) -> Result<Self> {
+        match room.take_if(|room| room.len() as u64 == len) {
+            None => Self::new(len),
+            room => Ok(Self { memory: Vec::new(), len: 0, room }),
+        }
+    }
+
     /// A buffer with arbitrary content. Fails if the host lacks the memory.
     pub(super) fn new(len: u64) -> Result<Self> {
         let len = usize::try_from(len).unwrap_or(usize::MAX);
@@ -66,11 +88,11 @@ impl Buffer {
             trial.map_err(|_| {
                 Error::Config(format!("{len} bytes do not fit into memory; read them in ranges"))
             })?;
-            return Ok(Self { memory: vec![0; len], len });
+            return Ok(Self { memory: vec![0; len], len, room: None });
         }
         let size = len.next_multiple_of(len.next_power_of_two() / 16);
         let used = POOL.try_lock().ok().and_then(|mut pool| pool.take(size));
-        Ok(Self { memory: used.unwrap_or_else(|| vec![0; size]), len })
+        Ok(Self { memory: used.unwrap_or_else(|| vec![0; size]), len, room: None })
     }
 }
 
@@ -92,13 +114,13 @@ impl Deref for Buffer {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        &self.memory[..self.len]
+        self.room.as_ref().map_or(&self.memory[..self.len], |room| room)
     }
 }
 
 impl DerefMut for Buffer {
     fn deref_mut(&mut self) -> &mut [u8] {
-        &mut self.memory[..self.len]
+        self.room.as_mut().map_or(&mut self.memory[..self.len], |room| room)
     }
 }
 

@@ -9,7 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::{thread, vec};
 
-use super::{Failure, Index, Loaded, Sample};
+use super::sample::rooms_for;
+use super::{Allocate, Failure, Index, Loaded, Sample};
 use crate::wire::TICK;
 use crate::{Client, Error};
 
@@ -25,6 +26,7 @@ pub struct Prefetch {
     client: Client,
     is_dropped: Arc<AtomicBool>,
     budget: u64,
+    allocate: Allocate,
     /// The numbers of the samples that no window has yet, in runs of one dataset.
     unread: VecDeque<(Arc<Index>, vec::IntoIter<u64>)>,
     /// The sample before those, which did not fit into the last window.
@@ -35,13 +37,14 @@ pub struct Prefetch {
 }
 
 impl Prefetch {
-    /// An empty stream that holds at most `budget` bytes, or one sample if that is more.
-    pub fn new(client: &Client, budget: u64) -> Self {
+    /// An empty stream that holds at most `budget` bytes, or one sample if that is more. Only the consumer's
+    /// thread calls `allocate`.
+    pub fn new(client: &Client, budget: u64, allocate: Allocate) -> Self {
         let is_dropped = Arc::new(AtomicBool::new(false));
         let flag = is_dropped.clone();
         let (client, (unread, peeked, loading, ready)) =
             (client.cancelled_by(move |_| flag.load(Relaxed)), Default::default());
-        Self { client, is_dropped, budget, unread, peeked, loading, ready }
+        Self { client, is_dropped, budget, allocate, unread, peeked, loading, ready }
     }
 
     /// Appends the samples with these numbers.
@@ -93,7 +96,8 @@ impl Prefetch {
                 samples.extend(self.peeked.take());
             }
             let (client, (sender, window)) = (self.client.clone(), mpsc::sync_channel(1));
-            let load = move || drop(sender.send(client.load_samples(samples)));
+            let rooms = rooms_for(&samples, self.allocate);
+            let load = move || drop(sender.send(client.load_samples(samples, rooms)));
             let started = thread::Builder::new().name("weir-prefetch".into()).spawn(load);
             started.map_err(|error| Failure::of("prefetch thread")(Error::Source(error.into())))?;
             self.loading.push_back((limit, window));
@@ -141,7 +145,7 @@ mod tests {
         writer.finish().unwrap();
         let (index, (client, _)) = (Arc::new(Index::open(file).unwrap()), crate::mock::node(Vec::new()));
         for (budget, windows, samples) in [(0, 1, 1), (25_000, 2, 2), (310_000, 3, 30), (1 << 30, 1, 100)] {
-            let mut prefetch = Prefetch::new(&client, budget);
+            let mut prefetch = Prefetch::new(&client, budget, |_| Vec::new());
             (0..50).for_each(|_| prefetch.extend(index.clone(), vec![0; 2]));
             prefetch.take(0, &client).unwrap();
             let unread = prefetch.unread.iter().map(|(_, numbers)| numbers.len()).sum::<usize>();

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Buffer, Failure, Index, Item, Version, parse};
+use super::{Allocate, Buffer, Failure, Index, Item, Room, Version, parse};
 use crate::{Client, Error};
 
 /// Where a sample's bytes are.
@@ -84,6 +84,11 @@ impl Sample {
     }
 }
 
+/// The room for each part of these samples.
+pub(super) fn rooms_for(samples: &[Sample], allocate: Allocate) -> Vec<Option<Box<dyn Room>>> {
+    allocate(&Vec::from_iter(samples.iter().flat_map(|sample| &sample.parts).map(|part| part.size)))
+}
+
 /// The key in `[NAMESPACE/]BUCKET/KEY`.
 fn key_in(path: &str) -> &str {
     path.splitn(if path.starts_with(['@', '#']) { 3 } else { 2 }, '/').last().unwrap_or(path)
@@ -91,15 +96,26 @@ fn key_in(path: &str) -> &str {
 
 impl Client {
     /// Reads the samples with these numbers.
-    pub fn read_samples(&self, index: &Index, numbers: &[u64]) -> Result<Vec<Loaded>, Failure> {
+    pub fn read_samples(
+        &self,
+        index: &Index,
+        numbers: &[u64],
+        allocate: Allocate,
+    ) -> Result<Vec<Loaded>, Failure> {
         let samples = numbers.iter().map(|number| index.sample(*number).map_err(Failure::of_index));
-        self.load_samples(samples.collect::<Result<_, _>>()?)?.into_iter().collect()
+        let samples = samples.collect::<Result<Vec<_>, _>>()?;
+        let rooms = rooms_for(&samples, allocate);
+        self.load_samples(samples, rooms)?.into_iter().collect()
     }
 
     /// Each sample has its own result, so that a prefetch can deliver the samples before a failed one.
-    pub(super) fn load_samples(&self, samples: Vec<Sample>) -> Result<Vec<Result<Loaded, Failure>>, Failure> {
+    pub(super) fn load_samples(
+        &self,
+        samples: Vec<Sample>,
+        rooms: Vec<Option<Box<dyn Room>>>,
+    ) -> Result<Vec<Result<Loaded, Failure>>, Failure> {
         let items = samples.iter().flat_map(|sample| sample.parts.iter().map(|part| sample.item(part)));
-        let mut reads = self.read_many(&items.collect::<Result<Vec<_>, _>>()?).into_iter();
+        let mut reads = self.read_many_into(&items.collect::<Result<Vec<_>, _>>()?, rooms).into_iter();
         let load = |sample: Sample| {
             // The sample takes all its reads, even if the first has failed.
             let own = Vec::from_iter(

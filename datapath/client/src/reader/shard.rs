@@ -88,7 +88,7 @@ impl Client {
                 .post_items(direct::MEMBERS_PATH, owner.as_ref(), [page], &mut tries)
                 .map_err(explain_refusal)?;
             match self
-                .receive_frame(&mut response, 0)
+                .receive_frame(&mut response, 0, &mut None)
                 .and_then(|(frame, content)| page.outcome(&frame, content))
             {
                 Ok(content) => return finish(response).map(|()| content),
