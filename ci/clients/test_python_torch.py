@@ -103,6 +103,16 @@ def test_workers_do_not_change_the_order(dataset, context, persistent):
     assert [consume([loader]), consume([loader])] == [first[24:], second]
 
 
+def test_a_fork_beside_a_cancelled_prefetch_inherits_no_held_lock(client, bucket):
+    client.write(f"{bucket}/0.tar", tar((f"{number:04}.data", bytes(6000)) for number in range(600)))
+    loader = DataLoader(Dataset(bucket, shards=True, client=client, prefetch_bytes=1_500_000), 8, True, collate_fn=len)
+    for _ in range(40):
+        next(iter(loader))
+        (child := multiprocessing.get_context("fork").Process(target=len, args=[loader], daemon=True)).start()
+        child.join(60)
+        assert child.exitcode == 0
+
+
 def test_all_ranks_get_a_last_batch_or_an_error(dataset):
     assert sorted(consume(job(dataset, 4, 5))) == KEYS
     assert len(set(consume(job(dataset, 4, 6, drop_last=True)))) == 96
@@ -136,6 +146,12 @@ def test_a_look_within_a_pass_leaves_it_alone(dataset):
     assert (sorted(keys), state["epoch"], state["position"]) == (KEYS, 0, 101)
 
 
+def test_two_iterators_of_one_loader_get_their_own_epochs(dataset):
+    loader = DataLoader(dataset, 50, True)
+    orders = [sum(batches, []) for _ in range(2) for batches in zip(*zip(loader, loader, strict=False), strict=True)]
+    assert len(set(map(tuple, orders))) == 4 and all(sorted(order) == KEYS for order in orders) and len(iter(loader)) == 3
+
+
 def test_a_state_of_release_0_5_keeps_its_order(client, bucket):
     loader = DataLoader(filled(client, bucket, False, KEYS[:8]), 3, True)
     loader.load_state_dict({"fingerprint": loader.dataset.fingerprint, "seed": 1, "epoch": 1, "position": 2})
@@ -147,7 +163,8 @@ def test_frameworks_set_the_epoch_of_the_sampler(dataset):
     orders = [consume([loader]) for _ in range(4)]
     batches = iter(loader)
     loader.sampler.set_epoch(2)
-    assert consume([batches], 3) == orders[2][:24] and [dataset.keys()[index] for index in loader.sampler] == orders[3]
+    assert consume([loader], 2) == orders[2][:16]
+    assert consume([batches], 3) == orders[2][:24] and [dataset.keys()[index] for index in loader.sampler] == orders[2]
     state, resumed = loader.state_dict(), []
     # Fabric counts the passes of its process.
     loader.load_state_dict(state)
@@ -402,6 +419,9 @@ def run_rank(rank, store, client, bucket):
             list(DataLoader(other, 2, True, seed=seed))
         except (weir.ChangedError, ValueError) as error:
             errors.append(type(error).__name__)
+    if rank == 0:
+        with pytest.warns(match="dispatch_batches"):
+            list(loader.batch_sampler)
     torch.distributed.barrier()
     return keys, errors, os.fstat(dataset._index.fileno()).st_ino
 
@@ -411,6 +431,27 @@ def test_ranks_share_one_index_and_notice_their_differences(client, bucket, tmp_
     with multiprocessing.get_context("fork").Pool(2) as pool:
         keys, errors, inodes = zip(*pool.starmap(run_rank, [(rank, tmp_path / "store", client, bucket) for rank in (0, 1)]), strict=True)
     assert (sorted(sum(keys, [])), sorted(sum(errors, [])), len(set(inodes))) == (KEYS[:9], ["ChangedError", "ValueError"], 1)
+
+
+def outlast_rank_0(rank, port, dataset, has_ended):
+    os.environ["GLOO_SOCKET_IFNAME"] = "lo"
+    torch.distributed.init_process_group("gloo", f"tcp://127.0.0.1:{port}", datetime.timedelta(seconds=120), 2, rank)
+    batches = iter(loader := DataLoader(dataset, 8))
+    keys = consume([batches], 2)
+    torch.distributed.barrier()
+    assert rank == 0 or has_ended.wait(120) and len(keys + consume([batches])) == len(consume([loader])) == 50
+
+
+def test_a_rank_may_outlast_the_host_of_the_store(dataset):
+    context, port = multiprocessing.get_context("fork"), free_port()
+    has_ended = context.Event()
+    ranks = [context.Process(target=outlast_rank_0, args=(rank, port, dataset, has_ended)) for rank in (0, 1)]
+    for process in ranks:
+        process.start()
+    for process in ranks:
+        process.join(120)
+        has_ended.set()
+    assert [process.exitcode for process in ranks] == [0, 0]
 
 
 def test_read_into_takes_any_dtype(client, bucket):

@@ -1,6 +1,7 @@
 """Finds this process's rank, and compares a pass with that of other ranks. It uses the group's store, because a collective could hang."""
 
 import collections
+import contextlib
 import os
 import time
 import warnings
@@ -39,8 +40,12 @@ class Comparison:
         _passes[self._dataset] += 1
         self._store, key = dist.distributed_c10d._get_default_store(), f"{self._dataset}/{_passes[self._dataset]}"
         self._arrivals = f"{key}/ranks"
-        self._store.add(self._arrivals, 1)
-        first_fingerprint, _, first_order = self._store.compare_set(key, "", f"{fingerprint} {order}").decode().partition(" ")
+        first = f"{fingerprint} {order}"
+        # The store ends with the rank that hosts it, which may have finished its work.
+        with contextlib.suppress(RuntimeError):
+            self._store.add(self._arrivals, 1)
+            first = self._store.compare_set(key, "", first).decode()
+        first_fingerprint, _, first_order = first.partition(" ")
         if first_fingerprint != fingerprint:
             raise ChangedError(
                 f"this rank's dataset has the fingerprint {fingerprint}, but another rank's has {first_fingerprint}. "
@@ -51,12 +56,17 @@ class Comparison:
 
     def warn_if_alone(self) -> None:
         deadline = time.monotonic() + ALONE_SECONDS
-        while self._dataset not in _alone and self._store.add(self._arrivals, 0) < 2:
+        while self._dataset not in _alone and self._is_alone():
             if time.monotonic() > deadline:
                 _alone.add(self._dataset)
                 warnings.warn(
                     "this rank has read only its share of a dataset that no other rank has begun. "
-                    "To read all samples on one rank, pass rank=0 and world_size=1",
+                    "To read all samples on one rank, also for Accelerate's dispatch_batches, pass rank=0 and world_size=1",
                     stacklevel=2,
                 )
             time.sleep(0.01)
+
+    def _is_alone(self) -> bool:
+        with contextlib.suppress(RuntimeError):
+            return bool(self._store.add(self._arrivals, 0) < 2)
+        return False

@@ -42,6 +42,8 @@ class Sampler(DistributedSampler[int]):
     _next: tuple[int, int] | None
     # Identifies the pass that began there.
     _pass: object
+    # Whether an abandoned pass leaves the epoch as it is, because a framework sets each epoch.
+    _keeps_epoch = False
 
     def __init__(
         self, dataset: Any, shape: tuple[int, bool], seed: int | None, place: tuple[int, int] | None, *, uneven: bool, compares: bool
@@ -85,6 +87,10 @@ class Sampler(DistributedSampler[int]):
     def total_size(self) -> int:
         return len(self.dataset)
 
+    @property
+    def has_peers(self) -> bool:
+        return self._compares and _ranks.has_group() and self.num_replicas > 1
+
     def __iter__(self) -> Iterator[int]:
         return itertools.chain.from_iterable(self.checked_plan(*self._shape).batches())
 
@@ -94,6 +100,7 @@ class Sampler(DistributedSampler[int]):
             # The caller counts the passes of this process, as Lightning Fabric does.
             self._epoch_offset = self.epoch - epoch
         self.select(epoch + self._epoch_offset)
+        self._keeps_epoch = True
         # Lightning makes its iterator before it sets the epoch, and goes on with the checkpoint's count of batches.
         if self._loaded and self.has_iterator and 0 < self._position < len(self.dataset):
             saved, now = self._loaded.get("step_size"), self._shape[0] * self.num_replicas
@@ -104,6 +111,7 @@ class Sampler(DistributedSampler[int]):
                 )
 
     def select(self, epoch: int) -> None:
+        self._keeps_epoch = False
         self._seek(epoch, self._loaded["position"] if self._loaded and self._loaded["epoch"] == epoch else 0)
 
     def state_dict(self) -> dict[str, Any]:
@@ -149,6 +157,9 @@ class Sampler(DistributedSampler[int]):
 
     def run(self, load: Load) -> Iterator[Any]:
         """Makes a pass. Only the batches that the loop has received count for the state."""
+        if self._pass and not self.has_iterator and not self._keeps_epoch:
+            # This iterator was made before the last pass began, as in `zip(loader, loader)`. So that pass is no look.
+            self._next = None
         plan, (epoch, start) = self.checked_plan(*self._shape), self._start()
         self._seek(epoch, start)
         self._pass = this_pass = object()
@@ -162,7 +173,7 @@ class Sampler(DistributedSampler[int]):
             if received == count and comparison and not self._place:
                 comparison.warn_if_alone()
             if self._pass is this_pass and (received == count or not self._may_peek):
-                self._next = self._loaded = None
+                self._next, self._loaded = (epoch, 0) if self._keeps_epoch else None, None
             self.epoch, self._position, self._may_peek = epoch, schedule.position(received), False
             yield batch
         if received < count:
@@ -172,7 +183,7 @@ class Sampler(DistributedSampler[int]):
             self._seek(epoch + 1, 0)
 
     def _compare(self, plan: Plan) -> _ranks.Comparison | None:
-        if plan.ranks == 1 or not self._compares or not _ranks.has_group():
+        if not self.has_peers:
             return None
         order = f"(seed, epoch) {plan.shuffle}, positions {plan.positions} and batch size {plan.batch_size}"
         return _ranks.Comparison(self.layout.location, plan.ranks, self.layout.fingerprint, order)
@@ -198,8 +209,13 @@ class Batches(BatchSampler):
         plan = self.sampler.checked_plan(self.batch_size, self.drop_last)
         if self.workers is None:
             yield from plan.batches()
-        else:
-            yield from self.sampler.layout.with_hints(plan.batches(), self.workers, is_divided=plan.ranks > 1)
+            return
+        layout, presence = self.sampler.layout, None
+        if self.sampler.has_peers and not self.sampler._place:
+            presence = _ranks.Comparison(f"batches/{layout.location}", plan.ranks, "", "")
+        yield from layout.with_hints(plan.batches(), self.workers, is_divided=plan.ranks > 1)
+        if presence:
+            presence.warn_if_alone()
 
     def __len__(self) -> int:
         if not isinstance(self.sampler, Sampler):

@@ -93,7 +93,7 @@ class DataLoader(torch.utils.data.DataLoader[Any]):
     def __iter__(self) -> Iterator[Any]:  # type: ignore[override, unused-ignore]
         # The pass begins at its first batch. Until then, a framework may set the epoch or make its process group.
         self._order.has_iterator = True
-        return _Pass(self._order.run(self._load))
+        return _Pass(self._order.run(self._load), self)
 
     @property
     def _index_sampler(self) -> "_Feed":
@@ -134,8 +134,11 @@ class _Feed:
 class _Pass(Iterator[Any]):
     """A generator ends at its first error. A loop that skips bad batches would take that for the end of the epoch."""
 
-    def __init__(self, batches: Iterator[Any]) -> None:
-        self._batches, self._failure = batches, ""
+    def __init__(self, batches: Iterator[Any], loader: DataLoader) -> None:
+        self._batches, self._loader, self._failure = batches, loader, ""
+
+    def __len__(self) -> int:
+        return len(self._loader)
 
     def __next__(self) -> Any:
         if self._failure:
