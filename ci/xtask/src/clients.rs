@@ -51,8 +51,13 @@ impl Environment {
                 &[Self::Hub]
             }
             "test_cloud_emulators.py" => &[Self::Emulators],
-            "test_mount_savers.py" | "test_write_back_savers.py" | "test_python_lightning.py" => &[Self::Savers],
-            "test_mount_jobs.py" | "test_python_torch.py" | "test_python_trainer.py" | "test_python_libraries.py" => &[Self::Jobs],
+            "test_mount_savers.py" | "test_write_back_savers.py" | "test_python_lightning.py" => {
+                &[Self::Savers]
+            }
+            "test_mount_jobs.py"
+            | "test_python_torch.py"
+            | "test_python_trainer.py"
+            | "test_python_libraries.py" => &[Self::Jobs],
             "test_platforms.py" => &[Self::Platforms],
             _ => &[Self::Newer],
         }
