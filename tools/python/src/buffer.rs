@@ -135,8 +135,9 @@ impl Unfilled {
 fn new_bytes(py: Python<'_>, size: u64) -> Option<Py<PyAny>> {
     let len = isize::try_from(size).ok().filter(|_| size >= UNFILLED_BYTES_MIN)?;
     // SAFETY: without a source, the call returns a new reference to `len` bytes that are still to be written, or null.
-    let bytes = unsafe { Bound::from_owned_ptr_or_err(py, ffi::PyBytes_FromStringAndSize(ptr::null(), len)) };
-    bytes.ok().map(Bound::unbind)
+    let bytes = unsafe { ffi::PyBytes_FromStringAndSize(ptr::null(), len) };
+    // SAFETY: nothing else owns that reference.
+    unsafe { Bound::from_owned_ptr_or_err(py, bytes) }.ok().map(Bound::unbind)
 }
 
 impl reader::Room for Unfilled {}

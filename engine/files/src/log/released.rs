@@ -5,6 +5,8 @@ use serde::{Deserialize, Serialize};
 use crate::draft::{Backlog, Pattern};
 use crate::{DirStamp, Draft, Expect, Inode, LogId, Version};
 
+type DraftFields = ([bool; 5], [u64; 2], Expect, Multipart, Vec<u64>);
+
 /// The path and the ID of a multipart upload.
 type Multipart = Option<(String, String)>;
 
@@ -13,7 +15,7 @@ pub(super) struct Inode040 {
     name: (Box<str>, bool, bool),
     kind: (u64, u64, bool, bool),
     content: (Option<Version>, Option<u64>, Option<i32>),
-    draft: Option<([bool; 5], [u64; 2], Expect, Multipart, Vec<u64>)>,
+    draft: Option<DraftFields>,
 }
 
 impl Inode040 {

@@ -31,11 +31,18 @@ fn unlink_at(host: &mut Kernel, dir: u64, through: &[&str]) -> std::result::Resu
 #[test]
 fn only_a_program_inside_a_replaced_directory_cannot_change_its_successor() {
     // The program's way into the mount, and whether that is inside.
-    let ways: [(fn(&mut Kernel), bool); 7] = [
+    type Way = fn(&mut Kernel);
+    let ways: [(Way, bool); 7] = [
         (|host| _ = host.enter("run"), true),
         (|host| _ = host.enter("run/sub"), true),
         (|host| host.files.open_dir((host.node("run/sub").unwrap(), 1), 1).unwrap(), true),
-        (|host| host.link.1.working_dir.store(host.enter("run").min(0), Relaxed), true),
+        (
+            |host| {
+                host.enter("run");
+                host.link.1.working_dir.store(0, Relaxed);
+            },
+            true,
+        ),
         (|host| _ = ["run", ""].map(|dir| host.enter(dir)), false),
         (|host| host.list("run").map(drop).unwrap(), false),
         (|_| (), false),
