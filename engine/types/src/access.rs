@@ -25,6 +25,9 @@ impl Access {
     pub const DESTROY_BUCKET: Self = Self(1 << 15);
     pub const MOVE_BUCKET: Self = Self(1 << 16);
     pub const ADMIN: Self = Self(1 << 17);
+    /// Opens the metrics and the overview. [`Self::SHOW_CLUSTER`] includes it. The bit is Weir's own, and leaves room for
+    /// further bits of AIS. Releases up to 0.5.0 store it, and grant nothing for it.
+    pub const MONITOR: Self = Self(1 << 32);
     pub const READ_ONLY: Self = Self(1 | 1 << 1 | 1 << 8 | 1 << 9 | 1 << 12 | 1 << 13);
     pub const ALL: Self = Self(u64::MAX);
 
@@ -78,6 +81,7 @@ impl Access {
             "administer the cluster",
         ];
         let set = WORDS.iter().enumerate().filter(|(bit, _)| self.0 >> bit & 1 == 1);
-        Vec::from_iter(set.map(|(_, words)| *words)).join(" and ")
+        let monitor = (self == Self::MONITOR).then_some("monitor the cluster");
+        Vec::from_iter(set.map(|(_, words)| *words).chain(monitor)).join(" and ")
     }
 }

@@ -94,7 +94,7 @@ pub struct KeyOrder {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Right {
-    /// `read`, `list`, `write`, `delete`, `admin`.
+    /// `read`, `list`, `write`, `delete`, `admin`, `monitor`.
     pub allow: Vec<String>,
     /// A bucket with an optional prefix of object names, as in `ais://data/train/`, or `*`.
     pub on: String,
@@ -277,12 +277,13 @@ fn check_days(days: Option<u64>) -> Result<Option<u64>, AisError> {
 }
 
 /// The name of each right, the access that it gives within buckets, and the access that it adds on the cluster itself.
-const WORDS: [(&str, Access, Access); 5] = [
+const WORDS: [(&str, Access, Access); 6] = [
     ("read", Access(Access::GET.0 | Access::HEAD_OBJECT.0), Access::SHOW_CLUSTER),
     ("list", Access::LIST_OBJECTS, Access::LIST_BUCKETS),
     ("write", Access(Access::PUT.0 | Access::APPEND.0 | Access::UPDATE_OBJECT.0), Access::CREATE_BUCKET),
     ("delete", Access::DELETE_OBJECT, Access::DESTROY_BUCKET),
     ("admin", ADMIN_OF_BUCKET, Access::ADMIN),
+    ("monitor", Access(0), Access::MONITOR),
 ];
 
 /// All access within a bucket except promote, which reads files of the targets' hosts.
@@ -303,7 +304,7 @@ pub fn rules(rights: &[Right]) -> Result<Vec<Rule>, AisError> {
         for word in &right.allow {
             let (_, more, above) = WORDS.iter().find(|(name, ..)| name == word).ok_or_else(|| {
                 AisError::Bad(format!(
-                    "no permission is called {word:?}: expected read, list, write, delete or admin"
+                    "no permission is called {word:?}: expected read, list, write, delete, admin or monitor"
                 ))
             })?;
             (in_buckets, on_cluster) = (in_buckets | *more, on_cluster | *above);
@@ -313,10 +314,17 @@ pub fn rules(rights: &[Right]) -> Result<Vec<Rule>, AisError> {
         }
         match place(&right.on)? {
             None if on_cluster.allows(Access::ADMIN) => add(&mut rules, Rule::everywhere(Access::ALL)),
+            None if on_cluster == Access::MONITOR => add(&mut rules, Rule::everywhere(on_cluster)),
             None => add(
                 &mut rules,
                 Rule::everywhere(in_buckets | on_cluster | Access::HEAD_BUCKET | Access::LIST_BUCKETS),
             ),
+            Some(_) if on_cluster.allows(Access::MONITOR) => {
+                return Err(AisError::Bad(format!(
+                    "{:?}: monitor is a permission on the cluster: expected *",
+                    right.on
+                )));
+            }
             Some((_, prefix)) if in_buckets.allows(ADMIN_OF_BUCKET) && !prefix.is_empty() => {
                 return Err(AisError::Bad(format!("{:?}: only whole buckets have administrators", right.on)));
             }
@@ -347,7 +355,7 @@ pub fn rights(rules: &[Rule]) -> Vec<Right> {
         };
         let has = |(_, in_buckets, on_cluster): &&(&str, Access, Access)| {
             let needed = if is_everywhere { *in_buckets | *on_cluster } else { *in_buckets };
-            rule.access.allows(needed)
+            needed != Access(0) && rule.access.allows(needed)
         };
         // An administrator has all other rights as well.
         let words: Vec<&str> = match WORDS.iter().filter(has).map(|(word, ..)| *word).collect::<Vec<_>>() {
@@ -397,11 +405,19 @@ mod tests {
             vec![right(&["read", "list"], "*")],
             vec![right(&["read", "list"], "ais://data"), right(&["write", "delete"], "ais://data/ann/")],
             vec![right(&["write"], "s3://backup")],
+            vec![right(&["monitor"], "*"), right(&["read"], "s3://backup")],
+            vec![right(&["list", "monitor"], "*")],
             vec![right(&["admin"], "ais://#ns/data")],
             vec![right(&["read"], "ais://data/ü b/*"), right(&["list"], "s3://data")],
         ] {
             assert_eq!(rights(&rules(&given).unwrap()), given);
         }
+    }
+
+    /// Releases up to 0.5.0 do not know that bit, so they grant nothing.
+    #[test]
+    fn monitoring_adds_no_other_access() {
+        assert_eq!(rules(&[right(&["monitor"], "*")]).unwrap(), [Rule::everywhere(Access(1 << 32))]);
     }
 
     #[test]
@@ -412,6 +428,7 @@ mod tests {
             (right(&["read"], "ais://"), "bucket name"),
             (right(&["read"], "://data"), "ais://data"),
             (right(&["admin"], "ais://data/x"), "whole buckets"),
+            (right(&["monitor"], "ais://data"), "expected *"),
         ] {
             let error = rules(&[given]).unwrap_err().to_string();
             assert!(error.contains(words), "{error}");

@@ -230,6 +230,16 @@ impl Grant {
         self.certain(needed.into(), Touched::Cluster)
     }
 
+    /// Whether the caller may read the metrics and the overview.
+    pub fn may_monitor(&self) -> bool {
+        self.require_cluster(Access::MONITOR).is_ok()
+    }
+
+    /// Whether the caller administers the cluster. Only such a caller sees logs, and other users' totals and addresses.
+    pub fn is_admin(&self) -> bool {
+        self.require_cluster(Access::ADMIN).is_ok()
+    }
+
     /// Permits to create a bucket with this name.
     pub fn require_to_create(&self, name: &BucketName) -> Result<Permit, Denied> {
         let (access, bucket) = (Access::CREATE_BUCKET, Bucket::global(Provider::Ais, name.clone()));

@@ -141,7 +141,9 @@ fn evaluate(rules: &[Rule], touched: Touched<'_>) -> Access {
             false => denied = denied | rule.access,
         }
     }
-    allowed.without(denied)
+    let access = allowed.without(denied);
+    let monitors = matches!(touched, Touched::Cluster) && access.allows(Access::SHOW_CLUSTER);
+    if monitors { access | Access::MONITOR } else { access }
 }
 
 /// Whether the rule counts for a request. A rule that allows must cover everything that the request touches. One
@@ -231,6 +233,13 @@ mod tests {
         assert_eq!(rights.access(Touched::Object(&b, "ann/x")), READ);
         assert_eq!(rights.access(Touched::Object(&b, "x")), Access(0));
         assert_eq!(rights.access(Touched::Cluster), Access(0));
+    }
+
+    #[test]
+    fn a_reader_of_the_cluster_state_may_monitor_also_with_a_key_for_that_alone() {
+        let [reader, monitor] = [Access::READ_ONLY, Access::MONITOR].map(|all| vec![Rule::everywhere(all)]);
+        assert_eq!(ruled(reader.clone(), Some(monitor.clone())).access(Touched::Cluster), Access::MONITOR);
+        assert_eq!(ruled(monitor, Some(reader)).access(Touched::Cluster), Access::MONITOR);
     }
 
     /// Random rules and requests against a second evaluator, which looks at each name and each right by itself.

@@ -52,8 +52,16 @@ pub(super) fn sums(records: &dyn Records, ids: &BTreeSet<Id>) -> Sums {
     Sums { users, buckets, ..sums }
 }
 
-/// The totals of `days` days, the last of which was `ago` days before today.
-pub(crate) async fn daily(core: &ControlCore, view: &ClusterView, days: u32, ago: u32, rows: usize) -> Daily {
+/// The totals of `days` days, the last of which was `ago` days before today. For a user in `only`, it leaves out the
+/// other users.
+pub(crate) async fn daily(
+    core: &ControlCore,
+    view: &ClusterView,
+    days: u32,
+    ago: u32,
+    rows: usize,
+    only: Option<&str>,
+) -> Daily {
     let last = ((runtime::now_ns() / DAY_NS) as u32).saturating_sub(ago);
     let (questions, mut missing) = find_newest(core, view, (last + 1).saturating_sub(days)..=last).await;
     let mut all = Sums::default();
@@ -63,6 +71,9 @@ pub(crate) async fn daily(core: &ControlCore, view: &ClusterView, days: u32, ago
         table::merge(&mut all.buckets, sums.buckets);
     };
     missing.extend(round::ask(core, questions, add).await);
+    if let Some(user) = only {
+        table::keep_only(&mut all.users, user);
+    }
     Daily {
         days: all.days.into_iter().map(|(name, totals)| Row { name, totals }).collect(),
         users: table::busiest(all.users, rows),

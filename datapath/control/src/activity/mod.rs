@@ -22,7 +22,7 @@ use weir_work::Records;
 use crate::core::ControlCore;
 
 pub(crate) use daily::daily;
-pub(crate) use recent::{Gathered, recent};
+pub(crate) use recent::{Gathered, recent, recent_for};
 
 /// Records in one poll of a trace. The processes get equal shares.
 const POLL_RECORDS_MAX: usize = 16 << 10;

@@ -49,6 +49,16 @@ pub(super) fn of_process(records: &dyn Records, rows: usize) -> Usage {
 
 /// The totals of all processes, with this many rows in each table.
 pub(crate) async fn recent(core: &ControlCore, view: &ClusterView, rows: usize) -> Gathered {
+    recent_for(core, view, rows, None).await
+}
+
+/// Like [`recent`]. For a user in `only`, it leaves out the other users and all addresses.
+pub(crate) async fn recent_for(
+    core: &ControlCore,
+    view: &ClusterView,
+    rows: usize,
+    only: Option<&str>,
+) -> Gathered {
     let nodes = round::processes(view, |_| true);
     let question = Question::Recent { rows: (GATHERED_ROWS_MAX / nodes.len().max(1)).max(PROCESS_ROWS_MIN) };
     let (mut report, mut sum, mut save_errors) = (Recent::default(), Usage::default(), BTreeMap::new());
@@ -67,6 +77,10 @@ pub(crate) async fn recent(core: &ControlCore, view: &ClusterView, rows: usize) 
         save_errors.extend(usage.save_error.map(|error| (host.to_owned(), error)));
     })
     .await;
+    if let Some(user) = only {
+        table::keep_only(&mut sum.users, user);
+        sum.clients.clear();
+    }
     let throttled = sum.users.iter().filter(|(_, totals)| totals.throttled > 0);
     let mut throttled = Vec::from_iter(throttled.map(|(user, totals)| (user.clone(), *totals)));
     throttled.sort_by_key(|(_, totals)| Reverse(totals.throttled));

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use weir_ais::activity::Row;
+use weir_types::limits::USAGE_NAME_BYTES_MAX;
 use weir_types::usage::{OTHERS, Totals, add_row};
 
 /// Rows of a table while it is gathered, of about 200 bytes each.
@@ -17,6 +18,12 @@ pub(super) fn merge(table: &mut Table, more: Table) {
     for (name, totals) in more {
         add_row(table, &name, totals, GATHERED_ROWS_MAX);
     }
+}
+
+/// Removes the rows of all other users.
+pub(super) fn keep_only(users: &mut Table, user: &str) {
+    let user = &user[..user.floor_char_boundary(USAGE_NAME_BYTES_MAX)];
+    users.retain(|name, _| name == user);
 }
 
 /// The `rows` busiest rows, and then the sum of the rest.

@@ -22,6 +22,9 @@ pub(crate) struct Rights {
     /// delete
     #[arg(long, value_name = "RIGHTS=WHERE")]
     allow: Vec<Single>,
+    /// Read the metrics and the cluster's overview, but no objects, listings or logs
+    #[arg(long)]
+    monitor: bool,
     /// Grant all permissions
     #[arg(long)]
     admin: bool,
@@ -63,7 +66,7 @@ impl Rights {
 
     /// Whether no right is named.
     pub(crate) fn are_none(&self) -> bool {
-        !self.admin && self.read.is_empty() && self.write.is_empty() && self.allow.is_empty()
+        !self.admin && !self.monitor && self.read.is_empty() && self.write.is_empty() && self.allow.is_empty()
     }
 
     /// The rights as the cluster reads them.
@@ -73,11 +76,12 @@ impl Rights {
             on: on.0.clone(),
         };
         let everything = self.admin.then(|| right(&["admin"], &Place("*".into())));
+        let monitor = self.monitor.then(|| right(&["monitor"], &Place("*".into())));
         let read = self.read.iter().map(|on| right(&["read", "list"], on));
         let write = self.write.iter().map(|on| right(&["write", "delete"], on));
         let single =
             self.allow.iter().map(|Single(words, on)| Right { allow: words.clone(), on: on.0.clone() });
-        everything.into_iter().chain(read).chain(write).chain(single).collect()
+        everything.into_iter().chain(monitor).chain(read).chain(write).chain(single).collect()
     }
 }
 

@@ -39,8 +39,11 @@ pub(crate) struct TokenArgs {
     /// Allow reads only
     #[arg(long)]
     read_only: bool,
+    /// Allow only the metrics and the cluster's overview, as for Prometheus
+    #[arg(long, conflicts_with = "read_only")]
+    monitor: bool,
     /// Issue the token for a user of the cluster. It always has that user's current permissions
-    #[arg(long, value_name = "NAME", conflicts_with_all = ["subject", "read_only"])]
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["subject", "read_only", "monitor"])]
     user: Option<String>,
 }
 
@@ -112,6 +115,7 @@ fn issue(output: Output, args: TokenArgs) -> Result<(), ToolError> {
     let seconds = u64::from(args.days) * 24 * 3600;
     let (subject, access) = match args.user {
         Some(user) => (user, Access(0)),
+        None if args.monitor => (args.subject, Access::MONITOR),
         None if args.read_only => (args.subject, Access::READ_ONLY),
         None => (args.subject, Access::ALL),
     };

@@ -158,8 +158,10 @@ impl Release {
             return Ok(());
         }
         let key = env(&["WEIR_TOKEN_KEY_FILE"]).unwrap_or_default();
-        let (token, _) =
-            token::signed(key.as_ref(), "prometheus", Access::SHOW_CLUSTER, 30 * RENEWAL.as_secs())?;
+        // Nodes of release 0.5.0 do not know the permission to monitor, and may run until the upgrade is finalized.
+        let may_roll_back = self.gateway()?.client.cluster_map()?.needs_finalize;
+        let access = if may_roll_back { Access::SHOW_CLUSTER } else { Access::MONITOR };
+        let (token, _) = token::signed(key.as_ref(), "prometheus", access, 30 * RENEWAL.as_secs())?;
         let metadata = json!({ "name": place.name, "annotations": { ISSUED: ago(Duration::ZERO) } });
         self.api.put(SECRETS, &json!({ "metadata": metadata, "stringData": { &place.key: token } }))
     }

@@ -1,5 +1,5 @@
-//! Answers the calls below `/v1/activity`. Totals need the permission of the metrics. Object keys and access keys are
-//! only for administrators.
+//! Answers the calls below `/v1/activity`. Other users' totals, addresses, object keys and access keys are only for
+//! administrators.
 
 use weir_ais::activity::{ActivityOp, TraceMsg};
 use weir_ais::{AisError, CONTENT_JSON};
@@ -22,9 +22,12 @@ pub(super) async fn answer(core: &ControlCore, op: ActivityOp, asked: &Asked<'_>
     };
     on_cluster(asked, permission)?;
     let view = core.view().map_err(error::of)?;
+    let only = (!asked.grant.is_admin()).then(|| asked.grant.principal().name());
     let response = match op {
-        ActivityOp::Recent { rows } => json(&activity::recent(core, &view, rows).await.report),
-        ActivityOp::Days { days, ago, rows } => json(&activity::daily(core, &view, days, ago, rows).await),
+        ActivityOp::Recent { rows } => json(&activity::recent_for(core, &view, rows, only).await.report),
+        ActivityOp::Days { days, ago, rows } => {
+            json(&activity::daily(core, &view, days, ago, rows, only).await)
+        }
         ActivityOp::Keys => json(&activity::key_uses(core, &view).await),
         ActivityOp::Trace => json(&activity::trace(core, &view, trace_message(&asked.body)?).await?),
     };

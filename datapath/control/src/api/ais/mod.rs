@@ -44,7 +44,7 @@ use std::sync::Arc;
 use weir_agreement::Command;
 use weir_ais::headers::names;
 use weir_ais::{
-    AisError, AisOp, BucketGet, BucketPost, BucketPut, BucketQuery, CONTENT_JSON, ObjectsPost, Where,
+    AisError, AisOp, BucketGet, BucketPost, BucketPut, BucketQuery, CONTENT_JSON, ObjectsPost, What, Where,
 };
 use weir_auth::Grant;
 use weir_cluster::{BucketInfo, Selection};
@@ -118,19 +118,19 @@ async fn served(core: &Arc<ControlCore>, op: AisOp, asked: &Asked<'_>) -> Answer
         AisOp::S3Settings { changes } => documents::settings(core, changes, asked).await,
         AisOp::Users(op) => users::answer(core, op, asked).await,
         AisOp::Metrics => {
-            on_cluster(asked, Access::SHOW_CLUSTER)?;
+            on_cluster(asked, Access::MONITOR)?;
             Ok(metrics::answer(core, asked.under_way).await)
         }
         AisOp::Daemon(what) => {
-            on_cluster(asked, Access::SHOW_CLUSTER)?;
+            on_cluster(asked, to_ask(&what))?;
             node::about(core, &node::own(core)?, what, &asked.body).await
         }
         AisOp::Reverse(what) => {
-            on_cluster(asked, Access::SHOW_CLUSTER)?;
+            on_cluster(asked, to_ask(&what))?;
             others::about(core, &others::addressed(core, asked)?, what, &asked.body).await
         }
         AisOp::Cluster(what) => {
-            own_jobs::own_or(asked, &own_jobs::watched(&what, &asked.body), Access::SHOW_CLUSTER)?;
+            own_jobs::own_or(asked, &own_jobs::watched(&what, &asked.body), to_ask(&what))?;
             cluster::about(core, what, asked).await
         }
         AisOp::DaemonPut { assignments } => {
@@ -229,6 +229,11 @@ async fn served(core: &Arc<ControlCore>, op: AisOp, asked: &Asked<'_>) -> Answer
             Err(AisError::Internal("an object operation came to the control core".into()))
         }
     }
+}
+
+/// The permission for a `what=` query. A log has the names, keys and addresses of all users.
+fn to_ask(what: &What) -> Access {
+    if matches!(what, What::Log { .. }) { Access::ADMIN } else { Access::SHOW_CLUSTER }
 }
 
 /// The bucket name in the path; empty if there is none.

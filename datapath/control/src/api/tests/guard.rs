@@ -30,7 +30,7 @@ fn every_request_needs_its_right() {
     node.memory.at_origin(&aws("far"), &["a"]);
     let list = action("list", "{}");
     let promote = r#"{"action":"promote","name":"/p/f","value":{"src":"/p/f"}}"#;
-    let rows: [(&str, &str, Access); 20] = [
+    let rows: [(&str, &str, Access); 21] = [
         ("GET /v1/users", "", Access::ADMIN),
         ("GET /v1/activity", "", Access::SHOW_CLUSTER),
         ("GET /v1/activity/days", "", Access::SHOW_CLUSTER),
@@ -39,7 +39,8 @@ fn every_request_needs_its_right() {
         ("POST /v1/objects/b1?provider=ais", promote, Access::PROMOTE),
         ("GET /v1/daemon?what=smap", "", Access::SHOW_CLUSTER),
         ("GET /v1/cluster?what=cluster_config", "", Access::SHOW_CLUSTER),
-        ("GET /metrics", "", Access::SHOW_CLUSTER),
+        ("GET /metrics", "", Access(Access::SHOW_CLUSTER.0 | Access::MONITOR.0)),
+        ("GET /v1/daemon?what=log", "", Access::ADMIN),
         ("PUT /v1/cluster/set-config?checksum.type=md5", "", Access::ADMIN),
         ("GET /v1/buckets?provider=ais", "", Access::LIST_BUCKETS),
         ("HEAD /v1/buckets/b1?provider=ais", "", Access::HEAD_BUCKET),
@@ -77,6 +78,27 @@ fn every_request_needs_its_right() {
     // This node has no certificate, so the request cannot succeed.
     let load = |access| node.get(&with(&node, access, "PUT /v1/cluster/load-x509"), "").0;
     assert_eq!((load(Access(Access::ALL.0 & !Access::ADMIN.0)), load(Access::ADMIN)), (403, 501));
+}
+
+#[test]
+fn monitoring_opens_only_the_metrics_and_logs_need_an_administrator() {
+    let node = guarded();
+    node.ok(&with(&node, Access::ALL, "POST /v1/buckets/b1?provider=ais"), &action("create-bck", "null"));
+    let of_node =
+        format!("GET /v1/reverse/daemon?what=log\nAis-Node-Id: {}", node.handle.view().smap.primary);
+    for (request, expected) in [
+        ("GET /metrics", [200, 200, 200]),
+        ("GET /", [403, 200, 200]),
+        ("GET /b1", [403, 200, 200]),
+        ("GET /v1/daemon?what=bmd", [403, 200, 200]),
+        ("GET /v1/activity", [403, 200, 200]),
+        ("GET /v1/daemon?what=log", [403, 403, 200]),
+        ("GET /v1/cluster?what=log&all=true", [403, 403, 200]),
+        (&of_node, [403, 403, 200]),
+    ] {
+        let status = |access| node.ask(&with(&node, access, request), "").status;
+        assert_eq!([Access::MONITOR, Access::READ_ONLY, Access::ALL].map(status), expected, "{request}");
+    }
 }
 
 #[test]

@@ -22,6 +22,7 @@ pub(super) fn caller(core: &ControlCore, grant: &Grant) -> Answer {
     let may = allowed([
         ("list_buckets", grant.require_listing().is_ok()),
         ("create_buckets", on_cluster(Access::CREATE_BUCKET)),
+        ("monitor", grant.may_monitor()),
         ("show_cluster", on_cluster(Access::SHOW_CLUSTER)),
         ("own_keys", view.is_finalized() && Delegation::of(grant, &core.config.users.load()).is_ok()),
         ("administer", on_cluster(Access::ADMIN)),

@@ -6,7 +6,7 @@ import { badge, button, nameText } from '../ui/widgets.js';
 
 /** @typedef {import('../api/accounts.js').Right} Right */
 
-const WORDS = ['read', 'list', 'write', 'delete', 'admin'];
+const WORDS = ['read', 'list', 'write', 'delete', 'admin', 'monitor'];
 
 /** @param {Right[]} rights */
 export const rightsList = rights =>
@@ -17,7 +17,7 @@ export const rightsList = rights =>
       h(
         'li',
         { class: 'badges' },
-        on === '*' ? 'Everything' : nameText(on),
+        on !== '*' ? nameText(on) : allow.join() === 'monitor' ? 'Metrics and overview' : 'Everything',
         allow.map(word => badge(word, word === 'admin' ? 'accent' : 'plain')),
       ),
     ),
@@ -49,6 +49,13 @@ export class RightsEditor {
     const read = () => ({
       on: place.value === shown ? on : place.value,
       allow: WORDS.filter((_, i) => boxes[i].checked),
+    });
+    const monitor = boxes[WORDS.indexOf('monitor')];
+    // Monitoring is a permission on the cluster. In an empty row it must not bring the preset reading of all buckets.
+    monitor.addEventListener('change', () => {
+      if (!monitor.checked || place.value) return;
+      place.value = '*';
+      boxes.forEach(box => (box.checked = box === monitor));
     });
     const drop = () => {
       this.#rows.delete(read);
