@@ -20,6 +20,7 @@ mod core;
 mod disks;
 mod download;
 mod handle;
+mod labels;
 mod log;
 mod membership;
 mod metrics_text;

@@ -229,6 +229,13 @@ impl Records for Recorder {
         let mut tables = self.tables.lock();
         copies.into_iter().for_each(|copy| tables.days.store(copy));
     }
+
+    fn retain_labels(&self, user: &dyn Fn(&str) -> bool, bucket: &dyn Fn(&str) -> bool) {
+        let labelled = &mut self.current().labelled;
+        // The counts do not move to the row of the others, where Prometheus would take them for new requests.
+        labelled.users.retain(|name, _| name == weir_types::usage::OTHERS || user(name));
+        labelled.buckets.retain(|name, _| name == weir_types::usage::OTHERS || bucket(name));
+    }
 }
 
 fn add_usage(sum: &mut Usage, more: &Usage, rows_max: usize) {

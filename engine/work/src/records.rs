@@ -27,4 +27,7 @@ pub trait Records: Send + Sync {
 
     /// Stores copies of the daily totals of other nodes.
     fn store_days(&self, copies: Vec<DayTotals>);
+
+    /// Ends the metrics' series of the users and buckets that these functions reject, so that others get their labels.
+    fn retain_labels(&self, user: &dyn Fn(&str) -> bool, bucket: &dyn Fn(&str) -> bool);
 }

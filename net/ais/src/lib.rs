@@ -112,7 +112,7 @@ pub use summary::{BucketSummary, ObjectCount, ObjectSize, ShardSummary, SummaryM
 pub use times::{RFC3339_LAYOUT, rfc3339};
 pub use users::{
     KeyJson, KeyMsg, KeyOrder, NewKeyJson, Right, RotateMsg, TokenList, UserJson, UserMsg, UsersOp,
-    UsersOrder, rights, rules,
+    UsersOrder, bucket_named, rights, rules,
 };
 pub use weir_cluster::{NodeAction, NodeActionKind, Pipeline, What};
 

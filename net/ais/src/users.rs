@@ -367,6 +367,11 @@ pub fn rights(rules: &[Rule]) -> Vec<Right> {
     rules.iter().filter_map(right).collect()
 }
 
+/// The bucket that is displayed as this text.
+pub fn bucket_named(text: &str) -> Option<Bucket> {
+    Some(place(text).ok()??.0)
+}
+
 /// Reads `PROVIDER://BUCKET[/PREFIX]`; `None` for `*`.
 pub(crate) fn place(text: &str) -> Result<Option<(Bucket, String)>, AisError> {
     if text == "*" {

@@ -176,6 +176,11 @@ impl Directory {
             .is_some_and(|expiry| issued <= expiry.saturating_sub(TOKEN_SECONDS_MAX))
     }
 
+    /// Whether a user was removed in this second or later, and no other has its name.
+    pub fn is_removed_since(&self, user: &str, second: u64) -> bool {
+        self.user(user).is_none() && self.is_of_removed_user(user, second)
+    }
+
     /// When a user was created, if it exists.
     pub(crate) fn creation(&self, user: &str) -> Option<u64> {
         self.user(user).map(|_| self.created_ns(user))

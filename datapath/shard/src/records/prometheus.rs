@@ -1,4 +1,4 @@
-//! The totals as metrics. The first users and buckets of a process get labels, and keep them.
+//! The totals as metrics. The first users and buckets of a process get labels, and keep them until they are deleted.
 
 use weir_http::prometheus::Kind::Counter;
 use weir_http::prometheus::Metrics;
@@ -34,7 +34,8 @@ const COLUMNS: [Column; 5] = [
 impl Recorder {
     /// Writes its part of `/metrics`.
     pub fn render(&self, out: &mut Metrics) {
-        let usage = &self.current().labelled;
+        let tables = self.current();
+        let usage = &tables.labelled;
         for (at, label, table) in [(0, "user", &usage.users), (1, "bucket", &usage.buckets)] {
             for (names, help, value) in COLUMNS {
                 out.begin(names[at], Counter, &format!("{help}, by {label}."));
@@ -42,7 +43,7 @@ impl Recorder {
             }
         }
         let mut all = Totals::default();
-        usage.users.values().for_each(|totals| all += *totals);
+        tables.since_start.users.values().for_each(|totals| all += *totals);
         out.begin("weir_request_wait_seconds_total", Counter, "Time that requests have waited, by cause.");
         let waits = [all.limit_micros, all.disk_micros, all.peer_micros, all.origin_micros];
         for (cause, micros) in ["limit", "disk", "peer", "origin"].iter().zip(waits) {

@@ -30,6 +30,17 @@ fn tables_are_bounded_and_lose_no_request() {
 }
 
 #[test]
+fn a_freed_label_goes_to_the_next_name_and_no_counter_jumps() {
+    let recorder = recorder();
+    (0..USAGE_LABELS_MAX + 5).for_each(|n| request(&recorder, 0, &format!("user{n}")));
+    recorder.retain_labels(&|_| false, &|_| true);
+    request(&recorder, 0, "ann");
+    let labelled = recorder.current().labelled.users.clone();
+    let requests = BTreeMap::from_iter(labelled.iter().map(|(name, totals)| (&**name, totals.requests)));
+    assert_eq!(requests, [("ann", 1), (OTHERS, 5)].into());
+}
+
+#[test]
 fn a_trace_filters_counts_its_drops_and_ends_without_polls() {
     let (recorder, filter) = (recorder(), TraceFilter { user: Some("ann".into()), ..TraceFilter::default() });
     let poll = || {
