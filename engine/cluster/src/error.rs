@@ -112,7 +112,13 @@ fn suggestion(nearest: Option<&str>) -> String {
 fn fitting(targets: usize) -> String {
     match targets {
         0 | 1 => String::new(),
-        _ => format!("; whole replicas fit: ec.objsize_limit=-1 ec.parity_slices={}", (targets / 2).min(2)),
+        _ => {
+            let parity = (targets / 2).min(2);
+            format!(
+                "; whole replicas fit: ec.objsize_limit=-1 ec.parity_slices={parity}, or --replicas {}",
+                parity + 1
+            )
+        }
     }
 }
 

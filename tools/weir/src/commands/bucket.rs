@@ -6,6 +6,7 @@ use serde_json::Value;
 use weir_types::DocumentKind;
 
 use super::documents::{self, DocumentCommand};
+use super::redundancy::Redundancy;
 use super::settings::{self, Settings};
 use super::{Context, show};
 use crate::complete;
@@ -50,9 +51,11 @@ pub(crate) struct SetArgs {
     #[arg(add = ArgValueCompleter::new(complete::buckets))]
     bucket: BucketUri,
     /// Properties with their new values, as in mirror.enabled=true
-    #[arg(required = true, value_name = "NAME=VALUE", value_parser = settings::assignment,
+    #[arg(required_unless_present_any = ["replicas", "erasure_coding"], value_name = "NAME=VALUE", value_parser = settings::assignment,
         add = ArgValueCompleter::new(complete::property_assignments))]
     props: Vec<(String, Value)>,
+    #[command(flatten)]
+    redundancy: Redundancy,
 }
 
 #[derive(Args, Debug)]
@@ -78,7 +81,7 @@ pub(crate) fn run(context: &Context, command: BucketCommand) -> Result<(), ToolE
 fn props(context: &Context, command: PropsCommand) -> Result<(), ToolError> {
     let (BucketUri(bucket), changes) = match command {
         PropsCommand::Show(args) => return show::bucket(context, &args),
-        PropsCommand::Set(args) => (args.bucket, Some(args.props)),
+        PropsCommand::Set(args) => (args.bucket, Some(args.redundancy.add_to(args.props)?)),
         PropsCommand::Reset(args) => (args.bucket, None),
     };
     let before = Settings::of(&context.client.bucket_props(&bucket)?);

@@ -4,6 +4,7 @@ use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde_json::{Value, json};
 
+use super::redundancy::Redundancy;
 use super::{Context, settings};
 use crate::complete;
 use crate::error::ToolError;
@@ -18,13 +19,16 @@ pub(crate) struct CreateArgs {
     #[arg(long = "prop", short, value_name = "NAME=VALUE", value_parser = settings::assignment,
         add = ArgValueCompleter::new(complete::property_assignments))]
     props: Vec<(String, Value)>,
+    #[command(flatten)]
+    redundancy: Redundancy,
     /// Succeed if the bucket already exists
     #[arg(long)]
     exists_ok: bool,
 }
 
 pub(crate) fn run(context: &Context, args: CreateArgs) -> Result<(), ToolError> {
-    let props = if args.props.is_empty() { Value::Null } else { settings::nested(args.props)? };
+    let props = args.redundancy.add_to(args.props)?;
+    let props = if props.is_empty() { Value::Null } else { settings::nested(props)? };
     for BucketUri(bucket) in &args.buckets {
         match context.client.create_bucket(bucket, &props) {
             Err(error) if args.exists_ok && error.status() == Some(409) => {}

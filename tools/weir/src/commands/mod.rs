@@ -34,6 +34,7 @@ mod prefetch_hub;
 pub(crate) mod presign;
 pub(crate) mod promote;
 pub(crate) mod put;
+mod redundancy;
 pub(crate) mod remote;
 pub(crate) mod rights;
 pub(crate) mod rm;

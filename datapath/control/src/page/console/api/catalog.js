@@ -59,6 +59,17 @@ export async function listBuckets({ known }) {
 }
 
 /**
+ * The properties of a bucket that say how its objects are protected.
+ * @param {string} bucket
+ * @returns {Promise<{ec: {enabled: boolean, data_slices: number, parity_slices: number, objsize_limit: number},
+ *   mirror: {enabled: boolean, copies: number}, backend_bck?: {name: string}}>}
+ */
+export async function protectionOf(bucket) {
+  const { path, query } = aisAddress('buckets', bucket);
+  return JSON.parse((await send('HEAD', path, { query })).headers.get('Ais-Bucket-Props') ?? '');
+}
+
+/**
  * Sends an action message of AIS.
  * @param {string} method
  * @param {string} bucket

@@ -1,12 +1,12 @@
 // The buckets that the caller may see, each with its size or its part of the cache.
 
 import { showCache } from '../api/cache.js';
-import { actOnBucket, listBuckets } from '../api/catalog.js';
+import { actOnBucket, listBuckets, protectionOf } from '../api/catalog.js';
 import { parsePlace, placeText } from '../api/place.js';
 import { prompt } from '../ui/dialog.js';
 import { h, replace } from '../ui/dom.js';
 import { field, input, search } from '../ui/fields.js';
-import { count, percent, plural, size } from '../ui/format.js';
+import { count, messageOf, percent, plural, size } from '../ui/format.js';
 import { icon } from '../ui/icons.js';
 import { go, hrefOf } from '../ui/routes.js';
 import { table } from '../ui/table.js';
@@ -35,6 +35,7 @@ export async function bucketsView({ caller, signal }) {
   const places = [...own, ...others].sort((a, b) => (placeText(a) < placeText(b) ? -1 : 1));
   const [list, lazily] = [h('div'), whenSeen(signal)];
   const hasCache = places.some(place => !place.name && isRemote(place.bucket));
+  const hasLocal = places.some(place => !isRemote(place.bucket));
   /** @param {Place} place */
   const cacheOf = ({ bucket, name }) => (name ? undefined : cache?.buckets.find(row => row.bucket === bucket));
   /** @param {Place} place */
@@ -54,6 +55,7 @@ export async function bucketsView({ caller, signal }) {
         { title: 'Name', kind: 'main', cell: placeLink },
         hasCache && { title: 'Rules', kind: 'extra', cell: place => ruleBadges(cacheOf(place)) },
         hasCache && { title: 'Hit rate', kind: 'extra', cell: place => hitRate(cacheOf(place)?.hit_rate) },
+        hasLocal && { title: 'Redundancy', kind: 'extra', cell: place => redundancyCell(place.bucket, lazily) },
         { title: 'In the cluster', kind: 'number', cell: stored },
       ],
       text ? 'No bucket has this in its name.' : 'You have no permissions on any bucket.',
@@ -81,6 +83,31 @@ export const placeLink = place =>
     icon(place.name ? 'folder' : isRemote(place.bucket) ? 'cloud' : 'bucket'),
     nameText(placeText(place)),
   );
+
+/** @param {string} bucket @param {ReturnType<typeof whenSeen>} lazily */
+function redundancyCell(bucket, lazily) {
+  if (isRemote(bucket)) return h('span', { class: 'soft' }, 'At the origin');
+  const cell = h('span', { class: 'soft' }, '…');
+  lazily(cell, async () => {
+    try {
+      cell.textContent = redundancy(await protectionOf(bucket));
+    } catch (error) {
+      [cell.textContent, cell.title] = ['–', messageOf(error)];
+    }
+  });
+  return cell;
+}
+
+/** @param {Awaited<ReturnType<typeof protectionOf>>} props */
+function redundancy({ ec, mirror, backend_bck: backend }) {
+  if (backend?.name) return 'At the origin';
+  const { data_slices: data, parity_slices: parity } = ec;
+  // The cluster replicates under a scheme that saves no space.
+  const isSliced = ec.objsize_limit >= 0 && data + parity < data * parity;
+  const acrossTargets = ec.enabled && (isSliced ? `Erasure coding ${data}+${parity}` : `${parity + 1} replicas`);
+  const acrossDisks = mirror.enabled && mirror.copies > 1 && `${mirror.copies} copies on each host`;
+  return [acrossTargets, acrossDisks].filter(Boolean).join(', ') || 'None';
+}
 
 /** @param {number | null | undefined} share */
 const hitRate = share => typeof share === 'number' && meter(share, percent(share));
