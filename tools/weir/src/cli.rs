@@ -140,6 +140,11 @@ pub(crate) enum Command {
     Scrub(scrub::ScrubArgs),
     /// Show or save the logs of nodes
     Logs(logs::LogsArgs),
+    /// Print the cluster's summary once, as `weir top --once` does
+    Status {
+        #[arg(hide = true)]
+        object: Option<String>,
+    },
     /// Watch the cluster: problems, load by user and bucket, nodes, disks and jobs
     Top(top::TopArgs),
     /// Show requests live, with their users, cache hits and waits
@@ -239,6 +244,10 @@ pub(crate) fn run(cli: Cli) -> Result<(), ToolError> {
         Command::Mountpath(command) => mountpath::run(&context()?, command),
         Command::Scrub(args) => scrub::run(&context()?, args),
         Command::Logs(args) => logs::run(&context()?, args),
+        Command::Status { object: None } => top::run(&context()?, &top::TopArgs::once()),
+        Command::Status { object: Some(_) } => Err(ToolError::Usage(
+            "`weir status` takes no argument: `weir head ais://BUCKET/OBJECT` shows an object".into(),
+        )),
         Command::Top(args) => top::run(&context()?, &args),
         Command::Trace(args) => trace::run(&context()?, args),
         Command::Usage(args) => activity::usage(&context()?, &args),
@@ -335,6 +344,9 @@ mod tests {
         check("weir logs --save out -f", false);
         check("weir scrub ais://b ais://c", true);
         check("weir top --once", true);
+        check("weir status --json", true);
+        check("weir bucket props set ais://b --replicas 2", true);
+        check("weir token --dir /d --monitor --read-only", false);
         check("weir trace s3://b/p/ --client ::1 --slower-than 100ms -n 5", true);
         check("weir trace --slower-than 100", false);
         check("weir usage --by client", false);

@@ -13,7 +13,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Prepare datasets", &["download", "promote", "archive", "dsort", "etl"]),
     ("Control access", &["user", "key", "token", "rate", "s3", "certificate"]),
     ("Operate the cluster", &["cluster", "mountpath", "config", "scrub", "job", "wait"]),
-    ("Monitor and benchmark", &["top", "trace", "usage", "show", "logs", "ready", "bench", "load"]),
+    ("Monitor and benchmark", &["status", "top", "trace", "usage", "show", "logs", "ready", "bench", "load"]),
     ("Other commands", &["completion", "version"]),
 ];
 

@@ -27,7 +27,7 @@ const KNOWN_ELSEWHERE: [(&[&str], &str); 11] = [
     (&["delete", "del", "remove"], "`weir rm ais://BUCKET/OBJECT` deletes an object"),
     (
         &["stat", "info", "status"],
-        "`weir head ais://BUCKET/OBJECT` shows an object, `weir show cluster` the nodes",
+        "`weir status` shows the cluster's summary, `weir show cluster` its nodes, `weir head ais://BUCKET/OBJECT` an object",
     ),
 ];
 
@@ -105,6 +105,7 @@ mod tests {
             ("weir mb ais://b", "weir create"),
             ("weir cat ais://b/o", "weir get ais://BUCKET/OBJECT -"),
             ("weir list", "weir ls"),
+            ("weir cluster status", "`weir status`"),
             // The parser makes its own suggestions for typos.
             ("weir creat ais://b", "'create'"),
         ] {

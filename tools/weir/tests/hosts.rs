@@ -150,10 +150,84 @@ fn a_renewal_keeps_names_and_leaves_certificates_of_other_authorities() {
 
 /// Creates the bucket `data` with two replicas.
 fn protect(host: &Host) {
-    let scheme = ["ec.enabled=true", "ec.objsize_limit=-1", "ec.parity_slices=1"];
-    output_of(
-        host.command(&["create", "ais://data"]).args(scheme.iter().flat_map(|property| ["-p", property])),
-    );
+    output_of(&mut host.command(&["create", "ais://data", "--replicas", "2"]));
+}
+
+#[test]
+#[ignore = "slow: cargo xtask ci"]
+fn an_administrator_needs_no_variables_and_names_hosts() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut hosts = [("a", "127.0.0.1"), ("b", "127.0.0.2")]
+        .map(|(name, address)| Host { address, ..Host::new(dir.path(), name) });
+    hosts[0].init(&[]);
+    start_hosts(&mut hosts);
+    let config = format!("{}/weir.toml", hosts[0].etc());
+    let local = |words: &str| {
+        let mut command = weir_command();
+        command.env_clear().env("WEIR_CONFIG", &config).args(words.split(' '));
+        command
+    };
+    let weir = |words: &str| output_of(&mut local(words));
+    assert!(weir("status").contains("127.0.0.2"));
+    assert!(weir("logs 127.0.0.2").contains(&format!("127.0.0.2:{}", hosts[1].port)));
+    assert!(!weir("mountpath list --node 127.0.0.2").contains("127.0.0.1"));
+    // A chosen endpoint does not get this host's credential.
+    let endpoint = format!("https://127.0.0.1:{}", hosts[0].port);
+    let mut chosen = local("user ls");
+    chosen.env("WEIR_ENDPOINT", endpoint).env("AWS_CA_BUNDLE", format!("{}/ca.crt", hosts[0].etc()));
+    assert!(!chosen.output().unwrap().status.success());
+
+    protect(&hosts[0]);
+    let refused = local("bucket props set ais://data --erasure-coding 4+2").output().unwrap().stderr;
+    assert!(String::from_utf8_lossy(&refused).contains("at least 7, have 2"));
+    assert!(weir("bucket props set ais://data --replicas 1").contains("ec.enabled: true -> false"));
+
+    // The target leaves first, and the gateway of its process keeps the quorum until it leaves too.
+    for nodes_left in [1, 0] {
+        weir("cluster remove 127.0.0.2");
+        until("the node has left", || {
+            (weir("show cluster").matches("https://127.0.0.2").count() == nodes_left).then_some(())
+        });
+    }
+    assert!(hosts[1].process.take().unwrap().ended().success());
+    weir("create ais://after");
+}
+
+#[test]
+#[ignore = "slow: cargo xtask ci"]
+fn totals_are_private_and_deleted_names_lose_their_labels() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut host = Host::new(dir.path(), "a");
+    host.init(&["--user", "ann", "--read", "*"]);
+    host.start();
+    host.map();
+    let weir = |words: &str| output_of(&mut host.command(&Vec::from_iter(words.split(' '))));
+    weir("user add prometheus --monitor");
+    assert!(weir("user ls").contains("monitor=*"));
+    let made: serde_json::Value = serde_json::from_str(&weir("key create prometheus --json")).unwrap();
+    let [id, secret] = ["id", "secret"].map(|field| made[field].as_str().unwrap().to_owned());
+    let (monitor, ann) = (crate::signed::Key { id, secret }, host.key());
+    let get = |key, path: &str| host.ask(key, &format!("GET {path}"), &[], b"").unwrap();
+    weir("create ais://data");
+    assert_eq!([&ann, &monitor].map(|key| get(key, "/data").status), [200, 403]);
+    for path in ["/v1/activity", "/v1/activity/days"] {
+        let text = get(&ann, path).text();
+        assert!(
+            text.contains("\"ann\"") && !text.contains("operator") && !text.contains("\"name\":\"127."),
+            "{text}"
+        );
+    }
+    assert!(weir("usage --by user").contains("ann"));
+
+    let labels = || {
+        ["{user=\"ann\"}", "{bucket=\"ais://data\"}"]
+            .map(|label| get(&monitor, "/metrics").text().contains(label))
+    };
+    assert_eq!(labels(), [true, true]);
+    weir("user rm ann");
+    until("the user's label is free", || (labels() == [false, true]).then_some(()));
+    weir("rmb ais://data");
+    until("the bucket's label is free", || (labels() == [false, false]).then_some(()));
 }
 
 #[test]

@@ -74,6 +74,11 @@ impl Client {
         Ok(job_id(&self.text(&change(name, json!({ "sid": node, "skip_rebalance": skip_rebalance })))?))
     }
 
+    /// Decommissions a node, and lets its process go on. Returns the ID of the rebalance, if one starts.
+    pub fn decommission_without_stop(&self, node: &str) -> Result<Option<String>> {
+        Ok(job_id(&self.text(&change("decommission-node", json!({ "sid": node, "no_shutdown": true })))?))
+    }
+
     /// Starts a rebalance, and returns its ID. None starts if every object is at its owner.
     pub fn rebalance(&self) -> Result<Option<String>> {
         Ok(job_id(&self.text(&change("start", json!({ "kind": "rebalance" })))?))

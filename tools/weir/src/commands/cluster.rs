@@ -15,7 +15,7 @@ use serde_json::json;
 use weir_ais::{NetJson, NodeActionKind, SmapJson};
 use weir_node::parse_address;
 
-pub(crate) use members::{Member, lost_with};
+pub(crate) use members::{Member, Wanted, hosts, lost_with, node_id, target_id};
 pub(crate) use rest::{unrest, until};
 
 use super::Context;
@@ -121,14 +121,14 @@ struct NewNode {
 
 #[derive(Args, Debug)]
 pub(crate) struct NodeArgs {
-    /// The node's ID, as shown by `weir show cluster`
+    /// The node's host or ID, as shown by `weir show cluster`
     #[arg(add = ArgValueCompleter::new(complete::nodes))]
     node: String,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct MaintenanceArgs {
-    /// The node's ID, as shown by `weir show cluster`
+    /// The node's host or ID, as shown by `weir show cluster`
     #[arg(add = ArgValueCompleter::new(complete::nodes))]
     node: String,
     /// End the maintenance
@@ -141,7 +141,8 @@ pub(crate) struct MaintenanceArgs {
 
 #[derive(Args, Debug)]
 pub(crate) struct RemoveArgs {
-    /// The node's ID, as shown by `weir show cluster`. With --lost also a host, for all nodes that were lost with it
+    /// The node's host or ID, as shown by `weir show cluster`. With --lost, a host stands for all nodes that were lost
+    /// with it
     #[arg(add = ArgValueCompleter::new(complete::nodes))]
     node: String,
     /// Remove a node that cannot be reached. Objects that exist only there are lost
@@ -153,10 +154,12 @@ pub(crate) fn run(context: &Context, command: ClusterCommand) -> Result<(), Tool
     match command {
         ClusterCommand::Add(args) => add(context, args),
         ClusterCommand::SetPrimary(args) => {
-            context.client.set_leader(&args.node)?;
-            tell(context, &args.node, "leads the cluster", None)
+            let node = node_id(&context.client, &args.node, Wanted::Gateway)?;
+            context.client.set_leader(&node)?;
+            tell(context, &node, "leads the cluster", None)
         }
         ClusterCommand::Maintenance(MaintenanceArgs { node, stop, no_rebalance }) => {
+            let node = node_id(&context.client, &node, Wanted::Process)?;
             let (kind, outcome) = match stop {
                 true => (NodeActionKind::StopMaintenance, "is back from maintenance"),
                 false => (NodeActionKind::StartMaintenance, "is in maintenance"),
@@ -169,8 +172,9 @@ pub(crate) fn run(context: &Context, command: ClusterCommand) -> Result<(), Tool
         ClusterCommand::Finalize(args) => finalize(context, args.force),
         ClusterCommand::Stop(args) => {
             warn_of_pending(context);
-            context.client.act_on_node(&args.node, NodeActionKind::Shutdown, false)?;
-            tell(context, &args.node, "stops, and stays on the map", None)
+            let node = node_id(&context.client, &args.node, Wanted::Process)?;
+            context.client.act_on_node(&node, NodeActionKind::Shutdown, false)?;
+            tell(context, &node, "stops, and stays on the map", None)
         }
         ClusterCommand::Shutdown(args) => shutdown(context, args.force),
         ClusterCommand::Backup(args) => recovery::backup(context, &args),
@@ -293,10 +297,24 @@ fn shutdown(context: &Context, force: bool) -> Result<(), ToolError> {
     })
 }
 
-fn decommission(context: &Context, node: &str) -> Result<(), ToolError> {
+fn decommission(context: &Context, name: &str) -> Result<(), ToolError> {
     let map = context.client.cluster_map()?;
-    let job = context.client.act_on_node(node, NodeActionKind::Decommission, false)?;
+    let all = Member::of_map(&map);
+    let found = members::on_host(&all, name, Wanted::Process)?;
+    let node = found.map_or(name, |member| &member.id);
+    // The removal of either role stops the process, so the gateway must outlast the target's drain.
+    let has_gateway = found
+        .is_some_and(|one| one.is_target && all.iter().any(|other| !other.is_target && other.is_on(name)));
+    let job = match has_gateway {
+        true => context.client.decommission_without_stop(node)?,
+        false => context.client.act_on_node(node, NodeActionKind::Decommission, false)?,
+    };
     tell(context, node, "leaves the cluster", job)?;
+    if has_gateway {
+        context.output.note(&format!(
+            "{name} also has a gateway. When the target has left, repeat this command to remove the gateway and stop the process"
+        ));
+    }
     if let Some(since) = map.pmap.get(node).or(map.tmap.get(node)).and_then(|node| node.silent_since.as_ref())
     {
         eprintln!(

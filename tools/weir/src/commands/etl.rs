@@ -101,7 +101,7 @@ pub(crate) struct RmArgs {
 pub(crate) struct LogsArgs {
     /// The ETL program
     name: String,
-    /// Only this target
+    /// Only this target, by its host or ID
     #[arg(add = ArgValueCompleter::new(complete::nodes))]
     node: Option<String>,
 }
@@ -278,7 +278,8 @@ fn change(
 }
 
 fn logs(context: &Context, args: &LogsArgs) -> Result<(), ToolError> {
-    let logs = context.client.etl_logs(&args.name, args.node.as_deref())?;
+    let node = super::cluster::target_id(&context.client, args.node.as_deref())?;
+    let logs = context.client.etl_logs(&args.name, node.as_deref())?;
     context.output.result(&logs, |out| {
         logs.iter().try_for_each(|log| writeln!(out, "--- t[{}]\n{}", log.target_id, log.logs.trim_end()))
     })

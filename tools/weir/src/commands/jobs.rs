@@ -35,8 +35,8 @@ pub(crate) struct StartArgs {
     /// Buckets to work on. Without them all buckets, where the job allows it
     #[arg(value_name = "BUCKET", add = ArgValueCompleter::new(complete::buckets))]
     buckets: Vec<BucketUri>,
-    /// Only on this target
-    #[arg(long, value_name = "ID", add = ArgValueCompleter::new(complete::nodes))]
+    /// Only on this target, by its host or ID
+    #[arg(long, value_name = "NODE", add = ArgValueCompleter::new(complete::nodes))]
     node: Option<String>,
     /// Wait for the job to finish, and fail if it does
     #[arg(long)]
@@ -90,7 +90,7 @@ pub(super) fn begin(
     Ok(context.client.start_job(&StartMsg {
         kind: kind.into(),
         buckets,
-        node: node.unwrap_or_default().into(),
+        node: super::cluster::target_id(&context.client, node)?.unwrap_or_default(),
     })?)
 }
 

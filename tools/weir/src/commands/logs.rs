@@ -12,6 +12,7 @@ use serde_json::json;
 use weir_client::api::LogLevel;
 
 use super::Context;
+use super::cluster::{Wanted, node_id};
 use crate::complete;
 use crate::error::ToolError;
 
@@ -21,8 +22,8 @@ const LOOK: Duration = Duration::from_secs(1);
 /// A node keeps the last 1 MiB of its log for this. The host keeps the whole log, as in `journalctl -u weir`.
 #[derive(Args, Debug)]
 pub(crate) struct LogsArgs {
-    /// The node's ID, as shown by `weir show cluster`. The default is the node at the endpoint
-    #[arg(value_name = "ID", add = ArgValueCompleter::new(complete::nodes))]
+    /// The node's host or ID, as shown by `weir show cluster`. The default is the node at the endpoint
+    #[arg(value_name = "NODE", add = ArgValueCompleter::new(complete::nodes))]
     node: Option<String>,
     /// Only warnings and errors
     #[arg(long, short)]
@@ -38,7 +39,8 @@ pub(crate) struct LogsArgs {
     save: Option<PathBuf>,
 }
 
-pub(crate) fn run(context: &Context, args: LogsArgs) -> Result<(), ToolError> {
+pub(crate) fn run(context: &Context, mut args: LogsArgs) -> Result<(), ToolError> {
+    args.node = args.node.map(|name| node_id(&context.client, &name, Wanted::Process)).transpose()?;
     if let Some(dir) = &args.save {
         return save(context, &args, dir.clone());
     }

@@ -25,6 +25,7 @@ pub(crate) mod job;
 pub(crate) mod jobs;
 pub(crate) mod key;
 pub(crate) mod load;
+mod local;
 pub(crate) mod logs;
 pub(crate) mod ls;
 pub(crate) mod mountpath;
@@ -69,10 +70,13 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    /// Takes each setting from the flags, or else from the environment, or else its default.
+    /// Takes each setting from the flags, or else from the environment. Without either, it takes those of this host's
+    /// node, or else the defaults.
     pub(crate) fn new(common: &Common) -> Result<Self, ToolError> {
-        let sources =
-            Sources { endpoint: common.endpoint.clone(), token: common.token.clone(), ..Sources::default() };
+        let sources = match (common.endpoint.clone(), common.token.clone()) {
+            (None, None) => local::sources().unwrap_or_default(),
+            (endpoint, token) => Sources { endpoint, token, ..Sources::default() },
+        };
         Ok(Self {
             client: Client::of(Profile::find(sources)?, Options::command()),
             output: Output { json: common.json },

@@ -11,6 +11,7 @@ use weir_ais::{Capacity, Mountpaths, Snap};
 use weir_client::api::MountpathAction::{self, Attach, Check, Detach, Disable, Enable};
 
 use super::Context;
+use super::cluster::{hosts, target_id};
 use crate::error::ToolError;
 use crate::output::{printable, size};
 
@@ -37,8 +38,8 @@ pub(crate) enum MountpathCommand {
 
 #[derive(Args, Debug)]
 pub(crate) struct ListArgs {
-    /// Only the mountpaths of this target
-    #[arg(long, value_name = "ID")]
+    /// Only the mountpaths of this target, by its host or ID
+    #[arg(long, value_name = "NODE")]
     node: Option<String>,
 }
 
@@ -46,8 +47,8 @@ pub(crate) struct ListArgs {
 pub(crate) struct ChangeArgs {
     /// Its directory, as the node knows it
     path: String,
-    /// The target. Optional if only one target has this mountpath
-    #[arg(long, value_name = "ID")]
+    /// The target, by its host or ID. Optional if only one target has this mountpath
+    #[arg(long, value_name = "NODE")]
     node: Option<String>,
     /// Do not wait until the objects have moved
     #[arg(long)]
@@ -67,8 +68,8 @@ pub(crate) struct AttachArgs {
 pub(crate) struct CheckArgs {
     /// Its directory, as the node knows it
     path: String,
-    /// The target. Optional if only one target has this mountpath
-    #[arg(long, value_name = "ID")]
+    /// The target, by its host or ID. Optional if only one target has this mountpath
+    #[arg(long, value_name = "NODE")]
     node: Option<String>,
 }
 
@@ -105,8 +106,8 @@ fn targets(context: &Context) -> Result<Vec<String>, ToolError> {
 
 /// The target that the user names, or else the only one, or the only one with the mountpath `path`.
 fn target(context: &Context, node: Option<&str>, path: &str) -> Result<String, ToolError> {
-    if let Some(node) = node {
-        return Ok(node.to_owned());
+    if let Some(node) = target_id(&context.client, node)? {
+        return Ok(node);
     }
     let all = targets(context)?;
     // A target that does not answer may have the path too.
@@ -123,8 +124,9 @@ fn target(context: &Context, node: Option<&str>, path: &str) -> Result<String, T
 }
 
 fn list(context: &Context, node: Option<&str>) -> Result<(), ToolError> {
-    let nodes = match node {
-        Some(node) => vec![node.to_owned()],
+    let hosts = hosts(&*context.client.cluster_map()?);
+    let nodes = match target_id(&context.client, node)? {
+        Some(node) => vec![node],
         None => targets(context)?,
     };
     let mut all = BTreeMap::new();
@@ -134,11 +136,11 @@ fn list(context: &Context, node: Option<&str>) -> Result<(), ToolError> {
         all.insert(node, rows(&states, &space));
     }
     context.output.result(&all, |out| {
-        let headings = ["target", "mountpath", "label", "state", "used %", "free", "disks"];
+        let headings = ["target", "mountpath", "label", "state", "used %", "free", "disks", "host"];
         let mut table = crate::output::table(headings);
         for (node, paths) in &all {
             for (path, row) in paths {
-                table.add_row(cells(node, path, row));
+                table.add_row(cells(node, path, row).into_iter().chain(hosts.get(node).cloned()));
             }
         }
         writeln!(out, "{table}")

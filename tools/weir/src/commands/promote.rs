@@ -27,8 +27,8 @@ pub(crate) struct PromoteArgs {
     /// Delete each file once its object is stored
     #[arg(long)]
     delete_source: bool,
-    /// Only the files of this target: for a directory that several targets share
-    #[arg(long, value_name = "ID", add = ArgValueCompleter::new(complete::nodes))]
+    /// Only the files of this target, by its host or ID: for a directory that several targets share
+    #[arg(long, value_name = "NODE", add = ArgValueCompleter::new(complete::nodes))]
     node: Option<String>,
     #[command(flatten)]
     waiting: Waiting,
@@ -36,7 +36,7 @@ pub(crate) struct PromoteArgs {
 
 pub(crate) fn run(context: &Context, args: PromoteArgs) -> Result<(), ToolError> {
     let files = PromoteMsg {
-        node: args.node.unwrap_or_default(),
+        node: super::cluster::target_id(&context.client, args.node.as_deref())?.unwrap_or_default(),
         source: args.path,
         object: args.uri.name,
         recursive: args.recursive,

@@ -67,11 +67,13 @@ fn cluster(context: &Context) -> Result<(), ToolError> {
     let away = away.into_inner().unwrap_or_else(PoisonError::into_inner);
     context.output.result(&map, |out| {
         writeln!(out, "cluster {}, map version {}", map.uuid, map.version)?;
-        let mut table = table(["role", "node", "address", "state"]);
+        // Scripts count the columns, so the host is the last one.
+        let (mut table, hosts) =
+            (table(["role", "node", "address", "state", "host"]), super::cluster::hosts(&map));
         for (nodes, role) in [(&map.pmap, "gateway"), (&map.tmap, "target")] {
             for (id, node) in nodes {
                 let state = state(node, map.is_leader(id), away.contains(id));
-                table.add_row([role, id, &node.public_net.direct_url, &state]);
+                table.add_row([role, id, &node.public_net.direct_url, &state, &hosts[id]]);
             }
         }
         writeln!(out, "{table}")

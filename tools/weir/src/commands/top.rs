@@ -42,6 +42,13 @@ pub(crate) struct TopArgs {
     interval: u64,
 }
 
+impl TopArgs {
+    /// The flags of `weir status`.
+    pub(crate) fn once() -> Self {
+        Self { once: true, url: false, by: None, interval: 1 }
+    }
+}
+
 pub(crate) fn run(context: &Context, args: &TopArgs) -> Result<(), ToolError> {
     if args.url {
         return super::presign::live_page(context);

@@ -1,5 +1,7 @@
 //! The nodes of a cluster map, and the hosts by which people know them.
 
+use std::collections::BTreeMap;
+
 use weir_ais::{NetJson, NodeActionKind, SmapJson, SnodeJson};
 use weir_client::Client;
 use weir_cluster::NodeFlags;
@@ -26,7 +28,7 @@ impl Member {
         Ok(Self::of_map(&map))
     }
 
-    fn of_map(map: &SmapJson) -> Vec<Self> {
+    pub(super) fn of_map(map: &SmapJson) -> Vec<Self> {
         let host = |net: &NetJson| net.node_ip_addr.trim_matches(['[', ']']).to_owned();
         let read = |(id, node): (&String, &SnodeJson)| Self {
             id: id.clone(),
@@ -45,6 +47,11 @@ impl Member {
         let is_short =
             |own: &String| own.parse::<std::net::IpAddr>().is_err() && own.split('.').next() == Some(host);
         self.hosts.iter().any(|own| own.eq_ignore_ascii_case(host) || is_short(own))
+    }
+
+    /// The name of its host, or else its address for clients.
+    pub(crate) fn host(&self) -> &str {
+        self.hosts.iter().find(|host| host.parse::<std::net::IpAddr>().is_err()).unwrap_or(&self.hosts[0])
     }
 
     pub(crate) fn is_in_maintenance(&self) -> bool {
@@ -78,13 +85,69 @@ impl Member {
 /// `target ID on HOST`.
 impl std::fmt::Display for Member {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let host = self
-            .hosts
-            .iter()
-            .find(|host| host.parse::<std::net::IpAddr>().is_err())
-            .unwrap_or(&self.hosts[0]);
-        write!(f, "{} {} on {host}", if self.is_target { "target" } else { "gateway" }, self.id)
+        write!(f, "{} {} on {}", if self.is_target { "target" } else { "gateway" }, self.id, self.host())
     }
+}
+
+/// Which node of a host a command means.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Wanted {
+    Gateway,
+    Target,
+    /// The host's only process. Its target stands for it, if it has one.
+    Process,
+}
+
+/// The ID of the node that a user has named by its ID or its host. An unknown name stays, so that the cluster refuses it.
+pub(crate) fn node_id(client: &Client, name: &str, wanted: Wanted) -> Result<String, ToolError> {
+    let all = match Member::all(client) {
+        // A caller who may not see the map can still name an ID.
+        Err(ToolError::Refused { status: 403, .. }) => Vec::new(),
+        all => all?,
+    };
+    Ok(on_host(&all, name, wanted)?.map_or(name, |member| &member.id).to_owned())
+}
+
+/// Like [`node_id`], for an optional target.
+pub(crate) fn target_id(client: &Client, name: Option<&str>) -> Result<Option<String>, ToolError> {
+    name.map(|name| node_id(client, name, Wanted::Target)).transpose()
+}
+
+/// The wanted node of a host. `None` if the name is an ID, or no host has it.
+pub(super) fn on_host<'a>(
+    all: &'a [Member],
+    name: &str,
+    wanted: Wanted,
+) -> Result<Option<&'a Member>, ToolError> {
+    let there = Vec::from_iter(all.iter().filter(|member| member.is_on(name)));
+    if there.is_empty() || all.iter().any(|member| member.id == name) {
+        return Ok(None);
+    }
+    let fits = |member: &&Member| match wanted {
+        Wanted::Gateway => !member.is_target,
+        Wanted::Target => member.is_target,
+        Wanted::Process => {
+            member.is_target || !there.iter().any(|other| other.is_target && other.url == member.url)
+        }
+    };
+    match Vec::from_iter(there.iter().copied().filter(fits))[..] {
+        [only] => Ok(Some(only)),
+        [] => {
+            let role = if wanted == Wanted::Target { "target" } else { "gateway" };
+            Err(ToolError::Usage(format!(
+                "the host {name} has no {role}: `weir show cluster` lists the nodes"
+            )))
+        }
+        ref several => Err(ToolError::Usage(format!(
+            "{name} stands for several nodes: name one by its ID: {}",
+            Vec::from_iter(several.iter().map(ToString::to_string)).join(", ")
+        ))),
+    }
+}
+
+/// The host of each node, by its ID.
+pub(crate) fn hosts(map: &SmapJson) -> BTreeMap<String, String> {
+    Member::of_map(map).iter().map(|member| (member.id.clone(), member.host().to_owned())).collect()
 }
 
 /// The nodes that were lost with a host. Nodes that have taken their place are not among them.
@@ -105,6 +168,36 @@ pub(crate) fn lost_with(all: &[Member], host: &str) -> Result<Vec<Member>, ToolE
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_host_stands_for_a_node_unless_it_is_ambiguous() {
+        let node = |id: &str, host: &str, port: u16| {
+            let public_net = NetJson {
+                node_ip_addr: host.into(),
+                direct_url: format!("http://{host}:{port}"),
+                ..NetJson::default()
+            };
+            (id.to_owned(), SnodeJson { public_net, ..SnodeJson::default() })
+        };
+        let pmap = [node("g1", "a.test", 1), node("g2", "b.test", 1), node("g3", "c.test", 1)].into();
+        let tmap = [node("t1", "a.test", 1), node("t2", "b.test", 2), node("t4", "g1.test", 1)].into();
+        let all = Member::of_map(&SmapJson { pmap, tmap, ..SmapJson::default() });
+        for (name, wanted, expected) in [
+            ("a", Wanted::Gateway, "g1"),
+            ("a.test", Wanted::Process, "t1"),
+            ("b", Wanted::Target, "t2"),
+            ("b", Wanted::Process, "target t2 on b.test, gateway g2 on b.test"),
+            ("c", Wanted::Process, "g3"),
+            ("c", Wanted::Target, "has no target"),
+            ("g1", Wanted::Process, "unchanged"),
+            ("d", Wanted::Process, "unchanged"),
+        ] {
+            let found = on_host(&all, name, wanted)
+                .map(|found| found.map_or("unchanged".into(), |one| one.id.clone()));
+            let found = found.unwrap_or_else(|error| error.to_string());
+            assert!(found.contains(expected), "{name}: {found}");
+        }
+    }
 
     #[test]
     fn a_host_is_found_by_its_names_and_addresses() {
