@@ -18,7 +18,7 @@ use crate::target::File;
 use crate::{Answer, Message, Named, Order, Target, Undelivered, Verdict};
 
 /// The operation in a `NoSpace` error that another target has caused.
-pub const AT_REPLICA: &str = "replica";
+pub const AT_REPLICA: &str = DiskError::AT_REPLICA;
 /// Pause before a message is sent again.
 const AGAIN: Duration = Duration::from_millis(50);
 /// After this long without a lease, a target stops trying to deliver its messages. It is marked away by then.
@@ -131,7 +131,7 @@ impl<'p, T: Target> Peers<'p, T> {
 
     /// Sends a message that changes nothing, once.
     async fn ask(&self, to: &NodeId, order: Order<File<T>>) -> Result<Answer<File<T>>, StoreError> {
-        self.send(to, CommitId::default(), order).await.map_err(|why| undelivered(to, why))
+        self.send(to, CommitId::default(), order).await.map_err(|why| undelivered(&self.view, to, why))
     }
 
     /// Tells one target to make a change, and retries while the target does not answer. Returns `false` if the replica
@@ -167,7 +167,7 @@ impl<'p, T: Target> Peers<'p, T> {
             let why = match self.send(to, turn, order.clone()).await {
                 Ok(answer) => return Ok(Some(answer)),
                 Err(Undelivered::Failed(why)) if why.is_temporary() => why,
-                Err(why) => return Err(undelivered(to, why)),
+                Err(why) => return Err(undelivered(&self.view, to, why)),
             };
             if self.is_outdated() {
                 return Ok(None);
@@ -227,11 +227,13 @@ fn has_stalled(view: &ClusterView, target: &NodeId) -> bool {
     view.smap.targets.get(target).is_some_and(|node| node.is_here() && !node.has_responsive_disks())
 }
 
-fn undelivered(to: &NodeId, why: Undelivered) -> StoreError {
+fn undelivered(view: &ClusterView, to: &NodeId, why: Undelivered) -> StoreError {
     match why {
         Undelivered::Failed(why) if matches!(why.class, Class::NoSpace) => {
             let error = DiskError::of_file(AT_REPLICA, DiskErrorKind::NoSpace);
-            StoreError::NoSpace(DiskError { path: format!("t[{to}]"), ..error })
+            let host =
+                view.smap.targets.get(to).map(|node| format!(" on {}", node.host())).unwrap_or_default();
+            StoreError::NoSpace(DiskError { path: format!("t[{to}]{host}"), ..error })
         }
         Undelivered::Failed(why) => failed(to, &why.message),
         Undelivered::Damaged(error) => error,

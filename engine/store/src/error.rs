@@ -46,6 +46,21 @@ pub struct DiskError {
 }
 
 impl DiskError {
+    /// The operation in a `NoSpace` error that another target has caused. The path is that target.
+    pub const AT_REPLICA: &str = "replica";
+
+    /// A `NoSpace` error in words, with its remedy.
+    fn as_shortage(&self) -> String {
+        match self.operation {
+            Self::AT_REPLICA => format!(
+                "{} has no room for a replica: delete objects, or add a disk there. `weir mountpath list` shows the \
+                 free space",
+                self.path
+            ),
+            _ => format!("{self}: free space on that disk, or add a disk"),
+        }
+    }
+
     /// An error about `path`.
     pub fn at(operation: &'static str, path: &DiskPath, kind: DiskErrorKind) -> Self {
         Self { operation, path: path.to_string(), kind, errno: None }
@@ -171,7 +186,7 @@ pub enum StoreError {
         max: usize,
     },
     /// No space on the disk: HTTP 507. Nothing of the change is kept.
-    #[error("no space on mountpath: {0}")]
+    #[error("no space on mountpath: {}", .0.as_shortage())]
     NoSpace(DiskError),
     /// The disk failed.
     #[error("disk failed: {0}")]
@@ -340,5 +355,20 @@ impl Classified for StoreError {
             Self::Corrupt { .. } | Self::Truncated { .. } | Self::Record { .. } => Class::Damaged,
             Self::Disk(_) | Self::Identity(_) | Self::Bug(_) => Class::Internal,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_replica_names_its_target_and_the_remedy() {
+        let error = DiskError::of_file(DiskError::AT_REPLICA, DiskErrorKind::NoSpace);
+        let text = StoreError::NoSpace(DiskError { path: "t[a] on weir2".into(), ..error }).to_string();
+        assert!(
+            text.starts_with("no space on mountpath: t[a] on weir2 has no room for a replica: delete"),
+            "{text}"
+        );
     }
 }

@@ -244,7 +244,7 @@ fn keyed(
                 if other == Lookup::Missing { "no key matches" } else { "keys of several shards match" };
             lost.add(
                 &format!("{}/{}", sample.shard.name, sample.name()),
-                &format!("external key map: {why}"),
+                &format!("external key map: {why} the name of this sample"),
             );
             false
         }

@@ -210,7 +210,16 @@ impl Work<'_> {
     fn leave_out(&self, kind: SortGap, gaps: &Gaps) -> Result<(), Stop> {
         let Some(first) = first_of(gaps) else { return Ok(()) };
         if self.order.reactions.to(kind) == SortReaction::Abort {
-            return Err(Stop::Failed(format!("{first} (the setting {} is abort)", kind.as_str())));
+            let (setting, flag) = (kind.as_str(), kind.as_str().replace('_', "-"));
+            let part = if matches!(kind, SortGap::MissingKey | SortGap::MalformedLine) {
+                "key map"
+            } else {
+                "input"
+            };
+            return Err(Stop::Failed(format!(
+                "{first}. The sort has stopped, because the setting {setting} is abort: correct the {part}, or continue \
+                 past such faults with `weir dsort --{flag} warn`"
+            )));
         }
         self.live.change(|report| report.notes.leave_out(kind, gaps));
         Ok(())

@@ -51,7 +51,13 @@ fn shards_that_are_left_out_are_named_and_counted() {
     check(&cluster, "d/shard-{0..30}.tar", "", 1, &missing);
     check(&cluster, "d/shard-{0..1}.tar", "--allow-gaps", 0, &["d/shard-1.tar"]);
     check(&cluster, "d/shard-{0..1}.tar", "--missing-shards warn", 0, &["d/shard-1.tar"]);
-    check(&cluster, "d/shard-{0..1}.tar", "--missing-shards abort", 1, &["d/shard-1.tar", "is abort"]);
+    check(
+        &cluster,
+        "d/shard-{0..1}.tar",
+        "--missing-shards abort",
+        1,
+        &["d/shard-1.tar", "is abort", "--missing-shards warn"],
+    );
     check(&cluster, "d/shard-{0..1}.tar", "--duplicated-records ignore", 1, &["d/shard-1.tar"]);
     check(&cluster, "typo/", "", 1, &["typo/", "no object has this prefix"]);
     put(&cluster, "in/d/shard-0", b"a note");
