@@ -152,6 +152,12 @@ def test_staging_files_outlast_the_mounter_and_the_kubelet_names_their_namespace
     assert specs["CSIDriver", "weir"]["podInfoOnMount"] is True
 
 
+def test_the_priority_class_of_the_csi_pods_is_a_value():
+    for given, expected in ({}, "system-node-critical"), ({"priorityClassName": "high"}, "high"), ({"priorityClassName": ""}, None):
+        pods = [one["spec"]["template"]["spec"] for one in render({"csi": {"enabled": True} | given}) if one["kind"] == "DaemonSet"]
+        assert [pod.get("priorityClassName") for pod in pods] == [expected] * 2
+
+
 def test_the_usual_values_take_effect():
     more = {"monitoring": {"enabled": True, "labels": {"release": "prometheus"}}, "tls": {"enabled": True, "issuerRef": {"name": "ca"}}}
     made = {(one["kind"], one["metadata"]["name"]): one for one in render(VALUES["usual"] | more)}

@@ -83,6 +83,7 @@ csi:
   # The volume for files that are being written, or whose upload has failed. An emptyDir would lose them with the pod.
   staging: {}         # default: the hostPath KUBELETDIR/plugins/DRIVERNAME/staging
   resources: {}       # of the pod that runs all mounts of a host. Default: requests of 100m and memory * mountsPerHost
+  priorityClassName: system-node-critical    # GKE admits this class outside kube-system only with a ResourceQuota
   nodeSelector: {}
   tolerations: []     # default: all taints, because a pod on any host may need a volume
 

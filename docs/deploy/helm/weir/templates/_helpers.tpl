@@ -6,7 +6,7 @@ with it. The defaults are those of values.yaml, which a template cannot read.
 {{- $resources := dict "requests" (dict "cpu" "10m" "memory" "32Mi") "limits" (dict "memory" "256Mi") -}}
 {{- $sections := dict
   "tls" (dict "enabled" false "betweenNodes" "on")
-  "csi" (dict "enabled" false "driverName" "weir" "kubeletDir" "/var/lib/kubelet" "memory" "1GiB" "mountsPerHost" 2)
+  "csi" (dict "enabled" false "driverName" "weir" "kubeletDir" "/var/lib/kubelet" "memory" "1GiB" "mountsPerHost" 2 "priorityClassName" "system-node-critical")
   "service" (dict "type" "ClusterIP" "backends" "targets")
   "ingress" (dict "enabled" false)
   "jobs" (dict "deadlineSeconds" 86400 "resources" $resources) -}}

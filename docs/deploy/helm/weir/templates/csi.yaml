@@ -53,7 +53,9 @@ spec:
         {{- toYaml . | nindent 8 }}
       {{- end }}
       automountServiceAccountToken: false
-      priorityClassName: system-node-critical
+      {{- with $csi.priorityClassName }}
+      priorityClassName: {{ . | quote }}
+      {{- end }}
       {{- with $csi.nodeSelector }}
       nodeSelector:
         {{- toYaml . | nindent 8 }}
