@@ -84,6 +84,26 @@ def test_each_document_is_set_from_its_example_and_saved_as_it_is_shown(log_in, 
     assert team.must("GET", "/v1/documents/papers/policy").status == 204
 
 
+def test_a_monitoring_user_gets_nothing_else(log_in, team):
+    console = log_in("root", "users")
+    console.click("Add user")
+    console.confirm("Add", {"Name": "prometheus", "monitor": True})
+    expect(console.main).to_contain_text("Metrics and overview")
+    [rights] = (user["rights"] for user in json.loads(team.must("GET", "/v1/users").body) if user["name"] == "prometheus")
+    assert rights == [{"allow": ["monitor"], "on": "*"}]
+    team.must("DELETE", "/v1/users/prometheus")
+
+
+def test_buckets_show_their_redundancy(log_in, team):
+    schemes = {"single": ({}, "None"), "twice": ({"ec": {"enabled": True, "objsize_limit": -1, "parity_slices": 1}}, "2 replicas")}
+    for name, (props, _) in schemes.items():
+        team.must("POST", f"/v1/buckets/{name}?provider=ais", {"action": "create-bck", "value": props})
+    console = log_in("root", "buckets")
+    for name, (_, shown) in schemes.items():
+        expect(console.row(f"ais://{name}")).to_contain_text(shown)
+        team.must("DELETE", f"/s3/{name}")
+
+
 def new_key(console):
     key = tuple(console.dialog.get_by_label(label, exact=True).input_value() for label in ("Access key ID", "Secret key"))
     console.confirm("Close")
