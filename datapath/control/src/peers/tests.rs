@@ -194,6 +194,40 @@ fn three_and_three_agree_and_survive_their_leader() {
     assert_eq!(cluster.members[0].view().smap.len(), 6);
 }
 
+/// Like `weir init`, this names only the first gateway as a seed.
+#[test]
+#[ignore = "slow: cargo xtask test"]
+fn gateways_with_new_addresses_form_a_quorum() {
+    let mut cluster = Cluster::new(3, 1);
+    cluster.until_all_vote();
+    for round in ["all move", "all swap", "two move"] {
+        let mut at = Vec::from_iter(cluster.members.iter().map(|m| m.config.member.intra_control.clone()));
+        let (leader, new) = (cluster.primary(), free(at.len()));
+        match round {
+            "all move" => at = new,
+            "all swap" => at.rotate_left(1),
+            _ => [leader, (leader + 1) % 3].into_iter().for_each(|i| at[i] = new[i].clone()),
+        }
+        cluster.members.iter_mut().for_each(Member::stop);
+        for (Member { config: old, .. }, own) in cluster.members.iter_mut().zip(&at) {
+            *old = config(&old.member.state_dir, old.member.roles, own, &[at[0].authority()], SECRET);
+        }
+        cluster.start_all();
+        cluster.until(round, |view| {
+            let nodes = || view.smap.gateways.values().chain(view.smap.targets.values());
+            at.iter().all(|at| nodes().any(|node| node.is_here() && node.intra_control == *at))
+        });
+        let begin = Instant::now();
+        while !cluster
+            .running()
+            .all(|m| m.handle().in_service().is_ok() && m.handle().lease().holds(Instant::now()))
+        {
+            assert!(begin.elapsed() < WAIT_MAX, "{round}");
+            std::thread::sleep(Duration::from_millis(5));
+        }
+    }
+}
+
 #[test]
 fn strangers_are_refused_with_the_reason() {
     let cluster = Cluster::new(1, 1);

@@ -32,7 +32,8 @@ impl RaftNode {
             if self.stopped().is_some() {
                 return;
             }
-            if self.leads() {
+            // A leader that has restarted at a new address would never hear of its successor.
+            if self.leads() && !self.has_moved(&peers_state) {
                 continue;
             }
             let known = self.vitals().ballot.lock().leader();
@@ -234,6 +235,12 @@ impl RaftNode {
             }
         }
         Ok(())
+    }
+
+    /// Whether the map shows this process at another control address.
+    fn has_moved(&self, peers_state: &PeersState) -> bool {
+        let (Ok(view), Some(main)) = (self.view(), peers_state.nodes.first()) else { return false };
+        view.smap.node(main.id.as_str()).is_some_and(|mapped| mapped.intra_control != main.intra_control)
     }
 
     pub(super) fn is_on_map(&self, peers_state: &PeersState) -> bool {

@@ -3,6 +3,7 @@
 
 use weir_cluster::{ClusterView, Fault, Node};
 
+use super::PeersState;
 use super::admission::Applicant;
 use super::monitor::is_held;
 use crate::peers::{Keepalive, KeepaliveAnswer};
@@ -21,8 +22,9 @@ impl RaftNode {
         if view.is_finalized() && hello.nodes.iter().any(asks_to_cache) {
             return KeepaliveAnswer::FollowGateway;
         }
+        let introduced = self.note_address(peers_state, &view, &hello);
         if !self.leads() {
-            let leader = self.leader().filter(|_| view.is_finalized());
+            let leader = introduced.or_else(|| self.leader()).filter(|_| view.is_finalized());
             return leader.map_or(KeepaliveAnswer::NotLeader, |(endpoint, id)| {
                 KeepaliveAnswer::Redirect(endpoint, id)
             });
@@ -111,6 +113,21 @@ impl RaftNode {
         lease.map_or(if is_lagging { KeepaliveAnswer::Lagging } else { KeepaliveAnswer::Wait }, |left| {
             KeepaliveAnswer::Lease { millis: u64::try_from(left.as_millis()).unwrap_or(u64::MAX) }
         })
+    }
+
+    /// Without a lease, notes a gateway's new address. Returns another gateway that has moved, to which the sender should
+    /// tell its address too: the seeds may not name every voter.
+    fn note_address(
+        &self,
+        state: &PeersState,
+        view: &ClusterView,
+        hello: &Keepalive,
+    ) -> Option<(String, String)> {
+        let main = hello.nodes.first().filter(|_| !self.lease().holds(runtime::now()))?;
+        let mapped = view.smap.gateways.get(&main.id).filter(|node| !node.is_cache())?;
+        let (id, moved) = (main.id.as_str(), &state.peers.moved);
+        moved.note(id, mapped.intra_control.authority(), main.intra_control.authority());
+        moved.other_than(id)
     }
 
     fn is_member(&self, main: &Node) -> bool {

@@ -3,6 +3,7 @@
 
 mod answer;
 mod codec;
+mod moved;
 mod wire;
 
 use std::time::Duration;
@@ -45,15 +46,16 @@ pub trait Transport: Send + Sync {
     ) -> BoxFuture<'a, Result<PeerAnswer, PeerError>>;
 }
 
-/// The client for requests to other nodes. It stores no addresses: each call has its own.
+/// The client for requests to other nodes. Each call has its own address, which counts unless the node has moved.
 pub struct Peers {
     transport: Box<dyn Transport>,
     format: KnownFormat,
+    pub(crate) moved: moved::Moved,
 }
 
 impl Peers {
     pub(crate) fn new(transport: Box<dyn Transport>, format: KnownFormat) -> Self {
-        Self { transport, format }
+        Self { transport, format, moved: moved::Moved::default() }
     }
 
     /// Sends a request to the node `to` at `endpoint` (`host:port`). `to` is [`NOT_KNOWN`] if the ID is not
@@ -65,9 +67,15 @@ impl Peers {
         call: &PeerCall,
         within: Duration,
     ) -> Result<PeerAnswer, PeerError> {
+        let moved = self.moved.endpoint(to, endpoint);
+        let endpoint = moved.as_deref().unwrap_or(endpoint);
         let whole = self.transport.exchange(endpoint, to, call, self.format.get());
         let late = |_| PeerError::Failed(format!("{} of {endpoint}: no response in {within:?}", call.name()));
-        runtime::timeout(within, whole).await.map_err(late)?
+        let answer = runtime::timeout(within, whole).await.map_err(late)?;
+        if moved.is_some() && matches!(answer, Err(PeerError::Unreachable(_) | PeerError::Refused(_))) {
+            self.moved.forget(to);
+        }
+        answer
     }
 }
 
