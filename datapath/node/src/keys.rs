@@ -10,6 +10,7 @@ use weir_agreement::Identity;
 use weir_auth::{
     Credentials, Gate, NodeKey, Opener, PeerKey, PeerVerifier, Secret, SharedDirectory, Vouching,
 };
+use weir_types::limits::TOKEN_KEY_BYTES_MIN;
 
 use crate::{NodeConfig, NodeError, owner, registry};
 
@@ -29,7 +30,7 @@ pub(crate) fn gate(
     let keys = &config.auth.access_keys;
     let credentials = Credentials {
         access_keys: keys.iter().map(|k| (k.id.clone(), Secret::new(k.secret.as_bytes()))).collect(),
-        token_key: Some(key_file(&config.dir.join("token.key"))?),
+        token_key: Some(token_key(config)?),
     };
     let bad = |e: weir_auth::AuthError| NodeError::Config { place: "auth".into(), got: e.to_string() };
     let gate = Gate::new(credentials).map_err(bad)?.for_cluster(cluster).with_users(users.clone());
@@ -45,7 +46,7 @@ pub(crate) fn openers(config: &NodeConfig) -> Result<Vec<Opener>, NodeError> {
     if !config.has_credentials() {
         return Ok(Vec::new());
     }
-    let of_node = Opener::new(&key_file(&config.dir.join("token.key"))?);
+    let of_node = Opener::new(&token_key(config)?);
     Ok(match config.intra_control {
         Some(_) => vec![Opener::new(&join_secret(config)?), of_node],
         None => vec![of_node],
@@ -59,6 +60,21 @@ fn hosts(config: &NodeConfig) -> Vec<String> {
     config.auth.hosts.iter().cloned().chain(buckets.into_iter().flatten()).collect()
 }
 
+fn token_key(config: &NodeConfig) -> Result<Secret, NodeError> {
+    let path = config.dir.join("token.key");
+    match key_file(&path)? {
+        key if key.len() >= TOKEN_KEY_BYTES_MIN => Ok(key),
+        key => Err(NodeError::Unreadable {
+            path: path.display().to_string(),
+            why: format!(
+                "{}. Copy the file from another node or from a backup. If you delete it instead, this node rejects all \
+                 earlier tokens, and without a join secret all access keys too",
+                weir_auth::AuthError::ShortTokenKey { got: key.len() }
+            ),
+        }),
+    }
+}
+
 /// Reads a key, and first creates it if the file is absent. A crash leaves either no file or the whole key.
 fn key_file(path: &Path) -> Result<Secret, NodeError> {
     let create = || {
@@ -67,7 +83,10 @@ fn key_file(path: &Path) -> Result<Secret, NodeError> {
         let text: String = bytes.iter().map(|b| format!("{b:02x}")).collect();
         registry::replace_with_mode(path, &text, 0o600)
     };
-    let io = |error| NodeError::Io { what: path.display().to_string(), error };
+    let io = |error| NodeError::Io {
+        what: path.display().to_string(),
+        error: owner::explained(error, path, path),
+    };
     if !path.exists() {
         create().map_err(io)?;
     }
@@ -77,8 +96,13 @@ fn key_file(path: &Path) -> Result<Secret, NodeError> {
 /// The key by which other nodes know this process.
 pub(crate) fn node_key(config: &NodeConfig) -> Result<NodeKey, NodeError> {
     let path = config.dir.join("node.key");
+    let remedy = "Restore the file from a backup, or delete it. With `intra_tls`, first follow \"Encryption between nodes\" \
+                  in the access guide";
     let key = NodeKey::new(&key_file(&path)?);
-    key.map_err(|error| NodeError::Unreadable { path: path.display().to_string(), why: error.to_string() })
+    key.map_err(|error| NodeError::Unreadable {
+        path: path.display().to_string(),
+        why: format!("{error}. {remedy}"),
+    })
 }
 
 /// Signs the requests that this node passes to other nodes. `None` in a cluster of one node.
@@ -114,4 +138,32 @@ fn join_secret(config: &NodeConfig) -> Result<Secret, NodeError> {
         why: owner::explained(error, path, path).to_string(),
     })?;
     Ok(Secret::new(text.trim_ascii()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_damaged_file_is_named_with_its_remedy() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = NodeConfig { dir: dir.path().into(), ..NodeConfig::default() };
+        let check = |name: &str, content: &[u8], read: &dyn Fn() -> Option<NodeError>, remedy: &str| {
+            fs::write(dir.path().join(name), content).unwrap();
+            let error = read().unwrap().to_string();
+            assert!(error.contains(name) && error.contains(remedy), "{error}");
+        };
+        for content in [&b""[..], b"0a1b"] {
+            check("token.key", content, &|| token_key(&config).err(), "Copy the file");
+            check("node.key", content, &|| node_key(&config).err(), "Restore the file");
+        }
+        for content in [&b"[mountpaths."[..], b"\xff\0"] {
+            check(
+                "mountpaths.toml",
+                content,
+                &|| registry::Registry::read(dir.path()).err(),
+                "Move it aside",
+            );
+        }
+    }
 }

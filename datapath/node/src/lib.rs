@@ -56,7 +56,7 @@ pub use error::NodeError;
 pub use etl::{TryEtl, enter_sandbox, etl_definition, etl_of_code, try_etl};
 pub use location::Location;
 pub use mounts::point_of;
-pub use node::Node;
+pub use node::{Node, STATE_DIR};
 pub use origin_check::check_origin;
 pub use overlap::check_directories;
 pub use plan::{describe_plan, fallback_notice};

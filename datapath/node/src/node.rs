@@ -40,7 +40,7 @@ use crate::{NodeConfig, NodeError, OriginConfig, cluster_https, etl, kernel_tls,
 /// The subdirectory of the node's directory that records uploads in progress at origins.
 const UPLOADS: &str = "origin-uploads";
 /// The directory below `dir` that has the cluster's state.
-pub(crate) const STATE_DIR: &str = "control";
+pub const STATE_DIR: &str = "control";
 /// The file in the node's directory that records writes without an answer from their origin.
 const DOUBTS: &str = "origin-doubts";
 /// The subdirectory with the daily totals.

@@ -136,9 +136,16 @@ impl Registry {
     /// Reads the registry. A missing file is an empty registry.
     pub(crate) fn read(dir: &Path) -> Result<Self, NodeError> {
         let path = dir.join(FILE);
+        let damaged = |why: &str| NodeError::Unreadable {
+            path: path.display().to_string(),
+            why: format!(
+                "the file is damaged ({why}). Move it aside, and list in `mountpaths` exactly the disks that were in \
+                 service. A standalone node then rebuilds the file; for a node of a cluster, {PROCEDURE}"
+            ),
+        };
         match fs::read_to_string(&path) {
-            Ok(text) => toml::from_str(&text)
-                .map_err(|e| NodeError::Config { place: path.display().to_string(), got: e.to_string() }),
+            Ok(text) => toml::from_str(&text).map_err(|e| damaged(e.message())),
+            Err(e) if e.kind() == std::io::ErrorKind::InvalidData => Err(damaged("it is not text")),
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(Self::default()),
             Err(error) => {
                 let error = owner::explained(error, &path, dir);
@@ -285,8 +292,8 @@ impl Registry {
         for path in configured.iter().filter(|_| self.mountpaths.is_empty()) {
             if holds_objects(path)? {
                 let why = format!(
-                    "it holds objects of an earlier membership of this node, which may be their last copy. Keep them, \
-                     and {PROCEDURE}"
+                    "it holds objects of an earlier membership of this node, which may be their last copy: {FILE} in `dir` \
+                     is missing or empty. Keep them, and {PROCEDURE}"
                 );
                 return Err(NodeError::Mountpath { path: path.display().to_string(), why });
             }

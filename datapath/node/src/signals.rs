@@ -1,10 +1,11 @@
 //! The signals that stop a node.
 
+use std::io::{IsTerminal as _, stderr, stdin};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 
 use parking_lot::Mutex;
-use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::flag;
 use signal_hook::iterator::Signals;
 
@@ -36,6 +37,10 @@ impl StopSignals {
             // The order matters: the first signal must find the flag unset and then set it.
             flag::register_conditional_shutdown(signal, 128 + signal, ASKED.clone()).map_err(failed)?;
             flag::register(signal, ASKED.clone()).map_err(failed)?;
+        }
+        // Certificate hooks send SIGHUP to ask for a reload, which a node does by itself. In a terminal it means a hangup.
+        if !*installed && !stdin().is_terminal() && !stderr().is_terminal() {
+            flag::register(SIGHUP, Arc::default()).map_err(failed)?;
         }
         *installed = true;
         Ok(Self(signals))

@@ -2,6 +2,7 @@
 //!
 //! Each command is one file in `commands/`: its flags, its calls of `weir_client`, and its output.
 
+mod account;
 mod cli;
 mod commands;
 mod complete;

@@ -10,7 +10,7 @@ use weir_node::{NodeConfig, NodeError, OriginConfig, Roles, parse_address, read_
 
 use crate::error::ToolError;
 use crate::output::failure;
-use crate::{logging, node};
+use crate::{account, logging, node};
 
 /// Whether the node of this process serves.
 static STARTED: AtomicBool = AtomicBool::new(false);
@@ -103,6 +103,8 @@ pub(crate) fn run(args: ServeArgs) -> Result<(), ToolError> {
         return check(args.node);
     }
     logging::start(&args.log);
+    let config = config(args.node)?;
+    account::become_owner(&config)?;
     let is_child = args.until_stdin_ends;
     if is_child {
         std::thread::spawn(|| {
@@ -116,7 +118,7 @@ pub(crate) fn run(args: ServeArgs) -> Result<(), ToolError> {
             weir_node::ask_to_stop();
         });
     }
-    match node::Running::start(config(args.node)?) {
+    match node::Running::start(config) {
         Ok(running) => {
             STARTED.store(true, Ordering::SeqCst);
             running.wait()

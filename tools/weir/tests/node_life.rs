@@ -1,5 +1,7 @@
 //! `weir serve` as a process: how it distributes connections, what a panic affects, and how it ends.
 
+use std::fs;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::Path;
 use std::process::Command;
 
@@ -115,8 +117,9 @@ fn sigterm_answers_what_is_under_way() {
     for shards in [1, 4] {
         let dir = tempfile::tempdir().unwrap();
         let mut node = Node::start(dir.path(), shards);
+        node.process.signal("HUP");
         let mut idle = node.client();
-        assert_eq!(idle.status("PUT /drained", b""), 200);
+        assert_eq!(idle.status("PUT /drained", b""), 200, "SIGHUP does not end a service");
         let large = vec![7; 20 << 20];
         assert_eq!(idle.status("PUT /drained/large", &large), 200);
         let mut puts: Vec<_> = (0..8).map(|_| node.client()).collect();
@@ -162,4 +165,32 @@ fn a_drain_is_bounded() {
     node.process.signal("TERM");
     assert!(node.process.ended().success());
     assert!(stuck.answer("PUT").is_err());
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test"]
+fn root_runs_a_node_as_the_owner_of_its_directory() {
+    const NOBODY: u32 = 65_534;
+    if !nix::unistd::geteuid().is_root() {
+        return crate::skip::skip("it needs root");
+    }
+    // The owners of `dir` and of the disk, and the user that must run the node.
+    for (of_dir, of_disk, expected) in [(NOBODY, NOBODY, NOBODY), (NOBODY, 0, 0), (0, NOBODY, 0)] {
+        let (dir, port) = (tempfile::tempdir().unwrap(), free_ports(1));
+        let at = |name| dir.path().join(name);
+        fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
+        for (name, owner) in [("node", of_dir), ("mp1", of_disk)] {
+            fs::create_dir(at(name)).and_then(|()| chown(at(name), Some(owner), None)).unwrap();
+        }
+        // The build may be in a directory that only root can enter.
+        fs::hard_link(nodes::WEIR, at("weir"))
+            .or_else(|_| fs::copy(nodes::WEIR, at("weir")).map(drop))
+            .unwrap();
+        let mut command = nodes::command_of(at("weir"));
+        command.args(Single::new(dir.path(), port).command().get_args());
+        let _node = Node::run(&mut command, port, dir.path());
+        for name in ["node/lock", "node/control", "mp1/.weir"] {
+            assert_eq!(at(name).metadata().unwrap().uid(), expected, "{name}");
+        }
+    }
 }

@@ -4,13 +4,17 @@
 //! when its future resolves, because redb syncs before it returns. The exception is the ID of the last committed entry,
 //! which becomes durable with the next durable transaction. That ID is only a hint: Raft can find it again by itself.
 
+use std::cell::Cell;
 use std::fs;
+use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt;
+use std::panic::{self, UnwindSafe};
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use redb::{
-    Database, Durability, ReadTransaction, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction,
+    Database, DatabaseError, Durability, ReadTransaction, ReadableDatabase, ReadableTable, StorageError,
+    TableDefinition, WriteTransaction,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -61,6 +65,9 @@ pub(super) mod key {
 
 /// redb's page cache in bytes. It can be small, because the state is small and held in memory anyway.
 const CACHE_BYTES: usize = 8 << 20;
+/// For a damaged file.
+const REMEDY: &str =
+    "Move its directory aside, and follow \"Disaster recovery\" in the operations guide for a lost `dir`";
 
 /// Errors of the state file.
 #[derive(Debug, thiserror::Error)]
@@ -89,6 +96,52 @@ impl<E: Into<redb::Error>> From<E> for DbError {
     fn from(error: E) -> Self {
         Self::Redb(Box::new(error.into()))
     }
+}
+
+/// Opens the file, and verifies the checksums of an existing one. redb trusts a file that was closed cleanly, and panics
+/// at its damage.
+fn open_checked(path: &Path, is_new: bool) -> Result<Database, ControlError> {
+    let failed = |what: String| ControlError::State { path: path.to_owned(), what };
+    let damaged = |why: &str| failed(format!("the file is damaged ({why}). {REMEDY}"));
+    // redb would take it for a new file, and the node would forget its votes.
+    if fs::metadata(path).is_ok_and(|file| file.len() == 0) {
+        return Err(damaged("it is empty"));
+    }
+    let opened = catch_quietly(|| {
+        let mut database = Database::builder().set_cache_size(CACHE_BYTES).create(path)?;
+        if !is_new {
+            database.check_integrity()?;
+        }
+        Ok(database)
+    });
+    opened.ok_or_else(|| damaged("it is truncated or inconsistent"))?.map_err(|error| match error {
+        DatabaseError::DatabaseAlreadyOpen => ControlError::Locked { path: path.to_owned() },
+        DatabaseError::Storage(StorageError::Corrupted(why)) => damaged(&why),
+        DatabaseError::Storage(StorageError::Io(error))
+            if matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof) =>
+        {
+            damaged(&error.to_string())
+        }
+        error => failed(error.to_string()),
+    })
+}
+
+/// Returns `None` if `work` panics, and prints nothing about it.
+fn catch_quietly<T>(work: impl FnOnce() -> T + UnwindSafe) -> Option<T> {
+    thread_local!(static IS_QUIET: Cell<bool> = const { Cell::new(false) });
+    static HOOK: Once = Once::new();
+    HOOK.call_once(|| {
+        let print = panic::take_hook();
+        panic::set_hook(Box::new(move |info| {
+            if !IS_QUIET.get() {
+                print(info);
+            }
+        }));
+    });
+    IS_QUIET.set(true);
+    let result = panic::catch_unwind(work);
+    IS_QUIET.set(false);
+    result.ok()
 }
 
 /// Encodes `value` in postcard. `what` names it in the error.
@@ -134,10 +187,7 @@ impl Db {
         if fresh && at.exists() {
             fs::remove_file(&at).map_err(|e| wrap(e.to_string()))?;
         }
-        let database = Database::builder().set_cache_size(CACHE_BYTES).create(&at).map_err(|e| match e {
-            redb::DatabaseError::DatabaseAlreadyOpen => ControlError::Locked { path: path.clone() },
-            e => wrap(e.to_string()),
-        })?;
+        let database = open_checked(&at, fresh)?;
         let db =
             Self { database: Arc::new(database), format: KnownFormat::default(), vitals: Arc::default() };
         db.prepare().map_err(|e| wrap(e.to_string()))?;

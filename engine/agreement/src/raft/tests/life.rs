@@ -101,6 +101,25 @@ async fn one_file_one_process_one_node() {
     assert!(matches!(refused, ControlError::Identity { role: "gateway", .. }), "{refused}");
 }
 
+#[test]
+fn a_damaged_file_is_named_with_its_remedy() {
+    let dir = tempfile::tempdir().unwrap();
+    drop(Db::open(dir.path()).unwrap());
+    let path = dir.path().read_dir().unwrap().next().unwrap().unwrap().path();
+    let whole = std::fs::read(&path).unwrap();
+    for damaged in [&whole[..whole.len() / 2], &whole[..100], &[], &vec![0; whole.len()]] {
+        std::fs::write(&path, damaged).unwrap();
+        let error = Db::open(dir.path()).map(drop).unwrap_err().to_string();
+        assert!(error.contains(path.to_str().unwrap()) && error.contains("Disaster recovery"), "{error}");
+        assert!(std::fs::read(&path).unwrap() == damaged);
+    }
+    // The header is intact, and the name of a table is not.
+    let mut flipped = whole.clone();
+    (0..whole.len() - 4).filter(|at| whole[*at..].starts_with(b"meta")).for_each(|at| flipped[at] ^= 1);
+    std::fs::write(&path, flipped).unwrap();
+    assert!(Db::open(dir.path()).map(drop).unwrap_err().to_string().contains("is damaged"));
+}
+
 /// The process dies after an entry is on disk and before it is applied. The next start applies the entry.
 #[tokio::test]
 async fn an_appended_entry_survives_death_before_its_application() {
