@@ -33,10 +33,8 @@ pub(crate) async fn expire_forever(core: Arc<Core>) {
     loop {
         runtime::sleep(LOOK).await;
         let Some(view) = core.view().ok().filter(|_| core.raft.would_lead(runtime::now())) else { continue };
-        let is_lost = |target: &&Node| {
-            let since_ns = core.raft.published().absences().since_ns(&target.id).unwrap_or(u64::MAX);
-            Duration::from_nanos(runtime::now_ns().saturating_sub(since_ns)) > EPHEMERAL_AWAY_MAX
-        };
+        let is_lost =
+            |target: &&Node| core.raft.published().absences().silent_for(&target.id) > EPHEMERAL_AWAY_MAX;
         if view.smap.active_targets().any(Node::is_here) {
             let lost =
                 Vec::from_iter(view.smap.targets.values().filter(|one| one.is_ephemeral()).filter(is_lost));

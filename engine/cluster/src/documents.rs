@@ -169,10 +169,18 @@ impl Documents {
     }
 
     /// The buckets whose lifecycle rules were not carried out on this day, each with the time of its last job.
+    /// A job that a wrong clock has dated days ahead does not count.
     pub fn due(&self, now_ns: u64) -> impl Iterator<Item = (&Bucket, u64)> {
         let day = |ns: u64| ns / 1_000_000_000 / u64::from(self.settings.day_seconds);
         let all = self.buckets.iter().map(|(bucket, of)| (bucket, of.expired_ns));
-        all.filter(move |(bucket, last_ns)| day(*last_ns) < day(now_ns) && !self.expiry(bucket).is_empty())
+        let is_recent = move |last_ns| (day(now_ns)..=day(now_ns) + 1).contains(&day(last_ns));
+        all.filter(move |(bucket, last_ns)| !is_recent(*last_ns) && !self.expiry(bucket).is_empty())
+    }
+
+    /// The time of the latest job for a bucket that still has lifecycle rules. Such a job runs every day.
+    pub fn last_expiry_ns(&self) -> Option<u64> {
+        let ruled = self.buckets.iter().filter(|(bucket, _)| !self.expiry(bucket).is_empty());
+        ruled.map(|(_, of)| of.expired_ns).max().filter(|last_ns| *last_ns > 0)
     }
 
     /// Notes that a job for the lifecycle rules of a bucket begins.
@@ -347,5 +355,23 @@ impl Policies for ClusterView {
 
     fn any_with_policy(&self, test: &dyn Fn(&Bucket) -> bool) -> bool {
         self.documents.buckets.keys().any(|bucket| self.documents.policy(bucket).is_some() && test(bucket))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use weir_types::{BucketName, Provider};
+
+    use super::*;
+
+    #[test]
+    fn a_job_with_a_wrong_date_does_not_stop_expiry() {
+        let bucket = Bucket::global(Provider::Ais, BucketName::new("scratch").unwrap());
+        let rules = Document::Lifecycle { xml: Default::default(), rules: vec![ExpiryRule::default()] };
+        let (mut documents, day_ns) = (Documents::default(), u64::from(DAY_SECONDS) * 1_000_000_000);
+        documents.buckets.entry(bucket.clone()).or_default().documents.insert(rules.kind(), Arc::new(rules));
+        assert_eq!(documents.last_expiry_ns(), None);
+        documents.note_expiry(&bucket, 400 * day_ns);
+        assert_eq!([35, 399, 400, 401].map(|day| documents.due(day * day_ns).count()), [1, 0, 0, 1]);
     }
 }

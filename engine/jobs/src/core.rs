@@ -24,7 +24,7 @@ use crate::removal::Removals;
 use crate::runner::parts::{Parts, Progress};
 use crate::shared_rounds::SharedPages;
 use crate::write_back::Coordinator;
-use crate::{Links, Overdue, Turns};
+use crate::{ExpiryClock, Links, Overdue, Turns};
 
 /// How long a listing of buckets waits for an origin. It shows the known buckets anyway.
 const ORIGIN_BUCKETS_MAX: Duration = Duration::from_secs(8);
@@ -93,6 +93,8 @@ pub struct Core {
     pub turns: Turns,
     /// The listings that have waited long for an origin.
     pub overdue: Overdue,
+    /// The time for deletions by age.
+    pub expiry_clock: ExpiryClock,
 }
 
 impl Core {
@@ -105,6 +107,8 @@ impl Core {
         web: Arc<dyn Web>,
     ) -> Arc<Self> {
         let PeerService { raft, backend, removals, core: link } = hub;
+        let expiry_clock =
+            ExpiryClock::new(raft.view().ok().and_then(|view| view.documents.last_expiry_ns()));
         let core = Arc::new(Self {
             raft,
             backend,
@@ -128,6 +132,7 @@ impl Core {
             links: Links::default(),
             turns: Turns::new(sizes.control_workers),
             overdue: Overdue::default(),
+            expiry_clock,
         });
         core.link.tie(&core);
         runtime::spawn(core.clone().work_forever());

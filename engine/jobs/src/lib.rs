@@ -9,6 +9,7 @@
 //! | `scheduler` | starts and ends this target's parts of jobs |
 //! | `kinds`, `dsort` | the work of each kind of job |
 //! | `runner` | the means that all kinds share: progress, names, steps on objects, and pace |
+//! | `expiry_clock` | the time for deletions by age, which ignores steps of the wall clock |
 //! | `gather` | asks all targets, and combines their answers |
 //! | `shared_rounds` | lets concurrent requests share those calls |
 //! | `listings` | the stored listings and the inventories of remote buckets |
@@ -29,6 +30,7 @@ mod bypasses;
 mod core;
 mod dsort;
 mod etl;
+mod expiry_clock;
 mod gather;
 mod kinds;
 mod links;
@@ -50,6 +52,7 @@ mod write_back;
 pub use self::core::{Core, Web};
 pub use answer::PeerService;
 pub use dsort::of_sort;
+pub use expiry_clock::ExpiryClock;
 pub use gather::{Merge, count_by_pages, may_hold, union};
 pub use kinds::resilver;
 pub use links::Links;

@@ -116,17 +116,22 @@ pub(crate) async fn carry_out(
             };
             let digests = tokens.iter().map(|(digest, _)| *digest).collect();
             let _refused = core.users.refuse_ahead(digests);
-            return propose(core, UsersChange::Withdraw { tokens, now }).await.map(|()| None);
+            return propose(core, withdrawal(core, tokens)).await.map(|()| None);
         }
     };
     propose(core, change).await?;
     Ok(None)
 }
 
+/// The change also drops the revocations that have expired.
+fn withdrawal(core: &ControlCore, tokens: Vec<(weir_auth::TokenDigest, u64)>) -> UsersChange {
+    UsersChange::Withdraw { tokens, now: core.expiry_clock.now_ns() / 1_000_000_000 }
+}
+
 /// Revokes a user's tokens, and removes the user. A full list of revocations is an error, but does not keep the user.
 async fn remove_user(core: &ControlCore, name: String, now: u64) -> Result<(), ControlError> {
     let tokens = vec![user_revocation(&name, now)];
-    let revoked = match propose(core, UsersChange::Withdraw { tokens, now }).await {
+    let revoked = match propose(core, withdrawal(core, tokens)).await {
         Err(ControlError::Refused(why)) => {
             let what =
                 format!("{name} is removed, but a new user of that name would inherit the tokens: {why}");
@@ -193,8 +198,9 @@ pub(crate) async fn add_key(
         return Err(ClusterError::Conflict { what }.into());
     }
     let sealed = secrets_key(core).await?.seal(&id, &secret).map_err(failed)?;
-    let key =
-        UserKey { user: user.clone(), created_ns: now_ns, ends, rules, secret: sealed, serial: 0, creator };
+    // The change also drops the keys that had expired by this time.
+    let created_ns = now_ns.min(core.expiry_clock.now_ns());
+    let key = UserKey { user: user.clone(), created_ns, ends, rules, secret: sealed, serial: 0, creator };
     propose(core, UsersChange::AddKey { id: id.clone(), key: Box::new(key), replaces }).await?;
     let new = NewKeyJson { id, user, secret: secret.reveal(), ends: ends.map(time) };
     Ok(serde_json::json!(new))

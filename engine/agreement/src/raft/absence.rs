@@ -13,8 +13,8 @@ use crate::members::AWAY_AFTER;
 /// bound: its own start.
 #[derive(Default)]
 pub struct Absences {
-    /// Since when each node is silent, and when this process has noted that.
-    silent: Mutex<BTreeMap<NodeId, (u64, Instant)>>,
+    /// Since when each node is silent, when this process has noted that, and how long the silence had lasted then.
+    silent: Mutex<BTreeMap<NodeId, (u64, Instant, Duration)>>,
     /// The same for targets that hold no replicas, for whichever reason.
     excluded: Mutex<BTreeMap<NodeId, u64>>,
 }
@@ -30,13 +30,16 @@ impl Absences {
                 // The leader marks a node away after it was silent for this long, unless it announces its stop.
                 let silent = if node.is_restarting() { Duration::ZERO } else { AWAY_AFTER };
                 let silent_ns = u64::try_from(silent.as_nanos()).unwrap_or(u64::MAX);
-                since.insert(node.id.clone(), (now_ns.saturating_sub(silent_ns), crate::runtime::now()));
+                since.insert(
+                    node.id.clone(),
+                    (now_ns.saturating_sub(silent_ns), crate::runtime::now(), silent),
+                );
             }
         }
         let mut excluded = self.excluded.lock();
         excluded.retain(|id, _| smap.targets.get(id).is_some_and(|node| !node.holds_replicas()));
         for node in smap.targets.values().filter(|node| !node.holds_replicas()) {
-            excluded.entry(node.id.clone()).or_insert(since.get(&node.id).map_or(now_ns, |(ns, _)| *ns));
+            excluded.entry(node.id.clone()).or_insert(since.get(&node.id).map_or(now_ns, |(ns, ..)| *ns));
         }
     }
 
@@ -47,11 +50,19 @@ impl Absences {
 
     /// The time since when a node has been silent, in nanoseconds since 1970. `None` if it is not away.
     pub fn since_ns(&self, id: &NodeId) -> Option<u64> {
-        self.silent.lock().get(id).map(|(ns, _)| *ns)
+        self.silent.lock().get(id).map(|(ns, ..)| *ns)
     }
 
     /// For how long this process has seen a node marked offline. A step of the wall clock does not change it.
     pub fn offline_for(&self, id: &NodeId) -> Duration {
-        self.silent.lock().get(id).map_or(Duration::ZERO, |(_, noted)| crate::runtime::since(*noted))
+        self.silent.lock().get(id).map_or(Duration::ZERO, |(_, noted, _)| crate::runtime::since(*noted))
+    }
+
+    /// Like [`Self::offline_for`], with the silence that led to the mark.
+    pub fn silent_for(&self, id: &NodeId) -> Duration {
+        self.silent
+            .lock()
+            .get(id)
+            .map_or(Duration::ZERO, |(_, noted, before)| crate::runtime::since(*noted) + *before)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use weir_agreement::runtime::{self, now_ns};
+use weir_agreement::runtime;
 use weir_cluster::ClusterView;
 use weir_types::Error;
 
@@ -19,7 +19,7 @@ async fn drop_appends(core: &Core, view: &ClusterView, older: Duration, progress
     if !is_at_rest(view) {
         return;
     }
-    let since_ns = now_ns().saturating_sub(nanos(older));
+    let since_ns = core.expiry_clock.now_ns().saturating_sub(nanos(older));
     for (bucket, _) in view.bmd.iter().filter(|(bucket, _)| !bucket.is_remote()) {
         if progress.is_over() {
             return;

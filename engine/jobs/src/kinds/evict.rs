@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
-use weir_agreement::runtime::{self, now_ns};
+use weir_agreement::runtime;
 use weir_cluster::ClusterView;
 use weir_store::Terms;
 use weir_types::limits::EVICTIONS_TOGETHER_MAX;
@@ -79,7 +79,7 @@ async fn evict(core: &Core, view: &ClusterView, buckets: Vec<Bucket>, yields: bo
         view,
         blocks: remote.map(|bucket| (bucket.blocks(), bucket.clone())).collect(),
         buckets: &buckets,
-        unread_since_ns: now_ns().saturating_sub(nanos(view.config.lru.dont_evict_time)),
+        unread_since_ns: core.expiry_clock.now_ns().saturating_sub(nanos(view.config.lru.dont_evict_time)),
         yields,
         progress,
     };

@@ -6,7 +6,6 @@
 //! New tags and a sync of replicas give an object a new commit ID too, so the job then judges its new row.
 
 use futures_util::StreamExt;
-use weir_agreement::runtime::now_ns;
 use weir_store::{ListQuery, ListedObject};
 use weir_types::limits::JOB_OBJECTS_OF_DISK;
 use weir_types::{Aging, ExpiryRule, ObjectName};
@@ -60,8 +59,8 @@ fn prefixes(rules: &[ExpiryRule]) -> Vec<String> {
 /// The objects of a page that have expired by the rules and the length of a day as they are now.
 fn expired(share: &Share<'_>, page: Vec<Row>) -> Vec<Row> {
     let Ok(view) = share.core.view() else { return Vec::new() };
-    let (rules, day, now) =
-        (view.documents.expiry(share.bucket), view.documents.settings.day_seconds, now_ns() / 1_000_000_000);
+    let (rules, day) = (view.documents.expiry(share.bucket), view.documents.settings.day_seconds);
+    let now = share.core.expiry_clock.now_ns() / 1_000_000_000;
     let has_ended = |(name, object): &Row| {
         let aging = Aging {
             name: name.as_str(),
@@ -97,7 +96,7 @@ async fn remove(share: &Share<'_>, row: Row) {
 }
 
 async fn uploads(share: &Share<'_>, rules: &[ExpiryRule], day_seconds: u32) {
-    let now = now_ns() / 1_000_000_000;
+    let now = share.core.expiry_clock.now_ns() / 1_000_000_000;
     let has_ended = |name: &str, begun_ns| {
         let mut ends = rules.iter().filter_map(|rule| rule.end_of_upload(name, begun_ns, day_seconds));
         ends.any(|end| end <= now) && stands(share)

@@ -11,7 +11,6 @@ use weir_types::limits::EXPIRIES_RUNNING_MAX;
 
 use crate::core::Core;
 use crate::gather::may_hold;
-use crate::runner::parts::start_as;
 
 /// Pause after a job could not be begun.
 const ASK_AGAIN: Duration = Duration::from_secs(5);
@@ -52,11 +51,13 @@ impl Expiries {
                 && view.bmd.takes_objects(bucket).is_ok()
                 && view.may_expire(bucket)
         };
-        let due = view.documents.due(runtime::now_ns()).filter(is_free).min_by_key(|(_, last_ns)| *last_ns);
+        let now_ns = core.expiry_clock.now_ns();
+        let due = view.documents.due(now_ns).filter(is_free).min_by_key(|(_, last_ns)| *last_ns);
         let Some((bucket, _)) = due else { return };
         let Some(info) = view.bmd.get(bucket) else { return };
-        let order = JobOrder::Expire { bucket: bucket.clone(), bid: info.bid };
-        if let Err(error) = start_as(core, JobId::generate(runtime::random()), order).await {
+        let order = Box::new(JobOrder::Expire { bucket: bucket.clone(), bid: info.bid });
+        let start = Command::StartJob { id: JobId::generate(runtime::random()), order, now_ns, caller: None };
+        if let Err(error) = core.raft.propose(start).await {
             tracing::debug!(%bucket, "cannot carry out the lifecycle rules yet: {error}");
             self.not_before = Some(runtime::now() + ASK_AGAIN);
         }

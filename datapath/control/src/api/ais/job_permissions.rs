@@ -82,8 +82,7 @@ fn now() -> u64 {
 /// Whether a node cannot be expected to check the callers that it has admitted.
 fn is_gone(core: &ControlCore, view: &ClusterView, id: &str) -> bool {
     let Some(node) = view.smap.node(id) else { return true };
-    let since_ns = core.raft.published().absences().since_ns(&node.id);
-    since_ns.is_some_and(|since| Duration::from_nanos(runtime::now_ns().saturating_sub(since)) > ABSENCE_MAX)
+    core.raft.published().absences().silent_for(&node.id) > ABSENCE_MAX
 }
 
 /// Fails with the reason why the job must stop.

@@ -13,7 +13,6 @@ use crate::members::{AWAY_AFTER, LeaderState, PeersState};
 use crate::raft::admission::asks_to_cache;
 use crate::raft::command::Command;
 use crate::raft::node::RaftNode;
-use crate::runtime;
 
 /// Cache nodes that one log entry marks offline. It removes at most as many.
 const DROPPED_MAX: usize = 4096;
@@ -64,9 +63,8 @@ impl RaftNode {
             return None;
         }
         leading.caches_tended_at = now;
-        let lost_before_ns = runtime::now_ns().saturating_sub(CACHE_AWAY_SECONDS_MAX * 1_000_000_000);
         let is_lost = |node: &&Node| {
-            self.published().absences().since_ns(&node.id).is_some_and(|ns| ns < lost_before_ns)
+            self.published().absences().silent_for(&node.id).as_secs() >= CACHE_AWAY_SECONDS_MAX
         };
         let mut lost = caches().filter(is_lost).map(|node| node.id.clone()).inspect(|id| {
             tracing::info!("the cache node {id} is still offline: removed from the cluster");
