@@ -93,7 +93,8 @@ impl Evidence {
 pub(crate) async fn watch_forever(core: Arc<ControlCore>) {
     let (mut suspicion, mut proof) = <(Evidence, Evidence)>::default();
     while let Ok(view) = core.view() {
-        let (is_cut_off, is_proven) = if core.raft.lease().holds(Instant::now()) {
+        let had_lease = core.raft.lease().holds(Instant::now());
+        let (is_cut_off, is_proven) = if had_lease {
             // This notes that the replicas have settled, even if no probe asks at that time.
             let _ = core.in_service();
             (suspicion, proof) = Default::default();
@@ -115,6 +116,12 @@ pub(crate) async fn watch_forever(core: Arc<ControlCore>) {
             tracing::error!("{}", NotInService::Expired);
         }
         view.health.set_expired(is_expired);
+        // This round's requests have read the clocks of other nodes.
+        let is_refused = !had_lease && crate::clock::clocks(&view).is_own_refused();
+        if is_refused && !view.health.is_clock_refused() {
+            tracing::error!("{}", NotInService::Clock);
+        }
+        view.health.set_clock_refused(is_refused);
         runtime::sleep(ROUND).await;
     }
 }
@@ -157,7 +164,8 @@ pub(crate) async fn is_cut_off_after(core: &ControlCore, view: &ClusterView, tim
         && answers.iter().flatten().any(|status| has_lease(status) == Some(true))
 }
 
-fn some_others(view: &ClusterView) -> Vec<&Node> {
+/// A few gateways and targets, at random.
+pub(crate) fn some_others(view: &ClusterView) -> Vec<&Node> {
     let mut picked = Vec::new();
     for nodes in [&view.smap.gateways, &view.smap.targets] {
         let is_other = |node: &&Node| node.is_here() && !node.is_cache() && !view.me.is(node);

@@ -65,6 +65,7 @@ impl ControlCore {
         });
         runtime::spawn(users::share_seals(core.clone()));
         runtime::spawn(api::enforce_forever(core.clone()));
+        runtime::spawn(crate::clock::watch_forever(core.clone()));
         runtime::spawn(crate::labels::free_forever(core.clone()));
         core.figures.history.keep(&core);
         if core.raft.peers_state().is_some() {

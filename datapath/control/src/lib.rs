@@ -14,6 +14,7 @@ mod api;
 mod bypasses;
 mod cache;
 mod certificate;
+mod clock;
 mod config;
 mod contact;
 mod core;

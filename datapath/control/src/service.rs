@@ -28,6 +28,11 @@ pub enum NotInService {
         "this node refuses clients, because it has had no contact with a quorum for too long to check permissions"
     )]
     Expired,
+    /// Its peers refuse it for its clock.
+    #[error(
+        "this node refuses clients, because its clock is too far from those of the other hosts: synchronize the clocks"
+    )]
+    Clock,
     /// The map lacks one of its nodes, or marks one as away.
     #[error("the cluster map does not show this node as online")]
     NotOnMap,
@@ -59,13 +64,19 @@ impl ControlCore {
             has_lease: self.raft.lease().holds(Instant::now()),
             symptoms: (*view.health.symptoms()).clone(),
             broken_control_links: self.links.broken(),
+            clock_step_seconds: self.expiry_clock.behind().as_secs(),
         }
+    }
+
+    pub(crate) fn is_clock_refused(&self, view: &ClusterView) -> bool {
+        view.health.is_clock_refused() && !self.raft.lease().holds(Instant::now())
     }
 
     /// Fails unless the process runs, has targets, and has a view that is as new as any that a client could get.
     pub(crate) fn is_current(&self, view: &ClusterView) -> Result<(), NotInService> {
         match self.raft.lease().over_for(Instant::now()) {
             _ if !self.backend.is_ready() => Err(NotInService::NotListening),
+            _ if self.is_clock_refused(view) => Err(NotInService::Clock),
             _ if view.health.is_lagging() => Err(NotInService::CutOff),
             None => Err(NotInService::NoLease),
             Some(over) if !over.is_zero() && view.health.is_expired() => Err(NotInService::Expired),

@@ -11,7 +11,7 @@ use arc_swap::ArcSwap;
 use serde::{Deserialize, Serialize};
 
 use crate::promises::Promises;
-use crate::{Node, NodeFlags, NodeId};
+use crate::{ClockReadings, Node, NodeFlags, NodeId};
 
 /// Why the leader has taken a running node out of service, or out of the replica sets.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -82,6 +82,9 @@ pub struct Health {
     symptoms: ArcSwap<Symptoms>,
     is_lagging: AtomicBool,
     is_expired: AtomicBool,
+    is_clock_refused: AtomicBool,
+    /// The clocks of the other processes.
+    pub clocks: ClockReadings,
     pub(crate) promises: Promises,
 }
 
@@ -118,6 +121,18 @@ impl Health {
     /// Sets [`Self::is_expired`].
     pub fn set_expired(&self, is_expired: bool) {
         self.is_expired.store(is_expired, Ordering::Relaxed);
+    }
+
+    /// Whether this process has no lease, and its peers refuse it for its clock. The flag is cleared only a moment after
+    /// a new lease.
+    #[inline]
+    pub fn is_clock_refused(&self) -> bool {
+        self.is_clock_refused.load(Ordering::Relaxed)
+    }
+
+    /// Sets [`Self::is_clock_refused`].
+    pub fn set_clock_refused(&self, is_refused: bool) {
+        self.is_clock_refused.store(is_refused, Ordering::Relaxed);
     }
 
     /// Changes the symptoms. `change` runs again if another thread changed them meanwhile.

@@ -11,6 +11,7 @@ mod bmd;
 mod bucket_props;
 mod budgets;
 mod cache_rules;
+mod clocks;
 pub mod config;
 mod copy_order;
 mod credits;
@@ -67,6 +68,7 @@ pub use cache_rules::{
     CacheChange, CacheRule, CacheRules, Edit, IMMUTABLE, POINTER_FILES, PinCount, PinSizes, Policy,
     is_pointer_file,
 };
+pub use clocks::{ClockReadings, Clocks};
 pub use config::{ClusterConfig, ConfigPatch, Space};
 pub use copy_order::{CopyKind, CopyOrder};
 pub use credits::Credits;

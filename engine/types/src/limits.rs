@@ -211,6 +211,8 @@ pub const TOKEN_KEY_BYTES_MIN: usize = 16;
 pub const JOIN_SECRET_BYTES_MIN: usize = 16;
 /// Seconds that the clocks of two nodes may differ.
 pub const PEER_SKEW_SECONDS_MAX: u64 = 60;
+/// Seconds of such a difference from which it is reported. NTP keeps clocks far closer.
+pub const PEER_SKEW_NOTICE_SECONDS: u64 = 3;
 /// A node keeps its latest log lines in memory, for clients that ask for them. This is the size of one page of that
 /// log, in bytes. The node keeps two pages of all lines, and two of warnings and errors.
 pub const LOG_PAGE_BYTES: usize = 512 << 10;

@@ -419,6 +419,8 @@ pub struct NodeHealth {
     pub symptoms: weir_cluster::Symptoms,
     /// The targets whose control port it reaches only through the leader.
     pub broken_control_links: Vec<weir_cluster::NodeId>,
+    /// The length of a forward step of its clock that expiry still ignores; 0 without one.
+    pub clock_step_seconds: u64,
 }
 
 impl NodeStatus {

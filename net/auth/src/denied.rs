@@ -159,6 +159,12 @@ pub enum Denied {
     /// A node vouches for the request, but to another node, whose address this one may have taken over.
     #[error("this request was meant for another node, which is no longer at this address: try again")]
     Misdirected,
+    /// The clocks of this node and of another are too far apart to judge the request.
+    #[error(
+        "the clocks of the nodes are more than {} s apart: try again, and see `weir top` for the host with the wrong clock",
+        limits::PEER_SKEW_SECONDS_MAX
+    )]
+    Clock,
     /// The ticket of a redirect is not for this read, or is too old.
     #[error("the ticket in this URL has expired, or is for another read: repeat the original request")]
     Ticket,
@@ -197,6 +203,21 @@ fn in_words(need: Need) -> String {
 }
 
 impl Denied {
+    /// Whether a wrong clock of this node can cause the refusal of a valid credential.
+    pub fn depends_on_clock(&self) -> bool {
+        matches!(
+            self,
+            Self::Skewed
+                | Self::Expired
+                | Self::KeyEnded
+                | Self::Token
+                | Self::TokenExpired
+                | Self::SessionEnded
+                | Self::Ticket
+                | Self::Peer
+        )
+    }
+
     /// HTTP status and error code of the S3 API.
     pub fn s3(&self) -> (u16, &'static str) {
         match self {
@@ -230,7 +251,9 @@ impl Denied {
             Self::Skewed => (403, "RequestTimeTooSkewed"),
             Self::NoPayloadHash => (400, "MissingSecurityHeader"),
             Self::TooFast(_) => (503, "SlowDown"),
-            Self::Lagging | Self::IssuerUnreachable | Self::Misdirected => (503, "ServiceUnavailable"),
+            Self::Lagging | Self::IssuerUnreachable | Self::Misdirected | Self::Clock => {
+                (503, "ServiceUnavailable")
+            }
             Self::PayloadMode => (501, "NotImplemented"),
             Self::TokensOff
             | Self::Token
@@ -277,7 +300,7 @@ impl Denied {
             | Self::Peer => 403,
             Self::BadEscape => 400,
             Self::TooFast(_) => 429,
-            Self::Lagging | Self::IssuerUnreachable | Self::Misdirected => 503,
+            Self::Lagging | Self::IssuerUnreachable | Self::Misdirected | Self::Clock => 503,
             _ => 401,
         }
     }
@@ -288,7 +311,7 @@ impl Classified for Denied {
         if let Self::TooFast(retry_s) = *self {
             return Class::Limited { retry_s };
         }
-        if matches!(self, Self::Lagging | Self::IssuerUnreachable | Self::Misdirected) {
+        if matches!(self, Self::Lagging | Self::IssuerUnreachable | Self::Misdirected | Self::Clock) {
             return Class::Unavailable;
         }
         Reason::Credential { status: self.ais_status(), code: self.s3().1 }.into()

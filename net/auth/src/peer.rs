@@ -200,7 +200,7 @@ impl PeerVerifier {
 
     fn judge(&self, s: &Statement<'_>, now_ms: u64) -> Result<Peer, PeerDenied> {
         if s.at_ms.abs_diff(now_ms) > PEER_SKEW_SECONDS_MAX * 1000 {
-            return Err(PeerDenied::Skewed { by_ms: s.at_ms.abs_diff(now_ms) });
+            return Err(PeerDenied::Skewed { by_ms: s.at_ms.abs_diff(now_ms), is_ahead: s.at_ms > now_ms });
         }
         let joining = s.cluster == NOT_KNOWN;
         if !joining && s.cluster != self.cluster {
@@ -227,6 +227,8 @@ pub enum PeerDenied {
     Skewed {
         /// The difference in milliseconds.
         by_ms: u64,
+        /// Whether the sender's time is the later one.
+        is_ahead: bool,
     },
     /// The sender belongs to another cluster.
     #[error(

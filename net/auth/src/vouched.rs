@@ -224,7 +224,11 @@ impl Vouching {
         let (proof, text) = voucher.split_once('.').ok_or(Denied::Peer)?;
         let proof = BASE64.decode(proof).ok().and_then(|bytes| String::from_utf8(bytes).ok());
         let proof = proof.ok_or(Denied::Peer)?;
-        expect_member(self.verifier.verify(&proof, head.method.as_str(), target, &content(text), now_ms))?;
+        match self.verifier.verify(&proof, head.method.as_str(), target, &content(text), now_ms) {
+            // The client may have kept it for too long.
+            Err(PeerDenied::Skewed { is_ahead: false, .. }) => return Err(Denied::Peer),
+            sender => expect_member(sender)?,
+        }
         let (grant, source, _) = decode(text, unchained(head)?)?;
         // The client may follow the redirect a minute after it got it. Its credential may have been withdrawn meanwhile,
         // or its rights changed.
@@ -271,6 +275,7 @@ fn expect_member(sender: Result<Peer, PeerDenied>) -> Result<(), Denied> {
     match sender {
         Ok(peer) if !peer.is_joining() => Ok(()),
         Err(PeerDenied::Addressee { .. }) => Err(Denied::Misdirected),
+        Err(PeerDenied::Skewed { .. }) => Err(Denied::Clock),
         _ => Err(Denied::Peer),
     }
 }
@@ -529,7 +534,6 @@ mod tests {
         assert_ne!(wider, good);
         for (request, now) in [
             (request("another secret..."), NOW),
-            (good.clone(), NOW + 3_600_000),
             (good.replace("weir-index: 7", "weir-index: 6"), NOW),
             (good.replace("/b/o?x=1", "/b/o?x=2"), NOW),
             (good.replace("PUT", "DELETE"), NOW),
@@ -537,6 +541,10 @@ mod tests {
             (wider, NOW),
         ] {
             assert_eq!(take(&request, now).unwrap_err(), Denied::Peer, "{request}");
+        }
+        for now in [NOW - 90_000, NOW + 90_000] {
+            assert_eq!(take(&good, now).unwrap_err(), Denied::Clock, "clients must retry");
+            assert_eq!(take(&request("another secret..."), now).unwrap_err(), Denied::Peer);
         }
     }
 
@@ -555,6 +563,7 @@ mod tests {
         assert_eq!(take(&good, "t1t1t1t1", NOW), Ok(()));
         assert_eq!(take(&good, "t2t2t2t2", NOW), Err(Denied::Ticket));
         assert_eq!(take(&good, "t1t1t1t1", NOW + 61_000), Err(Denied::Ticket));
+        assert_eq!(take(&good, "t1t1t1t1", NOW - 61_000), Err(Denied::Clock));
         for (from, to) in [
             ("GET", "DELETE"),
             ("/o", "/p"),

@@ -8,6 +8,7 @@ mod batches;
 mod bucket_jobs;
 mod cache_command;
 mod client;
+mod clocks;
 mod clouds;
 mod cluster;
 mod commands;

@@ -1,7 +1,7 @@
 //! Sends requests to other nodes.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -12,11 +12,11 @@ use hyper_util::rt::{TokioExecutor, TokioTimer};
 use tokio::sync::Semaphore;
 use weir_agreement::{Network, PeerAnswer, PeerCall, PeerError, Published, Transport};
 use weir_auth::{NOT_KNOWN, PEER_HEADER, PeerDenied, PeerKey, Statement};
-use weir_cluster::{ClusterUuid, Format, Me, NodeId};
+use weir_cluster::{Clocks, ClusterUuid, Format, Me, NodeId};
 use weir_types::limits::{NODES_MAX, PEER_BODY_BYTES_MAX, PEER_CALL_MILLIS_MAX};
 
 use super::connector::Connector;
-use super::{FORMAT_HEADER, PATH, now_ms, reason};
+use super::{FORMAT_HEADER, PATH, TIME_HEADER, now_ms, reason};
 use crate::PeersConfig;
 
 /// Number of idle connections kept to each node for Raft and leases.
@@ -39,6 +39,8 @@ struct Peers {
     key: PeerKey,
     cluster: String,
     from: String,
+    /// The view, which keeps the readings of clocks. `None` until this process belongs to a cluster.
+    published: Option<Published>,
 }
 
 impl Network for PeersConfig {
@@ -57,7 +59,8 @@ impl Network for PeersConfig {
         };
         let from = published.me().id().map_or(NOT_KNOWN, NodeId::as_str);
         let connector = Connector::new(self.published_tls(published), Some(published.clone()));
-        Box::new(Peers::new(self.key.clone(), &connector, cluster.as_str(), from))
+        let peers = Peers::new(self.key.clone(), &connector, cluster.as_str(), from);
+        Box::new(Peers { published: Some(published.clone()), ..peers })
     }
 }
 
@@ -92,6 +95,7 @@ impl Peers {
             key,
             cluster: cluster.into(),
             from: from.into(),
+            published: None,
         }
     }
 
@@ -122,6 +126,7 @@ impl Peers {
             .body(Full::new(Bytes::from(body)))
             .map_err(|e| PeerError::Unreachable(at(&e)))?;
         let pool = if call.is_agreement() { &self.agreement } else { &self.work };
+        let sent = Instant::now();
         let whole = receive(pool.request(request), at(&""));
         // A dropped request closes its connection. A slow peer would then get a handshake after each timeout, and
         // become slower still.
@@ -137,18 +142,31 @@ impl Peers {
         };
         let (status, body) = (response.status(), response.body());
         let came = response.headers().get(PEER_HEADER).and_then(|v| v.to_str().ok()).unwrap_or("");
+        let is_signed = self.key.is_answer(&proof, status.as_u16(), body, came);
+        let is_skewed = is_signed && self.note_clock(to, sent, &response);
         if status != StatusCode::OK {
             let text: String = String::from_utf8_lossy(body).chars().take(500).collect();
-            return Err(if status == StatusCode::FORBIDDEN {
-                PeerError::Refused(at(&text))
-            } else {
-                PeerError::Failed(at(&text))
+            return Err(match status {
+                // A seed's refusal would end a member's start, although the wrong clock may be the seed's.
+                StatusCode::FORBIDDEN if is_skewed => PeerError::Unreachable(at(&text)),
+                StatusCode::FORBIDDEN => PeerError::Refused(at(&text)),
+                _ => PeerError::Failed(at(&text)),
             });
         }
-        if !self.key.is_answer(&proof, status.as_u16(), body, came) {
+        if !is_signed {
             return Err(PeerError::Failed(at(&"the response is not signed with the join secret")));
         }
         PeerAnswer::decode(body).map_err(|e| PeerError::Failed(at(&e)))
+    }
+
+    /// Records the clock of node `to`, if this process has a view. Returns whether it is too far from this host's.
+    fn note_clock(&self, to: &str, sent: Instant, response: &Response<Bytes>) -> bool {
+        let time = response.headers().get(TIME_HEADER).and_then(|v| v.to_str().ok()?.parse::<u64>().ok());
+        let Some((time_ms, views)) = time.zip(self.published.as_ref().and_then(Published::views)) else {
+            return false;
+        };
+        views.load().health.clocks.note(to, time_ms, sent, Instant::now());
+        Clocks::is_excessive(time_ms.wrapping_sub(now_ms()).cast_signed())
     }
 }
 

@@ -23,6 +23,9 @@ const PATH: &str = "/weir/peer";
 /// The header field with the newest format that the sender supports. Releases up to 0.4.0 do not send it.
 const FORMAT_HEADER: &str = "weir-format";
 
+/// The header field of a response with its sender's clock, in milliseconds since 1970. Releases up to 0.5.0 do not send it.
+const TIME_HEADER: &str = "weir-time";
+
 /// Milliseconds since 1970, for the proofs.
 fn now_ms() -> u64 {
     runtime::now_ns() / 1_000_000

@@ -37,7 +37,7 @@ use weir_types::limits::{
 
 use super::refusals::Refusals;
 use super::socket::Socket;
-use super::{FORMAT_HEADER, PATH, now_ms};
+use super::{FORMAT_HEADER, PATH, TIME_HEADER, now_ms};
 use crate::core::Link;
 
 /// How long an open connection may take to send a request's head, in seconds. It is long because peers keep
@@ -216,6 +216,7 @@ impl Server {
         let signed = self.verifier.key().sign_answer(&proof, status.as_u16(), &body);
         let mut response = Response::new(Full::new(Bytes::from(body)));
         *response.status_mut() = status;
+        response.headers_mut().insert(TIME_HEADER, now_ms().into());
         if let Ok(value) = signed.parse() {
             response.headers_mut().insert(PEER_HEADER, value);
         }

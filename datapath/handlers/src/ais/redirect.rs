@@ -40,7 +40,7 @@ pub(super) fn vouched(request: &Request<'_>) -> Option<Result<Grant, Denied>> {
     }
     let marker = Query::parse(request.head.query).ok()?.marker()?;
     let taken = vouching.take_redirected(&request.head, marker.index, now_ns() / 1_000_000)?;
-    Some(taken.and_then(|grant| {
+    Some(request.unless_clock_is_wrong(taken).and_then(|grant| {
         request.note_caller(&grant);
         let has_rate = request.shard.has_rate_limit(&grant);
         if has_rate && super::replays::is_replay(&marker) {

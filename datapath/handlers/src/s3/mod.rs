@@ -82,7 +82,9 @@ async fn admit_and_serve(
                 _ => Op::Control,
             };
             let error = match denied {
-                weir_auth::Denied::Misdirected => S3Error::of(denied).with_header(FAILOVER_HEADER, "1"),
+                weir_auth::Denied::Misdirected | weir_auth::Denied::Clock => {
+                    S3Error::of(denied).with_header(FAILOVER_HEADER, "1")
+                }
                 _ => S3Error::of(denied),
             };
             refuse(request, conn, kind, error.into()).await

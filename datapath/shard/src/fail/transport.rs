@@ -32,7 +32,7 @@ pub enum LinkError {
     #[error("{0}")]
     Http(#[from] HttpError),
     /// The peer answered with an error.
-    #[error("it returned {0}")]
+    #[error("it returned {0}{hint}", hint = if *.0 == 403 { ", as it does if the clocks of the nodes differ" } else { "" })]
     Answered(u16),
     /// The peer cannot hand an object over at the moment, and expects that it soon can.
     #[error("it returned 503: try again")]

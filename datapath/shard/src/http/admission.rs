@@ -1,5 +1,7 @@
 //! Admits a request: the gate checks its credential, and the grant is put under the policies of buckets.
 
+use std::time::Instant;
+
 use weir_auth::{Arrival, Denied, Facts, Grant, has_ticket};
 use weir_disks::committer::now_ns;
 use weir_http::Method;
@@ -35,21 +37,32 @@ impl Request<'_> {
             });
         }
         if has_ticket(&self.head) {
-            return self.admit_ticket(now_ns);
+            return self.count(self.admit_ticket(now_ns), now_ns);
         }
         let arrival = self.arrival(now_ns);
-        let grant = shard
-            .gate
-            .admit(&self.head, &arrival)
-            .or_else(|denied| self.admit_by_settings(denied, &arrival))?;
-        self.count(grant, now_ns)
+        let admitted =
+            shard.gate.admit(&self.head, &arrival).or_else(|denied| self.admit_by_settings(denied, &arrival));
+        self.count(admitted, now_ns)
+    }
+
+    /// Replaces the verdict on a credential with a retryable error, if this node's peers refuse it for its clock.
+    pub fn unless_clock_is_wrong(&self, admitted: Result<Grant, Denied>) -> Result<Grant, Denied> {
+        let (view, lease) = (self.shard.shared.view.load(), &self.shard.shared.lease);
+        let is_wrong = match &admitted {
+            // This also covers the seconds between a step and the end of the lease.
+            Err(denied) => {
+                denied.depends_on_clock()
+                    && view.clocks(Instant::now(), now_ns() / 1_000_000).is_own_refused()
+            }
+            Ok(_) => view.health.is_clock_refused() && !lease.holds(self.began) && !self.is_monitoring(),
+        };
+        if is_wrong { Err(Denied::Clock) } else { admitted }
     }
 
     fn admit_ticket(&self, now_ns: u64) -> Result<Grant, Denied> {
         // Under a bucket's host name, the ticket's path would name another object.
         let vouching = self.shard.shared.vouching.as_ref().filter(|_| !self.is_virtual_hosted());
-        let grant = vouching.ok_or(Denied::Ticket)?.take_ticket(&self.head, now_ns / 1_000_000)?;
-        self.count(grant, now_ns)
+        vouching.ok_or(Denied::Ticket)?.take_ticket(&self.head, now_ns / 1_000_000)
     }
 
     /// The value for [`Request::follower`] in a request of the S3 or hub API.
@@ -91,7 +104,7 @@ impl Request<'_> {
                 policy,
                 (credential, signature, is_version_2),
                 token,
-            )?,
+            ),
             now_ns,
         )
     }
@@ -113,7 +126,8 @@ impl Request<'_> {
         Arrival { peer: self.client(), now: now_ns / 1_000_000_000 }
     }
 
-    fn count(&self, grant: Grant, now_ns: u64) -> Result<Grant, Denied> {
+    fn count(&self, admitted: Result<Grant, Denied>, now_ns: u64) -> Result<Grant, Denied> {
+        let grant = self.unless_clock_is_wrong(admitted)?;
         self.note_caller(&grant);
         if self.may_miss_revocations() && !self.is_monitoring() {
             return Err(Denied::Lagging);

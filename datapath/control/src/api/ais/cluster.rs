@@ -27,6 +27,7 @@ pub(super) fn probe(core: &ControlCore, query: HealthQuery) -> Option<Answer> {
     let view = core.view().ok()?;
     let passes = match query {
         HealthQuery::Alive => Ok(true),
+        HealthQuery::Ready if core.is_clock_refused(&view) => Err(crate::NotInService::Clock),
         HealthQuery::Ready => Ok(core.backend.is_ready()),
         HealthQuery::Serving => core.takes_clients(&view).map(|()| true),
         // A follower need not ask the leader: its own valid lease shows that a leader was active recently.

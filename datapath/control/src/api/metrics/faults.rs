@@ -14,6 +14,11 @@ pub(super) fn figures(out: &mut Metrics, core: &ControlCore, view: &ClusterView,
         "Whether this node holds a lease, and so may write.",
         u8::from(health.has_lease),
     );
+    out.gauge(
+        "weir_clock_skew_seconds",
+        "How far this node's clock is ahead of the cluster's; negative if it is behind.",
+        crate::clock::clocks(view).own_skew_ms() as f64 / 1000.0,
+    );
     out.begin("weir_disk_stalled", Kind::Gauge, "Whether the disk has an overdue operation.");
     for disk in disks {
         out.sample(
