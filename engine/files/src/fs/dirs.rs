@@ -7,7 +7,6 @@
 //!
 //! The root is never stale, because nobody could enter it again.
 
-use super::lookup::Stat;
 use super::state::FileSystem;
 use super::swaps::is_after;
 use crate::path_locks::{Mode, PathLock};
@@ -79,9 +78,9 @@ impl FileSystem {
     }
 
     /// Whether a file may be that of a successor, and a program may be inside a directory above it.
-    pub(super) fn may_mislead(&self, path: &str, file: &Stat) -> bool {
+    pub(super) fn may_mislead(&self, path: &str, modified_ns: u64) -> bool {
         let tree = self.tree.lock();
-        let is_older = |since| is_after(since, file.modified_ns);
+        let is_older = |since| is_after(since, modified_ns);
         path::ancestors(path)
             .filter_map(|dir| tree.get(tree.named(dir)?))
             .any(|dir| (dir.was_entered || dir.using.handles > 0) && dir.stamp.is_some_and(is_older))

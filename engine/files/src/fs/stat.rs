@@ -30,7 +30,10 @@ impl FileSystem {
             && self.with_inode(named.node, |dir| dir.is_dir && dir.stamp.is_none()).unwrap_or(false)
         {
             drop(self.check_stamp(named.node));
-        } else if named.is_file() && known != Some(named.node) && self.may_mislead(&path, &named.stat) {
+        } else if named.is_file()
+            && known != Some(named.node)
+            && self.may_mislead(&path, named.stat.modified_ns)
+        {
             drop(self.check_stamp(name.0));
         }
         // That may have found the parent replaced.
