@@ -8,6 +8,7 @@ import tarfile
 import pytest
 from harness import data
 from harness.files import found
+from harness.losses import until
 from harness.programs import program
 from harness.wire import once
 
@@ -21,8 +22,12 @@ def cached_bytes(path):
 
 
 def drop_pages(path):
-    subprocess.run(["dd", f"of={path}", "oflag=nocache", "conv=notrunc,fdatasync", "count=0", "status=none"], check=True)
-    assert cached_bytes(path) == 0
+    def is_dropped():
+        subprocess.run(["dd", f"of={path}", "oflag=nocache", "conv=notrunc,fdatasync", "count=0", "status=none"], check=True)
+        return cached_bytes(path) == 0
+
+    # A socket holds the pages that it has sent until they are acknowledged.
+    until("the kernel drops the pages", is_dropped, 10)
 
 
 def stored(node, name, content):
