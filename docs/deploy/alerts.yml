@@ -1,174 +1,162 @@
 # Alert rules for Prometheus: name this file in rule_files. The job is called "weir", as in docs/guide/operations.md.
 # Give each further cluster a job of its own.
+#
+# Weir decides what a problem is, and how severe: each alert has the labels kind, severity and host of weir_problems.
+# These rules only decide how long a problem may last before it alerts.
 groups:
   - name: weir
     rules:
-      - alert: WeirDown
-        expr: up{job="weir"} == 0
+      # Every voting gateway exports the list. One that is cut off from the others would blame them, so it does not count.
+      - record: weir:problems
+        expr: >-
+          max by (job, kind, severity, host) (weir_problems unless on (job, instance)
+          (weir_has_lease == 0 and on (job) max by (job) (weir_raft_leads * weir_has_lease) == 1))
+      - alert: WeirScrapeFails
+        expr: count by (job) (up{job="weir"} == 0) unless on (job) weir:problems{kind=~"host_offline|no_quorum"}
         for: 2m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} is unreachable"
-          description: "While a target is offline, its objects in local buckets return 503 unless they are replicated or erasure-coded. Start its process: systemctl status weir on its host."
-      - alert: WeirNoLeader
-        expr: sum by (job) (weir_raft_leads) == 0
-        for: 1m
-        labels: { severity: critical }
-        annotations:
-          summary: "The cluster has no leader"
-          description: "The cluster is read-only until the gateways have a quorum, and reads stop after stale_seconds. Start those that are offline."
-      - alert: WeirNodeFaulty
-        expr: max by (job, host, fault) (weir_node_fault) == 1
-        for: 1m
-        labels: { severity: critical }
-        annotations:
-          summary: "{{ $labels.host }} runs, but is marked as faulty: {{ $labels.fault }}"
-          description: "For lagging, check the disk of its state directory and its control port. For unreachable, check its network and its data port. For a disk, weir top names it. The node returns by itself."
-      - alert: WeirNoLease
-        expr: weir_has_lease == 0 and on (job) max by (job) (weir_raft_leads) == 1
-        for: 1m
-        labels: { severity: critical }
-        annotations:
-          summary: "{{ $labels.instance }} gets no lease from the leader"
-          description: "It refuses writes, and soon reads too. Check the disk of its state directory, and the network between its control port and the leader's."
-      - alert: WeirLinkBroken
-        expr: weir_peer_unreachable == 1
-        for: 1m
-        labels: { severity: critical }
-        annotations:
-          summary: "{{ $labels.instance }} cannot reach the {{ $labels.port }} port of {{ $labels.host }}"
-          description: "Check the firewall and the network path between the two hosts. weir top names the address."
-      - alert: WeirQuorumAtRisk
-        expr: max by (job, domain) (weir_quorum_at_risk) == 1
-        for: 30m
-        labels: { severity: warning }
-        annotations:
-          summary: "The loss of the failure domain {{ $labels.domain }} would take the quorum"
-          description: "Run gateways in at least three failure domains. The votes move by themselves."
-      - alert: WeirDiskStalled
-        expr: weir_disk_stalled == 1
-        for: 1m
-        labels: { severity: critical }
-        annotations:
-          summary: "{{ $labels.mountpath }} of {{ $labels.instance }} hangs"
-          description: "Check the device and dmesg on its host. The disk returns by itself. Otherwise run weir mountpath disable, and replace it."
-      - alert: WeirDiskOut
-        expr: weir_disk_in_service == 0 unless weir_disk_stalled == 1
-        labels: { severity: critical }
-        annotations:
-          summary: "{{ $labels.mountpath }} of {{ $labels.instance }} is out of service"
-          description: "weir mountpath list has the reason. docs/guide/operations.md, \"Disk failures\", has the steps."
-      - alert: WeirDiskEmptied
-        expr: weir_disks_emptied_total > 0 and (weir_uptime_seconds < 3600 or increase(weir_disks_emptied_total[1h]) > 0)
-        labels: { severity: warning }
-        annotations:
-          summary: "{{ $labels.instance }} has found a disk empty, and uses it again"
-          description: "Replicated, erasure-coded and remote objects are restored automatically. weir top names the buckets that have lost objects."
-      - alert: WeirDiskRefusesWrites
-        expr: weir_disk_fill == 2
-        labels: { severity: critical }
-        annotations:
-          summary: "{{ $labels.mountpath }} of {{ $labels.instance }} is full"
-          description: "Writes to this disk return 507. Delete objects, evict remote ones, or add a disk."
-      - alert: WeirDiskNearlyFull
-        expr: weir_disk_fill == 1
-        for: 10m
-        labels: { severity: warning }
-        annotations:
-          summary: "{{ $labels.mountpath }} of {{ $labels.instance }} is above space.highwm"
-          description: "Nothing more can be evicted. Set lru.enabled for remote buckets, remove pins, delete objects or add a disk."
-      - alert: WeirDamage
-        expr: increase(weir_disk_corrupt_blocks_total[1h]) > 0
-        labels: { severity: critical }
-        annotations:
-          summary: "{{ $labels.mountpath }} of {{ $labels.instance }} returned damaged blocks"
-          description: "No wrong byte was sent. weir scrub finds and repairs the objects; check the disk."
-      - alert: WeirUnderprotected
-        expr: weir_underprotected_objects > 0
-        for: 30m
-        labels: { severity: critical }
-        annotations:
-          summary: "Objects of {{ $labels.instance }} have less redundancy than their bucket requires"
-          description: "Another loss may destroy them. Start the targets that are offline, or add one. weir job ls ec-encode shows the repair."
-      - alert: WeirCertificateEnds
-        expr: weir_certificate_end_timestamp_seconds - time() < 14 * 86400
-        labels: { severity: warning }
-        annotations:
-          summary: "The certificate of {{ $labels.instance }} expires within two weeks"
-          description: "Run weir certificate renew on its host, or replace the files that [tls] names. The node needs no restart."
-      - alert: WeirCertificateRefused
-        expr: weir_certificate_refused == 1
-        labels: { severity: warning }
-        annotations:
-          summary: "{{ $labels.instance }} refuses the new files of its certificate"
-          description: "The old certificate stays in use, but the node would not start again. weir logs --errors has the reason."
-      - alert: WeirDiskBusy
-        expr: rate(weir_device_busy_seconds_total[10m]) > 0.95
-        for: 30m
-        labels: { severity: warning }
-        annotations:
-          summary: "{{ $labels.device }} of {{ $labels.instance }} has been busy for half an hour"
-          description: "Clients wait for this disk. More disks or targets share the load."
-      - alert: WeirErrors
-        expr: >-
-          sum by (instance) (rate(weir_request_errors_total{op=~"get|cold_get|put"}[5m]))
-          > 0.05 * sum by (instance) (rate(weir_requests_total{op=~"get|cold_get|put"}[5m])) > 1
-        for: 10m
-        labels: { severity: warning }
-        annotations:
-          summary: "More than 5 % of the requests to {{ $labels.instance }} fail"
-          description: "weir logs --errors names the causes. Requests for absent objects count, too."
-      - alert: WeirSlowReads
-        expr: histogram_quantile(0.99, sum by (instance, le) (rate(weir_request_duration_seconds_bucket{op="get"}[10m]))) > 5
+          summary: "Prometheus cannot scrape {{ $value }} of the cluster's hosts"
+          description: "Its page of targets has the error. For 401 or 403, renew its token. Otherwise check the network, and systemctl status weir on those hosts."
+      - alert: WeirUnwatched
+        expr: count by (job) (weir_uptime_seconds) unless on (job) weir_problems_age_seconds
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "The p99 read latency is above 5 s at {{ $labels.instance }}"
-          description: "Large objects or slow clients may be the cause. Otherwise look at the utilisation of the disks."
-      - alert: WeirFewVoters
-        expr: max by (job) (weir_raft_voters) < 3 and count by (job) (ais_proxy_uptime) >= 2
-        for: 5m
-        labels: { severity: warning }
-        annotations:
-          summary: "Fewer than 3 gateways vote"
-          description: "The loss of one more gateway may cost the quorum, which stops all writes. Start the missing ones, or add one."
-      - alert: WeirOverloaded
-        expr: rate(weir_overloaded_total[5m]) > 1
-        for: 10m
-        labels: { severity: warning }
-        annotations:
-          summary: "{{ $labels.instance }} is throttling requests"
-          description: "Clients see 429 or 503 and retry. Spread them over more nodes, or add some."
-      - alert: WeirNotSettled
-        expr: weir_disks_settled == 0
-        for: 6h
-        labels: { severity: warning }
-        annotations:
-          summary: "The resilver of {{ $labels.instance }} does not finish"
-          description: "weir job ls resilver names the objects that are left, and why."
-      - alert: WeirMountUnsaved
-        expr: weir_mount_unsaved_files > 0
+          summary: "No scraped node exports the list of problems, so the other alerts cannot fire"
+          description: "Scrape all gateways, and upgrade them to release 0.6.0 or later."
+      - alert: WeirNoLeader
+        expr: weir:problems{kind="no_quorum"}
         for: 1m
-        labels: { severity: critical }
-        annotations:
-          summary: "A mount that reports to {{ $labels.instance }} has files that it cannot save"
-          description: "weir top names the host, the directory, the file and the cause. Fix the cause, and the mount retries. Or mv the file to another name, or rm it to drop the unsaved changes."
-      - alert: WeirWriteBackBlocked
-        expr: max by (job, bucket, prefix) (weir_pending_blocked) == 1
+        annotations: { summary: "The gateways have no quorum, so the cluster is read-only", description: &see "weir top and the console have the cause and the remedy." }
+      - alert: WeirNoLease
+        expr: weir:problems{kind="no_lease"}
+        for: 1m
+        annotations: { summary: "A host gets no lease from the leader, and refuses writes", description: *see }
+      - alert: WeirDown
+        expr: weir:problems{kind="host_offline"}
+        for: 2m
+        annotations: { summary: "{{ $labels.host }} is offline, or does not respond", description: *see }
+      - alert: WeirNodeFaulty
+        expr: weir:problems{kind="host_faulty"}
+        for: 1m
+        annotations: { summary: "{{ $labels.host }} runs, but is faulty", description: *see }
+      - alert: WeirLinkBroken
+        expr: weir:problems{kind="link_broken"}
+        for: 1m
+        annotations: { summary: "Other hosts cannot reach a port of {{ $labels.host }}", description: *see }
+      - alert: WeirQuorumAtRisk
+        expr: weir:problems{kind="quorum_at_risk"}
+        for: 30m
+        annotations: { summary: "The loss of one failure domain would take the quorum", description: *see }
+      - alert: WeirFewVoters
+        expr: weir:problems{kind="few_voters"}
         for: 5m
-        labels: { severity: critical }
-        annotations:
-          summary: "The pending changes of {{ $labels.bucket }}/{{ $labels.prefix }} do not reach their origin"
-          description: "weir flush names the object, the cause and the remedy. Writers get SlowDown once the rule's limit is reached."
+        annotations: { summary: "The loss of one gateway would take the quorum", description: *see }
+      - alert: WeirClockSkew
+        expr: weir:problems{kind="clock_skew"}
+        for: 1m
+        annotations: { summary: "The clock of {{ $labels.host }} is wrong", description: *see }
+      - alert: WeirClockStep
+        expr: weir:problems{kind="clock_step"}
+        annotations: { summary: "The clock of {{ $labels.host }} has stepped, so expiry is delayed", description: *see }
+      - alert: WeirDiskOut
+        expr: weir:problems{kind="disk_out"}
+        annotations: { summary: "A disk of {{ $labels.host }} is out of service", description: *see }
+      - alert: WeirDiskStalled
+        expr: weir:problems{kind="disk_stalled"}
+        for: 1m
+        annotations: { summary: "A disk of {{ $labels.host }} hangs", description: *see }
+      - alert: WeirDiskRefusesWrites
+        expr: weir:problems{kind="disk_full"}
+        annotations: { summary: "A disk of {{ $labels.host }} is full", description: *see }
+      - alert: WeirDiskNearlyFull
+        expr: weir:problems{kind="disk_nearly_full"}
+        for: 10m
+        annotations: { summary: "A disk of {{ $labels.host }} is nearly full, and nothing more can be evicted", description: *see }
+      - alert: WeirDiskBusy
+        expr: weir:problems{kind="disk_slow"}
+        for: 30m
+        annotations: { summary: "Clients wait for a slow disk", description: *see }
+      - alert: WeirDiskEmptied
+        expr: weir:problems{kind="disk_emptied"}
+        annotations: { summary: "A disk was found empty, and objects may be gone", description: *see }
+      - alert: WeirDamage
+        expr: weir:problems{kind="disk_damaged"}
+        annotations: { summary: "A disk of {{ $labels.host }} has returned damaged blocks", description: *see }
+      - alert: WeirUnderprotected
+        expr: weir:problems{kind="underprotected"}
+        for: 30m
+        annotations: { summary: "Objects have less redundancy than their buckets require", description: *see }
+      - alert: WeirRedundancyAtRisk
+        expr: weir:problems{kind="redundancy_at_risk"}
+        for: 30m
+        annotations: { summary: "Protected objects may not survive the loss of one host", description: *see }
+      - alert: WeirOriginDown
+        expr: weir:problems{kind="origin_down"}
+        for: 1m
+        annotations: { summary: "An origin is unreachable, or fails requests", description: *see }
+      - alert: WeirOriginCredentials
+        expr: weir:problems{kind="origin_credentials"}
+        for: 1m
+        annotations: { summary: "An origin rejects the credentials of the nodes", description: *see }
+      - alert: WeirOriginSlow
+        expr: weir:problems{kind="origin_slow"}
+        for: 15m
+        annotations: { summary: "Clients wait for a slow origin", description: *see }
+      - alert: WeirWriteBackBlocked
+        expr: weir:problems{kind="write_back_blocked"}
+        for: 5m
+        annotations: { summary: "Pending changes do not reach their origin", description: *see }
       - alert: WeirWriteBackBehind
-        expr: max by (job, bucket, prefix) (weir_pending_oldest_seconds) > 3600
-        labels: { severity: warning }
-        annotations:
-          summary: "A change of {{ $labels.bucket }}/{{ $labels.prefix }} has been pending for more than an hour"
-          description: "The origin is down, or slower than the writers. weir cache shows the pending bytes."
+        expr: weir:problems{kind="write_back_behind"}
+        for: 10m
+        annotations: { summary: "Write-back does not keep up with the writers", description: *see }
+      - alert: WeirErrors
+        expr: weir:problems{kind="request_errors"}
+        for: 5m
+        annotations: { summary: "More than 1 % of the requests fail", description: *see }
+      - alert: WeirSlowReads
+        expr: weir:problems{kind="slow_requests"}
+        for: 15m
+        annotations: { summary: "More than 1 % of the requests are slow", description: *see }
+      - alert: WeirOverloaded
+        expr: weir:problems{kind="throttled"}
+        for: 10m
+        annotations: { summary: "A rate limit throttles a user", description: *see }
+      - alert: WeirCertificateEnds
+        expr: weir:problems{kind="certificate_expiry"}
+        annotations: { summary: "The certificate of {{ $labels.host }} expires within two weeks, or has expired", description: *see }
+      - alert: WeirCertificateRefused
+        expr: weir:problems{kind="certificate_refused"}
+        annotations: { summary: "{{ $labels.host }} refuses the new files of its certificate", description: *see }
+      - alert: WeirIssuerDown
+        expr: weir:problems{kind="issuer_down"}
+        for: 5m
+        annotations: { summary: "The signing keys of an identity provider cannot be fetched", description: *see }
+      - alert: WeirMountUnsaved
+        expr: weir:problems{kind="mount_unsaved"}
+        for: 1m
+        annotations: { summary: "A mount could not save a file", description: *see }
+      - alert: WeirJobFailed
+        expr: weir:problems{kind="job_failed"}
+        annotations: { summary: "A job has failed", description: *see }
+      - alert: WeirNotSettled
+        expr: weir:problems{kind="job_stuck"}
+        for: 1h
+        annotations: { summary: "A job cannot finish", description: *see }
+      - alert: WeirConfiguration
+        expr: weir:problems{kind="configuration"}
+        for: 30m
+        annotations: { summary: "The configuration of a host or a bucket needs a correction", description: *see }
+      - alert: WeirUpgradePending
+        expr: weir:problems{kind="upgrade_pending"}
+        for: 7d
+        annotations: { summary: "An upgrade is not finalized", description: *see }
+      - alert: WeirTotalsIncomplete
+        expr: weir:problems{kind="totals_incomplete"}
+        for: 30m
+        annotations: { summary: "The totals of requests lack a host", description: *see }
       - alert: WeirPanic
-        expr: increase(weir_panics_total[1h]) > 0
-        labels: { severity: warning }
-        annotations:
-          summary: "A request panicked at {{ $labels.instance }}"
-          description: "This is a bug. Report it with the log: weir logs --save DIR."
+        expr: weir:problems{kind="panic"}
+        annotations: { summary: "A request has panicked on {{ $labels.host }}", description: *see }

@@ -21,13 +21,17 @@ def test_charts_have_scales_and_hosts_have_their_nodes(log_in, team, origin):
     expect(chart.locator(".scale span")).to_have_text(["100 %", "50 %", "0"])
     expect(console.main.locator(".chart").filter(has_text="Throughput").locator(".scale")).to_contain_text("iB/s")
     expect(console.row("s3://busy")).to_contain_text("1 MiB")
-    hosts = {node["host"] for node in json.loads(team.must(*STATE).body)["nodes"]}
+    nodes = json.loads(team.must(*STATE).body)["nodes"]
+    hosts = {node["host"] for node in nodes}
     expect(console.main.locator(".hosts h2")).to_have_text(sorted(hosts))
-    expect(console.main.locator(".hosts .node")).to_have_count(4)
+    expect(console.main.locator(".hosts .node")).to_have_count(len({node["address"] for node in nodes}))
     expect(console.main.locator(".hosts .disk")).to_have_count(4)
     console.check("overview")
     chart.get_by_role("img").press("ArrowLeft")
     expect(chart.locator(".legend")).to_contain_text("10 s ago")
+    expect(console.main.locator(".chart h2")).to_contain_text(["Errors", "99th percentile latency"])
+    console.main.get_by_label("Period").select_option("Last 5 minutes")
+    expect(chart.locator(".times")).to_contain_text("5 min ago")
 
 
 def test_a_signed_link_shows_a_problem_whose_remedy_works(visit, team):

@@ -1,4 +1,4 @@
-"""promtool of Prometheus shows that each alert of docs/deploy/alerts.yml fires for its fault, and that none fires without one."""
+"""promtool of Prometheus shows when the rules of docs/deploy/alerts.yml fire. ci/clients/test_problems.py raises each problem in a cluster."""
 
 import re
 
@@ -7,46 +7,25 @@ import yaml
 from common import DEBIAN, RIG, ROOT, run
 
 RULES = ROOT / "docs/deploy/alerts.yml"
-ALERTS = [rule["alert"] for rule in yaml.safe_load(RULES.read_text())["groups"][0]["rules"]]
-# A series with its values on a healthy node, for 7 hours. `a+b` begins with a, and grows by b each minute.
-HEALTHY = {
-    "up": "1+0", "weir_uptime_seconds": "100000+60", "weir_raft_leads": "1+0", "weir_raft_voters": "3+0",
-    'ais_proxy_uptime{node_id="a"}': "1+0", 'ais_proxy_uptime{node_id="b"}': "1+0",
-    "weir_disk_in_service": "1+0", "weir_disks_emptied_total": "0+0", "weir_disk_fill": "0+0", "weir_disk_corrupt_blocks_total": "0+0",
-    "weir_underprotected_objects": "0+0", "weir_certificate_end_timestamp_seconds": "10000000+0", "weir_certificate_refused": "0+0",
-    "weir_device_busy_seconds_total": "0+30", 'weir_requests_total{op="get"}': "0+6000", 'weir_request_errors_total{op="get"}': "0+6",
-    'weir_request_duration_seconds_bucket{op="get",le="1"}': "0+6000", 'weir_request_duration_seconds_bucket{op="get",le="10"}': "0+6000",
-    'weir_request_duration_seconds_bucket{op="get",le="+Inf"}': "0+6000",
-    "weir_overloaded_total": "0+0", "weir_disks_settled": "1+0", "weir_panics_total": "0+0",
-    "weir_has_lease": "1+0", "weir_disk_stalled": "0+0",
-    "weir_pending_blocked": "0+0", "weir_pending_oldest_seconds": "600+0", "weir_mount_unsaved_files": "0+0",
-}
-FAULTS = {
-    "WeirDown": {"up": "0+0"},
-    "WeirNoLeader": {"weir_raft_leads": "0+0", "weir_has_lease": "0+0"},
-    "WeirNodeFaulty": {'weir_node_fault{host="b",fault="lagging"}': "1+0"},
-    "WeirNoLease": {"weir_has_lease": "0+0"},
-    "WeirLinkBroken": {'weir_peer_unreachable{host="b",port="data"}': "1+0"},
-    "WeirQuorumAtRisk": {'weir_quorum_at_risk{domain="rack1"}': "1+0"},
-    "WeirDiskStalled": {"weir_disk_stalled": "1+0", "weir_disk_in_service": "0+0"},
-    "WeirDiskOut": {"weir_disk_in_service": "0+0"},
-    "WeirDiskEmptied": {"weir_disks_emptied_total": "1+0", "weir_uptime_seconds": "60+0"},
-    "WeirDiskRefusesWrites": {"weir_disk_fill": "2+0"},
-    "WeirDiskNearlyFull": {"weir_disk_fill": "1+0"},
-    "WeirDamage": {"weir_disk_corrupt_blocks_total": "0+1"},
-    "WeirUnderprotected": {"weir_underprotected_objects": "5+0"},
-    "WeirCertificateEnds": {"weir_certificate_end_timestamp_seconds": "1000000+0"},
-    "WeirCertificateRefused": {"weir_certificate_refused": "1+0"},
-    "WeirDiskBusy": {"weir_device_busy_seconds_total": "0+60"},
-    "WeirErrors": {'weir_request_errors_total{op="get"}': "0+600"},
-    "WeirSlowReads": {'weir_request_duration_seconds_bucket{op="get",le="1"}': "0+5000"},
-    "WeirFewVoters": {"weir_raft_voters": "1+0"},
-    "WeirOverloaded": {"weir_overloaded_total": "0+600"},
-    "WeirNotSettled": {"weir_disks_settled": "0+0"},
-    "WeirMountUnsaved": {"weir_mount_unsaved_files": "1+0"},
-    "WeirWriteBackBlocked": {"weir_pending_blocked": "1+0"},
-    "WeirWriteBackBehind": {"weir_pending_oldest_seconds": "0+60"},
-    "WeirPanic": {"weir_panics_total": "0+1"},
+KINDS = {found[1]: rule["alert"] for rule in yaml.safe_load(RULES.read_text())["groups"][0]["rules"]
+         if (found := re.fullmatch(r'weir:problems{kind="(\w+)"}', rule["expr"]))}
+NODE = {"up": 1, "weir_uptime_seconds": 1, "weir_raft_leads": 0, "weir_has_lease": 1, "weir_problems_age_seconds": 0}
+
+
+def problem(kind):
+    return {f'weir_problems{{kind="{kind}",severity="critical"}}': 1}
+
+
+LEADER, CUT_OFF, GONE = NODE | {"weir_raft_leads": 1}, NODE | {"weir_has_lease": 0} | problem("no_quorum"), {"up": 0}
+# The series of two gateways, and the alerts that they must raise.
+CASES = {kind: ([LEADER | problem(kind), NODE | problem(kind)], [alert]) for kind, alert in KINDS.items()} | {
+    "healthy": ([LEADER, NODE], []),
+    "a dead host alerts once": ([LEADER | problem("host_offline"), GONE], ["WeirDown"]),
+    "a host that is cut off does not blame the others": ([LEADER | problem("host_offline"), CUT_OFF], ["WeirDown"]),
+    "no gateway has a lease": ([CUT_OFF, GONE], ["WeirNoLeader"]),
+    "a revoked token": ([GONE, GONE], ["WeirScrapeFails"]),
+    "a firewall before one host": ([LEADER, GONE], ["WeirScrapeFails"]),
+    "only targets are scraped": ([{"up": 1, "weir_uptime_seconds": 1}], ["WeirUnwatched"]),
 }
 
 
@@ -54,12 +33,14 @@ def state():
     return (RIG / "alerts.yml").read_text()
 
 
-@pytest.mark.parametrize("alert", [*ALERTS, None])
-def test_only_the_alert_of_a_fault_fires(alert):
-    series = [{"series": re.sub(r"\{|$", '{job="weir",instance="a",', name, count=1).removesuffix("}") + "}", "values": f"{values}x420"}
-              for name, values in (HEALTHY | (FAULTS[alert] if alert else {})).items()]
-    firing = {"expr": 'count by (alertname) (ALERTS{alertstate="firing"})', "eval_time": "7h",
-              "exp_samples": [{"labels": f'{{alertname="{alert}"}}', "value": 1}] if alert else []}
+@pytest.mark.parametrize("case", CASES)
+def test_only_the_alert_of_a_fault_fires(case):
+    nodes, alerts = CASES[case]
+    series = [{"series": re.sub(r"\{|$", f'{{job="weir",instance="{at}",', name, count=1).removesuffix("}") + "}", "values": f"{value}+0x3000"}
+              for at, node in enumerate(nodes) for name, value in node.items()]
+    firing = {"expr": 'count by (alertname) (ALERTS{alertstate="firing"})', "eval_time": "8d" if case == "upgrade_pending" else "2h",
+              "exp_samples": [{"labels": f'{{alertname="{alert}"}}', "value": 1} for alert in alerts]}
     (RIG / "alerts.yml").write_text(yaml.safe_dump({
-        "rule_files": [str(RULES)], "tests": [{"interval": "1m", "input_series": series, "promql_expr_test": [firing]}]}))
+        "rule_files": [str(RULES)], "evaluation_interval": "4m",
+        "tests": [{"interval": "4m", "input_series": series, "promql_expr_test": [firing]}]}))
     run(DEBIAN / "usr/bin/promtool", "test", "rules", RIG / "alerts.yml")

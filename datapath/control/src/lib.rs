@@ -35,6 +35,7 @@ mod sessions;
 mod thread;
 mod usage_copies;
 mod users;
+mod vitals;
 
 pub use certificate::{CERTIFICATE_SOON_SECONDS, Certificate, CertificateFacts};
 pub use config::{ControlConfig, Login, PeersConfig};

@@ -10,7 +10,7 @@ use weir_http::prometheus::{Kind, Metrics};
 use weir_work::DiskCounters;
 
 use crate::cache::LastCount;
-use crate::page::{History, Latest};
+use crate::page::{History, Latest, Watch};
 
 /// Counters of the control thread's answers, and the earlier readings from which rates are calculated.
 #[derive(Default)]
@@ -22,6 +22,10 @@ pub(crate) struct Figures {
     pub(crate) history: History,
     /// The last state that the live page showed.
     pub(crate) latest: Latest,
+    /// The last list of problems.
+    pub(crate) watch: Watch,
+    /// The events that are problems for a while.
+    pub(crate) events: crate::vitals::Events,
     /// The last count of the cached objects.
     pub(crate) cached: LastCount,
     /// The last counts of the prefixes that callers have asked about.

@@ -62,12 +62,19 @@ pub struct ControlResponse {
     pub body: Bytes,
     /// The request's waits, and its traffic with the origin.
     pub costs: Box<Totals>,
+    /// The code and the message of its error, for the request's record.
+    pub error: Option<Box<(&'static str, String)>>,
 }
 
 impl ControlResponse {
     /// A response without headers and body.
     pub fn new(status: u16) -> Self {
         Self { status, ..Self::default() }
+    }
+
+    /// An error response without headers and body.
+    pub(crate) fn failed(status: u16, code: &'static str, cause: String) -> Self {
+        Self { error: Some(Box::new((code, cause))), ..Self::new(status) }
     }
 
     /// Adds a header.

@@ -47,6 +47,7 @@ pub(crate) async fn serve(
         Err(refusal) => {
             let ended = refusal.end(request, conn, Op::Control, |error| {
                 request.trail.note_detail(error.message.clone());
+                weir_shard::records::note::error(error.code, &error.message);
                 answer(error.status, json!({ "message": error.message }))
             });
             ended.await

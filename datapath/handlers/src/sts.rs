@@ -7,6 +7,7 @@ use weir_s3::sts::{Call, Made, StsError};
 use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
 use weir_shard::http::request::{Handled, Request};
+use weir_shard::records::note;
 use weir_shard::{Op, Side};
 use weir_types::limits::STS_BODY_BYTES_MAX;
 
@@ -37,7 +38,11 @@ pub(crate) async fn serve(
     match done {
         Ok(xml) => request.answer(conn, Op::Control, answer(200, xml)).await,
         Err(refusal) => {
-            refusal.end(request, conn, Op::Control, |error| answer(error.status, error.xml(&id))).await
+            let ended = refusal.end(request, conn, Op::Control, |error| {
+                note::error(error.code, &error.message);
+                answer(error.status, error.xml(&id))
+            });
+            ended.await
         }
     }
 }

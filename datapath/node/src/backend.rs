@@ -374,6 +374,7 @@ impl Host for NodeBackend {
         let emptied = Some(self.emptied.load(Ordering::Relaxed)).filter(|count| *count > 0);
         counters.extend(emptied.map(|count| (weir_work::EMPTIED_DISKS.into(), count.cast_signed())));
         counters.extend(weir_ring::fallback_reason().map(|_| (weir_work::IO_FALLBACK.into(), 1)));
+        counters.extend((!self.disks.load().settled).then(|| (weir_work::UNSETTLED.into(), 1)));
         counters
     }
 

@@ -37,6 +37,8 @@ pub(crate) fn counters(shards: &[Arc<ShardMetrics>]) -> BTreeMap<String, i64> {
         all.insert(format!("{name}.redir.n"), total(&|m, op| m.redirected(op)));
     }
     all.insert("cold.get.size".into(), sum(&|m| m.served(Op::ColdGet).sent));
+    let panics = sum(&|m| m.panics.load(Ordering::Relaxed));
+    all.extend((panics > 0).then(|| (weir_work::PANICS.into(), panics)));
     for (at, (name, _)) in weir_ais::mount::COUNTS.into_iter().enumerate() {
         let counts = shards.iter().map(|shard| shard.mounts[at].load(Ordering::Relaxed));
         let count = counts.fold(0, u64::wrapping_add).cast_signed();

@@ -49,6 +49,7 @@ pub(crate) fn all(set: &DiskSet, labels: &BTreeMap<PathBuf, String>) -> Vec<Moun
             free: space.free,
             leaving: disk.duty == Duty::Leaving,
             label: label(&disk.path),
+            corrupt_blocks: disk.mountpath.stats().corrupt_blocks,
             ..facts(&disk.path)
         }
     });

@@ -33,6 +33,7 @@ impl ControlPort for Port {
             headers: r.headers,
             body: r.body,
             costs: *r.costs,
+            error: r.error,
         };
         Some(answer.map(move |answer| answer.ok().map(turn)).boxed())
     }

@@ -3,6 +3,7 @@
 mod place;
 mod transport;
 
+use crate::records::note;
 use weir_conn::ConnError;
 use weir_disks::CommitError;
 use weir_etl::EtlError;
@@ -109,6 +110,8 @@ impl Failure {
     /// Logs an answer that was cut short. If the client disconnected, this is only a debug message: people
     /// interrupt downloads.
     pub fn log_cut(&self, request: &str) {
+        let code = if matches!(self, Self::Conn(_)) { note::CLIENT_GONE } else { note::BODY_CUT };
+        note::error(code, &self.to_string());
         match self {
             Self::Conn(error @ ConnError::Stalled(_)) => {
                 crate::metrics::STALLED_ANSWERS.fetch_add(1, std::sync::atomic::Ordering::Relaxed);

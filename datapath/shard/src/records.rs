@@ -18,10 +18,11 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use weir_disks::committer::now_ns;
 use weir_types::limits::{
-    SLOW_LINES_MAX, TRACE_IDLE_SECONDS_MAX, TRACE_RECORDS_MAX, TRACES_MAX, USAGE_LABELS_MAX, USAGE_ROWS_MAX,
-    USAGE_WINDOW_SECONDS_MAX,
+    FAILURE_CODES_MAX, SLOW_LINES_MAX, TRACE_IDLE_SECONDS_MAX, TRACE_RECORDS_MAX, TRACES_MAX,
+    USAGE_LABELS_MAX, USAGE_ROWS_MAX, USAGE_WINDOW_SECONDS_MAX,
 };
 use weir_types::meter::Meter;
+use weir_types::traffic::Traffic;
 use weir_types::usage::{DayTotals, Record, Totals, TraceFilter, TracePage, Usage, add_row};
 use weir_types::{DAY_SECONDS, Error};
 use weir_work::Records;
@@ -186,6 +187,12 @@ impl Records for Recorder {
         Usage { millis: since.elapsed().as_millis() as u64, save_error: tables.save_error.clone(), ..sum }
     }
 
+    fn traffic(&self) -> Traffic {
+        let mut sums = Traffic::default();
+        self.lanes.iter().for_each(|lane| lane.0.lock().add_traffic_to(&mut sums));
+        sums
+    }
+
     fn trace(&self, id: u64, filter: &TraceFilter, records_max: usize) -> Result<TracePage, Error> {
         let now = Instant::now();
         self.end_idle_traces(now);
@@ -245,12 +252,14 @@ fn add_usage(sum: &mut Usage, more: &Usage, rows_max: usize) {
     add_table(&mut sum.disks, &more.disks, rows_max);
     add_table(&mut sum.peers, &more.peers, rows_max);
     add_table(&mut sum.origins, &more.origins, rows_max);
+    add_table(&mut sum.failures, &more.failures, FAILURE_CODES_MAX);
+    sum.slow_requests += more.slow_requests;
 }
 
-fn add_table<T: AddAssign + Default + Copy>(
+fn add_table<T: AddAssign + Default + Clone>(
     sum: &mut BTreeMap<String, T>,
     more: &BTreeMap<String, T>,
     rows_max: usize,
 ) {
-    more.iter().for_each(|(name, row)| add_row(sum, name, *row, rows_max));
+    more.iter().for_each(|(name, row)| add_row(sum, name, row.clone(), rows_max));
 }

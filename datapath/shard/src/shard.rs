@@ -72,6 +72,8 @@ pub struct ControlCall {
 /// The control core's answer.
 #[derive(Debug, Default)]
 pub struct ControlReply {
+    /// The code and the message of its error, for the request's record.
+    pub error: Option<Box<(&'static str, String)>>,
     /// HTTP status.
     pub status: u16,
     /// Header fields, without those that frame the body.

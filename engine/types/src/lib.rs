@@ -44,6 +44,7 @@ mod tags;
 mod tar_padding;
 mod template;
 mod text;
+pub mod traffic;
 pub mod usage;
 mod versions;
 mod write_log;

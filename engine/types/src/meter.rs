@@ -11,6 +11,8 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::Instant;
 
+use crate::limits::FAILURE_CAUSE_BYTES_MAX;
+use crate::traffic::Flow;
 use crate::usage::Totals;
 
 thread_local! {
@@ -71,6 +73,12 @@ pub struct Facts {
     pub used_origin: bool,
     /// Whether a rate limit has refused it.
     pub is_throttled: bool,
+    /// The chart that it counts in. `None` for probes and scrapes.
+    pub flow: Option<Flow>,
+    /// Whether its error is one that correct clients cause, such as a false precondition.
+    pub is_expected: bool,
+    /// Whether it has waited for too long.
+    pub is_slow: bool,
     /// Whether its items count in its place.
     pub is_batch: bool,
     /// Whether it works for a peer, which has not got the figures yet.
@@ -119,6 +127,10 @@ pub struct Meter {
     pub person: String,
     /// The key of the first item, if it is a batch.
     pub first_key: String,
+    /// The code of its last error, here or at a peer. A retry may have succeeded since.
+    pub error: String,
+    /// The message of that error.
+    pub cause: String,
     /// Its figures.
     pub facts: Facts,
     /// A disk of this node.
@@ -137,7 +149,7 @@ impl Meter {
     pub fn reset(&mut self, client: Option<IpAddr>) {
         (self.facts, self.account.client) = (Facts::default(), client);
         let Account { user, key_id, bucket, .. } = &mut self.account;
-        [user, key_id, bucket, &mut self.person].into_iter().for_each(String::clear);
+        [user, key_id, bucket, &mut self.person, &mut self.error].into_iter().for_each(String::clear);
         for slowest in [&mut self.disk, &mut self.peer_disk, &mut self.peer] {
             slowest.name.clear();
             slowest.micros = 0;
@@ -167,6 +179,13 @@ impl Meter {
     #[inline]
     pub fn note_sent(&mut self, bytes: u64) {
         self.facts.own.sent_bytes += if self.facts.is_batch { 0 } else { bytes };
+    }
+
+    /// Notes an error.
+    pub fn note_error(&mut self, code: &str, cause: &str) {
+        for (to, text) in [(&mut self.error, code), (&mut self.cause, cause)] {
+            text[..text.floor_char_boundary(FAILURE_CAUSE_BYTES_MAX)].clone_into(to);
+        }
     }
 
     /// Counts a call to the origin.

@@ -24,6 +24,14 @@ macro_rules! counters {
             $($(#[$field_doc])* pub $field: u64,)+
         }
 
+        impl $name {
+            /// The growth since an earlier reading.
+            #[must_use]
+            pub fn since(self, before: Self) -> Self {
+                Self { $($field: self.$field.saturating_sub(before.$field),)+ }
+            }
+        }
+
         impl AddAssign for $name {
             #[inline]
             fn add_assign(&mut self, more: Self) {
@@ -66,6 +74,34 @@ counters! {
         peer_micros,
         /// The wait for the origin.
         origin_micros,
+        /// Bytes of remote buckets that readers had to wait for. With `hit_bytes`, they give the hit rate.
+        #[serde(default, with = "crate::tagged::added")]
+        missed_bytes,
+    }
+}
+
+/// The hit rate: the share of the bytes read from remote buckets that came from the cache. `None` without such reads.
+pub fn hit_rate(hit_bytes: u64, missed_bytes: u64) -> Option<f64> {
+    let (hit, missed) = (hit_bytes as f64, missed_bytes as f64);
+    (hit + missed > 0.0).then(|| hit / (hit + missed))
+}
+
+/// The requests that have failed with one error code.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Failed {
+    /// Their number.
+    pub requests: u64,
+    /// The cause of one of them.
+    pub cause: String,
+}
+
+impl AddAssign for Failed {
+    fn add_assign(&mut self, more: Self) {
+        self.requests = self.requests.saturating_add(more.requests);
+        if self.cause.is_empty() {
+            self.cause = more.cause;
+        }
     }
 }
 
@@ -113,6 +149,10 @@ pub struct Usage {
     pub peers: BTreeMap<String, Waited>,
     /// By the bucket whose origin the requests have waited for.
     pub origins: BTreeMap<String, Waited>,
+    /// By error code. It leaves out the errors that correct clients cause, such as a false precondition.
+    pub failures: BTreeMap<String, Failed>,
+    /// Reads and writes that waited for longer than the log of slow requests allows.
+    pub slow_requests: u64,
     /// Why the node cannot save its daily totals.
     pub save_error: Option<String>,
 }
@@ -165,6 +205,10 @@ pub struct Record {
     pub key: String,
     /// The HTTP status. 499 if the connection failed first.
     pub status: u16,
+    /// The error code, such as `AccessDenied`.
+    pub error: String,
+    /// The error's message.
+    pub cause: String,
     /// Its figures, with those that other nodes have reported for it.
     pub totals: Totals,
     /// The disk of its longest wait for one, as `NODE:PATH`.

@@ -27,7 +27,7 @@ pub use files::{Files, PromoteCall};
 pub use host::{CacheTraffic, DiskCounters, Host, NodeLoad};
 pub use mountpaths::{
     BY_COMMAND, EMPTIED_DISKS, IO_FALLBACK, MountpathAction, MountpathChange, MountpathFacts, Mountpaths,
-    percent,
+    PANICS, UNSETTLED, percent,
 };
 pub use objects::{LocalPage, Objects, Place, Read, Upload};
 pub use pieces::{Contents, MakeCall, Missing, ReadCall, ReadWhat};

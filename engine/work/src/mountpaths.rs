@@ -32,6 +32,10 @@ pub trait Mountpaths: Send + Sync {
 pub const BY_COMMAND: &str = "by command";
 /// The name of the statistic that counts the disks which a target has found empty and taken in again.
 pub const EMPTIED_DISKS: &str = "disk.emptied.n";
+/// The name of a statistic that exists while objects may be on the wrong disk of a target.
+pub const UNSETTLED: &str = "disk.unsettled.n";
+/// The name of the statistic that counts the requests which have panicked. It is absent while there are none.
+pub const PANICS: &str = "err.panic.n";
 /// The counter that a node has only while it runs without io_uring.
 pub const IO_FALLBACK: &str = "io.fallback";
 
@@ -58,6 +62,9 @@ pub struct MountpathFacts {
     pub disabled: Option<String>,
     /// Whether its objects are being moved away before it leaves.
     pub leaving: bool,
+    /// Blocks that did not match their checksum, since it was attached.
+    #[serde(skip)]
+    pub corrupt_blocks: u64,
 }
 
 impl MountpathFacts {

@@ -12,6 +12,9 @@ pub trait Records: Send + Sync {
     /// The totals of about the last `window`, which is at most a minute. `None`: since the process started.
     fn usage(&self, window: Option<Duration>) -> Usage;
 
+    /// The requests of its clients since the process started, without probes and scrapes.
+    fn traffic(&self) -> weir_types::traffic::Traffic;
+
     /// Starts or continues the trace `id`, and takes its records. Until the next poll, the node holds at most
     /// `records_max`. A trace ends when its polls do. Fails if too many traces run.
     fn trace(&self, id: u64, filter: &TraceFilter, records_max: usize) -> Result<TracePage, Error>;

@@ -148,6 +148,9 @@ pub struct Row {
 pub struct Wait {
     /// Its name.
     pub name: String,
+    /// The host of that node, if it is one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub peer_host: Option<String>,
     /// The host that has waited.
     pub host: String,
     /// The number and the sum of the waits.

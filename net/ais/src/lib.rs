@@ -27,6 +27,7 @@ mod error;
 mod etl;
 mod head_props;
 pub mod headers;
+pub mod hosts;
 mod inventory;
 mod jobs;
 mod json_fields;
@@ -85,7 +86,7 @@ pub use multipart::PartRef;
 pub use node_json::{
     Capacity, CapacityMountpath, CapacityWithDisks, DiskStat, FsInfo, LoadAvg, MemCpu, MemStat, Mountpaths,
     NodeHealth, NodeStateFlags, NodeStateInfo, NodeStats, NodeStatus, Primary, ProcCpu, ProcMem, ProcStat,
-    SmapState, TargetSysInfo, Version,
+    SmapState, TargetSysInfo, Version, Vitals,
 };
 pub use object_action::{DeleteAction, PostAction, custom_patch};
 pub use op::{

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use weir_cluster::Fault;
 
-use crate::{FiguresJson, NodeHealth, WriteBackJson};
+use crate::{FiguresJson, NodeHealth, Vitals, WriteBackJson};
 
 /// A GET of this path that accepts JSON returns a [`LiveJson`].
 pub const PATH: &str = "/metrics/live";
@@ -30,6 +30,9 @@ pub struct LiveJson {
     pub history: Series,
     /// The busiest users, buckets and clients. Releases up to 0.4.0 do not report them.
     pub activity: Option<crate::activity::Recent>,
+    /// Whether they are left out, because the caller is no administrator.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_activity_denied: bool,
     /// The critical problems come first.
     pub problems: Vec<Problem>,
 }
@@ -77,6 +80,8 @@ pub struct NodeRow {
     /// Its own report. The page shows it among the problems.
     #[serde(skip)]
     pub health: Option<NodeHealth>,
+    #[serde(skip)]
+    pub vitals: Vitals,
     /// `host:port` of its control listener, which identifies its process.
     #[serde(skip)]
     pub control: String,
@@ -92,6 +97,7 @@ pub struct NodeRow {
     /// Processor time of its process since the start, in percent of one core.
     pub cpu_percent: f64,
     pub memory_bytes: u64,
+    /// The requests of clients to its process. A process with both roles has them in the row of its target.
     pub gets_per_second: u64,
     pub puts_per_second: u64,
     pub get_bytes_per_second: u64,
@@ -141,6 +147,9 @@ pub struct JobRow {
     pub state: JobState,
     /// The job's error, or a message about objects that the job could not process yet.
     pub message: Option<String>,
+    /// Whether its failure needs no attention: it was a dry run, has been repeated, or is long past.
+    #[serde(skip)]
+    pub is_history: bool,
 }
 
 #[derive(Serialize, Deserialize, Debug)]
@@ -158,6 +167,7 @@ pub struct Series {
     pub ended: u64,
     pub gets: Vec<u64>,
     pub puts: Vec<u64>,
+    /// Failed requests of any kind. 404 is no failure.
     pub errors: Vec<u64>,
     pub get_bytes: Vec<u64>,
     pub put_bytes: Vec<u64>,
@@ -170,24 +180,44 @@ pub struct Series {
     /// The share of the remote bytes read that the cache had; `null` in steps without such reads.
     #[serde(default)]
     pub hit_percent: Vec<Option<u64>>,
-}
-
-impl Series {
-    /// The numbers of failed requests and of all requests in the last `steps` steps.
-    pub fn errors_and_requests(&self, steps: usize) -> (u64, u64) {
-        let sum = |of: &[u64]| of.iter().rev().take(steps).sum::<u64>();
-        let errors = sum(&self.errors);
-        (errors, errors + sum(&self.gets) + sum(&self.puts))
-    }
+    /// The two parts of those bytes.
+    #[serde(default)]
+    pub hit_bytes: Vec<u64>,
+    #[serde(default)]
+    pub missed_bytes: Vec<u64>,
+    /// The 99th percentile of the times, rounded up by at most a quarter.
+    #[serde(default)]
+    pub get_p99_micros: Vec<Option<u64>>,
+    #[serde(default)]
+    pub put_p99_micros: Vec<Option<u64>>,
 }
 
 /// A problem, in words for people.
 #[derive(Serialize, Deserialize, PartialEq, Eq, Clone, Debug)]
 pub struct Problem {
     pub severity: Severity,
+    #[serde(default)]
+    pub kind: Kind,
+    /// The host that it is about, if that is one.
+    pub host: Option<String>,
     pub problem: String,
     /// A command, or a sentence.
     pub action: String,
+    /// The text for callers who are no administrators, if `problem` names other users or their objects.
+    #[serde(skip)]
+    pub redacted: Option<String>,
+}
+
+impl Problem {
+    #[must_use]
+    pub fn redacted(self, text: impl Into<String>) -> Self {
+        Self { redacted: Some(text.into()), ..self }
+    }
+
+    #[must_use]
+    pub fn on(self, host: &str) -> Self {
+        Self { host: Some(host.into()), ..self }
+    }
 }
 
 /// Declares enums whose JSON form is one word. A word that only a later release knows parses as `Unknown`.
@@ -201,6 +231,8 @@ macro_rules! word_enums {
         }
 
         impl $name {
+            pub const ALL: &[Self] = &[$(Self::$variant),*];
+
             pub fn as_str(self) -> &'static str {
                 match self {
                     $(Self::$variant => $word,)*
@@ -263,6 +295,44 @@ word_enums! {
         Done = "done",
         Stopped = "stopped",
         Failed = "failed",
+    }
+    Kind {
+        NoQuorum = "no_quorum",
+        NoLease = "no_lease",
+        HostOffline = "host_offline",
+        HostFaulty = "host_faulty",
+        LinkBroken = "link_broken",
+        QuorumAtRisk = "quorum_at_risk",
+        FewVoters = "few_voters",
+        ClockSkew = "clock_skew",
+        ClockStep = "clock_step",
+        DiskOut = "disk_out",
+        DiskStalled = "disk_stalled",
+        DiskFull = "disk_full",
+        DiskNearlyFull = "disk_nearly_full",
+        DiskSlow = "disk_slow",
+        DiskEmptied = "disk_emptied",
+        DiskDamaged = "disk_damaged",
+        Underprotected = "underprotected",
+        RedundancyAtRisk = "redundancy_at_risk",
+        OriginDown = "origin_down",
+        OriginCredentials = "origin_credentials",
+        OriginSlow = "origin_slow",
+        WriteBackBlocked = "write_back_blocked",
+        WriteBackBehind = "write_back_behind",
+        RequestErrors = "request_errors",
+        SlowRequests = "slow_requests",
+        Throttled = "throttled",
+        CertificateExpiry = "certificate_expiry",
+        CertificateRefused = "certificate_refused",
+        IssuerDown = "issuer_down",
+        MountUnsaved = "mount_unsaved",
+        JobFailed = "job_failed",
+        JobStuck = "job_stuck",
+        Configuration = "configuration",
+        UpgradePending = "upgrade_pending",
+        TotalsIncomplete = "totals_incomplete",
+        Panic = "panic",
     }
     Severity {
         /// Clients get errors, or data is in danger.

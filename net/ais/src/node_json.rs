@@ -407,6 +407,27 @@ pub struct NodeStatus {
     /// Weir's addition: keyed hashes of the settings that should be the same on all hosts. Releases up to 0.4.0 have none.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub fingerprints: BTreeMap<String, String>,
+    /// Weir's addition. Releases up to 0.5.0 do not report it.
+    #[serde(default)]
+    pub vitals: Vitals,
+}
+
+/// The facts for the list of problems that only the process itself knows. The default is a healthy process.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Vitals {
+    /// Why it fails the health check of load balancers.
+    pub unready: Option<String>,
+    /// The disks that have returned damaged blocks within a day.
+    pub damaged_disks: Vec<String>,
+    /// Whether a request has panicked within a day.
+    pub has_panicked: bool,
+    /// Whether a day has passed since it found a disk empty.
+    pub is_emptying_old: bool,
+    /// Whether some objects may be on the wrong one of its disks.
+    pub is_unsettled: bool,
+    /// Its objects with less redundancy than their buckets require.
+    pub underprotected_objects: u64,
 }
 
 /// A process's own account of its health.
@@ -444,6 +465,7 @@ impl NodeStatus {
             health: None,
             unreachable_issuers: Vec::new(),
             fingerprints: BTreeMap::new(),
+            vitals: Vitals::default(),
             unsaved: Vec::new(),
             status: status.into(),
             deployment: "linux".into(),

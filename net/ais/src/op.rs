@@ -365,7 +365,7 @@ impl BucketQuery {
 impl AisOp {
     /// Whether it is a health check that a node answers from memory.
     pub fn is_probe(&self) -> bool {
-        matches!(self, Self::Health(query) if !matches!(query, HealthQuery::State { .. }))
+        matches!(self, Self::Health(query) if !matches!(query, HealthQuery::State { .. } | HealthQuery::Problems))
     }
 }
 
@@ -384,6 +384,8 @@ pub enum HealthQuery {
     InService,
     /// Whether the node is the leader.
     IsPrimary,
+    /// Whether the cluster is free of critical problems. AIS has no such query.
+    Problems,
     /// The node's state as JSON.
     State {
         /// Whether only the leader may answer.

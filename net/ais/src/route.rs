@@ -272,6 +272,7 @@ fn health(query: &Query<'_>) -> HealthQuery {
     match () {
         () if query.flag("cii-apr") => HealthQuery::State { primary: true },
         () if query.flag("cii") => HealthQuery::State { primary: false },
+        () if query.flag("problems") => HealthQuery::Problems,
         () if query.flag("serving") => HealthQuery::Serving,
         () if query.flag("prr") => HealthQuery::PrimaryReady,
         () if query.flag("in_service") => HealthQuery::InService,

@@ -26,13 +26,11 @@ const KEYWORDS: [&str; 13] = [
     "nan",
 ];
 /// Metrics that Prometheus makes itself.
-const OF_PROMETHEUS: [&str; 1] = ["up"];
-/// Metrics of nodes with a certificate. `ci/clients/test_tls.py` looks for them.
-const OF_TLS: [&str; 2] = ["weir_certificate_end_timestamp_seconds", "weir_certificate_refused"];
+const OF_PROMETHEUS: [&str; 2] = ["up", "weir:problems"];
 /// Metrics of rules with write-back. `ci/clients/test_write_back.py` looks for them.
-const OF_WRITE_BACK: [&str; 2] = ["weir_pending_blocked", "weir_pending_oldest_seconds"];
-/// Metrics that exist only during a fault. `ci/clients/test_control_faults.py` looks for them.
-const OF_FAULTS: [&str; 3] = ["weir_node_fault", "weir_peer_unreachable", "weir_quorum_at_risk"];
+const OF_WRITE_BACK: [&str; 2] = ["weir_pending_bytes", "weir_pending_oldest_seconds"];
+/// Metrics that exist only during a fault. `ci/clients/test_problems.py` looks for them.
+const OF_FAULTS: [&str; 2] = ["weir_problems", "weir_origin_failing"];
 
 /// Names of metrics in a query, each with the labels that select its series.
 fn metrics_of(query: &str) -> Vec<(String, Vec<String>)> {
@@ -162,6 +160,9 @@ fn operators_see_data_after_some_load() {
     until("the cached objects are counted", || {
         cluster.of(1, "GET /metrics", &[], b"").text().contains("weir_cache_bytes{").then_some(())
     });
+    until("the problems are gathered", || {
+        cluster.of(0, "GET /metrics", &[], b"").text().contains("weir_problems_age_seconds").then_some(())
+    });
     let texts: Vec<String> = (0..3).map(|node| cluster.of(node, "GET /metrics", &[], b"").text()).collect();
     panels_and_alerts_find_their_metrics(&texts);
     // The redirects of the gateway, and the reads that each target served.
@@ -199,7 +200,7 @@ fn panels_and_alerts_find_their_metrics(texts: &[String]) {
     }
     assert!(panels > 25 && found.len() > panels + 10, "{panels} {}", found.len());
     let is_of_every_node =
-        |name: &str| ![&OF_PROMETHEUS[..], &OF_TLS, &OF_WRITE_BACK, &OF_FAULTS].concat().contains(&name);
+        |name: &str| ![&OF_PROMETHEUS[..], &OF_WRITE_BACK, &OF_FAULTS].concat().contains(&name);
     for query in found {
         let metrics = metrics_of(&query);
         assert!(!metrics.is_empty(), "{query}");
@@ -212,6 +213,16 @@ fn panels_and_alerts_find_their_metrics(texts: &[String]) {
             assert_eq!(unknown, None, "{query}");
         }
     }
+}
+
+#[test]
+fn each_kind_of_problem_has_one_alert_and_one_row_in_the_manual() {
+    let (rules, manual) = (deploy("alerts.yml"), deploy("../reference/monitoring.md"));
+    for kind in weir_ais::live::Kind::ALL.iter().map(|kind| kind.as_str()) {
+        assert_eq!(rules.matches(&format!("expr: weir:problems{{kind=\"{kind}\"}}")).count(), 1, "{kind}");
+        assert!(manual.contains(&format!("`{kind}`")), "{kind}");
+    }
+    assert_eq!(rules.matches("expr: weir:problems").count(), weir_ais::live::Kind::ALL.len());
 }
 
 fn the_page_shows_problems(cluster: &mut Cluster) {
@@ -235,6 +246,8 @@ fn the_page_shows_problems(cluster: &mut Cluster) {
     );
     let top = weir(cluster, &["top", "--once"]);
     assert!(top.contains("all well") && top.contains("mp1"), "{top}");
+    let check = |cluster: &Cluster| cluster.of(0, "GET /v1/health?problems=true", &[], b"");
+    assert_eq!(check(cluster).status, 200);
     cluster.nodes[1].kill();
     let live = until("a problem is shown", || {
         let live = state(cluster)?;
@@ -242,6 +255,11 @@ fn the_page_shows_problems(cluster: &mut Cluster) {
     });
     assert!(live["problems"][0]["action"].as_str().unwrap().contains("weir cluster remove --lost"), "{live}");
     assert!(weir(cluster, &["top", "--once"]).contains("CRITICAL: Target"));
+    let series = r#"weir_problems{kind="host_offline",severity="critical",host="127.0.0.1"} 1"#;
+    until("the metric has it", || {
+        cluster.of(0, "GET /metrics", &[], b"").text().contains(series).then_some(())
+    });
+    assert!(check(cluster).status == 503 && check(cluster).text().contains("host_offline"));
     assert_eq!(
         serde_json::from_str::<Value>(&weir(cluster, &["top", "--json"])).unwrap()["problems"],
         live["problems"]

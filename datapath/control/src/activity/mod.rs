@@ -23,6 +23,7 @@ use crate::core::ControlCore;
 
 pub(crate) use daily::daily;
 pub(crate) use recent::{Gathered, recent, recent_for};
+pub(crate) use round::processes;
 
 /// Records in one poll of a trace. The processes get equal shares.
 const POLL_RECORDS_MAX: usize = 16 << 10;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use weir_ais::activity::{Recent, Wait};
 use weir_cluster::ClusterView;
-use weir_types::limits::USAGE_WINDOW_SECONDS_MAX;
-use weir_types::usage::{Totals, Usage, Waited};
+use weir_types::limits::{FAILURE_CODES_MAX, USAGE_WINDOW_SECONDS_MAX};
+use weir_types::usage::{Failed, Totals, Usage, Waited, add_row};
 use weir_work::Records;
 
 use super::table::{self, GATHERED_ROWS_MAX};
@@ -31,6 +31,12 @@ pub(crate) struct Gathered {
     pub(crate) slow_disks: Vec<Wait>,
     /// The same for origins.
     pub(crate) slow_origins: Vec<Wait>,
+    /// The number of all requests.
+    pub(crate) requests: u64,
+    /// See [`Usage::failures`].
+    pub(crate) failures: BTreeMap<String, Failed>,
+    /// See [`Usage::slow_requests`].
+    pub(crate) slow_requests: u64,
     /// Why hosts cannot save their daily totals.
     pub(crate) save_errors: BTreeMap<String, String>,
 }
@@ -74,6 +80,10 @@ pub(crate) async fn recent_for(
         table::merge(&mut sum.users, usage.users);
         table::merge(&mut sum.buckets, usage.buckets);
         table::merge(&mut sum.clients, usage.clients);
+        for (code, failed) in usage.failures {
+            add_row(&mut sum.failures, &code, failed, FAILURE_CODES_MAX);
+        }
+        sum.slow_requests = sum.slow_requests.saturating_add(usage.slow_requests);
         save_errors.extend(usage.save_error.map(|error| (host.to_owned(), error)));
     })
     .await;
@@ -81,12 +91,17 @@ pub(crate) async fn recent_for(
         table::keep_only(&mut sum.users, user);
         sum.clients.clear();
     }
+    for wait in &mut report.peers {
+        wait.peer_host = view.smap.node(&wait.name).map(|peer| peer.host().to_owned());
+    }
+    let requests = sum.users.values().fold(0, |all, totals| totals.requests.saturating_add(all));
     let throttled = sum.users.iter().filter(|(_, totals)| totals.throttled > 0);
     let mut throttled = Vec::from_iter(throttled.map(|(user, totals)| (user.clone(), *totals)));
     throttled.sort_by_key(|(_, totals)| Reverse(totals.throttled));
     [report.users, report.buckets, report.clients] =
         [sum.users, sum.buckets, sum.clients].map(|all| table::busiest(all, rows));
-    Gathered { report, throttled, slow_disks, slow_origins, save_errors }
+    let Usage { failures, slow_requests, .. } = sum;
+    Gathered { report, throttled, slow_disks, slow_origins, requests, failures, slow_requests, save_errors }
 }
 
 fn mostly_slow(waits: &BTreeMap<String, Waited>) -> BTreeMap<String, Waited> {
@@ -98,7 +113,7 @@ fn mostly_slow(waits: &BTreeMap<String, Waited>) -> BTreeMap<String, Waited> {
 /// Adds a host's waits to a list of the `rows` longest ones.
 fn add_slowest(slowest: &mut Vec<Wait>, host: &str, waits: BTreeMap<String, Waited>, rows: usize) {
     for (name, waited) in waits {
-        let wait = Wait { name, host: host.into(), waited };
+        let wait = Wait { name, peer_host: None, host: host.into(), waited };
         slowest.insert(slowest.partition_point(|other| other.mean_micros() >= wait.mean_micros()), wait);
         slowest.truncate(rows.min(WAITS_MAX));
     }

@@ -21,7 +21,7 @@ const ROUND_MAX: Duration = Duration::from_secs(6);
 const AT_ONCE_MAX: usize = 512;
 
 /// One of the wanted nodes of each process, preferably its target.
-pub(super) fn processes(view: &ClusterView, is_wanted: impl Fn(&Node) -> bool) -> Vec<&Node> {
+pub(crate) fn processes(view: &ClusterView, is_wanted: impl Fn(&Node) -> bool) -> Vec<&Node> {
     let nodes = view.smap.gateways.values().chain(view.smap.targets.values()).filter(|node| is_wanted(node));
     // A new process may have the address of one that is offline.
     let by_process = nodes.map(|node| ((node.intra_control.authority(), may_respond(node)), node));

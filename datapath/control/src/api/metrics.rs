@@ -6,6 +6,7 @@ mod devices;
 mod faults;
 mod jobs;
 mod pending;
+mod process;
 mod replicas;
 
 use weir_http::prometheus::Metrics;
@@ -19,7 +20,7 @@ use crate::core::ControlCore;
 const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Returns all metrics of this node.
-pub(super) async fn answer(core: &ControlCore, under_way: usize) -> ControlResponse {
+pub(super) async fn answer(core: &std::sync::Arc<ControlCore>, under_way: usize) -> ControlResponse {
     let mut out = Metrics::default();
     out.append(&core.backend.metrics_text());
     let devices = core.backend.disk_counters();
@@ -46,6 +47,8 @@ pub(super) async fn answer(core: &ControlCore, under_way: usize) -> ControlRespo
         let rates = devices::rates(&core.figures, devices);
         ais::figures(&mut out, core, &view, &mountpaths, &rates);
     }
+    out.append(&weir_agreement::runtime::on_worker(process::figures).await.unwrap_or_default());
+    out.append(&crate::page::problem_figures(core).await);
     core.figures.render(&mut out, core.raft.progress(), core.started.elapsed(), under_way);
     ControlResponse::new(200).body(CONTENT_TYPE, out.into_text())
 }

@@ -27,7 +27,6 @@ pub(crate) struct Figures {
 
 impl From<Figures> for FiguresJson {
     fn from(Figures { cached, counts }: Figures) -> Self {
-        let (hit, missed) = (counts.hit_bytes as f64, counts.missed_bytes as f64);
-        Self { cached, counts, hit_rate: (hit + missed > 0.0).then(|| hit / (hit + missed)) }
+        Self { cached, counts, hit_rate: weir_types::usage::hit_rate(counts.hit_bytes, counts.missed_bytes) }
     }
 }

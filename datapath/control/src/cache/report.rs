@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use weir_agreement::{ControlError, PeerAnswer, PeerCall, runtime};
 use weir_ais::What;
 use weir_cluster::{ClusterView, Node, NodeId};
+use weir_types::traffic::Traffic;
 use weir_types::{Bucket, CacheCounts};
 use weir_work::{CacheTraffic, MountpathFacts};
 
@@ -20,7 +21,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(3);
 /// The body of [`What::Cache`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Question {
-    /// Only [`Report::all`].
+    /// No figures by bucket.
     Totals,
     /// All figures, with the last count of the cached objects.
     Buckets,
@@ -40,8 +41,12 @@ pub(crate) struct Report {
     pub(crate) all: CacheCounts,
     /// `None` without a count of the cached objects.
     pub(crate) counted: Option<Counted>,
+    /// The requests of its clients. Releases up to 0.5.0 do not report them.
+    pub(crate) traffic: Traffic,
+    /// It falls at a restart, with which all counters begin again.
+    pub(crate) uptime_millis: u64,
     #[serde(flatten)]
-    origins: OriginProblems,
+    pub(crate) origins: OriginProblems,
 }
 
 /// The causes of the problems with origins, by URL.
@@ -87,7 +92,11 @@ pub(crate) async fn of_process(core: &ControlCore, question: Question) -> Result
     let (view, mut traffic) = (core.view()?, CacheTraffic::default());
     if question == Question::Totals {
         core.backend.cache_traffic(&mut traffic);
-        return Ok(Report { all: traffic.all, ..Report::default() });
+        return Ok(Report {
+            traffic: core.backend.records().map(|records| records.traffic()).unwrap_or_default(),
+            uptime_millis: core.started.elapsed().as_millis() as u64,
+            ..Report::of(traffic)
+        });
     }
     let count = match view.me.target {
         Some(_) => cached::look(core, question == Question::Counted).await,
@@ -101,7 +110,7 @@ pub(crate) async fn of_process(core: &ControlCore, question: Question) -> Result
         let cached = count.as_ref().and_then(|count| count.buckets.get(&bucket).copied()).unwrap_or_default();
         (bucket, Figures { cached, counts })
     };
-    let buckets = traffic.buckets.into_iter().map(figures).collect();
+    let buckets = std::mem::take(&mut traffic.buckets).into_iter().map(figures).collect();
     let pins = count.as_ref().map(|count| count.pins.clone()).unwrap_or_default();
     let counted = match count {
         Some(count) => Some(Counted {
@@ -110,14 +119,7 @@ pub(crate) async fn of_process(core: &ControlCore, question: Question) -> Result
         }),
         None => None,
     };
-    let CacheTraffic { all, silent_origins, unauthenticated_origins, failing_origins, .. } = traffic;
-    Ok(Report {
-        buckets,
-        pins,
-        all,
-        counted,
-        origins: OriginProblems { silent_origins, unauthenticated_origins, failing_origins },
-    })
+    Ok(Report { buckets, pins, counted, ..Report::of(traffic) })
 }
 
 /// The space below the low watermark, less the data that eviction cannot remove. Eviction must be able to reach that
@@ -131,6 +133,12 @@ fn pin_room(mountpaths: &[MountpathFacts], low_percent: i64, cached_bytes: u64) 
 }
 
 impl Report {
+    fn of(traffic: CacheTraffic) -> Self {
+        let CacheTraffic { all, silent_origins, unauthenticated_origins, failing_origins, .. } = traffic;
+        let origins = OriginProblems { silent_origins, unauthenticated_origins, failing_origins };
+        Self { all, origins, ..Self::default() }
+    }
+
     /// Asks the process of a node. `None` if it is away, or does not answer in time.
     pub(crate) async fn ask(core: &ControlCore, node: &Node, question: Question) -> Option<Self> {
         if !node.is_here() {

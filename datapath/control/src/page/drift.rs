@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use weir_ais::live::{NodeRow, Problem};
+use weir_ais::live::{Kind, NodeRow, Problem};
 
 use super::faults::listed;
 use super::problems::warning;
@@ -36,6 +36,7 @@ pub(super) fn find(nodes: &[NodeRow]) -> Vec<Problem> {
     differences.take(SETTINGS_MAX).for_each(|(hosts, name)| by_hosts.entry(hosts).or_default().push(name));
     let problem = |(hosts, names): (String, Vec<&str>)| {
         warning(
+            Kind::Configuration,
             format!("The configuration of {hosts} in: {}", names.join(", ")),
             "A request's result depends on the host that gets it. Make these settings equal, and restart the changed nodes",
         )

@@ -5,7 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use weir_ais::NodeHealth;
-use weir_ais::live::{DiskRow, DiskState, NodeRow, NodeState, Problem};
+use weir_ais::hosts::Host;
+use weir_ais::live::{DiskRow, DiskState, Kind, NodeRow, NodeState, Problem};
 use weir_cluster::{Fault, NodeId};
 
 use super::live::Live;
@@ -27,15 +28,13 @@ pub(super) fn with_symptoms(disk: DiskRow, target: &NodeRow) -> DiskRow {
     }
 }
 
-pub(super) fn find(live: &Live) -> Vec<Problem> {
+pub(super) fn find(live: &Live, hosts: &[Host<'_>]) -> Vec<Problem> {
     let mut found = Vec::from_iter(leases(live));
-    // A gateway and a target of one process have one problem.
-    let marked =
-        BTreeMap::from_iter(live.nodes.iter().filter_map(|node| Some(((&node.control, node.fault?), node))));
-    found.extend(marked.into_iter().map(|((_, fault), node)| mark(node, fault)));
-    links(live, &mut found);
+    found.extend(hosts.iter().filter_map(|host| Some(mark(live, host)?.on(&host.main.host))));
+    links(live, hosts, &mut found);
     found.extend(live.quorum_domain.iter().map(|domain| {
         warning(
+            Kind::QuorumAtRisk,
             format!("The loss of the failure domain {domain} would take the quorum, and stop all writes"),
             "Run gateways in at least three failure domains. The votes move by themselves",
         )
@@ -51,6 +50,7 @@ fn leases(live: &Live) -> Option<Problem> {
     };
     if !live.cluster.has_leader && (with(true).next().is_none() || with(false).next().is_none()) {
         return Some(critical(
+            Kind::NoQuorum,
             "The gateways have no quorum: the cluster is read-only, and the state shown may be stale".into(),
             "Start the other gateways before reads stop too (`stale_seconds`). If they run, check the network between their control ports",
         ));
@@ -60,6 +60,7 @@ fn leases(live: &Live) -> Option<Problem> {
     (!hosts.is_empty()).then(|| {
         let stale = if live.cluster.has_leader { "" } else { ". The state shown may be stale too" };
         critical(
+            Kind::NoLease,
             format!(
                 "Nodes on {} get no lease from the leader: they refuse writes, and soon reads too{stale}",
                 listed(&hosts)
@@ -69,55 +70,60 @@ fn leases(live: &Live) -> Option<Problem> {
     })
 }
 
-fn mark(node: &NodeRow, fault: Fault) -> Problem {
-    let NodeRow { id, host, control, data, .. } = node;
-    match fault {
+fn mark(live: &Live, host: &Host<'_>) -> Option<Problem> {
+    let (NodeRow { id, control, data, .. }, title) = (host.main, host.title());
+    let has_disk = |state| live.disks.iter().any(|disk| disk.node == *id && disk.state == state);
+    Some(match host.worst().fault.or(host.main.fault)? {
+        // The disk's own problem says more.
+        Fault::DiskStalled if has_disk(DiskState::Stalled) => return None,
+        Fault::DiskFull if has_disk(DiskState::Full) => return None,
         Fault::Lagging => critical(
-            format!("Node {id} on {host} is offline, because it does not keep up with the Raft log"),
+            Kind::HostFaulty,
+            format!("{title} is offline, because it does not keep up with the Raft log"),
             format!(
                 "Check the disk of its `dir`, and the network path to its control port {control}. It returns by itself"
             ),
         ),
         Fault::Unreachable => critical(
-            format!("Node {id} on {host} is offline, because data connections to or from it fail"),
+            Kind::HostFaulty,
+            format!("{title} is offline, because data connections to or from it fail"),
             format!(
                 "Check the firewall and the network of that host, and its data port {data}. It returns by itself"
             ),
         ),
         Fault::DiskStalled => warning(
-            format!("Target {id} on {host} takes no replicas, because a disk has stalled"),
+            Kind::HostFaulty,
+            format!("{title} takes no replicas, because a disk has stalled"),
             "Repair or replace the disk. The target returns by itself",
         ),
         Fault::DiskFull => warning(
-            format!("Target {id} on {host} takes no replicas, because a disk has filled up"),
+            Kind::HostFaulty,
+            format!("{title} takes no replicas, because a disk has filled up"),
             "Free space on the disk, or add one. The target returns by itself",
         ),
-    }
+    })
 }
 
-fn links(live: &Live, found: &mut Vec<Problem>) {
+fn links(live: &Live, all: &[Host<'_>], found: &mut Vec<Problem>) {
     let data = reporters(live, |health| &health.symptoms.unreachable);
     let control = reporters(live, |health| &health.broken_control_links);
-    // Nobody reaches a target that is simply down.
-    for target in live.nodes.iter().filter(|node| node.state != NodeState::Away || node.fault.is_some()) {
-        let (id, host) = (target.id.as_str(), &target.host);
+    // A host that is offline or silent has a problem of its own.
+    for host in all.iter().filter(|host| !matches!(host.main.state, NodeState::Away | NodeState::Silent)) {
+        let (target, id, name) = (host.main, host.main.id.as_str(), host.name());
         let check = |port: &str| format!("Check the firewall and the network path from there to {port}");
         if let Some(hosts) = data.get(id) {
-            let problem = format!("{} cannot reach the data port of target {id} on {host}", listed(hosts));
-            found.push(match target.state {
-                // A silent target has probably just died, and is about to be marked.
-                NodeState::Away | NodeState::Silent => warning(problem, check(&target.data)),
-                _ => {
-                    critical(problem + ", which is still in service: requests may fail", check(&target.data))
-                }
-            });
+            let problem = format!(
+                "{} cannot reach the data port of {name}, which is still in service: requests may fail",
+                listed(hosts)
+            );
+            found.push(critical(Kind::LinkBroken, problem, check(&target.data)).on(&target.host));
         }
         if let Some(hosts) = control.get(id) {
             let problem = format!(
-                "{} cannot reach the control port of target {id} on {host}: listings go through the leader, and jobs may wait",
+                "{} cannot reach the control port of {name}: listings go through the leader, and jobs may wait",
                 listed(hosts)
             );
-            found.push(warning(problem, check(&target.control)));
+            found.push(warning(Kind::LinkBroken, problem, check(&target.control)).on(&target.host));
         }
     }
 }
@@ -166,7 +172,12 @@ mod tests {
         let mut live = Live { nodes: (0..3).map(node).collect(), ..Live::default() };
         live.cluster.has_leader = true;
         change(&mut live);
-        let disk = DiskRow { path: "/d".into(), state: DiskState::Ok, ..DiskRow::default() };
+        let disk = DiskRow {
+            node: "target02".into(),
+            path: "/d".into(),
+            state: DiskState::Ok,
+            ..DiskRow::default()
+        };
         live.disks.push(with_symptoms(disk, &live.nodes[2]));
         let found = Vec::from_iter(super::super::problems::find(&live).iter().map(|one| format!("{one:?}")));
         assert_eq!(found.len(), expected.len(), "{found:?}");
@@ -193,7 +204,7 @@ mod tests {
         ] {
             check(
                 |live| (live.nodes[2].fault, live.nodes[2].state) = (Some(fault), state),
-                &[("on h2", remedy)],
+                &[("Target h2", remedy)],
             );
         }
     }
@@ -209,6 +220,11 @@ mod tests {
             live.nodes[2].state = NodeState::Away;
         };
         check(dead, &[("is offline", "Start its process")]);
+        let silent = |live: &mut Live| {
+            blocked(live);
+            live.nodes[2].state = NodeState::Silent;
+        };
+        check(silent, &[("does not respond", "weir logs")]);
         check(|live| health(live, 1).broken_control_links.push(third()), &[("h1 cannot", "h2:8081")]);
         check(
             |live| health(live, 2).symptoms.stalled_disks = ["/d".into()].into(),

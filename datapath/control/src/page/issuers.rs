@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use weir_ais::live::Problem;
+use weir_ais::live::{Kind, Problem};
 
 use super::faults::listed;
 use super::live::Live;
@@ -18,6 +18,7 @@ pub(super) fn find(live: &Live) -> Vec<Problem> {
     }
     let problem = |(issuer, (why, hosts))| {
         critical(
+            Kind::IssuerDown,
             format!("The signing keys of {issuer} cannot be fetched on {}: {why}", listed(&hosts)),
             "Check the provider, and its ca and proxy in auth.providers. Logins fail an hour after the last fetch",
         )

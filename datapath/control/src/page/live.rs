@@ -1,6 +1,6 @@
 //! The state of the cluster at one time, gathered from all nodes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use weir_agreement::{PeerAnswer, PeerCall, runtime};
 use weir_ais::live::{
     CacheRow, CertificateState, ClusterRow, DiskRow, DiskState, JobRow, JobState, LiveJson, NodeRole,
-    NodeRow, NodeState, Problem, Series,
+    NodeRow, NodeState, Problem,
 };
 use weir_ais::{CapacityWithDisks, Mountpaths, NodeStateFlags, NodeStatus, Snap, What, rfc3339};
 use weir_cluster::{Bmd, ClusterView, Fill, Job, Node, NodeFlags, Role};
@@ -36,6 +36,8 @@ pub(super) struct Live {
     pub(super) nodes: Vec<NodeRow>,
     pub(super) disks: Vec<DiskRow>,
     pub(super) jobs: Vec<JobRow>,
+    /// The IDs of the jobs that wait for their turn, which is no problem.
+    pub(super) queued_jobs: BTreeSet<String>,
     pub(super) cache: Vec<CacheRow>,
     pub(super) write_back: Vec<weir_ais::WriteBackJson>,
     /// With their hosts. The page shows them among the problems.
@@ -53,7 +55,7 @@ pub(super) struct Live {
     pub(super) domain_risk: Option<Problem>,
     /// The failure domain whose loss would take the quorum. The page shows it among the problems.
     pub(super) quorum_domain: Option<String>,
-    pub(super) history: Series,
+    pub(super) clocks: super::clock::Skews,
 }
 
 /// Sends a node one of the `what=` queries of AIS's clients. `None` if the node does not answer in time.
@@ -70,29 +72,60 @@ pub(crate) async fn ask<T: DeserializeOwned>(
     }
 }
 
-/// Asks all nodes at once.
+/// The whole state.
 pub(super) async fn gather(core: &ControlCore) -> LiveJson {
     let Ok(view) = core.view() else { return LiveJson::default() };
+    let live = facts(core, &view, cache::rows(core, &view)).await;
+    let problems = problems::find(&live);
+    let Live { cluster, mut nodes, disks, jobs, cache, write_back, activity, .. } = live;
+    let super::history::Shown { rates, series: history } = super::History::of_cluster(core, &view).await;
+    for node in &mut nodes {
+        if let Some(work) = rates.get(node.id.as_str()) {
+            (node.gets_per_second, node.puts_per_second) = (work.gets, work.puts);
+            (node.get_bytes_per_second, node.put_bytes_per_second) = (work.get_bytes, work.put_bytes);
+        }
+    }
+    let activity = Some(activity.report);
+    LiveJson {
+        cluster,
+        nodes,
+        disks,
+        jobs,
+        cache,
+        write_back,
+        history,
+        activity,
+        problems,
+        is_activity_denied: false,
+    }
+}
+
+/// Only the problems, which need no count of the cached objects.
+pub(super) async fn problems(core: &ControlCore) -> Option<Vec<Problem>> {
+    let view = core.view().ok()?;
+    let origins = crate::cache::of_cluster(core, &view, crate::cache::Question::Totals);
+    Some(problems::find(&facts(core, &view, origins.map(|sums| (Vec::new(), sums.origins))).await))
+}
+
+/// Asks all nodes at once.
+async fn facts(
+    core: &ControlCore,
+    view: &ClusterView,
+    cache: impl Future<Output = (Vec<CacheRow>, Vec<(String, crate::cache::OriginProblems)>)>,
+) -> Live {
     let all = view.smap.gateways.values().chain(view.smap.targets.values());
-    let nodes = join_all(all.map(|node| node_row(core, &view, node)));
+    let nodes = join_all(all.map(|node| node_row(core, view, node)));
     let disks = join_all(
         view.smap
             .targets
             .values()
             .filter(|node| node.is_here())
-            .map(|node| disk_rows(core, &view, node).map(move |rows| (node, rows))),
+            .map(|node| disk_rows(core, view, node).map(move |rows| (node, rows))),
     );
-    let write_back = crate::cache::pending::overview(core, &view, view.write_back.iter().collect(), None);
-    let activity = crate::activity::recent(core, &view, BUSIEST_MAX);
+    let write_back = crate::cache::pending::overview(core, view, view.write_back.iter().collect(), None);
+    let activity = crate::activity::recent(core, view, BUSIEST_MAX);
     let (mut nodes, disks, activity, jobs, ((cache, origins), write_back)) =
-        join5(nodes, disks, activity, jobs(core, &view), join(cache::rows(core, &view), write_back)).await;
-    let super::history::Shown { rates, series } = super::History::of_cluster(core, &view).await;
-    for node in &mut nodes {
-        if let Some(work) = rates.iter().find(|(id, _)| id.as_str() == node.id).map(|(_, work)| work) {
-            (node.gets_per_second, node.puts_per_second) = (work.gets, work.puts);
-            (node.get_bytes_per_second, node.put_bytes_per_second) = (work.get_bytes, work.put_bytes);
-        }
-    }
+        join5(nodes, disks, activity, jobs(core, view), join(cache, write_back)).await;
     let cluster = ClusterRow {
         uuid: view.smap.uuid.to_string(),
         version: env!("CARGO_PKG_VERSION").into(),
@@ -116,39 +149,27 @@ pub(super) async fn gather(core: &ControlCore) -> LiveJson {
             None => node.state = NodeState::Silent,
         }
     }
-    let live = Live {
+    Live {
         cluster,
         nodes,
         disks: all_disks,
         jobs,
+        queued_jobs: view.jobs.iter().filter(|job| job.queued.is_some()).map(|job| job.id.to_string()).collect(),
         cache,
         write_back,
         origins,
         activity,
         hidden: hidden(&view.bmd),
-        doubts: doubts(&view),
+        doubts: doubts(view),
         unprotected: view.bmd.unprotected().cloned().collect(),
         protected: Vec::from_iter((view.bmd.iter().filter(|(bucket, _)| view.bmd.is_protected(bucket))).map(
             |(bucket, info)| {
                 (bucket.entries_of().unwrap_or_else(|| bucket.clone()), info.props.ec.parity_slices)
             },
         )),
-        domain_risk: super::domains::risk(&view),
+        domain_risk: super::domains::risk(view),
         quorum_domain: core.raft.quorum_domain(),
-        history: series,
-    };
-    let problems = problems::find(&live);
-    let Live { cluster, nodes, disks, jobs, cache, write_back, history, activity, .. } = live;
-    LiveJson {
-        cluster,
-        nodes,
-        disks,
-        jobs,
-        cache,
-        write_back,
-        history,
-        activity: Some(activity.report),
-        problems,
+        clocks: super::clock::skews(core, view).await,
     }
 }
 
@@ -218,7 +239,7 @@ async fn node_row(core: &ControlCore, view: &ClusterView, node: &Node) -> NodeRo
         ];
         row.certificate =
             alerts.into_iter().find(|(flag, _)| status.cluster.flags.any(*flag)).map(|(_, is)| is);
-        row.health = status.health;
+        (row.health, row.vitals) = (status.health, status.vitals);
         row.unsaved = status.unsaved;
         row.fingerprints = status.fingerprints;
         let process = status.sys_info.mem_cpu.proc;
@@ -268,7 +289,8 @@ async fn disk_rows(core: &ControlCore, view: &ClusterView, target: &Node) -> Opt
 
 async fn jobs(core: &ControlCore, view: &ClusterView) -> Vec<JobRow> {
     let all = view.jobs.iter().map(AsRef::as_ref).collect();
-    job_rows(core, view, all).await.into_iter().map(|(_, row)| row).collect()
+    let with_verdict = |(job, row)| JobRow { is_history: super::jobs::is_history(view, job), ..row };
+    job_rows(core, view, all).await.into_iter().map(with_verdict).collect()
 }
 
 /// The running ones of some jobs, then the ones that ended last.
@@ -336,5 +358,6 @@ fn job_row(job: &Job, snaps: &[Snap]) -> JobRow {
         bytes,
         state,
         message: message.map(str::to_owned),
+        is_history: false,
     }
 }

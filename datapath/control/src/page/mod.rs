@@ -9,14 +9,19 @@
 
 mod bundle;
 mod cache;
+mod clock;
+mod disks;
 mod domains;
 mod drift;
 mod faults;
 mod history;
+mod hosts;
 mod issuers;
+mod jobs;
 mod live;
 mod problems;
 mod requests;
+mod watch;
 
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
@@ -26,8 +31,8 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde_json::json;
 use weir_ais::AisOp;
-use weir_ais::live::PATH;
-use weir_types::{Access, ChecksumKind, checksum};
+use weir_ais::live::{LiveJson, PATH};
+use weir_types::{ChecksumKind, checksum};
 
 use crate::api::Asked;
 use crate::core::ControlCore;
@@ -35,14 +40,15 @@ use crate::{ControlConfig, ControlOp, ControlResponse};
 
 pub(crate) use history::History;
 pub(crate) use live::{ask, job_rows};
+pub(crate) use watch::{Watch, current_problems, problem_figures};
 
 const JSON: &str = "application/json";
 /// The state is gathered at most this often, however many people look at it.
 const FRESH: Duration = Duration::from_secs(1);
 
-/// The state that was gathered last. The lock makes further requests wait for the one that gathers.
+/// The state that was gathered last, for administrators and for others. The lock makes further requests wait for the one that gathers.
 #[derive(Default)]
-pub(crate) struct Latest(tokio::sync::Mutex<Option<(Instant, Bytes)>>);
+pub(crate) struct Latest(tokio::sync::Mutex<Option<(Instant, [Bytes; 2])>>);
 
 /// Answers a request for the console or the state. Returns `None` for all other requests, and for clients without the
 /// right, which get the answer of `/metrics`.
@@ -55,10 +61,13 @@ pub(crate) async fn serve(
         return None;
     }
     let accepts = |kind| asked.head.header("accept").is_some_and(|types| types.contains(kind));
-    let may_see_state = asked.grant.require_cluster(Access::SHOW_CLUSTER).is_ok();
+    let may_see_state = asked.grant.may_monitor();
+    let is_admin = asked.grant.is_admin();
     let response = match asked.head.path.trim_end_matches('/') {
         "" => console(&core.config, asked),
-        PATH if accepts(JSON) && may_see_state => ControlResponse::new(200).body(JSON, state(core).await),
+        PATH if accepts(JSON) && may_see_state => {
+            ControlResponse::new(200).body(JSON, state(core, is_admin).await)
+        }
         PATH if !accepts(JSON) && (may_see_state || accepts("text/html")) => console(&core.config, asked),
         _ => return None,
     };
@@ -85,14 +94,26 @@ fn console(config: &ControlConfig, asked: &Asked<'_>) -> ControlResponse {
         .body("text/html; charset=utf-8", bundle::document(&settings.to_string()))
 }
 
-async fn state(core: &Arc<ControlCore>) -> Bytes {
+async fn state(core: &Arc<ControlCore>, is_admin: bool) -> Bytes {
     let mut latest = core.figures.latest.0.lock().await;
-    if let Some((_, state)) = latest.as_ref().filter(|(at, _)| at.elapsed() < FRESH) {
-        return state.clone();
+    let states = match latest.as_ref().filter(|(at, _)| at.elapsed() < FRESH) {
+        Some((_, states)) => states,
+        None => {
+            let states = render(live::gather(core).await);
+            &latest.insert((Instant::now(), states)).1
+        }
+    };
+    states[usize::from(is_admin)].clone()
+}
+
+/// Only the second form has other users' totals, addresses and objects.
+fn render(mut live: LiveJson) -> [Bytes; 2] {
+    let whole = weir_ais::json(&live);
+    live.is_activity_denied = live.activity.take().is_some();
+    for one in &mut live.problems {
+        one.problem = one.redacted.take().unwrap_or_else(|| std::mem::take(&mut one.problem));
     }
-    let state = Bytes::from(weir_ais::json(&live::gather(core).await));
-    *latest = Some((Instant::now(), state.clone()));
-    state
+    [weir_ais::json(&live).into(), whole.into()]
 }
 
 /// Allows the console's own script and style, and requests to this node. Trusted Types without a policy make the browser

@@ -153,6 +153,7 @@ fn words(request: &Request<'_>, error: &AisError) -> Answer {
     if error.status() == 503 || error.status() == 429 {
         overloaded(request.shard);
     }
+    note::refusal(error.status(), error.tcode(), &error.to_string());
     let remote = request.peer.to_string();
     let node = format!("t[{}]", request.shard.shared.identity.target);
     let at =

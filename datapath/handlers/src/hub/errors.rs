@@ -3,6 +3,7 @@
 use weir_ais::AisError;
 use weir_shard::Failure;
 use weir_shard::http::answer::Answer;
+use weir_shard::records::note;
 use weir_types::hub::{NO_ENTRY, NO_REVISION};
 use weir_types::{Absent, Class, Error, RangeError, Reason};
 
@@ -78,6 +79,7 @@ impl HubError {
     }
 
     pub(super) fn answer(&self) -> Answer {
+        note::refusal(self.status, self.code, &self.message);
         // The hub's clients show `error`, and `weir` shows `message`.
         let body = serde_json::json!({ "error": self.message, "message": self.message });
         let printable = |c: char| if c.is_ascii_graphic() { c } else { ' ' };

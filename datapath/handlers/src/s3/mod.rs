@@ -166,6 +166,7 @@ fn words(request: &Request<'_>, error: &S3Error) -> Answer {
     if error.code == S3Code::SlowDown {
         overloaded(request.shard);
     }
+    note::error(error.code.as_str(), &error.message);
     let mut error = error.clone();
     if let (S3Code::InvalidRange, Some(range)) = (error.code, request.head.header("range")) {
         error = error.with("RangeRequested", range);

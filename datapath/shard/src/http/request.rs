@@ -305,8 +305,12 @@ impl Request<'_> {
             peer: self.peer,
             request_id: self.id_text(),
         };
-        let ControlReply { status, headers, body, costs } = self.shard.shared.control.submit(call)?.await?;
+        let ControlReply { status, headers, body, costs, error } =
+            self.shard.shared.control.submit(call)?.await?;
         meter::with(|meter| meter.facts.own += costs);
+        if let Some((code, cause)) = error.as_deref() {
+            note::refusal(status, code, cause);
+        }
         Some(Answer { status, headers, body, length: None, close: false })
     }
 }

@@ -7,11 +7,12 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use parking_lot::Mutex;
 use weir_types::limits::{
-    SLOW_DISK_READ_MICROS, SLOW_DISK_WRITE_MICROS, SLOW_ORIGIN_MICROS, USAGE_KEYS_MAX, USAGE_ROWS_MAX,
-    USAGE_SHARD_ROWS_MAX,
+    FAILURE_CODES_MAX, SLOW_DISK_READ_MICROS, SLOW_DISK_WRITE_MICROS, SLOW_ORIGIN_MICROS, USAGE_KEYS_MAX,
+    USAGE_ROWS_MAX, USAGE_SHARD_ROWS_MAX,
 };
 use weir_types::meter::{Account, Cause, Meter};
-use weir_types::usage::{NO_USER, OTHERS, Record, Totals, TraceFilter, Usage, Waited, add_row};
+use weir_types::traffic::{Flow, TIME_CLASSES, Timed, Traffic, time_class};
+use weir_types::usage::{Failed, NO_USER, OTHERS, Record, Totals, TraceFilter, Usage, Waited, add_row};
 
 /// Counts that have left their lanes.
 #[derive(Default)]
@@ -29,8 +30,21 @@ pub(super) struct Lane {
     disks: BTreeMap<String, Waited>,
     peers: BTreeMap<String, Waited>,
     origins: BTreeMap<String, Waited>,
+    failures: BTreeMap<String, Failed>,
+    slow_requests: u64,
+    /// By [`Flow`], since the start.
+    flows: [FlowCounts; 3],
     /// The running traces, each with the number of records that this shard has dropped.
     pub(super) traces: Vec<(Arc<Trace>, u64)>,
+}
+
+/// A [`Timed`] that needs no allocation.
+struct FlowCounts(Totals, [u64; TIME_CLASSES]);
+
+impl Default for FlowCounts {
+    fn default() -> Self {
+        Self(Totals::default(), [0; TIME_CLASSES])
+    }
 }
 
 impl Lane {
@@ -49,6 +63,17 @@ impl Lane {
         }
         self.rows[meter.row].1 += own;
         meter.facts.counted += own;
+        if let Some(flow) = if meter.facts.is_batch { Some(Flow::Read) } else { meter.facts.flow } {
+            let FlowCounts(totals, times) = &mut self.flows[flow as usize];
+            *totals += own;
+            times[time_class(own.micros)] += u64::from(own.micros > 0);
+            self.slow_requests += if meter.facts.is_slow { own.requests } else { 0 };
+            if own.errors > own.throttled && !meter.facts.is_expected {
+                let cause = if self.failures.contains_key(&meter.error) { "" } else { &meter.cause }.into();
+                let failed = Failed { requests: own.errors - own.throttled, cause };
+                add_row(&mut self.failures, &meter.error, failed, FAILURE_CODES_MAX);
+            }
+        }
         let waits = [
             (&mut self.disks, &meter.disk.name, own.disk_micros, Cause::Disk),
             (&mut self.peers, &meter.peer.name, own.peer_micros, Cause::Peer),
@@ -59,6 +84,13 @@ impl Lane {
                 let slow = is_slow(meter, cause, micros).into();
                 add_row(table, name, Waited { requests: 1, micros, slow }, USAGE_ROWS_MAX);
             }
+        }
+    }
+
+    pub(super) fn add_traffic_to(&self, sums: &mut Traffic) {
+        for (sum, FlowCounts(totals, times)) in sums.iter_mut().zip(&self.flows) {
+            let times = (0..).zip(*times).filter(|(_, count)| *count > 0).collect();
+            *sum += &Timed { totals: *totals, times };
         }
     }
 
@@ -79,6 +111,8 @@ impl Lane {
         super::add_table(&mut usage.disks, &take(&mut self.disks), USAGE_ROWS_MAX);
         super::add_table(&mut usage.peers, &take(&mut self.peers), USAGE_ROWS_MAX);
         super::add_table(&mut usage.origins, &take(&mut self.origins), USAGE_ROWS_MAX);
+        super::add_table(&mut usage.failures, &take(&mut self.failures), FAILURE_CODES_MAX);
+        usage.slow_requests += take(&mut self.slow_requests);
         if self.is_full() {
             self.rows.clear();
             self.index.clear();

@@ -7,6 +7,11 @@ use weir_types::Bucket;
 use weir_types::limits::USAGE_NAME_BYTES_MAX;
 use weir_types::meter::{self, CacheResult};
 
+/// The error code of a request whose client has disconnected, or stopped reading.
+pub(crate) const CLIENT_GONE: &str = "ClientGone";
+/// That of a response that failed after its head.
+pub(crate) const BODY_CUT: &str = "BodyCutShort";
+
 /// Notes the caller.
 pub(crate) fn caller(grant: &Grant) {
     meter::with(|meter| {
@@ -55,9 +60,30 @@ pub fn forget_lookups() {
     meter::with(|meter| (meter.facts.lookup, meter.facts.used_origin) = (None, false));
 }
 
-/// Counts bytes that the cache has saved the origin.
-pub(crate) fn hit_bytes(bytes: u64) {
-    meter::with(|meter| meter.facts.own.hit_bytes += bytes);
+/// Counts bytes of a remote object that came from the cache, and those that had to come from the origin.
+pub(crate) fn read_bytes(hit: u64, missed: u64) {
+    meter::with(|meter| {
+        meter.facts.own.hit_bytes += hit;
+        meter.facts.own.missed_bytes += missed;
+    });
+}
+
+/// Notes why the request fails.
+pub fn error(code: &str, cause: &str) {
+    meter::with(|meter| meter.note_error(code, cause));
+}
+
+/// Notes an error response. The status stands in for an empty code.
+pub fn refusal(status: u16, code: &str, cause: &str) {
+    if code.is_empty() { error(&code_of(status), cause) } else { error(code, cause) }
+}
+
+/// A status as an error code, such as `BadGateway`.
+pub(crate) fn code_of(status: u16) -> String {
+    match status {
+        ..400 => BODY_CUT.into(),
+        _ => weir_http::reason(status).replace(' ', ""),
+    }
 }
 
 /// Counts the file of a remote object that a cache node gives to a mount. Its owner may not hear of the read.
@@ -78,7 +104,7 @@ pub fn batch(items: &[weir_ais::BatchItem]) {
     let Some(first) = items.first() else { return };
     meter::with(|meter| {
         // Looking up the items' sizes has read nothing for the client.
-        (meter.facts.is_batch, meter.facts.own.hit_bytes) = (true, 0);
+        (meter.facts.is_batch, meter.facts.own.hit_bytes, meter.facts.own.missed_bytes) = (true, 0, 0);
         first.object.as_str().clone_into(&mut meter.first_key);
     });
 }

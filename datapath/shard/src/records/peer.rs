@@ -7,7 +7,7 @@ use weir_types::usage::Totals;
 
 /// In a request: the address of the client that it serves, and the user.
 pub(crate) const CLIENT_HEADER: &str = "weir-client";
-/// In the response: the four waits so far, the origin's requests and bytes, and the slowest disk.
+/// In the response: the four waits so far, the origin's requests and bytes, the slowest disk, and the error.
 pub(crate) const COSTS_HEADER: &str = "weir-costs";
 /// RFC 9211.
 pub(crate) const CACHE_STATUS: &str = "Cache-Status";
@@ -48,12 +48,19 @@ pub fn add_costs(head: &mut Vec<u8>) {
             return;
         }
         let costs = costs(&mut meter.totals()).map(|cost| *cost);
-        if let Some(end) = head.iter().position(|byte| *byte == b'\n').filter(|_| costs != [0; 6]) {
+        let has_failed = matches!(head.get(9), Some(b'4' | b'5'));
+        let has_news = costs != [0; 6] || has_failed && !meter.error.is_empty();
+        if let Some(end) = head.iter().position(|byte| *byte == b'\n').filter(|_| has_news) {
             let [limit, disk, peer, origin, requests, bytes] = costs;
             let path = utf8_percent_encode(&meter.disk.name, NON_ALPHANUMERIC);
-            let line =
-                format!("{COSTS_HEADER}: {limit},{disk},{peer},{origin},{requests},{bytes},{path}\r\n");
-            head.splice(end + 1..end + 1, line.bytes());
+            let mut line =
+                format!("{COSTS_HEADER}: {limit},{disk},{peer},{origin},{requests},{bytes},{path}");
+            if has_failed && !meter.error.is_empty() {
+                let texts =
+                    [&meter.error, &meter.cause].map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC));
+                line.extend(texts.map(|text| format!(",{text}")));
+            }
+            head.splice(end + 1..end + 1, line.bytes().chain(*b"\r\n"));
         }
     });
 }
@@ -89,6 +96,11 @@ fn read_costs(meter: &mut Meter, value: &str) -> Option<()> {
     if !path.is_empty() {
         let name = format!("{}:{}", meter.awaited(), percent_decode_str(path).decode_utf8_lossy());
         meter.peer_disk.note(&name, there.disk_micros);
+    }
+    let mut text = || parts.next().map(|text| percent_decode_str(text).decode_utf8_lossy());
+    match text().zip(text()) {
+        Some((code, cause)) => meter.note_error(&code, &cause),
+        None => meter.error.clear(),
     }
     let facts = &mut meter.facts;
     // Peers may work at the same time, so a wait counts only as far as this request has waited too.

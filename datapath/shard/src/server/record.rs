@@ -10,6 +10,7 @@ use weir_s3::S3Op;
 use weir_types::Bucket;
 use weir_types::limits::OBJECT_NAME_BYTES_MAX;
 use weir_types::meter::{CacheResult, Meter};
+use weir_types::traffic::Flow;
 use weir_types::usage::{NO_USER, Record, Totals};
 
 use crate::http::fields::{HELD_BLOCKS, RECORD_HEADER};
@@ -43,6 +44,7 @@ pub(super) fn finish(
         note::set_bucket(&mut meter.account.bucket, &view.behind(bucket));
     }
     add_outcome(request, meter, handled, (received, micros));
+    classify(request, meter, handled);
     meter.facts.has_ended = true;
     let is_traced = recorder.settle(shard.index, meter);
     let totals = &meter.facts.counted;
@@ -78,7 +80,9 @@ fn add_outcome(request: &Request<'_>, meter: &mut Meter, handled: &Handled, (rec
             // Another node that fills its own copy counts its clients' reads.
             let is_fill = request.side == Side::Peers
                 && (request.held() == Some(HELD_BLOCKS) || request.head.header(RECORD_HEADER).is_some());
-            facts.own.hit_bytes = if is_fill { 0 } else { facts.own.hit_bytes.min(facts.own.sent_bytes) };
+            let read = if is_fill { 0 } else { facts.own.sent_bytes };
+            facts.own.hit_bytes = facts.own.hit_bytes.min(read);
+            facts.own.missed_bytes = facts.own.missed_bytes.min(read - facts.own.hit_bytes);
         }
         outcome = Totals {
             requests: 1,
@@ -95,6 +99,30 @@ fn add_outcome(request: &Request<'_>, meter: &mut Meter, handled: &Handled, (rec
         true => facts.own += outcome,
         false => facts.counted += outcome,
     }
+}
+
+/// Chooses the request's chart, and says whether its error or its waits are signs of a fault.
+fn classify(request: &Request<'_>, meter: &mut Meter, handled: &Handled) {
+    let flow = match (handled.op, request.head.method) {
+        (Op::Get | Op::ColdGet, _) => Some(Flow::Read),
+        (Op::Put | Op::Copy, _) | (Op::Multipart, Method::Put) => Some(Flow::Write),
+        _ if is_monitoring(request) => None,
+        _ => Some(Flow::Other),
+    };
+    let (status, totals) = (handled.status, meter.totals());
+    if status == CLIENT_GONE {
+        meter.note_error(note::CLIENT_GONE, "the connection failed before the response");
+    } else if status < 400 && totals.errors == 0 {
+        meter.error.clear();
+    } else if meter.error.is_empty() {
+        meter.note_error(&note::code_of(status), "");
+    }
+    let waited = totals.limit_micros + totals.disk_micros + totals.peer_micros + totals.origin_micros;
+    meter.facts.flow = flow;
+    meter.facts.is_expected = matches!(status, 409 | 410 | 412 | 416) || meter.error == note::CLIENT_GONE;
+    meter.facts.is_slow = matches!(flow, Some(Flow::Read | Flow::Write))
+        && !meter.facts.is_batch
+        && request.shard.shared.recorder.is_slow(waited, totals.sent_bytes + totals.received_bytes);
 }
 
 fn op_of(method: Method) -> Op {
@@ -187,6 +215,8 @@ fn describe(request: &Request<'_>, meter: &Meter, handled: &Handled, named: &Nam
         },
         key: key.into(),
         status: handled.status,
+        error: meter.error.clone(),
+        cause: if meter.error.is_empty() { String::new() } else { meter.cause.clone() },
         totals: meter.totals(),
         disk: match meter.disk.micros > meter.peer_disk.micros {
             true => format!("{node}:{}", meter.disk.name),

@@ -8,6 +8,10 @@ pub const USAGE_KEYS_MAX: usize = 2 * (super::USER_KEYS_MAX + super::ACCESS_KEYS
 pub const USAGE_NAME_BYTES_MAX: usize = 256;
 /// Combinations of caller, client and bucket that a shard counts before it hands them to the node.
 pub const USAGE_SHARD_ROWS_MAX: usize = 1024;
+/// Error codes in a node's table of failures.
+pub const FAILURE_CODES_MAX: usize = 32;
+/// Bytes of the cause of a failure in a record. A longer one is cut.
+pub const FAILURE_CAUSE_BYTES_MAX: usize = 500;
 /// The longest window of recent totals, in seconds.
 pub const USAGE_WINDOW_SECONDS_MAX: u64 = 60;
 /// Users, and buckets, that have their own label in a node's metrics.

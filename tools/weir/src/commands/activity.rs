@@ -3,7 +3,7 @@
 use clap::{Args, ValueEnum};
 use comfy_table::{ContentArrangement, Table};
 use weir_ais::activity::{Missing, Recent, Row};
-use weir_types::usage::Totals;
+use weir_types::usage::{Totals, hit_rate};
 
 use super::Context;
 use crate::error::ToolError;
@@ -100,7 +100,7 @@ fn load(title: &str, rows: &[Row], seconds: f64) -> Table {
         "written",
         "throttled",
         "errors",
-        "hits",
+        "hit rate",
         "time",
         "limit",
         "disk",
@@ -110,7 +110,7 @@ fn load(title: &str, rows: &[Row], seconds: f64) -> Table {
     // A figure that wraps within its cell would be unreadable.
     table.set_content_arrangement(ContentArrangement::Disabled);
     for Row { name, totals } in rows {
-        let hits = (totals.hits * 100).checked_div(totals.hits + totals.misses);
+        let hits = hit_rate(totals.hit_bytes, totals.missed_bytes);
         let counts = [
             printable(name),
             format!("{:.1}", totals.requests as f64 / seconds),
@@ -118,7 +118,7 @@ fn load(title: &str, rows: &[Row], seconds: f64) -> Table {
             speed(totals.received_bytes, seconds),
             totals.throttled.to_string(),
             totals.errors.to_string(),
-            hits.map_or("-".into(), |percent| format!("{percent} %")),
+            hits.map_or("-".into(), |share| format!("{:.0} %", (share * 100.0).floor())),
         ];
         table.add_row(counts.into_iter().chain(times(totals, totals.requests)));
     }
@@ -135,7 +135,7 @@ fn waits(recent: &Recent, each_max: usize) -> Table {
     let mut table = table(["longest waits", "on host", "requests", "mean wait"]);
     for (kind, waits) in [("origin of", &recent.origins), ("disk", &recent.disks), ("peer", &recent.peers)] {
         table.add_rows(waits.iter().take(each_max).map(|wait| {
-            let name = format!("{kind} {}", printable(&wait.name));
+            let name = format!("{kind} {}", printable(wait.peer_host.as_ref().unwrap_or(&wait.name)));
             [name, printable(&wait.host), wait.waited.requests.to_string(), latency(wait.mean_micros())]
         }));
     }

@@ -1,6 +1,6 @@
 //! The state of the cluster in a terminal: the same as the live page in a browser.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::io::{self, IsTerminal, Write as _};
 use std::thread::sleep;
@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use clap::Args;
 use comfy_table::Table;
-use weir_ais::live::{LiveJson, NodeRole, NodeRow, NodeState};
+use weir_ais::hosts::{Host, hosts};
+use weir_ais::live::{LiveJson, NodeRow, NodeState};
 use weir_ais::mount::COUNTS;
 
 use super::Context;
@@ -110,12 +111,11 @@ fn fallback_note(nodes: &[NodeRow]) -> Option<String> {
 
 /// The whole page.
 fn text(live: &LiveJson, width: usize) -> String {
-    let hosts = BTreeSet::from_iter(live.nodes.iter().map(|node| &node.host)).len();
+    let hosts = hosts(&live.nodes);
     let mut out = format!(
-        "cluster {}  {} nodes on {hosts} host{}  {} buckets  {}\n",
+        "cluster {}  {}  {} buckets  {}\n",
         printable(&live.cluster.uuid),
-        live.nodes.len(),
-        if hosts == 1 { "" } else { "s" },
+        census(&hosts),
         live.cluster.buckets,
         seconds(&printable(&live.cluster.time)),
     );
@@ -135,14 +135,23 @@ fn text(live: &LiveJson, width: usize) -> String {
     let _ = write!(out, "\n{}{}", history(live, width), mounts(&live.nodes));
     let _ = match &live.activity {
         Some(recent) => write!(out, "\n{}", activity::text(recent, None)),
+        None if live.is_activity_denied => {
+            writeln!(out, "\nThe load by user and by client needs an administrator")
+        }
         None => {
             writeln!(out, "\nNOTE: this node runs an earlier release, which does not report throttled users")
         }
     };
     let cache = live.cache.iter().take(BUCKETS_MAX).map(|row| (&row.bucket, Some(&row.figures)));
-    for table in [super::cache::figures(cache), nodes(live), disks(live), jobs(live)] {
+    let tables = [
+        ("the cache since each node started\n".into(), super::cache::figures(cache)),
+        (format!("{} nodes on {}\n", live.nodes.len(), census(&hosts)), host_rows(&hosts)),
+        (String::new(), disks(live, &hosts)),
+        (String::new(), jobs(live)),
+    ];
+    for (title, table) in tables {
         if !table.is_empty() {
-            let _ = writeln!(out, "\n{table}");
+            let _ = writeln!(out, "\n{title}{table}");
         }
     }
     out
@@ -165,8 +174,11 @@ fn history(LiveJson { history, cache, .. }: &LiveJson, width: usize) -> String {
     line("written", &all(&history.put_bytes), &speed);
     line("reads", &all(&history.gets), &rate);
     line("writes", &all(&history.puts), &rate);
+    line("errors", &all(&history.errors), &|count| format!("{:.1}/s", count as f64 / step as f64));
     line("read time", &history.get_micros, &latency);
+    line("  p99", &history.get_p99_micros, &latency);
     line("write time", &history.put_micros, &latency);
+    line("  p99", &history.put_p99_micros, &latency);
     if !cache.is_empty() {
         line("hit rate", &history.hit_percent, &|percent| format!("{percent} %"));
         line("from origin", &all(&history.origin_bytes), &speed);
@@ -174,46 +186,62 @@ fn history(LiveJson { history, cache, .. }: &LiveJson, width: usize) -> String {
     out
 }
 
-fn nodes(live: &LiveJson) -> Table {
-    let mut table = table(["node", "role", "state", "up", "memory", "reads", "writes", "host"]);
-    for node in &live.nodes {
-        let work = |count: u64, bytes: u64| match node.role {
-            NodeRole::Target => format!("{count}/s, {}/s", size(bytes)),
-            _ => String::new(),
+/// The hosts, and how many of them do not respond.
+fn census(hosts: &[Host<'_>]) -> String {
+    let count = |is_wanted: &dyn Fn(NodeState) -> bool| {
+        let wanted = hosts.iter().filter(|host| is_wanted(host.worst().state));
+        BTreeSet::from_iter(wanted.map(|host| &host.main.host)).len()
+    };
+    let all = count(&|_| true);
+    let mut text = format!("{all} host{}", if all == 1 { "" } else { "s" });
+    for (state, word) in [(NodeState::Away, "offline"), (NodeState::Silent, "unreachable")] {
+        let some = count(&|other| other == state);
+        text.extend((some > 0).then(|| format!(", {some} {word}")));
+    }
+    text
+}
+
+fn host_rows(hosts: &[Host<'_>]) -> Table {
+    let mut table = table(["host", "roles", "state", "up", "memory", "reads", "writes"]);
+    for host in hosts {
+        let (node, worst) = (host.main, host.worst());
+        let mut roles = Vec::from_iter(host.nodes.iter().map(|node| node.role.as_str()));
+        roles.extend(host.nodes.iter().any(|node| node.leads).then_some("leader"));
+        let state = match (worst.state, worst.fault) {
+            (NodeState::Away, Some(fault)) => format!("offline ({})", fault.as_str()),
+            (NodeState::Away, None) => "offline".into(),
+            (NodeState::Silent, _) => "unreachable".into(),
+            (state, _) => state.as_str().into(),
         };
-        table.add_row([
-            printable(&node.id),
-            format!("{}{}", node.role.as_str(), if node.leads { ", leader" } else { "" }),
-            match (node.state, node.fault) {
-                (NodeState::Away, Some(fault)) => format!("offline ({})", fault.as_str()),
-                (NodeState::Away, None) => "offline".into(),
-                (NodeState::Silent, _) => "unreachable".into(),
-                (state, _) => state.as_str().into(),
-            },
+        let work = |count: u64, bytes: u64| format!("{count}/s, {}/s", size(bytes));
+        let figures = [
             age(node.uptime_seconds),
             size(node.memory_bytes),
             work(node.gets_per_second, node.get_bytes_per_second),
             work(node.puts_per_second, node.put_bytes_per_second),
-            printable(&node.host),
-        ]);
+        ];
+        let figures = figures.map(|figure| if node.memory_bytes > 0 { figure } else { "-".into() });
+        table.add_row([printable(&host.name()), roles.join(", "), state].into_iter().chain(figures));
     }
     table
 }
 
-fn disks(live: &LiveJson) -> Table {
-    let mut table = table(["disk", "node", "state", "used", "of", "busy", "read", "written", "host"]);
+fn disks(live: &LiveJson, hosts: &[Host<'_>]) -> Table {
+    let mut table = table(["disk", "state", "used", "of", "busy", "read", "written", "host"]);
     let speed = |bytes: i64| format!("{}/s", size(bytes.unsigned_abs()));
-    for disk in &live.disks {
+    let names = BTreeMap::from_iter(hosts.iter().map(|host| (&host.main.id, host.name())));
+    let mut disks = Vec::from_iter(&live.disks);
+    disks.sort_by_key(|disk| (&disk.host, &disk.node));
+    for disk in disks {
         table.add_row([
             printable(&disk.path),
-            printable(&disk.node),
             disk.state.as_str().into(),
             format!("{} %", disk.used_percent),
             size(disk.total_bytes),
             format!("{} %", disk.busy_percent),
             speed(disk.read_bytes_per_second),
             speed(disk.written_bytes_per_second),
-            printable(&disk.host),
+            printable(names.get(&disk.node).unwrap_or(&disk.host)),
         ]);
     }
     table
@@ -281,7 +309,7 @@ fn age(seconds: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use weir_ais::live::{Problem, Severity};
+    use weir_ais::live::{Kind, NodeRole, Problem, Severity};
 
     use super::*;
 
@@ -319,11 +347,15 @@ mod tests {
             severity: Severity::Critical,
             problem: "a disk\u{1b}".into(),
             action: "replace it".into(),
+            kind: Kind::DiskOut,
+            host: None,
+            redacted: None,
         };
         let node = NodeRow {
             role: NodeRole::Target,
             uptime_seconds: 7300,
             gets_per_second: 5,
+            memory_bytes: 1,
             ..NodeRow::default()
         };
         let mut live = LiveJson { problems: vec![problem], nodes: vec![node], ..LiveJson::default() };

@@ -155,6 +155,8 @@ fn line(record: &Record) -> String {
     // The quotes keep a key from posing as one of the remarks.
     let mut object = format!("{:?}", if bucket.is_empty() { key.clone() } else { format!("{bucket}/{key}") });
     let remarks = [
+        ("error", &record.error, true),
+        ("cause", &record.cause, totals.errors > 0),
         ("person", &record.person, true),
         ("internal", &record.node, record.internal),
         ("disk", &record.disk, totals.disk_micros > totals.micros / 2),
@@ -185,8 +187,13 @@ mod tests {
     #[test]
     fn a_clients_text_cannot_control_the_terminal() {
         for text in ["\x1b[2J", "a\r\nb", "\u{9b}2J", "\u{202e}gpj", "\x7f"] {
-            let record =
-                Record { user: text.into(), person: text.into(), key: text.into(), ..Record::default() };
+            let record = Record {
+                user: text.into(),
+                person: text.into(),
+                key: text.into(),
+                error: text.into(),
+                ..Record::default()
+            };
             for line in [line(&record), json_line(&record)] {
                 assert!(line.bytes().all(|byte| (b' '..=b'~').contains(&byte)), "{line:?}");
             }

@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use weir_agreement::{Command, runtime};
 use weir_ais::headers::names;
+use weir_ais::live::{Problem, Severity};
 use weir_ais::{AisError, ClusterPut, HealthQuery, NodeStateInfo, Unsupported, What};
 use weir_cluster::Role;
 
@@ -22,6 +23,18 @@ pub(super) async fn health(core: &ControlCore, query: HealthQuery) -> Answer {
     Ok(with_uptime(core, json(&NodeStateInfo::new(&view, node::state(core, &view).await?))))
 }
 
+/// `/v1/health?problems=true`: fails with the first critical problem of the cluster.
+pub(super) async fn problems(core: &Arc<ControlCore>) -> Answer {
+    let critical = |all: Arc<[Problem]>| all.iter().find(|one| one.severity == Severity::Critical).cloned();
+    let what = match crate::page::current_problems(core).await.map(critical) {
+        Some(None) => return Ok(with_uptime(core, ControlResponse::new(200))),
+        // The route may be open to everybody, and the text may name objects.
+        Some(Some(Problem { kind, .. })) => format!("critical problem {}: see weir top", kind.as_str()),
+        None => "this node does not know the state of the cluster".into(),
+    };
+    Err(AisError::Unavailable { what, retry_s: 1 })
+}
+
 /// Answers a probe from memory, on any thread. `None` for the query that needs the disks.
 pub(super) fn probe(core: &ControlCore, query: HealthQuery) -> Option<Answer> {
     let view = core.view().ok()?;
@@ -35,7 +48,7 @@ pub(super) fn probe(core: &ControlCore, query: HealthQuery) -> Option<Answer> {
         HealthQuery::PrimaryReady => core.is_current(&view).map(|()| true),
         HealthQuery::InService => core.in_service().map(|()| true),
         HealthQuery::IsPrimary => Ok(core.raft.would_lead(Instant::now())),
-        HealthQuery::State { .. } => return None,
+        HealthQuery::State { .. } | HealthQuery::Problems => return None,
     };
     Some(match passes {
         Ok(passes) => Ok(with_uptime(core, ControlResponse::new(if passes { 200 } else { 503 }))),

@@ -97,6 +97,10 @@ async fn served(core: &Arc<ControlCore>, op: AisOp, asked: &Asked<'_>) -> Answer
         return Err(AisError::Bad("invalid body: expected JSON".into()));
     }
     match attached::by_alias(core, op) {
+        AisOp::Health(weir_ais::HealthQuery::Problems) => {
+            on_cluster(asked, Access::MONITOR)?;
+            cluster::problems(core).await
+        }
         AisOp::Health(query) => cluster::health(core, query).await,
         AisOp::TokenCheck => Ok(ControlResponse::new(200)),
         AisOp::MountReport(bucket) => mount_report::answer(core, bucket, asked).await,
@@ -323,7 +327,7 @@ fn error_response(
     let path = percent_decode(head.path).unwrap_or(head.path.into());
     let (node, remote) = (node_name(core), peer.to_string());
     let at = Where { method: head.method.as_str(), path: &path, remote: &remote, node: &node };
-    let mut response = ControlResponse::new(error.status());
+    let mut response = ControlResponse::failed(error.status(), error.tcode(), error.to_string());
     if let Some(seconds) = error.retry_after_s() {
         response = response.with("Retry-After", seconds.to_string());
     }

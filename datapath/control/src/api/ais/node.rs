@@ -252,6 +252,7 @@ async fn status(core: &ControlCore, view: &ClusterView, id: &NodeId) -> Result<N
     let mut status = NodeStatus::new(node, view, state, stats, sys_info(core).await?);
     status.health = Some(core.health(view));
     status.unreachable_issuers = core.config.gate.unreachable_issuers();
+    status.vitals = crate::vitals::of_process(core, view).await;
     status.unsaved = core.mounts.unsaved();
     status.fingerprints = core.config.fingerprints.clone();
     let client_ca = core.config.certificate.as_ref().and_then(|certificate| certificate.facts().client_ca);

@@ -2,7 +2,7 @@
 
 use weir_http::prometheus::{Kind, Metrics};
 
-use crate::cache::{Figures, Report};
+use crate::cache::{Figures, OriginProblems, Report};
 
 /// Name, help text and value of a metric.
 type Metric = (&'static str, &'static str, fn(&Figures) -> u64);
@@ -38,6 +38,15 @@ pub(super) fn figures(report: &Report) -> String {
     if let Some(counted) = report.counted {
         let help = "Time since the cached objects were counted.";
         out.gauge("weir_cache_count_age_seconds", help, counted.seconds_ago);
+    }
+    let OriginProblems { silent_origins, unauthenticated_origins, failing_origins } = &report.origins;
+    out.begin("weir_origin_failing", Kind::Gauge, "An origin that has failed this node's last request.");
+    for (cause, origins) in [
+        ("unreachable", silent_origins),
+        ("credentials", unauthenticated_origins),
+        ("server_error", failing_origins),
+    ] {
+        origins.keys().for_each(|url| out.sample(&[("origin", url), ("cause", &cause)], 1));
     }
     out.into_text()
 }

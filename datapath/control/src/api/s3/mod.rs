@@ -57,7 +57,8 @@ fn head(core: &ControlCore, bucket: &Bucket) -> ControlResponse {
 /// The response to a refused request. The shard adds the headers that identify it (`x-amz-request-id`,
 /// `x-amz-id-2`).
 fn error_response(core: &ControlCore, error: &S3Error, asked: &Asked<'_>) -> ControlResponse {
-    let mut response = ControlResponse::new(error.status());
+    let mut response =
+        ControlResponse::failed(error.status(), error.code.as_str(), error.message.to_string());
     for (name, value) in &error.headers {
         response = response.with(name, value.as_str());
     }

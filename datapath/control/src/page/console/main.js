@@ -43,7 +43,7 @@ const OF_PLACE = new Map(
   Object.entries({ folder: folderView, object: objectView, rules: rulesView, settings: settingsView }),
 );
 /** The link of `weir top --url` opens the overview and nothing else. @type {Caller} */
-const LINK_HOLDER = { name: '', may: ['show_cluster'], places: [] };
+const LINK_HOLDER = { name: '', may: ['monitor'], places: [] };
 
 const root = h('div', { class: 'console' });
 let visit = new AbortController();
@@ -91,7 +91,7 @@ async function identify() {
 
 /** The first view after a login. @param {Caller} caller */
 function homeOf({ may, places }) {
-  if (may.includes('show_cluster')) return hrefOf('overview');
+  if (may.includes('monitor')) return hrefOf('overview');
   return places.length === 1
     ? hrefOf('folder', { bucket: places[0].bucket, name: places[0].prefix })
     : hrefOf('buckets');

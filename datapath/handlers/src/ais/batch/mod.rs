@@ -224,6 +224,9 @@ impl Ais<'_, '_> {
             sent_bytes: size.unwrap_or(0),
             ..Totals::default()
         };
+        if let Some(unread) = size.err().filter(|_| totals.errors > 0) {
+            note::error("ItemFailed", &unread.text);
+        }
         self.request.shard.count_item(&item.bucket, totals);
     }
 

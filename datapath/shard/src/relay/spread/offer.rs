@@ -162,7 +162,7 @@ async fn offer(
     let by_keeper = wait_for_keeper(shard, conn, keeper).await?.min(rest.len);
     note::sent(by_keeper);
     if readable.is_warm() && !readable.is_local() {
-        note::hit_bytes(by_keeper);
+        note::read_bytes(by_keeper, 0);
     }
     let rest = after(rest, by_keeper);
     if rest.len > 0 {

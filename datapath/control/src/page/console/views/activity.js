@@ -1,6 +1,7 @@
 // Who loads the cluster and what their requests wait for, and the daily totals with the cache's savings.
 
 import { ask } from '../api/request.js';
+import { Chart } from '../ui/chart.js';
 import { h, update } from '../ui/dom.js';
 import { count, latency, messageOf, percent, plural, rate, size, speed } from '../ui/format.js';
 import { table } from '../ui/table.js';
@@ -8,13 +9,14 @@ import { repeat } from '../ui/tasks.js';
 import { badge, card, failure, heading, nameText } from '../ui/widgets.js';
 
 /** @typedef {{name: string} & Record<string, number>} Row The totals of a user, a bucket, a client or a day. */
-/** @typedef {{name: string, host: string, requests: number, micros: number}} Wait */
+/** @typedef {{name: string, host: string, peer_host?: string, requests: number, micros: number}} Wait */
 /** @typedef {{node: string, host: string, why: string}} Missing */
 
 const REFRESH_MS = 5000;
 /** Rows of a table. The node adds one with the sum of the rest. */
 const ROWS = '20';
 const DAYS = '30';
+const DAY_SECONDS = 86400;
 /** Origins, disks, peers or missing nodes that are named. */
 const NAMED_MAX = 5;
 const WAITS = ['limit', 'disk', 'peer', 'origin'];
@@ -43,11 +45,31 @@ export async function activityView({ signal }) {
     {},
     h('h2', {}, `The last ${DAYS} days`),
     gaps(daily.missing),
+    dayCharts(daily.days),
     card('Totals by day', totalsTable('Day (UTC)', daily.days.reverse())),
     card('Totals by user', totalsTable('User', daily.users)),
     card('Totals by bucket', totalsTable('Bucket', daily.buckets)),
   );
   return [heading('Activity', status), now, totals];
+}
+
+/** @param {Row[]} days Those with requests. */
+function dayCharts(days) {
+  const rows = new Map(days.map(day => [day.name, day]));
+  /** @param {string} figure */
+  const values = figure =>
+    Array.from({ length: Number(DAYS) }, (_, at) => {
+      const day = new Date(Date.now() - (Number(DAYS) - 1 - at) * DAY_SECONDS * 1000).toISOString().slice(0, 10);
+      return rows.get(day)?.[figure] ?? 0;
+    });
+  const [bytes, requests] = [new Chart('Bytes per day', size, { base: 1024 }), new Chart('Requests per day', count)];
+  bytes.show(DAY_SECONDS, {
+    Read: values('sent_bytes'),
+    Written: values('received_bytes'),
+    'From origins': values('origin_bytes'),
+  });
+  requests.show(DAY_SECONDS, { All: values('requests'), Failed: values('errors') });
+  return h('div', { class: 'charts' }, bytes.element, requests.element);
 }
 
 /** @param {Missing[]} missing */
@@ -57,7 +79,7 @@ function gaps(missing) {
 }
 
 /** @param {Row} row */
-const hits = row => (row.hits + row.misses ? percent(row.hits / (row.hits + row.misses)) : '–');
+const hits = row => (row.hit_bytes + row.missed_bytes ? percent(row.hit_bytes / (row.hit_bytes + row.missed_bytes)) : '–');
 
 /** @param {number} micros @param {number} requests */
 const mean = (micros, requests) => (requests ? latency(micros / requests) : '–');
@@ -84,7 +106,7 @@ const loadTable = (title, rows, seconds) =>
       { title: 'Read', kind: 'number', cell: row => speed(row.sent_bytes / seconds) },
       { title: 'Written', kind: 'number extra', cell: row => speed(row.received_bytes / seconds) },
       { title: 'Errors', kind: 'number extra', cell: row => count(row.errors) },
-      { title: 'Hits', kind: 'number extra', cell: hits },
+      { title: 'Hit rate', kind: 'number extra', cell: hits },
       { title: 'Mean time', kind: 'number extra', cell: row => mean(row.micros, row.requests) },
       { title: 'Waiting for', kind: 'number extra', cell: mainWaits },
     ],
@@ -96,7 +118,7 @@ const waitTable = kinds =>
   table(
     Object.entries(kinds).flatMap(([kind, waits]) => waits.slice(0, NAMED_MAX).map(wait => ({ kind, ...wait }))),
     [
-      { title: 'Waiting for', kind: 'main', cell: wait => [wait.kind, ' ', nameText(wait.name)] },
+      { title: 'Waiting for', kind: 'main', cell: wait => [wait.kind, ' ', nameText(wait.peer_host ?? wait.name)] },
       { title: 'Host', cell: wait => wait.host },
       { title: 'Requests', kind: 'number extra', cell: wait => count(wait.requests) },
       { title: 'Mean wait', kind: 'number', cell: wait => mean(wait.micros, wait.requests) },

@@ -28,38 +28,59 @@ const stateBadge = state => badge(WORDS.get(state) ?? state, toneOf(state));
 /** @param {(string | false)[]} parts */
 const details = parts => h('small', {}, parts.filter(Boolean).join(' · '));
 
+/** From the best state to the worst. All others are between the first two. */
+const RANKS = new Map(Object.entries({ ok: 0, silent: 2, away: 3 }));
+
+/** @param {Node[]} nodes */
+const worstState = nodes => nodes.map(node => node.state).sort((a, b) => (RANKS.get(b) ?? 1) - (RANKS.get(a) ?? 1))[0];
+
+/** @template Item @param {Item[]} items @param {(item: Item) => string} keyOf */
+function groups(items, keyOf) {
+  /** @type {Map<string, Item[]>} */
+  const all = new Map();
+  for (const item of items) all.get(keyOf(item))?.push(item) ?? all.set(keyOf(item), [item]);
+  return all;
+}
+
+/** The hosts in the order of their names, each with the nodes of each of its processes. @param {Node[]} nodes */
+export const hostsOf = nodes =>
+  [...groups(nodes, node => node.host)]
+    .sort(([a], [b]) => a.localeCompare(b, 'en', { numeric: true }))
+    .map(([name, own]) => ({
+      name,
+      processes: [...groups(own, node => node.address).values()],
+      isAbsent: ['away', 'silent'].includes(worstState(own)),
+    }));
+
 /** @param {Node[]} nodes @param {Disk[]} disks */
 export function hostCards(nodes, disks) {
-  const hosts = [...new Set(nodes.map(node => node.host))].sort((a, b) => a.localeCompare(b, 'en', { numeric: true }));
-  /** @param {Node} node */
-  const withDisks = node => [nodeItem(node), disks.filter(disk => disk.node === node.id).map(diskItem)];
+  const disksOf = groups(disks, disk => disk.node);
+  /** @param {Node[]} roles */
+  const withDisks = roles => [processItem(roles), roles.flatMap(node => disksOf.get(node.id) ?? []).map(diskItem)];
   return h(
     'div',
     { class: 'hosts' },
-    hosts.map(host =>
-      card([icon('host'), nameText(host)], h('ul', {}, nodes.filter(node => node.host === host).map(withDisks))),
-    ),
+    hostsOf(nodes).map(host => card([icon('host'), nameText(host.name)], h('ul', {}, host.processes.map(withDisks)))),
   );
 }
 
-/** @param {Node} node */
-function nodeItem(node) {
-  const isTarget = node.role === 'target';
-  const name = h('span', {}, h('strong', {}, isTarget ? 'Target ' : 'Gateway '), h('code', {}, node.id));
+/** A gateway and a target of one process are one item. @param {Node[]} roles */
+function processItem(roles) {
+  const node = roles.findLast(one => one.role === 'target') ?? roles[0];
+  const title = node.role !== 'target' ? 'Gateway' : roles.length > 1 ? 'Gateway and target' : 'Target';
+  const leader = roles.some(one => one.leads) && badge('leader', 'plain');
   return h(
     'li',
     { class: 'node' },
-    h('div', {}, name, node.leads && badge('leader', 'plain'), stateBadge(node.state)),
-    details([
-      node.address,
-      node.uptime_seconds > 0 && `up ${duration(node.uptime_seconds)}`,
-      node.memory_bytes > 0 && `${size(node.memory_bytes)} of memory`,
-    ]),
-    isTarget &&
+    h('div', {}, h('span', {}, h('strong', {}, title)), leader, stateBadge(worstState(roles))),
+    node.memory_bytes > 0 && [
+      details([`up ${duration(node.uptime_seconds)}`, `${size(node.memory_bytes)} of memory`]),
       details([
         traffic('reads', node.gets_per_second, node.get_bytes_per_second),
         traffic('writes', node.puts_per_second, node.put_bytes_per_second),
       ]),
+    ],
+    details([node.address, ...roles.map(one => `${one.role} ${one.id}`)]),
   );
 }
 

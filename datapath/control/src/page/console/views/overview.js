@@ -4,12 +4,13 @@ import { Refusal, ask } from '../api/request.js';
 import { session } from '../api/session.js';
 import { Chart } from '../ui/chart.js';
 import { h, update } from '../ui/dom.js';
-import { count, latency, messageOf, percent, plural, rate, size, speed } from '../ui/format.js';
+import { select } from '../ui/fields.js';
+import { count, duration, latency, messageOf, percent, plural, rate, size, speed } from '../ui/format.js';
 import { hrefOf } from '../ui/routes.js';
 import { table } from '../ui/table.js';
 import { repeat } from '../ui/tasks.js';
 import { badge, card, heading, meter, tiles } from '../ui/widgets.js';
-import { hostCards } from './hosts.js';
+import { hostCards, hostsOf } from './hosts.js';
 import { pendingTable } from './pending.js';
 
 /** @typedef {import('../ui/chart.js').Values} Values */
@@ -28,6 +29,8 @@ import { pendingTable } from './pending.js';
 const REFRESH_MS = 5000;
 /** A node that takes longer counts as silent. It waits 3 s for the other nodes. */
 const ANSWER_MS_MAX = 10000;
+/** The periods of the charts and of the hit rate, by their seconds. */
+const PERIODS = { 300: 'Last 5 minutes', 900: 'Last 15 minutes', 3600: 'Last hour' };
 
 /** Whether the address is a link from `weir top --url`, whose signature also opens the state. */
 export const isSignedLink = () => !session() && new URLSearchParams(location.search).has('X-Amz-Signature');
@@ -41,11 +44,18 @@ export async function overview({ signal }) {
     h('div'),
   ];
   const drawCharts = charts(plots);
+  const period = select(PERIODS, '3600');
+  period.ariaLabel = 'Period';
   const refresh = async () => {
     const live = await fetchState();
+    const drawPeriod = () => {
+      const history = lastOf(live.history, Number(period.value));
+      update(above, problemList(live.problems), summary({ ...live, history }));
+      drawCharts({ ...live, history });
+    };
     update(status, health(live.problems));
-    update(above, problemList(live.problems), summary(live));
-    drawCharts(live);
+    period.onchange = drawPeriod;
+    drawPeriod();
     update(
       below,
       live.cache.length > 0 &&
@@ -58,7 +68,7 @@ export async function overview({ signal }) {
   };
   await refresh();
   repeat(REFRESH_MS, signal, refresh, error => update(status, badge(`Out of date: ${messageOf(error)}`, 'bad')));
-  return [heading('Overview', status), above, plots, below];
+  return [heading('Overview', [status, period]), above, plots, below];
 }
 
 /** @returns {Promise<Live>} */
@@ -70,6 +80,13 @@ async function fetchState() {
       ? new Error('the link has expired: log in, or open a new one')
       : error;
   });
+}
+
+/** @param {Live['history']} history @param {number} seconds @returns {Live['history']} */
+function lastOf(history, seconds) {
+  const steps = Math.ceil(seconds / history.step_seconds);
+  const series = Object.entries(history).filter(([, values]) => Array.isArray(values));
+  return Object.assign({}, history, Object.fromEntries(series.map(([name]) => [name, history[name].slice(-steps)])));
 }
 
 /** @param {Problem[]} problems */
@@ -91,18 +108,22 @@ const problemList = problems =>
   );
 
 /** @param {Live} live */
-function summary({ cache, disks, nodes, cluster }) {
+function summary({ cache, disks, nodes, cluster, history }) {
   /** @type {<Row>(rows: Row[], figure: (row: Row) => number) => number} */
   const sum = (rows, figure) => rows.reduce((total, row) => total + figure(row), 0);
-  const [hits, misses] = [sum(cache, row => row.hit_bytes), sum(cache, row => row.missed_bytes)];
+  const [hits, misses] = [history.hit_bytes, history.missed_bytes].map(values => sum(values, Number));
   const [bytes, objects] = [sum(cache, row => row.cached_bytes), sum(cache, row => row.cached_objects)];
   const fullest = Math.max(0, ...disks.map(disk => disk.used_percent));
-  const hosts = new Set(nodes.map(node => node.host)).size;
+  const hosts = hostsOf(nodes);
+  const absent = hosts.filter(host => host.isAbsent).length;
+  const lacking = absent ? `, without ${plural(absent, 'host')}` : '';
+  const read = `of ${size(hits + misses)} read in ${duration(history.hit_bytes.length * history.step_seconds)}`;
+  const online = absent ? `${count(hosts.length - absent)} of ${count(hosts.length)}` : count(hosts.length);
   return tiles([
-    ['Hit rate', hits + misses ? percent(hits / (hits + misses)) : '–', `${size(hits)} read from the cache`],
-    ['Cached', size(bytes), plural(objects, 'whole object')],
-    ['Fullest disk', `${fullest} %`, `of ${plural(disks.length, 'disk')}`],
-    ['Hosts', count(hosts), plural(cluster.buckets, 'bucket')],
+    ['Hit rate', hits + misses ? percent(hits / (hits + misses)) : '–', hits + misses ? read : 'no remote reads'],
+    ['Cached', size(bytes), plural(objects, 'whole object') + lacking],
+    ['Fullest disk', `${fullest} %`, `of ${plural(disks.length, 'disk')}${lacking}`],
+    ['Hosts online', online, absent ? badge(`${count(absent)} not responding`, 'bad') : plural(cluster.buckets, 'bucket')],
   ]);
 }
 
@@ -111,7 +132,8 @@ function charts(parent) {
   const hits = new Chart('Hit rate', value => `${value} %`, { top: 100 });
   const bytes = new Chart('Throughput', speed, { base: 1024 });
   const [requests, times] = [new Chart('Requests', rate), new Chart('Mean latency', latency)];
-  parent.append(...[hits, bytes, requests, times].map(chart => chart.element));
+  const [errors, slowest] = [new Chart('Errors', rate), new Chart('99th percentile latency', latency)];
+  parent.append(...[hits, bytes, requests, errors, times, slowest].map(chart => chart.element));
   /** @param {Live} live */
   return ({ history, cache }) => {
     const step = history.step_seconds;
@@ -122,7 +144,9 @@ function charts(parent) {
     hits.show(step, { 'Bytes from the cache': history.hit_percent });
     bytes.show(step, { Reads: perSecond(history.get_bytes), Writes: perSecond(history.put_bytes), ...origin });
     requests.show(step, { Reads: perSecond(history.gets), Writes: perSecond(history.puts) });
+    errors.show(step, { 'Failed requests': perSecond(history.errors) });
     times.show(step, { Reads: history.get_micros, Writes: history.put_micros });
+    slowest.show(step, { Reads: history.get_p99_micros, Writes: history.put_p99_micros });
   };
 }
 

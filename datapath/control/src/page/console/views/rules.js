@@ -100,7 +100,7 @@ const figures = ({ cached_bytes, cached_objects = 0, hit_rate, hit_bytes = 0, or
   cached_bytes !== undefined &&
   tiles([
     ['Cached of the bucket', size(cached_bytes), plural(cached_objects, 'whole object')],
-    ['Hit rate', typeof hit_rate === 'number' ? percent(hit_rate) : '–', `${size(hit_bytes)} read from the cache`],
+    ['Hit rate', typeof hit_rate === 'number' ? percent(hit_rate) : '–', `${size(hit_bytes)} from the cache since each node started`],
     ['From the origin', size(origin_bytes), 'since each node started'],
     ['Evicted', size(evicted_bytes), 'since each node started'],
   ]);

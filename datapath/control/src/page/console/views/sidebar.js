@@ -8,7 +8,7 @@ import { hrefOf } from '../ui/routes.js';
 import { button, nameText } from '../ui/widgets.js';
 
 const SECTIONS = [
-  { view: 'overview', title: 'Overview', symbol: 'overview', right: 'show_cluster' },
+  { view: 'overview', title: 'Overview', symbol: 'overview', right: 'monitor' },
   { view: 'activity', title: 'Activity', symbol: 'activity', right: 'show_cluster' },
   { view: 'buckets', title: 'Buckets', symbol: 'bucket' },
   { view: 'jobs', title: 'Jobs', symbol: 'jobs' },
