@@ -46,6 +46,7 @@ impl Environment {
             | "test_checkpoint_guide.py"
             | "test_range_readers.py"
             | "test_redirect_clients.py"
+            | "test_run_programs.py"
             | "test_programs_beside_writers.py" => &[Self::Training],
             "test_hub.py" | "test_hub_programs.py" | "test_serving_guide.py" | "test_mount_programs.py" => {
                 &[Self::Hub]

@@ -35,6 +35,7 @@ const CLIENTS_IN_CI: &[&str] = &[
     "ages",
     "write_back",
     "inventories",
+    "run",
     // Training and serving.
     "mount",
     "mount_sharing",

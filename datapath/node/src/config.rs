@@ -77,6 +77,9 @@ pub struct NodeConfig {
     /// Whether this start enables the cluster's S3 setting `anonymous`. Only `weir server` sets it.
     #[serde(skip)]
     pub allow_public_policies: bool,
+    /// Set by `weir run`.
+    #[serde(skip)]
+    pub job: Option<crate::JobCache>,
     /// The CORS rule of buckets that have none of their own. Only `weir server` sets it.
     #[serde(skip)]
     pub default_cors: Option<weir_types::CorsRule>,
@@ -169,6 +172,7 @@ impl Default for NodeConfig {
             disks_encrypted: false,
             first_buckets: Vec::new(),
             allow_public_policies: false,
+            job: None,
             default_cors: None,
             promote_dirs: Vec::new(),
             mount_socket: None,
@@ -229,7 +233,7 @@ impl NodeConfig {
         if self.dir.as_os_str().is_empty() {
             return bad("dir", "nothing; expected a directory for the node's state".into());
         }
-        if self.ephemeral && self.role != Roles::Target {
+        if self.ephemeral && self.role != Roles::Target && self.job.is_none() {
             return bad("ephemeral", format!("true for role {}; expected role target", self.role.as_str()));
         }
         if self.mountpaths.is_empty() == self.role.has_disks() {

@@ -70,7 +70,10 @@ fn credentials(credentials: Credentials) -> Value {
     match credentials {
         Credentials::Anonymous => Value::Null,
         // Each host gets temporary credentials of its own.
-        Credentials::Chain | Credentials::Azure | Credentials::Key { session: Some(_), .. } => json!("role"),
+        Credentials::Chain
+        | Credentials::ChainOrAnonymous
+        | Credentials::Azure
+        | Credentials::Key { session: Some(_), .. } => json!("role"),
         Credentials::Key { id, secret, .. } => json!(["key", id, secret]),
         Credentials::Profile(name) => json!(["profile", name]),
         Credentials::Google(file) => json!(["google", file]),

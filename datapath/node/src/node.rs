@@ -1,5 +1,6 @@
 //! Starts and stops a node: one process with all its threads.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -28,6 +29,7 @@ use crate::certificates::Certificates;
 use crate::disk_thread::{DiskManager, DiskManagerConfig, DiskThread};
 use crate::health::HealthChecks;
 use crate::issuers::{self, Issuers};
+use crate::job::{self, Accountant};
 use crate::lock::ProcessLocks;
 use crate::plan::HostPlan;
 use crate::port::Port;
@@ -35,7 +37,9 @@ use crate::registry::Registry;
 use crate::signals::StopSignals;
 use crate::starting_shard::{StartingShard, shard_error};
 use crate::usage::UsageThread;
-use crate::{NodeConfig, NodeError, OriginConfig, cluster_https, etl, kernel_tls, keys, preflight};
+use crate::{
+    NodeConfig, NodeError, OriginConfig, cluster_https, etl, kernel_tls, keys, preflight, socket_owner,
+};
 
 /// The subdirectory of the node's directory that records uploads in progress at origins.
 const UPLOADS: &str = "origin-uploads";
@@ -68,6 +72,7 @@ pub struct Node {
     _certificates: Option<Certificates>,
     _issuers: Option<Issuers>,
     _audit: Option<AuditWriter>,
+    _accountant: Option<Accountant>,
     usage: UsageThread,
     stop_signals: StopSignals,
     _locks: ProcessLocks,
@@ -128,11 +133,15 @@ impl Node {
         let identity = Control::identity(&control_config).map_err(control_error)?;
         let closed = Admission::until_heeded();
         let boot = sys::boot_id().map_err(|error| NodeError::Io { what: "boot ID".into(), error })?;
+        let job_disk = config.job.zip(config.mountpaths.first());
+        let allowance = job_disk.map(|(job, disk)| job::allowance(job, disk));
         let disk_manager_config = DiskManagerConfig {
             dir: config.dir.clone(),
-            cluster: identity.cluster.to_string(),
+            cluster: config.job.map_or(identity.cluster.as_str(), |_| job::DISK_CLUSTER).to_owned(),
             node: identity.target.to_string(),
-            of_several: config.intra_control.is_some(),
+            // A new cluster revalidates the objects that an earlier job has cached.
+            of_several: config.intra_control.is_some() && config.job.is_none(),
+            allowance: allowance.clone(),
             boot: BootId(boot),
             closed: closed.clone(),
             reserved_percent: config.reserved_percent,
@@ -161,6 +170,15 @@ impl Node {
         let promote = PromoteDirs::new(&config.promote_dirs);
         let transformers = etl::transformers(&config);
         let metrics: Vec<_> = (0..plan.threads.shards()).map(|_| Arc::new(ShardMetrics::default())).collect();
+        let start_accountant = |(allowance, (_, disk)): (_, (_, &PathBuf))| {
+            let (shards, origins) = (metrics.clone(), origins.handle());
+            Accountant::start(allowance, disk.clone(), move || {
+                let stats = origins.stats();
+                let uploaded: u64 = shards.iter().map(|shard| shard.bytes_in.load(Ordering::Relaxed)).sum();
+                (stats.requests, stats.bytes + uploaded)
+            })
+        };
+        let accountant = allowance.zip(job_disk).map(start_accountant).transpose()?;
         let id = if config.role.has_target() { &identity.target } else { &identity.gateway };
         let slow = Duration::from_millis(config.slow_request_ms);
         let recorder = Arc::new(Recorder::new(id.to_string(), metrics.len(), slow));
@@ -203,13 +221,14 @@ impl Node {
         starting.iter().try_for_each(StartingShard::until_it_listens)?;
         let gate = issuers::widen(keys::gate(&config, &identity, &users)?, &config, issuers.as_ref())?;
         let gate = gate.with_proxies(config.auth.trusted_proxies.clone());
+        let gate = gate.hiding_other_nodes(config.job.is_some() && config.intra_control.is_some());
         control_config.gate = gate.clone();
         control_config.fingerprints = crate::fingerprints::of(&config)?;
         let control = Control::start(control_config, Arc::new(backend)).map_err(control_error)?;
         closed.heed(control.views(), control.lease(), disks.clone());
         walker.port.state().views().heed(control.views(), control.lease());
         walker.port.state().connect(Arc::new(ReplicaPort::new(senders.clone())));
-        let views = control.views();
+        let (views, listen) = (control.views(), config.listen);
         let mapped_key = move |id: &str| views.load().smap.key_of(id);
         let shared = Arc::new(Shared {
             sizes: plan.sizes,
@@ -252,6 +271,10 @@ impl Node {
             s3_domain: config.s3_domain.clone(),
             promote,
             etl: transformers.clone(),
+            admits: config
+                .job
+                .map(|_| Box::new(move |client| socket_owner::is_own(client, listen)) as Box<_>),
+            spare: Default::default(),
         });
         let node = Self {
             shared: Some(shared),
@@ -266,6 +289,7 @@ impl Node {
             _certificates: certificates,
             _issuers: issuers,
             _audit: audit,
+            _accountant: accountant,
             usage,
             stop_signals,
             _locks: locks,
@@ -310,6 +334,17 @@ impl Node {
     /// Fails with the reason unless the node does its full share of the cluster's work.
     pub fn in_service(&self) -> Result<(), weir_control::NotInService> {
         self.control.in_service()
+    }
+
+    /// Has a standalone node of this process answer the clients while this one has no lease.
+    pub fn fall_back_on(&self, spare: &Self) {
+        self.shared.iter().zip(spare.shared.clone()).for_each(|(own, spare)| own.spare.set(spare));
+    }
+
+    /// The origins that reject its credentials, and those that do not answer, each with the cause.
+    pub fn origin_faults(&self) -> (BTreeMap<String, String>, BTreeMap<String, String>) {
+        let origins = self.origins.handle();
+        (origins.unauthenticated(), origins.silent())
     }
 
     /// Whether SIGINT or SIGTERM has arrived.

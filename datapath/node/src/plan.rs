@@ -48,7 +48,10 @@ impl HostPlan {
         config.io_backend.select().map_err(|error| NodeError::Ring(error.to_string()))?;
         let memory = memory::bytes_max().unwrap_or(Hardware::SMALL.memory);
         let hardware = Hardware { cores: threads.cores(), memory, open_files };
-        let sizes = Sizes::of(hardware, threads.shards());
+        let sizes = Sizes::of(
+            if config.job.is_some() { crate::job::modest(hardware) } else { hardware },
+            threads.shards(),
+        );
         let full = Self { sizes, fit: Fit::FULL, threads, hardware };
         // A quarter stays for connections, the program and the page cache.
         let is_small_enough =

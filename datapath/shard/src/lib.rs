@@ -49,7 +49,7 @@ pub use metrics::{Op, ShardMetrics, render as render_metrics};
 pub use object::idle::{IdleAppend, idle_appends};
 pub use object::promote::{PromotableDir, PromoteDirs, PromoteError};
 pub use object::transform::Transforming;
-pub use server::{Handlers, hot, run};
+pub use server::{Handlers, Spare, hot, run};
 pub use shard::{
     ControlCall, ControlOp, ControlPort, ControlReply, Identity, Inbound, NewConnection, Reading, Shard,
     ShardConfig, Shared, Side,

@@ -115,7 +115,14 @@ pub struct Identity {
 pub(crate) type Work = Box<dyn FnOnce(&Rc<Shard>) + Send>;
 
 /// A new connection on its way to the shard that will serve it.
-pub struct NewConnection(pub(crate) Fd, pub(crate) Option<SocketAddr>, pub(crate) Side);
+///
+/// The bytes are those that another node has read from it, if that node has handed it over for one request.
+pub struct NewConnection(
+    pub(crate) Fd,
+    pub(crate) Option<SocketAddr>,
+    pub(crate) Side,
+    pub(crate) Option<Box<[u8]>>,
+);
 
 /// A message to a shard.
 pub enum Inbound {
@@ -221,6 +228,10 @@ pub struct Shared {
     pub promote: PromoteDirs,
     /// The transformers of this node.
     pub etl: Transformers,
+    /// Decides by a client's address whether its connection is accepted.
+    pub admits: Option<Box<dyn Fn(SocketAddr) -> bool + Send + Sync>>,
+    /// The node that takes the clients' requests while the cluster has no quorum, if any.
+    pub spare: crate::Spare,
 }
 
 /// The configuration of one shard.
@@ -303,7 +314,9 @@ fn loopback(shared: Arc<Shared>) -> Loopback {
     // If no shard has room, the socket is closed, and its request fails.
     let serve = move |sock| {
         if let Some(to) = shared.loads.assign(limits::CONNECTIONS_MAX + limits::RELAYED_CONNECTIONS_MAX, None)
-            && shared.inbound[to].send(Inbound::Connection(NewConnection(sock, None, Side::Peers))).is_err()
+            && shared.inbound[to]
+                .send(Inbound::Connection(NewConnection(sock, None, Side::Peers, None)))
+                .is_err()
         {
             shared.loads.release(to);
         }

@@ -2,6 +2,7 @@
 //! on.
 
 use std::ops::{Deref, DerefMut};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::{DiskError, DiskPath};
 
@@ -89,6 +90,37 @@ impl Space {
     #[must_use]
     pub fn without(self, percent: u8) -> Self {
         Self { free: self.free.saturating_sub(self.total() / 100 * u64::from(percent)), ..self }
+    }
+}
+
+/// A limit on the space that a mountpath takes on a file system that it shares with other programs.
+#[derive(Debug)]
+pub struct Allowance {
+    bytes: u64,
+    /// The bytes that the others use.
+    foreign: AtomicU64,
+}
+
+impl Allowance {
+    /// An allowance of this size, on a file system without other users so far.
+    pub fn new(bytes: u64) -> Self {
+        Self { bytes, foreign: AtomicU64::new(0) }
+    }
+
+    /// Notes the bytes that the others use.
+    pub fn set_foreign(&self, bytes: u64) {
+        self.foreign.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Notes that the others have grown.
+    pub fn add_foreign(&self, bytes: u64) {
+        self.foreign.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// The file system's space, as if the mountpath had one of its own.
+    pub(crate) fn part_of(&self, space: Space) -> Space {
+        let used = space.used.saturating_sub(self.foreign.load(Ordering::Relaxed));
+        Space { used, free: space.free.min(self.bytes.saturating_sub(used)), ..space }
     }
 }
 

@@ -60,7 +60,7 @@ pub use commit::Committer;
 #[cfg(any(test, feature = "sim"))]
 pub use commit::InjectedBug;
 pub use content::Content;
-pub use disk::{Access, Buffer, DirEntry, Disk, EntryKind, FileStat, Space};
+pub use disk::{Access, Allowance, Buffer, DirEntry, Disk, EntryKind, FileStat, Space};
 pub use early::SentEarly;
 pub use error::{DiskError, DiskErrorKind, StoreError};
 pub use flight::{Flight, FlightError, FlightHead, Lead, Progress};

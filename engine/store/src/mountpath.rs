@@ -77,6 +77,8 @@ pub struct MountpathOptions {
     pub epoch_min: u64,
     /// The part of the file system that stays free for other programs, in percent. It counts neither as used nor as free.
     pub reserved_percent: u8,
+    /// A limit on its own space, if the file system's is not meant.
+    pub allowance: Option<Arc<crate::Allowance>>,
 }
 
 impl MountpathOptions {
@@ -91,7 +93,14 @@ impl MountpathOptions {
             clock: Arc::default(),
             epoch_min: 0,
             reserved_percent: 0,
+            allowance: None,
         }
+    }
+
+    /// The part of a file system's space that the mountpath counts.
+    pub fn own_part(&self, space: Space) -> Space {
+        let space = space.without(self.reserved_percent);
+        self.allowance.as_ref().map_or(space, |allowance| allowance.part_of(space))
     }
 }
 
@@ -165,7 +174,7 @@ impl<F: Clone + Send + Sync + 'static> Mountpath<F> {
         let (identity, record_bytes_max) =
             identity::attach(disk, attach, options.epoch_min, options.keeps_names).await?;
         options.clock.begin(identity.epoch);
-        let space = disk.space().await?.without(options.reserved_percent);
+        let space = options.own_part(disk.space().await?);
         let mountpath = Self {
             index: Index::new(options.index_bytes_max),
             names: NameIndex::default(),
@@ -318,7 +327,7 @@ impl<F> Mountpath<F> {
 
     /// Stores a new figure of the file system's space.
     pub fn note_space(&self, space: Space) {
-        let space = space.without(self.options.reserved_percent);
+        let space = self.options.own_part(space);
         self.used.store(space.used, Ordering::Relaxed);
         self.free.store(space.free, Ordering::Relaxed);
         self.files[0].store(space.files, Ordering::Relaxed);

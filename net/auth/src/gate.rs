@@ -50,6 +50,8 @@ pub struct Arrival {
 pub struct Gate {
     kind: Kind,
     proxies: TrustedProxies,
+    /// Whether clients reach no other node.
+    hides_nodes: bool,
 }
 
 #[derive(Clone)]
@@ -92,6 +94,7 @@ impl Gate {
         Ok(Self {
             kind: Kind::Checked(Checked { keys, tokens, issuers, login: None, cluster_uuid, exempt }),
             proxies: TrustedProxies::default(),
+            hides_nodes: false,
         })
     }
 
@@ -101,7 +104,7 @@ impl Gate {
     /// and by a `Host` that is not a name of loopback. The check of `Host` stops a page whose own name was
     /// made to resolve to loopback (DNS rebinding).
     pub fn anonymous_loopback_only() -> Self {
-        Self { kind: Kind::Anonymous(Arc::new([])), proxies: TrustedProxies::default() }
+        Self { kind: Kind::Anonymous(Arc::new([])), proxies: TrustedProxies::default(), hides_nodes: false }
     }
 
     /// Makes the gate serve anonymous requests under these hosts as well. A host that begins with a dot matches all
@@ -186,7 +189,14 @@ impl Gate {
 
     /// The source of a request that has arrived from the socket address `peer`.
     pub fn source(&self, head: &Head<'_>, peer: IpAddr, has_tls: bool) -> Source {
-        self.proxies.source(head, peer, has_tls)
+        let source = self.proxies.source(head, peer, has_tls);
+        Source { is_forwarded: source.is_forwarded || self.hides_nodes, ..source }
+    }
+
+    /// Treats all clients like those behind a proxy, which reach no other node and must not be sent to one.
+    #[must_use]
+    pub fn hiding_other_nodes(self, hides_nodes: bool) -> Self {
+        Self { hides_nodes, ..self }
     }
 
     /// Whether the gate admits requests without a credential (from this host only).

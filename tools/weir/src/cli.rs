@@ -52,6 +52,11 @@ pub(crate) struct Common {
 /// The command.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
+    /// Run a program with its own cache in front of S3 and the Hugging Face Hub
+    Run(crate::run::RunArgs),
+    /// A process of `weir run`
+    #[command(subcommand, hide = true)]
+    RunProcess(crate::run::Process),
     /// Try Weir on this machine, with a sample dataset in an S3 origin
     Playground(playground::PlaygroundArgs),
     /// Set up this host for production, with HTTPS, a first user and an access key
@@ -194,6 +199,8 @@ pub(crate) enum Command {
 pub(crate) fn run(cli: Cli) -> Result<(), ToolError> {
     let context = || commands::Context::new(&cli.common);
     match cli.command {
+        Command::Run(args) => crate::run::run(args, cli.common.quiet),
+        Command::RunProcess(process) => crate::run::run_process(process),
         Command::Playground(args) => playground::run(args),
         Command::Serve(args) => serve::run(*args),
         Command::Server(args) => server::run(&args),

@@ -6,7 +6,7 @@ use clap::Command;
 
 /// The headings and their commands, in the order of the page.
 const GROUPS: &[(&str, &[&str])] = &[
-    ("Run Weir", &["playground", "init", "serve", "server"]),
+    ("Run Weir", &["run", "playground", "init", "serve", "server"]),
     ("Read and write objects", &["ls", "get", "put", "head", "cp", "mv", "rm", "sync", "mount", "presign"]),
     ("Manage buckets", &["create", "rmb", "bucket", "summary", "quota"]),
     ("Manage the cache", &["cache", "prefetch", "evict", "flush", "remote"]),

@@ -19,6 +19,7 @@ mod output;
 mod playground;
 mod profile;
 mod progress;
+mod run;
 mod serve;
 mod server;
 mod systemd;

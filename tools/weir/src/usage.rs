@@ -32,7 +32,7 @@ const KNOWN_ELSEWHERE: [(&[&str], &str); 11] = [
 ];
 
 /// Commands that contact no node, and so need neither an endpoint nor a token.
-const WITHOUT_NODE: [&str; 6] = ["playground", "init", "version", "serve", "completion", "__complete"];
+const WITHOUT_NODE: [&str; 7] = ["run", "playground", "init", "version", "serve", "completion", "__complete"];
 
 /// Parses the command line. If it prints help or an error instead, it returns the exit status.
 pub(crate) fn read(arguments: Vec<OsString>) -> Result<Cli, ExitCode> {

@@ -154,7 +154,12 @@ async fn facts(
         nodes,
         disks: all_disks,
         jobs,
-        queued_jobs: view.jobs.iter().filter(|job| job.queued.is_some()).map(|job| job.id.to_string()).collect(),
+        queued_jobs: view
+            .jobs
+            .iter()
+            .filter(|job| job.queued.is_some())
+            .map(|job| job.id.to_string())
+            .collect(),
         cache,
         write_back,
         origins,

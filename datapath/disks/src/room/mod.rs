@@ -360,7 +360,7 @@ fn fetching_since_ms(view: &ClusterView) -> Option<u64> {
 /// Asks the file system, which answers from memory. The committer's figure may be a second old.
 async fn space_now(volume: &Volume<RingDisk>) -> Space {
     let mountpath = volume.mountpath();
-    let space = volume.disk().space().await.map(|space| space.without(mountpath.options().reserved_percent));
+    let space = volume.disk().space().await.map(|space| mountpath.options().own_part(space));
     with_journal(volume, space.unwrap_or_else(|_| mountpath.space()))
 }
 

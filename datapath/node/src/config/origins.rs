@@ -62,9 +62,19 @@ pub struct OriginConfig {
     pub sse: String,
     /// The KMS key for `sse`.
     pub sse_kms_key_id: String,
+    /// Whether `credentials = "aws"` sends unsigned requests if no source has a credential.
+    #[serde(skip)]
+    pub may_be_anonymous: bool,
 }
 
 impl OriginConfig {
+    /// The S3 origin that AWS's own tools would use in this process, with their credentials.
+    pub fn of_aws_tools() -> Self {
+        let (endpoint, region) = weir_origin::endpoint_of_aws_tools();
+        let (provider, credentials) = ("s3".into(), "aws".into());
+        Self { provider, endpoint, region, credentials, may_be_anonymous: true, ..Self::default() }
+    }
+
     /// The origin in the form that its client needs. Values with which no request could succeed are an error.
     pub(crate) fn client(&self) -> Result<weir_origin::OriginConfig, NodeError> {
         if !self.keys_dir.is_empty() {
@@ -189,6 +199,7 @@ impl OriginConfig {
             ("", "", "") => Ok(Credentials::named_for(&self.endpoint)),
             (id, "", "") => Ok(Credentials::key(id, self.secret_key.clone())),
             ("", name, "") => Ok(Credentials::Profile(name.into())),
+            ("", "", "aws") if self.may_be_anonymous => Ok(Credentials::ChainOrAnonymous),
             ("", "", "aws") => Ok(Credentials::Chain),
             ("", "", "anonymous") => Ok(Credentials::Anonymous),
             ("", "", other) => {

@@ -20,12 +20,14 @@ mod renewal;
 pub(crate) mod sigv4;
 mod sso;
 mod sts;
+mod tools;
 
 use std::fmt;
 use std::time::SystemTime;
 
 pub(crate) use environment::Environment;
 pub(crate) use renewal::Renewal;
+pub use tools::endpoint_of_aws_tools;
 
 /// How requests are signed.
 #[derive(Clone, PartialEq, Eq, Default)]
@@ -45,6 +47,8 @@ pub enum Credentials {
     /// The first of AWS's sources that is configured: environment, shared files, web identity, container, and the
     /// metadata service of the instance.
     Chain,
+    /// The same, or none if no source has any. A program may read public buckets.
+    ChainOrAnonymous,
     /// A profile of AWS's shared files.
     Profile(String),
     /// Google's credentials in this file. If it is empty, the first of Google's sources that is configured:
@@ -118,6 +122,7 @@ impl Credentials {
             Self::Anonymous
             | Self::User(_)
             | Self::Chain
+            | Self::ChainOrAnonymous
             | Self::Profile(_)
             | Self::Google(_)
             | Self::Azure
@@ -160,6 +165,7 @@ impl fmt::Debug for Credentials {
             Self::Anonymous => f.write_str("Anonymous"),
             Self::Key { id, .. } => f.debug_struct("Key").field("id", id).finish_non_exhaustive(),
             Self::Chain => f.write_str("Chain"),
+            Self::ChainOrAnonymous => f.write_str("ChainOrAnonymous"),
             Self::Profile(name) => f.debug_tuple("Profile").field(name).finish(),
             Self::Google(file) => f.debug_tuple("Google").field(file).finish(),
             Self::Azure => f.write_str("Azure"),

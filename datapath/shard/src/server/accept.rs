@@ -49,10 +49,13 @@ pub(crate) async fn accept<H: Handlers>(shard: Rc<Shard>, side: Side, listener: 
                 continue;
             }
         };
+        if side == Side::Public && shard.shared.admits.as_ref().is_some_and(|admits| !admits(peer)) {
+            continue;
+        }
         // The packets of a client on this host arrive on the client's CPU, which is the worst one for its shard.
         let cpu = (!is_on_this_host(&sock)).then(|| sys::incoming_cpu(&sock)).flatten();
         let near = cpu.and_then(|cpu| *shards_on.entry(cpu).or_insert_with(|| weir_threads::shard_on(cpu)));
-        assign::<H>(&shard, NewConnection(sock, Some(peer), side), near);
+        assign::<H>(&shard, NewConnection(sock, Some(peer), side, None), near);
     }
 }
 
@@ -61,7 +64,7 @@ pub(crate) async fn accept_mounts<H: Handlers>(shard: Rc<Shard>, listener: UnixL
     while shard.handle.poll_readable(&ready).await.is_ok() && !shard.is_draining() {
         match listener.accept().and_then(|(sock, _)| sock.set_nonblocking(true).map(|()| sock)) {
             Ok(sock) => {
-                assign::<H>(&shard, NewConnection(OwnedFd::from(sock).into(), None, Side::Public), None)
+                assign::<H>(&shard, NewConnection(OwnedFd::from(sock).into(), None, Side::Public, None), None)
             }
             Err(error) => {
                 tracing::warn!(shard = shard.index, "accept on the socket for mounts: {error}");
@@ -109,7 +112,7 @@ pub(crate) async fn receive<H: Handlers>(shard: Rc<Shard>, mut inbound: Mailbox<
     }
 }
 
-fn start<H: Handlers>(shard: &Rc<Shard>, NewConnection(sock, peer, side): NewConnection) {
+fn start<H: Handlers>(shard: &Rc<Shard>, NewConnection(sock, peer, side, read): NewConnection) {
     let open = OpenConnection::new(shard.clone());
     // Without TCP_NODELAY, the last piece of an answer waits for the client's acknowledgement. If the system refuses
     // the option, the connection is only slower.
@@ -120,7 +123,7 @@ fn start<H: Handlers>(shard: &Rc<Shard>, NewConnection(sock, peer, side): NewCon
     }
     let task = async move {
         let shard = open.0.clone();
-        connection::<H>(&shard, sock, peer, side).await;
+        connection::<H>(&shard, sock, peer, side, read).await;
         drop(open);
     };
     debug_assert!(

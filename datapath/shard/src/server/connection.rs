@@ -13,7 +13,7 @@ use weir_ring::{Buf, Fd};
 use weir_types::limits;
 use weir_types::meter::{self, Meter};
 
-use super::{blocks, hot, moves, replicas, secure};
+use super::{blocks, hot, moves, replicas, secure, spare};
 use crate::http::audit::Trail;
 use crate::http::body::{Body, NextRequest};
 use crate::http::fields::{HELD_BLOCKS, HELD_READ, HELD_REPLICA, PROBE_PATH};
@@ -42,8 +42,10 @@ pub(crate) async fn connection<H: Handlers>(
     sock: Fd,
     peer: Option<SocketAddr>,
     side: Side,
+    read: Option<Box<[u8]>>,
 ) {
     let mut conn = Conn::new(shard.handle.clone(), sock.clone());
+    let is_handed_over = read.inspect(|bytes| conn.unread(bytes)).is_some();
     conn.is_local = peer.is_none();
     let peer = peer.unwrap_or(SocketAddr::from(([127, 0, 0, 1], 0)));
     if (side == Side::Peers || shard.handshakes.is_some())
@@ -87,12 +89,22 @@ pub(crate) async fn connection<H: Handlers>(
             head.clear(&conn);
             continue;
         }
+        if side == Side::Public
+            && spare::is_needed(&shard.shared)
+            && Box::pin(spare::hand_over(shard, &parsed, (&sock, peer), bytes)).await
+        {
+            return;
+        }
         conn.allow(pauses(shard, side, &parsed));
         conn.holds(Scarce::Disks);
         next.set_reachable(true);
         early.set(None);
-        let keep =
-            Keep { shard, allowed: parsed.keep_alive() && !conn.is_worn_out(), next: &next, early: &early };
+        let keep = Keep {
+            shard,
+            allowed: parsed.keep_alive() && !conn.is_worn_out() && !is_handed_over,
+            next: &next,
+            early: &early,
+        };
         let (id, began, proof) = (shard.next_request(), Instant::now(), conn.proof_to_expect());
         let request = Request {
             shard,

@@ -11,7 +11,9 @@ mod record;
 mod replicas;
 mod run;
 mod secure;
+mod spare;
 mod uploads;
 
 pub use connection::Handlers;
 pub use run::run;
+pub use spare::Spare;

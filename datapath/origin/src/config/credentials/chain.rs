@@ -21,10 +21,11 @@ pub(super) async fn find(
         | Credentials::Token(_)
         | Credentials::User(_) => Ok(credentials.fixed()),
         Credentials::Profile(name) if environment.profile() == Some(name.as_str()) => {
-            profile_or_role(environment).await.map(Some)
+            profile_or_role(environment).await?.ok_or_else(none_found).map(Some)
         }
         Credentials::Profile(name) => of_profile(environment, name).await.map(Some),
-        Credentials::Chain => first(environment).await.map(Some),
+        Credentials::Chain => first(environment).await?.ok_or_else(none_found).map(Some),
+        Credentials::ChainOrAnonymous => first(environment).await,
         Credentials::Google(file) => google::find(environment, file).await.map(Some),
         Credentials::Azure => azure::find(environment).await.map(Some),
     }
@@ -38,35 +39,39 @@ async fn of_profile(environment: &Environment, name: &str) -> Result<Keys, Origi
     profile::keys(environment, &Files::read(environment)?, name).await?.ok_or_else(none)
 }
 
-async fn first(environment: &Environment) -> Result<Keys, OriginError> {
+async fn first(environment: &Environment) -> Result<Option<Keys>, OriginError> {
     if let Some(keys) = Credentials::of(environment).fixed() {
-        return Ok(keys);
+        return Ok(Some(keys));
     }
     profile_or_role(environment).await
 }
 
 /// The credential of the environment's profile. If that profile has only other settings, such as a region, this is the
 /// role of the host.
-async fn profile_or_role(environment: &Environment) -> Result<Keys, OriginError> {
+async fn profile_or_role(environment: &Environment) -> Result<Option<Keys>, OriginError> {
     let files = Files::read(environment)?;
     let name = environment.profile().or_else(|| files.profile("default").map(|_| "default"));
     if let Some(name) = name
         && let Some(keys) = profile::keys(environment, &files, name).await?
     {
-        return Ok(keys);
+        return Ok(Some(keys));
     }
     if let (Some(path), Some(role)) =
         (environment.get("AWS_WEB_IDENTITY_TOKEN_FILE"), Role::of_environment(environment))
     {
-        return role.assume_by_token(environment, path).await;
+        return role.assume_by_token(environment, path).await.map(Some);
     }
     if let Some(keys) = metadata::of_container(environment).await? {
-        return Ok(keys);
+        return Ok(Some(keys));
     }
-    metadata::of_instance(environment).await?.ok_or_else(|| OriginError::Config {
+    metadata::of_instance(environment).await
+}
+
+fn none_found() -> OriginError {
+    OriginError::Config {
         place: "AWS credentials".into(),
         got: "none in the environment, in AWS's shared files, from a web identity, a container or an EC2 instance; \
               for a public bucket set credentials = \"anonymous\""
             .into(),
-    })
+    }
 }

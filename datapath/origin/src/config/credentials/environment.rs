@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 /// Prefixes of the environment variables that the node reads, besides `HOME` and those of proxies.
-const PREFIXES: [&str; 7] =
-    ["AWS_", "GOOGLE_", "GCLOUD_", "GCE_METADATA_", "CLOUDSDK_", "AZURE_", "IDENTITY_"];
+const PREFIXES: [&str; 8] =
+    ["AWS_", "GOOGLE_", "GCLOUD_", "GCE_METADATA_", "CLOUDSDK_", "AZURE_", "IDENTITY_", "S3_ENDPOINT_URL"];
 
 /// Variables by name. A test passes its own, so that it never reaches the files and services of its host.
 #[derive(Clone, Default, PartialEq, Eq)]

@@ -20,6 +20,7 @@ const KEY: [&str; 3] = ["aws_access_key_id", "aws_secret_access_key", "aws_sessi
 pub(super) struct Files {
     profiles: BTreeMap<String, Section>,
     sso_sessions: BTreeMap<String, Section>,
+    services: BTreeMap<String, Section>,
 }
 
 impl Files {
@@ -34,7 +35,7 @@ impl Files {
         Ok(Self::parse(&config, &credentials))
     }
 
-    fn parse(config: &str, credentials: &str) -> Self {
+    pub(super) fn parse(config: &str, credentials: &str) -> Self {
         let mut all = Self::default();
         for (header, section) in sections(config) {
             let (kind, name) = header.split_once([' ', '\t']).unwrap_or(("", &header));
@@ -42,6 +43,7 @@ impl Files {
             match kind {
                 "profile" => all.profiles.entry(name).or_default().extend(section),
                 "sso-session" => all.sso_sessions.entry(name).or_default().extend(section),
+                "services" => all.services.entry(name).or_default().extend(section),
                 "" if name == "default" => all.profiles.entry(name).or_default().extend(section),
                 _ => {}
             }
@@ -58,6 +60,10 @@ impl Files {
 
     pub(super) fn profile(&self, name: &str) -> Option<&Section> {
         self.profiles.get(name)
+    }
+
+    pub(super) fn services(&self, name: &str) -> Option<&Section> {
+        self.services.get(name)
     }
 
     pub(super) fn sso_session(&self, name: &str) -> Option<&Section> {
@@ -85,8 +91,8 @@ pub(super) fn text(path: &Path) -> Result<Option<String>, OriginError> {
 fn sections(text: &str) -> Vec<(String, Section)> {
     let mut all: Vec<(String, Section)> = Vec::new();
     // A line that is indented deeper than the setting before it belongs to that setting (`s3 =` and its members).
-    // Nothing here needs such members.
-    let mut indent = usize::MAX;
+    // A member is stored as `s3.NAME`.
+    let (mut indent, mut parent) = (usize::MAX, String::new());
     for line in text.lines() {
         let content = line.trim_start();
         let depth = line.len() - content.len();
@@ -97,11 +103,13 @@ fn sections(text: &str) -> Vec<(String, Section)> {
             let name = header.split(']').next().unwrap_or_default().trim();
             all.push((name.to_owned(), Section::new()));
             indent = usize::MAX;
-        } else if let (Some((_, section)), Some((name, value))) = (all.last_mut(), content.split_once('='))
-            && depth <= indent
-        {
-            section.insert(name.trim().to_ascii_lowercase(), without_comment(value).trim().to_owned());
-            indent = depth;
+        } else if let (Some((_, section)), Some((name, value))) = (all.last_mut(), content.split_once('=')) {
+            let mut name = name.trim().to_ascii_lowercase();
+            match depth <= indent {
+                true => (indent, parent) = (depth, name.clone()),
+                false => name = format!("{parent}.{name}"),
+            }
+            section.insert(name, without_comment(value).trim().to_owned());
         }
     }
     all

@@ -157,7 +157,8 @@ enum State {
 impl Held {
     fn state(&self, now: Instant) -> State {
         let is_past = |time: Option<Instant>| time.is_some_and(|time| time <= now);
-        let is_good = self.keys.is_some() && !is_past(self.ends);
+        let is_anonymous = self.searches > 0 && self.keys.is_none() && self.error.is_none();
+        let is_good = self.keys.is_some() && !is_past(self.ends) || is_anonymous;
         let is_new = self.searched.is_some_and(|at| now.duration_since(at) < SEARCH_PAUSE);
         match &self.error {
             _ if is_good && (!is_past(self.due) || is_new) => State::Good,
@@ -178,6 +179,11 @@ impl Held {
         self.searched = Some(now);
         self.searches += 1;
         match found {
+            // An identity that has been used must not turn into none, as it would during an outage of the metadata service.
+            Ok(None) if self.keys.is_some() => {
+                let got = "no source has a credential any more".into();
+                self.error = Some(OriginError::Unreachable { endpoint: "AWS credentials".into(), got });
+            }
             Ok(keys) => {
                 let life = keys.as_ref().and_then(|keys| keys.ends);
                 // A service may give a credential whose end has passed by this node's clock. It is tried all the same.

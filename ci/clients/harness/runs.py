@@ -1,0 +1,57 @@
+"""Starts `weir run`, and reads what it prints."""
+
+import os
+import pathlib
+import re
+import subprocess
+
+from .node import ORIGIN_KEYS, binary, search_path
+
+NOBODY = 65534
+# The capability only lets the user read the programs, which may be in root's home directory.
+AS_NOBODY = ["setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups", "--inh-caps=+dac_read_search",
+             "--ambient-caps=+dac_read_search"]
+SUMMARY = re.compile(r"weir: (?P<read>.+) read, hit rate (?P<rate>-|\d+ %), (?P<origin>.+) from the origin(, in a pool of (?P<pool>\d+))?")
+
+
+def variables(origin, home, **more):
+    """The environment of a user of this origin. A value of None removes a variable."""
+    kept = {name: os.environ[name] for name in ("WEIR_IO_BACKEND", "PYTHONPATH") if name in os.environ}
+    all_ = {"PATH": search_path(), "HOME": home, "AWS_ENDPOINT_URL": origin, "AWS_REGION": "us-east-1",
+            "AWS_EC2_METADATA_DISABLED": "true", **ORIGIN_KEYS, **kept, **more}
+    return {name: str(value) for name, value in all_.items() if value is not None}
+
+
+def command(*words, flags=()):
+    return [binary(), "run", *map(str, flags), "--", *map(str, words)]
+
+
+def run(environment, *words, flags=(), before=(), status=0, given=""):
+    done = subprocess.run([*before, *command(*words, flags=flags)], env=environment, cwd=environment["HOME"], input=given,
+                          capture_output=True, text=True, timeout=300)
+    assert done.returncode == status, done.stderr
+    return done
+
+
+def summary(errors):
+    """The fields of the last line."""
+    found = SUMMARY.fullmatch(errors.splitlines()[-1])
+    assert found, errors
+    return found.groupdict()
+
+
+def messages(errors):
+    """Weir's other lines."""
+    return [line for line in errors.splitlines() if line.startswith("weir: ") and not SUMMARY.fullmatch(line)]
+
+
+def processes(home):
+    """The command lines of the live processes whose HOME this is, by their IDs."""
+    found = {}
+    for path in pathlib.Path("/proc").glob("[0-9]*"):
+        try:
+            if f"HOME={home}".encode() in (path / "environ").read_bytes().split(b"\0"):
+                found[int(path.name)] = (path / "cmdline").read_text().replace("\0", " ")
+        except OSError:
+            continue
+    return found

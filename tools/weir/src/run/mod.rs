@@ -1,0 +1,108 @@
+//! `weir run`: runs a program with a cache of its own ([decision 118](../../../../docs/decisions/0118-run.md)).
+//!
+//! | process | job | file |
+//! |---|---|---|
+//! | `weir run` | stands in for the program: it passes on signals and the exit status | `supervisor.rs`, `variables.rs` |
+//! | the cache | runs the node, and ends the program's processes if the supervisor is killed | `cache.rs`, `slot.rs`, `pool.rs` |
+//! | the program | ties its life to the supervisor, and becomes the program | `program.rs` |
+
+mod cache;
+mod group;
+mod pool;
+mod program;
+mod report;
+mod slot;
+mod supervisor;
+mod variables;
+
+use std::ffi::OsString;
+use std::io::{self, Write as _};
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use serde::{Deserialize, Serialize};
+use weir_cluster::units::{Size, parse_duration};
+
+use crate::error::ToolError;
+use crate::output::printable;
+
+/// A smaller cache would be filled by its own journal and indexes.
+const SIZE_MIN: u64 = 16 << 20;
+
+#[derive(Args, Debug)]
+pub(crate) struct RunArgs {
+    #[command(flatten)]
+    settings: Settings,
+    /// The program and its arguments
+    #[arg(required = true, trailing_var_arg = true, value_name = "PROGRAM")]
+    program: Vec<OsString>,
+}
+
+#[derive(Args, Clone, Debug, Serialize, Deserialize)]
+struct Settings {
+    /// A directory on a local disk. The default is the user's cache directory
+    #[arg(long, value_name = "DIR")]
+    disk: Option<PathBuf>,
+    /// The most space that the cache takes on each host, as in 500GiB. The default is half of the free space
+    #[arg(long, value_name = "SIZE", value_parser = size)]
+    size: Option<u64>,
+    /// The number of hosts that pool their disks. The default comes from Slurm or torchrun, and 1 turns pooling off
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=4096))]
+    hosts: Option<u32>,
+    /// A name that is the same on these hosts, and differs from those of your other running jobs
+    #[arg(long, value_name = "NAME")]
+    job: Option<String>,
+    /// A directory that all hosts see, for the job's secret. The default is the user's cache directory
+    #[arg(long, value_name = "DIR")]
+    shared_dir: Option<PathBuf>,
+    /// This host's address for the other hosts, if it has several
+    #[arg(long, value_name = "IP")]
+    address: Option<IpAddr>,
+    /// How long to wait for the other hosts before the program starts, and for their programs after it has ended
+    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = duration)]
+    wait: Duration,
+}
+
+/// The other processes of `weir run`.
+#[derive(Subcommand, Debug)]
+pub(crate) enum Process {
+    /// The cache, with its plan in JSON
+    Cache { plan: String },
+    /// The program
+    Program {
+        supervisor: i32,
+        #[arg(last = true)]
+        program: Vec<OsString>,
+    },
+}
+
+pub(crate) fn run(args: RunArgs, is_quiet: bool) -> Result<(), ToolError> {
+    supervisor::run(args, is_quiet)
+}
+
+pub(crate) fn run_process(process: Process) -> Result<(), ToolError> {
+    match process {
+        Process::Cache { plan } => {
+            cache::run(&serde_json::from_str(&plan).map_err(|error| ToolError::Call(error.to_string()))?)
+        }
+        Process::Program { supervisor, program } => program::become_it(supervisor, &program),
+    }
+}
+
+/// Prints a line in one write, because the program and other hosts share the stream. It may also be closed.
+fn say(text: &str) {
+    drop(io::stderr().write_all(format!("weir: {}\n", printable(text)).as_bytes()));
+}
+
+fn size(text: &str) -> Result<u64, &'static str> {
+    let bytes = Size::parse(text).and_then(|size| u64::try_from(size.0).ok());
+    bytes.filter(|bytes| *bytes >= SIZE_MIN).ok_or("expected a size of at least 16MiB, such as 500GiB")
+}
+
+/// A number without a unit would mean nanoseconds.
+fn duration(text: &str) -> Result<Duration, &'static str> {
+    let time = parse_duration(text).filter(|_| text.contains(char::is_alphabetic));
+    time.filter(|time| time.as_secs() <= 86_400).ok_or("expected a time of up to a day, such as 30s or 5m")
+}

@@ -1,0 +1,52 @@
+//! The lines that the cache prints: faults of the origin, and the summary.
+
+use std::collections::BTreeSet;
+
+use weir_client::Client;
+use weir_node::Node;
+use weir_types::limits::USAGE_DAYS_MAX;
+use weir_types::usage::{Totals, hit_rate};
+
+use super::say;
+use crate::output::size;
+
+/// Names each fault of an origin once. The program may hide the error, or retry for minutes.
+#[derive(Default)]
+pub(super) struct Faults {
+    /// Those of the last look. A fault that the next request mends is not worth a line.
+    seen: BTreeSet<String>,
+    named: BTreeSet<String>,
+}
+
+impl Faults {
+    pub(super) fn look(&mut self, nodes: &[&Node], is_last_look: bool) {
+        let before = std::mem::take(&mut self.seen);
+        for (rejecting, silent) in nodes.iter().map(|node| node.origin_faults()) {
+            let kinds = [("does not accept the credentials", rejecting), ("is unreachable", silent)];
+            for (url, what, why) in
+                kinds.iter().flat_map(|(what, all)| all.iter().map(move |(url, why)| (url, what, why)))
+            {
+                self.seen.insert(url.clone());
+                if (is_last_look || before.contains(url)) && self.named.insert(url.clone()) {
+                    say(&format!("warning: the origin {url} {what}: {why}"));
+                }
+            }
+        }
+    }
+}
+
+/// The figures of the whole job: a cluster begins with it, and its daily totals count each request once.
+pub(super) fn summary(clusters: &[Client], runs: usize) -> Option<String> {
+    let mut all = Totals::default();
+    for cluster in clusters {
+        cluster.daily_totals(USAGE_DAYS_MAX, 0).ok()?.days.iter().for_each(|day| all += day.totals);
+    }
+    let pooled = if runs > 1 { format!(", in a pool of {runs}") } else { String::new() };
+    Some(line(&all) + &pooled)
+}
+
+fn line(all: &Totals) -> String {
+    let rate = hit_rate(all.hit_bytes, all.missed_bytes)
+        .map_or("-".into(), |rate| format!("{:.0} %", (rate * 100.0).floor()));
+    format!("{} read, hit rate {rate}, {} from the origin", size(all.sent_bytes), size(all.origin_bytes))
+}
