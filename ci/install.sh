@@ -51,6 +51,10 @@ fi
 if [ "$form" = night ]; then
     need c++ g++
     need vim vim
+    need slurmd slurmd
+    need slurmctld slurmctld
+    need srun slurm-client
+    need munged munge
     need qemu-system-x86_64 qemu-system-x86
     need qemu-aarch64 qemu-user
     need aarch64-linux-gnu-gcc gcc-aarch64-linux-gnu

@@ -5,11 +5,12 @@ import io
 import json
 import os
 import subprocess
+import sys
 import time
 
 import huggingface_hub as hf
 import pytest
-from harness import data
+from harness import data, runs
 from harness.cluster import Cluster
 from harness.hub import Hub
 from harness.node import binary
@@ -357,3 +358,21 @@ def test_a_prefetched_repository_loads_without_the_hub(site, hub, failure):
         assert site.get("api/models/org/never-seen").status in ((429,) if failure == 429 else (502, 503))
     finally:
         hub.failure = None
+
+
+@pytest.mark.parametrize("login", ["variable", "file"])
+def test_weir_run_caches_a_gated_model_with_the_users_own_token(tmp_path, login):
+    hub = Hub()
+    hub.add("org/gated", FILES, tokens=["hf_own"])
+    (tmp_path / ".cache/huggingface").mkdir(parents=True)
+    if login == "file":
+        (tmp_path / ".cache/huggingface/token").write_text("hf_own\n")
+    env = runs.variables(hub.url, tmp_path, HF_ENDPOINT=hub.url, HF_TOKEN="hf_own" if login == "variable" else None,
+                         AWS_ACCESS_KEY_ID=None, AWS_SECRET_ACCESS_KEY=None)
+    code = "import huggingface_hub as hf, sys; hf.snapshot_download('org/gated', local_dir=sys.argv[1])"
+    try:
+        cold, warm = (runs.run(env, sys.executable, "-c", code, name) for name in ("cold", "warm"))
+    finally:
+        hub.shutdown()
+    assert on_disk(tmp_path / "cold") == on_disk(tmp_path / "warm") == FILES
+    assert runs.summary(cold.stderr)["origin"] != runs.summary(warm.stderr)["origin"] == "0 B"

@@ -2,11 +2,15 @@
 
 import io
 import os
+import re
+import subprocess
 import sys
+import textwrap
 
 import pytest
-from harness import data, runs
+from harness import data, guide, runs
 from harness.minio import direct, minio
+from harness.node import ROOT, binary, search_path
 from harness.programs import program
 
 SIZE = 12 << 20
@@ -19,7 +23,7 @@ PYTHON = {
     "polars": "import polars; print(polars.read_parquet('s3://data/table.parquet')['n'].sum())",
     "obstore": "import obstore; print(len(obstore.store.from_url('s3://data').get('large').bytes()))",
     "weir.torch": "import weir.torch as t; print(sum(sum(sizes.tolist()) for sizes in "
-                  "t.DataLoader(t.Dataset('s3://data/set/', transform=len), batch_size=4, num_workers=1)))",
+                  "t.DataLoader(t.Dataset('s3://data/set/', transform=lambda sample: len(sample['data'])), batch_size=4, num_workers=1)))",
 }
 
 
@@ -28,7 +32,7 @@ def store(scratch):
     pyarrow, parquet = pytest.importorskip("pyarrow"), pytest.importorskip("pyarrow.parquet")
     table = io.BytesIO()
     parquet.write_table(pyarrow.table({"n": [*range(-50_000, 50_001), SIZE]}), table)
-    objects = {"large": data.content("large", SIZE), "table.parquet": table.getvalue()}
+    objects = {"large": data.content("large", SIZE), "model.bin": data.content("model", SIZE), "table.parquet": table.getvalue()}
     with minio(scratch) as url:
         client = direct(url)
         client.create_bucket(Bucket="data")
@@ -55,6 +59,37 @@ def test_python(store, tmp_path, name):
 
 def test_aws_cli(store, tmp_path):
     twice(store, tmp_path, "sh", "-c", f"{program('aws')} s3 cp s3://data/large - | wc -c")
+
+
+def test_the_guide_prints_what_it_shows(store, tmp_path):
+    example, _ = guide.examples_of("test_run_programs")
+    (tmp_path / "weir").symlink_to(binary())
+    env = runs.variables(store, tmp_path, PATH=f"{tmp_path}:{search_path()}")
+    done = subprocess.run(["sh", "-ec", example.text], env=env, cwd=tmp_path, capture_output=True, text=True, check=True)
+    assert len(done.stderr.splitlines()) == 2 and textwrap.indent(done.stderr, "    ") in (guide.PAGES / "run.md").read_text()
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_the_guides_container(store, tmp_path):
+    """The image is this host's /usr, and the container shares the origin's loopback."""
+    _, example = guide.examples_of("test_run_programs")
+    for name in "root", "nvme":
+        (tmp_path / name).mkdir()
+    for name in "bin", "lib", "lib64":
+        (tmp_path / "root" / name).symlink_to(f"usr/{name}")
+    (tmp_path / "root/train.py").write_text("import os, urllib.request as r\nr.urlopen(os.environ['AWS_ENDPOINT_URL_S3'] + '/data/large').read()\n"
+                                            "os.kill(os.getpid(), 15)")
+    # Debian's crun refuses hosts that have both versions of cgroups.
+    runc = ROOT / "target/rig-programs/usr/sbin/runc"
+    runc = runc if runc.exists() else program("runc")
+    changes = {"podman run": f"{program('podman')} --runtime {runc} --root {tmp_path}/images --storage-driver vfs run --network host "
+                             "--ulimit nofile=4096:4096 --ulimit nproc=4096:4096",
+               "/usr/bin/weir": binary(), "-v /nvme": f"-v {tmp_path}/nvme", "IMAGE": f"-v /usr:/usr:ro --rootfs {tmp_path}/root",
+               "python": "python3"}
+    line = re.sub("|".join(changes), lambda found: changes[found[0]], example.text)
+    for rate in "0 %", "100 %":
+        done = subprocess.run(line, shell=True, env=runs.variables(store, tmp_path), capture_output=True, text=True)
+        assert (done.returncode, runs.messages(done.stderr), runs.summary(done.stderr)["rate"]) == (128 + 15, [], rate)
 
 
 def test_duckdb(store, tmp_path):

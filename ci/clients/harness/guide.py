@@ -26,6 +26,8 @@ SECTIONS = {
     "test_providers": ("identity", ["OpenID Connect (OIDC)"]),
     "test_activity": ("troubleshooting", None),
     "test_server": ("minio", None),
+    "test_run_programs": ("run", ["On a laptop or workstation", "In a container"]),
+    "test_run_slurm": ("run", ["Under Slurm or torchrun"]),
     # These are in ci/xtask/rigs.
     "test_install": ("kubernetes", ["Installation", "Reading from a pod"]),
     "test_csi": ("mount", ["Kubernetes CSI driver"]),

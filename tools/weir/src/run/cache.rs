@@ -24,7 +24,7 @@ use super::group::Group;
 use super::pool::{self, Member, POLL};
 use super::report::{self, Faults};
 use super::slot::{Slot, at, cache_home};
-use super::{SIZE_MIN, Settings, program, say};
+use super::{SIZE_MIN, Settings, program, say, variables};
 use crate::error::ToolError;
 use crate::logging;
 use crate::output::{printable, size};
@@ -252,6 +252,7 @@ fn config(dir: PathBuf, disk: PathBuf, port: u16, bytes: u64) -> Result<NodeConf
         dir,
         mountpaths: vec![disk],
         listen: (Ipv4Addr::LOCALHOST, port).into(),
+        s3_domain: variables::DOMAIN.into(),
         job: Some(JobCache { bytes }),
         ephemeral: true,
         shards: cpus.div_ceil(CPUS_PER_SHARD).min(SHARDS_MAX),

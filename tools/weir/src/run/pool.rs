@@ -25,8 +25,8 @@ pub(super) const POLL: Duration = Duration::from_millis(50);
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// Files of killed jobs are removed after this time.
 const FILE_AGE_MAX: Duration = Duration::from_secs(30 * 86_400);
-/// Tries to find three free ports in a row.
-const PORT_TRIES_MAX: usize = 100;
+/// Tries to find a port whose companions are free too.
+pub(super) const PORT_TRIES_MAX: usize = 100;
 
 /// The content of a job's file.
 #[derive(Serialize, Deserialize)]

@@ -1,20 +1,24 @@
 //! Starts the cache and the program, and stands in for the program as `env` or `time` would.
 
 use std::io::{self, BufRead as _, BufReader, Write as _};
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddrV6, TcpListener};
+use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::{self, Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
+use nix::errno::Errno;
 use nix::sys::resource::{Resource, setrlimit};
 use nix::sys::signal::{SigSet, Signal, kill};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
+use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrIn6, bind, socket};
 use nix::unistd::Pid;
 
 use super::cache::{self, Mode, Plan};
 use super::group::Group;
+use super::pool::PORT_TRIES_MAX;
 use super::{RunArgs, program, say, variables};
 use crate::error::ToolError;
 
@@ -28,8 +32,7 @@ const JOB_CONTROL: [Signal; 4] = [Signal::SIGTSTP, Signal::SIGTTIN, Signal::SIGT
 pub(super) fn run(RunArgs { settings, program: words }: RunArgs, is_quiet: bool) -> Result<(), ToolError> {
     let group = Group::find(&settings, &|name| std::env::var(name).ok().filter(|value| !value.is_empty()))?;
     words.first().into_iter().for_each(|name| program::expect(name));
-    let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|free| free.local_addr());
-    let (port, id) = (port.map_or(0, |address| address.port()), format!("{:032x}", rand::random::<u128>()));
+    let ((port, _reserved), id) = (choose_port(), format!("{:032x}", rand::random::<u128>()));
     let mut plan = Plan { mode: Mode::Pooled, settings, group, port, id, is_quiet };
     let mut cache = start_cache(&mut plan);
 
@@ -70,6 +73,21 @@ pub(super) fn run(RunArgs { settings, program: words }: RunArgs, is_quiet: bool)
         end_cache(cache, status.success() && !was_signalled, &signals);
     }
     exit_like(status)
+}
+
+/// A free port, and a socket that holds it on IPv6. Clients try `::1` first for `localhost`, so nobody else may listen there.
+fn choose_port() -> (u16, Option<OwnedFd>) {
+    for _ in 0..PORT_TRIES_MAX {
+        let free = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|free| free.local_addr());
+        let Ok(port) = free.map(|address| address.port()) else { break };
+        let twin = SockaddrIn6::from(SocketAddrV6::new(Ipv6Addr::LOCALHOST, port, 0, 0));
+        let held = socket(AddressFamily::Inet6, SockType::Stream, SockFlag::SOCK_CLOEXEC, None);
+        match held.and_then(|held| bind(held.as_raw_fd(), &twin).map(|()| held)) {
+            Err(Errno::EADDRINUSE) => {}
+            held => return (port, held.ok()),
+        }
+    }
+    (0, None)
 }
 
 /// The next signal, and whether only this process has got it. The terminal signals the program too.
@@ -148,7 +166,10 @@ fn exit_like(status: ExitStatus) -> ! {
     let Some(number) = status.signal() else { process::exit(status.code().unwrap_or(1)) };
     // A shell ends its loop only if a child has died of the signal. The program has left its own core dump.
     _ = setrlimit(Resource::RLIMIT_CORE, 0, 0);
-    drop(signal_hook::low_level::emulate_default_handler(number));
+    // The first process of a container cannot kill itself.
+    if process::id() != 1 {
+        drop(signal_hook::low_level::emulate_default_handler(number));
+    }
     process::exit(128 + number)
 }
 

@@ -6,9 +6,11 @@ use std::env;
 use std::process::Command;
 
 const HOST: &str = "127.0.0.1";
+/// For clients that put the bucket into the host name. curl resolves every name below this one to loopback.
+pub(super) const DOMAIN: &str = "localhost";
 
 pub(super) fn set(program: &mut Command, port: u16) {
-    let (address, url) = (format!("{HOST}:{port}"), format!("http://{HOST}:{port}"));
+    let (address, url) = (format!("{DOMAIN}:{port}"), format!("http://{HOST}:{port}"));
     program.envs([
         // AWS's SDKs and its CLI, s3fs, pyarrow, and recent versions of the object_store crate.
         ("AWS_ENDPOINT_URL_S3", &*url),
@@ -19,7 +21,6 @@ pub(super) fn set(program: &mut Command, port: u16) {
         ("S3_ENDPOINT_URL", &url),
         ("DUCKDB_S3_ENDPOINT", &address),
         ("DUCKDB_S3_USE_SSL", "false"),
-        ("DUCKDB_S3_URL_STYLE", "path"),
         ("HF_ENDPOINT", &format!("{url}/v1/hf")),
         ("WEIR_ENDPOINT", &url),
     ]);
@@ -36,9 +37,9 @@ pub(super) fn set(program: &mut Command, port: u16) {
 
 fn with_loopback(exceptions: &str) -> String {
     match exceptions.trim() {
-        "" => HOST.into(),
+        "" => format!("{HOST},{DOMAIN}"),
         // A star counts only if it stands alone.
         "*" => "*".into(),
-        others => format!("{others},{HOST}"),
+        others => format!("{others},{HOST},{DOMAIN}"),
     }
 }
