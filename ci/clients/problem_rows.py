@@ -431,13 +431,11 @@ def rate_limit(at):
 
 
 @contextlib.contextmanager
-def denied_prefetch(at):
-    host = at.hosts[0]
-    at.origin.make("remote", "warm/", 1000, count=2)
-    with origin_with(at, fail=403):
-        host.weir("prefetch", "-r", "s3://remote/warm/", "--no-wait")
-        yield
-    host.weir("prefetch", "-r", "s3://remote/warm/")
+def prefetch_of_an_absent_object(at):
+    at.hosts[0].weir("prefetch", "s3://remote/warm", "--no-wait")
+    yield
+    at.origin.make("remote", "warm", 1000)
+    at.hosts[0].weir("prefetch", "s3://remote/warm")
 
 
 @contextlib.contextmanager
@@ -545,7 +543,7 @@ ROWS = {
     "origin_slow": Row(requests, slow_origin, "warning", lingers=True),
     "request_errors": Row(requests, denying_origin, "warning", lingers=True),
     "throttled": Row(requests, rate_limit, "warning", lingers=True),
-    "job_failed": Row(requests, denied_prefetch, "warning"),
+    "job_failed": Row(requests, prefetch_of_an_absent_object, "warning"),
     "origin_credentials": Row(requests, expired_key, "critical"),
     "origin_down": Row(requests, unreachable_origin, "critical"),
     "write_back_blocked": Row(gated_host, denied_write_back, "critical"),

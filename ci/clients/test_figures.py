@@ -134,7 +134,8 @@ def test_every_view_has_the_clients_own_counts(at):
     assert {name: cache[name] for name in hits} == {name: by_bucket[name] for name in hits} == hits
     assert {name: scraped(f"weir_cache_{name}_total") for name in hits} == hits
     for words in ["cache"], ["top", "--by", "bucket"]:
-        assert any("s3://remote" in line and "75" in line.replace("%", " ").replace(".", " ").split() for line in first.weir(*words).splitlines())
+        lines = first.weir(*words).splitlines()
+        assert any("s3://remote" in line and "75" in line.replace("%", " ").replace(".", " ").split() for line in lines)
 
     expected = {"gets": own["get_object"], "puts": own["put_object"] + 2, "errors": own["errors"], "get_bytes": own["sent_bytes"],
                 "put_bytes": own["received_bytes"], **hits}

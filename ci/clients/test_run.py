@@ -81,7 +81,8 @@ def cache_of(home):
 
 def test_the_second_run_is_warm_and_sees_changes(env, store, tmp_path):
     lines = [run(env, *get("data/a")).stderr for _ in range(2)]
-    assert lines == ["weir: 1.0 MiB read, hit rate 0 %, 1.0 MiB from the origin\n", "weir: 1.0 MiB read, hit rate 100 %, 0 B from the origin\n"]
+    assert lines == ["weir: 1.0 MiB read, hit rate 0 %, 1.0 MiB from the origin\n",
+                     "weir: 1.0 MiB read, hit rate 100 %, 0 B from the origin\n"]
     assert (tmp_path / f".cache/weir-{os.geteuid()}").stat().st_mode & 0o777 == 0o700
     for body in b"first", b"other":
         direct(store).put_object(Bucket="data", Key="changing", Body=body)
@@ -128,7 +129,8 @@ def test_a_terminal_interrupts_the_program_once(env):
             assert select.select([ours], [], [], 60)[0], seen
             seen += os.read(ours, 1000)
 
-    with subprocess.Popen(["setsid", "--ctty", *runs.command(sys.executable, "-c", code)], env=env, stdin=theirs, stdout=theirs, stderr=theirs):
+    words = ["setsid", "--ctty", *runs.command(sys.executable, "-c", code)]
+    with subprocess.Popen(words, env=env, stdin=theirs, stdout=theirs, stderr=theirs):
         expect(b"name?")
         os.write(ours, b"x\n")
         expect(b"got x")
@@ -201,7 +203,8 @@ def test_renewed_credentials_are_followed(origin, tmp_path):
     origin.set(key_seconds=4)
     (tmp_path / ".aws").mkdir()
     script = tmp_path / "key"
-    script.write_text(f"curl -s {origin.url}/_/key | sed 's/^{{/{{\"Version\": 1, /; s/\"Token\"/\"SessionToken\"/'; echo >>{tmp_path}/asked")
+    script.write_text(f"curl -s {origin.url}/_/key | sed 's/^{{/{{\"Version\": 1, /; s/\"Token\"/\"SessionToken\"/'\n"
+                      f"echo >>{tmp_path}/asked")
     (tmp_path / ".aws/config").write_text(f"[default]\ncredential_process = sh {script}\n")
     numbers = iter(range(400))
     with running(runs.variables(origin.url, tmp_path, **dict.fromkeys(ORIGIN_KEYS))) as client:

@@ -64,7 +64,8 @@ class Task:
         env = runs.variables(f"http://{OUTSIDE}:{at.origin.port}", at.memory, **variables)
         words = runs.command(sys.executable, "-c", PROGRAM, flags=["--disk", host.disk.path, *flags])
         with open(self.log, "w") as log:
-            self.process = subprocess.Popen([*host.enter, *words], env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True)
+            self.process = subprocess.Popen([*host.enter, *words], env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+                                            stderr=log, text=True)
         at.undo.enter_context(self.process)
         at.undo.callback(self.process.kill)
 

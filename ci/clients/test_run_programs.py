@@ -77,7 +77,8 @@ def test_the_guides_container(store, tmp_path):
         (tmp_path / name).mkdir()
     for name in "bin", "lib", "lib64":
         (tmp_path / "root" / name).symlink_to(f"usr/{name}")
-    (tmp_path / "root/train.py").write_text("import os, urllib.request as r\nr.urlopen(os.environ['AWS_ENDPOINT_URL_S3'] + '/data/large').read()\n"
+    (tmp_path / "root/train.py").write_text("import os, urllib.request as r\n"
+                                            "r.urlopen(os.environ['AWS_ENDPOINT_URL_S3'] + '/data/large').read()\n"
                                             "os.kill(os.getpid(), 15)")
     # Debian's crun refuses hosts that have both versions of cgroups.
     runc = ROOT / "target/rig-programs/usr/sbin/runc"

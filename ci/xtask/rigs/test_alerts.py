@@ -1,4 +1,4 @@
-"""promtool of Prometheus shows when the rules of docs/deploy/alerts.yml fire. ci/clients/test_problems.py raises each problem in a cluster."""
+"""promtool shows when the rules of docs/deploy/alerts.yml fire. ci/clients/test_problems.py raises each problem in a cluster."""
 
 import re
 
@@ -36,7 +36,8 @@ def state():
 @pytest.mark.parametrize("case", CASES)
 def test_only_the_alert_of_a_fault_fires(case):
     nodes, alerts = CASES[case]
-    series = [{"series": re.sub(r"\{|$", f'{{job="weir",instance="{at}",', name, count=1).removesuffix("}") + "}", "values": f"{value}+0x3000"}
+    series = [{"series": re.sub(r"\{|$", f'{{job="weir",instance="{at}",', name, count=1).removesuffix("}") + "}",
+               "values": f"{value}+0x3000"}
               for at, node in enumerate(nodes) for name, value in node.items()]
     firing = {"expr": 'count by (alertname) (ALERTS{alertstate="firing"})', "eval_time": "8d" if case == "upgrade_pending" else "2h",
               "exp_samples": [{"labels": f'{{alertname="{alert}"}}', "value": 1} for alert in alerts]}

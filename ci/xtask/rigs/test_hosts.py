@@ -99,7 +99,8 @@ def test_the_dashboard_counts_as_the_clients_do(cluster):
         panels = {panel["title"]: panel for panel in json.loads((ROOT / "docs/deploy/grafana.json").read_text())["panels"]}
         found = {}
         for target in panels["Throughput"]["targets"] + panels["Requests"]["targets"]:
-            for row in query(re.sub(r"rate(\(.*)\[\$__rate_interval\]", r"\1", target["expr"]).replace("$node", ".*").replace("$job", "weir")):
+            counter = re.sub(r"rate(\(.*)\[\$__rate_interval\]", r"\1", target["expr"])
+            for row in query(counter.replace("$node", ".*").replace("$job", "weir")):
                 name = row["metric"].get("op", target["legendFormat"]).removeprefix("cold_")
                 found[name] = found.get(name, 0) + int(row["value"][1])
         return [found.get(name) for name in ("put", "get", "received", "sent")]

@@ -38,7 +38,7 @@ const PLACES: &[(&str, &[&str], &str)] = &[
 
 /// The modules of `datapath/shard`, from the top down. Each may use only those after it.
 const SHARD_LAYERS: [&str; 10] =
-    ["server", "relay", "object", "peers", "http", "task", "shard", "link", "records", "fail"];
+    ["server", "relay", "object", "peers", "http", "task", "shard", "link", "fail", "records"];
 
 /// Tests that need a program of their own. The first replaces the allocator, and the second is built only for loom.
 const APART: [&str; 2] = ["datapath/node/tests/allocations.rs", "datapath/ring/tests/loom_mailbox.rs"];

@@ -3,13 +3,14 @@
 mod place;
 mod transport;
 
-use crate::records::note;
 use weir_conn::ConnError;
 use weir_disks::CommitError;
 use weir_etl::EtlError;
 use weir_origin::OriginError;
 use weir_store::{FlightError, StoreError};
 use weir_types::{Class, Classified, Error, RangeError, Reason};
+
+use crate::records::note;
 
 pub use place::PlaceError;
 pub use transport::{BodyError, LinkError};

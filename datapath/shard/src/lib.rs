@@ -15,8 +15,8 @@
 //! | `task` | work from other threads |
 //! | `shard` | the state of a shard |
 //! | `link` | the pool of connections to other nodes |
-//! | `records` | the records of requests |
 //! | `fail` | errors |
+//! | `records` | the records of requests |
 //!
 //! A shard owns its connections, buffers and rings. The only mutable state that it shares with other shards
 //! are counters, and the knowledge about origins that cold reads use. The bytes of objects pass through the shards, and the committers change names. All other

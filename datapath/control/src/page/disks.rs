@@ -97,6 +97,11 @@ fn unfinished_resilver(live: &Live, host: &Host<'_>) -> Option<Problem> {
 
 /// An offline target has a problem of its own.
 fn underprotected(live: &Live) -> Option<Problem> {
+    if !live.too_wide.is_empty() {
+        let buckets = Bucket::listed(&live.too_wide);
+        let problem = format!("The cluster has too few hosts for the redundancy of {buckets}");
+        return Some(critical(Kind::Underprotected, problem, "Add a host: weir init --join"));
+    }
     let targets = || live.nodes.iter().filter(|node| node.role == NodeRole::Target);
     let objects = targets().fold(0, |sum, node| node.vitals.underprotected_objects.saturating_add(sum));
     (objects > 0 && targets().all(|node| node.state != NodeState::Away)).then(|| {

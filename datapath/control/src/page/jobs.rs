@@ -23,7 +23,13 @@ pub(super) fn is_history(view: &ClusterView, job: &Job) -> bool {
             && (other.order.kind(), other.order.bucket()) == (job.order.kind(), job.order.bucket())
             && !is_dry_run(&other.order)
     };
+    // `cluster remove --lost` gives up a target's part of the rebalance on purpose.
+    let mut failed = job.parts.iter().filter(|(_, part)| part.done.error.is_some()).peekable();
+    let is_given_up = matches!(job.order, JobOrder::Rebalance { .. })
+        && failed.peek().is_some()
+        && failed.all(|(target, _)| !view.smap.targets.contains_key(target));
     is_dry_run(&job.order)
+        || is_given_up
         || runtime::now_ns().saturating_sub(ended_ns) > FAILURE_LASTS_NS
         || view.jobs.iter().any(|other| repeats(other))
 }
@@ -46,7 +52,7 @@ pub(super) fn find(live: &Live) -> Vec<Problem> {
             JobState::Running if !message.is_empty() => found.push(warning(
                 Kind::JobStuck,
                 format!("Job {kind} {id} cannot finish: {message}"),
-                format!("Objects that cannot be moved are retried. Follow them: weir job ls {id}"),
+                format!("It retries until the cause is fixed. Follow it: weir job ls {id}"),
             )),
             _ => {}
         }

@@ -51,6 +51,8 @@ pub(super) struct Live {
     pub(super) unprotected: Vec<Bucket>,
     /// The protected buckets, each with the number of targets that it may lose.
     pub(super) protected: Vec<(Bucket, i64)>,
+    /// Those of them that need more targets than the cluster has.
+    pub(super) too_wide: Vec<Bucket>,
     /// The page shows it among the problems.
     pub(super) domain_risk: Option<Problem>,
     /// The failure domain whose loss would take the quorum. The page shows it among the problems.
@@ -167,6 +169,10 @@ async fn facts(
         hidden: hidden(&view.bmd),
         doubts: doubts(view),
         unprotected: view.bmd.unprotected().cloned().collect(),
+        too_wide: (view.bmd.iter().filter(|(bucket, _)| view.bmd.is_protected(bucket)))
+            .filter(|(_, info)| info.props.ec.targets_needed() > view.smap.targets.len())
+            .map(|(bucket, _)| bucket.clone())
+            .collect(),
         protected: Vec::from_iter((view.bmd.iter().filter(|(bucket, _)| view.bmd.is_protected(bucket))).map(
             |(bucket, info)| {
                 (bucket.entries_of().unwrap_or_else(|| bucket.clone()), info.props.ec.parity_slices)

@@ -199,6 +199,7 @@ mod tests {
                 })
                 .collect(),
             protected: vec![(Bucket::global(Provider::Ais, BucketName::new("kept").unwrap()), 1)],
+            too_wide: Vec::new(),
             ..well()
         };
         assert_eq!(find(&emptied(1)), []);
