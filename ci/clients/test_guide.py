@@ -43,17 +43,16 @@ ACCESS = {
     "Quotas": "ais://scratch",
     "Rate limits": "ann +500",
 }
-OPERATIONS = {
-    "Checking a configuration": "valid",
+INSTALL = {"Checking a configuration": "valid"}
+DISKS = {
     "Adding and removing disks": "disks/2",
     "Disk failures": "disks/1",
     "Full disks": "worked on.*worked on",
-    "Cluster status and logs": "logs/",
-    "Prometheus": "",
 }
+MONITORING = {"Cluster status and logs": "logs/", "Prometheus": ""}
 PROTECTION = {"Mirroring and scrubbing": "precious", "Protected buckets": "ec-encode"}
 OWN = [("start", ["Playground", *FIRST_STEPS, "S3 clients", "AIS clients"]), ("cache", CACHE), ("access", ACCESS),
-       ("operations", OPERATIONS | PROTECTION)]
+       ("install", INSTALL), ("disks", DISKS | PROTECTION), ("monitoring", MONITORING)]
 KEY, SECRET = "operator", "the operator's secret"
 
 
@@ -171,7 +170,9 @@ def test_operations(host, tmp_path):
         (tmp_path / "disks/1").mkdir()
         return printed + terminal.run(attach)
 
-    terminal.follow("operations", OPERATIONS, {"Adding and removing disks": exchange, "Disk failures": replace})
+    terminal.follow("install", INSTALL)
+    terminal.follow("disks", DISKS, {"Adding and removing disks": exchange, "Disk failures": replace})
+    terminal.follow("monitoring", MONITORING)
     assert terminal.run("weir get ais://precious/object -") == "kept\n"
     token = (tmp_path / "weir.token").read_text().strip()
     assert once(node.port, "GET", "/metrics", headers=[("Authorization", f"Bearer {token}")]).status == 200
@@ -179,6 +180,6 @@ def test_operations(host, tmp_path):
 
 def test_protection(assemble, tmp_path):
     terminal = Terminal(tmp_path, assemble("guide-pair", hosts=2).url)
-    terminal.follow("operations", PROTECTION)
+    terminal.follow("disks", PROTECTION)
     assert re.search(r"ec\.enabled +true.*mirror\.enabled +true|mirror\.enabled +true.*ec\.enabled +true",
                      terminal.run("weir bucket props show ais://precious"), re.S)

@@ -1,4 +1,4 @@
-"""The requests of docs/reference/mount-protocol.md about objects, sent without a mount and through each node in turn."""
+"""The requests of docs/internals/mount-protocol.md about objects, sent without a mount and through each node in turn."""
 
 import itertools
 import json

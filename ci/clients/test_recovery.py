@@ -1,4 +1,4 @@
-"""Disaster recovery: the commands of docs/guide/operations.md, run as they are printed."""
+"""Disaster recovery: the commands of docs/guide/recovery.md, run as they are printed."""
 
 import json
 import os

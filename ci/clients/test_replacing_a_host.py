@@ -1,4 +1,4 @@
-"""The steps of docs/guide/operations.md that replace a host with both roles, and that back up a bucket."""
+"""The steps of docs/guide/hosts.md that replace a host with both roles, and that back up a bucket."""
 
 import json
 import re

@@ -5,7 +5,6 @@ import os
 import re
 import subprocess
 import sys
-import textwrap
 
 import pytest
 from harness import data, guide, runs
@@ -66,7 +65,7 @@ def test_the_guide_prints_what_it_shows(store, tmp_path):
     (tmp_path / "weir").symlink_to(binary())
     env = runs.variables(store, tmp_path, PATH=f"{tmp_path}:{search_path()}")
     done = subprocess.run(["sh", "-ec", example.text], env=env, cwd=tmp_path, capture_output=True, text=True, check=True)
-    assert len(done.stderr.splitlines()) == 2 and textwrap.indent(done.stderr, "    ") in (guide.PAGES / "run.md").read_text()
+    assert len(done.stderr.splitlines()) == 2 and done.stderr in (guide.PAGES / "run.md").read_text()
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")

@@ -1,4 +1,4 @@
-"""The examples for serving in docs/guide/training.md, run as they are printed, with `transformers` and `datasets`."""
+"""The examples for serving in docs/guide/serving.md, run as they are printed, with `transformers` and `datasets`."""
 
 import importlib.util
 import io

@@ -1,4 +1,4 @@
-# Alert rules for Prometheus: name this file in rule_files. The job is called "weir", as in docs/guide/operations.md.
+# Alert rules for Prometheus: name this file in rule_files. The job is called "weir", as in docs/guide/monitoring.md.
 # Give each further cluster a job of its own.
 #
 # Weir decides what a problem is, and how severe: each alert has the labels kind, severity and host of weir_problems.

@@ -1,4 +1,4 @@
-"""The bytes of direct batches, as docs/reference/direct-batches.md specifies them."""
+"""The bytes of direct batches, as docs/internals/direct-batches.md specifies them."""
 
 import io
 import struct

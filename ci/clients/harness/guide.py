@@ -7,8 +7,8 @@ from typing import NamedTuple
 from .node import ROOT
 
 PAGES = ROOT / "docs/guide"
-# Blocks in these languages are the content of files. Every other block is an example that a test must run.
-FILES = ("toml", "yaml", "ini", "json", "go", "nginx")
+# Blocks in these languages are the content of files, or output. Every other block is an example that a test must run.
+FILES = ("toml", "yaml", "ini", "json", "go", "nginx", "text")
 # The page and the sections of each test file besides test_guide.py. None stands for the whole page. A test file accounts
 # for all examples that it gets, so a new example in one of its sections either runs or fails that test.
 SECTIONS = {
@@ -17,11 +17,11 @@ SECTIONS = {
                                          "PyTorch with the AIStore SDK", "PyTorch with Amazon's S3 connector", "Lhotse", "TensorFlow"]),
     "test_python_lightning": ("training", ["Lightning"]),
     "test_python_trainer": ("training", ["Hugging Face Trainer"]),
-    "test_serving_guide": ("training", ["Caching the Hugging Face Hub"]),
+    "test_serving_guide": ("serving", ["Caching the Hugging Face Hub"]),
     "test_mount_programs": ("mount", ["Reading and writing"]),
     "test_checkpoint_guide": ("checkpoints", None),
     "test_etl_guide": ("etl", None),
-    "test_replacing_a_host": ("operations", ["Manual replacement"]),
+    "test_replacing_a_host": ("hosts", ["Manual replacement"]),
     "test_sessions": ("identity", ["Temporary credentials (STS)"]),
     "test_providers": ("identity", ["OpenID Connect (OIDC)"]),
     "test_activity": ("troubleshooting", None),
@@ -32,8 +32,8 @@ SECTIONS = {
     "test_install": ("kubernetes", ["Installation", "Reading from a pod"]),
     "test_csi": ("mount", ["Kubernetes CSI driver"]),
     "test_life": ("kubernetes", ["Rolling upgrade", "Scaling", "Pod and volume failures"]),
-    "test_hosts": ("operations", ["Rolling restart", "Renewing certificates", "Replacing a host"]),
-    "test_recovery": ("operations", ["Backups", "Restoring a cluster"]),
+    "test_hosts": ("hosts", ["Rolling restart", "Renewing certificates", "Replacing a host"]),
+    "test_recovery": ("recovery", ["Backups", "Restoring a cluster"]),
 }
 
 

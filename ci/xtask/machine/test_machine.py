@@ -100,7 +100,7 @@ def test_deb_runs_under_systemd_and_leaves_nothing(tmp_path):
 
 
 def test_image_runs_under_podman_and_leaves_nothing(tmp_path):
-    guide = (ROOT / "docs/guide/operations.md").read_text()
+    guide = (ROOT / "docs/guide/install.md").read_text()
     run, stop = re.search(r"^(jq '.*?)^(podman stop [^\n]*)", guide, re.MULTILINE | re.DOTALL).groups()
     files = {"image.tar": package("image", tmp_path), "weir.toml": ROOT / "docs/deploy/weir.toml"}
     machine.run(PLACE, "stable", COMMON + IMAGE.replace("{run}", run).replace("{stop}", stop), files)

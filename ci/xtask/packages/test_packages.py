@@ -105,7 +105,7 @@ def test_archive(tmp_path):
         archive.extractall(tmp_path, filter="tar")
     [top] = [one for one in tmp_path.iterdir() if one.name != "out"]
     assert version(top / "bin/weir") == version(WEIR)
-    assert (top / "docs/guide/operations.md").exists() and (top / "completions/weir.bash").stat().st_size > 0
+    assert (top / "docs/guide/install.md").exists() and (top / "completions/weir.bash").stat().st_size > 0
 
 
 @pytest.mark.skipif(not shutil.which("dpkg-deb"), reason="dpkg-deb is not installed")

@@ -79,7 +79,7 @@ def test_weir_signs_with_the_first_key(cluster):
 
 
 def test_the_dashboard_counts_as_the_clients_do(cluster):
-    [script], [scrape] = ([block.text for block in guide.sections("operations")["Prometheus"] if block.language == language]
+    [script], [scrape] = ([block.text for block in guide.sections("monitoring")["Prometheus"] if block.language == language]
                           for language in ("sh", "yaml"))
     config = yaml.safe_load(scrape) | {"global": {"scrape_interval": "2s"}, "rule_files": ["/usr/share/doc/weir/alerts.yml"]}
     config["scrape_configs"][0]["static_configs"][0]["targets"].append("weir3.example.com:8080")
@@ -132,7 +132,7 @@ def test_a_certificate_is_renewed_without_a_restart(cluster):
 
 
 def test_the_backup_runs_as_printed(cluster):
-    [backup] = guide.examples("operations", ["Backups"])
+    [backup] = guide.examples("recovery", ["Backups"])
     administer(2, backup.text + "test -s /var/backups/weir/backup.state")
 
 

@@ -1,5 +1,5 @@
 //! Links, files, tests and messages that the documents name must exist: a renamed test is renamed in
-//! docs/reference/guarantees.md too.
+//! docs/internals/guarantee-tests.md too.
 
 use std::collections::HashSet;
 

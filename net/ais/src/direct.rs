@@ -1,5 +1,5 @@
 //! Direct batches: many small reads in one request, each with its own status and version. Clients and nodes share this
-//! code, and docs/reference/direct-batches.md specifies the bytes.
+//! code, and docs/internals/direct-batches.md specifies the bytes.
 //!
 //! A client posts a [`Request`] to any node. The response has one [`Frame`] for each item, in the order of the request.
 

@@ -1,4 +1,4 @@
-//! Weir's own additions to the API for `weir mount`. docs/reference/mount-protocol.md describes them.
+//! Weir's own additions to the API for `weir mount`. docs/internals/mount-protocol.md describes them.
 
 use serde::{Deserialize, Serialize};
 use weir_cluster::{ClusterView, Node};

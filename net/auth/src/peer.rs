@@ -233,7 +233,7 @@ pub enum PeerDenied {
     /// The sender belongs to another cluster.
     #[error(
         "this is cluster {expected}, and the node belongs to cluster {got}. Keep its directory and disks: if the \
-         gateways have lost their state, follow \"Disaster recovery\" in docs/guide/operations.md (weir cluster restore)"
+         gateways have lost their state, follow \"Disaster recovery\" in docs/guide/recovery.md (weir cluster restore)"
     )]
     Cluster {
         /// UUID of this cluster.

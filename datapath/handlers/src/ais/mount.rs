@@ -1,5 +1,5 @@
 //! The additions to the AIS API for `weir mount`: lookups, checks, conditions and the hand-over of files.
-//! docs/reference/mount-protocol.md describes them.
+//! docs/internals/mount-protocol.md describes them.
 
 use std::sync::Arc;
 

@@ -28,7 +28,7 @@ fn a_lost_disk_is_out_of_service_until_it_is_replaced_at_its_path() {
         statuses.iter().filter(|status| **status == 200).count()
     };
     assert!((1..32).contains(&left), "{left} of 32");
-    // The steps that docs/guide/operations.md gives for a node that is not running.
+    // The steps that docs/guide/disks.md gives for a node that is not running.
     let registry = dir.path().join("node/mountpaths.toml");
     let text = std::fs::read_to_string(&registry).unwrap();
     let section = format!("[mountpaths.{:?}]\n", dir.path().join("mp2").display().to_string());

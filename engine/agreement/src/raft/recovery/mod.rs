@@ -24,7 +24,7 @@ pub use stored::{DiskFacts, refuse_old_orders, restore, salvage};
 
 /// The end of each message about lost or old state.
 pub const PROCEDURE: &str =
-    "follow \"Disaster recovery\" in docs/guide/operations.md (weir cluster salvage, weir cluster restore)";
+    "follow \"Disaster recovery\" in docs/guide/recovery.md (weir cluster salvage, weir cluster restore)";
 
 /// Why a backup, a salvage or a restore is refused, and what to do.
 #[derive(Debug, thiserror::Error)]
