@@ -1,4 +1,4 @@
-"""Clients behind the nginx of docs/guide/proxy.md. They do not trust the nodes' CA, so they can use only the proxy."""
+"""Clients behind the nginx of docs/examples/nginx.conf. They do not trust the nodes' CA, so they can use only the proxy."""
 
 import contextlib
 import http.client

@@ -1,4 +1,4 @@
-"""nginx with the configuration of docs/guide/proxy.md."""
+"""nginx with the configuration of docs/examples/nginx.conf."""
 
 import contextlib
 import os
@@ -9,13 +9,13 @@ import socket
 import subprocess
 from typing import NamedTuple
 
-from . import guide
+from .node import ROOT
 from .ports import free_port
 from .programs import program
 from .readers import wait_for
 from .wire import CONTEXTS
 
-# The guide's name for the cluster. The certificate of a node with HTTPS must have it.
+# The example's name for the cluster. The certificate of a node with HTTPS must have it.
 NAME = "weir.example.com"
 # nginx connects from this address, so that nodes can tell it from its clients.
 ADDRESS = "127.0.0.9"
@@ -29,19 +29,19 @@ class Proxy(NamedTuple):
 
 
 def configuration(urls, changes):
-    [text] = [block.text for block in guide.sections("proxy")["nginx"]]
+    text = (ROOT / "docs/examples/nginx.conf").read_text()
     servers = "".join(f"server {url.partition('://')[2]};\n" for url in urls)
     text, count = re.subn(r"( *server 192\.0\.2\.\d+:8080;\n)+", servers, text)
     assert count == 2
     for old, new in changes.items():
-        assert old in text, f"the guide lacks {old}"
+        assert old in text, f"the example lacks {old}"
         text = text.replace(old, str(new))
     return text
 
 
 @contextlib.contextmanager
 def nginx(base, urls, authority, port=None, nodes_ca=None, changes=None):
-    """Serves HTTPS with a certificate of `authority` in front of the nodes at `urls`. `changes` replaces texts of the guide."""
+    """Serves HTTPS with a certificate of `authority` in front of the nodes at `urls`. `changes` replaces texts of the example."""
     base.mkdir(parents=True, exist_ok=True)
     port = port or free_port()
     authority.sign("proxy", host="IP:127.0.0.1,DNS:localhost")
