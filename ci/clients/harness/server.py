@@ -1,4 +1,4 @@
-"""`weir server`, as the compose file of the guide starts it."""
+"""`weir server`, as docs/examples/compose.yaml starts it."""
 
 import contextlib
 import os
@@ -7,12 +7,11 @@ import subprocess
 
 import yaml
 
-from . import guide
 from .losses import until
-from .node import ORIGIN_KEYS, binary
+from .node import ORIGIN_KEYS, ROOT, binary
 from .ports import free_port
 
-SERVICE = yaml.safe_load(guide.sections("minio")["The compose file"][0].text)["services"]["s3"]
+SERVICE = yaml.safe_load((ROOT / "docs/examples/compose.yaml").read_text())["services"]["s3"]
 # The variables that the compose file takes from its user. MinIO has the same key in the tests.
 KEY = {"S3_USER": ORIGIN_KEYS["AWS_ACCESS_KEY_ID"], "S3_PASSWORD": ORIGIN_KEYS["AWS_SECRET_ACCESS_KEY"]}
 VARIABLES = {name: string.Template(value).substitute(KEY) for name, value in SERVICE["environment"].items()}
