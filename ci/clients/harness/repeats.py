@@ -1,6 +1,6 @@
 """Counts and judges every request that a test repeats, also the retries of boto3, s3fs and the aistore SDK.
 
-conftest.py shows the counts, and fails a test with a repeat that docs/reference/guarantees.md does not allow.
+conftest.py shows the counts, and fails a test with a repeat that docs/internals/guarantee-tests.md does not allow.
 A test that waits for a state of the cluster repeats nothing: it uses `until`.
 """
 

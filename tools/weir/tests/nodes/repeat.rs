@@ -1,5 +1,6 @@
 //! The one way in which tests repeat a request. It prints the counts and the reasons, and fails at a repeat that
-//! `docs/reference/guarantees.md` does not allow. A test that waits for a state of the cluster repeats nothing: it uses `until`.
+//! `docs/internals/guarantee-tests.md` does not allow. A test that waits for a state of the cluster repeats
+//! nothing: it uses `until`.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
