@@ -1,12 +1,15 @@
 """One rank of the jobs of test_python_lightning.py."""
 
 import os
+import runpy
 
 import lightning
 import torch
 from harness import guide, ranks
 from lightning.pytorch.callbacks import ModelCheckpoint
 from weir.torch import DataLoader
+
+Data = runpy.run_path(str(guide.EXAMPLES / "lightning_train.py"))["Data"]
 
 
 class Model(lightning.LightningModule):
@@ -30,11 +33,9 @@ class Model(lightning.LightningModule):
 
 
 def job(variables, place, checkpoint=None, global_batch=ranks.GLOBAL_BATCH, workers=0, is_plain=False):
-    """Runs the guide's recipe, or gives the trainer loaders that were made before its process group."""
+    """Runs the example's data module, or gives the trainer loaders that were made before its process group."""
     os.environ.update({name: str(value) for name, value in variables.items()})
-    devices, (train, val), recipe = variables.get("WORLD_SIZE") or variables["SLURM_NTASKS"], ranks.datasets(place), {}
-    [example] = guide.examples_of("test_python_lightning")
-    exec(example.text, recipe)
+    devices, (train, val) = variables.get("WORLD_SIZE") or variables["SLURM_NTASKS"], ranks.datasets(place)
     savers = [ModelCheckpoint("steps", "{step}", every_n_train_steps=1, save_top_k=-1), ModelCheckpoint("epochs", "{epoch}", save_top_k=-1)]
     trainer = lightning.Trainer(accelerator="cpu", devices=devices, max_epochs=3, logger=False, enable_progress_bar=False, callbacks=savers)
     model, size = Model(), global_batch // devices
@@ -43,7 +44,7 @@ def job(variables, place, checkpoint=None, global_batch=ranks.GLOBAL_BATCH, work
             trainer.fit(model, DataLoader(train, size, True), DataLoader(val, size), ckpt_path=checkpoint)
             predicted = trainer.predict(model, DataLoader(val, size))
         else:
-            trainer.fit(model, data := recipe["Data"](train, val, global_batch, workers), ckpt_path=checkpoint)
+            trainer.fit(model, data := Data(train, val, global_batch, workers), ckpt_path=checkpoint)
             predicted = trainer.predict(model, data)
     except ValueError as error:
         return str(error)

@@ -6,15 +6,14 @@ from typing import NamedTuple
 
 from .node import ROOT
 
-PAGES = ROOT / "docs/guide"
+PAGES, EXAMPLES = ROOT / "docs/guide", ROOT / "docs/examples"
 # Blocks in these languages are the content of files, or output. Every other block is an example that a test must run.
 FILES = ("toml", "yaml", "ini", "json", "go", "nginx", "text")
 # The page and the sections of each test file besides test_guide.py. None stands for the whole page. A test file accounts
 # for all examples that it gets, so a new example in one of its sections either runs or fails that test.
 SECTIONS = {
     "test_production_guide": ("start", ["Production setup", "Administration", "Adding hosts"]),
-    "test_training_guide": ("training", ["Creating shards", "Quick start", "Packing and shuffling shards", "WebDataset",
-                                         "PyTorch with the AIStore SDK", "PyTorch with Amazon's S3 connector", "Lhotse", "TensorFlow"]),
+    "test_training_guide": ("training", ["Quick start", "Packing and shuffling shards"]),
     "test_python_lightning": ("training", ["Lightning"]),
     "test_python_trainer": ("training", ["Hugging Face Trainer"]),
     "test_serving_guide": ("serving", ["Caching the Hugging Face Hub"]),
@@ -62,3 +61,8 @@ def examples(page, headings=None):
 def examples_of(test):
     """The examples that this test file must run."""
     return examples(*SECTIONS[test])
+
+
+def commands_in(name):
+    """The commands that the opening comment of a file in docs/examples shows."""
+    return "".join(re.findall(r"^(?:|#|//|--)(?: {4,5}|\t)((?:weir|GOOS=)\S* .*\n)", (EXAMPLES / name).read_text(), re.M))
