@@ -1,18 +1,21 @@
-"""The examples for serving in docs/guide/serving.md, run as they are printed, with `transformers` and `datasets`."""
+"""The examples for serving in docs/guide/serving.md, run as they are printed, and `datasets` beside them."""
 
 import importlib.util
 import io
+import json
 import os
 import pathlib
+import signal
 import subprocess
 import sys
 
 import pytest
 from harness import guide
 from harness.hub import Hub
-from harness.node import Node, search_path
+from harness.node import ROOT, Node, search_path
+from harness.ports import free_port
 
-BLOCKS = guide.examples_of("test_serving_guide")
+SERVE, ASK = guide.examples_of("test_serving_guide")
 MODEL, DATASET = "sentence-transformers/all-MiniLM-L6-v2", "stanfordnlp/imdb"
 # The libraries count downloads and ask for previews at fixed hosts. Without a connection they go on.
 LOOPBACK_ONLY = """
@@ -30,6 +33,12 @@ words = "[PAD] [UNK] [CLS] [SEP] [MASK] a weir holds water back".split()
 transformers.BertTokenizer(vocab={word: number for number, word in enumerate(words)}).save_pretrained(sys.argv[1])
 shape = dict(vocab_size=len(words), hidden_size=384, num_hidden_layers=1, intermediate_size=32)
 transformers.BertModel(transformers.BertConfig(**shape)).save_pretrained(sys.argv[1])
+"""
+OTHER_LIBRARIES = f"""
+import os, datasets, huggingface_hub
+print("config.json" in os.listdir(huggingface_hub.snapshot_download("{MODEL}", allow_patterns=["*.json", "*.safetensors"])))
+print(len(datasets.load_dataset("{DATASET}", split="train")))
+print(next(iter(datasets.load_dataset("{DATASET}", split="train", streaming=True)))["text"])
 """
 
 pytestmark = pytest.mark.skipif(not importlib.util.find_spec("torch"), reason="this environment has no PyTorch")
@@ -49,6 +58,20 @@ def reviews():
     return {"README.md": b"# Reviews\n", "data/train-00000-of-00001.parquet": file.getvalue()}
 
 
+def embedding(commands, environment):
+    """Runs commands that end with the model server. Returns what they printed before it, and its answer."""
+    port, printed = free_port(), ""
+    with subprocess.Popen(["sh", "-ec", f"{commands.strip()} --port {port}"], cwd=ROOT, env=environment, text=True,
+                          stdout=subprocess.PIPE, start_new_session=True) as server:
+        try:
+            while not (line := server.stdout.readline()).startswith("serving "):
+                assert line, printed
+                printed += line
+            return printed, json.loads(run(["sh", "-ec", ASK.text.replace(":8000", f":{port}")], environment))
+        finally:
+            os.killpg(server.pid, signal.SIGKILL)
+
+
 def follow_guide(base, model):
     """Runs the examples with the model in this directory."""
     hub, node = Hub(), Node(base / "node", shards=2)
@@ -57,19 +80,16 @@ def follow_guide(base, model):
     hub.name_in(node)
     node.start()
     environment = {name: value for name, value in os.environ.items() if not name.startswith("HF_")}
-    environment |= {"PATH": search_path(), "HOME": str(base),
+    (base / "sitecustomize.py").write_text(LOOPBACK_ONLY)
+    environment |= {"PATH": f"{os.path.dirname(sys.executable)}:{search_path()}", "HOME": str(base), "PYTHONPATH": str(base),
                     "WEIR_ENDPOINT": node.url}
-    (_, export), *examples = BLOCKS
-    export = export.replace("http://127.0.0.1:8080", node.url)
-    programs, [prefetch] = ([text for kind, text in examples if kind == wanted] for wanted in ("python", "sh"))
     try:
-        # The last line is the result of the same model, without Weir.
-        direct = next(text for text in programs if "from_pretrained" in text).replace(MODEL, str(model))
-        program = "\n".join([LOOPBACK_ONLY, *programs, direct])
-        *printed, expected = run(["sh", "-c", f'{export}\nexec "$0" -c "$1"', sys.executable, program], environment).split("\n")
-        assert printed == ["config.json is there", expected, "25000 reviews", "review 0"]
-        assert expected.startswith("384 numbers")
-        assert "fetched" in run(["sh", "-ec", prefetch], environment)
+        printed, vector = embedding(SERVE.text.replace("http://127.0.0.1:8080", node.url), environment)
+        assert "fetched" in printed and len(vector) == 384
+        # The same model from a directory, without Weir.
+        assert embedding(SERVE.text.splitlines()[-1].replace(MODEL, str(model)), environment) == ("", vector)
+        others = run([sys.executable, "-c", OTHER_LIBRARIES], environment | {"HF_ENDPOINT": f"{node.url}/v1/hf"})
+        assert others.split("\n") == ["True", "25000", "review 0"]
     finally:
         node.stop()
 
