@@ -1,4 +1,4 @@
-"""The examples of docs/guide/etl.md, run as they are printed: Python programs, definitions, and commands."""
+"""The examples of docs/guide/etl.md and docs/examples, run as they are printed: Python programs, definitions, and commands."""
 
 import io
 import os
@@ -74,16 +74,15 @@ def run(node, directory, blocks):
     bin_.mkdir()
     (bin_ / "weir").symlink_to(os.path.abspath(binary()))
     (directory / "README.md").write_text(TEXT)
-    env = {**os.environ, "AIS_ENDPOINT": node.url, "PATH": f"{bin_}:{os.environ['PATH']}"}
+    env = {**os.environ, "WEIR_ENDPOINT": node.url, "PATH": f"{bin_}:{os.environ['PATH']}"}
     env |= {"GOCACHE": str(directory / "cache"), "GO111MODULE": "off", "GOTOOLCHAIN": "local"}
     printed = []
-    for language, text in blocks:
+    for _, text in blocks:
         file = re.match(r"(?:#|//) (\S+\.\w+)\n", text)
         if file:
             (directory / file[1]).write_text(text)
             continue
-        command = [sys.executable, "-c", text] if language == "python" else ["sh", "-e", "-c", text]
-        done = subprocess.run(command, cwd=directory, env=env, capture_output=True, text=True)
+        done = subprocess.run(["sh", "-ec", text], cwd=directory, env=env, capture_output=True, text=True)
         assert done.returncode == 0, f"{text}\n{done.stderr}{node.log()}"
         assert "success=False" not in done.stdout, done.stdout
         printed.append(done.stdout)
@@ -108,45 +107,41 @@ def samples(node, name):
 CHECKS = {
     "Testing locally": lambda node, directory, printed: "stores objects" in printed,
     "Transforming objects and buckets": lambda node, directory, printed: "stores objects" in (directory / "a.txt").read_text(),
-    "Python functions": lambda node, directory, printed: (directory / "a.txt").read_text() == "weir stores objects",
-    "Python classes": lambda node, directory, printed: printed == "weir stores objects\n",
-    "Resizing images in tar shards": lambda node, directory, printed: images(node, "shards-224") == (224, 224),
-    "Decoding audio": lambda node, directory, printed: samples(node, "speech-wav/one.wav") == RATE,
-    "WebAssembly": lambda node, directory, printed: "stores objects" in (directory / "a.txt").read_text(),
+    "Python functions": lambda node, directory, printed: "stores objects" in (directory / "a.txt").read_text(),
 }
-# The second halves of sections, which need a program of the host.
-COMMANDS = {
-    "Resizing images in tar shards": lambda node: images(node, "shards-small") == (224, 224),
-    "Decoding audio": lambda node: samples(node, "speech-pcm/one.wav") == RATE,
+FILE_CHECKS = {
+    "etl_normalise.py": lambda node, directory, printed: printed == "weir stores objects\n",
+    "etl_resize.py": lambda node, directory, printed: images(node, "shards-224") == (224, 224),
+    "etl_resize.yaml": lambda node, directory, printed: images(node, "shards-small") == (224, 224),
+    "etl_decode.py": lambda node, directory, printed: samples(node, "speech-wav/one.wav") == RATE,
+    "etl_decode.yaml": lambda node, directory, printed: samples(node, "speech-pcm/one.wav") == RATE,
+    "etl_words.go": lambda node, directory, printed: "stores objects" in (directory / "a.txt").read_text(),
 }
 
 
 def test_every_example_has_a_check():
     assert set(GUIDE) == set(CHECKS)
+    assert {path.name for path in guide.EXAMPLES.glob("etl_*")} == set(FILE_CHECKS)
 
 
 @pytest.mark.parametrize("heading", CHECKS)
 def test_example(node, tmp_path, heading):
     blocks = GUIDE[heading]
-    if heading in COMMANDS:
-        blocks = [block for block in blocks if block[0] == "python"]
-    elif heading == "Transforming objects and buckets":
+    if heading == "Transforming objects and buckets":
         blocks = GUIDE["Testing locally"][:1] + blocks
-    need(blocks)
     assert CHECKS[heading](node, tmp_path, run(node, tmp_path, blocks))
 
 
-@pytest.mark.parametrize("heading", COMMANDS)
-def test_command(node, tmp_path, heading):
-    blocks = [block for block in GUIDE[heading] if block[0] != "python"]
-    need(blocks)
-    run(node, tmp_path, blocks)
-    assert COMMANDS[heading](node)
+@pytest.mark.parametrize("name", FILE_CHECKS)
+def test_file(node, tmp_path, name):
+    shutil.copy(guide.EXAMPLES / name, tmp_path)
+    commands = f"{sys.executable} {name}" if name.endswith(".py") else guide.commands_in(name)
+    need(commands)
+    assert FILE_CHECKS[name](node, tmp_path, run(node, tmp_path, [("sh", commands)]))
 
 
-def need(blocks):
+def need(commands):
     """Skips a test whose programs this host lacks."""
-    text = "".join(text for _, text in blocks)
     for word, names in NEEDED.items():
-        if word in text and not program(names):
+        if word in commands and not program(names):
             pytest.skip(f"{' or '.join(names)} is not installed")
