@@ -91,6 +91,11 @@ def test_the_second_run_is_warm_and_sees_changes(env, store, tmp_path):
     assert run(env, *get("data/changing")).stdout == "404 "
 
 
+def test_another_origins_objects_are_not_served_in_an_outage(env):
+    assert run(env, *get("data/a")).stdout == "200 "
+    assert run({**env, "AWS_ENDPOINT_URL": f"http://127.0.0.1:{free_port()}"}, *get("data/a")).stdout == "503 "
+
+
 def test_input_output_arguments_and_status_are_the_programs(env):
     done = run(env, "sh", "-c", 'cat; printf "%s|" "$@"; echo own >&2; exit 7', "sh", "--size", "a b", "", given="in\n", status=7)
     assert (done.stdout, done.stderr.splitlines()[:-1]) == ("in\n--size|a b||", ["own"])
@@ -276,6 +281,7 @@ def test_each_fault_gives_one_message(env, tmp_path):
     [message] = messages(run(env, "./text", status=126).stderr)
     assert "cannot run ./text: Permission denied" in message
     for change, text in [({"AWS_SECRET_ACCESS_KEY": "wrong"}, "does not accept the credentials"),
+                         (dict.fromkeys(ORIGIN_KEYS, ""), "has found no credentials"),
                          ({"AWS_ENDPOINT_URL": f"http://127.0.0.1:{free_port()}"}, "is unreachable")]:
         done = run({**env, **change}, *get("data/a"))
         [message] = messages(done.stderr)

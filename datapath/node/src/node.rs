@@ -347,6 +347,11 @@ impl Node {
         (origins.unauthenticated(), origins.silent())
     }
 
+    /// Whether an S3 origin has denied a request without credentials.
+    pub fn is_denied_unsigned(&self) -> bool {
+        self.origins.handle().denies_unsigned()
+    }
+
     /// Whether SIGINT or SIGTERM has arrived.
     pub fn is_asked_to_stop(&self) -> bool {
         self.stop_signals.came()

@@ -9,7 +9,7 @@ use crate::OriginError;
 mod credentials;
 
 pub(crate) use credentials::Environment;
-pub use credentials::{Credentials, endpoint_of_aws_tools};
+pub use credentials::{Credentials, ca_bundle_of_aws_tools, endpoint_of_aws_tools};
 pub(crate) use credentials::{Keys, Renewal, sigv4, sigv4::Signable};
 
 /// Seconds that one call may wait while its origin asks for fewer requests. S3 clients wait 60 seconds for an answer

@@ -362,6 +362,11 @@ impl OriginsHandle {
         self.shared.kinds.shared.problems.unauthenticated.now()
     }
 
+    /// Whether an S3 origin has denied a request without credentials.
+    pub fn denies_unsigned(&self) -> bool {
+        self.shared.kinds.shared.problems.denies_unsigned.load(std::sync::atomic::Ordering::Relaxed)
+    }
+
     /// The requests to origins and the bytes from them, by bucket.
     pub fn counts(&self) -> &weir_types::CacheTally {
         self.shared.kinds.counts()

@@ -27,7 +27,7 @@ use std::time::SystemTime;
 
 pub(crate) use environment::Environment;
 pub(crate) use renewal::Renewal;
-pub use tools::endpoint_of_aws_tools;
+pub use tools::{ca_bundle_of_aws_tools, endpoint_of_aws_tools};
 
 /// How requests are signed.
 #[derive(Clone, PartialEq, Eq, Default)]

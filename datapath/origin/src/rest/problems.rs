@@ -22,6 +22,8 @@ pub(crate) struct Problems {
     pub(crate) unauthenticated: Causes,
     /// The origins that returned a server error to their last request.
     pub(crate) failing: Causes,
+    /// Whether an S3 origin has denied a request without credentials.
+    pub(crate) denies_unsigned: std::sync::atomic::AtomicBool,
 }
 
 impl Problems {

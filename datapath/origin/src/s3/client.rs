@@ -230,6 +230,9 @@ impl Client {
         if endpoint.learn(bucket, &signed_for, &head.headers, &refusal.error).await {
             refusal.temporary = Some(Temporary::default());
         }
+        if refusal.error.is_denied_by_policy() && endpoint.credentials().is_none() {
+            self.core.shared.problems.denies_unsigned.store(true, Ordering::Relaxed);
+        }
         if refusal.error.is_about_credentials() {
             self.core.shared.note_rejection(endpoint, &refusal.error);
         }

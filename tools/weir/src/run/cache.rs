@@ -5,7 +5,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
@@ -24,7 +24,7 @@ use super::group::Group;
 use super::pool::{self, Member, POLL};
 use super::report::{self, Faults};
 use super::slot::{Slot, at, cache_home};
-use super::{SIZE_MIN, Settings, program, say, variables};
+use super::{SIZE_MIN, Settings, ports, program, say, variables};
 use crate::error::ToolError;
 use crate::logging;
 use crate::output::{printable, size};
@@ -66,6 +66,8 @@ pub(super) struct Plan {
     pub(super) mode: Mode,
     pub(super) settings: Settings,
     pub(super) group: Option<Group>,
+    /// The S3 endpoint, which selects the slot.
+    pub(super) origin: String,
     /// The program's endpoint on loopback.
     pub(super) port: u16,
     /// The value of [`program::MARK`].
@@ -111,13 +113,16 @@ pub(super) fn host_name() -> Option<String> {
 impl Cache {
     fn start(plan: &Plan) -> Result<Self, String> {
         let (settings, end) = (&plan.settings, Instant::now() + plan.settings.wait);
-        let slot = Slot::take(&match plan.mode {
-            Mode::Uncached if Path::new("/dev/shm").is_dir() && has_attributes_in_memory() => {
-                "/dev/shm".into()
-            }
-            Mode::Uncached => std::env::temp_dir(),
-            _ => settings.disk.clone().map_or_else(cache_home, Ok)?,
-        })?;
+        let slot = Slot::take(
+            &plan.origin,
+            &match plan.mode {
+                Mode::Uncached if Path::new("/dev/shm").is_dir() && has_attributes_in_memory() => {
+                    "/dev/shm".into()
+                }
+                Mode::Uncached => std::env::temp_dir(),
+                _ => settings.disk.clone().map_or_else(cache_home, Ok)?,
+            },
+        )?;
         let target_id = slot.target_id()?;
         logging::start_in(File::create(slot.log()).map_err(at(&slot.log()))?, "warn,tuning=off");
         let bytes = if plan.mode == Mode::Uncached { PASSING_BYTES } else { plan.bytes(&slot)? };
@@ -127,8 +132,8 @@ impl Cache {
             let node = if plan.mode == Mode::Uncached { start_passing(config) } else { start(config) }?;
             return Ok(Self { node, spare: None, member: None, slot });
         };
-        let free = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|free| free.local_addr());
-        let port = free.map_err(|error| error.to_string())?.port();
+        let reserved = ports::reserve_loopback().map_err(|error| error.to_string())?;
+        let port = reserved.address.port();
         let of_spare =
             self::config(slot.state("spare"), slot.state("passing"), port, PASSING_BYTES.min(bytes))?;
         let spare = start_passing(NodeConfig { shards: 1, ..of_spare })?;
@@ -138,7 +143,7 @@ impl Cache {
         file.and_then(|mut to| to.write_all(member.invitation.secret.as_bytes()))
             .map_err(at(&config.join_secret))?;
         (config.intra_control, config.intra_data) =
-            (Some(member.control), Some(pool::data_port(member.control)));
+            (Some(member.control.address), Some(pool::data_port(member.control.address)));
         (config.seeds, config.intra_tls) = (vec![member.invitation.seed.to_string()], IntraTls::Required);
         config.advertise.public = host_name().unwrap_or_default();
         let node = start(config)?;
@@ -161,7 +166,7 @@ impl Cache {
                 "warning: no other host has come within {seconds} s, so this one caches alone. All hosts must see {} (--shared-dir), \
                  and reach each other's addresses (--address; this one has {})",
                 member.shared_dir.display(),
-                member.control.ip()
+                member.control.address.ip()
             )),
             (met, _) if met < runs as usize => {
                 say(&format!(
@@ -202,7 +207,7 @@ impl Cache {
         }
         let leaves = Instant::now() + FIGURES_TIME;
         if !plan.is_quiet {
-            say(&report::summary(&clients, view.smap.targets.len())
+            say(&report::summary(&nodes, &clients, view.smap.targets.len())
                 .unwrap_or("the cache has no figures".into()));
         }
         if lingers {

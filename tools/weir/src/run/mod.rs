@@ -9,6 +9,7 @@
 mod cache;
 mod group;
 mod pool;
+mod ports;
 mod program;
 mod report;
 mod slot;
@@ -97,7 +98,7 @@ fn say(text: &str) {
 }
 
 fn size(text: &str) -> Result<u64, &'static str> {
-    let bytes = Size::parse(text).and_then(|size| u64::try_from(size.0).ok());
+    let bytes = Size::parse(text).map(|size| size.0);
     bytes.filter(|bytes| *bytes >= SIZE_MIN).ok_or("expected a size of at least 16MiB, such as 500GiB")
 }
 

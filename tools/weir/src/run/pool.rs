@@ -18,6 +18,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::Settings;
 use super::group::Group;
+use super::ports::{Reserved, reserve};
 use super::slot::{at, cache_home, private_dir};
 
 pub(super) const POLL: Duration = Duration::from_millis(50);
@@ -25,8 +26,6 @@ pub(super) const POLL: Duration = Duration::from_millis(50);
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// Files of killed jobs are removed after this time.
 const FILE_AGE_MAX: Duration = Duration::from_secs(30 * 86_400);
-/// Tries to find a port whose companions are free too.
-pub(super) const PORT_TRIES_MAX: usize = 100;
 
 /// The content of a job's file.
 #[derive(Serialize, Deserialize)]
@@ -40,7 +39,7 @@ pub(super) struct Invitation {
 pub(super) struct Member {
     pub(super) invitation: Invitation,
     /// Its control port. The data port and the beacon follow.
-    pub(super) control: SocketAddr,
+    pub(super) control: Reserved,
     pub(super) shared_dir: PathBuf,
     beacon: Option<TcpListener>,
     /// The job's file, if this run has written it.
@@ -77,7 +76,8 @@ impl Member {
                 }
             } else {
                 let own = listen(settings.address.unwrap_or_else(|| own_address(group)))?;
-                let invitation = Invitation { seed: own.0, secret: hex::encode(rand::random::<[u8; 32]>()) };
+                let invitation =
+                    Invitation { seed: own.0.address, secret: hex::encode(rand::random::<[u8; 32]>()) };
                 let file = shared_dir.join(format!("{job}-{}", number + 1));
                 if publish(&file, &invitation)? {
                     return Ok(member(invitation, own, Some(file)));
@@ -140,19 +140,10 @@ fn publish(file: &Path, invitation: &Invitation) -> Result<bool, String> {
     }
 }
 
-/// Finds a free control port, and opens its beacon. The kernel chooses it, so it is none that the program has fixed.
-fn listen(ip: IpAddr) -> Result<(SocketAddr, TcpListener), String> {
-    let failed = |error| format!("cannot listen on {ip}: {error}");
-    for _ in 0..PORT_TRIES_MAX {
-        let held = TcpListener::bind((ip, 0)).map_err(failed)?;
-        let control = held.local_addr().map_err(failed)?;
-        if let (Ok(_), Ok(beacon)) =
-            (TcpListener::bind(data_port(control)), TcpListener::bind(beacon_of(control)))
-        {
-            return Ok((control, beacon));
-        }
-    }
-    Err(failed(ErrorKind::AddrInUse.into()))
+/// Reserves the control port and the data port, and opens the beacon.
+fn listen(ip: IpAddr) -> Result<(Reserved, TcpListener), String> {
+    let ports = reserve(ip, 3).and_then(|ports| Ok((TcpListener::bind(beacon_of(ports.address))?, ports)));
+    ports.map(|(beacon, ports)| (ports, beacon)).map_err(|error| format!("cannot listen on {ip}: {error}"))
 }
 
 /// The address under which the other hosts most likely reach this one.

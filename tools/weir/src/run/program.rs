@@ -53,6 +53,9 @@ fn fail(name: &OsStr, error: &io::Error) -> ! {
 pub(super) fn end_leftovers(id: &str) {
     for signal in [None, Some(Signal::SIGTERM)] {
         let (end, mut left) = (Instant::now() + GRACE, marked(id));
+        if signal.is_some() && !left.is_empty() {
+            say(&format!("ending the processes that the program has left: {}", left.len()));
+        }
         left.iter().for_each(|pid| _ = kill(*pid, signal));
         while !left.is_empty() && Instant::now() < end {
             sleep(POLL);

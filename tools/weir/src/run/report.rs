@@ -36,10 +36,15 @@ impl Faults {
 }
 
 /// The figures of the whole job: a cluster begins with it, and its daily totals count each request once.
-pub(super) fn summary(clusters: &[Client], runs: usize) -> Option<String> {
+pub(super) fn summary(nodes: &[&Node], clusters: &[Client], runs: usize) -> Option<String> {
     let mut all = Totals::default();
     for cluster in clusters {
         cluster.daily_totals(USAGE_DAYS_MAX, 0).ok()?.days.iter().for_each(|day| all += day.totals);
+    }
+    if all.errors > 0 && nodes.iter().any(|node| node.is_denied_unsigned()) {
+        say(
+            "warning: the origin has denied access, and weir run has found no credentials. Set AWS_PROFILE or the keys before it starts",
+        );
     }
     let pooled = if runs > 1 { format!(", in a pool of {runs}") } else { String::new() };
     Some(line(&all) + &pooled)

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use nix::sys::statfs::statfs;
 use nix::unistd::geteuid;
+use sha2::{Digest as _, Sha256};
 use weir_cluster::NodeId;
 
 /// Most runs of one user on one disk at the same time.
@@ -56,15 +57,17 @@ pub(super) fn at(path: &Path) -> impl Fn(io::Error) -> String {
 
 impl Slot {
     /// Takes the first slot that no other run has, and removes the last run's cluster from it.
-    pub(super) fn take(disk: &Path) -> Result<Self, String> {
+    pub(super) fn take(origin: &str, disk: &Path) -> Result<Self, String> {
         let root = private_dir(disk)?;
+        // While an origin is down, the node serves its cached objects unchecked, so they must not be another origin's.
+        let origin = hex::encode(&Sha256::digest(origin)[..6]);
         if statfs(&root).is_ok_and(|found| NETWORK_FILE_SYSTEMS.contains(&found.filesystem_type().0.into())) {
             return Err(format!(
                 "{} is on a network file system: name a local disk with --disk",
                 root.display()
             ));
         }
-        for dir in (0..SLOTS_MAX).map(|number| root.join(number.to_string())) {
+        for dir in (0..SLOTS_MAX).map(|number| root.join(format!("{origin}-{number}"))) {
             let lock = fs::create_dir_all(&dir).and_then(|()| File::open(&dir)).map_err(at(&dir))?;
             if lock.try_lock().is_ok() {
                 let slot = Self { dir, _lock: lock };
@@ -128,10 +131,10 @@ mod tests {
     #[test]
     fn runs_at_one_time_get_different_slots_and_later_ones_the_first() {
         let disk = tempfile::tempdir().unwrap();
-        let (first, second) = (Slot::take(disk.path()).unwrap(), Slot::take(disk.path()).unwrap());
-        assert!(first.dir.ends_with("0") && second.dir.ends_with("1"));
-        drop(second);
-        assert!(Slot::take(disk.path()).unwrap().dir.ends_with("1"));
+        let take = |origin| Slot::take(origin, disk.path()).unwrap();
+        let (first, second) = (take("a"), take("a").dir);
+        assert!(first.dir != second && take("a").dir == second);
+        assert_ne!(take("b").dir, second);
     }
 
     #[test]

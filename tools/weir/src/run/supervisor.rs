@@ -1,25 +1,21 @@
 //! Starts the cache and the program, and stands in for the program as `env` or `time` would.
 
 use std::io::{self, BufRead as _, BufReader, Write as _};
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddrV6, TcpListener};
-use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::{self, Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
-use nix::errno::Errno;
 use nix::sys::resource::{Resource, setrlimit};
 use nix::sys::signal::{SigSet, Signal, kill};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
-use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrIn6, bind, socket};
 use nix::unistd::Pid;
+use weir_node::{OriginConfig, ca_bundle_of_aws_tools};
 
 use super::cache::{self, Mode, Plan};
 use super::group::Group;
-use super::pool::PORT_TRIES_MAX;
-use super::{RunArgs, program, say, variables};
+use super::{RunArgs, ports, program, say, variables};
 use crate::error::ToolError;
 
 /// How long a cache may take to start, beyond its wait for other hosts.
@@ -32,9 +28,17 @@ const JOB_CONTROL: [Signal; 4] = [Signal::SIGTSTP, Signal::SIGTTIN, Signal::SIGT
 pub(super) fn run(RunArgs { settings, program: words }: RunArgs, is_quiet: bool) -> Result<(), ToolError> {
     let group = Group::find(&settings, &|name| std::env::var(name).ok().filter(|value| !value.is_empty()))?;
     words.first().into_iter().for_each(|name| program::expect(name));
-    let ((port, _reserved), id) = (choose_port(), format!("{:032x}", rand::random::<u128>()));
-    let mut plan = Plan { mode: Mode::Pooled, settings, group, port, id, is_quiet };
-    let mut cache = start_cache(&mut plan);
+    let (reserved, id) = (ports::reserve_loopback(), format!("{:032x}", rand::random::<u128>()));
+    let port = reserved.as_ref().map_or(0, |reserved| reserved.address.port());
+    // Within another run, the origin is that run's port, which differs each time.
+    let origin = std::env::var_os(program::MARK)
+        .map_or_else(|| OriginConfig::of_aws_tools().endpoint, |_| String::new());
+    let mut plan = Plan { mode: Mode::Pooled, settings, group, origin, port, id, is_quiet };
+    let mut cache = reserved
+        .as_ref()
+        .inspect_err(|error| say(&format!("warning: no port for the cache: {error}")))
+        .ok()
+        .and_then(|_| start_cache(&mut plan));
 
     let failed = |error: io::Error| ToolError::Node(format!("cannot supervise the program: {error}"));
     let mut caught = SigSet::all();
@@ -73,21 +77,6 @@ pub(super) fn run(RunArgs { settings, program: words }: RunArgs, is_quiet: bool)
         end_cache(cache, status.success() && !was_signalled, &signals);
     }
     exit_like(status)
-}
-
-/// A free port, and a socket that holds it on IPv6. Clients try `::1` first for `localhost`, so nobody else may listen there.
-fn choose_port() -> (u16, Option<OwnedFd>) {
-    for _ in 0..PORT_TRIES_MAX {
-        let free = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|free| free.local_addr());
-        let Ok(port) = free.map(|address| address.port()) else { break };
-        let twin = SockaddrIn6::from(SocketAddrV6::new(Ipv6Addr::LOCALHOST, port, 0, 0));
-        let held = socket(AddressFamily::Inet6, SockType::Stream, SockFlag::SOCK_CLOEXEC, None);
-        match held.and_then(|held| bind(held.as_raw_fd(), &twin).map(|()| held)) {
-            Err(Errno::EADDRINUSE) => {}
-            held => return (port, held.ok()),
-        }
-    }
-    (0, None)
 }
 
 /// The next signal, and whether only this process has got it. The terminal signals the program too.
@@ -130,6 +119,7 @@ fn spawn_cache(plan: &Plan) -> Result<Child, String> {
     let failed = |error: io::Error| format!("the cache does not start: {error}");
     let mut command = own_process("cache").map_err(failed)?;
     command.arg(serde_json::to_string(plan).map_err(|error| failed(error.into()))?);
+    command.envs(ca_bundle_of_aws_tools().map(|file| ("AWS_CA_BUNDLE", file)));
     // In a group of its own, it outlasts the signals that make the program save a checkpoint.
     command.process_group(0).env_remove(program::MARK).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut cache = command.spawn().map_err(failed)?;

@@ -10,6 +10,19 @@ pub fn endpoint_of_aws_tools() -> (String, String) {
     find(&environment, &Files::read(&environment).unwrap_or_default())
 }
 
+/// The file with the authorities that the AWS CLI would trust.
+pub fn ca_bundle_of_aws_tools() -> Option<String> {
+    let environment = Environment::of_process();
+    bundle(&environment, &Files::read(&environment).unwrap_or_default())
+}
+
+fn bundle(environment: &Environment, files: &Files) -> Option<String> {
+    let of_profile =
+        || files.profile(environment.profile().unwrap_or("default"))?.get("ca_bundle").map(String::as_str);
+    let of_others = || environment.first(&["REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE"]);
+    environment.first(&["AWS_CA_BUNDLE"]).or_else(of_profile).or_else(of_others).map(str::to_owned)
+}
+
 fn find(environment: &Environment, files: &Files) -> (String, String) {
     let profile = files.profile(environment.profile().unwrap_or("default"));
     let setting = |name: &str| profile?.get(name).map(String::as_str).filter(|value| !value.is_empty());
@@ -36,6 +49,20 @@ mod tests {
     const CONFIG: &str = "[default]\nregion = eu-west-1\n[profile own]\nendpoint_url = http://own/\n\
         [profile split]\nservices = x\nendpoint_url = http://all\n[services x]\nsts =\n  endpoint_url = http://sts\n\
         s3 =\n  endpoint_url = http://s3\n";
+
+    #[test]
+    fn the_ca_bundle_comes_from_a_variable_or_the_profile() {
+        for (variables, expected) in [
+            ("", None),
+            ("REQUESTS_CA_BUNDLE=r", Some("r")),
+            ("REQUESTS_CA_BUNDLE=r AWS_PROFILE=p", Some("p")),
+            ("AWS_CA_BUNDLE=a AWS_PROFILE=p", Some("a")),
+        ] {
+            let environment = variables.split(' ').filter_map(|pair| pair.split_once('=')).collect();
+            let found = bundle(&environment, &Files::parse("[profile p]\nca_bundle = p\n", ""));
+            assert_eq!(found.as_deref(), expected, "{variables}");
+        }
+    }
 
     #[test]
     fn the_most_specific_setting_wins() {
