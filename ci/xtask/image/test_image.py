@@ -59,7 +59,7 @@ class Podman:
     """An engine with its own storage, and at most one container, whose network has only loopback."""
 
     def __init__(self, place, archive):
-        self.place = place
+        self.place, self.archive = place, archive
         self("load", "--input", archive)
         self.image = self("images", "--quiet").stdout.split()[0]
 
@@ -105,6 +105,13 @@ def engine(tmp_path_factory):
 def podman(engine):
     yield engine
     engine("rm", "--force", "--ignore", "--volumes", "--time", "0", "s3")
+
+
+def test_the_archive_is_in_dockers_classic_format_too_and_has_the_notices(podman):
+    image = podman("pull", "--quiet", f"docker-archive:{podman.archive}").stdout.strip()
+    assert image.startswith(podman.image)
+    if "WEIR_IMAGE" not in os.environ:
+        assert "\nrustls v" in podman.run(["--entrypoint", "cat"], ["/usr/share/doc/weir/THIRD-PARTY-NOTICES"]).stdout
 
 
 @pytest.mark.parametrize("form", FORMS.values(), ids=FORMS.keys())

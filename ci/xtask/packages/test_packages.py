@@ -106,6 +106,11 @@ def test_archive(tmp_path):
     [top] = [one for one in tmp_path.iterdir() if one.name != "out"]
     assert version(top / "bin/weir") == version(WEIR)
     assert (top / "docs/guide/install.md").exists() and (top / "completions/weir.bash").stat().st_size > 0
+    assert (top / "docs/examples/compose.yaml").exists()
+    notices = (top / "THIRD-PARTY-NOTICES").read_text()
+    # A crate, a C library within one, and a licence that asks for its text.
+    assert all(text in notices for text in ("\nrustls v", "Meta Platforms", "Apache License"))
+    assert not re.search(r"(?m)^(weir-store|pyo3|serde_derive) v", notices)
 
 
 @pytest.mark.skipif(not shutil.which("dpkg-deb"), reason="dpkg-deb is not installed")
@@ -115,6 +120,7 @@ def test_deb(tmp_path):
     subprocess.run(["dpkg-deb", "--control", path, tmp_path / "control"], check=True)
     assert (tmp_path / "root/usr/sbin/mount.fuse.weir").samefile(tmp_path / "root/usr/bin/weir")
     assert version(tmp_path / "root/usr/bin/weir") == version(WEIR)
+    assert "\nrustls v" in (tmp_path / "root/usr/share/doc/weir/THIRD-PARTY-NOTICES").read_text()
     for script in ("postinst", "prerm", "postrm"):
         subprocess.run(["sh", "-n", tmp_path / "control" / script], check=True)
     for line in (tmp_path / "control/conffiles").read_text().split():

@@ -11,7 +11,7 @@ import importlib.metadata, weir
 package = importlib.metadata.distribution("weir")
 assert package.version == weir.__version__.replace("-dev", ".dev0")
 assert package.entry_points["weir"].group == "fsspec.specs"
-assert {"LICENSE", "py.typed", "_native.pyi", "torch.py"} <= {file.name for file in package.files}
+assert {"LICENSE", "THIRD-PARTY-NOTICES", "py.typed", "_native.pyi", "torch.py"} <= {file.name for file in package.files}
 """
 
 

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::files::{Files, save};
-use super::{DEPLOY, Parts, bytes, manual};
+use super::{DEPLOY, Parts, bytes, manual, notices};
 
 pub(super) fn make(parts: &Parts) -> Result<PathBuf, String> {
     let name = format!("weir-{}-linux-{}", parts.version, parts.machine);
@@ -11,6 +11,7 @@ pub(super) fn make(parts: &Parts) -> Result<PathBuf, String> {
     let mut files = Files::new();
     files.file(&at("bin/weir"), 0o755, &parts.binary)?;
     files.file(&at("LICENSE"), 0o644, &bytes("LICENSE")?)?;
+    files.file(&at(notices::FILE), 0o644, parts.notices.as_bytes())?;
     for file in ["weir.toml", "weir.service"].into_iter().chain(DEPLOY) {
         files.file(&at(file), 0o644, &bytes(&format!("docs/deploy/{file}"))?)?;
     }

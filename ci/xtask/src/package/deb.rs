@@ -69,7 +69,8 @@ pub(super) fn make(parts: &Parts) -> Result<PathBuf, String> {
         };
         files.file(path, 0o644, script)?;
     }
-    files.file("./usr/share/doc/weir/copyright", 0o644, &bytes("LICENSE")?)?;
+    files.file("./usr/share/doc/weir/copyright", 0o644, &super::copyright()?)?;
+    files.file(&format!("./usr/share/doc/weir/{}", super::notices::FILE), 0o644, parts.notices.as_bytes())?;
     for (doc, content) in manual()? {
         files.file(&format!("./usr/share/doc/weir/{doc}"), 0o644, &content)?;
     }

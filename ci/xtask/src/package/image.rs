@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 
 use super::files::{Files, below, gzip, save, sha256};
-use super::{Parts, bytes, is_static, libraries, licences};
+use super::{Parts, bytes, is_static, libraries, licences, notices};
 
 /// The user of the node, as in `docs/deploy/Containerfile`.
 const USER: u64 = 988;
@@ -58,7 +58,8 @@ fn layer(parts: &Parts, volume: &Path) -> Result<Vec<u8>, String> {
     for library in &needed {
         files.file(library.to_string_lossy().trim_start_matches('/'), 0o755, &read(library)?)?;
     }
-    files.file("usr/share/doc/weir/copyright", 0o644, &bytes("LICENSE")?)?;
+    files.file("usr/share/doc/weir/copyright", 0o644, &super::copyright()?)?;
+    files.file(&format!("usr/share/doc/weir/{}", notices::FILE), 0o644, parts.notices.as_bytes())?;
     licences::add(&mut files, tools.into_iter().map(|(_, path, _)| path).chain(needed))?;
     files.link("bin", "usr/bin")?;
     files.link("usr/bin/sh", "bash")?;
@@ -97,6 +98,10 @@ pub(super) fn make(parts: &Parts, volume: &Path) -> Result<PathBuf, String> {
     };
     let config = blob(config.to_string().as_bytes(), "config.v1+json")?;
     let layer = blob(&gzip(&layer, parts.level)?, "layer.v1.tar+gzip")?;
+    let path =
+        |blob: &Value| format!("blobs/{}", blob["digest"].as_str().unwrap_or_default().replace(':', "/"));
+    // Docker's classic image store reads only this list.
+    let classic = json!([{ "Config": path(&config), "RepoTags": [format!("weir:{}", parts.version)], "Layers": [path(&layer)] }]);
     let manifest = json!({
         "schemaVersion": 2,
         "mediaType": "application/vnd.oci.image.manifest.v1+json",
@@ -110,6 +115,7 @@ pub(super) fn make(parts: &Parts, volume: &Path) -> Result<PathBuf, String> {
     });
     let index = json!({ "schemaVersion": 2, "mediaType": "application/vnd.oci.image.index.v1+json", "manifests": [manifest] });
     image.file("index.json", 0o644, index.to_string().as_bytes())?;
+    image.file("manifest.json", 0o644, classic.to_string().as_bytes())?;
     image.file("oci-layout", 0o644, br#"{"imageLayoutVersion":"1.0.0"}"#)?;
     save(parts, &format!("weir-{}-image-{}.tar", parts.version, parts.debian), &image.tar()?)
 }

@@ -8,6 +8,7 @@ mod files;
 mod helm;
 mod image;
 mod licences;
+mod notices;
 mod release;
 mod wheel;
 
@@ -36,6 +37,8 @@ struct Parts {
     is_static: bool,
     /// Paths of the shared libraries that the program needs, including the dynamic loader.
     libraries: Vec<PathBuf>,
+    /// The content of [`notices::FILE`].
+    notices: String,
     /// Completion scripts by shell.
     completions: Vec<(&'static str, Vec<u8>)>,
     out: PathBuf,
@@ -144,6 +147,7 @@ fn parts(binary: &Path, out: PathBuf, level: Compression) -> Result<Parts, Strin
         binary: bytes,
         is_static,
         libraries,
+        notices: notices::of("weir", is_static)?,
         completions,
         out,
         level,
@@ -194,10 +198,22 @@ fn libraries(binary: &Path) -> Result<Vec<PathBuf>, String> {
     }
 }
 
-/// The pages of the manual, with their paths below `docs/`.
+/// The pages and examples of the manual, with their paths below `docs/`.
 fn manual() -> Result<Vec<(String, Vec<u8>)>, String> {
-    let pages = files::below("docs")?.into_iter().filter(|path| path.ends_with(".md"));
+    let pages = files::below("docs")?.into_iter().filter(|path| {
+        path.ends_with(".md") || path.starts_with("examples/") && !path.contains("__pycache__")
+    });
     pages.map(|path| bytes(&format!("docs/{path}")).map(|content| (path, content))).collect()
+}
+
+/// The file in which Debian looks for a package's licences.
+fn copyright() -> Result<Vec<u8>, String> {
+    Ok(format!(
+        "{}\nThe licences of the libraries in the program are in {}.\n",
+        text("LICENSE")?,
+        notices::FILE
+    )
+    .into())
 }
 
 fn bytes(path: &str) -> Result<Vec<u8>, String> {
