@@ -1,4 +1,4 @@
-//! Counts the control requests between nodes that each kind of client request causes. The sizing page has the results.
+//! Counts the control requests between nodes that each kind of client request causes. docs/internals/cluster-size.md has the results.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -109,7 +109,7 @@ impl Clients {
     }
 
     /// Asserts the most calls and log entries of some requests, including those that follow their responses.
-    #[expect(clippy::print_stdout, reason = "the counts are for the sizing page")]
+    #[expect(clippy::print_stdout, reason = "the counts are for cluster-size.md")]
     async fn expect(&self, what: &str, calls_max: u64, entries_max: u64, requests: impl Future) {
         let index = self.view().index;
         self.world.net.take_requests(0);

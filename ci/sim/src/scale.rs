@@ -86,7 +86,7 @@ pub(super) struct Figures {
 }
 
 /// All processes start at once. Then the leader is lost, then the rack of its successor, and then all return.
-#[expect(clippy::print_stdout, reason = "the sizing page has these figures")]
+#[expect(clippy::print_stdout, reason = "cluster-size.md has these figures")]
 pub(super) fn run_large(hosts: usize, caches: usize) -> Result<Figures, Wrong> {
     let mut figures = Figures::default();
     story(

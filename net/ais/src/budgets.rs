@@ -63,7 +63,7 @@ pub struct RateMsg {
 /// The body of [`BudgetsOp::SetQuota`]. Without limits it removes the quota.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[allow(missing_docs, reason = "docs/reference/api.md describes the fields")]
+#[allow(missing_docs, reason = "docs/internals/admin-api.md describes the fields")]
 pub struct QuotaMsg {
     pub bucket: String,
     /// A number, or a size such as `10TiB`.

@@ -33,7 +33,7 @@ pub enum CacheOp {
 /// The body of [`CacheOp::SetDefault`].
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[allow(missing_docs, reason = "docs/reference/api.md describes the fields")]
+#[allow(missing_docs, reason = "docs/internals/admin-api.md describes the fields")]
 pub struct DefaultTtlMsg {
     pub max_age: String,
 }
@@ -72,7 +72,7 @@ pub struct WriteBackOrder {
 
 /// A rule in an answer. Settings that the rule does not state are left out.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "docs/reference/api.md describes the fields")]
+#[allow(missing_docs, reason = "docs/internals/admin-api.md describes the fields")]
 pub struct CacheRuleJson {
     pub prefix: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -110,7 +110,7 @@ impl From<&CacheRule> for CacheRuleJson {
 /// A [`CacheOrder`] as clients write it.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[allow(missing_docs, reason = "docs/reference/api.md describes the fields")]
+#[allow(missing_docs, reason = "docs/internals/admin-api.md describes the fields")]
 pub struct CacheRuleMsg {
     pub bucket: String,
     #[serde(default)]

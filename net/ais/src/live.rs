@@ -105,6 +105,9 @@ pub struct NodeRow {
     /// A cache node is a gateway without a vote.
     #[serde(skip)]
     pub is_cache: bool,
+    /// Whether it is in maintenance, and its objects have moved.
+    #[serde(skip)]
+    pub is_drained: bool,
     /// The figures that mounts have reported to it since its start, by the names of [`crate::mount::COUNTS`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub mounts: BTreeMap<String, u64>,

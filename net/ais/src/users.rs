@@ -152,7 +152,7 @@ pub struct NewKeyJson {
 /// The body of [`UsersOp::Add`] and [`UsersOp::Set`].
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[allow(missing_docs, reason = "docs/reference/api.md describes the fields")]
+#[allow(missing_docs, reason = "docs/internals/admin-api.md describes the fields")]
 pub struct UserMsg {
     pub rights: Vec<Right>,
 }
@@ -160,7 +160,7 @@ pub struct UserMsg {
 /// The body of [`UsersOp::AddKey`].
 #[derive(Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[allow(missing_docs, reason = "docs/reference/api.md describes the fields")]
+#[allow(missing_docs, reason = "docs/internals/admin-api.md describes the fields")]
 pub struct KeyMsg {
     #[serde(default)]
     pub user: String,
@@ -173,7 +173,7 @@ pub struct KeyMsg {
 /// The body of [`UsersOp::RotateKey`].
 #[derive(Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-#[allow(missing_docs, reason = "docs/reference/api.md describes the fields")]
+#[allow(missing_docs, reason = "docs/internals/admin-api.md describes the fields")]
 pub struct RotateMsg {
     pub days: Option<u64>,
     pub kept_days: Option<u64>,
@@ -181,7 +181,7 @@ pub struct RotateMsg {
 
 /// AIS's list of withdrawn tokens. It has more fields, which only matter between its own nodes.
 #[derive(Serialize, Deserialize)]
-#[allow(missing_docs, reason = "docs/reference/api.md describes the fields")]
+#[allow(missing_docs, reason = "docs/internals/admin-api.md describes the fields")]
 pub struct TokenList {
     pub tokens: Vec<String>,
 }

@@ -99,8 +99,9 @@ fn unfinished_resilver(live: &Live, host: &Host<'_>) -> Option<Problem> {
 fn underprotected(live: &Live) -> Option<Problem> {
     if !live.too_wide.is_empty() {
         let buckets = Bucket::listed(&live.too_wide);
-        let problem = format!("The cluster has too few hosts for the redundancy of {buckets}");
-        return Some(critical(Kind::Underprotected, problem, "Add a host: weir init --join"));
+        let problem = format!("Too few hosts are in service for the redundancy of {buckets}");
+        let remedy = "End a maintenance with weir cluster maintenance --stop HOST, or add a host with weir init --join";
+        return Some(critical(Kind::Underprotected, problem, remedy));
     }
     let targets = || live.nodes.iter().filter(|node| node.role == NodeRole::Target);
     let objects = targets().fold(0, |sum, node| node.vitals.underprotected_objects.saturating_add(sum));

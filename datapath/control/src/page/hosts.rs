@@ -45,13 +45,20 @@ fn absence(host: &Host<'_>) -> Option<Problem> {
     Some(match (node.state, host.main.role) {
         // The module `faults` has the cause, and another remedy.
         (NodeState::Away, _) if node.fault.is_some() => return None,
+        (NodeState::Away, NodeRole::Target) if host.main.is_drained => warning(
+            Kind::HostOffline,
+            format!("{title} is in maintenance, and offline since {since}. Its objects have moved"),
+            format!(
+                "When the work is done, start its process, and run weir cluster maintenance --stop {argument}"
+            ),
+        ),
         (NodeState::Away, NodeRole::Target) => critical(
             Kind::HostOffline,
             format!(
                 "{title} is offline since {since}: its objects in local buckets return 503 unless they are replicated or erasure-coded. Reads of remote objects fail over to other targets"
             ),
             format!(
-                "Start its process, or bring its pod back. If it runs, check its network and the disk of its `dir`. Only if its disks are lost for good: weir cluster remove --lost {argument}"
+                "Start its process, or bring its pod back. If it runs, check its network and the disk of its state directory. Only if its disks are lost for good: weir cluster remove --lost {argument}"
             ),
         ),
         (NodeState::Away, _) => warning(
@@ -62,10 +69,7 @@ fn absence(host: &Host<'_>) -> Option<Problem> {
         (NodeState::Silent, _) => warning(
             Kind::HostOffline,
             format!("{title} does not respond in time"),
-            format!(
-                "Check its host, the network path to {}, and its log: weir logs {argument}",
-                node.control
-            ),
+            format!("Check its host, its log, and the network path to {}", node.control),
         ),
         _ => return None,
     })

@@ -51,7 +51,7 @@ pub(super) struct Live {
     pub(super) unprotected: Vec<Bucket>,
     /// The protected buckets, each with the number of targets that it may lose.
     pub(super) protected: Vec<(Bucket, i64)>,
-    /// Those of them that need more targets than the cluster has.
+    /// Those of them that need more targets than are in service.
     pub(super) too_wide: Vec<Bucket>,
     /// The page shows it among the problems.
     pub(super) domain_risk: Option<Problem>,
@@ -170,7 +170,9 @@ async fn facts(
         doubts: doubts(view),
         unprotected: view.bmd.unprotected().cloned().collect(),
         too_wide: (view.bmd.iter().filter(|(bucket, _)| view.bmd.is_protected(bucket)))
-            .filter(|(_, info)| info.props.ec.targets_needed() > view.smap.targets.len())
+            // Write-back takes the replicas that the cluster can give.
+            .filter(|(bucket, _)| bucket.entries_of().is_none())
+            .filter(|(_, info)| info.props.ec.targets_needed() > view.smap.active_targets().count())
             .map(|(bucket, _)| bucket.clone())
             .collect(),
         protected: Vec::from_iter((view.bmd.iter().filter(|(bucket, _)| view.bmd.is_protected(bucket))).map(
@@ -229,6 +231,7 @@ async fn node_row(core: &ControlCore, view: &ClusterView, node: &Node) -> NodeRo
         away_since: silent_since(core.raft.published().absences(), node),
         leads: node.id == view.smap.primary,
         is_cache: node.is_cache(),
+        is_drained: node.flags.any(weir_cluster::NodeFlags::MAINTENANCE_REBALANCED),
         ..NodeRow::default()
     };
     if let Some(status) = status {

@@ -226,6 +226,10 @@ mod tests {
         check(job(JobState::Failed, "no disk"), "warning", "no disk", "weir job ls j1");
         check(job(JobState::Running, "2 left"), "warning", "2 left", "weir job ls j1");
         assert_eq!(find(&Live { queued_jobs: ["j1".into()].into(), ..job(JobState::Running, "queued") }), []);
+        let drained = NodeRow { is_drained: true, ..node(NodeRole::Target, NodeState::Away) };
+        check(nodes(vec![drained]), "warning", "in maintenance", "maintenance --stop");
+        let too_wide = vec![Bucket::global(Provider::Ais, BucketName::new("kept").unwrap())];
+        check(Live { too_wide, ..well() }, "critical", "ais://kept", "add a host");
         let mut past = job(JobState::Failed, "no disk");
         past.jobs[0].is_history = true;
         assert_eq!(find(&past), []);

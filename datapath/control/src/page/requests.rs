@@ -24,7 +24,14 @@ pub(super) fn find(live: &Live) -> Vec<Problem> {
     throttled(&live.activity.throttled, &mut found);
     let Gathered { slow_disks, slow_origins, .. } = &live.activity;
     found.extend(slow((Kind::DiskSlow, "disk"), slow_disks, "Check the device and its load"));
-    found.extend(slow((Kind::OriginSlow, "origin of"), slow_origins, "Check the origin and the path to it"));
+    // The waits for an origin that fails are its retries.
+    if !found.iter().any(|problem| matches!(problem.kind, Kind::OriginDown | Kind::OriginCredentials)) {
+        found.extend(slow(
+            (Kind::OriginSlow, "origin of"),
+            slow_origins,
+            "Check the origin and the path to it",
+        ));
+    }
     found.extend(failures(&live.activity));
     found.extend(slow_requests(&live.activity).filter(|_| slow_disks.is_empty() && slow_origins.is_empty()));
     // A node that is offline or unreachable has a problem of its own.

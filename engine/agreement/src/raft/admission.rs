@@ -135,7 +135,7 @@ mod tests {
         assert!(expect_room(&view, &cache(90_001).nodes).unwrap_err().contains("16384 cache nodes"));
         assert_eq!(expect_room(&view, &host(90_000).nodes), Ok(()), "a member may return");
         let bytes = State::from(view).encode().unwrap().len();
-        assert!(bytes < 8 << 20, "the sizing page states the size of a full map: {bytes}");
+        assert!(bytes < 8 << 20, "cluster-size.md states the size of a full map: {bytes}");
     }
 
     #[test]

@@ -134,7 +134,7 @@ pub(crate) struct MaintenanceArgs {
     /// End the maintenance
     #[arg(long)]
     stop: bool,
-    /// Do not move the target's objects. They are unavailable until the maintenance ends
+    /// Do not move the target's objects. They are available only while it runs
     #[arg(long, conflicts_with = "stop")]
     no_rebalance: bool,
 }
@@ -150,12 +150,23 @@ pub(crate) struct RemoveArgs {
     lost: bool,
 }
 
+/// How often and how long `set-primary` looks for the new leader in the map.
+const LEADER_LOOK: std::time::Duration = std::time::Duration::from_millis(50);
+const LEADER_LOOKS_MAX: usize = 100;
+
 pub(crate) fn run(context: &Context, command: ClusterCommand) -> Result<(), ToolError> {
     match command {
         ClusterCommand::Add(args) => add(context, args),
         ClusterCommand::SetPrimary(args) => {
             let node = node_id(&context.client, &args.node, Wanted::Gateway)?;
             context.client.set_leader(&node)?;
+            // The next command may be refused until the map shows the new leader.
+            for _ in 0..LEADER_LOOKS_MAX {
+                if context.client.cluster_map().is_ok_and(|map| map.is_leader(&node)) {
+                    break;
+                }
+                std::thread::sleep(LEADER_LOOK);
+            }
             tell(context, &node, "leads the cluster", None)
         }
         ClusterCommand::Maintenance(MaintenanceArgs { node, stop, no_rebalance }) => {

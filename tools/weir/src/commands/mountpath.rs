@@ -124,10 +124,12 @@ fn target(context: &Context, node: Option<&str>, path: &str) -> Result<String, T
 }
 
 fn list(context: &Context, node: Option<&str>) -> Result<(), ToolError> {
-    let hosts = hosts(&*context.client.cluster_map()?);
-    let nodes = match target_id(&context.client, node)? {
-        Some(node) => vec![node],
-        None => targets(context)?,
+    let map = context.client.cluster_map()?;
+    let (hosts, is_offline) =
+        (hosts(&map), |id: &String| map.tmap.get(id).is_some_and(|one| one.silent_since.is_some()));
+    let (offline, nodes) = match target_id(&context.client, node)? {
+        Some(node) => (Vec::new(), vec![node]),
+        None => targets(context)?.into_iter().partition(is_offline),
     };
     let mut all = BTreeMap::new();
     for node in nodes {
@@ -144,7 +146,11 @@ fn list(context: &Context, node: Option<&str>) -> Result<(), ToolError> {
             }
         }
         writeln!(out, "{table}")
-    })
+    })?;
+    match Vec::from_iter(offline.iter().map(|id| hosts.get(id).unwrap_or(id).as_str())).join(", ") {
+        hosts if hosts.is_empty() => Ok(()),
+        hosts => Err(ToolError::Node(format!("the disks of offline hosts are missing: {hosts}"))),
+    }
 }
 
 /// A mountpath in the JSON output. One that is out of service has no space. Byte counts are strings, as in AIS.

@@ -81,6 +81,7 @@ pub(crate) struct InitArgs {
         long,
         value_name = "NAME",
         default_value = "reader",
+        hide_default_value = true,
         default_value_if("admin", "true", "admin"),
         conflicts_with = "join"
     )]

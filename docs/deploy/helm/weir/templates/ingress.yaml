@@ -2,7 +2,7 @@
 {{- if .Values.ingress.enabled }}
 {{- $ingress := .Values.ingress }}
 {{- if not $ingress.hosts }}{{ fail "ingress.enabled needs ingress.hosts" }}{{ end }}
-{{- /* The settings of docs/guide/proxy.md, for ingress-nginx. Other controllers ignore them. */}}
+{{- /* The settings of docs/examples/nginx.conf, for ingress-nginx. Other controllers ignore them. */}}
 {{- $annotations := dict }}
 {{- range $name, $value := dict "backend-protocol" (include "weir.scheme" . | upper) "proxy-body-size" "0" "proxy-request-buffering" "off"
   "proxy-buffering" "off" "proxy-read-timeout" "300" "proxy-send-timeout" "300" }}

@@ -98,14 +98,20 @@ pub(crate) enum Wanted {
     Process,
 }
 
-/// The ID of the node that a user has named by its ID or its host. An unknown name stays, so that the cluster refuses it.
+/// The ID of the node that a user has named by its ID or its host. An unknown ID stays, so that the cluster refuses it.
 pub(crate) fn node_id(client: &Client, name: &str, wanted: Wanted) -> Result<String, ToolError> {
     let all = match Member::all(client) {
         // A caller who may not see the map can still name an ID.
         Err(ToolError::Refused { status: 403, .. }) => Vec::new(),
         all => all?,
     };
-    Ok(on_host(&all, name, wanted)?.map_or(name, |member| &member.id).to_owned())
+    match on_host(&all, name, wanted)? {
+        Some(member) => Ok(member.id.clone()),
+        None if !all.is_empty() && name.contains(['.', ':']) => {
+            Err(ToolError::Usage(format!("the cluster has no host {name}: `weir status` lists them")))
+        }
+        None => Ok(name.to_owned()),
+    }
 }
 
 /// Like [`node_id`], for an optional target.

@@ -1,4 +1,4 @@
-// The calls about the caller, buckets and listings. docs/reference/api.md has their answers.
+// The calls about the caller, buckets and listings. docs/internals/admin-api.md has their answers.
 
 import { aisAddress, bucketText, namePath } from './place.js';
 import { ask, send } from './request.js';
