@@ -28,8 +28,11 @@ def caches(datasets: Epochs) -> Figure:
             lines.append([title, dataset, number(own), *cells, number(own / peers[0]), at_most(most, own / peers[0])])
     read = cost("ranges of 64 KiB", "Weir", "disk", "disk")
     text = table(["epoch", "dataset", "Weir", *PEERS, "to nginx", "aim"], lines)
+    first, memory, disk = (number(cost("110 KB", "Weir", case) / cost("110 KB", "nginx", case)) for case in CASES)
+    headline = (f"For objects of 110 KB over HTTP, one node takes {disk} times the CPU time of nginx's cache from the disk, "
+                f"{memory} times from memory, and {first} times on the first read.")
     return Figure(f"{text}\n\nIn the last row some ranges stay in memory, and the disk reads {number(read)} times the sent bytes "
-                  f"(aim {at_most(RANGE_FROM_DISK_MAX, read)}).")
+                  f"(aim {at_most(RANGE_FROM_DISK_MAX, read)}).", headline=headline)
 
 
 def queries(engines: dict[str, dict[str, list[float]]]) -> Figure:

@@ -44,7 +44,8 @@ def linear(rows: Rows, unit: str, baseline: str, ideal: list[float]) -> Figure:
         bars += [(f"Weir on {count}, {rows[n]['mode']}", rows[n]["weir"] / 1e6) for n in both]
     share = f"% of N x {baseline}"
     get, put = min(percent[::2]), min(percent[1::2])
-    headline = f"Up to {rows[-1]['count']} {unit} deliver at least {get:.1f} % of their combined rate for GET, and {put:.1f} % for PUT."
+    headline = (f"Up to {rows[-1]['count']} {unit}, each throttled to {ideal[0] / 1e6:.0f} MB/s, deliver at least {get:.0f} % "
+                f"of their combined rate for GET, and {put:.0f} % for PUT.")
     return Figure(table([unit, "GET, MB/s", share, "PUT, MB/s", share, "aim"], lines), f"MB/s by number of {unit}", bars, headline)
 
 
@@ -70,7 +71,10 @@ def https(rows: Rows) -> Figure:
     text = table(["server", "GET, CPU s/GiB", "result", "PUT, CPU s/GiB", "result"], zip(SERVERS.values(), *columns, strict=True))
     aim = at_most(ROUTED_TO_NGINX_MAX, median(to_nginx))
     text += f"\n\n{sentence} (aim {aim})."
-    return Figure(text, "MiB per CPU second of the servers, over HTTPS (more is better)", bars, f"{sentence}.")
+    relayed = median(ratios(costs["GET"]["Weir, relayed"], costs["GET"]["nginx"]))
+    headline = (f"On three hosts, a GET of 1 MiB takes {number(relayed)} times the CPU time of nginx for a plain S3 client, "
+                f"and {number(median(to_nginx))} times for one that routes.")
+    return Figure(text, "MiB per CPU second of the servers, over HTTPS (more is better)", bars, headline)
 
 
 def prediction(rows: Rows) -> Figure:
