@@ -1,4 +1,4 @@
-"""The guide's `srun` line under Debian's Slurm, as an ordinary user on three hosts in network namespaces."""
+"""The guide's `srun` line and batch script under Debian's Slurm, as an ordinary user on three hosts in network namespaces."""
 
 import os
 import pathlib
@@ -10,7 +10,7 @@ import pytest
 from faults import MORTAL, OUTSIDE, Host, run, site
 from harness import guide, runs
 from harness.losses import until
-from harness.node import binary
+from harness.node import ROOT, binary
 from harness.programs import program
 
 pytestmark = pytest.mark.big
@@ -83,6 +83,10 @@ def test_jobs_share_their_cache_and_save_when_they_are_cancelled(tmp_path):
             output, errors = job.communicate(timeout=120)
             assert (job.returncode, output.split(), runs.messages(errors)) == (0, [str(COUNT * SIZE)] * 3, []), errors
             assert (runs.summary(errors)["pool"], at.origin.counts()["bytes"]) == ("3", COUNT * SIZE)
+        script = (ROOT / "docs/examples/train.sbatch").read_text().replace("/nvme", f"{slurm.base}/nvme")
+        subprocess.run(["sbatch", "--wait", "--output=out"], input=script, text=True, check=True, timeout=120, env=slurm.env,
+                       cwd=slurm.home, user=runs.NOBODY, group=runs.NOBODY)
+        assert runs.summary((slurm.home / "out").read_text())["origin"] == "0 B"
         (slurm.home / "hang").touch()
         job = slurm.srun()
         assert all(job.stdout.readline() for _ in range(3))
