@@ -44,8 +44,8 @@ def linear(rows: Rows, unit: str, baseline: str, ideal: list[float]) -> Figure:
         bars += [(f"Weir on {count}, {rows[n]['mode']}", rows[n]["weir"] / 1e6) for n in both]
     share = f"% of N x {baseline}"
     get, put = min(percent[::2]), min(percent[1::2])
-    headline = (f"Up to {rows[-1]['count']} {unit}, each throttled to {ideal[0] / 1e6:.0f} MB/s, deliver at least {get:.0f} % "
-                f"of their combined rate for GET, and {put:.0f} % for PUT.")
+    headline = (f"Up to {rows[-1]['count']} {unit}, each throttled to {ideal[0] / 1e6:.0f} MB/s, deliver at least {int(get)} % "
+                f"of their combined rate for GET, and {int(put)} % for PUT.")
     return Figure(table([unit, "GET, MB/s", share, "PUT, MB/s", share, "aim"], lines), f"MB/s by number of {unit}", bars, headline)
 
 

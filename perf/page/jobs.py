@@ -36,7 +36,8 @@ def loaders(epochs: dict[str, dict[str, list[dict[str, float]]]]) -> Figure:
     share = median(ratios(costs("raw", "Weir, objects", "client"), costs("raw", "s3torchconnector", "client")))
     return Figure(table(["loader", "client CPU, µs per sample", "among remote loaders", "samples/s", "with JPEG decoding"], lines),
                   "Client CPU time per sample in µs (less is better)", list(client.items()),
-                  f"For JPEGs of 116 KB, Weir's dataset takes {number(share)} times the client CPU time of s3torchconnector, before decoding.")
+                  f"For JPEGs of 116 KB, Weir's dataset takes {number(share)} times the client CPU time of s3torchconnector, "
+                  "before decoding.")
 
 
 def mount(costs: Cases) -> Figure:
