@@ -100,7 +100,7 @@ def test_input_output_arguments_and_status_are_the_programs(env):
     done = run(env, "sh", "-c", 'cat; printf "%s|" "$@"; echo own >&2; exit 7', "sh", "--size", "a b", "", given="in\n", status=7)
     assert (done.stdout, done.stderr.splitlines()[:-1]) == ("in\n--size|a b||", ["own"])
     for number in signal.SIGTERM, signal.SIGKILL, signal.SIGINT:
-        run(env, "sh", "-c", f"kill -{number} $$", status=-number)
+        run(env, "sh", "-c", f"kill -{number} $$", before=["env", "--default-signal"], status=-number)
     # The C library keeps the signals 32 and 33 for itself.
     inherited = "ls /proc/self/fd; grep -E 'Sig(Blk|Ign)' /proc/self/status | cut -c18-; grep Cpus_a /proc/self/status; ulimit -a; umask"
     for before in [], ["nohup"]:

@@ -38,7 +38,9 @@ OTHER_LIBRARIES = f"""
 import os, datasets, huggingface_hub
 print("config.json" in os.listdir(huggingface_hub.snapshot_download("{MODEL}", allow_patterns=["*.json", "*.safetensors"])))
 print(len(datasets.load_dataset("{DATASET}", split="train")))
-print(next(iter(datasets.load_dataset("{DATASET}", split="train", streaming=True)))["text"])
+print(next(iter(datasets.load_dataset("{DATASET}", split="train", streaming=True)))["text"], flush=True)
+# pyarrow may abort the interpreter's shutdown while its threads still read ahead.
+os._exit(0)
 """
 
 pytestmark = pytest.mark.skipif(not importlib.util.find_spec("torch"), reason="this environment has no PyTorch")

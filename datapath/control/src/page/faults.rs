@@ -224,7 +224,7 @@ mod tests {
             blocked(live);
             live.nodes[2].state = NodeState::Silent;
         };
-        check(silent, &[("does not respond", "weir logs")]);
+        check(silent, &[("does not respond", "h2:8081")]);
         check(|live| health(live, 1).broken_control_links.push(third()), &[("h1 cannot", "h2:8081")]);
         check(
             |live| health(live, 2).symptoms.stalled_disks = ["/d".into()].into(),

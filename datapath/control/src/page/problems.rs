@@ -181,7 +181,7 @@ mod tests {
         let nodes = |nodes| Live { nodes, ..well() };
         check(nodes(vec![node(NodeRole::Target, NodeState::Away)]), "critical", "503", "--lost n1");
         check(nodes(vec![node(NodeRole::Gateway, NodeState::Away)]), "warning", "Gateway n1", "--lost n1");
-        check(nodes(vec![node(NodeRole::Target, NodeState::Silent)]), "warning", "in time", "weir logs n1");
+        check(nodes(vec![node(NodeRole::Target, NodeState::Silent)]), "warning", "in time", "its log");
         check(
             nodes(vec![node(NodeRole::Gateway, NodeState::Ok), node(NodeRole::Gateway, NodeState::Ok)]),
             "warning",

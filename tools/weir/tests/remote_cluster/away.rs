@@ -197,6 +197,12 @@ fn reads_that_wait_for_a_frozen_owner_go_to_a_stand_in() {
     // The owner returns with its cached copies.
     world.cluster.nodes[victim].signal("CONT");
     world.cluster.agreed(None);
+    // The map shows it a moment before it serves. A HEAD fetches no bytes, so this wait cannot refill its cache.
+    until("the owner answers instead of the origin", || {
+        let before = world.origin.count("HEAD");
+        let status = ask(world.port(0), "HEAD /s3/remote/o0", &[], b"")?.status;
+        (status == 200 && world.origin.count("HEAD") == before).then_some(())
+    });
     let asked = world.origin.count("GET") + world.origin.count("RANGE");
     reads(world.port(0), 0, 1);
     assert_eq!(world.origin.count("GET") + world.origin.count("RANGE"), asked);
