@@ -96,8 +96,8 @@ def work(at):
             call("get_object", 416, Bucket=bucket, Key="a", Range=f"bytes={SIZE}-")
         for number in range(9):
             call("get_object", sent=SIZE, Bucket="remote", Key=f"set/{number:08}")
-    name = {"Bucket": "plain", "Key": at.hosts[0].owned_key("plain")}
-    name["UploadId"] = client.create_multipart_upload(**name)["UploadId"]
+    name = {"Bucket": "plain", "Key": "parts"}
+    name["UploadId"] = at.hosts[0].s3(retries=False).create_multipart_upload(**name)["UploadId"]
     sizes = {1: 5 << 20, 2: SIZE}
     parts = [{"PartNumber": n, "ETag": client.upload_part(**name, PartNumber=n, Body=bytes(size))["ETag"]} for n, size in sizes.items()]
     call("complete_multipart_upload", **name, MultipartUpload={"Parts": parts})

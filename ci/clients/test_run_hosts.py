@@ -150,8 +150,8 @@ def test_eight_hosts_fetch_the_data_once_and_the_next_job_finds_it(at):
 
 
 @pytest.mark.parametrize(("hosts", "dead", "how"), [
-    (3, 2, "kill"), (8, 2, "power"), pytest.param(8, 2, "kill", marks=pytest.mark.big), pytest.param(8, 5, "kill", marks=pytest.mark.big),
-    pytest.param(8, 5, "power", marks=pytest.mark.big), pytest.param(2, 1, "power", marks=pytest.mark.big)])
+    (3, 2, "kill"), (3, 1, "power"), pytest.param(2, 1, "power", marks=pytest.mark.big),
+    *(pytest.param(8, dead, how, marks=pytest.mark.big) for dead in (2, 5) for how in ("kill", "power"))])
 def test_dead_hosts_fail_no_call_on_the_others(at, hosts, dead, how):
     tasks = srun(at, [Host(at) for _ in range(hosts)], 1)
     epoch(tasks, 0)
