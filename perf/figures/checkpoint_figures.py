@@ -70,7 +70,7 @@ def ranks(url: str, size: int) -> Iterator[Callable[[str, str], float]]:
 
 @pytest.mark.timeout(1800)
 def test_a_save_waits_only_for_the_disks(tmp_path):
-    origin = Origin(total=RATE, far_ms=50, keep=0)
+    origin = Origin(total=RATE, far_ms=50, keep=0, copies=1)
     origin.make("far")
     cluster = Cluster(tmp_path, hosts=3, mountpaths=1, shards=1, buffers=256, origins=[origin.url])
     seconds = {"near": [], "far": []}

@@ -70,7 +70,7 @@ def reads(read: Callable[[str], float], size: int, origin: Origin, url: str) -> 
 def checkpoints(origin: Origin, url: str) -> dict[str, list[float]]:
     cases: dict[str, list[float]] = {"bytes": [MODEL_BYTES], "weir": []}
     origin.make("saves")
-    origin.set(keep=0, total=0)
+    origin.set(keep=0, total=0, copies=1)
     with ranks(origin.url, MODEL_BYTES) as order:
         order("save", "s3://saves/warm-up")
         origin.set(total=RATE)

@@ -7,7 +7,7 @@ Runs as a process (`Origin`), so that its CPU is measured apart. Objects are mad
 Further settings: `keep` (0 = uploads are counted and dropped), `rate` (requests/s beyond which it answers 429), `lose` (1 = the
 first answer to each write is lost) and `key_seconds` (life of the keys from `/_/key`; above 0, requests need a valid one).
 `hold` = 1 holds the bodies of new GETs until it is 0; with -1, only those that are held already wait.
-`far_ms` delays every request.
+`far_ms` delays every request. `copies` = 1 allows copies of whole objects.
 `total` and `delay_ms` apply to uploads too. Names that end with `.locked` cannot be deleted in bulk.
 `/_/counts` tells, and `/_/reset` forgets, the counts.
 """
@@ -87,7 +87,7 @@ class State:
         self.buckets, self.gets, self.lists, self.heads, self.sent = {}, {}, 0, 0, 0
         self.conn = self.total = self.delay_ms = self.far_ms = self.delayed = 0
         self.cut_after = self.stall_after = -1
-        self.promise = self.fail = self.hold = 0
+        self.promise = self.fail = self.hold = self.copies = 0
         self.free_at = 0.0
         self.keep, self.rate, self.lose, self.key_seconds = 1, 0, 0, 0
         self.allowed, self.allowed_at = 0.0, 0.0
@@ -229,7 +229,11 @@ def bucket_or_put(state, method, bucket, key, params, headers, body):
     if bucket not in state.buckets:
         return Reply(404, "NoSuchBucket")
     if "x-amz-copy-source" in headers:
-        return Reply(501, "NotImplemented")
+        if not state.copies or "uploadId" in params:
+            return Reply(501, "NotImplemented")
+        source_bucket, _, source = urllib.parse.unquote(headers["x-amz-copy-source"]).lstrip("/").partition("/")
+        made = state.buckets[bucket][key] = state.buckets[source_bucket][source]
+        return Reply(200, body=f'<CopyObjectResult><ETag>"{made.etag}"</ETag><LastModified>{DATE_ISO}</LastModified></CopyObjectResult>')
     state.calls[method] += 1
     if "tagging" in params and method in ("PUT", "DELETE"):
         return Reply(200 if method == "PUT" else 204)
