@@ -203,6 +203,13 @@ def test_the_origin_and_the_key_may_come_from_a_profile(env, store, tmp_path):
     assert run({**bare, "AWS_PROFILE": "lab"}, *get("data/a")).stdout == "200 "
 
 
+@pytest.mark.parametrize("name", ["AWS_CA_BUNDLE", "REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE"])
+def test_the_cache_gets_the_programs_ca_bundle(env, tmp_path, name):
+    with running({**env, name: str(tmp_path / "ca.crt")}):
+        variables = pathlib.Path(f"/proc/{cache_of(tmp_path)}/environ").read_text().split("\0")
+    assert f"AWS_CA_BUNDLE={tmp_path}/ca.crt" in variables
+
+
 def test_renewed_credentials_are_followed(origin, tmp_path):
     origin.make("data", "set/", 1000, count=400)
     origin.set(key_seconds=4)

@@ -6,8 +6,18 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 /// Prefixes of the environment variables that the node reads, besides `HOME` and those of proxies.
-const PREFIXES: [&str; 8] =
-    ["AWS_", "GOOGLE_", "GCLOUD_", "GCE_METADATA_", "CLOUDSDK_", "AZURE_", "IDENTITY_", "S3_ENDPOINT_URL"];
+const PREFIXES: [&str; 10] = [
+    "AWS_",
+    "GOOGLE_",
+    "GCLOUD_",
+    "GCE_METADATA_",
+    "CLOUDSDK_",
+    "AZURE_",
+    "IDENTITY_",
+    "S3_ENDPOINT_URL",
+    "REQUESTS_CA_BUNDLE",
+    "CURL_CA_BUNDLE",
+];
 
 /// Variables by name. A test passes its own, so that it never reaches the files and services of its host.
 #[derive(Clone, Default, PartialEq, Eq)]
