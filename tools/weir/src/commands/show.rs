@@ -78,14 +78,6 @@ fn cluster(context: &Context) -> Result<(), ToolError> {
         }
         writeln!(out, "{table}")
     })?;
-    let gateways =
-        || map.pmap.iter().filter(|(_, node)| !NodeFlags(node.flags).any(NodeFlags::NON_ELECTABLE));
-    let online = gateways().filter(|(id, _)| !away.contains(*id)).count();
-    if online == 2 && gateways().count() > online {
-        context
-            .output
-            .note("warning: only two gateways are online: stopping one of their hosts would lose the quorum");
-    }
     if map.needs_finalize {
         context.output.note(
             "the upgrade is not finalized: when every node runs the new release and you will not roll back, run \
