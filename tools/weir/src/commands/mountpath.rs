@@ -129,7 +129,7 @@ fn list(context: &Context, node: Option<&str>) -> Result<(), ToolError> {
         (hosts(&map), |id: &String| map.tmap.get(id).is_some_and(|one| one.silent_since.is_some()));
     let (offline, nodes) = match target_id(&context.client, node)? {
         Some(node) => (Vec::new(), vec![node]),
-        None => targets(context)?.into_iter().partition(is_offline),
+        None => map.tmap.keys().cloned().partition(is_offline),
     };
     let mut all = BTreeMap::new();
     for node in nodes {
