@@ -173,6 +173,12 @@ pub(crate) fn size(bytes: u64) -> String {
     format!("{value:.1} {}", UNITS[unit])
 }
 
+/// The hit rate of these totals, rounded down so that 100 % means no miss.
+pub(crate) fn hit_percent(totals: &weir_types::usage::Totals) -> String {
+    let rate = weir_types::usage::hit_rate(totals.hit_bytes, totals.missed_bytes);
+    rate.map_or("-".into(), |rate| format!("{:.0} %", (rate * 100.0).floor()))
+}
+
 /// Formats a rate, as in `12.3 MiB/s`.
 pub(crate) fn speed(bytes: u64, seconds: f64) -> String {
     let per_second = if seconds > 0.0 { bytes as f64 / seconds } else { 0.0 };

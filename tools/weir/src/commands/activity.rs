@@ -3,11 +3,11 @@
 use clap::{Args, ValueEnum};
 use comfy_table::{ContentArrangement, Table};
 use weir_ais::activity::{Missing, Recent, Row};
-use weir_types::usage::{Totals, hit_rate};
+use weir_types::usage::Totals;
 
 use super::Context;
 use crate::error::ToolError;
-use crate::output::{latency, printable, size, speed, table};
+use crate::output::{hit_percent, latency, printable, size, speed, table};
 
 /// Origins, disks and peers that the overview shows of each kind.
 const WAITS_MAX: usize = 3;
@@ -110,7 +110,6 @@ fn load(title: &str, rows: &[Row], seconds: f64) -> Table {
     // A figure that wraps within its cell would be unreadable.
     table.set_content_arrangement(ContentArrangement::Disabled);
     for Row { name, totals } in rows {
-        let hits = hit_rate(totals.hit_bytes, totals.missed_bytes);
         let counts = [
             printable(name),
             format!("{:.1}", totals.requests as f64 / seconds),
@@ -118,7 +117,7 @@ fn load(title: &str, rows: &[Row], seconds: f64) -> Table {
             speed(totals.received_bytes, seconds),
             totals.throttled.to_string(),
             totals.errors.to_string(),
-            hits.map_or("-".into(), |share| format!("{:.0} %", (share * 100.0).floor())),
+            hit_percent(totals),
         ];
         table.add_row(counts.into_iter().chain(times(totals, totals.requests)));
     }

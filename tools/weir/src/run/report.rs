@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use weir_client::Client;
 use weir_node::Node;
 use weir_types::limits::USAGE_DAYS_MAX;
-use weir_types::usage::{Totals, hit_rate};
+use weir_types::usage::Totals;
 
 use super::say;
-use crate::output::size;
+use crate::output::{hit_percent, size};
 
 /// Names each fault of an origin once. The program may hide the error, or retry for minutes.
 #[derive(Default)]
@@ -51,7 +51,6 @@ pub(super) fn summary(nodes: &[&Node], clusters: &[Client], runs: usize) -> Opti
 }
 
 fn line(all: &Totals) -> String {
-    let rate = hit_rate(all.hit_bytes, all.missed_bytes)
-        .map_or("-".into(), |rate| format!("{:.0} %", (rate * 100.0).floor()));
+    let rate = hit_percent(all);
     format!("{} read, hit rate {rate}, {} from the origin", size(all.sent_bytes), size(all.origin_bytes))
 }
