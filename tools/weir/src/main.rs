@@ -11,6 +11,7 @@ mod error;
 mod help;
 mod init;
 mod interrupt;
+mod kernel;
 mod kubernetes;
 mod logging;
 mod mount;

@@ -186,13 +186,9 @@ fn socket(args: &MountArgs, output: Output) -> Option<PathBuf> {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let abilities =
         status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("CapEff:")?.trim(), 16).ok());
-    let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-    let version = Vec::from_iter(
-        release.split(['.', '-']).take(2).filter_map(|number| number.trim().parse::<u32>().ok()),
-    );
     let lack = match () {
         () if abilities.is_some_and(|bits| bits & SYS_ADMIN == 0) => "root (CAP_SYS_ADMIN)",
-        () if version[..] < [6, 9][..] => "Linux 6.9",
+        () if !crate::kernel::is_at_least([6, 9]) => "Linux 6.9",
         () => return Some(socket),
     };
     output.note(&format!(

@@ -26,9 +26,9 @@ use super::report::{self, Faults};
 use super::slot::{Slot, at, cache_home};
 use super::{SIZE_MIN, Settings, ports, program, say, variables};
 use crate::error::ToolError;
-use crate::logging;
 use crate::output::{printable, size};
 use crate::uri::Uri;
+use crate::{kernel, logging};
 
 /// The line of a cache that serves. Any other line is the reason why it does not.
 pub(super) const READY: &str = "ready";
@@ -116,7 +116,8 @@ impl Cache {
         let slot = Slot::take(
             &plan.origin,
             &match plan.mode {
-                Mode::Uncached if Path::new("/dev/shm").is_dir() && has_attributes_in_memory() => {
+                // tmpfs has extended attributes since Linux 6.6.
+                Mode::Uncached if Path::new("/dev/shm").is_dir() && kernel::is_at_least([6, 6]) => {
                     "/dev/shm".into()
                 }
                 Mode::Uncached => std::env::temp_dir(),
@@ -237,12 +238,6 @@ impl Plan {
         let runs = self.group.as_ref().map_or(1, |group| group.local_runs);
         Ok((self.settings.size.unwrap_or(room / 2) / u64::from(runs)).max(SIZE_MIN))
     }
-}
-
-/// Whether tmpfs has extended attributes, which came with Linux 6.6.
-fn has_attributes_in_memory() -> bool {
-    let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-    Vec::from_iter(release.split('.').take(2).map_while(|part| part.parse::<u32>().ok())) >= vec![6, 6]
 }
 
 fn config(dir: PathBuf, disk: PathBuf, port: u16, bytes: u64) -> Result<NodeConfig, String> {
