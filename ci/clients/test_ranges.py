@@ -115,6 +115,19 @@ def test_a_range_costs_its_own_bytes_once(node, tier, length):
             node.start()
 
 
+@pytest.mark.parametrize("length", [MIB // 2, 5 * MIB // 4, 5 * MIB // 2, 15 * MIB // 2])
+def test_adjacent_ranges_that_arrive_together_fetch_no_byte_twice(tier, length):
+    """Some of them count as sequential and want whole blocks, while their neighbours want fragments of the same blocks."""
+    tier.rule(immutable=True)
+    for name in "abcdef":
+        tier.make(name, 8 * length + 1)
+        tier.read(name, 8 * length, 1)
+        with tier.counting() as seen:
+            together([lambda n=n, name=name: tier.read(name, n * length, length) for n in range(8)])
+            tier.wait_until_cached(name, "whole")
+        assert seen["bytes"] == 8 * length
+
+
 def test_a_range_that_opens_a_file_costs_one_request(tier):
     tier.make("o", GIB)
     tier.read("o", 5 * MIB, 100)

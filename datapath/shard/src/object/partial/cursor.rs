@@ -240,7 +240,7 @@ impl Cursor {
             room::note_reached(&block);
         }
         if let Some(ahead) = ahead.filter(|ahead| !ahead.is_empty()) {
-            Box::pin(download::request(remote, None, Wanted { exact: Vec::new(), ahead })).await;
+            Box::pin(download::request(remote, None, None, Wanted { exact: Vec::new(), ahead })).await;
         }
         Ok(self.of_block(stored, Source::File(opened, block), is_hit))
     }
@@ -295,10 +295,8 @@ impl Cursor {
         if let Some(stretch) = self.previous_owner(at).await {
             return Ok(stretch);
         }
-        let Some((number, more)) = self.plan(at).await else { return self.origin(at).await };
-        let Some(place) = remote.block(number) else { return self.origin(at).await };
-        room::note_reached(&place);
-        match download::request(remote, Some(number), more).await {
+        let Some((number, place, joined)) = self.download(at).await else { return self.origin(at).await };
+        match joined {
             Some(Joined::Present) => {
                 if let Some(opened) = open_block(&remote.shard, &place).await {
                     return Ok(self.of_block(number, Source::File(opened, place), false));

@@ -74,9 +74,14 @@ pub(super) struct Wanted {
 }
 
 /// Has those of these downloaded that are neither on the disks nor arriving. The caller waits for `needed`. It comes
-/// before the others, and the result is its state, never [`Joined::Leads`].
-pub(super) async fn request(remote: &Rc<Remote>, needed: Option<u64>, more: Wanted) -> Option<Joined> {
-    let (mut claimed, joined) = claim(remote, needed, more).await;
+/// before the others, and the result is its state, never [`Joined::Leads`]. A caller that has the turn passes it on.
+pub(super) async fn request(
+    remote: &Rc<Remote>,
+    turn: Option<NameGuard<'_>>,
+    needed: Option<u64>,
+    more: Wanted,
+) -> Option<Joined> {
+    let (mut claimed, joined) = claim(remote, turn, needed, more).await;
     // Without the header, nobody would find the blocks. It is gone if the object was written, evicted or completed.
     if !claimed.is_empty()
         && remote.place.version().is_none()
@@ -101,7 +106,7 @@ pub(super) async fn request(remote: &Rc<Remote>, needed: Option<u64>, more: Want
 
 /// Keeps these parts of an answer that has begun to arrive. If it keeps none, the object's reader gets the answer.
 pub(super) async fn from_answer(remote: &Rc<Remote>, wanted: Wanted, feed: Feed) {
-    match claim(remote, None, wanted).await.0 {
+    match claim(remote, None, None, wanted).await.0 {
         claimed if claimed.is_empty() => *remote.unread.borrow_mut() = Some(feed),
         claimed => start(remote, claimed, Some(feed)),
     }
@@ -112,7 +117,12 @@ fn forget(remote: &Remote, number: u64) {
 }
 
 /// Takes the lead of each missing block or fragment for which there is room.
-async fn claim(remote: &Remote, needed: Option<u64>, more: Wanted) -> (Vec<Claimed>, Option<Joined>) {
+async fn claim<'r>(
+    remote: &'r Remote,
+    mut turn: Option<NameGuard<'r>>,
+    needed: Option<u64>,
+    more: Wanted,
+) -> (Vec<Claimed>, Option<Joined>) {
     let (shard, object) = (&remote.shard, &remote.place);
     let Wanted { exact, ahead } = more;
     let join = async |number| {
@@ -123,14 +133,19 @@ async fn claim(remote: &Remote, needed: Option<u64>, more: Wanted) -> (Vec<Claim
     if !shard.view().bucket(&object.bucket).is_ok_and(|info| info.bid == object.bid()) {
         return (Vec::new(), None);
     }
-    let numbers = Vec::from_iter(
-        needed.into_iter().chain(exact).chain(ahead.clone().flat_map(|block| remote.tiles(block))),
-    );
-    let turn = if numbers.len() > 1 { Some(turn_to_claim(shard, object).await) } else { None };
-    let answers = join_all(numbers.into_iter().map(join)).await;
+    if turn.is_none() && (needed.iter().len() + exact.len() > 1 || !ahead.is_empty()) {
+        turn = Some(turn_to_claim(shard, object).await);
+    }
+    let numbers = needed.into_iter().chain(exact).chain(ahead.clone().flat_map(|block| remote.tiles(block)));
+    let answers = Vec::from_iter(join_all(numbers.map(join)).await.into_iter().flatten());
+    // The next reader plans with these downloads in view, so they are noted before the wait for room.
+    if let Some(known) = remote.fragments() {
+        let led = answers.iter().filter(|(_, joined, _)| matches!(joined, Joined::Leads(_)));
+        led.for_each(|(number, ..)| known.expect(*number));
+    }
     drop(turn);
     let (mut claimed, mut of_needed, mut has_room) = (Vec::new(), None, true);
-    for (number, joined, place) in answers.into_iter().flatten() {
+    for (number, joined, place) in answers {
         let joined = match joined {
             Joined::Leads(lead) => {
                 let bytes = remote.bytes(number).len;
@@ -139,7 +154,10 @@ async fn claim(remote: &Remote, needed: Option<u64>, more: Wanted) -> (Vec<Claim
                 let flight = lead.flight().clone();
                 match reserved {
                     Some(reserved) => claimed.push(Claimed { number, place, lead, reserved }),
-                    None => lead.fail(FlightError::NoSpace),
+                    None => {
+                        forget(remote, number);
+                        lead.fail(FlightError::NoSpace);
+                    }
                 }
                 Joined::Follows(flight)
             }
@@ -149,9 +167,8 @@ async fn claim(remote: &Remote, needed: Option<u64>, more: Wanted) -> (Vec<Claim
             of_needed = Some(joined);
         }
     }
-    if let Some((id, known)) = remote.id().zip(remote.fragments()) {
+    if let Some(id) = remote.id() {
         let numbers = claimed.iter().map(|block| block.number);
-        numbers.clone().for_each(|number| known.expect(number));
         shard.shared.partials.mark(id, numbers.filter(|number| ahead.contains(number)));
     }
     (claimed, of_needed)

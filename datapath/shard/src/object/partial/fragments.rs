@@ -14,7 +14,7 @@ const STRIPES: usize = 64;
 /// A block with this many fragments is downloaded whole.
 const FRAGMENTS_MAX: usize = 16;
 /// So is one whose fragments have this many bytes in common.
-const OVERLAP_BYTES_MAX: u64 = CACHE_BLOCK_BYTES / 4;
+pub(super) const OVERLAP_BYTES_MAX: u64 = CACHE_BLOCK_BYTES / 4;
 /// The most fragments that make up the block of a sequential reader. Each gap costs a request.
 const TILES_MAX: usize = 4;
 

@@ -13,13 +13,31 @@ use weir_types::{block_count, is_fragment};
 
 use super::super::REQUEST_BYTES_MAX;
 use super::super::download::{self, Wanted};
-use super::super::fragments::Advice;
+use super::super::fragments::{Advice, OVERLAP_BYTES_MAX};
 use super::Cursor;
+use crate::object::fill::Joined;
+use crate::object::place::Place;
 use crate::object::room;
 
 impl Cursor {
-    /// The block or fragment to wait for, and those to download with it. `None` if the bytes at `at` pass the disks.
-    pub(super) async fn plan(&self, at: u64) -> Option<(u64, Wanted)> {
+    /// Starts the downloads for a miss at `at`. Returns the block or fragment to wait for, with its place and its state, or
+    /// `None` if these bytes pass the disks.
+    pub(super) async fn download(&self, at: u64) -> Option<(u64, Place, Option<Joined>)> {
+        let remote = &self.remote;
+        // Adjacent ranges share a block. If they planned at the same time, one could claim a fragment of it and the other
+        // all of it. Small ranges do not queue for that, because a block replaces their fragments anyway.
+        let turn = match (OVERLAP_BYTES_MAX..REQUEST_BYTES_MAX).contains(&self.range.len) {
+            true => Some(download::turn_to_claim(&remote.shard, &remote.place).await),
+            false => None,
+        };
+        let (needed, more) = self.plan(at).await?;
+        let place = needed.and_then(|number| remote.block(number)).inspect(room::note_reached);
+        let joined = download::request(remote, turn, needed, more).await;
+        Some((needed?, place?, joined))
+    }
+
+    /// The block or fragment to wait for, if any, and those to download with it. `None` if nothing is downloaded.
+    async fn plan(&self, at: u64) -> Option<(Option<u64>, Wanted)> {
         let (remote, block, exact) = (&self.remote, at / CACHE_BLOCK_BYTES, self.exact(at));
         let is_kept = self.is_clients && remote.place.keeps_copies() && remote.unread.borrow().is_none();
         let (id, partials) = (remote.id().filter(|_| is_kept)?, &remote.shard.shared.partials);
@@ -33,9 +51,9 @@ impl Cursor {
             remote.forget_evicted(at).await;
             let is_behind = |tile: &u64| remote.bytes(*tile).start + remote.bytes(*tile).len <= at;
             let mut tiles = remote.tiles(block).into_iter().skip_while(is_behind);
-            Some((tiles.next()?, Wanted { exact: tiles.collect(), ahead: self.ahead(block, true)? }))
+            Some((Some(tiles.next()?), Wanted { exact: tiles.collect(), ahead: self.ahead(block, true)? }))
         };
-        let alone = |number| Some((number, Wanted::default()));
+        let alone = |number| Some((Some(number), Wanted::default()));
         let later = (block + 1..block_count(self.end())).map(|block| self.exact(block * CACHE_BLOCK_BYTES));
         if self.range.len >= REQUEST_BYTES_MAX || partials.is_marked(id, block) {
             return in_blocks().await;
@@ -58,8 +76,7 @@ impl Cursor {
             _ => match room::for_range(&remote.place, self.range).await {
                 RangeRoom::None => return None,
                 RangeRoom::Ample if advised == Advice::Block && is_fragment(exact) => {
-                    download::request(remote, None, Wanted { exact: vec![block], ahead: 0..0 }).await;
-                    return None;
+                    return Some((None, Wanted { exact: vec![block], ahead: 0..0 }));
                 }
                 RangeRoom::Ample | RangeRoom::Exact => {}
             },
@@ -70,6 +87,6 @@ impl Cursor {
                 missing.push(number);
             }
         }
-        Some((exact, Wanted { exact: self.requested.get_or_init(|| missing).clone(), ahead: 0..0 }))
+        Some((Some(exact), Wanted { exact: self.requested.get_or_init(|| missing).clone(), ahead: 0..0 }))
     }
 }
