@@ -98,14 +98,11 @@ fn a_poll_that_computes_is_not_taken_for_a_sleep() {
 #[test]
 fn a_poll_that_waits_for_its_own_pages_is_told_as_such() {
     let stalls = stalls_of(|| {
-        let path = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("page");
-        std::fs::write(&path, [7; 4096]).unwrap();
-        let file = std::fs::File::open(&path).unwrap();
-        file.sync_all().unwrap();
-        // The kernel can drop cached pages of a file on a disk. A file system in memory keeps them, and then
-        // nothing waits.
+        // A page that was never written is not cached, so its first read is a major fault, unless the file
+        // system is in memory. The file has no name, because `refused` runs this test at the same time.
+        let file = tempfile::tempfile_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        file.set_len(4096).unwrap();
         let fd = std::os::fd::AsRawFd::as_raw_fd(&file);
-        nix::fcntl::posix_fadvise(&file, 0, 0, nix::fcntl::PosixFadviseAdvice::POSIX_FADV_DONTNEED).unwrap();
         // SAFETY: this creates a mapping of one whole page of an open file. It is only read and never
         // unmapped.
         let page = unsafe {
@@ -113,7 +110,7 @@ fn a_poll_that_waits_for_its_own_pages_is_told_as_such() {
         };
         assert!(!page.is_null());
         // SAFETY: the address lies within the mapping, which no code changes.
-        assert_eq!(unsafe { page.read_volatile() }, 7);
+        assert_eq!(unsafe { page.read_volatile() }, 0);
         std::thread::sleep(Duration::from_millis(30));
     });
     assert!(stalls.iter().any(|s| s.how == StallCause::Paged), "{stalls:?}");
