@@ -122,9 +122,11 @@ fn nothing_answered_is_lost_and_nobody_leads_beside_another() {
 /// The short form of the random stories, for `cargo test`. The longer tests do not reach this seed.
 #[test]
 fn every_random_story_holds_for_one_seed() {
-    for story in [run, run_losses, run_readers, run_savers] {
-        story(1000).unwrap_or_else(|wrong| panic!("{wrong}"));
-    }
+    std::thread::scope(|scope| {
+        for story in [run, run_losses, run_readers, run_savers] {
+            scope.spawn(move || story(1000).unwrap_or_else(|wrong| panic!("{wrong}")));
+        }
+    });
 }
 
 /// A scenario, run with one seed.

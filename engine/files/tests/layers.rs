@@ -1,5 +1,6 @@
 //! Each module uses only those above it in the tables of `lib.rs` and `fs/mod.rs`, so there is no circle between them.
 
+use std::collections::BTreeSet;
 use std::fs;
 
 /// The modules in a table, in their order, each with its code.
@@ -22,24 +23,32 @@ fn words(code: &str) -> Vec<&str> {
     code.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|word| !word.is_empty()).collect()
 }
 
+/// The keyword and the name of each function and type.
+fn definitions(code: &str) -> BTreeSet<(&str, &str)> {
+    let words = words(code);
+    let pairs = words.windows(2).map(|pair| (pair[0], pair[1]));
+    pairs.filter(|(kind, _)| ["fn", "struct", "enum", "trait"].contains(kind)).collect()
+}
+
 #[test]
 fn no_module_uses_a_later_one() {
     for (dir, index) in [("src", "lib.rs"), ("src/fs", "mod.rs")] {
         let all = modules(dir, index);
+        let defined = Vec::from_iter(all.iter().map(|(_, code)| definitions(code)));
         for (at, (user, code)) in all.iter().enumerate() {
-            let (code, own) = (code.replace(' ', ""), words(code));
+            let (code, own) = (code.replace(' ', ""), &defined[at]);
             let imports =
                 String::from_iter(code.split("usecrate::").skip(1).filter_map(|rest| rest.split(';').next()));
-            for (later, theirs) in &all[at + 1..] {
+            let imports = words(&imports);
+            for ((later, _), theirs) in all.iter().zip(&defined).skip(at + 1) {
                 assert!(!code.contains(&format!("super::{later}::")), "{user} imports {later}");
-                assert!(dir != "src" || !words(&imports).contains(&&**later), "{user} imports {later}");
-                for pair in words(theirs).windows(2).filter(|pair| !own.windows(2).any(|own| own == *pair)) {
-                    let is_used = match pair[0] {
-                        "fn" => code.contains(&format!("self.{}(", pair[1])),
-                        "struct" | "enum" | "trait" => words(&imports).contains(&pair[1]),
-                        _ => false,
+                assert!(dir != "src" || !imports.contains(&&**later), "{user} imports {later}");
+                for (kind, name) in theirs.difference(own) {
+                    let is_used = match *kind {
+                        "fn" => code.contains(&format!("self.{name}(")),
+                        _ => imports.contains(name),
                     };
-                    assert!(!is_used, "{user} uses {} of {later}", pair[1]);
+                    assert!(!is_used, "{user} uses {name} of {later}");
                 }
             }
         }

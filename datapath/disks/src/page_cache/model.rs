@@ -105,6 +105,7 @@ fn a_million_objects_stay() {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask test"]
 fn a_fixed_part_of_a_larger_dataset_stays() {
     for (times, share) in [(2, 50), (5, 20)] {
         for mut host in Host::each() {
