@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use parking_lot::Mutex;
-use weir_cluster::ClusterView;
+use weir_cluster::{CacheRule, ClusterView};
 use weir_types::Bucket;
 use weir_types::limits::BUDGET_PARTS;
 
@@ -47,11 +47,10 @@ pub(super) struct Counted {
 impl Budget {
     /// The budgets of a view. Those that `known` has already keep their state.
     pub(super) fn all(view: &ClusterView, known: &[Arc<Self>]) -> Vec<Arc<Self>> {
-        let targets = view.budget_shares() as u64;
         let mut all = Vec::new();
         for bucket in view.cache.buckets() {
             for rule in view.cache.rules(bucket) {
-                let Some(share) = rule.budget.map(|bytes| bytes / targets) else { continue };
+                let Some(share) = share_of(rule, view) else { continue };
                 let is_same = |known: &&Arc<Self>| {
                     let [part, _] = &known.parts;
                     known.share == share && part.remote == *bucket && part.prefix == rule.prefix
@@ -71,6 +70,13 @@ impl Budget {
     /// Whether the copy or block of this name counts towards the budget.
     pub(super) fn covers(&self, bucket: &Bucket, name: &str) -> bool {
         self.parts.iter().any(|part| part.stored == *bucket && part.object_of(name).is_some())
+    }
+
+    /// Whether this view has raised or removed the budget. The evictor learns of that only at its next look.
+    pub(super) fn is_lifted(&self, view: &ClusterView) -> bool {
+        let [part, _] = &self.parts;
+        let rule = view.cache.rules(&part.remote).iter().find(|rule| rule.prefix == part.prefix);
+        rule.and_then(|rule| share_of(rule, view)).is_none_or(|share| share > self.share)
     }
 
     /// Adds the bytes of a new copy, and waits for the evictor if they do not fit. Returns whether they fit.
@@ -98,6 +104,10 @@ impl Budget {
     pub(super) fn used(&self) -> u64 {
         self.tally.lock().used()
     }
+}
+
+fn share_of(rule: &CacheRule, view: &ClusterView) -> Option<u64> {
+    rule.budget.map(|bytes| bytes / view.budget_shares() as u64)
 }
 
 /// The bytes that budgets hold for a copy on its way. They go back, unless [`Reserved::keep`] is called.

@@ -193,6 +193,7 @@ impl Room {
         let ask = Ask { need: if is_for_job { Need::Job } else { Need::Fill }, bytes };
         let budgets = self.budgets.load_full();
         let covering = budgets.iter().filter(|budget| budget.covers(named.bucket, named.name.as_str()));
+        let covering = covering.filter(|budget| !budget.is_lifted(view));
         let reserved = Reserved::take(covering, (named.digest, ask), view.index, || self.wake()).await?;
         let space = self.wait(|| space_now(volume), (&view.config.space, view.index), ask).await;
         let is_open = |space: Space| view.config.space.fill(space.used, space.total()) < Fill::Out;

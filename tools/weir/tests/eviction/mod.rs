@@ -112,6 +112,24 @@ fn a_prefetch_makes_room_and_fails_if_it_cannot_fit() {
 
 #[test]
 #[ignore = "slow: cargo xtask test"]
+fn a_budget_that_was_raised_or_removed_fails_no_prefetch() {
+    let tier = Tier::large(1);
+    let changes = [json!({"budget": 16 * MIB}), json!({"unset": ["budget"]})];
+    for (round, change) in changes.iter().cycle().take(6).enumerate() {
+        let prefix = format!("p{round}/");
+        let names = tier.dataset(&format!("p{round}"), 4 * OBJECT);
+        tier.rule(&prefix, json!({"budget": OBJECT / 2}));
+        until("the budget is in force", || {
+            tier.weir(&["evict", "-r", &format!("s3://b/{prefix}")]);
+            tier.prefetch(&prefix).contains("no space in the cache").then_some(())
+        });
+        tier.rule(&prefix, change.clone());
+        assert_eq!((tier.prefetch(&prefix), tier.read(&names)), (String::new(), 0), "{change}");
+    }
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test"]
 fn a_prefix_stays_within_its_budget_on_all_targets() {
     const BUDGET: usize = 24 * MIB;
     let tier = Tier::large(2);
