@@ -93,6 +93,7 @@ def test_from_a_bucket_and_disks_to_a_cluster(hosts, origin):
 
     for host in others:
         shutil.copytree(first.base / "etc/weir", host.base / "first-host")
+        assert "omit --replace" in host.shell(JOIN.replace("--join", "--replace removed --join")).stderr
         host.run(JOIN)
     first.as_administrator(PROTECT + "weir create ais://new")
     assert re.search(r"ec.enabled\s+true", others[1].as_administrator("weir bucket props show ais://new"))
@@ -128,7 +129,8 @@ def test_the_load_tools_take_the_variables_of_s3_clients(hosts):
     ("/disks/7", "/disks/1", "mount the disk first"),
     ("--disk /disks/0", "--disk /disks/1", "twice"),
     ("s3://datasets --user 'a b'", "s3://datasets", "a b"),
-    ("--host 192.0.2.1", "--host weir1.example.com", "listen on 192.0.2.1"),
+    ("--host 192.0.2.1", "--host weir1.example.com", "192.0.2.1, which is no address of this host"),
+    ("--host weir1.example.com --address 192.0.2.1", "--host weir1.example.com", "listen on 192.0.2.1"),
     ("--host https://weir1.example.com", "--host weir1.example.com", "without a scheme or a port"),
     ("--host weir1.example.com:8080", "--host weir1.example.com", "without a scheme or a port"),
 ])

@@ -1,6 +1,7 @@
 //! The disks, the address and the origin of a new node: from the flags, or from a person at a terminal.
 
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::io::ErrorKind;
+use std::net::{IpAddr, SocketAddr, TcpListener, ToSocketAddrs};
 use std::path::PathBuf;
 
 use weir_types::Provider;
@@ -149,6 +150,12 @@ fn address_of(host: &str) -> Result<IpAddr, ToolError> {
         Some(ip) if ip.is_loopback() && host != "localhost" && host.parse::<IpAddr>().is_err() => {
             refused(&format!("the name has the loopback address {ip} here"))
         }
+        // A new host may take the name of a lost one before DNS knows that.
+        Some(ip) if is_foreign(ip) => refused(&format!("it leads to {ip}, which is no address of this host")),
         Some(ip) => Ok(ip),
     }
+}
+
+fn is_foreign(ip: IpAddr) -> bool {
+    TcpListener::bind((ip, 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
 }

@@ -69,7 +69,14 @@ impl Joining {
         let silent =
             || ToolError::Usage("--replace: no gateway responds. Name one that runs with --seed".into());
         let gateway = self.gateway.as_ref().ok_or_else(silent)?;
-        let lost = cluster::lost_with(&Member::all(gateway)?, host)?;
+        let all = Member::all(gateway)?;
+        if !all.iter().any(|member| member.is_on(host)) {
+            return Err(ToolError::Usage(format!(
+                "--replace: the cluster has no host {host}: `weir show cluster` lists them. If you have removed it \
+                 already, omit --replace"
+            )));
+        }
+        let lost = cluster::lost_with(&all, host)?;
         lost.iter().try_for_each(|member| member.expect_stopped(gateway))?;
         Ok((gateway, lost))
     }
