@@ -19,7 +19,7 @@ pub(super) fn find(live: &Live, hosts: &[Host<'_>]) -> Vec<Problem> {
         found.push(warning(
             Kind::FewVoters,
             "Two gateways: if either goes offline, the cluster loses quorum and becomes read-only".into(),
-            "Add a third one: weir cluster add --role gateway",
+            "Add a third host with weir init --join, or a gateway with weir cluster add --role gateway",
         ));
     }
     found
