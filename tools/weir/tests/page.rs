@@ -247,7 +247,8 @@ fn the_page_shows_problems(cluster: &mut Cluster) {
     let top = weir(cluster, &["top", "--once"]);
     assert!(top.contains("all well") && top.contains("mp1"), "{top}");
     let check = |cluster: &Cluster| cluster.of(0, "GET /v1/health?problems=true", &[], b"");
-    assert_eq!(check(cluster).status, 200);
+    // The check shares its list with `/metrics`, which was scraped while the cluster formed.
+    until("the list is gathered again", || (check(cluster).status == 200).then_some(()));
     cluster.nodes[1].kill();
     let live = until("a problem is shown", || {
         let live = state(cluster)?;
