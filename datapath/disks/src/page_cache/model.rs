@@ -98,7 +98,7 @@ fn a_dataset_that_fits_stays_from_its_second_epoch_and_returns_after_a_loss() {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask ci"]
+#[ignore = "slow: cargo xtask test"]
 fn a_million_objects_stay() {
     let mut host = Host::new(64, 64 << 30, 32 << 10, false);
     assert_eq!(host.epochs(0..1_000_000), [DIRECT, LOADED, HIT]);
