@@ -96,10 +96,10 @@ pub(crate) async fn bring(shard: &Rc<Shard>, place: &Place, reason: Reason) -> R
     cold::origins(shard, place)?;
     for _ in 0..FLIGHTS_MAX {
         let map_version = shard.view().smap.version;
-        let (flight, is_own) = match join(shard, place).await? {
+        let flight = match join(shard, place).await? {
             Joined::Present => return Ok(None),
-            Joined::Follows(flight) => (flight, false),
-            Joined::Leads(lead) => (start_for(shard, place, lead, None, reason).flight, true),
+            Joined::Follows(flight) => flight,
+            Joined::Leads(lead) => start_for(shard, place, lead, None, reason).flight,
         };
         match async { flight.finished().await.and(flight.head().await) }.await {
             Ok(head) if map_version == shard.view().smap.version => return Ok(head.size),
@@ -107,8 +107,6 @@ pub(crate) async fn bring(shard: &Rc<Shard>, place: &Place, reason: Reason) -> R
                 return Ok(head.size);
             }
             Ok(_) | Err(FlightError::Abandoned) => {}
-            // A job gets room that a client's read does not.
-            Err(FlightError::NoSpace) if reason == Reason::Job && !is_own => {}
             Err(error) => return Err(error.into()),
         }
     }
