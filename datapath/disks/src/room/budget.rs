@@ -47,10 +47,11 @@ pub(super) struct Counted {
 impl Budget {
     /// The budgets of a view. Those that `known` has already keep their state.
     pub(super) fn all(view: &ClusterView, known: &[Arc<Self>]) -> Vec<Arc<Self>> {
+        let targets = view.budget_shares();
         let mut all = Vec::new();
         for bucket in view.cache.buckets() {
             for rule in view.cache.rules(bucket) {
-                let Some(share) = share_of(rule, view) else { continue };
+                let Some(share) = share_of(rule, targets) else { continue };
                 let is_same = |known: &&Arc<Self>| {
                     let [part, _] = &known.parts;
                     known.share == share && part.remote == *bucket && part.prefix == rule.prefix
@@ -76,7 +77,7 @@ impl Budget {
     pub(super) fn is_lifted(&self, view: &ClusterView) -> bool {
         let [part, _] = &self.parts;
         let rule = view.cache.rules(&part.remote).iter().find(|rule| rule.prefix == part.prefix);
-        rule.and_then(|rule| share_of(rule, view)).is_none_or(|share| share > self.share)
+        rule.and_then(|rule| share_of(rule, view.budget_shares())).is_none_or(|share| share > self.share)
     }
 
     /// Adds the bytes of a new copy, and waits for the evictor if they do not fit. Returns whether they fit.
@@ -106,8 +107,8 @@ impl Budget {
     }
 }
 
-fn share_of(rule: &CacheRule, view: &ClusterView) -> Option<u64> {
-    rule.budget.map(|bytes| bytes / view.budget_shares() as u64)
+fn share_of(rule: &CacheRule, targets: usize) -> Option<u64> {
+    rule.budget.map(|bytes| bytes / targets as u64)
 }
 
 /// The bytes that budgets hold for a copy on its way. They go back, unless [`Reserved::keep`] is called.
