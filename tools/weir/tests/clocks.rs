@@ -1,49 +1,15 @@
-//! Hosts with wrong clocks. A preloaded library shifts the wall clock of one process.
+//! Hosts with wrong clocks.
 
-use std::fs;
-use std::os::unix::fs::FileExt as _;
-use std::process::Command;
+use crate::nodes::{Clock, Host, Process, output_of, start_hosts, until, weir_command};
 
-use crate::nodes::{Host, Process, output_of, start_hosts, until, weir_command};
-
-const SHIFT: &str = r#"
-#define _GNU_SOURCE
-#include <dlfcn.h>
-#include <fcntl.h>
-#include <sys/mman.h>
-#include <time.h>
-int clock_gettime(clockid_t id, struct timespec *now) {
-    static int (*real)(clockid_t, struct timespec *);
-    static volatile long *seconds;
-    if (!real) {
-        seconds = mmap(0, 8, PROT_READ, MAP_SHARED, open("shift", O_RDONLY | O_CLOEXEC), 0);
-        real = dlsym(RTLD_NEXT, "clock_gettime");
-    }
-    int status = real(id, now);
-    if (id == CLOCK_REALTIME) now->tv_sec += *seconds;
-    return status;
-}
-"#;
-
-/// From now on, the host's clock is this far ahead.
-fn shift(host: &Host, seconds: i64) {
-    let file = fs::File::options().create(true).truncate(false).write(true).open(host.base.join("shift"));
-    file.unwrap().write_all_at(&seconds.to_ne_bytes(), 0).unwrap();
-}
-
-fn restart_shifted(host: &mut Host, seconds: i64) {
+/// Restarts a host with a clock that is this far ahead.
+fn restart_shifted(host: &mut Host, seconds: i64) -> Clock {
     host.process = None;
-    shift(host, seconds);
-    fs::write(host.base.join("shift.c"), SHIFT).unwrap();
-    output_of(
-        Command::new("cc")
-            .args(["-shared", "-fPIC", "-o", "shift.so", "shift.c", "-ldl"])
-            .current_dir(&host.base),
-    );
-    let mut command = weir_command();
+    let (clock, mut command) = (Clock::ahead(&host.base, seconds), weir_command());
     command.args(["serve", "--config", "etc/weir.toml", "--no-pin", "--shards", "1", "--buffers", "128"]);
-    command.env("LD_PRELOAD", host.base.join("shift.so")).current_dir(&host.base);
+    clock.give_to(command.current_dir(&host.base));
     host.process = Some(Process::logged(&mut command, &host.base.join("log")));
+    clock
 }
 
 fn until_top(host: &Host, text: &str) -> String {
@@ -61,7 +27,7 @@ fn a_host_with_a_wrong_clock_is_named_and_leaves_service_until_it_is_right() {
     start_hosts(&mut hosts);
     let key = hosts[0].key();
     // The others stay up, although this is their seed.
-    restart_shifted(&mut hosts[0], 90);
+    let mut clock = restart_shifted(&mut hosts[0], 90);
     let [wrong, right, _] = &hosts;
     let until_status = |line, status| {
         until(line, || wrong.ask(&key, line, &[], b"").filter(|answer| answer.status == status)).text()
@@ -75,7 +41,7 @@ fn a_host_with_a_wrong_clock_is_named_and_leaves_service_until_it_is_right() {
         let said = until_top(host, "The clock of 127.0.0.1 is");
         assert!(said.contains("s ahead") && !said.contains("--lost"), "{said}");
     }
-    shift(wrong, -20);
+    clock.set_ahead(-20);
     until_status("GET /v1/health?serving=true", 200);
     until_top(right, "s behind");
 }
@@ -86,12 +52,12 @@ fn a_step_expires_no_object() {
     let dir = tempfile::tempdir().unwrap();
     let mut host = Host::new(dir.path(), "host");
     host.init(&["--admin"]);
-    restart_shifted(&mut host, 0);
+    let mut clock = restart_shifted(&mut host, 0);
     host.map();
     let (key, weir) = (host.key(), |words: &[&str]| output_of(&mut host.command(words)));
     weir(&["create", "ais://scratch"]);
     assert_eq!(host.ask(&key, "PUT /s3/scratch/new", &[], b"x").unwrap().status, 200);
-    shift(&host, 10 * 86_400);
+    clock.set_ahead(10 * 86_400);
     let rules = r#"{"Rules": [{"Status": "Enabled", "Filter": {"Prefix": ""}, "Expiration": {"Days": 2}}]}"#;
     weir(&["bucket", "lifecycle", "set", "ais://scratch", rules]);
     let live = || {
@@ -108,6 +74,6 @@ fn a_step_expires_no_object() {
         })
     });
     assert!(live["problems"].to_string().contains("clock_step"), "{live}");
-    shift(&host, 0);
+    clock.set_ahead(0);
     assert_eq!(host.ask(&key, "GET /s3/scratch/new", &[], b"").unwrap().status, 200);
 }

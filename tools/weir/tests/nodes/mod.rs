@@ -2,6 +2,7 @@
 
 #![allow(dead_code, unused_imports, reason = "each test uses what it needs")]
 
+mod clock;
 mod host;
 mod http;
 mod process;
@@ -19,6 +20,7 @@ use base64::Engine as _;
 use serde_json::Value;
 pub(crate) use weir_chaos::ports::free_ports;
 
+pub(crate) use self::clock::*;
 pub(crate) use self::host::*;
 pub(crate) use self::http::*;
 pub(crate) use self::process::*;

@@ -21,10 +21,16 @@ pub(super) const LEAN: [&str; 3] = ["--no-pin", "--buffers", "128"];
 const ACCOUNTS: [&str; 4] =
     ["AWS_ACCESS_KEY_ID", "AZURE_STORAGE_ACCOUNT", "GOOGLE_APPLICATION_CREDENTIALS", "GOOGLE_CLOUD_PROJECT"];
 
+/// `cargo xtask night aarch64` sets this variable to a script that runs another build under emulation.
+const EMULATED: &str = "WEIR_TEST_PROGRAM";
+
+pub(crate) fn is_emulated() -> bool {
+    std::env::var_os(EMULATED).is_some()
+}
+
 /// A command without input and without [`ACCOUNTS`]. It does not ask the metadata service of AWS.
 pub(crate) fn command_of(program: impl AsRef<OsStr>) -> Command {
-    // `cargo xtask night aarch64` names a script that runs another build under emulation.
-    let substitute = std::env::var_os("WEIR_TEST_PROGRAM").filter(|_| program.as_ref() == WEIR);
+    let substitute = std::env::var_os(EMULATED).filter(|_| program.as_ref() == WEIR);
     let mut command = Command::new(substitute.as_deref().unwrap_or(program.as_ref()));
     for name in ACCOUNTS {
         command.env_remove(name);

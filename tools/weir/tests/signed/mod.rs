@@ -19,10 +19,21 @@ fn hmac(key: &[u8], text: &str) -> Vec<u8> {
 impl Key {
     /// The header lines of a request with an unsigned body. They include `fields`, whose names must be in lower case.
     pub(crate) fn headers(&self, method: &str, target: &str, fields: &[&str]) -> Vec<String> {
+        self.headers_at(SystemTime::now(), method, target, fields)
+    }
+
+    /// The same for a node whose clock shows this time.
+    pub(crate) fn headers_at(
+        &self,
+        now: SystemTime,
+        method: &str,
+        target: &str,
+        fields: &[&str],
+    ) -> Vec<String> {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let mut query: Vec<String> = query.split('&').filter(|one| !one.is_empty()).map(with_value).collect();
         query.sort();
-        let now = httpdate::fmt_http_date(SystemTime::now());
+        let now = httpdate::fmt_http_date(now);
         // As in `Sun, 06 Nov 1994 08:49:37 GMT`.
         let (months, part) = ("JanFebMarAprMayJunJulAugSepOctNovDec", |at: usize, len| &now[at..at + len]);
         let month = months.find(part(8, 3)).unwrap() / 3 + 1;

@@ -20,8 +20,6 @@ use answers::Recorded;
 use record::{Begun, text};
 use world::World;
 
-use crate::nodes::WEIR;
-
 /// The archive of the first release.
 const FIRST: &str = "d10e579.tar.gz";
 /// The archive of the second release.
@@ -71,7 +69,7 @@ fn opens(archive: &str) {
         third::files::check(dir.path(), has_fifth);
     }
 
-    let mut world = World::new(dir.path(), Path::new(WEIR));
+    let mut world = World::of_archive(dir.path());
     world.origin.reset();
     if has_fourth {
         fourth::block_origin(&world);

@@ -5,8 +5,11 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::LazyLock;
+use std::time::{Duration, SystemTime};
 
-use crate::nodes::{Answer, During, Process, READY, ask, command_of, free_ports, output_of, repeat, until};
+use crate::nodes::{
+    Answer, Clock, During, Process, READY, WEIR, ask, command_of, free_ports, output_of, repeat, until,
+};
 use crate::origin::FaultOrigin;
 use crate::signed::Key;
 
@@ -20,12 +23,17 @@ pub(crate) const NODES: [&str; 7] = ["alone", "n0", "n1", "n2", "n3", "n4", "n5"
 pub(crate) const ALONE: usize = 0;
 /// An access key in the configuration of the standalone node.
 const KEY: (&str, &str) = ("trainer", "a secret of that time");
+/// The age at which an archive is opened, whatever the date of the test. After a downtime of more than a week, a node delays
+/// expiry for an hour, because its clock may be wrong.
+const AGE: Duration = Duration::from_secs(3 * 86_400);
 
 pub(crate) struct World {
     pub(crate) dir: PathBuf,
     /// Those of [`NODES`] that the directory has.
     pub(crate) nodes: Vec<&'static str>,
     program: PathBuf,
+    /// The clock of all nodes and commands, unless they have the real one.
+    clock: Option<Clock>,
     pub(crate) origin: &'static FaultOrigin,
     ports: [u16; NODES.len()],
     running: Vec<Process>,
@@ -66,8 +74,15 @@ impl World {
         world
     }
 
-    /// The nodes, which do not run yet.
-    pub(crate) fn new(dir: &Path, program: &Path) -> Self {
+    /// The nodes of this version on an unpacked archive. They do not run yet.
+    pub(crate) fn of_archive(dir: &Path) -> Self {
+        let mut world = Self::new(dir, Path::new(WEIR));
+        let recorded = dir.join("answers.json").metadata().unwrap().modified().unwrap();
+        world.clock = Some(Clock::at(dir, recorded + AGE));
+        world
+    }
+
+    fn new(dir: &Path, program: &Path) -> Self {
         // It keeps its port until the process ends.
         static SERVER: LazyLock<FaultOrigin> = LazyLock::new(|| {
             FaultOrigin::on(until("another test has ended", || TcpListener::bind((HOST, ORIGIN)).ok()))
@@ -77,6 +92,7 @@ impl World {
             dir: dir.to_owned(),
             nodes: NODES.into_iter().filter(|name| dir.join(name).exists()).collect(),
             program: program.to_owned(),
+            clock: None,
             origin: &SERVER,
             ports: std::array::from_fn(|i| first + i as u16),
             running: Vec::new(),
@@ -84,9 +100,17 @@ impl World {
         }
     }
 
+    fn weir(&self) -> Command {
+        let mut command = command_of(&self.program);
+        if let Some(clock) = &self.clock {
+            clock.give_to(&mut command);
+        }
+        command
+    }
+
     /// A command that takes the configuration of a node.
     pub(crate) fn command(&self, node: usize, arguments: &[&str]) -> Command {
-        let mut command = command_of(&self.program);
+        let mut command = self.weir();
         command.args(arguments).args(["--config", "weir.toml"]).current_dir(self.dir.join(self.nodes[node]));
         command.arg(format!("--listen=127.0.0.1:{}", self.ports[node]));
         command
@@ -94,7 +118,7 @@ impl World {
 
     /// A command of the administrator for a node.
     pub(crate) fn client(&self, node: usize) -> Command {
-        let mut command = command_of(&self.program);
+        let mut command = self.weir();
         command.env("WEIR_ENDPOINT", format!("http://127.0.0.1:{}", self.ports[node]));
         command.envs(
             self.bearer.rsplit(' ').next().filter(|_| node == ALONE).map(|token| ("WEIR_TOKEN", token)),
@@ -109,7 +133,7 @@ impl World {
         }
         let key = self.dir.join(NODES[ALONE]).join("state/token.key");
         until("the node has its key", || key.exists().then_some(()));
-        let token = output_of(command_of(&self.program).args(["token", "--key-file"]).arg(key));
+        let token = output_of(self.weir().args(["token", "--key-file"]).arg(key));
         self.bearer = format!("Authorization: Bearer {}", token.trim());
         for node in 0..self.nodes.len() {
             until("the node is ready", || {
@@ -178,7 +202,15 @@ impl World {
         let (method, target) = line.split_once(' ').unwrap();
         let credential = match node {
             ALONE if target.starts_with("/v1/") => vec![self.bearer.clone()],
-            ALONE => return ask(self.ports[node], line, &lines(&key.headers(method, target, fields)), body),
+            ALONE => {
+                let now = self.clock.as_ref().map_or_else(SystemTime::now, Clock::now);
+                return ask(
+                    self.ports[node],
+                    line,
+                    &lines(&key.headers_at(now, method, target, fields)),
+                    body,
+                );
+            }
             _ => Vec::new(),
         };
         ask(self.ports[node], line, &[fields, &lines(&credential)].concat(), body)

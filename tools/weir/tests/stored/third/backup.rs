@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::documents::{self, EXPIRING};
 use super::{ENTRIES, cache};
-use crate::nodes::{WEIR, output_of, until};
+use crate::nodes::{output_of, until};
 use crate::stored::answers::Recorded;
 use crate::stored::fourth;
 use crate::stored::world::{ALONE, NODES, World};
@@ -24,7 +24,7 @@ pub(super) fn store(world: &World, node: usize) {
 
 /// Restores the nodes of a newly unpacked archive, and checks their data.
 pub(crate) fn check(dir: &Path, recorded: &[Recorded], has_pending: bool) {
-    let mut world = World::new(dir, Path::new(WEIR));
+    let mut world = World::of_archive(dir);
     restore(&world);
     world.run();
     until("the replicas are in sync, and no job runs", || {
