@@ -221,7 +221,7 @@ def test_a_killed_job_leaves_its_log(hosts):
         ("sh -c 'echo c; kill -9 $$' >log 2>&1", b"c\n"),
         (f'{sys.executable} -c "{pool}"', b"d\n"),
         ("sh -c 'echo e; kill -9 $$' >log", b"e\n"),
-        ("(timeout 0.1 sh -c 'echo f; exec sleep 9'; echo g) >log", b"f\ng\n"),
+        ("(timeout 60 sh -c 'echo f; kill -ALRM $PPID; exec sleep 60'; echo g) >log", b"f\ng\n"),
         ("sh -c 'kill $$' >log", b""),
     ]:
         hosts[0].shell(line)
