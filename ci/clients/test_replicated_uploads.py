@@ -5,7 +5,7 @@ from urllib.parse import urlsplit
 
 import pytest
 from botocore.exceptions import ClientError
-from faults import site
+from faults import run, site
 from gray_calls import Upload
 from harness.losses import until
 
@@ -70,6 +70,36 @@ def ask_owner(at, via, method, path, body):
 def directory(hosts, upload):
     (found,) = (path for host in hosts for path in host.disk.path.rglob(f"%mu/{upload.named['UploadId']}"))
     return found
+
+
+@pytest.mark.parametrize("bucket", ["protected", "sliced", "remote"])
+def test_a_completed_upload_whose_parts_were_left_does_not_come_back(tmp_path, bucket):
+    """An owner that is stopped just after it has stored the object acknowledges the completion, but cannot remove the parts."""
+    with site(tmp_path) as at:
+        leader, via, owner, *_ = at.start_weir([{}] * (4 if bucket == "sliced" else 3))
+        if bucket == "sliced":
+            leader.weir("create", *SLICED, "ais://sliced")
+        leader.weir("cache", "set", "s3://remote", "--write-back")
+        s3, key = via.s3(), owner.owned_key(bucket)
+        # Once the origin has accepted such an upload, the next one needs no origin.
+        Upload(s3, bucket, key).finish()
+        still_open, completed = Upload(s3, bucket, key), Upload(s3, bucket, key)
+        holders = [host for host in at.hosts if any(host.disk.path.rglob(completed.named["UploadId"]))]
+        saved = {directory([host], completed): tmp_path / host.address for host in holders}
+        for path, copy in saved.items():
+            run("cp", "--archive", path, copy)
+        with at.origin_hanging():
+            completed.complete()
+            owner.kill()
+            for path, copy in saved.items():
+                run("cp", "--archive", copy, path)
+            assert copies(at, completed) == 2
+        until("the next owner has the object", lambda: via.ask("HEAD", f"/s3/{bucket}/{key}").status == 200)
+        leader.weir("flush", "s3://remote")
+        owner.start().ready()
+        until("the sync has ended", lambda: via.metric("weir_replicas_settled") == 1, 120)
+        assert (copies(at, completed), copies(at, still_open), listed(s3, bucket)) == (0, 2, [key])
+        completed.get()
 
 
 def test_a_returning_owner_completes_no_upload_with_an_outdated_part(tmp_path):

@@ -4,7 +4,7 @@ use weir_cluster::hrw;
 use weir_disks::ThisTarget;
 use weir_replicas::uploads::{self as protocol, Piece};
 use weir_replicas::{Arrival, Verdict};
-use weir_store::{Change, CommitId, DiskErrorKind, StoreError, UploadInfo, is_replicated_upload};
+use weir_store::{Change, CommitId, DiskErrorKind, Record, StoreError, UploadInfo, is_replicated_upload};
 
 use super::put_stored;
 use crate::fail::Failure;
@@ -34,6 +34,17 @@ pub(crate) async fn remove(shard: &Shard, place: &Place, id: &str) -> Result<(),
 pub(crate) async fn remove_completed(shard: &Shard, place: &Place, id: &str) {
     if let Err(failure) = remove(shard, place, id).await {
         tracing::debug!(name = %place.name, "replicas of a completed upload remain until a sync: {failure}");
+    }
+}
+
+/// Ends the upload that made a pending object, if a former owner has left it open. Once the object is at its origin, a sync
+/// can no longer tell that the upload was completed.
+pub(crate) async fn end_left_open(shard: &Shard, place: &Place, object: &Record) {
+    let Some(id) = uploads::upload_of(object).filter(|id| is_replicated_upload(id)) else { return };
+    if uploads::here(shard, place, id).await.is_ok()
+        && let Err(failure) = uploads::abort(shard, place, id.to_owned()).await
+    {
+        tracing::debug!(name = %place.name, "the parts of a completed upload remain: {failure}");
     }
 }
 
@@ -80,7 +91,8 @@ async fn update_replicas(shard: &Shard, place: &Place, id: &str, plan: u64) -> R
         tracing::info!(bucket = %place.bucket, name = %place.name, "upload {id} is not open at its owner: removing its replicas");
         return replicate(shard, place, id, Piece::Record).await;
     }
-    if synced.contains(plan, id) {
+    // The sync goes on if the key cannot be read, because that may last until an operator acts.
+    if synced.contains(plan, id) || matches!(uploads::completed(shard, place, id).await, Ok(Some(_))) {
         return Ok(());
     }
     replicate(shard, place, id, Piece::Reset).await?;

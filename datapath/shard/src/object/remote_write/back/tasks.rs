@@ -19,7 +19,7 @@ use crate::object::get::{self, Whole};
 use crate::object::place::Place;
 use crate::object::remote_write::send::{Destination, Source};
 use crate::object::remote_write::{self, Through, as_remote};
-use crate::object::{cold, pending, put, write_time};
+use crate::object::{cold, pending, put, replicas, write_time};
 use crate::shard::Shard;
 use crate::task::Task;
 
@@ -53,60 +53,70 @@ pub fn stage(call: EntryCall) -> Task<Staged> {
 pub fn send(call: EntryCall, staged: Option<Staged>) -> Task<()> {
     step(call, async move |shard, call, place| {
         let whole = open(shard, call.id, place).await?;
-        let expected = match (Expected::read(whole.record()), call.supersedes) {
-            // The origin has never had the state on which this change builds.
-            (Some(_), Some(refused)) => Expected::read(open(shard, refused, place).await?.record()),
-            (own, _) => own,
-        };
-        let Some(conditions) = conflicts::conditions_of(shard, place, (call, &whole), expected).await? else {
-            if let Some(Staged { upload, .. }) = staged {
-                drop(
-                    cold::origins(shard, place)?
-                        .abort_upload(&cold::remote_bucket(place), &place.name, upload)
-                        .await,
-                );
-            }
-            return Ok(());
-        };
-        let mut through = Through::reporting(shard, place, call.progress.is_unanswered.clone())?;
-        through.prepare_to_send().await?;
-        let origins = cold::origins(shard, &through.place)?.clone();
-        let (remote, (mut headers, checksum)) = (cold::remote_bucket(place), headers_of(whole.record()));
-        write_time::stamp(place, whole.record(), &mut headers);
-        let request = async |conditions: ChangeConditions| match staged.clone() {
-            _ if call.is_deletion => {
-                Ok(origins.delete(&remote, &place.name, conditions).await.map(|_| None)?)
-            }
-            Some(Staged { upload, parts }) => {
-                let conditions = Some(conditions).filter(|all| remote.completes_on(all)).unwrap_or_default();
-                let done = origins.complete_upload(&remote, &place.name, upload.clone(), parts, conditions);
-                done.await.map(Some).map_err(|error| remote_write::upload::of_upload(error.into(), upload))
-            }
-            None => {
-                let to = Destination::of(shard, place)?.by(&origins);
-                to.put_stored(&whole, (headers.clone(), checksum), conditions).await.map(Some)
-            }
-        };
-        let answer = match request(conditions.clone()).await {
-            // This origin has no conditions, so the HEAD of a moment ago must do.
-            Err(Failure::Origin(OriginError::Denied { status: 501, .. }))
-                if conditions != ChangeConditions::default() =>
-            {
-                request(ChangeConditions::default()).await
-            }
-            answer => answer,
-        };
-        let answer = match answer {
-            Err(failure) if call.is_deletion && is_absent(shard, place, &failure).await => Ok(None),
-            answer => answer,
-        };
-        let Some(written) = through.answered(answer).await? else {
-            through.write.log(weir_types::WriteOutcome::Deleted);
-            return Ok(());
-        };
-        keep(through, &whole, &headers, written, call.is_replaced).await;
+        carry_out(shard, call, place, &whole, staged).await?;
+        replicas::uploads::end_left_open(shard, place, whole.record()).await;
         Ok(())
     })
+}
+
+async fn carry_out(
+    shard: &Rc<Shard>,
+    call: &EntryCall,
+    place: &Place,
+    whole: &Whole<'_>,
+    staged: Option<Staged>,
+) -> Result<(), Failure> {
+    let expected = match (Expected::read(whole.record()), call.supersedes) {
+        // The origin has never had the state on which this change builds.
+        (Some(_), Some(refused)) => Expected::read(open(shard, refused, place).await?.record()),
+        (own, _) => own,
+    };
+    let Some(conditions) = conflicts::conditions_of(shard, place, (call, whole), expected).await? else {
+        if let Some(Staged { upload, .. }) = staged {
+            drop(
+                cold::origins(shard, place)?
+                    .abort_upload(&cold::remote_bucket(place), &place.name, upload)
+                    .await,
+            );
+        }
+        return Ok(());
+    };
+    let mut through = Through::reporting(shard, place, call.progress.is_unanswered.clone())?;
+    through.prepare_to_send().await?;
+    let origins = cold::origins(shard, &through.place)?.clone();
+    let (remote, (mut headers, checksum)) = (cold::remote_bucket(place), headers_of(whole.record()));
+    write_time::stamp(place, whole.record(), &mut headers);
+    let request = async |conditions: ChangeConditions| match staged.clone() {
+        _ if call.is_deletion => Ok(origins.delete(&remote, &place.name, conditions).await.map(|_| None)?),
+        Some(Staged { upload, parts }) => {
+            let conditions = Some(conditions).filter(|all| remote.completes_on(all)).unwrap_or_default();
+            let done = origins.complete_upload(&remote, &place.name, upload.clone(), parts, conditions);
+            done.await.map(Some).map_err(|error| remote_write::upload::of_upload(error.into(), upload))
+        }
+        None => {
+            let to = Destination::of(shard, place)?.by(&origins);
+            to.put_stored(whole, (headers.clone(), checksum), conditions).await.map(Some)
+        }
+    };
+    let answer = match request(conditions.clone()).await {
+        // This origin has no conditions, so the HEAD of a moment ago must do.
+        Err(Failure::Origin(OriginError::Denied { status: 501, .. }))
+            if conditions != ChangeConditions::default() =>
+        {
+            request(ChangeConditions::default()).await
+        }
+        answer => answer,
+    };
+    let answer = match answer {
+        Err(failure) if call.is_deletion && is_absent(shard, place, &failure).await => Ok(None),
+        answer => answer,
+    };
+    let Some(written) = through.answered(answer).await? else {
+        through.write.log(weir_types::WriteOutcome::Deleted);
+        return Ok(());
+    };
+    keep(through, whole, &headers, written, call.is_replaced).await;
+    Ok(())
 }
 
 /// Whether the origin has no object under a key whose deletion has failed.
