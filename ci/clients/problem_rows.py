@@ -25,44 +25,14 @@ from harness.node import ROOT, binary, toml
 from harness.provider import Provider
 from harness.wire import Closed
 
-# Shifts the wall clock of a process by the first number of a file. If the second is set, the clock fails once on an I/O thread.
-CLOCK = r"""
-#define _GNU_SOURCE
-#include <dlfcn.h>
-#include <errno.h>
-#include <fcntl.h>
-#include <stdlib.h>
-#include <string.h>
-#include <sys/mman.h>
-#include <sys/prctl.h>
-#include <time.h>
-int clock_gettime(clockid_t id, struct timespec *now) {
-    static int (*real)(clockid_t, struct timespec *);
-    static volatile long *told;
-    if (!real) {
-        told = mmap(0, 16, PROT_READ | PROT_WRITE, MAP_SHARED, open(getenv("CLOCK_FILE"), O_RDWR | O_CLOEXEC), 0);
-        real = dlsym(RTLD_NEXT, "clock_gettime");
-    }
-    int status = real(id, now);
-    char thread[16];
-    if (id != CLOCK_REALTIME) return status;
-    now->tv_sec += told[0];
-    if (!told[1] || prctl(PR_GET_NAME, thread) || !strstr(thread, "shard")) return status;
-    told[1] = 0;
-    errno = EIO;
-    return -1;
-}
-"""
-
 
 class ClockedHost(WeirHost):
     """A host whose clock the test sets."""
 
     def __init__(self, at, **arguments):
         super().__init__(at, **arguments)
-        source, library, self.clock = (self.base / name for name in ("clock.c", "clock.so", "clock"))
-        source.write_text(CLOCK)
-        run("cc", "-shared", "-fPIC", "-o", library, source, "-ldl")
+        library, self.clock = self.base / "clock.so", self.base / "clock"
+        run("cc", "-shared", "-fPIC", "-o", library, ROOT / "ci/clients/harness/clock.c", "-ldl")
         self.clock.write_bytes(bytes(16))
         self.command = ["env", f"LD_PRELOAD={library}", f"CLOCK_FILE={self.clock}", *self.command]
 

@@ -1,5 +1,6 @@
 """Open multipart uploads outlive their owner (decision 105), and a retry recognizes its own conditional write."""
 
+import contextlib
 import os
 from urllib.parse import urlsplit
 
@@ -24,13 +25,19 @@ def listed(s3, bucket):
     return sorted(upload["Key"] for upload in s3.list_multipart_uploads(Bucket=bucket).get("Uploads", []))
 
 
-@pytest.mark.parametrize("bucket", ["protected", "sliced", "remote"])
-def test_uploads_go_on_without_their_owner_and_after_its_return(tmp_path, bucket):
+@contextlib.contextmanager
+def cluster_for(tmp_path, bucket):
     with site(tmp_path) as at:
         leader, via, owner, *_ = at.start_weir([{}] * (4 if bucket == "sliced" else 3))
         if bucket == "sliced":
             leader.weir("create", *SLICED, "ais://sliced")
         leader.weir("cache", "set", "s3://remote", "--write-back")
+        yield at, leader, via, owner
+
+
+@pytest.mark.parametrize("bucket", ["protected", "sliced", "remote"])
+def test_uploads_go_on_without_their_owner_and_after_its_return(tmp_path, bucket):
+    with cluster_for(tmp_path, bucket) as (at, _, via, owner):
         s3, exclusive = via.s3(), {} if bucket == "remote" else {"IfNoneMatch": "*"}
         *keys, late_key = (owner.owned_key(bucket, f"{number}-") for number in range(5))
         early, completed, aborted, changed = (Upload(s3, bucket, key, Metadata={"step": "7"}) for key in keys)
@@ -75,11 +82,7 @@ def directory(hosts, upload):
 @pytest.mark.parametrize("bucket", ["protected", "sliced", "remote"])
 def test_a_completed_upload_whose_parts_were_left_does_not_come_back(tmp_path, bucket):
     """An owner that is stopped just after it has stored the object acknowledges the completion, but cannot remove the parts."""
-    with site(tmp_path) as at:
-        leader, via, owner, *_ = at.start_weir([{}] * (4 if bucket == "sliced" else 3))
-        if bucket == "sliced":
-            leader.weir("create", *SLICED, "ais://sliced")
-        leader.weir("cache", "set", "s3://remote", "--write-back")
+    with cluster_for(tmp_path, bucket) as (at, leader, via, owner):
         s3, key = via.s3(), owner.owned_key(bucket)
         # Once the origin has accepted such an upload, the next one needs no origin.
         Upload(s3, bucket, key).finish()

@@ -8,25 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use super::{is_emulated, output_of};
 
-const SHIFT: &str = r#"
-#define _GNU_SOURCE
-#include <dlfcn.h>
-#include <fcntl.h>
-#include <stdlib.h>
-#include <sys/mman.h>
-#include <time.h>
-int clock_gettime(clockid_t id, struct timespec *now) {
-    static int (*real)(clockid_t, struct timespec *);
-    static volatile long *seconds;
-    if (!real) {
-        seconds = mmap(0, 8, PROT_READ, MAP_SHARED, open(getenv("SHIFT_FILE"), O_RDONLY | O_CLOEXEC), 0);
-        real = dlsym(RTLD_NEXT, "clock_gettime");
-    }
-    int status = real(id, now);
-    if (id == CLOCK_REALTIME) now->tv_sec += *seconds;
-    return status;
-}
-"#;
+const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../ci/clients/harness/clock.c");
 
 pub(crate) struct Clock {
     dir: PathBuf,
@@ -36,9 +18,9 @@ pub(crate) struct Clock {
 impl Clock {
     /// A clock that is this far ahead of the real one. Its files go into `dir`.
     pub(crate) fn ahead(dir: &Path, seconds: i64) -> Self {
-        fs::write(dir.join("shift.c"), SHIFT).unwrap();
+        fs::write(dir.join("shift"), [0; 16]).unwrap();
         let mut compiler = Command::new(if is_emulated() { "aarch64-linux-gnu-gcc" } else { "cc" });
-        output_of(compiler.args(["-shared", "-fPIC", "-o", "shift.so", "shift.c", "-ldl"]).current_dir(dir));
+        output_of(compiler.args(["-shared", "-fPIC", "-o", "shift.so", SOURCE, "-ldl"]).current_dir(dir));
         let mut clock = Self { dir: dir.to_owned(), ahead_seconds: 0 };
         clock.set_ahead(seconds);
         clock
@@ -52,7 +34,7 @@ impl Clock {
 
     /// Steps the clock, also in the processes that run already.
     pub(crate) fn set_ahead(&mut self, seconds: i64) {
-        let file = fs::File::options().create(true).truncate(false).write(true).open(self.dir.join("shift"));
+        let file = fs::File::options().write(true).open(self.dir.join("shift"));
         file.unwrap().write_all_at(&seconds.to_ne_bytes(), 0).unwrap();
         self.ahead_seconds = seconds;
     }
@@ -69,6 +51,6 @@ impl Clock {
             true => command.env("QEMU_SET_ENV", format!("LD_PRELOAD={}", library.display())),
             false => command.env("LD_PRELOAD", library),
         };
-        command.env("SHIFT_FILE", self.dir.join("shift"));
+        command.env("CLOCK_FILE", self.dir.join("shift"));
     }
 }
