@@ -47,9 +47,13 @@ def refused_move(rule):
 def test_a_writer_repairs_a_refusal_even_in_a_full_rule(rule, repair, order):
     rule.site.weir("cache", "set", rule.uri, "--max-pending-changes", "3")
     refused_move(rule)
+    begun = len(rule.gate.changes)
     getattr(rule.s3, repair)(**rule.at("moved"))
     rule.flush()
     assert [name.split("/")[1] for _, name in rule.gate.changes if "write-test" not in name] == order
+    # An object would show in listings, and stay if the node died before it was deleted.
+    assert {method for method, name in rule.gate.changes[begun:] if "write-test" in name} == {"DELETE"}
+    assert "write-test" not in str(rule.direct.list_multipart_uploads(Bucket=rule.at("")["Bucket"]).get("Uploads"))
     assert rule.objects(rule.direct) == {"moved.index": b"x"} | ({"moved": b""} if repair == "put_object" else {})
 
 

@@ -8,7 +8,7 @@ use weir_cache::Owner;
 use weir_cache::back::{Label, New, Queue, Risk, WriteMode};
 use weir_store::{Outcome, RemoteIdentity, StoreError};
 use weir_types::{Bucket, EntryId, Error, ObjectName};
-use weir_work::{Entries, EntryCall, RemoteOrigin, Staged, unsupported};
+use weir_work::{Entries, EntryCall, RemoteOrigin, Staged, TestWrite, unsupported};
 
 use crate::backend::Node;
 use crate::cached::{Failed, RemoteKey};
@@ -104,7 +104,13 @@ impl Entries for Node {
         Err(unsupported("deleting many remote objects"))
     }
 
-    async fn try_write(&self, _: &Bucket, _: &RemoteOrigin, _: ObjectName) -> Result<(), Error> {
+    async fn try_write(
+        &self,
+        _: &Bucket,
+        _: &RemoteOrigin,
+        _: ObjectName,
+        _: TestWrite,
+    ) -> Result<(), Error> {
         runtime::sleep(by_chance(BODY_MAX)).await;
         origin::with(|origin, _| {
             if origin.denies_all || origin.is_down { Err(Error::invalid("refused")) } else { Ok(()) }

@@ -35,4 +35,4 @@ pub use records::Records;
 pub use remote::{FetchReport, Queues, Remote, RemoteEntry, RemoteOrigin, RemotePage, RemoteQuery};
 pub use repairs::Repairs;
 pub use state::KeyState;
-pub use write_back::{Entries, EntryCall, Sending, Staged};
+pub use write_back::{Entries, EntryCall, Sending, Staged, TestWrite};

@@ -28,8 +28,23 @@ pub trait Entries: Send + Sync {
         names: Vec<ObjectName>,
     ) -> Result<Vec<Result<(), Error>>, Error>;
 
-    /// Writes an empty object at an origin, and deletes it. Any node can do this.
-    async fn try_write(&self, bucket: &Bucket, origin: &RemoteOrigin, name: ObjectName) -> Result<(), Error>;
+    /// Writes to a name at an origin, and deletes it. Any node can do this.
+    async fn try_write(
+        &self,
+        bucket: &Bucket,
+        origin: &RemoteOrigin,
+        name: ObjectName,
+        test: TestWrite,
+    ) -> Result<(), Error>;
+}
+
+/// The request that shows whether an origin accepts writes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum TestWrite {
+    /// An empty object. It stays if its deletion fails, so a user must get that error.
+    Object,
+    /// One part of an upload that is then aborted. No object appears, even if the node dies meanwhile.
+    Part,
 }
 
 /// A request about one pending change.

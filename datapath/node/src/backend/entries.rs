@@ -1,11 +1,11 @@
 //! The pending changes of remote objects. The shards do the work on them.
 
 use async_trait::async_trait;
-use weir_origin::{ChangeConditions, PutCall};
+use weir_origin::{ChangeConditions, ObjectHeaders, PutCall};
 use weir_shard::object::remote_write::back;
 use weir_types::md5::Md5;
 use weir_types::{Bucket, Error, ObjectName};
-use weir_work::{Entries, EntryCall, RemoteOrigin, Staged};
+use weir_work::{Entries, EntryCall, RemoteOrigin, Staged, TestWrite};
 
 use super::NodeBackend;
 use super::remote::remote_bucket;
@@ -32,14 +32,42 @@ impl Entries for NodeBackend {
         self.give(back::delete_later(bucket.clone(), names)).await
     }
 
-    async fn try_write(&self, bucket: &Bucket, origin: &RemoteOrigin, name: ObjectName) -> Result<(), Error> {
+    async fn try_write(
+        &self,
+        bucket: &Bucket,
+        origin: &RemoteOrigin,
+        name: ObjectName,
+        test: TestWrite,
+    ) -> Result<(), Error> {
         let remote = remote_bucket(bucket, origin);
-        let (origins, call) = (self.origin(remote.kind())?, PutCall::default());
-        call.md5.get_or_init(|| Md5::default().finish());
-        let (mut tries, written) = origins.put(&remote, &name, call);
-        // The body is empty, so each try gets it by the drop of its sink.
-        let feed = async { while tries.next().await.is_some() {} };
-        futures_util::future::join(feed, written).await.1?;
+        let origins = self.origin(remote.kind())?;
+        let put = async |body: &'static [u8], part| {
+            let (call, mut md5) =
+                (PutCall { bytes: body.len() as u64, part, ..PutCall::default() }, Md5::default());
+            md5.update(body);
+            call.md5.get_or_init(|| md5.finish());
+            let (mut tries, written) = origins.put(&remote, &name, call);
+            let feed = async {
+                while let Some(mut sink) = tries.next().await {
+                    if !body.is_empty() {
+                        sink.send(body.into()).await;
+                    }
+                }
+            };
+            futures_util::future::join(feed, written).await.1
+        };
+        match test {
+            TestWrite::Object => put(b"", None).await?,
+            TestWrite::Part => {
+                let upload = origins.begin_upload(&remote, &name, ObjectHeaders::default()).await?;
+                // An empty part would not be sent to Azure.
+                let written = put(b"\n", Some((upload.clone(), 1))).await;
+                if let Err(error) = origins.abort_upload(&remote, &name, upload).await {
+                    tracing::warn!("an upload is left at the origin of {bucket}: {error}");
+                }
+                written?
+            }
+        };
         let deleted = origins.delete(&remote, &name, ChangeConditions::default()).await;
         deleted
             .map(drop)

@@ -9,7 +9,7 @@ use weir_types::limits::{
     ACCEPTED_HEADERS_MAX, PENDING_CHANGES_USUAL, PENDING_REPLICAS_USUAL, PENDING_SHARE_OF_DISKS,
 };
 use weir_types::{Bucket, Error, ObjectName};
-use weir_work::RemoteOrigin;
+use weir_work::{RemoteOrigin, TestWrite};
 
 use super::LOOK;
 use crate::core::Core;
@@ -58,19 +58,25 @@ impl Core {
                 view.index,
                 view.is_finalized(),
             )?;
-            let tried = self.try_write(bucket, prefix, u64::from_le_bytes(runtime::random())).await;
+            let tried = self.try_write(bucket, prefix, TestWrite::Object).await;
             tried
                 .map_err(|error| error.about("write-back needs an origin that takes writes and deletions"))?;
         }
         self.edit_write_back(bucket, prefix, edit).await
     }
 
-    /// Writes and deletes an empty object under a prefix at the origin.
-    pub(super) async fn try_write(&self, bucket: &Bucket, prefix: &str, nonce: u64) -> Result<(), Error> {
+    /// Tests whether the origin accepts writes and deletions under a prefix.
+    pub(super) async fn try_write(
+        &self,
+        bucket: &Bucket,
+        prefix: &str,
+        test: TestWrite,
+    ) -> Result<(), Error> {
+        let nonce = u64::from_le_bytes(runtime::random());
         let name =
             ObjectName::new(format!("{prefix}.weir-write-test-{nonce:016x}")).map_err(Error::invalid)?;
         let origin = RemoteOrigin::of(&*self.view()?, bucket);
-        self.backend.entries()?.try_write(bucket, &origin, name).await
+        self.backend.entries()?.try_write(bucket, &origin, name, test).await
     }
 
     /// The bytes of the targets' file systems.

@@ -12,7 +12,7 @@ use weir_cache::back::{self, Bell, Done, Queue, Step, Sums};
 use weir_cache::{Bug, injected};
 use weir_store::Terms;
 use weir_types::{Class, Error};
-use weir_work::EntryCall;
+use weir_work::{EntryCall, TestWrite};
 
 use super::LOOK;
 use super::rounds::rule_of;
@@ -106,7 +106,7 @@ impl Core {
             call.is_replaced && self.view()?.is_finalized() && !injected(Bug::RefusalNeverRepaired);
         if !(may_repair
             && done.as_ref().is_err_and(is_refusal)
-            && self.try_write(&queue.bucket, &queue.prefix, 0).await.is_ok())
+            && self.try_write(&queue.bucket, &queue.prefix, TestWrite::Part).await.is_ok())
         {
             return done;
         }
