@@ -9,6 +9,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import tempfile
 import urllib.parse
 
 import boto3
@@ -255,8 +256,11 @@ def used_mib(path):
 def test_the_cache_keeps_to_its_size(origin, tmp_path):
     origin.make("data", "set/", 2 * MIB, count=200)
     env, most = runs.variables(origin.url, tmp_path), 0
-    with running(env, ["--size", "200MiB"]) as client:
+    with running(env, ["--size", "200MiB"]) as client, tempfile.TemporaryFile(dir=tmp_path) as checkpoint:
+        os.posix_fallocate(checkpoint.fileno(), 0, 400 * MIB)
         for number in range(200):
+            # The job frees space on the same file system, which the cache must not take.
+            checkpoint.truncate(4 * MIB * min(100, 199 - number))
             assert len(read(client, f"set/{number:08}")) == 2 * MIB
             most = max(most, used_mib(tmp_path))
     assert 140 <= most <= 210

@@ -190,7 +190,8 @@ async fn begin(
     let failed =
         |error| StartError::Mountpath { path: config.path.display().to_string(), error: Box::new(error) };
     let buffered_only = Arc::new(AtomicBool::new(false));
-    let disk = open_disk(handle, &config.path, Role::Committer, &buffered_only)?;
+    let mut disk = open_disk(handle, &config.path, Role::Committer, &buffered_only)?;
+    disk.charge_to(config.options.allowance.clone());
     root.check(disk.root_dir())
         .map_err(|error| StartError::Io { what: config.path.display().to_string(), error })?;
     let mountpath = Mountpath::attach(&disk, &config.attach, config.options.clone()).await.map_err(failed)?;

@@ -84,6 +84,7 @@ impl Volumes {
             own.never_block();
         }
         own.watch_with(disk.watch.clone());
+        own.charge_to(disk.mountpath.options().allowance.clone());
         let volume = Volume::new(own, disk.mountpath.clone());
         // Do not cache the volume of a disk that has left the set: only this caller uses it.
         if self.disks.load().has(disk.id) {

@@ -2,6 +2,7 @@
 //! how objects are stored, and what only a real file system does: refuse calls, run out of space and share
 //! extents.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::Instant;
 
@@ -44,6 +45,34 @@ fn an_object_with_the_name_of_a_directory_leaves_direct_reads_on() {
         let refused = n.bench.refuses_direct();
         assert_eq!(n.range("in", Access::Direct, None).unwrap(), b"2");
         assert_eq!(n.bench.refuses_direct(), refused, "{role:?}");
+    });
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask ci"]
+fn the_allowance_follows_du_through_writes_overwrites_and_deletions() {
+    everywhere(|dir, role| {
+        let mut n = Node::start(dir, role, 1);
+        let expect_du = |n: &mut Node, step: &str| {
+            n.settle();
+            let du = std::process::Command::new("du").arg("-sB1").arg(dir).output().unwrap().stdout;
+            let du: u64 = String::from_utf8(du).unwrap().split('\t').next().unwrap().parse().unwrap();
+            // The mountpath's own directory is not charged.
+            let (charged, own) = (n.bench.allowance.used(), dir.metadata().unwrap().blocks() * 512);
+            assert_eq!(charged + own, du, "{role:?} in {dir:?}, after {step}");
+        };
+        let sizes = [0, 100, 70_000, MIB + 1, 5 * MIB];
+        for (round, is_announced) in [true, false].into_iter().enumerate() {
+            for (i, size) in sizes.into_iter().enumerate() {
+                let name = format!("dir{}/o", (i + round) % sizes.len());
+                n.put_as(&name, &vec![1; size], &written(is_announced.then_some(size))).unwrap();
+            }
+            expect_du(&mut n, "the writes");
+        }
+        drop(n.prepare(&vec![1; 2 * MIB], &written(None)).unwrap());
+        expect_du(&mut n, "an abandoned write");
+        (0..sizes.len()).for_each(|i| n.delete(&format!("dir{i}/o")).unwrap());
+        expect_du(&mut n, "the deletions");
     });
 }
 

@@ -29,7 +29,7 @@ use crate::certificates::Certificates;
 use crate::disk_thread::{DiskManager, DiskManagerConfig, DiskThread};
 use crate::health::HealthChecks;
 use crate::issuers::{self, Issuers};
-use crate::job::{self, Accountant};
+use crate::job::{self, Recount};
 use crate::lock::ProcessLocks;
 use crate::plan::HostPlan;
 use crate::port::Port;
@@ -72,7 +72,7 @@ pub struct Node {
     _certificates: Option<Certificates>,
     _issuers: Option<Issuers>,
     _audit: Option<AuditWriter>,
-    _accountant: Option<Accountant>,
+    _recount: Option<Recount>,
     usage: UsageThread,
     stop_signals: StopSignals,
     _locks: ProcessLocks,
@@ -170,15 +170,9 @@ impl Node {
         let promote = PromoteDirs::new(&config.promote_dirs);
         let transformers = etl::transformers(&config);
         let metrics: Vec<_> = (0..plan.threads.shards()).map(|_| Arc::new(ShardMetrics::default())).collect();
-        let start_accountant = |(allowance, (_, disk)): (_, (_, &PathBuf))| {
-            let (shards, origins) = (metrics.clone(), origins.handle());
-            Accountant::start(allowance, disk.clone(), move || {
-                let stats = origins.stats();
-                let uploaded: u64 = shards.iter().map(|shard| shard.bytes_in.load(Ordering::Relaxed)).sum();
-                (stats.requests, stats.bytes + uploaded)
-            })
-        };
-        let accountant = allowance.zip(job_disk).map(start_accountant).transpose()?;
+        let start_recount =
+            |(allowance, (_, disk)): (_, (_, &PathBuf))| Recount::start(allowance, disk.clone());
+        let recount = allowance.zip(job_disk).map(start_recount).transpose()?;
         let id = if config.role.has_target() { &identity.target } else { &identity.gateway };
         let slow = Duration::from_millis(config.slow_request_ms);
         let recorder = Arc::new(Recorder::new(id.to_string(), metrics.len(), slow));
@@ -289,7 +283,7 @@ impl Node {
             _certificates: certificates,
             _issuers: issuers,
             _audit: audit,
-            _accountant: accountant,
+            _recount: recount,
             usage,
             stop_signals,
             _locks: locks,

@@ -2,7 +2,7 @@
 //! on.
 
 use std::ops::{Deref, DerefMut};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use crate::{DiskError, DiskPath};
 
@@ -97,29 +97,40 @@ impl Space {
 #[derive(Debug)]
 pub struct Allowance {
     bytes: u64,
-    /// The bytes that the others use.
-    foreign: AtomicU64,
+    /// The space of the mountpath's files. It is negative if more was removed than the last count had found.
+    used: AtomicI64,
 }
 
 impl Allowance {
-    /// An allowance of this size, on a file system without other users so far.
-    pub fn new(bytes: u64) -> Self {
-        Self { bytes, foreign: AtomicU64::new(0) }
+    /// An allowance of `bytes`, of which the mountpath's files take `used`.
+    pub fn new(bytes: u64, used: u64) -> Self {
+        Self { bytes, used: AtomicI64::new(used.cast_signed()) }
     }
 
-    /// Notes the bytes that the others use.
-    pub fn set_foreign(&self, bytes: u64) {
-        self.foreign.store(bytes, Ordering::Relaxed);
+    /// The bytes that the mountpath's files take.
+    pub fn used(&self) -> u64 {
+        self.used.load(Ordering::Relaxed).max(0).cast_unsigned()
     }
 
-    /// Notes that the others have grown.
-    pub fn add_foreign(&self, bytes: u64) {
-        self.foreign.fetch_add(bytes, Ordering::Relaxed);
+    /// Notes that some files took `before` bytes and now take `after`.
+    pub fn change(&self, before: u64, after: u64) {
+        self.used.fetch_add(after.wrapping_sub(before).cast_signed(), Ordering::Relaxed);
+    }
+
+    /// Corrects the used bytes by a count of all files, and returns the count.
+    ///
+    /// A count may or may not see the changes that happen meanwhile, so it corrects only what those cannot explain.
+    pub fn recount(&self, count: impl FnOnce() -> u64) -> u64 {
+        let before = self.used.load(Ordering::Relaxed);
+        let (counted, after) = (count(), self.used.load(Ordering::Relaxed));
+        let explained = counted.cast_signed().clamp(before.min(after), before.max(after));
+        self.change(explained.cast_unsigned(), counted);
+        counted
     }
 
     /// The file system's space, as if the mountpath had one of its own.
     pub(crate) fn part_of(&self, space: Space) -> Space {
-        let used = space.used.saturating_sub(self.foreign.load(Ordering::Relaxed));
+        let used = self.used();
         Space { used, free: space.free.min(self.bytes.saturating_sub(used)), ..space }
     }
 }
@@ -267,4 +278,30 @@ pub trait Disk: Clone + 'static {
     async fn list_dir(&self, path: &DiskPath, each: &mut dyn FnMut(DirEntry)) -> Result<(), DiskError>;
     /// The current space of the file system.
     async fn space(&self) -> Result<Space, DiskError>;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_count_corrects_only_what_the_changes_beside_it_cannot_explain() {
+        // The allowance begins at 100. The files change from the first number to the second during the count.
+        let cases = [
+            ((0, 0), 70, 70),
+            ((0, 50), 120, 150),
+            ((50, 0), 80, 50),
+            ((0, 50), 400, 400),
+            ((0, 50), 10, 60),
+            ((300, 0), 500, 200),
+        ];
+        for ((before, after), counted, used) in cases {
+            let allowance = Allowance::new(1000, 100);
+            allowance.recount(|| {
+                allowance.change(before, after);
+                counted
+            });
+            assert_eq!(allowance.used(), used, "from {before} to {after}, {counted} counted");
+        }
+    }
 }

@@ -1,7 +1,7 @@
 //! Files and buffers of a [`RingDisk`](super::RingDisk).
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use weir_ring::{Buf, Fd, sys};
 use weir_store::{Buffer, DiskError, DiskPath, FileStat};
@@ -31,6 +31,8 @@ pub(super) struct OpenFile {
     pub(super) path: DiskPath,
     /// Whether the file may have lost its name.
     pub(super) is_outdated: AtomicBool,
+    /// The file's space as the disk's allowance has it, in bytes.
+    pub(super) charged: AtomicU64,
 }
 
 impl Drop for OpenFile {
@@ -50,6 +52,7 @@ impl OpenFile {
         let has_only_data = stat.allocated == stat.size.next_multiple_of(BLOCK_BYTES);
         self.cold &= !(has_only_data && libc::major(stat.device) != 0);
         self.stat = Some(file_stat(stat));
+        self.charged = stat.allocated.into();
     }
 }
 
@@ -67,8 +70,17 @@ pub enum Residency {
 impl RingFile {
     /// A file outside a mountpath, open for reading.
     pub fn of_others(fd: Fd) -> Self {
-        let ((direct, is_outdated), path) = (Default::default(), DiskPath::root());
-        Self(Arc::new(OpenFile { fd, aligned: false, direct, cold: true, stat: None, path, is_outdated }))
+        let ((direct, is_outdated, charged), path) = (Default::default(), DiskPath::root());
+        Self(Arc::new(OpenFile {
+            fd,
+            aligned: false,
+            direct,
+            cold: true,
+            stat: None,
+            path,
+            is_outdated,
+            charged,
+        }))
     }
 
     /// Notes that the file's object was replaced or deleted. Another thread then closes it.

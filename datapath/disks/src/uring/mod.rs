@@ -14,7 +14,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use weir_ring::{DiskRing, Fd, Handle, sys};
-use weir_store::{Access, DirEntry, Disk, DiskError, DiskErrorKind, DiskPath, EntryKind, FileStat, Space};
+use weir_store::{
+    Access, Allowance, DirEntry, Disk, DiskError, DiskErrorKind, DiskPath, EntryKind, FileStat, Space,
+};
 use weir_types::limits;
 use weir_types::meter::{self, Cause};
 
@@ -24,6 +26,7 @@ use crate::uring::budget::{Bulk, Ration};
 
 pub mod budget;
 mod calls;
+mod charge;
 mod closer;
 mod file;
 mod open;
@@ -88,6 +91,7 @@ struct Inner {
     /// Receives the ring when nothing uses this disk any more.
     spare: Option<Rc<SpareRings>>,
     watch: Option<Arc<DiskWatch>>,
+    allowance: Option<Arc<Allowance>>,
 }
 
 impl Drop for Inner {
@@ -130,7 +134,7 @@ impl RingDisk {
             Role::Background | Role::Committer => Bulk::new(limits::DISK_BACKGROUND_BYTES, None),
         });
         let calls = Rc::new(Ration::new(limits::DISK_CALLS_MAX as usize));
-        let (opened, dirs, watch) = Default::default();
+        let (opened, dirs, watch, allowance) = Default::default();
         Ok(Self(Rc::new(Inner {
             handle,
             ring,
@@ -143,6 +147,7 @@ impl RingDisk {
             buffered_only,
             spare,
             watch,
+            allowance,
         })))
     }
 
@@ -196,7 +201,7 @@ impl Disk for RingDisk {
     type Dir = RingDir;
 
     fn in_parallel(&self) -> Self {
-        let Inner { handle, ring, root, buffered_only, .. } = &*self.0;
+        let Inner { handle, ring, root, buffered_only, allowance, .. } = &*self.0;
         let (opened, dirs) = Default::default();
         Self(Rc::new(Inner {
             handle: handle.clone(),
@@ -211,6 +216,7 @@ impl Disk for RingDisk {
             buffered_only: buffered_only.clone(),
             spare: None,
             watch: None,
+            allowance: allowance.clone(),
         }))
     }
 
@@ -257,7 +263,8 @@ impl Disk for RingDisk {
     }
 
     async fn reopen(&self, path: &DiskPath, direct: bool) -> Result<RingFile, DiskError> {
-        let file = self.open_as(path, libc::O_RDWR, direct).await.map_err(|e| at("reopen", path, &e))?;
+        let mut file = self.open_as(path, libc::O_RDWR, direct).await.map_err(|e| at("reopen", path, &e))?;
+        file.charged = self.space_of(&file.fd).into();
         Ok(RingFile(Arc::new(file)))
     }
 
@@ -322,7 +329,9 @@ impl Disk for RingDisk {
     fn write_at_once(&self, file: &RingFile, offset: u64, bytes: &[u8]) -> Option<Result<(), DiskError>> {
         // A write to the page cache does not wait for the disk. Going through the ring would cost more than the copy.
         (self.0.role == Role::Committer && !file.0.aligned).then(|| {
-            write_now(sys::pwrite, file.fd(), bytes, offset).map_err(|e| at("write", file.path(), &e))
+            let done = write_now(sys::pwrite, file.fd(), bytes, offset);
+            self.charge_file(file);
+            done.map_err(|e| at("write", file.path(), &e))
         })
     }
 
@@ -349,6 +358,7 @@ impl Disk for RingDisk {
                 }
             };
         }
+        self.charge_file(file);
         (RingBuf(buf), done.map_err(|e| at("write", file.path(), &e)))
     }
 
@@ -375,7 +385,9 @@ impl Disk for RingDisk {
     }
 
     async fn allocate(&self, file: &RingFile, bytes: u64) -> Result<(), DiskError> {
-        match self.call(Wait::Write, |ring| ring.fallocate(file.fd(), 0, 0, bytes)).await {
+        let done = self.call(Wait::Write, |ring| ring.fallocate(file.fd(), 0, 0, bytes)).await;
+        self.charge_file(file);
+        match done {
             // Not every file system can allocate. Then a write fails later if there is no space.
             Err(e) if e.raw_os_error() == Some(libc::EOPNOTSUPP) => Ok(()),
             other => other.map_err(|e| at("allocate", file.path(), &e)),
@@ -392,6 +404,7 @@ impl Disk for RingDisk {
             },
             Role::Background | Role::Committer => sys::ftruncate(file.fd(), bytes),
         };
+        self.charge_file(file);
         done.map_err(|e| at("truncate", file.path(), &e))
     }
 
@@ -428,6 +441,7 @@ impl Disk for RingDisk {
 
     async fn xattr_set(&self, file: &RingFile, name: &str, value: &[u8]) -> Result<(), DiskError> {
         sys::fsetxattr(file.fd(), &c_name(name, file.path())?, value)
+            .inspect(|()| self.charge_file(file))
             .map_err(|e| at("xattr_set", file.path(), &e))
     }
 
@@ -445,6 +459,7 @@ impl Disk for RingDisk {
             Role::Shard { .. } => self.call(Wait::Write, |_| Box::pin(on_thread("reflink", share))).await,
             Role::Background | Role::Committer => share(),
         };
+        self.charge_file(to);
         match shared {
             Ok(()) => Ok(true),
             Err(e)
@@ -460,14 +475,18 @@ impl Disk for RingDisk {
     }
 
     async fn mkdir(&self, path: &DiskPath) -> Result<(), DiskError> {
-        self.in_parent("mkdir", path, |dir, name| sys::mkdirat(dir, name, DIR_MODE))
+        self.in_parent("mkdir", path, |dir, name| {
+            sys::mkdirat(dir, name, DIR_MODE).inspect(|()| self.charge(0, self.space_at(dir, name)))
+        })
     }
 
     async fn rename(&self, from: &DiskPath, to: &DiskPath) -> Result<(), DiskError> {
         let parent = to.parent().ok_or_else(|| DiskError::at("rename", to, DiskErrorKind::Refused))?;
         let done = self.in_parent("rename", from, |from_dir, from_name| {
             let to_name = CString::new(to.file_name())?;
-            self.in_dir(&parent, |to_dir| sys::renameat2(from_dir, from_name, to_dir, &to_name, 0))
+            self.in_dir(&parent, |to_dir| {
+                self.releasing(to_dir, &to_name, || sys::renameat2(from_dir, from_name, to_dir, &to_name, 0))
+            })
         });
         // Only directories are renamed into the work directory. All paths below the renamed directory are
         // stale, so forget all open directories.
@@ -478,11 +497,12 @@ impl Disk for RingDisk {
     }
 
     async fn unlink(&self, path: &DiskPath) -> Result<(), DiskError> {
-        self.in_parent("unlink", path, |dir, name| sys::unlinkat(dir, name))
+        self.in_parent("unlink", path, |dir, name| self.releasing(dir, name, || sys::unlinkat(dir, name)))
     }
 
     async fn rmdir(&self, path: &DiskPath) -> Result<(), DiskError> {
-        let done = self.in_parent("rmdir", path, |dir, name| sys::rmdirat(dir, name));
+        let done =
+            self.in_parent("rmdir", path, |dir, name| self.releasing(dir, name, || sys::rmdirat(dir, name)));
         // After each removal of an entry, the committer tries to remove the parent directory. If that is not empty,
         // keep it open for the next removal.
         if !done.as_ref().is_err_and(|e| e.kind == DiskErrorKind::NotEmpty) {

@@ -164,6 +164,7 @@ impl RingDisk {
             stat: None,
             path: path.clone(),
             is_outdated: AtomicBool::new(false),
+            charged: 0.into(),
         };
         if direct && !self.0.buffered_only.load(Ordering::Relaxed) {
             match self.open_fd(path, flags | libc::O_DIRECT).await {

@@ -9,9 +9,9 @@ use std::time::Duration;
 use weir_disks::{RingDisk, RingFile, Role};
 use weir_ring::{Reactor, ReactorConfig};
 use weir_store::{
-    Access, Attach, Attrs, BootId, Buffer as _, Change, Committer, Disk as _, Durability, Expected,
-    ListQuery, Mountpath, MountpathOptions, Outcome, Prepared, Put, Request, StoreError, Terms, Volume,
-    WriteOptions,
+    Access, Allowance, Attach, Attrs, BootId, Buffer as _, Change, Committer, Disk as _, Durability,
+    Expected, ListQuery, Mountpath, MountpathOptions, Outcome, Prepared, Put, Request, StoreError, Terms,
+    Volume, WriteOptions,
 };
 use weir_types::{Bucket, BucketName, ByteRange, ChecksumKind, ObjectName, Provider, limits};
 
@@ -69,6 +69,8 @@ pub struct Bench {
     pub reactor: Reactor,
     pub disk: RingDisk,
     pub buffered_only: Arc<AtomicBool>,
+    /// Has the space that this disk has taken since it was opened.
+    pub allowance: Arc<Allowance>,
 }
 
 impl Bench {
@@ -76,8 +78,10 @@ impl Bench {
         let config = ReactorConfig { buffers: 16, spin: Duration::ZERO, ..ReactorConfig::default() };
         let reactor = Reactor::new(&config).unwrap();
         let buffered_only = Arc::new(AtomicBool::new(false));
-        let disk = RingDisk::open_root(reactor.handle(), dir, role, buffered_only.clone()).unwrap();
-        Self { reactor, disk, buffered_only }
+        let mut disk = RingDisk::open_root(reactor.handle(), dir, role, buffered_only.clone()).unwrap();
+        let allowance = Arc::new(Allowance::new(u64::MAX, 0));
+        disk.charge_to(Some(allowance.clone()));
+        Self { reactor, disk, buffered_only, allowance }
     }
 
     pub fn refuses_direct(&self) -> bool {

@@ -31,6 +31,21 @@ pub struct Stat {
 }
 
 impl Stat {
+    fn from_stat(s: &libc::stat) -> Stat {
+        Stat {
+            size: s.st_size as u64,
+            allocated: s.st_blocks as u64 * 512,
+            mtime_ns: nanoseconds(s.st_mtime, s.st_mtime_nsec),
+            atime_ns: nanoseconds(s.st_atime, s.st_atime_nsec),
+            ctime_ns: nanoseconds(s.st_ctime, s.st_ctime_nsec),
+            inode: s.st_ino,
+            // The field has 32 bits on aarch64.
+            links: s.st_nlink as _,
+            device: s.st_dev,
+            kind: FileKind::from_mode(s.st_mode),
+        }
+    }
+
     pub(crate) fn from_statx(s: &libc::statx) -> Stat {
         Stat {
             size: s.stx_size,
@@ -59,19 +74,13 @@ pub(crate) fn empty_statx() -> libc::statx {
 /// Size, times, type and identity of an open file.
 pub fn fstat(file: &impl AsFd) -> io::Result<Stat> {
     note("fstat");
-    let s = nix::sys::stat::fstat(file)?;
-    Ok(Stat {
-        size: s.st_size as u64,
-        allocated: s.st_blocks as u64 * 512,
-        mtime_ns: nanoseconds(s.st_mtime, s.st_mtime_nsec),
-        atime_ns: nanoseconds(s.st_atime, s.st_atime_nsec),
-        ctime_ns: nanoseconds(s.st_ctime, s.st_ctime_nsec),
-        inode: s.st_ino,
-        // The field has 32 bits on aarch64.
-        links: s.st_nlink as _,
-        device: s.st_dev,
-        kind: FileKind::from_mode(s.st_mode),
-    })
+    Ok(Stat::from_stat(&nix::sys::stat::fstat(file)?))
+}
+
+/// The same of an entry of a directory. A symbolic link is not followed.
+pub fn fstatat(dir: &impl AsFd, name: &std::ffi::CStr) -> io::Result<Stat> {
+    note("fstatat");
+    Ok(Stat::from_stat(&nix::sys::stat::fstatat(dir, name, nix::fcntl::AtFlags::AT_SYMLINK_NOFOLLOW)?))
 }
 
 /// Truncates a file, or extends it with a hole.

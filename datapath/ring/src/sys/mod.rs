@@ -16,8 +16,8 @@ mod xattr;
 pub use entries::{DirItem, ReadDir, read_dir};
 pub use file::{
     PageCache, Space, Stat, cachestat, clone_range, copy_file_range, fadvise_dont_need, fallocate, fdatasync,
-    flock_exclusive, fstat, fsync, ftruncate, pread, pread_cached, preadv, pwrite, pwrite_durable, sendfile,
-    set_direct_io, statfs, syncfs, uses_direct_io,
+    flock_exclusive, fstat, fstatat, fsync, ftruncate, pread, pread_cached, preadv, pwrite, pwrite_durable,
+    sendfile, set_direct_io, statfs, syncfs, uses_direct_io,
 };
 pub use name_service::restrict_name_services;
 pub use names::{FileKind, linkat_tmpfile, mkdirat, open_dir, openat2, renameat2, rmdirat, unlinkat};
