@@ -1,5 +1,6 @@
 //! The program's processes: how the first one starts, and how the last ones end.
 
+use std::collections::HashSet;
 use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -21,6 +22,9 @@ pub(super) const MARK: &str = "WEIR_RUN_ID";
 /// How long a process that the program has left may take to end by itself, and again after SIGTERM.
 const GRACE: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(20);
+const EXEC_POLL: Duration = Duration::from_millis(1);
+/// A process may fork and exit between a listing of all processes and the read of its variables. A daemon does so twice.
+const LISTINGS: usize = 3;
 
 /// Exits as `env` does if the program cannot be found, before a cache is started for it.
 pub(super) fn expect(name: &OsStr) {
@@ -79,11 +83,65 @@ pub(super) fn kill_all(id: &str) {
 }
 
 fn marked(id: &str) -> Vec<Pid> {
-    let mark = format!("{MARK}={id}");
-    let if_marked = |entry: fs::DirEntry| {
-        let pid = entry.file_name().to_str()?.parse().ok()?;
-        let variables = fs::read(entry.path().join("environ")).ok()?;
-        variables.split(|byte| *byte == 0).any(|pair| pair == mark.as_bytes()).then(|| Pid::from_raw(pid))
+    let (mark, end, mut seen) = (format!("{MARK}={id}"), Instant::now() + GRACE, HashSet::new());
+    let is_marked = |pid: &i32| {
+        environment(*pid, end)
+            .is_some_and(|all| all.split(|byte| *byte == 0).any(|pair| pair == mark.as_bytes()))
     };
-    fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(if_marked).collect()
+    let entries = (0..LISTINGS).flat_map(|_| fs::read_dir("/proc").into_iter().flatten().flatten());
+    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    pids.filter(|pid| seen.insert(*pid)).filter(is_marked).map(Pid::from_raw).collect()
+}
+
+/// The variables of a process. The kernel shows none or only some during an `exec`, so this retries until `end`.
+fn environment(pid: i32, end: Instant) -> Option<Vec<u8>> {
+    loop {
+        let before = addresses(pid)?;
+        let variables = fs::read(format!("/proc/{pid}/environ")).ok()?;
+        let is_loaded = before[0] != 0 || !variables.is_empty();
+        if is_loaded && addresses(pid)? == before || Instant::now() >= end {
+            return Some(variables);
+        }
+        sleep(EXEC_POLL);
+    }
+}
+
+/// The addresses of a process's code and of its stack. Each `exec` changes them, and the first is 0 until it is complete.
+/// `None` for a process without memory: a zombie or a kernel thread.
+fn addresses(pid: i32) -> Option<[u64; 2]> {
+    let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
+    // The second field is the program's name, which may have any bytes.
+    let fields = str::from_utf8(stat.rsplit(|byte| *byte == b')').next()?).ok()?;
+    let field = |number: usize| fields.split_whitespace().nth(number - 3)?.parse::<u64>().ok();
+    let (memory, code, stack) = (field(23)?, field(26)?, field(28)?);
+    (memory > 0).then_some([code, stack])
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read as _;
+    use std::process::Stdio;
+
+    use super::*;
+
+    #[test]
+    fn a_process_is_found_in_the_middle_of_an_exec() {
+        let id = format!("test-{}", process::id());
+        let script = r#"[ "$1" = 0 ] || exec sh -c "$0" "$0" $(($1 - 1)); echo; read -r line"#;
+        let mut command = Command::new("sh");
+        command
+            .args(["-c", script, script, "300"])
+            .env(MARK, &id)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped());
+        let mut child = command.spawn().unwrap();
+        let mut output = child.stdout.take().unwrap();
+        let last_exec = std::thread::spawn(move || output.read_exact(&mut [0]).unwrap());
+        while !last_exec.is_finished() {
+            assert_eq!(marked(&id), [Pid::from_raw(child.id().cast_signed())]);
+        }
+        last_exec.join().unwrap();
+        child.wait().unwrap();
+        assert_eq!(marked(&id), []);
+    }
 }
