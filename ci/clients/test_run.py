@@ -269,6 +269,18 @@ def test_the_cache_keeps_to_its_size(origin, tmp_path):
         until("it has shrunk", lambda: used_mib(tmp_path) <= 100)
 
 
+def test_an_unfinished_upload_frees_its_space_and_can_be_resumed(env, tmp_path):
+    with running(env) as client:
+        upload = {"Bucket": "data", "Key": "unfinished"}
+        upload["UploadId"] = client.create_multipart_upload(**upload)["UploadId"]
+        etag = client.upload_part(**upload, PartNumber=1, Body=bytes(MIB))["ETag"]
+    [parts] = tmp_path.rglob("%mu/*")
+    with running(env) as client:
+        assert not parts.exists()
+        client.complete_multipart_upload(**upload, MultipartUpload={"Parts": [{"PartNumber": 1, "ETag": etag}]})
+        assert read(client, "unfinished") == bytes(MIB)
+
+
 def test_a_full_disk_gives_one_message_and_fails_no_call(tmp_path):
     with site(tmp_path) as at:
         disk, env = Volume(at.undo, at.memory / "disk", 512 * MIB, False), runs.variables(at.origin.url, tmp_path)

@@ -74,6 +74,7 @@ pub(crate) struct DiskManagerConfig {
     pub(crate) closed: Admission,
     /// The part of each disk that stays free for other programs, in percent.
     pub(crate) reserved_percent: u8,
+    pub(crate) keeps_uploads: bool,
     pub(crate) allowance: Option<Arc<weir_store::Allowance>>,
 }
 
@@ -499,6 +500,7 @@ impl DiskManager {
         let mut options = MountpathOptions::new(self.config.boot);
         let index_bytes = self.index_share.min(self.index_left);
         (options.index_bytes_max, options.reserved_percent) = (index_bytes, self.config.reserved_percent);
+        options.keeps_uploads = self.config.keeps_uploads;
         options.allowance.clone_from(&self.config.allowance);
         (options.clock, options.epoch_min) = (self.clock.clone(), epoch);
         let started = CommitterThread::start(CommitterConfig {

@@ -141,6 +141,8 @@ impl Node {
             node: identity.target.to_string(),
             // A new cluster revalidates the objects that an earlier job has cached.
             of_several: config.intra_control.is_some() && config.job.is_none(),
+            // The parts of a killed job would never be evicted. The origin has them too, so the upload can still go on.
+            keeps_uploads: config.job.is_none(),
             allowance: allowance.clone(),
             boot: BootId(boot),
             closed: closed.clone(),

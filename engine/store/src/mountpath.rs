@@ -71,6 +71,8 @@ pub struct MountpathOptions {
     pub journal_bytes: u64,
     /// Whether the mountpath keeps an index of its names on the disk. It needs the journal.
     pub keeps_names: bool,
+    /// Whether the open uploads of the previous process stay.
+    pub keeps_uploads: bool,
     /// The source of commit IDs.
     pub clock: Arc<CommitClock>,
     /// The lowest epoch that this attachment may get.
@@ -90,6 +92,7 @@ impl MountpathOptions {
             index_bytes_max: LIST_INDEX_BYTES_MAX,
             journal_bytes: JOURNAL_SEGMENT_BYTES,
             keeps_names: true,
+            keeps_uploads: true,
             clock: Arc::default(),
             epoch_min: 0,
             reserved_percent: 0,

@@ -100,7 +100,9 @@ impl<D: Disk> Committer<D> {
         let dirs = BucketDirs::of(bucket)?;
         for id in dirs_in(self.volume().disk(), &dirs.uploads).await? {
             let dir = dirs.uploads.join(&id)?;
-            if let Some(user) = self.uploader(&dirs, &dir, &id).await? {
+            if self.volume().mountpath().options().keeps_uploads
+                && let Some(user) = self.uploader(&dirs, &dir, &id).await?
+            {
                 self.count_upload(bucket, user);
                 found.uploads += 1;
             } else {

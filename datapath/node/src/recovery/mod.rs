@@ -118,6 +118,7 @@ fn write_back(
     let boot = sys::boot_id().map_err(|error| NodeError::Io { what: "boot ID".into(), error })?;
     let manager = DiskManagerConfig {
         reserved_percent: config.reserved_percent,
+        keeps_uploads: true,
         allowance: None,
         dir: config.dir.clone(),
         cluster: cluster.to_string(),
