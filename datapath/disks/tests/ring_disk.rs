@@ -2,7 +2,6 @@
 //! how objects are stored, and what only a real file system does: refuse calls, run out of space and share
 //! extents.
 
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::Instant;
 
@@ -57,9 +56,9 @@ fn the_allowance_follows_du_through_writes_overwrites_and_deletions() {
             n.settle();
             let du = std::process::Command::new("du").arg("-sB1").arg(dir).output().unwrap().stdout;
             let du: u64 = String::from_utf8(du).unwrap().split('\t').next().unwrap().parse().unwrap();
-            // The mountpath's own directory is not charged.
-            let (charged, own) = (n.bench.allowance.used(), dir.metadata().unwrap().blocks() * 512);
-            assert_eq!(charged + own, du, "{role:?} in {dir:?}, after {step}");
+            // A file system may add blocks for the extent tree of a fragmented file at any later time.
+            let charged = n.bench.allowance.used();
+            assert!(charged.abs_diff(du) <= 64 << 10, "{charged} of {du}: {role:?} in {dir:?}, after {step}");
         };
         let sizes = [0, 100, 70_000, MIB + 1, 5 * MIB];
         for (round, is_announced) in [true, false].into_iter().enumerate() {
