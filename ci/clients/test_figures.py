@@ -132,7 +132,7 @@ def test_every_view_has_the_clients_own_counts(at):
     [cache] = shown(first, "cache")["buckets"]
     hits = {"hit_bytes": (9 + 18) * SIZE, "missed_bytes": 9 * SIZE}
     assert {name: cache[name] for name in hits} == {name: by_bucket[name] for name in hits} == hits
-    assert {name: scraped(f"weir_cache_{name}_total") for name in hits} == hits
+    until_equal("weir_cache_*", hits, lambda: {name: scraped(f"weir_cache_{name}_total") for name in hits})
     for words in ["cache"], ["top", "--by", "bucket"]:
         lines = first.weir(*words).splitlines()
         assert any("s3://remote" in line and "75" in line.replace("%", " ").replace(".", " ").split() for line in lines)
