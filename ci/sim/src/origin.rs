@@ -35,6 +35,8 @@ pub(super) struct Origin {
     states: BTreeMap<ObjectName, Vec<(Duration, State)>>,
     writes: u64,
     pub(super) is_down: bool,
+    /// Until this time, the answers to reads wait. An origin that throttles looks the same, because its client retries.
+    pub(super) hangs_until: Duration,
     /// How many of 1000 writes are refused.
     pub(super) refused_writes: u64,
     /// How many of 1000 writes get no answer.
@@ -167,7 +169,7 @@ impl Classified for Failed {
 async fn request<T>(answer: impl FnOnce(&mut Origin) -> T) -> Result<T, Failed> {
     runtime::sleep(by_chance(WAY_MAX)).await;
     let answer = with(|origin, _| (!origin.is_down).then(|| answer(origin)));
-    runtime::sleep(by_chance(WAY_MAX)).await;
+    runtime::sleep(with(|origin, now| origin.hangs_until.saturating_sub(now)) + by_chance(WAY_MAX)).await;
     answer.ok_or_else(|| {
         with(Origin::note_failure);
         Failed(Upstream::Down)

@@ -25,6 +25,8 @@ use crate::world::World;
 /// The greatest age of copies, answers and stored listings.
 pub(super) const AGE: Duration = Duration::from_secs(3);
 const LASTS: Duration = Duration::from_secs(20);
+/// How long an origin hangs. That is longer than a read with a usable copy would wait.
+const HANG: Duration = Duration::from_secs(weir_types::limits::CHECK_PATIENCE_SECONDS + 2);
 pub(super) const NAMES: [&str; 12] =
     ["a/0", "a/1", "a/2.parquet", "a/3.tar", "a/4", "a/5", "a/6", "a/7", "a/8", "b/0", "b/1", "b/2.parquet"];
 /// The first names get half of the requests and most of the changes.
@@ -32,9 +34,11 @@ const HOT: usize = 4;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Rule {
-    /// The cluster's default age.
+    /// The settings of a new cluster.
+    Untouched,
+    /// A default TTL that an operator has chosen.
     Default,
-    /// A rule with the same age, which holds while the origin is down too.
+    /// A rule with the same age.
     MaxAge,
     /// A greatest age of 0.
     Always,
@@ -68,6 +72,13 @@ pub(super) fn run_readers(seed: u64) -> Result<Outcome, Wrong> {
         .map_err(|wrong| format!("{rule:?}, {faults:?}: {wrong}"))
 }
 
+/// The same with the settings of a new cluster, before an origin that also hangs. No answer may be stale.
+pub(super) fn run_exact_readers(seed: u64) -> Result<Outcome, Wrong> {
+    let faults = [Faults::Origin, Faults::Processes, Faults::Owners][(seed % 3) as usize];
+    story(seed, |world| Cluster::of(world, 1, 3), |cluster| cluster.readers(Rule::Untouched, faults))
+        .map_err(|wrong| format!("{faults:?}: {wrong}"))
+}
+
 /// The same with owners that change in every run, so that copies and blocks migrate.
 pub(super) fn run_migrations(seed: u64) -> Result<Outcome, Wrong> {
     let rule = [Rule::Default, Rule::Immutable, Rule::MaxAge, Rule::Stored][(seed % 4) as usize];
@@ -81,13 +92,15 @@ impl Cluster {
         self.start_all();
         self.rest()?;
         self.agree(Command::AddRemoteBucket { bucket: bucket(), now_ns: runtime::now_ns() })?;
-        self.agree(Command::SetMaxAge(Some(AGE)))?;
+        if rule != Rule::Untouched {
+            self.agree(Command::SetMaxAge(weir_cluster::DefaultTtl::chosen(Some(AGE))))?;
+        }
         match rule {
             Rule::MaxAge => self.set_rule(|rule| rule.max_age = Edit::Set(AGE))?,
             Rule::Always => self.set_rule(|rule| rule.max_age = Edit::Set(Duration::ZERO))?,
             Rule::Immutable => self.set_rule(|rule| rule.max_age = Edit::Set(IMMUTABLE))?,
             Rule::Stored => self.set_rule(|rule| rule.metadata_ttl = Edit::Set(AGE))?,
-            Rule::Default | Rule::NoCache => {}
+            Rule::Untouched | Rule::Default | Rule::NoCache => {}
         }
         origin::with(|origin, now| {
             origin.refused_writes = 100;
@@ -106,9 +119,13 @@ impl Cluster {
         let sights = self.begin_remote(rule, faults)?;
         let (begun, has_outage, pause) =
             (self.world.elapsed(), self.world.chance(300), [20, 60][self.any(2)]);
-        let mut next_fault = Duration::ZERO;
+        let (mut next_fault, mut will_hang) =
+            (Duration::ZERO, rule == Rule::Untouched && self.world.chance(500));
         while let Some(left) = (begun + LASTS).checked_sub(self.world.elapsed()) {
             self.world.origin.borrow_mut().is_down = has_outage && (12..14).contains(&left.as_secs());
+            if left < LASTS / 2 && std::mem::take(&mut will_hang) {
+                origin::with(|origin, now| origin.hangs_until = now + HANG);
+            }
             if rule == Rule::NoCache && left < LASTS / 2 && !sights.keeps_nothing() {
                 self.make_peace();
                 self.rest()?;
@@ -207,18 +224,25 @@ impl Cluster {
             25..27 => Call::Head(Want::Suspicious),
             27 => Call::Get(Want::Latest),
             28..45 => Call::Head(Want::Opening),
-            45..49 => {
-                let Some((place, shard)) = self.any_shard() else { return };
-                // An eviction makes the next read fetch the newest version, as another program's read can.
-                return self.world.spawn_at(place, async move {
-                    let query = sights.begin_query(&name);
-                    drop(shard.request_remote(&name, Call::Evict).await);
-                    sights.end_query(query);
-                });
+            // An eviction makes the next read fetch the newest version, as another program's read can.
+            45..49 => return self.begin_unjudged(sights, name, Call::Evict),
+            // Its caller would compare the version. It must not make the reads of others stale.
+            49..58 if rule == Rule::Untouched => {
+                return self.begin_unjudged(sights, name, Call::Get(Want::Pinned));
             }
             _ => Call::Get(Want::Usual),
         };
         self.begin_program(sights, name, call);
+    }
+
+    /// Begins a request that may have any answer.
+    fn begin_unjudged(&self, sights: Sights, name: ObjectName, call: Call) {
+        let Some((place, shard)) = self.any_shard() else { return };
+        self.world.spawn_at(place, async move {
+            let query = sights.begin_query(&name);
+            drop(shard.request_remote(&name, call).await);
+            sights.end_query(query);
+        });
     }
 
     /// Has the owner of a key evict some of its object.

@@ -2,7 +2,7 @@
 //!
 //! | promise | it does not hold |
 //! |---|---|
-//! | an answer is one that the origin gave within the greatest age | under the default, while the origin is down. For a stored listing, also while a target hangs |
+//! | an answer is one that the origin gave within the greatest age, which is 0 in a new cluster | for a stored listing, while a target hangs |
 //! | no answer goes back behind one that a client has got, or behind an event | while the origin is down, at an owner without a lease, and between two owners at the moment of a change |
 //! | once all writes have ended, the copy of an immutable name is the origin's object | if the owners have changed |
 //! | a listing and an event count as such answers | while targets cannot be reached |
@@ -197,15 +197,14 @@ impl Seen {
     /// How long before its request the origin must have had the state of an answer.
     fn age(&self, Sight { kind, begun, .. }: Sight, was_down: bool) -> Duration {
         match (kind, self.rule) {
-            (Kind::Listing, Rule::Stored) if was_down || self.faults == Faults::Processes => Duration::MAX,
+            (Kind::Listing, Rule::Stored) if self.faults == Faults::Processes => Duration::MAX,
             (Kind::Listing, Rule::Stored) => AGE,
             (Kind::Listing | Kind::Write | Kind::Event | Kind::Read(Want::Latest), _) => Duration::ZERO,
             (_, Rule::Immutable) if self.is_at_rest => Duration::ZERO,
             (_, Rule::Immutable) => Duration::MAX,
-            (Kind::Read(Want::NoCache), _) | (_, Rule::Always) => Duration::ZERO,
+            (Kind::Read(Want::NoCache), _) | (_, Rule::Untouched | Rule::Always) => Duration::ZERO,
             (Kind::Read(Want::Suspicious), _) if !was_down => Duration::ZERO,
             (_, Rule::MaxAge) => AGE,
-            _ if was_down => Duration::MAX,
             _ if self.unkept_since.is_some_and(|since| since < begun) && self.faults == Faults::Origin => {
                 Duration::ZERO
             }

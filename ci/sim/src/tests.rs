@@ -19,7 +19,7 @@ use crate::losses::{
 };
 use crate::outcomes::{run_discarded_move, run_lost_change, run_risky_writes};
 use crate::races::{run_late_opening, run_refusal_beside_listing, run_write_of_earlier_process};
-use crate::readers::{run_migrations, run_readers};
+use crate::readers::{run_exact_readers, run_migrations, run_readers};
 use crate::savers::{run_late_request, run_return_with_a_copy, run_savers, run_unheard_hand_over};
 use crate::scale::{
     run_cache_nodes, run_forgotten_sublease, run_large, run_life_of_cache_nodes, run_starved_leader,
@@ -471,6 +471,21 @@ fn programs_see_what_the_origin_had_within_the_bound_and_never_go_back() {
     if count >= READER_SEEDS {
         assert!(sum.served * 2 > sum.requests && sum.confirming_pages > 0, "{sum:?}");
     }
+}
+
+#[test]
+#[ignore = "slow: cargo xtask ci"]
+fn with_default_settings_no_read_is_stale() {
+    let (count, sum) = run_random(run_exact_readers, READER_SEEDS);
+    if count >= READER_SEEDS {
+        assert!(sum.served * 2 > sum.requests, "{sum:?}");
+    }
+}
+
+injected! {
+    run_exact_readers:
+    finds_an_expired_copy_in_an_outage OfCache::ExpiredServed,
+    finds_a_pin_that_spares_other_readers OfCache::PinShared,
 }
 
 #[test]

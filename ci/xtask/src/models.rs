@@ -6,11 +6,12 @@ use crate::steps::{self, Steps, cargo};
 /// From this number of seeds on, an optimised build of the simulation is worth its compile time.
 const OPTIMISED_SEEDS_MIN: u64 = 1000;
 /// The random stories of the simulation, and their tests.
-const STORIES: [(&str, &str); 9] = [
+const STORIES: [(&str, &str); 10] = [
     ("agreement", "tests::nothing"),
     ("cache-nodes", "tests::cache_nodes_with"),
     ("losses", "tests::losing"),
     ("cache", "tests::programs"),
+    ("exact-reads", "tests::with_default_settings"),
     ("migration", "tests::no_migrated"),
     ("write-through", "tests::no_acknowledged_write"),
     ("write-back", "tests::the_origin_gets"),

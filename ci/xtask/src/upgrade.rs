@@ -7,7 +7,8 @@ use crate::flags;
 use crate::steps::{Steps, cargo, program, root, target};
 
 /// The versions whose data and state every later one must open, oldest first.
-pub(crate) const RELEASES: [&str; 5] = ["d10e579", "14351e95", "9bec2aef", "4af956ea", "fe57ae35"];
+pub(crate) const RELEASES: [&str; 6] =
+    ["d10e579", "14351e95", "9bec2aef", "4af956ea", "fe57ae35", "0621be4d"];
 
 /// Runs the test with the program of the older version, which it builds unless `--program` names one.
 pub(crate) fn run(steps: &mut Steps, arguments: &[String]) {
@@ -43,6 +44,7 @@ pub(crate) fn run(steps: &mut Steps, arguments: &[String]) {
     }
     command.envs((!RELEASES[..3].contains(&from)).then_some(("WEIR_OLD_HAS_WRITE_BACK", "1")));
     command.envs((!RELEASES[..4].contains(&from)).then_some(("WEIR_OLD_HAS_USAGE", "1")));
+    command.envs((!RELEASES[..5].contains(&from)).then_some(("WEIR_OLD_HAS_NEWEST_FORMAT", "1")));
     command.env("WEIR_ARCHIVE", root().join(format!("tools/weir/tests/stored/{name}.tar.gz")));
     steps.command(&what, command);
 }

@@ -7,6 +7,10 @@ use std::cell::Cell;
 pub enum Bug {
     /// A copy never gets too old.
     NeverAges,
+    /// An expired copy is served while the origin is down or slow.
+    ExpiredServed,
+    /// The judgement for a reader that has named its version holds for other readers too.
+    PinShared,
     /// A HEAD of a partial object is answered from its header.
     HeaderTrusted,
     /// A HEAD is answered from a copy that is about to get too old.

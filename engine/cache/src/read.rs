@@ -8,7 +8,7 @@
 //! | 1. find the copy, the header of its blocks, or the download that is under way | without any, it goes to the origin ([`Question`]) |
 //! | 2. work out how young the knowledge must be: by the rule, the request, the term and the last sign of a change | |
 //! | 3. take the latest of the copy's stamp, a page that lists its version, and its last check ([`judge`]) | with the copy, if that is young enough |
-//! | 4. ask the origin, once for all who wait ([`check`]) | with the copy, if the origin has it; or is down, and the rule allows that |
+//! | 4. ask the origin, once for all who wait ([`check`]) | with the copy, if the origin has it; or is down, and the copy has not expired |
 //! | 5. remove the copy, before any reader learns of the new version | it goes to the origin |
 //!
 //! When the owner learns of another version, it makes older knowledge useless before a client sees that version:
@@ -114,9 +114,16 @@ pub struct Due {
     held_until: Option<Moment>,
 }
 
+impl Due {
+    /// Whether the read fails while the origin is down.
+    pub fn needs_origin(&self) -> bool {
+        self.known < self.need.in_outage
+    }
+}
+
 /// Steps 2 and 3.
 pub fn judge(cache: &Cache, name: Name<'_>, demand: Demand, copy: &Record) -> Result<Proof, Due> {
-    let (rule, signs, came) = (Rule::of(name), cache.guard.signs(), demand.came);
+    let (rule, signs, came) = (Rule::of_read(name, demand.want), cache.guard.signs(), demand.came);
     let (view, lease_resumed) = (name.view.index, name.lease.resumed());
     let proof = Proof { view, lease_resumed, signs: signs.count(name.digest), ..Proof::default() };
     let mut need = rule.need(demand, copy);
@@ -160,6 +167,10 @@ pub fn judge(cache: &Cache, name: Name<'_>, demand: Demand, copy: &Record) -> Re
     if known < need.unasked || rule.no_cache {
         return Err(Due { rule, need, known, is_listable, held_until: None });
     }
+    if rule.age == Age::Pinned && !injected(Bug::PinShared) {
+        // Other readers cannot use this judgement.
+        return Ok(Proof::default());
+    }
     // A copy without a TTL outlasts its term, so only a report shows that a stand-in has served a newer version.
     let returned = if rule.age == Age::Unlimited { cache.lease_began(name) } else { 0 };
     if known < returned && cache.now() < returned + REPORTS_WITHIN {
@@ -175,9 +186,9 @@ pub fn judge(cache: &Cache, name: Name<'_>, demand: Demand, copy: &Record) -> Re
     })
 }
 
-/// Whether every read of the name asks the origin.
-pub fn is_always_revalidated(name: Name<'_>) -> bool {
-    Rule::of(name).age == Age::Max(0)
+/// Whether every read of this kind asks the origin.
+pub fn is_always_revalidated(name: Name<'_>, want: Want) -> bool {
+    Rule::of_read(name, want).age == Age::Max(0)
 }
 
 /// Whether this target is marked offline. Stand-ins then answer for it without waiting for their reports.
@@ -214,7 +225,7 @@ pub async fn check<O: Owner>(owner: &O, copy: &Record, mut due: Due) -> Result<C
         let Err(next) = judge(cache, name, demand, copy) else { return Ok(Checked::Current) };
         due = next;
     }
-    let Due { rule, need, known, is_listable, .. } = due;
+    let Due { rule, need, is_listable, .. } = due;
     if rule.no_cache {
         return owner.remove(copy).await.map(|()| Checked::Outdated(None));
     }
@@ -228,7 +239,7 @@ pub async fn check<O: Owner>(owner: &O, copy: &Record, mut due: Due) -> Result<C
             count_check(cache, name, copy, &said);
             said
         });
-    match unless_down(owner, known >= need.in_outage, pin!(asked)).await {
+    match unless_down(owner, !due.needs_origin(), pin!(asked)).await {
         None => Ok(Checked::Current),
         Some(Ok(there)) if is_same(copy, &there) => Ok(Checked::Current),
         // The caller that has asked may have failed to remove the copy.
@@ -442,7 +453,7 @@ impl Question {
     /// Notes the answer to a request for bytes. Call this before any reader gets it. `known` is the version that the
     /// owner had before, if any.
     pub fn answered(&self, cache: &Cache, name: Name<'_>, known: Option<&Record>, said: &Said) {
-        if said.is_ok() && known.is_none() && matches!(Rule::of(name).age, Age::Max(_)) {
+        if said.is_ok() && known.is_none() && matches!(Rule::of(name).age, Age::Max(1..)) {
             cache.spans.note_download(name, self.asked());
         }
         match said {

@@ -168,7 +168,7 @@ pub async fn resolve<S: Migrator>(key: &S, lookup: Lookup) -> Result<State<S>, S
 #[inline]
 pub fn expect_fresh<S: Storage>(key: &S, object: &S::Object) -> Result<(), Due> {
     let ((cache, name, demand), (record, proof)) = (key.place(), key.inspect(object));
-    let is_usual = demand.want.for_size(record.size) == Want::Usual;
+    let is_usual = demand.want.for_size(record.size) <= Want::Usual;
     if !is_usual || !proof.holds(cache, name) || cache.lacks_lease(name, demand.came) {
         key.keep_proof(object, read::judge(cache, name, demand, record)?);
     }

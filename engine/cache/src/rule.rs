@@ -7,8 +7,12 @@
 //! | `immutable`, or a commit of the hub | at any time. No row below applies |
 //! | `Cache-Control: no-cache`, a failed condition, an event | after the request came |
 //! | a HEAD of a partial or large object that has a `max_age` | after the request came |
+//! | a reader that has named its version, unless a rule states a `max_age` | at any time |
+//! | the request that follows a redirect | within a few seconds, since the first request has done the rest |
 //! | a HEAD of another object | within five sixths of its `max_age` |
-//! | any read | within its `max_age` |
+//! | any read | within its `max_age`, or else within the default TTL, which is 0 unless an operator has raised it |
+//!
+//! While the origin is down, a copy is served only within that age. The hub's documents are the one exception.
 //!
 //! A HEAD is stricter so that the ranges that follow it are still of its version. A read of a header or a footer counts as
 //! a HEAD, unless its range asks for the whole object.
@@ -17,10 +21,10 @@ use std::time::Duration;
 
 use weir_cluster::{IMMUTABLE, is_pointer_file};
 use weir_store::Record;
-use weir_types::limits::OPENED_UNASKED_BYTES_MAX;
+use weir_types::limits::{OPENED_UNASKED_BYTES_MAX, REDIRECT_FOLLOWED_SECONDS};
 use weir_types::{NULL_VERSION, OriginKind, RangeSpec, hub};
 
-use crate::cache::{Moment, Name, nanos};
+use crate::cache::{Moment, Name, SECOND, nanos};
 use crate::injected::{Bug, injected};
 
 /// The wishes of a request.
@@ -35,6 +39,10 @@ pub struct Demand {
 /// The kinds of requests, from the most lenient to the strictest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub enum Want {
+    /// The reader has named its version. If the copy is of another one, the caller must look again as [`Want::Suspicious`].
+    Pinned,
+    /// The client follows a redirect that its first request has got.
+    Redirected,
     /// A read.
     #[default]
     Usual,
@@ -82,8 +90,10 @@ impl Want {
 pub(crate) enum Age {
     /// Nobody changes the name at its origin.
     Immutable,
-    /// There is no limit, as in clusters that a release before 0.4.0 has created. Signs of a change still count.
+    /// There is no limit, as in AIS. Signs of a change still count.
     Unlimited,
+    /// The same for one reader, which has named its version.
+    Pinned,
     /// This many nanoseconds.
     Max(u64),
 }
@@ -92,7 +102,9 @@ pub(crate) enum Age {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rule {
     pub(crate) age: Age,
-    /// Whether a copy is served past its age while the origin is down.
+    /// Whether a rule or a property of the bucket has set the age, and not the default TTL.
+    is_stated: bool,
+    /// Whether a copy is served past its age while the origin is down, as the hub's own client does with its last commit.
     outlives_outage: bool,
     /// Whether every read asks by the bucket's properties, as in AIS.
     pub(crate) follows_origin: bool,
@@ -135,13 +147,14 @@ impl Rule {
             _ => Age::Unlimited,
         };
         // The bytes of a named version never change, but the origin may purge it.
-        let last = match name.version.filter(|version| *version != NULL_VERSION) {
-            Some(_) => policy.max_age.or(usual).or(Some(Duration::MAX)),
-            None => ttl.map(|ttl| of_key.map_or(ttl, |age| ttl.min(age))),
+        let last = match names_version(name) {
+            true => policy.max_age.or(Some(Duration::MAX)),
+            false => ttl.map(|ttl| of_key.map_or(ttl, |age| ttl.min(age))),
         };
         Self {
             age,
-            outlives_outage: !follows_origin && (policy.max_age.is_none() || ttl.is_some()),
+            is_stated: follows_origin || policy.max_age.is_some(),
+            outlives_outage: !follows_origin && bucket.is_of_hub(hub::API),
             follows_origin,
             synchronizes: versioning.is_some_and(|versioning| versioning.synchronize),
             no_cache: policy.no_cache && !injected(Bug::NoCacheIgnored),
@@ -153,14 +166,23 @@ impl Rule {
         }
     }
 
+    /// The rule for one read of the name.
+    pub(crate) fn of_read(name: Name<'_>, want: Want) -> Self {
+        let rule = Self::of(name);
+        let is_pinned = (want == Want::Pinned || names_version(name)) && !rule.is_stated;
+        if is_pinned && rule.age != Age::Immutable { Self { age: Age::Pinned, ..rule } } else { rule }
+    }
+
     /// The need of a request that would get this copy.
     pub(crate) fn need(&self, demand: Demand, copy: &Record) -> Need {
         let demand = Demand { want: demand.want.for_size(copy.size), ..demand };
         let is_partial = copy.partial().is_some() && !injected(Bug::HeaderTrusted);
         let is_read_in_ranges = is_partial || copy.size > OPENED_UNASKED_BYTES_MAX;
         let age = if let Age::Max(age) = self.age { age } else { u64::MAX };
+        let age =
+            if demand.want == Want::Redirected { age.max(REDIRECT_FOLLOWED_SECONDS * SECOND) } else { age };
         let margin = if demand.want == Want::Opening && !injected(Bug::NoMargin) { age / 6 } else { 0 };
-        let in_outage = if self.outlives_outage { 0 } else { demand.came.saturating_sub(age) };
+        let in_outage = self.in_outage(demand.came.saturating_sub(age));
         let unasked = demand.came.saturating_sub(age - margin);
         self.for_want(demand, is_read_in_ranges, Need { unasked, in_outage })
     }
@@ -170,7 +192,12 @@ impl Rule {
         let unasked = demand.came.saturating_sub(self.answers_last.unwrap_or(0));
         let is_long = object.is_some_and(|object| object.size > OPENED_UNASKED_BYTES_MAX);
         let demand = Demand { want: demand.want.for_size(object.map_or(0, |object| object.size)), ..demand };
-        self.for_want(demand, is_long, Need { unasked, in_outage: 0 })
+        self.for_want(demand, is_long, Need { unasked, in_outage: self.in_outage(unasked) })
+    }
+
+    /// The need while the origin is down, if knowledge from before `expired` has outlived its age.
+    fn in_outage(&self, expired: Moment) -> Moment {
+        if self.outlives_outage || injected(Bug::ExpiredServed) { 0 } else { expired }
     }
 
     fn for_want(&self, Demand { came, want }: Demand, is_read_in_ranges: bool, usual: Need) -> Need {
@@ -182,12 +209,17 @@ impl Rule {
             Want::NoCache | Want::Suspicious if injected(Bug::DemandIgnored) => usual,
             Want::NoCache => Need { unasked: came, in_outage: came },
             Want::Suspicious => Need { unasked: came, ..usual },
-            Want::Opening if is_read_in_ranges && self.age != Age::Unlimited => {
+            Want::Opening if is_read_in_ranges && matches!(self.age, Age::Max(_)) => {
                 Need { unasked: came, ..usual }
             }
-            Want::Opening | Want::Edge { .. } | Want::Usual => usual,
+            Want::Opening | Want::Edge { .. } | Want::Usual | Want::Redirected | Want::Pinned => usual,
         }
     }
+}
+
+/// Whether the request has the ID of a version whose bytes cannot change. A write replaces the null version.
+fn names_version(name: Name<'_>) -> bool {
+    name.version.is_some_and(|version| version != NULL_VERSION)
 }
 
 /// Whether the name belongs to a commit of the hub. Of the hub's documents, the rules give those an age that may change.

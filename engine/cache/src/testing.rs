@@ -54,7 +54,7 @@ impl Rig {
             (ObjectName::new(name.as_str()).unwrap(), hrw::object_digest(&bucket, &name))
         };
         let (uuid, mut rules) = (ClusterUuid::generate(Default::default()), CacheRules::default());
-        rules.set_default_max_age(Some(Duration::from_secs(60)));
+        rules.set_default_ttl(weir_cluster::DefaultTtl::chosen(Some(Duration::from_secs(60))));
         let gateway = Node::new(NodeId::new("gateway0").unwrap(), Role::Gateway, NetInfo::new("h", 1));
         let smap = Smap::new(uuid.clone(), 0, gateway);
         let view = ClusterView { cache: Arc::new(rules), ..ClusterView::new(smap, Bmd::new(uuid)) };

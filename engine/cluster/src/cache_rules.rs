@@ -2,6 +2,7 @@
 //! the list of buckets: a bucket that is evicted and found again has its rules.
 
 mod change;
+mod default_ttl;
 mod pins;
 #[cfg(test)]
 mod tests;
@@ -14,6 +15,7 @@ use weir_types::limits::HUB_AGE_SECONDS;
 use weir_types::{Bucket, hub};
 
 pub use change::{CacheChange, Edit};
+pub use default_ttl::DefaultTtl;
 pub use pins::{PinCount, PinSizes};
 
 /// The `max_age` of names that no other program changes. For earlier releases, too, such a copy never gets old.
@@ -68,7 +70,7 @@ pub struct CacheRules(
     BTreeMap<Bucket, BucketRules>,
     /// See [`CacheRules::default_max_age`]. A snapshot has it in a part of its own.
     #[serde(skip)]
-    Option<Duration>,
+    DefaultTtl,
 );
 
 impl CacheRules {
@@ -77,14 +79,19 @@ impl CacheRules {
         self.0.is_empty()
     }
 
-    /// The greatest age of copies for which no rule states one. `None` in a cluster that an earlier release has created.
+    /// The greatest age of copies for which no rule states one. `None` if they never expire.
     pub fn default_max_age(&self) -> Option<Duration> {
+        self.1.get()
+    }
+
+    /// The same in its stored form.
+    pub fn default_ttl(&self) -> DefaultTtl {
         self.1
     }
 
     /// Changes [`CacheRules::default_max_age`].
-    pub fn set_default_max_age(&mut self, age: Option<Duration>) {
-        self.1 = age;
+    pub fn set_default_ttl(&mut self, ttl: DefaultTtl) {
+        self.1 = ttl;
     }
 
     /// The buckets that have rules, or a time for their metadata.

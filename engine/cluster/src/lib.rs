@@ -65,8 +65,8 @@ pub use bmd::{Bmd, BucketInfo, RESERVED_BUCKET_NAMES, RemovalMark};
 pub use bucket_props::{BackendBucket, BucketProps, BucketPropsPatch, Origin};
 pub use budgets::{Budgets, BudgetsChange, Quota};
 pub use cache_rules::{
-    CacheChange, CacheRule, CacheRules, Edit, IMMUTABLE, POINTER_FILES, PinCount, PinSizes, Policy,
-    is_pointer_file,
+    CacheChange, CacheRule, CacheRules, DefaultTtl, Edit, IMMUTABLE, POINTER_FILES, PinCount, PinSizes,
+    Policy, is_pointer_file,
 };
 pub use clocks::{ClockReadings, Clocks};
 pub use config::{ClusterConfig, ConfigPatch, Space};

@@ -9,8 +9,8 @@ use weir_agreement::{ControlError, runtime};
 use weir_types::limits::{CONTROL_QUEUE_MAX, LISTING_PATIENCE_SECONDS};
 use weir_types::{Bucket, Error};
 
-/// When a request is overdue. By then a cached listing has fallen back to its expired pages.
-const OVERDUE: Duration = Duration::from_secs(LISTING_PATIENCE_SECONDS + 1);
+/// When a request is overdue.
+const OVERDUE: Duration = Duration::from_secs(LISTING_PATIENCE_SECONDS);
 /// Overdue requests that may go on waiting for one bucket.
 const WAITING_MAX: usize = CONTROL_QUEUE_MAX / 8;
 

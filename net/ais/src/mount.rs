@@ -19,7 +19,8 @@ pub const PASS_HEADER: &str = "Weir-Pass";
 pub const READ_HERE: &str = "read-here";
 /// The size of a file that is handed over, in bytes.
 pub const SIZE_HEADER: &str = "Weir-Size";
-/// In a request for a file: the size and the tag of the version in the mount's current listing.
+/// In a GET: the version that the reader has chosen, whose cached copy needs no revalidation. A mount names its size and its
+/// tag, and other clients its [number](crate::direct::Version). If the object has another version, the response has that one.
 pub const VERSION_HEADER: &str = "Weir-Version";
 /// In a HEAD: asks whether a PUT of this many bytes would be accepted.
 pub const CHECK_HEADER: &str = "Weir-Check";
@@ -66,7 +67,7 @@ pub const CREATOR_HEADER: &str = "Weir-Creator";
 pub const MOVE_HEADER: &str = "Weir-Move";
 /// In the response to a copy: the ETag of the version that was copied.
 pub const SOURCE_ETAG_HEADER: &str = "Weir-Source-Etag";
-/// In an error, with the value `down`: the cause is an outage of the origin.
+/// In an error about a key with write-back, with the value `down`: the cause is an outage of the origin.
 pub const ORIGIN_HEADER: &str = "Weir-Origin";
 /// The [`MountMap::protocol`] with checks, appends, moves and directory renames.
 pub const PROTOCOL: u32 = 2;

@@ -105,7 +105,11 @@ impl Calls {
         let answered = cluster.answered.clone();
         self.spawn(&cluster.world, place, "a change".into(), is_healthy.then_some(WRITE_MAX), async move {
             loop {
-                match shard.raft.propose(Command::SetMaxAge(Some(readers::AGE))).await {
+                match shard
+                    .raft
+                    .propose(Command::SetMaxAge(weir_cluster::DefaultTtl::chosen(Some(readers::AGE))))
+                    .await
+                {
                     Ok(applied) => {
                         let mut answered = answered.lock();
                         answered.index = answered.index.max(applied.index);

@@ -102,7 +102,7 @@ pub(crate) fn run_unaware_leader(seed: u64) -> Result<Outcome, Wrong> {
         let (host, leader) = run.cluster.leader()?;
         run.add(Fault::new(run.cluster, STATE_HANGS, host));
         run.add(Fault::new(run.cluster, Kind::Deaf(&[Port::Control]), host));
-        let change = Command::SetMaxAge(Some(crate::readers::AGE));
+        let change = Command::SetMaxAge(weir_cluster::DefaultTtl::chosen(Some(crate::readers::AGE)));
         run.cluster.world.spawn_at(host, async move { drop(leader.propose(change).await) });
         run.tick()?;
         if seed % 2 == 1 {

@@ -69,6 +69,9 @@ impl Client {
             // The node strips one leading `KEY/`, which would otherwise be the member's own.
             request = request.query("archpath", format!("{name}/{member}"));
         }
+        if let Some(Version(version)) = item.version {
+            request = request.header(weir_ais::mount::VERSION_HEADER, version);
+        }
         if let Some(id) = replica
             && let Some(node) = self.owners(bucket)?.target(id)
         {

@@ -61,7 +61,7 @@ mod tests {
         let fees = |provider, hit_requests, revalidation_changes, ttl| {
             let (bucket, mut rules) =
                 (Bucket::global(provider, BucketName::new("b").unwrap()), CacheRules::default());
-            rules.set_default_max_age(Some(Duration::from_secs(ttl)));
+            rules.set_default_ttl(weir_cluster::DefaultTtl::chosen(Some(Duration::from_secs(ttl))));
             let counts = CacheCounts {
                 hit_requests,
                 revalidation_changes,

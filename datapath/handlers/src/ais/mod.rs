@@ -16,6 +16,7 @@ mod mount_report;
 mod mount_sharing;
 mod mount_write;
 mod multipart;
+mod pin;
 mod presigned;
 pub(crate) mod put_member;
 mod read;

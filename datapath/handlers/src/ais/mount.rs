@@ -19,6 +19,7 @@ use weir_store::{Condition, Record, Terms};
 use weir_types::{Access, Bucket, ObjectName, reserved};
 
 use super::errors::{Refusal, about};
+use super::pin::Pin;
 use super::redirect::Asked;
 use super::{Ais, words};
 
@@ -81,7 +82,8 @@ impl Ais<'_, '_> {
                 self.identify(&mut answer, place, &record);
                 answer
             }
-            Err(failure) if outage::is_cause(&failure) => {
+            // The mount then goes by its last listing, so that a job can save files.
+            Err(failure) if place.writes_back() && outage::is_cause(&failure) => {
                 words(self.request, &AisError::of(failure)).header(mount::ORIGIN_HEADER, "down")
             }
             Err(failure) => return Err(about(failure, &self.node(), &place.bucket, &place.name)),
@@ -107,10 +109,17 @@ impl Ais<'_, '_> {
     ) -> Result<Handled, Refusal> {
         let shard = self.request.shard;
         let found = match located {
-            Located::Here(place) => pass::own(shard, place, pass).await,
+            Located::Here(place) => match (self.pin(place)?, pass::own(shard, place, pass).await) {
+                (Some(pin), Ok(Some((_, record)))) if !pin.is_of(&record) && place.suspect() => {
+                    Box::pin(pass::own(shard, place, pass)).await
+                }
+                (_, found) => found,
+            },
             Located::There(owner) if spread::keeper(&owner.view).is_some_and(|node| node.is_cache()) => {
-                let listed = self.mount_field(mount::VERSION_HEADER).and_then(|text| text.split_once(' '));
-                let listed = listed.and_then(|(size, tag)| size.parse().ok().zip(tag.parse().ok()));
+                let listed = match self.named_version()? {
+                    Some(Pin::OfMount(size, tag)) => Some((size, tag)),
+                    _ => None,
+                };
                 let kept = spread::pass_kept(shard, &self.grant, (owner, name), pass, listed).await;
                 kept.map(|kept| kept.map(|(file, record)| (file, Arc::new(record))))
             }

@@ -87,7 +87,7 @@ impl Ais<'_, '_> {
         let marks = self.marks()?;
         if self.mount_field(mount::KEEP_HEADER) == Some("metadata") && !self.is_exclusive() {
             let named = |failure| about(failure, &self.node(), &place.bucket, &place.name);
-            match Box::pin(outage::record(self.request.shard, place)).await {
+            match Box::pin(outage::base_of_change(self.request.shard, place)).await {
                 Ok(old) => return self.inherited(place, &old, marks).await.map_err(named),
                 // In these cases a plain PUT succeeds. The origin's credential may allow only writes.
                 Err(Failure::Origin(OriginError::Denied { status: 403, .. })) => {}

@@ -43,17 +43,18 @@ impl Ais<'_, '_> {
         }
         // No object has a byte at the last position, so a malformed range downloads nothing.
         let mut early = range.map(|range| range.unwrap_or(RangeSpec::From(u64::MAX >> 1, None)));
+        let pin = self.pin(place)?;
         // A mount has chosen the version when it opened the file.
-        if !self.request.is_of_mount() {
+        if !self.request.is_of_mount() && pin.is_none() {
             latest::note_range(place, early);
-        } else if early == Some(RangeSpec::From(0, Some(0))) {
+        } else if self.request.is_of_mount() && early == Some(RangeSpec::From(0, Some(0))) {
             // It opens a file with one byte. The first read must not wait for the origin a second time.
             early = Some(RangeSpec::From(0, Some(weir_types::limits::CACHE_BLOCK_BYTES - 1)));
         }
         let readable = get::open(shard, place, early).await.map_err(named)?;
         let size = readable.record.size;
-        if range.is_some_and(|range| range.is_ok_and(|range| range.resolve(size).is_err())) && place.suspect()
-        {
+        let is_outside = range.is_some_and(|range| range.is_ok_and(|range| range.resolve(size).is_err()));
+        if (is_outside || pin.is_some_and(|pin| !pin.is_of(&readable.record))) && place.suspect() {
             drop(readable);
             return Box::pin(self.get(conn, place, args)).await;
         }

@@ -4,7 +4,7 @@ use weir_conn::Conn;
 use weir_http::{BodyLength, FieldLines};
 use weir_origin::OriginPart;
 use weir_s3::attributes::AttributesView;
-use weir_s3::conditions::ReadConditions;
+use weir_s3::conditions::{EtagMatch, ReadConditions};
 use weir_s3::lifecycle::EXPIRATION;
 use weir_s3::op::{Absent, GetAttributes, GetObject};
 use weir_s3::tags::{OBJECT_TAGS_MAX, Tags};
@@ -56,7 +56,9 @@ impl S3<'_, '_> {
     ) -> Result<Handled, Refusal> {
         let shard = self.request.shard;
         place.set_counted(weir_auth::has_ticket(&self.request.head));
-        if get.conditions.if_match.is_none() {
+        if is_pinned(get) {
+            place.pin();
+        } else if get.conditions.if_match.is_none() {
             latest::note_range(
                 place,
                 if get.part == Some(1) { Some(RangeSpec::From(0, None)) } else { get.range },
@@ -338,6 +340,21 @@ async fn cached_bytes(shard: &Shard, place: &Place) -> u64 {
 fn may_send_nothing(get: &GetObject) -> bool {
     let if_match = get.conditions.if_match.clone().filter(|_| get.range.is_some());
     get.part.is_some() || get.conditions != ReadConditions { if_match, ..ReadConditions::default() }
+}
+
+/// Whether the request continues the download of a version that the client has seen: a range or a part, with the
+/// version's ETag as its only condition.
+fn is_pinned(get: &GetObject) -> bool {
+    matches!(
+        &get.conditions,
+        ReadConditions {
+            if_match: Some(EtagMatch::List(etags)),
+            if_none_match: None,
+            if_modified_since: None,
+            if_unmodified_since: None,
+            if_range: None,
+        } if etags.len() == 1 && (get.range.is_some() || get.part.is_some())
+    )
 }
 
 /// Whether an object meets the conditions of a request, and has its range.

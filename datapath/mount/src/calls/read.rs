@@ -61,14 +61,15 @@ struct Opening<'m> {
 
 impl Fetcher for Opening<'_> {
     /// Asks for the file, or else for its bytes if one read takes them all, or else for one byte.
-    fn check(&mut self, source: &Source, using: Use) -> Result<Stored> {
+    fn check(&mut self, source: &Source, is_confirmed: bool, using: Use) -> Result<Stored> {
         let (mount, size) = (self.mount, source.version.size);
         let may_pass = mount.can(ability::PASSTHROUGH)
             && mount.may_pass.load(Relaxed)
             && size > 0
             && source.log.is_none();
         let pass = if size <= WAIT_BYTES_MAX { Pass::Now } else { Pass::IfReady };
-        let handed = if may_pass { mount.client.ask_for_file(source, pass) } else { Handed::Nothing };
+        let handed =
+            if may_pass { mount.client.ask_for_file(source, is_confirmed, pass) } else { Handed::Nothing };
         (self.file, self.whole, self.is_here) = (None, None, !matches!(handed, Handed::Nothing));
         if let Handed::File(file, stored) = handed {
             self.file = Some(file);
@@ -78,7 +79,7 @@ impl Fetcher for Opening<'_> {
         let piece = is_needed.then(|| mount.ahead.piece(0, size)).flatten();
         let len = if piece.is_some() { size } else { size.min(1) };
         let (mut download, stored) =
-            mount.client.begin(&Source { is_here: self.is_here, ..source.clone() }, 0..len)?;
+            mount.client.begin(&Source { is_here: self.is_here, ..source.clone() }, is_confirmed, 0..len)?;
         match piece {
             _ if stored.version.size != size => {}
             Some(piece) => {
@@ -185,7 +186,7 @@ impl Mount {
         self.files.release(handle);
         self.wake_waiters();
         if let Some(source) = wanted {
-            self.client.ask_for_file(&source, Pass::Later);
+            self.client.ask_for_file(&source, true, Pass::Later);
         }
     }
 }

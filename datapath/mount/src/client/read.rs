@@ -29,12 +29,12 @@ pub(crate) struct Download<'c> {
 }
 
 impl Client {
-    /// Asks the node on this host for the file of an object.
-    pub(crate) fn ask_for_file(&self, source: &Source, pass: Pass) -> Handed {
+    /// Asks the node on this host for the file of an object. Unless it `is_pinned`, the origin confirms its version.
+    pub(crate) fn ask_for_file(&self, source: &Source, is_pinned: bool, pass: Pass) -> Handed {
         let Some(local) = self.local() else { return Handed::Nothing };
         let request = self
             .about(Method::Get, &source.path)
-            .header(VERSION_HEADER, format!("{} {}", source.version.size, source.version.tag))
+            .headers(is_pinned.then(|| pin(source)))
             .header(PASS_HEADER, pass.as_str())
             .to(To::Only(local.clone()));
         let without_file =
@@ -48,16 +48,22 @@ impl Client {
         }
     }
 
-    /// Begins to read a range of whichever version the object has. Returns that version too.
-    pub(crate) fn begin(&self, expected: &Source, range: Range<u64>) -> Result<(Download<'_>, Stored)> {
-        let (bytes, stored) = self.request_range(expected, range)?;
+    /// Begins to read a range of whichever version the object has. Returns that version too. If the read `is_pinned`, a cached
+    /// copy of the expected version will do.
+    pub(crate) fn begin(
+        &self,
+        expected: &Source,
+        is_pinned: bool,
+        range: Range<u64>,
+    ) -> Result<(Download<'_>, Stored)> {
+        let (bytes, stored) = self.request_range(expected, is_pinned, range)?;
         let source = Source { version: stored.version, log: stored.log, ..expected.clone() };
         Ok((self.pinned(bytes, source), stored))
     }
 
     /// Begins to read a range of this version.
     pub(crate) fn read(&self, source: &Source, range: Range<u64>) -> Result<Download<'_>> {
-        match self.request_range(source, range) {
+        match self.request_range(source, true, range) {
             Ok((bytes @ Some(_), stored)) if stored.contains(source) => {
                 Ok(self.pinned(bytes, source.clone()))
             }
@@ -72,10 +78,11 @@ impl Client {
     fn request_range(
         &self,
         source: &Source,
+        is_pinned: bool,
         range: Range<u64>,
     ) -> Result<(Option<weir_client::Download<'_>>, Stored)> {
         let Source { path, version, is_here, log } = source;
-        let mut request = self.about(Method::Get, path);
+        let mut request = self.about(Method::Get, path).headers(is_pinned.then(|| pin(source)));
         if let Some(local) = self.local().filter(|_| *is_here) {
             request = request.to(To::Near(local.clone(), &self.settings.bucket, self.name(path).into()));
         }
@@ -99,6 +106,11 @@ impl Client {
         });
         Download { client: self, bytes }
     }
+}
+
+/// The header that names the version of a read.
+fn pin(source: &Source) -> (&'static str, String) {
+    (VERSION_HEADER, format!("{} {}", source.version.size, source.version.tag))
 }
 
 impl Download<'_> {

@@ -42,9 +42,13 @@ pub fn note_range(place: &Place, range: Option<RangeSpec>) {
 }
 
 /// Whether the same read would ask the origin again after a redirect, however soon it came.
-pub(crate) fn revalidates_each_time(shard: &Shard, place: &Place) -> bool {
-    place.bucket.is_remote()
-        && (place.demand().want >= Want::Opening || read::is_always_revalidated(place.cached_name(shard)))
+pub(crate) fn revalidates_each_time(place: &Place) -> bool {
+    place.bucket.is_remote() && place.demand().want >= Want::Opening
+}
+
+/// Whether this read of a remote object asks the origin, however young the cached object is.
+pub(crate) fn is_always_revalidated(shard: &Shard, place: &Place) -> bool {
+    read::is_always_revalidated(place.cached_name(shard), place.demand().want)
 }
 
 /// Resolves a key of any bucket. A local bucket has the whole object, or the key counts as deleted.

@@ -187,6 +187,21 @@ impl Place {
     /// Says whether the read has been here before its redirect.
     pub fn set_counted(&self, is_counted: bool) {
         self.is_counted.set(is_counted);
+        if is_counted {
+            self.relax(Want::Redirected);
+        }
+    }
+
+    /// Notes that the reader has named its version. If it finds another one, it must [suspect](Self::suspect) that.
+    pub fn pin(&self) {
+        self.relax(Want::Pinned);
+    }
+
+    /// A request that has asked for more than the usual keeps that.
+    fn relax(&self, want: Want) {
+        if self.demand().want <= Want::Usual {
+            self.demand.update(|demand| Demand { want: demand.want.min(want), ..demand });
+        }
     }
 
     /// Makes the reads at this place at least as strict as `want`.

@@ -30,9 +30,9 @@ pub async fn check(shard: &Rc<Shard>, from: &Place, to: &Bucket) -> Result<(), F
         return Ok(());
     }
     if from.is_of_mount() && from.writes_back() {
-        // The cached object will do during an outage. A condition keeps the mount from replacing or deleting a newer one.
-        from.raise(weir_cache::Want::Suspicious);
-        return Box::pin(outage::record(shard, from)).await.map(drop);
+        let checked = from.clone();
+        checked.raise(weir_cache::Want::Suspicious);
+        return Box::pin(outage::base_of_change(shard, &checked)).await.map(|_| from.pin());
     }
     from.raise(weir_cache::Want::Source);
     refresh(shard, from).await

@@ -53,7 +53,7 @@ pub(super) async fn response(
         return request.routed_by().and_then(|_| divert(request.shard, place, readable, range)).map(naming);
     }
     // The client's second request must not cost the origin a second one.
-    let needs_origin = !readable.is_warm() || latest::revalidates_each_time(request.shard, place);
+    let needs_origin = !readable.is_warm() || latest::revalidates_each_time(place);
     if needs_origin || !request.takes_more_clients() {
         return None;
     }

@@ -27,7 +27,7 @@ use crate::relay::{divert, spread};
 use crate::shard::Side;
 
 /// Request fields that do not affect the answer to an admitted GET, or only choose its [`Dialect`].
-const PLAIN_FIELDS: [&str; 28] = [
+const PLAIN_FIELDS: [&str; 29] = [
     "host",
     "user-agent",
     "accept",
@@ -48,6 +48,7 @@ const PLAIN_FIELDS: [&str; 28] = [
     "amz-sdk-request",
     weir_types::RELAY_HEADER,
     weir_types::ROUTE_HEADER,
+    weir_ais::mount::VERSION_HEADER,
     "x-forwarded-for",
     "x-forwarded-proto",
     "x-forwarded-host",

@@ -252,7 +252,7 @@ pub enum Command {
         format: Format,
     },
     /// Sets the greatest age of the cached copies for which no rule states one.
-    SetMaxAge(Option<Duration>),
+    SetMaxAge(weir_cluster::DefaultTtl),
     /// Changes a rule for write-back.
     WriteBack(Box<weir_cluster::WriteBackChange>),
     /// Raises the cluster's format. Earlier releases cannot run in the cluster afterwards.

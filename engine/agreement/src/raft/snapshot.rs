@@ -5,14 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use weir_cluster::failover::Bypasses;
 use weir_cluster::{
-    Bmd, Budgets, CacheRules, ClusterConfig, ClusterView, Documents, Domains, Etls, Format, Jobs, NodeId,
-    PendingMoves, Replicas, Smap, Users, WriteBacks,
+    Bmd, Budgets, CacheRules, ClusterConfig, ClusterView, DefaultTtl, Documents, Domains, Etls, Format, Jobs,
+    NodeId, PendingMoves, Replicas, Smap, Users, WriteBacks,
 };
 use weir_types::Bucket;
 use weir_types::tagged::{self, added};
@@ -55,7 +54,7 @@ pub(super) struct Image {
     #[serde(default, with = "added")]
     documents: Documents,
     #[serde(default, with = "added")]
-    default_max_age: Option<Duration>,
+    default_max_age: DefaultTtl,
     #[serde(default, with = "added")]
     write_back: WriteBacks,
     #[serde(default, with = "added")]
@@ -112,7 +111,7 @@ impl Image {
             keys: view.smap.keys.clone(),
             cache: CacheRules::clone(&view.cache),
             documents: Documents::clone(&view.documents),
-            default_max_age: view.cache.default_max_age(),
+            default_max_age: view.cache.default_ttl(),
             write_back: WriteBacks::clone(&view.write_back),
             bypasses: Bypasses::clone(&view.bypasses),
         }
@@ -121,7 +120,7 @@ impl Image {
     fn into_view(mut self) -> ClusterView {
         self.replicas.domains = self.replica_domains;
         self.replicas.is_handing_over = self.is_handing_over;
-        self.cache.set_default_max_age(self.default_max_age);
+        self.cache.set_default_ttl(self.default_max_age);
         let mut bmd = self.bmd.with_removing(self.removing);
         bmd.set_replicas(Some(self.replicas).filter(|replicas| *replicas != Replicas::default()));
         ClusterView {
@@ -163,7 +162,7 @@ impl Image {
             (self.keys.is_empty(), postcard::to_stdvec(&self.keys)?),
             (self.cache.is_empty(), postcard::to_stdvec(&self.cache)?),
             (self.documents.is_empty(), postcard::to_stdvec(&self.documents)?),
-            (self.default_max_age.is_none(), postcard::to_stdvec(&self.default_max_age)?),
+            (self.default_max_age == DefaultTtl::default(), postcard::to_stdvec(&self.default_max_age)?),
             (self.write_back.is_empty(), postcard::to_stdvec(&self.write_back)?),
         ];
         let written = parts.iter().rposition(|(is_empty, _)| !is_empty).map_or(0, |last| last + 1);

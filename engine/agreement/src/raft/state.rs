@@ -148,7 +148,7 @@ impl State {
                 if let Some(view) = self.view.as_mut().filter(|view| view.is_finalized()) {
                     view.users = Arc::new(Users::of_new_cluster());
                 }
-                self.carry_out(index, Command::SetMaxAge(Some(max_age)))?
+                self.carry_out(index, Command::SetMaxAge(weir_cluster::DefaultTtl::of_new_cluster(max_age)))?
             }
             (None, _) => return Err(Refused::NotFormed),
             (Some(view), Command::Form { .. }) => return Err(Refused::Formed(view.smap.uuid.clone())),
@@ -270,8 +270,8 @@ impl State {
                 view.budgets = Arc::new(budgets);
                 None
             }
-            (Some(view), Command::SetMaxAge(age)) => {
-                Arc::make_mut(&mut view.cache).set_default_max_age(age);
+            (Some(view), Command::SetMaxAge(ttl)) => {
+                Arc::make_mut(&mut view.cache).set_default_ttl(ttl);
                 None
             }
             (Some(view), Command::Cache(change)) => {

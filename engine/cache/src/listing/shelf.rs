@@ -13,7 +13,7 @@ use weir_store::ListQuery;
 use weir_types::limits::LISTING_WRITES_BYTES_MAX;
 use weir_types::{Bucket, ObjectName, OriginKind, WriteOutcome};
 
-use super::names::{Facts, Item, Names};
+use super::names::{Item, Names};
 use super::reader::Reader;
 use crate::version::opaque;
 
@@ -158,10 +158,7 @@ impl Shelf {
             _ => known.changed = tick,
         }
         known.tick = tick;
-        // A write that failed must not hide the one before it.
-        if outcome != WriteOutcome::Unknown {
-            known.outcome = outcome;
-        }
+        known.outcome = outcome;
     }
 
     /// Notes that writes before `tick` may be unknown.
@@ -175,54 +172,13 @@ impl Shelf {
             let is_current = |page: &&mut Page| {
                 let (tick, time) = page.asked;
                 let is_young = demand.now.saturating_duration_since(time) < demand.ttl;
-                let is_unchanged = || later(&self.writes, at, page).next().is_none();
+                let is_unchanged = || !lacks_write(&self.writes, at, page);
                 tick > demand.tick || (is_young && tick > self.doubted_before && is_unchanged())
             };
             let Some(page) = covering(&mut self.levels, level, at).find(is_current) else { return };
             page.used = page.used.max(demand.tick);
             reader.take(&page.names, &page.until);
         }
-    }
-
-    /// Whether any page covers the position, however old it is.
-    pub fn covers(&mut self, level: &Level, at: &[u8]) -> bool {
-        covering(&mut self.levels, level, at).next().is_some()
-    }
-
-    /// Gives the reader the newest page that covers its position, with the known writes applied. This is for the time
-    /// in which the origin does not answer.
-    pub fn read_expired(&mut self, level: &Level, reader: &mut Reader<'_>, tick: u64) {
-        let Some(at) = reader.wants() else { return };
-        let Some(page) = covering(&mut self.levels, level, at).max_by_key(|page| page.asked.0) else {
-            return;
-        };
-        page.used = page.used.max(tick);
-        let mut items: BTreeMap<&str, Item<'_>> =
-            page.names.between(at, &page.until).map(|item| (item.key, item)).collect();
-        for (key, outcome) in later(&self.writes, at, page) {
-            match outcome {
-                WriteOutcome::Stored { size, etag, modified_ns } => {
-                    let (size, etag, modified_ns) = (*size, etag.as_deref(), *modified_ns);
-                    let object = Some(Facts { size, etag, modified_ns, ..Facts::default() });
-                    items.insert(key, Item { key, object });
-                }
-                WriteOutcome::Seen(Some((size, etag))) => {
-                    let listed = items.get(key).and_then(|item| item.object).unwrap_or_default();
-                    items.insert(
-                        key,
-                        Item { key, object: Some(Facts { size: *size, etag: etag.as_deref(), ..listed }) },
-                    );
-                }
-                // A common prefix stays, because other names may be below it.
-                WriteOutcome::Deleted | WriteOutcome::Seen(None)
-                    if items.get(key).is_some_and(|item| item.object.is_some()) =>
-                {
-                    items.remove(key);
-                }
-                WriteOutcome::Deleted | WriteOutcome::Seen(None) | WriteOutcome::Unknown => {}
-            }
-        }
-        reader.take(&items.into_values().collect(), &page.until);
     }
 
     /// The tick of each page's last read.
@@ -256,19 +212,14 @@ fn covering<'s>(
     })
 }
 
-/// The writes that a page may lack, from a position in its span on.
-fn later<'w>(
-    writes: &'w Writes,
-    at: &[u8],
-    page: &'w Page,
-) -> impl Iterator<Item = (&'w str, &'w WriteOutcome)> + use<'w> {
+/// Whether a page may lack a write, from a position in its span on.
+fn lacks_write(writes: &Writes, at: &[u8], page: &Page) -> bool {
     let asked = page.asked.0;
     let within = writes.range::<[u8], _>((Included(at), Excluded(page.until.as_slice())));
-    within.filter(move |(_, write)| write.tick > asked).filter_map(move |(name, write)| {
-        let name = std::str::from_utf8(name).ok()?;
+    within.filter(|(_, write)| write.tick > asked).any(|(name, write)| {
         let is_listed =
-            matches!(&write.outcome, WriteOutcome::Seen(seen) if page.agrees(name, seen.as_ref()));
-        (write.changed > asked || !is_listed).then_some((name, &write.outcome))
+            |name| matches!(&write.outcome, WriteOutcome::Seen(seen) if page.agrees(name, seen.as_ref()));
+        write.changed > asked || !std::str::from_utf8(name).is_ok_and(is_listed)
     })
 }
 

@@ -1,4 +1,4 @@
-use weir_cluster::{Fault, Me, NodeFlags};
+use weir_cluster::{DefaultTtl, Fault, Me, NodeFlags};
 
 use weir_types::{ObjectName, RangeSpec};
 
@@ -49,7 +49,7 @@ fn an_owner_that_is_marked_unreachable_revalidates_each_read() {
 fn an_owner_without_a_lease_serves_no_copy_without_the_origin() {
     for ttl in [None, Some(Duration::from_secs(60)), Some(weir_cluster::IMMUTABLE)] {
         let (mut rig, now) = (Rig::new(), crate::testing::now());
-        Arc::make_mut(&mut rig.view.cache).set_default_max_age(ttl);
+        Arc::make_mut(&mut rig.view.cache).set_default_ttl(DefaultTtl::chosen(ttl));
         rig.lease = weir_cluster::Lease::none(now);
         rig.lease.extend(now, now + Duration::from_secs(3));
         let copy = fresh_copy(&rig);
@@ -65,7 +65,7 @@ fn an_owner_without_a_lease_serves_no_copy_without_the_origin() {
 fn a_returning_owner_serves_no_mutable_copy_before_the_reports() {
     for ttl in [None, Some(Duration::from_secs(60)), Some(weir_cluster::IMMUTABLE)] {
         let (mut rig, now) = (Rig::new(), crate::testing::now);
-        Arc::make_mut(&mut rig.view.cache).set_default_max_age(ttl);
+        Arc::make_mut(&mut rig.view.cache).set_default_ttl(DefaultTtl::chosen(ttl));
         rig.lease = weir_cluster::Lease::none(now());
         let copy = fresh_copy(&rig);
         rig.lease.extend(now(), now() + Duration::from_secs(9));
@@ -116,7 +116,7 @@ fn each_read_revalidates_a_pointer_file() {
         ["zarr.json", "a/b/.zarray", "t/_delta_log/_last_checkpoint", "t/metadata/version-hint.text"];
     let others = ["my-zarr.json", "zarr.json/0", "a.zarray", "t/_last_checkpoint.crc"];
     for ttl in [Some(Duration::from_secs(60)), None] {
-        Arc::make_mut(&mut rig.view.cache).set_default_max_age(ttl);
+        Arc::make_mut(&mut rig.view.cache).set_default_ttl(DefaultTtl::chosen(ttl));
         for key in pointers.into_iter().chain(others) {
             rig.names[0].0 = ObjectName::new(key).unwrap();
             assert_eq!(proof(&rig, 0, &fresh_copy(&rig)).is_none(), pointers.contains(&key), "{key}");
@@ -154,4 +154,46 @@ fn a_clients_listing_revalidates_the_version_that_it_shows_unless_a_sign_or_a_te
     assert_eq!(trusted(&rig), [false; 3]);
     list(&rig, rig.cache.now());
     assert_eq!(trusted(&rig), [true, true, false]);
+}
+
+/// Whether a read of this kind asks the origin about a copy of this age, and whether it fails without an answer.
+fn asks(rig: &Rig, name: Name<'_>, want: Want, age: f64) -> (bool, bool) {
+    let copy = fresh_copy(rig);
+    pass(age - 1.0);
+    let due = judge(&rig.cache, name, Demand { came: rig.cache.now(), want }, &copy).err();
+    (due.is_some(), due.is_some_and(|due| due.needs_origin()))
+}
+
+#[test]
+fn by_default_the_origin_confirms_each_read_that_names_no_version() {
+    let mut rig = Rig::new();
+    Arc::make_mut(&mut rig.view.cache).set_default_ttl(DefaultTtl::default());
+    for want in [Want::Usual, Want::Edge { whole_up_to: 0 }, Want::Opening, Want::Suspicious] {
+        assert_eq!(asks(&rig, rig.name(0), want, 1.0), (true, true), "{want:?}");
+    }
+    let of_version = |version| Name { version: Some(version), ..rig.name(0) };
+    assert_eq!(asks(&rig, rig.name(0), Want::Pinned, 1e6), (false, false));
+    assert_eq!(asks(&rig, of_version("v1"), Want::Opening, 1e6), (false, false));
+    assert_eq!(asks(&rig, of_version(weir_types::NULL_VERSION), Want::Usual, 1.0), (true, true));
+    assert_eq!(asks(&rig, rig.name(0), Want::Redirected, 1.0), (false, false));
+    assert_eq!(asks(&rig, rig.name(0), Want::Redirected, 6.0), (true, true));
+}
+
+#[test]
+fn a_pinned_read_outlasts_a_term_but_not_a_sign_and_spares_no_other_reader() {
+    let mut rig = Rig::new();
+    let copy = fresh_copy(&rig);
+    Arc::make_mut(&mut rig.view.smap).version += 1;
+    let pinned =
+        || judge(&rig.cache, rig.name(0), Demand { came: rig.cache.now(), want: Want::Pinned }, &copy);
+    assert!(!pinned().unwrap().holds(&rig.cache, rig.name(0)));
+    rig.cache.doubt_copy(rig.name(0).digest);
+    assert!(pinned().is_err());
+}
+
+#[test]
+fn an_outage_never_extends_a_ttl() {
+    let rig = Rig::new();
+    assert_eq!(asks(&rig, rig.name(0), Want::Suspicious, 59.0), (true, false));
+    assert_eq!(asks(&rig, rig.name(0), Want::Usual, 61.0), (true, true));
 }

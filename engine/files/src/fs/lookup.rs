@@ -156,6 +156,8 @@ impl FileSystem {
         let named = self.enter(&mut self.tree(), &path, &meaning);
         self.with_caller(thread, |caller| match meaning {
             Meaning::Dir(page) => caller.page = page.map(|page| (named.node, page)),
+            // The last listing has stood in for the origin.
+            Meaning::File(stored) if stored.etag.is_empty() && self.cluster.is_remote() => {}
             _ => caller.step = Step::Confirmed(named.node),
         });
         Ok(named)
@@ -216,7 +218,7 @@ impl FileSystem {
         self.named(tree, node)
     }
 
-    /// Asks the cluster about a path, once. The last listing stands in for the answers that an outage withholds.
+    /// Asks the cluster about a path, once. Under write-back, the last listing stands in for the answers that an outage withholds.
     fn resolve(&self, path: &str) -> Result<Meaning> {
         let last = self.last_known(path);
         let head = || self.cluster.look_up(path);

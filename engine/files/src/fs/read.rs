@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::state::{FileSystem, ROUNDS_MAX, Request};
 use super::upload::Occasion;
 use crate::path_locks::Mode;
-use crate::{Errno, Failure, Handle, Inode, Result, Retry, Source, Stored, Use, path};
+use crate::{Errno, Failure, Handle, Inode, Result, Retry, Source, Stored, Use};
 
 /// The longest time for which an open needs no request. A revoked permission takes effect after it, and the node's evictor
 /// learns that the file is in use.
@@ -15,7 +15,8 @@ const TRUST_MAX: Duration = Duration::from_secs(600);
 /// Begins to get the bytes of a file that is being opened.
 pub trait Fetcher {
     /// Asks a node for the object, which also checks the permission. Returns its present version.
-    fn check(&mut self, source: &Source, using: Use) -> Result<Stored>;
+    /// If the version of `source` `is_confirmed`, the node need not ask the origin again.
+    fn check(&mut self, source: &Source, is_confirmed: bool, using: Use) -> Result<Stored>;
     /// Registers the local file that the node has handed over, if it has. Returns the kernel's ID for it.
     fn backing(&mut self, had_one: bool) -> Option<i32>;
 }
@@ -37,11 +38,9 @@ impl FileSystem {
         if request.is_resent {
             self.tree().close(request.id);
         }
-        self.confirm_open(node, request.thread)?;
+        let is_confirmed = self.confirm_open(node, request.thread)?;
         if self.options.is_writable {
             self.place_appends(node)?;
-        } else if self.caches_dirs() {
-            self.revalidate_trust(node, request.thread)?;
         }
         for _ in 0..ROUNDS_MAX {
             self.wait_for_writer(node);
@@ -58,7 +57,9 @@ impl FileSystem {
             let (source, using, is_trusted) =
                 self.with_inode(node, |inode| (inode.source(), inode.using, self.is_trusted(inode)))?;
             let Some(source) = source else { continue };
-            let seen = (!is_trusted).then(|| fetcher.check(&source, using)).transpose();
+            let seen = (!(is_confirmed && is_trusted))
+                .then(|| fetcher.check(&source, is_confirmed, using))
+                .transpose();
             match &seen {
                 Ok(Some(seen)) => self.admit_version(node, Some(seen))?,
                 Err(failure) if failure.errno == Errno::ENOENT && self.options.is_writable => {
@@ -88,18 +89,7 @@ impl FileSystem {
         Ok(())
     }
 
-    /// The cached bytes of a file do not outlast its directory.
-    fn revalidate_trust(&self, node: u64, thread: u32) -> Result<()> {
-        let dir = |inode: &Inode| self.is_trusted(inode).then(|| path::split(inode.path()).0.to_owned());
-        if let Some(dir) = self.with_inode(node, dir)?
-            && self.check_cached(&dir, thread)?
-        {
-            self.tree().using(node).ok_or(Errno::ESTALE)?.trusted_until_ns = 0;
-        }
-        Ok(())
-    }
-
-    /// Whether an open needs no request. One that a rename has overtaken goes on, because the kernel retries only once.
+    /// Whether the open of a confirmed version needs no request. One that a rename has overtaken goes on, because the kernel retries only once.
     fn is_trusted(&self, inode: &Inode) -> bool {
         let using = inode.using;
         let has_bytes =

@@ -144,7 +144,7 @@ impl FileSystem {
         Ok(DirStamp { index: renewed.index.max(last_rename), ..renewed })
     }
 
-    /// Before a thread gets a directory's names or a file in it from the cache. Returns whether it must ask the cluster instead,
+    /// Before a thread gets a directory's names from the cache. Returns whether it must ask the cluster instead,
     /// because the directory was replaced or cannot be checked.
     pub(super) fn check_cached(&self, dir: &str, thread: u32) -> Result<bool> {
         let now_ns = self.host.now_ns();

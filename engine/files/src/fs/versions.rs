@@ -92,30 +92,28 @@ impl FileSystem {
 
     /// Before an open. In a writable mount it asks for the file, unless the caller's lookup has just done so: a listing may
     /// have answered that, and the bind mount of a file needs none.
-    pub(super) fn confirm_open(&self, node: u64, thread: u32) -> Result<()> {
+    ///
+    /// Returns whether the inode's version counts as current. If not, the open's own request decides.
+    pub(super) fn confirm_open(&self, node: u64, thread: u32) -> Result<bool> {
         let is_shown = |inode: &Inode| inode.is_named() && inode.changed().is_none();
-        if self.options.ttl.is_none()
-            || self.with_caller(thread, Caller::open) == Step::Confirmed(node)
-            || !self.options.is_writable
-            || !self.with_inode(node, is_shown)?
-        {
-            return Ok(());
+        if self.options.ttl.is_none() || self.with_caller(thread, Caller::open) == Step::Confirmed(node) {
+            return Ok(true);
+        }
+        if !self.options.is_writable || !self.with_inode(node, is_shown)? {
+            return Ok(self.options.is_writable);
         }
         self.with_waiting(|| {
             let ([path], _lock) = self.lock(Mode::Lookup, || Ok([self.path_of(node)?]))?;
             let (answer, mut tree) = (self.cluster.look_up(&path), self.tree());
             match answer {
-                _ if !tree.get(node).is_some_and(is_shown) => Ok(()),
-                Ok(Some(stored)) => self.expect_version(&mut tree, node, thread, &stored),
+                _ if !tree.get(node).is_some_and(is_shown) => Ok(true),
+                Ok(Some(stored)) => self.expect_version(&mut tree, node, thread, &stored).map(|()| true),
                 Ok(None) => {
                     drop(tree);
                     Err(self.unless_gone(node, Errno::ENOENT.into()))
                 }
                 Err(failure) if failure.ends_optional_request() => Err(failure),
-                // The open's own request decides.
-                Err(_) => {
-                    tree.using(node).map(|using| using.trusted_until_ns = 0).ok_or(Errno::ESTALE.into())
-                }
+                Err(_) => Ok(false),
             }
         })
     }

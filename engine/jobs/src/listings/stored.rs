@@ -5,12 +5,11 @@
 //! | 1. ask every target for its new writes to the bucket | a write that was acknowledged before the request must show |
 //! | 2. read stored pages that are young and have no newer write in their span | |
 //! | 3. ask the origin for each other page, once for all requests that need it | |
-//! | 4. if the origin fails, read the expired page with the known writes applied | a cached dataset stays usable |
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_channel::oneshot;
 use futures_util::FutureExt;
@@ -20,7 +19,7 @@ use weir_agreement::{ControlError, runtime};
 use weir_cache::listing::{Demand, Level, Names, Page, Reader, Shelf, span};
 use weir_cluster::{ClusterView, Node, NodeId};
 use weir_store::ListQuery;
-use weir_types::limits::{LISTING_PATIENCE_SECONDS, S3_PAGE_MAX, STORED_LISTINGS_BYTES_MAX, fitted};
+use weir_types::limits::{S3_PAGE_MAX, STORED_LISTINGS_BYTES_MAX, fitted};
 use weir_types::meter::{self, Cause};
 use weir_types::{Bucket, Error, OriginWrites, Upstream, WritesCursor};
 use weir_work::RemoteOrigin;
@@ -28,7 +27,6 @@ use weir_work::peer::ListingCall;
 
 use crate::core::Core;
 
-const PATIENCE: Duration = Duration::from_secs(LISTING_PATIENCE_SECONDS);
 /// Pages that one request fetches in a row without getting an entry further. It takes two if the first was asked for
 /// before a write, and more only if other requests displace the pages at once.
 const IDLE_FETCHES_MAX: usize = 8;
@@ -55,8 +53,6 @@ struct Listing {
     heard: tokio::sync::Mutex<Heard>,
     /// Requests to the origin in progress, by prefix, delimiter and start.
     fetches: Mutex<HashMap<[String; 3], Fetch>>,
-    /// Set while the origin fails. Until this time, expired pages are served without a request to it.
-    paused_until: Mutex<Option<Instant>>,
 }
 
 /// How far the targets have reported their writes.
@@ -85,7 +81,6 @@ impl Stored {
             shelf: Mutex::default(),
             heard: tokio::sync::Mutex::default(),
             fetches: Mutex::default(),
-            paused_until: Mutex::default(),
         });
         buckets.insert(bucket.clone(), listing.clone());
         Ok(listing)
@@ -126,17 +121,11 @@ pub(super) async fn page(
     let mut idle = (String::new(), 0);
     loop {
         listing.shelf.lock().read_current(&level, &mut reader, demand);
-        let Some(at) = reader.wants().filter(|_| !reader.is_full()) else { return Ok(reader.finish()) };
-        let has_expired = listing.shelf.lock().covers(&level, at);
-        let asked = ListQuery { start_after: reader.after().to_owned(), limit: S3_PAGE_MAX, ..query.clone() };
-        let is_fetched = match has_expired {
-            true => listing.renew(core, &asked).await?,
-            false => listing.fetch(core, &asked).await.map(|()| true)?,
-        };
-        if !is_fetched {
-            listing.shelf.lock().read_expired(&level, &mut reader, demand.tick);
-            continue;
+        if reader.wants().is_none() || reader.is_full() {
+            return Ok(reader.finish());
         }
+        let asked = ListQuery { start_after: reader.after().to_owned(), limit: S3_PAGE_MAX, ..query.clone() };
+        listing.fetch(core, &asked).await?;
         reader.rewind();
         idle = if idle.0 == asked.start_after { (idle.0, idle.1 + 1) } else { (asked.start_after, 1) };
         if idle.1 > IDLE_FETCHES_MAX {
@@ -188,25 +177,6 @@ impl Listing {
         Ok(())
     }
 
-    /// Replaces an expired page. Returns `false` if the origin is down or slow, so that the expired page must do.
-    async fn renew(self: &Arc<Self>, core: &Arc<Core>, query: &ListQuery) -> Result<bool, ControlError> {
-        let began = runtime::now();
-        if self.paused_until.lock().is_some_and(|until| began < until) {
-            return Ok(false);
-        }
-        let why = match runtime::timeout(PATIENCE, self.fetch(core, query)).await {
-            Ok(Err(ControlError::Backend(Error { class, message }))) if class.is_outage() => message,
-            Ok(fetched) => return fetched.map(|()| true),
-            Err(_) => format!("no response in {PATIENCE:?}"),
-        };
-        // With this pause, a client spends at most a third of its time waiting for a failing origin.
-        let until = runtime::now() + 2 * runtime::since(began);
-        if self.paused_until.lock().replace(until).is_none() {
-            tracing::warn!("{} is listed from expired pages until its origin responds: {why}", self.bucket);
-        }
-        Ok(false)
-    }
-
     /// Stores the origin's page for a query. The request goes on if its clients leave, so that the next ones profit.
     async fn fetch(self: &Arc<Self>, core: &Arc<Core>, query: &ListQuery) -> Result<(), ControlError> {
         let key = [&query.prefix, &query.delimiter, &query.start_after].map(String::clone);
@@ -234,7 +204,6 @@ impl Listing {
             let what = format!("a listing of {} does not advance past {:?}", self.bucket, query.start_after);
             return Err(Error::new(Upstream::Down, what).into());
         }
-        *self.paused_until.lock() = None;
         let page = Page { until, names, asked, used: stored.tick() };
         self.shelf.lock().insert(Level::of(&self.bucket, query), from, page);
         stored.make_room();

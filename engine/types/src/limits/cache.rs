@@ -1,10 +1,12 @@
 //! Limits of the rules that decide when an owner asks an origin about a cached copy.
 
-/// The greatest age of a copy in a new cluster, in seconds, unless a rule states another.
-pub const MAX_AGE_SECONDS: u64 = 60;
+/// The default TTL of a new cluster, in seconds: the origin confirms each read, unless a rule says otherwise.
+pub const MAX_AGE_SECONDS: u64 = 0;
+/// Seconds within which a client that follows a redirect shares the revalidation of its first request.
+pub const REDIRECT_FOLLOWED_SECONDS: u64 = 5;
 /// A HEAD of a larger object always asks the origin, in bytes. Clients read such objects in many ranges, over a long time.
 pub const OPENED_UNASKED_BYTES_MAX: u64 = 8 << 20;
-/// Seconds that a read waits for the origin if its copy may be served without an answer.
+/// Seconds that a read waits for the origin if its copy has not expired, or is a document of the hub.
 pub const CHECK_PATIENCE_SECONDS: u64 = 5;
 /// Seconds without progress after which a new owner stops waiting for the previous owner's cached object.
 pub const MIGRATION_STALL_SECONDS: u64 = 3;

@@ -29,8 +29,8 @@ pub const WRITE_LOG_BYTES_MAX: usize = 16 << 20;
 /// Memory of one bucket's stored listing for the writes that it has learned of, in bytes. With more, the listing is
 /// read from its origin again.
 pub const LISTING_WRITES_BYTES_MAX: usize = 4 << 20;
-/// Seconds that a client waits for an origin's page while an expired one is stored. Clients time out after 30 or 60.
-pub const LISTING_PATIENCE_SECONDS: u64 = 5;
+/// Seconds after which a listing that waits for its origin is overdue. Only a few such listings go on waiting.
+pub const LISTING_PATIENCE_SECONDS: u64 = 6;
 /// Copies that differ from one page of an origin's listing and are looked up there, to test whether the difference
 /// is real. The cost of a page stays constant where listings and reads state ETags in different forms.
 pub const LISTING_SAMPLES_MAX: usize = 4;

@@ -10,6 +10,7 @@ mod fifth;
 mod fourth;
 mod record;
 mod second;
+mod sixth;
 mod third;
 mod world;
 
@@ -18,6 +19,7 @@ use std::process::Command;
 
 use answers::Recorded;
 use record::{Begun, text};
+use serde_json::json;
 use world::World;
 
 /// The archive of the first release.
@@ -28,6 +30,8 @@ const SECOND: &str = "14351e95.tar.gz";
 const THIRD: &str = "9bec2aef.tar.gz";
 /// The archive of the fourth release.
 const FOURTH: &str = "4af956ea.tar.gz";
+/// The archive of the fifth release.
+const FIFTH: &str = "fe57ae35.tar.gz";
 
 /// The directory of the archives.
 fn archives() -> PathBuf {
@@ -52,7 +56,7 @@ fn unpack(archive: &Path, dir: &Path) {
 #[ignore = "slow: cargo xtask ci"]
 fn data_of_released_versions_opens() {
     // One after the other, because the stored nodes have fixed addresses.
-    ["fe57ae35.tar.gz", FOURTH, THIRD, SECOND, FIRST].into_iter().for_each(opens);
+    ["0621be4d.tar.gz", FIFTH, FOURTH, THIRD, SECOND, FIRST].into_iter().for_each(opens);
 }
 
 fn opens(archive: &str) {
@@ -65,6 +69,7 @@ fn opens(archive: &str) {
     let has_third = ![FIRST, SECOND].contains(&archive);
     let has_fourth = has_third && archive != THIRD;
     let has_fifth = has_fourth && archive != FOURTH;
+    let has_sixth = has_fifth && archive != FIFTH;
     if has_third {
         third::files::check(dir.path(), has_fifth);
     }
@@ -75,6 +80,10 @@ fn opens(archive: &str) {
         fourth::block_origin(&world);
     }
     world.run();
+    // Only a TTL that an operator has chosen outlasts the upgrade. The sixth archive's cluster has 60 s.
+    let chosen = if has_fourth { fourth::DEFAULT_TTL } else { "0s" };
+    assert_eq!(world.default_ttls(), [chosen, if has_sixth { "0s" } else { chosen }].map(|ttl| json!(ttl)));
+    world.never_expire();
     let compare = |world: &World, when: &str| {
         // An error names the node that answers.
         world.wait_for_sync();
@@ -83,13 +92,10 @@ fn opens(archive: &str) {
     };
     compare(&world, "first start");
     assert_eq!(world.origin.count("GET"), 0, "cached objects were read from their origin");
-    let cache: serde_json::Value =
-        serde_json::from_slice(&world.of(0, "GET /v1/cache", &[], b"").body).unwrap();
-    let ttl = serde_json::json!(has_fourth.then_some(fourth::DEFAULT_TTL));
-    assert_eq!(cache.get("default_max_age"), Some(&ttl), "the default TTL has changed");
     // Restart, so that the nodes also read the state that this version has written, in both formats.
-    world.finalize();
+    world.finalize(!has_sixth);
     world.restart();
+    assert_eq!(world.default_ttls(), [json!(null), json!(null)], "a choice after the upgrade stays");
     assert!((0..world.nodes.len()).all(|node| !world.needs_finalize(node)));
     compare(&world, "second start");
     begun.iter().for_each(|begun| begun.complete(&world));
@@ -97,6 +103,9 @@ fn opens(archive: &str) {
         let new = text("new", 100);
         assert_eq!(world.of(node, "PUT /data/new", &[], &new).status, 200);
         assert_eq!(world.of(node, "GET /data/new", &[], b"").body, new);
+    }
+    if has_sixth {
+        sixth::check(&world);
     }
     if has_fifth {
         fifth::check_before_write_back(&world);
@@ -121,6 +130,6 @@ fn opens(archive: &str) {
         drop(world);
         let dir = tempfile::tempdir().unwrap();
         unpack(&archives().join(archive), dir.path());
-        third::backup::check(dir.path(), &recorded, has_fourth);
+        third::backup::check(dir.path(), &recorded, has_fourth, !has_sixth);
     }
 }

@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 
 use super::answers::Recorded;
 use super::world::{ALONE, NODES, World, configure};
-use super::{FIRST, FOURTH, SECOND, THIRD, fifth, fourth, second, third};
+use super::{FIFTH, FIRST, FOURTH, SECOND, THIRD, fifth, fourth, second, sixth, third};
 
 /// Bytes that stand for themselves in the path of a signed request.
 const PATH: AsciiSet = NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'.').remove(b'_').remove(b'~');
@@ -82,6 +82,11 @@ fn has_fourth() -> bool {
 /// Whether the archive is that of the fifth version, or of a later one.
 fn has_fifth() -> bool {
     has_fourth() && std::env::var("WEIR_ARCHIVE").is_ok_and(|archive| !archive.ends_with(FOURTH))
+}
+
+/// Whether the archive is that of the sixth version, or of a later one.
+fn has_sixth() -> bool {
+    has_fifth() && std::env::var("WEIR_ARCHIVE").is_ok_and(|archive| !archive.ends_with(FIFTH))
 }
 
 /// Settings of the cluster. The first version also accepts settings that have no effect.
@@ -318,6 +323,9 @@ fn record() {
     }
     if has_fifth() {
         fifth::store(&world);
+    }
+    if has_sixth() {
+        sixth::store(&world);
     }
     if has_third() {
         third::store(&world);

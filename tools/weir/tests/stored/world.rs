@@ -147,10 +147,26 @@ impl World {
         self.of(node, "GET /v1/daemon?what=smap", &[], b"").text().contains("needs_finalize")
     }
 
-    /// Finalizes the standalone node and the cluster, which must not have done so by themselves.
-    pub(crate) fn finalize(&self) {
+    /// The default TTLs of the standalone node and the cluster.
+    pub(crate) fn default_ttls(&self) -> [serde_json::Value; 2] {
+        [ALONE, 1].map(|node| {
+            let cache = self.of(node, "GET /v1/cache", &[], b"").body;
+            serde_json::from_slice::<serde_json::Value>(&cache).unwrap()["default_max_age"].take()
+        })
+    }
+
+    /// Turns the default TTL off, because the origin has lost the cached objects of the archive.
+    pub(crate) fn never_expire(&self) {
         for node in [ALONE, 1] {
-            assert!(self.needs_finalize(node));
+            let answer = self.of(node, "PUT /v1/cache/default", &[], br#"{"max_age": "none"}"#);
+            assert_eq!(answer.status, 200, "{}", answer.text());
+        }
+    }
+
+    /// Finalizes the standalone node and the cluster. If their format `is_old`, they must not have done so by themselves.
+    pub(crate) fn finalize(&self, is_old: bool) {
+        for node in [ALONE, 1] {
+            assert_eq!(self.needs_finalize(node), is_old);
             let answer = self.of(node, "PUT /v1/cluster", &[], br#"{"action":"finalize"}"#);
             assert_eq!(answer.status, 200, "{}", answer.text());
         }

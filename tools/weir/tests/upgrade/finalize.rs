@@ -62,6 +62,7 @@ fn assert_has(text: &str, expected: &str) {
 fn an_upgrade_and_its_finalization_lose_no_pending_change() {
     let old = PathBuf::from(std::env::var_os("WEIR_OLD").expect("WEIR_OLD: the path of an older program"));
     let has_write_back = std::env::var_os("WEIR_OLD_HAS_WRITE_BACK").is_some();
+    let has_old_format = std::env::var_os("WEIR_OLD_HAS_NEWEST_FORMAT").is_none();
     let (dir, listener) = (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
     let mut cluster = Cluster::prepare(dir.path(), 3, 4, false, &[]);
     for node in &mut cluster.nodes {
@@ -98,7 +99,7 @@ fn an_upgrade_and_its_finalization_lose_no_pending_change() {
     written.round(&cluster);
     // Old and new gateways each meet old and new targets.
     for node in [3, 1, 4, 2, 0, 5] {
-        if node == 5 {
+        if node == 5 && has_old_format {
             assert_has(&errors_of("cluster finalize"), "runs an earlier release");
             if std::env::var_os("WEIR_OLD_HAS_USAGE").is_none() {
                 assert_has(&errors_of("usage"), "no report from");
@@ -111,20 +112,24 @@ fn an_upgrade_and_its_finalization_lose_no_pending_change() {
             weir("cluster wait --timeout 180");
         }
     }
-    cluster.nodes[2].kill();
-    assert_has(&errors_of("cluster finalize"), "is unknown");
-    cluster.nodes[2].start();
-    cluster.agreed(None);
-    assert_has(&errors_of("show cluster"), "weir cluster finalize");
-    assert_has(&weir("top"), "weir cluster finalize");
-    assert_has(&weir("cluster finalize"), "is finalized");
+    if has_old_format {
+        cluster.nodes[2].kill();
+        assert_has(&errors_of("cluster finalize"), "is unknown");
+        cluster.nodes[2].start();
+        cluster.agreed(None);
+        assert_has(&errors_of("show cluster"), "weir cluster finalize");
+        assert_has(&weir("top"), "weir cluster finalize");
+        assert_has(&weir("cluster finalize"), "is finalized");
+    }
     assert_has(&weir("cluster finalize"), "already");
     until("the reminder goes", || (!weir("top").contains("finalize")).then_some(()));
     written.round(&cluster);
 
-    assert_has(&newcomer.refusal(), "upgrade the node");
+    if has_old_format {
+        assert_has(&newcomer.refusal(), "upgrade the node");
+    }
     cluster.nodes.iter_mut().for_each(Node::kill);
-    for node in &mut cluster.nodes {
+    for node in cluster.nodes.iter_mut().filter(|_| has_old_format) {
         node.program.clone_from(&old);
         assert_has(&node.refusal(), "format");
         node.program = WEIR.into();

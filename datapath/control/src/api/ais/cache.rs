@@ -52,7 +52,10 @@ pub(super) async fn answer(core: &ControlCore, op: CacheOp, asked: &Asked<'_>) -
         CacheOp::SetDefault => {
             let _permit = asked.grant.require_cluster(Access::ADMIN).map_err(AisError::of)?;
             let age = CacheOp::default_in(&asked.body)?;
-            core.raft.propose(Command::SetMaxAge(age)).await.map_err(error::of)?;
+            core.raft
+                .propose(Command::SetMaxAge(weir_cluster::DefaultTtl::chosen(age)))
+                .await
+                .map_err(error::of)?;
             Ok(super::json(&DefaultTtlJson { default_max_age: age.map(print_duration) }))
         }
         CacheOp::Events => events(core, asked).await,

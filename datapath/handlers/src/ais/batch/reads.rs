@@ -105,7 +105,9 @@ impl<'b> Reads<'b> {
     fn shared(&self, item: &BatchItem) -> Option<Open> {
         let shared = self.shared.borrow();
         let (_, open) = shared.iter().find(|(first, _)| {
-            first.object == item.object && first.bucket == item.bucket && first.version == item.version
+            (&first.object, &first.bucket, &first.version) == (&item.object, &item.bucket, &item.version)
+                // The origin has not confirmed the object of a pinned item.
+                && (first.pinned.is_none() || item.pinned.is_some())
         })?;
         (!self.expects_another(item, open.1)).then(|| open.clone())
     }
@@ -113,6 +115,9 @@ impl<'b> Reads<'b> {
     /// Opens an item's object, unless its metadata already decides the outcome.
     async fn open(&self, item: &'b BatchItem) -> Result<ControlFlow<Outcome, Open>, Failure> {
         let (shard, place) = (self.shard, self.place(item).await?);
+        if item.pinned.is_some() {
+            place.pin();
+        }
         if self.request.latest && self.mode.is_direct() {
             place.raise(weir_shard::Want::NoCache);
         } else if self.request.latest && item.version.is_none() {

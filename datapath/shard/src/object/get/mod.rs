@@ -199,11 +199,16 @@ async fn open_key(
     // Downloaders begin each file with a long range, which mostly has all of it.
     let is_edge =
         matches!(place.demand().want, Want::Edge { whole_up_to } if whole_up_to < CACHE_BLOCK_BYTES);
-    let state = match range.filter(|_| is_edge && revalidates && place.bucket.is_remote()) {
-        Some(range) => match Box::pin(remote::open_edge(shard, place, (&key, lookup), range)).await? {
-            ControlFlow::Break(readable) => return Ok(readable),
-            ControlFlow::Continue(state) => state,
-        },
+    let asks = || {
+        revalidates && place.bucket.is_remote() && (is_edge || latest::is_always_revalidated(shard, place))
+    };
+    let state = match range.filter(|_| asks()) {
+        Some(range) => {
+            match Box::pin(remote::open_revalidating(shard, place, (&key, lookup), range)).await? {
+                ControlFlow::Break(readable) => return Ok(readable),
+                ControlFlow::Continue(state) => state,
+            }
+        }
         None => latest::resolve(&key, lookup).await?,
     };
     match latest::existing(place, state)? {

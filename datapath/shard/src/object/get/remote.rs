@@ -76,9 +76,9 @@ pub(super) async fn open(
     Box::pin(unkept(shard, place, header, range)).await
 }
 
-/// Opens a range with which a program opens a file. That revalidates a partial object. A download of missing bytes does so
-/// too, so it goes first and saves the other request.
-pub(super) async fn open_edge(
+/// Opens a range whose read must revalidate a partial object. A download of missing bytes does so too, so it goes first
+/// and saves the other request.
+pub(super) async fn open_revalidating(
     shard: &Rc<Shard>,
     place: &Place,
     (key, lookup): (&RemoteKey<'_>, Lookup),

@@ -49,7 +49,6 @@ struct World {
     objects: Objects,
     shelf: Shelf,
     tick: u64,
-    is_down: bool,
     requests: usize,
 }
 
@@ -77,11 +76,8 @@ impl World {
         let mut reader = Reader::new(query);
         loop {
             self.shelf.read_current(&level, &mut reader, demand);
-            let Some(at) = reader.wants().filter(|_| !reader.is_full()) else { break };
-            if self.is_down {
-                assert!(self.shelf.covers(&level, at));
-                self.shelf.read_expired(&level, &mut reader, demand.tick);
-                continue;
+            if reader.wants().is_none() || reader.is_full() {
+                break;
             }
             self.requests += 1;
             let asked = ListQuery { start_after: reader.after().to_owned(), limit: 3, ..query.clone() };
@@ -140,19 +136,15 @@ proptest! {
     }
 
     #[test]
-    fn one_flat_listing_answers_every_query_and_takes_writes_without_the_origin(
+    fn one_flat_listing_answers_every_query(
         objects in prop::collection::btree_map(NAME, 0..9u64, 0..40),
         queries in prop::collection::vec(queries(), 1..10),
-        writes in prop::collection::vec((NAME, prop::option::of(0..9u64)), 0..10),
     ) {
         let mut world = World { objects, ..World::default() };
         world.check(&ListQuery { limit: 99, ..ListQuery::default() });
         let requests = world.requests;
         queries.iter().for_each(|query| world.check(query));
         prop_assert_eq!(world.requests, requests);
-        writes.iter().for_each(|(name, size)| world.write(name, *size));
-        world.is_down = true;
-        queries.iter().for_each(|query| world.check(query));
     }
 }
 

@@ -357,7 +357,7 @@ impl Cluster for Link {
 }
 
 impl Fetcher for &Link {
-    fn check(&mut self, source: &Source, _: Use) -> Result<Stored> {
+    fn check(&mut self, source: &Source, _: bool, _: Use) -> Result<Stored> {
         Ok(self.head(&source.path, false, Retry::Never)?.ok_or(Errno::ENOENT)?)
     }
 

@@ -71,10 +71,10 @@ pub(super) fn has_block(dir: &Path, node: usize, block: usize) -> bool {
 }
 
 /// The files of the standalone node, or of all nodes of the cluster.
-struct Files(Vec<PathBuf>);
+pub(crate) struct Files(Vec<PathBuf>);
 
 impl Files {
-    fn of(dir: &Path, node: usize) -> Self {
+    pub(crate) fn of(dir: &Path, node: usize) -> Self {
         let nodes = if node == ALONE { &NODES[..1] } else { &NODES[1..] };
         let (mut files, mut pending) = (Vec::new(), Vec::from_iter(nodes.iter().map(|name| dir.join(name))));
         while let Some(path) = pending.pop() {
@@ -87,7 +87,7 @@ impl Files {
     }
 
     /// The files whose path contains `part`.
-    fn with(&self, part: &str) -> impl Iterator<Item = &PathBuf> {
+    pub(crate) fn with(&self, part: &str) -> impl Iterator<Item = &PathBuf> {
         self.0.iter().filter(move |path| path.to_string_lossy().contains(part))
     }
 
