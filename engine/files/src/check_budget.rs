@@ -1,4 +1,4 @@
-//! Limits the checks that a read-only mount sends before opens from its cache.
+//! Limits the checks that a read-only mount sends before it opens a directory from its cache.
 //!
 //! A thread has a token bucket for each directory, one for its siblings, and one for all. So reading a dataset leaves tokens for
 //! the model beside it.

@@ -21,7 +21,7 @@ pub const READ_HERE: &str = "read-here";
 pub const SIZE_HEADER: &str = "Weir-Size";
 /// In a GET: the version that the reader has chosen, whose cached copy needs no revalidation. A mount names its size and its
 /// tag, and other clients its [number](crate::direct::Version). If the object has another version, the response has that one.
-pub const VERSION_HEADER: &str = "Weir-Version";
+pub const PIN_HEADER: &str = "Weir-Pin";
 /// In a HEAD: asks whether a PUT of this many bytes would be accepted.
 pub const CHECK_HEADER: &str = "Weir-Check";
 /// In the response to that: the largest size that the quotas allow for the key, in bytes.

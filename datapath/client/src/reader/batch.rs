@@ -8,6 +8,7 @@ use weir_ais::ItemRange;
 use weir_ais::direct::{self, Frame, Status};
 use weir_types::ObjectName;
 
+use super::get::Referral;
 use super::{Buffer, Item, Room};
 use crate::{Body, Client, Error, Method, Node, Request, Response, Result, To, Tries};
 
@@ -15,8 +16,8 @@ use crate::{Body, Client, Error, Method, Node, Request, Response, Result, To, Tr
 struct Slot<'a> {
     item: &'a Item,
     result: Option<Result<Buffer>>,
-    /// The ID of the target that should serve a hot object.
-    replica: Option<String>,
+    /// Set if the batch has left the item to a GET.
+    referral: Option<Referral>,
     room: Option<Box<dyn Room>>,
 }
 
@@ -37,13 +38,13 @@ impl Client {
             ObjectName::new(&*item.object.name).err().map(|error| Err(Error::Config(error.to_string())))
         };
         let mut rooms = rooms.into_iter();
-        let slot = |item| Slot { item, result: refusal(item), replica: None, room: rooms.next().flatten() };
+        let slot = |item| Slot { item, result: refusal(item), referral: None, room: rooms.next().flatten() };
         let mut slots = Vec::from_iter(items.iter().map(slot));
         let batches = self.read_batches(&mut slots);
         let open = Vec::from_iter(slots.iter_mut().filter(|slot| slot.result.is_none()).map(Mutex::new));
         let get = |slot: &Mutex<&mut Slot<'_>>| {
             let slot = &mut **slot.lock().expect("only one task has the slot");
-            batches.clone().and_then(|()| self.get_item(slot.item, slot.replica.as_deref(), &mut slot.room))
+            batches.clone().and_then(|()| self.get_item(slot.item, slot.referral.as_ref(), &mut slot.room))
         };
         let mut gets = self.map_in_parallel(&open, get).into_iter();
         slots
@@ -80,7 +81,10 @@ impl Client {
             let received = slots.iter_mut().try_for_each(|slot| {
                 let (frame, content) = self.receive_frame(&mut response, done, &mut slot.room)?;
                 match frame.status {
-                    Status::UseGet => slot.replica = String::from_utf8(content.to_vec()).ok(),
+                    Status::UseGet => {
+                        let replica = String::from_utf8_lossy(&content).into_owned();
+                        slot.referral = Some(Referral { version: frame.version, replica });
+                    }
                     status if status.is_temporary() => {}
                     _ => slot.result = Some(slot.item.outcome(&frame, content)),
                 }

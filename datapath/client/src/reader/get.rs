@@ -14,6 +14,14 @@ const STEP_BYTES: usize = 4 << 20;
 /// How often the read of an item starts over if it cannot be resumed: a member, or an object that was replaced.
 const RESTARTS_MAX: usize = 2;
 
+/// A batch's answer about an item that is large or hot.
+pub(super) struct Referral {
+    /// The object's current version, which the origin need not confirm again.
+    pub(super) version: Version,
+    /// The ID of the target to ask. Empty for the owner.
+    pub(super) replica: String,
+}
+
 impl Client {
     /// Fills all of `out` from `offset` on, with the bytes of one version: the given one, or else the current one.
     pub fn read_into(
@@ -43,15 +51,15 @@ impl Client {
         })
     }
 
-    /// Reads an item, from the target with the ID `replica` if there is one.
+    /// Reads an item by GET.
     pub(super) fn get_item(
         &self,
         item: &Item,
-        replica: Option<&str>,
+        referral: Option<&Referral>,
         room: &mut Option<Box<dyn Room>>,
     ) -> Result<Buffer> {
         for _ in 0..=RESTARTS_MAX {
-            let Some(mut download) = self.open_item(item, replica)? else { return Ok(Buffer::default()) };
+            let Some(mut download) = self.open_item(item, referral)? else { return Ok(Buffer::default()) };
             let mut content = Buffer::within(room, download.left())?;
             match self.fill_in_steps(&mut content, |room| download.fill(room)) {
                 Err(Error::Changed(_)) => {}
@@ -62,18 +70,18 @@ impl Client {
     }
 
     /// Begins to read an item, and checks its version. `None` if its range has no bytes.
-    fn open_item<'a>(&'a self, item: &'a Item, replica: Option<&str>) -> Result<Option<Download<'a>>> {
+    fn open_item<'a>(&'a self, item: &'a Item, referral: Option<&Referral>) -> Result<Option<Download<'a>>> {
         let Uri { bucket, name } = &item.object;
         let mut request = Request::object(Method::Get, bucket, name);
         if let Some(member) = &item.member {
             // The node strips one leading `KEY/`, which would otherwise be the member's own.
             request = request.query("archpath", format!("{name}/{member}"));
         }
-        if let Some(Version(version)) = item.version {
-            request = request.header(weir_ais::mount::VERSION_HEADER, version);
+        if let Some(Version(version)) = item.version.or(referral.map(|referral| referral.version)) {
+            request = request.header(weir_ais::mount::PIN_HEADER, version);
         }
-        if let Some(id) = replica
-            && let Some(node) = self.owners(bucket)?.target(id)
+        if let Some(referral) = referral
+            && let Some(node) = self.owners(bucket)?.target(&referral.replica)
         {
             request = request.to(To::Near(node, bucket, name.into()));
         }

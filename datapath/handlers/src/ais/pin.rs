@@ -2,8 +2,9 @@
 
 use weir_ais::AisError;
 use weir_ais::direct::Version;
-use weir_ais::mount::VERSION_HEADER;
+use weir_ais::mount::PIN_HEADER;
 use weir_shard::object::place::Place;
+use weir_shard::peers::pinned_version;
 use weir_store::Record;
 use weir_types::checksum::etag_digest;
 
@@ -31,7 +32,7 @@ impl Pin {
         let etag = record.etag_text();
         match self {
             Self::OfMount(size, tag) => !etag.is_empty() && (size, tag) == (record.size, etag_digest(&etag)),
-            Self::OfBatch(version) => version == Version::of(&etag, record.size, record.last_modified_ns()),
+            Self::OfBatch(version) => version == pinned_version(record),
         }
     }
 }
@@ -39,13 +40,8 @@ impl Pin {
 impl Ais<'_, '_> {
     /// The version that the request names.
     pub(super) fn named_version(&self) -> Result<Option<Pin>, AisError> {
-        let bad =
-            |text| AisError::Bad(format!("{VERSION_HEADER}: expected one or two numbers, got {text:?}"));
-        self.request
-            .head
-            .header(VERSION_HEADER)
-            .map(|text| Pin::parse(text).ok_or_else(|| bad(text)))
-            .transpose()
+        let bad = |text| AisError::Bad(format!("{PIN_HEADER}: expected one or two numbers, got {text:?}"));
+        self.request.head.header(PIN_HEADER).map(|text| Pin::parse(text).ok_or_else(|| bad(text))).transpose()
     }
 
     /// Pins the read of a remote object to the version that the request names.

@@ -151,7 +151,8 @@ impl Ais<'_, '_> {
         if !copies::is_needless(shard, &to, need).await {
             // Only the source's owner sends `need`, and it has just checked its copy.
             let latest = latest || need.is_empty() && must_be_latest(&there.bucket, &to.bucket);
-            let wanted = Wanted { latest, ..Wanted::default() };
+            let pin = self.request.head.header(weir_ais::mount::PIN_HEADER).filter(|_| !need.is_empty());
+            let wanted = Wanted { latest, pin, ..Wanted::default() };
             let source = Source::elsewhere(shard, &self.grant, there, object, wanted).await.map_err(named)?;
             if is_rename || self.request.is_of_mount() {
                 let answer =
@@ -318,7 +319,7 @@ impl Ais<'_, '_> {
                 Located::Here(to) => self.copy_to(from, &to).await?.0,
                 Located::There(there) => {
                     let (object, to) = ((&from.bucket, &from.name), (&from.bucket, name));
-                    have_copied(shard, &self.grant, &there, object, to, None).await?;
+                    have_copied(shard, &self.grant, &there, object, to, &[]).await?;
                     before.commit
                 }
             };

@@ -153,6 +153,7 @@ impl S3<'_, '_> {
                     range,
                     latest: version.is_none() && (is_latest || must_be_latest(&there.bucket, &to.bucket)),
                     version,
+                    pin: None,
                 };
                 Source::elsewhere(shard, &self.grant, &there, (&there.bucket, &source.key), wanted).await
             }

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::os::fd::OwnedFd;
 
-use weir_ais::mount::{PASS_HEADER, Pass, READ_HERE, SIZE_HEADER, VERSION_HEADER};
+use weir_ais::mount::{PASS_HEADER, PIN_HEADER, Pass, READ_HERE, SIZE_HEADER};
 use weir_client::{Method, To};
 use weir_files::{Cluster as _, Errno, Failure, Result, Retry, Source, Stored};
 
@@ -110,7 +110,7 @@ impl Client {
 
 /// The header that names the version of a read.
 fn pin(source: &Source) -> (&'static str, String) {
-    (VERSION_HEADER, format!("{} {}", source.version.size, source.version.tag))
+    (PIN_HEADER, format!("{} {}", source.version.size, source.version.tag))
 }
 
 impl Download<'_> {

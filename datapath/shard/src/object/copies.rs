@@ -11,6 +11,7 @@ use weir_types::{Access, Checksum, ChecksumKind, CustomMeta, ObjectName, reserve
 use weir_work::CopyCall;
 
 use crate::fail::Failure;
+use crate::http::fields::NEED_HEADER;
 use crate::object::cold;
 use crate::object::get;
 use crate::object::latest;
@@ -18,7 +19,7 @@ use crate::object::place::{Place, PlaceError, There};
 use crate::object::put;
 use crate::object::remote_write;
 use crate::object::source::Source;
-use crate::peers::have_copied;
+use crate::peers::{have_copied, pin};
 use crate::shard::Shard;
 use crate::task::Task;
 
@@ -55,10 +56,10 @@ async fn copy(shard: &Rc<Shard>, call: &CopyCall) -> Result<Option<u64>, Failure
             }
         }
         Err(PlaceError::Elsewhere(there)) => {
-            let need = need(source.record(), *if_absent);
+            let fields = [(NEED_HEADER, need(source.record(), *if_absent)), pin(source.record())];
             // Close the source. The owner of the new name makes the copy, and requests the object from this node.
             drop(source);
-            match have_copied(shard, &grant, &there, (from, name), (to, as_name), Some(need)).await {
+            match have_copied(shard, &grant, &there, (from, name), (to, as_name), &fields).await {
                 Err(failure) if failure.is_not_found() => {
                     return match get::head(shard, &place).await {
                         Err(error) if error.is_not_found() => Ok(None),

@@ -7,10 +7,11 @@ use weir_types::{Access, Bucket, ObjectName};
 use weir_work::peer::RenameStep;
 
 use crate::fail::Failure;
+use crate::http::fields::NEED_HEADER;
 use crate::object::place::{Place, PlaceError};
 use crate::object::source::Source;
 use crate::object::{copies, moves};
-use crate::peers::have_copied;
+use crate::peers::{have_copied, pin};
 use crate::shard::Shard;
 use crate::task::Task;
 
@@ -71,8 +72,9 @@ async fn copy(
         }
         Err(PlaceError::Elsewhere(owner)) => {
             // That owner requests the object from this node.
+            let fields = [(NEED_HEADER, need), pin(source.record())];
             drop(source);
-            have_copied(shard, grant, &owner, (bucket, name), (bucket, key), Some(need)).await
+            have_copied(shard, grant, &owner, (bucket, name), (bucket, key), &fields).await
         }
         Err(error) => Err(error.into()),
     }

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
 use weir_ais::Pipeline;
+use weir_ais::direct::Version;
+use weir_ais::mount::PIN_HEADER;
 use weir_auth::{Grant, RelayedRequest};
 use weir_cluster::failover::OutageWatch;
 use weir_disks::committer::now_ns;
@@ -21,7 +23,7 @@ use super::{Failover, Intent, LAST_WORDS, address, answer_within, failed, is_gon
 use crate::fail::Failure;
 use crate::fail::LinkError;
 use crate::http::answer::Answer;
-use crate::http::fields::{NEED_HEADER, RECORD_HEADER, VERSION_HEADER};
+use crate::http::fields::{RECORD_HEADER, VERSION_HEADER};
 use crate::link::{Link, Turn};
 use crate::records::peer::client_field;
 use crate::shard::Shard;
@@ -51,6 +53,18 @@ pub struct Wanted<'v> {
     pub latest: bool,
     /// The version of a remote object. `None` for the current one.
     pub version: Option<&'v str>,
+    /// The value of a [`pin`]: the owner has just revalidated that version.
+    pub pin: Option<&'v str>,
+}
+
+/// The header field that names the version of a record, so that its owner need not revalidate it again.
+pub fn pin(record: &Record) -> (&'static str, String) {
+    (PIN_HEADER, pinned_version(record).0.to_string())
+}
+
+/// The version of a remote object, as readers name it.
+pub fn pinned_version(record: &Record) -> Version {
+    Version::of(&record.etag_text(), record.size, record.last_modified_ns())
 }
 
 /// A request from this node to another one.
@@ -93,13 +107,14 @@ impl<'s> Fetched<'s> {
         grant: &Grant,
         there: &There,
         (bucket, name): (&Bucket, &ObjectName),
-        Wanted { range, latest, version }: Wanted<'_>,
+        Wanted { range, latest, version, pin }: Wanted<'_>,
     ) -> Result<Self, Failure> {
         let turn = shard.links.turn(&there.owner)?;
         let mut fields = vec![(RECORD_HEADER, "1".to_owned())];
         fields.extend(range.map(|(first, last)| ("Range", format!("bytes={first}-{last}"))));
         fields.extend(latest.then(|| ("Cache-Control", "no-cache".to_owned())));
         fields.extend(version.map(|version| (VERSION_HEADER, version.to_owned())));
+        fields.extend(pin.map(|pin| (PIN_HEADER, pin.to_owned())));
         let asked = Asked {
             method: Method::Get,
             path: path_of(bucket, name),
@@ -296,21 +311,20 @@ async fn answer_to(
     Ok(Answer { headers, body: body.into(), ..Answer::new(reply.status) })
 }
 
-/// Asks the owner of `to` to copy an object of this node. That owner then reads the object from here. `need`
-/// says when the copy can be skipped.
+/// Asks the owner of `to` to copy an object of this node. That owner then reads the object from here. The `fields`
+/// say when the copy can be skipped, and which version this node has.
 pub async fn have_copied(
     shard: &Shard,
     grant: &Grant,
     there: &There,
     (bucket, name): (&Bucket, &ObjectName),
     (to, to_name): (&Bucket, &ObjectName),
-    need: Option<String>,
+    fields: &[(&str, String)],
 ) -> Result<(), Failure> {
     let _turn = shard.links.turn(&there.owner)?;
     let query = format!("{}&object_to={}", query_of(bucket), encoded(&to.uname(to_name.as_str())));
-    let fields: Vec<_> = need.map(|need| (NEED_HEADER, need)).into_iter().collect();
     let (path, body_bytes) = (path_of(bucket, name), 0);
-    let asked = Asked { method: Method::Put, path, query, fields: &fields, body_bytes };
+    let asked = Asked { method: Method::Put, path, query, fields, body_bytes };
     have_made(shard, grant, there, &asked, (bucket, name)).await
 }
 

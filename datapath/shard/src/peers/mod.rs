@@ -27,7 +27,9 @@ use crate::shard::Shard;
 use crate::there::There;
 pub use failover::{Failover, Intent};
 pub(crate) use fetch::{Asked, ask, field, have_transformed};
-pub use fetch::{Fetched, Wanted, answer_to_copy, have_copied, have_deleted, whole_answer};
+pub use fetch::{
+    Fetched, Wanted, answer_to_copy, have_copied, have_deleted, pin, pinned_version, whole_answer,
+};
 pub(crate) use held::{Taking, UploadPiece};
 pub(crate) use record::record_of;
 pub use record::record_text;

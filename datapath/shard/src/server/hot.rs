@@ -48,7 +48,7 @@ const PLAIN_FIELDS: [&str; 29] = [
     "amz-sdk-request",
     weir_types::RELAY_HEADER,
     weir_types::ROUTE_HEADER,
-    weir_ais::mount::VERSION_HEADER,
+    weir_ais::mount::PIN_HEADER,
     "x-forwarded-for",
     "x-forwarded-proto",
     "x-forwarded-host",

@@ -96,7 +96,7 @@ impl<'b> Reads<'b> {
             Some(member) => Box::pin(self.member(number, member, source.clone())).await?,
             None => source.part(self.shard, self.wanted(item, object.size)?, item.crc32c),
         };
-        if item.version.as_ref().is_some_and(|version| *version != archive::version_of(source.record())) {
+        if is_changed(item, source.record()) {
             return Err(ArchiveError::Damaged { what: "the object was changed meanwhile", at: 0 }.into());
         }
         Ok(Outcome { found: Ok(self.ready(part, source).await?), object })
@@ -115,7 +115,7 @@ impl<'b> Reads<'b> {
     /// Opens an item's object, unless its metadata already decides the outcome.
     async fn open(&self, item: &'b BatchItem) -> Result<ControlFlow<Outcome, Open>, Failure> {
         let (shard, place) = (self.shard, self.place(item).await?);
-        if item.pinned.is_some() {
+        if item.pinned.is_some() || item.version.is_some() {
             place.pin();
         }
         if self.request.latest && self.mode.is_direct() {
@@ -138,7 +138,9 @@ impl<'b> Reads<'b> {
         let (readable, object) = loop {
             let readable = self.readable(item, &place).await?;
             let object = Identity::of(&readable.record);
-            if !(self.expects_another(item, object) && place.suspect()) {
+            if !((self.expects_another(item, object) || is_changed(item, &readable.record))
+                && place.suspect())
+            {
                 break (readable, object);
             }
         };
@@ -195,7 +197,7 @@ impl<'b> Reads<'b> {
         let range = item.range.filter(|_| self.mode.reads_items() && item.archpath.is_none());
         let range =
             range.map(|range| RangeSpec::From(range.start, range.len.map(|len| last(range.start, len))));
-        if item.pinned.is_none() {
+        if item.pinned.is_none() && item.version.is_none() {
             latest::note_range(place, range);
         }
         if item.crc32c.is_some() {
@@ -294,4 +296,9 @@ impl<'b> Reads<'b> {
             _ => Found::Bytes(part.load(self.shard, &source).await?),
         })
     }
+}
+
+/// Whether a job's item names another version of its shard than this one.
+fn is_changed(item: &BatchItem, record: &weir_store::Record) -> bool {
+    item.version.as_ref().is_some_and(|version| *version != archive::version_of(record))
 }

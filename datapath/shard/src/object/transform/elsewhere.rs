@@ -39,7 +39,7 @@ impl<'s> Elsewhere<'s> {
         latest: bool,
     ) -> Result<Self, Failure> {
         let ask = async |range| {
-            Fetched::open(shard, grant, there, object, Wanted { range, latest, version: None }).await
+            Fetched::open(shard, grant, there, object, Wanted { range, latest, ..Wanted::default() }).await
         };
         let fetched = match ask(Some((0, PIECE_BYTES - 1))).await {
             // An empty object has no first byte.
@@ -65,7 +65,7 @@ impl<'s> Elsewhere<'s> {
             return Ok(None);
         }
         let range = (self.at, self.size().min(self.at + PIECE_BYTES) - 1);
-        let wanted = Wanted { range: Some(range), latest: false, version: None };
+        let wanted = Wanted { range: Some(range), ..Wanted::default() };
         let fetched = Fetched::open(self.shard, self.grant, self.there, self.object, wanted).await?;
         // A remote object has no commit while it is read from its origin, and another one each time that it is cached.
         let is_same = match self.record.remote {
