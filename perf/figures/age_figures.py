@@ -1,19 +1,23 @@
-"""The cost of the default age in a warm, shuffled epoch, beside the rule `--immutable`. It runs only by name:
+"""The cost of revalidation in warm reads, beside the rule `--immutable`. It runs only by name:
 
     pytest perf/figures/age_figures.py -s
 
 The tests print their figures, and assert only counts and bytes. perf/reports/ttl has the results. With WEIR_OLD, the path of an
 older `weir`, hot GETs are compared with that program.
 
-Aims: 0.95 of the rate under `--immutable`, one request to the origin per 100 reads, and no more CPU time for a hot GET.
+Aims for a TTL of a minute: 0.95 of the rate under `--immutable`, one request to the origin per 100 reads, and no more CPU time for a hot GET.
+By default, 64 readers of an object of 64 MiB may take 1.1 times as long as under `--immutable`.
 """
 
 import json
 import os
+import time
 
 import pytest
 from harness.figures import say
 from harness.node import weir
+from harness.readers import Read, together
+from harness.tier import with_ttl
 
 pytestmark = pytest.mark.timeout(3600)
 NAMES, SIZE, SECONDS = 100_000, 1024, int(os.environ.get("WEIR_EPOCH_SECONDS", "300"))
@@ -34,7 +38,8 @@ def read(node, bucket, names, size, seconds, seed):
 def test_epoch(start, origin):
     """Two nodes take short turns, so that changes in the host's speed reach both."""
     origin.make("epoch", "train/", SIZE, count=NAMES)
-    nodes = {rule: start(rule, origins=[origin.url]) for rule in ("default", "immutable")}
+    nodes = {rule: start(rule, origins=[origin.url]) for rule in ("ttl", "immutable")}
+    with_ttl(nodes["ttl"])
     weir(nodes["immutable"].url, "cache", "set", "s3://epoch", "--immutable")
     for node in nodes.values():
         weir(node.url, "prefetch", "s3://epoch/train/")
@@ -52,18 +57,47 @@ def test_epoch(start, origin):
         node.stop()
     counts = origin.counts()
     asked = counts["heads"] + counts["lists"]
-    figures = {"HEADs": counts["heads"], "pages": counts["lists"], "requests for 100 reads": asked * 100 / reads["default"],
+    figures = {"HEADs": counts["heads"], "pages": counts["lists"], "requests for 100 reads": asked * 100 / reads["ttl"],
                "CPU seconds of the origin": origin.cpu_seconds() - origin_cpu,
-               "default / immutable": reads["default"] / reads["immutable"]}
+               "TTL / immutable": reads["ttl"] / reads["immutable"]}
     for what, value in figures.items():
         say(what, value)
-    assert counts["bytes"] == 0 and asked * 100 <= reads["default"]
+    assert counts["bytes"] == 0 and asked * 100 <= reads["ttl"]
+
+
+@pytest.mark.parametrize("hosts", [1, 3])
+def test_readers_of_a_large_object(assemble, origin, hosts):
+    cluster, size, readers = assemble("large", hosts=hosts, origins=[origin.url]), 64 << 20, 64
+    origin.set(far_ms=50)
+    origin.make("large", "weights", size)
+
+    def seconds():
+        began = time.monotonic()
+        together([lambda n=n: Read(cluster.nodes[n % hosts].port, "/large/weights", size=size) for n in range(readers)])
+        return time.monotonic() - began
+
+    seconds(), seconds()
+    ratios, heads = [], []
+    for turn in range(9):
+        taken = {}
+        for verb in ("set", "unset")[:: 1 if turn % 2 else -1]:
+            weir(cluster.url, "cache", "set", "s3://large", "--immutable")
+            weir(cluster.url, "cache", verb, "s3://large", "--immutable")
+            origin.reset()
+            taken[verb] = seconds()
+            heads += [origin.counts()["heads"]] * (verb == "unset")
+            assert origin.counts()["bytes"] == 0
+        ratios.append(taken["unset"] / taken["set"])
+    cluster.stop()
+    say(f"{hosts} hosts: seconds under --immutable", taken["set"])
+    say(f"{hosts} hosts: time by default, relative to that", ratios)
+    say(f"{hosts} hosts: HEADs for {readers} readers", heads)
 
 
 @pytest.mark.skipif("WEIR_OLD" not in os.environ, reason="WEIR_OLD names no older program")
 def test_hot_gets(start, origin, monkeypatch):
     origin.make("hot", "train/", 4096, count=100)
-    nodes = [start("new", mountpaths=1, origins=[origin.url])]
+    nodes = [with_ttl(start("new", mountpaths=1, origins=[origin.url]))]
     with monkeypatch.context() as patch:
         patch.setenv("WEIR_BIN", os.environ["WEIR_OLD"])
         nodes.append(start("old", mountpaths=1, origins=[origin.url]))

@@ -21,7 +21,7 @@ from harness.figures import say, timed
 from harness.node import binary
 from harness.origin import Origin
 from harness.readers import Read, together
-from harness.tier import Tier
+from harness.tier import Tier, with_ttl
 from harness.wire import once
 
 pytestmark = pytest.mark.timeout(900)
@@ -45,7 +45,7 @@ def load(url, mode, prefix, *flags):
 
 def test_warm_ranges(start, origin):
     """The partial object is one block longer than the part that is read, and lacks that block."""
-    node, size = start("warm", mountpaths=1, origins=[origin.url], buffers=512), 512 * MIB
+    node, size = with_ttl(start("warm", mountpaths=1, origins=[origin.url], buffers=512)), 512 * MIB
     tier = Tier(node.port, origin, "tier")
     for state in ("whole", "partial"):
         tier.make(f"{state}/00000000", size + MIB, "seed")
