@@ -50,6 +50,7 @@ def tracing(team, *words, **variables):
 
 def test_each_gateway_has_the_clients_own_counts(team):
     team.add("ann", "--read", "s3://data")
+    team.weir("cache", "set", "s3://data/train/", "--immutable")
     assert shown(team, "key", "ls", "ann")[0]["last_used"] is None
     for client in [team.s3("ann", node) for node in range(3)]:
         for number in range(12):

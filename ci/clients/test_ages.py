@@ -8,7 +8,7 @@ from harness import data
 from harness.node import ORIGIN_KEYS, weir
 from harness.ports import free_port
 from harness.readers import wait_for
-from harness.tier import Tier, ask
+from harness.tier import Tier, ask, with_ttl
 
 boto3 = pytest.importorskip("boto3")
 
@@ -23,7 +23,7 @@ OPENINGS = {
 
 @pytest.fixture(scope="module")
 def cluster(assemble, origin):
-    return assemble("ages", hosts=2, origins=[origin.url])
+    return with_ttl(assemble("ages", hosts=2, origins=[origin.url]))
 
 
 @pytest.fixture
@@ -31,11 +31,18 @@ def tier(cluster, origin, request):
     return Tier(cluster.nodes[0].port, origin, request.node.name[5:45].replace("_", "-").strip("-"))
 
 
-def test_a_new_cluster_has_an_age_of_a_minute_and_says_so(cluster, tier):
-    assert tier.s3("HEAD", "").status == 200
-    assert "after a TTL of 1m" in weir(cluster.url, "cache")
-    assert "weir cache default 1m" in weir(cluster.url, "cache", "default", "none")
-    assert "after a TTL of 1m" in weir(cluster.url, "cache", "default", "60s")
+def test_a_new_cluster_has_a_ttl_of_0_and_keeps_each_choice(start, origin):
+    node = start("choices", origins=[origin.url])
+    tier = Tier(node.port, origin, "choices")
+    tier.make("o", 10, "first")
+    assert tier.s3("GET", "o").status == 200
+    for choice, shown, is_stale in [(None, "0s", False), ("none", None, True), ("0", "0s", False), ("60s", "1m", True)]:
+        if choice:
+            with_ttl(node, choice)
+        assert json.loads(weir(node.url, "cache", "--json"))["default_max_age"] == shown
+        tier.make("o", 10, f"after {choice}")
+        assert (tier.s3("GET", "o").body != data.content(f"after {choice}", 10)) == is_stale
+    node.stop()
 
 
 @pytest.mark.parametrize("sign", ["Cache-Control", "If-Match", "Range"])

@@ -231,6 +231,7 @@ def test_the_first_reader_goes_away(cold):
 def test_evicted_objects_come_again(cold):
     node, origin = cold
     origin.make("cold", "evicted", MIB, seed="one")
+    assert once(node.port, "PUT", "/v1/cache", b'{"bucket": "s3://cold", "prefix": "evicted", "immutable": true}').status == 200
     Read(node.port, "/s3/cold/evicted", "one", MIB)
     origin.make("cold", "evicted", 2 * MIB, seed="two")
     Read(node.port, "/s3/cold/evicted", "one", MIB)

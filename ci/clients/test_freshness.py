@@ -83,6 +83,7 @@ def test_max_age_costs_one_request_in_each_period(tiers, length):
     tier.make("other", 10, "old")
     tier.read("train/o", 0, length, "old")
     tier.read("other", 0, 10, "old")
+    tier.rule(max_age="1h")
     tier.rule(prefix="train/", max_age="1s")
     begun = time.monotonic()
     with tier.counting() as seen:
@@ -121,13 +122,14 @@ def test_a_copy_that_a_head_showed_to_be_old_is_not_served_again(tiers, length):
     tier.read("o", 0, length, "new")
 
 
-def test_with_a_time_old_answers_count_while_the_origin_is_down(start):
+def test_while_the_origin_is_down_only_answers_within_their_ttl_count(start):
     origin = Origin()
     try:
         node = start("outage", origins=[origin.url])
-        tiers = lenient, strict = Tier(node.port, origin, "lenient"), Tier(node.port, origin, "strict")
-        lenient.rule(metadata_ttl="1h", max_age="0s")
-        strict.rule(max_age="0s")
+        tiers = lenient, *strict = [Tier(node.port, origin, name) for name in ("lenient", "default", "expired", "listed")]
+        lenient.rule(metadata_ttl="1h", max_age="1h")
+        strict[1].rule(max_age="1s", metadata_ttl="1s")
+        strict[2].rule(max_age="0s", metadata_ttl="1h")
         for tier in tiers:
             for name, size in [("whole", 10), ("partial", 9 * MIB), ("headed", 10)]:
                 tier.make(name, size)
@@ -136,12 +138,15 @@ def test_with_a_time_old_answers_count_while_the_origin_is_down(start):
             assert [tier.s3("HEAD", name).status for name in ("headed", "absent")] == [200, 404]
     finally:
         origin.stop()
+    time.sleep(1)
     lenient.read("whole", 0, 10)
     lenient.read("partial", 0, MIB)
     assert [lenient.s3("HEAD", name).status for name in ("headed", "absent", "unknown")] == [200, 404, 503]
     assert lenient.s3("GET", "absent").status == 404
     assert lenient.s3("GET", "partial", Range=f"bytes={MIB}-").status == 503
-    assert strict.s3("GET", "whole").status == 503
+    for tier in strict:
+        answers = [tier.s3("GET", "whole"), tier.s3("GET", "partial", Range="bytes=5-9"), tier.s3("HEAD", "headed"), tier.s3("GET", "absent")]
+        assert [answer.status for answer in answers] == [503] * 4, tier.bucket
 
 
 @pytest.mark.parametrize("change", ["PUT", "DELETE"])

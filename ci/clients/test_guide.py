@@ -29,7 +29,7 @@ CACHE = {
     "Prefetching": "copied",
     "Eviction": r"lru\.enabled +true",
     "Cache rules": "pin",
-    "TTL and revalidation": "immutable.*after a TTL of 1m",
+    "TTL and revalidation": "immutable.*max-age 5m.*every read revalidates",
     "Bucket aliases": r"shard-002\.bin",
 }
 ACCESS = {

@@ -90,9 +90,9 @@ def test_files_have_the_bytes_of_their_objects(site, origin, kind, way):
         assert "WARN" not in mount.log()
 
 
-def test_a_small_file_takes_one_get_at_its_owner_and_none_from_the_third_epoch_on(site):
+def test_a_small_file_takes_one_get_at_its_owner_and_if_immutable_none_from_the_third_epoch_on(site):
     sizes = {f"set/{n:03}": 20_000 + n for n in range(40)}
-    with site.mount(filled(site, sizes) + "/set/", "--ttl", "1h") as mount:
+    with site.mount(filled(site, sizes) + "/set/", "--immutable") as mount:
         names = sorted(os.listdir(mount.dir))
 
         def epoch():
@@ -103,10 +103,11 @@ def test_a_small_file_takes_one_get_at_its_owner_and_none_from_the_third_epoch_o
             return [new - old for new, old in zip(after, before, strict=True)]
 
         assert epoch()[:2] == [40, 0]
-        # The HEADs that remain check the directory, twice a second.
-        until("the page cache has all files", lambda: epoch() in ([0, checks, 0] for checks in range(len(names) // 4)))
-    with site.mount(filled(site, sizes) + "/set", "--ttl", "0") as mount:
-        until("the gateway relays no read", lambda: epoch() == [40, 0, 0])
+        until("the page cache has all files", lambda: epoch() == [0, 0, 0])
+    for ttl in ("0", "1h"):
+        with site.mount(filled(site, sizes) + "/set", "--ttl", ttl) as mount:
+            until("the gateway relays no read", lambda: epoch() == [40, 0, 0])
+            assert [epoch()[0] for _ in range(3)] == [40] * 3
 
 
 def test_names_as_people_bring_them(site):
@@ -200,7 +201,7 @@ def test_a_stale_size_fails_no_open(site, flags):
 def test_a_cache_node_keeps_whole_files_of_every_size_and_hands_them_over(site):
     sizes = {"tiny": 3000, "small": 100_000, "medium": 3 * MIB + 1, "large": 65 * MIB}
     bucket, stored = filled(site, sizes), site.metric("weir_extra_stored_bytes_total", [site.cache])
-    with site.mount(bucket, "--ttl", "1h", beside=site.cache) as mount:
+    with site.mount(bucket, "--immutable", beside=site.cache) as mount:
         assert [is_passed(mount, name) for name in sizes] == [True, True, True, False]
         with open(mount / "large", "rb") as file:
             assert data.same(file, "large", sizes["large"]) is None
@@ -425,7 +426,7 @@ def test_the_metrics_count_what_mounts_do(single):
 
     with single.mount(bucket, "--write") as mount:
         (mount / "a").write_bytes(b"bytes")
-    with single.mount(bucket) as mount:
+    with single.mount(bucket, "--immutable") as mount:
         until("an open from the page cache", lambda: (mount / "a").read_bytes() and growth(cached))
     with single.mount(bucket, beside=single.nodes[0]) as mount:
         mount.kill_worker()

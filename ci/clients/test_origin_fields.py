@@ -57,13 +57,10 @@ def shown(client, at, *beginnings):
     return {name: value for name, value in head.items() if name.startswith(beginnings) and name != "ChecksumType"}
 
 
-def agreed(team, s3, direct, at, *beginnings, is_told=True):
-    """The fields that the origin shows. The written copy, an uncached HEAD and a downloaded copy must show the same.
-
-    Without `is_told`, the origin's answer to the write lacks them, so the written copy cannot know them.
-    """
+def agreed(team, s3, direct, at, *beginnings):
+    """The fields that the origin shows. The written copy, an uncached HEAD and a downloaded copy must show the same."""
     expected = shown(direct, at, *beginnings)
-    assert shown(s3, at, *beginnings) == (expected if is_told else {}), "the written copy"
+    assert shown(s3, at, *beginnings) == expected, "the written copy"
     team.weir("evict", f"s3://{at['Bucket']}/{at['Key']}")
     assert shown(s3, at, *beginnings) == expected, "without a copy"
     assert s3.get_object(**at)["Body"].read() == direct.get_object(**at)["Body"].read()
@@ -134,9 +131,8 @@ def test_reads_show_the_encryption_at_the_origin(team, s3, direct, at, way):
     for asked in ({"ServerSideEncryption": "AES256"}, {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "test"}, {}):
         answer = writes(s3)[way](at, **asked)
         # This MinIO names no encryption in its answer to a completion.
-        is_told = "ServerSideEncryption" in answer
-        assert is_told == bool(asked) or way == "upload"
-        there = agreed(team, s3, direct, at, "ServerSide", "SSE", is_told=is_told)
+        assert ("ServerSideEncryption" in answer) == bool(asked) or way == "upload"
+        there = agreed(team, s3, direct, at, "ServerSide", "SSE")
         assert there.get("ServerSideEncryption") == asked.get("ServerSideEncryption")
 
 

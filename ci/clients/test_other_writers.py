@@ -34,7 +34,7 @@ def site(scratch, assemble):
         for variable, value in authority.environment().items():
             patch.setenv(variable, value)
         url = f"http://127.0.0.1:{port}"
-        team = Team(assemble("writers", hosts=2, tokens=True, authority=authority, origins=[url], token_key=TOKEN_KEY).nodes)
+        team = Team(assemble("writers", hosts=3, tokens=True, authority=authority, origins=[url], token_key=TOKEN_KEY).nodes)
         team.add("minio", "--read", "s3://told")
         hook = {"ENABLE": "on", "ENDPOINT": f"{team.url}/v1/cache/events", "AUTH_TOKEN": team.tokens["minio"]}
         hook = {f"MINIO_NOTIFY_WEBHOOK_{key}_WEIR": value for key, value in hook.items()}
@@ -104,12 +104,14 @@ def send(client, bucket, call, arguments):
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_with_an_age_of_0_all_answers_equal_those_of_the_origin(site, seed):
+def test_all_answers_equal_those_of_the_origin(site, seed):
+    """With default settings. Every third bucket has `--max-age 0`, under which a range with `If-Match` is confirmed too."""
     (team, direct), calls, model, cached = site, Calls(seed), f"model{seed}", f"cached{seed}"
     for bucket in (model, cached):
         direct.create_bucket(Bucket=bucket)
-    team.weir("cache", "set", f"s3://{cached}", "--max-age", "0")
-    nodes, statuses = [team.s3("root", node) for node in (0, 1)], collections.Counter()
+    if confirms_all := seed % 3 == 1:
+        team.weir("cache", "set", f"s3://{cached}", "--max-age", "0")
+    nodes, statuses = [team.s3("root", node) for node in range(3)], collections.Counter()
     for _ in range(CALLS):
         turn = calls.random.randrange(10)
         call, arguments = calls.change() if turn < 3 else calls.read()
@@ -119,6 +121,10 @@ def test_with_an_age_of_0_all_answers_equal_those_of_the_origin(site, seed):
         got = send(direct if turn < 2 else calls.random.choice(nodes), cached, call, arguments)
         is_refused_first = expected["status"] == 416 and got["status"] in (304, 412) and arguments.keys() & {"IfMatch", "IfNoneMatch"}
         if is_refused_first or (expected.get("content-range"), got["status"]) == ("bytes 0--1/0", 416):
+            continue
+        if not confirms_all and got["status"] == 206 and "IfMatch" in arguments:
+            # The reader has named its version, which the origin may have replaced.
+            assert got["etag"] == arguments["IfMatch"] and got["bytes"] == expected.get("bytes", got["bytes"])
             continue
         if expected.pop("last-modified", None):
             # The two buckets were written at different times.
@@ -179,7 +185,7 @@ def test_with_a_default_age_each_answer_is_recent_and_none_goes_back(site, store
                 assert version == len(replaced[name]) or replaced[name][version] >= begun - age, f"{name} is too old"
                 shown[name], old = version, old + (version < len(replaced[name]))
     finally:
-        team.weir("cache", "default", "1m")
+        team.weir("cache", "default", "0")
     assert old, "no answer came from the cache"
 
 

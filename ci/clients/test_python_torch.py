@@ -274,6 +274,17 @@ def test_uncached_shards_are_fetched(site, origin, client):
     assert sorted(consume([DataLoader(Dataset("s3://shards", shards=True, client=client, transform=verified_key), 50)])) == KEYS
 
 
+@pytest.mark.parametrize("shards", [False, True])
+def test_a_warm_epoch_asks_the_origin_about_no_sample(origin, client, shards):
+    origin.make(bucket := f"warm{int(shards)}")
+    filled(client, f"s3://{bucket}", shards=shards)
+    loader = DataLoader(Dataset(f"s3://{bucket}", shards=shards, client=client, transform=verified_key), 50, shuffle=True)
+    consume([loader])
+    origin.reset()
+    assert sorted(consume([loader])) == KEYS
+    assert (origin.counts()["heads"], origin.counts()["get_total"]) == (0, 0)
+
+
 @pytest.mark.parametrize("form", [tarfile.GNU_FORMAT, tarfile.PAX_FORMAT])
 def test_shards_as_people_make_them(client, bucket, form):
     long, large = "v1.0/" + "ü" * 90, content(1, 2 << 20)

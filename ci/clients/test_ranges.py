@@ -16,7 +16,7 @@ from harness.files import found
 from harness.node import binary
 from harness.origin import Origin
 from harness.readers import Read, lose, together, wait_for
-from harness.tier import Tier, ask
+from harness.tier import Tier, ask, with_ttl
 from harness.wire import Closed, once
 
 GIB = 1 << 30
@@ -33,12 +33,12 @@ def origin():
 
 @pytest.fixture(scope="module")
 def node(start, origin):
-    return start("ranges", origins=[origin.url])
+    return with_ttl(start("ranges", origins=[origin.url]))
 
 
 @pytest.fixture(scope="module")
 def cluster(assemble, origin):
-    return assemble("ranges-cluster", targets=2, origins=[origin.url])
+    return with_ttl(assemble("ranges-cluster", targets=2, origins=[origin.url]))
 
 
 @pytest.fixture
@@ -453,7 +453,7 @@ def test_an_object_larger_than_a_disk_is_cached_on_several(start, origin, tmp_pa
 
 
 def test_blocks_move_with_their_disks(start, origin):
-    node = start("moving", mountpaths=3, origins=[origin.url])
+    node = with_ttl(start("moving", mountpaths=3, origins=[origin.url]))
     tier = Tier(node.port, origin, "moving")
     for name in "abcdef":
         tier.make(name, GIB)

@@ -124,6 +124,21 @@ def test_only_reads_that_need_no_origin_are_redirected(team, origin, part):
     assert follow(warm, asked).body == cold.body == get(team, other, path, asked | {"Cache-Control": "no-cache"}).body
 
 
+def test_the_origin_confirms_a_redirected_read_once(team, origin):
+    origin.make("lake", "confirmed", len(CONTENT), seed="large")
+    path = "/lake/confirmed"
+    other = owner_of(team, path) - 1
+
+    def redirected():
+        origin.reset()
+        return (answer := get(team, other, path)).status == 307 and answer
+
+    assert follow(until("the bytes are cached", redirected)).body == CONTENT
+    assert (origin.counts()["heads"], origin.counts()["get_total"]) == (1, 0)
+    origin.make("lake", "confirmed", len(CONTENT), seed="newer")
+    assert get(team, other, path).body == data.content("newer", len(CONTENT))
+
+
 def test_a_file_of_the_hub_is_redirected(team):
     commit = team.hub.add("org/model", {"weights.bin": CONTENT}).branches["main"]
     path, agent = f"/v1/hf/org/model/resolve/{commit}/weights.bin", {"User-Agent": "unknown/None; hf_hub/1.0"}

@@ -5,6 +5,7 @@ import json
 import urllib.parse
 
 from . import data
+from .node import weir
 from .readers import wait_for
 from .wire import once
 
@@ -16,6 +17,12 @@ def ask(port, method, target, body=None, headers=()):
         there = urllib.parse.urlsplit(answer.header("location"))
         answer = once(there.port or port, method, f"{there.path}?{there.query}", body, headers)
     return answer
+
+
+def with_ttl(server, ttl: str = "1m"):
+    """Gives a node or a cluster a default TTL, so that its warm reads send nothing to the origin. Returns it."""
+    weir(server.url, "cache", "default", ttl)
+    return server
 
 
 class Tier:

@@ -89,7 +89,7 @@ def test_rules_follow_the_values_and_pending_changes_reach_the_origin(traffic, o
     shell(UPGRADE)
     now, write_backs = rules()
     assert (set(now), write_backs) == ({"by-hand/", "by-hand/live/", "a/", "a/b/"}, {"out/", "new/"})
-    assert now["by-hand/live/"] == {"max_age": "1m"}
+    assert now["by-hand/live/"] == {"max_age": "0s"}
     change(cacheRules=[{"uri": "s3://datasets/a/b/", "pin": True}])
     traffic.put("datasets", "new/first")
     with ThreadPoolExecutor() as pool:

@@ -33,6 +33,7 @@ const CLIENTS_IN_CI: &[&str] = &[
     // The cache.
     "ranges",
     "ages",
+    "exact_reads",
     "write_back",
     "inventories",
     "run",

@@ -16,6 +16,8 @@ fn an_object_at_an_unknown_origin_is_out_of_reach_and_not_absent() {
     })
     .unwrap();
     assert_eq!(node.ask("GET /cold/kept", b""), (200, "of kept".into()));
+    let rule = br#"{"bucket": "s3://cold", "prefix": "kept", "immutable": true}"#;
+    assert_eq!(node.ask("PUT /v1/cache", rule).0, 200);
     node.stop();
 
     let node = start(dir.path(), &["mp1"], |_| {}).unwrap();

@@ -67,7 +67,7 @@ fn a_directory_that_was_renamed_away_is_not_shown_as_empty() {
 }
 
 #[test]
-fn a_scan_costs_no_check_and_cached_opens_one_for_each_directory() {
+fn a_scan_costs_no_check_and_each_open_one_request() {
     let (bucket, mut host, _) = published(false);
     (0..100).for_each(|number| fill(&bucket, &format!("run/{number}"), b"old"));
     let mut requests = |seconds, call: fn(&mut Kernel, u32) -> Result<()>| {
@@ -84,7 +84,7 @@ fn a_scan_costs_no_check_and_cached_opens_one_for_each_directory() {
         [requests(0, list), requests(61, list), requests(0, open), requests(0, open)],
         [102, 102, 100, 100]
     );
-    assert_eq!(requests(20, |host, _| host.open("run/0/a", "r").and_then(|file| host.close(file))), 1);
+    assert_eq!(requests(20, |host, _| host.open("run/0/a", "r").and_then(|file| host.close(file))), 100);
 }
 
 #[test]
@@ -139,15 +139,24 @@ fn a_rename_that_the_cluster_has_forgotten_costs_one_check() {
     host.list("y").unwrap();
     bucket.lock().renames.clear();
     let before = bucket.lock().requests;
-    (0..50).for_each(|_| host.open("run/a", "r").and_then(|file| host.close(file)).unwrap());
+    (0..50).for_each(|_| drop(host.list("run").unwrap()));
     assert_eq!(bucket.lock().requests - before, 1);
 }
 
 #[test]
-fn a_cached_open_that_cannot_be_checked_asks_for_its_file() {
+fn an_open_finds_the_new_file_although_its_directory_cannot_be_checked() {
     let (bucket, mut host, mut peer) = published(false);
     FILES.iter().for_each(|name| drop(host.load(&format!("run/{name}")).unwrap()));
     bucket.lock().fault = Some(Fault::MarkerOwnerDown);
     swap(&bucket, &mut peer, false);
     assert_eq!(FILES.map(|name| host.load(&format!("run/{name}")).unwrap()), [b"new"; 3]);
+}
+
+#[test]
+fn each_open_of_a_read_only_mount_finds_the_latest_content() {
+    let (_bucket, mut host, mut peer) = published(false);
+    for content in [b"one", b"two", b"six"] {
+        peer.save("run/a", "w", content).unwrap();
+        (0..3).for_each(|_| assert_eq!(host.load("run/a").unwrap(), content));
+    }
 }
