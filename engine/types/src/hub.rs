@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | `hf://models`, `datasets`, `spaces`, `kernels` | `ID[@REVISION]/PATH` | files |
 //! | `hf://gated` | `KIND/ID@COMMIT/PATH` | files of gated and private repositories |
-//! | `hf://api` | `KIND/ID@REVISION/SUBJECT[.CALLER]` | [`Document`]s about repositories |
+//! | `hf://api` | `KIND/ID@REVISION/SUBJECT[.CALLER][?QUERY]` | [`Document`]s about repositories |
 
 use std::fmt;
 
@@ -93,6 +93,11 @@ pub enum Subject {
     /// All files and directories. Each has a line: its percent-encoded path, a space, and the hub's row in JSON. The
     /// lines are in the order of their paths.
     Tree,
+    /// One page of a directory. Its first line is the query of the next page, or empty. The other lines are as in a
+    /// tree, in the hub's order. The document's query begins with the percent-encoded directory and a question mark.
+    Page,
+    /// The entries that the document's query names, with lines as in a page.
+    Paths,
     /// The branches and tags, in JSON.
     Refs,
     /// It exists if the caller's token may read the repository.
@@ -102,13 +107,24 @@ pub enum Subject {
 }
 
 impl Subject {
-    const ALL: [Self; 6] = [Self::Head, Self::Info, Self::Tree, Self::Refs, Self::Access, Self::Account];
+    const ALL: [Self; 8] = [
+        Self::Head,
+        Self::Info,
+        Self::Tree,
+        Self::Page,
+        Self::Paths,
+        Self::Refs,
+        Self::Access,
+        Self::Account,
+    ];
 
     fn as_str(self) -> &'static str {
         match self {
             Self::Head => "head",
             Self::Info => "info",
             Self::Tree => "tree",
+            Self::Page => "page",
+            Self::Paths => "paths",
             Self::Refs => "refs",
             Self::Access => "access",
             Self::Account => "account",
@@ -125,40 +141,55 @@ pub struct Document {
     pub subject: Subject,
     /// The SHA-256 of a token in hex, if the document is the hub's answer to that token alone.
     pub caller: Option<String>,
+    /// The percent-encoded parameters of a client's call, if the plain documents cannot answer it. Otherwise empty.
+    pub query: String,
 }
 
 impl Document {
+    /// The plain document that all callers share.
+    pub fn new(of: Revision, subject: Subject) -> Self {
+        Self { of, subject, caller: None, query: String::new() }
+    }
+
     /// Reads the name that `Display` writes.
     pub fn parse(name: &str) -> Option<Self> {
         let (kind, rest) = name.split_once('/')?;
         let (id, rest) = rest.split_once('@')?;
         let (revision, rest) = rest.split_once('/')?;
+        let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let is_encoded =
+            query.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~%&=?".contains(&byte));
         let (subject, caller) =
             rest.split_once('.').map_or((rest, None), |(subject, caller)| (subject, Some(caller)));
         Some(Self {
             of: Revision::new(kind, id, &revision.replace("%2F", "/"))?,
             subject: Subject::ALL.into_iter().find(|known| known.as_str() == subject)?,
             caller: caller.map(str::to_owned),
+            query: is_encoded.then(|| query.to_owned())?,
         })
     }
 
     /// The document about the account of the token with this digest.
     pub fn of_account(caller: String) -> Self {
         let of = Revision { kind: "models", id: "-".into(), name: "main".into() };
-        Self { of, subject: Subject::Account, caller: Some(caller) }
+        Self { caller: Some(caller), ..Self::new(of, Subject::Account) }
     }
 
     /// Whether the hub's answer may change. The head of a commit does, because the owner may gate or rename the repository.
     /// The information stays, because only an accepted token could fetch that of a gated repository again.
+    /// A query may ask for facts that change without a commit, such as the results of security scans.
     pub fn may_change(&self) -> bool {
-        !matches!(self.subject, Subject::Info | Subject::Tree) || !is_commit(&self.of.name)
+        !matches!(self.subject, Subject::Info | Subject::Tree)
+            || !is_commit(&self.of.name)
+            || !self.query.is_empty()
     }
 }
 
 impl fmt::Display for Document {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}/{}", self.of.kind, self.of.top(), self.subject.as_str())?;
-        self.caller.iter().try_for_each(|caller| write!(f, ".{caller}"))
+        self.caller.iter().try_for_each(|caller| write!(f, ".{caller}"))?;
+        if self.query.is_empty() { Ok(()) } else { write!(f, "?{}", self.query) }
     }
 }
 
@@ -230,9 +261,13 @@ mod tests {
     #[test]
     fn a_document_is_read_as_it_was_written() {
         for (id, revision) in [("gpt2", "main"), ("a/b.c", "refs/pr/1"), ("a/b", "v1.0@é")] {
-            for (subject, caller) in [(Subject::Tree, None), (Subject::Access, Some("ab".to_owned()))] {
-                let document =
-                    Document { of: Revision::new("models", id, revision).unwrap(), subject, caller };
+            for (subject, caller, query) in [
+                (Subject::Tree, None, ""),
+                (Subject::Access, Some("ab".to_owned()), ""),
+                (Subject::Page, None, "a.b%2Fc?expand=true&limit=5"),
+            ] {
+                let of = Revision::new("models", id, revision).unwrap();
+                let document = Document { of, subject, caller, query: query.into() };
                 assert_eq!(Document::parse(&document.to_string()), Some(document));
             }
         }

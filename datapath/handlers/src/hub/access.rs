@@ -20,7 +20,7 @@ impl Hub<'_, '_> {
     /// mount, which reads that bucket and so gets whatever the origin's own token may read.
     pub(super) async fn resolved(&self, revision: &Revision) -> Result<Head, HubError> {
         self.expect_right(revision)?;
-        let head = self.head(revision).await?;
+        let head = self.head(revision, None).await?;
         // The hub may know the repository under another ID.
         self.expect_right(&head.commit)?;
         if head.readers != Readers::All {
@@ -48,13 +48,22 @@ impl Hub<'_, '_> {
         let Some(token) = &self.token else { return Err(refusal) };
         let of = Revision { name: "main".into(), ..head.commit.clone() };
         match self
-            .document(Document { of, subject: Subject::Access, caller: Some(token.digest()) }, Some(token))
+            .document(
+                Document { caller: Some(token.digest()), ..Document::new(of, Subject::Access) },
+                Some(token),
+            )
             .await
         {
             Ok(_) => Ok(head),
             Err(error) if error.code == NO_ENTRY => Err(refusal),
             Err(error) => Err(error),
         }
+    }
+
+    /// Asks the hub for the commit of a branch, if the cached one is `vanished`.
+    pub(super) async fn renew(&self, branch: &Revision, vanished: &str) -> Result<(), HubError> {
+        self.expect_right(branch)?;
+        self.head(branch, Some(vanished)).await.map(drop)
     }
 
     /// The token with which the hub is asked about a commit that the caller may read. `None` for the origin's own.
@@ -84,13 +93,21 @@ impl Hub<'_, '_> {
         *self.grant.principal() != Principal::Anonymous && hub::bucket(hub::GATED).is_some_and(may_read)
     }
 
-    async fn head(&self, revision: &Revision) -> Result<Head, HubError> {
-        let document = |caller| Document { of: revision.clone(), subject: Subject::Head, caller };
-        let line = match (self.document(document(None), None).await, &self.token) {
+    async fn head(&self, revision: &Revision, vanished: Option<&str>) -> Result<Head, HubError> {
+        let parse = |line: &[u8]| std::str::from_utf8(line).ok().and_then(Head::parse);
+        let is_outdated = |line: &[u8]| {
+            vanished.is_some_and(|commit| parse(line).is_some_and(|head| head.commit.name == commit))
+        };
+        let read = async |token: Option<&LentToken>| {
+            let document = Document {
+                caller: token.map(LentToken::digest),
+                ..Document::new(revision.clone(), Subject::Head)
+            };
+            self.document_unless(document, token, is_outdated).await
+        };
+        let line = match (read(None).await, &self.token) {
             // The repository may be private. Each token has its own document then, so no caller gets another's refusal.
-            (Err(error), Some(token)) if error.code != hub::NO_REVISION => {
-                self.document(document(Some(token.digest())), Some(token)).await
-            }
+            (Err(error), Some(token)) if error.code != hub::NO_REVISION => read(Some(token)).await,
             (line, _) => line,
         };
         let line = line.map_err(|error| match error.code {
@@ -101,8 +118,7 @@ impl Hub<'_, '_> {
             }
             _ => error,
         })?;
-        let head = std::str::from_utf8(&line).ok().and_then(Head::parse);
-        head.ok_or_else(|| {
+        parse(&line).ok_or_else(|| {
             HubError::new(500, "", format!("the cached commit of {} is not valid", revision.top()))
         })
     }

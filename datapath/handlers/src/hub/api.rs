@@ -4,7 +4,6 @@ use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use weir_conn::Conn;
-use weir_http::query_pairs;
 use weir_shard::Op;
 use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
@@ -13,10 +12,11 @@ use weir_types::Access;
 use weir_types::hub::{Document, Head, NO_ENTRY, Readers, Revision, Subject, TREE_TOO_LARGE};
 use weir_types::limits::{HUB_DOCUMENT_BYTES_MAX, HUB_PAGE_ROWS_MAX};
 
-use super::Hub;
 use super::errors::{COMMIT_HEADER, HubError, Refusal};
+use super::parameters::{Parameters, PathsBody};
 use super::route::Call;
 use super::tree::{Row, Tree, encoded};
+use super::{Asked, Hub};
 use crate::message::{Message, Unread};
 
 const JSON: &str = "application/json";
@@ -32,27 +32,28 @@ impl Hub<'_, '_> {
         conn: &mut Conn,
         body: &mut Body,
         head: &Head,
-        call: Call,
+        Asked { call, parameters, message, .. }: &mut Asked,
     ) -> Result<Handled, Refusal> {
-        let mut message = Message::empty();
+        if *call == Call::Paths && message.is_none() {
+            *message = Some(
+                Message::receive(conn, body, &self.grant, PATHS_BYTES_MAX, || Ok(()))
+                    .await
+                    .map_err(unread)?,
+            );
+        }
+        let message = message.get_or_insert_with(Message::empty);
         let answer = Answer::new(200).header(COMMIT_HEADER, &head.commit.name);
-        let answer = match call {
-            Call::Info => {
+        let answer = match (&*call, &parameters.passed) {
+            (Call::Info, Some(query)) => {
+                answer.body(JSON, self.passed(head, Subject::Info, query.clone()).await?)
+            }
+            (Call::Info, None) => {
                 answer.body(JSON, with_present_gate(self.about(head, Subject::Info).await?, head.readers))
             }
-            Call::Refs => answer.body(JSON, self.about(head, Subject::Refs).await?),
-            Call::Tree(directory) => self.page(head, &directory, answer).await?,
-            Call::Paths => {
-                message = Message::receive(conn, body, &self.grant, PATHS_BYTES_MAX, || Ok(()))
-                    .await
-                    .map_err(unread)?;
-                let (paths, lines) = (paths_in(&message)?, self.tree(head).await?);
-                answer.body(
-                    JSON,
-                    array(paths.iter().filter_map(|path| Tree(&lines).find(path.trim_matches('/')))),
-                )
-            }
-            Call::Access | Call::File(_) | Call::Raw(_) => answer,
+            (Call::Refs, _) => answer.body(JSON, self.about(head, Subject::Refs).await?),
+            (Call::Tree(directory), _) => self.page(head, directory, parameters, answer).await?,
+            (Call::Paths, _) => answer.body(JSON, self.paths(head, PathsBody::read(message)?).await?),
+            (Call::Access | Call::File(_) | Call::Raw(_), _) => answer,
         };
         message.hold_answer(conn, &self.grant, &answer.body)?;
         Ok(self.request.answer(conn, Op::Control, answer).await?)
@@ -79,7 +80,12 @@ impl Hub<'_, '_> {
     }
 
     async fn about(&self, head: &Head, subject: Subject) -> Result<Bytes, HubError> {
-        let (document, lent) = (document_about(head, subject), self.lent_for(head));
+        self.shared(head, document_about(head, subject)).await
+    }
+
+    /// The content of a document that all callers share who may read the commit.
+    pub(super) async fn shared(&self, head: &Head, document: Document) -> Result<Bytes, HubError> {
+        let lent = self.lent_for(head);
         match (self.document(document.clone(), lent).await, &self.token) {
             // The origin's own token has reached its limit. The caller's has another one.
             (Err(error), Some(token))
@@ -104,24 +110,41 @@ impl Hub<'_, '_> {
         Ok(lines)
     }
 
-    async fn page(&self, head: &Head, directory: &str, answer: Answer) -> Result<Answer, HubError> {
-        let (lines, request) = (self.tree(head).await?, &self.request.head);
-        let value = |wanted: &str| {
-            query_pairs(request.query).flatten().find(|(name, _)| name == wanted).map(|(_, value)| value)
-        };
-        let recursive =
-            value("recursive").is_some_and(|value| value == "1" || value.eq_ignore_ascii_case("true"));
-        let first = value("cursor").unwrap_or_default();
-        let mut rows = Tree(&lines).within(directory, &first, recursive).peekable();
-        if rows.peek().is_none() && first.is_empty() && !directory.is_empty() {
-            return Err(no_entry(head, directory));
+    async fn paths(&self, head: &Head, PathsBody { paths, expand }: PathsBody) -> Result<Vec<u8>, HubError> {
+        let paths = paths.iter().map(|path| path.trim_matches('/'));
+        if expand {
+            return Ok(array(Tree(&self.passed_paths(head, paths).await?).rows()));
         }
-        let answer = answer.body(JSON, array(rows.by_ref().take(HUB_PAGE_ROWS_MAX)));
-        let Some(next) = rows.next() else { return Ok(answer) };
+        let lines = self.tree(head).await?;
+        Ok(array(paths.filter_map(|path| Tree(&lines).find(path))))
+    }
+
+    async fn page(
+        &self,
+        head: &Head,
+        directory: &str,
+        Parameters { recursive, cursor, passed }: &Parameters,
+        answer: Answer,
+    ) -> Result<Answer, HubError> {
+        let (rows, next) = if let Some(query) = passed {
+            let (lines, next) = self.passed_page(head, directory, (query, cursor)).await?;
+            (array(Tree(&lines).rows()), next)
+        } else {
+            let lines = self.tree(head).await?;
+            let mut rows = Tree(&lines).within(directory, cursor, *recursive).peekable();
+            if rows.peek().is_none() && cursor.is_empty() && !directory.is_empty() {
+                return Err(no_entry(head, directory));
+            }
+            let query = |next: Row<'_>| {
+                format!("recursive={recursive}&cursor={}", String::from_utf8_lossy(next.path))
+            };
+            (array(rows.by_ref().take(HUB_PAGE_ROWS_MAX)), rows.next().map(query))
+        };
+        let answer = answer.body(JSON, rows);
+        let Some(query) = next else { return Ok(answer) };
         // The link names the commit, so all pages are of one tree. Clients need an absolute URL.
-        let (scheme, host) = (self.request.scheme(), request.host().unwrap_or_default());
+        let (scheme, host) = (self.request.scheme(), self.request.head.host().unwrap_or_default());
         let (Revision { kind, id, name }, directory) = (&head.commit, encoded(directory));
-        let query = format!("recursive={recursive}&cursor={}", String::from_utf8_lossy(next.path));
         let link = format!(
             "<{scheme}://{host}{HUB_PATH}api/{kind}/{id}/tree/{name}/{directory}?{query}>; rel=\"next\""
         );
@@ -135,7 +158,7 @@ pub(super) fn document_about(head: &Head, subject: Subject) -> Document {
     if subject == Subject::Refs {
         of.name = "main".into();
     }
-    Document { of, subject, caller: None }
+    Document::new(of, subject)
 }
 
 /// The facts in a repository's information that its owner can change without a commit.
@@ -163,28 +186,6 @@ fn with_present_gate(info: Bytes, readers: Readers) -> Bytes {
         Some(Value::Object(fields).to_string().into())
     };
     (info.len() <= CORRECTED_BYTES_MAX).then(corrected).flatten().unwrap_or(info)
-}
-
-/// The paths that a body names. The client for Python sends a form, and those for JavaScript and Rust send JSON.
-fn paths_in(body: &[u8]) -> Result<Vec<String>, HubError> {
-    let invalid =
-        || HubError::new(400, "", "expected a form with paths, or JSON as {\"paths\": [\"config.json\"]}");
-    let text = std::str::from_utf8(body).map_err(|_| invalid())?;
-    if text.trim_start().starts_with('{') {
-        return match serde_json::from_str::<Value>(text).map_err(|_| invalid())?["paths"].take() {
-            Value::String(path) => Ok(vec![path]),
-            paths => serde_json::from_value(paths).map_err(|_| invalid()),
-        };
-    }
-    let fields = query_pairs(text).collect::<Result<Vec<_>, _>>().map_err(|_| invalid())?;
-    let paths =
-        Vec::from_iter(fields.iter().filter(|(name, _)| name == "paths").map(|(_, path)| path.to_string()));
-    // An empty list of paths leaves no trace in a form.
-    if paths.is_empty() && fields.iter().any(|(name, _)| name != "expand") {
-        Err(invalid())
-    } else {
-        Ok(paths)
-    }
 }
 
 /// The error for a path that a commit does not have. Clients remember it under the commit.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use weir_origin::LentToken;
 use weir_store::clock::Clock;
-use weir_types::hub::Document;
+use weir_types::hub::{Document, Head, Revision, is_commit};
 use weir_types::limits::HUB_MEMORY_BYTES_MAX;
 
 use super::Hub;
@@ -82,6 +82,26 @@ pub(super) fn has_failed(document: &Document) -> bool {
     MEMORY.entry(&document.to_string()).try_lock().is_some_and(|kept| kept.as_ref().is_some_and(is_failure))
 }
 
+/// Remembers that a client is told this commit for a branch or a tag.
+pub(super) async fn note_branch(asked: &Revision, head: &Head) {
+    if !is_commit(&asked.name) {
+        let kept = Kept { content: Ok(asked.name.clone().into()), until: Instant::now(), asker: None };
+        *MEMORY.entry(&branch_note(&head.commit)).lock().await = Some(kept);
+    }
+}
+
+/// The branch or tag that has last led to a commit on this node, or else the default branch.
+pub(super) async fn branch_of(commit: &Revision) -> String {
+    let entry = MEMORY.entry(&branch_note(commit));
+    let name = entry.lock().await.as_ref().and_then(|kept| kept.content.clone().ok());
+    name.map_or("main".into(), |name| String::from_utf8_lossy(&name).into_owned())
+}
+
+/// It has no ID, because clients go on with the old name of a renamed repository. No document has such a name.
+fn branch_note(commit: &Revision) -> String {
+    format!("branch of {}", commit.name)
+}
+
 impl Hub<'_, '_> {
     /// The content of a document. The caller of this function decides whether the client may learn it.
     pub(super) async fn document(
@@ -89,14 +109,29 @@ impl Hub<'_, '_> {
         document: Document,
         token: Option<&LentToken>,
     ) -> Result<Bytes, HubError> {
+        self.document_unless(document, token, |_| false).await
+    }
+
+    /// Like [`Self::document`]. If the cached content `is_outdated`, the owner revalidates it within its TTL.
+    pub(super) async fn document_unless(
+        &self,
+        document: Document,
+        token: Option<&LentToken>,
+        is_outdated: impl Fn(&[u8]) -> bool,
+    ) -> Result<Bytes, HubError> {
+        let is_outdated = |content: &Result<Bytes, HubError>| content.as_deref().is_ok_and(&is_outdated);
         let name = document.to_string();
         let entry = MEMORY.entry(&name);
         let mut kept = entry.lock().await;
-        if let Some(kept) = kept.as_ref().filter(|kept| kept.counts_for(token)) {
+        if let Some(kept) = kept.as_ref().filter(|kept| kept.counts_for(token) && !is_outdated(&kept.content))
+        {
             return kept.content.clone();
         }
         // Boxed: each request would hold the state of this future.
-        let content = Box::pin(self.read_document(&name, token)).await;
+        let mut content = Box::pin(self.read_document(&name, token, false)).await;
+        if is_outdated(&content) {
+            content = Box::pin(self.read_document(&name, token, true)).await;
+        }
         let time = if content.is_err() || document.may_change() { SHORT } else { LONG };
         MEMORY.note_size(name, &entry, content.as_ref().map_or(0, Bytes::len));
         *kept = Some(Kept {

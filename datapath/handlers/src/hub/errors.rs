@@ -9,7 +9,7 @@ use weir_types::{Absent, Class, Error, RangeError, Reason};
 
 pub(super) const GATED: &str = "GatedRepo";
 pub(super) const COMMIT_HEADER: &str = "X-Repo-Commit";
-const CODE_HEADER: &str = "X-Error-Code";
+pub(super) const CODE_HEADER: &str = "X-Error-Code";
 const MESSAGE_HEADER: &str = "X-Error-Message";
 const RETRY_HEADER: &str = "Retry-After";
 /// Characters of a message that its header field repeats.
@@ -46,6 +46,8 @@ impl HubError {
             Class::Refused(Reason::ByOrigin { code, .. }) if **code == *NO_REVISION => {
                 Self::new(404, NO_REVISION, message)
             }
+            // A 404 that says nothing about the file: the hub lacks its commit.
+            Class::Refused(Reason::ByOrigin { status: 404, .. }) => Self::new(404, NO_REVISION, message),
             Class::Refused(Reason::ByOrigin { status: 401 | 403, .. }) => Self::new(403, "", message),
             Class::Refused(Reason::Range(RangeError::Unsatisfiable { size })) => Self {
                 field: Some(("Content-Range", format!("bytes */{size}"))),

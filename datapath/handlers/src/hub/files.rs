@@ -11,7 +11,7 @@ use weir_shard::http::answer::{Answer, add_field, start_head};
 use weir_shard::http::body::Body;
 use weir_shard::http::request::{HUB_PATH, Handled};
 use weir_shard::records::peer::add_costs;
-use weir_types::hub::{Head, Revision, Subject};
+use weir_types::hub::{Head, NO_REVISION, Revision, Subject};
 
 use super::Hub;
 use super::api::{document_about, no_entry};
@@ -74,9 +74,16 @@ impl Hub<'_, '_> {
     ) -> Result<Handled, Refusal> {
         let mut entry = None;
         if !has_failed(&document_about(head, Subject::Tree))
-            && let Ok(Ok(lines)) = self.request.shard.handle.timeout(TREE_WAIT_MAX, self.tree(head)).await
+            && let Ok(tree) = self.request.shard.handle.timeout(TREE_WAIT_MAX, self.tree(head)).await
         {
-            entry = Some(Entry::of_file(&lines, head, path)?);
+            match tree {
+                Ok(lines) => entry = Some(Entry::of_file(&lines, head, path)?),
+                // The branch must not lead to that commit. The commit's own cached files stay readable.
+                Err(error) if error.code == NO_REVISION && asked.name != head.commit.name => {
+                    return Err(error.into());
+                }
+                Err(_) => {}
+            }
         }
         let Revision { kind, id, name: commit } = &head.commit;
         if asked.name != *commit {
@@ -101,6 +108,13 @@ impl Hub<'_, '_> {
             }
             _ => self.send_file(conn, body, head, path).await,
         }
+    }
+
+    /// Whether the trees of two commits are known, and have the same file at a path.
+    pub(super) async fn is_same_file(&self, [one, other]: [&Head; 2], path: &str) -> bool {
+        let oid = async |head| Some(Entry::of_file(&self.tree(head).await.ok()?, head, path).ok()?.oid);
+        let first = oid(one).await;
+        first.is_some() && first == oid(other).await
     }
 
     /// Answers a HEAD.

@@ -16,7 +16,7 @@ use weir_shard::object::{get, latest};
 use weir_shard::peers::{self, Failover, Intent, LinkError};
 use weir_shard::records::note;
 use weir_shard::relay::spread;
-use weir_shard::relay::{Mode, Payload, Relay};
+use weir_shard::relay::{Mode, Relay};
 use weir_shard::{Failure, Op, Side};
 use weir_store::Record;
 use weir_types::hub::{self, Document, Head, Subject};
@@ -24,11 +24,14 @@ use weir_types::limits::HUB_DOCUMENT_BYTES_MAX;
 use weir_types::{Access, Bucket, ByteRange, ObjectName, RangeSpec};
 
 use super::Hub;
-use super::errors::{HubError, Refusal};
+use super::errors::{CODE_HEADER, HubError, Refusal};
 use super::tree::encoded;
 
 /// Tries for a public file with the caller's token. A try may join the failing download of a caller without a token.
 const SPARE_TOKEN_TRIES: u32 = 3;
+/// With this field and value, a node has the owner revalidate a document.
+const CACHE_CONTROL: &str = "cache-control";
+const NO_CACHE: &str = "no-cache";
 
 /// An object, and the right to read it.
 struct Object {
@@ -80,15 +83,20 @@ impl Hub<'_, '_> {
         &self,
         name: &str,
         token: Option<&LentToken>,
+        revalidates: bool,
     ) -> Result<Bytes, HubError> {
         let (shard, object) = (self.request.shard, Object::new(hub::API, name, token)?);
         match self.locate(&object).await? {
             Located::Here(place) => {
+                if revalidates {
+                    place.suspect();
+                }
                 self.evict_if_masked(&place).await?;
                 Ok(self.read_whole(&place).await?.1.into())
             }
             Located::There(there) => {
-                let fields = Vec::from_iter(token.map(|token| (LENT_HEADER, token.reveal().to_owned())));
+                let mut fields = Vec::from_iter(token.map(|token| (LENT_HEADER, token.reveal().to_owned())));
+                fields.extend(revalidates.then(|| (CACHE_CONTROL, NO_CACHE.to_owned())));
                 let ask = async |there: &There| {
                     let asked = (object.path(), &fields[..]);
                     let answer =
@@ -178,7 +186,10 @@ impl Hub<'_, '_> {
         let op = if request.head.method == Method::Head { Op::Head } else { Op::Get };
         let relay =
             Relay { request, grant: &object.grant, there: &there, op, host_bucket: None, mode: Mode::Owner };
-        Ok(relay.serve_with_failover(conn, body, Payload::Nothing, (&object.name, Intent::Read)).await?)
+        let sent = relay.serve_read_unless(conn, body, &object.name, (CODE_HEADER, hub::NO_REVISION)).await?;
+        sent.ok_or_else(|| {
+            HubError::new(404, hub::NO_REVISION, format!("the hub lacks the commit of {name}")).into()
+        })
     }
 
     pub(super) async fn send_to_peer(&self, conn: &mut Conn) -> Result<Handled, Refusal> {
@@ -189,6 +200,9 @@ impl Hub<'_, '_> {
         let object = Object { grant: self.grant.clone(), ..Object::new(bucket, name, self.token.as_ref())? };
         match self.locate(&object).await? {
             Located::Here(place) => {
+                if bucket == hub::API && self.request.head.header(CACHE_CONTROL) == Some(NO_CACHE) {
+                    place.suspect();
+                }
                 // Boxed: each request would hold the state of this future.
                 Box::pin(self.evict_if_masked(&place)).await?;
                 self.send_with_token(conn, place, &object).await

@@ -3,8 +3,10 @@
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
+/// The characters that a name or a value in a query has encoded.
+pub(super) const WORD: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 /// The characters that the paths of a tree, and those of URLs, have encoded.
-const PATH: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
+const PATH: &AsciiSet = &WORD.remove(b'/');
 
 /// A path as trees and URLs have it.
 pub(super) fn encoded(path: &str) -> String {
@@ -50,6 +52,11 @@ impl<'t> Tree<'t> {
                 }
             }
         })
+    }
+
+    /// All rows. The lines need not be sorted.
+    pub(super) fn rows(mut self) -> impl Iterator<Item = Row<'t>> {
+        std::iter::from_fn(move || self.next())
     }
 
     /// The lines from the first one whose path is not less than `path`.

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use http::HeaderMap;
-use percent_encoding::utf8_percent_encode;
+use http::{HeaderMap, Method};
+use percent_encoding::{percent_decode_str, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use weir_types::hub::{
@@ -13,7 +13,7 @@ use weir_types::limits::{HUB_DOCUMENT_BYTES_MAX, HUB_PATIENCE_SECONDS};
 
 use super::{Hub, Name, masks, next_query, said};
 use crate::endpoint::{PATH, QUERY};
-use crate::rest::{self, About, Asked, Said, Web};
+use crate::rest::{self, About, Asked, Outgoing, Said, Web};
 use crate::{LentToken, OriginError};
 
 /// Large documents that are made at the same time. Each is in memory until it is complete.
@@ -79,12 +79,35 @@ impl Hub {
             },
             Subject::Info => {
                 let _turn = self.large.acquire().await;
+                let query = if document.query.is_empty() { "blobs=true" } else { &document.query };
                 let (_, info) =
-                    self.api(web, of_api, &format!("{repository}/revision/{revision}?blobs=true")).await?;
+                    self.api(web, of_api, &format!("{repository}/revision/{revision}?{query}")).await?;
                 expect_hashes(about, Subject::Info, &info)?;
                 Ok(info)
             }
             Subject::Tree => self.whole_tree(web, of_api, &format!("{repository}/tree/{revision}")).await,
+            Subject::Page => {
+                let (directory, query) = document.query.split_once('?').ok_or_else(|| about.absent())?;
+                let directory =
+                    about.path(&format!("/{}", percent_decode_str(directory).decode_utf8_lossy()))?;
+                let target =
+                    format!("{repository}/tree/{revision}{}?{query}", directory.trim_end_matches('/'));
+                let _turn = self.large.acquire().await;
+                let (head, rows) = self.api(web, of_api, &target).await?;
+                Ok(format!("{}\n{}", next_query(&head).unwrap_or_default(), lines_of(about, &rows)?.concat())
+                    .into_bytes())
+            }
+            Subject::Paths => {
+                let target = format!("{repository}/paths-info/{revision}");
+                let build = || {
+                    let request = self.request(about, &target).method(Method::POST);
+                    let request = request.header("content-type", "application/x-www-form-urlencoded");
+                    let request = request.header("content-length", document.query.len());
+                    request.body(Outgoing::memory(document.query.clone().into()))
+                };
+                web.ready(&self.site, about).await?;
+                Ok(lines_of(about, web.document(of_api, build).await?.body())?.concat().into_bytes())
+            }
         }
     }
 
@@ -97,7 +120,7 @@ impl Hub {
         let Some((kind, token)) = lent else { return Ok(()) };
         let (id, commit) = Name::of(about)?.top.split_once('@').ok_or_else(|| about.absent())?;
         let of = Revision { kind, id: id.into(), name: commit.into() };
-        let name = Document { of, subject: Subject::Head, caller: Some(token.digest()) }.to_string();
+        let name = Document { caller: Some(token.digest()), ..Document::new(of, Subject::Head) }.to_string();
         let line = self.make(web, About { object: &name, ..about }).await?;
         match std::str::from_utf8(&line).ok().and_then(Head::parse) {
             Some(head) if head.readers == Readers::All => Ok(()),
@@ -124,19 +147,10 @@ impl Hub {
         let (mut lines, mut bytes, mut next) = (Vec::new(), 0, Some("recursive=true".to_owned()));
         while let Some(query) = next {
             let (head, body) = self.api(web, asked, &format!("{target}?{query}")).await?;
-            let rows: Vec<Map<String, Value>> = about.json(&body)?;
-            next = next_query(&head).filter(|_| !rows.is_empty());
-            for mut row in rows {
-                // With this field, clients would fetch the file from the hub's own storage.
-                row.remove("xetHash");
-                let path = row.get("path").and_then(Value::as_str);
-                let path = path.ok_or_else(|| about.protocol("a path in each row of a tree", "none"))?;
-                let path = utf8_percent_encode(path, PATH).to_string();
-                let line = format!("{path} {}\n", Value::Object(row));
-                expect_hashes(about, Subject::Tree, line.as_bytes())?;
-                bytes += line.len();
-                lines.push(line);
-            }
+            let page = lines_of(about, &body)?;
+            next = next_query(&head).filter(|_| !page.is_empty());
+            bytes += page.iter().map(String::len).sum::<usize>();
+            lines.extend(page);
             if bytes > HUB_DOCUMENT_BYTES_MAX {
                 // The mark is cached too, so the hub is not asked for all pages again.
                 return Ok(TREE_TOO_LARGE.to_vec());
@@ -146,6 +160,20 @@ impl Hub {
         lines.sort_unstable();
         Ok(lines.concat().into_bytes())
     }
+}
+
+/// The lines of a tree for the hub's rows.
+fn lines_of(about: About<'_>, rows: &[u8]) -> Result<Vec<String>, OriginError> {
+    let line = |mut row: Map<String, Value>| {
+        // With this field, clients would fetch the file from the hub's own storage.
+        row.remove("xetHash");
+        let path = row.get("path").and_then(Value::as_str);
+        let path = path.ok_or_else(|| about.protocol("a path in each row of a tree", "none"))?;
+        let path = utf8_percent_encode(path, PATH).to_string();
+        let line = format!("{path} {}\n", Value::Object(row));
+        expect_hashes(about, Subject::Tree, line.as_bytes()).map(|()| line)
+    };
+    about.json::<Vec<_>>(rows)?.into_iter().map(line).collect()
 }
 
 /// Fails if the hub has hidden a hash from this caller. The document would be cached for all callers.

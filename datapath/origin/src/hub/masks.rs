@@ -22,7 +22,7 @@ pub fn is_masked(hash: &str) -> bool {
 /// Whether documents with this subject have the hashes of files.
 pub fn has_hashes(subject: Subject) -> bool {
     match subject {
-        Subject::Info | Subject::Tree => true,
+        Subject::Info | Subject::Tree | Subject::Page | Subject::Paths => true,
         Subject::Head | Subject::Refs | Subject::Access | Subject::Account => false,
     }
 }
@@ -37,7 +37,7 @@ pub fn has_masked_hash(subject: Subject, content: &[u8]) -> bool {
         Subject::Info => {
             serde_json::from_str::<Info>(text).is_ok_and(|info| info.siblings.into_iter().any(hides))
         }
-        Subject::Tree => {
+        Subject::Tree | Subject::Page | Subject::Paths => {
             let row = |line: &str| serde_json::from_str::<Value>(line.split_once(' ')?.1).ok();
             text.lines().filter(may_have).filter_map(row).any(hides)
         }

@@ -199,11 +199,40 @@ impl<'h> Relay<'_, 'h> {
         conn.holds(Scarce::Relays);
         let mut way = Failover::new(self.request.shard, self.there, name, intent);
         let response = self.route(conn, body, payload, &mut way).await?;
+        self.conclude(conn, body, response, (name, &mut way)).await
+    }
+
+    /// Like [`Relay::serve_with_failover`], for a read. If the response has this header field and value, the client gets
+    /// nothing, and the result is `None`.
+    pub async fn serve_read_unless(
+        &self,
+        conn: &mut Conn,
+        body: &mut Body,
+        name: &ObjectName,
+        (header, value): (&str, &str),
+    ) -> Result<Option<Handled>, Failure> {
+        conn.holds(Scarce::Relays);
+        let mut way = Failover::new(self.request.shard, self.there, name, Intent::Read);
+        let response = self.route(conn, body, Payload::Nothing, &mut way).await?;
+        if field(&response.link, &response.reply, header) == Some(value) {
+            return Ok(None);
+        }
+        self.conclude(conn, body, response, (name, &mut way)).await.map(Some)
+    }
+
+    /// Passes on the final response of a way.
+    async fn conclude(
+        &self,
+        conn: &mut Conn,
+        body: &mut Body,
+        response: Response<'_>,
+        (name, way): (&ObjectName, &mut Failover<'_>),
+    ) -> Result<Handled, Failure> {
         if response.reply.status == divert::MISDIRECTED && self.request.follower.is_some() {
             return Box::pin(self.redirect(conn, body, response, name)).await;
         }
         let there = way.there.clone();
-        Relay { there: &there, ..*self }.answer(conn, body, response, Some(&mut way)).await
+        Relay { there: &there, ..*self }.answer(conn, body, response, Some(way)).await
     }
 
     /// Redirects the client to the target that the owner has named, or else relays its GET after all.

@@ -11,3 +11,5 @@ pub const HUB_AGE_SECONDS: u64 = 60;
 pub const HUB_PATIENCE_SECONDS: u64 = 4;
 /// Rows in one page of a tree.
 pub const HUB_PAGE_ROWS_MAX: usize = 5000;
+/// Requests to the hub for one `paths-info` call with `expand`. Each has the paths that fit into an object's name.
+pub const HUB_PATHS_REQUESTS_MAX: usize = 256;
