@@ -33,6 +33,14 @@ fn text(called: &str, endpoints: &[String], dir: &Path, origins: &[String]) -> S
         [] => format!("an S3 server of its own; sample dataset in s3://{}", sample::BUCKET),
         urls => urls.join(", "),
     };
+    let cache = match origins {
+        [] => format!(
+            "the sample is marked immutable (s3://{}/{}), so its warm reads skip revalidation",
+            sample::BUCKET,
+            sample::PREFIX
+        ),
+        _ => "reads revalidate at the origin, unless a cache rule says otherwise".into(),
+    };
     let weir = crate::output::shell_word(if called.is_empty() { "weir" } else { called });
     let place = if called.contains('/') && !called.starts_with('/') { ", from this directory" } else { "" };
     // The commands need `WEIR_ENDPOINT` only if the node is not at the default address.
@@ -47,6 +55,7 @@ fn text(called: &str, endpoints: &[String], dir: &Path, origins: &[String]) -> S
   AIS API   {url}
   S3 API    {url}/s3   (and {url}/)
   origin    {behind}
+  cache     {cache}
   data      {dir}
 
 weir    (in another terminal{place})
@@ -92,10 +101,11 @@ mod tests {
         let own = [
             "AWS_ENDPOINT_URL=http://127.0.0.1:9999/s3",
             "s3://sample",
+            "marked immutable",
             "export WEIR_ENDPOINT=http://127.0.0.1:9999",
         ];
         check(&[], &own, "YOUR-BUCKET");
-        check(&["http://h:1".into()], &["http://h:1", "YOUR-BUCKET"], "sample dataset");
+        check(&["http://h:1".into()], &["http://h:1", "YOUR-BUCKET"], "sample");
     }
     #[test]
     fn commands_begin_as_the_program_was_called() {

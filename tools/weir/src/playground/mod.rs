@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use nix::sys::resource::{Resource, getrlimit};
+use weir_ais::CacheRuleMsg;
 use weir_client::Client;
 use weir_node::{NodeConfig, OriginConfig, StopSignals};
 
@@ -99,6 +100,7 @@ pub(crate) fn run(mut args: PlaygroundArgs) -> Result<(), ToolError> {
     let running = node::Running::start(config).map_err(|e| ToolError::Node(e.to_string()))?;
     let client = Client::new(&format!("http://127.0.0.1:{}", args.port), None)?;
     ready(&client)?;
+    mark_sample(&client, &dir, origin.is_some())?;
     banner::print(&running.endpoints(), &dir, &args.origins)?;
     if origin.is_some()
         && let Err(error) = tour::run(&client, &dir)
@@ -124,6 +126,7 @@ fn run_cluster(args: &PlaygroundArgs, dir: &Path, mut stop: StopSignals) -> Resu
     let mut cluster = cluster::Cluster::start(args, dir, urls, keys)?;
     cluster.ready(&stop)?;
     if !stop.came() {
+        mark_sample(&Client::new(&format!("http://127.0.0.1:{}", args.port), None)?, dir, origin.is_some())?;
         banner::print(&cluster.endpoints(), dir, &args.origins)?;
         banner::print_end()?;
     }
@@ -159,6 +162,23 @@ fn sample_origin(dir: &Path, config: &mut NodeConfig) -> Result<origin::Origin, 
         ..OriginConfig::default()
     }];
     Ok(origin)
+}
+
+/// Marks the sample immutable. With the user's own origin, this removes the mark of an earlier start instead, because
+/// that origin may have a bucket with the same name.
+fn mark_sample(client: &Client, dir: &Path, has_sample: bool) -> Result<(), ToolError> {
+    let (bucket, prefix) = (format!("s3://{}", sample::BUCKET), sample::PREFIX.to_owned());
+    let rule = CacheRuleMsg { bucket, prefix, ..CacheRuleMsg::default() };
+    if has_sample {
+        client.set_cache_rule(&CacheRuleMsg { immutable: Some(true), ..rule })?;
+    } else if dir.join(origin::DIR).exists() {
+        match client.set_cache_rule(&CacheRuleMsg { unset: vec!["immutable".into()], ..rule }) {
+            // There is no such rule.
+            Err(error) if error.status() == Some(400) => {}
+            answer => drop(answer?),
+        }
+    }
+    Ok(())
 }
 
 fn make(dir: &Path) -> Result<(), ToolError> {

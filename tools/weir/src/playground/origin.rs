@@ -21,6 +21,8 @@ use crate::node::Running;
 use crate::progress::Progress;
 use crate::uri::ObjectUri;
 
+/// The directory of its node, below that of the playground.
+pub(super) const DIR: &str = "origin-node";
 /// Another process may take a free port before the node does. Then the next one is tried, up to this many times.
 const TRIES: usize = 8;
 /// Number of the origin's I/O buffers. Few are enough, because only the playground reads from it.
@@ -41,7 +43,7 @@ impl Origin {
     /// Starts the node. Its first start stores the sample, and the files below `origin/`, where earlier versions
     /// kept the origin's buckets as directories.
     pub(super) fn start(dir: &Path) -> Result<Self, ToolError> {
-        let home = dir.join("origin-node");
+        let home = dir.join(DIR);
         let key = AccessKey { id: random(20), secret: random(40) };
         let node = start(&home, &key)?;
         let url = node.endpoints().pop().unwrap_or_default();

@@ -2,6 +2,8 @@
 
 /// The bucket at the origin.
 pub(super) const BUCKET: &str = "sample";
+/// The beginning of the names of its objects.
+pub(super) const PREFIX: &str = "shard-";
 /// Objects in it.
 pub(super) const SHARDS: u64 = 32;
 /// Bytes of each.
@@ -9,7 +11,7 @@ pub(super) const SHARD_BYTES: u64 = 2 << 20;
 
 /// The object of number `n`.
 pub(super) fn name(n: u64) -> String {
-    format!("shard-{n:03}.bin")
+    format!("{PREFIX}{n:03}.bin")
 }
 
 /// The bytes of object `n`.
