@@ -381,6 +381,10 @@ impl Host for NodeBackend {
     fn cache_traffic(&self, sums: &mut CacheTraffic) {
         metrics::cache_traffic(&self.metrics, &self.origins, sums);
         self.cache.revalidations().add_to(&mut sums.buckets);
+        if !sums.buckets.is_empty() {
+            sums.waits = self.cache.waits().by_bucket();
+            sums.waits.retain(|bucket, _| sums.buckets.contains_key(bucket));
+        }
     }
 
     fn disk_counters(&self) -> BTreeMap<String, DiskCounters> {

@@ -17,6 +17,7 @@ use crate::migrate::Migrations;
 use crate::outages::Outages;
 use crate::sizes::Sizes;
 use crate::spans::Spans;
+use crate::waits::WaitTally;
 
 /// A time in nanoseconds since 1970, on a clock that never jumps while the process runs.
 pub type Moment = u64;
@@ -83,6 +84,7 @@ pub struct Cache {
     pub(crate) sizes: Sizes,
     pub(crate) spans: Spans,
     revalidations: CacheTally,
+    waits: WaitTally,
 }
 
 /// A time in which this process has run with one cluster map, and without losing its lease. Outside of it, other
@@ -116,6 +118,7 @@ impl Cache {
             sizes,
             spans,
             revalidations,
+            waits: WaitTally::default(),
         }
     }
 
@@ -156,6 +159,11 @@ impl Cache {
     /// The requests with which this process has revalidated copies.
     pub fn revalidations(&self) -> &CacheTally {
         &self.revalidations
+    }
+
+    /// The time that hits have waited for those requests.
+    pub fn waits(&self) -> &WaitTally {
+        &self.waits
     }
 
     /// The beginning of the present term, or a later time.

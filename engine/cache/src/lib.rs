@@ -22,6 +22,7 @@
 //! | `spans` | pages of the origin's listing, which confirm many copies at once |
 //! | `outages` | the origins that have failed a moment ago |
 //! | `sizes` | the sizes that stored listings have shown to clients |
+//! | `waits` | the time that hits have waited for revalidation |
 //! | `listing` | stored listings |
 //!
 //! Blocks and extra copies need no rule of their own. Their names contain the version, so they are never outdated, and a
@@ -52,6 +53,7 @@ mod stripes;
 mod testing;
 mod through;
 pub mod version;
+mod waits;
 pub mod written;
 
 pub use cache::{Cache, Moment, Name};
@@ -61,3 +63,4 @@ pub use order::{Attempt, Client, SendPermit, Withheld, is_sender};
 pub use read::{Owner, Proof, Question, Said};
 pub use rule::{Demand, Want};
 pub use through::{Answer, Next, WriteThrough};
+pub use waits::WaitTally;

@@ -211,7 +211,20 @@ fn of_cached<S: Storage>(key: &S, object: S::Object) -> State<S> {
 /// Step 2, for an object whose TTL has expired.
 async fn revalidate<S: Storage>(key: &S, object: S::Object, due: Due) -> Result<State<S>, S::Error> {
     let record = key.inspect(&object).0.clone();
-    if let Checked::Outdated(at_origin) = read::check(key, &record, due).await? {
+    let began = key.place().0.now();
+    let checked = read::check(key, &record, due).await;
+    let (cache, name, demand) = key.place();
+    match &checked {
+        // No cache rule spares a request for the latest version its wait.
+        Ok(Checked::Current) if demand.want < Want::Latest => {
+            cache.waits().note_hit(name, began, cache.now())
+        }
+        Ok(Checked::Outdated(Some(_))) => cache.waits().note_change(name),
+        // A failed check has removed the cached object if the origin lacks it.
+        Err(_) if key.here().await.is_none() => cache.waits().note_change(name),
+        _ => {}
+    }
+    if let Checked::Outdated(at_origin) = checked? {
         return Ok(Resolved::Unknown(at_origin));
     }
     // The origin may have sent other metadata for the same version.

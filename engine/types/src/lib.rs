@@ -47,6 +47,7 @@ mod text;
 pub mod traffic;
 pub mod usage;
 mod versions;
+mod waits;
 mod write_log;
 
 pub use access::Access;
@@ -64,7 +65,7 @@ pub use document::{CorsRule, Document, DocumentKind, DocumentUse, PublicAccessBl
 pub use entries::EntryId;
 pub use expiry::{Aging, DAY_SECONDS, Expiry, ExpiryRule};
 pub use expression::{folded_classes, large_classes};
-pub use object::{ObjectName, ObjectNameError};
+pub use object::{KEY_END, ObjectName, ObjectNameError};
 pub use origin::{Fetched, OriginKind, web_bucket, web_server};
 pub use prices::Prices;
 pub use quota::RequestQuota;
@@ -76,8 +77,9 @@ pub use slices::{Scheme, SlicesId};
 pub use tags::{URL_ENCODED, tag_pairs, tags_text};
 pub use tar_padding::TarPadding;
 pub use template::Template;
-pub use text::without_byte_order_mark;
+pub use text::{controls_terminal, shell_word, without_byte_order_mark};
 pub use versions::{Deleted, NULL_VERSION, VersionEntry, VersionsPage, VersionsQuery};
+pub use waits::{DirectoryWaits, Waits};
 pub use write_log::{LoggedWrite, OriginWrites, WriteLog, WriteOutcome, WritesCursor};
 
 /// With this header field, a client of the AIS API has a gateway relay its request for an object instead of redirecting it.

@@ -6,6 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits::OBJECT_NAME_BYTES_MAX;
 
+/// Ends the prefix of a cache rule that covers one key, and no longer ones. No key has this character.
+pub const KEY_END: char = '\0';
+
 /// An object's name exactly as the client sent it, after percent-decoding: UTF-8, 1 to 1024 bytes, no NUL.
 /// The name is never used as a path. The store decides how to represent it in the file system.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Debug, Serialize, Deserialize)]

@@ -72,6 +72,8 @@ pub struct CacheTraffic {
     pub buckets: BTreeMap<Bucket, CacheCounts>,
     /// The bytes of all buckets, also of those that have left the cluster. So these counters never decrease.
     pub all: CacheCounts,
+    /// The waits of hits for revalidation. It has only buckets that `buckets` has.
+    pub waits: BTreeMap<Bucket, weir_types::DirectoryWaits>,
     /// The URLs of the origins that gave no answer to their last request, with the causes.
     pub silent_origins: BTreeMap<String, String>,
     /// The URLs of the origins for which the node has no valid credentials, with the causes.

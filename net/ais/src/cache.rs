@@ -18,6 +18,8 @@ use crate::{AisError, Query};
 pub enum CacheOp {
     /// Show the figures and the rules of one bucket, or of all remote buckets.
     Show(Option<Bucket>),
+    /// Show only the waits for revalidation. Unlike [`CacheOp::Show`], this has no target count its cached objects.
+    Waits,
     /// Change a rule, as the body says ([`CacheOrder`]).
     Set,
     /// Change the greatest age of the copies for which no rule states one ([`CacheOp::default_in`]).
@@ -138,11 +140,13 @@ pub(crate) fn route(method: Method, rest: &str, query: &Query<'_>) -> Result<Cac
     match (method, rest) {
         (Method::Get, "") => Ok(CacheOp::Show(query.text("bucket").map(|text| bucket(&text)).transpose()?)),
         (Method::Put, "") => Ok(CacheOp::Set),
+        (Method::Get, "waits") => Ok(CacheOp::Waits),
         (Method::Put, "default") => Ok(CacheOp::SetDefault),
         (Method::Post, "events") => Ok(CacheOp::Events),
         (Method::Get, "pending") => Ok(CacheOp::Pending(crate::PendingQuery::read(query)?)),
         (Method::Post, "pending") => Ok(CacheOp::ActOnPending),
         (_, "pending") => Err(AisError::Method { method: method.as_str(), allow: "GET, POST" }),
+        (_, "waits") => Err(AisError::Method { method: method.as_str(), allow: "GET" }),
         (_, "default") => Err(AisError::Method { method: method.as_str(), allow: "PUT" }),
         (_, "events") => Err(AisError::Method { method: method.as_str(), allow: "POST" }),
         (_, "") => Err(AisError::Method { method: method.as_str(), allow: "GET, PUT" }),

@@ -17,6 +17,9 @@ pub struct CacheJson {
     /// The file names that each read revalidates, unless a rule states a TTL. Releases up to 0.5.0 have none.
     #[serde(default)]
     pub pointer_files: Vec<String>,
+    /// The directories whose hits have waited longest for revalidation. Releases up to 0.6.0 have none.
+    #[serde(default)]
+    pub waits: Vec<WaitsJson>,
     /// The targets whose share the figures lack.
     pub missing_targets: Vec<NodeId>,
     /// The targets whose first count of cached objects is still running.
@@ -83,6 +86,22 @@ impl std::ops::AddAssign for Cached {
         self.partial_objects = self.partial_objects.saturating_add(more.partial_objects);
         self.cached_bytes = self.cached_bytes.saturating_add(more.cached_bytes);
     }
+}
+
+/// The cache hits in one directory that have waited for revalidation, since each node started. The response to
+/// [`crate::CacheOp::Waits`] is an array of these.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct WaitsJson {
+    /// The directory, as in `s3://data/train/`.
+    pub uri: String,
+    /// The number of these hits.
+    pub hits: u64,
+    /// The sum of their waits. The waits of concurrent readers overlap.
+    pub wait_micros: u64,
+    /// Whether a revalidation has found a change in the directory or below it.
+    pub has_changes: bool,
+    /// The shell command that marks the directory immutable. `None` where that is not advisable.
+    pub command: Option<String>,
 }
 
 /// Fees in US dollars at list prices, since each node started.

@@ -68,7 +68,7 @@ pub use browse::{BrowseOp, CachedPart, EntriesQuery, EntryJson, Names};
 pub use bucket_action::{BucketDelete, BucketGet, BucketPatch, BucketPost};
 pub use budgets::{BudgetsOp, QuotaJson, QuotaMsg, RateJson, RateMsg};
 pub use cache::{CacheOp, CacheOrder, CacheRuleJson, CacheRuleMsg, DefaultTtlMsg, WriteBackOrder};
-pub use cache_json::{CacheBucketJson, CacheJson, Cached, DefaultTtlJson, FeesJson, FiguresJson};
+pub use cache_json::{CacheBucketJson, CacheJson, Cached, DefaultTtlJson, FeesJson, FiguresJson, WaitsJson};
 pub use cluster_action::{ClusterPut, DaemonPut, FinalizedJson};
 pub use documents::S3SettingsJson;
 pub use download::*;

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use weir_cluster::Fault;
 
-use crate::{FiguresJson, NodeHealth, Vitals, WriteBackJson};
+use crate::{FiguresJson, NodeHealth, Vitals, WaitsJson, WriteBackJson};
 
 /// A GET of this path that accepts JSON returns a [`LiveJson`].
 pub const PATH: &str = "/metrics/live";
@@ -25,6 +25,9 @@ pub struct LiveJson {
     /// The busiest remote buckets come first.
     #[serde(default)]
     pub cache: Vec<CacheRow>,
+    /// The longest waits for revalidation come first. Only administrators get them.
+    #[serde(default)]
+    pub waits: Vec<WaitsJson>,
     #[serde(default)]
     pub write_back: Vec<WriteBackJson>,
     pub history: Series,

@@ -5,6 +5,7 @@ use std::io::{self, BufWriter, IsTerminal, Write};
 use comfy_table::{ContentArrangement, Table, presets};
 use serde::Serialize;
 use serde_json::{Value, json};
+pub(crate) use weir_types::{controls_terminal, shell_word};
 
 use crate::error::ToolError;
 
@@ -194,24 +195,11 @@ pub(crate) fn latency(micros: u64) -> String {
     }
 }
 
-/// Whether it is a control character, or can reverse the rest of a line.
-pub(crate) fn controls_terminal(c: char) -> bool {
-    c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-}
-
 /// Escapes control characters, so that a name from a node cannot control the terminal.
 pub(crate) fn printable(name: &str) -> String {
     name.chars()
         .flat_map(|c| if controls_terminal(c) { c.escape_default().collect() } else { vec![c] })
         .collect()
-}
-
-/// A text as one word for a shell.
-pub(crate) fn shell_word(text: &str) -> String {
-    match text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/:._-+".contains(&byte)) {
-        true => text.into(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
-    }
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use weir_ais::{
     CacheBucketJson, CacheJson, CacheRuleMsg, DefaultTtlJson, DefaultTtlMsg, DiscardJson, PendingJson,
-    PendingMsg, WriteBackJson, WriteBacksJson,
+    PendingMsg, WaitsJson, WriteBackJson, WriteBacksJson,
 };
 use weir_types::Bucket;
 
@@ -45,6 +45,11 @@ impl Client {
             Some(bucket) => request.query("bucket", bucket),
             None => request,
         })
+    }
+
+    /// The directories whose cache hits have waited longest for revalidation.
+    pub fn revalidation_waits(&self) -> Result<Json<Vec<WaitsJson>>> {
+        self.json(&Request::new(Method::Get, "/v1/cache/waits"))
     }
 
     /// Changes a rule, and returns all rules of its bucket.

@@ -6,6 +6,8 @@ use weir_ais::FeesJson;
 use weir_cluster::CacheRules;
 use weir_types::{Bucket, CacheCounts, OriginKind, Prices};
 
+use super::waits::has_zero_ttl;
+
 /// Fewer revalidation requests than this are worth no advice.
 const ADVISED_REQUESTS_MIN: u64 = 1000;
 /// Revalidation is worth advice if it has taken this share of the savings, or this many US dollars.
@@ -28,8 +30,8 @@ pub(crate) fn estimate_fees(bucket: &Bucket, counts: &CacheCounts, rules: &Cache
         >= ADVISED_REQUESTS_MIN
         && revalidation_usd >= (hits_usd * ADVISED_SHARE_MIN).min(ADVISED_USD_MIN);
     let mut ttls = rules.rules(bucket).iter().filter_map(|rule| rule.max_age).chain(rules.default_max_age());
-    let advice =
-        (is_costly && ttls.all(|ttl| ttl < LONG_TTL)).then(|| advice(bucket, counts.revalidation_changes));
+    let is_chosen = ttls.any(|ttl| ttl >= LONG_TTL) || has_zero_ttl(rules, bucket, "");
+    let advice = (is_costly && !is_chosen).then(|| advice(bucket, counts.revalidation_changes));
     Some(FeesJson { spent_usd, revalidation_usd, saved_usd: hits_usd - revalidation_usd, advice })
 }
 

@@ -9,7 +9,7 @@ use weir_agreement::{ControlError, PeerAnswer, PeerCall, runtime};
 use weir_ais::What;
 use weir_cluster::{ClusterView, Node, NodeId};
 use weir_types::traffic::Traffic;
-use weir_types::{Bucket, CacheCounts};
+use weir_types::{Bucket, CacheCounts, DirectoryWaits};
 use weir_work::{CacheTraffic, MountpathFacts};
 
 use super::{Figures, cached};
@@ -27,6 +27,8 @@ pub(crate) enum Question {
     Buckets,
     /// All figures, with a new count if that is quick.
     Counted,
+    /// The figures that need no count of the cached objects. Releases up to 0.6.0 refuse it.
+    Uncounted,
 }
 
 /// The figures of one process.
@@ -37,6 +39,8 @@ pub(crate) struct Report {
     pub(crate) buckets: Vec<(Bucket, Figures)>,
     /// The cached bytes with the prefix of each pin.
     pins: Vec<(Bucket, String, u64)>,
+    /// See [`CacheTraffic::waits`].
+    waits: Vec<(Bucket, DirectoryWaits)>,
     /// See [`CacheTraffic::all`].
     pub(crate) all: CacheCounts,
     /// `None` without a count of the cached objects.
@@ -75,6 +79,8 @@ pub(crate) struct Sums {
     pub(crate) buckets: BTreeMap<Bucket, Figures>,
     /// The cached bytes with the prefix of each pin.
     pub(crate) pins: BTreeMap<(Bucket, String), u64>,
+    /// The waits of hits for revalidation.
+    pub(crate) waits: BTreeMap<Bucket, DirectoryWaits>,
     /// The targets that are away or did not answer.
     pub(crate) missing: Vec<NodeId>,
     /// The targets whose first count of cached objects is still running.
@@ -99,8 +105,8 @@ pub(crate) async fn of_process(core: &ControlCore, question: Question) -> Result
         });
     }
     let count = match view.me.target {
-        Some(_) => cached::look(core, question == Question::Counted).await,
-        None => None,
+        Some(_) if question != Question::Uncounted => cached::look(core, question == Question::Counted).await,
+        _ => None,
     };
     let remote = view.bmd.iter().filter(|(bucket, _)| bucket.is_remote());
     traffic.buckets = remote.map(|(bucket, _)| (bucket.clone(), CacheCounts::default())).collect();
@@ -134,9 +140,10 @@ fn pin_room(mountpaths: &[MountpathFacts], low_percent: i64, cached_bytes: u64) 
 
 impl Report {
     fn of(traffic: CacheTraffic) -> Self {
-        let CacheTraffic { all, silent_origins, unauthenticated_origins, failing_origins, .. } = traffic;
+        let CacheTraffic { all, waits, silent_origins, unauthenticated_origins, failing_origins, .. } =
+            traffic;
         let origins = OriginProblems { silent_origins, unauthenticated_origins, failing_origins };
-        Self { all, origins, ..Self::default() }
+        Self { all, waits: waits.into_iter().collect(), origins, ..Self::default() }
     }
 
     /// Asks the process of a node. `None` if it is away, or does not answer in time.
@@ -177,6 +184,10 @@ pub(crate) async fn of_cluster(core: &ControlCore, view: &ClusterView, question:
         for (bucket, prefix, bytes) in report.pins {
             let sum = sums.pins.entry((bucket, prefix)).or_default();
             *sum = sum.saturating_add(bytes);
+        }
+        for (bucket, table) in report.waits {
+            let sum = sums.waits.entry(bucket).or_default();
+            table.iter().for_each(|(directory, waits)| sum.add(directory, waits));
         }
         for (bucket, figures) in report.buckets {
             let sum = sums.buckets.entry(bucket).or_default();

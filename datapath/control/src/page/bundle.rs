@@ -80,6 +80,7 @@ const MODULES: &[(&str, &str)] = files![
     "views/upload.js",
     "views/usage.js",
     "views/users.js",
+    "views/waits.js",
 ];
 
 /// Runs each module once, when another one first imports it.

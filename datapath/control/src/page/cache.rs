@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use weir_ais::WaitsJson;
 use weir_ais::live::CacheRow;
 use weir_cluster::ClusterView;
 
@@ -13,14 +14,19 @@ const BUCKETS_MAX: usize = 20;
 /// If the count of the cached objects is older, the page waits a moment for a new one.
 const COUNT_SECONDS_MAX: u64 = 60;
 
-/// The remote buckets with the most bytes read, and then those with the most bytes cached. Also returns the problems
-/// with origins.
-pub(super) async fn rows(
-    core: &ControlCore,
-    view: &ClusterView,
-) -> (Vec<CacheRow>, Vec<(String, OriginProblems)>) {
+/// The cache's part of the page.
+#[derive(Default)]
+pub(super) struct Rows {
+    /// The remote buckets with the most bytes read, and then those with the most bytes cached.
+    pub(super) buckets: Vec<CacheRow>,
+    pub(super) waits: Vec<WaitsJson>,
+    /// The problems with origins, by host.
+    pub(super) origins: Vec<(String, OriginProblems)>,
+}
+
+pub(super) async fn rows(core: &ControlCore, view: &ClusterView) -> Rows {
     if !view.bmd.iter().any(|(bucket, _)| bucket.is_remote()) && core.backend.remote_providers().is_empty() {
-        return Default::default();
+        return Rows::default();
     }
     let mut sums = cache::of_cluster(core, view, Question::Buckets).await;
     // Targets count only while somebody looks. So the first look waits for a count, or it would show an empty cache.
@@ -35,5 +41,9 @@ pub(super) async fn rows(
     let rows = all
         .into_iter()
         .map(|(bucket, figures)| CacheRow { bucket: bucket.to_string(), figures: figures.into() });
-    (rows.collect(), sums.origins)
+    Rows {
+        buckets: rows.collect(),
+        waits: cache::longest_waits(view, &sums.waits, |_, _| true),
+        origins: sums.origins,
+    }
 }

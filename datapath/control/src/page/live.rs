@@ -39,6 +39,7 @@ pub(super) struct Live {
     /// The IDs of the jobs that wait for their turn, which is no problem.
     pub(super) queued_jobs: BTreeSet<String>,
     pub(super) cache: Vec<CacheRow>,
+    pub(super) waits: Vec<weir_ais::WaitsJson>,
     pub(super) write_back: Vec<weir_ais::WriteBackJson>,
     /// With their hosts. The page shows them among the problems.
     pub(super) origins: Vec<(String, crate::cache::OriginProblems)>,
@@ -79,7 +80,7 @@ pub(super) async fn gather(core: &ControlCore) -> LiveJson {
     let Ok(view) = core.view() else { return LiveJson::default() };
     let live = facts(core, &view, cache::rows(core, &view)).await;
     let problems = problems::find(&live);
-    let Live { cluster, mut nodes, disks, jobs, cache, write_back, activity, .. } = live;
+    let Live { cluster, mut nodes, disks, jobs, cache, waits, write_back, activity, .. } = live;
     let super::history::Shown { rates, series: history } = super::History::of_cluster(core, &view).await;
     for node in &mut nodes {
         if let Some(work) = rates.get(node.id.as_str()) {
@@ -94,6 +95,7 @@ pub(super) async fn gather(core: &ControlCore) -> LiveJson {
         disks,
         jobs,
         cache,
+        waits,
         write_back,
         history,
         activity,
@@ -106,15 +108,18 @@ pub(super) async fn gather(core: &ControlCore) -> LiveJson {
 pub(super) async fn problems(core: &ControlCore) -> Option<Vec<Problem>> {
     let view = core.view().ok()?;
     let origins = crate::cache::of_cluster(core, &view, crate::cache::Question::Totals);
-    Some(problems::find(&facts(core, &view, origins.map(|sums| (Vec::new(), sums.origins))).await))
+    Some(problems::find(
+        &facts(
+            core,
+            &view,
+            origins.map(|sums| cache::Rows { origins: sums.origins, ..cache::Rows::default() }),
+        )
+        .await,
+    ))
 }
 
 /// Asks all nodes at once.
-async fn facts(
-    core: &ControlCore,
-    view: &ClusterView,
-    cache: impl Future<Output = (Vec<CacheRow>, Vec<(String, crate::cache::OriginProblems)>)>,
-) -> Live {
+async fn facts(core: &ControlCore, view: &ClusterView, cache: impl Future<Output = cache::Rows>) -> Live {
     let all = view.smap.gateways.values().chain(view.smap.targets.values());
     let nodes = join_all(all.map(|node| node_row(core, view, node)));
     let disks = join_all(
@@ -126,7 +131,7 @@ async fn facts(
     );
     let write_back = crate::cache::pending::overview(core, view, view.write_back.iter().collect(), None);
     let activity = crate::activity::recent(core, view, BUSIEST_MAX);
-    let (mut nodes, disks, activity, jobs, ((cache, origins), write_back)) =
+    let (mut nodes, disks, activity, jobs, (cache::Rows { buckets: cache, waits, origins }, write_back)) =
         join5(nodes, disks, activity, jobs(core, view), join(cache, write_back)).await;
     let cluster = ClusterRow {
         uuid: view.smap.uuid.to_string(),
@@ -163,6 +168,7 @@ async fn facts(
             .map(|job| job.id.to_string())
             .collect(),
         cache,
+        waits,
         write_back,
         origins,
         activity,

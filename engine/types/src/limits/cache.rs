@@ -34,3 +34,9 @@ pub const SPAN_LISTINGS_MAX: usize = 128;
 pub const SPANS_AHEAD_MAX: u32 = 8;
 /// Names of one message with events that a node checks. S3 and MinIO send one.
 pub const EVENT_NAMES_MAX: usize = 1000;
+/// Buckets for which a process counts the waits for revalidation. A further one replaces the one with the shortest waits.
+pub const WAITS_BUCKETS_MAX: usize = 64;
+/// Directories of one bucket for which it counts them. Each look at the cache's figures carries them all.
+pub const WAITS_DIRECTORIES_MAX: usize = 32;
+/// Least number of these directories that a full table merges into their parent. Fewer are more likely to be unrelated.
+pub const WAITS_MERGED_MIN: usize = 8;

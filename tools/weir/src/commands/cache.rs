@@ -2,6 +2,7 @@
 
 mod fees;
 mod rules;
+pub(crate) mod waits;
 
 use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCompleter;
@@ -16,9 +17,13 @@ use crate::uri::BucketUri;
 
 /// A count of the cached objects that is older than this gets a note, in seconds.
 const RECENT_SECONDS: u64 = 10;
+/// A TTL of 0, as nodes write it.
+const ZERO_TTL: &str = "0s";
 
 #[derive(Args, Debug)]
-#[command(after_help = "Hits, bytes from the origin and evictions are counted since each node started.")]
+#[command(
+    after_help = "Hits, their waits, bytes from the origin and evictions are counted since each node started."
+)]
 pub(crate) struct CacheArgs {
     /// A remote bucket; all if none is given
     #[arg(add = ArgValueCompleter::new(complete::buckets))]
@@ -33,9 +38,9 @@ enum CacheCommand {
     Set(rules::SetArgs),
     /// Remove the rule of a bucket or a prefix, or only some of its settings
     Unset(rules::UnsetArgs),
-    /// Set the default TTL, for objects without a --max-age rule. While the origin is down, they are served stale
+    /// Set the default TTL, for objects without a --max-age rule. Within it, reads may miss the changes of other writers
     Default {
-        /// The TTL, as in 1m (the default of new clusters). With `none`, cached objects never expire
+        /// The TTL, as in 1m. With 0, the default, every read revalidates. With `none`, cached objects never expire
         #[arg(value_name = "DURATION")]
         max_age: String,
     },
@@ -71,6 +76,7 @@ fn show(context: &Context, bucket: Option<BucketUri>) -> Result<(), ToolError> {
                 writeln!(out, "{}", figures(buckets.iter().map(|row| (&row.bucket, row.figures.as_ref()))))?
             }
         }
+        write!(out, "{}", waits::paragraph(&answer.waits))?;
         fees::print(out, buckets)?;
         let rows = Vec::from_iter(buckets.iter().flat_map(rules::rows));
         if !rows.is_empty() {
@@ -81,7 +87,7 @@ fn show(context: &Context, bucket: Option<BucketUri>) -> Result<(), ToolError> {
             .default_max_age
             .iter()
             .try_for_each(|age| writeln!(out, "\n{}", default_age(age.as_deref())))?;
-        if !answer.pointer_files.is_empty() {
+        if !answer.pointer_files.is_empty() && answer.default_max_age != Some(Some(ZERO_TTL.into())) {
             let files = printable(&answer.pointer_files.join(", "));
             writeln!(out, "Every read revalidates these files, unless a rule sets a TTL: {files}")?;
         }
@@ -94,13 +100,14 @@ fn show(context: &Context, bucket: Option<BucketUri>) -> Result<(), ToolError> {
 /// Says how old copies may get.
 fn default_age(age: Option<&str>) -> String {
     match age {
+        Some(ZERO_TTL) => "Unless a rule says otherwise, every read revalidates its cached object.".into(),
         Some(age) => format!(
             "Unless a rule says otherwise, cached objects are revalidated after a TTL of {}.",
             printable(age)
         ),
         None => {
             "Unless a rule says otherwise, cached objects never expire. If other programs write to the origins, \
-                 run `weir cache default 1m`."
+                 run `weir cache default 0`."
                 .into()
 }}
 }

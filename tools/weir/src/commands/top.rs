@@ -14,6 +14,7 @@ use weir_ais::mount::COUNTS;
 
 use super::Context;
 use super::activity::{self, By};
+use super::cache::waits;
 use super::job::seconds;
 use crate::error::ToolError;
 use crate::output::{latency, printable, size, table};
@@ -143,8 +144,11 @@ fn text(live: &LiveJson, width: usize) -> String {
         }
     };
     let cache = live.cache.iter().take(BUCKETS_MAX).map(|row| (&row.bucket, Some(&row.figures)));
+    if !live.cache.is_empty() {
+        let waits = waits::paragraph(live.waits.iter().take(waits::BRIEF_MAX));
+        let _ = write!(out, "\nthe cache since each node started\n{}\n{waits}", super::cache::figures(cache));
+    }
     let tables = [
-        ("the cache since each node started\n".into(), super::cache::figures(cache)),
         (format!("{} nodes on {}\n", live.nodes.len(), census(&hosts)), host_rows(&hosts)),
         (String::new(), disks(live, &hosts)),
         (String::new(), jobs(live)),

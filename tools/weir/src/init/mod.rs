@@ -67,8 +67,8 @@ pub(crate) struct InitArgs {
     /// configuration. Without them the node uses AWS's roles and profiles
     #[arg(long, value_name = "URL", conflicts_with = "join")]
     origin: Option<String>,
-    /// Never revalidate the objects of --bucket, because nothing overwrites or deletes them outside Weir. Otherwise the TTL
-    /// is one minute
+    /// Never revalidate the objects of --bucket, because nothing overwrites or deletes them outside Weir. Otherwise every
+    /// read does
     #[arg(long, requires = "bucket")]
     immutable: bool,
     /// A network whose clients reach every host directly, as in 10.0.0.0/8; may be repeated. S3 clients there are

@@ -33,7 +33,7 @@ fn bucket_json(
             pins.get(&(bucket.clone(), rule.prefix.clone())).copied().filter(|_| rule.pin == Some(true));
         shown
     };
-    let may_see = |rule: &&CacheRule| grant.require_below(Access::LIST_OBJECTS, bucket, &rule.prefix).is_ok();
+    let may_see = |rule: &&CacheRule| may_list(grant, bucket, &rule.prefix);
     CacheBucketJson {
         bucket: bucket.to_string(),
         figures: None,
@@ -44,10 +44,21 @@ fn bucket_json(
     }
 }
 
+fn may_list(grant: &Grant, bucket: &Bucket, prefix: &str) -> bool {
+    grant.require_below(Access::LIST_OBJECTS, bucket, prefix).is_ok()
+}
+
 /// Answers one request.
 pub(super) async fn answer(core: &ControlCore, op: CacheOp, asked: &Asked<'_>) -> Answer {
     match op {
         CacheOp::Show(bucket) => show(core, bucket, asked).await,
+        CacheOp::Waits => {
+            let _permit = asked.grant.require_listing().map_err(AisError::of)?;
+            let view = core.view().map_err(error::of)?;
+            let sums = cache::of_cluster(core, &view, Question::Uncounted).await;
+            let may_see = |bucket: &Bucket, directory: &str| may_list(&asked.grant, bucket, directory);
+            Ok(super::json(&cache::longest_waits(&view, &sums.waits, may_see)))
+        }
         CacheOp::Set => set(core, CacheOrder::read(&asked.body)?, asked).await,
         CacheOp::SetDefault => {
             let _permit = asked.grant.require_cluster(Access::ADMIN).map_err(AisError::of)?;
@@ -145,9 +156,7 @@ async fn write_backs(
     grant: &Grant,
 ) -> Vec<WriteBackJson> {
     let mut rules = Vec::from_iter(view.write_back.iter());
-    rules.retain(|(bucket, rule)| {
-        buckets.contains(bucket) && grant.require_below(Access::LIST_OBJECTS, bucket, &rule.prefix).is_ok()
-    });
+    rules.retain(|(bucket, rule)| buckets.contains(bucket) && may_list(grant, bucket, &rule.prefix));
     cache::pending::overview(core, view, rules, Some(grant)).await
 }
 
@@ -182,6 +191,9 @@ async fn show(core: &ControlCore, bucket: Option<Bucket>, asked: &Asked<'_>) -> 
             buckets: Vec::from_iter(buckets.iter().map(row)),
             default_max_age: Some(view.cache.default_max_age().map(print_duration)),
             pointer_files: weir_cluster::POINTER_FILES.map(String::from).into(),
+            waits: cache::longest_waits(&view, &sums.waits, |bucket, directory| {
+                buckets.contains(bucket) && may_list(&grant, bucket, directory)
+            }),
             missing_targets: sums.missing,
             counting_targets: sums.counting,
             counted_seconds_ago: sums.counted_seconds_ago,

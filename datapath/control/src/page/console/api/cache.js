@@ -46,6 +46,14 @@ import { random } from './sha256.js';
  *   BucketCache
  */
 /**
+ * @typedef {object} Waits The cache hits in a directory that have waited for revalidation.
+ * @property {string} uri
+ * @property {number} hits
+ * @property {number} wait_micros
+ * @property {boolean} has_changes
+ * @property {string | null} command It marks the directory immutable.
+ */
+/**
  * @typedef {object} Job
  * @property {string} id
  * @property {string} kind
@@ -63,7 +71,8 @@ import { random } from './sha256.js';
 
 /**
  * @param {string} [bucket]
- * @returns {Promise<{buckets: BucketCache[], default_max_age: string | null, pointer_files?: string[]}>}
+ * @returns {Promise<{buckets: BucketCache[], default_max_age: string | null, pointer_files?: string[],
+ *   waits?: Waits[]}>}
  */
 export const showCache = bucket => ask('GET', '/v1/cache', { query: { bucket } });
 

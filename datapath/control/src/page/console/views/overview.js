@@ -12,6 +12,7 @@ import { repeat } from '../ui/tasks.js';
 import { badge, card, heading, meter, tiles } from '../ui/widgets.js';
 import { hostCards, hostsOf } from './hosts.js';
 import { pendingTable } from './pending.js';
+import { waitsCard } from './waits.js';
 
 /** @typedef {import('../ui/chart.js').Values} Values */
 /** @typedef {{severity: string, problem: string, action: string}} Problem */
@@ -21,6 +22,7 @@ import { pendingTable } from './pending.js';
  * @property {import('./hosts.js').Node[]} nodes
  * @property {import('./hosts.js').Disk[]} disks
  * @property {({bucket: string} & import('../api/cache.js').Figures)[]} cache
+ * @property {import('../api/cache.js').Waits[]} [waits]
  * @property {import('../api/cache.js').WriteBack[]} write_back
  * @property {{step_seconds: number} & Record<string, Values>} history
  * @property {Problem[]} problems
@@ -60,6 +62,7 @@ export async function overview({ signal }) {
       below,
       live.cache.length > 0 &&
         card('Cache by bucket', cacheTable(live.cache), h('small', {}, 'since each node started')),
+      waitsCard(live.waits),
       live.write_back.length > 0 && card('Write-back', pendingTable(live.write_back)),
       h('h2', {}, 'Hosts'),
       hostCards(live.nodes, live.disks),

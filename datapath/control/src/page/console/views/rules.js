@@ -11,6 +11,7 @@ import { badge, button, card, meter, nameText, tiles } from '../ui/widgets.js';
 import { bucketTabs, placeHeading } from './crumbs.js';
 import { pendingTable } from './pending.js';
 import { editRule, removeRule } from './rule-form.js';
+import { waitsCard } from './waits.js';
 
 /** @typedef {import('../api/cache.js').BucketCache} BucketCache */
 /** @typedef {import('./rule-form.js').Settings} Settings */
@@ -29,6 +30,7 @@ export async function rulesView({ place, signal }) {
       buckets: [cache],
       default_max_age,
       pointer_files,
+      waits,
     } = await showCache(bucket);
     rules = settingsOf(cache);
     /** @param {Settings} rule */
@@ -42,20 +44,18 @@ export async function rulesView({ place, signal }) {
         label: `Remove the rule for ${rule.prefix || bucket}`,
       }),
     ];
-    const age = default_max_age
-      ? `cached objects are revalidated after a TTL of ${default_max_age}`
-      : 'cached objects are never revalidated';
     update(
       body,
       figures(cache),
+      waitsCard(waits),
       requestFees(cache),
       card('Rules', [
         ruleTable(bucket, rules, maySet && actions),
         h(
           'p',
           { class: 'note' },
-          `For each setting, the longest matching prefix wins. Without a rule, ${age}.`,
-          pointer_files ? ` Every read revalidates these files, unless a rule sets a TTL: ${pointer_files.join(', ')}` : '',
+          'For each setting, the longest matching prefix wins. ',
+          defaultTtlText(default_max_age, pointer_files),
         ),
       ]),
       cache.write_back &&
@@ -79,6 +79,13 @@ export async function rulesView({ place, signal }) {
     bucketTabs(place, rights, 'rules'),
     body,
   ];
+}
+
+/** @param {string | null} ttl @param {string[]} [pointerFiles] */
+function defaultTtlText(ttl, pointerFiles) {
+  if (ttl === '0s') return 'Without a rule, every read revalidates its cached object.';
+  const files = pointerFiles ? ` Every read revalidates these files, unless a rule sets a TTL: ${pointerFiles.join(', ')}` : '';
+  return `Without a rule, cached objects are ${ttl ? `revalidated after a TTL of ${ttl}` : 'never revalidated'}.${files}`;
 }
 
 /** Joins the three places in which the API keeps the settings of a prefix. @param {BucketCache} cache */
