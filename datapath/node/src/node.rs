@@ -9,8 +9,8 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use weir_agreement::MemberConfig;
-use weir_cluster::{NetInfo, NodeId};
+use weir_agreement::{Command, ControlError, MemberConfig};
+use weir_cluster::{CacheChange, DefaultTtl, NetInfo, NodeId};
 use weir_control::{Control, ControlConfig, ControlHandle, PeersConfig};
 use weir_disks::{Admission, Walkers};
 use weir_etl::Transformers;
@@ -330,6 +330,17 @@ impl Node {
     /// Fails with the reason unless the node does its full share of the cluster's work.
     pub fn in_service(&self) -> Result<(), weir_control::NotInService> {
         self.control.in_service()
+    }
+
+    /// Sets the cluster's default TTL, if one is given, and changes its cache rules. Their buckets need not exist.
+    pub fn set_cache_rules(
+        &self,
+        default_ttl: Option<Duration>,
+        changes: impl Iterator<Item = CacheChange>,
+    ) -> Result<(), ControlError> {
+        let default = default_ttl.map(|ttl| Command::SetMaxAge(DefaultTtl::chosen(Some(ttl))));
+        let mut commands = default.into_iter().chain(changes.map(|change| Command::Cache(Box::new(change))));
+        commands.try_for_each(|command| futures_executor::block_on(self.control.propose(command)).map(drop))
     }
 
     /// Has a standalone node of this process answer the clients while this one has no lease.

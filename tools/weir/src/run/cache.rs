@@ -131,6 +131,7 @@ impl Cache {
             NodeConfig { target_id, ..config(slot.state("node"), slot.disk(), plan.port, bytes)? };
         let Some(group) = plan.group.as_ref().filter(|_| plan.mode == Mode::Pooled) else {
             let node = if plan.mode == Mode::Uncached { start_passing(config) } else { start(config) }?;
+            settings.rules.set(&node)?;
             return Ok(Self { node, spare: None, member: None, slot });
         };
         let reserved = ports::reserve_loopback().map_err(|error| error.to_string())?;
@@ -148,6 +149,9 @@ impl Cache {
         (config.seeds, config.intra_tls) = (vec![member.invitation.seed.to_string()], IntraTls::Required);
         config.advertise.public = host_name().unwrap_or_default();
         let node = start(config)?;
+        if member.is_founder() {
+            settings.rules.set(&node)?;
+        }
         node.fall_back_on(&spare);
         let cache = Self { node, spare: Some(spare), member: Some(member), slot };
         cache.wait_for_pool(plan, group, end);
@@ -158,14 +162,15 @@ impl Cache {
     fn wait_for_pool(&self, plan: &Plan, group: &Group, end: Instant) {
         let met = || self.node.view().smap.targets.len();
         let is_whole = || met() >= group.runs as usize && self.node.in_service().is_ok();
-        while !is_whole() && Instant::now() < end {
+        let has_rules = || plan.settings.rules.are_in(&self.node.view().cache);
+        while !(is_whole() && has_rules()) && Instant::now() < end {
             sleep(POLL);
         }
         let (runs, seconds) = (group.runs, plan.settings.wait.as_secs());
         match (met(), &self.member) {
             (1, Some(member)) => say(&format!(
                 "warning: no other host has come within {seconds} s, so this one caches alone. All hosts must see {} (--shared-dir), \
-                 and reach each other's addresses (--address; this one has {})",
+                 reach each other's addresses (--address; this one has {}), and have the same --immutable and --max-age",
                 member.shared_dir.display(),
                 member.control.address.ip()
             )),
@@ -208,8 +213,14 @@ impl Cache {
         }
         let leaves = Instant::now() + FIGURES_TIME;
         if !plan.is_quiet {
-            say(&report::summary(&nodes, &clients, view.smap.targets.len())
-                .unwrap_or("the cache has no figures".into()));
+            // Both ask the other hosts, which leave soon.
+            let (waits, summary) = thread::scope(|scope| {
+                let waits = scope.spawn(|| report::waits(clients.first()?, &plan.settings.rules));
+                let summary = report::summary(&nodes, &clients, view.smap.targets.len());
+                (waits.join().ok().flatten(), summary)
+            });
+            waits.iter().flatten().for_each(|line| say(line));
+            say(&summary.unwrap_or("the cache has no figures".into()));
         }
         if lingers {
             sleep(leaves.saturating_duration_since(Instant::now()));

@@ -3,7 +3,7 @@
 //! | process | job | file |
 //! |---|---|---|
 //! | `weir run` | stands in for the program: it passes on signals and the exit status | `supervisor.rs`, `variables.rs` |
-//! | the cache | runs the node, and ends the program's processes if the supervisor is killed | `cache.rs`, `slot.rs`, `pool.rs` |
+//! | the cache | runs the node, and ends the program's processes if the supervisor is killed | `cache.rs`, `slot.rs`, `pool.rs`, `rules.rs` |
 //! | the program | ties its life to the supervisor, and becomes the program | `program.rs` |
 
 mod cache;
@@ -12,6 +12,7 @@ mod pool;
 mod ports;
 mod program;
 mod report;
+mod rules;
 mod slot;
 mod supervisor;
 mod variables;
@@ -43,6 +44,8 @@ pub(crate) struct RunArgs {
 
 #[derive(Args, Clone, Debug, Serialize, Deserialize)]
 struct Settings {
+    #[command(flatten)]
+    rules: rules::Rules,
     /// A directory on a local disk. The default is the user's cache directory
     #[arg(long, value_name = "DIR")]
     disk: Option<PathBuf>,

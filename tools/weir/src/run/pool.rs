@@ -33,6 +33,8 @@ pub(super) struct Invitation {
     /// The founder's control port.
     pub(super) seed: SocketAddr,
     pub(super) secret: String,
+    /// The fingerprint of the founder's cache rules. They hold for all reads through the pool.
+    rules: String,
 }
 
 /// This run's part in a pool.
@@ -68,16 +70,23 @@ impl Member {
             beacon: Some(beacon),
             file,
         };
+        let rules = settings.rules.fingerprint();
         loop {
             let (number, invitation) = newest(&shared_dir, &job)?;
             if let Some(invitation) = invitation.filter(|found| connect(beacon_of(found.seed)).is_some()) {
+                if invitation.rules != rules {
+                    return Err("--immutable or --max-age differs from the job's first host".into());
+                }
                 if let Some(own) = connect(invitation.seed).and_then(|link| link.local_addr().ok()) {
                     return Ok(member(invitation, listen(settings.address.unwrap_or(own.ip()))?, None));
                 }
             } else {
                 let own = listen(settings.address.unwrap_or_else(|| own_address(group)))?;
-                let invitation =
-                    Invitation { seed: own.0.address, secret: hex::encode(rand::random::<[u8; 32]>()) };
+                let invitation = Invitation {
+                    seed: own.0.address,
+                    secret: hex::encode(rand::random::<[u8; 32]>()),
+                    rules: rules.clone(),
+                };
                 let file = shared_dir.join(format!("{job}-{}", number + 1));
                 if publish(&file, &invitation)? {
                     return Ok(member(invitation, own, Some(file)));
@@ -88,6 +97,10 @@ impl Member {
             }
             sleep(POLL);
         }
+    }
+
+    pub(super) fn is_founder(&self) -> bool {
+        self.file.is_some()
     }
 
     /// Tells the other runs that this program has ended.

@@ -7,8 +7,10 @@ use weir_node::Node;
 use weir_types::limits::USAGE_DAYS_MAX;
 use weir_types::usage::Totals;
 
+use super::rules::Rules;
 use super::say;
-use crate::output::{hit_percent, size};
+use crate::commands::cache::waits::{self, BRIEF_MAX};
+use crate::output::{hit_percent, shell_word, size};
 
 /// Names each fault of an origin once. The program may hide the error, or retry for minutes.
 #[derive(Default)]
@@ -33,6 +35,17 @@ impl Faults {
             }
         }
     }
+}
+
+/// A line for each of the directories whose hits have waited longest for revalidation, in the whole job.
+pub(super) fn waits(cluster: &Client, rules: &Rules) -> Option<Vec<String>> {
+    let all = cluster.revalidation_waits().ok()?;
+    let lines = all.iter().take(BRIEF_MAX).map(|waits| {
+        let is_advised = waits.command.is_some() && !rules.has_zero_ttl();
+        let flag = is_advised.then(|| format!("weir run --immutable {}", shell_word(&waits.uri)));
+        waits::line(waits, flag.as_deref())
+    });
+    Some(lines.collect())
 }
 
 /// The figures of the whole job: a cluster begins with it, and its daily totals count each request once.

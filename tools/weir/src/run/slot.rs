@@ -59,7 +59,7 @@ impl Slot {
     /// Takes the first slot that no other run has, and removes the last run's cluster from it.
     pub(super) fn take(origin: &str, disk: &Path) -> Result<Self, String> {
         let root = private_dir(disk)?;
-        // While an origin is down, the node serves its cached objects unchecked, so they must not be another origin's.
+        // The node serves immutable objects unchecked, so they must not be another origin's.
         let origin = hex::encode(&Sha256::digest(origin)[..6]);
         if statfs(&root).is_ok_and(|found| NETWORK_FILE_SYSTEMS.contains(&found.filesystem_type().0.into())) {
             return Err(format!(

@@ -26,6 +26,7 @@ const RESTARTS_MAX: usize = 5;
 const JOB_CONTROL: [Signal; 4] = [Signal::SIGTSTP, Signal::SIGTTIN, Signal::SIGTTOU, Signal::SIGCONT];
 
 pub(super) fn run(RunArgs { settings, program: words }: RunArgs, is_quiet: bool) -> Result<(), ToolError> {
+    settings.rules.validate()?;
     let group = Group::find(&settings, &|name| std::env::var(name).ok().filter(|value| !value.is_empty()))?;
     words.first().into_iter().for_each(|name| program::expect(name));
     let (reserved, id) = (ports::reserve_loopback(), format!("{:032x}", rand::random::<u128>()));

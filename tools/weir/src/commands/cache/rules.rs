@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use clap::{ArgGroup, Args};
 use clap_complete::engine::ArgValueCompleter;
 use weir_ais::{CacheBucketJson, CacheRuleJson, CacheRuleMsg, WriteBackJson};
+use weir_types::KEY_END;
 
 use crate::commands::Context;
 use crate::complete;
@@ -174,7 +175,11 @@ pub(super) fn print(out: &mut dyn Write, rows: Vec<[String; 2]>) -> io::Result<(
 /// The place and the settings of each rule of a bucket.
 pub(super) fn rows(bucket: &CacheBucketJson) -> Vec<[String; 2]> {
     let name = &bucket.bucket;
-    let place = |prefix: &str| if prefix.is_empty() { name.clone() } else { format!("{name}/{prefix}") };
+    let place = |prefix: &str| match prefix.strip_suffix(KEY_END) {
+        Some(key) => format!("{name}/{key} (only this key)"),
+        None if prefix.is_empty() => name.clone(),
+        None => format!("{name}/{prefix}"),
+    };
     let mut rows = Vec::from_iter(bucket.rules.iter().map(|rule| [place(&rule.prefix), settings(rule)]));
     for rule in &bucket.write_back {
         let place = place(&rule.prefix);
