@@ -51,8 +51,9 @@ class Site:
             etags = {path: self.hf(node, method, f"{top}/resolve/{commit}/{path}", "hf_ann").header("etag") for path in SHARDS}
             assert etags == {path: f'"{digest}"' for path, digest in HASHES.items()}
         form = "&".join(f"paths={path}" for path in SHARDS).encode()
-        for method, call, body in (("GET", "tree", None), ("POST", "paths-info", form)):
-            rows = json.loads(self.hf(node, method, f"api/{kind}/{name}/{call}/{commit}", "hf_ann", body).body)
+        for method, call, body in (("GET", "tree/{}", None), ("POST", "paths-info/{}", form), ("GET", "tree/{}?expand=1&limit=2000", None),
+                                   ("POST", "paths-info/{}", form + b"&expand=true")):
+            rows = json.loads(self.hf(node, method, f"api/{kind}/{name}/{call.format(commit)}", "hf_ann", body).body)
             assert {row["path"]: row["lfs"]["oid"] for row in rows if "lfs" in row} == HASHES
         files = json.loads(self.hf(node, "GET", f"api/{kind}/{name}", "hf_ann").body)["siblings"]
         assert {file["rfilename"]: file["lfs"]["sha256"] for file in files if "lfs" in file} == HASHES
@@ -70,6 +71,7 @@ def site(scratch):
     ("org/file", "models", 0, "org/file/resolve/{}/shard-0"),
     ("org/info", "models", 0, "api/models/org/info/revision/{}"),
     ("org/rows", "datasets", 0, "api/datasets/org/rows/tree/{}"),
+    ("org/expanded", "models", 0, "api/models/org/expanded/tree/{}?expand=true"),
     ("org/pages", "models", PAGE_ROWS, "api/models/org/pages/tree/{}"),
 ])
 def test_a_caller_without_an_accepted_token_spoils_no_hash(site, name, kind, others, first):

@@ -163,6 +163,109 @@ def test_trees_paths_and_refs(site, hub):
     assert hub.sent["weights.bin"] <= 2 << 20
 
 
+def test_expanded_trees_and_paths_are_those_of_the_hub(site, hub):
+    files = {f"d/a b/é {n:03}": b"x" for n in range(120)} | own("expanded")
+    commit = hub.add("org/expanded", files, kind="datasets").branches["main"]
+    of, direct = {"repo_id": "org/expanded", "repo_type": "dataset", "expand": True}, hf.HfApi(endpoint=hub.url, token=False)
+
+    def rows(entries):
+        return sorted((entry.path, entry.last_commit.oid) for entry in entries)
+
+    for node, more in enumerate([{}, {"recursive": True}, {"path_in_repo": "d/a b"}]):
+        assert rows(site.api(node).list_repo_tree(**of, **more)) == rows(direct.list_repo_tree(**of, **more))
+    found = site.api(1).get_paths_info(**of, paths=[*files, "absent"])
+    assert rows(found) == [(path, commit) for path in sorted(files)] and not any(entry.xet_hash for entry in found)
+    assert hf.HfFileSystem(endpoint=site.api().endpoint, token=False).modified("datasets/org/expanded/config.json").year == 2025
+    with pytest.raises(errors.EntryNotFoundError):
+        list(site.api().list_repo_tree(**of, path_in_repo="absent"))
+    page = site.get("api/datasets/org/expanded/tree/main?limit=2")
+    assert len(json.loads(page.body)) == 2 and f"/tree/{commit}/?limit=2&cursor=2>" in page.header("link")
+
+
+def test_expanded_information_is_the_hubs_and_outlasts_an_outage(site, hub):
+    for node, kind in enumerate(["model", "dataset", "space"]):
+        repository = hub.add("org/facts", FILES, kind=f"{kind}s")
+        repository.facts = {"likes": 7}
+        info = site.api(node).repo_info("org/facts", repo_type=kind, expand=["likes", "sha"])
+        assert (info.likes, info.sha, info.siblings) == (7, repository.branches["main"], None)
+    assert site.api().model_info("org/facts", securityStatus=True).security_repo_status == {"scansDone": True}
+    with pytest.raises(errors.BadRequestError, match="Invalid option"):
+        site.api().model_info("org/facts", expand=["nonsense"])
+    repository.facts["likes"] = 8
+    wait_for(lambda: site.api().space_info("org/facts", expand=["sha", "likes"]).likes == 8)
+    hub.failure = "down"
+    hub.reset()
+
+    def is_served_after_a_failure():
+        has_failed = bool(hub.requests)
+        assert site.api().space_info("org/facts", expand=["likes", "sha"]).likes == 8
+        return has_failed
+
+    try:
+        wait_for(is_served_after_a_failure)
+    finally:
+        hub.failure = None
+
+
+def test_a_parameter_that_is_not_passed_on_is_refused(site, hub):
+    for path, status in [("api/models/first/use?sort=likes", 501), ("api/models/first/use/refs?expand=true", 501),
+                         ("api/whoami-v2?full=1", 501), ("first/use/resolve/main/empty?version=2", 501),
+                         ("api/models/first/use/tree/main?expand=perhaps", 400), (f"api/models/first/use?expand={'x' * 1000}", 501),
+                         ("api/models/first/use/tree/main/%2E%2E%2F%2E%2E?expand=true", 400),
+                         ("first/use/resolve/main/empty?download=true", 307)]:
+        assert site.get(path).status == status, path
+    assert not any(".." in path for path in hub.requests)
+
+
+@pytest.fixture
+def squashed(site, hub, request):
+    """Makes repositories whose commit the cluster has cached for an hour, and the hub has dropped. Their owners differ."""
+
+    def squashed(first_use, branch="main"):
+        for node in range(3):
+            name = f"org/squashed-{abs(hash(request.node.name))}-{node}"
+            repository = hub.add(name, files := own(name))
+            repository.commit(files, branch)
+            site.weir("cache", "set", f"hf://api/models/{name}@", "--max-age", "1h")
+            first_use(site.api(node), name)
+            files = files | {"config.json": b"changed"}
+            yield site.api(node), name, files, repository.squash(files, branch)
+
+    return squashed
+
+
+def read(api, name, path, directory, **options):
+    with open(api.hf_hub_download(name, path, cache_dir=directory, **options), "rb") as file:
+        return file.read()
+
+
+@pytest.mark.parametrize("branch", ["main", "refs/pr/1"])
+def test_a_file_that_a_squash_has_kept_downloads(site, squashed, branch):
+    for api, name, files, commit in squashed(lambda api, name: read(api, name, "empty", site.directory(), revision=branch), branch):
+        assert read(api, name, "weights.bin", site.directory(), revision=branch) == files["weights.bin"]
+        assert api.model_info(name, revision=branch).sha == commit
+
+
+def test_a_file_that_a_squash_has_changed_never_gets_the_old_hash(site, squashed):
+    for api, name, _, _ in squashed(lambda api, name: read(api, name, "empty", site.directory())):
+        with pytest.raises(errors.RevisionNotFoundError):
+            read(api, name, "config.json", site.directory())
+        assert read(api, name, "config.json", site.directory()) == b"changed"
+
+
+@pytest.mark.parametrize("call", ["tree", "paths", "information", "file"])
+def test_a_call_that_finds_its_commit_gone_renews_the_branch(site, squashed, call):
+    for api, name, files, commit in squashed(lambda api, name: api.auth_check(name)):
+        if call == "tree":
+            assert sorted(api.list_repo_files(name)) == sorted(files)
+        elif call == "paths":
+            assert api.get_paths_info(name, "empty", expand=True)[0].last_commit.oid == commit
+        elif call == "information":
+            assert api.model_info(name).sha == commit
+        else:
+            assert read(api, name, "config.json", site.directory()) == b"changed"
+
+
 def test_errors_are_those_of_the_hub(site, hub):
     api, commit = site.api(2), hub.repositories["models", "first/use"].branches["main"]
     with pytest.raises(errors.RepositoryNotFoundError):
@@ -325,6 +428,7 @@ def test_a_mirror_need_not_know_expand(site, hub):
     hub.knows_expand = False
     try:
         assert site.download("org/mirrored") == files
+        assert site.get("api/models/org/mirrored/tree/main?expand=true").status == 502
     finally:
         hub.knows_expand = True
 

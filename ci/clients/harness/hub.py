@@ -7,6 +7,7 @@ It describes a gated repository to everybody, and hides the hashes of large file
 import collections
 import hashlib
 import http.server
+import itertools
 import json
 import re
 import threading
@@ -14,8 +15,9 @@ import urllib.parse
 
 LARGE_BYTES_MIN = 100_000
 PAGE_ROWS = 1000
+EXPANDED_PAGE_ROWS = 50
 ROUTE = re.compile(r"/(api/)?(?:(models|datasets|kernels|spaces)/)?((?:[^/]+/)??[^/]+)"
-                   r"(?:/(resolve|revision|tree|refs|auth-check)(?:/([^/]+)(?:/(.*))?)?)?")
+                   r"(?:/(resolve|revision|tree|paths-info|refs|auth-check)(?:/([^/]+)(?:/(.*))?)?)?")
 
 
 class Refusal(Exception):
@@ -35,6 +37,10 @@ def shown(entry, may_read):
     return entry | {"lfs": entry["lfs"] | {"oid": "*" * 64}, "xetHash": "*" * 64}
 
 
+def is_set(query, name):
+    return query.get(name, [""])[0].lower() in ("true", "1")
+
+
 def sibling(entry):
     large = {"lfs": {"sha256": entry["lfs"]["oid"], "size": entry["size"], "pointerSize": 134}} if "lfs" in entry else {}
     return {"rfilename": entry["path"], "size": entry["size"], "blobId": entry["oid"], **large}
@@ -45,12 +51,19 @@ class Repository:
 
     def __init__(self, name, tokens=None, private=False):
         self.name, self.tokens, self.private, self.branches, self.commits = name, tokens, private, {}, {}
+        # Only `expand` shows the facts.
+        self.facts, self.numbers = {}, itertools.count()
 
     def commit(self, files, branch="main"):
-        sha = hashlib.sha1(f"{self.name} {len(self.commits)}".encode()).hexdigest()
+        sha = hashlib.sha1(f"{self.name} {next(self.numbers)}".encode()).hexdigest()
         self.commits[sha] = {path: (row(path, body), body) for path, body in files.items()}
         self.branches[branch] = sha
         return sha
+
+    def squash(self, files, branch="main"):
+        """Replaces the commit of a branch, which the hub then does not know."""
+        del self.commits[self.branches[branch]]
+        return self.commit(files, branch)
 
     def info(self, sha, may_read):
         siblings = [sibling(shown(entry, may_read)) for entry, _ in self.commits[sha].values()]
@@ -76,11 +89,12 @@ class Handler(http.server.BaseHTTPRequestHandler):
         for name, value in {"Content-Length": len(body), **fields}.items():
             self.send_header(name.replace("_", "-"), str(value))
         self.end_headers()
-        if self.command == "GET":
+        if self.command != "HEAD":
             self.wfile.write(body)
 
     def do_GET(self):
         hub, (path, _, query) = self.server, self.path.partition("?")
+        query = self.rfile.read(int(self.headers.get("Content-Length", 0))).decode() or query
         with hub.lock:
             hub.requests.append(path)
         try:
@@ -99,11 +113,11 @@ class Handler(http.server.BaseHTTPRequestHandler):
             elif path.startswith("/storage/"):
                 self.send_file(*hub.signed[path])
             else:
-                self.answer(path, dict(urllib.parse.parse_qsl(query)))
+                self.answer(path, urllib.parse.parse_qs(query))
         except Refusal as refusal:
             self.reply(refusal.args[0], X_Error_Code=refusal.args[1], X_Error_Message=refusal.args[1])
 
-    do_HEAD = do_GET
+    do_HEAD = do_POST = do_GET
 
     def answer(self, path, query):
         _, kind, name, verb, revision, inner = (urllib.parse.unquote(part or "") for part in ROUTE.fullmatch(path).groups())
@@ -119,15 +133,36 @@ class Handler(http.server.BaseHTTPRequestHandler):
             raise Refusal(404, "RevisionNotFound")
         if verb == "resolve":
             self.resolve(repository, sha, inner)
-        elif verb == "tree":
-            first, rows = int(query.get("cursor", 0)), repository.tree(sha, may_read)
-            link = f'<{self.server.url}{path}?recursive=true&cursor={first + PAGE_ROWS}>; rel="next"'
-            self.reply(200, rows[first : first + PAGE_ROWS], **({"Link": link} if first + PAGE_ROWS < len(rows) else {}))
+        elif verb in ("tree", "paths-info"):
+            last = {"id": sha, "title": "Add files", "date": "2025-03-04T05:06:07.000Z"}
+            rows = [entry | ({"lastCommit": last} if is_set(query, "expand") else {}) for entry in repository.tree(sha, may_read)]
+            if verb == "tree":
+                self.send_page(path, query, inner, rows)
+            else:
+                self.reply(200, [entry for entry in rows if entry["path"] in query.get("paths", [])])
         elif verb == "refs":
             branches = [{"name": name, "ref": f"refs/heads/{name}", "targetCommit": to} for name, to in repository.branches.items()]
             self.reply(200, {"branches": branches, "tags": [], "converts": [], "pullRequests": []})
+        elif "expand" in query:
+            known = {"downloads": 0, "likes": 0, "lastModified": "2025-03-04T05:06:07.000Z", "pipeline_tag": None, **repository.facts,
+                     **repository.info(sha, may_read)}
+            if not known.keys() >= set(query["expand"]):
+                return self.reply(400, X_Error_Message="Invalid option for expand")
+            self.reply(200, {name: known[name] for name in ("id", *query["expand"])})
         else:
-            self.reply(200, repository.info(sha, may_read))
+            scans = {"securityRepoStatus": {"scansDone": True}} if is_set(query, "securityStatus") else {}
+            self.reply(200, repository.info(sha, may_read) | scans)
+
+    def send_page(self, path, query, directory, rows):
+        prefix = directory and directory + "/"
+        rows = [entry for entry in rows if entry["path"].startswith(prefix)
+                and (is_set(query, "recursive") or "/" not in entry["path"][len(prefix):])]
+        if directory and not rows:
+            raise Refusal(404, "EntryNotFound")
+        [first], [limit] = query.get("cursor", [0]), query.get("limit", [EXPANDED_PAGE_ROWS if is_set(query, "expand") else PAGE_ROWS])
+        end = int(first) + int(limit)
+        link = f'<{self.server.url}{path}?{urllib.parse.urlencode(query | {"cursor": [end]}, doseq=True)}>; rel="next"'
+        self.reply(200, rows[int(first):end], **({"Link": link} if end < len(rows) else {}))
 
     def resolve(self, repository, sha, path):
         if path not in repository.commits[sha]:
