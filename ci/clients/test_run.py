@@ -81,9 +81,10 @@ def cache_of(home):
 
 
 def test_the_second_run_is_warm_and_sees_changes(env, store, tmp_path):
-    lines = [run(env, *get("data/a")).stderr for _ in range(2)]
-    assert lines == ["weir: 1.0 MiB read, hit rate 0 %, 1.0 MiB from the origin\n",
-                     "weir: 1.0 MiB read, hit rate 100 %, 0 B from the origin\n"]
+    cold, warm = (run(env, *get("data/a")).stderr for _ in range(2))
+    assert cold == "weir: 1.0 MiB read, hit rate 0 %, 1.0 MiB from the origin\n"
+    assert warm.splitlines()[1:] == ["weir: 1.0 MiB read, hit rate 100 %, 0 B from the origin"]
+    assert runs.waits(warm) == {"s3://data/": (1, "weir run --immutable s3://data/")}
     assert (tmp_path / f".cache/weir-{os.geteuid()}").stat().st_mode & 0o777 == 0o700
     for body in b"first", b"other":
         direct(store).put_object(Bucket="data", Key="changing", Body=body)
@@ -94,7 +95,8 @@ def test_the_second_run_is_warm_and_sees_changes(env, store, tmp_path):
 
 def test_another_origins_objects_are_not_served_in_an_outage(env):
     assert run(env, *get("data/a")).stdout == "200 "
-    assert run({**env, "AWS_ENDPOINT_URL": f"http://127.0.0.1:{free_port()}"}, *get("data/a")).stdout == "503 "
+    other = {**env, "AWS_ENDPOINT_URL": f"http://127.0.0.1:{free_port()}"}
+    assert run(other, *get("data/a"), flags=["--immutable", "s3://data"]).stdout == "503 "
 
 
 def test_input_output_arguments_and_status_are_the_programs(env):

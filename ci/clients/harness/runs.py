@@ -12,6 +12,8 @@ NOBODY = 65534
 AS_NOBODY = ["setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups", "--inh-caps=+dac_read_search",
              "--ambient-caps=+dac_read_search"]
 SUMMARY = re.compile(r"weir: (?P<read>.+) read, hit rate (?P<rate>-|\d+ %), (?P<origin>.+) from the origin(, in a pool of (?P<pool>\d+))?")
+WAITS = re.compile(r"(?:weir: )?(?P<hits>\d+) hits? in (?P<uri>.+) waited [\d.]+ [um]?s for revalidation(?:, [\d.]+ [um]?s each)?"
+                   r"(?:\. If its objects never change: (?P<remedy>.+)|\. Some of its objects have (?P<changed>changed))?")
 
 
 def variables(origin, home, **more):
@@ -40,9 +42,15 @@ def summary(errors):
     return found.groupdict()
 
 
+def waits(text):
+    """The hits that have waited for revalidation and the advice, by directory. `weir cache` and `weir top` have such lines too."""
+    lines = filter(None, map(WAITS.fullmatch, text.splitlines()))
+    return {line["uri"]: (int(line["hits"]), line["remedy"] or line["changed"]) for line in lines}
+
+
 def messages(errors):
     """Weir's other lines."""
-    return [line for line in errors.splitlines() if line.startswith("weir: ") and not SUMMARY.fullmatch(line)]
+    return [line for line in errors.splitlines() if line.startswith("weir: ") and not (SUMMARY.fullmatch(line) or WAITS.fullmatch(line))]
 
 
 def processes(home):
