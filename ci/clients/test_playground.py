@@ -1,5 +1,6 @@
 """What a stranger does first, and what the process promises around it."""
 
+import json
 import os
 import re
 import signal
@@ -41,12 +42,17 @@ class Playground:
         return self.process.wait(30)
 
 
+def rules(port):
+    return [rule for bucket in json.loads(once(port, "GET", "/v1/cache").body)["buckets"] for rule in bucket["rules"]]
+
+
 def test_playground_keeps_its_data(tmp_path):
     p = Playground(tmp_path)
     try:
         print(f"ready after {p.ready:.2f} s")
         p.said(rf"127\.0\.0\.1:{p.port}")
-        p.said(r"cold.*?B/s.*warm.*?B/s")
+        p.said(r"marked immutable.*cold.*?B/s.*warm.*?B/s")
+        assert once(p.port, "GET", "/sample/shard-000.bin").header("cache-status") == "weir; hit"
         assert once(p.port, "PUT", "/kept").status == 200
         assert once(p.port, "PUT", "/kept/o", data.content("kept", 100_000)).status == 200
     finally:
@@ -63,7 +69,8 @@ def test_a_cluster_starts_again_right_after_a_kill(tmp_path):
     port = free_port(6)
     killed = Playground(tmp_path, "--targets", "1", port=port)
     try:
-        killed.said("Weir is ready")
+        killed.said("Weir is ready.*marked immutable")
+        assert rules(port) == [{"prefix": "shard-", "immutable": True}]
         assert once(port, "PUT", "/kept").status == 200
     finally:
         killed.process.kill()
@@ -86,6 +93,21 @@ def test_playground_with_an_origin(tmp_path, origin, monkeypatch):
             assert once(p.port, "GET", "/dataset/one").body == data.content("one", 3 * data.MIB)
     finally:
         assert p.interrupt() == 0
+
+
+def test_a_users_own_origin_is_never_marked_immutable(tmp_path, origin, monkeypatch):
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", "any")
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "anything")
+    origin.make("sample", "shard-000.bin", 10)
+    for flags in [], ["--origin", origin.url], ["--origin", origin.url]:
+        (tmp_path / "out.txt").write_text("")
+        p = Playground(tmp_path, *flags)
+        try:
+            p.said("Ctrl-C")
+            assert ("immutable" in p.log.read_text(), bool(rules(p.port))) == (not flags, not flags)
+            assert len(once(p.port, "GET", "/sample/shard-000.bin").body) == (10 if flags else 2 * data.MIB)
+        finally:
+            assert p.interrupt() == 0
 
 
 def test_a_second_process_is_refused(start):
