@@ -1,6 +1,7 @@
 """The cache in listings: its marks, the actions on it, its rules and its jobs."""
 
 import json
+import urllib.parse
 
 import pytest
 from harness import data
@@ -108,6 +109,26 @@ def test_rules_are_added_changed_and_removed(log_in, team, remote):
     expect(console.main).to_contain_text("This bucket has no rules.")
 
 
+def test_waits_for_revalidation_come_with_their_command(log_in, team, origin, remote):
+    keys = ["train/a", "it's <b>/a", "logs/a"]
+    remote("waiting", *keys)
+    for key in keys * 3:
+        team.must("GET", f"/s3/waiting/{urllib.parse.quote(key)}")
+    origin.make("waiting", "logs/a", 10)
+    team.must("GET", "/s3/waiting/logs/a")
+    console = log_in("root", "rules/s3://waiting")
+    expect(console.main).to_contain_text("Without a rule, every read revalidates its cached object.")
+    for screen in "waits", "overview-waits":
+        expect(console.row("s3://waiting/train/")).to_contain_text("weir cache set s3://waiting/train/ --immutable")
+        expect(console.row("<b>")).to_contain_text("weir cache set 's3://waiting/it'\\''s <b>/' --immutable")
+        expect(console.row("s3://waiting/logs/")).to_contain_text("Some of its objects have changed.")
+        console.check(screen, "light" if screen == "waits" else "narrow")
+        console.follow("Overview")
+        console.expect_title("Overview")
+    team.weir("cache", "set", "s3://waiting", "--immutable")
+    expect(console.row("s3://waiting/train/")).to_have_count(0)
+
+
 def test_a_write_that_the_origin_lacks_is_pending(log_in, team, origin, remote):
     remote("saves", "run/old")
     console = log_in("root", "rules/s3://saves/run/")
@@ -144,13 +165,14 @@ def test_an_exception_from_a_pin_is_confirmed_first(log_in, team, remote):
     assert len(rules(team, "pins")["rules"]) == 1
 
 
-def test_cached_objects_open_while_the_origin_is_away(visit, tmp_path):
+def test_immutable_objects_open_while_the_origin_is_away(visit, tmp_path):
     origin = Origin()
     origin.make("near", "a.bin", 10, etag="a")
     node = Node(tmp_path, origins=[origin.url])
     try:
         node.start()
         assert once(node.port, "GET", "/s3/near/a.bin").status == 200
+        assert once(node.port, "PUT", "/v1/cache", b'{"bucket": "s3://near", "immutable": true}').status == 200
         origin.stop()
         console = visit(f"{node.url}/#object/s3://near/a.bin")
         expect(console.page.get_by_role("region", name="Content")).to_be_visible()
