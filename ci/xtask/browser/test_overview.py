@@ -20,7 +20,7 @@ def test_charts_have_scales_and_hosts_have_their_nodes(log_in, team, origin):
         console.page.wait_for_timeout(500)
     expect(chart.locator(".scale span")).to_have_text(["100 %", "50 %", "0"])
     expect(console.main.locator(".chart").filter(has_text="Throughput").locator(".scale")).to_contain_text("iB/s")
-    expect(console.row("s3://busy")).to_contain_text("1 MiB")
+    expect(console.row("s3://busy").filter(has=console.page.get_by_role("link"))).to_contain_text("1 MiB")
     nodes = json.loads(team.must(*STATE).body)["nodes"]
     hosts = {node["host"] for node in nodes}
     expect(console.main.locator(".hosts h2")).to_have_text(sorted(hosts))
