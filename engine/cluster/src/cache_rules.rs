@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use weir_types::limits::HUB_AGE_SECONDS;
-use weir_types::{Bucket, hub};
+use weir_types::{Bucket, KEY_END, hub};
 
 pub use change::{CacheChange, Edit};
 pub use default_ttl::DefaultTtl;
@@ -46,7 +46,7 @@ pub struct Policy {
 /// The settings for the names with one prefix. `None` leaves a setting to the rules of shorter prefixes.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct CacheRule {
-    /// The beginning of the names; empty for the whole bucket.
+    /// The beginning of the names; empty for the whole bucket. With [`KEY_END`] at its end, it covers one key.
     pub prefix: String,
     /// See [`Policy::pinned`].
     pub pin: Option<bool>,
@@ -101,8 +101,8 @@ impl CacheRules {
 
     /// The policy for an object. Each setting comes from the longest prefix that states it.
     pub fn of(&self, bucket: &Bucket, name: &str) -> Policy {
-        let mut policy =
-            self.0.get(bucket).map_or_else(Policy::default, |rules| rules.policy(rules.longest(name)));
+        let of_key = |rules: &BucketRules| rules.policy(rules.exact(name).or_else(|| rules.longest(name)));
+        let mut policy = self.0.get(bucket).map_or_else(Policy::default, of_key);
         if bucket.is_of_hub(hub::API) {
             let may_change = hub::Document::parse(name).is_none_or(|document| document.may_change());
             policy.max_age = may_change.then(|| policy.max_age.unwrap_or(HUB_AGE));
@@ -167,6 +167,11 @@ impl From<BucketRules> for Stated {
 }
 
 impl BucketRules {
+    /// The index of the rule for only this key.
+    fn exact(&self, name: &str) -> Option<usize> {
+        self.rules.binary_search_by(|rule| rule.prefix.chars().cmp(name.chars().chain([KEY_END]))).ok()
+    }
+
     /// The index of the rule with the longest prefix of `name`. That rule is, or covers, the last rule that does not
     /// sort after the name.
     fn longest(&self, name: &str) -> Option<usize> {

@@ -124,3 +124,13 @@ fn rules_are_bounded_and_leave_nothing_behind() {
     assert!(rules(&lines[1..]).is_ok());
     assert!(rules(&lines).unwrap_err().contains("too many"));
 }
+
+#[test]
+fn a_rule_for_one_key_covers_no_other() {
+    let mut rules = CacheRules::default();
+    for line in ["* age=1", "a\0 age=2", "a/ age=3", "é\0 age=4"] {
+        rules.apply(&change(line)).unwrap();
+    }
+    let ttl = |name| rules.of(&bucket(), name).max_age.unwrap().as_secs();
+    assert_eq!(["a", "a.tmp", "a/b", "a2/b", "é", "éé", "0"].map(ttl), [2, 1, 3, 1, 4, 1, 1]);
+}
