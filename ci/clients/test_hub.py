@@ -368,6 +368,26 @@ def test_the_limit_of_one_token_is_passed_on_and_stops_no_other(site, hub):
     assert site.download("org/limited", token="hf_calm") == files
 
 
+def test_by_default_a_branch_is_current_and_a_commit_needs_no_request(scratch):
+    site = Site(scratch("exact"))
+    try:
+        repository = site.hub.add("org/exact", {"a": b"0"})
+        for number, branch in enumerate(["main"] * 6 + ["new"]):
+            # The absence of a branch is not remembered either.
+            assert site.get(f"org/exact/resolve/{branch}/a", node=number % 3).status == (307 if branch == "main" else 404)
+            commit = repository.commit({"a": b"%d" % number}, branch)
+            assert [site.api(node).model_info("org/exact", revision=branch).sha for node in range(3)] == [commit] * 3
+        assert site.download("org/exact", revision=commit) == {"a": b"6"}
+        site.hub.reset()
+        assert site.download("org/exact", 1, revision=commit) == {"a": b"6"} and not site.hub.requests
+        site.hub.failure = 429
+        assert site.download("org/exact", revision="new") == {"a": b"6"}
+    finally:
+        for node in site.cluster.nodes:
+            node.kill9()
+        site.hub.shutdown()
+
+
 def test_a_token_fetches_public_files_while_the_hub_limits_the_cluster(scratch):
     site = Site(scratch("limited"))
     try:

@@ -61,7 +61,7 @@ pub struct CacheRule {
     pub pinned_bytes: u64,
 }
 
-/// The times of the hub's documents, unless a rule states others.
+/// The TTL of the hub's documents, unless a rule states another. A shorter default TTL applies to those of branches.
 const HUB_AGE: Duration = Duration::from_secs(HUB_AGE_SECONDS);
 
 /// The rules of all buckets.
@@ -104,8 +104,12 @@ impl CacheRules {
         let of_key = |rules: &BucketRules| rules.policy(rules.exact(name).or_else(|| rules.longest(name)));
         let mut policy = self.0.get(bucket).map_or_else(Policy::default, of_key);
         if bucket.is_of_hub(hub::API) {
-            let may_change = hub::Document::parse(name).is_none_or(|document| document.may_change());
-            policy.max_age = may_change.then(|| policy.max_age.unwrap_or(HUB_AGE));
+            let document = hub::Document::parse(name);
+            let follows_branch = document.as_ref().is_some_and(hub::Document::follows_branch);
+            let usual =
+                self.default_max_age().filter(|_| follows_branch).map_or(HUB_AGE, |ttl| ttl.min(HUB_AGE));
+            let may_change = document.is_none_or(|document| document.may_change());
+            policy.max_age = may_change.then(|| policy.max_age.unwrap_or(usual));
         }
         policy
     }

@@ -175,6 +175,11 @@ impl Document {
         Self { caller: Some(caller), ..Self::new(of, Subject::Account) }
     }
 
+    /// Whether it follows a branch or a tag. The other documents are about a commit, or about a caller.
+    pub fn follows_branch(&self) -> bool {
+        !is_commit(&self.of.name) && !matches!(self.subject, Subject::Access | Subject::Account)
+    }
+
     /// Whether the hub's answer may change. The head of a commit does, because the owner may gate or rename the repository.
     /// The information stays, because only an accepted token could fetch that of a gated repository again.
     /// A query may ask for facts that change without a commit, such as the results of security scans.

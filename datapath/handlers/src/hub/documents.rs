@@ -9,13 +9,13 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use weir_origin::LentToken;
 use weir_store::clock::Clock;
-use weir_types::hub::{Document, Head, Revision, is_commit};
+use weir_types::hub::{self, Document, Head, Revision, is_commit};
 use weir_types::limits::HUB_MEMORY_BYTES_MAX;
 
 use super::Hub;
 use super::errors::HubError;
 
-/// Time for which memory has a document that may change, or an error. It adds to the age of the owner's copy.
+/// Time for which memory has an error, or a document that may change and has a TTL. It adds to the age of the owner's copy.
 const SHORT: Duration = Duration::from_secs(1);
 /// The same for a document that does not change. After it, the node notices that an operator has evicted the document.
 const LONG: Duration = Duration::from_secs(300);
@@ -30,6 +30,8 @@ type Entry = futures_util::lock::Mutex<Option<Kept>>;
 /// A document or its error.
 struct Kept {
     content: Result<Bytes, HubError>,
+    /// When the read of it began.
+    asked: Instant,
     until: Instant,
     /// The digest of the token with which the hub was asked. `None` for the origin's own.
     asker: Option<String>,
@@ -40,6 +42,11 @@ impl Kept {
     fn counts_for(&self, token: Option<&LentToken>) -> bool {
         let is_refusal = self.content.as_ref().is_err_and(|error| matches!(error.status, 403 | 429));
         Instant::now() < self.until && (!is_refusal || self.asker == token.map(LentToken::digest))
+    }
+
+    /// Whether it shows every change before this time. A failure of the hub shows nothing, and so hides nothing.
+    fn is_current(&self, came: Instant) -> bool {
+        self.asked >= came || self.content.as_ref().is_err_and(|error| error.status >= 429)
     }
 }
 
@@ -85,7 +92,8 @@ pub(super) fn has_failed(document: &Document) -> bool {
 /// Remembers that a client is told this commit for a branch or a tag.
 pub(super) async fn note_branch(asked: &Revision, head: &Head) {
     if !is_commit(&asked.name) {
-        let kept = Kept { content: Ok(asked.name.clone().into()), until: Instant::now(), asker: None };
+        let now = Instant::now();
+        let kept = Kept { content: Ok(asked.name.clone().into()), asked: now, until: now, asker: None };
         *MEMORY.entry(&branch_note(&head.commit)).lock().await = Some(kept);
     }
 }
@@ -120,13 +128,17 @@ impl Hub<'_, '_> {
         is_outdated: impl Fn(&[u8]) -> bool,
     ) -> Result<Bytes, HubError> {
         let is_outdated = |content: &Result<Bytes, HubError>| content.as_deref().is_ok_and(&is_outdated);
-        let name = document.to_string();
+        let (name, came) = (document.to_string(), Instant::now());
+        let ttl =
+            hub::bucket(hub::API).and_then(|api| self.request.shard.view().cache.of(&api, &name).max_age);
         let entry = MEMORY.entry(&name);
         let mut kept = entry.lock().await;
-        if let Some(kept) = kept.as_ref().filter(|kept| kept.counts_for(token) && !is_outdated(&kept.content))
-        {
+        // Without a TTL, the callers that came during one read share the next.
+        let usable = kept.as_ref().filter(|kept| ttl != Some(Duration::ZERO) || kept.is_current(came));
+        if let Some(kept) = usable.filter(|kept| kept.counts_for(token) && !is_outdated(&kept.content)) {
             return kept.content.clone();
         }
+        let asked = Instant::now();
         // Boxed: each request would hold the state of this future.
         let mut content = Box::pin(self.read_document(&name, token, false)).await;
         if is_outdated(&content) {
@@ -136,6 +148,7 @@ impl Hub<'_, '_> {
         MEMORY.note_size(name, &entry, content.as_ref().map_or(0, Bytes::len));
         *kept = Some(Kept {
             content: content.clone(),
+            asked,
             until: Instant::now() + time,
             asker: token.map(LentToken::digest),
         });

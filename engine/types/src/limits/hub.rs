@@ -4,8 +4,8 @@
 pub const HUB_DOCUMENT_BYTES_MAX: usize = 64 << 20;
 /// Memory of a node for such documents, in bytes.
 pub const HUB_MEMORY_BYTES_MAX: usize = 256 << 20;
-/// Seconds for which the commit of a branch, and a caller's right, count without asking the hub. A cache rule can set
-/// another time.
+/// Seconds for which the gate of a commit, and a caller's right, count without asking the hub. The commit of a branch does
+/// so for the default TTL, if that is shorter. A cache rule can set another time.
 pub const HUB_AGE_SECONDS: u64 = 60;
 /// Seconds that a node waits for these answers before it uses older ones. The hub's clients give up after ten.
 pub const HUB_PATIENCE_SECONDS: u64 = 4;
