@@ -15,6 +15,7 @@ from harness import data, repeats
 from harness.losses import until
 from harness.minio import direct, minio
 from harness.node import weir
+from harness.tier import with_ttl
 from harness.wire import once
 
 boto3 = pytest.importorskip("boto3")
@@ -164,7 +165,7 @@ def first_answer(client, key):
 def test_no_call_fails_and_the_returning_owner_serves_no_old_object(assemble, origin, fault, role):
     bucket = f"{fault.__name__}-{role}".replace("_", "-")
     direct(origin).create_bucket(Bucket=bucket)
-    cluster = assemble(bucket, hosts=3, mountpaths=1, origins=[origin])
+    cluster = with_ttl(assemble(bucket, hosts=3, mountpaths=1, origins=[origin]))
     until("all hosts vote", lambda: all(b"\nweir_raft_voters 3\n" in once(node.port, "GET", "/metrics").body for node in cluster.nodes))
     weir(cluster.url, "cluster", "wait", "--timeout", 120)
     weir(cluster.url, "cache", "set", f"s3://{bucket}/immutable/", "--immutable")

@@ -13,6 +13,7 @@ from harness.minio import direct, minio
 from harness.node import ORIGIN_KEYS, weir
 from harness.programs import aws_environment, program
 from harness.readers import wait_for
+from harness.tier import with_ttl
 from harness.wire import metric, once
 
 pytest.importorskip("boto3")
@@ -29,7 +30,7 @@ PAST, FUTURE = (datetime.datetime(year, 1, 1, tzinfo=datetime.UTC) for year in (
 def world(scratch, assemble):
     with minio(scratch) as url, Gate(url) as gate:
         gate.begins_early = True
-        yield assemble("copies", targets=2, origins=[gate.url]), gate, direct(url)
+        yield with_ttl(assemble("copies", targets=2, origins=[gate.url])), gate, direct(url)
 
 
 @pytest.fixture
@@ -184,7 +185,7 @@ def test_uploads_that_began_at_the_origin_are_listed_and_can_be_aborted(world, b
 
 def test_uploads_and_copies_go_on_while_their_owner_is_down(world, assemble, bucket):
     origin = world[2]
-    cluster = assemble("owner-down", targets=2, origins=[origin.meta.endpoint_url])
+    cluster = with_ttl(assemble("owner-down", targets=2, origins=[origin.meta.endpoint_url]))
     s3, first = direct(cluster.url), data.content("first", 5 * data.MIB)
     origin.put_object(Bucket=bucket, Key="from", Body=BODY)
 

@@ -18,6 +18,7 @@ from harness import repeats
 from harness.faulty_origin import FAULTS, FaultyOrigin
 from harness.minio import direct, minio
 from harness.node import ORIGIN_KEYS
+from harness.tier import with_ttl
 
 boto3 = pytest.importorskip("boto3")
 obstore = pytest.importorskip("obstore")
@@ -199,7 +200,7 @@ def origin(scratch):
 
 @pytest.fixture(scope="module")
 def hosts(assemble, origin):
-    return [node.url for node in assemble("origin-faults", hosts=3, mountpaths=1, origins=[origin.url]).nodes]
+    return [node.url for node in with_ttl(assemble("origin-faults", hosts=3, mountpaths=1, origins=[origin.url])).nodes]
 
 
 def run_both(origin, hosts, name, faults):

@@ -14,6 +14,7 @@ import pytest
 from harness import data
 from harness.origin import Origin
 from harness.readers import lose, together, wait_for
+from harness.tier import with_ttl
 from harness.wire import Closed, Wire, once
 
 pytestmark = pytest.mark.timeout(1200)
@@ -41,12 +42,12 @@ def healed(origin):
 
 @pytest.fixture(scope="module")
 def ports(assemble, origin):
-    return [node.port for node in assemble("races", targets=2, mountpaths=1, origins=[origin.url]).nodes]
+    return [node.port for node in with_ttl(assemble("races", targets=2, mountpaths=1, origins=[origin.url])).nodes]
 
 
 @pytest.fixture(scope="module")
 def node(start, origin):
-    return start("alone", mountpaths=1, origins=[origin.url])
+    return with_ttl(start("alone", mountpaths=1, origins=[origin.url]))
 
 
 def is_same(ours, theirs):

@@ -31,6 +31,8 @@ def world(scratch):
     with minio(scratch) as url, Gate(url) as gate:
         site = Site(scratch("write-back"), origins=[gate.url], environment=ORIGIN_KEYS | QUICK_ORIGIN)
         site.weir("cluster", "wait")
+        # Revalidation would hide an outdated cached object.
+        site.weir("cache", "default", "1m")
         yield site, gate, direct(url)
         site.cluster.stop()
 

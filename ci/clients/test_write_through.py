@@ -11,6 +11,7 @@ from harness.minio import minio
 from harness.node import ORIGIN_KEYS
 from harness.ports import free_port
 from harness.programs import aws_environment, program
+from harness.tier import with_ttl
 
 boto3 = pytest.importorskip("boto3")
 ClientError = pytest.importorskip("botocore.exceptions").ClientError
@@ -49,9 +50,9 @@ def before(request, start, assemble, behind):
     bucket = f"through-{request.param}"
     direct.create_bucket(Bucket=bucket)
     if request.param == "node":
-        urls = [start("through", origins=[behind]).url]
+        urls = [with_ttl(start("through", origins=[behind])).url]
     else:
-        urls = [target.url for target in assemble("through-cluster", targets=2, origins=[behind]).targets]
+        urls = [target.url for target in with_ttl(assemble("through-cluster", targets=2, origins=[behind])).targets]
     return [url + "/s3" for url in urls], direct, bucket
 
 

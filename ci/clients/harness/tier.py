@@ -20,7 +20,7 @@ def ask(port, method, target, body=None, headers=()):
 
 
 def with_ttl(server, ttl: str = "1m"):
-    """Gives a node or a cluster a default TTL, so that its warm reads send nothing to the origin. Returns it."""
+    """Gives a node or a cluster a default TTL, and returns it. Its warm reads then send nothing, and show an outdated cached object."""
     weir(server.url, "cache", "default", ttl)
     return server
 

@@ -226,7 +226,7 @@ pub async fn check<O: Owner>(owner: &O, copy: &Record, mut due: Due) -> Result<C
         due = next;
     }
     let Due { rule, need, is_listable, .. } = due;
-    if rule.no_cache {
+    if rule.no_cache || due.needs_origin() && !version::has_validator(copy) {
         return owner.remove(copy).await.map(|()| Checked::Outdated(None));
     }
     let is_confirmed = || cache.answers.confirmed.last(name.digest, version::id(Some(copy))) >= need.unasked;

@@ -13,6 +13,11 @@ pub fn is_same(here: &Record, there: &Record) -> bool {
     identity(here).is_some_and(|here| Some(here) == identity(there))
 }
 
+/// Whether the origin states anything by which another version of this size would differ. Some web servers do not.
+pub(crate) fn has_validator(record: &Record) -> bool {
+    record.remote.as_ref().is_some_and(|remote| remote.etag.is_some() || remote.modified_ns.is_some())
+}
+
 /// Whether a record is of the version with this ID.
 pub fn is_of(record: &Record, version: &str) -> bool {
     record.remote.as_ref().and_then(|remote| remote.version.as_deref()).unwrap_or(NULL_VERSION) == version

@@ -47,8 +47,11 @@ fn an_attached_cluster_is_read_written_and_detached() {
     let by_uuid = format!("/v1/objects/data/d.e?namespace=@{}", attached[0]["uuid"].as_str().unwrap());
     near.weir(&["prefetch", "ais://@far/data/d.e"]);
     far.of(0, "PUT /s3/data/d.e", &[], b"new");
-    assert_eq!(near.ask(&format!("GET {by_uuid}"), &[], b"").body, content(1, 5));
-    assert_eq!(near.ask(&format!("GET {by_uuid}&latest-ver=true"), &[], b"").body, b"new");
+    assert_eq!(near.ask(&format!("GET {by_uuid}"), &[], b"").body, b"new");
+    crate::nodes::set_default_ttl(near.port);
+    far.of(0, "PUT /s3/data/d.e", &[], b"newer");
+    assert_eq!(near.ask(&format!("GET {by_uuid}"), &[], b"").body, b"new");
+    assert_eq!(near.ask(&format!("GET {by_uuid}&latest-ver=true"), &[], b"").body, b"newer");
     assert_eq!(near.ask("PUT /s3/data/d.e", &["If-None-Match: *"], b"x").status, 501);
     near.weir(&["rm", "ais://@far/data/d.e"]);
     assert_eq!(far.of(0, "GET /s3/data/d.e", &[], b"").status, 404);

@@ -70,7 +70,11 @@ fn a_repository_is_listed_and_fetched_and_the_token_stays_at_the_hub() {
         "the link is used again"
     );
     assert_eq!(world.names(&["hf://datasets"]), all);
-    assert!(ask("GET", all[1]).body == large && hub.asked().is_empty());
+    assert!(ask("GET", all[1]).body == large);
+    assert!(
+        matches!(&hub.asked()[..], [only] if only.starts_with("HEAD ")),
+        "the hub confirms a file of a branch"
+    );
     assert_eq!(world.weir(&["ls", "--diff", "hf://datasets/me/set/"]), "");
 
     assert_eq!(world.weir(&["get", "hf://models/me/net@refs%2Fpr%2F1/config.json", "-"]), "hi");

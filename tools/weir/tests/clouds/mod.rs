@@ -107,7 +107,7 @@ fn google_cloud_storage_behind_a_node() {
     google.put("data", "ranged", &ranged);
     node.caches_ranges("/v1/objects/data/ranged?provider=gcp", &ranged);
 
-    // A cold read of the bytes and the resource, then one from the copy.
+    // A cold read of the bytes and the resource, then one that the resource confirms.
     google.label("dir/large", "label", "cat");
     google.server.asked();
     for _ in 0..2 {
@@ -116,7 +116,7 @@ fn google_cloud_storage_behind_a_node() {
         assert_eq!(read.field("x-amz-meta-label"), Some("cat"));
     }
     let reads = google.server.asked();
-    assert_eq!(reads.iter().filter(|line| line.contains("dir%2Flarge")).count(), 2, "{reads:?}");
+    assert_eq!(reads.iter().filter(|line| line.contains("dir%2Flarge")).count(), 3, "{reads:?}");
     let range = node.ask("GET /v1/objects/data/dir/small?provider=gcp", &["Range: bytes=1-3"], b"");
     assert_eq!((range.status, range.text().as_str()), (206, "mal"));
     let head = node.ask("HEAD /s3/data/dir/small", &[], b"");
@@ -190,7 +190,7 @@ fn azure_blob_storage_behind_a_node() {
     for _ in 0..2 {
         assert!(node.ask("GET /s3/data/dir/old", &[], b"").body == old);
     }
-    assert_eq!(azure.server.asked(), ["GET /data/dir/old"]);
+    assert_eq!(azure.server.asked(), ["GET /data/dir/old", "HEAD /data/dir/old"]);
     azure.put("data", "dir/old", b"changed");
     let latest = node.ask("GET /v1/objects/data/dir/old?provider=azure&latest-ver=true", &[], b"");
     assert_eq!((latest.status, latest.text().as_str()), (200, "changed"));

@@ -51,9 +51,9 @@ fn a_url_prefix_is_a_bucket() {
             site.fail("GET", Fault::Cut(1000));
         }
         assert!(world.ask(&format!("GET {path}"), &[], b"").body == first, "{name}");
-        for now in [1, 2].into_iter().filter(|_| name != "bare") {
+        for (now, query) in [(1, "?latest-ver=true"), (2, "?latest-ver=true"), (3, "")] {
             version.store(now, Ordering::Relaxed);
-            let latest = world.ask(&format!("GET /v1/objects/data/{name}?latest-ver=true"), &[], b"");
+            let latest = world.ask(&format!("GET /v1/objects/data/{name}{query}"), &[], b"");
             assert!(latest.body == content(now, BYTES), "{name} in version {now}");
         }
     }
@@ -88,7 +88,9 @@ fn every_node_is_a_proxy_for_allowed_servers_only() {
             assert_eq!((got.status, got.field("content-type")), (200, Some("text/x-data")), "{}", got.text());
             assert!(got.body == content(0, BYTES));
         }
-        assert_eq!(site.asked().len(), if node == 0 { 20 } else { 0 });
+        let asked = site.asked();
+        let method = if node == 0 { "GET " } else { "HEAD " };
+        assert!(asked.len() == 20 && asked.iter().all(|line| line.starts_with(method)), "{asked:?}");
     }
     assert!(get(0, format!("{}/secret", site.url())).body == content(0, BYTES));
     let cached = format!("HEAD /v1/objects/http_127.0.0.1_{}/secret?namespace=@ht&presence=2", site.port);

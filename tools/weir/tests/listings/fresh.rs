@@ -50,7 +50,7 @@ fn a_copy_that_a_listing_shows_to_be_old_is_not_served_again() {
         list(&world, &dir);
         assert_eq!(world.origin.state().heads, heads, "current copies cost no request");
     }
-    assert_eq!(cached(&world, "else"), ["where"], "no listing has covered it");
+    assert_eq!(world.get("elsewhere").text(), "old", "no listing has covered it");
 }
 
 #[test]

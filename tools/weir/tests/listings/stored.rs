@@ -112,7 +112,7 @@ const MANY: &[u8] = b"<Delete><Object><Key>z</Key></Object><Object><Key>new1/o</
 
 #[test]
 #[ignore = "slow: cargo xtask test"]
-fn a_listing_expires_and_outlasts_its_origin() {
+fn a_listing_expires_even_while_its_origin_is_down() {
     let world = World::start(2);
     ["a", "d/1", "d/2"].iter().for_each(|name| world.cached(name, b"x"));
     world.set_ttl("1h");
@@ -122,19 +122,15 @@ fn a_listing_expires_and_outlasts_its_origin() {
     world.set_ttl("1s");
     until("the change shows", || (world.s3(2, FLAT).len() == 4).then_some(()));
 
-    // No listing sees these writes before the origin fails.
-    world.ok(0, "PUT /s3/b/new/o", b"12345");
-    world.ok(0, "DELETE /s3/b/d/1", b"");
     world.origin.state().refusal = Some(500);
-    assert!(world.cluster.of(0, "PUT /s3/b/new/o", &[], b"refused").status >= 500);
-    expect_current(&world, "the origin's failure");
+    assert_eq!(until("the listing expires", || world.s3_with(0, FLAT, &[]).err()), 503);
+    world.nodes().iter().for_each(|node| assert_eq!(world.s3_with(*node, FLAT, &[]), Err(503)));
     world.ok(1, "HEAD /s3/b", b"");
     world.ok(1, "GET /s3/b?location", b"");
     assert_eq!(world.get("d/2").text(), "x");
 
     // An origin that withdraws the right to list is not down.
     world.origin.state().refusal = Some(403);
-    until("the refusal shows", || world.s3_with(0, FLAT, &[]).err());
     world.nodes().iter().for_each(|node| assert_eq!(world.s3_with(*node, FLAT, &[]), Err(403)));
 
     // Evicting the bucket's copies drops its listing too.

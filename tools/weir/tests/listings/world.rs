@@ -33,6 +33,7 @@ impl World {
         std::fs::write(dir.path().join("weir.toml"), settings).unwrap();
         let world = Self { cluster: Cluster::start(dir.path(), 1, targets, false), origin, dir };
         world.ok(0, &format!("HEAD {BUCKET}"), b"");
+        crate::nodes::set_default_ttl(world.cluster.nodes[0].port);
         world
     }
 

@@ -392,3 +392,8 @@ pub(crate) fn crc32(bytes: &[u8]) -> u32 {
 pub(crate) fn base64(bytes: &[u8]) -> String {
     base64::engine::general_purpose::STANDARD.encode(bytes)
 }
+
+/// Gives a cluster a default TTL. Otherwise each read would ask the origin, and so hide an outdated cached object.
+pub(crate) fn set_default_ttl(port: u16) {
+    output_of(weir_at(port).args(["cache", "default", "1m"]));
+}

@@ -68,6 +68,7 @@ impl World {
         let origin = origin_for(dir.path());
         fill(&origin, dir.path(), 1);
         let cluster = Cluster::start(dir.path(), 1, 3, false);
+        crate::nodes::set_default_ttl(cluster.nodes[0].port);
         (0..OBJECTS).for_each(|object| drop(ok(&cluster, &format!("GET /s3/remote/o{object}"), &[], b"")));
         Self { cluster, origin, dir }
     }

@@ -22,6 +22,7 @@ impl World {
         let origin = origin_for(dir.path());
         let cluster = Cluster::start(dir.path(), 1, 2, false);
         ok(&cluster, "HEAD /s3/remote", &[], b"");
+        crate::nodes::set_default_ttl(cluster.nodes[0].port);
         Self { cluster, origin, dir }
     }
 

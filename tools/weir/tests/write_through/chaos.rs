@@ -41,6 +41,7 @@ fn no_copy_differs_from_the_origin_after_chaos() {
     std::fs::write(dir.path().join("weir.toml"), origins).unwrap();
     let mut cluster = Cluster::start(dir.path(), 1, 2, false);
     let ports: Vec<u16> = cluster.nodes.iter().map(|node| node.port).collect();
+    crate::nodes::set_default_ttl(ports[0]);
     let mut from_copies = 0;
     for round in 0..if std::env::var_os("WEIR_NIGHT").is_some() { 60 } else { 4 } {
         let (over, done) = (AtomicBool::new(false), AtomicU64::new(0));

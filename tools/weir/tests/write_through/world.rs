@@ -22,7 +22,9 @@ pub(crate) struct World {
 impl World {
     pub(crate) fn start() -> Self {
         let (dir, port, origin) = (tempfile::tempdir().unwrap(), free_ports(1), FaultOrigin::start());
-        Self { port, node: start(&dir, port, &origin), origin, dir }
+        let node = start(&dir, port, &origin);
+        crate::nodes::set_default_ttl(port);
+        Self { port, node, origin, dir }
     }
 
     /// Kills the node and starts it again.
