@@ -12,7 +12,7 @@ from harness.losses import until
 from harness.node import weir
 from harness.origin import Origin
 from harness.readers import together
-from harness.tier import Tier
+from harness.tier import Tier, with_ttl
 from harness.wire import once
 
 SMALL, SIZE = [f"small-{n:02}" for n in range(30)], 5000
@@ -84,6 +84,8 @@ def site(tmp_path):
     cluster = Site(tmp_path)
     try:
         cluster.start()
+        # Revalidation would hide an outdated cached object.
+        with_ttl(cluster)
         yield cluster
     finally:
         for node in cluster.nodes:
