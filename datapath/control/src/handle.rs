@@ -149,7 +149,7 @@ impl ControlHandle {
         &self,
         name: BucketName,
     ) -> Result<Option<(Bucket, BucketInfo)>, ControlError> {
-        if let Some((bucket, info)) = self.view().bmd.by_name(&name)? {
+        if let Some((bucket, info)) = self.view().bmd.by_name(&name) {
             return Ok(Some((bucket.clone(), info.clone())));
         }
         let (reply, answer) = oneshot::channel();

@@ -34,5 +34,5 @@ fn is_of_browser(head: &Head<'_>) -> bool {
 
 /// The objects of such a bucket keep their paths.
 fn has_bucket_minio(request: &Request<'_>) -> bool {
-    BucketName::new("minio").is_ok_and(|name| !matches!(request.shard.bucket_by_name(&name), Ok(None)))
+    BucketName::new("minio").is_ok_and(|name| request.shard.bucket_by_name(&name).is_some())
 }

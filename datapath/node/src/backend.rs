@@ -440,6 +440,23 @@ impl Remote for NodeBackend {
         remote::versions(self, bucket, origin, query).await
     }
 
+    async fn remote_region(&self, bucket: &Bucket, origin: &RemoteOrigin) -> Result<Option<String>, Error> {
+        remote::region(self, bucket, origin).await.map(Some)
+    }
+
+    async fn create_remote_bucket(
+        &self,
+        bucket: &Bucket,
+        origin: &RemoteOrigin,
+        configuration: Vec<u8>,
+    ) -> Result<bool, Error> {
+        remote::create(self, bucket, origin, configuration).await
+    }
+
+    async fn delete_remote_bucket(&self, bucket: &Bucket, origin: &RemoteOrigin) -> Result<(), Error> {
+        remote::delete(self, bucket, origin).await
+    }
+
     async fn remote_setting(
         &self,
         bucket: &Bucket,

@@ -19,6 +19,7 @@ use weir_types::limits::BUCKETS_MAX;
 use weir_types::{BucketName, Provider};
 
 pub(crate) use address::Address;
+pub(crate) use region::is_valid as is_valid_region;
 pub(crate) use region::of_host as region_of_host;
 pub(crate) use site::{Redirects, Site, canonical};
 

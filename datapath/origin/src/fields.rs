@@ -9,13 +9,16 @@ const TAG_COUNT: &str = "x-amz-tagging-count";
 
 /// Each field, with the reserved key under which a cached copy keeps it. The keys are short, because every object at AWS
 /// has the first one.
-const FIELDS: [(&str, &str); 8] = [
+const FIELDS: [(&str, &str); 11] = [
     (ENCRYPTION, "weir.sse"),
     ("x-amz-server-side-encryption-aws-kms-key-id", "weir.sse-key"),
     ("x-amz-server-side-encryption-bucket-key-enabled", "weir.sse-bucket-key"),
     ("x-amz-object-lock-mode", "weir.lock-mode"),
     ("x-amz-object-lock-retain-until-date", "weir.lock-until"),
     ("x-amz-object-lock-legal-hold", "weir.lock-hold"),
+    ("x-amz-object-lock-event-hold", "weir.lock-event"),
+    ("x-amz-object-lock-event-hold-duration-days", "weir.lock-event-days"),
+    ("x-amz-object-lock-event-hold-duration-years", "weir.lock-event-years"),
     ("x-amz-restore", "weir.restore"),
     (TAG_COUNT, "weir.tag-count"),
 ];

@@ -174,6 +174,12 @@ impl OriginsHandle {
         self.at(bucket.kind(), move |origin| async move { origin.head_bucket(&bucket).await })
     }
 
+    /// The region of a bucket at an origin that speaks S3.
+    pub fn region(&self, bucket: &RemoteBucket) -> Call<String> {
+        let (client, bucket) = (self.shared.clients.s3.clone(), bucket.clone());
+        self.start(|_| async move { client.region(&bucket).await })
+    }
+
     /// Whether an origin has the bucket for this node. Fails if that stays open.
     ///
     /// An origin refuses the lookup of another account's bucket, and also that of a key which may only use objects. The

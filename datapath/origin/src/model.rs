@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use sha2::{Digest as _, Sha256};
-use weir_types::{Bucket, BucketName, Checksum, ChecksumKind, Namespace, ObjectName, OriginKind, Provider};
+use weir_types::{
+    Bucket, BucketName, Checksum, ChecksumKind, Namespace, ObjectName, OriginKind, PassedHeaders, Provider,
+};
 
 use crate::OriginFields;
 use crate::endpoint::Site;
@@ -34,6 +36,8 @@ pub struct RemoteBucket {
     pub token: Option<LentToken>,
     /// The version that reads and deletes of an object name. Only origins that speak S3 get it.
     pub version: Option<Arc<str>>,
+    /// Headers of the client's request. Only origins that speak S3 get them.
+    pub passed: PassedHeaders,
 }
 
 /// A client's token for the hub. It stays in memory, and only as long as the client's request and its downloads.
@@ -79,6 +83,7 @@ impl RemoteBucket {
             region: None,
             token: None,
             version: None,
+            passed: PassedHeaders::default(),
         }
     }
 
@@ -90,6 +95,11 @@ impl RemoteBucket {
     /// The same bucket in one region. An empty text means the region of the endpoint.
     pub fn in_region(self, region: &str) -> Self {
         Self { region: (!region.is_empty()).then(|| region.into()), ..self }
+    }
+
+    /// The same bucket without the values of one request.
+    pub(crate) fn plain(&self) -> Self {
+        Self { version: None, passed: PassedHeaders::default(), ..self.clone() }
     }
 
     /// The query parameter with the version, if there is one.
@@ -165,6 +175,8 @@ pub struct OriginObject {
     /// The origin's flexible checksum as its header states it: base64, followed by `-N` if it is made of N
     /// parts.
     pub stated_checksum: Option<(ChecksumKind, String)>,
+    /// Whether the object may have a flexible checksum that the response does not state, as S3's to a range.
+    pub hides_checksum: bool,
     /// Storage class as the origin names it, such as `GLACIER`. S3 sends none for `STANDARD`.
     pub storage_class: Option<String>,
     /// Number of tags. S3 also says 0 if the credentials may not read them.

@@ -174,6 +174,8 @@ pub struct CopyCall {
     pub replaces_metadata: bool,
     /// The same for the tags.
     pub replaces_tags: bool,
+    /// Whether the copy gets the source's annotations, if the client says so. Ignored for a part.
+    pub copies_annotations: Option<bool>,
     /// The copy's metadata. Ignored for a part.
     pub headers: ObjectHeaders,
     /// Conditions on the destination. Ignored for a part.
@@ -195,6 +197,7 @@ impl CopyCall {
             source,
             replaces_metadata: false,
             replaces_tags: false,
+            copies_annotations: None,
             headers: ObjectHeaders::default(),
             conditions: ChangeConditions::default(),
             checksum: None,

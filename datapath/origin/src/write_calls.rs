@@ -30,6 +30,24 @@ impl OriginsHandle {
         (BodyTries(tries), call)
     }
 
+    /// Creates a bucket at an origin that speaks S3, with this `CreateBucketConfiguration` or an empty body.
+    pub fn create_bucket(&self, bucket: &RemoteBucket, configuration: Vec<u8>) -> Call<()> {
+        let bucket = bucket.clone();
+        self.start(|clients| {
+            let s3 = clients.s3.clone();
+            async move { s3.create_bucket(&bucket, configuration.into()).await }
+        })
+    }
+
+    /// Deletes an empty bucket at an origin that speaks S3.
+    pub fn delete_bucket(&self, bucket: &RemoteBucket) -> Call<()> {
+        let bucket = bucket.clone();
+        self.start(|clients| {
+            let s3 = clients.s3.clone();
+            async move { s3.delete_bucket(&bucket).await }
+        })
+    }
+
     /// Deletes an object. It is no error if there is none.
     pub fn delete(
         &self,
@@ -182,7 +200,7 @@ impl OriginsHandle {
     /// Whether the origin of `bucket` has the source too, and has a request for this kind of copy.
     pub fn can_copy(&self, bucket: &RemoteBucket, object: &ObjectName, call: &CopyCall) -> Call<bool> {
         let (to, object, source) = (bucket.clone(), object.clone(), call.source.clone());
-        let is_same_bucket = RemoteBucket { version: None, ..source.bucket.clone() } == to;
+        let is_same_bucket = source.bucket.plain() == to.plain();
         let is_plain = is_plain(call);
         self.start(|clients| {
             let s3 = clients.s3.clone();

@@ -99,27 +99,16 @@ impl Bmd {
     /// The bucket with this name in the global namespace, whatever its provider. The S3 API needs this,
     /// because it has no providers.
     ///
-    /// If several providers have one, the bucket that the cluster knew first keeps the name. Any read can add a
-    /// remote bucket, and must not change the meaning of a name. Fails if an `ais://` bucket was created beside
-    /// a known remote one and does not stand for it, because a client may then mean either.
-    pub fn by_name(&self, name: &BucketName) -> Result<Option<(&Bucket, &BucketInfo)>, ClusterError> {
+    /// If several providers have one, the bucket that the cluster knew first keeps the name. So neither a read that adds a
+    /// remote bucket nor a new local bucket changes the meaning of a name.
+    pub fn by_name(&self, name: &BucketName) -> Option<(&Bucket, &BucketInfo)> {
         use Provider::{Ais, Aws, Azure, Gcp, Oci};
         let mut key = Bucket::global(Ais, name.clone());
         let of = |provider| {
             key.provider = provider;
             self.buckets.get_key_value(&key)
         };
-        let mut found = [Ais, Aws, Gcp, Azure, Oci].into_iter().filter_map(of);
-        let Some(first) = found.next() else { return Ok(None) };
-        let oldest = found.fold(first, |a, b| std::cmp::min_by_key(a, b, |(_, info)| info.bid & !LOCAL_BID));
-        if first.0.provider == Ais
-            && oldest.0.provider != Ais
-            && self.behind(first.0).as_ref() != Some(oldest.0)
-        {
-            let (first, second) = (Box::new(first.0.clone()), Box::new(oldest.0.clone()));
-            return Err(ClusterError::AmbiguousBucket { first, second });
-        }
-        Ok(Some(oldest))
+        [Ais, Aws, Gcp, Azure, Oci].into_iter().filter_map(of).min_by_key(|(_, info)| info.bid & !LOCAL_BID)
     }
 
     /// Adds a bucket.
@@ -365,23 +354,23 @@ mod tests {
     }
 
     #[test]
-    fn a_remote_bucket_takes_no_name_from_an_older_bucket() {
+    fn no_bucket_takes_the_name_of_an_older_bucket() {
         use Provider::{Ais, Aws, Azure, Gcp};
         let cases: [(&[Provider], _); 6] = [
             (&[Ais, Gcp, Aws], Some(Ais)),
             (&[Aws, Gcp], Some(Aws)),
             (&[Azure, Gcp, Aws], Some(Azure)),
             (&[Gcp, Aws, Azure], Some(Gcp)),
-            (&[Aws, Ais], None),
-            (&[Gcp, Ais, Aws], None),
+            (&[Aws, Ais], Some(Aws)),
+            (&[Gcp, Ais, Aws], Some(Gcp)),
         ];
         for (order, expected) in cases {
             let mut bmd = Bmd::new(ClusterUuid::new("Yx3l2Jk9p").unwrap());
             for provider in order {
                 bmd.create(bucket(*provider, "b"), BucketProps::default(), 7).unwrap();
             }
-            let found = bmd.by_name(&bucket(Ais, "b").name).ok();
-            assert_eq!(found.map(|found| found.unwrap().0.provider), expected, "{order:?}");
+            let found = bmd.by_name(&bucket(Ais, "b").name);
+            assert_eq!(found.map(|found| found.0.provider), expected, "{order:?}");
         }
     }
 
@@ -393,10 +382,10 @@ mod tests {
         assert_eq!(bmd.get(&a).unwrap().bid, 9_223_372_036_854_775_809);
         let again = bmd.create(a.clone(), BucketProps::default(), 8);
         assert_eq!(again.unwrap_err().to_string(), "bucket \"ais://b\" already exists");
-        assert_eq!(bmd.by_name(&a.name).unwrap().unwrap().0, &a);
+        assert_eq!(bmd.by_name(&a.name).unwrap().0, &a);
         bmd.create(s.clone(), BucketProps::default(), 9).unwrap();
         assert_eq!(bmd.get(&s).unwrap().bid, 2);
-        assert_eq!(bmd.by_name(&a.name).unwrap().unwrap().0, &a);
+        assert_eq!(bmd.by_name(&a.name).unwrap().0, &a);
         bmd.destroy(&a).unwrap();
         assert_eq!(bmd.destroy(&a).unwrap_err().to_string(), "bucket \"ais://b\" does not exist");
         bmd.set_props(&s, BucketProps::default()).unwrap();

@@ -82,14 +82,6 @@ pub enum ClusterError {
     /// The bucket is being removed: it takes no new objects, and its name is not free yet.
     #[error("bucket \"{0}\" is being removed: try again shortly")]
     BucketBeingRemoved(Bucket),
-    /// Several providers have a bucket with this name. An API without providers cannot distinguish them.
-    #[error("ambiguous bucket name: \"{first}\" and \"{second}\" both exist")]
-    AmbiguousBucket {
-        /// One of the buckets.
-        first: Box<Bucket>,
-        /// Another one.
-        second: Box<Bucket>,
-    },
     /// The name is reserved, because it is a path of the server.
     #[error("bucket name {name:?} is reserved: it collides with a path of the server")]
     ReservedName {
@@ -129,7 +121,7 @@ impl Classified for ClusterError {
             Self::BucketNotFound(bucket) => Absent::Bucket(Some(bucket.clone())).into(),
             Self::BucketExists(bucket) => Reason::BucketExists(bucket.clone()).into(),
             Self::BucketBeingRemoved(_) => Class::Unavailable,
-            Self::AmbiguousBucket { .. } | Self::ReservedName { .. } => Reason::BucketName.into(),
+            Self::ReservedName { .. } => Reason::BucketName.into(),
             Self::TooManyBuckets { max } => Reason::TooManyBuckets(*max).into(),
             Self::NoEffect { .. } => Reason::Unsupported.into(),
             Self::Id { .. }

@@ -319,6 +319,26 @@ impl Core {
         doubt.map_or(Ok(None), |error| Err(error.into()))
     }
 
+    /// Prepares the creation of an `ais://` bucket. The oldest bucket of a name keeps its S3 requests, so a remote bucket
+    /// with this name is added first. Fails if an origin does not say whether it has one.
+    pub async fn keep_remote_name(&self, new: &Bucket) -> Result<(), ControlError> {
+        if *new != Bucket::global(Provider::Ais, new.name.clone())
+            || self.view()?.bmd.by_name(&new.name).is_some()
+        {
+            return Ok(());
+        }
+        match self.remote_bucket_named(&new.name).await {
+            Ok(Some(remote)) => self.add_remote(&remote).await.map(drop),
+            Ok(None) => Ok(()),
+            Err(error) => {
+                let why = format!(
+                    "{new} could hide a bucket of an origin from S3 clients, and the lookup failed: {error}"
+                );
+                Err(Error::new(weir_types::Classified::class(&error), why).into())
+            }
+        }
+    }
+
     /// Buckets that exist at the origins of `provider` (or at all origins) and not in the cluster, in order.
     /// If an origin fails, only its own buckets are missing.
     pub async fn unknown_remote_buckets(&self, provider: Option<Provider>) -> Vec<Bucket> {

@@ -64,7 +64,7 @@ impl Core {
         name: &BucketName,
         prefix: &str,
     ) -> Result<Option<(Bucket, BucketInfo)>, ControlError> {
-        if let Some((bucket, info)) = self.view()?.bmd.by_name(name)? {
+        if let Some((bucket, info)) = self.view()?.bmd.by_name(name) {
             return Ok(Some((bucket.clone(), info.clone())));
         }
         let mut denial = None;

@@ -29,6 +29,10 @@ pub enum ChecksumKind {
     Crc64Nvme,
     /// SHA-1; S3 only.
     Sha1,
+    /// XXH3 of 64 bits; S3 only. Records have no number for it.
+    Xxh3,
+    /// XXH3 of 128 bits; S3 only. Records have no number for it.
+    Xxh128,
 }
 
 impl ChecksumKind {
@@ -45,6 +49,8 @@ impl ChecksumKind {
             Self::Crc32 => "crc32",
             Self::Crc64Nvme => "crc64nvme",
             Self::Sha1 => "sha1",
+            Self::Xxh3 => "xxh3",
+            Self::Xxh128 => "xxh128",
         }
     }
 
@@ -61,13 +67,15 @@ impl ChecksumKind {
             "crc32" => Self::Crc32,
             "crc64nvme" => Self::Crc64Nvme,
             "sha1" => Self::Sha1,
+            "xxh3" => Self::Xxh3,
+            "xxh128" => Self::Xxh128,
             _ => return None,
         })
     }
 
     /// Whether a bucket may be configured with this kind. Only AIS's seven are allowed.
     pub fn is_bucket_kind(self) -> bool {
-        !matches!(self, Self::Crc32 | Self::Crc64Nvme | Self::Sha1)
+        !matches!(self, Self::Crc32 | Self::Crc64Nvme | Self::Sha1 | Self::Xxh3 | Self::Xxh128)
     }
 
     /// Length of the value in bytes.
@@ -75,8 +83,8 @@ impl ChecksumKind {
         match self {
             Self::None => 0,
             Self::Crc32c | Self::Crc32 => 4,
-            Self::XxHash | Self::XxHash2 | Self::Crc64Nvme => 8,
-            Self::Md5 => 16,
+            Self::XxHash | Self::XxHash2 | Self::Crc64Nvme | Self::Xxh3 => 8,
+            Self::Md5 | Self::Xxh128 => 16,
             Self::Sha1 => 20,
             Self::Sha256 => 32,
             Self::Sha512 => 64,
@@ -117,6 +125,8 @@ pub struct Hasher(State);
 enum State {
     None,
     Xx(ChecksumKind, Box<xxhash_rust::xxh64::Xxh64>),
+    Xxh3(Box<xxhash_rust::xxh3::Xxh3>),
+    Xxh128(Box<xxhash_rust::xxh3::Xxh3>),
     Md5(Box<Md5>),
     Crc(ChecksumKind, Box<crc_fast::Digest>),
     Sha1(Box<sha1::Sha1>),
@@ -131,6 +141,8 @@ impl Hasher {
         Self(match kind {
             ChecksumKind::None => State::None,
             ChecksumKind::XxHash | ChecksumKind::XxHash2 => State::Xx(kind, Box::default()),
+            ChecksumKind::Xxh3 => State::Xxh3(Box::default()),
+            ChecksumKind::Xxh128 => State::Xxh128(Box::default()),
             ChecksumKind::Md5 => State::Md5(Box::default()),
             ChecksumKind::Crc32c => State::Crc(kind, Box::new(crc_fast::Digest::new(Crc::Crc32Iscsi))),
             ChecksumKind::Crc32 => State::Crc(kind, Box::new(crc_fast::Digest::new(Crc::Crc32IsoHdlc))),
@@ -146,6 +158,7 @@ impl Hasher {
         match &mut self.0 {
             State::None => {}
             State::Xx(_, h) => h.update(bytes),
+            State::Xxh3(h) | State::Xxh128(h) => h.update(bytes),
             State::Md5(h) => h.update(bytes),
             State::Crc(_, h) => h.update(bytes),
             State::Sha1(h) => h.update(bytes),
@@ -168,6 +181,8 @@ impl Hasher {
         match self.0 {
             State::None => Checksum::NONE,
             State::Xx(kind, h) => of(kind, h.digest().to_be_bytes().to_vec()),
+            State::Xxh3(h) => of(ChecksumKind::Xxh3, h.digest().to_be_bytes().to_vec()),
+            State::Xxh128(h) => of(ChecksumKind::Xxh128, h.digest128().to_be_bytes().to_vec()),
             State::Md5(h) => of(ChecksumKind::Md5, h.finish().to_vec()),
             State::Crc(kind, h) => {
                 let bytes = h.finalize().to_be_bytes();

@@ -113,6 +113,11 @@ impl Bucket {
         self.is_remote().then(|| OriginKind::of(self.provider, &self.namespace))
     }
 
+    /// Whether the bucket has an origin that speaks S3.
+    pub fn has_s3_origin(&self) -> bool {
+        self.origin_kind().is_some_and(OriginKind::speaks_s3)
+    }
+
     /// Whether an origin can list the names with this prefix. Web servers have no listings, and the hub lists one
     /// repository (`OWNER/NAME`) at a time.
     pub fn is_listed_by_origin(&self, prefix: &str) -> bool {

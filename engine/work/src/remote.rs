@@ -6,7 +6,9 @@ use std::sync::atomic::AtomicUsize;
 use async_trait::async_trait;
 use weir_cluster::{BucketProps, ClusterView};
 use weir_store::{ListQuery, Record};
-use weir_types::{Bucket, Error, Fetched, ObjectName, OriginKind, VersionsPage, VersionsQuery};
+use weir_types::{
+    Bucket, Error, Fetched, ObjectName, OriginKind, PassedHeaders, VersionsPage, VersionsQuery,
+};
 
 use crate::{KeyState, Upload};
 
@@ -46,6 +48,26 @@ pub trait Remote: Send + Sync {
 
     /// Whether one of the node's origins has a bucket that the cluster does not know. Fails if that stays open.
     async fn remote_exists(&self, bucket: &Bucket) -> Result<bool, Error>;
+
+    /// The region of a bucket at an S3 origin. `None` if the origin has no regions.
+    async fn remote_region(&self, _bucket: &Bucket, _origin: &RemoteOrigin) -> Result<Option<String>, Error> {
+        Ok(None)
+    }
+
+    /// Creates a bucket at an S3 origin, with the body of the client's request. `false` if the node has no endpoint for it.
+    async fn create_remote_bucket(
+        &self,
+        _bucket: &Bucket,
+        _origin: &RemoteOrigin,
+        _configuration: Vec<u8>,
+    ) -> Result<bool, Error> {
+        Ok(false)
+    }
+
+    /// Deletes an empty bucket at an S3 origin.
+    async fn delete_remote_bucket(&self, bucket: &Bucket, _origin: &RemoteOrigin) -> Result<(), Error> {
+        Err(Error::new(weir_types::Reason::Unsupported, format!("the origin of {bucket} deletes no buckets")))
+    }
 
     /// The origin's S3 document with a setting of the bucket, such as `lifecycle`. `None` if it is not set.
     async fn remote_setting(
@@ -131,6 +153,8 @@ pub struct RemoteOrigin {
     pub endpoint: Option<String>,
     /// Region for signatures (property `extra.aws.cloud_region`).
     pub region: Option<String>,
+    /// The client's headers for an S3 origin.
+    pub passed: PassedHeaders,
 }
 
 impl RemoteOrigin {
@@ -145,7 +169,7 @@ impl RemoteOrigin {
     /// The origin of a bucket with these properties.
     pub fn with(view: &ClusterView, bucket: &Bucket, props: &BucketProps) -> Self {
         let endpoint = Some(view.origin_address(bucket, props)).filter(|address| !address.is_empty());
-        Self { endpoint, region: props.origin().region.map(str::to_owned) }
+        Self { endpoint, region: props.origin().region.map(str::to_owned), passed: PassedHeaders::default() }
     }
 }
 

@@ -21,7 +21,6 @@ impl AisError {
                 | ClusterError::BadValue { .. }
                 | ClusterError::Conflict { .. }
                 | ClusterError::NotEnoughTargets { .. }
-                | ClusterError::AmbiguousBucket { .. }
                 | ClusterError::ReservedName { .. } => 400,
             },
             Self::Etl(e) => e.status(),

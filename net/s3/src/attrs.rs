@@ -116,7 +116,6 @@ impl ObjectAttrs {
     pub fn parse<H: RequestHead + ?Sized>(head: &H) -> Result<Self> {
         let acl = Acl::parse(head)?;
         let storage_class = StorageClass::parse(head)?;
-        refuse_unsupported(head)?;
         let tags = head.header("x-amz-tagging").map(Tags::parse_header).transpose()?.unwrap_or_default();
         let (content, user) = (ContentHeaders::parse(head)?, user_metadata(head)?);
         let (encryption, lock) = (Encryption::parse(head)?, Lock::parse(head));
@@ -156,16 +155,6 @@ fn strip_prefix_ignore_case<'a>(text: &'a str, prefix: &str) -> Option<&'a str> 
     if head.eq_ignore_ascii_case(prefix) { text.get(prefix.len()..) } else { None }
 }
 
-/// Refuses headers that would change the meaning of the write and are not supported.
-pub(crate) fn refuse_unsupported<H: RequestHead + ?Sized>(head: &H) -> Result<()> {
-    for name in ["x-amz-website-redirect-location", "x-amz-write-offset-bytes"] {
-        if head.header(name).is_some() {
-            return Err(S3Error::not_implemented(name));
-        }
-    }
-    Ok(())
-}
-
 /// A canned ACL. The server accepts and returns it, but access always depends on this server's credentials
 /// alone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -199,10 +188,14 @@ impl Acl {
         Self::ALL.iter().find(|(acl, _)| *acl == self).map_or("private", |(_, name)| name)
     }
 
-    /// The name of an ACL that an origin gets with a write. These favour only the bucket's owner, whose policy may
-    /// demand them. The others would let a user of this server publish objects of the origin.
+    /// The name of the ACL for an S3 origin. `private` is its default, and some services refuse the header.
     pub fn for_origin(self) -> Option<&'static str> {
-        matches!(self, Self::BucketOwnerRead | Self::BucketOwnerFullControl).then(|| self.as_str())
+        (self != Self::Private).then(|| self.as_str())
+    }
+
+    /// Whether the ACL gives access to others than the owners of the object and of its bucket.
+    pub fn is_shared(self) -> bool {
+        !matches!(self, Self::Private | Self::BucketOwnerRead | Self::BucketOwnerFullControl)
     }
 
     /// The ACL with this name.

@@ -139,7 +139,7 @@ impl BodyPlan {
     /// The checksums to compute over the decoded bytes.
     pub fn kinds(&self) -> Vec<ChecksumKind> {
         let flexible = self.declared_kind().or(self.wanted).map(FlexibleKind::kind);
-        let md5 = self.md5.map(|_| ChecksumKind::Md5);
+        let md5 = self.md5.map(|_| ChecksumKind::Md5).filter(|k| Some(*k) != flexible);
         let sha = self.sha256.map(|_| ChecksumKind::Sha256).filter(|k| Some(*k) != flexible);
         [md5, sha, flexible].into_iter().flatten().collect()
     }
@@ -277,7 +277,8 @@ fn check_named(named: Option<&str>, kind: Option<FlexibleKind>) -> Result<()> {
     let invalid =
         |message: &'static str| Err(S3Error::new(S3Code::InvalidRequest, message).with("Value", text));
     match (FlexibleKind::parse(text), kind) {
-        (None, _) if text.eq_ignore_ascii_case("MD5") => Ok(()),
+        // Some clients mean `Content-MD5`.
+        (Some(FlexibleKind::Md5), None) => Ok(()),
         (None, _) => invalid("x-amz-sdk-checksum-algorithm names no checksum"),
         (Some(_), None) => {
             invalid("x-amz-sdk-checksum-algorithm is given without an x-amz-checksum-* header or trailer")

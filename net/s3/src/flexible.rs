@@ -1,4 +1,4 @@
-//! Flexible checksums: the five kinds that a client may choose, their form in headers and XML, and their
+//! Flexible checksums: the kinds that a client may choose, their form in headers and XML, and their
 //! stored form.
 
 use base64::Engine as _;
@@ -16,11 +16,27 @@ pub enum FlexibleKind {
     Crc64Nvme,
     Sha1,
     Sha256,
+    Sha512,
+    Md5,
+    XxHash64,
+    XxHash3,
+    XxHash128,
 }
 
 impl FlexibleKind {
     /// Every kind.
-    pub const ALL: [Self; 5] = [Self::Crc32, Self::Crc32c, Self::Crc64Nvme, Self::Sha1, Self::Sha256];
+    pub const ALL: [Self; 10] = [
+        Self::Crc32,
+        Self::Crc32c,
+        Self::Crc64Nvme,
+        Self::Sha1,
+        Self::Sha256,
+        Self::Sha512,
+        Self::Md5,
+        Self::XxHash64,
+        Self::XxHash3,
+        Self::XxHash128,
+    ];
 
     /// The checksum to compute.
     pub fn kind(self) -> ChecksumKind {
@@ -30,6 +46,11 @@ impl FlexibleKind {
             Self::Crc64Nvme => ChecksumKind::Crc64Nvme,
             Self::Sha1 => ChecksumKind::Sha1,
             Self::Sha256 => ChecksumKind::Sha256,
+            Self::Sha512 => ChecksumKind::Sha512,
+            Self::Md5 => ChecksumKind::Md5,
+            Self::XxHash64 => ChecksumKind::XxHash2,
+            Self::XxHash3 => ChecksumKind::Xxh3,
+            Self::XxHash128 => ChecksumKind::Xxh128,
         }
     }
 
@@ -46,6 +67,11 @@ impl FlexibleKind {
             Self::Crc64Nvme => "CRC64NVME",
             Self::Sha1 => "SHA1",
             Self::Sha256 => "SHA256",
+            Self::Sha512 => "SHA512",
+            Self::Md5 => "MD5",
+            Self::XxHash64 => "XXHASH64",
+            Self::XxHash3 => "XXHASH3",
+            Self::XxHash128 => "XXHASH128",
         }
     }
 
@@ -62,6 +88,11 @@ impl FlexibleKind {
             Self::Crc64Nvme => "x-amz-checksum-crc64nvme",
             Self::Sha1 => "x-amz-checksum-sha1",
             Self::Sha256 => "x-amz-checksum-sha256",
+            Self::Sha512 => "x-amz-checksum-sha512",
+            Self::Md5 => "x-amz-checksum-md5",
+            Self::XxHash64 => "x-amz-checksum-xxhash64",
+            Self::XxHash3 => "x-amz-checksum-xxhash3",
+            Self::XxHash128 => "x-amz-checksum-xxhash128",
         }
     }
 
@@ -73,6 +104,11 @@ impl FlexibleKind {
             Self::Crc64Nvme => "ChecksumCRC64NVME",
             Self::Sha1 => "ChecksumSHA1",
             Self::Sha256 => "ChecksumSHA256",
+            Self::Sha512 => "ChecksumSHA512",
+            Self::Md5 => "ChecksumMD5",
+            Self::XxHash64 => "ChecksumXXHASH64",
+            Self::XxHash3 => "ChecksumXXHASH3",
+            Self::XxHash128 => "ChecksumXXHASH128",
         }
     }
 
@@ -118,6 +154,10 @@ impl ChecksumType {
             Err(S3Error::new(S3Code::InvalidRequest, text))
         };
         match asked {
+            // The record of a part cannot store these kinds.
+            _ if matches!(kind, FlexibleKind::XxHash3 | FlexibleKind::XxHash128) => {
+                Err(S3Error::not_implemented(&format!("a multipart upload with {}", kind.as_str())))
+            }
             None => Ok(kind.default_type()),
             Some(Self::FullObject) if !kind.combines() => refused(Self::FullObject),
             Some(Self::Composite) if kind == FlexibleKind::Crc64Nvme => refused(Self::Composite),
@@ -255,8 +295,8 @@ mod tests {
             assert!(kind.header().ends_with(&kind.as_str().to_lowercase()));
             assert!(kind.element().ends_with(kind.as_str()));
         }
-        assert_eq!(FlexibleKind::parse("MD5"), None);
-        assert_eq!(FlexibleKind::of(ChecksumKind::Md5), None);
+        assert_eq!(FlexibleKind::parse("MD4"), None);
+        assert_eq!(FlexibleKind::of(ChecksumKind::None), None);
     }
 
     #[test]

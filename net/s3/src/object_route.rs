@@ -4,12 +4,13 @@ use weir_types::limits::S3_PAGE_MAX;
 use weir_types::{BucketName, ObjectName, RangeSpec};
 
 use crate::attributes::Wanted;
-use crate::attrs::{Acl, ObjectAttrs, Overrides, refuse_unsupported};
+use crate::attrs::{Acl, ObjectAttrs, Overrides};
 use crate::body::BodyPlan;
 use crate::conditions::{ReadConditions, WriteConditions};
 use crate::encryption::{Encryption, refuse_on_part, refuse_on_read};
 use crate::error::{Result, S3Code, S3Error};
 use crate::flexible::{ChecksumType, Expected, FlexibleKind};
+use crate::known::expect_plain_post;
 use crate::multipart::{copy_range, part_number};
 use crate::names::{bucket_name, object_name};
 use crate::op::{
@@ -124,9 +125,6 @@ fn put<H: RequestHead + ?Sized>(
     if let Some(name) = ["retention", "legal-hold"].into_iter().find(|name| query.has(name)) {
         return Ok(ObjectOp::Absent(Setting::Change(name), NO_LOCK));
     }
-    if let Some(name) = ["renameObject", "encryption"].iter().find(|name| query.has(name)) {
-        return Err(S3Error::not_implemented(name));
-    }
     if query.has("acl") {
         return Ok(ObjectOp::PutAcl(Acl::parse(head)?, BodyPlan::parse_document(head)?));
     }
@@ -188,13 +186,8 @@ fn copy<H: RequestHead + ?Sized>(
 ) -> Result<CopyObject> {
     let acl = Acl::parse(head)?;
     let source = copy_source(source)?;
-    let replace = match replaces(head, "x-amz-metadata-directive")? {
-        true => Some(ObjectAttrs::parse(head)?),
-        false => {
-            refuse_unsupported(head)?;
-            None
-        }
-    };
+    let replace =
+        replaces(head, "x-amz-metadata-directive")?.then(|| ObjectAttrs::parse(head)).transpose()?;
     let storage_class = StorageClass::parse(head)?;
     let replace_tags = match replaces(head, "x-amz-tagging-directive")? {
         true => Some(head.header("x-amz-tagging").map(Tags::parse_header).transpose()?.unwrap_or_default()),
@@ -205,6 +198,7 @@ fn copy<H: RequestHead + ?Sized>(
         source_conditions: ReadConditions::parse_source(head),
         replace,
         replace_tags,
+        copies_annotations: copies_annotations(head)?,
         conditions: WriteConditions::parse(head),
         checksum: algorithm(head)?,
         storage_class,
@@ -224,6 +218,16 @@ fn replaces<H: RequestHead + ?Sized>(head: &H, name: &'static str) -> Result<boo
     }
 }
 
+fn copies_annotations<H: RequestHead + ?Sized>(head: &H) -> Result<Option<bool>> {
+    const NAME: &str = "x-amz-object-annotation-directive";
+    match head.header(NAME) {
+        None => Ok(None),
+        Some("COPY") => Ok(Some(true)),
+        Some("EXCLUDE") => Ok(Some(false)),
+        Some(other) => Err(S3Error::argument(NAME, other, "expected COPY or EXCLUDE")),
+    }
+}
+
 fn algorithm<H: RequestHead + ?Sized>(head: &H) -> Result<Option<FlexibleKind>> {
     let Some(name) = head.header("x-amz-checksum-algorithm") else { return Ok(None) };
     FlexibleKind::parse(name)
@@ -232,15 +236,12 @@ fn algorithm<H: RequestHead + ?Sized>(head: &H) -> Result<Option<FlexibleKind>> 
 }
 
 fn post<H: RequestHead + ?Sized>(head: &H, query: &Query) -> Result<ObjectOp> {
-    if let Some(name) = ["select", "restore"].iter().find(|name| query.has(name)) {
-        return Err(S3Error::not_implemented(name));
-    }
     if query.has("uploads") {
         return create_upload(head);
     }
     match query.get("uploadId") {
         Some(id) => complete_upload(head, id),
-        None => Err(method_not_allowed("GET, HEAD, PUT, DELETE")),
+        None => expect_plain_post(head, query).and(Err(method_not_allowed("GET, HEAD, PUT, DELETE"))),
     }
 }
 

@@ -76,7 +76,7 @@ fn writes_are_refused_by_their_headers() {
     check("x-amz-server-side-encryption", "AES256", "PutObject");
     check("x-amz-server-side-encryption", "AES", "400 InvalidArgument");
     check("x-amz-storage-class", "GLACIER", "PutObject");
-    check("x-amz-storage-class", "OUTPOSTS", "400 InvalidStorageClass");
+    check("x-amz-storage-class", "OUT POSTS", "400 InvalidStorageClass");
     check("content-md5", "x", "400 InvalidDigest");
     assert_eq!(routed("PUT", "/b/o", &[]), "411 MissingContentLength");
     assert_eq!(
@@ -139,11 +139,8 @@ fn copies() {
     assert_eq!(got.replace.unwrap().user.get("a"), Some("1"));
     assert_eq!(got.replace_tags, None);
     assert!(copy(&[("x-amz-tagging-directive", "REPLACE"), ("x-amz-tagging", "a=b")]).is_ok());
-    assert_eq!(
-        copy(&[("x-amz-storage-class", "STANDARD")]).unwrap().storage_class,
-        Some(StorageClass::STANDARD)
-    );
-    assert_eq!(copy(&[("x-amz-storage-class", "SNOW")]), Err(S3Code::InvalidStorageClass));
+    assert_eq!(copy(&[("x-amz-storage-class", "STANDARD")]).unwrap().storage_class.unwrap().label(), None);
+    assert_eq!(copy(&[("x-amz-storage-class", "SN OW")]), Err(S3Code::InvalidStorageClass));
     assert_eq!(copy(&[("x-amz-metadata-directive", "MOVE")]), Err(S3Code::InvalidArgument));
     assert_eq!(copy(&[replace, ("x-amz-checksum-algorithm", "MD4")]), Err(S3Code::InvalidRequest));
     assert_eq!(

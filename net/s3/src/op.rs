@@ -111,6 +111,8 @@ impl Absent {
 pub struct CreateBucket {
     /// The requested canned ACL.
     pub acl: Acl,
+    /// Whether the bucket is to have Object Lock.
+    pub has_lock: bool,
     /// How to check the body.
     pub body: BodyPlan,
 }
@@ -208,6 +210,8 @@ pub struct CopyObject {
     pub replace: Option<ObjectAttrs>,
     /// `None` copies the source's tags, `Some` replaces them (`x-amz-tagging-directive: REPLACE`).
     pub replace_tags: Option<Tags>,
+    /// `x-amz-object-annotation-directive`: whether the copy gets the source's annotations. Only S3 origins have those.
+    pub copies_annotations: Option<bool>,
     /// Conditions on the destination.
     pub conditions: WriteConditions,
     /// The checksum to compute for the copy; `None` keeps that of the source.

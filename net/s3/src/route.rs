@@ -8,6 +8,7 @@ use crate::attrs::Acl;
 use crate::body::BodyPlan;
 use crate::conditions::precondition_failed;
 use crate::error::{Result, S3Code, S3Error};
+use crate::known::{expect_known, expect_plain_post};
 use crate::listing::{ListObjects, ListVersions};
 use crate::names::{bucket_name, check_new_bucket};
 use crate::op::{Absent, BucketOp, CreateBucket, S3Op};
@@ -19,21 +20,26 @@ use crate::uploads::{ListBuckets, ListUploads};
 pub fn route<H: RequestHead + ?Sized>(head: &H, config: &S3Config) -> Result<S3Op> {
     let address = address(head, config)?;
     let query = Query::parse(head.query())?;
-    check_expected_owner(head, config)?;
+    let op = operation(head, address, &query)?;
+    expect_known(head, &query, &op)?;
+    Ok(op)
+}
+
+fn operation<H: RequestHead + ?Sized>(head: &H, address: Address, query: &Query) -> Result<S3Op> {
     match address {
         Address::Service => match head.method() {
-            "GET" => Ok(S3Op::ListBuckets(ListBuckets::parse(&query)?)),
+            "GET" => Ok(S3Op::ListBuckets(ListBuckets::parse(query)?)),
             _ => Err(method_not_allowed("GET")),
         },
         Address::Bucket(name) => {
-            let creates = head.method() == "PUT" && subresource(&query).is_none();
+            let creates = head.method() == "PUT" && subresource(query).is_none();
             if creates {
                 check_new_bucket(&name)?;
             }
-            Ok(S3Op::Bucket { bucket: bucket_name(&name)?, op: bucket_op(head, &query)? })
+            Ok(S3Op::Bucket { bucket: bucket_name(&name)?, op: bucket_op(head, query)? })
         }
         Address::Object(bucket, key) => {
-            let op = crate::object_route::object_op(head, &query, &bucket, &key)?;
+            let op = crate::object_route::object_op(head, query, &bucket, &key)?;
             Ok(S3Op::Object {
                 bucket,
                 key,
@@ -41,14 +47,6 @@ pub fn route<H: RequestHead + ?Sized>(head: &H, config: &S3Config) -> Result<S3O
                 op,
             })
         }
-    }
-}
-
-fn check_expected_owner<H: RequestHead + ?Sized>(head: &H, config: &S3Config) -> Result<()> {
-    let names = ["x-amz-expected-bucket-owner", "x-amz-source-expected-bucket-owner"];
-    match names.iter().any(|name| head.header(name).is_some_and(|id| id != config.owner.id)) {
-        true => Err(S3Code::AccessDenied.into()),
-        false => Ok(()),
     }
 }
 
@@ -141,6 +139,7 @@ fn bucket_op<H: RequestHead + ?Sized>(head: &H, query: &Query) -> Result<BucketO
         ("DELETE", None) => Ok(BucketOp::Delete),
         ("POST", Some("delete")) => Ok(BucketOp::DeleteObjects(BodyPlan::parse_document(head)?)),
         ("POST", None) => {
+            expect_plain_post(head, query)?;
             Err(precondition_failed("Bucket POST must be of the enclosure-type multipart/form-data"))
         }
         _ => Err(method_not_allowed("GET, HEAD, PUT, DELETE, POST")),
@@ -148,18 +147,20 @@ fn bucket_op<H: RequestHead + ?Sized>(head: &H, query: &Query) -> Result<BucketO
 }
 
 fn create_bucket<H: RequestHead + ?Sized>(head: &H) -> Result<BucketOp> {
-    let on = |name: &str| head.header(name).is_some_and(|v| v.trim().eq_ignore_ascii_case("true"));
-    if on("x-amz-bucket-object-lock-enabled") {
-        return Err(S3Error::not_implemented("object lock"));
-    }
+    let lock = head.header("x-amz-bucket-object-lock-enabled");
+    let has_lock = lock.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
     match head.header("x-amz-object-ownership") {
-        // All buckets and objects have one owner, so these values have the same effect.
+        // All local buckets and objects have one owner, so these values have the same effect.
         None | Some("BucketOwnerEnforced" | "BucketOwnerPreferred" | "ObjectWriter") => {}
         Some(other) => {
             return Err(S3Error::argument("x-amz-object-ownership", other, "the value is not known"));
         }
     }
-    Ok(BucketOp::Create(CreateBucket { acl: Acl::parse(head)?, body: BodyPlan::parse_document(head)? }))
+    Ok(BucketOp::Create(CreateBucket {
+        acl: Acl::parse(head)?,
+        has_lock,
+        body: BodyPlan::parse_document(head)?,
+    }))
 }
 
 #[cfg(test)]

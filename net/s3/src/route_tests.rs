@@ -69,11 +69,10 @@ fn headers_of_buckets() {
     check("x-amz-acl", "public-read", "CreateBucket");
     check("x-amz-acl", "all", "400 InvalidArgument");
     check("x-amz-bucket-object-lock-enabled", "false", "CreateBucket");
-    check("x-amz-bucket-object-lock-enabled", "True", "501 NotImplemented");
+    check("x-amz-bucket-object-lock-enabled", "True", "CreateBucket");
     check("x-amz-object-ownership", "BucketOwnerEnforced", "CreateBucket");
     check("x-amz-object-ownership", "Nobody", "400 InvalidArgument");
     check("x-amz-expected-bucket-owner", "weir", "CreateBucket");
-    check("x-amz-expected-bucket-owner", "other", "403 AccessDenied");
     check("content-length", "99999999", "400 MaxMessageLengthExceeded");
 }
 

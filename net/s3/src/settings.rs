@@ -16,11 +16,9 @@ pub enum Setting {
 }
 
 impl Setting {
-    /// The use of a document, if the origin of a remote bucket keeps it. The others say who may use this server's
-    /// endpoint, so they are the server's own.
-    pub fn of_document(kind: DocumentKind, of: DocumentUse) -> Option<Self> {
-        let setting = if of == DocumentUse::Get { Self::Read } else { Self::Change };
-        matches!(kind, DocumentKind::Lifecycle | DocumentKind::Tags).then(|| setting(kind.as_str()))
+    /// The use of a document.
+    pub fn of_document(kind: DocumentKind, of: DocumentUse) -> Self {
+        if of == DocumentUse::Get { Self::Read(kind.as_str()) } else { Self::Change(kind.as_str()) }
     }
 
     /// The name to ask the origin of a remote bucket for. A change is refused.
@@ -37,6 +35,9 @@ impl Setting {
             "lifecycle" => {
                 ". This server never lets objects of an origin expire; the cache rules (`weir cache set`) limit the cache"
             }
+            "policy" | "cors" | "publicAccessBlock" => {
+                ". `weir bucket` manages the access through this server"
+            }
             _ => "",
         };
         let text = format!(
@@ -47,14 +48,15 @@ impl Setting {
 }
 
 impl BucketOp {
-    /// The operation's setting, if the origin of a remote bucket keeps it. For documents, see [`Setting::of_document`].
-    ///
-    /// An ACL is read as this server's own, because clients read it to learn whether a bucket exists. But a client that
-    /// changes it expects to open or close the origin's bucket.
+    /// The operation's setting, if the origin of a remote bucket keeps it. This server has a policy, CORS rules and a
+    /// public access block of its own for such a bucket, but an S3 client means those of the origin.
     pub fn setting_of_origin(&self) -> Option<Setting> {
         Some(match self {
             Self::GetVersioning => Setting::Read("versioning"),
             Self::PutVersioning(_) => Setting::Change("versioning"),
+            Self::Document(kind, of, _) => Setting::of_document(*kind, *of),
+            Self::GetPolicyStatus => Setting::Read("policyStatus"),
+            Self::GetAcl => Setting::Read("acl"),
             Self::PutAcl(..) => Setting::Change("acl"),
             Self::Absent(setting, _) => *setting,
             Self::DeleteAbsent(name) => Setting::Change(name),
@@ -65,10 +67,7 @@ impl BucketOp {
             | Self::ListObjects(_)
             | Self::ListVersions(_)
             | Self::ListUploads(_)
-            | Self::DeleteObjects(_)
-            | Self::Document(..)
-            | Self::GetPolicyStatus
-            | Self::GetAcl => return None,
+            | Self::DeleteObjects(_) => return None,
         })
     }
 }

@@ -11,55 +11,65 @@ pub const STORAGE_CLASS_KEY: &str = "weir.storage-class";
 /// The header in requests and answers.
 const HEADER: &str = "x-amz-storage-class";
 
-/// A storage class that a write can name.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct StorageClass(&'static str);
+/// The default class.
+const STANDARD: &str = "STANDARD";
+
+/// The classes of S3's general purpose buckets. S3 refuses its other classes (OUTPOSTS, SNOW, EXPRESS_ONEZONE) there.
+const GENERAL: [&str; 8] = [
+    STANDARD,
+    "STANDARD_IA",
+    "ONEZONE_IA",
+    "INTELLIGENT_TIERING",
+    "REDUCED_REDUNDANCY",
+    "GLACIER",
+    "GLACIER_IR",
+    "DEEP_ARCHIVE",
+];
+
+/// Longest name of a class in bytes. An object's record stores the name.
+const NAME_BYTES_MAX: usize = 64;
+
+/// A storage class that a write names. Each S3 service has classes of its own.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StorageClass(String);
 
 impl StorageClass {
-    /// The default class.
-    pub const STANDARD: Self = Self("STANDARD");
-
-    /// The classes of S3's general purpose buckets. This server refuses the other classes (OUTPOSTS, SNOW,
-    /// EXPRESS_ONEZONE), as S3 does in such buckets.
-    const ALL: [Self; 8] = [
-        Self::STANDARD,
-        Self("STANDARD_IA"),
-        Self("ONEZONE_IA"),
-        Self("INTELLIGENT_TIERING"),
-        Self("REDUCED_REDUNDANCY"),
-        Self("GLACIER"),
-        Self("GLACIER_IR"),
-        Self("DEEP_ARCHIVE"),
-    ];
-
     /// Reads `x-amz-storage-class`; `None` if the request names no class.
     pub(crate) fn parse<H: RequestHead + ?Sized>(head: &H) -> Result<Option<Self>> {
-        let Some(name) = head.header(HEADER).map(str::trim).filter(|name| !name.is_empty()) else {
-            return Ok(None);
-        };
-        let class = Self::ALL.into_iter().find(|class| class.0 == name);
-        class.map(Some).ok_or_else(|| {
-            let names = Self::ALL.map(|class| class.0).join(", ");
-            let shown: String = name.chars().take(64).collect();
-            S3Error::new(S3Code::InvalidStorageClass, format!("expected one of {names}"))
-                .with("StorageClassRequested", shown)
-        })
+        match head.header(HEADER).map(str::trim).filter(|name| !name.is_empty()) {
+            Some(name)
+                if name.len() > NAME_BYTES_MAX || !name.bytes().all(|byte| byte.is_ascii_graphic()) =>
+            {
+                Err(invalid(name))
+            }
+            name => Ok(name.map(|name| Self(name.to_owned()))),
+        }
+    }
+
+    /// Fails unless S3's general purpose buckets have this class. Call this for an object that no S3 origin gets.
+    pub fn expect_general(&self) -> Result<()> {
+        if GENERAL.contains(&self.0.as_str()) { Ok(()) } else { Err(invalid(&self.0)) }
     }
 
     /// The text stored in the object's record; `None` for STANDARD.
-    pub fn label(self) -> Option<&'static str> {
-        (self != Self::STANDARD).then_some(self.0)
+    pub fn label(&self) -> Option<&str> {
+        Some(self.0.as_str()).filter(|name| *name != STANDARD)
     }
+}
+
+fn invalid(name: &str) -> S3Error {
+    S3Error::new(S3Code::InvalidStorageClass, format!("expected one of {}", GENERAL.join(", ")))
+        .with("StorageClassRequested", name.chars().take(NAME_BYTES_MAX).collect::<String>())
 }
 
 /// The class as XML documents show it. Like S3, they always name the class.
 pub(crate) fn named(label: Option<&str>) -> &str {
-    label.unwrap_or(StorageClass::STANDARD.0)
+    label.unwrap_or(STANDARD)
 }
 
 /// The header with the class. Like S3, it is omitted for STANDARD (HeadObject, `x-amz-storage-class`).
 pub(crate) fn header(label: Option<&str>) -> Option<(&'static str, &str)> {
-    label.filter(|name| *name != StorageClass::STANDARD.0).map(|name| (HEADER, name))
+    label.filter(|name| *name != STANDARD).map(|name| (HEADER, name))
 }
 
 #[cfg(test)]
@@ -69,18 +79,19 @@ mod tests {
 
     #[test]
     fn classes_of_general_purpose_buckets_are_taken() {
-        let label = |name: &str| {
-            let class =
-                StorageClass::parse(&PlainHead::new("PUT", "/b/o").header("X-Amz-Storage-Class", name));
-            class.map(|class| class.map(StorageClass::label)).map_err(|e| e.code)
+        let parse = |name: &str| {
+            StorageClass::parse(&PlainHead::new("PUT", "/b/o").header("X-Amz-Storage-Class", name))
         };
-        assert_eq!(label(""), Ok(None));
-        assert_eq!(label("STANDARD"), Ok(Some(None)));
+        let class = |name: &str| parse(name).unwrap().unwrap();
+        assert_eq!((parse(""), class("STANDARD").label()), (Ok(None), None));
         for name in ["STANDARD_IA", "ONEZONE_IA", "INTELLIGENT_TIERING", "REDUCED_REDUNDANCY", "GLACIER_IR"] {
-            assert_eq!(label(name), Ok(Some(Some(name))));
+            assert_eq!((class(name).label(), class(name).expect_general()), (Some(name), Ok(())));
         }
         for name in ["standard", "OUTPOSTS", "EXPRESS_ONEZONE", "COLD"] {
-            assert_eq!(label(name), Err(S3Code::InvalidStorageClass), "{name}");
+            assert_eq!(class(name).expect_general().unwrap_err().code, S3Code::InvalidStorageClass, "{name}");
+        }
+        for name in ["TWO WORDS", &"A".repeat(65)] {
+            assert_eq!(parse(name).unwrap_err().code, S3Code::InvalidStorageClass, "{name}");
         }
     }
 

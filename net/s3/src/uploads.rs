@@ -53,16 +53,16 @@ impl ListBuckets {
     }
 
     /// Writes the answer. `all` has every bucket that the credential may see, in byte order of the names. All
-    /// of them are in `region`.
-    pub fn render(&self, all: &[BucketEntry<'_>], owner: &Owner, region: &str) -> Vec<u8> {
-        let is_here = self.region.as_deref().is_none_or(|asked| asked == region);
+    /// of them are in `region`, if that is known.
+    pub fn render(&self, all: &[BucketEntry<'_>], owner: &Owner, region: Option<&str>) -> Vec<u8> {
+        let is_here = self.region.is_none() || self.region.as_deref() == region;
         let wanted = |b: &&BucketEntry<'_>| {
             is_here
                 && b.name.starts_with(&self.prefix)
                 && self.after.as_deref().is_none_or(|after| b.name > after)
         };
         // S3 shows the region only if the request has a parameter.
-        let region = (*self != Self::default()).then_some(region);
+        let region = region.filter(|_| *self != Self::default());
         let limit = self.max_buckets.unwrap_or(BUCKETS_PAGE_MAX);
         let mut page: Vec<_> = all.iter().filter(wanted).take(limit.saturating_add(1)).collect();
         let truncated = page.len() > limit;

@@ -20,7 +20,8 @@ fn all(body: &str, element: &str) -> Vec<String> {
 fn buckets() {
     let entries = ["a1", "b1", "b2", "c1"].map(|name| BucketEntry { name, created_ns: 0 });
     let check = |raw: &str, names: &[&str], token: Option<&str>| {
-        let body = text(ListBuckets::parse(&query(raw)).unwrap().render(&entries, &Owner::default(), "here"));
+        let body =
+            text(ListBuckets::parse(&query(raw)).unwrap().render(&entries, &Owner::default(), Some("here")));
         assert_eq!(all(&body, "Name"), names, "{raw}");
         assert_eq!(all(&body, "ContinuationToken").first().map(String::as_str), token, "{raw}");
     };

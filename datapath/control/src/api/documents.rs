@@ -7,6 +7,7 @@ use weir_cluster::{ClusterView, DocumentsChange};
 use weir_s3::{S3Code, S3Error, Setting, bucket_documents, render};
 use weir_types::policy::{Policy, Statement};
 use weir_types::{Access, Bucket, BucketName, Document, DocumentKind, DocumentUse, ExpiryRule, Provider};
+use weir_work::RemoteOrigin;
 
 use super::Asked;
 use super::s3::setting_at_origin;
@@ -43,12 +44,13 @@ impl Use<'_> {
             _ => ControlResponse::new(status),
         };
         let text = |(content_type, text)| answer(200).body(content_type, text);
-        if let Some(setting) = Setting::of_document(kind, of).filter(|_| bucket.is_remote()) {
-            return Ok(setting_at_origin(core, bucket, setting)
-                .await?
-                .map(|xml| text((render::CONTENT_TYPE, xml))));
-        }
         let view = core.view().map_err(S3Error::of)?;
+        // The other documents say who may use this server's endpoint, so a remote bucket has them here too.
+        if bucket.is_remote() && matches!(kind, DocumentKind::Lifecycle | DocumentKind::Tags) {
+            let (origin, setting) = (RemoteOrigin::of(&view, bucket), Setting::of_document(kind, of));
+            let xml = setting_at_origin(core, bucket, &origin, setting).await?;
+            return Ok(xml.map(|xml| text((render::CONTENT_TYPE, xml))));
+        }
         let mut warnings = Vec::new();
         let change = match of {
             DocumentUse::Get => {

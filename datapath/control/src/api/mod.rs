@@ -72,7 +72,7 @@ pub(crate) fn from_view(core: &ControlCore, request: &ControlRequest) -> Option<
     }
     match op {
         ControlOp::Ais(op) => ais::from_view(core, op, grant),
-        ControlOp::S3(op) => s3::from_view(core, op, grant),
+        ControlOp::S3(op) => s3::from_view(core, op, &head.head(), grant),
     }
 }
 

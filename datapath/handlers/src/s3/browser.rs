@@ -3,7 +3,7 @@
 use weir_auth::stands_for_field;
 use weir_conn::{Conn, ConnError};
 use weir_http::{FieldLines, Method, OwnedHead, query_pairs};
-use weir_s3::{S3Code, S3Error, cors};
+use weir_s3::{S3Code, S3Error, cors, is_beside_signature, is_hoisted};
 use weir_shard::http::answer::{Answer, report};
 use weir_shard::http::body::Body;
 use weir_shard::http::request::{Handled, Request};
@@ -14,22 +14,6 @@ use super::{admit_and_serve, form, identified, refuse, serve_admitted};
 
 /// Most parameters of a URL that stand for header fields.
 const FIELDS_MAX: usize = 64;
-
-const PREFIX: &str = "x-amz-";
-
-/// The parameters of a URL of Signature Version 4 that say nothing about the operation, after `x-amz-`.
-const OF_SIGNER: [&str; 10] = [
-    "algorithm",
-    "content-sha256",
-    "credential",
-    "date",
-    "expires",
-    "sdk-checksum-algorithm",
-    "security-token",
-    "signature",
-    "signedheaders",
-    "user-agent",
-];
 
 /// The version of the signature in a URL whose parameters may stand for header fields.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -107,21 +91,7 @@ pub(super) async fn serve(
 }
 
 fn bucket(request: &Request<'_>) -> Option<Bucket> {
-    request.shard.bucket_by_name(&weir_s3::bucket_of(&request.head, &request.shard.s3)?).ok()?
-}
-
-/// Whether a parameter of a URL of Signature Version 4 stands for a header field. AWS's SDK for JavaScript signs the
-/// checksum of an empty body, because it does not know the real one.
-fn is_hoisted(name: &str, value: &str) -> bool {
-    let of_nothing = name.eq_ignore_ascii_case("x-amz-checksum-crc32") && value == "AAAAAA==";
-    is_beside_signature(name) && !of_nothing
-}
-
-/// Whether this is a parameter with `x-amz-` that is not the signer's.
-fn is_beside_signature(name: &str) -> bool {
-    name.split_at_checked(PREFIX.len()).is_some_and(|(start, rest)| {
-        start.eq_ignore_ascii_case(PREFIX) && !OF_SIGNER.iter().any(|own| own.eq_ignore_ascii_case(rest))
-    })
+    request.shard.bucket_by_name(&weir_s3::bucket_of(&request.head, &request.shard.s3)?)
 }
 
 /// The head with the fields that a presigned URL has in its query. `None` if it has none.

@@ -8,8 +8,8 @@ use weir_origin::{EarlyHead, OriginFields};
 use weir_s3::attrs::ObjectAttrs;
 use weir_s3::flexible::StoredChecksum;
 use weir_s3::op::{CopyObject, CopySource};
-use weir_s3::render;
 use weir_s3::tags::{OBJECT_TAGS_MAX, Tags};
+use weir_s3::{S3Error, render};
 use weir_shard::Op;
 use weir_shard::http::answer::Answer;
 use weir_shard::http::request::Handled;
@@ -37,7 +37,7 @@ impl S3<'_, '_> {
         if !place.bucket.is_remote() {
             op.encryption.refuse(self.request.shard.shared.disks_encrypted)?;
         }
-        self.admit_lock(place, &op.lock)?;
+        self.admit_attrs(place, &attrs_of_copy(&op, ObjectAttrs::default()))?;
         let early = EarlyHead::default();
         let copy = async {
             match Box::pin(self.copy_at_origin(place, &op, &early)).await? {
@@ -55,6 +55,11 @@ impl S3<'_, '_> {
             put::room(place, None).await?;
         }
         let (source, facts) = self.source(&op.source, &op.source_conditions, None, place).await?;
+        if op.copies_annotations == Some(true) && source.record().remote.is_some() {
+            return Err(
+                S3Error::not_implemented("copying annotations, unless the origin makes the copy,").into()
+            );
+        }
         let is_passed = match is_remote {
             true => lacks_room(place, Some(source.size())).await?,
             false => put::room(place, Some(source.size())).await.map(|()| false)?,
@@ -137,7 +142,8 @@ impl S3<'_, '_> {
         is_latest: bool,
     ) -> Result<Source<'_>, Refusal> {
         let shard = self.request.shard;
-        let opened = match self.locate(&source.bucket, &source.key, need_to_read(source)).await? {
+        let located = self.locate(&source.bucket, &source.key, need_to_read(source)).await?;
+        let opened = match self.source_with_passed(source, located).await? {
             Located::Here(place) => match versions::at_origin(&place.bucket, source.version.as_deref())? {
                 Some(version) => Source::here(shard, &place.at_version(version), &to.bucket).await,
                 None => {
@@ -172,7 +178,7 @@ fn attrs_of_copy(op: &CopyObject, source: ObjectAttrs) -> ObjectAttrs {
     ObjectAttrs {
         tags,
         // The copy does not inherit the source's storage class (S3, CopyObject).
-        storage_class: op.storage_class,
+        storage_class: op.storage_class.clone(),
         encryption: op.encryption.clone(),
         lock: op.lock.clone(),
         acl: op.acl,

@@ -32,8 +32,8 @@ impl S3<'_, '_> {
         let has_right = || {
             let S3Op::Bucket { bucket: name, op } = &op else { return Ok(()) };
             match self.request.shard.bucket_by_name(name) {
-                Ok(Some(bucket)) => self.grant.require_some(op.need(), &bucket).map(drop),
-                _ => self.grant.expect_by_name(op.access(), name),
+                Some(bucket) => self.grant.require_some(op.need(), &bucket).map(drop),
+                None => self.grant.expect_by_name(op.access(), name),
             }
         };
         let mut message = match op.body() {
@@ -68,7 +68,7 @@ impl S3<'_, '_> {
     async fn wait_for_owners(&self, op: &S3Op, body: &[u8]) -> Result<(), Refusal> {
         let S3Op::Bucket { bucket, op: of_bucket } = op else { return Ok(()) };
         let (shard, view) = (self.request.shard, self.request.shard.view());
-        let Ok(Some(bucket)) = shard.bucket_by_name(bucket) else { return Ok(()) };
+        let Some(bucket) = shard.bucket_by_name(bucket) else { return Ok(()) };
         let is_faulty = |node: &Node| !node.holds_replicas() || failover::is_down(&view, node);
         if view.smap.targets.values().any(is_faulty)
             && let Ok(asked) = weir_s3::documents::parse_delete(body)
@@ -91,36 +91,37 @@ impl S3<'_, '_> {
         }
     }
 
-    /// The bucket and the content of a DeleteObjects, if it names versions that an origin keeps, or conditions for it.
+    /// The bucket and the content of a DeleteObjects, if it names versions that an origin keeps, or has conditions or
+    /// headers for it.
     async fn versions_to_delete<'o>(
         &self,
         op: &'o S3Op,
         body: &[u8],
     ) -> Option<(&'o BucketName, DeleteRequest)> {
         let S3Op::Bucket { bucket: name, op: BucketOp::DeleteObjects(_) } = op else { return None };
-        let known = self.request.shard.bucket_by_name(name).ok()?;
+        let known = self.request.shard.bucket_by_name(name);
         if known.as_ref().is_some_and(|bucket| !bucket.is_remote()) {
             return None;
         }
         let asked = weir_s3::documents::parse_delete(body).ok()?;
         let has_condition = |target: &DeleteTarget| target.conditions != WriteConditions::default();
-        let first = asked
-            .objects
-            .iter()
-            .find(|target| target.version.is_some() || has_condition(target))?
-            .name
-            .as_ref()
-            .ok()?;
+        let has_headers = self.passed_fields().next().is_some();
+        let mut special =
+            asked.objects.iter().filter(|it| has_headers || it.version.is_some() || has_condition(it));
+        let first = special.find_map(|target| target.name.as_ref().ok())?;
         let bucket = match known {
             Some(bucket) => bucket,
             None => {
                 self.grant.expect_by_name(op.access(), name).ok()?;
-                cold::find_bucket(self.request.shard, name, first).await.ok()??
+                cold::find_bucket(self.request.shard, name, first, |bucket| self.payer(bucket, first))
+                    .await
+                    .ok()??
             }
         };
         let names_one =
             |target: &DeleteTarget| matches!(at_origin(&bucket, target.version.as_deref()), Ok(Some(_)));
-        let needs_origin = |target| names_one(target) || has_condition(target);
+        let needs_origin =
+            |target| has_headers && bucket.has_s3_origin() || names_one(target) || has_condition(target);
         asked.objects.iter().any(needs_origin).then_some((name, asked))
     }
 

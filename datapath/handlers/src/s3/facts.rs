@@ -65,10 +65,19 @@ impl Facts {
 
     /// Checks the conditions of a read. `If-Match` may name either ETag.
     pub(crate) fn check(&self, conditions: &weir_s3::conditions::ReadConditions) -> weir_s3::Result<()> {
-        match (conditions.check(&self.etag, self.mtime_ns), &self.first_etag) {
+        let checked = match (conditions.check(&self.etag, self.mtime_ns), &self.first_etag) {
             (Err(error), Some(first)) if error.status() == 412 => conditions.check(first, self.mtime_ns),
             (checked, _) => checked,
-        }
+        };
+        checked.map_err(|mut error| {
+            // A cache that has revalidated its copy takes the new lifetime from the 304 (RFC 9110, 15.4.5).
+            if error.status() == 304 {
+                let lifetime =
+                    self.content.iter().filter(|(name, _)| matches!(*name, "cache-control" | "expires"));
+                error.headers.extend(lifetime.map(|(name, value)| (name, value.to_owned())));
+            }
+            error
+        })
     }
 
     pub(crate) fn view(&self) -> ObjectView<'_> {
@@ -169,7 +178,7 @@ pub(crate) fn attrs_in(
     if let Some(sum) = checksum {
         keep(reserved::CHECKSUM, sum.to_text())?;
     }
-    if let Some(label) = sent.storage_class.and_then(StorageClass::label) {
+    if let Some(label) = sent.storage_class.as_ref().and_then(StorageClass::label) {
         keep(STORAGE_CLASS_KEY, label.to_owned())?;
     }
     Ok(Attrs { custom, content: content_in(&sent.content), etag, ..Attrs::default() })
@@ -199,7 +208,9 @@ pub(crate) fn storage_class(record: &Record) -> Option<&str> {
 /// A stored part as the S3 API shows it, with its checksum of the `kind` that was chosen for the upload.
 pub(crate) fn part_view(part: &PartInfo, kind: Option<FlexibleKind>) -> PartView {
     let sums = part.record.checksums.iter().filter_map(StoredChecksum::full);
-    let checksum = sums.into_iter().find(|sum| kind.is_none_or(|kind| kind == sum.kind));
+    // A part has an MD5 for its ETag, whichever checksum its client has sent.
+    let checksum =
+        sums.into_iter().find(|sum| kind.map_or(sum.kind != FlexibleKind::Md5, |kind| kind == sum.kind));
     PartView {
         number: part.number,
         size: part.record.size,

@@ -8,6 +8,7 @@ mod errors;
 mod facts;
 mod form;
 mod multipart;
+mod passed;
 pub(crate) mod proxy;
 mod read;
 mod through;
@@ -127,7 +128,10 @@ async fn serve_admitted(
             let version = version.as_deref();
             let done = match s3.locate_for(intent(&op), (&bucket, &key), op.need(version.is_some())).await {
                 Ok(Located::Here(place)) => match versions::place_of(place, &op, version) {
-                    Ok(place) => s3.here(conn, body, &bucket, &usable(place, &op), op, (kind, fate)).await,
+                    Ok(place) => match s3.with_passed(usable(place, &op), &op).await {
+                        Ok(place) => s3.here(conn, body, &bucket, &place, op, (kind, fate)).await,
+                        Err(refusal) => Err(refusal),
+                    },
                     Err(error) => Err(error.into()),
                 },
                 Ok(Located::There(there))
@@ -207,12 +211,11 @@ impl<'h> S3<'_, 'h> {
         needed: Need,
     ) -> Result<Located, Refusal> {
         let shard = self.request.shard;
-        let proxied = proxy::bucket(self.request, bucket).map(|bucket| Ok(Some(bucket)));
-        let known = match proxied.unwrap_or_else(|| shard.bucket_by_name(bucket)).map_err(S3Error::of)? {
+        let known = match proxy::bucket(self.request, bucket).or_else(|| shard.bucket_by_name(bucket)) {
             None => {
                 // A caller without the right must not cause requests to origins, nor add their buckets.
                 self.grant.expect_by_name(needed.access, bucket).map_err(S3Error::of)?;
-                Box::pin(cold::find_bucket(shard, bucket, key)).await?
+                Box::pin(cold::find_bucket(shard, bucket, key, |bucket| self.payer(bucket, key))).await?
             }
             known => known,
         };
@@ -283,7 +286,7 @@ impl<'h> S3<'_, 'h> {
         let permit = self.permit(op.need(version.is_some()), &owner.bucket, key)?;
         let place = self.request.shard.place_as_stand_in(owner.view.clone(), &owner.bucket, key, permit);
         let place = place.map_err(Failure::from)?.for_changes_of(self.request);
-        let place = usable(versions::place_of(place, &op, version)?, &op);
+        let place = self.with_passed(usable(versions::place_of(place, &op, version)?, &op), &op).await?;
         self.refuse_guesses(&place, &op).await?;
         // Boxed: each connection would hold the state of this future twice.
         Box::pin(self.object(conn, body, &place, op)).await
@@ -306,7 +309,7 @@ impl<'h> S3<'_, 'h> {
         let bucket = op
             .bucket()
             .filter(|_| op.has_public_acl())
-            .and_then(|name| self.request.shard.bucket_by_name(name).ok()?);
+            .and_then(|name| self.request.shard.bucket_by_name(name));
         bucket.is_some_and(|bucket| self.request.shard.view().documents.block(&bucket).block_public_acls)
     }
 
@@ -411,6 +414,9 @@ impl<'h> S3<'_, 'h> {
             ObjectOp::GetTagging => Box::pin(self.tagging(conn, place)).await,
             ObjectOp::PutTagging(plan) => Box::pin(self.put_tagging(conn, body, place, &plan)).await,
             ObjectOp::DeleteTagging => Box::pin(self.set_tags(conn, place, None, 204)).await,
+            ObjectOp::GetAcl if place.bucket.has_s3_origin() => {
+                Box::pin(self.setting_at_origin(conn, place, Setting::Read("acl"))).await
+            }
             ObjectOp::GetAcl => Box::pin(self.acl(conn, place)).await,
             ObjectOp::PutAcl(..) if place.bucket.is_remote() => Err(Setting::unchangeable("acl").into()),
             ObjectOp::PutAcl(_, plan) => Box::pin(self.put_acl(conn, body, place, &plan)).await,

@@ -43,7 +43,7 @@ impl S3<'_, '_> {
         if !place.bucket.is_remote() {
             op.attrs.encryption.refuse(self.request.shard.shared.disks_encrypted)?;
         }
-        self.admit_lock(place, &op.attrs.lock)?;
+        self.admit_attrs(place, &op.attrs)?;
         if !place.bucket.is_remote() {
             put::room(place, None).await?;
         }
@@ -251,6 +251,11 @@ impl S3<'_, '_> {
             Err(error) if error.code == S3Code::InvalidPart && upload.may_have_other_parts(place) => None,
             parts => Some(parts?),
         };
+        if known.is_none() && op.expected.is_some() && !upload.is_checked_at_origin() {
+            let why = "the object's checksum cannot be verified: this node lacks some parts, and the origin keeps no \
+                       checksum of this upload. Complete the upload without it";
+            return Err(S3Error::new(S3Code::NotImplemented, why).into());
+        }
         let attrs = completed_attrs(&upload, op, known.as_deref())?;
         let refusal = |failure| refusal_under(&op.conditions, failure);
         let local = match &upload.local {

@@ -18,7 +18,7 @@ use weir_shard::http::request::Handled;
 use weir_shard::object::latest;
 use weir_shard::object::opened::{self, Dialect};
 use weir_shard::object::place::Place;
-use weir_shard::object::{cold, get, partial, remote_write};
+use weir_shard::object::{checksum, cold, get, partial, remote_write};
 use weir_shard::peers::record_text;
 use weir_shard::records::peer::add_costs;
 use weir_shard::relay::spread;
@@ -91,6 +91,9 @@ impl S3<'_, '_> {
         }
         facts.check(&get.conditions)?;
         let selection = select(get, &facts, readable.record.size)?;
+        if get.checksum_mode && selection.whole {
+            self.read_checksum(place, &readable.record, &mut facts).await;
+        }
         let is_plain = *get == GetObject { checksum_mode: get.checksum_mode, ..GetObject::default() };
         let end = place.expiration(&readable.record).map(|end| (EXPIRATION, end));
         let head = match readable.opened().filter(|_| is_plain) {
@@ -165,6 +168,9 @@ impl S3<'_, '_> {
         self.read_parts(place, get, &record, &mut facts).await?;
         facts.check(&get.conditions)?;
         let selection = select(get, &facts, record.size)?;
+        if get.checksum_mode && selection.whole {
+            self.read_checksum(place, &record, &mut facts).await;
+        }
         let more = match place.bucket.is_remote()
             && self.request.head.query.split('&').any(|pair| pair.starts_with("cached="))
         {
@@ -198,6 +204,13 @@ impl S3<'_, '_> {
         let asks_again =
             place.bucket.is_remote() && !fits(&Facts::of(&record), record.size) && place.suspect();
         if asks_again { self.record(place).await } else { Ok(record) }
+    }
+
+    /// Adds the origin's checksum, if the copy was read by ranges.
+    async fn read_checksum(&self, place: &Place, record: &Record, facts: &mut Facts) {
+        if checksum::is_unknown(place, record) {
+            facts.checksums.extend(Box::pin(checksum::fetch(self.request.shard, place, record)).await);
+        }
     }
 
     /// Reads the parts' sizes from the object's sidecar, if they did not fit into the record.
@@ -270,6 +283,7 @@ impl S3<'_, '_> {
         let mut facts = Facts::of(&record);
         self.read_part_sizes(place, &record, &mut facts).await?;
         facts.check(&wanted.conditions)?;
+        self.read_checksum(place, &record, &mut facts).await;
         let part = |(number, size): (u32, &u64)| PartView {
             number,
             size: *size,
@@ -305,7 +319,7 @@ impl S3<'_, '_> {
         self.answer(conn, Op::Head, Answer::new(200).body(XML, render::private_acl(owner))).await
     }
 
-    /// Answers with the origin's document about the lock of a remote object.
+    /// Answers with the origin's document about the ACL or the lock of a remote object.
     pub(super) async fn setting_at_origin(
         &self,
         conn: &mut Conn,

@@ -6,7 +6,7 @@ use weir_s3::attrs::ObjectAttrs;
 use weir_s3::conditions::{EtagMatch, WriteConditions, precondition_failed};
 use weir_s3::flexible::FlexibleKind;
 use weir_s3::op::{DeleteObject, PutObject};
-use weir_s3::{Lock, S3Code, S3Error};
+use weir_s3::{S3Code, S3Error, StorageClass};
 use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
 use weir_shard::http::request::Handled;
@@ -15,7 +15,7 @@ use weir_shard::object::remote_write::{self, RemoteWrite};
 use weir_shard::object::uploads::Upload;
 use weir_shard::{Failure, Op};
 use weir_store::{Attrs, Expected};
-use weir_types::{Access, Deleted, OriginKind};
+use weir_types::Deleted;
 
 use super::S3;
 use super::errors::Refusal;
@@ -30,7 +30,7 @@ impl S3<'_, '_> {
         place: &Place,
         op: PutObject,
     ) -> Result<Handled, Refusal> {
-        self.admit_lock(place, &op.attrs.lock)?;
+        self.admit_attrs(place, &op.attrs)?;
         self.unwrap(body, &op.body)?;
         let is_passed = remote_write::is_passed(place, op.body.length).await?;
         let write = self.begin_through(place, &op.attrs, &op.conditions)?;
@@ -65,21 +65,23 @@ impl S3<'_, '_> {
         self.answer(conn, Op::Put, answer).await
     }
 
-    /// Fails if a write asks for a lock that it cannot get. Nobody can lift some locks for years, so the right to write
-    /// is not enough for one.
-    pub(super) fn admit_lock(&self, place: &Place, lock: &Lock) -> Result<(), Refusal> {
-        if !place.bucket.origin_kind().is_some_and(OriginKind::speaks_s3) {
-            lock.refuse()?;
+    /// Fails if a write asks for a lock, an ACL or a storage class that it cannot get. Nobody can lift some locks for
+    /// years, and an ACL can publish an object at its origin. So the right to write is not enough for these.
+    pub(super) fn admit_attrs(&self, place: &Place, attrs: &ObjectAttrs) -> Result<(), Refusal> {
+        let is_shared = place.bucket.is_remote() && attrs.acl.is_shared();
+        if !place.bucket.has_s3_origin() {
+            attrs.lock.refuse()?;
+            attrs.storage_class.iter().try_for_each(StorageClass::expect_general)?;
+            if is_shared {
+                return Err(S3Error::not_implemented("an ACL at an origin other than S3").into());
+            }
         }
-        let may_lock = || self.grant.require_below(Access::PATCH, &place.bucket, place.name.as_str()).is_ok();
-        match lock.fields().is_empty() || may_lock() {
-            true => Ok(()),
-            false => Err(S3Error::new(
-                S3Code::AccessDenied,
-                "an object lock needs the admin permission on the bucket",
-            )
-            .into()),
+        if (is_shared || !attrs.lock.fields().is_empty()) && !self.administers(&place.bucket, &place.name) {
+            let what = if is_shared { "an ACL for other accounts" } else { "an object lock" };
+            let why = format!("{what} needs the admin permission on the bucket");
+            return Err(S3Error::new(S3Code::AccessDenied, why).into());
         }
+        Ok(())
     }
 
     /// Begins a write-through with these attributes.
@@ -148,7 +150,7 @@ pub(super) fn refusal_under(conditions: &WriteConditions, failure: Failure) -> R
 }
 
 fn headers(sent: &ObjectAttrs, attrs: &Attrs) -> weir_origin::ObjectHeaders {
-    let class = sent.storage_class.and_then(weir_s3::StorageClass::label).map(str::to_owned);
+    let class = sent.storage_class.as_ref().and_then(StorageClass::label).map(str::to_owned);
     let headers = remote_write::headers(&attrs.custom, &attrs.content, sent.tags.to_text(), class);
     weir_origin::ObjectHeaders {
         encryption: sent.encryption.fields().to_vec(),

@@ -76,7 +76,8 @@ pub(super) fn with_version(answer: Answer, version: Option<&str>) -> Answer {
 }
 
 impl S3<'_, '_> {
-    /// Answers a DeleteObjects of a remote bucket that names versions or conditions. Each name's owner deletes it by itself.
+    /// Answers a DeleteObjects of a remote bucket that names versions or conditions, or has headers for the origin.
+    /// Each name's owner deletes it by itself.
     pub(super) async fn delete_versions(
         &self,
         conn: &Conn,
@@ -115,11 +116,13 @@ impl S3<'_, '_> {
                 if target.conditions.names_etag() && !self.grant.may_know(&place.bucket, name.as_str()) {
                     return Err(S3Error::of(self.grant.denial(Access::HEAD_OBJECT)).into());
                 }
+                let place = self.with_passed(place, &op).await?;
                 moves::own_for(shard, &place, moves::Fate::Removed).await?;
                 self.delete_at_origin(&place_of(place, &op, version)?, &target.conditions).await
             }
             Located::There(there) => {
-                Ok(peers::have_deleted(shard, &self.grant, &there, (bucket, &name), (version, if_match))
+                let fields = self.passed_fields().chain(if_match.map(|etags| ("If-Match", etags))).collect();
+                Ok(peers::have_deleted(shard, &self.grant, &there, (bucket, &name), (version, fields))
                     .await?)
             }
         }

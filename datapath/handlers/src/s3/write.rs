@@ -38,7 +38,7 @@ impl S3<'_, '_> {
     ) -> Result<Handled, Refusal> {
         let shard = self.request.shard;
         op.attrs.encryption.refuse(self.request.shard.shared.disks_encrypted)?;
-        self.admit_lock(place, &op.attrs.lock)?;
+        self.admit_attrs(place, &op.attrs)?;
         self.unwrap(body, &op.body)?;
         put::admit(place, op.body.length).await?;
         let kinds = put::kinds(place, op.body.kinds().into_iter().chain(etag_kind(place)));

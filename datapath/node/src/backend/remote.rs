@@ -129,6 +129,39 @@ pub(super) async fn exists(node: &NodeBackend, bucket: &Bucket) -> Result<bool, 
     Ok(node.origin(remote.kind())?.has_bucket(&remote).await?)
 }
 
+/// The region of a bucket at an S3 origin.
+pub(super) async fn region(
+    node: &NodeBackend,
+    bucket: &Bucket,
+    origin: &RemoteOrigin,
+) -> Result<String, Error> {
+    let remote = remote_bucket(bucket, origin);
+    node.origin(remote.kind())?.region(&remote).await.map_err(|error| refusal(bucket, error))
+}
+
+/// Creates a bucket at an S3 origin. `false` if only the properties of buckets name endpoints.
+pub(super) async fn create(
+    node: &NodeBackend,
+    bucket: &Bucket,
+    origin: &RemoteOrigin,
+    configuration: Vec<u8>,
+) -> Result<bool, Error> {
+    let remote = remote_bucket(bucket, origin);
+    match node.origin(remote.kind())?.create_bucket(&remote, configuration).await {
+        Err(OriginError::NotConfigured { .. }) => Ok(false),
+        Err(OriginError::BucketNotFound { .. }) => {
+            Err(Error::new(Reason::BucketName, format!("the origin does not accept the name of {bucket}")))
+        }
+        created => Ok(created.map(|()| true)?),
+    }
+}
+
+/// Deletes an empty bucket at an S3 origin.
+pub(super) async fn delete(node: &NodeBackend, bucket: &Bucket, origin: &RemoteOrigin) -> Result<(), Error> {
+    let remote = remote_bucket(bucket, origin);
+    Ok(node.origin(remote.kind())?.delete_bucket(&remote).await?)
+}
+
 /// The origin's document with a setting of the bucket.
 pub(super) async fn setting(
     node: &NodeBackend,
@@ -170,7 +203,8 @@ fn refusal(bucket: &Bucket, error: OriginError) -> Error {
 
 pub(super) fn remote_bucket(bucket: &Bucket, origin: &RemoteOrigin) -> RemoteBucket {
     let (endpoint, region) = (origin.endpoint.as_deref(), origin.region.as_deref());
-    RemoteBucket::of(bucket).at(endpoint.unwrap_or_default()).in_region(region.unwrap_or_default())
+    let remote = RemoteBucket { passed: origin.passed.clone(), ..RemoteBucket::of(bucket) };
+    remote.at(endpoint.unwrap_or_default()).in_region(region.unwrap_or_default())
 }
 
 fn since_1970(time: std::time::SystemTime) -> Option<u64> {

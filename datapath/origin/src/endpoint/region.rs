@@ -6,7 +6,7 @@ const DOMAINS: [&str; 2] = [".amazonaws.com", ".amazonaws.com.cn"];
 const REGION_BYTES_MAX: usize = 64;
 
 /// Whether a text can be a region: letters, digits, hyphens and underscores.
-pub(super) fn is_valid(region: &str) -> bool {
+pub(crate) fn is_valid(region: &str) -> bool {
     let plain = |b: u8| b.is_ascii_alphanumeric() || b == b'-' || b == b'_';
     (1..=REGION_BYTES_MAX).contains(&region.len()) && region.bytes().all(plain)
 }

@@ -7,10 +7,10 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response};
 use hyper::body::Incoming;
-use weir_types::ObjectName;
+use weir_types::{ObjectName, PassedHeaders};
 
 use super::answer::Refusal;
-use super::client::Client;
+use super::client::{Client, passed_to};
 use super::signed;
 use super::xml::Element;
 use crate::endpoint::Endpoint;
@@ -84,9 +84,10 @@ impl<'a> Ask<'a> {
     /// The headers, with the additions and the form that this endpoint needs.
     fn headers_for(&self, endpoint: &Endpoint) -> Vec<(String, String)> {
         let (mut headers, config) = (self.headers.clone(), &endpoint.config);
-        if config.requester_pays {
-            headers.push(("x-amz-request-payer".into(), "requester".into()));
-        }
+        let is_copy = headers.iter().any(|(name, _)| name == "x-amz-copy-source");
+        let passed = passed_to(endpoint, &self.bucket.passed);
+        let passed = passed.filter(|(name, _)| is_copy || *name != PassedHeaders::SOURCE_OWNER);
+        headers.extend(passed.map(|(name, value)| (name.to_owned(), value)));
         if !config.sse.is_empty()
             && self.begins_object()
             && !headers.iter().any(|(name, _)| name.starts_with(ENCRYPTION))

@@ -15,12 +15,17 @@ use crate::{OriginError, UploadChecksum};
 const PAUSE: Duration = Duration::from_secs(60 * 60);
 
 /// Each kind with its header, and with its name in `x-amz-checksum-algorithm`.
-pub(super) const KINDS: [(ChecksumKind, &str, &str); 5] = [
+pub(super) const KINDS: [(ChecksumKind, &str, &str); 10] = [
     (ChecksumKind::Crc32c, "x-amz-checksum-crc32c", "CRC32C"),
     (ChecksumKind::Crc32, "x-amz-checksum-crc32", "CRC32"),
     (ChecksumKind::Crc64Nvme, "x-amz-checksum-crc64nvme", "CRC64NVME"),
     (ChecksumKind::Sha1, "x-amz-checksum-sha1", "SHA1"),
     (ChecksumKind::Sha256, "x-amz-checksum-sha256", "SHA256"),
+    (ChecksumKind::Sha512, "x-amz-checksum-sha512", "SHA512"),
+    (ChecksumKind::Md5, "x-amz-checksum-md5", "MD5"),
+    (ChecksumKind::XxHash2, "x-amz-checksum-xxhash64", "XXHASH64"),
+    (ChecksumKind::Xxh3, "x-amz-checksum-xxhash3", "XXHASH3"),
+    (ChecksumKind::Xxh128, "x-amz-checksum-xxhash128", "XXHASH128"),
 ];
 
 /// The header field that states the checksum of a body.

@@ -13,7 +13,7 @@ use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use rand::Rng;
 use weir_types::limits::ORIGIN_XML_BYTES_MAX;
-use weir_types::{BucketName, ObjectName, Provider, Reach};
+use weir_types::{BucketName, ObjectName, PassedHeaders, Provider, Reach};
 
 use super::answer::Refusal;
 use super::route::Routes;
@@ -21,7 +21,7 @@ use super::sign::{self, Signing};
 use super::xml::{Element, Rows};
 use crate::endpoint::{Endpoint, SignedFor};
 use crate::rest::{About, Outgoing, Pool, Retries, Shared, Temporary, chain};
-use crate::{OriginConfig, OriginError};
+use crate::{OriginConfig, OriginError, RemoteBucket};
 
 /// The S3 endpoints, which all origin threads share.
 #[derive(Debug)]
@@ -165,7 +165,10 @@ impl Client {
         about: About<'_>,
         ask: &Ask<'_>,
     ) -> Result<Response<Incoming>, Refusal> {
-        let request = request(endpoint, ask, SystemTime::now());
+        let of_reads =
+            |bucket: &RemoteBucket| bucket.passed.only(&[PassedHeaders::OWNER, PassedHeaders::PAYER]);
+        let request =
+            request(endpoint, ask, &about.bucket.map(of_reads).unwrap_or_default(), SystemTime::now());
         self.exchange(endpoint, about, request, std::future::ready(())).await
     }
 
@@ -282,11 +285,25 @@ impl Client {
     }
 }
 
+/// A client's headers, and the consent to pay if the endpoint's configuration gives it.
+pub(super) fn passed_to(
+    endpoint: &Endpoint,
+    passed: &PassedHeaders,
+) -> impl Iterator<Item = (&'static str, String)> {
+    let pays = endpoint.config.requester_pays && !passed.has(PassedHeaders::PAYER);
+    passed.iter().cloned().chain(pays.then(|| (PassedHeaders::PAYER, "requester".to_owned())))
+}
+
 /// The signed request.
-fn request(endpoint: &Endpoint, ask: &Ask<'_>, now: SystemTime) -> Result<Request<Outgoing>, http::Error> {
+fn request(
+    endpoint: &Endpoint,
+    ask: &Ask<'_>,
+    passed: &PassedHeaders,
+    now: SystemTime,
+) -> Result<Request<Outgoing>, http::Error> {
     let target = endpoint.target(ask.bucket, ask.key, ask.query);
     let mut headers = ask.headers.clone();
-    headers.extend(endpoint.config.requester_pays.then(|| ("x-amz-request-payer", "requester".to_owned())));
+    headers.extend(passed_to(endpoint, passed));
     let signing = Signing {
         method: ask.method.as_str(),
         target: &target,
@@ -321,7 +338,7 @@ mod tests {
         let endpoint = Endpoint::new(&config).unwrap();
         let (bucket, object) = (BucketName::new("b").unwrap(), ObjectName::new("o").unwrap());
         let ask = Ask::of_object(Method::GET, &bucket, &object, Vec::new());
-        let request = request(&endpoint, &ask, SystemTime::UNIX_EPOCH).unwrap();
+        let request = request(&endpoint, &ask, &PassedHeaders::default(), SystemTime::UNIX_EPOCH).unwrap();
         let authorization = request.headers().get("authorization").unwrap().to_str().unwrap().to_owned();
         (request.headers().clone(), authorization)
     }

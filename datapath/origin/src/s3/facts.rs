@@ -17,8 +17,9 @@ pub(super) fn object<B>(response: &Response<B>, size: u64) -> OriginObject {
     match response.status() {
         // Some servers send the checksum of the range here. It is not the checksum of the object.
         StatusCode::PARTIAL_CONTENT if !is_whole => {
-            OriginObject { checksum: None, stated_checksum: None, ..facts }
+            OriginObject { checksum: None, stated_checksum: None, hides_checksum: true, ..facts }
         }
+        StatusCode::PARTIAL_CONTENT => OriginObject { hides_checksum: true, ..facts },
         _ => facts,
     }
 }
@@ -41,6 +42,7 @@ fn facts(head: &HeaderMap, size: u64) -> OriginObject {
         user: user(head),
         checksum: checksum(head),
         stated_checksum: stated_checksum(head).or_else(|| md5(head)),
+        hides_checksum: false,
         storage_class: text(head, "x-amz-storage-class"),
         tags: text(head, "x-amz-tagging-count").and_then(|n| n.parse().ok()).unwrap_or(0),
         fields: OriginFields::of_head(head),

@@ -1,6 +1,7 @@
 //! The S3 protocol of an origin: requests, answers, and the bodies of GET and PUT.
 
 mod answer;
+mod buckets;
 mod change;
 mod checksums;
 mod client;

@@ -24,6 +24,8 @@ pub(crate) struct Routes {
     /// Buckets in which a name could be used, although the origin refuses to say whether they exist. At most
     /// [`BUCKETS_MAX`].
     read: Mutex<HashSet<RemoteBucket>>,
+    /// The regions of buckets. At most [`BUCKETS_MAX`].
+    regions: Mutex<HashMap<RemoteBucket, String>>,
 }
 
 /// The bucket properties that identify a separate endpoint. Buckets of two accounts never share an endpoint.
@@ -37,7 +39,7 @@ struct Own {
 
 impl Routes {
     fn find(&self, bucket: &RemoteBucket) -> Option<Arc<Endpoint>> {
-        self.found.lock().get(bucket).map(|(endpoint, _)| endpoint.clone())
+        self.found.lock().get(&bucket.plain()).map(|(endpoint, _)| endpoint.clone())
     }
 
     /// Remembers where a bucket was found. The map's key includes the bucket's own endpoint and region, so buckets with
@@ -47,7 +49,7 @@ impl Routes {
         if routes.len() >= BUCKETS_MAX {
             routes.clear();
         }
-        routes.insert(bucket.clone(), (endpoint.clone(), is_sure));
+        routes.insert(bucket.plain(), (endpoint.clone(), is_sure));
     }
 
     fn note_read(&self, bucket: &RemoteBucket) {
@@ -55,19 +57,32 @@ impl Routes {
         if read.len() >= BUCKETS_MAX {
             read.clear();
         }
-        read.insert(bucket.clone());
+        read.insert(bucket.plain());
     }
 
     fn was_read(&self, bucket: &RemoteBucket) -> bool {
-        self.read.lock().contains(bucket)
+        self.read.lock().contains(&bucket.plain())
     }
 
-    fn forget(&self, bucket: &RemoteBucket) {
-        self.found.lock().remove(bucket);
+    pub(super) fn region(&self, bucket: &RemoteBucket) -> Option<String> {
+        self.regions.lock().get(&bucket.plain()).cloned()
+    }
+
+    pub(super) fn note_region(&self, bucket: &RemoteBucket, region: &str) {
+        let mut regions = self.regions.lock();
+        if regions.len() >= BUCKETS_MAX {
+            regions.clear();
+        }
+        regions.insert(bucket.plain(), region.to_owned());
+    }
+
+    pub(super) fn forget(&self, bucket: &RemoteBucket) {
+        self.found.lock().remove(&bucket.plain());
+        self.regions.lock().remove(&bucket.plain());
     }
 
     fn forget_guess(&self, bucket: &RemoteBucket) {
-        let mut found = self.found.lock();
+        let (mut found, bucket) = (self.found.lock(), &bucket.plain());
         if found.get(bucket).is_some_and(|(_, is_sure)| !is_sure) {
             found.remove(bucket);
         }
@@ -157,8 +172,9 @@ impl Client {
                 return Err(refusal);
             }
             self.first_allowing(bucket, &hidden, object.as_str()).await?.ok_or(refusal)?;
-            self.core.routes.note_read(bucket);
         }
+        // The lookup itself may have succeeded only because the client has agreed to pay.
+        self.core.routes.note_read(bucket);
         Ok(())
     }
 
@@ -186,7 +202,7 @@ impl Client {
     }
 
     /// Endpoints that may have the bucket. Never empty.
-    fn candidates(&self, bucket: &RemoteBucket) -> Result<Vec<Arc<Endpoint>>, OriginError> {
+    pub(super) fn candidates(&self, bucket: &RemoteBucket) -> Result<Vec<Arc<Endpoint>>, OriginError> {
         let core = &self.core;
         let address = bucket.endpoint.as_deref().map(Address::parse).unwrap_or_default();
         let of_provider = || core.endpoints.iter().filter(|e| e.provider == bucket.provider);
@@ -291,8 +307,8 @@ impl Client {
         let head = Ask { method: Method::HEAD, ..Ask::of_bucket(&bucket.name, &[]) };
         match self.ask(endpoint, about, &head).await {
             Ok(response) => {
-                let region = response.headers().get("x-amz-bucket-region");
-                Ok(region.and_then(|v| v.to_str().ok()).map(str::to_owned))
+                let region = super::buckets::region_in(response.headers());
+                Ok(region.inspect(|region| self.core.routes.note_region(bucket, region)))
             }
             // An answer to HEAD has no body, so it does not say whether the name, the access key or the
             // request is wrong. (If the name is wrong, the bucket does not exist.) An empty listing needs the

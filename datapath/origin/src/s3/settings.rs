@@ -8,8 +8,11 @@ use crate::rest::About;
 use crate::{OriginError, RemoteBucket};
 
 /// The settings that say what happens to objects: the name in the query, and the root element of the document. Others
-/// name accounts, roles and queues of the origin's owner, which the node's clients need not learn.
-const SETTINGS: [(&str, &str); 7] = [
+/// name roles, networks and queues of the origin's owner, which the node's clients need not learn.
+const SETTINGS: [(&str, &str); 10] = [
+    ("acl", "AccessControlPolicy"),
+    ("cors", "CORSConfiguration"),
+    ("publicAccessBlock", "PublicAccessBlockConfiguration"),
     ("versioning", "VersioningConfiguration"),
     ("lifecycle", "LifecycleConfiguration"),
     ("tagging", "Tagging"),
@@ -34,7 +37,7 @@ impl Client {
             let why = format!("this node does not pass on the setting {name:?}; use the origin's own tools");
             return Err(about.unsupported(&why));
         };
-        let query = [(name, "")];
+        let query = Vec::from_iter([(name, "")].into_iter().chain(bucket.version_query()));
         let ask = Ask { key, ..Ask::of_bucket(&bucket.name, &query) };
         let response = match self.note(bucket, self.ask(&endpoint, about, &ask).await) {
             Err(OriginError::Denied { status: 404, .. }) => return Ok(None),

@@ -12,7 +12,7 @@ use weir_s3::flexible::{FlexibleKind, StoredChecksum};
 use weir_store::{Attrs, ContentHeaders, Etag, FlightError, FlightHead, Record, RemoteIdentity, VersionRule};
 use weir_types::{
     Bucket, BucketName, Checksum, ChecksumKind, Class, Classified, CustomMeta, ObjectName, OriginKind,
-    Provider, RESERVED_META_PREFIX, RangeSpec, Reason, limits, reserved, tag_pairs,
+    PassedHeaders, Provider, RESERVED_META_PREFIX, RangeSpec, Reason, limits, reserved, tag_pairs,
 };
 
 use crate::fail::Failure;
@@ -59,7 +59,12 @@ pub(crate) fn origins<'s>(shard: &'s Shard, place: &'s Place) -> Result<&'s Orig
 /// The bucket as its origin knows it.
 pub(crate) fn remote_bucket(place: &Place) -> RemoteBucket {
     let (token, version) = (place.token.clone(), place.version().map(Into::into));
-    RemoteBucket { token, version, ..addressed(&place.view, &place.bucket, &place.info().props) }
+    RemoteBucket {
+        token,
+        version,
+        passed: place.passed.clone(),
+        ..addressed(&place.view, &place.bucket, &place.info().props)
+    }
 }
 
 fn addressed(view: &ClusterView, bucket: &Bucket, props: &BucketProps) -> RemoteBucket {
@@ -69,18 +74,20 @@ fn addressed(view: &ClusterView, bucket: &Bucket, props: &BucketProps) -> Remote
 
 /// Finds the remote bucket for an S3 bucket name that the cluster does not know. Credentials that are limited to a prefix
 /// cannot look up buckets. So if the lookup is denied, access to `object` proves that the bucket exists. Another
-/// account's bucket denies both: the result is that denial, and the name stays free in the cluster.
+/// account's bucket denies both: the result is that denial, and the name stays free in the cluster. `passed` has the
+/// client's headers for a bucket that may be the one.
 pub async fn find_bucket(
     shard: &Shard,
     name: &BucketName,
     object: &ObjectName,
+    passed: impl Fn(&Bucket) -> PassedHeaders,
 ) -> Result<Option<Bucket>, Failure> {
     let denial = match shard.find_bucket(name).await {
         Err(failure) if failure.class() == Class::Refused(Reason::Forbidden) => failure,
         found => return found,
     };
     for bucket in clouds_named(shard, name) {
-        if is_readable(shard, &bucket, object).await {
+        if is_readable(shard, &bucket, object, passed(&bucket)).await {
             return shard.find_bucket(name).await;
         }
     }
@@ -94,8 +101,39 @@ fn clouds_named(shard: &Shard, name: &BucketName) -> Vec<Bucket> {
 }
 
 /// Whether the origin allows the use of an object's key, although the cluster does not know its bucket.
-pub(crate) async fn is_readable(shard: &Shard, bucket: &Bucket, object: &ObjectName) -> bool {
-    shard.shared.origins.find_by_object(&RemoteBucket::of(bucket), object).await.is_ok()
+pub(crate) async fn is_readable(
+    shard: &Shard,
+    bucket: &Bucket,
+    object: &ObjectName,
+    passed: PassedHeaders,
+) -> bool {
+    shard
+        .shared
+        .origins
+        .find_by_object(&RemoteBucket { passed, ..RemoteBucket::of(bucket) }, object)
+        .await
+        .is_ok()
+}
+
+/// Has the origin judge a client's headers, by a HEAD that no other request shares and that the cache never learns of.
+pub async fn expect_accepted(
+    shard: &Shard,
+    view: &ClusterView,
+    (bucket, name): (&Bucket, &ObjectName),
+    passed: PassedHeaders,
+) -> Result<(), Failure> {
+    let Some(info) = view.bmd.get(bucket) else {
+        return Err(Failure::Overloaded("the bucket was removed meanwhile"));
+    };
+    match shard
+        .shared
+        .origins
+        .head(&RemoteBucket { passed, ..addressed(view, bucket, &info.props) }, name)
+        .await
+    {
+        Ok(_) | Err(OriginError::NotFound { .. }) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// Registers a request to the origin. `outdated` is the flag of the flight that it is for.
@@ -284,7 +322,8 @@ fn custom_of(place: &Place, facts: &OriginObject) -> CustomMeta {
     let user = facts.user.iter().filter(|(key, _)| !key.starts_with(RESERVED_META_PREFIX));
     let user = user.map(|(key, value)| (key.as_str(), value.as_str()));
     let checksum = checksum_text(facts);
-    let checksum = checksum.as_deref().map(|checksum| (reserved::CHECKSUM, checksum));
+    let unknown = facts.hides_checksum.then_some((super::checksum::UNKNOWN, "1"));
+    let checksum = checksum.as_deref().map(|checksum| (reserved::CHECKSUM, checksum)).or(unknown);
     for (key, value) in user.chain(class.map(|class| (STORAGE_CLASS, class))).chain(checksum) {
         // Pairs that do not fit into the record are left out. The origin still has them.
         if let Err(error) = custom.set(key, value) {
@@ -319,7 +358,7 @@ pub(crate) fn may_have_checksum(place: &Place, record: &Record) -> bool {
 }
 
 /// The origin's S3 checksum, in the form that the record stores. `None` if S3 clients could not read it.
-fn checksum_text(facts: &OriginObject) -> Option<String> {
+pub(super) fn checksum_text(facts: &OriginObject) -> Option<String> {
     let (kind, value) = facts.stated_checksum.as_ref()?;
     let text = format!("{}:{value}", FlexibleKind::of(*kind)?.as_str());
     StoredChecksum::from_text(&text).map(|checksum| checksum.to_text())

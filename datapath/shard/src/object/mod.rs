@@ -1,5 +1,6 @@
 //! The objects of a shard's requests: where they are, and how they are read, written, fetched, copied and promoted.
 
+pub mod checksum;
 pub mod cold;
 pub mod copies;
 pub(crate) mod counts;

@@ -21,7 +21,7 @@ use weir_disks::{
 use weir_origin::{LentToken, OriginsHandle};
 use weir_replicas::{Arrival, Named, admission, moves};
 use weir_store::{Change, Durability, Outcome, Slot, StoreError, Volume};
-use weir_types::{Access, Aging, Bucket, BucketName, ObjectName, limits};
+use weir_types::{Access, Aging, Bucket, BucketName, ObjectName, PassedHeaders, limits};
 
 use crate::fail::Failure;
 pub use crate::fail::PlaceError;
@@ -56,6 +56,8 @@ pub struct Place {
     role: Role,
     /// The token with which the hub is asked for the object.
     pub(crate) token: Option<LentToken>,
+    /// The client's headers for an S3 origin.
+    pub(crate) passed: PassedHeaders,
     /// The version of a remote object that the request names.
     version: Option<Arc<str>>,
     /// The object's tags, if they have decided that the caller may use it.
@@ -121,6 +123,12 @@ impl Place {
     #[must_use]
     pub fn lent(self, token: Option<LentToken>) -> Self {
         Self { token, ..self }
+    }
+
+    /// The same place, with a client's headers for an S3 origin.
+    #[must_use]
+    pub fn passing(self, passed: PassedHeaders) -> Self {
+        Self { passed, ..self }
     }
 
     /// The place of one version of a remote object. It can be read or deleted.
@@ -232,6 +240,10 @@ impl Place {
         self.is_of_mount.get()
     }
 
+    pub(crate) fn has_asked(&self) -> bool {
+        self.has_asked.get()
+    }
+
     pub(crate) fn note_asked(&self) {
         self.has_asked.set(true);
     }
@@ -290,6 +302,7 @@ impl Place {
             reads_samples: Cell::new(false),
             is_counted: Cell::new(false),
             token: None,
+            passed: PassedHeaders::default(),
             version: None,
             judged_tags: None,
             extends: false,
@@ -586,7 +599,9 @@ impl Shard {
         }
         if view.bucket(bucket).is_err() && self.may_adopt(bucket) {
             let mut adopted = self.shared.control.adopt_bucket(bucket.clone()).await;
-            if adopted.is_err() && Box::pin(cold::is_readable(self, bucket, name)).await {
+            if adopted.is_err()
+                && Box::pin(cold::is_readable(self, bucket, name, PassedHeaders::default())).await
+            {
                 adopted = self.shared.control.adopt_bucket(bucket.clone()).await;
             }
             if adopted? {
@@ -695,6 +710,7 @@ impl Shard {
             is_of_mount: Cell::new(false),
             reads_samples: Cell::new(false),
             token: None,
+            passed: PassedHeaders::default(),
             version: None,
             judged_tags: None,
             extends: false,
@@ -736,9 +752,9 @@ impl Shard {
     }
 
     /// Resolves an S3 bucket name to the bucket that stores its objects: its `backend_bck`, if it has one.
-    pub fn bucket_by_name(&self, name: &BucketName) -> Result<Option<Bucket>, ClusterError> {
+    pub fn bucket_by_name(&self, name: &BucketName) -> Option<Bucket> {
         let view = self.view();
-        Ok(view.bmd.by_name(name)?.map(|(bucket, _)| view.behind(bucket).into_owned()))
+        view.bmd.by_name(name).map(|(bucket, _)| view.behind(bucket).into_owned())
     }
 
     /// Like [`Shard::bucket_by_name`], but asks the origins.

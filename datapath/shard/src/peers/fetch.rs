@@ -328,20 +328,20 @@ pub async fn have_copied(
     have_made(shard, grant, there, &asked, (bucket, name)).await
 }
 
-/// Asks the owner of a remote object to delete it, or one of its versions. `bucket` is the name in the S3 API.
+/// Asks the owner of a remote object to delete it, or one of its versions. `bucket` is the name in the S3 API, and
+/// `fields` are the client's condition and its headers for the origin.
 pub async fn have_deleted(
     shard: &Shard,
     grant: &Grant,
     there: &There,
     (bucket, name): (&BucketName, &ObjectName),
-    (version, if_match): (Option<&str>, Option<String>),
+    (version, fields): (Option<&str>, Vec<(&'static str, String)>),
 ) -> Result<Deleted, Failure> {
     let _turn = shard.links.turn(&there.owner)?;
     let (path, query) = (
         format!("/s3/{bucket}/{}", encoded(name.as_str())),
         format!("versionId={}", encoded(version.unwrap_or_default())),
     );
-    let fields = Vec::from_iter(if_match.map(|etags| ("If-Match", etags)));
     let (link, reply) = ask(
         shard,
         grant,

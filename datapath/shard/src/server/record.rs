@@ -155,7 +155,7 @@ fn names(request: &Request<'_>) -> Names {
     let (shard, head) = (request.shard, &request.head);
     if !weir_ais::claims(head.path) || request.is_virtual_hosted() {
         let Ok(op) = weir_s3::route(head, &shard.s3) else { return Names::default() };
-        let bucket = op.bucket().and_then(|name| shard.bucket_by_name(name).ok()?);
+        let bucket = op.bucket().and_then(|name| shard.bucket_by_name(name));
         let key = if let S3Op::Object { key, .. } = &op { Some(key.to_string()) } else { None };
         return Names {
             key: key.filter(|_| bucket.is_some()),

@@ -14,6 +14,7 @@ use crate::address::{Address, S3Config, address};
 use crate::attrs::ContentHeaders;
 use crate::documents::parse_tagging;
 use crate::error::{Result, S3Code, S3Error};
+use crate::known::is_beside_signature;
 use crate::render::quoted;
 use crate::request::RequestHead;
 use crate::tags::OBJECT_TAGS_MAX;
@@ -23,18 +24,6 @@ pub use parts::Parts;
 
 /// This text stands for the file's name in every field.
 const FILE_NAME: &str = "${filename}";
-
-/// The fields that become header fields of the PUT begin with one of these.
-const PASSED: [&str; 8] = [
-    "content-md5",
-    "x-amz-checksum-",
-    "x-amz-grant-",
-    "x-amz-meta-",
-    "x-amz-object-lock-",
-    "x-amz-server-side-encryption",
-    "x-amz-storage-class",
-    "x-amz-website-redirect-location",
-];
 
 /// The bucket of an upload by form. `None` for every other request.
 pub fn bucket<H: RequestHead + ?Sized>(head: &H, config: &S3Config) -> Option<BucketName> {
@@ -167,7 +156,8 @@ impl Form {
                 "tagging" => headers
                     .push(("x-amz-tagging", parse_tagging(value.as_bytes(), OBJECT_TAGS_MAX)?.to_text())),
                 name if ContentHeaders::NAMES.contains(&name)
-                    || PASSED.iter().any(|start| name.starts_with(start)) =>
+                    || name == "content-md5"
+                    || is_beside_signature(name) =>
                 {
                     headers.push((name, value.clone()));
                 }

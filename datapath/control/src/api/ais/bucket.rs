@@ -119,6 +119,9 @@ pub(super) async fn create(
     expect_guards_kept(core, &bucket, &props, asked)?;
     mirror::settable(core, &bucket, &props).await?;
     if !bucket.is_remote() {
+        if !dont_head {
+            core.keep_remote_name(&bucket).await.map_err(error::of)?;
+        }
         return create_own(core, bucket, props, asked).await;
     }
     if core.view().map_err(error::of)?.bmd.get(&bucket).is_some() {
@@ -245,11 +248,20 @@ pub(super) async fn delete(core: &ControlCore, bucket: Bucket, keep_md: bool, as
                 Unsupported::new("destroy", format!("{bucket} at its origin (evict it instead)")).into()
             );
         }
-        BucketDelete::Evict if keep_md => core.drop_copies(&bucket).await.map_err(error::of)?,
+        BucketDelete::Evict if keep_md || keeps_name_from_local(core, &bucket)? => {
+            core.drop_copies(&bucket).await.map_err(error::of)?
+        }
         BucketDelete::Destroy | BucketDelete::Evict => {
             core.destroy_bucket(bucket, Some(info.bid)).await.map_err(error::of)?;
         }
         BucketDelete::Objects(_) | BucketDelete::AtOrigin(_) | BucketDelete::Inventory { .. } => {}
     }
     Ok(ControlResponse::new(200))
+}
+
+/// Whether a local bucket would get the S3 requests of this remote one if the cluster forgot it.
+fn keeps_name_from_local(core: &ControlCore, remote: &Bucket) -> Result<bool, AisError> {
+    let (view, local) = (core.view().map_err(error::of)?, Bucket::global(Provider::Ais, remote.name.clone()));
+    let has_name = view.bmd.by_name(&remote.name).is_some_and(|(bucket, _)| bucket == remote);
+    Ok(has_name && remote.is_remote() && view.bmd.get(&local).is_some())
 }

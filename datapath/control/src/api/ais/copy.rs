@@ -34,17 +34,22 @@ pub(super) async fn begin(core: &ControlCore, order: CopyOrder, asked: &Asked<'_
     jobs::start_for(core, JobOrder::CopyObjects(Box::new(order)), asked).await
 }
 
+/// The source and the destination of a job that creates a missing destination.
+pub(super) fn buckets_of(order: &JobOrder) -> Option<(&Bucket, &Bucket)> {
+    match (order, order.copies()) {
+        (JobOrder::Sort(sort), _) if !sort.dry_run => Some((&sort.from, &sort.to)),
+        (_, Some(copy)) if !copy.dry_run => Some((&copy.from, &copy.to)),
+        _ => None,
+    }
+}
+
 /// The bucket to create before a job begins, if the job would create one that refuses its writes. A new destination has
 /// the properties of its source. This one has them too, except for the access mask.
 pub(super) fn writable_destination(
     view: &ClusterView,
     order: &JobOrder,
 ) -> Result<Option<(Bucket, BucketPropsPatch)>, AisError> {
-    let (from, to) = match (order, order.copies()) {
-        (JobOrder::Sort(sort), _) if !sort.dry_run => (&sort.from, &sort.to),
-        (_, Some(copy)) if !copy.dry_run => (&copy.from, &copy.to),
-        _ => return Ok(None),
-    };
+    let Some((from, to)) = buckets_of(order) else { return Ok(None) };
     let props = &view.bmd.expect(from)?.props;
     if from.is_remote() || view.bmd.get(to).is_some() || props.access.allows(Access::PUT) {
         return Ok(None);

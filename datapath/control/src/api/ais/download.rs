@@ -80,6 +80,7 @@ async fn checked(
         Some(info) => info,
         None => {
             on_creation(asked, &order.bucket)?;
+            core.keep_remote_name(&order.bucket).await.map_err(error::of)?;
             let props = BucketPropsPatch::new([], false)?;
             core.create_bucket(order.bucket.clone(), props).await.map_err(error::of)?
         }

@@ -132,6 +132,9 @@ async fn propose(
         )));
     }
     let _place = own_jobs::place(core, &id, &order).await?;
+    if let Some((_, to)) = copy::buckets_of(&order) {
+        core.keep_remote_name(to).await.map_err(error::of)?;
+    }
     if let Some((bucket, props)) = destination {
         match core.create_bucket(bucket, props).await {
             // Another job has created it meanwhile.

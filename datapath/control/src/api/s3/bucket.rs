@@ -2,12 +2,13 @@
 
 use weir_agreement::{Command, ControlError, Refused};
 use weir_cluster::{BucketInfo, BucketPropsPatch, DocumentsChange};
+use weir_s3::op::CreateBucket;
 use weir_s3::uploads::{BucketEntry, ListBuckets};
 use weir_s3::{S3Code, S3Error, Setting, check_new_bucket, documents};
-use weir_types::{Access, Bucket, BucketName, Provider};
+use weir_types::{Access, Bucket, BucketName, Class, Classified, Error, Provider};
 use weir_work::RemoteOrigin;
 
-use super::{Answer, Asked, rendered};
+use super::{Answer, Asked, origin_for, rendered};
 use crate::ControlResponse;
 use crate::core::ControlCore;
 
@@ -16,6 +17,12 @@ pub(super) async fn list_buckets(core: &ControlCore, query: &ListBuckets, asked:
     let _permit = asked.grant.require_listing().map_err(S3Error::of)?;
     let view = core.view().map_err(S3Error::of)?;
     let unknown = core.unknown_remote_buckets(None).await;
+    // The origins' lists do not have the regions of their buckets.
+    let has_one_region =
+        !unknown.iter().chain(view.bmd.iter().map(|(bucket, _)| bucket)).any(Bucket::has_s3_origin);
+    if query.region.is_some() && !has_one_region {
+        return Err(S3Error::not_implemented("listing the buckets of an origin by region"));
+    }
     let (query, grant, s3) = (query.clone(), asked.grant.clone(), core.config.s3.clone());
     rendered(core, move || {
         let known = view.bmd.iter().map(|(bucket, info)| (bucket, info.created_ns));
@@ -34,65 +41,155 @@ pub(super) async fn list_buckets(core: &ControlCore, query: &ListBuckets, asked:
             .iter()
             .map(|(bucket, created_ns)| BucketEntry { name: bucket.name.as_str(), created_ns: *created_ns })
             .collect();
-        query.render(&entries, &s3.owner, &s3.region)
+        query.render(&entries, &s3.owner, has_one_region.then_some(&s3.region))
     })
     .await
 }
 
-/// Creates an `ais://` bucket. If it exists already, this succeeds and changes nothing, as S3 does in the
-/// region that Weir reports to clients. The name of a remote bucket is refused: many clients create their bucket before
-/// each write, and their objects would stay in the cluster.
-pub(super) async fn create(core: &ControlCore, name: BucketName, asked: &Asked<'_>) -> Answer {
+/// Creates a bucket at the S3 origin, or in the cluster if the node has no cloud as its origin. A client that moves files
+/// into its new bucket expects the origin to get them.
+pub(super) async fn create(
+    core: &ControlCore,
+    name: BucketName,
+    op: &CreateBucket,
+    asked: &Asked<'_>,
+) -> Answer {
     let _permit = asked.grant.require_to_create(&name).map_err(S3Error::of)?;
     check_new_bucket(name.as_str())?;
     let tags = documents::parse_create_bucket(&asked.body)?;
-    let view = core.view().map_err(S3Error::of)?;
-    let made = Ok(ControlResponse::new(200).with("Location", format!("/{name}")));
-    let is_remote = match view.bmd.by_name(&name).map_err(S3Error::of)? {
-        None => add_from_origin(core, &name).await?,
-        Some((bucket, _)) if bucket.provider == Provider::Ais => return made,
-        Some(_) => true,
-    };
-    if is_remote {
-        return Err(S3Error::from(S3Code::BucketAlreadyOwnedByYou).with("BucketName", name.as_str()));
+    let known = core.view().map_err(S3Error::of)?.bmd.by_name(&name).map(|(bucket, _)| bucket.clone());
+    let made = ControlResponse::new(200).with("Location", format!("/{name}"));
+    let is_local = known.as_ref().is_some_and(|bucket| !bucket.is_remote());
+    if !is_local && create_at_origin(core, &name, known, op, asked).await? {
+        return Ok(made);
     }
-    let defaults = BucketPropsPatch::new([], false).map_err(S3Error::of)?;
+    if op.has_lock {
+        return Err(S3Error::not_implemented("object lock in a local bucket"));
+    }
     let bucket = Bucket::global(Provider::Ais, name);
-    match core.create_bucket(bucket.clone(), defaults).await {
+    origin_for(core, &bucket, asked)?;
+    // As in S3's region us-east-1, it is no error if the caller's bucket exists.
+    if is_local {
+        return Ok(made);
+    }
+    match core.create_bucket(bucket.clone(), BucketPropsPatch::new([], false).map_err(S3Error::of)?).await {
         Ok(info) if !tags.is_empty() => {
             let change = DocumentsChange::Set { bucket, bid: info.bid, document: tags.into() };
             core.raft.propose(Command::Documents(Box::new(change))).await.map_err(S3Error::of)?;
-            made
+            Ok(made)
         }
         // Another request may have created the bucket meanwhile.
-        Ok(_) | Err(ControlError::Refused(Refused::BucketExists(_))) => made,
+        Ok(_) | Err(ControlError::Refused(Refused::BucketExists(_))) => Ok(made),
         Err(e) => Err(S3Error::of(e)),
     }
 }
 
-/// Adds the origins' bucket with this name to the cluster. Returns whether they have one.
-async fn add_from_origin(core: &ControlCore, name: &BucketName) -> Result<bool, S3Error> {
-    let open = |error| {
-        let text = format!(
-            "cannot tell whether an origin has the bucket {name}: {error}. For a bucket in the cluster, run \
-             `weir create ais://{name}`"
-        );
-        S3Error::new(S3Code::ServiceUnavailable, text)
+/// Returns `false` if the node has no cloud as its origin. `known` is the cluster's remote bucket with this name.
+///
+/// The origin never gets the request for a bucket that it has: S3 would reset that bucket's ACL.
+async fn create_at_origin(
+    core: &ControlCore,
+    name: &BucketName,
+    known: Option<Bucket>,
+    op: &CreateBucket,
+    asked: &Asked<'_>,
+) -> Result<bool, S3Error> {
+    let exists = || S3Error::from(S3Code::BucketAlreadyOwnedByYou).with("BucketName", name.as_str());
+    let candidates = match known {
+        Some(bucket) => match core.look_at_origin(&bucket).await.map_err(|error| error.class()) {
+            Err(Class::Absent(_)) => vec![bucket],
+            _ => return Err(exists()),
+        },
+        None => {
+            if let Some(remote) = core.remote_bucket_named(name).await.map_err(S3Error::of)? {
+                core.add_remote(&remote).await.map_err(S3Error::of)?;
+                return Err(exists());
+            }
+            let providers = core.backend.remote_providers().into_iter();
+            providers.map(|provider| Bucket::global(provider, name.clone())).collect()
+        }
     };
-    let Some(remote) = core.remote_bucket_named(name).await.map_err(open)? else { return Ok(false) };
-    core.add_remote(&remote).await.map(|_| true).map_err(S3Error::of)
+    for bucket in candidates.iter().filter(|bucket| bucket.has_s3_origin()) {
+        if op.acl.is_shared() && asked.grant.require(Access::PATCH, bucket).is_err() {
+            let why = "an ACL for other accounts needs the admin permission on the bucket";
+            return Err(S3Error::new(S3Code::AccessDenied, why));
+        }
+        let passed = weir_s3::passed_for_creation(&asked.head);
+        let origin = RemoteOrigin { passed, ..RemoteOrigin::of(&*core.view().map_err(S3Error::of)?, bucket) };
+        let remote = core.backend.remote().map_err(S3Error::of)?;
+        if remote.create_remote_bucket(bucket, &origin, asked.body.to_vec()).await.map_err(S3Error::of)? {
+            return core.add_remote(bucket).await.map(|_| true).map_err(S3Error::of);
+        }
+    }
+    match candidates.iter().find(|bucket| !bucket.has_s3_origin()) {
+        None => Ok(false),
+        Some(bucket) => {
+            let why = format!(
+                "create {bucket} with the origin's own tools. For a bucket in the cluster, run `weir create ais://{name}`"
+            );
+            Err(S3Error::new(S3Code::NotImplemented, why))
+        }
+    }
 }
 
 /// Deletes an empty bucket.
-pub(super) async fn delete(core: &ControlCore, bucket: Bucket, info: &BucketInfo) -> Answer {
+pub(super) async fn delete(
+    core: &ControlCore,
+    bucket: Bucket,
+    info: &BucketInfo,
+    origin: &RemoteOrigin,
+) -> Answer {
+    if let Some(behind) = core.view().map_err(S3Error::of)?.bmd.behind(&bucket) {
+        let why = format!("{bucket} stands for {behind}: to remove only this name, run `weir rmb {bucket}`");
+        return Err(S3Error::new(S3Code::NotImplemented, why));
+    }
     if bucket.is_remote() {
-        return Err(S3Error::not_implemented("deleting a bucket of an origin"));
+        return delete_at_origin(core, bucket, info, origin).await;
     }
     let name = bucket.name.clone();
     match core.destroy_if_empty(bucket, info.bid).await.map_err(S3Error::of)? {
         true => Ok(ControlResponse::new(204)),
         false => Err(S3Error::from(S3Code::BucketNotEmpty).with("BucketName", name.as_str())),
     }
+}
+
+/// Deletes a bucket at its origin, and then its cached objects and its settings in the cluster.
+async fn delete_at_origin(
+    core: &ControlCore,
+    bucket: Bucket,
+    info: &BucketInfo,
+    origin: &RemoteOrigin,
+) -> Answer {
+    if !bucket.has_s3_origin() {
+        return Err(S3Error::not_implemented("deleting a bucket of an origin other than S3"));
+    }
+    // The origin would take the bucket for empty while its objects are pending.
+    if !core.view().map_err(S3Error::of)?.write_back.rules(&bucket).is_empty() {
+        let why = format!("{bucket} has a write-back rule: end it with `weir cache` first");
+        return Err(S3Error::new(S3Code::InvalidBucketState, why));
+    }
+    let deleted = core.backend.remote().map_err(S3Error::of)?.delete_remote_bucket(&bucket, origin).await;
+    let is_gone = matches!(deleted, Ok(()) | Err(Error { class: Class::Absent(_), .. }));
+    if is_gone && let Err(error) = core.destroy_bucket(bucket.clone(), Some(info.bid)).await {
+        tracing::warn!(
+            "{bucket} is deleted at its origin, but stays in the cluster until it is evicted: {error}"
+        );
+    }
+    deleted.map(|()| ControlResponse::new(204)).map_err(S3Error::of)
+}
+
+/// The region that an S3 origin names for its bucket, or else this server's own.
+pub(super) async fn region(
+    core: &ControlCore,
+    bucket: &Bucket,
+    origin: &RemoteOrigin,
+) -> Result<String, S3Error> {
+    let mut region = None;
+    if bucket.has_s3_origin() {
+        let remote = core.backend.remote().map_err(S3Error::of)?;
+        region = remote.remote_region(bucket, origin).await.map_err(S3Error::of)?;
+    }
+    Ok(region.unwrap_or_else(|| core.config.s3.region.clone()))
 }
 
 /// Sets the versioning state. Objects have only one version, so a request to suspend versioning is accepted.
@@ -108,10 +205,10 @@ pub(super) fn put_versioning(body: &[u8]) -> Answer {
 pub(crate) async fn setting_at_origin(
     core: &ControlCore,
     bucket: &Bucket,
+    origin: &RemoteOrigin,
     setting: Setting,
 ) -> Result<Option<Vec<u8>>, S3Error> {
     let name = setting.to_read_at_origin()?;
-    let origin = RemoteOrigin::of(&*core.view().map_err(S3Error::of)?, bucket);
     let remote = core.backend.remote().map_err(S3Error::of)?;
-    remote.remote_setting(bucket, &origin, name).await.map_err(S3Error::of)
+    remote.remote_setting(bucket, origin, name).await.map_err(S3Error::of)
 }

@@ -7,12 +7,17 @@ use weir_s3::{S3Code, S3Error, render};
 use weir_store::{Condition, Terms};
 use weir_types::policy::{Action, Need};
 use weir_types::{Access, Bucket, Deleted, NULL_VERSION};
+use weir_work::RemoteOrigin;
 
 use super::{Answer, Asked, document};
 use crate::core::ControlCore;
 
 /// Deletes up to 1000 objects. Each key has its own outcome, in the order of the request.
-pub(super) async fn objects(core: &ControlCore, bucket: &Bucket, caller: &Asked<'_>) -> Answer {
+pub(super) async fn objects(
+    core: &ControlCore,
+    (bucket, origin): (&Bucket, &RemoteOrigin),
+    caller: &Asked<'_>,
+) -> Answer {
     let request = parse_delete(&caller.body)?;
     let permitted = |DeleteTarget { name, version, conditions, .. }: &DeleteTarget| {
         let name = name.clone()?;
@@ -22,8 +27,9 @@ pub(super) async fn objects(core: &ControlCore, bucket: &Bucket, caller: &Asked<
         let need = Need::of(Access::DELETE_OBJECT, Action::DeleteObject).of_version(version.is_some());
         let _permit = caller.grant.require_object(need, bucket, name.as_str()).map_err(S3Error::of)?;
         match version.as_deref() {
+            // The shard passes headers and versions on to an origin. It has not found the bucket if they come here.
+            _ if !origin.passed.is_empty() => Err(S3Code::SlowDown.into()),
             None => Ok(name),
-            // The shard deletes the versions that an origin keeps. It has not found the bucket if they come here.
             Some(_) if bucket.origin_kind().is_some_and(|kind| kind.speaks_s3()) => {
                 Err(S3Code::SlowDown.into())
             }

@@ -8,7 +8,7 @@ use weir_s3::listing::{Entry, ListObjects, ListVersion, ListVersions, Page, Scop
 use weir_s3::{S3Error, STORAGE_CLASS_KEY};
 use weir_store::{ListQuery, Row, StoreError};
 use weir_types::{Bucket, Error, VersionsPage};
-use weir_work::RemoteOrigin;
+use weir_work::{RemoteOrigin, RemotePage, RemoteQuery};
 
 use super::{Answer, Asked, rendered};
 use crate::core::ControlCore;
@@ -35,7 +35,7 @@ struct Found {
 /// ListObjects, versions 1 and 2.
 pub(super) async fn objects(
     core: &Arc<ControlCore>,
-    bucket: &Bucket,
+    (bucket, origin): (&Bucket, &RemoteOrigin),
     query: &ListObjects,
     asked: &Asked<'_>,
 ) -> Answer {
@@ -43,7 +43,9 @@ pub(super) async fn objects(
     let new_id = || u64::from_le_bytes(runtime::random());
     let has_tokens = query.version == ListVersion::V2 && bucket.is_remote();
     let wait = has_tokens.then(|| query.wait.map_or_else(new_id, |wait| wait.id));
-    let found = find(core, bucket, (&query.scope, query.after()), wait, asked).await.map_err(S3Error::of)?;
+    let found = find(core, (bucket, origin), (&query.scope, query.after()), wait, asked)
+        .await
+        .map_err(S3Error::of)?;
     let (query, name, owner) = (query.clone(), bucket.name.clone(), core.config.s3.owner.clone());
     rendered(core, move || match wait.filter(|_| found.is_unfinished) {
         Some(id) => query.render_empty(name.as_str(), id, &owner),
@@ -55,7 +57,7 @@ pub(super) async fn objects(
 /// ListObjectVersions. Each object has one version, unless an origin lists more.
 pub(super) async fn versions(
     core: &Arc<ControlCore>,
-    bucket: &Bucket,
+    (bucket, origin): (&Bucket, &RemoteOrigin),
     query: &ListVersions,
     asked: &Asked<'_>,
 ) -> Answer {
@@ -63,14 +65,16 @@ pub(super) async fn versions(
         && bucket.origin_kind().is_some_and(|kind| kind.speaks_s3())
         && let Some(page) = core
             .overdue
-            .limit(bucket, Box::pin(versions_at_origin(core, bucket, query)))
+            .limit(bucket, Box::pin(versions_at_origin(core, (bucket, origin), query)))
             .await
             .map_err(S3Error::of)?
     {
         let (query, name, owner) = (query.clone(), bucket.name.clone(), core.config.s3.owner.clone());
         return rendered(core, move || query.render_versions(name.as_str(), &page, &owner)).await;
     }
-    let found = find(core, bucket, (&query.scope, query.after()), None, asked).await.map_err(S3Error::of)?;
+    let found = find(core, (bucket, origin), (&query.scope, query.after()), None, asked)
+        .await
+        .map_err(S3Error::of)?;
     let (query, name, owner) = (query.clone(), bucket.name.clone(), core.config.s3.owner.clone());
     rendered(core, move || query.render(name.as_str(), &found.page(), &owner)).await
 }
@@ -78,18 +82,18 @@ pub(super) async fn versions(
 /// `None` if the origin lists no versions. Only the origin can give a pending change its version ID, so the page waits for it.
 async fn versions_at_origin(
     core: &ControlCore,
-    bucket: &Bucket,
+    (bucket, origin): (&Bucket, &RemoteOrigin),
     query: &ListVersions,
 ) -> Result<Option<VersionsPage>, ControlError> {
-    let (origin, prefix) = (RemoteOrigin::of(&*core.view()?, bucket), &query.scope.prefix);
+    let prefix = &query.scope.prefix;
     let mut changed = core.changed_keys(bucket, prefix).await?;
     changed.retain(|key| *key >= query.key_marker);
-    let page = core.backend.remote()?.remote_versions(bucket, &origin, query.query()).await?;
+    let page = core.backend.remote()?.remote_versions(bucket, origin, query.query()).await?;
     if page.is_none() || changed.is_empty() {
         return Ok(page);
     }
     core.await_arrival(bucket, prefix, changed).await?;
-    Ok(core.backend.remote()?.remote_versions(bucket, &origin, query.query()).await?)
+    Ok(core.backend.remote()?.remote_versions(bucket, origin, query.query()).await?)
 }
 
 impl Listed {
@@ -117,20 +121,31 @@ impl Found {
 /// `wait` is the ID of the search for this page, if the client may get an empty page meanwhile.
 async fn find(
     core: &Arc<ControlCore>,
-    bucket: &Bucket,
+    (bucket, origin): (&Bucket, &RemoteOrigin),
     (scope, after): (&Scope, Option<&str>),
     wait: Option<u64>,
     asked: &Asked<'_>,
 ) -> Result<Found, ControlError> {
-    if scope.max_keys == 0 {
-        return Ok(Found::default());
-    }
     let query = ListQuery {
         prefix: scope.prefix.clone(),
         start_after: after.unwrap_or_default().to_owned(),
         delimiter: scope.delimiter.clone().unwrap_or_default(),
-        limit: scope.max_keys,
+        limit: scope.max_keys.max(1),
     };
+    // The origin judges the client's headers, so neither a stored page nor another client's request will do.
+    let mut own_page = None;
+    if !origin.passed.is_empty() {
+        let query = RemoteQuery { origin: origin.clone(), list: query.clone(), ..RemoteQuery::default() };
+        let page = async { Ok::<_, ControlError>(core.backend.remote()?.remote_page(bucket, &query).await?) };
+        own_page = Some(core.overdue.limit(bucket, Box::pin(page)).await?);
+    }
+    if scope.max_keys == 0 {
+        return Ok(Found::default());
+    }
+    let is_complete = asked.inventory().is_none() && core.view()?.write_back.rules(bucket).is_empty();
+    if let Some(page) = own_page.filter(|_| is_complete) {
+        return Ok(page.into());
+    }
     if bucket.is_listed_by_origin(&query.prefix) {
         return remote(core, bucket, &query, wait, asked).await;
     }
@@ -175,17 +190,23 @@ async fn remote(
             None => return Ok(Found { is_unfinished: true, ..Found::default() }),
         },
     };
-    let entries = page.entries.into_iter().map(|e| Listed {
-        size: e.size,
-        mtime_ns: e.modified_ns.unwrap_or(0),
-        etag: e.etag.unwrap_or_default(),
-        storage_class: e.storage_class,
-        key: e.name.into(),
-    });
-    Ok(Found {
-        entries: entries.collect(),
-        prefixes: page.common_prefixes,
-        truncated: page.more,
-        is_unfinished: false,
-    })
+    Ok(page.into())
+}
+
+impl From<RemotePage> for Found {
+    fn from(page: RemotePage) -> Self {
+        let entries = page.entries.into_iter().map(|e| Listed {
+            size: e.size,
+            mtime_ns: e.modified_ns.unwrap_or(0),
+            etag: e.etag.unwrap_or_default(),
+            storage_class: e.storage_class,
+            key: e.name.into(),
+        });
+        Self {
+            entries: entries.collect(),
+            prefixes: page.common_prefixes,
+            truncated: page.more,
+            is_unfinished: false,
+        }
+    }
 }

@@ -10,10 +10,13 @@ use std::sync::Arc;
 use weir_agreement::runtime;
 use weir_auth::{Denied, Grant, Permit};
 use weir_cluster::BucketInfo;
+use weir_http::Head;
 use weir_jobs::Stage;
 use weir_s3::render::CONTENT_TYPE;
 use weir_s3::{BucketOp, S3Code, S3Error, S3Op, bucket_documents, documents, render};
-use weir_types::{Bucket, BucketName, Class, Classified, Provider, Reason};
+use weir_types::policy::Need;
+use weir_types::{Access, Bucket, BucketName, Class, Classified, PassedHeaders, Provider, Reason};
+use weir_work::RemoteOrigin;
 
 pub(super) use bucket::setting_at_origin;
 
@@ -37,21 +40,25 @@ pub(crate) async fn answer(core: &Arc<ControlCore>, op: S3Op, asked: &Asked<'_>)
     answered.unwrap_or_else(|e| error_response(core, &e, asked))
 }
 
-/// Answers the permitted HeadBucket of a known bucket.
-pub(crate) fn from_view(core: &ControlCore, op: &S3Op, grant: &Grant) -> Option<ControlResponse> {
+/// Answers the permitted HeadBucket of a known bucket, unless an S3 origin has a say.
+pub(crate) fn from_view(
+    core: &ControlCore,
+    op: &S3Op,
+    request: &Head<'_>,
+    grant: &Grant,
+) -> Option<ControlResponse> {
     let S3Op::Bucket { bucket: name, op: op @ BucketOp::Head } = op else { return None };
     let view = core.view().ok()?;
-    let (named, _) = view.bmd.by_name(name).ok()??;
+    let (named, _) = view.bmd.by_name(name)?;
     let bucket = view.behind(named);
     permitted(&bucket, view.bmd.get(&bucket)?, op, grant).ok()?;
-    Some(head(core, &bucket))
+    weir_s3::passed(request, &core.config.s3, &bucket, || false).ok()?;
+    (!bucket.has_s3_origin()).then(|| head(&bucket, &core.config.s3.region))
 }
 
 /// The answer to HeadBucket. It names the bucket with the objects, because several providers can have one name.
-fn head(core: &ControlCore, bucket: &Bucket) -> ControlResponse {
-    ControlResponse::new(200)
-        .with("x-amz-bucket-region", core.config.s3.region.as_str())
-        .with("Weir-Bucket", bucket.to_string())
+fn head(bucket: &Bucket, region: &str) -> ControlResponse {
+    ControlResponse::new(200).with("x-amz-bucket-region", region).with("Weir-Bucket", bucket.to_string())
 }
 
 /// The response to a refused request. The shard adds the headers that identify it (`x-amz-request-id`,
@@ -84,26 +91,33 @@ async fn rendered(core: &ControlCore, render: impl FnOnce() -> Vec<u8> + Send + 
 }
 
 async fn on_bucket(core: &Arc<ControlCore>, name: BucketName, op: BucketOp, asked: &Asked<'_>) -> Answer {
-    if let BucketOp::Create(_) = op {
-        return bucket::create(core, name, asked).await;
+    if let BucketOp::Create(create) = &op {
+        return bucket::create(core, name, create, asked).await;
     }
     let (bucket, info) = find(core, &name, &op, asked).await?;
-    if let Some(setting) = op.setting_of_origin().filter(|_| bucket.is_remote())
-        && let Some(xml) = bucket::setting_at_origin(core, &bucket, setting).await?
-    {
-        return Ok(document(xml));
+    let origin = origin_for(core, &bucket, asked)?;
+    // Clients read the ACL to learn whether a bucket exists, so an origin without ACLs does not fail the request.
+    let is_of_origin = bucket.has_s3_origin() || bucket.is_remote() && op != BucketOp::GetAcl;
+    if let Some(setting) = op.setting_of_origin().filter(|_| is_of_origin) {
+        match (bucket::setting_at_origin(core, &bucket, &origin, setting).await?, &op) {
+            (Some(xml), _) => return Ok(document(xml)),
+            (None, BucketOp::Document(kind, ..)) => return Err(bucket_documents::absent(*kind)),
+            (None, _) => {}
+        }
     }
     match op {
         BucketOp::Create(_) => Err(S3Code::InternalError.into()),
-        BucketOp::Delete => bucket::delete(core, bucket, &info).await,
-        BucketOp::Head => Ok(head(core, &bucket)),
-        BucketOp::GetLocation => Ok(document(render::location(&core.config.s3.region))),
+        BucketOp::Delete => bucket::delete(core, bucket, &info, &origin).await,
+        BucketOp::Head => Ok(head(&bucket, &bucket::region(core, &bucket, &origin).await?)),
+        BucketOp::GetLocation => {
+            Ok(document(render::location(&bucket::region(core, &bucket, &origin).await?)))
+        }
         BucketOp::GetVersioning => Ok(document(render::versioning(None))),
         BucketOp::PutVersioning(_) => bucket::put_versioning(&asked.body),
-        BucketOp::ListObjects(query) => list::objects(core, &bucket, &query, asked).await,
-        BucketOp::ListVersions(query) => list::versions(core, &bucket, &query, asked).await,
-        BucketOp::ListUploads(query) => uploads::list(core, &bucket, &query).await,
-        BucketOp::DeleteObjects(_) => delete::objects(core, &bucket, asked).await,
+        BucketOp::ListObjects(query) => list::objects(core, (&bucket, &origin), &query, asked).await,
+        BucketOp::ListVersions(query) => list::versions(core, (&bucket, &origin), &query, asked).await,
+        BucketOp::ListUploads(query) => uploads::list(core, (&bucket, &origin), &query).await,
+        BucketOp::DeleteObjects(_) => delete::objects(core, (&bucket, &origin), asked).await,
         BucketOp::GetAcl => Ok(document(render::private_acl(&core.config.s3.owner))),
         BucketOp::PutAcl(..) => {
             documents::parse_acl(&asked.body, &core.config.s3.owner)?;
@@ -137,7 +151,7 @@ async fn find(
     asked: &Asked<'_>,
 ) -> Result<(Bucket, BucketInfo), S3Error> {
     let missing = || S3Error::no_such_bucket(name.as_str());
-    let known = core.view().map_err(S3Error::of)?.bmd.by_name(name).map_err(S3Error::of)?.is_some();
+    let known = core.view().map_err(S3Error::of)?.bmd.by_name(name).is_some();
     if !known {
         // A caller without this right must not trigger a request to an origin, nor learn its answer.
         let at = |provider| permit(op, &Bucket::global(provider, name.clone()), &asked.grant);
@@ -152,25 +166,46 @@ async fn find(
         deleted.iter().flatten().flat_map(|asked| &asked.objects).find_map(|it| it.name.as_ref().ok());
     let below = first.map_or(prefix(op), |key| key.as_str());
     let found = match core.find_by_name(name, below).await {
-        // Clients create a bucket after a 404, and CreateBucket accepts a name that only another account has.
-        Err(error) if below.is_empty() && error.class() == Class::Refused(Reason::Forbidden) => {
-            match core.remote_bucket_named(name).await {
-                Ok(None) => None,
-                _ => return Err(S3Error::of(error)),
-            }
+        Err(error) if error.class() == Class::Refused(Reason::Forbidden) => {
+            Some(find_as_payer(core, name, asked).await.ok_or_else(|| S3Error::of(error))?)
         }
         found => found.map_err(S3Error::of)?,
     };
     let (mut bucket, mut info) = found.ok_or_else(missing)?;
     let behind = Some(core.view().map_err(S3Error::of)?.behind(&bucket).into_owned())
         .filter(|behind| *behind != bucket);
-    // DeleteBucket removes the `ais://` bucket itself, not the remote bucket that it may stand for.
+    // DeleteBucket never reaches the remote bucket that an `ais://` bucket stands for.
     if let Some(behind) = behind.filter(|_| !matches!(op, BucketOp::Delete)) {
         info = core.bucket(&behind, false).await.map_err(S3Error::of)?;
         bucket = behind;
     }
     permitted(&bucket, &info, op, &asked.grant)?;
     Ok((bucket, info))
+}
+
+/// Finds and adds a bucket whose origin denies the lookup unless the caller agrees to pay.
+async fn find_as_payer(
+    core: &ControlCore,
+    name: &BucketName,
+    asked: &Asked<'_>,
+) -> Option<(Bucket, BucketInfo)> {
+    for provider in core.backend.remote_providers() {
+        let bucket = Bucket::global(provider, name.clone());
+        if let Ok(origin) = origin_for(core, &bucket, asked)
+            && origin.passed.has(PassedHeaders::PAYER)
+            && core.backend.remote().ok()?.remote_head(&bucket, &origin).await.is_ok()
+        {
+            return core.add_remote(&bucket).await.ok().map(|info| (bucket, info));
+        }
+    }
+    None
+}
+
+/// The bucket's origin, with the request's headers for it. Fails if the bucket cannot honor one of these headers.
+fn origin_for(core: &ControlCore, bucket: &Bucket, asked: &Asked<'_>) -> Result<RemoteOrigin, S3Error> {
+    let is_admin = || asked.grant.require(Access::PATCH, bucket).is_ok();
+    let passed = weir_s3::passed(&asked.head, &core.config.s3, bucket, is_admin)?;
+    Ok(RemoteOrigin { passed, ..RemoteOrigin::of(&*core.view().map_err(S3Error::of)?, bucket) })
 }
 
 /// The prefix of a listing. Empty for other operations.
@@ -188,6 +223,10 @@ fn prefix(op: &BucketOp) -> &str {
 fn permit(op: &BucketOp, bucket: &Bucket, grant: &Grant) -> Result<Permit, Denied> {
     let access = op.need();
     match op {
+        // The right to remove buckets from the cluster does not cover those of an origin.
+        BucketOp::Delete if bucket.is_remote() => {
+            grant.require(Need { access: Access::PATCH, ..access }, bucket)
+        }
         BucketOp::Delete => grant.require_to_remove(access, bucket),
         BucketOp::ListObjects(query) => grant.require_below(access, bucket, &query.scope.prefix),
         BucketOp::ListVersions(query) => grant.require_below(access, bucket, &query.scope.prefix),

@@ -10,7 +10,7 @@ use weir_agreement::{ControlError, runtime};
 use weir_s3::uploads::{ListUploads, NO_LOCAL_ID, UploadEntry};
 use weir_s3::{S3Code, S3Error};
 use weir_store::CommitId;
-use weir_types::Bucket;
+use weir_types::{Bucket, Error};
 use weir_work::{RemoteOrigin, Upload};
 
 use super::{Answer, rendered};
@@ -19,7 +19,11 @@ use crate::core::ControlCore;
 /// The cluster lists its own uploads without the origin's after this time.
 const ORIGIN_WAIT: Duration = Duration::from_secs(10);
 
-pub(super) async fn list(core: &ControlCore, bucket: &Bucket, query: &ListUploads) -> Answer {
+pub(super) async fn list(
+    core: &ControlCore,
+    (bucket, origin): (&Bucket, &RemoteOrigin),
+    query: &ListUploads,
+) -> Answer {
     // The upload of a valid ID may have ended since the last page.
     let is_valid = |id: &str| match id.split_once('.').filter(|_| bucket.is_remote()) {
         Some((local, _)) => local == NO_LOCAL_ID || CommitId::parse(local.as_bytes()).is_some(),
@@ -29,7 +33,8 @@ pub(super) async fn list(core: &ControlCore, bucket: &Bucket, query: &ListUpload
         let text = format!("upload-id-marker: expected the ID of an upload, got {id:?}");
         return Err(S3Error::new(S3Code::InvalidArgument, text));
     }
-    let mut uploads = Box::pin(all(core, bucket, &query.scope.prefix)).await.map_err(S3Error::of)?;
+    let mut uploads =
+        Box::pin(all(core, (bucket, origin), &query.scope.prefix)).await.map_err(S3Error::of)?;
     let (query, name, owner) = (query.clone(), bucket.name.clone(), core.config.s3.owner.clone());
     rendered(core, move || {
         uploads.sort_by(|a, b| (&a.key, &a.id).cmp(&(&b.key, &b.id)));
@@ -44,22 +49,32 @@ pub(super) async fn list(core: &ControlCore, bucket: &Bucket, query: &ListUpload
 }
 
 /// At least the uploads below a prefix, with the IDs that clients use.
-async fn all(core: &ControlCore, bucket: &Bucket, prefix: &str) -> Result<Vec<Upload>, ControlError> {
+async fn all(
+    core: &ControlCore,
+    (bucket, origin): (&Bucket, &RemoteOrigin),
+    prefix: &str,
+) -> Result<Vec<Upload>, ControlError> {
     let view = core.view()?;
     let at_origin = async {
-        let remote = core
-            .backend
-            .remote()
-            .ok()
-            .filter(|_| bucket.origin_kind().is_some_and(|kind| kind.speaks_s3()))?;
-        let origin = RemoteOrigin::of(&view, bucket);
+        if !bucket.has_s3_origin() {
+            return Ok(None);
+        }
         let listed =
-            runtime::timeout(ORIGIN_WAIT, remote.remote_uploads(bucket, &origin, prefix)).await.ok()?;
+            runtime::timeout(ORIGIN_WAIT, core.backend.remote()?.remote_uploads(bucket, origin, prefix))
+                .await;
         listed
-            .inspect_err(|error| tracing::debug!("the origin of {bucket} has listed no uploads: {error}"))
-            .ok()
+            .unwrap_or_else(|_| Err(Error::unavailable(format!("no response in {ORIGIN_WAIT:?}"))))
+            .map(Some)
     };
     let (own, at_origin) = join(core.uploads(bucket), at_origin).await;
+    let at_origin = match at_origin {
+        // Only the origin can judge the client's headers.
+        Err(error) if origin.passed.is_empty() => {
+            tracing::debug!("the origin of {bucket} has listed no uploads: {error}");
+            None
+        }
+        listed => listed?,
+    };
     let overlaps = |other: &str| other.starts_with(prefix) || prefix.starts_with(other);
     let writes_back = view.write_back.rules(bucket).iter().any(|rule| overlaps(rule.prefix.as_str()));
     let mut own = match own {

@@ -202,9 +202,9 @@ fn remote_buckets_have_their_own_names() {
     assert!(node.handle.view().bmd.get(&aws("far")).is_some());
     error(&node, "DELETE /far", "", 501, "NotImplemented");
     error(&node, "PUT /far", "", 409, "BucketAlreadyOwnedByYou");
-    // Two providers have a bucket of this name, and this API cannot distinguish them.
+    // A local bucket of this name leaves the S3 requests to the remote one.
     node.ok("POST /v1/buckets/far?provider=ais", &super::action("create-bck", "null"));
-    error(&node, "GET /far", "", 400, "InvalidBucketName");
+    assert_eq!(texts(&node.get("GET /far", "").1, "Key"), ["a", "b"]);
     node.memory.origin_down.store(true, std::sync::atomic::Ordering::Relaxed);
     error(&node, "GET /unknown", "", 503, "ServiceUnavailable");
 }

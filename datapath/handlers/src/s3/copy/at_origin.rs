@@ -11,6 +11,7 @@ use weir_shard::http::answer::Answer;
 use weir_shard::object::place::{Located, Place};
 use weir_shard::object::source;
 use weir_shard::object::uploads::Upload;
+use weir_types::PassedHeaders;
 
 use super::{attrs_of_copy, need_to_read, of_copy};
 use crate::s3::errors::Refusal;
@@ -44,6 +45,7 @@ impl S3<'_, '_> {
         let call = CopyCall {
             replaces_metadata: op.replace.is_some(),
             replaces_tags: op.replace_tags.is_some() || is_judged,
+            copies_annotations: op.copies_annotations,
             checksum: op.checksum.map(FlexibleKind::kind),
             early: early.clone(),
             ..CopyCall::of(source)
@@ -83,7 +85,11 @@ impl S3<'_, '_> {
             Located::Here(place) => &place.bucket,
             Located::There(there) => &there.bucket,
         };
-        if bucket.origin_kind() != Some(kind) {
+        // The origin would charge for the source too, and cannot judge the owner of a bucket that is not S3's.
+        let pays_for_more = self.payer(&to.bucket, &to.name) != self.payer(bucket, &source.key);
+        let lacks_judge =
+            !kind.speaks_s3() && self.request.head.header(PassedHeaders::SOURCE_OWNER).is_some();
+        if bucket.origin_kind() != Some(kind) || pays_for_more || lacks_judge {
             return Ok(None);
         }
         let version = versions::at_origin(bucket, source.version.as_deref())?;

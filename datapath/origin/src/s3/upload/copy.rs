@@ -80,6 +80,9 @@ fn describe_copy(ask: &mut Ask<'_>, call: &CopyCall) {
     if call.replaces_tags {
         ask.header("x-amz-tagging-directive", "REPLACE");
     }
+    if let Some(copies) = call.copies_annotations {
+        ask.header("x-amz-object-annotation-directive", if copies { "COPY" } else { "EXCLUDE" });
+    }
     if let Some(name) = call.checksum.and_then(checksums::algorithm) {
         ask.header(ALGORITHM, name);
     }

@@ -21,7 +21,10 @@ pub(crate) fn risk(
     let ObjectHeaders { content, user: _, tags, storage_class, encryption, acl, lock } = headers;
     let ContentHeaders { content_type: _, cache_control: _, disposition: _, encoding, language: _, expires } =
         content;
-    if place.version().is_some() || *conditions != ChangeConditions::default() && !place.is_of_mount() {
+    if place.version().is_some()
+        || !place.passed.is_empty()
+        || *conditions != ChangeConditions::default() && !place.is_of_mount()
+    {
         return Risk::NeedsOrigin;
     }
     // The date may pass while the change is pending.

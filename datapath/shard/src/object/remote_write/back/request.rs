@@ -1,6 +1,7 @@
 //! Keeps the fields of a client's request in a record, until the origin gets them.
 
 use weir_origin::ObjectHeaders;
+use weir_s3::attrs::Acl;
 use weir_store::Record;
 use weir_types::{ChecksumKind, CustomMeta, CustomMetaError, reserved, tag_pairs, tags_text};
 
@@ -12,7 +13,6 @@ const ENCRYPTION: [&str; 4] = [
     "x-amz-server-side-encryption-context",
     "x-amz-server-side-encryption-bucket-key-enabled",
 ];
-const ACLS: [&str; 2] = ["bucket-owner-read", "bucket-owner-full-control"];
 const ACL: &str = "acl";
 const CHECKSUM: &str = "checksum";
 
@@ -48,7 +48,7 @@ pub(in crate::object::remote_write) fn headers_of(record: &Record) -> (ObjectHea
     let headers = ObjectHeaders {
         encryption: fields(&ENCRYPTION),
         lock: fields(&weir_s3::LOCK_HEADERS),
-        acl: value(ACL).and_then(|acl| ACLS.into_iter().find(|known| *known == acl)),
+        acl: value(ACL).and_then(|acl| Acl::from_name(&acl)?.for_origin()),
         ..remote_write::headers(custom, content, custom.tags().to_owned(), class)
     };
     (headers, value(CHECKSUM).and_then(|kind| ChecksumKind::parse(&kind)))
