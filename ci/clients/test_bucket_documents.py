@@ -7,6 +7,7 @@ import pytest
 from harness import data
 from harness.files import found
 from harness.losses import until
+from harness.minio import direct
 from harness.origin import Origin
 
 pytest.importorskip("boto3")
@@ -23,7 +24,7 @@ def team(assemble):
     origin.make("far", "x", 10)
     team = Team(assemble("documents", hosts=3, shards=1, tokens=True, token_key=TOKEN_KEY, origins=[origin.url]).nodes)
     team.add("labeller", "--write", "ais://forms/in/")
-    team.must("PUT", "/s3/forms", b"")
+    team.create("forms")
     yield team
     origin.stop()
 
@@ -73,7 +74,7 @@ def test_rules_expire_their_objects_and_uploads_and_no_others(team, s3, kind, pr
 
 def test_an_object_that_is_overwritten_during_an_expiry_stays(team, s3):
     team.weir("s3", "set", "day_seconds=1")
-    s3.create_bucket(Bucket="raced")
+    team.create("raced")
     all_names = [f"{n:04}" for n in range(400)]
     for name in all_names:
         team.must("PUT", f"/s3/raced/{name}", b"old")
@@ -88,8 +89,8 @@ def test_an_object_that_is_overwritten_during_an_expiry_stays(team, s3):
     assert names(s3, "raced") == set(all_names[::2])
 
 
-def test_the_answers_that_terraform_compares_with_its_plan(s3):
-    tags = [{"Key": "team", "Value": "vision"}]
+def test_the_answers_that_terraform_compares_with_its_plan(node):
+    s3, tags = direct(node.url), [{"Key": "team", "Value": "vision"}]
     s3.create_bucket(Bucket="planned", CreateBucketConfiguration={"Tags": tags})
     assert s3.get_bucket_tagging(Bucket="planned")["TagSet"] == tags
     s3.put_bucket_lifecycle_configuration(Bucket="planned", LifecycleConfiguration=rules({"Filter": {}, "Expiration": {"Days": 9}}))
@@ -110,7 +111,7 @@ def test_rules_that_cannot_be_kept_are_refused(team, s3):
 def test_a_site_that_a_rule_names_may_read_answers_and_errors(team, s3, bucket, name):
     s3.put_object(Bucket="forms", Key="x", Body=b"0123456789")
     rule = {"AllowedOrigins": ["https://*.example"], "AllowedMethods": ["GET"], "AllowedHeaders": ["range"], "ExposeHeaders": ["ETag"]}
-    s3.put_bucket_cors(Bucket=bucket, CORSConfiguration={"CORSRules": [rule]})
+    team.weir("bucket", "cors", "set", f"{'s3' if bucket == 'far' else 'ais'}://{bucket}", json.dumps({"CORSRules": [rule]}))
     for node in range(3):
         def preflight(site, method, header, node=node):
             asked = [("Origin", site), ("Access-Control-Request-Method", method), ("Access-Control-Request-Headers", header)]
@@ -184,7 +185,7 @@ def test_content_that_a_browser_would_run_is_put_into_a_sandbox(team, s3):
 
 
 def test_weir_sets_and_shows_each_document_in_the_form_of_the_aws_command(team, s3):
-    s3.create_bucket(Bucket="shown")
+    team.create("shown")
     deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:DeleteObject", "Resource": "arn:aws:s3:::shown/*"}
     for kind, document, read in [
         ("policy", {"Statement": [deny]}, lambda: json.loads(s3.get_bucket_policy(Bucket="shown")["Policy"])),

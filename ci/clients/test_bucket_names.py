@@ -1,4 +1,4 @@
-"""The S3 API has no providers, so a bucket of the cluster can hide one of an origin. CreateBucket never makes such a bucket."""
+"""The S3 API has no providers, so a bucket of the cluster could hide one of an origin. A new bucket never does."""
 
 import http.server
 import json
@@ -11,6 +11,8 @@ from harness.node import binary
 from harness.programs import program
 from harness.readers import wait_for
 from harness.wire import once
+
+CREATE = b'{"action": "create-bck"}'
 
 
 class Handler(http.server.BaseHTTPRequestHandler):
@@ -35,6 +37,12 @@ class Handler(http.server.BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(body)
 
+    def do_PUT(self):
+        self.server.created.append(self.path.strip("/"))
+        self.send_response(200)
+        self.send_header("Content-Length", 0)
+        self.end_headers()
+
     do_HEAD = do_GET
 
 
@@ -45,6 +53,7 @@ class Lookups(http.server.ThreadingHTTPServer):
     def __init__(self):
         super().__init__(("127.0.0.1", 0), Handler)
         self.url, self.lookups, self.listed, self.asked = f"http://127.0.0.1:{self.server_port}", {}, [], []
+        self.created = []
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
 
@@ -88,26 +97,29 @@ def page_with(node, bucket):
 
 
 @pytest.mark.parametrize("name, lookups, lists, status, made", [
-    ("nowhere", (404, 404), (None, None), 200, ["ais"]),
+    ("nowhere", (404, 404), (None, None), 200, ["aws"]),
     ("at-first", (200, 404), (None, None), 409, ["aws"]),
     ("at-second", (404, 200), (None, None), 409, ["aws"]),
     ("behind-failing", (500, 200), (None, None), 409, ["aws"]),
     ("failing", (404, 500), ([], []), 503, []),
     ("silent", (None, 404), ([], []), 503, []),
     ("only-listed", (403, 404), (["only-listed"], []), 409, ["aws"]),
-    ("of-another-account", (403, 404), (["ours"], []), 200, ["ais"]),
-    ("never-listed", (403, 404), (None, ["ours"]), 503, []),
-    ("none-listed", (403, 403), ([], []), 503, []),
+    ("of-another-account", (403, 404), (["ours"], []), 200, ["aws"]),
+    ("never-listed", (403, 404), (None, ["ours"]), 403, []),
+    ("none-listed", (403, 403), ([], []), 403, []),
 ])
 def test_a_bucket_is_created_only_if_no_origin_has_its_name(two, servers, name, lookups, lists, status, made):
     for server, lookup, listed in zip(servers, lookups, lists, strict=True):
         server.lookups[name], server.listed = lookup, listed
     answer = once(two.port, "PUT", f"/{name}")
     assert (answer.status, providers(two, name)) == (status, made), answer
-    if status == 503:
-        assert f"weir create ais://{name}".encode() in answer.body
-        weir(two, "create", f"ais://{name}")
-        assert once(two.port, "PUT", f"/{name}").status == 200
+    assert [name in server.created for server in servers] == [status == 200, False]
+    if not made:
+        create = "POST", f"/v1/buckets/{name}?provider=ais"
+        refused = once(two.port, *create, CREATE)
+        assert refused.status >= 400 and b"could hide" in refused.body, refused
+        assert once(two.port, create[0], create[1] + "&dont_head_remote_bck=true", CREATE).status == 200
+        assert (once(two.port, "PUT", f"/{name}").status, providers(two, name)) == (200, ["ais"])
 
 
 def test_a_caller_that_may_create_no_bucket_causes_no_lookup(start, servers):
@@ -130,12 +142,31 @@ def test_rclone_writes_to_an_unused_bucket_of_the_origin(tier, origin, tmp_path)
 @pytest.mark.parametrize("read", ["ls", "head"])
 def test_a_read_of_a_remote_bucket_leaves_the_name_to_the_older_bucket(tier, origin, read):
     name = f"older-{read}"
-    assert once(tier.port, "PUT", f"/{name}").status == once(tier.port, "PUT", f"/{name}/o", b"own").status == 200
+    weir(tier, "create", f"ais://{name}")
+    assert once(tier.port, "PUT", f"/{name}/o", b"own").status == 200
     origin.make(name, "o", 0)
     weir(tier, read, f"s3://{name}/o")
     assert sorted(providers(tier, name)) == ["ais", "aws"]
     assert once(tier.port, "GET", f"/{name}/o").body == b"own"
     assert f"ais://{name} hides s3://{name} from S3 clients" in page_with(tier, f"s3://{name}")
+
+
+@pytest.mark.parametrize("way", ["create", "known", "copy", "rename"])
+def test_a_new_local_bucket_leaves_the_name_to_the_remote_bucket(tier, origin, way):
+    name = f"taken-{way}"
+    origin.make(name, "o", 3)
+    if way == "known":
+        weir(tier, "ls", f"s3://{name}")
+    if way in ("copy", "rename"):
+        weir(tier, "create", f"ais://{name}-source")
+        weir(tier, "cp" if way == "copy" else "mv", f"ais://{name}-source", f"ais://{name}")
+    else:
+        weir(tier, "create", f"ais://{name}")
+    for key in "before", "after":
+        assert once(tier.port, "PUT", f"/{name}/{key}", b"new").status == 200
+        assert (once(origin.port, "GET", f"/{name}/{key}").body, len(once(tier.port, "GET", f"/{name}/o").body)) == (b"new", 3)
+        assert once(tier.port, "DELETE", f"/v1/buckets/{name}?provider=aws", b'{"action": "evict-remote-bck"}').status == 200
+    assert sorted(providers(tier, name)) == ["ais", "aws"]
 
 
 def test_a_bucket_may_stand_for_the_remote_bucket_of_its_own_name(tier, origin):

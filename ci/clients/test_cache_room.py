@@ -19,7 +19,7 @@ def small_node(base, origin, size):
         node = Node(base, mountpath_dirs=[disk / "mp"], origins=[origin.url])
         node.start()
         try:
-            assert ask(node.port, "PUT", "/s3/own").status == 200
+            weir(node.url, "create", "ais://own")
             yield node
         finally:
             node.stop()

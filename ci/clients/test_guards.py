@@ -69,7 +69,8 @@ def denial(actions, resource, **condition):
 
 
 def enact(team, bucket, *statements):
-    return team.must("PUT", f"/s3/{bucket}?policy", {"Version": "2012-10-17", "Statement": statements})
+    provider = "aws" if bucket in REMOTE else "ais"
+    return team.must("PUT", f"/v1/documents/{bucket}/policy?provider={provider}", {"Version": "2012-10-17", "Statement": statements})
 
 
 def guards(bucket):

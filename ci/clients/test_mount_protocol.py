@@ -82,7 +82,7 @@ class Bucket:
 
     def deny(self, *actions):
         statement = {"Effect": "Deny", "Principal": "*", "Action": actions, "Resource": f"arn:aws:s3:::{self.name}/*"}
-        self.s3.put_bucket_policy(Bucket=self.name, Policy=json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
+        self.site.weir("bucket", "policy", "set", self.uri, json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
 
     def hand_over(self, key, **more):
         fields = "".join(f"{name}: {value}\r\n" for name, value in self.fields(**more, **{"pass": "now"}))

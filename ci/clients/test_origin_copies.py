@@ -142,7 +142,7 @@ def test_a_rule_for_write_back_leaves_flushed_objects_to_the_origin(world, bucke
 def full(world, start):
     """A node whose disks count as full."""
     node = start("full", origins=[world[2].meta.endpoint_url])
-    direct(node.url).create_bucket(Bucket="local")
+    weir(node.url, "create", "ais://local")
     direct(node.url).put_object(Bucket="local", Key="large", Body=data.content("local", 17 * data.MIB))
     space = dict.fromkeys(["cleanupwm", "lowwm", "highwm", "out_of_space"], 1)
     assert once(node.port, "PUT", "/v1/cluster", json.dumps({"action": "set-config", "value": {"space": space}}).encode()).status == 200

@@ -155,7 +155,7 @@ def test_the_origin_copies_only_what_the_caller_may_read_and_write(team, node, s
         direct.put_object(Bucket=bucket, Key=key, Body=b"x", Tagging=tags)
     s3.head_bucket(Bucket=bucket)
     writes = ["s3:PutObject", "s3:PutObjectTagging"]
-    team.must("PUT", f"/s3/{bucket}?policy", {"Version": "2012-10-17", "Statement": [
+    team.must("PUT", f"/v1/documents/{bucket}/policy?provider=aws", {"Version": "2012-10-17", "Statement": [
         rule("Allow", "s3:GetObject", "open/*"), rule("Allow", writes, "to/*"),
         rule("Deny", writes, "*", Condition={"StringEquals": {"s3:RequestObjectTag/public": "yes"}})]})
     writer = team.s3("writer", node)

@@ -5,7 +5,7 @@ import time
 
 import pytest
 from harness import data
-from harness.node import ORIGIN_KEYS, binary
+from harness.node import ORIGIN_KEYS, binary, weir
 from harness.ports import free_port
 from harness.readers import wait_for
 from harness.wire import metric
@@ -60,7 +60,7 @@ def read(s3, name, **more):
 
 
 def test_each_version_is_read_whole_in_ranges_and_as_a_source(s3, direct, name, ids):
-    s3.create_bucket(Bucket="own")
+    weir(s3.meta.endpoint_url, "create", "--exists-ok", "ais://own")
     for version, content in zip(ids, CONTENTS, strict=True):
         assert read(s3, name, VersionId=version, Range="bytes=1048570-1048580") == content[1048570:1048581]
         assert read(s3, name, VersionId=version) == content

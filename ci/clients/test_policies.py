@@ -21,6 +21,7 @@ CONTENT = tar({"member.txt": SECRET})
 NUMBERS = itertools.count()
 # A denial of the plain action holds for these too.
 GUARDS = {"GetObjectVersion": GET, "ListBucketVersions": LIST}
+FAR_POLICY = "/v1/documents/far/policy?provider=aws"
 
 
 @pytest.fixture(scope="module")
@@ -32,7 +33,8 @@ def team(assemble):
     team.must("PUT", "/v1/etl", {"name": "to-upper", "runtime": shell("tr a-z A-Z")})
     team.add("owner", "--allow", "read,list,write,delete,admin=ais://data", "--read", "ais://out", "--write", "ais://out")
     team.add("guest", "--read", "ais://out", "--write", "ais://out")
-    for target in ("/s3/data", "/s3/out", "/s3/out/plain", "/s3/data/stays"):
+    team.create("data", "out")
+    for target in ("/s3/out/plain", "/s3/data/stays"):
         team.must("PUT", target, b"")
     yield team
     origin.stop()
@@ -55,7 +57,7 @@ def policy(*statements):
 
 
 def enact(team, *statements, bucket="data"):
-    team.must("PUT", f"/s3/{bucket}?policy", policy(*statements))
+    team.must("PUT", FAR_POLICY if bucket == "far" else f"/s3/{bucket}?policy", policy(*statements))
 
 
 def prepared(team, row, folder):
@@ -151,7 +153,7 @@ def test_a_denial_of_everything_binds_administrators(team):
     for bucket in ("data", "far"):
         enact(team, statement("Deny", "*", ["*"], bucket, f"{bucket}/*"), bucket=bucket)
     results = [(row, *attempt(team, "root", row, values)) for row, values in cells]
-    team.must("DELETE", "/s3/far?policy")
+    team.must("DELETE", FAR_POLICY)
     assert [f"{row.name}: {answer.status} {answer.body[:300]}" for row, is_refused, answer in results if not is_refused] == []
 
 
@@ -281,7 +283,7 @@ def test_a_policy_that_is_not_understood_is_refused(team, change, named):
 
 
 def test_a_denial_follows_its_bucket_and_survives_a_restart(team):
-    team.must("PUT", "/s3/before", b"")
+    team.create("before")
     team.must("PUT", "/s3/before/closed", SECRET)
     team.add("reader", "--read", "*")
     enact(team, statement("Deny", "reader", [GET], "before/closed"), bucket="before")
@@ -295,5 +297,5 @@ def test_a_denial_follows_its_bucket_and_survives_a_restart(team):
           and team.ask("root", "GET", "/s3/after/closed").status == 200)
     assert [team.ask("reader", "GET", "/s3/after/closed", node=node).status for node in (0, 1)] == [403, 403]
     team.must("DELETE", "/v1/buckets/after?provider=ais", {"action": "destroy-bck"})
-    team.must("PUT", "/s3/after", b"")
+    team.create("after")
     assert team.ask("root", "GET", "/s3/after?policy").status == 404

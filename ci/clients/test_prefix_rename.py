@@ -26,6 +26,7 @@ class Bucket:
         self.site, self.gate, self.direct = parts
         self.s3, is_local = self.site.s3(), kind in ("plain", "protected")
         self.name = self.site.bucket(*PROTECTED * (kind == "protected")) if is_local else f"far{next(NUMBERS)}"
+        self.uri = f"{'ais' if is_local else 's3'}://{self.name}"
         self.query = f"provider={'ais' if is_local else 'aws'}"
         if not is_local:
             self.direct.create_bucket(Bucket=self.name)
@@ -125,9 +126,9 @@ def test_a_rename_needs_the_permissions_for_every_key(bucket):
     assert [b.rename(*pair, user="ann").status for pair in [("own/a/", "b/"), ("other/", "own/b/")]] == [403, 403]
     for action, key in [("GetObject", "a/x"), ("DeleteObject", "a/x"), ("PutObject", "b/x")]:
         denial = {"Effect": "Deny", "Principal": "*", "Action": f"s3:{action}", "Resource": f"arn:aws:s3:::{b.name}/own/{key}"}
-        b.s3.put_bucket_policy(Bucket=b.name, Policy=json.dumps({"Version": "2012-10-17", "Statement": [denial]}))
+        b.site.weir("bucket", "policy", "set", b.uri, json.dumps({"Version": "2012-10-17", "Statement": [denial]}))
         assert b.rename("own/a/", "own/b/", user="ann").status == 403, action
-    b.s3.delete_bucket_policy(Bucket=b.name)
+    b.site.weir("bucket", "policy", "rm", b.uri)
     done = b.rename("own/a/", "own/b/", user="ann")
     assert done.status == 200 and list(b.objects()) == ["other/x", "own/b/x"]
     assert b.site.ask("ann", "PUT", "/v1/cluster", {"action": "stop", "value": {"ID": done.body.decode()}}).status == 403

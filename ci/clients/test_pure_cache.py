@@ -83,7 +83,7 @@ def test_ephemeral_targets_and_local_data_exclude_each_other(site):
         with pytest.raises(subprocess.CalledProcessError) as refused:
             weir(site.url, *command.split())
         assert "pure cache" in refused.value.stderr, command
-    assert b"pure cache" in once(site.spot.port, "PUT", "/s3/own").body
+    assert once(site.spot.port, "PUT", "/s3/new").status == once(site.origin.port, "HEAD", "/new").status == 200
     [durable] = site.targets
     durable.kill9()
     make_ephemeral(durable)

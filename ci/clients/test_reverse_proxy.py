@@ -75,7 +75,7 @@ def statuses(site, client, target, headers=None, port=None):
 
 def test_boto3_with_odd_keys_and_presigned_urls(site):
     s3, metadata = site.s3("root"), {"a_b.c": "x" * 1900}
-    s3.create_bucket(Bucket="odd")
+    site.create("odd")
     for key in KEYS:
         s3.put_object(Bucket="odd", Key=key, Body=key.encode(), Metadata=metadata)
         got = s3.get_object(Bucket="odd", Key=key)

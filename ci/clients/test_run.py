@@ -15,7 +15,6 @@ import urllib.parse
 import boto3
 import pytest
 from botocore.config import Config
-from botocore.exceptions import ClientError
 from faults import Volume, site
 from harness import data, runs
 from harness.losses import until
@@ -244,11 +243,12 @@ def test_every_write_reaches_the_origin_even_if_the_directory_is_deleted(env, st
     assert "was deleted" in message
 
 
-def test_no_bucket_exists_only_in_the_cache(env):
+def test_no_bucket_exists_only_in_the_cache(env, store):
     with running(env) as client:
-        with pytest.raises(ClientError, match="pure cache"):
-            client.create_bucket(Bucket="fresh")
-        assert [bucket["Name"] for bucket in client.list_buckets()["Buckets"]] == ["data"]
+        for call, expected in (client.create_bucket, ["data", "fresh"]), (client.delete_bucket, ["data"]):
+            call(Bucket="fresh")
+            for lister in client, direct(store):
+                assert [bucket["Name"] for bucket in lister.list_buckets()["Buckets"]] == expected
 
 
 def used_mib(path):

@@ -36,8 +36,9 @@ def team(assemble):
     origin.make("far", "x", 10)
     team = Team(assemble("sessions", hosts=2, shards=1, tokens=True, token_key=TOKEN_KEY, origins=[origin.url], audit={"log": "all"}).nodes)
     team.add("ann", "--read", "ais://data", "--write", "ais://data")
-    for target in ("data", "other", "other/x", "data/train/labels.txt", *(f"data/{name}" for name in NAMES)):
-        team.must("PUT", f"/s3/{target}", b"content" if "/" in target else b"")
+    team.create("data", "other")
+    for target in ("other/x", "data/train/labels.txt", *(f"data/{name}" for name in NAMES)):
+        team.must("PUT", f"/s3/{target}", b"content")
     yield team
     origin.stop()
 
@@ -229,7 +230,7 @@ def test_a_policy_decides_about_new_remote_and_listed_buckets(team):
 
 def test_a_rename_and_a_copy_of_a_bucket_need_the_new_name(team):
     team.assume("mover", "root", allow("s3:*", "moved-*"))
-    team.s3("mover").create_bucket(Bucket="moved-1")
+    assert team.ask("mover", "POST", "/v1/buckets/moved-1?provider=ais", {"action": "create-bck"}).status == 200
 
     def status(action, name):
         target = f"/v1/buckets/moved-1?provider=ais&bck_to=ais%2F%40%23%2F{name}%2F"

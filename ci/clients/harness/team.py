@@ -35,6 +35,11 @@ class Team:
         assert done.returncode == 0, done.stderr
         return done.stdout
 
+    def create(self, *names):
+        """Local buckets. S3's CreateBucket would go to the origin."""
+        for name in names:
+            self.must("POST", f"/v1/buckets/{name}?provider=ais", {"action": "create-bck"})
+
     def add(self, user, *rights):
         self.keys[user] = f"KEYOF{user.upper()}", f"the secret/of+{user}, long enough"
         self.weir("user", "add", user, *rights)

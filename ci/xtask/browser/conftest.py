@@ -75,7 +75,7 @@ def team(tmp_path_factory, origin, authority):
             cluster.start()
             team = Team(cluster.nodes)
             team.add("ann", "--read", "ais://home/ann/", "--write", "ais://home/ann/")
-            team.must("PUT", "/s3/home")
+            team.create("home")
             with nginx(base / "nginx", [node.url for node in cluster.nodes], authority, port) as proxy:
                 team.url = proxy.url
                 yield team

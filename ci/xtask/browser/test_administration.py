@@ -61,7 +61,7 @@ def test_the_life_of_a_bucket(log_in, team):
 
 
 def test_each_document_is_set_from_its_example_and_saved_as_it_is_shown(log_in, team):
-    team.must("PUT", "/s3/papers")
+    team.create("papers")
     console = log_in("root", "settings/ais://papers")
     kinds = {"Policy": "policy", "Lifecycle": "lifecycle", "CORS": "cors", "Public access block": "publicAccessBlock", "Tags": "tagging"}
     for title, kind in kinds.items():
@@ -144,7 +144,7 @@ def test_the_life_of_a_user(log_in, team):
 
 
 def test_the_keyboard_alone_logs_in_selects_and_deletes(visit, team):
-    team.must("PUT", "/s3/keys")
+    team.create("keys")
     for name in "ab":
         team.must("PUT", f"/s3/keys/{name}", b"")
     console = visit(f"{team.url}/#buckets")
@@ -196,7 +196,7 @@ def test_no_dialog_undoes_the_change_of_somebody_else(log_in, team):
     console.submit("Save")
     expect(console.dialog.get_by_role("alert")).to_contain_text("changed this meanwhile")
 
-    team.must("PUT", "/s3/edited")
+    team.create("edited")
     console.page.goto(f"{console.url}/#settings/ais://edited")
     console.click("Add: Tags")
     expect(console.dialog).to_be_visible()

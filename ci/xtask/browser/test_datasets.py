@@ -22,7 +22,7 @@ SAMPLES = 30
 @pytest.fixture(scope="module")
 def put(team):
     s3 = team.s3("root")
-    s3.create_bucket(Bucket="sets")
+    team.create("sets")
     return lambda name, body, **more: s3.put_object(Bucket="sets", Key=name, Body=body, **more)
 
 

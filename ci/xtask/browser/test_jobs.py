@@ -75,7 +75,7 @@ def test_a_deletion_names_the_object_that_the_origin_kept(log_in, origin):
 
 
 def test_a_throttled_user_deletes_all_that_it_selected(log_in, team):
-    team.must("PUT", "/s3/throttled")
+    team.create("throttled")
     for name in ("d/a", *range(59)):
         team.must("PUT", f"/s3/throttled/gus/{name}", b"")
     team.add("gus", "--read", "ais://throttled/gus/", "--write", "ais://throttled/gus/")
@@ -105,7 +105,7 @@ def test_a_job_takes_exactly_the_selected_keys(team, origin, bucket):
 
 
 def test_a_selection_is_refused_as_a_whole(team):
-    team.must("PUT", "/s3/guarded")
+    team.create("guarded")
     team.add("hal", "--write", "ais://guarded/hal/")
     for name in ("hal/a/kept/1", "hal/a/k", "hal/b/1"):
         team.must("PUT", f"/s3/guarded/{name}", b"")
@@ -124,7 +124,7 @@ def test_a_selection_is_refused_as_a_whole(team):
 
 
 def test_a_late_retry_at_another_node_finds_the_outcome_and_deletes_nothing(team):
-    team.must("PUT", "/s3/retried")
+    team.create("retried")
     first = start(team, "root", "delete", "ais://retried", id="same", objnames=["a"])
     outcome(team, first)
     team.must("PUT", "/s3/retried/a", b"")

@@ -24,7 +24,7 @@ def upload(tmp_path):
 
 
 def test_a_proxy_may_compress_and_buffer_and_its_log_has_no_credential(visit, team, authority, tmp_path, upload):
-    team.must("PUT", "/s3/zipped")
+    team.create("zipped")
     changes = {"gzip off;": "gzip on; gzip_types *; gzip_min_length 0;", "buffering off": "buffering on", '"$uri"': '"$request"'}
     with nginx(tmp_path, [team.nodes[0].url], authority, changes=changes) as proxy:
         console = visit(f"{proxy.url}/#folder/ais://zipped")
@@ -74,7 +74,7 @@ def test_an_upload_repeats_only_the_part_that_failed(log_in, team, origin, uploa
 
 @pytest.mark.parametrize("end", ["cancel", "logout", "leave", "conflict"])
 def test_an_upload_that_does_not_complete_leaves_no_parts(log_in, team, upload, end):
-    team.must("PUT", f"/s3/{end}")
+    team.create(end)
     console, s3, held, warnings = log_in("root", f"folder/ais://{end}"), team.s3("root"), [], []
     console.page.route(lambda url: "partNumber=2" in url, lambda route: held.append(route))
     upload(console)

@@ -23,6 +23,8 @@ const CLIENTS_IN_CI: &[&str] = &[
     "rclone",
     "aistore_remote",
     "bucket_documents",
+    "s3_model",
+    "passed_headers",
     // Access.
     "auth",
     "policies",

@@ -115,7 +115,7 @@ fn an_archive_keeps_its_tags_when_it_grows() {
         assert_eq!(answer.status, 200, "{line}: {}", answer.text());
         answer.text()
     };
-    must("POST /v1/buckets/local?provider=ais", &[], br#"{"action":"create-bck"}"#);
+    must("POST /v1/buckets/local?provider=ais&dont_head_remote_bck=true", &[], br#"{"action":"create-bck"}"#);
     let tags = b"<Tagging><TagSet><Tag><Key>split</Key><Value>train</Value></Tag></TagSet></Tagging>";
     for (bucket, provider) in [("local", "ais"), ("remote", "aws")] {
         must(&format!("PUT /s3/{bucket}/s.tar"), &[], &tar(dir.path()));

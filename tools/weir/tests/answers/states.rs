@@ -57,7 +57,10 @@ impl World {
             Self { dir: dir.to_owned(), port, origin, _node: Process::spawn(&mut command).ready(port) };
         let mirrored = r#"{"action":"create-bck","value":{"mirror":{"enabled":true,"copies":2},"durability":"relaxed"}}"#;
         for (bucket, order) in [("local", r#"{"action":"create-bck"}"#), ("mirrored", mirrored)] {
-            world.of(&format!("POST /v1/buckets/{bucket}?provider=ais"), order.as_bytes());
+            world.of(
+                &format!("POST /v1/buckets/{bucket}?provider=ais&dont_head_remote_bck=true"),
+                order.as_bytes(),
+            );
         }
         world.of(&AFTER.0.replace("GET", "PUT"), AFTER.1);
         world

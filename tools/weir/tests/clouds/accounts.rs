@@ -79,9 +79,8 @@ fn a_bucket_that_cannot_be_looked_up_gets_the_true_error() {
         ("GET /s3/own?list-type=2", 403, "AccessDenied"),
         ("PUT /s3/foreign/o", 403, "AccessDenied"),
         ("GET /s3/missing/o", 404, "NoSuchBucket"),
-        // The name of another account's bucket is free in the cluster.
-        ("GET /s3/foreign?location", 404, "NoSuchBucket"),
-        ("PUT /s3/foreign", 200, ""),
+        ("GET /s3/foreign?location", 403, "AccessDenied"),
+        ("PUT /s3/foreign", 403, "AccessDenied"),
     ] {
         let answer = node.ask(line, &[], b"");
         assert!(answer.status == status && answer.text().contains(cause), "{line}: {}", answer.text());

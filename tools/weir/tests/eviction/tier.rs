@@ -48,7 +48,10 @@ impl Tier {
         let origin = Origin::start();
         let cluster = Cluster::start(dir.path(), targets, origin.port);
         cluster.ok("HEAD /v1/buckets/b?provider=aws", &Value::Null);
-        cluster.ok("POST /v1/buckets/own?provider=ais", &json!({"action": "create-bck"}));
+        cluster.ok(
+            "POST /v1/buckets/own?provider=ais&dont_head_remote_bck=true",
+            &json!({"action": "create-bck"}),
+        );
         Self { cluster, origin, mounts, dir }
     }
 

@@ -285,7 +285,8 @@ impl Cluster {
     /// Creates a bucket through a node, and repeats the request while the answer is 503. Then waits until all
     /// running nodes know the bucket.
     pub(crate) fn create(&self, through: usize, bucket: &str) {
-        let line = format!("POST /v1/buckets/{bucket}?provider=ais");
+        // The origins of most tests have a bucket of every name.
+        let line = format!("POST /v1/buckets/{bucket}?provider=ais&dont_head_remote_bck=true");
         let answer =
             repeat(During::Calm, &line, || self.ask(through, &line, &[], br#"{"action":"create-bck"}"#));
         assert!([200, 409].contains(&answer.status), "{answer:?}");

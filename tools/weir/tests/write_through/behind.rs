@@ -28,8 +28,12 @@ fn an_ais_bucket_can_stand_for_a_remote_one() {
         assert!((200..300).contains(&answer.status), "{line}: {answer:?}");
         answer
     };
-    // This origin has a bucket of every name, so CreateBucket would find that one.
-    ok(&world, "POST /v1/buckets/front?provider=ais", br#"{"action":"create-bck"}"#);
+    // This origin has a bucket of every name, which would keep the S3 requests.
+    ok(
+        &world,
+        "POST /v1/buckets/front?provider=ais&dont_head_remote_bck=true",
+        br#"{"action":"create-bck"}"#,
+    );
     ok(&world, "PUT /s3/front/own", b"x");
     let refused = set(&world, &remote());
     assert!(refused.status == 400 && refused.text().contains("expected an empty bucket"), "{refused:?}");
@@ -74,6 +78,7 @@ fn an_ais_bucket_can_stand_for_a_remote_one() {
     ok(&world, "DELETE /s3/front/own", b"");
     // Deleting the `ais://` bucket deletes nothing at the origin.
     assert_eq!(set(&world, &remote()).status, 200);
-    ok(&world, "DELETE /s3/front", b"");
+    assert_eq!(ask(world.port, "DELETE /s3/front", &[], b"").unwrap().status, 501);
+    ok(&world, "DELETE /v1/buckets/front?provider=ais", br#"{"action":"destroy-bck"}"#);
     assert!(world.origin.object("b").is_some());
 }

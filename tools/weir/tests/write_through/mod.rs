@@ -335,7 +335,12 @@ fn the_origin_encrypts() {
     let own: Vec<&str> = own.iter().map(String::as_str).collect();
     assert_eq!(ask(world.port, "PUT /s3/remote/own", &own, b"abc").unwrap().status, 501);
     let create = br#"{"action":"create-bck"}"#;
-    assert_eq!(ask(world.port, "POST /v1/buckets/local?provider=ais", &[], create).unwrap().status, 200);
+    assert_eq!(
+        ask(world.port, "POST /v1/buckets/local?provider=ais&dont_head_remote_bck=true", &[], create)
+            .unwrap()
+            .status,
+        200
+    );
     assert_eq!(ask(world.port, "PUT /s3/local/o", &kms, b"abc").unwrap().status, 501);
     assert_eq!(world.origin.object("own"), None);
 }
