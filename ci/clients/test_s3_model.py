@@ -30,13 +30,13 @@ SERVED = {
 }
 TAGS = {"TagSet": [{"Key": "new", "Value": "tag"}]}
 ARGUMENTS = {
-    "Key": "o", "Body": b"other bytes", "PartNumber": 1, "Delete": {"Objects": [{"Key": "o"}]}, "Tagging": TAGS,
+    "Key": "o", "Prefix": "o", "Body": b"other bytes", "PartNumber": 1, "Delete": {"Objects": [{"Key": "o"}]}, "Tagging": TAGS,
     "ObjectAttributes": ["ETag", "ObjectSize"], "Policy": '{"Statement": []}',
 }
 # The members of responses that differ between two buckets or two servers.
 INCIDENTAL = {"ResponseMetadata", "LastModified", "Initiated", "Initiator", "Owner", "UploadId", "NextUploadIdMarker", "Bucket", "Name",
               "Location", "Buckets", "BucketRegion", "ChecksumType", "ChecksumCRC32", "ChecksumAlgorithm", "StorageClass",
-              "MaxKeys", "MaxParts", "MaxUploads", "NextPartNumberMarker", "NextKeyMarker"}
+              "MaxKeys", "MaxParts", "MaxUploads", "NextPartNumberMarker", "NextKeyMarker", "Prefix"}
 
 
 @pytest.fixture(scope="module")
@@ -73,7 +73,7 @@ class Scene:
     def call(self, s3, operation):
         """The response without its incidental members, or None after an error."""
         shape = MODEL.operation_model(operation).input_shape
-        names = {*shape.required_members, *({"Body", "MultipartUpload"} & set(shape.members))}
+        names = {*shape.required_members, *({"Body", "MultipartUpload", "Prefix"} & set(shape.members))}
         arguments = {name: self.values[name] if name in self.values else example(shape.members[name]) for name in names}
         try:
             return essence(getattr(s3, botocore.xform_name(operation))(**arguments))
@@ -87,7 +87,7 @@ class Scene:
         for entry in s3.list_objects_v2(Bucket=self.name).get("Contents", []):
             at = {"Bucket": self.name, "Key": entry["Key"]}
             state[entry["Key"]] = s3.get_object(**at)["Body"].read(), s3.get_object_tagging(**at)["TagSet"]
-        uploads = s3.list_multipart_uploads(Bucket=self.name).get("Uploads", [])
+        uploads = s3.list_multipart_uploads(Bucket=self.name, Prefix="o").get("Uploads", [])
         parts = (s3.list_parts(Bucket=self.name, Key=upload["Key"], UploadId=upload["UploadId"]).get("Parts", []) for upload in uploads)
         return state, sorted([part["ETag"] for part in some] for some in parts)
 

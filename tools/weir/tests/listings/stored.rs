@@ -122,6 +122,8 @@ fn a_listing_expires_even_while_its_origin_is_down() {
     world.set_ttl("1s");
     until("the change shows", || (world.s3(2, FLAT).len() == 4).then_some(()));
 
+    // The node learns the bucket's region.
+    world.ok(1, "HEAD /s3/b", b"");
     world.origin.state().refusal = Some(500);
     assert_eq!(until("the listing expires", || world.s3_with(0, FLAT, &[]).err()), 503);
     world.nodes().iter().for_each(|node| assert_eq!(world.s3_with(*node, FLAT, &[]), Err(503)));

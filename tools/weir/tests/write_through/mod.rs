@@ -289,9 +289,9 @@ fn metadata_reaches_the_origin_and_the_copy() {
 
 #[test]
 #[ignore = "slow: cargo xtask ci"]
-fn the_origin_gets_only_the_acls_that_favour_its_owner() {
+fn the_origin_gets_each_acl_but_its_default() {
     let world = World::start();
-    for (acl, is_passed) in [("bucket-owner-full-control", true), ("public-read", false)] {
+    for (acl, is_passed) in [("bucket-owner-full-control", true), ("public-read", true), ("private", false)] {
         let field = format!("x-amz-acl: {acl}");
         assert_eq!(ask(world.port, "PUT /s3/remote/o", &[&field], b"abc").unwrap().status, 200);
         let copy = ["x-amz-copy-source: /remote/o", &field];
