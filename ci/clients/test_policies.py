@@ -143,7 +143,8 @@ def test_an_action_on_the_bucket_decides_its_routes_and_no_others(team, action):
 def test_a_denial_of_one_action_stops_it_and_its_form_with_versions(team, action, stopped):
     enact(team, statement("Deny", "owner", [action], "data/*"))
     for query in ("attributes", "attributes&versionId=null", "acl", "acl&versionId=null", "versionId=null"):
-        answer = team.ask("owner", "GET", f"/s3/data/stays?{query}", None, [("x-amz-object-attributes", "ETag")])
+        headers = [("x-amz-object-attributes", "ETag")] if "attributes" in query else []
+        answer = team.ask("owner", "GET", f"/s3/data/stays?{query}", None, headers)
         assert answer.status == (403 if query in stopped else 200), query
 
 
