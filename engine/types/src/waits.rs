@@ -25,7 +25,7 @@ impl std::ops::AddAssign for Waits {
         self.hits = self.hits.saturating_add(more.hits);
         self.micros = self.micros.saturating_add(more.micros);
         self.changes = self.changes.saturating_add(more.changes);
-        self.is_recursive |= more.is_recursive;
+        self.is_recursive = self.is_recursive || more.is_recursive;
     }
 }
 
