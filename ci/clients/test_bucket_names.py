@@ -167,6 +167,7 @@ def test_a_new_local_bucket_leaves_the_name_to_the_remote_bucket(tier, origin, w
         assert (once(origin.port, "GET", f"/{name}/{key}").body, len(once(tier.port, "GET", f"/{name}/o").body)) == (b"new", 3)
         assert once(tier.port, "DELETE", f"/v1/buckets/{name}?provider=aws", b'{"action": "evict-remote-bck"}').status == 200
     assert sorted(providers(tier, name)) == ["ais", "aws"]
+    assert f"hides s3://{name} " not in page_with(tier, f"s3://{name}")
 
 
 def test_a_bucket_may_stand_for_the_remote_bucket_of_its_own_name(tier, origin):

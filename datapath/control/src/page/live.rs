@@ -205,7 +205,8 @@ fn hidden(bmd: &Bmd) -> Vec<Bucket> {
     let is_hidden = |remote: &&Bucket| {
         let own = Bucket::global(Provider::Ais, remote.name.clone());
         let is_global = **remote == Bucket::global(remote.provider, remote.name.clone());
-        *remote != &own && is_global && bmd.get(&own).is_some() && bmd.behind(&own).as_ref() != Some(*remote)
+        let has_the_name = bmd.by_name(&remote.name).is_some_and(|(bucket, _)| *bucket == own);
+        *remote != &own && is_global && has_the_name && bmd.behind(&own).as_ref() != Some(*remote)
     };
     bmd.iter().map(|(bucket, _)| bucket).filter(is_hidden).cloned().collect()
 }

@@ -52,7 +52,7 @@ fn warn_of_twins(context: &Context, buckets: &[BucketUri]) {
             all.iter().find(|other| other.name == bucket.name && other.provider != bucket.provider)
         {
             context.output.note(&format!(
-                "warning: {twin} exists too. S3 clients name no provider, so they may get an error or the other bucket"
+                "warning: {twin} exists too. S3 clients name no provider, so they get the older bucket"
             ));
         }
     }
