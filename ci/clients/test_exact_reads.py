@@ -200,11 +200,15 @@ def attempt(read, key):
         return repr(error)
 
 
-def test_a_deleted_object_is_gone_at_once(bucket):
+def test_a_deleted_object_or_bucket_is_gone_at_once(bucket):
     bucket.cached("gone", b"x")
     bucket.direct.delete_object(**bucket.at("gone"))
     with pytest.raises(bucket.s3.exceptions.NoSuchKey):
         bucket.get("gone")
+    bucket.s3.head_bucket(Bucket=bucket.name)
+    bucket.direct.delete_bucket(Bucket=bucket.name)
+    with pytest.raises(ClientError, match="404"):
+        bucket.s3.head_bucket(Bucket=bucket.name)
 
 
 def test_a_warm_read_costs_one_head_and_none_if_its_directory_is_immutable(bucket):

@@ -440,8 +440,13 @@ impl Remote for NodeBackend {
         remote::versions(self, bucket, origin, query).await
     }
 
-    async fn remote_region(&self, bucket: &Bucket, origin: &RemoteOrigin) -> Result<Option<String>, Error> {
-        remote::region(self, bucket, origin).await.map(Some)
+    async fn remote_region(
+        &self,
+        bucket: &Bucket,
+        origin: &RemoteOrigin,
+        may_be_cached: bool,
+    ) -> Result<Option<String>, Error> {
+        remote::region(self, bucket, origin, may_be_cached).await.map(Some)
     }
 
     async fn create_remote_bucket(

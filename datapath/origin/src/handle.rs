@@ -175,9 +175,9 @@ impl OriginsHandle {
     }
 
     /// The region of a bucket at an origin that speaks S3.
-    pub fn region(&self, bucket: &RemoteBucket) -> Call<String> {
+    pub fn region(&self, bucket: &RemoteBucket, may_be_cached: bool) -> Call<String> {
         let (client, bucket) = (self.shared.clients.s3.clone(), bucket.clone());
-        self.start(|_| async move { client.region(&bucket).await })
+        self.start(|_| async move { client.region(&bucket, may_be_cached).await })
     }
 
     /// Whether an origin has the bucket for this node. Fails if that stays open.

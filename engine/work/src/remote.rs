@@ -49,8 +49,14 @@ pub trait Remote: Send + Sync {
     /// Whether one of the node's origins has a bucket that the cluster does not know. Fails if that stays open.
     async fn remote_exists(&self, bucket: &Bucket) -> Result<bool, Error>;
 
-    /// The region of a bucket at an S3 origin. `None` if the origin has no regions.
-    async fn remote_region(&self, _bucket: &Bucket, _origin: &RemoteOrigin) -> Result<Option<String>, Error> {
+    /// The region of a bucket at an S3 origin. `None` if the origin has no regions. Unless the answer
+    /// `may_be_cached`, it proves that the bucket still exists.
+    async fn remote_region(
+        &self,
+        _bucket: &Bucket,
+        _origin: &RemoteOrigin,
+        _may_be_cached: bool,
+    ) -> Result<Option<String>, Error> {
         Ok(None)
     }
 

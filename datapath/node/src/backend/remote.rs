@@ -134,9 +134,10 @@ pub(super) async fn region(
     node: &NodeBackend,
     bucket: &Bucket,
     origin: &RemoteOrigin,
+    may_be_cached: bool,
 ) -> Result<String, Error> {
     let remote = remote_bucket(bucket, origin);
-    node.origin(remote.kind())?.region(&remote).await.map_err(|error| refusal(bucket, error))
+    node.origin(remote.kind())?.region(&remote, may_be_cached).await.map_err(|error| refusal(bucket, error))
 }
 
 /// Creates a bucket at an S3 origin. `false` if only the properties of buckets name endpoints.

@@ -36,9 +36,14 @@ impl Client {
         }
     }
 
-    /// The region of a bucket. It is remembered, so the origin is asked again only to judge a client's headers.
-    pub(crate) async fn region(&self, bucket: &RemoteBucket) -> Result<String, OriginError> {
-        if let Some(region) = self.core.routes.region(bucket).filter(|_| bucket.passed.is_empty()) {
+    /// The region of a bucket. If a known one `may_be_cached`, the origin is asked only to judge a client's headers.
+    pub(crate) async fn region(
+        &self,
+        bucket: &RemoteBucket,
+        may_be_cached: bool,
+    ) -> Result<String, OriginError> {
+        let known = self.core.routes.region(bucket);
+        if let Some(region) = known.clone().filter(|_| may_be_cached && bucket.passed.is_empty()) {
             return Ok(region);
         }
         let endpoint = self.route(bucket, "").await?;
@@ -50,7 +55,7 @@ impl Client {
                 Err(error) if error.is_denied_by_policy() && bucket.passed.is_empty() => None,
                 Err(error) => return Err(error),
             };
-        let region = match stated {
+        let region = match stated.or(known) {
             Some(region) => region,
             None => self.location(&endpoint, bucket).await?,
         };

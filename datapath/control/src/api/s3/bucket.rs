@@ -178,7 +178,8 @@ async fn delete_at_origin(
     deleted.map(|()| ControlResponse::new(204)).map_err(S3Error::of)
 }
 
-/// The region that an S3 origin names for its bucket, or else this server's own.
+/// The region that an S3 origin names for its bucket, or else this server's own. The origin so confirms that the bucket
+/// exists, unless that has a metadata TTL.
 pub(super) async fn region(
     core: &ControlCore,
     bucket: &Bucket,
@@ -187,7 +188,8 @@ pub(super) async fn region(
     let mut region = None;
     if bucket.has_s3_origin() {
         let remote = core.backend.remote().map_err(S3Error::of)?;
-        region = remote.remote_region(bucket, origin).await.map_err(S3Error::of)?;
+        let may_be_cached = core.view().map_err(S3Error::of)?.cache.metadata_ttl(bucket).is_some();
+        region = remote.remote_region(bucket, origin, may_be_cached).await.map_err(S3Error::of)?;
     }
     Ok(region.unwrap_or_else(|| core.config.s3.region.clone()))
 }

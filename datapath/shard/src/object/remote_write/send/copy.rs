@@ -151,7 +151,7 @@ impl Through {
             // If the pair does not fit, the client's answer has no checksum.
             let _ = attrs.custom.set(reserved::CHECKSUM, sum.to_text());
         }
-        // Stored listings show the object during an outage of the origin, and need its size for that.
+        // The origin's answer has no size, without which the record would be of no version.
         let head = self.shard.shared.origins.head(&cold::remote_bucket(&self.place), &self.place.name);
         let found = self.shard.handle.timeout(SIZE_WAIT, head).await.ok().and_then(Result::ok);
         let size = found.filter(|found| found.etag == made.written.etag).map(|found| found.size);
