@@ -282,7 +282,9 @@ def test_a_reader_that_names_its_version_needs_no_confirmation_and_gets_no_other
         client.read_many(items)
 
 
-@pytest.mark.parametrize("terms", [{"IfMatch": "ETAG"}, {"IfMatch": "*", "Range": "bytes=0-"}, {"IfMatch": 'ETAG, "x"', "Range": "bytes=0-"}])
+@pytest.mark.parametrize("terms", [
+    {"IfMatch": "ETAG"}, {"IfMatch": "*", "Range": "bytes=0-"}, {"IfMatch": 'ETAG, "x"', "Range": "bytes=0-"},
+])
 def test_other_conditions_name_no_version(bucket, terms):
     terms = terms | {"IfMatch": terms["IfMatch"].replace("ETAG", bucket.cached("key", b"old")["ETag"])}
     assert bucket.cost(lambda: bucket.get("key", **terms)) == ["HEAD"]

@@ -145,7 +145,8 @@ def test_while_the_origin_is_down_only_answers_within_their_ttl_count(start):
     assert lenient.s3("GET", "absent").status == 404
     assert lenient.s3("GET", "partial", Range=f"bytes={MIB}-").status == 503
     for tier in strict:
-        answers = [tier.s3("GET", "whole"), tier.s3("GET", "partial", Range="bytes=5-9"), tier.s3("HEAD", "headed"), tier.s3("GET", "absent")]
+        answers = [tier.s3("GET", "whole"), tier.s3("GET", "partial", Range="bytes=5-9")]
+        answers += [tier.s3("HEAD", "headed"), tier.s3("GET", "absent")]
         assert [answer.status for answer in answers] == [503] * 4, tier.bucket
 
 

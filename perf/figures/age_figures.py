@@ -5,8 +5,8 @@
 The tests print their figures, and assert only counts and bytes. perf/reports/ttl has the results. With WEIR_OLD, the path of an
 older `weir`, hot GETs are compared with that program.
 
-Aims for a TTL of a minute: 0.95 of the rate under `--immutable`, one request to the origin per 100 reads, and no more CPU time for a hot GET.
-By default, 64 readers of an object of 64 MiB may take 1.1 times as long as under `--immutable`.
+Aims for a TTL of a minute: 0.95 of the rate under `--immutable`, one request to the origin per 100 reads, and no more CPU time
+for a hot GET. By default, 64 readers of an object of 64 MiB may take 1.1 times as long as under `--immutable`.
 """
 
 import json
