@@ -33,8 +33,23 @@ const OF_SIGNER: Names = &[
 ];
 
 /// The parameters of any request: those of Signature Version 2, and the ticket of a redirect.
-const ANY_PARAMETERS: Names =
-    &["AWSAccessKeyId", "Expires", "Signature", "content-md5", "content-type", "weir-ticket"];
+const ANY_PARAMETERS: Names = &["AWSAccessKeyId", "Expires", "Signature", "weir-ticket"];
+/// The standard headers that signers repeat in the query of a presigned URL, in any case. AWS's SDK 2 for JavaScript
+/// repeats them all.
+const REPEATED_HEADERS: Names = &[
+    "cache-control",
+    "content-disposition",
+    "content-encoding",
+    "content-language",
+    "content-length",
+    "content-md5",
+    "content-type",
+    "if-match",
+    "if-modified-since",
+    "if-none-match",
+    "if-unmodified-since",
+    "range",
+];
 /// The headers of any request, besides [`OF_SIGNER`]. The C++ SDK sends `api-version`, and CloudFront `cf-id`. With `te`
 /// the Java SDK offers to accept an MD5 after the body.
 const ANY_HEADERS: Names = &["api-version", "cf-id", "request-payer", "te"];
@@ -189,8 +204,9 @@ fn of_object(op: &ObjectOp) -> Known {
         ObjectOp::UploadPartCopy(_) => {
             under("uploadId", &[&["partNumber"]], &[OWNER, SOURCE, DESCRIPTION, &["copy-source-range"]])
         }
+        // MinIO's SDK for Go repeats the upload's encryption, unless the endpoint has a name of AWS.
         ObjectOp::CompleteUpload(_) => {
-            under("uploadId", &[], &[OWNER, BODY, DESCRIPTION, &["mp-object-size"]])
+            under("uploadId", &[], &[OWNER, BODY, DESCRIPTION, ENCRYPTION, &["mp-object-size"]])
         }
         ObjectOp::AbortUpload { .. } => under("uploadId", &[], &[OWNER, DESCRIPTION]),
         ObjectOp::ListParts(_) => {
@@ -244,6 +260,7 @@ impl Known {
         name.starts_with("x-")
             || self.subresource == Some(name)
             || self.parameters.iter().chain([&ANY_PARAMETERS]).any(|names| names.contains(&name))
+            || REPEATED_HEADERS.iter().any(|header| header.eq_ignore_ascii_case(name))
     }
 
     fn has_header(&self, name: &str) -> bool {
@@ -340,6 +357,10 @@ mod tests {
             ("GET /bucket/o?AWSAccessKeyId=a&Expires=1&Signature=s", "GetObject"),
             ("PUT /bucket/o?X-Amz-Signature=s&x-amz-checksum-crc32=AAAAAA%3D%3D", "PutObject"),
             ("PUT /bucket/o?X-Amz-Signature=s&x-amz-meta-a=1\nx-amz-meta-a: 1", "PutObject"),
+            ("PUT /bucket/o?X-Amz-Signature=s&Content-Type=a%2Fb&Cache-Control=no-cache", "PutObject"),
+            ("PUT /bucket/o?Signature=s&Content-MD5=AA&Content-Disposition=inline", "PutObject"),
+            ("GET /bucket/o?Signature=s&Range=bytes%3D0-1&If-Match=e", "GetObject"),
+            ("POST /bucket/o?uploadId=1\nx-amz-server-side-encryption: AES256", "CompleteMultipartUpload"),
             ("GET /bucket?list-type=2&metadata=true&fetch-owner=true&delimiter=", "ListObjects"),
             ("GET /bucket?list-type=2\nx-amz-optional-object-attributes: RestoreStatus", "ListObjects"),
             (

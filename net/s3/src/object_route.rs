@@ -267,7 +267,8 @@ fn create_upload<H: RequestHead + ?Sized>(head: &H) -> Result<ObjectOp> {
 }
 
 fn complete_upload<H: RequestHead + ?Sized>(head: &H, id: &str) -> Result<ObjectOp> {
-    refuse_on_read(head)?;
+    // The upload's encryption may be repeated here, but a customer's key is refused.
+    Encryption::parse(head)?;
     const SIZE: &str = "x-amz-mp-object-size";
     let no_number = |v: &str| {
         S3Error::new(S3Code::InvalidRequest, format!("{SIZE}: expected a number of bytes, got {v:?}"))
