@@ -202,12 +202,22 @@ def test_buckets_are_created_and_deleted_at_the_origin(team, witness):
     assert refusal(root.delete_bucket, Bucket="back") == "InvalidBucketState"
 
 
+def test_an_administrator_reads_the_policy_of_the_origin(team, witness):
+    s3, at = team.s3("root"), {"Bucket": "with-policy"}
+    witness.origin.create_bucket(**at)
+    assert refusal(s3.get_bucket_policy, **at) == "NoSuchBucketPolicy"
+    allow = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::with-policy/*"}
+    witness.origin.put_bucket_policy(**at, Policy=json.dumps({"Version": "2012-10-17", "Statement": [allow]}))
+    assert s3.get_bucket_policy(**at)["Policy"] == witness.origin.get_bucket_policy(**at)["Policy"]
+    assert refusal(team.s3("writer").get_bucket_policy, **at) == "AccessDenied"
+
+
 def test_s3_calls_leave_the_documents_of_a_remote_bucket_alone(team):
     s3, at = team.s3("root"), {"Bucket": "irish"}
     policy = json.dumps({"Statement": [{"Effect": "Deny", "Principal": "*", "Action": "s3:PutObject", "Resource": "arn:aws:s3:::irish/*"}]})
     team.weir("bucket", "policy", "set", "s3://irish", policy)
     for call, arguments in [
-        (s3.delete_bucket_policy, {}), (s3.get_bucket_policy, {}), (s3.put_bucket_policy, {"Policy": policy}), (s3.delete_bucket_cors, {}),
+        (s3.delete_bucket_policy, {}), (s3.put_bucket_policy, {"Policy": policy}), (s3.delete_bucket_cors, {}),
         (s3.put_bucket_cors, {"CORSConfiguration": {"CORSRules": [{"AllowedOrigins": ["*"], "AllowedMethods": ["GET"]}]}}),
         (s3.put_public_access_block, {"PublicAccessBlockConfiguration": {"BlockPublicPolicy": True}}),
     ]:

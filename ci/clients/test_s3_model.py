@@ -27,6 +27,7 @@ SERVED = {
     "DeleteObject", "DeleteObjectTagging", "DeleteObjects", "GetBucketAcl", "GetBucketLocation", "GetBucketVersioning", "GetObject",
     "GetObjectAcl", "GetObjectAttributes", "GetObjectTagging", "HeadBucket", "HeadObject", "ListBuckets", "ListMultipartUploads",
     "ListObjectVersions", "ListObjects", "ListObjectsV2", "ListParts", "PutObject", "PutObjectTagging", "UploadPart", "UploadPartCopy",
+    "GetBucketAccelerateConfiguration", "GetBucketPolicyStatus", "GetBucketRequestPayment",
 }
 TAGS = {"TagSet": [{"Key": "new", "Value": "tag"}]}
 ARGUMENTS = {

@@ -1,5 +1,6 @@
 //! Reads the settings of a bucket or of an object, such as its lifecycle rules or its retention.
 
+use serde_json::Value;
 use weir_types::ObjectName;
 
 use super::client::{Ask, Client};
@@ -9,7 +10,12 @@ use crate::{OriginError, RemoteBucket};
 
 /// The settings that say what happens to objects: the name in the query, and the root element of the document. Others
 /// name roles, networks and queues of the origin's owner, which the node's clients need not learn.
-const SETTINGS: [(&str, &str); 10] = [
+const SETTINGS: [(&str, &str); 14] = [
+    // This one is JSON, with a member of this name. Only a bucket's administrators may ask for it.
+    ("policy", "Statement"),
+    ("policyStatus", "PolicyStatus"),
+    ("accelerate", "AccelerateConfiguration"),
+    ("requestPayment", "RequestPaymentConfiguration"),
     ("acl", "AccessControlPolicy"),
     ("cors", "CORSConfiguration"),
     ("publicAccessBlock", "PublicAccessBlockConfiguration"),
@@ -43,12 +49,18 @@ impl Client {
             Err(OriginError::Denied { status: 404, .. }) => return Ok(None),
             response => response?,
         };
-        let xml =
+        let document =
             self.read(response.into_body()).await.map_err(|got| about.protocol("a whole response", got))?;
         // A server that ignores the query sends a listing or the object, and the caller may have no right to them.
-        match Element::parse(&xml) {
-            Ok(document) if document.name == *root => Ok(Some(xml)),
-            _ => Err(about.unsupported(&format!("its response about the setting {name:?} is no <{root}>"))),
+        let is_setting = match name {
+            "policy" => serde_json::from_slice(&document).is_ok_and(|json: Value| json.get(root).is_some()),
+            _ => Element::parse(&document).is_ok_and(|element| element.name == *root),
+        };
+        match is_setting {
+            true => Ok(Some(document)),
+            false => {
+                Err(about.unsupported(&format!("its response about the setting {name:?} is no <{root}>")))
+            }
         }
     }
 }

@@ -15,7 +15,9 @@ use weir_jobs::Stage;
 use weir_s3::render::CONTENT_TYPE;
 use weir_s3::{BucketOp, S3Code, S3Error, S3Op, bucket_documents, documents, render};
 use weir_types::policy::Need;
-use weir_types::{Access, Bucket, BucketName, Class, Classified, PassedHeaders, Provider, Reason};
+use weir_types::{
+    Access, Bucket, BucketName, Class, Classified, DocumentKind, PassedHeaders, Provider, Reason,
+};
 use weir_work::RemoteOrigin;
 
 pub(super) use bucket::setting_at_origin;
@@ -100,6 +102,9 @@ async fn on_bucket(core: &Arc<ControlCore>, name: BucketName, op: BucketOp, aske
     let is_of_origin = bucket.has_s3_origin() || bucket.is_remote() && op != BucketOp::GetAcl;
     if let Some(setting) = op.setting_of_origin().filter(|_| is_of_origin) {
         match (bucket::setting_at_origin(core, &bucket, &origin, setting).await?, &op) {
+            (Some(json), BucketOp::Document(DocumentKind::Policy, ..)) => {
+                return Ok(ControlResponse::new(200).body("application/json", json));
+            }
             (Some(xml), _) => return Ok(document(xml)),
             (None, BucketOp::Document(kind, ..)) => return Err(bucket_documents::absent(*kind)),
             (None, _) => {}
