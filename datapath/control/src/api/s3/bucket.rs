@@ -1,7 +1,7 @@
 //! Creates, lists and deletes buckets for S3 clients.
 
 use weir_agreement::{Command, ControlError, Refused};
-use weir_cluster::{BucketInfo, BucketPropsPatch, DocumentsChange};
+use weir_cluster::{BucketInfo, BucketPropsPatch, DocumentsChange, IMMUTABLE};
 use weir_s3::op::CreateBucket;
 use weir_s3::uploads::{BucketEntry, ListBuckets};
 use weir_s3::{S3Code, S3Error, Setting, check_new_bucket, documents};
@@ -179,7 +179,7 @@ async fn delete_at_origin(
 }
 
 /// The region that an S3 origin names for its bucket, or else this server's own. The origin so confirms that the bucket
-/// exists, unless that has a metadata TTL.
+/// exists, unless that has a metadata TTL, or objects that never expire.
 pub(super) async fn region(
     core: &ControlCore,
     bucket: &Bucket,
@@ -188,8 +188,15 @@ pub(super) async fn region(
     let mut region = None;
     if bucket.has_s3_origin() {
         let remote = core.backend.remote().map_err(S3Error::of)?;
-        let may_be_cached = core.view().map_err(S3Error::of)?.cache.metadata_ttl(bucket).is_some();
-        region = remote.remote_region(bucket, origin, may_be_cached).await.map_err(S3Error::of)?;
+        let rules = core.view().map_err(S3Error::of)?.cache.clone();
+        let may_be_cached = rules.metadata_ttl(bucket).is_some()
+            || rules.default_max_age().is_none()
+            || rules.rules(bucket).iter().any(|rule| rule.max_age == Some(IMMUTABLE));
+        region = match remote.remote_region(bucket, origin, may_be_cached).await {
+            // Some clients ask for the region before their first read, which may need no origin.
+            Err(error) if may_be_cached && origin.passed.is_empty() && error.class.is_outage() => None,
+            region => region.map_err(S3Error::of)?,
+        };
     }
     Ok(region.unwrap_or_else(|| core.config.s3.region.clone()))
 }
