@@ -73,13 +73,16 @@ def test_the_command_ends_the_waits_and_the_hint(team, bucket):
 def test_a_directory_that_changes_or_has_a_ttl_of_0_gets_no_command(team, bucket):
     team.weir("cache", "set", f"{bucket.uri}/chosen/", "--max-age", "0")
     team.weir("cache", "set", f"{bucket.uri}/partly/b", "--max-age", "0")
-    bucket.hit("top", "chosen/a", "partly/a", "replaced/a", "deleted/a", "fixed/a", "escape\x1b/a")
+    bucket.hit("top", "chosen/a", "partly/a", "replaced/a", "deleted/a", "fixed/a", "escape\x1b/a", "put/a", "removed/a")
+    bucket.client.put_object(Bucket=bucket.name, Key="put/a", Body=b"new")
+    bucket.client.delete_object(Bucket=bucket.name, Key="removed/a")
+    bucket.client.put_object(Bucket=bucket.name, Key="fixed/added", Body=b"new")
     bucket.origin.put_object(Bucket=bucket.name, Key="replaced/a", Body=b"new")
     bucket.origin.delete_object(Bucket=bucket.name, Key="deleted/a")
     assert [team.ask("root", "HEAD", f"/s3/{bucket.name}/{key}/a").status for key in ("replaced", "deleted")] == [200, 404]
     assert {directory: remedy for directory, (_, remedy) in bucket.waits().items()} == {
         "/": "changed", "/replaced/": "changed", "/deleted/": "changed", "/chosen/": None, "/partly/": None, "/escape\\u{1b}/": None,
-        "/fixed/": f"weir cache set {bucket.uri}/fixed/ --immutable"}
+        "/put/": "changed", "/removed/": "changed", "/fixed/": f"weir cache set {bucket.uri}/fixed/ --immutable"}
     team.weir("cache", "unset", f"{bucket.uri}/chosen/")
 
 

@@ -22,7 +22,8 @@ impl WaitTally {
         self.add(name, Waits { hits: 1, micros: ended.saturating_sub(began) / 1000, ..Waits::default() });
     }
 
-    pub(crate) fn note_change(&self, name: Name<'_>) {
+    /// Notes that a cached object has been replaced or deleted.
+    pub fn note_change(&self, name: Name<'_>) {
         self.add(name, Waits { changes: 1, ..Waits::default() });
     }
 

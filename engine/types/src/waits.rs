@@ -14,7 +14,7 @@ pub struct Waits {
     pub hits: u64,
     /// The sum of their waits, in microseconds. The waits of concurrent readers overlap.
     pub micros: u64,
-    /// Reads whose revalidation found the object changed or deleted.
+    /// Cached objects that a write has replaced or deleted, or that a revalidation has found changed.
     pub changes: u64,
     /// Whether the figures include all subdirectories.
     pub is_recursive: bool,
@@ -58,7 +58,7 @@ impl DirectoryWaits {
         self.0.iter().map(|(directory, waits)| (directory.as_str(), *waits))
     }
 
-    /// Whether a revalidation has found a change in this directory or below it.
+    /// Whether a cached object has changed in this directory or below it.
     pub fn has_changes(&self, directory: &str) -> bool {
         self.iter().any(|(row, waits)| waits.changes > 0 && row.starts_with(directory))
     }

@@ -98,7 +98,7 @@ pub struct WaitsJson {
     pub hits: u64,
     /// The sum of their waits. The waits of concurrent readers overlap.
     pub wait_micros: u64,
-    /// Whether a revalidation has found a change in the directory or below it.
+    /// Whether a cached object has changed in the directory or below it.
     pub has_changes: bool,
     /// The shell command that marks the directory immutable. `None` where that is not advisable.
     pub command: Option<String>,

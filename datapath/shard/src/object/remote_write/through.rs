@@ -67,6 +67,9 @@ impl Through {
             Box::pin(open_bypass(shard, place)).await.map(|()| None)
         };
         *old = write.prepare(&shard.shared.cache, place.cached_name(shard), invalidate).await?;
+        if old.is_some() {
+            shard.shared.cache.waits().note_change(place.cached_name(shard));
+        }
         Ok(())
     }
 
