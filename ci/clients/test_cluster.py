@@ -9,6 +9,7 @@ import zlib
 
 import pytest
 from harness import data
+from harness.tier import with_ttl
 from harness.wire import Wire, once
 from test_auth import KEY, SECRET, Chunked
 from test_auth import client as s3_client
@@ -245,7 +246,7 @@ def test_the_log_of_the_node_that_is_named_is_rotated(cluster):
 def test_the_latest_version_is_copied(assemble, origin):
     """From a remote bucket, to the target of the object and to others."""
     origin.make("versions")
-    client = ais_client(assemble("latest", origins=[origin.url]))
+    client = ais_client(with_ttl(assemble("latest", origins=[origin.url])))
     far, to = client.bucket("versions", provider="aws"), client.bucket("copies").create()
     for i in range(6):
         origin.make("versions", f"o{i}", 10, version="first")

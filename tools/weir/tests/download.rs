@@ -15,9 +15,9 @@ const LARGE_BYTES: usize = (5 << 20) + 7;
 /// Allows the addresses of this host.
 const ALLOWED: &str = "Dload-Allow-Private-Egress: true";
 
-/// Starts a download to the bucket `b`, and returns its ID.
+/// Starts a download to the bucket `own`, and returns its ID.
 fn begin(cluster: &Cluster, fields: &[&str], mut request: Value) -> String {
-    request["bucket"] = json!({"name": "b", "provider": "ais"});
+    request["bucket"] = json!({"name": "own", "provider": "ais"});
     let answer = cluster.of("POST /v1/download", fields, &request);
     assert_eq!(answer.status, 200, "{answer:?}");
     let id: Value = serde_json::from_slice(&answer.body).unwrap();
@@ -35,7 +35,7 @@ fn ended(cluster: &Cluster, id: &str) -> Value {
 }
 
 fn expect(cluster: &Cluster, name: &str, body: &[u8]) {
-    let got = ask(cluster.nodes[0].port, &format!("GET /s3/b/{name}"), &[], b"").unwrap();
+    let got = ask(cluster.nodes[0].port, &format!("GET /s3/own/{name}"), &[], b"").unwrap();
     assert!(got.status == 200 && got.body == body, "{name}: {}", got.head);
 }
 
@@ -163,21 +163,22 @@ fn encodings_are_kept_and_failures_are_named_without_secrets() {
         "/coded" => "200 OK\r\nTransfer-Encoding: gzip, chunked\r\n\r\n0\r\n\r\n",
         _ => "403 Forbidden\r\nContent-Length: 0\r\n\r\n",
     });
-    let cluster = Cluster::start(dir.path(), 1, 1);
+    let origin = Origin::start();
+    let cluster = Cluster::start(dir.path(), 1, origin.port);
     let port = cluster.nodes[0].port;
     let failing = ["closed", "moved", "circle", "other", "coded"];
     let link = |path: &&str| format!("http://user:SECRET@{address}/{path}?signature=SECRET");
     let links: Vec<String> = ["packed"].iter().chain(&failing).map(link).collect();
     for (flags, code) in [(&[][..], 1), (&["--allow-gaps"], 0)] {
         let words = ["--endpoint", &format!("http://127.0.0.1:{port}"), "download", "--allow-private"];
-        let output = weir_command().args(words).args(flags).args(&links).arg("ais://b").output().unwrap();
+        let output = weir_command().args(words).args(flags).args(&links).arg("ais://own").output().unwrap();
         let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert!(output.status.code() == Some(code) && !said.contains("SECRET"), "{said}");
         assert!(failing.iter().all(|name| said.contains(&format!("{name}: "))), "{said}");
     }
     let status = cluster.ok("GET /v1/cluster?what=status_all", &json!({}));
     assert!(status.contains("left out 5 inputs") && !status.contains("SECRET"), "{status}");
-    let got = ask(port, "GET /s3/b/packed", &[], b"").unwrap();
+    let got = ask(port, "GET /s3/own/packed", &[], b"").unwrap();
     assert_eq!((got.field("content-encoding"), &got.body[..]), (Some("gzip"), &b"zz"[..]));
 }
 
@@ -186,7 +187,7 @@ fn held(cluster: &nodes::Cluster, server: &Origin) -> String {
     (0..30).for_each(|i| server.put(&format!("f{i}"), content(i, 100), "e"));
     server.serve_only(Some(0));
     let template = format!("http://127.0.0.1:{}/files/f{{0..29}}", server.port);
-    let order = json!({"type": "range", "template": template, "bucket": {"name": "b", "provider": "ais"}, "limits": {"connections": 1}});
+    let order = json!({"type": "range", "template": template, "bucket": {"name": "own", "provider": "ais"}, "limits": {"connections": 1}});
     let begun = cluster.of(0, "POST /v1/download", &[ALLOWED], order.to_string().as_bytes());
     until("all targets ask", || (server.counts().gets >= cluster.running().count() - 1).then_some(()));
     serde_json::from_slice::<Value>(&begun.body).unwrap()["id"].as_str().unwrap().to_owned()
@@ -200,7 +201,7 @@ fn released(cluster: &nodes::Cluster, server: &Origin, id: &str) -> (Value, Vec<
         serde_json::from_slice(&answer.body).ok().filter(|job: &Value| job["all_dispatched"] == true)
     });
     let status = |name: &String| {
-        let line = format!("GET /s3/b/{name}");
+        let line = format!("GET /s3/own/{name}");
         repeat(During::Change, &line, || cluster.ask(0, &line, &[], b"")).status
     };
     (job, (0..30).map(|i| format!("f{i}")).filter(|name| status(name) != 200).collect())
@@ -211,10 +212,10 @@ fn released(cluster: &nodes::Cluster, server: &Origin, id: &str) -> (Value, Vec<
 fn the_files_of_a_lost_target_are_downloaded_by_the_others() {
     let (dir, server) = (tempfile::tempdir().unwrap(), Origin::start());
     let mut cluster = nodes::Cluster::start(dir.path(), 1, 3, false);
-    cluster.create(0, "b");
+    cluster.create(0, "own");
     let props = json!({"action": "set-bprops", "value": {"ec": {"enabled": true, "objsize_limit": -1, "parity_slices": 1}}});
     assert_eq!(
-        cluster.of(0, "PATCH /v1/buckets/b?provider=ais", &[], props.to_string().as_bytes()).status,
+        cluster.of(0, "PATCH /v1/buckets/own?provider=ais", &[], props.to_string().as_bytes()).status,
         200
     );
     until("the bucket is protected", || {
@@ -234,7 +235,7 @@ fn the_files_of_a_target_that_joins_are_named() {
     let joining = cluster.nodes.pop().unwrap();
     cluster.nodes.iter_mut().for_each(nodes::Node::start);
     cluster.agreed(None);
-    cluster.create(0, "b");
+    cluster.create(0, "own");
     let id = held(&cluster, &server);
     cluster.nodes.push(joining);
     cluster.nodes[2].start();

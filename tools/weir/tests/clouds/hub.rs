@@ -71,9 +71,10 @@ fn a_repository_is_listed_and_fetched_and_the_token_stays_at_the_hub() {
     );
     assert_eq!(world.names(&["hf://datasets"]), all);
     assert!(ask("GET", all[1]).body == large);
-    assert!(
-        matches!(&hub.asked()[..], [only] if only.starts_with("HEAD ")),
-        "the hub confirms a file of a branch"
+    assert_eq!(
+        hub.asked(),
+        ["GET /datasets/me/set/resolve/main/data/0.bin"],
+        "it confirms a file of a branch"
     );
     assert_eq!(world.weir(&["ls", "--diff", "hf://datasets/me/set/"]), "");
 

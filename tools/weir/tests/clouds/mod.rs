@@ -141,7 +141,8 @@ fn google_cloud_storage_behind_a_node() {
         assert_eq!(put.field("etag"), resource["generation"].as_str().map(|g| format!("\"{g}\"")).as_deref());
         google.server.asked();
         let read = node.ask(&format!("GET /s3/data/{name}"), &[], b"");
-        assert!(read.body == body && google.server.asked().is_empty(), "{name}");
+        let asked = google.server.asked();
+        assert!(read.body == body && asked.len() == 1, "{name}: only its resource is read: {asked:?}");
     }
     let parts = [content(3, 1000)];
     let begun = node.ask("POST /s3/data/parts?uploads", &[], b"").text();
@@ -205,7 +206,7 @@ fn azure_blob_storage_behind_a_node() {
         azure.server.asked();
         let read = node.ask(&format!("GET /s3/data/{name}"), &[], b"");
         assert_eq!((read.body == body, read.field("x-amz-meta-a-b")), (true, Some("c")), "{name}");
-        assert!(azure.server.asked().is_empty(), "{name}: it is read from the copy");
+        assert_eq!(azure.server.asked(), [format!("HEAD /data/{name}")], "it is read from the copy");
     }
     let parts = [content(3, 5 << 20), content(4, 10)];
     let done = Upload::of(&node, "/s3/data/parts", &parts).complete(&[]);

@@ -116,7 +116,11 @@ impl Shared {
             let (path, query) = target.split_once('?').unwrap_or((target, ""));
             let name = path.trim_start_matches('/').split_once('/').map_or("", |(_, name)| name);
             match (method, name) {
-                ("HEAD", "") => stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")?,
+                ("HEAD", "") => {
+                    // A bucket of this origin would keep its S3 name from a local one.
+                    let status = if path.trim_matches('/') == "b" { "200 OK" } else { "404 Not Found" };
+                    stream.write_all(format!("HTTP/1.1 {status}\r\nContent-Length: 0\r\n\r\n").as_bytes())?
+                }
                 (_, "") => self.list(&mut stream, query)?,
                 _ => self.object(&mut stream, method, name, &fields)?,
             }

@@ -175,7 +175,7 @@ mod tests {
             );
             assert_eq!(AtOrigin::from_text(&text), Some(upload));
         }
-        for text in ["", "0", "0.", "0.IA", "1.YQ", "2.YQ", "0.YQ.YQ", "1-MD5-COMPOSITE.YQ", "0._w"] {
+        for text in ["", "0", "0.", "0.IA", "1.YQ", "2.YQ", "0.YQ.YQ", "1-MD4-COMPOSITE.YQ", "0._w"] {
             assert_eq!(AtOrigin::from_text(text), None, "{text}");
         }
     }
