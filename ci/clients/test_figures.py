@@ -211,6 +211,8 @@ def test_every_query_of_the_dashboard_has_data(at):
     first = at.hosts[0]
     first.weir("cache", "set", "s3://remote/back/", "--write-back")
     must(first, "PUT", "/s3/remote/back/a", b"x")
+    # A successful revalidation would end the origin's failure.
+    first.weir("cache", "set", "s3://remote/a", "--immutable")
     empty = {target["expr"] for panel in PANELS for target in panel["targets"]}
     at.origin.make("remote", "broken", SIZE)
 

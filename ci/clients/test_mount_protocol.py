@@ -261,7 +261,8 @@ def test_write_back_takes_conditional_changes_while_the_origin_is_down(world, ha
         bucket.ask("DELETE", "gone", if_match=etag(old["gone"]))
         bucket.put("uncached", keep="metadata", if_match=uncached)
         bucket.put("taken", if_none_match="*", creator="me")
-        for key, status in [("kept", 200), ("to", 200), ("from", 404)]:
+        # Only a pending change needs no confirmation.
+        for key, status in [("kept", 502), ("to", 200), ("from", 404)]:
             bucket.ask("HEAD", key, status=status)
     is_over.set()
     until("the conflict shows", lambda: "another writer" in bucket.site.run("flush", bucket.uri).stderr)
@@ -275,14 +276,14 @@ def test_a_cache_node_hands_over_the_listed_version_by_itself(world, kind):
     old = bucket.put("a", body, log="id")
     # The tag of a remote object is the XXH3 of its ETag.
     listed = f"{MIB} {old.header('weir-modified') if kind == 'plain' else 8947586969851236736}"
-    assert bucket.hand_over("a", version=listed).body == body
+    assert bucket.hand_over("a", pin=listed).body == body
     # The owner would name this version.
     bucket.put("a", b"n" * MIB)
-    again = bucket.hand_over("a", version=listed)
+    again = bucket.hand_over("a", pin=listed)
     assert version(again) == version(old) and again.body == body
     bucket.site.add(kind, "--read", f"{bucket.uri}/other/")
-    assert bucket.hand_over("a", version=listed, user=kind).status == 403
-    assert bucket.hand_over("a", version=f"{MIB} 1").body == bucket.hand_over("a", version=listed).body == b"n" * MIB
+    assert bucket.hand_over("a", pin=listed, user=kind).status == 403
+    assert bucket.hand_over("a", pin=f"{MIB} 1").body == bucket.hand_over("a", pin=listed).body == b"n" * MIB
 
 
 def test_each_node_tells_a_reader_that_a_directory_was_replaced(world):

@@ -24,7 +24,7 @@ def redirecting(scratch, hub=None, **options):
         try:
             cluster.start()
             team = Team(cluster.nodes)
-            team.must("PUT", "/s3/data", b"")
+            team.create("data")
             team.add("ann", "--read", "ais://data")
             team.weir("cluster", "wait")
             yield team

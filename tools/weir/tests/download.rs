@@ -129,7 +129,7 @@ fn a_remote_bucket_is_downloaded_by_suffix() {
     let server = Origin::start();
     ["a/1.tar", "a/2.txt", "b/3.tar"].iter().for_each(|name| server.put(name, b"x".to_vec(), name));
     let cluster = Cluster::start(dir.path(), 1, server.port);
-    let remote = json!({"name": "far", "provider": "aws"});
+    let remote = json!({"name": "b", "provider": "aws"});
     let body = json!({"type": "backend", "bucket": remote, "prefix": "a/", "suffix": ".tar"});
     let begun: Value = serde_json::from_str(&cluster.ok("POST /v1/download", &body)).unwrap();
     let job = ended(&cluster, begun["id"].as_str().unwrap());
