@@ -62,6 +62,7 @@ def job(site):
 
 
 def test_relays_cache_nodes_and_the_fast_path(site, job):
+    site.weir("cache", "set", job.uri, "--max-age", "1h")
     for epoch, node in enumerate([site.cache, *site.nodes] * 2):
         for key in job.keys:
             answer = job.ask(node, key, headers=[("weir-client", "127.0.0.9,other")] * (epoch == 1))

@@ -54,9 +54,9 @@ counters! {
         received_bytes,
         /// Bytes of objects sent to clients.
         sent_bytes,
-        /// Reads of remote buckets that the cache served. Each saved the origin a request.
+        /// Reads of remote buckets that the cache served, also after a revalidation.
         hits,
-        /// Reads of remote buckets that needed the origin.
+        /// Reads of remote buckets that the origin served.
         misses,
         /// Bytes of remote buckets that came from the cache. The origin was saved these.
         hit_bytes,

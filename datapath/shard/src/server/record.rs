@@ -90,8 +90,8 @@ fn add_outcome(request: &Request<'_>, meter: &mut Meter, handled: &Handled, (rec
             throttled: (facts.is_throttled && is_refused).into(),
             received_bytes: if is_upload { received } else { 0 },
             sent_bytes: std::mem::take(&mut facts.own.sent_bytes),
-            hits: (result == Some(CacheResult::Hit)).into(),
-            misses: (result > Some(CacheResult::Hit)).into(),
+            hits: matches!(result, Some(CacheResult::Hit | CacheResult::Revalidated)).into(),
+            misses: (result == Some(CacheResult::Miss)).into(),
             ..outcome
         };
     }
