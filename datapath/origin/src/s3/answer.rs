@@ -73,7 +73,11 @@ fn meaning(about: About<'_>, status: u16, code: &str, got: String, size: Option<
     let (place, object) = (about.place(), about.object.to_owned());
     match (about.bucket.map(RemoteBucket::canonical), status) {
         // The bucket or object exists, but the setting that was asked for is not set.
-        (_, 404) if code.contains("Configuration") || code.starts_with("NoSuchTagSet") => {
+        (_, 404)
+            if code.contains("Configuration")
+                || code.starts_with("NoSuchTagSet")
+                || code == "NoSuchBucketPolicy" =>
+        {
             OriginError::Denied { place, status, code: code.to_owned(), got }
         }
         (Some(bucket), 404) if object.is_empty() || code == "NoSuchBucket" => {

@@ -107,6 +107,7 @@ async fn on_bucket(core: &Arc<ControlCore>, name: BucketName, op: BucketOp, aske
             }
             (Some(xml), _) => return Ok(document(xml)),
             (None, BucketOp::Document(kind, ..)) => return Err(bucket_documents::absent(*kind)),
+            (None, BucketOp::GetPolicyStatus) => return Err(bucket_documents::absent(DocumentKind::Policy)),
             (None, _) => {}
         }
     }
