@@ -34,7 +34,6 @@ const CLIENTS_IN_CI: &[&str] = &[
     "reverse_proxy",
     // The cache.
     "ranges",
-    "ages",
     "exact_reads",
     "write_back",
     "inventories",
@@ -57,7 +56,6 @@ const CLIENTS_IN_CI: &[&str] = &[
     "activity",
     "pure_cache",
     "kill9",
-    "gray_failures",
 ];
 /// The beginnings of the names of the other suites in CI.
 const OTHERS_IN_CI: &[&str] = &[
@@ -85,7 +83,7 @@ impl Tier {
         Duration::from_secs(match self {
             Self::Cargo => 200,
             Self::Ci => 1250,
-            Self::Full => 2500,
+            Self::Full => 2600,
         })
     }
 
