@@ -5,7 +5,6 @@ import json
 import shlex
 
 import pytest
-from harness.cluster import Cluster
 from harness.losses import until
 from harness.minio import direct, minio
 from harness.runs import waits
@@ -21,13 +20,8 @@ def store(scratch):
 
 
 @pytest.fixture(scope="module")
-def team(scratch, store):
-    cluster = Cluster(scratch("waits"), hosts=2, token_key=TOKEN_KEY, origins=[store], mountpaths=1, auth={"tokens": True})
-    try:
-        cluster.start()
-        yield Team(cluster.nodes)
-    finally:
-        cluster.stop()
+def team(assemble, store):
+    return Team(assemble("waits", hosts=2, tokens=True, token_key=TOKEN_KEY, origins=[store], mountpaths=1).nodes)
 
 
 class Bucket:
