@@ -267,7 +267,8 @@ def test_a_reader_that_names_its_version_needs_no_confirmation_and_gets_no_other
             "If-Match": lambda: bucket.get("large", Range="bytes=5-9", IfMatch=written["ETag"]),
             "versionId": lambda: bucket.get("large", VersionId=written["VersionId"]),
             "pinned items": lambda: client.read_many(items),
-            "open file": file.read,
+            # A read at the end of the file would ask whether it has grown, unless it closely follows the open.
+            "open file": lambda: os.pread(file.fileno(), len(content), 0),
             "immutable mount": (immutable / "large").read_bytes,
         }
         assert {name: bucket.cost(call) for name, call in calls.items()} == dict.fromkeys(calls, [])
