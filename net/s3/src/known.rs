@@ -44,12 +44,10 @@ const REPEATED_HEADERS: Names = &[
     "content-length",
     "content-md5",
     "content-type",
-    "if-match",
-    "if-modified-since",
-    "if-none-match",
-    "if-unmodified-since",
-    "range",
 ];
+/// They repeat these too. As parameters they have no effect, so the request needs the header as well.
+const REPEATED_CONDITIONS: Names =
+    &["if-match", "if-modified-since", "if-none-match", "if-unmodified-since", "range"];
 /// The headers of any request, besides [`OF_SIGNER`]. The C++ SDK sends `api-version`, and CloudFront `cf-id`. With `te`
 /// the Java SDK offers to accept an MD5 after the body.
 const ANY_HEADERS: Names = &["api-version", "cf-id", "request-payer", "te"];
@@ -239,7 +237,8 @@ impl Known {
     fn expect<H: RequestHead + ?Sized>(&self, head: &H, query: &Query, operation: &str) -> Result<()> {
         let unknown =
             |kind, name: &str| S3Error::not_implemented(&format!("{operation} with the {kind} {name:.64}"));
-        if let Some((name, _)) = query.pairs().find(|(name, value)| !self.has_parameter(head, name, value)) {
+        let is_known = |name, value| self.has_parameter(head, name, value) || is_repeated(head, query, name);
+        if let Some((name, _)) = query.pairs().find(|(name, value)| !is_known(name, value)) {
             return Err(unknown("parameter", name));
         }
         let mut refusal = None;
@@ -260,7 +259,6 @@ impl Known {
         name.starts_with("x-")
             || self.subresource == Some(name)
             || self.parameters.iter().chain([&ANY_PARAMETERS]).any(|names| names.contains(&name))
-            || REPEATED_HEADERS.iter().any(|header| header.eq_ignore_ascii_case(name))
     }
 
     fn has_header(&self, name: &str) -> bool {
@@ -270,6 +268,13 @@ impl Known {
         };
         [OF_SIGNER, ANY_HEADERS].iter().chain(self.headers).any(|names| names.iter().any(is))
     }
+}
+
+/// Whether a parameter only repeats a header of a presigned request.
+fn is_repeated<H: RequestHead + ?Sized>(head: &H, query: &Query, name: &str) -> bool {
+    let is_among = |names: Names| names.iter().any(|header| header.eq_ignore_ascii_case(name));
+    (query.has("X-Amz-Signature") || query.has("Signature"))
+        && (is_among(REPEATED_HEADERS) || is_among(REPEATED_CONDITIONS) && head.header(name).is_some())
 }
 
 fn after_prefix(name: &str) -> Option<&str> {
@@ -328,6 +333,9 @@ mod tests {
             "PUT /bucket/o?uploads",
             "PUT /bucket/o?versionId=null",
             "PUT /bucket/o?Tagging",
+            "PUT /bucket/o?Content-Type=a%2Fb",
+            "PUT /bucket/o?X-Amz-Signature=s&If-None-Match=*",
+            "GET /bucket/o?Signature=s&Range=bytes%3D0-1",
             "HEAD /bucket/o?tagging",
             "HEAD /bucket?policy",
             "GET /bucket?policy&cors",
@@ -359,7 +367,7 @@ mod tests {
             ("PUT /bucket/o?X-Amz-Signature=s&x-amz-meta-a=1\nx-amz-meta-a: 1", "PutObject"),
             ("PUT /bucket/o?X-Amz-Signature=s&Content-Type=a%2Fb&Cache-Control=no-cache", "PutObject"),
             ("PUT /bucket/o?Signature=s&Content-MD5=AA&Content-Disposition=inline", "PutObject"),
-            ("GET /bucket/o?Signature=s&Range=bytes%3D0-1&If-Match=e", "GetObject"),
+            ("GET /bucket/o?Signature=s&Range=bytes%3D0-1&If-Match=e\nRange: bytes=0-1\nIf-Match: e", "GetObject"),
             ("POST /bucket/o?uploadId=1\nx-amz-server-side-encryption: AES256", "CompleteMultipartUpload"),
             ("GET /bucket?list-type=2&metadata=true&fetch-owner=true&delimiter=", "ListObjects"),
             ("GET /bucket?list-type=2\nx-amz-optional-object-attributes: RestoreStatus", "ListObjects"),
