@@ -98,11 +98,11 @@ pub(super) async fn note_branch(asked: &Revision, head: &Head) {
     }
 }
 
-/// The branch or tag that has last led to a commit on this node, or else the default branch.
-pub(super) async fn branch_of(commit: &Revision) -> String {
+/// The branch or tag that has last led to a commit on this node.
+pub(super) async fn branch_of(commit: &Revision) -> Option<String> {
     let entry = MEMORY.entry(&branch_note(commit));
     let name = entry.lock().await.as_ref().and_then(|kept| kept.content.clone().ok());
-    name.map_or("main".into(), |name| String::from_utf8_lossy(&name).into_owned())
+    name.map(|name| String::from_utf8_lossy(&name).into_owned())
 }
 
 /// It has no ID, because clients go on with the old name of a renamed repository. No document has such a name.

@@ -26,7 +26,8 @@ impl Hub<'_, '_> {
             return self.answer(conn, body, asked).await;
         }
         // Clients take the commit from an earlier response, so its branch needs renewing too.
-        let branch = Revision { name: branch_of(&asked.revision).await, ..asked.revision.clone() };
+        let Some(name) = branch_of(&asked.revision).await else { return Err(error.into()) };
+        let branch = Revision { name, ..asked.revision.clone() };
         let renewed = async || {
             self.renew(&branch, &asked.revision.name).await?;
             self.readable(&branch).await
