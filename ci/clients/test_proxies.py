@@ -12,8 +12,10 @@ from harness.wire import once
 
 HOST = "origin.invalid"
 LOGIN = "Basic " + base64.b64encode(b"ann:p@ss").decode()
-ROLE = (b"<R><Credentials><AccessKeyId>role</AccessKeyId><SecretAccessKey>s</SecretAccessKey><SessionToken>t</SessionToken>"
-        b"<Expiration>2999-01-01T00:00:00Z</Expiration></Credentials></R>")
+ROLE = (b"<AssumeRoleWithWebIdentityResponse><AssumeRoleWithWebIdentityResult>"
+        b"<Credentials><AccessKeyId>role</AccessKeyId><SecretAccessKey>s</SecretAccessKey><SessionToken>t</SessionToken>"
+        b"<Expiration>2999-01-01T00:00:00Z</Expiration></Credentials>"
+        b"</AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>")
 
 
 class Handler(http.server.BaseHTTPRequestHandler):

@@ -57,6 +57,7 @@ class Role(http.server.BaseHTTPRequestHandler):
 
     def answer(self, text):
         self.send_response(200)
+        self.send_header("x-aws-ec2-metadata-token-ttl-seconds", "21600")
         self.send_header("Content-Length", str(len(text)))
         self.end_headers()
         self.wfile.write(text.encode())

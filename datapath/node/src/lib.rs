@@ -69,5 +69,5 @@ pub use signals::{StopSignals, ask_to_stop};
 pub use weir_agreement::{AllowedGaps, SAVED_BYTES_MAX};
 pub use weir_cluster::Roles;
 pub use weir_control::{LogLine, NotInService, check_new_bucket};
-pub use weir_origin::ca_bundle_of_aws_tools;
+pub use weir_origin::{AwsRole, AwsSettings, aws_keys};
 pub use weir_ring::sys::restrict_name_services;

@@ -9,8 +9,8 @@ use crate::OriginError;
 mod credentials;
 
 pub(crate) use credentials::Environment;
-pub use credentials::{Credentials, ca_bundle_of_aws_tools, endpoint_of_aws_tools};
-pub(crate) use credentials::{Keys, Renewal, sigv4, sigv4::Signable};
+pub(crate) use credentials::{Addressing, Keys, Renewal, domain_of_region, sigv4, sigv4::Signable};
+pub use credentials::{AwsRole, AwsSettings, Credentials, aws_keys};
 
 /// Seconds that one call may wait while its origin asks for fewer requests. S3 clients wait 60 seconds for an answer
 /// by default, and try again after that.
@@ -91,8 +91,8 @@ pub struct OriginConfig {
     pub profiles: Vec<String>,
     /// The variables that lead to AWS's sources of credentials.
     pub environment: Environment,
-    /// True for URLs `endpoint/bucket/key`, false for `bucket.endpoint/key`. `None` means the second form at
-    /// `*.amazonaws.com` and the first elsewhere.
+    /// True for URLs `endpoint/bucket/key`, false for `bucket.endpoint/key`. `None` means the
+    /// `addressing_style` of the credentials' profile, or else the second form at AWS and the first elsewhere.
     pub path_style: Option<bool>,
     /// Whether a plain `http://` endpoint is allowed.
     pub http_allowed: bool,

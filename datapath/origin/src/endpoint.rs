@@ -23,6 +23,7 @@ pub(crate) use region::is_valid as is_valid_region;
 pub(crate) use region::of_host as region_of_host;
 pub(crate) use site::{Redirects, Site, canonical};
 
+use crate::config::{Addressing, domain_of_region};
 use crate::s3::RefusedChecksums;
 use crate::verdict::{Retry, classify};
 use crate::{Credentials, OriginConfig, OriginError};
@@ -99,10 +100,11 @@ impl Endpoint {
     pub(crate) fn new(config: &OriginConfig) -> Result<Self, OriginError> {
         let named = region::of_host(host_of(&config.endpoint)).map(str::to_owned);
         let region = Some(config.region.clone()).filter(|region| !region.is_empty()).or(named);
-        let region = region.or_else(|| config.credentials.region(&config.environment));
+        let settings = Addressing::of(&config.credentials, &config.environment);
+        let region = region.or_else(|| settings.region.clone());
         let region = region.unwrap_or_else(|| "us-east-1".into());
         let url = match config.endpoint.trim_end_matches('/') {
-            "" => format!("https://s3.{region}.amazonaws.com"),
+            "" => format!("https://s3.{region}.{}", domain_of_region(&region)),
             url => url.to_owned(),
         };
         let bad = |got: String| Err(OriginError::Config { place: format!("endpoint {url}"), got });
@@ -128,8 +130,14 @@ impl Endpoint {
             }
             (other, _) => return bad(format!("sse {other:?}; expected AES256, aws:kms or aws:kms:dsse")),
         }
-        let site = Site::new(config, &url)?;
-        let path_style = config.path_style.unwrap_or(!region::is_aws(&site.authority));
+        let mut site = Site::new(config, &url)?;
+        // The URL stays as configured, because buckets and other nodes know the origin by it.
+        if settings.has_variant() && region::is_plain(&site.authority) {
+            site.authority = settings.host(&region);
+        }
+        // As in botocore, a profile's addressing style does not apply to an IP address.
+        let of_profile = settings.path_style.filter(|_| !is_address(&site.authority));
+        let path_style = config.path_style.or(of_profile).unwrap_or(!region::is_aws(&site.authority));
         if !path_style && is_address(&site.authority) {
             return bad("path_style = false with an IP address; expected a host name, because the bucket's name is put before it".into());
         }
@@ -260,6 +268,11 @@ pub(crate) fn url_in(url: &str, region: &str) -> String {
     url.replacen(host, &region::host_in(host, region), 1)
 }
 
+/// Whether a URL has an IP address in place of a host name.
+pub(crate) fn has_address(url: &str) -> bool {
+    is_address(host_of(url))
+}
+
 fn is_address(authority: &str) -> bool {
     let host = authority.rsplit_once(':').map_or(authority, |(host, _)| host);
     authority.starts_with('[') || host.parse::<std::net::Ipv4Addr>().is_ok()
@@ -289,6 +302,31 @@ mod tests {
         check("https://s3.eu-west-2.amazonaws.com", "", "eu-west-2");
         check("https://s3.eu-west-2.amazonaws.com", "eu-west-3", "eu-west-3");
         assert_eq!(url_in("https://s3.amazonaws.com/x", "eu-west-2"), "https://s3.eu-west-2.amazonaws.com/x");
+    }
+
+    #[test]
+    fn aws_settings_apply_where_the_configuration_is_silent() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let profiles = "[default]\nuse_fips_endpoint = true\ns3 =\n  addressing_style = virtual\n\
+                        [profile p]\nregion = eusc-de-east-1\ns3 =\n  addressing_style = path\n";
+        std::fs::write(file.path(), profiles).unwrap();
+        let check = |credentials: Credentials, url: &str, path_style: Option<bool>, expected: &str| {
+            let environment = [("AWS_CONFIG_FILE", file.path().to_str().unwrap())].into_iter().collect();
+            let config = OriginConfig { credentials, environment, path_style, ..OriginConfig::s3(url) };
+            let endpoint = Endpoint::new(&config).unwrap();
+            assert_eq!(endpoint.target(Some(&BucketName::new("data").unwrap()), "k", &[]).url(), expected);
+            assert!(url.is_empty() || endpoint.url == url, "{}", endpoint.url);
+        };
+        let (plain, dual) =
+            ("https://s3.us-west-2.amazonaws.com", "https://s3.dualstack.us-west-2.amazonaws.com");
+        check(Credentials::Chain, "http://h", None, "http://data.h/k");
+        check(Credentials::Chain, "http://h", Some(true), "http://h/data/k");
+        check(Credentials::Chain, "http://127.0.0.1:9", None, "http://127.0.0.1:9/data/k");
+        check(Credentials::Chain, plain, None, "https://data.s3-fips.us-west-2.amazonaws.com/k");
+        check(Credentials::Chain, dual, None, "https://data.s3.dualstack.us-west-2.amazonaws.com/k");
+        check(Credentials::Profile("p".into()), "", None, "https://s3.eusc-de-east-1.amazonaws.eu/data/k");
+        check(Credentials::key("id", "s"), "http://h", None, "http://h/data/k");
+        check(Credentials::key("id", "s"), plain, None, "https://data.s3.us-west-2.amazonaws.com/k");
     }
 
     #[test]

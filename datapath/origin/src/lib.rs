@@ -37,7 +37,7 @@ mod web;
 mod write;
 mod write_calls;
 
-pub use config::{Credentials, OriginConfig, OriginsConfig, ca_bundle_of_aws_tools, endpoint_of_aws_tools};
+pub use config::{AwsRole, AwsSettings, Credentials, OriginConfig, OriginsConfig, aws_keys};
 pub use error::OriginError;
 pub use fields::OriginFields;
 pub use flow::{Gate, Traffic, Turn};

@@ -25,7 +25,8 @@ pub(crate) fn start_in(file: std::fs::File, level: &str) {
 fn start_with(to: impl for<'w> MakeWriter<'w> + Send + Sync + 'static, has_colours: bool, level: &str) {
     let filter = EnvFilter::try_from_env("WEIR_LOG")
         // openraft logs every retry, so its log is off. The control core logs the events that matter.
-        .unwrap_or_else(|_| EnvFilter::new(format!("{level},openraft=off")));
+        // AWS's crates do the same for each search for credentials, whose result the origin's client logs.
+        .unwrap_or_else(|_| EnvFilter::new(format!("{level},openraft=off,aws_=off")));
     let shown = layer().fmt_fields(Escaped).with_writer(to).with_ansi(has_colours);
     let kept = layer().fmt_fields(Escaped).with_writer(Kept).with_ansi(false);
     // A second start, in tests, changes nothing.

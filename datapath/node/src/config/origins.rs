@@ -70,9 +70,17 @@ pub struct OriginConfig {
 impl OriginConfig {
     /// The S3 origin that AWS's own tools would use in this process, with their credentials.
     pub fn of_aws_tools() -> Self {
-        let (endpoint, region) = weir_origin::endpoint_of_aws_tools();
+        let weir_origin::AwsSettings { endpoint, region, path_style, .. } = weir_origin::AwsSettings::load();
         let (provider, credentials) = ("s3".into(), "aws".into());
-        Self { provider, endpoint, region, credentials, may_be_anonymous: true, ..Self::default() }
+        Self {
+            provider,
+            endpoint,
+            region,
+            path_style,
+            credentials,
+            may_be_anonymous: true,
+            ..Self::default()
+        }
     }
 
     /// The origin in the form that its client needs. Values with which no request could succeed are an error.

@@ -1,9 +1,10 @@
 //! Credentials for origins: fixed keys, or temporary credentials from the sources of AWS, Google or Azure.
 //!
-//! [`Renewal`] keeps one credential. `chain` goes through AWS's sources in their order, and each source has a file
-//! of its own. Only this module contacts metadata services, and their addresses never come from a client.
+//! [`Renewal`] keeps one credential. `chain` asks the cloud that it belongs to, and each cloud has a module of its
+//! own. Only this module contacts metadata services, and their addresses never come from a client.
 
 mod answer;
+mod aws;
 mod azure;
 mod chain;
 mod environment;
@@ -11,23 +12,18 @@ mod files;
 mod google;
 mod http;
 mod limits;
-mod login;
-mod metadata;
 mod oauth;
 mod process;
-mod profile;
 mod renewal;
 pub(crate) mod sigv4;
-mod sso;
-mod sts;
-mod tools;
 
 use std::fmt;
 use std::time::SystemTime;
 
+pub(crate) use aws::{Addressing, domain_of_region};
+pub use aws::{AwsRole, AwsSettings, aws_keys};
 pub(crate) use environment::Environment;
 pub(crate) use renewal::Renewal;
-pub use tools::{ca_bundle_of_aws_tools, endpoint_of_aws_tools};
 
 /// How requests are signed.
 #[derive(Clone, PartialEq, Eq, Default)]
@@ -44,8 +40,8 @@ pub enum Credentials {
         /// Session token of temporary credentials.
         session: Option<String>,
     },
-    /// The first of AWS's sources that is configured: environment, shared files, web identity, container, and the
-    /// metadata service of the instance.
+    /// The first of AWS's sources that is configured: keys in the environment, a profile's role, web identity, the
+    /// rest of the profile, container, and the metadata service of the instance.
     Chain,
     /// The same, or none if no source has any. A program may read public buckets.
     ChainOrAnonymous,
@@ -150,12 +146,6 @@ impl Credentials {
     /// The Google Cloud project that the environment or the credentials file names.
     pub(crate) fn project(&self, environment: &Environment) -> Option<String> {
         google::project(environment, if let Self::Google(file) = self { file } else { "" })
-    }
-
-    /// The region that the profile names, if these credentials are a profile's.
-    pub(crate) fn region(&self, environment: &Environment) -> Option<String> {
-        let Self::Profile(name) = self else { return None };
-        files::Files::read(environment).ok()?.profile(name)?.get("region").cloned()
     }
 }
 

@@ -1,7 +1,7 @@
 //! Regions in the host names of AWS's S3 endpoints, such as `s3.eu-west-1.amazonaws.com`.
 
 /// The domains of AWS's partitions.
-const DOMAINS: [&str; 2] = [".amazonaws.com", ".amazonaws.com.cn"];
+const DOMAINS: [&str; 3] = [".amazonaws.com", ".amazonaws.com.cn", ".amazonaws.eu"];
 /// Longest region name in bytes. The region goes into request headers and host names.
 const REGION_BYTES_MAX: usize = 64;
 
@@ -19,6 +19,15 @@ fn split(host: &str) -> Option<(Vec<&str>, &'static str)> {
 /// Whether the host belongs to AWS.
 pub(super) fn is_aws(host: &str) -> bool {
     split(host).is_some()
+}
+
+/// Whether the host is S3's usual one, globally or in a region, and not a variant such as FIPS or dual-stack.
+pub(super) fn is_plain(host: &str) -> bool {
+    split(host).is_some_and(|(labels, _)| match labels[..] {
+        ["s3"] => true,
+        ["s3", region] => is_region(region),
+        _ => false,
+    })
 }
 
 /// Whether a label is the name of a region: `eu-west-1`, `us-gov-east-1`.

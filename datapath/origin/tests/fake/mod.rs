@@ -101,7 +101,9 @@ pub(crate) fn aws(asked: &Asked) -> Answer {
     let refused = || ("403 Forbidden", String::new(), String::new());
     let roles = "GET /latest/meta-data/iam/security-credentials/";
     match asked.line.as_str() {
-        "PUT /latest/api/token" => ("200 OK", String::new(), "imds-token".into()),
+        "PUT /latest/api/token" => {
+            ("200 OK", "x-aws-ec2-metadata-token-ttl-seconds: 21600\r\n".into(), "imds-token".into())
+        }
         line if line.starts_with(roles) && asked.header("x-aws-ec2-metadata-token") != "imds-token" => {
             refused()
         }
@@ -109,7 +111,7 @@ pub(crate) fn aws(asked: &Asked) -> Answer {
         line if line.starts_with(roles) && line.ends_with("/node-role") => json("INSTANCE"),
         "GET /task" => json("CONTAINER"),
         "GET /pod" => json(&format!("POD-{}", asked.header("authorization"))),
-        line if line.starts_with("GET /federation/credentials?role_name=admin&account_id=12") => {
+        "GET /federation/credentials?role_name=admin&account_id=12" => {
             let key = format!("SSO-{}", asked.header("x-amz-sso_bearer_token"));
             let body = format!(
                 r#"{{"roleCredentials":{{"accessKeyId":"{key}","secretAccessKey":"s","sessionToken":"sso","expiration":32472144000000}}}}"#
@@ -127,15 +129,28 @@ pub(crate) fn aws(asked: &Asked) -> Answer {
             }
         }
         "POST /" => {
-            let by = match asked.field("Action") {
+            let action = asked.field("Action");
+            if let Some(code) = asked.field("RoleArn").strip_prefix("error-") {
+                let body = format!(
+                    "<ErrorResponse><Error><Code>{code}</Code><Message>says STS</Message></Error></ErrorResponse>"
+                );
+                return ("400 Bad Request", String::new(), body);
+            }
+            let by = match action {
                 "AssumeRole" => asked.key(),
                 "AssumeRoleWithWebIdentity" if asked.key().is_empty() => asked.field("WebIdentityToken"),
                 _ => return refused(),
             };
-            let key = format!("{}-by-{by}", asked.field("RoleArn"));
+            let key = format!(
+                "{}{}{}-by-{by}",
+                asked.field("RoleArn"),
+                asked.field("ExternalId"),
+                asked.field("DurationSeconds")
+            );
             let body = format!(
-                "<R xmlns=\"x\"><Result><Credentials>\n<AccessKeyId>{key}</AccessKeyId>\n<SecretAccessKey>s</SecretAccessKey>\
-                 <SessionToken>role</SessionToken><Expiration>2999-01-01T00:00:00Z</Expiration></Credentials></Result></R>"
+                "<{action}Response xmlns=\"x\"><{action}Result><Credentials>\n<AccessKeyId>{key}</AccessKeyId>\n<SecretAccessKey>s</SecretAccessKey>\
+                 <SessionToken>role</SessionToken><Expiration>2999-01-01T00:00:00Z</Expiration>\
+                 </Credentials></{action}Result></{action}Response>"
             );
             ("200 OK", String::new(), body)
         }

@@ -100,7 +100,7 @@ fn origin(answers: &Answers) -> Option<Table> {
     let keys = env(&["AWS_ACCESS_KEY_ID"]).zip(env(&["AWS_SECRET_ACCESS_KEY"]));
     let credential = match (
         keys.filter(|_| env(&["AWS_SESSION_TOKEN"]).is_none()),
-        env(&["AWS_PROFILE", "AWS_DEFAULT_PROFILE"]),
+        env(&["AWS_DEFAULT_PROFILE", "AWS_PROFILE"]),
     ) {
         (Some((id, secret)), _) => vec![("access_key", id), ("secret_key", secret)],
         (None, Some(profile)) => vec![("profile", profile)],

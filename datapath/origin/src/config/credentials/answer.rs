@@ -1,4 +1,4 @@
-//! Parses the JSON credential that a container endpoint, EC2's metadata service or a `credential_process` returns.
+//! Parses the JSON credential that a `credential_process` prints.
 
 use std::time::SystemTime;
 
@@ -8,7 +8,7 @@ use time::format_description::well_known::Rfc3339;
 
 use super::Keys;
 
-/// The document. `Token` and `SessionToken` are the same member under two names.
+/// The document.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Answer {
@@ -16,27 +16,22 @@ struct Answer {
     access_key_id: String,
     #[serde(default)]
     secret_access_key: String,
-    #[serde(alias = "SessionToken")]
-    token: Option<String>,
+    #[serde(alias = "Token")]
+    session_token: Option<String>,
     expiration: Option<String>,
-    code: Option<String>,
-    message: Option<String>,
 }
 
 /// Reads a credential. The error says what is wrong with the document, without its secrets.
 pub(super) fn read(json: &[u8]) -> Result<Keys, String> {
     let answer: Answer = serde_json::from_slice(json)
         .map_err(|e| format!("no credential in JSON: line {}, column {}", e.line(), e.column()))?;
-    if let Some(code) = answer.code.filter(|code| code != "Success") {
-        return Err(format!("{code}: {}", answer.message.unwrap_or_default()));
-    }
     if answer.access_key_id.is_empty() || answer.secret_access_key.is_empty() {
         return Err("a document without AccessKeyId or SecretAccessKey".into());
     }
     Ok(Keys {
         id: answer.access_key_id,
         secret: answer.secret_access_key,
-        session: answer.token.filter(|token| !token.is_empty()),
+        session: answer.session_token.filter(|token| !token.is_empty()),
         ends: answer.expiration.as_deref().map(instant).transpose()?,
     })
 }

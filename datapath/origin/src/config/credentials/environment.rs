@@ -47,16 +47,14 @@ impl Environment {
         names.iter().find_map(|name| self.get(name))
     }
 
-    /// The AWS profile that the environment names. The AWS CLI and boto3 also read the second variable.
+    /// The AWS profile that the environment names. If both variables are set, botocore takes the first.
     pub(super) fn profile(&self) -> Option<&str> {
-        self.first(&["AWS_PROFILE", "AWS_DEFAULT_PROFILE"])
+        self.first(&["AWS_DEFAULT_PROFILE", "AWS_PROFILE"])
     }
 
-    /// Address of an AWS service: `AWS_ENDPOINT_URL_<service>`, `AWS_ENDPOINT_URL`, or the public one.
-    pub(super) fn service(&self, service: &str, public: impl FnOnce() -> String) -> String {
-        let own = format!("AWS_ENDPOINT_URL_{service}");
-        let url = self.first(&[&own, "AWS_ENDPOINT_URL"]).map_or_else(public, str::to_owned);
-        url.trim_end_matches('/').to_owned()
+    /// The variables that are set.
+    pub(super) fn all(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.keys().filter_map(|name| Some((name.as_str(), self.get(name)?)))
     }
 
     /// The path of a file: the value of `name`, or `default` in the home directory.

@@ -1,6 +1,6 @@
 //! One request to a service that gives credentials.
 
-use http::{Method, Request, StatusCode};
+use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
 
 use super::environment::Environment;
@@ -22,20 +22,25 @@ pub(super) enum Service<'a> {
 pub(super) struct Ask<'a> {
     pub(super) method: Method,
     pub(super) url: &'a str,
-    pub(super) headers: Vec<(&'static str, String)>,
+    pub(super) headers: Vec<(&'a str, String)>,
     pub(super) body: String,
     pub(super) service: Service<'a>,
 }
 
 impl<'a> Ask<'a> {
-    pub(super) fn get(url: &'a str, headers: Vec<(&'static str, String)>, service: Service<'a>) -> Self {
+    pub(super) fn get(url: &'a str, headers: Vec<(&'a str, String)>, service: Service<'a>) -> Self {
         Self { method: Method::GET, url, headers, body: String::new(), service }
+    }
+
+    /// The status and the body of [`Self::response`].
+    pub(super) async fn send(self) -> Result<(StatusCode, Vec<u8>), OriginError> {
+        self.response().await.map(|response| (response.status(), response.into_body()))
     }
 
     /// Sends the request, and repeats it while the service is busy or breaks the connection. Redirects are not followed,
     /// because they could lead the credential elsewhere. The error is [`OriginError::Unreachable`] if the service did
     /// not answer.
-    pub(super) async fn send(self) -> Result<(StatusCode, Vec<u8>), OriginError> {
+    pub(super) async fn response(self) -> Result<Response<Vec<u8>>, OriginError> {
         let silent = |got: String| OriginError::Unreachable {
             endpoint: self.url.to_owned(),
             got: format!("{got} (asked for credentials)"),
@@ -55,7 +60,9 @@ impl<'a> Ask<'a> {
             let answer = answer.map_err(|_| silent(format!("no response within {ANSWER_MAX:?}")))?;
             let may_pass = match &answer {
                 // Azure's metadata service answers 410 while it is updated.
-                Ok((status, _)) => *status == StatusCode::GONE || crate::verdict::is_down(*status, ""),
+                Ok(response) => {
+                    response.status() == StatusCode::GONE || crate::verdict::is_down(response.status(), "")
+                }
                 Err(unanswered) => matches!(unanswered, Unanswered::Failed(_)),
             };
             match pauses.next().filter(|_| may_pass) {
@@ -65,7 +72,7 @@ impl<'a> Ask<'a> {
         }
     }
 
-    async fn exchange(&self, pool: &Pool) -> Result<(StatusCode, Vec<u8>), Unanswered> {
+    async fn exchange(&self, pool: &Pool) -> Result<Response<Vec<u8>>, Unanswered> {
         let mut request = Request::builder().method(&self.method).uri(self.url);
         for (name, value) in &self.headers {
             request = request.header(*name, value);
@@ -73,8 +80,9 @@ impl<'a> Ask<'a> {
         let request = request.body(Outgoing::memory(self.body.clone().into()));
         let response =
             pool.send(request.map_err(|error| Unanswered::Unconnected(error.to_string()))?).await?;
-        let status = response.status();
-        let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect().await;
-        Ok((status, body.map_err(|error| Unanswered::Failed(chain(&*error)))?.to_bytes().to_vec()))
+        let (head, body) = response.into_parts();
+        let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
+        let body = body.map_err(|error| Unanswered::Failed(chain(&*error)))?;
+        Ok(Response::from_parts(head, body.to_bytes().to_vec()))
     }
 }

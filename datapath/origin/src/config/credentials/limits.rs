@@ -15,6 +15,9 @@ pub(super) const SEARCH_MAX: Duration = Duration::from_secs(60);
 pub(super) const ANSWER_MAX: Duration = Duration::from_secs(10);
 /// Time limit to connect to a metadata service. On hosts without one, the attempt ends by this limit.
 pub(super) const LOCAL_CONNECT_MAX: Duration = Duration::from_secs(1);
+/// Time limit for a token of EC2's metadata service, with all retries. In a container beyond the instance's hop limit,
+/// the connection succeeds and the token never arrives.
+pub(super) const INSTANCE_TOKEN_MAX: Duration = Duration::from_secs(8);
 /// The pause before each retry of a request that a credential service could not answer at the moment.
 pub(super) const RETRY_PAUSES: [Duration; 3] =
     [Duration::from_millis(200), Duration::from_millis(800), Duration::from_secs(2)];

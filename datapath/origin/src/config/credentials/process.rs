@@ -1,4 +1,7 @@
 //! `credential_process`: a command that prints a credential (AWS SDKs reference, "Process credential provider").
+//!
+//! aws-config's provider is not used. It needs a shell, lets the command read the standard input, leaves a command that
+//! hangs running, and puts the command's messages into an error that S3 clients would see.
 
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -15,7 +18,7 @@ const END_PAUSE: Duration = Duration::from_millis(5);
 /// Runs the command without a shell, and reads its output. Its messages go to the node's own standard error. The
 /// caller limits the time; the process is killed if this future is dropped.
 pub(super) async fn run(command: &str) -> Result<Keys, String> {
-    let words = words(command)?;
+    let words = shlex::split(command).ok_or("a command with an open quote, or a backslash at its end")?;
     let [program, arguments @ ..] = words.as_slice() else { return Err("an empty command".into()) };
     let child = Command::new(program).args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).spawn();
     let mut running = Running(child.map_err(|error| format!("{program}: {error}"))?);
@@ -44,47 +47,5 @@ impl Drop for Running {
         // Both fail if the process has ended and was waited for.
         let _ = self.0.kill();
         let _ = self.0.wait();
-    }
-}
-
-/// Splits a command as a shell does: quotes group words, a backslash takes the next character as it is.
-fn words(command: &str) -> Result<Vec<String>, String> {
-    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
-    let mut chars = command.chars();
-    while let Some(c) = chars.next() {
-        match (quote, c) {
-            (None, ' ' | '\t') => words.extend(word.take()),
-            (None, '"' | '\'') => {
-                quote = Some(c);
-                word.get_or_insert_default();
-            }
-            (Some(open), c) if c == open => quote = None,
-            (None | Some('"'), '\\') => {
-                word.get_or_insert_default()
-                    .push(chars.next().ok_or("a command that ends with a backslash")?);
-            }
-            (_, c) => word.get_or_insert_default().push(c),
-        }
-    }
-    if quote.is_some() {
-        return Err("a command with an open quote".into());
-    }
-    words.extend(word);
-    Ok(words)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn commands_are_split_into_words() {
-        let check =
-            |command: &str, expected: &[&str]| assert_eq!(words(command).unwrap(), expected, "{command}");
-        check("/bin/x --a  b", &["/bin/x", "--a", "b"]);
-        check(r#""/opt/my tool/x" 'a "b"' c\ d "" "#, &["/opt/my tool/x", "a \"b\"", "c d", ""]);
-        check(r#"x "a\"b" 'c\d' $HOME;ls"#, &["x", "a\"b", r"c\d", "$HOME;ls"]);
-        check("", &[]);
-        assert!(words("x 'open").is_err() && words("x\\").is_err());
     }
 }
