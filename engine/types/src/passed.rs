@@ -13,6 +13,8 @@ impl PassedHeaders {
     pub const SOURCE_OWNER: &str = "x-amz-source-expected-bucket-owner";
     /// The consent to pay for the request.
     pub const PAYER: &str = "x-amz-request-payer";
+    /// Asks for requests without a signature. This one is Weir's own, and is not sent on.
+    pub const UNSIGNED: &str = "weir-unsigned";
 
     /// Whether there are none.
     pub fn is_empty(&self) -> bool {

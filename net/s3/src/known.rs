@@ -367,7 +367,10 @@ mod tests {
             ("PUT /bucket/o?X-Amz-Signature=s&x-amz-meta-a=1\nx-amz-meta-a: 1", "PutObject"),
             ("PUT /bucket/o?X-Amz-Signature=s&Content-Type=a%2Fb&Cache-Control=no-cache", "PutObject"),
             ("PUT /bucket/o?Signature=s&Content-MD5=AA&Content-Disposition=inline", "PutObject"),
-            ("GET /bucket/o?Signature=s&Range=bytes%3D0-1&If-Match=e\nRange: bytes=0-1\nIf-Match: e", "GetObject"),
+            (
+                "GET /bucket/o?Signature=s&Range=bytes%3D0-1&If-Match=e\nRange: bytes=0-1\nIf-Match: e",
+                "GetObject",
+            ),
             ("POST /bucket/o?uploadId=1\nx-amz-server-side-encryption: AES256", "CompleteMultipartUpload"),
             ("GET /bucket?list-type=2&metadata=true&fetch-owner=true&delimiter=", "ListObjects"),
             ("GET /bucket?list-type=2\nx-amz-optional-object-attributes: RestoreStatus", "ListObjects"),

@@ -13,8 +13,14 @@ const BYPASS: &str = "x-amz-bypass-governance-retention";
 const MFA: &str = "x-amz-mfa";
 
 /// The headers that can be passed on with a request about an existing bucket or its objects.
-pub const PASSED_HEADERS: [&str; 5] =
-    [PassedHeaders::OWNER, PassedHeaders::SOURCE_OWNER, PassedHeaders::PAYER, BYPASS, MFA];
+pub const PASSED_HEADERS: [&str; 6] = [
+    PassedHeaders::OWNER,
+    PassedHeaders::SOURCE_OWNER,
+    PassedHeaders::PAYER,
+    PassedHeaders::UNSIGNED,
+    BYPASS,
+    MFA,
+];
 
 /// The headers for the origin of `bucket`. `is_admin` says whether the caller administers that bucket.
 pub fn passed<H: RequestHead + ?Sized>(
@@ -23,6 +29,9 @@ pub fn passed<H: RequestHead + ?Sized>(
     bucket: &Bucket,
     is_admin: impl Fn() -> bool,
 ) -> Result<PassedHeaders> {
+    if head.header(PassedHeaders::UNSIGNED).is_some() && !matches!(head.method(), "GET" | "HEAD") {
+        return Err(S3Error::not_implemented("an unsigned change"));
+    }
     admitted(PASSED_HEADERS.map(|name| (name, head.header(name))), config, bucket, is_admin)
 }
 
@@ -56,9 +65,10 @@ fn admitted<const N: usize>(
         // The source has its own bucket, and is judged when it is read.
         PassedHeaders::SOURCE_OWNER => Ok(bucket.has_s3_origin()),
         BYPASS if value.eq_ignore_ascii_case("false") => Ok(false),
-        BYPASS if bucket.has_s3_origin() && !is_admin() => Err(S3Error::new(
+        // Other clients may share an unsigned read, and would share its refusal.
+        BYPASS | PassedHeaders::UNSIGNED if bucket.has_s3_origin() && !is_admin() => Err(S3Error::new(
             S3Code::AccessDenied,
-            format!("{BYPASS} needs the admin permission on the bucket"),
+            format!("{name} needs the admin permission on the bucket"),
         )),
         _ if bucket.has_s3_origin() => Ok(true),
         // A local bucket has no retention to bypass.
@@ -98,6 +108,7 @@ mod tests {
             (BYPASS, "false", Aws, false, Ok(false)),
             (BYPASS, "true", Ais, false, Ok(false)),
             (BYPASS, "true", Gcp, true, missing),
+            (PassedHeaders::UNSIGNED, "1", Aws, true, missing),
             (MFA, "device 123456", Aws, false, Ok(true)),
             (MFA, "device 123456", Ais, true, missing),
         ] {

@@ -32,7 +32,8 @@ impl S3<'_, '_> {
             Box::pin(cold::expect_accepted(shard, &place.view, (&place.bucket, &place.name), passed.clone()))
                 .await?;
         }
-        Ok(place.passing(if is_read { passed.only(&[PassedHeaders::PAYER]) } else { passed }))
+        let of_reads = [PassedHeaders::PAYER, PassedHeaders::UNSIGNED];
+        Ok(place.passing(if is_read { passed.only(&of_reads) } else { passed }))
     }
 
     /// The same for the source of a copy that this node reads.

@@ -165,8 +165,9 @@ impl Client {
         about: About<'_>,
         ask: &Ask<'_>,
     ) -> Result<Response<Incoming>, Refusal> {
-        let of_reads =
-            |bucket: &RemoteBucket| bucket.passed.only(&[PassedHeaders::OWNER, PassedHeaders::PAYER]);
+        let of_reads = |bucket: &RemoteBucket| {
+            bucket.passed.only(&[PassedHeaders::OWNER, PassedHeaders::PAYER, PassedHeaders::UNSIGNED])
+        };
         let request =
             request(endpoint, ask, &about.bucket.map(of_reads).unwrap_or_default(), SystemTime::now());
         self.exchange(endpoint, about, request, std::future::ready(())).await
@@ -291,7 +292,8 @@ pub(super) fn passed_to(
     passed: &PassedHeaders,
 ) -> impl Iterator<Item = (&'static str, String)> {
     let pays = endpoint.config.requester_pays && !passed.has(PassedHeaders::PAYER);
-    passed.iter().cloned().chain(pays.then(|| (PassedHeaders::PAYER, "requester".to_owned())))
+    let sent = passed.iter().filter(|(name, _)| *name != PassedHeaders::UNSIGNED);
+    sent.cloned().chain(pays.then(|| (PassedHeaders::PAYER, "requester".to_owned())))
 }
 
 /// The signed request.
@@ -311,7 +313,8 @@ fn request(
         region: &endpoint.region,
         now,
     };
-    let signed = sign::sign(&signing, endpoint.credentials());
+    let signed =
+        sign::sign(&signing, endpoint.credentials().filter(|_| !passed.has(PassedHeaders::UNSIGNED)));
     let mut request = target.request(&ask.method);
     for (name, value) in headers.iter().chain(&signed) {
         request = request.header(*name, value);
