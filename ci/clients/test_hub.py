@@ -12,7 +12,7 @@ import huggingface_hub as hf
 import pytest
 from harness import data, runs
 from harness.cluster import Cluster
-from harness.hub import Hub
+from harness.hub import Handler, Hub
 from harness.node import binary
 from harness.readers import together, wait_for
 from harness.tier import ask
@@ -500,3 +500,41 @@ def test_weir_run_caches_a_gated_model_with_the_users_own_token(tmp_path, login)
         hub.shutdown()
     assert on_disk(tmp_path / "cold") == on_disk(tmp_path / "warm") == FILES
     assert runs.summary(cold.stderr)["origin"] != runs.summary(warm.stderr)["origin"] == "0 B"
+
+
+class Uncached(Handler):
+    """The calls that Weir does not cache."""
+
+    def answer(self, path, query):
+        url, commit = f"{self.server.url}/org/new", {"id": "1" * 40, "authors": [], "date": "2025-03-04T05:06:07.000Z", "title": "t", "message": ""}
+        documents = {
+            "/api/models": [{"id": "org/found"}],
+            "/api/models/org/model/commits/main": [commit],
+            "/api/repos/create": {"url": url},
+            "/api/models/org/new/preupload/main": {"files": [{"path": "a.txt", "uploadMode": "regular", "shouldIgnore": False}]},
+            "/api/models/org/new/commit/main": {"commitUrl": f"{url}/commit/{commit['id']}", "commitOid": commit["id"]},
+            "/oauth/token": {"access_token": "renewed"},
+        }
+        if path == "/api/models/org/old/commits/main":
+            return self.reply(307, Location="/api/models/org/model/commits/main")
+        if path not in documents:
+            return super().answer(path, query)
+        self.server.tokens.add(self.headers["Authorization"])
+        return self.reply(200, documents[path], Content_Type="application/json")
+
+
+def test_weir_run_passes_the_calls_on_that_it_does_not_cache(tmp_path):
+    hub = Hub()
+    hub.RequestHandlerClass, hub.tokens = Uncached, set()
+    code = """
+import huggingface_hub as hf, os, urllib.request
+api = hf.HfApi(token="hf_of_the_program")
+print(*[model.id for model in api.list_models(search="found")], len(api.list_repo_commits("org/old")), api.create_repo("org/new").repo_id,
+      api.upload_file(path_or_fileobj=b"text", path_in_repo="a.txt", repo_id="org/new").repo_url.repo_id,
+      urllib.request.urlopen(os.environ["HF_ENDPOINT"] + "/oauth/token", b"grant_type=refresh_token").read().decode())"""
+    try:
+        done = runs.run(runs.variables(hub.url, tmp_path, HF_ENDPOINT=hub.url, HF_TOKEN="hf_of_the_run"), sys.executable, "-c", code)
+    finally:
+        hub.shutdown()
+    assert done.stdout == 'org/found 1 org/new org/new {"access_token": "renewed"}\n'
+    assert hub.tokens == {"Bearer hf_of_the_program", None}

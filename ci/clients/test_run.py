@@ -5,6 +5,7 @@ import os
 import pathlib
 import pty
 import select
+import shlex
 import shutil
 import signal
 import subprocess
@@ -12,21 +13,19 @@ import sys
 import tempfile
 import urllib.parse
 
-import boto3
 import pytest
-from botocore.config import Config
 from faults import Volume, site
 from harness import data, runs
 from harness.losses import until
 from harness.minio import direct, minio
-from harness.node import ORIGIN_KEYS
+from harness.node import ORIGIN_KEYS, binary
 from harness.origin import Origin
 from harness.ports import free_port
 from harness.runs import messages, processes, run, summary
 from harness.wire import once
 
 MIB = 1 << 20
-GET = 'curl -sS -o /dev/null -w "%{http_code} " "$AWS_ENDPOINT_URL_S3/$0"'
+GET = runs.CURL + ' -o /dev/null -w "%{http_code} " "$AWS_ENDPOINT_URL/$0"'
 
 
 def get(target):
@@ -55,15 +54,13 @@ def origin():
 
 
 @contextlib.contextmanager
-def running(env, flags=()):
-    """Yields a client with the endpoint of a program that waits for its input. Its `errors` are set at the end."""
-    words = runs.command("sh", "-c", "echo $AWS_ENDPOINT_URL_S3; read end; true", flags=flags)
-    with subprocess.Popen(words, env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as job:
-        client = boto3.client("s3", endpoint_url=job.stdout.readline().strip(), region_name="us-east-1", aws_access_key_id="any",
-                              aws_secret_access_key="any", config=Config(retries={"mode": "standard"}))
+def running(env, flags=(), at_node=False):
+    """Yields a client of the program, or one that names `WEIR_ENDPOINT`. Its `errors` are set at the end."""
+    with runs.job(env, flags) as job:
+        client = job.s3(job.variables["WEIR_ENDPOINT"] if at_node else None)
+        client.variables = job.variables
         yield client
-        client.errors = job.communicate(timeout=60)[1]
-    assert job.returncode == 0
+    client.errors = job.errors
 
 
 def read(client, key, bucket="data"):
@@ -71,7 +68,7 @@ def read(client, key, bucket="data"):
 
 
 def serves(client):
-    return once(urllib.parse.urlsplit(client.meta.endpoint_url).port, "GET", "/data/a").status == 200
+    return once(urllib.parse.urlsplit(client.variables["WEIR_ENDPOINT"]).port, "GET", "/data/a").status == 200
 
 
 def cache_of(home):
@@ -87,7 +84,7 @@ def test_the_second_run_is_warm_and_sees_changes(env, store, tmp_path):
     assert (tmp_path / f".cache/weir-{os.geteuid()}").stat().st_mode & 0o777 == 0o700
     for body in b"first", b"other":
         direct(store).put_object(Bucket="data", Key="changing", Body=body)
-        assert run(env, "sh", "-c", "curl -sS $AWS_ENDPOINT_URL_S3/data/changing").stdout == body.decode()
+        assert run(env, "sh", "-c", f"{runs.CURL} $AWS_ENDPOINT_URL/data/changing").stdout == body.decode()
     direct(store).delete_object(Bucket="data", Key="changing")
     assert run(env, *get("data/changing")).stdout == "404 "
 
@@ -95,12 +92,12 @@ def test_the_second_run_is_warm_and_sees_changes(env, store, tmp_path):
 def test_another_origins_objects_are_not_served_in_an_outage(env):
     assert run(env, *get("data/a")).stdout == "200 "
     other = {**env, "AWS_ENDPOINT_URL": f"http://127.0.0.1:{free_port()}"}
-    assert run(other, *get("data/a"), flags=["--immutable", "s3://data"]).stdout == "503 "
+    assert run(other, *get("data/a"), flags=["--immutable", "s3://data"]).stdout == "502 "
 
 
 def test_input_output_arguments_and_status_are_the_programs(env):
     done = run(env, "sh", "-c", 'cat; printf "%s|" "$@"; echo own >&2; exit 7', "sh", "--size", "a b", "", given="in\n", status=7)
-    assert (done.stdout, done.stderr.splitlines()[:-1]) == ("in\n--size|a b||", ["own"])
+    assert (done.stdout, done.stderr.splitlines()[:-2]) == ("in\n--size|a b||", ["own"])
     for number in signal.SIGTERM, signal.SIGKILL, signal.SIGINT:
         run(env, "sh", "-c", f"kill -{number} $$", before=["env", "--default-signal"], status=-number)
     # The C library keeps the signals 32 and 33 for itself.
@@ -114,10 +111,11 @@ def test_input_output_arguments_and_status_are_the_programs(env):
 @pytest.mark.parametrize("everyone", [False, True], ids=["to weir run", "to every process, as by Slurm"])
 def test_a_signalled_program_saves_its_checkpoint(env, store, tmp_path, number, everyone):
     key = f"saved-{number}-{everyone}"
-    code = ("import os, signal, sys, urllib.request as r; signal.pthread_sigmask(signal.SIG_BLOCK, [int(sys.argv[1])]);"
+    code = ("import os, signal, sys; signal.pthread_sigmask(signal.SIG_BLOCK, [int(sys.argv[1])]);"
             "print(flush=True); signal.sigwait([int(sys.argv[1])]);"
-            "r.urlopen(r.Request(os.environ['AWS_ENDPOINT_URL_S3'] + '/data/' + sys.argv[2], b'state', method='PUT')); sys.exit(3)")
-    with subprocess.Popen(runs.command(sys.executable, "-c", code, int(number), key), env=env, stdout=subprocess.PIPE) as job:
+            "os.system(sys.argv[2]); sys.exit(3)")
+    save = f"{runs.CURL} -X PUT -d state $AWS_ENDPOINT_URL/data/{key}"
+    with subprocess.Popen(runs.command(sys.executable, "-c", code, int(number), save), env=env, stdout=subprocess.PIPE) as job:
         job.stdout.readline()
         for pid in processes(tmp_path) if everyone else [job.pid]:
             os.kill(pid, number)
@@ -147,8 +145,61 @@ def test_a_terminal_interrupts_the_program_once(env):
     assert b"again False" in seen
 
 
+@pytest.mark.parametrize("how", ["to weir run", "to the group", "to the group, and weir run is late", "by pkill weir"])
+def test_a_signal_arrives_once(env, tmp_path, how):
+    # Signals are delivered in order, so SIGUSR2 ends the count.
+    code = ("import signal; signal.pthread_sigmask(signal.SIG_BLOCK, [10, 12]); print(flush=True)\n"
+            "while signal.sigwait([10, 12]) == 10: print('got', flush=True)")
+    with subprocess.Popen(runs.command(sys.executable, "-c", code), env=env, stdout=subprocess.PIPE, start_new_session=True) as job:
+        job.stdout.readline()
+        if "late" in how:
+            job.send_signal(signal.SIGSTOP)
+        named = [pid for pid in processes(tmp_path) if "weir" in pathlib.Path(f"/proc/{pid}/comm").read_text()]
+        for pid in named if "pkill" in how else [-job.pid if "group" in how else job.pid]:
+            os.kill(pid, signal.SIGUSR1)
+        assert job.stdout.readline() == b"got\n"
+        job.send_signal(signal.SIGCONT)
+        job.send_signal(signal.SIGUSR2)
+        assert job.stdout.read() == b""
+
+
+def test_a_run_within_a_run_finds_the_origin_and_outlives_it(env, tmp_path):
+    inner = shlex.join(runs.command("sh", "-c", f"touch started; until [ -e ended ]; do sleep 0.1; done; {GET} >status", "data/a"))
+    outer = run(env, "sh", "-c", f"{inner} >/dev/null 2>errors & until [ -e started ]; do sleep 0.1; done")
+    (tmp_path / "ended").touch()
+    until("the inner run has ended", lambda: not processes(tmp_path), 20)
+    assert ((tmp_path / "status").read_text(), messages(outer.stderr)) == ("200 ", [])
+    assert summary((tmp_path / "errors").read_text())["read"] == "1.0 MiB"
+
+
+def test_a_submitted_job_finds_the_origin_and_is_no_leftover(env):
+    env |= {"WEIR_TOKEN": "of a cluster", "NO_PROXY": "127.0.0.1,other"}
+    with runs.job(env) as first:
+        successor = subprocess.Popen(["cat"], env=first.variables, stdin=subprocess.PIPE)
+    with successor:
+        assert summary(run(first.variables, *get("data/a")).stderr)["read"] == "1.0 MiB"
+        direct_run = run(first.variables | {"HF_ENDPOINT": "changed"}, "env", "-0", flags=["--direct"])
+        restored = dict(pair.split("=", 1) for pair in direct_run.stdout.split("\0")[:-1])
+        assert (restored, direct_run.stderr) == (env | {"HF_ENDPOINT": "changed", "LC_CTYPE": restored["LC_CTYPE"]}, "")
+        assert successor.poll() is None
+
+
+def test_a_torchrun_of_several_hosts_is_told_how_to_pool(env):
+    [message] = messages(run(env, "true", "--nnodes=2").stderr)
+    assert "--no-python weir run" in message and messages(run(env, "true", "--nnodes", "1").stderr) == []
+
+
+def test_a_prefetch_is_in_the_summary_and_a_later_run_can_evict_it(origin, tmp_path):
+    origin.make("data", "set/", MIB, count=2)
+    origin.set(far_ms=150)
+    env = runs.variables(origin.url, tmp_path)
+    assert summary(run(env, binary(), "prefetch", "-r", "s3://data/set/").stderr)["origin"] == "2.0 MiB"
+    run(env, binary(), "evict", "-r", "s3://data/set/")
+    assert summary(run(env, *get("data/set/00000000")).stderr)["origin"] == "1.0 MiB"
+
+
 def test_no_process_outlives_it(env, tmp_path):
-    daemon = "setsid sh -c 'trap \"\" TERM; sleep 600 & wait' >/dev/null 2>&1 &"
+    daemon = "env -i HOME=$HOME setsid sh -c 'trap \"\" TERM; sleep 600 & wait' >/dev/null 2>&1 &"
     run(env, "sh", "-c", daemon)
     assert processes(tmp_path) == {}
     with subprocess.Popen(runs.command("sh", "-c", f"{daemon} echo; sleep 600"), env=env, stdout=subprocess.PIPE) as job:
@@ -158,11 +209,16 @@ def test_no_process_outlives_it(env, tmp_path):
     assert run(env, *get("data/a")).stdout == "200 "
 
 
-def test_a_crashed_cache_starts_again(env, tmp_path):
-    with running(env) as client:
-        os.kill(cache_of(tmp_path), signal.SIGKILL)
-        until("it serves again", lambda: serves(client))
-    assert len(messages(client.errors)) == 1 and "the cache has ended" in client.errors
+def test_a_crashed_cache_fails_no_call_and_starts_again(env, tmp_path):
+    with runs.job(env) as job:
+        client = job.s3(retries={"total_max_attempts": 1})
+        client.variables = job.variables
+        for _ in range(3):
+            os.kill(killed := cache_of(tmp_path), signal.SIGKILL)
+            assert read(client, "a") == data.content("a", MIB)
+            until("it serves again", lambda killed=killed: killed not in processes(tmp_path) and serves(client))
+        assert client.get_object(Bucket="data", Key="a")["ResponseMetadata"]["HTTPHeaders"]["cache-status"]
+    assert all("the cache has ended" in message for message in messages(job.errors))
 
 
 def test_two_runs_at_one_time_stay_small_and_unpinned(env, tmp_path):
@@ -181,7 +237,9 @@ def test_two_runs_at_one_time_stay_small_and_unpinned(env, tmp_path):
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 def test_another_user_is_refused(env):
     with running(env) as client:
-        url = client.meta.endpoint_url
+        url = client.variables["WEIR_ENDPOINT"]
+        proxied = [*runs.AS_NOBODY, "curl", "-s", "--proxy", client.variables["http_proxy"], f"{client.meta.endpoint_url}/data/a"]
+        assert b"only the user" in subprocess.run(proxied, env=env, capture_output=True).stdout
         assert urllib.parse.urlsplit(url).hostname == "127.0.0.1"
         for target in "data/a", "data?list-type=2", "v1/health", "metrics":
             for address in url, url.replace("127.0.0.1", "[::ffff:127.0.0.1]"):
@@ -190,11 +248,11 @@ def test_another_user_is_refused(env):
         assert read(client, "a")
 
 
-def test_the_program_keeps_its_identity_for_other_services(env):
-    code = ("import boto3; s = boto3.Session(); "
-            "print(s.client('sts').meta.endpoint_url, s.client('s3').meta.endpoint_url, s.get_credentials().access_key)")
-    sts, s3, key = run(env, sys.executable, "-c", code).stdout.split()
-    assert (sts, key) == (env["AWS_ENDPOINT_URL"], ORIGIN_KEYS["AWS_ACCESS_KEY_ID"]) and s3 != sts
+def test_no_variable_of_aws_changes(env):
+    with runs.job(env) as job:
+        assert {name for name, value in job.variables.items() if env.get(name) != value} - {"LC_CTYPE"} == {
+            "http_proxy", "HTTP_PROXY", "no_proxy", "NO_PROXY", "HF_ENDPOINT", "WEIR_ENDPOINT", "WEIR_RUN_SAVED"}
+    assert job.errors.startswith(runs.UNUSED)
 
 
 def test_the_origin_and_the_key_may_come_from_a_profile(env, store, tmp_path):
@@ -202,7 +260,8 @@ def test_the_origin_and_the_key_may_come_from_a_profile(env, store, tmp_path):
     keys = "".join(f"{name.lower()} = {value}\n" for name, value in ORIGIN_KEYS.items())
     (tmp_path / ".aws/config").write_text(f"[profile lab]\nendpoint_url = {store}\n{keys}")
     bare = {name: value for name, value in env.items() if name not in (*ORIGIN_KEYS, "AWS_ENDPOINT_URL")}
-    assert run({**bare, "AWS_PROFILE": "lab"}, *get("data/a")).stdout == "200 "
+    done = run({**bare, "AWS_PROFILE": "lab"}, sys.executable, "-c", "import boto3; boto3.client('s3').download_file('data', 'a', 'copy')")
+    assert summary(done.stderr)["read"] == "1.0 MiB"
 
 
 @pytest.mark.parametrize("name", ["AWS_CA_BUNDLE", "REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE"])
@@ -221,7 +280,7 @@ def test_renewed_credentials_are_followed(origin, tmp_path):
                       f"echo >>{tmp_path}/asked")
     (tmp_path / ".aws/config").write_text(f"[default]\ncredential_process = sh {script}\n")
     numbers = iter(range(400))
-    with running(runs.variables(origin.url, tmp_path, **dict.fromkeys(ORIGIN_KEYS))) as client:
+    with running(runs.variables(origin.url, tmp_path, **dict.fromkeys(ORIGIN_KEYS)), at_node=True) as client:
         until("three keys were used", lambda: read(client, f"set/{next(numbers):08}") and (tmp_path / "asked").stat().st_size >= 3)
     assert messages(client.errors) == []
 
@@ -244,7 +303,7 @@ def test_every_write_reaches_the_origin_even_if_the_directory_is_deleted(env, st
 
 
 def test_no_bucket_exists_only_in_the_cache(env, store):
-    with running(env) as client:
+    with running(env, at_node=True) as client:
         for call, expected in (client.create_bucket, ["data", "fresh"]), (client.delete_bucket, ["data"]):
             call(Bucket="fresh")
             for lister in client, direct(store):
@@ -272,12 +331,12 @@ def test_the_cache_keeps_to_its_size(origin, tmp_path):
 
 
 def test_an_unfinished_upload_frees_its_space_and_can_be_resumed(env, tmp_path):
-    with running(env) as client:
+    with running(env, at_node=True) as client:
         upload = {"Bucket": "data", "Key": "unfinished"}
         upload["UploadId"] = client.create_multipart_upload(**upload)["UploadId"]
         etag = client.upload_part(**upload, PartNumber=1, Body=bytes(MIB))["ETag"]
     [parts] = tmp_path.rglob("%mu/*")
-    with running(env) as client:
+    with running(env, at_node=True) as client:
         assert not parts.exists()
         client.complete_multipart_upload(**upload, MultipartUpload={"Parts": [{"PartNumber": 1, "ETag": etag}]})
         assert read(client, "unfinished") == bytes(MIB)
@@ -308,7 +367,7 @@ def test_each_fault_gives_one_message(env, tmp_path):
     for change, text in [({"AWS_SECRET_ACCESS_KEY": "wrong"}, "does not accept the credentials"),
                          (dict.fromkeys(ORIGIN_KEYS, ""), "has found no credentials"),
                          ({"AWS_ENDPOINT_URL": f"http://127.0.0.1:{free_port()}"}, "is unreachable")]:
-        done = run({**env, **change}, *get("data/a"))
+        done = run({**env, **change}, "sh", "-c", GET.replace("$AWS_ACCESS_KEY_ID", "${AWS_ACCESS_KEY_ID:-other}"), "data/a")
         [message] = messages(done.stderr)
         assert text in message and done.stdout != "200 " and summary(done.stderr)
     done = run(env, *get("data/a"), flags=["--disk", tmp_path / "text"])

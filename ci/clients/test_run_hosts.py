@@ -19,10 +19,13 @@ MIB, SAMPLES, SAMPLE, MODEL = 1 << 20, 400, 110_000, 48 << 20
 # It never repeats a read. Other calls get the three attempts of an SDK, without its pauses.
 PROGRAM = """
 import http.client, os, re, sys
-link = http.client.HTTPConnection(os.environ["AWS_ENDPOINT_URL_S3"].removeprefix("http://"), timeout=60)
+proxy, origin = os.environ["http_proxy"], os.environ["AWS_ENDPOINT_URL"]
+if os.environ.get("AT_NODE"):
+    proxy, origin = os.environ["WEIR_ENDPOINT"], ""
+link = http.client.HTTPConnection(proxy.removeprefix("http://"), timeout=60)
 def ask(method, key, body=None, **headers):
     for _ in range(1 if method == "GET" and key[0] != "?" else 3):
-        link.request(method, "/remote/" + key, body, headers)
+        link.request(method, origin + "/remote/" + key, body, headers)
         answer = link.getresponse()
         content = answer.read()
         if answer.status != 503:
@@ -92,10 +95,10 @@ def each(tasks, work):
         return list(pool.map(work, range(len(tasks)), tasks))
 
 
-def srun(at, hosts, job, flags=()):
+def srun(at, hosts, job, flags=(), **variables):
     began = time.monotonic()
     step = {"SLURM_JOB_ID": job, "SLURM_STEP_ID": 0, "SLURM_STEP_NUM_TASKS": len(hosts), "SLURM_STEP_NUM_NODES": len(hosts)}
-    tasks = [Task(at, host, flags, SLURM_PROCID=rank, **step) for rank, host in enumerate(hosts)]
+    tasks = [Task(at, host, flags, SLURM_PROCID=rank, **step, **variables) for rank, host in enumerate(hosts)]
     each(tasks, lambda _, task: task.answer())
     print(f"{len(hosts)} hosts have started in {time.monotonic() - began:.1f} s")
     return tasks
@@ -153,7 +156,8 @@ def test_eight_hosts_fetch_the_data_once_and_the_next_job_finds_it(at):
     (3, 2, "kill"), (3, 1, "power"), pytest.param(2, 1, "power", marks=pytest.mark.big),
     *(pytest.param(8, dead, how, marks=pytest.mark.big) for dead in (2, 5) for how in ("kill", "power"))])
 def test_dead_hosts_fail_no_call_on_the_others(at, hosts, dead, how):
-    tasks = srun(at, [Host(at) for _ in range(hosts)], 1)
+    # The proxy would hide a failure of the node, which Weir's own clients use.
+    tasks = srun(at, [Host(at) for _ in range(hosts)], 1, AT_NODE=1)
     epoch(tasks, 0)
     lost, left = tasks[:dead], tasks[dead:]
     each(left, lambda rank, task: task.do("begin", f"parts-{rank}"))

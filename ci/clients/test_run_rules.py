@@ -7,6 +7,7 @@ import shlex
 import signal
 import subprocess
 import urllib.parse
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from harness import runs
@@ -161,6 +162,14 @@ def test_hosts_with_different_flags_share_no_cache(site, flag):
     for run in lenient, exact:
         [message] = runs.messages(run.errors)
         assert "caches alone" in message and "--immutable" in message
+
+
+def test_hosts_with_different_identities_share_no_cache(site):
+    with ThreadPoolExecutor(2) as both:
+        keys = [{}, {"AWS_ACCESS_KEY_ID": "other"}]
+        done = both.map(lambda key: runs.run(site.env | key, "true", flags=pool(2, "--wait", "3s")), keys)
+        messages = [message for one in done for message in runs.messages(one.stderr)]
+    assert len(messages) == 2 and sum("the key differs" in message for message in messages) == 1
 
 
 def test_the_summarys_flag_can_be_pasted(site):

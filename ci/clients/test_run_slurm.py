@@ -18,7 +18,7 @@ COUNT, SIZE = 60, 200_000
 # Each rank reads the whole set. With a file `hang`, it then waits for SIGTERM, and saves a checkpoint.
 TRAIN = f"""
 import os, signal, urllib.request as request
-url = os.environ["AWS_ENDPOINT_URL_S3"] + "/remote/"
+url = os.environ["AWS_ENDPOINT_URL"] + "/remote/"
 signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
 print(sum(len(request.urlopen(f"{{url}}set/{{number:08}}").read()) for number in range({COUNT})), flush=True)
 if os.path.exists("hang"):

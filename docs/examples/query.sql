@@ -1,8 +1,11 @@
--- A DuckDB query over Parquet in S3. `weir run` gives DuckDB its endpoint, and a second run reads from the cache:
+-- A DuckDB query over Parquet in S3. Under `weir run`, a second run reads from the cache:
 --
 --     weir run -- duckdb -c '.read query.sql'
+--
+-- For a store other than AWS, set DUCKDB_S3_ENDPOINT as you would without Weir.
 
 LOAD httpfs;  -- after `INSTALL httpfs`, once
+SET ca_cert_file = getenv('SSL_CERT_FILE');  -- DuckDB does not read this variable by itself
 
 SELECT sum(n) AS total
 FROM 's3://data/table.parquet';

@@ -1,9 +1,12 @@
 """Starts `weir run`, and reads what it prints."""
 
+import contextlib
+import json
 import os
 import pathlib
 import re
 import subprocess
+import sys
 
 from .node import ORIGIN_KEYS, binary, search_path
 
@@ -14,6 +17,10 @@ AS_NOBODY = ["setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-group
 SUMMARY = re.compile(r"weir: (?P<read>.+) read, hit rate (?P<rate>-|\d+ %), (?P<origin>.+) from the origin(, in a pool of (?P<pool>\d+))?")
 WAITS = re.compile(r"(?:weir: )?(?P<hits>\d+) hits? in (?P<uri>.+) waited [\d.]+ [um]?s for revalidation(?:, [\d.]+ [um]?s each)?"
                    r"(?:\. If its objects never change: (?P<remedy>.+)|\. Some of its objects have (?P<changed>changed))?")
+UNUSED = "weir: nothing was read through the cache."
+# The beginning of a shell command that signs its request as the run's own identity.
+CURL = ('curl -sS --aws-sigv4 aws:amz:us-east-1:s3 --user "$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY" '
+        '-H "x-amz-content-sha256: UNSIGNED-PAYLOAD"')
 
 
 def variables(origin, home, **more):
@@ -35,6 +42,36 @@ def run(environment, *words, flags=(), before=(), status=0, given=""):
     return done
 
 
+class Job:
+    """A run whose program only waits. The test takes its `variables`, and so acts as that program."""
+
+    def __init__(self, process):
+        self.process, self.variables, self.errors = process, json.loads(process.stdout.readline()), None
+
+    def s3(self, endpoint=None, key=None, verify=None, **settings):
+        """A client of the run's origin with the run's key, unless others are named."""
+        import boto3
+        from botocore.config import Config
+
+        get = self.variables.get
+        key = key or [get(name, "any") for name in ORIGIN_KEYS]
+        proxies = {scheme: get(name) for scheme, name in (("http", "http_proxy"), ("https", "HTTPS_PROXY")) if get(name)}
+        config = Config(**{"retries": {"mode": "standard"}, "proxies": {} if endpoint == get("WEIR_ENDPOINT") else proxies, **settings})
+        return boto3.client("s3", endpoint_url=endpoint or get("AWS_ENDPOINT_URL"), region_name="us-east-1", aws_access_key_id=key[0],
+                            aws_secret_access_key=key[1], verify=get("AWS_CA_BUNDLE") if verify is None else verify, config=config)
+
+
+@contextlib.contextmanager
+def job(environment, flags=()):
+    """Yields a `Job`, which has its `errors` afterwards."""
+    code = "import json, os, sys; print(json.dumps(dict(os.environ)), flush=True); sys.stdin.read()"
+    pipes = dict.fromkeys(["stdin", "stdout", "stderr"], subprocess.PIPE)
+    with subprocess.Popen(command(sys.executable, "-c", code, flags=flags), env=environment, text=True, **pipes) as process:
+        yield (started := Job(process))
+        started.errors = process.communicate(timeout=60)[1]
+    assert process.returncode == 0, started.errors
+
+
 def summary(errors):
     """The fields of the last line."""
     found = SUMMARY.fullmatch(errors.splitlines()[-1])
@@ -49,8 +86,9 @@ def waits(text):
 
 
 def messages(errors):
-    """Weir's other lines."""
-    return [line for line in errors.splitlines() if line.startswith("weir: ") and not (SUMMARY.fullmatch(line) or WAITS.fullmatch(line))]
+    """Weir's lines other than its report."""
+    lines = [line for line in errors.splitlines() if line.startswith("weir: ") and not line.startswith(UNUSED)]
+    return [line for line in lines if not (SUMMARY.fullmatch(line) or WAITS.fullmatch(line))]
 
 
 def processes(home):

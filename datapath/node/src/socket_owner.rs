@@ -10,7 +10,7 @@ use nix::unistd::geteuid;
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
 
 /// Whether this process's user has the socket that connects `client` to `server`. False if that cannot be told.
-pub(crate) fn is_own(client: SocketAddr, server: SocketAddr) -> bool {
+pub fn is_own(client: SocketAddr, server: SocketAddr) -> bool {
     let (SocketAddr::V4(client), SocketAddr::V4(server)) = (client, server) else { return false };
     let owner = by_netlink(client, server).or_else(|| by_table(client, server));
     // A socket that its process has closed has no inode, and seems to belong to root.

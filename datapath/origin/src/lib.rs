@@ -37,7 +37,7 @@ mod web;
 mod write;
 mod write_calls;
 
-pub use config::{AwsRole, AwsSettings, Credentials, OriginConfig, OriginsConfig, aws_keys};
+pub use config::{AwsKeys, AwsRole, AwsSettings, Credentials, OriginConfig, OriginsConfig, aws_keys};
 pub use error::OriginError;
 pub use fields::OriginFields;
 pub use flow::{Gate, Traffic, Turn};
@@ -47,6 +47,7 @@ pub use model::{
     ContentHeaders, LentToken, ListEntry, ListPage, ListQuery, OriginBucket, OriginObject, OriginPart,
     OriginStats, RemoteBucket, RemoteBucketName,
 };
+pub use rest::Relay;
 pub use s3::QueuedEvent;
 pub use stream::{Chunks, OriginStream};
 pub use threads::bind_thread;

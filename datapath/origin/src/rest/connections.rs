@@ -3,6 +3,7 @@
 
 mod connector;
 mod proxies;
+mod relay;
 
 use std::error::Error;
 use std::future::poll_fn;
@@ -30,6 +31,7 @@ use crate::config::Environment;
 use crate::{OriginsConfig, threads};
 use connector::Connector;
 use proxies::{Proxies, Way};
+pub use relay::Relay;
 
 /// Maximum number of header lines in an answer. 2 KiB of user metadata can take 1,024 lines. The rest is for the
 /// server's own headers.

@@ -24,6 +24,7 @@ mod words;
 pub(crate) use crate::download::Opened;
 pub(crate) use body::{Body, count_bytes};
 pub(crate) use client::{Asked, Built, Web, chain};
+pub use connections::Relay;
 pub(crate) use connections::{Pool, Unanswered, ignored_variables};
 pub(crate) use head::{
     Wanted, content, content_range, for_bytes, modified, plain_etag, range_header, size, text, wanted,

@@ -207,13 +207,7 @@ impl AccessKeys {
         if let Some(found) = self.cache.lock().iter().find(known) {
             return found.clone();
         }
-        let mut start = zeroize::Zeroizing::new(b"AWS4".to_vec());
-        start.extend_from_slice(key.secret().expose());
-        let mut mac = keyed(&start);
-        for step in [&*scope.date, &*scope.region, &*scope.service, "aws4_request"] {
-            mac.update(step.as_bytes());
-            mac = keyed(&mac.finalize().into_bytes());
-        }
+        let mac = derive(key.secret(), scope);
         let [date, region, service] =
             [&scope.date, &scope.region, &scope.service].map(|text| text.to_string());
         Arc::new(SigningKey { id: id.clone(), serial, date, region, service, mac })
@@ -236,6 +230,18 @@ impl AccessKeys {
 /// An HMAC with this key, which may have any length.
 pub(crate) fn keyed(key: &[u8]) -> HmacSha256 {
     HmacSha256::new_from_slice(key).unwrap_or_else(|_| unreachable!("HMAC takes keys of any length"))
+}
+
+/// The signing key of a secret for one day, region and service.
+pub(super) fn derive(secret: &Secret, scope: &Scope<'_>) -> HmacSha256 {
+    let mut start = zeroize::Zeroizing::new(b"AWS4".to_vec());
+    start.extend_from_slice(secret.expose());
+    let mut mac = keyed(&start);
+    for step in [&*scope.date, &*scope.region, &*scope.service, "aws4_request"] {
+        mac.update(step.as_bytes());
+        mac = keyed(&mac.finalize().into_bytes());
+    }
+    mac
 }
 
 #[cfg(test)]

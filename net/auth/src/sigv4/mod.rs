@@ -4,6 +4,7 @@
 mod canonical;
 mod chunk;
 mod claim;
+mod foreign;
 mod keys;
 
 use std::borrow::Cow;
@@ -20,6 +21,7 @@ use canonical::PayloadLine;
 use claim::{Claim, Scope};
 
 pub use chunk::ChunkSigner;
+pub use foreign::ForeignSignature;
 pub(crate) use keys::{AccessKeys, keyed};
 
 type HmacSha256 = Hmac<Sha256>;

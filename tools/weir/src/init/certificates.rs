@@ -7,6 +7,7 @@ use rcgen::{
 use rustls::pki_types::CertificateDer;
 use time::{Duration, OffsetDateTime};
 
+/// Later hosts sign with this name too, so it must never change.
 const AUTHORITY_NAME: &str = "Weir authority";
 const AUTHORITY_DAYS: i64 = 3650;
 /// The longest time that macOS accepts.
@@ -26,7 +27,7 @@ impl Pair {
     /// This authority with a new lifetime. Its name and its key stay, so all certificates that it has signed stay valid.
     pub(super) fn renewed(&self) -> Result<Self, Error> {
         Ok(Self {
-            certificate: authority()?.self_signed(&KeyPair::from_pem(&self.key)?)?.pem(),
+            certificate: authority(AUTHORITY_NAME)?.self_signed(&KeyPair::from_pem(&self.key)?)?.pem(),
             key: self.key.clone(),
         })
     }
@@ -48,26 +49,30 @@ impl Pair {
     /// The same for a private key that exists.
     pub(super) fn sign_key(&self, mut names: Vec<String>, key: &str) -> Result<Self, Error> {
         names.dedup();
-        let mut params = params("Weir node", names, HOST_DAYS)?;
-        params.is_ca = IsCa::ExplicitNoCa;
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-        // Python 3.13 and newer demand it.
-        params.use_authority_key_identifier_extension = true;
+        let params = server(names)?;
         let (key, issuer) =
-            (KeyPair::from_pem(key)?, Issuer::new(authority()?, KeyPair::from_pem(&self.key)?));
+            (KeyPair::from_pem(key)?, Issuer::new(authority(AUTHORITY_NAME)?, KeyPair::from_pem(&self.key)?));
         Ok(Self { certificate: params.signed_by(&key, &issuer)?.pem(), key: key.serialize_pem() })
     }
 }
 
 /// Each handshake makes a signature. With the library's default, P-384, that would hold a shard up for milliseconds.
-fn new_key() -> Result<KeyPair, Error> {
+pub(crate) fn new_key() -> Result<KeyPair, Error> {
     KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
 }
 
-/// Later hosts sign with these values too, so the name must never change.
-fn authority() -> Result<CertificateParams, Error> {
-    let mut params = params(AUTHORITY_NAME, Vec::new(), AUTHORITY_DAYS)?;
+pub(crate) fn server(names: Vec<String>) -> Result<CertificateParams, Error> {
+    let mut params = params("Weir node", names, HOST_DAYS)?;
+    params.is_ca = IsCa::ExplicitNoCa;
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    // Python 3.13 and newer demand it.
+    params.use_authority_key_identifier_extension = true;
+    Ok(params)
+}
+
+pub(crate) fn authority(name: &str) -> Result<CertificateParams, Error> {
+    let mut params = params(name, Vec::new(), AUTHORITY_DAYS)?;
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
     Ok(params)

@@ -4,7 +4,7 @@
 //! add the first user. A further host takes the secrets and settings from a copy of another host's directory.
 
 mod answers;
-mod certificates;
+pub(crate) mod certificates;
 mod disks;
 mod files;
 mod inherited;

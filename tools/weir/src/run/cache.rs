@@ -3,6 +3,7 @@
 //! A pooled cache has a second, standalone node, the *spare*. It takes the program's requests while the pool has no quorum,
 //! and sends each of them to the origin.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -24,7 +25,7 @@ use super::group::Group;
 use super::pool::{self, Member, POLL};
 use super::report::{self, Faults};
 use super::slot::{Slot, at, cache_home};
-use super::{SIZE_MIN, Settings, ports, program, say, variables};
+use super::{SIZE_MIN, Settings, ports, say};
 use crate::error::ToolError;
 use crate::output::{printable, size};
 use crate::uri::Uri;
@@ -32,9 +33,8 @@ use crate::{kernel, logging};
 
 /// The line of a cache that serves. Any other line is the reason why it does not.
 pub(super) const READY: &str = "ready";
-/// The orders of the supervisor. If its pipe closes without one, it has been killed.
-pub(super) const END: &str = "end";
-pub(super) const END_WITH_OTHERS: &str = "end with the others";
+/// The node takes the bucket from a host name below this one.
+pub(super) const DOMAIN: &str = "localhost";
 /// The exit status of a cache whose directory is gone.
 pub(super) const DELETED: i32 = 3;
 
@@ -68,11 +68,20 @@ pub(super) struct Plan {
     pub(super) group: Option<Group>,
     /// The S3 endpoint, which selects the slot.
     pub(super) origin: String,
-    /// The program's endpoint on loopback.
+    pub(super) ca_bundle: Option<String>,
+    /// The same for all runs that may share a pool.
+    pub(super) identity: String,
+    /// The node's port on loopback.
     pub(super) port: u16,
-    /// The value of [`program::MARK`].
-    pub(super) id: String,
     pub(super) is_quiet: bool,
+}
+
+/// The supervisor's order after the program's end. If its pipe closes without one, it has been killed.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct End {
+    pub(super) waits_for_others: bool,
+    /// The directories in which the program has written past the cache.
+    pub(super) written: BTreeSet<String>,
 }
 
 struct Cache {
@@ -85,7 +94,7 @@ struct Cache {
 pub(super) fn run(plan: &Plan) -> Result<(), ToolError> {
     // Slurm signals every process of a job, and the program may then save a checkpoint through the cache.
     _ = SigSet::all().thread_block();
-    let orders = listen(plan.id.clone());
+    let orders = listen();
     let started = Cache::start(plan);
     let line = started.as_ref().map_or_else(|why| printable(why), |_| READY.into());
     writeln!(io::stdout(), "{line}").map_err(ToolError::Output)?;
@@ -95,11 +104,13 @@ pub(super) fn run(plan: &Plan) -> Result<(), ToolError> {
     Ok(())
 }
 
-fn listen(id: String) -> Receiver<String> {
+fn listen() -> Receiver<End> {
     let (tell, orders) = mpsc::channel();
     thread::spawn(move || {
-        io::stdin().lines().map_while(Result::ok).for_each(|order| drop(tell.send(order)));
-        program::kill_all(&id);
+        io::stdin()
+            .lines()
+            .map_while(Result::ok)
+            .for_each(|line| drop(tell.send(serde_json::from_str(&line).unwrap_or_default())));
         // A node survives a crash at any point, and the next run wants the slot.
         std::process::exit(1);
     });
@@ -132,6 +143,7 @@ impl Cache {
         let Some(group) = plan.group.as_ref().filter(|_| plan.mode == Mode::Pooled) else {
             let node = if plan.mode == Mode::Uncached { start_passing(config) } else { start(config) }?;
             settings.rules.set(&node)?;
+            adopt_buckets(&node, &slot.disk());
             return Ok(Self { node, spare: None, member: None, slot });
         };
         let reserved = ports::reserve_loopback().map_err(|error| error.to_string())?;
@@ -139,7 +151,7 @@ impl Cache {
         let of_spare =
             self::config(slot.state("spare"), slot.state("passing"), port, PASSING_BYTES.min(bytes))?;
         let spare = start_passing(NodeConfig { shards: 1, ..of_spare })?;
-        let member = Member::meet(settings, group, end)?;
+        let member = Member::meet(plan, group, end)?;
         config.join_secret = slot.state("node/secret");
         let file = File::options().write(true).create_new(true).mode(0o600).open(&config.join_secret);
         file.and_then(|mut to| to.write_all(member.invitation.secret.as_bytes()))
@@ -155,6 +167,7 @@ impl Cache {
         node.fall_back_on(&spare);
         let cache = Self { node, spare: Some(spare), member: Some(member), slot };
         cache.wait_for_pool(plan, group, end);
+        adopt_buckets(&cache.node, &cache.slot.disk());
         Ok(cache)
     }
 
@@ -183,11 +196,9 @@ impl Cache {
         }
     }
 
-    fn serve(mut self, plan: &Plan, orders: &Receiver<String>) {
+    fn serve(mut self, plan: &Plan, orders: &Receiver<End>) {
         let nodes = Vec::from_iter([&self.node].into_iter().chain(&self.spare));
         let clients = Vec::from_iter(nodes.iter().filter_map(|node| client_of(node).ok()));
-        let (first, disk) = (clients.first().cloned(), self.slot.disk());
-        thread::spawn(move || first.map(|client| adopt_buckets(&client, &disk)));
         let mut faults = Faults::default();
         let order = loop {
             match orders.recv_timeout(LOOK) {
@@ -203,7 +214,7 @@ impl Cache {
         let others = Vec::from_iter(
             others.filter_map(|other| other.intra_control.authority().parse::<SocketAddr>().ok()),
         );
-        let lingers = order == END_WITH_OTHERS && !others.is_empty();
+        let lingers = order.waits_for_others && !others.is_empty();
         if lingers {
             let is_cut_short = std::cell::Cell::new(false);
             pool::wait_for(&others, &|| {
@@ -215,8 +226,9 @@ impl Cache {
         if !plan.is_quiet {
             // Both ask the other hosts, which leave soon.
             let (waits, summary) = thread::scope(|scope| {
-                let waits = scope.spawn(|| report::waits(clients.first()?, &plan.settings.rules));
-                let summary = report::summary(&nodes, &clients, view.smap.targets.len());
+                let waits =
+                    scope.spawn(|| report::waits(clients.first()?, &plan.settings.rules, &order.written));
+                let summary = report::summary(&plan.origin, &nodes, &clients, view.smap.targets.len());
                 (waits.join().ok().flatten(), summary)
             });
             waits.iter().flatten().for_each(|line| say(line));
@@ -263,7 +275,7 @@ fn config(dir: PathBuf, disk: PathBuf, port: u16, bytes: u64) -> Result<NodeConf
         dir,
         mountpaths: vec![disk],
         listen: (Ipv4Addr::LOCALHOST, port).into(),
-        s3_domain: variables::DOMAIN.into(),
+        s3_domain: DOMAIN.into(),
         job: Some(JobCache { bytes }),
         ephemeral: true,
         shards: cpus.div_ceil(CPUS_PER_SHARD).min(SHARDS_MAX),
@@ -293,24 +305,30 @@ fn client_of(node: &Node) -> weir_client::Result<Client> {
     Ok(Client::new(&node.endpoints().concat(), None)?.waiting(CALL_MAX))
 }
 
-/// Adds the buckets of earlier runs to this cluster, because it evicts only from the buckets that it knows.
-fn adopt_buckets(client: &Client, disk: &Path) {
-    for (dir, scheme) in [("@aws", "s3"), ("@ais/@hf", "hf")] {
-        let names = fs::read_dir(disk.join(dir)).into_iter().flatten().flatten();
-        for uri in
-            names.filter_map(|name| format!("{scheme}://{}", name.file_name().to_str()?).parse::<Uri>().ok())
-        {
-            let Err(error) = client.bucket_props(&uri.bucket) else { continue };
-            // This job's credentials may be for other buckets, or the origin may be down.
-            let target = format!("/v1/buckets/{}?provider=aws&dont_head_remote_bck=true", uri.bucket.name);
-            if scheme == "s3" {
-                drop(
-                    client.send(&Request::new(Method::Post, target).json(&json!({ "action": "create-bck" }))),
-                );
-            }
-            if matches!(error, weir_client::Error::Refused { status: 404, .. }) {
-                drop(client.destroy_bucket(&uri.bucket));
-            }
-        }
-    }
+/// The target of the call that adds an S3 bucket to a cluster without asking its origin.
+pub(super) fn bucket_creation(name: &str) -> String {
+    format!("/v1/buckets/{name}?provider=aws&dont_head_remote_bck=true")
+}
+
+/// Adds the buckets of earlier runs to this cluster, because it evicts only from the buckets that it knows. The origin is not
+/// asked: it may be down, and this job's credentials may be for other buckets.
+fn adopt_buckets(node: &Node, disk: &Path) {
+    let Ok(client) = client_of(node) else { return };
+    let names = |dir| {
+        let entries = fs::read_dir(disk.join(dir)).into_iter().flatten().flatten();
+        entries.filter_map(|entry| entry.file_name().into_string().ok())
+    };
+    let of_s3 = names("@aws").map(|name| {
+        client
+            .send(
+                &Request::new(Method::Post, bucket_creation(&name)).json(&json!({ "action": "create-bck" })),
+            )
+            .map(drop)
+    });
+    let of_hub = names("@ais/@hf").filter_map(|name| format!("hf://{name}").parse::<Uri>().ok());
+    let mut results = of_s3.chain(of_hub.map(|uri| client.bucket_props(&uri.bucket).map(drop)));
+    // Another host may have added the bucket. Without a quorum, each further call would wait too.
+    results.any(|result| {
+        result.is_err_and(|error| !matches!(error, weir_client::Error::Refused { status: ..500, .. }))
+    });
 }

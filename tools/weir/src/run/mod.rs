@@ -2,15 +2,20 @@
 //!
 //! | process | job | file |
 //! |---|---|---|
-//! | `weir run` | stands in for the program: it passes on signals and the exit status | `supervisor.rs`, `variables.rs` |
-//! | the cache | runs the node, and ends the program's processes if the supervisor is killed | `cache.rs`, `slot.rs`, `pool.rs`, `rules.rs` |
-//! | the program | ties its life to the supervisor, and becomes the program | `program.rs` |
+//! | `weir run` | stands in for the program, restarts the cache, and is the program's proxy | `supervisor.rs`, `caches.rs`, `proxy/`, `variables.rs`, `bundles.rs` |
+//! | the cache | runs the node | `cache.rs`, `slot.rs`, `pool.rs`, `rules.rs` |
+//! | the keeper | is the parent of the program: it delivers signals, and ends the processes that are left | `keeper.rs` |
+//! | the program | ties its life to the keeper, and becomes the program | `program.rs` |
 
+mod bundles;
 mod cache;
+mod caches;
 mod group;
+mod keeper;
 mod pool;
 mod ports;
 mod program;
+mod proxy;
 mod report;
 mod rules;
 mod slot;
@@ -21,6 +26,7 @@ use std::ffi::OsString;
 use std::io::{self, Write as _};
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::process::Command;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
@@ -37,6 +43,9 @@ const SIZE_MIN: u64 = 16 << 20;
 pub(crate) struct RunArgs {
     #[command(flatten)]
     settings: Settings,
+    /// Use no cache, and undo the variables of an enclosing run. For commands that export their environment, such as sbatch
+    #[arg(long, conflicts_with_all = ["immutable", "max_age", "disk", "size", "hosts", "job", "shared_dir", "address", "wait"])]
+    direct: bool,
     /// The program and its arguments
     #[arg(required = true, trailing_var_arg = true, value_name = "PROGRAM")]
     program: Vec<OsString>,
@@ -74,9 +83,11 @@ struct Settings {
 pub(crate) enum Process {
     /// The cache, with its plan in JSON
     Cache { plan: String },
+    /// The program's parent
+    Keeper(keeper::Orders),
     /// The program
     Program {
-        supervisor: i32,
+        keeper: i32,
         #[arg(last = true)]
         program: Vec<OsString>,
     },
@@ -91,8 +102,15 @@ pub(crate) fn run_process(process: Process) -> Result<(), ToolError> {
         Process::Cache { plan } => {
             cache::run(&serde_json::from_str(&plan).map_err(|error| ToolError::Call(error.to_string()))?)
         }
-        Process::Program { supervisor, program } => program::become_it(supervisor, &program),
+        Process::Keeper(orders) => keeper::run(&orders),
+        Process::Program { keeper, program } => program::become_it(keeper, &program),
     }
+}
+
+fn own_process(kind: &str) -> io::Result<Command> {
+    let mut command = Command::new(std::env::current_exe()?);
+    command.args(["run-process", kind]);
+    Ok(command)
 }
 
 /// Prints a line in one write, because the program and other hosts share the stream. It may also be closed.

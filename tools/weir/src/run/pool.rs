@@ -16,7 +16,7 @@ use nix::net::if_::InterfaceFlags;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use super::Settings;
+use super::cache::Plan;
 use super::group::Group;
 use super::ports::{Reserved, reserve};
 use super::slot::{at, cache_home, private_dir};
@@ -35,6 +35,8 @@ pub(super) struct Invitation {
     pub(super) secret: String,
     /// The fingerprint of the founder's cache rules. They hold for all reads through the pool.
     rules: String,
+    /// Its origin and identity. An object's owner fetches it for all hosts.
+    identity: String,
 }
 
 /// This run's part in a pool.
@@ -58,7 +60,11 @@ fn beacon_of(control: SocketAddr) -> SocketAddr {
 
 impl Member {
     /// Founds the pool, or waits until its founder listens.
-    pub(super) fn meet(settings: &Settings, group: &Group, end: Instant) -> Result<Self, String> {
+    pub(super) fn meet(
+        Plan { settings, identity, .. }: &Plan,
+        group: &Group,
+        end: Instant,
+    ) -> Result<Self, String> {
         let parent = settings.shared_dir.clone().map_or_else(cache_home, Ok)?;
         let shared_dir = private_dir(&parent)?.join("jobs");
         fs::create_dir_all(&shared_dir).map_err(at(&shared_dir))?;
@@ -77,6 +83,11 @@ impl Member {
                 if invitation.rules != rules {
                     return Err("--immutable or --max-age differs from the job's first host".into());
                 }
+                if invitation.identity != *identity {
+                    return Err(
+                        "the endpoint, the profile or the key differs from the job's first host".into()
+                    );
+                }
                 if let Some(own) = connect(invitation.seed).and_then(|link| link.local_addr().ok()) {
                     return Ok(member(invitation, listen(settings.address.unwrap_or(own.ip()))?, None));
                 }
@@ -86,6 +97,7 @@ impl Member {
                     seed: own.0.address,
                     secret: hex::encode(rand::random::<[u8; 32]>()),
                     rules: rules.clone(),
+                    identity: identity.clone(),
                 };
                 let file = shared_dir.join(format!("{job}-{}", number + 1));
                 if publish(&file, &invitation)? {

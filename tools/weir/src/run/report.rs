@@ -38,10 +38,11 @@ impl Faults {
 }
 
 /// A line for each of the directories whose hits have waited longest for revalidation, in the whole job.
-pub(super) fn waits(cluster: &Client, rules: &Rules) -> Option<Vec<String>> {
+pub(super) fn waits(cluster: &Client, rules: &Rules, written: &BTreeSet<String>) -> Option<Vec<String>> {
     let all = cluster.revalidation_waits().ok()?;
     let lines = all.iter().take(BRIEF_MAX).map(|waits| {
-        let is_advised = waits.command.is_some() && !rules.has_zero_ttl();
+        let is_written = written.iter().any(|directory| directory.starts_with(&waits.uri));
+        let is_advised = waits.command.is_some() && !rules.has_zero_ttl() && !is_written;
         let flag = is_advised.then(|| format!("weir run --immutable {}", shell_word(&waits.uri)));
         waits::line(waits, flag.as_deref())
     });
@@ -49,10 +50,22 @@ pub(super) fn waits(cluster: &Client, rules: &Rules) -> Option<Vec<String>> {
 }
 
 /// The figures of the whole job: a cluster begins with it, and its daily totals count each request once.
-pub(super) fn summary(nodes: &[&Node], clusters: &[Client], runs: usize) -> Option<String> {
-    let mut all = Totals::default();
+pub(super) fn summary(origin: &str, nodes: &[&Node], clusters: &[Client], runs: usize) -> Option<String> {
+    let (mut all, mut fetched) = (Totals::default(), 0);
     for cluster in clusters {
         cluster.daily_totals(USAGE_DAYS_MAX, 0).ok()?.days.iter().for_each(|day| all += day.totals);
+        // Those totals are of requests, and a prefetch has none.
+        if let Ok(cache) = cluster.cache(None) {
+            let figures = cache.buckets.iter().filter_map(|bucket| bucket.figures.as_ref());
+            fetched += figures.map(|figures| figures.counts.origin_bytes).sum::<u64>();
+        }
+    }
+    all.origin_bytes = all.origin_bytes.max(fetched);
+    if all.hits + all.misses + all.sent_bytes + all.origin_bytes == 0 {
+        say(&format!(
+            "nothing was read through the cache. A client bypasses it if it uses another store than {origin}, uses another key, or \
+             ignores the proxy variables, as pyarrow does: see \"Which calls are cached\" in the guide to weir run"
+        ));
     }
     if all.errors > 0 && nodes.iter().any(|node| node.is_denied_unsigned()) {
         say(

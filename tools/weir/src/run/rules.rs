@@ -45,6 +45,17 @@ impl Rules {
         self.max_age == Some(Duration::ZERO)
     }
 
+    /// Whether a read of this object at S3 may do without revalidation.
+    pub(super) fn trust(&self, bucket: &str, key: &str) -> bool {
+        let covers = |(of, name): &(Bucket, String)| {
+            let is_within = |rest: &str| {
+                name.is_empty() || name.ends_with('/') || rest.is_empty() || rest.starts_with('/')
+            };
+            of.name.as_str() == bucket && key.strip_prefix(name.as_str()).is_some_and(is_within)
+        };
+        self.max_age.is_some_and(|ttl| !ttl.is_zero()) || self.immutable.iter().any(covers)
+    }
+
     /// A text that two runs share only if they have the same rules.
     pub(super) fn fingerprint(&self) -> String {
         let prefixes =

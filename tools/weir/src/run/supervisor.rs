@@ -1,175 +1,128 @@
-//! Starts the cache and the program, and stands in for the program as `env` or `time` would.
+//! Starts the cache, the proxy and the program, and stands in for the program as `env` or `time` would.
 
-use std::io::{self, BufRead as _, BufReader, Write as _};
-use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
-use std::process::{self, Child, Command, ExitStatus, Stdio};
-use std::sync::mpsc;
+use std::ffi::OsStr;
+use std::io::{self, PipeWriter, Write as _};
+use std::os::fd::AsRawFd as _;
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::process;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
-use std::time::Duration;
 
-use nix::sys::resource::{Resource, setrlimit};
-use nix::sys::signal::{SigSet, Signal, kill};
+use nix::fcntl::{FcntlArg, FdFlag, fcntl};
+use nix::sys::prctl::set_name;
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use nix::sys::signal::Signal;
 use nix::sys::signalfd::{SfdFlags, SignalFd};
-use nix::unistd::Pid;
-use weir_node::{OriginConfig, ca_bundle_of_aws_tools};
+use weir_origin::AwsSettings;
 
-use super::cache::{self, Mode, Plan};
-use super::group::Group;
-use super::{RunArgs, ports, program, say, variables};
+use super::bundles::Bundles;
+use super::cache::{End, Mode, Plan};
+use super::caches::{self, Link};
+use super::group::{self, Group};
+use super::proxy::Proxy;
+use super::variables::{self, Variables};
+use super::{RunArgs, keeper, own_process, ports, program, say};
 use crate::error::ToolError;
 
-/// How long a cache may take to start, beyond its wait for other hosts.
-const START_MAX: Duration = Duration::from_secs(20);
-/// How often a cache that has crashed is started again.
-const RESTARTS_MAX: usize = 5;
-/// The terminal stops and continues the whole process group, so these keep their default actions.
-const JOB_CONTROL: [Signal; 4] = [Signal::SIGTSTP, Signal::SIGTTIN, Signal::SIGTTOU, Signal::SIGCONT];
-
-pub(super) fn run(RunArgs { settings, program: words }: RunArgs, is_quiet: bool) -> Result<(), ToolError> {
+pub(super) fn run(
+    RunArgs { settings, direct, program: words }: RunArgs,
+    is_quiet: bool,
+) -> Result<(), ToolError> {
+    let failed = |error: io::Error| ToolError::Node(format!("cannot supervise the program: {error}"));
+    variables::leave_outer_run().map_err(failed)?;
+    if direct {
+        program::exec(&words);
+    }
+    _ = set_name(keeper::SUPERVISOR_NAME);
     settings.rules.validate()?;
-    let group = Group::find(&settings, &|name| std::env::var(name).ok().filter(|value| !value.is_empty()))?;
+    let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let group = Group::find(&settings, &variable, group::is_slurm_task())?;
     words.first().into_iter().for_each(|name| program::expect(name));
-    let (reserved, id) = (ports::reserve_loopback(), format!("{:032x}", rand::random::<u128>()));
+    if group.is_none() && settings.hosts.is_none() {
+        group::advice(&words).into_iter().for_each(say);
+    }
+    let (aws, reserved) = (AwsSettings::load(), ports::reserve_loopback());
     let port = reserved.as_ref().map_or(0, |reserved| reserved.address.port());
-    // Within another run, the origin is that run's port, which differs each time.
-    let origin = std::env::var_os(program::MARK)
-        .map_or_else(|| OriginConfig::of_aws_tools().endpoint, |_| String::new());
-    let mut plan = Plan { mode: Mode::Pooled, settings, group, origin, port, id, is_quiet };
-    let mut cache = reserved
+    let (origin, ca_bundle, identity) =
+        (aws.endpoint.clone(), aws.ca_bundle.clone(), identity(&aws, &variable));
+    let mut plan = Plan { mode: Mode::Pooled, settings, group, origin, ca_bundle, identity, port, is_quiet };
+    let cache = reserved
         .as_ref()
         .inspect_err(|error| say(&format!("warning: no port for the cache: {error}")))
         .ok()
-        .and_then(|_| start_cache(&mut plan));
+        .and_then(|_| caches::start(&mut plan, &say));
 
-    let failed = |error: io::Error| ToolError::Node(format!("cannot supervise the program: {error}"));
-    let mut caught = SigSet::all();
-    JOB_CONTROL.into_iter().for_each(|signal| caught.remove(signal));
+    let caught = keeper::caught();
     let signals = caught.thread_block().and_then(|()| SignalFd::with_flags(&caught, SfdFlags::SFD_CLOEXEC));
     let signals = signals.map_err(|error| failed(error.into()))?;
-    let mut command = own_process("program").map_err(failed)?;
-    command.arg(process::id().to_string()).arg("--").args(words).env(program::MARK, &plan.id);
-    if cache.is_some() {
-        variables::set(&mut command, port);
+    let (mut changes, mut bundles) = (Variables::default(), Bundles::default());
+    let proxy = cache.as_ref().and_then(|_| {
+        changes.name_cache(&plan);
+        let started = Proxy::start(&aws, plan.settings.rules.clone(), port);
+        started
+            .inspect_err(|error| say(&format!("warning: {error}. The program uses the origin directly")))
+            .ok()
+    });
+    if let Some((proxy, _)) = proxy.as_ref().filter(|_| plan.mode != Mode::Uncached)
+        && let Err(why) = changes.name_proxy(proxy, &aws, &mut bundles)
+    {
+        say(&format!("warning: {why}. The program uses the origin directly"));
     }
+
+    let (reported, report) = io::pipe().map_err(failed)?;
+    fcntl(&reported, FcntlArg::F_SETFD(FdFlag::empty())).map_err(|error| failed(error.into()))?;
+    let mut command = own_process("keeper").map_err(failed)?;
+    command.arg0(OsStr::from_bytes(keeper::NAME.to_bytes()));
+    command.arg(reported.as_raw_fd().to_string()).arg("--").args(words);
+    changes.apply(&mut command, plan.group.as_ref());
     let mut child = command.spawn().map_err(failed)?;
+    drop(reported);
+    // The proxy has two descriptors for each connection of all the program's processes, which keep their own limit.
+    _ = getrlimit(Resource::RLIMIT_NOFILE)
+        .and_then(|(_, most)| setrlimit(Resource::RLIMIT_NOFILE, most, most));
 
-    let (mut restarts, mut was_signalled) = (0..RESTARTS_MAX, false);
-    let status = loop {
-        if let Some(status) = child.try_wait().map_err(failed)? {
-            break status;
-        }
-        if let Some(status) = cache.as_mut().and_then(|cache| cache.try_wait().ok()?) {
-            match status.code() {
-                Some(cache::DELETED) => say("warning: the cache's directory was deleted"),
-                _ => say(&format!("warning: the cache has ended ({status})")),
-            }
-            plan.mode = plan.mode.max(Mode::Alone);
-            cache = restarts.next().and_then(|_| start_cache(&mut plan));
-        }
-        let Some((signal, is_sent)) = next_signal(&signals) else { continue };
-        was_signalled |= ends_a_job(signal);
-        if is_sent {
-            _ = kill(pid_of(&child), signal);
-        }
-    };
-    program::end_leftovers(&plan.id);
-    if let Some(cache) = cache {
+    let (link, was_signalled) = (Arc::new(Link::default()), Arc::new(AtomicBool::new(false)));
+    let (hurried, noted) = (link.clone(), was_signalled.clone());
+    thread::spawn(move || report_signals(&signals, report, &hurried, &noted));
+    let proxy = proxy.as_ref().map(|(proxy, _)| proxy);
+    let status = thread::scope(|scope| {
+        scope.spawn(|| {
+            cache.map(|cache| link.keep(cache, plan, &|| proxy.iter().for_each(|proxy| proxy.forget_cache())))
+        });
+        let status = child.wait();
         // The launcher must learn of a failure at once, so that it can end the other hosts' programs.
-        end_cache(cache, status.success() && !was_signalled, &signals);
-    }
-    exit_like(status)
+        let is_well =
+            status.as_ref().is_ok_and(|status| status.success()) && !was_signalled.load(Ordering::Relaxed);
+        link.end(End {
+            waits_for_others: is_well,
+            written: proxy.map(|proxy| proxy.finish()).unwrap_or_default(),
+        });
+        status
+    });
+    drop(bundles);
+    program::exit_like(status.map_err(failed)?)
 }
 
-/// The next signal, and whether only this process has got it. The terminal signals the program too.
-fn next_signal(signals: &SignalFd) -> Option<(Signal, bool)> {
-    let info = signals.read_signal().ok()??;
-    let signal = Signal::try_from(info.ssi_signo.cast_signed()).ok()?;
-    // The kernel tells only the leader of a session that its terminal is gone.
-    let is_hangup = signal == Signal::SIGHUP && nix::unistd::getsid(None) == Ok(Pid::this());
-    Some((signal, info.ssi_code <= 0 && info.ssi_pid != process::id() || is_hangup))
+/// A text that differs between runs whose caches sign as different identities. Each host may have its own temporary key.
+fn identity(aws: &AwsSettings, variable: &dyn Fn(&str) -> Option<String>) -> String {
+    let key = variable("AWS_ACCESS_KEY_ID").filter(|_| variable("AWS_SESSION_TOKEN").is_none());
+    let profile = variable("AWS_DEFAULT_PROFILE").or_else(|| variable("AWS_PROFILE"));
+    format!("{} {key:?} {profile:?} {:?} {:?}", aws.endpoint, aws.role, variable("HF_ENDPOINT"))
 }
 
-fn ends_a_job(signal: Signal) -> bool {
-    matches!(signal, Signal::SIGINT | Signal::SIGTERM | Signal::SIGHUP | Signal::SIGQUIT)
-}
-
-/// Tries the plan's mode and the simpler ones, and warns once if that mode has failed. `None` if all have.
-fn start_cache(plan: &mut Plan) -> Option<Child> {
-    let modes = [Mode::Pooled, Mode::Alone, Mode::Uncached].into_iter();
-    let (first, is_pooled, mut why) = (plan.mode, plan.group.is_some(), None);
-    for mode in modes.filter(|mode| *mode >= first && (is_pooled || *mode != Mode::Pooled)) {
-        plan.mode = mode;
-        match spawn_cache(plan) {
-            Ok(cache) => {
-                let instead = match mode {
-                    Mode::Uncached => "The program runs without a cache",
-                    _ => "This host caches alone",
-                };
-                why.into_iter().for_each(|why| say(&format!("warning: {why}. {instead}")));
-                return Some(cache);
-            }
-            Err(_) if mode == Mode::Uncached && why.is_some() => {}
-            Err(error) => why = Some(error),
+/// Tells the keeper of each signal. After the program's end, a signal stops the cache at once.
+fn report_signals(signals: &SignalFd, mut keeper: PipeWriter, cache: &Link, was_signalled: &AtomicBool) {
+    loop {
+        let Ok(Some(info)) = signals.read_signal() else { continue };
+        let Ok(signal) = Signal::try_from(info.ssi_signo.cast_signed()) else { continue };
+        if matches!(signal, Signal::SIGINT | Signal::SIGTERM | Signal::SIGHUP | Signal::SIGQUIT) {
+            was_signalled.store(true, Ordering::Relaxed);
+            cache.hurry();
+        }
+        if signal != Signal::SIGCHLD && info.ssi_pid != process::id() {
+            drop(keeper.write_all(&[signal as u8]));
         }
     }
-    say(&format!("warning: {}. The program uses the origin directly", why.unwrap_or_default()));
-    None
-}
-
-fn spawn_cache(plan: &Plan) -> Result<Child, String> {
-    let failed = |error: io::Error| format!("the cache does not start: {error}");
-    let mut command = own_process("cache").map_err(failed)?;
-    command.arg(serde_json::to_string(plan).map_err(|error| failed(error.into()))?);
-    command.envs(ca_bundle_of_aws_tools().map(|file| ("AWS_CA_BUNDLE", file)));
-    // In a group of its own, it outlasts the signals that make the program save a checkpoint.
-    command.process_group(0).env_remove(program::MARK).stdin(Stdio::piped()).stdout(Stdio::piped());
-    let mut cache = command.spawn().map_err(failed)?;
-    let (output, (tell, told)) = (cache.stdout.take(), mpsc::channel());
-    let reader =
-        thread::spawn(move || tell.send(output.and_then(|from| BufReader::new(from).lines().next())));
-    let time_max = START_MAX + if plan.mode == Mode::Pooled { plan.settings.wait } else { Duration::ZERO };
-    let why = match told.recv_timeout(time_max) {
-        Ok(Some(Ok(line))) if line == cache::READY => {
-            // No thread may remain that does not block the signals.
-            drop(reader.join());
-            return Ok(cache);
-        }
-        Ok(Some(Ok(line))) => line,
-        Ok(_) => "the cache has crashed while it started".into(),
-        Err(_) => format!("the cache has not started within {} s", time_max.as_secs()),
-    };
-    drop((cache.kill(), cache.wait(), reader.join()));
-    Err(why)
-}
-
-/// Lets the cache print its summary and stop. A signal cuts its wait for the other hosts short.
-fn end_cache(mut cache: Child, waits_for_others: bool, signals: &SignalFd) {
-    let order = |word: &str, cache: &mut Child| cache.stdin.as_mut().map(|to| writeln!(to, "{word}"));
-    order(if waits_for_others { cache::END_WITH_OTHERS } else { cache::END }, &mut cache);
-    while let Ok(None) = cache.try_wait() {
-        if next_signal(signals).is_some_and(|(signal, _)| ends_a_job(signal)) {
-            order(cache::END, &mut cache);
-        }
-    }
-}
-
-fn exit_like(status: ExitStatus) -> ! {
-    let Some(number) = status.signal() else { process::exit(status.code().unwrap_or(1)) };
-    // A shell ends its loop only if a child has died of the signal. The program has left its own core dump.
-    _ = setrlimit(Resource::RLIMIT_CORE, 0, 0);
-    // The first process of a container cannot kill itself.
-    if process::id() != 1 {
-        drop(signal_hook::low_level::emulate_default_handler(number));
-    }
-    process::exit(128 + number)
-}
-
-fn own_process(kind: &str) -> io::Result<Command> {
-    let mut command = Command::new(std::env::current_exe()?);
-    command.args(["run-process", kind]);
-    Ok(command)
-}
-
-fn pid_of(child: &Child) -> Pid {
-    Pid::from_raw(child.id().cast_signed())
 }

@@ -20,15 +20,25 @@ use crate::OriginError;
 use profiles::Profiles;
 use source::Identity;
 
-/// The access key ID and the secret that a node's default chain finds now, without any cache. `None` if no source is
+/// An access key.
+pub struct AwsKeys {
+    /// The access key ID.
+    pub id: String,
+    /// The secret access key.
+    pub secret: String,
+    /// Whether it needs a session token.
+    pub is_temporary: bool,
+}
+
+/// The access key that a node's default chain finds now, without any cache. `None` if no source is
 /// configured. Must run on a tokio runtime with I/O and time enabled.
-pub async fn aws_keys() -> Result<Option<(String, String)>, OriginError> {
+pub async fn aws_keys() -> Result<Option<AwsKeys>, OriginError> {
     let found = tokio::time::timeout(SEARCH_MAX, find(&Environment::of_process(), None)).await;
     let found = found.map_err(|_| OriginError::Config {
         place: "AWS credentials".into(),
         got: format!("no credential within {SEARCH_MAX:?}"),
     })?;
-    Ok(found?.map(|keys| (keys.id, keys.secret)))
+    Ok(found?.map(|keys| AwsKeys { id: keys.id, secret: keys.secret, is_temporary: keys.session.is_some() }))
 }
 
 /// The key of a profile, or that of the default chain. Each call reads the files again, so they may be rotated.

@@ -78,7 +78,7 @@ impl Service<Uri> for Connector {
 
 /// Makes the connection that lies below TLS.
 #[derive(Clone, Debug)]
-struct Dialer {
+pub(super) struct Dialer {
     to_origin: HttpConnector<Resolver>,
     /// The operator has named the proxy, so it may have any address.
     to_proxy: HttpConnector<Resolver>,
@@ -87,7 +87,7 @@ struct Dialer {
 }
 
 impl Dialer {
-    fn new(config: &OriginsConfig, reach: Option<Reach>, proxies: Arc<Proxies>) -> Self {
+    pub(super) fn new(config: &OriginsConfig, reach: Option<Reach>, proxies: Arc<Proxies>) -> Self {
         let tcp = |reach| {
             let mut tcp = HttpConnector::new_with_resolver(Resolver(reach));
             tcp.set_nodelay(true);

@@ -70,7 +70,7 @@ impl Proxies {
     pub(super) fn way(&self, url: &Uri, reach: Option<Reach>) -> Way<'_> {
         let tls = url.scheme_str() == Some("https");
         let proxy = if tls { &self.https } else { &self.http };
-        let Some(proxy) = proxy.as_ref().filter(|_| !self.is_exception(url, tls)) else { return Way::Direct };
+        let Some(proxy) = proxy.as_ref().filter(|_| !self.is_exception(url)) else { return Way::Direct };
         match reach {
             Some(Reach::Public | Reach::Private) => Way::CheckedTunnel(proxy),
             Some(Reach::Host) | None if tls => Way::Tunnel(proxy),
@@ -78,21 +78,25 @@ impl Proxies {
         }
     }
 
-    fn is_exception(&self, url: &Uri, tls: bool) -> bool {
-        let host = host(url).trim_end_matches('.').to_ascii_lowercase();
-        let port = url.port_u16().unwrap_or(if tls { 443 } else { 80 });
-        let is_local = match host.parse() {
+    fn is_exception(&self, url: &Uri) -> bool {
+        let is_local = match host(url).parse() {
             Ok(address) => !Reach::Private.allows(address),
-            Err(_) => LOCAL.iter().any(|name| covers(name, &host)),
+            Err(_) => LOCAL.iter().any(|name| exempts(name, url)),
         };
-        let fits = |entry: &String| match entry.rsplit_once(':') {
-            // Without brackets, the last part of an IPv6 address is no port.
-            Some((hosts, only)) if hosts.ends_with(']') || !hosts.contains(':') => {
-                only.parse() == Ok(port) && covers(hosts, &host)
-            }
-            _ => covers(entry, &host),
-        };
-        is_local || self.exceptions.iter().any(fits)
+        is_local || self.exceptions.iter().any(|entry| exempts(entry, url))
+    }
+}
+
+/// Whether an entry of `NO_PROXY`, in lower case, applies to a URL.
+pub(super) fn exempts(entry: &str, url: &Uri) -> bool {
+    let host = host(url).trim_end_matches('.').to_ascii_lowercase();
+    let port = url.port_u16().unwrap_or(if url.scheme_str() == Some("https") { 443 } else { 80 });
+    match entry.rsplit_once(':') {
+        // Without brackets, the last part of an IPv6 address is no port.
+        Some((hosts, only)) if hosts.ends_with(']') || !hosts.contains(':') => {
+            only.parse() == Ok(port) && covers(hosts, &host)
+        }
+        _ => covers(entry, &host),
     }
 }
 

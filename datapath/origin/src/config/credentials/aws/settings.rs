@@ -19,14 +19,14 @@ const PARTITIONS: [(&str, &str); 6] = [
 pub struct AwsSettings {
     /// The URL of S3, without a trailing slash.
     pub endpoint: String,
-    /// Whether no custom endpoint is configured.
-    pub is_aws: bool,
     /// The configured region, or `us-east-1`.
     pub region: String,
     /// The profile's `addressing_style`. `None` for `auto`, and for `virtual` with an IP address.
     pub path_style: Option<bool>,
     /// The file with the certificate authorities.
     pub ca_bundle: Option<String>,
+    /// The files that any of the profiles names as its `ca_bundle`.
+    pub ca_bundles_of_profiles: Vec<String>,
     /// The role of the default chain. `None` if its source is of another kind, or if its settings are unusable.
     pub role: Option<AwsRole>,
 }
@@ -77,11 +77,13 @@ impl AwsSettings {
         let bundle =
             profiles.setting("ca_bundle").or(environment.first(&["REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE"]));
         Self {
-            is_aws: custom.is_none(),
             endpoint: custom.unwrap_or_else(|| format!("https://{}", addressing.host(&region))),
             region,
             path_style: addressing.path_style.filter(|is_path| *is_path || !has_address),
             ca_bundle: bundle.map(str::to_owned),
+            ca_bundles_of_profiles: (profiles.all.profiles())
+                .filter_map(|name| Some(profiles.all.get_profile(name)?.get("ca_bundle")?.to_owned()))
+                .collect(),
             role,
         }
     }
@@ -211,9 +213,8 @@ mod tests {
             ("AWS_ENDPOINT_URL=http://a AWS_ENDPOINT_URL_S3=http://b", "http://b eu-west-1"),
             ("S3_ENDPOINT_URL=http://c", "http://c eu-west-1"),
         ] {
-            let AwsSettings { endpoint, region, is_aws, .. } = settings(variables);
+            let AwsSettings { endpoint, region, .. } = settings(variables);
             assert_eq!(format!("{endpoint} {region}"), expected, "{variables}");
-            assert_eq!(is_aws, expected.contains("amazonaws"), "{variables}");
         }
     }
 

@@ -1,0 +1,163 @@
+//! The keeper stands between the supervisor and the program, in their process group.
+//!
+//! It adopts the program's orphans, so it can end exactly the program's descendants, also if the supervisor is killed. And it tells
+//! two kinds of signals apart that look alike to the supervisor: if the keeper has got the signal too, it was sent to the whole
+//! group, and the program already has it.
+
+use std::collections::HashSet;
+use std::ffi::{CStr, OsString};
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::os::fd::RawFd;
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::{self, ExitStatus};
+use std::sync::Arc;
+use std::thread::{self, sleep};
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use nix::sys::prctl::{set_child_subreaper, set_name};
+use nix::sys::signal::{SigSet, Signal, kill};
+use nix::unistd::{Pid, close, getpgid, getpgrp};
+use parking_lot::Mutex;
+use rustix::process::{WaitOptions, wait};
+
+use super::{own_process, program, say};
+use crate::error::ToolError;
+
+/// The keeper's name lacks the word `weir`. Otherwise `pkill weir` would look like a signal to the group.
+pub(super) const NAME: &CStr = c"run-keeper";
+/// The name of a supervisor. Another run is not a leftover of this one.
+pub(super) const SUPERVISOR_NAME: &CStr = c"weir-run";
+/// The terminal stops and continues the whole process group, so these keep their default actions.
+const JOB_CONTROL: [Signal; 4] = [Signal::SIGTSTP, Signal::SIGTTIN, Signal::SIGTTOU, Signal::SIGCONT];
+/// How long after the supervisor the keeper may get a signal that Slurm sends to one process after the other.
+const SIGNAL_SPREAD: Duration = Duration::from_millis(50);
+/// How long a process that the program has left may take to end by itself, and again after SIGTERM.
+const GRACE: Duration = Duration::from_secs(2);
+const POLL: Duration = Duration::from_millis(20);
+
+#[derive(Args, Debug)]
+pub(crate) struct Orders {
+    /// The descriptor of a pipe with one byte for each signal that the supervisor gets. It closes if the supervisor is killed
+    signals: RawFd,
+    #[arg(last = true)]
+    program: Vec<OsString>,
+}
+
+/// The signals that the supervisor and the keeper block and read.
+pub(super) fn caught() -> SigSet {
+    let mut caught = SigSet::all();
+    JOB_CONTROL.into_iter().for_each(|signal| caught.remove(signal));
+    caught
+}
+
+struct Program {
+    /// `None` after its end, because another process may get the number.
+    pid: Option<Pid>,
+    /// The keeper's own signals, until the supervisor reports the same.
+    signals: HashSet<Signal>,
+}
+
+/// The caller has blocked [`caught`].
+pub(super) fn run(orders: &Orders) -> Result<(), ToolError> {
+    let failed = |error: io::Error| ToolError::Node(format!("cannot supervise the program: {error}"));
+    _ = (set_name(NAME), set_child_subreaper(true));
+    let pipe = File::open(format!("/proc/self/fd/{}", orders.signals)).map_err(failed)?;
+    _ = close(orders.signals);
+    let mut command = own_process("program").map_err(failed)?;
+    let child = command.arg(process::id().to_string()).arg("--").args(&orders.program).spawn();
+    let pid = child.map_err(failed)?.id().cast_signed();
+    let shared = Arc::new(Mutex::new(Program { pid: Some(Pid::from_raw(pid)), signals: HashSet::new() }));
+    let program = shared.clone();
+    thread::spawn(move || deliver(pipe, &program));
+    let status = 'running: loop {
+        let Ok(signal) = caught().wait() else { continue };
+        let mut program = shared.lock();
+        program.signals.insert(signal);
+        while let Ok(Some((ended, status))) = wait(WaitOptions::NOHANG) {
+            if ended.as_raw_pid() == pid {
+                program.pid = None;
+                break 'running ExitStatus::from_raw(status.as_raw());
+            }
+        }
+    };
+    end_leftovers();
+    program::exit_like(status)
+}
+
+fn deliver(mut pipe: File, program: &Mutex<Program>) {
+    let mut number = [0];
+    while pipe.read_exact(&mut number).is_ok() {
+        let Ok(signal) = Signal::try_from(i32::from(number[0])) else { continue };
+        if !program.lock().signals.contains(&signal) {
+            sleep(SIGNAL_SPREAD);
+        }
+        let mut program = program.lock();
+        let was_to_group = program.signals.remove(&signal);
+        // A program that has left the group has not got the group's signal.
+        if let Some(pid) = program.pid.filter(|pid| !was_to_group || getpgid(Some(*pid)) != Ok(getpgrp())) {
+            _ = kill(pid, signal);
+        }
+    }
+    // The lock keeps the other thread from a gentler end.
+    let _program = program.lock();
+    kill_all();
+    process::exit(1)
+}
+
+/// Ends the processes that the program has left. Their proxy is about to close, and another user could take its port.
+fn end_leftovers() {
+    for signal in [None, Some(Signal::SIGTERM)] {
+        let (end, mut left) = (Instant::now() + GRACE, descendants());
+        if signal.is_some() && !left.is_empty() {
+            say(&format!("ending the processes that the program has left: {}", left.len()));
+        }
+        left.iter().for_each(|pid| _ = kill(*pid, signal));
+        while !left.is_empty() && Instant::now() < end {
+            sleep(POLL);
+            left = descendants();
+        }
+        if left.is_empty() {
+            return;
+        }
+    }
+    kill_all();
+}
+
+/// A process may fork while the list is read, so this repeats until the list is empty.
+fn kill_all() {
+    let end = Instant::now() + GRACE;
+    while descendants().iter().filter(|pid| kill(**pid, Signal::SIGKILL).is_ok()).count() > 0
+        && Instant::now() < end
+    {
+        sleep(POLL);
+    }
+}
+
+/// The keeper's descendants, without other runs and theirs.
+///
+/// A process that forks and exits during the listing stays in it as a zombie, so the list is empty only if no process is left.
+fn descendants() -> Vec<Pid> {
+    while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    let mut others = Vec::from_iter(pids.filter_map(|pid| Some((pid, parent_unless_run(pid)?))));
+    let mut found = HashSet::from([process::id().cast_signed()]);
+    loop {
+        let count = found.len();
+        others.retain(|(pid, parent)| !(found.contains(parent) && found.insert(*pid)));
+        if found.len() == count {
+            return found.into_iter().map(Pid::from_raw).filter(|pid| *pid != Pid::this()).collect();
+        }
+    }
+}
+
+fn parent_unless_run(pid: i32) -> Option<i32> {
+    let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
+    // The second field is the process's name in parentheses, which may have any bytes.
+    let (open, close) =
+        (stat.iter().position(|byte| *byte == b'(')?, stat.iter().rposition(|byte| *byte == b')')?);
+    let parent = str::from_utf8(stat.get(close..)?).ok()?.split(' ').nth(2)?.parse().ok();
+    parent.filter(|_| stat.get(open + 1..close) != Some(SUPERVISOR_NAME.to_bytes()))
+}
