@@ -87,7 +87,7 @@ from_conda tools actionlint cargo-deny ruff mypy shellcheck kubernetes-helm mini
 npm install --silent --ignore-scripts --prefer-offline --prefix target/typescript typescript@5.9.3
 [ "$form" != ci ] || exit 0
 
-from_conda more-tools duckdb-cli duckdb-extension-httpfs minio-client wasmer seaweedfs rclone
+from_conda more-tools duckdb-cli duckdb-extension-httpfs minio-client wasmer seaweedfs rclone s5cmd
 # A real Kubernetes. Its containers and Prometheus come from Debian.
 from_conda kubernetes kubernetes-server=1.34.3 kubernetes-node=1.34.3 kubernetes-client=1.34.3 etcd=3.4 coredns=1.8
 ci/xtask/rigs/install.sh "$PWD/target/rig-programs"

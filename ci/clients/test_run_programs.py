@@ -1,4 +1,7 @@
-"""Unchanged programs of an ordinary user run twice under `weir run`, before MinIO. The second run fetches no object bytes."""
+"""Unchanged programs of an ordinary user run twice under `weir run`, before MinIO. The second run fetches no object bytes.
+
+test_run_clients.py has the other clients.
+"""
 
 import io
 import os
@@ -13,17 +16,16 @@ from harness.node import ROOT, binary, search_path
 from harness.programs import program
 
 SIZE = 12 << 20
-DUCKDB = "LOAD httpfs; SELECT sum(n) FROM 's3://data/table.parquet'"
-# Each prints the size of `large`, or the sum of the table, which is the same number.
-PYTHON = {
-    "boto3": "import boto3, os; boto3.client('s3').download_file('data', 'large', 'copy'); print(os.path.getsize('copy'))",
-    "s3fs": "import s3fs; print(len(s3fs.S3FileSystem().open('data/large').read()))",
-    "pyarrow": "import pyarrow.parquet as pq; print(sum(pq.read_table('s3://data/table.parquet')['n'].to_pylist()))",
-    "polars": "import polars; print(polars.read_parquet('s3://data/table.parquet')['n'].sum())",
-    "obstore": "import obstore; print(len(obstore.store.from_url('s3://data').get('large').bytes()))",
-    "weir.torch": "import weir.torch as t; print(sum(sum(sizes.tolist()) for sizes in "
-                  "t.DataLoader(t.Dataset('s3://data/set/', transform=lambda sample: len(sample['data'])), batch_size=4, num_workers=1)))",
-}
+# Each prints the size of `large`, or of all objects below `set/`, which is the same number.
+BOTO3 = "import boto3, os; boto3.client('s3').download_file('data', 'large', 'copy'); print(os.path.getsize('copy'))"
+TORCH = ("import weir.torch as t; print(sum(sum(sizes.tolist()) for sizes in "
+         "t.DataLoader(t.Dataset('s3://data/set/', transform=lambda sample: len(sample['data'])), batch_size=4, num_workers=1)))")
+# The image has no S3 library. This program signs its request with curl, and ends by a signal.
+TRAIN = f"""
+import os, subprocess
+subprocess.run('{runs.CURL} --fail $AWS_ENDPOINT_URL/data/large', shell=True, check=True, stdout=subprocess.PIPE)
+os.kill(os.getpid(), 15)
+"""
 
 
 @pytest.fixture(scope="module")
@@ -43,6 +45,8 @@ def store(scratch):
 def twice(store, home, *words, **more):
     before = runs.AS_NOBODY if os.geteuid() == 0 else []
     home.chmod(0o777)
+    # DuckDB reads only its own variables, and would call AWS without them.
+    more |= {"DUCKDB_S3_ENDPOINT": store.removeprefix("http://"), "DUCKDB_S3_USE_SSL": "false"}
     cold, warm = (runs.run(runs.variables(store, home, **more), *words, before=before) for _ in range(2))
     for done in cold, warm:
         assert (done.stdout.split()[-1], runs.messages(done.stderr)) == (str(SIZE), [])
@@ -50,14 +54,10 @@ def twice(store, home, *words, **more):
     assert (runs.summary(warm.stderr)["origin"], runs.summary(warm.stderr)["rate"]) == ("0 B", "100 %")
 
 
-@pytest.mark.parametrize("name", PYTHON)
-def test_python(store, tmp_path, name):
+@pytest.mark.parametrize("name, source", [("boto3", BOTO3), ("weir.torch", TORCH)], ids=["boto3", "weir.torch"])
+def test_python(store, tmp_path, name, source):
     pytest.importorskip(name)
-    twice(store, tmp_path, sys.executable, "-c", PYTHON[name])
-
-
-def test_aws_cli(store, tmp_path):
-    twice(store, tmp_path, "sh", "-c", f"{program('aws')} s3 cp s3://data/large - | wc -c")
+    twice(store, tmp_path, sys.executable, "-c", source)
 
 
 def test_the_guide_prints_what_it_shows(store, tmp_path):
@@ -76,9 +76,7 @@ def test_the_guides_container(store, tmp_path):
         (tmp_path / name).mkdir()
     for name in "bin", "lib", "lib64":
         (tmp_path / "root" / name).symlink_to(f"usr/{name}")
-    (tmp_path / "root/train.py").write_text("import os, urllib.request as r\n"
-                                            "r.urlopen(os.environ['AWS_ENDPOINT_URL_S3'] + '/data/large').read()\n"
-                                            "os.kill(os.getpid(), 15)")
+    (tmp_path / "root/train.py").write_text(TRAIN)
     # Debian's crun refuses hosts that have both versions of cgroups.
     runc = ROOT / "target/rig-programs/usr/sbin/runc"
     runc = runc if runc.exists() else program("runc")
@@ -90,7 +88,3 @@ def test_the_guides_container(store, tmp_path):
     for rate in "0 %", "100 %":
         done = subprocess.run(line, shell=True, env=runs.variables(store, tmp_path), capture_output=True, text=True)
         assert (done.returncode, runs.messages(done.stderr), runs.summary(done.stderr)["rate"]) == (128 + 15, [], rate)
-
-
-def test_duckdb(store, tmp_path):
-    twice(store, tmp_path, program("duckdb"), "-unsigned", "-csv", "-c", DUCKDB)

@@ -25,6 +25,8 @@ enum Environment {
     Jobs,
     /// MLflow and Label Studio.
     Platforms,
+    /// `datasets`, litdata, DVC and the other large clients of `weir run`.
+    Data,
 }
 
 impl Environment {
@@ -59,6 +61,7 @@ impl Environment {
             | "test_python_torch.py"
             | "test_python_trainer.py"
             | "test_python_libraries.py" => &[Self::Jobs],
+            "test_run_clients.py" => &[Self::Training, Self::Data],
             "test_platforms.py" => &[Self::Platforms],
             _ => &[Self::Newer],
         }
@@ -82,6 +85,12 @@ impl Environment {
                 torch.exists().then_some(&torch),
                 "savers",
                 "ci/clients/requirements-savers.txt",
+            ),
+            Self::Data => python::pytest_on(
+                steps,
+                torch.exists().then_some(&torch),
+                "data",
+                "ci/clients/requirements-data.txt",
             ),
             Self::Jobs if torch.exists() => {
                 python::pytest_on(steps, Some(&torch), "jobs", "ci/clients/requirements-jobs.txt")
@@ -171,6 +180,7 @@ pub(crate) fn long(steps: &mut Steps) {
         Environment::Savers,
         Environment::Jobs,
         Environment::Platforms,
+        Environment::Data,
     ] {
         environment.run_each(steps, "1", ", big", |command| command.args(["-m", "big"]));
     }
