@@ -242,8 +242,9 @@ impl Known {
             return Err(unknown("parameter", name));
         }
         let mut refusal = None;
-        head.each_header(&mut |name, _| {
-            if refusal.is_none() && after_prefix(name).is_some_and(|rest| !self.has_header(rest)) {
+        head.each_header(&mut |name, value| {
+            let is_unknown = after_prefix(name).is_some_and(|rest| !self.has_header(rest));
+            if refusal.is_none() && is_unknown && !is_sum_of_nothing(name, value) {
                 refusal = Some(unknown("header", name));
             }
         });
@@ -290,8 +291,12 @@ pub fn is_beside_signature(name: &str) -> bool {
 /// Whether a parameter of a URL of Signature Version 4 stands for a header field. AWS's SDK for JavaScript signs the
 /// checksum of an empty body, because it does not know the real one.
 pub fn is_hoisted(name: &str, value: &str) -> bool {
-    let of_nothing = name.eq_ignore_ascii_case("x-amz-checksum-crc32") && value == "AAAAAA==";
-    is_beside_signature(name) && !of_nothing
+    is_beside_signature(name) && !is_sum_of_nothing(name, value)
+}
+
+/// Whether this is the checksum of an empty body, which AWS's SDK for Java sends with a GET.
+fn is_sum_of_nothing(name: &str, value: &str) -> bool {
+    name.eq_ignore_ascii_case("x-amz-checksum-crc32") && value == "AAAAAA=="
 }
 
 #[cfg(test)]
@@ -348,7 +353,7 @@ mod tests {
             "PUT /bucket/o\nx-amz-checksum-blake3: AA==",
             "PUT /bucket/o\nx-amz-copy-source: b/a\nx-amz-copy-source-range: bytes=0-1",
             "PUT /bucket/o?uploadId=1&partNumber=1\nx-amz-object-lock-legal-hold: ON",
-            "POST /bucket/o?uploads\nx-amz-checksum-crc32: AAAAAA==",
+            "POST /bucket/o?uploads\nx-amz-checksum-crc32: AAAAAQ==",
             "DELETE /bucket/o\nx-amz-object-if-match: e",
             "DELETE /bucket/o?uploadId=1\nx-amz-if-match-initiated-time: 0",
             "PUT /bucket\nx-amz-bucket-namespace: account-regional",
@@ -361,6 +366,10 @@ mod tests {
     fn the_habits_of_clients_are_known() {
         for (request, expected) in [
             ("GET /bucket/o?x-id=GetObject&x-trace=1\nx-amz-te: append-md5", "GetObject"),
+            (
+                "GET /bucket/o\nx-amz-checksum-crc32: AAAAAA==\nx-amz-sdk-checksum-algorithm: CRC32",
+                "GetObject",
+            ),
             ("HEAD /bucket/o\nX-Amz-Api-Version: 2006-03-01\nx-amzn-trace-id: 1", "HeadObject"),
             ("GET /bucket/o?AWSAccessKeyId=a&Expires=1&Signature=s", "GetObject"),
             ("PUT /bucket/o?X-Amz-Signature=s&x-amz-checksum-crc32=AAAAAA%3D%3D", "PutObject"),
