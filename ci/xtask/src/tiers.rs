@@ -38,6 +38,7 @@ const CLIENTS_IN_CI: &[&str] = &[
     "write_back",
     "inventories",
     "run",
+    "run_proxy",
     // Training and serving.
     "mount",
     "mount_sharing",
@@ -83,7 +84,7 @@ impl Tier {
         Duration::from_secs(match self {
             Self::Cargo => 200,
             Self::Ci => 1250,
-            Self::Full => 2600,
+            Self::Full => 2700,
         })
     }
 
