@@ -25,6 +25,8 @@ from harness.runs import messages, processes, run, summary
 from harness.wire import once
 
 MIB = 1 << 20
+# The exit status of curl.
+NO_RESPONSE = 52
 GET = runs.CURL + ' -o /dev/null -w "%{http_code} " "$AWS_ENDPOINT_URL/$0"'
 
 
@@ -92,7 +94,7 @@ def test_the_second_run_is_warm_and_sees_changes(env, store, tmp_path):
 def test_another_origins_objects_are_not_served_in_an_outage(env):
     assert run(env, *get("data/a")).stdout == "200 "
     other = {**env, "AWS_ENDPOINT_URL": f"http://127.0.0.1:{free_port()}"}
-    assert run(other, *get("data/a"), flags=["--immutable", "s3://data"]).stdout == "502 "
+    assert run(other, *get("data/a"), flags=["--immutable", "s3://data"], status=NO_RESPONSE).stdout == "000 "
 
 
 def test_input_output_arguments_and_status_are_the_programs(env):
@@ -367,7 +369,7 @@ def test_each_fault_gives_one_message(env, tmp_path):
     for change, text in [({"AWS_SECRET_ACCESS_KEY": "wrong"}, "does not accept the credentials"),
                          (dict.fromkeys(ORIGIN_KEYS, ""), "has found no credentials"),
                          ({"AWS_ENDPOINT_URL": f"http://127.0.0.1:{free_port()}"}, "is unreachable")]:
-        done = run({**env, **change}, "sh", "-c", GET.replace("$AWS_ACCESS_KEY_ID", "${AWS_ACCESS_KEY_ID:-other}"), "data/a")
+        done = run({**env, **change}, "sh", "-c", GET.replace("$AWS_ACCESS_KEY_ID", "${AWS_ACCESS_KEY_ID:-other}") + "; true", "data/a")
         [message] = messages(done.stderr)
         assert text in message and done.stdout != "200 " and summary(done.stderr)
     done = run(env, *get("data/a"), flags=["--disk", tmp_path / "text"])

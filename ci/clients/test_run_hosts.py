@@ -206,7 +206,7 @@ def test_hosts_that_cannot_meet_cache_alone(at, obstacle):
     for errors in end(tasks):
         [message] = runs.messages(errors)
         assert "caches alone" in message
-    assert at.origin.counts()["bytes"] == 2 * SAMPLE
+    assert at.origin.counts()["bytes"] == 2 * (SAMPLE + len("out"))
 
 
 def test_the_ports_between_hosts_serve_no_stranger(at):

@@ -140,6 +140,18 @@ def test_an_unsigned_read_stays_unsigned_and_is_cached(site):
     assert runs.messages(job.errors) == []
 
 
+def test_an_immutable_object_is_not_served_to_an_identity_that_the_origin_refuses(site):
+    flags = ["--immutable", f"s3://{site.bucket}"]
+    with runs.job(site.env, flags) as job:
+        site.cache(job.s3())
+        assert site.read(job.s3(signature_version=UNSIGNED)) == ("AccessDenied", False)
+    with runs.job(site.env | {"AWS_SECRET_ACCESS_KEY": "wrong"}, flags) as job:
+        assert [site.read(job.s3()) for _ in range(2)] == [("SignatureDoesNotMatch", False)] * 2
+    with runs.job(site.env, flags) as job:
+        site.seen()
+        assert ([site.read(job.s3()) for _ in range(3)], site.seen()) == ([(b"old", True)] * 3, [("GET", OWN)])
+
+
 def test_the_keys_of_the_runs_role_are_cached_but_not_those_of_a_narrower_session(site):
     role = "arn:minio:iam:::role/own"
     env = site.configure(f"[default]\nrole_arn = {role}\nsource_profile = user\n{profile('profile user')}")
@@ -229,13 +241,20 @@ def test_the_programs_own_writes_appear_under_every_rule(site, rule):
         part = {"PartNumber": 1, "ETag": client.upload_part(**begun, PartNumber=1, Body=b"new")["ETag"]}
         client.complete_multipart_upload(**begun, MultipartUpload={"Parts": [part]})
 
+    def post(client):
+        form = client.generate_presigned_post(**site.at(key))
+        fields = [word for name, value in form["fields"].items() for word in ("--form-string", f"{name}={value}")]
+        subprocess.run(["curl", "-fsS", *fields, "-F", "file=new;filename=f", form["url"]], env=job.variables, check=True)
+
     site.origin.put_object(**site.at("source"), Body=b"new")
-    with runs.job(site.env, [rule, "1h" if rule == "--max-age" else f"s3://{site.bucket}/dir"]) as job:
+    # MinIO must know the scheme of its own URL.
+    with runs.job(site.env | {"AWS_ENDPOINT_URL": site.plain_url}, [rule, "1h" if rule == "--max-age" else f"s3://{site.bucket}/dir"]) as job:
         client = job.s3()
         for change, expected in [
             (lambda: client.put_object(**site.at(key), Body=b"new"), b"new"),
             (lambda: client.copy_object(**site.at(key), CopySource=site.at("source")), b"new"),
             (lambda: upload(client), b"new"),
+            (lambda: post(job.s3(signature_version="s3v4")), b"new"),
             (lambda: client.delete_object(**site.at(key)), "NoSuchKey"),
             (lambda: client.delete_objects(Bucket=site.bucket, Delete={"Objects": [{"Key": key}]}), "NoSuchKey"),
         ]:
@@ -295,3 +314,22 @@ def test_a_proxy_that_the_cache_cannot_follow_is_left_alone(site, name):
         assert job.variables.get("HTTPS_PROXY") in (None, "socks5://127.0.0.1:1") and job.variables["AWS_CA_BUNDLE"] == site.ca
     [message] = runs.messages(job.errors)
     assert name in message and "uses the origin directly" in message
+
+
+class Switching(socketserver.StreamRequestHandler):
+    def handle(self):
+        b"".join(itertools.takewhile(bytes.strip, self.rfile))
+        self.wfile.write(b"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: echo\r\n\r\n")
+        self.wfile.write(self.rfile.readline())
+
+
+def test_another_server_without_tls_can_switch_protocols_or_be_down(site):
+    with runs.job(site.env | {"AWS_ENDPOINT_URL": site.plain_url}) as job, socketserver.TCPServer(("127.0.0.1", 0), Switching) as server:
+        threading.Thread(target=server.handle_request).start()
+        for port, expected in (server.server_address[1], [b"HTTP/1.1 101", b"echo\n"]), (free_port(), [b"", b""]):
+            proxy = socket.create_connection(("127.0.0.1", job.variables["http_proxy"].rpartition(":")[2]))
+            with proxy, proxy.makefile("rb") as answer:
+                proxy.sendall(f"GET http://127.0.0.1:{port}/ HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: echo\r\n\r\n".encode())
+                status = b"".join(itertools.takewhile(bytes.strip, answer))[:12]
+                proxy.sendall(b"echo\n" if status else b"")
+                assert [status, answer.readline()] == expected

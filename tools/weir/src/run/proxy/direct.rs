@@ -8,13 +8,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
+use http::HeaderValue;
 use http::header::{CONNECTION, EXPECT, PROXY_AUTHORIZATION};
-use http::{HeaderValue, StatusCode, Uri};
 use http_body_util::{BodyExt as _, BodyStream, StreamBody};
 use hyper::body::{Body as _, Frame, SizeHint};
+use hyper::upgrade::OnUpgrade;
+use hyper_util::rt::TokioIo;
 use tokio::sync::mpsc;
 
-use super::{Body, Failure, Proxy, Request, Response, failure, streamed, whole};
+use super::{Body, Failure, Proxy, Request, Response, hang_up, streamed, tunnel, whole};
 
 /// How long a body waits for `100 Continue`. Not every server sends it.
 const CONTINUE_WAIT: Duration = Duration::from_secs(1);
@@ -23,17 +25,23 @@ const DOCUMENT_BYTES_MAX: usize = 8 << 20;
 
 impl Proxy {
     pub(super) async fn send_on(&self, request: Request) -> Response {
-        let url = request.uri().clone();
-        self.try_to_send(request).await.unwrap_or_else(|why| unreachable(&url, &why))
+        self.try_to_send(request).await.unwrap_or_else(hang_up)
     }
 
-    /// Fails if the server does not respond.
-    pub(super) async fn try_to_send(&self, mut request: Request) -> Result<Response, String> {
+    /// `None` if the server does not respond.
+    pub(super) async fn try_to_send(&self, mut request: Request) -> Option<Response> {
         for name in [PROXY_AUTHORIZATION.as_str(), "proxy-connection"] {
             request.headers_mut().remove(name);
         }
         if !request.headers().contains_key(EXPECT) || request.body().is_end_stream() {
-            return Ok(self.relay.send(request).await?.map(streamed));
+            let client = request.extensions_mut().remove::<OnUpgrade>();
+            let mut response = self.relay.send(request).await.ok()?;
+            if let (Some(client), Some(server)) = (client, response.extensions_mut().remove::<OnUpgrade>()) {
+                tokio::spawn(async {
+                    tunnel(TokioIo::new(client.await.ok()?), TokioIo::new(server.await.ok()?)).await
+                });
+            }
+            return Some(response.map(streamed));
         }
         // The first read of the body tells the client to continue. A client that has begun to send would miss a refusal or
         // a redirect, so the server must have its say first.
@@ -47,14 +55,14 @@ impl Proxy {
         });
         let response =
             self.relay.send(request.map(|body| Gated { gate: Some(gate), body }.boxed_unsync())).await;
-        let mut response = response?.map(streamed);
+        let mut response = response.ok()?.map(streamed);
         if !is_open.load(Ordering::Relaxed) {
             // The end of the request would also end the response, so that is read first.
             peek(response.body_mut()).await;
             _ = say.try_send(false);
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
-        Ok(response)
+        Some(response)
     }
 }
 
@@ -85,11 +93,6 @@ impl hyper::body::Body for Gated {
     fn size_hint(&self) -> SizeHint {
         self.body.size_hint()
     }
-}
-
-pub(super) fn unreachable(url: &Uri, why: &str) -> Response {
-    let server = url.authority().map_or("", |authority| authority.as_str());
-    failure(StatusCode::BAD_GATEWAY, &format!("weir run cannot reach {server}: {why}"))
 }
 
 /// Reads a small body into memory, and leaves `body` as it was. `None` if it is too long, or breaks off.

@@ -3,8 +3,8 @@
 use http::header::{ACCEPT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HOST, LOCATION};
 use http::{Method, StatusCode, Uri};
 
-use super::direct::{peek, unreachable};
-use super::{Proxy, Request, Response, failure, whole};
+use super::direct::peek;
+use super::{Proxy, Request, Response, failure, hang_up, whole};
 
 /// The path of the Hub, at the proxy as at the node.
 pub(in crate::run) const PATH: &str = "/v1/hf";
@@ -39,16 +39,15 @@ pub(super) async fn answer(proxy: &Proxy, request: Request) -> Response {
         return response;
     }
     let mut request = Request::from_parts(head, body);
-    *request.uri_mut() = url.clone();
+    *request.uri_mut() = url;
     request.headers_mut().remove(HOST);
     if !is_read {
         request.headers_mut().remove(ACCEPT_ENCODING);
     }
     match proxy.try_to_send(request).await {
-        Ok(response) => with_own_links(proxy, response, is_read).await,
-        Err(why) => {
-            let known = cached.filter(|response| response.status() != StatusCode::NOT_IMPLEMENTED);
-            known.unwrap_or_else(|| unreachable(&url, &why))
+        Some(response) => with_own_links(proxy, response, is_read).await,
+        None => {
+            cached.filter(|response| response.status() != StatusCode::NOT_IMPLEMENTED).unwrap_or_else(hang_up)
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Knows the access keys with which a request has the identity of the run, and so that of the cache.
 //!
 //! Most sources give every process the same key. STS and IAM Identity Center give each its own, so the proxy watches them
-//! issue the keys of the run's role.
+//! issue the keys of the run's role, or finds them among the sessions of the AWS CLI.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,7 +13,7 @@ use weir_origin::AwsRole;
 
 use super::direct::peek;
 use super::store::{host, port};
-use super::{ENTRIES_MAX, Proxy, Request, Response};
+use super::{ENTRIES_MAX, Proxy, Request, Response, cli_sessions};
 
 /// The parameters of STS that change no permission. A session policy or a tag would.
 const NEUTRAL: [&str; 7] =
@@ -74,8 +74,15 @@ impl Proxy {
             return is_own;
         }
         let mut long_term = identity.long_term.lock().await;
-        let is_due = identity.role.is_none() && identity.judged(signature).is_none();
-        let renewed = if is_due { identity.renew(&mut long_term).await } else { Ok(()) };
+        let mut renewed = Ok(());
+        match (identity.judged(signature), &identity.role) {
+            (Some(_), _) => {}
+            (None, None) => renewed = identity.renew(&mut long_term).await,
+            (None, Some(role)) => {
+                let dir = std::env::home_dir().unwrap_or_default().join(".aws/cli/cache");
+                cli_sessions::keys_of(role, &dir).for_each(|(id, secret)| identity.note(id, Some(secret)));
+            }
+        }
         identity.judged(signature).unwrap_or_else(|| {
             identity.note(signature.key_id.clone(), None);
             let why = renewed.err().unwrap_or("it is not known to be of the run's identity".into());
@@ -130,7 +137,7 @@ fn asks_for(role: &AwsRole, form: &str) -> bool {
             assumes("AssumeRoleWithWebIdentity", arn)
                 && std::fs::read_to_string(token_file).is_ok_and(|token| has("WebIdentityToken", &token))
         }
-        AwsRole::Sso { account, role } => has("account_id", account) && has("role_name", role),
+        AwsRole::Sso { account, role, .. } => has("account_id", account) && has("role_name", role),
     }
 }
 
@@ -167,7 +174,8 @@ mod tests {
         let assumed = AwsRole::Assumed { arn: "arn:r".into() };
         let web =
             AwsRole::WebIdentity { arn: "arn:r".into(), token_file: token.path().display().to_string() };
-        let sso = AwsRole::Sso { account: "1".into(), role: "r".into() };
+        let sso =
+            AwsRole::Sso { account: "1".into(), role: "r".into(), start_url: "u".into(), session: None };
         for (role, form, expected) in [
             (&assumed, "&Action=AssumeRole&RoleArn=arn%3Ar&RoleSessionName=s", true),
             (&assumed, "Action=AssumeRole&RoleArn=arn%3Aother", false),

@@ -8,10 +8,12 @@
 //! | `store.rs` | finds the bucket and the key in a URL of the origin |
 //! | `tls.rs` | terminates TLS for the origin, and learns which clients refuse that |
 //! | `identity.rs` | knows the access keys of the run's identity |
+//! | `cli_sessions.rs` | finds those that the AWS CLI has saved |
 //! | `s3.rs` | chooses between the cache and the origin |
 //! | `hub.rs` | does the same for `HF_ENDPOINT` |
 //! | `direct.rs` | sends a request on |
 
+mod cli_sessions;
 mod direct;
 mod hub;
 mod identity;
@@ -20,7 +22,6 @@ mod store;
 mod tls;
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::error::Error;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -64,6 +65,8 @@ const BACKLOG: u32 = 4096;
 const ENTRIES_MAX: usize = 1024;
 /// How long the cache may take to begin a response. SDKs wait for 60 s, and the origin needs its time afterwards.
 const CACHE_WAIT: Duration = Duration::from_secs(30);
+/// How long the proxy's own checks wait for the origin. Immutable objects are served while it is down.
+const ORIGIN_WAIT: Duration = Duration::from_secs(3);
 
 pub(super) struct Proxy {
     pub(super) address: SocketAddr,
@@ -152,8 +155,12 @@ impl Proxy {
                 if weir_node::is_own_connection(client, proxy.address) {
                     serve(stream, move |request| proxy.clone().answer(request)).await;
                 } else {
-                    let text = "this proxy serves only the user who has started weir run";
-                    serve(stream, |_| async { failure(StatusCode::FORBIDDEN, text) }).await;
+                    let text = "the proxy serves only the user who has started weir run. Change the user first, and then start it";
+                    let refuse = |_| async {
+                        proxy.warn("user", &format!("another user's connection is refused: {text}"));
+                        failure(StatusCode::FORBIDDEN, text)
+                    };
+                    serve(stream, refuse).await;
                 }
             });
         }
@@ -193,7 +200,7 @@ impl Proxy {
         } else {
             match self.relay.dial(url.clone()).await {
                 Ok(server) => drop(tokio::spawn(async { tunnel(client.await.ok()?, server).await })),
-                Err(why) => return direct::unreachable(&url, &why),
+                Err(why) => return failure(StatusCode::BAD_GATEWAY, &why),
             }
         }
         Response::new(whole(Bytes::new()))
@@ -214,7 +221,11 @@ where
 {
     let service = service_fn(move |request: http::Request<Incoming>| {
         let response = answer(request.map(streamed));
-        async { Ok::<_, Infallible>(response.await) }
+        async {
+            Some(response.await)
+                .filter(|response| response.extensions().get::<HangUp>().is_none())
+                .ok_or("no server")
+        }
     });
     let mut server = http1::Builder::new();
     server.preserve_header_case(true).auto_date_header(false).max_headers(HEADER_LINES_MAX);
@@ -224,12 +235,23 @@ where
 
 async fn tunnel(
     mut client: impl AsyncRead + AsyncWrite + Unpin,
-    mut server: tokio::net::TcpStream,
+    mut server: impl AsyncRead + AsyncWrite + Unpin,
 ) -> Option<()> {
     tokio::io::copy_bidirectional_with_sizes(&mut client, &mut server, TUNNEL_BYTES, TUNNEL_BYTES)
         .await
         .ok()
         .map(drop)
+}
+
+/// Marks a response in whose place the connection is closed.
+#[derive(Clone, Copy)]
+struct HangUp;
+
+/// The response for a server that has given none. A program would take any status for that server's.
+fn hang_up() -> Response {
+    let mut response = Response::default();
+    response.extensions_mut().insert(HangUp);
+    response
 }
 
 fn streamed(body: Incoming) -> Body {

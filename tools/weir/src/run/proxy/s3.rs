@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
+use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST, IF_NONE_MATCH, LOCATION};
 use http::request::Parts;
 use http::{HeaderValue, Method, StatusCode, Uri};
 use hyper::body::Body as _;
@@ -20,7 +20,7 @@ use weir_types::PassedHeaders;
 
 use super::direct::peek;
 use super::store::{Address, host, port};
-use super::{Body, ENTRIES_MAX, Proxy, Request, Response, failure, whole};
+use super::{Body, ENTRIES_MAX, ORIGIN_WAIT, Proxy, Request, Response, failure, whole};
 use crate::run::cache::{DOMAIN, bucket_creation};
 
 #[derive(Default)]
@@ -36,6 +36,8 @@ struct Known {
     /// Whether the cache has found an object at this address. Until then, its 404 may be about a bucket that the client does
     /// not mean, as in the subdomain of another store.
     is_proven: AtomicBool,
+    /// Whether the origin has allowed this run a read of the bucket: an unsigned one, and a signed one.
+    is_allowed: [AtomicBool; 2],
 }
 
 impl Buckets {
@@ -104,10 +106,25 @@ async fn read(proxy: &Proxy, address: &Address, head: &Parts) -> Option<Response
     let response = proxy.ask_cache(request, &format!("/{}{query}", address.key)).await?;
     match response.status().as_u16() {
         200 | 206 | 304 => known.is_proven.store(true, Ordering::Relaxed),
-        404 | 412 | 416 if known.is_proven.load(Ordering::Relaxed) => {}
+        404 if known.is_proven.load(Ordering::Relaxed) => {}
         _ => return None,
     }
+    // The object may be in the cache because another identity has read it.
+    let is_allowed = &known.is_allowed[usize::from(head.headers.contains_key(AUTHORIZATION))];
+    let is_unasked = response.headers().get("cache-status").is_none_or(|status| status == "weir; hit");
+    if is_unasked && !is_allowed.load(Ordering::Relaxed) && is_denied(proxy, head).await {
+        return None;
+    }
+    is_allowed.store(true, Ordering::Relaxed);
     Some(response)
+}
+
+/// Lets the origin judge the client's own request, with a condition that spares the body.
+async fn is_denied(proxy: &Proxy, head: &Parts) -> bool {
+    let mut request = Request::from_parts(head.clone(), Body::default());
+    request.headers_mut().entry(IF_NONE_MATCH).or_insert(HeaderValue::from_static("*"));
+    let response = tokio::time::timeout(ORIGIN_WAIT, proxy.try_to_send(request)).await;
+    response.ok().flatten().is_some_and(|response| matches!(response.status().as_u16(), 400 | 401 | 403))
 }
 
 fn signature(head: &Parts) -> Option<ForeignSignature> {
@@ -139,9 +156,9 @@ async fn known(proxy: &Proxy, url: &Uri, address: &Address) -> Option<Arc<Known>
 /// Sends a change to the origin. The cache then drops those of its objects that it would serve without revalidation.
 async fn write(proxy: &Proxy, address: Address, mut request: Request) -> Response {
     let url = request.uri().clone();
-    let keys = if !address.key.is_empty() {
+    let mut keys = if !address.key.is_empty() {
         let is_part = parameters(&url).any(|name| matches!(name, "partNumber" | "uploads"));
-        Vec::from_iter((!is_part).then(|| percent_decode_str(&address.key).decode_utf8_lossy().into_owned()))
+        Vec::from_iter((!is_part).then(|| decoded(&address.key)))
     } else if parameters(&url).any(|name| name == "delete") {
         let listed =
             peek(request.body_mut()).await.and_then(|body| weir_s3::documents::parse_delete(&body).ok());
@@ -150,6 +167,11 @@ async fn write(proxy: &Proxy, address: Address, mut request: Request) -> Respons
         Vec::new()
     };
     let mut response = proxy.send_on(request).await;
+    // A browser upload has its key in a form, and the response repeats it.
+    if address.key.is_empty() && response.status().is_success() {
+        let location = response.headers().get(LOCATION).and_then(|url| url.to_str().ok()?.parse().ok());
+        keys.extend(location.and_then(|url| Some(decoded(&proxy.store.address(&url)?.key))));
+    }
     keys.iter().for_each(|key| proxy.buckets.note_write(&address.bucket, key));
     let trusted = Vec::from_iter(keys.iter().filter(|key| proxy.rules.trust(&address.bucket, key)));
     if trusted.is_empty() || known(proxy, &url, &address).await.is_none() {
@@ -169,6 +191,10 @@ async fn write(proxy: &Proxy, address: Address, mut request: Request) -> Respons
         }
     }
     response
+}
+
+fn decoded(key: &str) -> String {
+    percent_decode_str(key).decode_utf8_lossy().into_owned()
 }
 
 /// A call of the node's own API.

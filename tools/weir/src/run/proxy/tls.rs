@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use http::{StatusCode, Uri};
 use hyper::upgrade::Upgraded;
@@ -21,11 +21,8 @@ use tokio::sync::OnceCell;
 use tokio_rustls::server::StartHandshake;
 
 use super::store::host;
-use super::{ENTRIES_MAX, Failure, Proxy, failure, serve, tunnel};
+use super::{ENTRIES_MAX, Failure, ORIGIN_WAIT, Proxy, failure, serve, tunnel};
 use crate::init::certificates::{authority, new_key, server};
-
-/// How long the first connection to a host waits for the check of its certificate. Immutable objects need no origin.
-const CHECK_WAIT: Duration = Duration::from_secs(3);
 
 type Settings = Arc<ServerConfig>;
 
@@ -104,7 +101,7 @@ impl Proxy {
         };
         let check = async || {
             if let Ok(Some(why)) =
-                tokio::time::timeout(CHECK_WAIT, self.relay.handshake_fault(url.clone())).await
+                tokio::time::timeout(ORIGIN_WAIT, self.relay.handshake_fault(url.clone())).await
             {
                 let remedy = "To cache them, set AWS_CA_BUNDLE before weir run starts";
                 self.warn(
@@ -202,6 +199,8 @@ fn fingerprint(hello: &ClientHello<'_>) -> Vec<u16> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]

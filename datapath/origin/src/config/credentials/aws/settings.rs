@@ -52,6 +52,10 @@ pub enum AwsRole {
         account: String,
         /// The name of the role.
         role: String,
+        /// The URL of the portal.
+        start_url: String,
+        /// The profile's `sso_session`.
+        session: Option<String>,
     },
 }
 
@@ -96,8 +100,9 @@ impl AwsRole {
             (None, &Source::WebIdentity { arn, token_file, .. }) => {
                 Some(Self::WebIdentity { arn: arn.into(), token_file: token_file.into() })
             }
-            (None, &Source::Sso { account, role, .. }) => {
-                Some(Self::Sso { account: account.into(), role: role.into() })
+            (None, &Source::Sso { account, role, start_url, session, .. }) => {
+                let (start_url, session) = (start_url.into(), session.map(str::to_owned));
+                Some(Self::Sso { account: account.into(), role: role.into(), start_url, session })
             }
             _ => None,
         }
@@ -242,7 +247,15 @@ mod tests {
                 "AWS_PROFILE=role AWS_WEB_IDENTITY_TOKEN_FILE=/p",
                 Some(AwsRole::Assumed { arn: "outer".into() }),
             ),
-            ("AWS_PROFILE=sso", Some(AwsRole::Sso { account: "12".into(), role: "admin".into() })),
+            (
+                "AWS_PROFILE=sso",
+                Some(AwsRole::Sso {
+                    account: "12".into(),
+                    role: "admin".into(),
+                    start_url: "u".into(),
+                    session: None,
+                }),
+            ),
             ("AWS_PROFILE=sso AWS_ACCESS_KEY_ID=k AWS_SECRET_ACCESS_KEY=s", None),
         ] {
             assert_eq!(settings(variables).role, expected, "{variables}");
