@@ -506,7 +506,8 @@ class Uncached(Handler):
     """The calls that Weir does not cache."""
 
     def answer(self, path, query):
-        url, commit = f"{self.server.url}/org/new", {"id": "1" * 40, "authors": [], "date": "2025-03-04T05:06:07.000Z", "title": "t", "message": ""}
+        url = f"{self.server.url}/org/new"
+        commit = {"id": "1" * 40, "authors": [], "date": "2025-03-04T05:06:07.000Z", "title": "t", "message": ""}
         documents = {
             "/api/models": [{"id": "org/found"}],
             "/api/models/org/model/commits/main": [commit],

@@ -248,7 +248,8 @@ def test_the_programs_own_writes_appear_under_every_rule(site, rule):
 
     site.origin.put_object(**site.at("source"), Body=b"new")
     # MinIO must know the scheme of its own URL.
-    with runs.job(site.env | {"AWS_ENDPOINT_URL": site.plain_url}, [rule, "1h" if rule == "--max-age" else f"s3://{site.bucket}/dir"]) as job:
+    site.env["AWS_ENDPOINT_URL"] = site.plain_url
+    with runs.job(site.env, [rule, "1h" if rule == "--max-age" else f"s3://{site.bucket}/dir"]) as job:
         client = job.s3()
         for change, expected in [
             (lambda: client.put_object(**site.at(key), Body=b"new"), b"new"),

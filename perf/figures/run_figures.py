@@ -40,4 +40,4 @@ def test_warm_reads(site, size, count):  # noqa: F811
         rounds = [micros("AWS_ENDPOINT_URL") + micros("WEIR_ENDPOINT") for _ in range(ROUNDS)]
     assert site.seen() == []
     proxy, client, node, plain_client = map(statistics.median, zip(*rounds, strict=True))
-    say(f"{size} bytes: Weir {proxy:.0f} us by the proxy, {node:.0f} at the node; curl {client:.0f} us with TLS, {plain_client:.0f} without")
+    say(f"{size} bytes: Weir {proxy:.0f} us by the proxy, {node:.0f} at the node; curl {client:.0f} with TLS, {plain_client:.0f} without")
