@@ -11,7 +11,6 @@ import subprocess
 
 import pytest
 from harness import runs
-from harness.figures import say
 from harness.node import cpu_seconds
 from test_run_proxy import site, world  # noqa: F401
 
@@ -40,4 +39,4 @@ def test_warm_reads(site, size, count):  # noqa: F811
         rounds = [micros("AWS_ENDPOINT_URL") + micros("WEIR_ENDPOINT") for _ in range(ROUNDS)]
     assert site.seen() == []
     proxy, client, node, plain_client = map(statistics.median, zip(*rounds, strict=True))
-    say(f"{size} bytes: Weir {proxy:.0f} us by the proxy, {node:.0f} at the node; curl {client:.0f} with TLS, {plain_client:.0f} without")
+    print(f"{size} bytes: Weir {proxy:.0f} us by proxy, {node:.0f} at the node; curl {client:.0f} with TLS, {plain_client:.0f} without")

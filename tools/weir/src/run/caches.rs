@@ -67,7 +67,11 @@ impl Link {
             }
             drop(state);
             pause = PAUSE_MAX.min(pause + Duration::from_secs(1));
-            let warn = |text: &str| (restarts < WARNINGS_MAX).then(|| say(text)).unwrap_or_default();
+            let warn = |text: &str| {
+                if restarts < WARNINGS_MAX {
+                    say(text);
+                }
+            };
             match status {
                 Some(status) if status.code() == Some(cache::DELETED) => {
                     warn("warning: the cache's directory was deleted")
