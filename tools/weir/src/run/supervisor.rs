@@ -87,10 +87,7 @@ pub(super) fn run(
     let (hurried, noted) = (link.clone(), was_signalled.clone());
     thread::spawn(move || report_signals(&signals, report, &hurried, &noted));
     let proxy = proxy.as_ref().map(|(proxy, _)| proxy);
-    let status = thread::scope(|scope| {
-        scope.spawn(|| {
-            cache.map(|cache| link.keep(cache, plan, &|| proxy.iter().for_each(|proxy| proxy.forget_cache())))
-        });
+    let wait = || {
         let status = child.wait();
         // The launcher must learn of a failure at once, so that it can end the other hosts' programs.
         let is_well =
@@ -100,6 +97,13 @@ pub(super) fn run(
             written: proxy.map(|proxy| proxy.finish()).unwrap_or_default(),
         });
         status
+    };
+    let status = thread::scope(|scope| {
+        let waiting = scope.spawn(wait);
+        if let Some(cache) = cache {
+            link.keep(cache, plan, &|| proxy.iter().for_each(|proxy| proxy.forget_cache()));
+        }
+        waiting.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     });
     drop(bundles);
     program::exit_like(status.map_err(failed)?)
