@@ -444,6 +444,44 @@ def test_ranks_share_one_index_and_notice_their_differences(client, bucket, tmp_
     assert (sorted(sum(keys, [])), sorted(sum(errors, [])), len(set(inodes))) == (KEYS[:9], ["ChangedError", "ValueError"], 1)
 
 
+@pytest.fixture
+def attempt(monkeypatch):
+    """Makes this process a newly started rank. All its ranks have one store, as the attempts of torchrun do."""
+    from torch.testing._internal.distributed import fake_pg  # noqa: F401
+
+    store = torch.distributed.HashStore()
+
+    def start(rank, ranks=2):
+        if torch.distributed.is_initialized():
+            torch.distributed.destroy_process_group()
+        torch.distributed.init_process_group("fake", store=store, rank=rank, world_size=ranks)
+        weir._ranks._passes.clear()
+
+    monkeypatch.setattr(weir._ranks, "ALONE_SECONDS", 0)
+    yield start
+    torch.distributed.destroy_process_group()
+
+
+def test_a_restarted_rank_is_compared_only_with_live_ranks(attempt):
+    def begun(rank, state=None):
+        attempt(rank)
+        loader = DataLoader(range(64), 2, True)
+        if state:
+            loader.load_state_dict(state)
+        consume([batches := iter(loader)], 5)
+        return batches, loader.state_dict()
+
+    _, state = begun(0)
+    begun(1)
+    for rank in 1, 0:
+        resumed, _ = begun(rank, state)
+        assert len(list(resumed)) == 6
+    resumed, _ = begun(0, state)
+    begun(1)
+    with pytest.raises(ValueError, match="the same state"):
+        list(resumed)
+
+
 def outlast_rank_0(rank, port, dataset, has_ended):
     os.environ["GLOO_SOCKET_IFNAME"] = "lo"
     torch.distributed.init_process_group("gloo", f"tcp://127.0.0.1:{port}", datetime.timedelta(seconds=120), 2, rank)

@@ -33,26 +33,37 @@ def warn_without_group() -> None:
 
 
 class Comparison:
-    """Raises unless the ranks that have begun this pass over a dataset have the same listing and the same order."""
+    """Compares the listing and the order of a pass among the ranks that have begun it.
+
+    torchrun keeps its store across restarts, and gives the ranks no common name for an attempt. So each rank overwrites
+    one key, and reads it later. The value is then from a live rank, and if any ranks differ, one of them sees it.
+    """
 
     def __init__(self, location: str, ranks: int, fingerprint: str, order: str) -> None:
-        self._dataset = f"weir/{os.environ.get('TORCHELASTIC_RESTART_COUNT')}/{ranks}/{location}"
+        self._dataset, self._fingerprint, self._order = f"weir/{ranks}/{location}", fingerprint, order
         _passes[self._dataset] += 1
-        self._store, key = dist.distributed_c10d._get_default_store(), f"{self._dataset}/{_passes[self._dataset]}"
-        self._arrivals = f"{key}/ranks"
-        first = f"{fingerprint} {order}"
+        self._store, self._key = dist.distributed_c10d._get_default_store(), f"{self._dataset}/{_passes[self._dataset]}"
+        self._arrivals = f"{self._key}/ranks"
         # The store ends with the rank that hosts it, which may have finished its work.
         with contextlib.suppress(RuntimeError):
-            self._store.add(self._arrivals, 1)
-            first = self._store.compare_set(key, "", first).decode()
-        first_fingerprint, _, first_order = first.partition(" ")
-        if first_fingerprint != fingerprint:
+            self._store.set(self._key, f"{fingerprint} {order}")
+            # A rank counts once, however often it restarts.
+            if self._store.add(f"{self._arrivals}/{dist.get_rank()}", 1) == 1:
+                self._store.add(self._arrivals, 1)
+
+    def check(self) -> None:
+        """Raises if the last rank to begin this pass has another listing or another order."""
+        try:
+            fingerprint, _, order = self._store.get(self._key).decode().partition(" ")
+        except RuntimeError:
+            return
+        if fingerprint != self._fingerprint:
             raise ChangedError(
-                f"this rank's dataset has the fingerprint {fingerprint}, but another rank's has {first_fingerprint}. "
+                f"this rank's dataset has the fingerprint {self._fingerprint}, but another rank's has {fingerprint}. "
                 "Use index_dir to keep one listing while objects change, and give random_split the same seed on all ranks"
             )
-        if first_order != order:
-            raise ValueError(f"this rank has {order}, but another has {first_order}. All ranks need the same arguments and the same state")
+        if order != self._order:
+            raise ValueError(f"this rank has {self._order}, but another has {order}. All ranks need the same arguments and the same state")
 
     def warn_if_alone(self) -> None:
         deadline = time.monotonic() + ALONE_SECONDS

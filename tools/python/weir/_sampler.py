@@ -172,6 +172,9 @@ class Sampler(DistributedSampler[int]):
                 comparison = self._compare(plan)
             if received == count and comparison and not self._place:
                 comparison.warn_if_alone()
+            # Other ranks may begin at any time, but a request in each step would load the store.
+            if comparison and (received == count or (received - 2).bit_count() == 1):
+                comparison.check()
             if self._pass is this_pass and (received == count or not self._may_peek):
                 self._next, self._loaded = (epoch, 0) if self._keeps_epoch else None, None
             self.epoch, self._position, self._may_peek = epoch, schedule.position(received), False
