@@ -421,18 +421,20 @@ def run_rank(rank, store, client, bucket):
     loader = DataLoader(dataset, 2, True)
     torch.distributed.init_process_group("gloo", f"file://{store}", datetime.timedelta(seconds=120), 2, rank)
     keys = consume([loader])
-    if rank == 0:
-        weir._ranks.ALONE_SECONDS = 0
-        with pytest.warns(match="no other rank has begun"):
-            list(DataLoader(Subset(dataset, range(8)), 2))
+    # A rank with one batch must not wait for the second batch of a rank that waits in a collective.
+    for step, _ in enumerate(DataLoader(range(3), uneven=True)):
+        if step == 0:
+            torch.distributed.barrier()
     for other, seed in (Subset(dataset, range(rank, rank + 6)), 0), (dataset, rank):
         try:
             list(DataLoader(other, 2, True, seed=seed))
         except (weir.ChangedError, ValueError) as error:
             errors.append(type(error).__name__)
     if rank == 0:
-        with pytest.warns(match="dispatch_batches"):
-            list(loader.batch_sampler)
+        weir._ranks.ALONE_SECONDS = 0
+        for alone in DataLoader(Subset(dataset, range(8)), 2), loader.batch_sampler:
+            with pytest.raises(RuntimeError, match="only 1 began.*dispatch_batches"):
+                list(alone)
     torch.distributed.barrier()
     return keys, errors, os.fstat(dataset._index.fileno()).st_ino
 
@@ -458,6 +460,7 @@ def attempt(monkeypatch):
         weir._ranks._passes.clear()
 
     monkeypatch.setattr(weir._ranks, "ALONE_SECONDS", 0)
+    monkeypatch.setattr(weir._ranks, "LATE_SECONDS", 0)
     yield start
     torch.distributed.destroy_process_group()
 
@@ -480,6 +483,18 @@ def test_a_restarted_rank_is_compared_only_with_live_ranks(attempt):
     begun(1)
     with pytest.raises(ValueError, match="the same state"):
         list(resumed)
+
+
+@pytest.mark.parametrize("is_pinned", [False, True])
+def test_a_pass_ends_only_if_all_ranks_have_begun_it(attempt, is_pinned):
+    options = {"fingerprint": DataLoader(range(9)).state_dict()["fingerprint"]} if is_pinned else {}
+    for rank, arrived in (0, 1), (0, 1), (1, 2):
+        attempt(rank, 3)
+        assert consume([DataLoader(range(9), rank=0, world_size=1, **options)]) == list(range(9))
+        with pytest.raises(RuntimeError, match=f"only {arrived} began.*rank=0 and world_size=1"):
+            consume([DataLoader(range(9), **options)], 3)
+    attempt(2, 3)
+    assert consume([DataLoader(range(9), **options)]) == [2, 5, 8]
 
 
 def outlast_rank_0(rank, port, dataset, has_ended):

@@ -10,12 +10,13 @@ import torch.distributed as dist
 
 from weir import ChangedError
 
-# How long a rank waits at the end of a pass for another one to begin it.
-ALONE_SECONDS = 5
+# How long a rank waits before its last batch for any other rank to begin the pass.
+ALONE_SECONDS = 60
+# How long it waits for all of them, of which one may be saving a checkpoint. NCCL would end the job after 600 s.
+LATE_SECONDS = 540
 
-# The passes of this process over each dataset, and the datasets that it has read alone.
+# The passes of this process over each dataset.
 _passes: collections.Counter[str] = collections.Counter()
-_alone: set[str] = set()
 
 
 def has_group() -> bool:
@@ -43,7 +44,7 @@ class Comparison:
         self._dataset, self._fingerprint, self._order = f"weir/{ranks}/{location}", fingerprint, order
         _passes[self._dataset] += 1
         self._store, self._key = dist.distributed_c10d._get_default_store(), f"{self._dataset}/{_passes[self._dataset]}"
-        self._arrivals = f"{self._key}/ranks"
+        self._arrivals, self._ranks = f"{self._key}/ranks", ranks
         # The store ends with the rank that hosts it, which may have finished its work.
         with contextlib.suppress(RuntimeError):
             self._store.set(self._key, f"{fingerprint} {order}")
@@ -65,19 +66,20 @@ class Comparison:
         if order != self._order:
             raise ValueError(f"this rank has {self._order}, but another has {order}. All ranks need the same arguments and the same state")
 
-    def warn_if_alone(self) -> None:
-        deadline = time.monotonic() + ALONE_SECONDS
-        while self._dataset not in _alone and self._is_alone():
-            if time.monotonic() > deadline:
-                _alone.add(self._dataset)
-                warnings.warn(
-                    "this rank has read only its share of a dataset that no other rank has begun. "
-                    "To read all samples on one rank, also for Accelerate's dispatch_batches, pass rank=0 and world_size=1",
-                    stacklevel=2,
+    def wait_for_all(self) -> None:
+        """Raises unless all ranks begin this pass, because nobody would read the shares of the others."""
+        began = time.monotonic()
+        while (arrived := self._arrived()) < self._ranks:
+            waited = time.monotonic() - began
+            if waited >= (ALONE_SECONDS if arrived == 1 else LATE_SECONDS):
+                raise RuntimeError(
+                    f"the loader divides its samples among {self._ranks} ranks, but only {arrived} began this pass within {waited:.0f} s. "
+                    "To read all samples on one rank, also for Accelerate's dispatch_batches, make a loader with rank=0 and world_size=1. "
+                    "If the other ranks are only late, pass each its rank and world_size"
                 )
-            time.sleep(0.01)
+            time.sleep(min(0.001 + waited / 4, 1))
 
-    def _is_alone(self) -> bool:
+    def _arrived(self) -> int:
         with contextlib.suppress(RuntimeError):
-            return bool(self._store.add(self._arrivals, 0) < 2)
-        return False
+            return int(self._store.add(self._arrivals, 0))
+        return self._ranks

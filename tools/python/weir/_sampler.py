@@ -89,7 +89,7 @@ class Sampler(DistributedSampler[int]):
 
     @property
     def has_peers(self) -> bool:
-        return self._compares and _ranks.has_group() and self.num_replicas > 1
+        return (self._compares or not self._place) and _ranks.has_group() and self.num_replicas > 1
 
     def __iter__(self) -> Iterator[int]:
         return itertools.chain.from_iterable(self.checked_plan(*self._shape).batches())
@@ -165,13 +165,14 @@ class Sampler(DistributedSampler[int]):
         self._pass = this_pass = object()
         self.has_iterator = False
         schedule, count, received = Schedule(*plan), plan.batch_count(), 0
+        # A look at the first batch, which one rank may take alone, is not compared, unless that batch is some rank's last.
+        compared = min(count, 2, plan._replace(rank=plan.ranks - 1).batch_count() or 1)
         comparison = None if count else self._compare(plan)
         for received, batch in enumerate(load(plan.batches()), 1):
-            # A look at the first batch, which one rank may take alone, is not compared.
-            if received == min(2, count):
+            if received == compared:
                 comparison = self._compare(plan)
             if received == count and comparison and not self._place:
-                comparison.warn_if_alone()
+                comparison.wait_for_all()
             # Other ranks may begin at any time, but a request in each step would load the store.
             if comparison and (received == count or (received - 2).bit_count() == 1):
                 comparison.check()
@@ -210,15 +211,14 @@ class Batches(BatchSampler):
             yield from super().__iter__()
             return
         plan = self.sampler.checked_plan(self.batch_size, self.drop_last)
-        if self.workers is None:
-            yield from plan.batches()
-            return
-        layout, presence = self.sampler.layout, None
+        layout, presence, count = self.sampler.layout, None, plan.batch_count()
         if self.sampler.has_peers and not self.sampler._place:
             presence = _ranks.Comparison(f"batches/{layout.location}", plan.ranks, "", "")
-        yield from layout.with_hints(plan.batches(), self.workers, is_divided=plan.ranks > 1)
-        if presence:
-            presence.warn_if_alone()
+        batches = plan.batches() if self.workers is None else layout.with_hints(plan.batches(), self.workers, is_divided=plan.ranks > 1)
+        for number, batch in enumerate(batches, 1):
+            if presence and number == count:
+                presence.wait_for_all()
+            yield batch
 
     def __len__(self) -> int:
         if not isinstance(self.sampler, Sampler):
