@@ -497,6 +497,18 @@ def test_a_pass_ends_only_if_all_ranks_have_begun_it(attempt, is_pinned):
     assert consume([DataLoader(range(9), **options)]) == [2, 5, 8]
 
 
+@pytest.mark.parametrize("shape", [(1, 2), (2, 2)])
+def test_a_job_with_subgroups_must_name_its_data_parallel_ranks(attempt, shape):
+    attempt(1, shape[0] * shape[1])
+    torch.distributed.new_group()
+    assert consume([DataLoader(range(8))], 1) == [1]
+    mesh = torch.distributed.init_device_mesh("cpu", shape, mesh_dim_names=("data", "tensor"))["data"]
+    for batches in (loader := DataLoader(range(8))), loader.batch_sampler, loader.sampler:
+        with pytest.raises(ValueError, match="data-parallel rank and world_size"):
+            next(iter(batches))
+    assert consume([DataLoader(range(8), rank=mesh.get_local_rank(), world_size=mesh.size())]) == list(range(0, 8, shape[0]))
+
+
 def outlast_rank_0(rank, port, dataset, has_ended):
     os.environ["GLOO_SOCKET_IFNAME"] = "lo"
     torch.distributed.init_process_group("gloo", f"tcp://127.0.0.1:{port}", datetime.timedelta(seconds=120), 2, rank)

@@ -28,9 +28,16 @@ def place() -> tuple[int, int]:
     return (dist.get_rank(), dist.get_world_size()) if has_group() else (0, 1)
 
 
-def warn_without_group() -> None:
+def check_place() -> None:
+    """Checks that `place` can be taken for the place among the data-parallel ranks."""
     if not has_group() and int(os.environ.get("WORLD_SIZE") or 1) > 1:
         warnings.warn("each rank reads all samples until init_process_group is called. To choose, pass rank and world_size", stacklevel=2)
+    if has_group() and any(len(ranks) < dist.get_world_size() for ranks in dist.distributed_c10d._world.pg_group_ranks.values()):
+        raise ValueError(
+            "this job has subgroups of ranks, as for tensor parallelism, so the loader cannot know which ranks need the same samples. "
+            "Pass the data-parallel rank and world_size, such as mesh['data_parallel'].get_local_rank() and .size(). "
+            "If all ranks are data-parallel, pass those of torch.distributed"
+        )
 
 
 class Comparison:

@@ -146,7 +146,7 @@ class Sampler(DistributedSampler[int]):
     def checked_plan(self, batch_size: int, drop_last: bool) -> Plan:
         """The plan of the next pass."""
         if not self._place:
-            _ranks.warn_without_group()
+            _ranks.check_place()
         plan = self.plan(batch_size, drop_last, *self._start())
         if not self._uneven and plan._replace(rank=plan.ranks - 1).batch_count() < Schedule(*plan).steps():
             raise ValueError(

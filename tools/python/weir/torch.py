@@ -27,6 +27,7 @@ class DataLoader(torch.utils.data.DataLoader[Any]):
         drop_last: Leaves out the samples that do not fill a step of all ranks.
         uneven: Lets some ranks end one step early if too few samples remain, instead of raising `ValueError`.
         rank, world_size: The place among the data-parallel ranks. By default those of `torch.distributed` at the first batch.
+            A job with subgroups of ranks, as for tensor parallelism, must pass them.
         fingerprint: The expected `Dataset.fingerprint`. With `rank` and `world_size`, it replaces the comparison among ranks.
         strict: Whether `load_state_dict` refuses the state of a dataset that has changed.
         options: Other arguments of `torch.utils.data.DataLoader`, such as `num_workers` and `collate_fn`.
