@@ -158,6 +158,18 @@ def test_a_state_of_release_0_5_keeps_its_order(client, bucket):
     assert consume([loader]) == [KEYS[number] for number in (2, 1, 5, 3, 7, 6)]
 
 
+def test_a_generator_seeds_the_order_unless_a_seed_or_a_state_does():
+    def seeded(number, **options):
+        return DataLoader(KEYS, 8, True, generator=torch.Generator().manual_seed(number), **options)
+
+    orders = [consume([seeded(number)]) for number in (0, 1, 2, 0)]
+    assert len(set(map(tuple, orders))) == 3 and orders[0] == orders[3] and sorted(orders[1]) == KEYS
+    assert consume([seeded(1, seed=0)]) == consume([DataLoader(KEYS, 8, True)])
+    begun = consume([before := seeded(1)], 2)
+    (after := seeded(2)).load_state_dict(before.state_dict())
+    assert begun + consume([after]) == orders[1]
+
+
 def test_frameworks_set_the_epoch_of_the_sampler(dataset):
     loader = DataLoader(dataset, 8, True)
     orders = [consume([loader]) for _ in range(4)]
@@ -507,6 +519,17 @@ def test_a_job_with_subgroups_must_name_its_data_parallel_ranks(attempt, shape):
         with pytest.raises(ValueError, match="data-parallel rank and world_size"):
             next(iter(batches))
     assert consume([DataLoader(range(8), rank=mesh.get_local_rank(), world_size=mesh.size())]) == list(range(0, 8, shape[0]))
+
+
+def test_ranks_with_different_generators_need_a_seed(attempt):
+    passes, fingerprint = [], DataLoader(range(16)).state_dict()["fingerprint"]
+    for rank in 0, 1:
+        attempt(rank)
+        generator = torch.Generator().manual_seed(rank)
+        passes.append(iter(DataLoader(range(16), 1, True, generator=generator, rank=rank, world_size=2, fingerprint=fingerprint)))
+        consume(passes[-1:], 2)
+    with pytest.raises(ValueError, match="pass one seed"):
+        list(passes[0])
 
 
 def outlast_rank_0(rank, port, dataset, has_ended):

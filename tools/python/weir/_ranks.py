@@ -71,7 +71,10 @@ class Comparison:
                 "Use index_dir to keep one listing while objects change, and give random_split the same seed on all ranks"
             )
         if order != self._order:
-            raise ValueError(f"this rank has {self._order}, but another has {order}. All ranks need the same arguments and the same state")
+            raise ValueError(
+                f"this rank has {self._order}, but another has {order}. All ranks need the same arguments and the same state. "
+                "If each rank has its own generator, pass one seed as well"
+            )
 
     def wait_for_all(self) -> None:
         """Raises unless all ranks begin this pass, because nobody would read the shares of the others."""

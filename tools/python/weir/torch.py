@@ -24,6 +24,7 @@ class DataLoader(torch.utils.data.DataLoader[Any]):
         batch_size: Samples of one rank in a step. The last two batches may be smaller.
         shuffle: Whether each epoch is a permutation of all samples, determined by `seed` and the epoch.
         sampler, batch_sampler: Another order, as in PyTorch. It decides about ranks and epochs itself.
+        seed: By default one number that the constructor draws from `generator`, or else 0. All ranks need the same.
         drop_last: Leaves out the samples that do not fill a step of all ranks.
         uneven: Lets some ranks end one step early if too few samples remain, instead of raising `ValueError`.
         rank, world_size: The place among the data-parallel ranks. By default those of `torch.distributed` at the first batch.
@@ -41,7 +42,7 @@ class DataLoader(torch.utils.data.DataLoader[Any]):
         sampler: Iterable[Any] | None = None,
         batch_sampler: Iterable[Any] | None = None,
         *,
-        seed: int = 0,
+        seed: int | None = None,
         drop_last: bool = False,
         uneven: bool = False,
         rank: int | None = None,
@@ -56,8 +57,11 @@ class DataLoader(torch.utils.data.DataLoader[Any]):
             raise ValueError("in_order=False would make a resume repeat and skip samples")
         self._order: Sampler | OtherOrder
         if sampler is None and batch_sampler is None:
-            place = _place(rank, world_size)
-            own = Sampler(dataset, (batch_size, drop_last), seed if shuffle else None, place, uneven=uneven, compares=fingerprint is None)
+            place, compares = _place(rank, world_size), fingerprint is None
+            if shuffle and seed is None and (generator := options.get("generator")) is not None:
+                # Programs often give each rank another generator, for its workers. Only the comparison notices that.
+                seed, compares = int(torch.empty((), dtype=torch.int64, device=generator.device).random_(generator=generator)), True
+            own = Sampler(dataset, (batch_size, drop_last), (seed or 0) if shuffle else None, place, uneven=uneven, compares=compares)
             super().__init__(dataset, batch_sampler=Batches(own, batch_size, drop_last), **options)
             # PyTorch hides these behind a batch sampler, but frameworks read them.
             self.__dict__.update(sampler=own, batch_size=batch_size, drop_last=drop_last, _order=own)
