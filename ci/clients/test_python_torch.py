@@ -3,6 +3,7 @@
 import datetime
 import gc
 import gzip
+import inspect
 import io
 import itertools
 import json
@@ -226,6 +227,41 @@ def test_another_sampler_resumes_after_its_received_batches(dataset):
     assert (begun + consume([after]), after.epoch) == (whole, 3)
     with pytest.raises(ValueError, match="Keep the batch size"):
         larger.load_state_dict(before.state_dict())
+
+
+@pytest.mark.parametrize("order", [{"sampler": [1, 0]}, {"batch_sampler": [[1, 0]]}])
+def test_options_of_the_own_order_are_refused_beside_another(order):
+    for options in {"seed": 0}, {"uneven": True}, {"rank": 0, "world_size": 1}, {"shuffle": True}:
+        with pytest.raises(ValueError, match="sampler"):
+            DataLoader(range(2), **order, **options)
+
+
+def test_each_option_of_pytorch_takes_effect_or_raises():
+    kept = {"batch_size": 2, "num_workers": 1, "collate_fn": len, "pin_memory": True, "drop_last": True, "timeout": 7,
+            "worker_init_fn": id, "multiprocessing_context": multiprocessing.get_context("fork"), "generator": torch.Generator(),
+            "prefetch_factor": 3, "persistent_workers": True, "pin_memory_device": "cpu"}
+    others = {"dataset", "shuffle", "sampler", "batch_sampler", "in_order"}
+    assert set(inspect.signature(torch.utils.data.DataLoader).parameters) == kept.keys() | others
+    for order in {}, {"sampler": [1, 0]}:
+        loader = DataLoader(range(2), **order, **kept)
+        assert {name: getattr(loader, name) for name in kept} == kept
+        for refused in {"in_order": False}, {"batch_size": None}:
+            with pytest.raises((TypeError, ValueError), match="in_order|batch size"):
+                DataLoader(range(2), **order, **refused)
+
+
+def test_each_method_refuses_an_unknown_keyword(dataset):
+    loaders = DataLoader(dataset), DataLoader(dataset, sampler=[0])
+    calls = [(DataLoader, [dataset]), (DataLoader, [dataset, 1, False, [0]]), (Dataset, ["ais://none"])]
+    for owner in dataset, *loaders, loaders[0].sampler, loaders[0].batch_sampler:
+        for name, method in inspect.getmembers(owner, inspect.ismethod):
+            if not name.startswith("_"):
+                parameters = inspect.signature(method).parameters.values()
+                calls.append((method, [0 for one in parameters if one.default is one.empty and one.kind is one.POSITIONAL_OR_KEYWORD]))
+    assert {"keys", "set_epoch", "state_dict", "load_state_dict"} <= {call.__name__ for call, _ in calls}
+    for call, arguments in calls:
+        with pytest.raises(TypeError, match="no_such_option"):
+            call(*arguments, no_such_option=1)
 
 
 def test_a_rebuilt_loader_may_skip_batches_but_not_divide_them(dataset):

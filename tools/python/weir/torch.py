@@ -68,6 +68,10 @@ class DataLoader(torch.utils.data.DataLoader[Any]):
             # Lightning would repeat an assignment on the sampler that it rebuilds.
             self.batch_sampler.__dict__.update(workers=self.num_workers)
         else:
+            # Lightning repeats all arguments when it rebuilds a loader around that loader's own order.
+            is_rebuilt = isinstance(batch_sampler, Batches) or isinstance(getattr(batch_sampler, "sampler", None), Sampler)
+            if not is_rebuilt and (uneven or (seed, rank, world_size) != (None, None, None)):
+                raise ValueError("seed, uneven, rank and world_size have no effect on a sampler or batch_sampler: give them to the sampler")
             super().__init__(dataset, batch_size, shuffle, sampler, batch_sampler, drop_last=drop_last, **options)
             self._order = OtherOrder(dataset, self.batch_sampler)
         self._feed, self._strict = _Feed(), strict
