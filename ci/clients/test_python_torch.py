@@ -159,6 +159,59 @@ def test_a_state_of_release_0_5_keeps_its_order(client, bucket):
     assert consume([loader]) == [KEYS[number] for number in (2, 1, 5, 3, 7, 6)]
 
 
+PACKED, SORTED = ["2", "10", "1", "7", "05", "6"], ["1", "10", "2", "05", "6", "7"]
+
+
+@pytest.fixture
+def unsorted(client, bucket):
+    """Makes datasets over a tar and a zip whose samples were not packed by name."""
+    client.write(f"{bucket}/0.tar", tar((f"{key}.data", key.encode() * 2000) for key in PACKED[:3]))
+    with zipfile.ZipFile(out := io.BytesIO(), "w") as archive:
+        for key in PACKED[3:]:
+            archive.writestr(f"{key}.data", key * 2000)
+    client.write(f"{bucket}/1.zip", out.getvalue())
+    yield lambda **options: Dataset(bucket, shards=True, client=client, transform=verified_key, **options)
+    # A resorted dataset would mark the states of later tests.
+    gc.collect()
+
+
+def state_of_release_0_6(loader):
+    return {name: value for name, value in loader.state_dict().items() if name != "sort_members"}
+
+
+def test_samples_keep_their_packed_order(unsorted):
+    assert (list(unsorted()), list(unsorted(sort_members=True))) == (PACKED, SORTED)
+    begun = consume([before := DataLoader(unsorted())], 2)
+    (after := DataLoader(unsorted())).load_state_dict(before.state_dict())
+    assert begun + consume([after]) == PACKED
+
+
+@pytest.mark.parametrize("options", [{"shuffle": True}, {"sampler": range(5)}, {"num_workers": 1, "persistent_workers": True}])
+@pytest.mark.parametrize("is_wrapped", [False, True])
+def test_a_run_of_release_0_6_keeps_its_order_and_its_split(unsorted, options, is_wrapped):
+    def loader(**order):
+        part = Subset(unsorted(**order), range(1, 6))
+        return DataLoader(torch.utils.data.StackDataset(part) if is_wrapped else part, **options)
+
+    whole, old = consume([loader(sort_members=True)]), loader(sort_members=True)
+    seen, state = consume([old], 2), state_of_release_0_6(old)
+    for steps in 1, None:
+        resumed, held_out = loader(), Subset(unsorted(), [0])
+        next(iter(resumed)), resumed.state_dict()
+        resumed.load_state_dict(state)
+        seen, state = seen + consume([resumed], steps), resumed.state_dict()
+        assert held_out[0] == SORTED[0]
+    assert seen == whole
+
+
+def test_a_state_of_release_0_6_does_not_invalidate_the_keys_that_a_program_has(unsorted):
+    state, labelled = state_of_release_0_6(DataLoader(unsorted(sort_members=True))), unsorted()
+    assert labelled.keys() == PACKED
+    with pytest.raises(ValueError, match="sort_members=True"):
+        DataLoader(labelled).load_state_dict(state)
+    assert list(labelled) == PACKED
+
+
 def test_a_generator_seeds_the_order_unless_a_seed_or_a_state_does():
     def seeded(number, **options):
         return DataLoader(KEYS, 8, True, generator=torch.Generator().manual_seed(number), **options)
@@ -345,8 +398,8 @@ def test_shards_as_people_make_them(client, bucket, form):
     client.write(f"{bucket}/1.zip", out.getvalue())
     with pytest.warns(match="belong to no sample, such as .*0.tar/README"):
         samples = [(sample.pop("__url__")[-3:], sample.pop("__key__"), sample) for sample in Dataset(bucket, shards=True, client=client)]
-    assert samples == [("tar", "a", {"JPEG": b"new", "cls": b""}), ("tar", "b", {"txt": b"b"}), ("tar", "c", {"txt": b"b"}),
-                       ("tar", long, {"seg.png": large}), ("zip", "a", {"txt": b"zip" * 99})]
+    assert samples == [("tar", "a", {"JPEG": b"new", "cls": b""}), ("tar", long, {"seg.png": large}), ("tar", "b", {"txt": b"b"}),
+                       ("tar", "c", {"txt": b"b"}), ("zip", "a", {"txt": b"zip" * 99})]
 
 
 def test_a_sample_may_span_pages_of_members(client, bucket):

@@ -53,6 +53,11 @@ impl Index {
         Ok((format!("{fingerprint:016x}"), warning))
     }
 
+    fn write_sorted(&self, py: Python<'_>, path: PathBuf) -> PyResult<String> {
+        let fingerprint = py.detach(|| self.index.write_sorted(File::create(path)?))?;
+        Ok(format!("{fingerprint:016x}"))
+    }
+
     #[getter]
     fn fingerprint(&self) -> String {
         format!("{:016x}", self.index.fingerprint)

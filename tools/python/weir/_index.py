@@ -107,6 +107,21 @@ def saved(source: Source, directory: Path) -> Index:
     return Index(path)
 
 
+def sorted_copy(source: Source, index: Index) -> Index:
+    """Returns the listing with the samples of each shard sorted by key."""
+    with _locked(_note_path(source).with_suffix(f".{index.fingerprint}")) as note:
+        with contextlib.suppress(ValueError):
+            if (shared := Handle(*json.load(note)).open()) is not None:
+                return shared
+        with tempfile.TemporaryFile() as file:
+            if index.write_sorted(path := f"/proc/self/fd/{file.fileno()}") != index.fingerprint:
+                index = Index(path)
+        note.seek(0)
+        note.truncate()
+        json.dump(Handle.of(index), note)
+        return index
+
+
 def _note_path(source: Source) -> Path:
     """Processes share a listing only if they would make the same requests with the same credentials."""
     directory = Path(tempfile.gettempdir(), f"weir-datasets-{os.geteuid()}")

@@ -5,13 +5,13 @@ import functools
 import hashlib
 import operator
 import statistics
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
 from torch.utils.data import ConcatDataset, Subset
 
 from weir import _prefetch
-from weir._dataset import Dataset
+from weir._dataset import Dataset, is_any_resorted, resort_all
 
 # The samples of a listing that tell their mean size, and those by which a moved copy is recognized.
 SIZE_PROBES, CONTENT_PROBES = 32, 1024
@@ -45,6 +45,17 @@ class Layout:
     def location(self) -> str:
         """A digest of the arguments, which stays if objects change."""
         return _digest(_describe(self._dataset, lambda leaf: leaf._source[1:], len))
+
+    def order_state(self) -> dict[str, Any]:
+        """The part of a loader's state that `restore_order` needs."""
+        return {"sort_members": is_any_resorted()}
+
+    def restore_order(self, state: Mapping[str, Any]) -> None:
+        """A run that began with release 0.6.0 keeps that release's order of samples through all its checkpoints."""
+        if state.get("sort_members", True):
+            resort_all()
+            for cached in "fingerprint", "content":
+                vars(self).pop(cached, None)
 
     def with_hints(self, batches: Iterable[Any], workers: int, *, is_divided: bool = False) -> Iterator[Any]:
         if not self._leaves:

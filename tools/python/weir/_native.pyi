@@ -166,6 +166,9 @@ class Index:
     ) -> tuple[str, str | None]:
         """Returns the fingerprint, and a warning if data may be left out. `progress` gets the listed shards, and all."""
 
+    def write_sorted(self, path: str | os.PathLike[str]) -> str:
+        """Writes a copy in which the samples of each shard are sorted by key, and returns its fingerprint."""
+
     @property
     def fingerprint(self) -> str: ...
     def load_map(self, client: Client) -> None: ...

@@ -119,11 +119,12 @@ class Sampler(DistributedSampler[int]):
         layout = self.layout
         dataset = {"fingerprint": layout.fingerprint, "location": layout.location, "content": layout.content}
         order = {"seed": self._seed, "epoch": self.epoch, "position": self._position, "step_size": self._shape[0] * self.num_replicas}
-        return dataset | order
+        return dataset | order | layout.order_state()
 
     def load_state_dict(self, state: Mapping[str, Any], *, strict: bool = True) -> None:
         """Makes the next pass continue from `state`. Without `strict`, it takes the position into a changed dataset."""
         layout = self.layout
+        layout.restore_order(state)
         is_moved = state.get("location") != layout.location and state.get("content") == layout.content
         if strict and state["fingerprint"] != layout.fingerprint and not is_moved:
             raise ChangedError(
@@ -251,11 +252,12 @@ class OtherOrder:
         self._passes, self._received, self._is_running = epoch, self._skips.get(epoch, 0), False
 
     def state_dict(self) -> dict[str, Any]:
-        return {"epoch": self.epoch, "batches": self._received, "length": self._length()}
+        return {"epoch": self.epoch, "batches": self._received, "length": self._length()} | self.layout.order_state()
 
     def load_state_dict(self, state: Mapping[str, Any], *, strict: bool = True) -> None:
         if "batches" not in state:
             raise ValueError("the checkpoint is of a loader without `sampler` and `batch_sampler`")
+        self.layout.restore_order(state)
         if state["batches"] == state["length"]:
             self._skips = {}
             return self.select(state["epoch"] + 1)

@@ -94,6 +94,9 @@ class DataLoader(torch.utils.data.DataLoader[Any]):
     def load_state_dict(self, state: Mapping[str, Any]) -> None:
         """Makes the next pass continue from `state`. The loader's own sampler allows any batch size and number of ranks."""
         self._order.load_state_dict(state, strict=self._strict)
+        if state.get("sort_members", True):
+            # Persistent workers have their own copies of the dataset, in its previous order.
+            self._iterator = None
 
     def __len__(self) -> int:
         """This rank's batches in a whole epoch."""

@@ -119,6 +119,24 @@ impl Index {
         };
         decode().ok_or_else(damaged)
     }
+
+    /// Writes a copy in which the samples of each shard are sorted by stem, and returns its fingerprint.
+    pub fn write_sorted(&self, out: impl Write) -> io::Result<u64> {
+        let (mut writer, mut shard) = (IndexWriter::new(out), Vec::<Sample>::new());
+        let mut flush = |shard: &mut Vec<Sample>| {
+            shard.sort_by(|a, b| a.stem.cmp(&b.stem));
+            shard.drain(..).try_for_each(|sample| writer.push(&sample))
+        };
+        for number in 0..self.samples {
+            let sample = self.sample(number)?;
+            if shard.last().is_some_and(|last| last.uri != sample.uri) {
+                flush(&mut shard)?;
+            }
+            shard.push(sample);
+        }
+        flush(&mut shard)?;
+        writer.finish()
+    }
 }
 
 fn words(file: &File, offset: u64, count: usize) -> io::Result<Vec<u64>> {

@@ -1,6 +1,6 @@
 //! Lists the members of a shard, and groups them into samples by the convention of WebDataset.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
 use weir_ais::direct::{self, Address, Member, MemberPage};
 
@@ -15,8 +15,10 @@ const COMPRESSED: [&str; 10] =
 /// The samples of one shard.
 #[derive(Default)]
 pub(super) struct Grouped {
-    /// By their stems. The members of a sample need not be neighbours in the shard.
-    pub(super) samples: BTreeMap<String, Vec<Part>>,
+    /// With their stems, in the order of their first members.
+    pub(super) samples: Vec<(String, Vec<Part>)>,
+    /// The place of each stem in `samples`. The members of a sample need not be neighbours in the shard.
+    places: HashMap<String, usize>,
     /// The members that are left out, although they may be data.
     pub(super) skipped: Vec<String>,
     /// Whether the zeros at the shard's end may have replaced members.
@@ -43,7 +45,12 @@ impl Grouped {
                 )));
             }
         };
-        let parts = self.samples.entry(path[..path.len() - extension.len() - 1].into()).or_default();
+        let stem = &path[..path.len() - extension.len() - 1];
+        let place = *self.places.entry(stem.into()).or_insert_with(|| {
+            self.samples.push((stem.into(), Vec::new()));
+            self.samples.len() - 1
+        });
+        let parts = &mut self.samples[place].1;
         if let Some(earlier) = parts.iter().position(|part| part.extension == extension) {
             parts.remove(earlier);
             self.skipped.push(format!("{path}, which a later member of that name replaces"));
