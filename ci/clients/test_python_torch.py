@@ -394,11 +394,11 @@ def test_shards_as_people_make_them(client, bucket, form):
     client.write(f"{bucket}/0.tar", tar(files, form))
     client.write(f"{bucket}/0_stats.json", b"{}")
     with zipfile.ZipFile(out := io.BytesIO(), "w", zipfile.ZIP_DEFLATED) as archive:
-        archive.writestr("a.txt", b"zip" * 99)
+        archive.writestr("a.TXT", b"zip" * 99)
     client.write(f"{bucket}/1.zip", out.getvalue())
     with pytest.warns(match="belong to no sample, such as .*0.tar/README"):
         samples = [(sample.pop("__url__")[-3:], sample.pop("__key__"), sample) for sample in Dataset(bucket, shards=True, client=client)]
-    assert samples == [("tar", "a", {"JPEG": b"new", "cls": b""}), ("tar", long, {"seg.png": large}), ("tar", "b", {"txt": b"b"}),
+    assert samples == [("tar", "a", {"jpeg": b"new", "cls": b""}), ("tar", long, {"seg.png": large}), ("tar", "b", {"txt": b"b"}),
                        ("tar", "c", {"txt": b"b"}), ("zip", "a", {"txt": b"zip" * 99})]
 
 

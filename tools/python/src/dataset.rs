@@ -197,7 +197,7 @@ fn dicts(py: Python<'_>, samples: Vec<Loaded>) -> PyResult<Vec<Bound<'_, PyDict>
         dict.set_item(intern!(py, "__key__"), sample.key())?;
         dict.set_item(intern!(py, "__url__"), &sample.uri)?;
         for (part, content) in sample.parts.iter().zip(contents) {
-            dict.set_item(&part.extension, Unfilled::bytes_of(py, content))?;
+            dict.set_item(part.extension.to_lowercase(), Unfilled::bytes_of(py, content))?;
         }
         Ok(dict)
     };

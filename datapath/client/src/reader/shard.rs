@@ -51,7 +51,9 @@ impl Grouped {
             self.samples.len() - 1
         });
         let parts = &mut self.samples[place].1;
-        if let Some(earlier) = parts.iter().position(|part| part.extension == extension) {
+        if let Some(earlier) =
+            parts.iter().position(|part| part.extension.to_lowercase() == extension.to_lowercase())
+        {
             parts.remove(earlier);
             self.skipped.push(format!("{path}, which a later member of that name replaces"));
         }
