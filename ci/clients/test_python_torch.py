@@ -386,6 +386,25 @@ def test_a_warm_epoch_asks_the_origin_about_no_sample(origin, client, shards):
     assert (origin.counts()["heads"], origin.counts()["get_total"]) == (0, 0)
 
 
+@pytest.mark.parametrize("shards", [False, True])
+def test_an_origin_may_list_other_etags_than_it_serves(site, origin, client, shards):
+    origin.make(bucket := f"etags{int(shards)}")
+    origin.set(other_etags=1)
+    try:
+        filled(client, uri := f"s3://{bucket}", shards, KEYS[:18])
+        site.weir("evict", "-r", f"{uri}/")
+        client.read(f"{uri}/{'17.tar' if shards else '017'}")
+        cold = Dataset(uri, shards=shards, client=client, transform=verified_key)
+        assert consume([DataLoader(cold, 5)]) == list(cold) == KEYS[:18]
+        assert Dataset(uri, shards=shards, client=client).fingerprint == cold.fingerprint
+        # The new version has the same size, and this origin gives all objects one date.
+        client.write(*((f"{uri}/00.tar", tar([("000.data", bytes(6000))])) if shards else (f"{uri}/000", bytes(6000))))
+        with pytest.raises(weir.ChangedError):
+            cold[0]
+    finally:
+        origin.set(other_etags=0)
+
+
 @pytest.mark.parametrize("form", [tarfile.GNU_FORMAT, tarfile.PAX_FORMAT])
 def test_shards_as_people_make_them(client, bucket, form):
     long, large = "v1.0/" + "ü" * 90, content(1, 2 << 20)

@@ -7,7 +7,7 @@ Runs as a process (`Origin`), so that its CPU is measured apart. Objects are mad
 Further settings: `keep` (0 = uploads are counted and dropped), `rate` (requests/s beyond which it answers 429), `lose` (1 = the
 first answer to each write is lost) and `key_seconds` (life of the keys from `/_/key`; above 0, requests need a valid one).
 `hold` = 1 holds the bodies of new GETs until it is 0; with -1, only those that are held already wait.
-`far_ms` delays every request. `copies` = 1 allows copies of whole objects.
+`far_ms` delays every request. `copies` = 1 allows copies of whole objects. `other_etags` = 1 lists other ETags than GETs have.
 `total` and `delay_ms` apply to uploads too. Names that end with `.locked` cannot be deleted in bulk.
 `/_/counts` tells, and `/_/reset` forgets, the counts.
 """
@@ -87,7 +87,7 @@ class State:
         self.buckets, self.gets, self.lists, self.heads, self.sent = {}, {}, 0, 0, 0
         self.conn = self.total = self.delay_ms = self.far_ms = self.delayed = 0
         self.cut_after = self.stall_after = -1
-        self.promise = self.fail = self.hold = self.copies = 0
+        self.promise = self.fail = self.hold = self.copies = self.other_etags = 0
         self.free_at = 0.0
         self.keep, self.rate, self.lose, self.key_seconds = 1, 0, 0, 0
         self.allowed, self.allowed_at = 0.0, 0.0
@@ -259,7 +259,7 @@ def bucket_or_put(state, method, bucket, key, params, headers, body):
         state.lists += 1
         # A node probes the order of any other server, which would add to the count.
         like_aws = ["Server: AmazonS3", "x-amz-bucket-region: us-east-1"]
-        return Reply(200, body=listing(state.buckets[bucket], bucket, params), headers=like_aws)
+        return Reply(200, body=listing(state.buckets[bucket], bucket, params, "-1" * state.other_etags), headers=like_aws)
     return Reply(405, "MethodNotAllowed")
 
 
@@ -295,7 +295,7 @@ def delete_many(names, body):
     return Reply(200, body=f"<DeleteResult>{''.join(results)}</DeleteResult>")
 
 
-def listing(names, bucket, params):
+def listing(names, bucket, params, etag_suffix):
     prefix, delimiter = params.get("prefix", ""), params.get("delimiter", "")
     limit = min(int(params.get("max-keys", 1000)), 1000)
     after = max(params.get("continuation-token", ""), params.get("start-after", ""), params.get("marker", ""))
@@ -314,8 +314,8 @@ def listing(names, bucket, params):
             prefixes.append(item)
             continue
         o = names[key]
-        entries.append(f"<Contents><Key>{show(key)}</Key><LastModified>{DATE_ISO}</LastModified><ETag>&quot;{o.etag}&quot;"
-                       f"</ETag><Size>{o.size}</Size><StorageClass>STANDARD</StorageClass></Contents>")
+        entries.append(f"<Contents><Key>{show(key)}</Key><LastModified>{DATE_ISO}</LastModified><ETag>&quot;{o.etag}"
+                       f"{etag_suffix}&quot;</ETag><Size>{o.size}</Size><StorageClass>STANDARD</StorageClass></Contents>")
     out = [f"<Name>{bucket}</Name><Prefix>{show(prefix)}</Prefix><MaxKeys>{limit}</MaxKeys>"
            f"<KeyCount>{len(entries) + len(prefixes)}</KeyCount><IsTruncated>{str(more).lower()}</IsTruncated>"]
     if more:

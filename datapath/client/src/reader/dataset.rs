@@ -7,8 +7,9 @@ use std::io::Write;
 use weir_types::Template;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::listing::Listed;
 use super::parallel::THREADS_MAX;
-use super::shard::{is_clutter, is_shard};
+use super::shard::{Grouped, is_clutter, is_shard};
 use super::{Failure, IndexWriter, Info, Item, Location, Part, Sample, Version, parse};
 use crate::{Client, Error, Uri};
 
@@ -77,6 +78,22 @@ fn expand(uri: &str) -> impl Iterator<Item = String> {
         .map(move |number| template.as_ref().map_or_else(|| uri.into(), |template| template.name(number)))
 }
 
+/// The samples of a shard, and their version. If a GET has another ETag than the origin's listing or HEAD, the other of
+/// these two tells it, because a listing shows the ETag of a cached copy.
+fn list_shard(client: &Client, shard: &Uri, expected: Version) -> Result<(Version, Grouped), Error> {
+    let list =
+        |version| Ok((version, client.samples_in(&Item { version: Some(version), ..shard.clone().into() })?));
+    match list(expected) {
+        Err(changed @ Error::Changed(_)) => {
+            let other =
+                |info: Info| info.version.filter(|version| info.key == shard.name && *version != expected);
+            let relisted = || other(client.info_page(shard, true, "", 1).ok()?.0.pop()?);
+            list(other(client.info(shard)?).or_else(relisted).ok_or(changed)?)
+        }
+        listed => listed,
+    }
+}
+
 struct Lister<'a, W: Write> {
     dataset: &'a Dataset,
     client: &'a Client,
@@ -133,9 +150,12 @@ impl<W: Write> Lister<'_, W> {
         self.claim(directory)?;
         let (dataset, mut token, mut has_objects) = (self.dataset, String::new(), false);
         loop {
-            let page = self.client.info_page(directory, true, &token, 0);
-            let (objects, next) = page.map_err(Failure::of(Item::from(directory.clone())))?;
-            for info in objects {
+            let page = self.client.listed_page(directory, true, &token, 0);
+            let (mut objects, next) = page.map_err(Failure::of(Item::from(directory.clone())))?;
+            if !dataset.has_shards {
+                self.confirm_versions(directory, &mut objects)?;
+            }
+            for Listed { info, .. } in objects {
                 if !info.is_dir && dataset.selects(&info.key) {
                     self.add_object(directory, info)?;
                     has_objects = true;
@@ -151,6 +171,28 @@ impl<W: Write> Lister<'_, W> {
             }
             token = next;
         }
+    }
+
+    /// Some origins list other ETags than they serve, for all objects or for those that were uploaded in parts. So if
+    /// a page's largest object contradicts the listing, each object gets the version of its own HEAD.
+    fn confirm_versions(&self, within: &Uri, page: &mut [Listed]) -> Result<(), Failure> {
+        let client = self.client;
+        let uri = |info: &Info| Uri { bucket: within.bucket.clone(), name: info.key.clone() };
+        let unconfirmed = page.iter_mut().filter(|row| !row.is_served).map(|row| &mut row.info);
+        let doubtful =
+            Vec::from_iter(unconfirmed.filter(|info| !info.is_dir && self.dataset.selects(&info.key)));
+        let Some(largest) = doubtful.iter().max_by_key(|info| info.size) else { return Ok(()) };
+        // A HEAD is cheap but may lack the ETag, so a read has the last word.
+        let start = Item { version: largest.version, range: Some(0..1), ..uri(largest).into() };
+        if client.info(&start.object).is_ok_and(|served| served.version != largest.version)
+            && matches!(client.read_many(&[start])[..], [Err(Error::Changed(_))])
+        {
+            let served = client.map_in_parallel(&doubtful, |info| client.info(&uri(info)));
+            for (info, served) in doubtful.into_iter().zip(served) {
+                *info = served.map_err(Failure::of(Item::from(uri(info))))?;
+            }
+        }
+        Ok(())
     }
 
     fn add_object(&mut self, within: &Uri, info: Info) -> Result<(), Failure> {
@@ -175,12 +217,10 @@ impl<W: Write> Lister<'_, W> {
 
     fn add_shards(&mut self, shards: &[(Uri, Version)]) -> Result<(), Failure> {
         let client = self.client;
-        let listed = client.map_in_parallel(shards, |(shard, version)| {
-            client.samples_in(&Item { version: Some(*version), ..shard.clone().into() })
-        });
-        for ((shard, Version(version)), grouped) in shards.iter().cloned().zip(listed) {
-            let uri = Item::from(shard).to_string();
-            let grouped = grouped.map_err(Failure::of(&uri))?;
+        let listed = client.map_in_parallel(shards, |(shard, version)| list_shard(client, shard, *version));
+        for ((shard, _), listed) in shards.iter().zip(listed) {
+            let uri = Item::from(shard.clone()).to_string();
+            let (Version(version), grouped) = listed.map_err(Failure::of(&uri))?;
             for member in grouped.skipped {
                 self.warn("members belong to no sample", format!("{uri}/{member}"));
             }

@@ -45,6 +45,18 @@ impl Client {
         token: &str,
         limit: u64,
     ) -> Result<(Vec<Info>, String)> {
+        let (rows, next) = self.listed_page(prefix, is_recursive, token, limit)?;
+        Ok((rows.into_iter().map(|row| row.info).collect(), next))
+    }
+
+    /// The same, with the source of each version.
+    pub(super) fn listed_page(
+        &self,
+        prefix: &Uri,
+        is_recursive: bool,
+        token: &str,
+        limit: u64,
+    ) -> Result<(Vec<Listed>, String)> {
         let flags = if is_recursive { LsoFlags::default() } else { LsoFlags::NO_RECURSION };
         // The node strips one trailing `*`, which would otherwise be the key's own.
         let query = ListQuery {
@@ -70,8 +82,19 @@ impl Client {
                 version,
             }
         };
-        Ok((page.entries.into_iter().map(info).collect(), page.continuation_token))
+        let listed = |row: LsoEntry| Listed {
+            is_served: !is_remote || row.flags.has(EntryFlags::CACHED) || row.flags.has(EntryFlags::PARTIAL),
+            info: info(row),
+        };
+        Ok((page.entries.into_iter().map(listed).collect(), page.continuation_token))
     }
+}
+
+/// An entry of a listing.
+pub(super) struct Listed {
+    pub(super) info: Info,
+    /// Whether the version is that of a copy in the cluster. Otherwise only the origin's listing has told it.
+    pub(super) is_served: bool,
 }
 
 /// Whether a response shows the pinned version, of a remote object or of a local one.
