@@ -86,6 +86,8 @@ impl Client {
                         slot.referral = Some(Referral { version: frame.version, replica });
                     }
                     status if status.is_temporary() => {}
+                    // If the origin's HEAD has no ETag, the version consists of size and time. Only a GET compares those.
+                    Status::Changed if slot.item.member.is_none() && slot.item.crc32c.is_none() => {}
                     _ => slot.result = Some(slot.item.outcome(&frame, content)),
                 }
                 done += 1;
