@@ -62,7 +62,7 @@ impl Attempt<'_, '_> {
         if self.expects_continue() {
             add("Expect", "100-continue");
         }
-        signer.sign(&mut head, *method, host, &target, now);
+        signer.sign(&mut head, *method, host, &target, headers, now);
         head + "\r\n"
     }
 

@@ -23,6 +23,21 @@ const MESSAGE_BYTES_MAX: u64 = 64 << 20;
 /// The most characters to quote from an error that is not one of the AIS API.
 const QUOTED_CHARS_MAX: usize = 500;
 
+/// The start of a path in the S3 API.
+pub(crate) const S3_PATH: &str = "/s3/";
+
+/// The code of an error document of the S3 API, and a message that includes the code.
+pub(crate) fn s3_error(document: &str) -> Option<(&str, String)> {
+    let error = document.split_once("<Error>")?.1;
+    let field = |tag| error.split_once(tag).and_then(|(_, rest)| rest.split('<').next()).unwrap_or_default();
+    let entities = [("&quot;", "\""), ("&apos;", "'"), ("&lt;", "<"), ("&gt;", ">"), ("&amp;", "&")];
+    let message = format!("{}: {}", field("<Code>"), field("<Message>"));
+    Some((
+        field("<Code>"),
+        entities.iter().fold(message, |text, (entity, plain)| text.replace(entity, plain)),
+    ))
+}
+
 /// How the end of a body is known.
 enum Framing {
     /// This many bytes are left.
@@ -200,8 +215,10 @@ impl Response {
         let text = String::from_utf8_lossy(self.headers.get(names::ERROR).map_or(&body, str::as_bytes));
         let status = http::StatusCode::from_u16(self.status).unwrap_or_default();
         let summary = || format!("{} {}{}: {status}", self.method, self.node.url(), self.target);
+        let of_s3 = s3_error(&text).filter(|_| self.target.starts_with(S3_PATH));
         let message = match (serde_json::from_str(&text), text.trim()) {
             (Ok(Refusal { message }), _) => plain(message),
+            _ if let Some((_, message)) = of_s3 => message,
             (_, "") => summary(),
             (_, page) if page.starts_with('<') => {
                 summary() + ", and a page instead of a response of the AIS API: is this a Weir node?"

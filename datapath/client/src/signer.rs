@@ -75,13 +75,15 @@ impl Signer {
         Self { credential, day: now.date(), token, key }
     }
 
-    /// Appends the header lines that authenticate a request.
+    /// Appends the header lines that authenticate a request. A signature covers the `x-amz-*` ones among its `headers`,
+    /// whose names must be distinct and in lower case.
     pub(crate) fn sign(
         &self,
         head: &mut String,
         method: Method,
         host: &str,
         target: &str,
+        headers: &[(&str, String)],
         now: OffsetDateTime,
     ) {
         if let Some(token) = &self.token {
@@ -95,11 +97,17 @@ impl Signer {
         let (mut request, mut names) = (String::with_capacity(512), String::from("host"));
         request.extend([method.as_str(), "\n", &path, "\n", &query, "\nhost:", host, "\n"]);
         let session = session.as_deref().map(|token| ("x-amz-security-token", token));
-        for (name, value) in
-            [("x-amz-content-sha256", PAYLOAD), ("x-amz-date", &stamp)].into_iter().chain(session)
-        {
-            head.extend([name, ": ", value, "\r\n"]);
-            request.extend([name, ":", value, "\n"]);
+        let own = [("x-amz-content-sha256", PAYLOAD), ("x-amz-date", &stamp)].into_iter().chain(session);
+        own.clone().for_each(|(name, value)| head.extend([name, ": ", value, "\r\n"]));
+        let given = headers.iter().filter(|(name, _)| name.starts_with("x-amz-"));
+        let mut signed = Vec::from_iter(own.chain(given.map(|(name, value)| (*name, value.as_str()))));
+        signed.sort_unstable();
+        for (name, value) in signed {
+            request.extend([name, ":"]);
+            // The canonical value has one space between its words.
+            let words = value.split_ascii_whitespace().enumerate();
+            request.extend(words.flat_map(|(at, word)| [if at == 0 { "" } else { " " }, word]));
+            request.push('\n');
             names.extend([";", name]);
         }
         request.extend(["\n", &names, "\n", PAYLOAD]);

@@ -1,15 +1,17 @@
 //! The calls of `weir.Client`.
 
+use std::collections::HashMap;
 use std::path::{self, PathBuf};
 
 use pyo3::IntoPyObjectExt as _;
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
+use pyo3::types::PyBytes;
 use weir_client::reader::{self, Failure, Version, parse};
-use weir_client::{Options, Profile, Sources, Uri, api};
+use weir_client::{Error, Method, Options, Profile, Sources, Uri, api};
 
 use crate::buffer::{Buffer, Lent};
-use crate::call::{call, exception};
+use crate::call::{ChangedError, call, exception};
 
 #[pyclass(frozen, subclass, module = "weir._native")]
 pub(crate) struct Client(pub(crate) weir_client::Client);
@@ -139,6 +141,31 @@ impl Client {
         })
     }
 
+    fn _send_s3(
+        &self,
+        py: Python<'_>,
+        method: &str,
+        uri: &str,
+        query: HashMap<String, String>,
+        headers: HashMap<String, String>,
+        body: &Bound<'_, PyAny>,
+    ) -> PyResult<(HashMap<String, String>, Py<PyBytes>)> {
+        let method = Method::parse(method).ok_or_else(|| PyValueError::new_err("expected an HTTP method"))?;
+        let (is_exclusive, body) = (headers.contains_key("if-none-match"), Lent::of(body)?);
+        let (query, headers) = (Vec::from_iter(query), Vec::from_iter(headers));
+        let sent = self.about(py, uri, |client, uri| {
+            match client.send_s3(method, uri, &query, &headers, body.bytes()) {
+                // Only `If-None-Match` fails because the file exists.
+                Err(Error::Refused { status: 412, message, .. }) if !is_exclusive => Ok(Err(message)),
+                sent => sent.map(Ok),
+            }
+        })?;
+        let (headers, body) =
+            sent.map_err(|message| ChangedError::new_err((libc::ESTALE, message, uri.to_owned())))?;
+        let headers = headers.iter().map(|(name, value)| (name.to_ascii_lowercase(), value.to_owned()));
+        Ok((headers.collect(), PyBytes::new(py, &body).unbind()))
+    }
+
     fn _backing_bucket(&self, py: Python<'_>, uri: &str) -> PyResult<String> {
         self.about(py, uri, |client, uri| {
             let map = client.fetch_map(&client.gateway()?, &uri.bucket, &[])?;
@@ -209,11 +236,12 @@ pub(crate) struct Info {
     is_dir: bool,
     modified_ns: u64,
     version: Option<u64>,
+    etag: Option<String>,
 }
 
 impl From<reader::Info> for Info {
-    fn from(reader::Info { key, size, is_dir, modified_ns, version }: reader::Info) -> Self {
-        Self { key, size, is_dir, modified_ns, version: version.map(|version| version.0) }
+    fn from(reader::Info { key, size, is_dir, modified_ns, version, etag }: reader::Info) -> Self {
+        Self { key, size, is_dir, modified_ns, version: version.map(|version| version.0), etag }
     }
 }
 

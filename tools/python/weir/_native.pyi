@@ -38,6 +38,8 @@ class Info:
     modified_ns: int
     # Differs between the contents of a key. None if a listing does not tell it.
     version: int | None
+    # Without quotes. None in a listing, and if the object has none.
+    etag: str | None
 
 @final
 class Item:
@@ -106,6 +108,11 @@ class Client:
     def delete(self, uri: str, *, etag: str | None = None) -> None: ...
     def copy(self, source: str, destination: str) -> str:
         """Copies the current version, and returns its ETag. With that, `delete` raises `ChangedError` for any other."""
+
+    def _send_s3(
+        self, method: str, uri: str, query: dict[str, str], headers: dict[str, str], body: ReadableBuffer
+    ) -> tuple[dict[str, str], bytes]:
+        """One request to the S3 API, which ignores the provider of the URI. All names of headers are in lower case."""
 
     def _backing_bucket(self, uri: str) -> str:
         """The canonical URI of the bucket that has the objects."""

@@ -18,6 +18,7 @@ mod listing;
 mod nodes;
 mod object_props;
 mod objects;
+mod s3;
 mod sorts;
 mod uploads;
 mod users;

@@ -21,19 +21,22 @@ pub struct Info {
     pub modified_ns: u64,
     /// Its version. `None` only in a listing that does not tell it.
     pub version: Option<Version>,
+    /// The ETag for `If-Match`, without quotes. `None` in a listing, and if the object has none.
+    pub etag: Option<String>,
 }
 
 impl Client {
     /// Looks up an object.
     pub fn info(&self, Uri { bucket, name }: &Uri) -> Result<Info> {
         let crate::Version { size, etag, modified_ns } = self.head_object(bucket, name)?;
-        let etag = if self.owners(bucket)?.bucket().is_remote() { &etag } else { "" };
+        let of_origin = if self.owners(bucket)?.bucket().is_remote() { &etag } else { "" };
         Ok(Info {
             key: name.clone(),
             size,
             is_dir: false,
             modified_ns,
-            version: Some(Version::of(etag, size, modified_ns)),
+            version: Some(Version::of(of_origin, size, modified_ns)),
+            etag: Some(etag).filter(|etag| !etag.is_empty()),
         })
     }
 
@@ -80,6 +83,7 @@ impl Client {
                 size: row.size,
                 modified_ns,
                 version,
+                etag: None,
             }
         };
         let listed = |row: LsoEntry| Listed {
