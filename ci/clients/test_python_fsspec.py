@@ -3,6 +3,7 @@
 import functools
 import gc
 import gzip
+import inspect
 import multiprocessing
 import pickle
 import signal
@@ -249,7 +250,7 @@ def test_an_exception_in_its_own_block_discards_a_file(fs, root, caplog, mode, d
     del file
     gc.collect()
     assert fs.cat(root) == b""
-    with fs.open(root, mode, compression=compression, keep_open=True) as file:
+    with fs.open(root, mode, compression=compression) as file:
         file.write(data)
     assert (gzip.decompress if compression else bytes)(fs.cat(root)) == b"new" and len(caplog.messages) == 3
 
@@ -271,6 +272,7 @@ WRITERS = {
     "generator": "def sink():\n with closing(fs.open(path, 'w')) as f:\n  while True: f.write((yield))\n"
                  "lines = sink(); next(lines); lines.send('new'); lines.close()",
     "retried": "for text in 'half', 'new': file = fs.open(path, 'w'); file.write(text)\nfile.close()",
+    "left with options": "sys.typed = fs.open(path, 'w', ContentType='text/plain'); sys.typed.write('new')",
     "forced": "file = fs.open(path, 'wb'); file.write(b'new'); file.flush(force=True); assert fs.exists(file.path); file.close()",
     "probed": "with fs.open(path, 'wb') as file:\n with suppress(TypeError): file.write('')\n file.write(b'new')",
     "unclosed in a transaction": "with fs.transaction: fs.open(path, 'w').write('new')",
@@ -401,3 +403,122 @@ def test_transactions(fs, root):
         fs.pipe(root, b"2")
         assert not fs.exists(root)
     assert fs.cat(root) == b"2"
+
+
+def test_every_method_refuses_an_unknown_keyword(fs, root, tmp_path):
+    fs.pipe(files := {f"{root}/a": b"1"})
+    (local := tmp_path / "a").write_bytes(b"2")
+    methods = [name for name, _ in inspect.getmembers(type(fs), callable) if not name.startswith("_") and name != "transaction_type"]
+    assert {"find", "mkdir", "pipe", "walk"} < set(methods)
+    for path in f"{root}/a", f"{root}/*", f"{root}/missing", root:
+        paths = dict.fromkeys(["path", "rpath", "path1", "fn"], path) | {"paths": [path], "path2": f"{root}/b", "lpath": str(local)}
+        values = paths | {"value": b"3", "starts": 0, "ends": 1, "offset": 0, "length": 1, "blob": "{}", "dct": {}}
+        for name in methods:
+            method = getattr(fs, name)
+            arguments = {key: values[key] for key in inspect.signature(method).parameters if key in values}
+            with pytest.raises(NotImplementedError if name == "sign" else TypeError, match=None if name == "sign" else "surprise"):
+                method(**arguments, surprise=None)
+    for mode in "r", "wb", "x", "ab":
+        with pytest.raises(TypeError, match="surprise"):
+            fs.open(f"{root}/a", mode, surprise=None)
+    assert fs.cat(root, recursive=True) == files and local.read_bytes() == b"2"
+
+
+def test_an_option_that_cannot_take_effect_raises(fs, root):
+    fs.pipe(files := {(a := f"{root}/a"): b"1"})
+    encrypting = fsspec.filesystem("weir", **fs.storage_options, s3_additional_kwargs={"ServerSideEncryption": "aws:kms"})
+    for error, text, call in [
+        (TypeError, "IfMatch", lambda: fs.open(a, IfMatch='"1"')),
+        (TypeError, "IfMatch", lambda: fs.pipe(a, b"2", IfMatch=None)),
+        (TypeError, "version_id", lambda: fs.pipe(a, b"2", version_id="1")),
+        (TypeError, "SSECustomerKey", lambda: fsspec.filesystem("weir", s3_additional_kwargs={"SSECustomerKey": "k"})),
+        (ValueError, "IfMatch", lambda: fs.pipe(a, b"2", IfMatch="")),
+        (ValueError, "IfNoneMatch", lambda: fs.open(a, "xb", IfNoneMatch='"1"')),
+        (ValueError, "'append'", lambda: fs.pipe(a, b"2", mode="append")),
+        (ValueError, "ASCII", lambda: fs.pipe(a, b"2", Metadata={"city": "Zürich"})),
+        (ValueError, "HTTP header", lambda: fs.pipe(a, b"2", Metadata={"two words": "1"})),
+        (ValueError, "text mode", lambda: fs.open(a, "wb", encoding="utf-16")),
+        (ValueError, "MetadataDirective", lambda: fs.mv(a, f"{root}/b", ContentType="text/csv")),
+        (ValueError, "TaggingDirective", lambda: fs.copy(a, f"{root}/b", Tagging="a=1")),
+        (NotImplementedError, "append", lambda: encrypting.open(a, "ab")),
+        (NotImplementedError, "max_gap", lambda: fs.cat_ranges([a], 0, 1, max_gap=9)),
+        (NotImplementedError, "700", lambda: fs.mkdir(root, mode=0o700)),
+        (OSError, "NotImplemented.*KMS", lambda: encrypting.pipe(a, b"2")),
+        (FileNotFoundError, "versionId=1", lambda: fs.cat(a, version_id="1")),
+        (FileNotFoundError, "ais://missing", lambda: encrypting.pipe("ais/missing/a", b"2")),
+        (weir.ChangedError, "expected 2 bytes", lambda: fs.open(a, size=2)),
+    ]:
+        with pytest.raises(error, match=text):
+            call()
+    assert fs.cat(root, recursive=True) == files
+
+
+def test_the_defaults_that_libraries_spell_out(fs, root):
+    """TensorBoard passes `encoding=None` in binary modes, and universal_pathlib the `mode` of a directory."""
+    fs.mkdir(root, create_parents=False, mode=0o777)
+    with fs.open(f"{root}/a", "ab", encoding=None, cache_type="none") as file:
+        file.write(b"1")
+    assert fs.open(f"{root}/a", "rb", encoding=None, size=1).read() == b"1"
+    assert fs.ls(root, False, refresh=True) == fs.expand_path(root, recursive=True, withdirs=False) == [f"{root}/a"]
+    assert fs.expand_path(f"{root}/*", assume_literal=True) == [f"{root}/*"]
+
+
+@local_and_remote
+def test_find_selects_by_its_prefix(fs, root):
+    fs.pipe({f"{root}/{key}": b"" for key in (".hidden", "model", "sub/other", "sub/tmp-3", "tmp-1", "tmp-2/a")})
+    for options, expected in [
+        ({"prefix": "tmp-"}, ["tmp-1", "tmp-2/a"]),
+        ({"prefix": "tmp-", "withdirs": True}, ["tmp-1", "tmp-2", "tmp-2/a"]),
+        ({"prefix": "tmp-", "maxdepth": 1}, ["tmp-1"]),
+        ({"prefix": "sub/t", "withdirs": True}, ["sub/tmp-3"]),
+        ({"prefix": "sub/t", "maxdepth": 2}, ["sub/tmp-3"]),
+        ({"prefix": "."}, [".hidden"]),
+        ({"prefix": "*"}, []),
+    ]:
+        assert fs.find(root, **options) == [f"{root}/{key}" for key in expected], options
+    assert fs.find(f"{root}/model", prefix="tmp-") == []
+
+
+@pytest.mark.parametrize("size", [0, len(LARGE)])
+def test_conditions_content_types_and_metadata(site, fs, root, size):
+    fs.pipe(path := f"{root}/a b+ü", b"first")
+    etag = fs.info(path)["ETag"]
+    for error, condition in (weir.ChangedError, {"IfMatch": '"other"'}), (FileExistsError, {"IfNoneMatch": "*"}):
+        with pytest.raises(error, match="PreconditionFailed"):
+            fs.pipe(path, LARGE[:size], **condition)
+    assert fs.cat(path) == b"first" and b"<Upload>" not in site.must("GET", "/s3/data?uploads").body
+    fs.pipe(path, LARGE[:size], IfMatch=etag, ContentType="text/csv", Metadata={"Run_id": "a  b", "empty": ""})
+    assert fs.cat(path) == LARGE[:size] and fs.metadata(path) == {"run-id": "a  b", "empty": ""}
+    assert fs.info(path, version_id="null")["ContentType"] == "text/csv"
+
+
+def test_the_options_of_a_copy(fs, root):
+    fs.pipe(files := {(a := f"{root}/d/a b+ü"): b"a", (b := f"{root}/b"): b"b"})
+    for call in fs.copy, fs.mv:
+        for condition in {"IfNoneMatch": "*"}, {"IfMatch": '"other"'}, {"CopySourceIfMatch": '"other"'}:
+            with pytest.raises(FileExistsError if "IfNoneMatch" in condition else weir.ChangedError):
+                call(a, b, **condition)
+    assert fs.cat(root, recursive=True) == files
+    fs.mv(f"{root}/d", f"{root}/e", recursive=True, Metadata={"moved": "1"}, MetadataDirective="REPLACE")
+    assert fs.metadata(f"{root}/e/a b+ü") == {"moved": "1"} and not fs.exists(a)
+
+
+def test_an_option_never_reaches_another_bucket_of_the_same_name(site, fs, origin):
+    site.weir("create", "ais://twin")
+    origin.make("twin", "other", 1)
+    site.add("twins", "--write", "ais://twin/in/", "--write", "s3://twin/in/")
+    for front in fs, fsspec.filesystem("weir", credentials=site.credentials("twins")):
+        with pytest.raises(NotImplementedError, match="S3 API"):
+            front.pipe("s3/twin/in/a", b"1", ContentType="text/csv")
+    assert fs.find("ais/twin") == []
+
+
+def test_options_need_only_the_permission_for_their_prefix(site, fs, root):
+    site.add("typist", "--write", f"{root}/".replace("/", "://", 1))
+    by_key = fsspec.filesystem("weir", credentials=site.credentials("typist"))
+    by_token = fsspec.filesystem("weir", credentials=site.credentials("typist"), token=site.tokens["typist"])
+    for name, front in ("key", by_key), ("token", by_token):
+        front.pipe(f"{root}/{name}", b"1", Metadata={"by": name})
+        assert fs.metadata(f"{root}/{name}") == {"by": name}
+        with pytest.raises(PermissionError):
+            front.pipe(f"{root}-other", b"1", Metadata={"by": name})

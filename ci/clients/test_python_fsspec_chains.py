@@ -28,6 +28,11 @@ def test_a_local_cache(fs, root, tmp_path, cache):
     assert front.isdir(root) and front.ls(url, detail=False) == front.glob(f"{url}/*") == list(files)
     with fsspec.open(f"{url}/d", **options) as file:
         assert file.read() == front.get_mapper(root)["d"] == b"d"
+    with front.open(f"{root}/e", "wb", Metadata={"through": cache}) as file:
+        file.write(b"efg")
+    assert fs.metadata(f"{root}/e") == {"through": cache} and front.cat_file(f"{root}/e", start=1) == b"fg"
+    front.get(f"{root}/e", str(copy := tmp_path / "copy"), version_id="null")
+    assert copy.read_bytes() == b"efg"
     front.rm(url, recursive=True)
     assert not fs.exists(root)
 

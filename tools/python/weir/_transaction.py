@@ -11,8 +11,8 @@ from weir._writer import Writer
 
 
 class WriteTransaction(Transaction):
-    def __init__(self, fs: Any, **options: Any) -> None:
-        super().__init__(fs, **options)
+    def __init__(self, fs: Any) -> None:
+        super().__init__(fs)
         self._ending, self._has_ended = threading.RLock(), False
 
     def start(self) -> None:

@@ -13,6 +13,8 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 from fsspec.spec import AbstractBufferedFile
 
+from weir._s3 import S3Object, S3Upload
+
 if TYPE_CHECKING:
     from _typeshed import ReadableBuffer
 
@@ -29,17 +31,19 @@ log = logging.getLogger("weir")
 class Parts(io.RawIOBase):
     """Uploads bytes in parts, or with one request if they are less than a part. Only the process that created it sends anything."""
 
-    def __init__(self, client: Client, uri: str, mode: str, part_bytes: int) -> None:
-        self.uri, self.old_size = uri, None
+    def __init__(self, client: Client, target: S3Object, mode: str, part_bytes: int, headers: dict[str, str]) -> None:
+        """With `headers`, the write uses the S3 API."""
+        self.uri, self.old_size = target.uri, None
+        self._target, self._headers = target, headers
         self._client, self._appends, self._exclusive = client, mode == "ab", mode == "xb"
         self._part_bytes = min(max(part_bytes, PART_BYTES_MIN), PART_BYTES_MAX)
         self._buffer, self._count, self._is_aborted = bytearray(), 0, False
-        self._upload: Upload | Append | None = None
+        self._upload: Upload | Append | S3Upload | None = None
         # Python may close a file after it has cleared the globals of this module, so publishing uses none of them.
         self._pid, self._getpid = os.getpid(), os.getpid
         if self._appends:
             with contextlib.suppress(FileNotFoundError):
-                self.old_size = client.stat(uri).size
+                self.old_size = client.stat(self.uri).size
 
     def is_inherited(self) -> bool:
         return self._pid != self._getpid()
@@ -70,6 +74,8 @@ class Parts(io.RawIOBase):
         self._expect_own()
         if self._upload or self._appends and (self._buffer or self.old_size is None):
             self._send_part().complete()
+        elif self._headers:
+            self._target.send("PUT", {}, self._headers, self._buffer)
         elif not self._appends:
             self._client.write(self.uri, self._buffer, exclusive=self._exclusive)
         self._buffer, self._upload = bytearray(), None
@@ -81,9 +87,11 @@ class Parts(io.RawIOBase):
             with contextlib.suppress(OSError):
                 upload.abort()
 
-    def _send_part(self) -> Upload | Append:
+    def _send_part(self) -> Upload | Append | S3Upload:
         self._expect_own()
-        if not self._upload:
+        if not self._upload and self._headers:
+            self._upload = S3Upload(self._target, self._headers)
+        elif not self._upload:
             self._upload = self._client.append(self.uri) if self._appends else self._client.upload(self.uri, exclusive=self._exclusive)
         if self._buffer:
             self._upload.write(self._buffer)

@@ -1,4 +1,7 @@
-"""The fsspec file system `weir://PROVIDER/BUCKET/KEY`. It caches no listings, and takes no error for a missing file."""
+"""The fsspec file system `weir://PROVIDER/BUCKET/KEY`. It caches no listings, and takes no error for a missing file.
+
+Each option takes effect or raises. `refresh` is always met, because nothing is cached here.
+"""
 
 from __future__ import annotations
 
@@ -25,6 +28,8 @@ from fsspec.utils import stringify_path
 
 from weir import ChangedError, Client, Info, Item
 from weir._mapper import WeirMap
+from weir._options import OBJECT, OPEN_TO_READ, OPEN_TO_WRITE, TEXT, WRITE, expect_known, headers_of, headers_of_copy, without_text
+from weir._s3 import S3Object
 from weir._transaction import WriteTransaction
 from weir._writer import Parts, TextWriter, Writer
 
@@ -38,22 +43,38 @@ PATH = re.compile(r"([^/]+/(?:[@#][^/]*/)?[^/@#][^/]*)/?(.*)", re.DOTALL)
 SCHEME = re.compile(r"^(?:(?:simplecache|filecache|blockcache|cached)::)*weir://")
 
 Entry = dict[str, Any]
+# A path or a URI, and the bounds of a slice.
+Range = tuple[str, int | None, int | None]
 T = TypeVar("T")
 
 
 class WeirFileSystem(AbstractFileSystem):
-    """The buckets of a cluster. It takes the arguments of `weir.Client`, and `s3://data/x` is its path `s3/data/x`."""
+    """The buckets of a cluster. It takes the arguments of `weir.Client`, and `s3://data/x` is its path `s3/data/x`.
+
+    Args:
+        version_aware: An open file keeps its version in a versioned bucket, and `info` has the fields of HeadObject.
+        s3_additional_kwargs: Options for each write and copy, such as `ServerSideEncryption`.
+    """
 
     protocol = "weir"
     transaction_type = WriteTransaction
 
     def __init__(
-        self, *, endpoint: str | None = None, token: str | None = None, credentials: str | os.PathLike[str] | None = None, **options: Any
+        self,
+        *,
+        endpoint: str | None = None,
+        token: str | None = None,
+        credentials: str | os.PathLike[str] | None = None,
+        version_aware: bool = False,
+        s3_additional_kwargs: dict[str, Any] | None = None,
+        **options: Any,
     ) -> None:
         # Ignoring an option of s3fs, such as `key` or `endpoint_url`, would select another user or cluster.
         if unknown := options.keys() - {"asynchronous", "auto_mkdir", "use_listings_cache", "listings_expiry_time", "max_paths"}:
-            raise TypeError(f"expected the options endpoint, token or credentials, got {', '.join(sorted(unknown))}")
+            known = "endpoint, token, credentials, version_aware or s3_additional_kwargs"
+            raise TypeError(f"expected the options {known}, got {', '.join(sorted(unknown))}")
         super().__init__(**options)
+        self.version_aware, self._default_headers = version_aware, headers_of(s3_additional_kwargs or {}, OBJECT)
         self.client = Client(endpoint, token=token, credentials=credentials)
 
     def __reduce__(self) -> tuple[Any, ...]:
@@ -70,10 +91,19 @@ class WeirFileSystem(AbstractFileSystem):
             return [cls._strip_protocol(one) for one in path]
         return re.sub(r"^(\w+)://", r"\1/", SCHEME.sub("", stringify_path(path))).strip("/")
 
+    def _in_s3(self, path: str) -> S3Object:
+        key = _split(path)[1]
+        return S3Object(self.client, _uri(path).removesuffix("/" + key), key)
+
     # Metadata
 
-    def info(self, path: str, **_: Any) -> Entry:
+    def info(self, path: str, *, refresh: bool = False, version_id: str | None = None) -> Entry:
         path = self._strip_protocol(path)
+        if version_id is None and ((entry := self._look_up(path))["type"] == "directory" or not self.version_aware):
+            return entry
+        return {"name": path} | self._in_s3(path).describe(version_id)
+
+    def _look_up(self, path: str) -> Entry:
         try:
             return _entry(path, self.client.stat(_uri(path)))
         except IsADirectoryError:
@@ -85,8 +115,16 @@ class WeirFileSystem(AbstractFileSystem):
                 raise
         return _entry(path)
 
-    def exists(self, path: str, **_: Any) -> bool:
-        return self._type(path) is not None
+    def metadata(self, path: str, refresh: bool = False, *, version_id: str | None = None) -> dict[str, str]:
+        """The user metadata. As on s3fs, its keys have hyphens in the place of underscores."""
+        stored = self._in_s3(self._strip_protocol(path)).metadata(version_id)
+        return {key.replace("_", "-"): value for key, value in stored.items()}
+
+    def exists(self, path: str, *, refresh: bool = False, version_id: str | None = None) -> bool:
+        return self._type(path, version_id) is not None
+
+    def lexists(self, path: str, **options: Any) -> bool:
+        return self.exists(path, **options)
 
     def isfile(self, path: str) -> bool:
         return self._type(path) == "file"
@@ -94,49 +132,75 @@ class WeirFileSystem(AbstractFileSystem):
     def isdir(self, path: str) -> bool:
         return self._type(path) == "directory"
 
-    def modified(self, path: str) -> datetime:
-        return datetime.fromtimestamp(self.info(path).get("mtime", 0), UTC)
+    def modified(self, path: str, version_id: str | None = None, refresh: bool = False) -> datetime:
+        return datetime.fromtimestamp(self.info(path, version_id=version_id).get("mtime", 0), UTC)
 
-    def _type(self, path: str) -> str | None:
+    def _type(self, path: str, version_id: str | None = None) -> str | None:
         try:
-            return str(self.info(path)["type"])
+            entry = self._look_up(self._strip_protocol(path)) if version_id is None else self.info(path, version_id=version_id)
         except FileNotFoundError:
             return None
+        return str(entry["type"])
+
+    def mkdir(self, path: str, create_parents: bool = True, *, mode: int = 0o777) -> None:
+        """Does nothing, because a directory exists while it holds an object. Path libraries pass pathlib's default `mode`."""
+        if mode != 0o777:
+            raise NotImplementedError(f"{path}: a directory has no permissions of its own, so it cannot get the mode {mode:o}")
 
     # Listings
 
-    def ls(self, path: str, detail: bool = True, **_: Any) -> list[Any]:
+    def ls(self, path: str, detail: bool = True, refresh: bool = False) -> list[Any]:
         path = self._strip_protocol(path)
         entries = [entry for entry in self._below(path, 1) if entry["type"] != "marker"]
-        entries = entries or [entry for entry in [self.info(path)] if entry["type"] == "file"]
+        entries = entries or [entry for entry in [self._look_up(path)] if entry["type"] == "file"]
         return entries if detail else [entry["name"] for entry in entries]
 
-    def find(self, path: str, maxdepth: int | None = None, withdirs: bool = False, detail: bool = False, **_: Any) -> Any:
+    def find(
+        self, path: str, maxdepth: int | None = None, withdirs: bool = False, detail: bool = False, prefix: str = "", refresh: bool = False
+    ) -> Any:
+        """With `prefix`, finds only the paths that begin with `path/prefix`."""
         types = ("file", "directory") if withdirs else ("file",)
-        found = {name: entry for name, entry in self._tree(path, maxdepth).items() if entry["type"] in types}
+        found = {name: entry for name, entry in self._tree(path, maxdepth, prefix).items() if entry["type"] in types}
         return found if detail else list(found)
 
-    def _tree(self, path: str, maxdepth: int | None) -> dict[str, Entry]:
+    def _tree(self, path: str, maxdepth: int | None, prefix: str = "") -> dict[str, Entry]:
         path, entries = self._strip_protocol(path), []
         with contextlib.suppress(FileNotFoundError):
-            entries.append(self.info(path))
+            entries.append(self._look_up(path))
         if entries:
-            entries += self._below(path, maxdepth)
+            entries += self._below(path, maxdepth, prefix)
+        if prefix:
+            entries = [entry for entry in entries if entry["name"].startswith(f"{path}/{prefix}" if path else prefix)]
         # An object takes precedence over a directory of the same name.
         entries.sort(key=lambda entry: (entry["name"], entry["type"] == "file"))
         return {entry["name"]: entry for entry in entries if entry["name"]}
 
     def walk(self, path: str, maxdepth: int | None = None, topdown: bool = True, on_error: Any = None, **options: Any) -> Any:
+        expect_known(options, ("detail", "refresh"))
         return super().walk(path, maxdepth, topdown, on_error or _raise_unless_missing, **options)
 
-    def expand_path(self, path: Any, recursive: bool = False, maxdepth: int | None = None, **_: Any) -> list[str]:
-        return sorted(name for name, entry in self._expand(path, recursive, maxdepth).items() if entry["type"] != "marker")
+    def expand_path(
+        self,
+        path: Any,
+        recursive: bool = False,
+        maxdepth: int | None = None,
+        assume_literal: bool = False,
+        withdirs: bool = True,
+        **options: Any,
+    ) -> list[str]:
+        # fsspec's `cat` and `get` pass all their options here, and then to the call that acts on them.
+        expect_known(options, OPEN_TO_READ | {"start", "end", "plan"})
+        omitted = ("marker",) if withdirs else ("marker", "directory")
+        names = [name for name, entry in self._expand(path, recursive, maxdepth, assume_literal).items() if entry["type"] not in omitted]
+        if path and not names and not withdirs:
+            raise _error(errno.ENOENT, path)
+        return sorted(names)
 
-    def _expand(self, paths: Any, recursive: bool = False, maxdepth: int | None = None) -> dict[str, Entry]:
+    def _expand(self, paths: Any, recursive: bool = False, maxdepth: int | None = None, is_literal: bool = False) -> dict[str, Entry]:
         """The paths that arguments select. An existing path is never a pattern, so `rm("a[1]")` spares `a1`."""
         found: dict[str, Entry] = {}
         for path in map(self._strip_protocol, _each(paths)):
-            if has_magic(path) and (has_magic(_split(path)[0]) or not self.exists(path)):
+            if not is_literal and has_magic(path) and (has_magic(_split(path)[0]) or not self.exists(path)):
                 found |= (matches := self.glob(path, maxdepth=maxdepth, detail=True))
                 for name, entry in matches.items():
                     if recursive and maxdepth != 1 and entry["type"] == "directory":
@@ -147,12 +211,17 @@ class WeirFileSystem(AbstractFileSystem):
             raise _error(errno.ENOENT, paths)
         return found
 
-    def _below(self, path: str, depth: int | None) -> Iterator[Entry]:
-        """The files, directories and markers with content below a path. Without a depth, one listing finds all those of a bucket."""
+    def _below(self, path: str, depth: int | None, prefix: str = "") -> Iterator[Entry]:
+        """The files, directories and markers with content below a path. Without a depth, one listing finds all those of a bucket.
+
+        `prefix` only shortens the listing, so the caller must filter the entries.
+        """
         if depth is not None and depth < 1:
             raise ValueError("maxdepth must be at least 1")
         is_flat, seen = depth is None and bool(PATH.match(path)), {path}
-        for name, info in self._list(path, recursive=is_flat):
+        # The nodes refuse a prefix that ends with `/.` or `/..`.
+        prefix = (prefix if is_flat else prefix.partition("/")[0]).rstrip(".")
+        for name, info in self._list(path, recursive=is_flat, prefix=prefix):
             parent, _, base = name.rpartition("/")
             if base:
                 yield _entry(name, info)
@@ -169,55 +238,73 @@ class WeirFileSystem(AbstractFileSystem):
                     yield from self._below(parent, left)
                 parent = parent.rpartition("/")[0]
 
-    def _list(self, path: str, recursive: bool = True, limit: int = 0) -> Iterator[tuple[str, Info | None]]:
+    def _list(self, path: str, recursive: bool = True, limit: int = 0, prefix: str = "") -> Iterator[tuple[str, Info | None]]:
         """The rows of a listing by their paths. Those of directories and of their markers end with a slash."""
         if not PATH.match(path):
             child = re.compile(re.escape(path and path + "/") + "[^/]+")
             names = {found[0] for uri in self.client.buckets() if (found := child.match(self._strip_protocol(uri)))}
             yield from ((name + "/", None) for name in sorted(names))
             return
-        bucket, token = _split(path)[0], ""
+        bucket, uri, token = _split(path)[0], f"{path.replace('/', '://', 1)}/{prefix}", ""
         while True:
-            page, token = self.client.list_page(path.replace("/", "://", 1) + "/", recursive=recursive, token=token, limit=limit)
+            page, token = self.client.list_page(uri, recursive=recursive, token=token, limit=limit)
             yield from ((f"{bucket}/{info.key}", info) for info in page)
             if not token:
                 return
 
     # Reads
 
-    def cat_file(self, path: str, start: int | None = None, end: int | None = None, **_: Any) -> Any:
-        return self.cat_ranges([path], start, end, on_error="raise")[0]
+    def cat_file(self, path: str, start: int | None = None, end: int | None = None, *, version_id: str | None = None) -> Any:
+        return self.cat_ranges([path], start, end, on_error="raise", version_id=version_id)[0]
 
     def cat(self, path: Any, recursive: bool = False, on_error: str = "raise", **options: Any) -> Any:
         """An outage always raises, because fsspec's mapper would omit those keys, and zarr would take them for chunks of zeros."""
-        found = self._expand(path, recursive, options.get("maxdepth"))
+        expect_known(options, ("maxdepth", "start", "end", "version_id"))
+        found = self._expand(path, recursive, options.pop("maxdepth", None))
         if on_error != "omit":
             _refuse_markers(found)
         paths = [name for name, entry in found.items() if entry["type"] not in ("directory", "marker")]
         if isinstance(path, str | os.PathLike) and paths == [self._strip_protocol(path)]:
             return self.cat_file(paths[0], **options)
-        contents = self.cat_ranges(paths, options.get("start"), options.get("end"), on_error=on_error)
+        contents = self.cat_ranges(paths, options.get("start"), options.get("end"), on_error=on_error, version_id=options.get("version_id"))
         for content in contents:
             if not isinstance(content, bytes | FileNotFoundError | PermissionError | ChangedError):
                 raise content
         return {name: content for name, content in zip(paths, contents, strict=True) if on_error == "return" or isinstance(content, bytes)}
 
     def cat_ranges(
-        self, paths: list[str], starts: Any, ends: Any, max_gap: int | None = None, on_error: str = "return", **_: Any
+        self, paths: list[str], starts: Any, ends: Any, max_gap: None = None, on_error: str = "return", *, version_id: str | None = None
     ) -> list[bytes | OSError]:
         """Reads with one batch for each owner. All ranges of a path come from one version."""
-        uris = [_uri(self._strip_protocol(path)) for path in paths]
-        starts, ends = (bounds if isinstance(bounds, Collection) else [bounds] * len(uris) for bounds in (starts, ends))
-        ranges, counts = list(zip(uris, starts, ends, strict=True)), Counter(uris)
+        if max_gap is not None:
+            raise NotImplementedError("max_gap is not supported: omit it, because the ranges come in batches anyway")
+        starts, ends = (bounds if isinstance(bounds, Collection) else [bounds] * len(paths) for bounds in (starts, ends))
+        ranges = list(zip(map(self._strip_protocol, paths), starts, ends, strict=True))
+        results = self._read_current(ranges) if version_id is None else self._read_version(ranges, version_id)
+        for result in results:
+            if on_error == "raise" and isinstance(result, OSError):
+                raise result
+        return results
+
+    def _read_current(self, ranges: list[Range]) -> list[bytes | OSError]:
+        ranges = [(_uri(path), start, end) for path, start, end in ranges]
+        counts = Counter(uri for uri, _, _ in ranges)
         pinned = {uri for uri, start, end in ranges if counts[uri] > 1 or min(start or 0, end or 0) < 0}
         infos = dict(zip(pinned, _in_parallel(self._try_stat, pinned), strict=True))
         items = [_item(uri, start, end, infos.get(uri)) for uri, start, end in ranges]
         reads = iter(self.client.try_read_many([item for item in items if isinstance(item, Item)]))
         results = [next(reads) if isinstance(item, Item) else item for item in items]
-        for result in results:
-            if on_error == "raise" and isinstance(result, OSError):
-                raise result
         return [result if isinstance(result, OSError) else bytes(result) for result in results]
+
+    def _read_version(self, ranges: list[Range], version_id: str) -> list[bytes | OSError]:
+        def read(part: Range) -> bytes | OSError:
+            source = self._in_s3(part[0])
+            try:
+                return source.read(source.describe(version_id), *part[1:])
+            except (FileNotFoundError, PermissionError, ChangedError) as error:
+                return error
+
+        return _in_parallel(read, ranges)
 
     def _try_stat(self, uri: str) -> Info | OSError:
         try:
@@ -237,7 +324,7 @@ class WeirFileSystem(AbstractFileSystem):
         if "r" in mode:
             return super().open(path, mode, block_size, cache_options, compression, **options)
         codec = get_compression(stringify_path(path), compression)
-        text = {name: options.pop(name) for name in ("encoding", "errors", "newline") if name in options}
+        text = {name: options.pop(name) for name in TEXT if name in options and "b" not in mode}
         file = super().open(path, mode.replace("t", "").replace("b", "") + "b", block_size, **{"autocommit": True} | options)
         try:
             if codec:
@@ -251,22 +338,29 @@ class WeirFileSystem(AbstractFileSystem):
             transaction.join(file)
         return opened
 
-    def _open(
-        self, path: str, mode: str = "rb", block_size: Any = None, autocommit: bool = True, exclusive: bool = False, **options: Any
-    ) -> WeirFile | Writer:
-        path = self._strip_protocol(path)
+    def _open(self, path: str, mode: str = "rb", block_size: Any = None, autocommit: bool = True, **options: Any) -> WeirFile | Writer:
+        path, options = self._strip_protocol(path), without_text(options)
         if mode == "rb":
+            expect_known(options, OPEN_TO_READ - {"compression"} | {"entry"})
             return WeirFile(self, path, block_size=block_size, **options)
         if mode not in ("wb", "xb", "ab"):
             raise NotImplementedError(f"{path}: expected the mode r, w, x or a, got {mode!r}: an object cannot be changed in place")
-        uri, mode = _uri(path), "xb" if exclusive else mode
+        target, mode = self._in_s3(path), "xb" if options.pop("exclusive", False) else mode
+        # The cache of a file serves only reads.
+        options = {name: value for name, value in options.items() if name not in ("cache_options", "cache_type")}
+        headers = self._default_headers | headers_of(options, WRITE)
+        if headers and mode == "ab":
+            raise NotImplementedError(f"{path}: an append takes no options of S3, not even by s3_additional_kwargs: write the whole file")
+        if headers and mode == "xb" and headers.setdefault("if-none-match", "*") != "*":
+            raise ValueError(f"{path}: an exclusive write has the condition IfNoneMatch='*', got {headers['if-none-match']!r}")
         # This only fails early. The write has a precondition too.
-        if mode == "xb" and isinstance(self._try_stat(uri), Info):
+        if mode == "xb" and isinstance(self._try_stat(target.uri), Info):
             raise _error(errno.EEXIST, path)
-        return Writer(self, path, Parts(self.client, uri, mode, block_size if isinstance(block_size, int) else 0), mode, autocommit)
+        parts = Parts(self.client, target, mode, block_size if isinstance(block_size, int) else 0, headers)
+        return Writer(self, path, parts, mode, autocommit)
 
     def pipe_file(self, path: str, value: Any, mode: str = "overwrite", **options: Any) -> None:
-        super().pipe_file(path, value, exclusive=mode == "create", **options)
+        super().pipe_file(path, value, exclusive=_is_exclusive(mode), **options)
 
     def touch(self, path: str, truncate: bool = True, **options: Any) -> None:
         if not truncate:
@@ -276,20 +370,23 @@ class WeirFileSystem(AbstractFileSystem):
     # Copies and deletions. With a `plan`, fsspec only pairs sources with destinations, which are checked before any write.
 
     def put_file(self, lpath: Any, rpath: str, *more: Any, mode: str = "overwrite", plan: list[Any] | None = None, **options: Any) -> None:
+        expect_known(options, OPEN_TO_WRITE | {"callback"})
         if plan is None:
-            super().put_file(lpath, rpath, *more, exclusive=mode == "create", **options)
+            super().put_file(lpath, rpath, *more, exclusive=_is_exclusive(mode), **options)
         else:
             plan.append((lpath, self._strip_protocol(rpath)))
 
     def put(
         self, lpath: Any, rpath: Any, recursive: bool = False, callback: Any = DEFAULT_CALLBACK, maxdepth: int | None = None, **options: Any
     ) -> None:
+        expect_known(options, OPEN_TO_WRITE | {"mode"})
         plan: list[tuple[str, str]] = []
         super().put(lpath, rpath, recursive, maxdepth=maxdepth, plan=plan)
         _refuse_clashes(plan, os.path.isfile)
         super().put(*_unzip(plan), callback=callback, **options)
 
     def get_file(self, rpath: str, lpath: Any = None, *more: Any, plan: list[Any] | None = None, **options: Any) -> None:
+        expect_known(options, OPEN_TO_READ | {"callback", "outfile"})
         if plan is not None:
             plan.append((self._strip_protocol(rpath), lpath))
         else:
@@ -298,6 +395,7 @@ class WeirFileSystem(AbstractFileSystem):
     def get(
         self, rpath: Any, lpath: Any, recursive: bool = False, callback: Any = DEFAULT_CALLBACK, maxdepth: int | None = None, **options: Any
     ) -> None:
+        expect_known(options, OPEN_TO_READ)
         plan: list[tuple[str, Any]] = []
         super().get(rpath, lpath, recursive, maxdepth=maxdepth, plan=plan)
         if recursive:
@@ -317,17 +415,18 @@ class WeirFileSystem(AbstractFileSystem):
         if transaction := self._running_transaction():
             transaction.expect_independent(call, (self._strip_protocol(path) for paths in arguments for path in _each(paths)))
 
-    def cp_file(self, path1: str, path2: str, plan: list[Any] | None = None, **_: Any) -> None:
-        pair = self._strip_protocol(path1), self._strip_protocol(path2)
+    def cp_file(self, path1: str, path2: str, plan: list[Any] | None = None, **options: Any) -> None:
+        pair, headers = (self._strip_protocol(path1), self._strip_protocol(path2)), headers_of_copy(options)
         if plan is None:
             self._expect_independent("cp", pair)
-            self._copy_pair(pair)
+            self._copy_pair(pair, headers)
         else:
             plan.append(pair)
 
     def copy(
-        self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, on_error: str | None = None, **_: Any
+        self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, on_error: str | None = None, **options: Any
     ) -> None:
+        headers_of_copy(options)
         self._expect_independent("cp", path1)
         plan: list[tuple[str, str]] = []
         super().copy(path1, path2, recursive, maxdepth, plan=plan)
@@ -337,10 +436,11 @@ class WeirFileSystem(AbstractFileSystem):
             found = self._expand(path1, recursive, maxdepth)
             _refuse_markers(found, copied={source + "/" for source, _ in plan if found.get(source) == _entry(source)})
         # By default, fsspec's recursive copy would ignore even a missing destination bucket.
-        super().copy(*_unzip(plan), on_error=on_error or "raise")
+        super().copy(*_unzip(plan), on_error=on_error or "raise", **options)
 
-    def mv(self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, **_: Any) -> None:
+    def mv(self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, **options: Any) -> None:
         """Deletes exactly the versions that it has copied, and only after all copies have succeeded."""
+        headers = headers_of_copy(options)
         self._expect_independent("mv", path1)
         if self._strip_protocol(path1) == self._strip_protocol(path2):
             return
@@ -359,13 +459,16 @@ class WeirFileSystem(AbstractFileSystem):
         plan = [(source, destination) for source, destination in plan if identity(source) != identity(destination)]
         if len({identity(path) for pair in plan for path in pair}) < 2 * len(plan):
             raise OSError(errno.EINVAL, "the move would overwrite one of its own files", path1)
-        etags = dict(filter(None, _in_parallel(self._copy_pair, plan)))
+        etags = dict(filter(None, _in_parallel(lambda pair: self._copy_pair(pair, headers), plan)))
         _in_parallel(lambda uri: self.client.delete(uri, etag=etags[uri]), etags)
 
-    def _copy_pair(self, pair: tuple[str, str]) -> tuple[str, str] | None:
+    def _copy_pair(self, pair: tuple[str, str], headers: dict[str, str]) -> tuple[str, str] | None:
         """Copies an object, or the marker of a directory if it has one. Returns the URI and the ETag of what it has copied."""
+        headers = self._default_headers | headers
         for source, destination in pair, (pair[0] + "/", pair[1] + "/"):
             try:
+                if headers:
+                    return _uri(source), self._in_s3(source).copy_to(self._in_s3(destination), headers)
                 return _uri(source), self.client.copy(_uri(source), _uri(destination))
             except (FileNotFoundError, IsADirectoryError, PermissionError):
                 if source == pair[0] and not self.isdir(source):
@@ -412,21 +515,39 @@ class WeirFileSystem(AbstractFileSystem):
 
 
 class WeirFile(AbstractBufferedFile):
-    """Reads the version that was current at `open`, also after pickling. Once that is replaced, reads raise `ChangedError`."""
+    """Reads the version that was current at `open`, also after pickling. Once that is replaced, reads raise `ChangedError`.
 
-    def __init__(self, fs: WeirFileSystem, path: str, size: int | None = None, entry: Entry | None = None, **options: Any) -> None:
-        self._uri = _uri(path)
+    With a `version_id`, or in a version-aware file system, it reads through the S3 API, where a replaced version can remain.
+    """
+
+    def __init__(
+        self,
+        fs: WeirFileSystem,
+        path: str,
+        size: int | None = None,
+        version_id: str | None = None,
+        entry: Entry | None = None,
+        **options: Any,
+    ) -> None:
+        self._uri, self._in_s3 = _uri(path), fs._in_s3(path)
+        if not entry and (version_id is not None or fs.version_aware):
+            entry = {"name": path} | self._in_s3.describe(version_id)
         self.details = entry or _entry(path, fs.client.stat(self._uri))
+        self.version_id = self.details.get("VersionId")
+        if size not in (None, self.details["size"]):
+            raise ChangedError(errno.ESTALE, f"expected {size} bytes, but the object has {self.details['size']}", self._uri)
         # fsspec pickles the options that it does not know.
         super().__init__(fs, path, entry=self.details, **options)
 
     def _fetch_range(self, start: int, end: int) -> bytes:
+        if "version" not in self.details:
+            return self._in_s3.read(self.details, start, end)
         return bytes(self.fs.client.read(Item(self._uri, start=start, end=end, version=self.details["version"])))
 
     def readinto(self, buffer: Any) -> int:
         view = memoryview(buffer)
         size: int = min(view.nbytes, self.size - self.tell())
-        if self.closed or size <= self.blocksize:
+        if self.closed or size <= self.blocksize or "version" not in self.details:
             return int(super().readinto(buffer))
         self.fs.client.read_into(self._uri, view.cast("B")[:size], offset=self.tell(), version=self.details["version"])
         self.seek(size, os.SEEK_CUR)
@@ -461,7 +582,14 @@ def _uri(path: str) -> str:
 def _entry(path: str, info: Info | None = None) -> Entry:
     if info is None:
         return {"name": path, "type": "directory", "size": 0}
-    return {"name": path, "type": "file", "size": info.size, "mtime": info.modified_ns / 1e9, "version": info.version}
+    entry = {"name": path, "type": "file", "size": info.size, "mtime": info.modified_ns / 1e9, "version": info.version}
+    return entry | {"ETag": f'"{info.etag}"'} if info.etag else entry
+
+
+def _is_exclusive(mode: str) -> bool:
+    if mode not in ("create", "overwrite"):
+        raise ValueError(f"expected the mode 'create' or 'overwrite', got {mode!r}")
+    return mode == "create"
 
 
 def _item(uri: str, start: int | None, end: int | None, info: Info | OSError | None) -> Item | OSError:
