@@ -227,6 +227,6 @@ def test_a_mount_follows_the_file_of_its_token(team, provider, tmp_path):
 ], ids=lambda value: str(value)[:40])
 def test_a_provider_that_cannot_work_is_refused(tmp_path, change, words):
     entry = {"issuer": "https://127.0.0.1:1", "audiences": ["weir"], "users": [{"is": "a", "user": "ann"}]} | change
-    node = Node(tmp_path, auth={"providers": [entry], "issuers": ["https://127.0.0.1:2"]})
+    node = Node(tmp_path, auth={"providers": [entry], "issuers": ["https://127.0.0.1:2"], "audiences": ["weir"]})
     done = subprocess.run([*node.command(), "--check"], capture_output=True, text=True)
     assert done.returncode == 1 and words in done.stderr, done

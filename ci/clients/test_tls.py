@@ -269,7 +269,7 @@ class Issuer(http.server.ThreadingHTTPServer):
         return Handler
 
     def token(self, **more):
-        claims = {"iss": self.url, "sub": "ann", "exp": int(time.time()) + 600, "admin": True, **more}
+        claims = {"iss": self.url, "sub": "ann", "aud": "weir", "exp": int(time.time()) + 600, "admin": True, **more}
         parts = [{"alg": "RS256", "typ": "JWT", "kid": self.key}, claims]
         text = ".".join(encoded(json.dumps(part).encode()) for part in parts)
         return text + "." + encoded(self.openssl("dgst", "-sha256", "-sign", f"{self.key}.rsa", text=text.encode()))
@@ -281,7 +281,7 @@ def encoded(data):
 
 def test_tokens_of_an_issuer(start, authority):
     issuer = Issuer(authority)
-    auth = {"tokens": True, "issuers": [issuer.url], "issuer_ca": authority / "ca.pem", "open": ["health"]}
+    auth = {"tokens": True, "issuers": [issuer.url], "issuer_ca": authority / "ca.pem", "audiences": ["weir"], "open": ["health"]}
     node = start("issuer", authority=authority, auth=auth)
 
     def status(token):
@@ -291,6 +291,7 @@ def test_tokens_of_an_issuer(start, authority):
         first = issuer.token()
         assert status(first) == 200
         assert status(issuer.token(iss=issuer.url + "/")) == 401
+        assert status(issuer.token(aud="another application")) == 401
         assert status(issuer.token(exp=int(time.time()) - 1)) == 401
         assert once(node.port, "GET", "/v1/buckets").status == 401
         sdk = pytest.importorskip("aistore")

@@ -16,11 +16,6 @@ const MARK: &[u8] = b"\xef\xbb\xbf";
 /// The directory under which the documentation's examples put the disks. A start creates it if it is missing.
 const DISKS: &str = "/disks";
 
-/// The warning for a node that accepts tokens of other issuers, whichever service they are meant for.
-const NO_AUDIENCES: &str = "auth.audiences is not set: a token that an issuer made for another application is accepted \
-                            too, with the permissions that it names or those of the user in its `sub`. Set it to the `aud` of \
-                            tokens for this cluster";
-
 /// Makes the checks of a start without starting: it creates nothing and takes no address. Returns a sentence
 /// for each setting that is allowed but probably a mistake.
 pub fn check(config: &NodeConfig) -> Result<Vec<String>, NodeError> {
@@ -48,11 +43,7 @@ pub(crate) fn before_start(config: &NodeConfig) -> Result<Vec<String>, NodeError
     if let Some(tls) = &config.tls {
         doubts.extend(certificates::check(tls, &config.public_host())?);
     }
-    let needs_audiences =
-        !config.auth.issuers.is_empty() || !config.auth.token_public_key.as_os_str().is_empty();
-    if issuers::configured(config)?.is_some() && needs_audiences && config.auth.audiences.is_empty() {
-        doubts.push(NO_AUDIENCES.into());
-    }
+    issuers::configured(config)?;
     let registry = Registry::read_for(config)?;
     overlap::check(config, &registry)?;
     for path in config.mountpaths.iter().filter(|path| !registry.knows(path)) {
@@ -188,16 +179,18 @@ mod tests {
     }
 
     #[test]
-    fn issuers_without_audiences_are_told() {
+    fn an_issuer_needs_its_audiences() {
         let home = tempfile::tempdir().unwrap();
-        let mut config = config(&home.path().join("node"), &home.path().join("mp1"));
-        let is_told =
-            |config: &NodeConfig| before_start(config).unwrap().iter().any(|doubt| doubt == NO_AUDIENCES);
-        assert!(!is_told(&config));
-        config.auth.issuers = vec!["https://127.0.0.1:1".into()];
-        assert!(is_told(&config));
-        config.auth.audiences = vec!["weir".into()];
-        assert!(!is_told(&config));
+        let key = concat!(env!("CARGO_MANIFEST_DIR"), "/../../net/auth/tests/keys/issuer.pub");
+        for issuer in ["issuers = ['https://127.0.0.1:1']".to_owned(), format!("token_public_key = {key:?}")]
+        {
+            let mut config = config(&home.path().join("node"), &home.path().join("mp1"));
+            config.auth = toml::from_str(&issuer).unwrap();
+            let refusal = before_start(&config).unwrap_err().to_string();
+            assert!(refusal.contains("auth.audiences"), "{refusal}");
+            config.auth.audiences = vec!["weir".into()];
+            before_start(&config).unwrap();
+        }
     }
 
     #[test]

@@ -25,7 +25,7 @@ pub struct AuthConfig {
     /// PEM file with the authorities that sign the certificates of the issuers. Without it, the node trusts
     /// the host's authorities.
     pub issuer_ca: PathBuf,
-    /// If set, tokens of other issuers must have one of these values as `aud`.
+    /// Tokens of `issuers` and `token_public_key` must have one of these values as `aud`. Both need it.
     pub audiences: Vec<String>,
     /// Identity providers, whose tokens stand for users by stated mappings.
     pub providers: Vec<ProviderConfig>,
@@ -153,6 +153,15 @@ impl AuthConfig {
         }
         if let Some(got) = providers::fault(&self.providers, &self.issuers) {
             return bad("auth.providers", got);
+        }
+        let has_issuer = !self.issuers.is_empty() || !self.token_public_key.as_os_str().is_empty();
+        if has_issuer && self.audiences.is_empty() {
+            return bad(
+                "auth.audiences",
+                "nothing; with issuers or token_public_key, expected the `aud` of tokens for this cluster: otherwise \
+                 the tokens of every other application would count here. AIStore's AuthN uses the cluster's ID"
+                    .into(),
+            );
         }
         self.networks().map(drop)
     }
