@@ -1,8 +1,9 @@
-"""A node with access keys: every route of the listener needs a credential, and only the right one is taken."""
+"""A node with access keys takes only the right credential on every route. A node without any serves only its own user."""
 
 import datetime
 import hashlib
 import hmac
+import os
 import subprocess
 import urllib.error
 import urllib.request
@@ -10,6 +11,7 @@ import urllib.request
 import pytest
 from harness import data
 from harness.node import Node, binary
+from harness.runs import curl_as_nobody
 from harness.wire import Wire, once
 
 boto3 = pytest.importorskip("boto3")
@@ -213,3 +215,31 @@ def test_off_loopback_without_a_credential_is_refused(tmp_path):
     done = subprocess.run([binary(), "serve", "--config", str(node.config), "--listen", f"0.0.0.0:{node.port}"],
                           capture_output=True, text=True, timeout=30)
     assert done.returncode != 0 and "credential" in done.stderr
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_a_node_without_credentials_refuses_other_users(start):
+    node = start("private", mountpaths=1, auth={"open": ["health"]})
+    assert [once(node.port, "PUT", target, body).status for target, body in [("/own", b""), ("/own/o", b"x")]] == [200, 200]
+    # The repeated read takes the fast path.
+    assert [once(node.port, "GET", "/own/o").body for _ in range(3)] == [b"x"] * 3
+    for target, *words in [["/own/o"], ["/own/o", "-XDELETE"], ["/own", "-Fkey=o", "-Ffile=y"], ["/v1/objects/own/o"], ["/metrics"],
+                           ["/v1/users/guest", "-d{}"], ["/v1/hf/api/models/a/b"]]:
+        status, body = curl_as_nobody(node.url + target, *words)
+        assert status == 403 and b"trusted_networks" in body, (target, body)
+    assert curl_as_nobody(f"{node.url}/v1/health")[0] == 200
+    assert once(node.port, "GET", "/own/o").body == b"x"
+
+
+def test_a_member_without_auth_refuses_all_clients(assemble):
+    cluster = assemble("mixed", targets=1, mountpaths=1, shards=1, tokens=True, token_key="known to every node of it")
+    gateway, target = cluster.nodes
+    target.stop()
+    target.config.write_text(target.config.read_text().partition("[auth]")[0])
+    target.start()
+    refusal = once(target.port, "GET", "/v1/buckets")
+    assert refusal.status == 403 and b"copy [auth]" in refusal.body and "refusing all clients" in target.log()
+    # It still stores the objects of the cluster's clients.
+    bearer = [("Authorization", f"Bearer {gateway.token()}")]
+    for path, body in [("/kept", b""), ("/kept/o", b"x")]:
+        assert once(gateway.port, "PUT", path, body, headers=bearer).status == 200

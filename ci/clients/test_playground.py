@@ -11,6 +11,7 @@ import pytest
 from harness import data
 from harness.node import Node, binary
 from harness.ports import free_port
+from harness.runs import curl_as_nobody
 from harness.wire import once
 
 
@@ -93,6 +94,24 @@ def test_playground_with_an_origin(tmp_path, origin, monkeypatch):
             assert once(p.port, "GET", "/dataset/one").body == data.content("one", 3 * data.MIB)
     finally:
         assert p.interrupt() == 0
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+@pytest.mark.parametrize("layout", [[], ["--targets", "1"]], ids=["node", "cluster"])
+def test_other_users_need_share(tmp_path, origin, monkeypatch, layout):
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", "any")
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "anything")
+    origin.make("private", "one", 10)
+    port = free_port(6)
+    for flags, status in [([], 403), (["--share"], 200), ([], 403)]:
+        (tmp_path / "out.txt").write_text("")
+        p = Playground(tmp_path, "--origin", origin.url, *layout, *flags, port=port)
+        try:
+            p.said("Ctrl-C")
+            for target in "private/one", "v1/objects/private/one?provider=aws":
+                assert curl_as_nobody(f"http://127.0.0.1:{port}/{target}")[0] == status
+        finally:
+            assert p.interrupt() == 0
 
 
 def test_a_users_own_origin_is_never_marked_immutable(tmp_path, origin, monkeypatch):

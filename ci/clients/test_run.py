@@ -246,7 +246,7 @@ def test_another_user_is_refused(env):
         for target in "data/a", "data?list-type=2", "v1/health", "metrics":
             for address in url, url.replace("127.0.0.1", "[::ffff:127.0.0.1]"):
                 done = subprocess.run([*runs.AS_NOBODY, "curl", "-s", "-w", "%{http_code}", f"{address}/{target}"], capture_output=True)
-                assert done.stdout == b"000"
+                assert done.stdout.endswith(b"403") and b"only the user" in done.stdout
         assert read(client, "a")
 
 

@@ -85,6 +85,12 @@ def waits(text):
     return {line["uri"]: (int(line["hits"]), line["remedy"] or line["changed"]) for line in lines}
 
 
+def curl_as_nobody(*words):
+    """The status and the body of a request by another user. It needs root."""
+    output = subprocess.run([*AS_NOBODY, "curl", "-s", "-L", "--noproxy", "*", "-w", "%{http_code}", *words], capture_output=True).stdout
+    return int(output[-3:]), output[:-3]
+
+
 def messages(errors):
     """Weir's lines other than its report."""
     lines = [line for line in errors.splitlines() if line.startswith("weir: ") and not line.startswith(UNUSED)]

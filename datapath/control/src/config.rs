@@ -7,7 +7,7 @@ use std::sync::Arc;
 use weir_agreement::{
     AllowedGaps, MemberConfig, Network, OwnKeys, Published, RecoveryError, Restored, Saved,
 };
-use weir_auth::{Gate, IntraTls, NodeKey, Opener, PeerKey, PeerTls, PublicKey, SharedDirectory};
+use weir_auth::{AuthParity, Gate, IntraTls, NodeKey, Opener, PeerKey, PeerTls, PublicKey, SharedDirectory};
 use weir_cache::Cache;
 use weir_cluster::Me;
 use weir_s3::S3Config;
@@ -117,6 +117,8 @@ pub struct PeersConfig {
     pub key: PeerKey,
     /// The key of this process, and whether it encrypts. `None` if it neither opens nor accepts encrypted connections.
     pub tls: Option<(NodeKey, IntraTls)>,
+    /// Whether this process requires credentials of its clients, and whether its peers differ in that.
+    pub parity: AuthParity,
 }
 
 impl PeersConfig {

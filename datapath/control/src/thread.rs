@@ -184,7 +184,8 @@ async fn begin_company(
     let listener = peers::listen(peers_config.listen).await?;
     raft.guard_state(backend);
     let tls = peers_config.published_tls(raft.published());
-    tokio::spawn(peers::serve(listener, verifier, tls, hub.clone(), link.clone(), workers.clone()));
+    let has_auth = peers_config.parity.is_on();
+    tokio::spawn(peers::serve(listener, verifier, tls, has_auth, hub.clone(), link.clone(), workers.clone()));
     // A cluster that never encrypts writes no keys to its log, so versions without support for keys can read the log.
     let own = peers_config.tls.as_ref().filter(|(_, mode)| *mode != IntraTls::Off);
     tokio::spawn(raft.clone().publish_key_forever(own.map(|(key, _)| key.public())));

@@ -120,7 +120,7 @@ pub struct NodeConfig {
     pub http_proxy: bool,
     /// Certificate and rules of the public listener. Without it, the listener speaks plain HTTP.
     pub tls: Option<TlsConfig>,
-    /// Credentials. Without any, the node accepts anonymous requests, and only on loopback.
+    /// Credentials. Without any, the node serves only its own user and root, on loopback.
     pub auth: AuthConfig,
     /// The clients of the S3 and hub APIs that may be redirected.
     pub redirect: weir_auth::Redirects,

@@ -22,7 +22,7 @@ const MEMORY_MAX: u64 = 4 << 30;
 const COUNT_PAUSE_MIN: Duration = Duration::from_secs(1);
 const COUNT_PAUSE_FACTOR: u32 = 50;
 
-/// Makes a node the cache of one job. It admits only the user who runs it, and takes a disk that an earlier job has used.
+/// Makes a node the cache of one job. It takes a disk that an earlier job has used.
 #[derive(Clone, Copy, Debug)]
 pub struct JobCache {
     /// The most space that it takes on its disk.

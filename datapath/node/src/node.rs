@@ -10,6 +10,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use weir_agreement::{Command, ControlError, MemberConfig};
+use weir_auth::AuthParity;
 use weir_cluster::{CacheChange, DefaultTtl, NetInfo, NodeId};
 use weir_control::{Control, ControlConfig, ControlHandle, PeersConfig};
 use weir_disks::{Admission, Walkers};
@@ -217,6 +218,7 @@ impl Node {
         starting.iter().try_for_each(StartingShard::until_it_listens)?;
         let gate = issuers::widen(keys::gate(&config, &identity, &users)?, &config, issuers.as_ref())?;
         let gate = gate.with_proxies(config.auth.trusted_proxies.clone());
+        let gate = gate.with_parity(peers.as_ref().map(|peers| peers.parity.clone()).unwrap_or_default());
         let gate = gate.hiding_other_nodes(config.job.is_some() && config.intra_control.is_some());
         control_config.gate = gate.clone();
         control_config.fingerprints = crate::fingerprints::of(&config)?;
@@ -224,7 +226,7 @@ impl Node {
         closed.heed(control.views(), control.lease(), disks.clone());
         walker.port.state().views().heed(control.views(), control.lease());
         walker.port.state().connect(Arc::new(ReplicaPort::new(senders.clone())));
-        let (views, listen) = (control.views(), config.listen);
+        let views = control.views();
         let mapped_key = move |id: &str| views.load().smap.key_of(id);
         let shared = Arc::new(Shared {
             sizes: plan.sizes,
@@ -267,9 +269,7 @@ impl Node {
             s3_domain: config.s3_domain.clone(),
             promote,
             etl: transformers.clone(),
-            admits: config
-                .job
-                .map(|_| Box::new(move |client| socket_owner::is_own(client, listen)) as Box<_>),
+            is_own_user: socket_owner::is_own_or_root,
             spare: Default::default(),
         });
         let node = Self {
@@ -488,7 +488,8 @@ pub(crate) fn control_config(config: &NodeConfig) -> Result<ControlConfig, NodeE
         None => None,
         Some(listen) => {
             let tls = Some((keys::node_key(config)?, config.intra_tls));
-            Some(PeersConfig { listen, seeds: config.seeds.clone(), key: keys::peer_key(config)?, tls })
+            let (key, parity) = (keys::peer_key(config)?, AuthParity::new(config.has_credentials()));
+            Some(PeersConfig { listen, seeds: config.seeds.clone(), key, tls, parity })
         }
     };
     let member = MemberConfig {

@@ -1,9 +1,10 @@
 //! Finds the user at the other end of a TCP connection on loopback.
 
-use std::fs;
-use std::net::{SocketAddr, SocketAddrV4};
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsRawFd as _;
+use std::{fs, io};
 
+use nix::errno::Errno;
 use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, send, socket};
 use nix::unistd::geteuid;
 
@@ -11,29 +12,45 @@ const SOCK_DIAG_BY_FAMILY: u16 = 20;
 
 /// Whether this process's user has the socket that connects `client` to `server`. False if that cannot be told.
 pub fn is_own(client: SocketAddr, server: SocketAddr) -> bool {
-    let (SocketAddr::V4(client), SocketAddr::V4(server)) = (client, server) else { return false };
-    let owner = by_netlink(client, server).or_else(|| by_table(client, server));
+    owner(client, server).is_ok_and(|user| user == Some(geteuid().as_raw()))
+}
+
+/// Like [`is_own`], but root counts too. Fails if the process has no file descriptor left to ask with.
+pub(crate) fn is_own_or_root(client: SocketAddr, server: SocketAddr) -> io::Result<bool> {
+    Ok(owner(client, server)?.is_some_and(|user| user == 0 || user == geteuid().as_raw()))
+}
+
+fn owner(client: SocketAddr, server: SocketAddr) -> io::Result<Option<u32>> {
+    let [client, server] = [client, server].map(|end| SocketAddr::new(end.ip().to_canonical(), end.port()));
+    let found = match by_netlink(client, server) {
+        None => by_table(client, server)?,
+        found => found,
+    };
     // A socket that its process has closed has no inode, and seems to belong to root.
-    owner.is_some_and(|(user, inode)| inode != 0 && user == geteuid().as_raw())
+    Ok(found.and_then(|(user, inode)| (inode != 0).then_some(user)))
 }
 
 /// The socket's user and inode, from one lookup: see sock_diag(7).
-fn by_netlink(client: SocketAddrV4, server: SocketAddrV4) -> Option<(u32, u64)> {
+fn by_netlink(client: SocketAddr, server: SocketAddr) -> Option<(u32, u64)> {
     let ports = [client.port().to_be_bytes(), server.port().to_be_bytes()].concat();
+    let family = if client.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
+    let [from, to] = [client, server].map(|end| {
+        let mut field = octets(end.ip());
+        field.resize(16, 0);
+        field
+    });
     let request = [
         // The header: the length, the type, NLM_F_REQUEST, and no sequence number or port.
         &72u32.to_ne_bytes()[..],
         &SOCK_DIAG_BY_FAMILY.to_ne_bytes(),
         &1u16.to_ne_bytes(),
         &[0; 8],
-        // AF_INET, IPPROTO_TCP, no extensions, and all states.
-        &[2, 6, 0, 0],
+        // IPPROTO_TCP, no extensions, and all states.
+        &[family as u8, 6, 0, 0],
         &[0xff; 4],
         &ports,
-        &client.ip().octets(),
-        &[0; 12],
-        &server.ip().octets(),
-        &[0; 12],
+        &from,
+        &to,
         // Any interface, and no cookie.
         &[0; 4],
         &[0xff; 8],
@@ -50,41 +67,76 @@ fn by_netlink(client: SocketAddrV4, server: SocketAddrV4) -> Option<(u32, u64)> 
     Some((number(80)?, number(84)?.into()))
 }
 
-/// The same from the table of all sockets, for kernels and sandboxes without sock_diag. It takes milliseconds.
-fn by_table(client: SocketAddrV4, server: SocketAddrV4) -> Option<(u32, u64)> {
-    let mapped = format!("{:016X}{:08X}", 0, u32::from_ne_bytes([0, 0, 0xff, 0xff]));
-    [("/proc/net/tcp", ""), ("/proc/net/tcp6", &mapped)].into_iter().find_map(|(table, prefix)| {
-        let [from, to] = [client, server]
-            .map(|end| format!("{prefix}{:08X}:{:04X}", u32::from_ne_bytes(end.ip().octets()), end.port()));
-        fs::read_to_string(table).ok()?.lines().find_map(|line| {
-            match Vec::from_iter(line.split_whitespace())[..] {
-                [_, local, remote, _, _, _, _, user, _, inode, ..] if local == from && remote == to => {
-                    user.parse().ok().zip(inode.parse().ok())
-                }
-                _ => None,
+/// The same from the tables of all sockets, for kernels and sandboxes without sock_diag. It takes milliseconds.
+fn by_table(client: SocketAddr, server: SocketAddr) -> io::Result<Option<(u32, u64)>> {
+    // An IPv6 socket may connect to an IPv4 address.
+    let mapped = |end: SocketAddr| match end {
+        SocketAddr::V4(end) => SocketAddr::from((end.ip().to_ipv6_mapped(), end.port())),
+        SocketAddr::V6(_) => end,
+    };
+    for (table, ends) in [("tcp", [client, server]), ("tcp6", [client, server].map(mapped))] {
+        let text = match fs::read_to_string(format!("/proc/self/net/{table}")) {
+            Err(error) if is_shortage(&error) => return Err(error),
+            read => read.unwrap_or_default(),
+        };
+        let [from, to] = ends.map(as_in_table);
+        let found = text.lines().find_map(|line| match Vec::from_iter(line.split_whitespace())[..] {
+            [_, local, remote, _, _, _, _, user, _, inode, ..] if local == from && remote == to => {
+                user.parse().ok().zip(inode.parse().ok())
             }
-        })
-    })
+            _ => None,
+        });
+        if found.is_some() {
+            return Ok(found);
+        }
+    }
+    Ok(None)
+}
+
+fn is_shortage(error: &io::Error) -> bool {
+    matches!(error.raw_os_error().map(Errno::from_raw), Some(Errno::EMFILE | Errno::ENFILE))
+}
+
+fn as_in_table(end: SocketAddr) -> String {
+    let octets = octets(end.ip());
+    let words = octets.as_chunks().0.iter().map(|word| format!("{:08X}", u32::from_ne_bytes(*word)));
+    format!("{}:{:04X}", String::from_iter(words), end.port())
+}
+
+fn octets(address: IpAddr) -> Vec<u8> {
+    match address {
+        IpAddr::V4(address) => address.octets().into(),
+        IpAddr::V6(address) => address.octets().into(),
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::net::{TcpListener, TcpStream};
+    use std::net::{Shutdown, TcpListener, TcpStream};
 
     use super::*;
 
     #[test]
     fn only_an_open_socket_of_this_user_is_its_own() {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let server = listener.local_addr().unwrap();
-        let (client, (_accepted, from)) = (TcpStream::connect(server).unwrap(), listener.accept().unwrap());
-        let (SocketAddr::V4(from_v4), SocketAddr::V4(server_v4)) = (from, server) else { panic!() };
-        let found = by_table(from_v4, server_v4).unwrap();
-        assert!(by_netlink(from_v4, server_v4).is_none_or(|other| other == found));
-        assert!(is_own(from, server));
-        // The listener's port has no connection to this address.
-        assert!(!is_own(server, "127.0.0.1:1".parse().unwrap()));
-        drop(client);
-        assert!(!is_own(from, server));
+        for (listen, connect) in
+            [("127.0.0.1", "127.0.0.1"), ("127.0.0.2", "::ffff:127.0.0.2"), ("::1", "::1")]
+        {
+            // The host may have no IPv6.
+            if connect.contains(':') && TcpListener::bind("[::1]:0").is_err() {
+                continue;
+            }
+            let listener = TcpListener::bind((listen, 0)).unwrap();
+            let server = listener.local_addr().unwrap();
+            let client = TcpStream::connect((connect, server.port())).unwrap();
+            let (_accepted, from) = listener.accept().unwrap();
+            let found = by_table(from, server).unwrap().unwrap();
+            assert!(by_netlink(from, server).is_none_or(|other| other == found), "{connect}");
+            client.shutdown(Shutdown::Write).unwrap();
+            assert!(is_own(from, server) && is_own_or_root(from, server).unwrap(), "{connect}");
+            // The listener's port has no connection to this address.
+            assert!(!is_own(server, SocketAddr::new(server.ip(), 1)), "{connect}");
+            drop(client);
+            assert!(!is_own(from, server) && !is_own_or_root(from, server).unwrap(), "{connect}");
+        }
     }
 }

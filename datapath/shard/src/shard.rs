@@ -228,8 +228,9 @@ pub struct Shared {
     pub promote: PromoteDirs,
     /// The transformers of this node.
     pub etl: Transformers,
-    /// Decides by a client's address whether its connection is accepted.
-    pub admits: Option<Box<dyn Fn(SocketAddr) -> bool + Send + Sync>>,
+    /// Whether the node's own user or root has the socket that connects a client's address to the node's. It fails if
+    /// the process has no file descriptor left.
+    pub is_own_user: fn(SocketAddr, SocketAddr) -> std::io::Result<bool>,
     /// The node that takes the clients' requests while the cluster has no quorum, if any.
     pub spare: crate::Spare,
 }

@@ -140,6 +140,18 @@ pub enum Denied {
     /// An anonymous request from another host.
     #[error("without credentials, only requests from this host are served")]
     NotLoopback,
+    /// An anonymous request from another user of this host, or from a socket whose user is unknown.
+    #[error(
+        "without authentication, a node serves only the user who runs it, and root. Connect as that user, or share the \
+         node with auth.trusted_networks or `weir playground --share`"
+    )]
+    OtherUser,
+    /// A request to a node without credentials whose cluster requires them.
+    #[error(
+        "the cluster requires authentication, but this node has no [auth] section: copy [auth] and token.key from \
+         another node, and restart this one"
+    )]
+    NodeWithoutAuth,
     /// An anonymous request that a browser sent for another site.
     #[error("without credentials, requests made by other web sites are not served")]
     CrossSite,
@@ -226,6 +238,8 @@ impl Denied {
             | Self::Expired
             | Self::Unsigned
             | Self::NotLoopback
+            | Self::OtherUser
+            | Self::NodeWithoutAuth
             | Self::CrossSite
             | Self::ForeignHost
             | Self::Peer
@@ -291,6 +305,8 @@ impl Denied {
             | Self::AliasBySession
             | Self::Unmapped(_)
             | Self::NotLoopback
+            | Self::OtherUser
+            | Self::NodeWithoutAuth
             | Self::CrossSite
             | Self::ForeignHost
             | Self::Ticket

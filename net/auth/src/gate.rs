@@ -19,10 +19,10 @@ use crate::rights::{Rights, Ruled};
 use crate::session::is_session_token;
 use crate::sigv4::{self, AccessKeys, Service};
 use crate::token::{Signed, Verified, Verifier, issue_token};
-use crate::trusted::Exempt;
+use crate::trusted::{Exempt, admit_open};
 use crate::{
-    AuthError, BodyRule, Denied, Directory, Grant, LoginClient, OpenRoute, Secret, SharedDirectory, Source,
-    TokenIssuers, TrustedNetwork, TrustedProxies, token_digest, version2,
+    AuthError, AuthParity, BodyRule, Denied, Directory, Grant, LoginClient, OpenRoute, Secret,
+    SharedDirectory, Source, TokenIssuers, TrustedNetwork, TrustedProxies, token_digest, version2,
 };
 
 /// The credentials that a gate accepts.
@@ -57,10 +57,18 @@ pub struct Gate {
 #[derive(Clone)]
 #[expect(clippy::large_enum_variant, reason = "each shard has one gate")]
 enum Kind {
-    /// Admits requests without a credential. The list has the host names that it serves besides those of
-    /// loopback.
-    Anonymous(Arc<[String]>),
+    Anonymous(Anonymous),
     Checked(Checked),
+}
+
+/// A gate that admits requests without a credential.
+#[derive(Clone, Default)]
+struct Anonymous {
+    /// The host names that it serves besides those of loopback.
+    hosts: Arc<[String]>,
+    /// The routes that [`Gate::confine`] leaves open.
+    routes: Arc<[OpenRoute]>,
+    parity: AuthParity,
 }
 
 /// A gate that demands credentials.
@@ -98,21 +106,34 @@ impl Gate {
         })
     }
 
-    /// A gate that gives every right to everyone on this host, and refuses everyone else. The node refuses to
+    /// A gate that gives every right to callers on this host, whom [`Self::confine`] narrows. The node refuses to
     /// listen on other addresses than loopback with this gate, and the gate refuses remote peers as well. The
     /// gate also refuses requests that a browser sends for another site. It detects them by their `Origin`,
     /// and by a `Host` that is not a name of loopback. The check of `Host` stops a page whose own name was
     /// made to resolve to loopback (DNS rebinding).
     pub fn anonymous_loopback_only() -> Self {
-        Self { kind: Kind::Anonymous(Arc::new([])), proxies: TrustedProxies::default(), hides_nodes: false }
+        Self {
+            kind: Kind::Anonymous(Anonymous::default()),
+            proxies: TrustedProxies::default(),
+            hides_nodes: false,
+        }
     }
 
     /// Makes the gate serve anonymous requests under these hosts as well. A host that begins with a dot matches all
     /// names below it.
     #[must_use]
     pub fn for_hosts(mut self, more: impl IntoIterator<Item = String>) -> Self {
-        if let Kind::Anonymous(hosts) = &mut self.kind {
+        if let Kind::Anonymous(Anonymous { hosts, .. }) = &mut self.kind {
             *hosts = more.into_iter().map(|host| host.to_ascii_lowercase()).collect();
+        }
+        self
+    }
+
+    /// Makes a gate without credentials refuse its callers once a peer requires credentials.
+    #[must_use]
+    pub fn with_parity(mut self, shared: AuthParity) -> Self {
+        if let Kind::Anonymous(Anonymous { parity, .. }) = &mut self.kind {
+            *parity = shared;
         }
         self
     }
@@ -173,10 +194,13 @@ impl Gate {
         routes: Vec<OpenRoute>,
         hosts: impl IntoIterator<Item = String>,
     ) -> Self {
-        if let Kind::Checked(Checked { exempt, keys, .. }) = &mut self.kind {
-            keys.callers = Callers::default();
-            let hosts = hosts.into_iter().map(|host| host.to_ascii_lowercase()).collect();
-            *exempt = Exempt { networks: networks.into(), routes: routes.into(), hosts };
+        match &mut self.kind {
+            Kind::Anonymous(gate) => gate.routes = routes.into(),
+            Kind::Checked(Checked { exempt, keys, .. }) => {
+                keys.callers = Callers::default();
+                let hosts = hosts.into_iter().map(|host| host.to_ascii_lowercase()).collect();
+                *exempt = Exempt { networks: networks.into(), routes: routes.into(), hosts };
+            }
         }
         self
     }
@@ -207,7 +231,7 @@ impl Gate {
     /// Checks a request by its head and returns its grant.
     pub fn admit(&self, head: &Head<'_>, arrival: &Arrival) -> Result<Grant, Denied> {
         match &self.kind {
-            Kind::Anonymous(hosts) => admit_anonymous(head, arrival.peer, hosts),
+            Kind::Anonymous(gate) => admit_anonymous(head, arrival.peer, &gate.hosts),
             Kind::Checked(gate @ Checked { keys, exempt, .. }) => {
                 let admitted = match Presented::of(head) {
                     Ok(Presented::Token(token)) => {
@@ -228,6 +252,18 @@ impl Gate {
                     other => other,
                 }
             }
+        }
+    }
+
+    /// The last check of a client's grant. Without credentials, only the node's own user and root keep it, and nobody does
+    /// in a cluster that requires credentials. Other callers get only the open routes.
+    pub fn confine(&self, grant: Grant, head: &Head<'_>, is_own_user: bool) -> Result<Grant, Denied> {
+        match &self.kind {
+            Kind::Anonymous(gate) if gate.parity.differs() => {
+                admit_open(head, &gate.routes, Denied::NodeWithoutAuth)
+            }
+            Kind::Anonymous(gate) if !is_own_user => admit_open(head, &gate.routes, Denied::OtherUser),
+            _ => Ok(grant),
         }
     }
 
@@ -273,7 +309,7 @@ impl Gate {
         check: impl FnOnce(&AccessKeys) -> Result<Grant, Denied>,
     ) -> Result<Grant, Denied> {
         match &self.kind {
-            Kind::Anonymous(hosts) => admit_anonymous(head, arrival.peer, hosts),
+            Kind::Anonymous(gate) => admit_anonymous(head, arrival.peer, &gate.hosts),
             Kind::Checked(Checked { keys, exempt, .. }) => match check(keys) {
                 Err(denied @ Denied::UnknownKey) => exempt
                     .admit(head, arrival.peer, &self.proxies, keys, denied)?

@@ -59,6 +59,19 @@ impl TrustedNetwork {
     }
 }
 
+/// Admits a request that reads one of these routes. Otherwise returns `denied`.
+pub(crate) fn admit_open(head: &Head<'_>, routes: &[OpenRoute], denied: Denied) -> Result<Grant, Denied> {
+    let route = match head.path {
+        "/v1/health" => OpenRoute::Health,
+        "/metrics" => OpenRoute::Metrics,
+        _ => return Err(denied),
+    };
+    if !matches!(head.method, Method::Get | Method::Head) || !routes.contains(&route) {
+        return Err(denied);
+    }
+    Ok(Grant::new(Principal::Anonymous, Rights::Everywhere(Access::SHOW_CLUSTER), unchained(head)?))
+}
+
 impl Exempt {
     /// Admits a request without a known credential, if its network or route is exempt. Otherwise returns `denied`.
     pub(crate) fn admit(
@@ -86,17 +99,10 @@ impl Exempt {
             let (principal, rights) = keys.callers.of_network(&users, number, shared);
             return Ok(Grant::new(principal, rights, unchained(head)?));
         }
-        let route = match head.path {
-            "/v1/health" => Some(OpenRoute::Health),
-            "/metrics" => Some(OpenRoute::Metrics),
-            _ => None,
-        };
-        let reads = matches!(head.method, Method::Get | Method::Head);
-        if denied == Denied::Missing && reads && route.is_some_and(|route| self.routes.contains(&route)) {
-            let rights = Rights::Everywhere(Access::SHOW_CLUSTER);
-            return Ok(Grant::new(Principal::Anonymous, rights, unchained(head)?));
+        match denied {
+            Denied::Missing => admit_open(head, &self.routes, denied),
+            _ => Err(denied),
         }
-        Err(denied)
     }
 
     /// The entry of the configuration that admits this address.

@@ -5,7 +5,9 @@ use std::net::IpAddr;
 use jsonwebtoken::Algorithm;
 use proptest::prelude::*;
 use serde_json::json;
-use weir_auth::{Arrival, AuthError, Credentials, Denied, Gate, Principal, Secret, issue_token};
+use weir_auth::{
+    Arrival, AuthError, AuthParity, Credentials, Denied, Gate, OpenRoute, Principal, Secret, issue_token,
+};
 use weir_http::{HeaderSlots, parse_head};
 use weir_types::{Access, Bucket, BucketName, Namespace, Provider};
 
@@ -36,6 +38,37 @@ fn a_narrower_gate_knows_its_own_credentials_only() {
         ),
     ] {
         assert_eq!(admit(gate, &request, DAY).err(), want.map(Refusal::Denied), "{request}");
+    }
+}
+
+#[test]
+fn a_gate_without_credentials_serves_only_its_own_user_and_no_cluster_with_credentials() {
+    let parity = AuthParity::new(false);
+    let gate = Gate::anonymous_loopback_only().with_parity(parity.clone());
+    let gate = gate.with_exempt(Vec::new(), vec![OpenRoute::Health], []);
+    let is_admin = |line: &str, is_own_user| {
+        let (request, mut slots) =
+            (format!("{line} HTTP/1.1\r\nHost: localhost\r\n\r\n"), HeaderSlots::default());
+        let (head, _) = parse_head(request.as_bytes(), &mut slots).unwrap().unwrap();
+        let grant = gate.confine(gate.admit(&head, &at(DAY)).unwrap(), &head, is_own_user);
+        grant.map(|grant| grant.require_cluster(Access::ADMIN).is_ok())
+    };
+    let closed = ["GET /b/o", "POST /v1/users/guest", "GET /metrics", "PUT /v1/health"];
+    parity.note_peer(false);
+    for line in closed {
+        assert_eq!(
+            [is_admin(line, true), is_admin(line, false)],
+            [Ok(true), Err(Denied::OtherUser)],
+            "{line}"
+        );
+    }
+    assert_eq!(is_admin("GET /v1/health", false), Ok(false));
+    assert_eq!([true, true, false].map(|is_on| parity.note_peer(is_on)), [true, false, false]);
+    for is_own_user in [true, false] {
+        for line in closed {
+            assert_eq!(is_admin(line, is_own_user), Err(Denied::NodeWithoutAuth), "{line}");
+        }
+        assert_eq!(is_admin("GET /v1/health", is_own_user), Ok(false));
     }
 }
 
@@ -266,6 +299,8 @@ fn denials_are_answered_in_both_dialects() {
         (Denied::TokenExpired, (400, "ExpiredToken"), 401),
         (Denied::BadEscape, (400, "InvalidURI"), 400),
         (Denied::NotLoopback, (403, "AccessDenied"), 403),
+        (Denied::OtherUser, (403, "AccessDenied"), 403),
+        (Denied::NodeWithoutAuth, (403, "AccessDenied"), 403),
         (Denied::ForeignHost, (403, "AccessDenied"), 403),
         (Denied::Forbidden(Access::PUT, Principal::Anonymous), (403, "AccessDenied"), 403),
     ] {

@@ -11,12 +11,12 @@ use hyper_util::client::legacy::{Client, ResponseFuture};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use tokio::sync::Semaphore;
 use weir_agreement::{Network, PeerAnswer, PeerCall, PeerError, Published, Transport};
-use weir_auth::{NOT_KNOWN, PEER_HEADER, PeerDenied, PeerKey, Statement};
+use weir_auth::{AuthParity, Denied, NOT_KNOWN, PEER_HEADER, PeerDenied, PeerKey, Statement};
 use weir_cluster::{Clocks, ClusterUuid, Format, Me, NodeId};
 use weir_types::limits::{NODES_MAX, PEER_BODY_BYTES_MAX, PEER_CALL_MILLIS_MAX};
 
 use super::connector::Connector;
-use super::{FORMAT_HEADER, PATH, TIME_HEADER, now_ms, reason};
+use super::{AUTH_HEADER, FORMAT_HEADER, PATH, TIME_HEADER, now_ms, reason};
 use crate::PeersConfig;
 
 /// Number of idle connections kept to each node for Raft and leases.
@@ -41,6 +41,7 @@ struct Peers {
     from: String,
     /// The view, which keeps the readings of clocks. `None` until this process belongs to a cluster.
     published: Option<Published>,
+    parity: AuthParity,
 }
 
 impl Network for PeersConfig {
@@ -52,15 +53,29 @@ impl Network for PeersConfig {
         &self.seeds
     }
 
+    fn objection(&self) -> Option<&'static str> {
+        self.parity.differs().then_some(match self.parity.is_on() {
+            true => {
+                "this node has an [auth] section, but the cluster runs without authentication: enable it on the other \
+                 nodes first"
+            }
+            false => {
+                "the cluster requires authentication, but this node has no [auth] section: copy [auth] and token.key \
+                 from another node"
+            }
+        })
+    }
+
     fn transport(&self, member: Option<(&ClusterUuid, &Published)>) -> Box<dyn Transport> {
         let Some((cluster, published)) = member else {
             let connector = Connector::new(self.tls(&Me::default(), |_| None), None);
-            return Box::new(Peers::new(self.key.clone(), &connector, NOT_KNOWN, NOT_KNOWN));
+            let peers = Peers::new(self.key.clone(), &connector, NOT_KNOWN, NOT_KNOWN);
+            return Box::new(Peers { parity: self.parity.clone(), ..peers });
         };
         let from = published.me().id().map_or(NOT_KNOWN, NodeId::as_str);
         let connector = Connector::new(self.published_tls(published), Some(published.clone()));
         let peers = Peers::new(self.key.clone(), &connector, cluster.as_str(), from);
-        Box::new(Peers { published: Some(published.clone()), ..peers })
+        Box::new(Peers { published: Some(published.clone()), parity: self.parity.clone(), ..peers })
     }
 }
 
@@ -96,6 +111,7 @@ impl Peers {
             cluster: cluster.into(),
             from: from.into(),
             published: None,
+            parity: AuthParity::default(),
         }
     }
 
@@ -156,7 +172,20 @@ impl Peers {
         if !is_signed {
             return Err(PeerError::Failed(at(&"the response is not signed with the join secret")));
         }
+        self.note_auth(endpoint, &response);
         PeerAnswer::decode(body).map_err(|e| PeerError::Failed(at(&e)))
+    }
+
+    /// Records whether the sender of a signed response requires credentials.
+    fn note_auth(&self, endpoint: &str, response: &Response<Bytes>) {
+        let has_auth = response.headers().get(AUTH_HEADER).and_then(|v| v.to_str().ok()?.parse().ok());
+        let is_news = has_auth.is_some_and(|has_auth| self.parity.note_peer(has_auth));
+        if is_news && !self.parity.is_on() && self.published.is_some() {
+            tracing::error!(
+                "refusing all clients, as {endpoint} has credentials: {}",
+                Denied::NodeWithoutAuth
+            );
+        }
     }
 
     /// Records the clock of node `to`, if this process has a view. Returns whether it is too far from this host's.

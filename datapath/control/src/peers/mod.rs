@@ -26,6 +26,10 @@ const FORMAT_HEADER: &str = "weir-format";
 /// The header field of a response with its sender's clock, in milliseconds since 1970. Releases up to 0.5.0 do not send it.
 const TIME_HEADER: &str = "weir-time";
 
+/// The header field of a response that says whether its sender requires credentials of clients: `true` or `false`.
+/// Releases up to 0.6.0 do not send it.
+const AUTH_HEADER: &str = "weir-auth";
+
 /// Milliseconds since 1970, for the proofs.
 fn now_ms() -> u64 {
     runtime::now_ns() / 1_000_000

@@ -37,7 +37,7 @@ use weir_types::limits::{
 
 use super::refusals::Refusals;
 use super::socket::Socket;
-use super::{FORMAT_HEADER, PATH, TIME_HEADER, now_ms};
+use super::{AUTH_HEADER, FORMAT_HEADER, PATH, TIME_HEADER, now_ms};
 use crate::core::Link;
 
 /// How long an open connection may take to send a request's head, in seconds. It is long because peers keep
@@ -61,6 +61,8 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 struct Server {
     verifier: PeerVerifier,
     tls: Option<PeerTls>,
+    /// The value of [`AUTH_HEADER`].
+    has_auth: bool,
     hub: PeerService,
     core: Link,
     refusals: Refusals,
@@ -77,13 +79,14 @@ pub(crate) async fn serve(
     listener: TcpListener,
     verifier: PeerVerifier,
     tls: Option<PeerTls>,
+    has_auth: bool,
     hub: PeerService,
     core: Link,
     workers: Handle,
 ) {
     let work_room = Arc::new(Semaphore::new(PEER_WORK_CONNECTIONS_MAX));
-    let server =
-        Arc::new(Server { verifier, tls, hub, core, refusals: Refusals::default(), workers, work_room });
+    let refusals = Refusals::default();
+    let server = Arc::new(Server { verifier, tls, has_auth, hub, core, refusals, workers, work_room });
     let room = Arc::new(Semaphore::new(PEER_CONNECTIONS_MAX));
     // The semaphore is never closed.
     while let Ok(permit) = room.clone().acquire_owned().await {
@@ -217,6 +220,8 @@ impl Server {
         let mut response = Response::new(Full::new(Bytes::from(body)));
         *response.status_mut() = status;
         response.headers_mut().insert(TIME_HEADER, now_ms().into());
+        let has_auth = if self.has_auth { "true" } else { "false" };
+        response.headers_mut().insert(AUTH_HEADER, HeaderValue::from_static(has_auth));
         if let Ok(value) = signed.parse() {
             response.headers_mut().insert(PEER_HEADER, value);
         }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 use weir_agreement::{Command, ControlError, MemberConfig};
-use weir_auth::{Credentials, Gate, PeerKey, Secret};
+use weir_auth::{AuthParity, Credentials, Gate, PeerKey, Secret};
 use weir_cluster::{BucketPropsPatch, ClusterView, NetInfo, Roles};
 use weir_jobs::memory::Memory;
 use weir_types::{Bucket, BucketName, Provider};
@@ -69,6 +69,7 @@ fn config(dir: &Path, roles: Roles, at: &NetInfo, seeds: &[String], secret: &str
         seeds: seeds.to_vec(),
         key: PeerKey::new(&Secret::new(secret)).unwrap(),
         tls: None,
+        parity: AuthParity::default(),
     };
     let member = MemberConfig { roles, ..MemberConfig::new(dir, at.clone()) };
     ControlConfig { peers: Some(peers), ..ControlConfig::new(member) }
@@ -247,6 +248,28 @@ fn strangers_are_refused_with_the_reason() {
     let error = start("foreign", SECRET, true);
     assert!(error.contains("belongs to cluster"), "{error}");
     cluster.until("nobody came", |v| v.smap.len() == 2);
+}
+
+#[test]
+fn a_new_node_needs_the_authentication_of_its_cluster() {
+    for (is_on, remedy) in [(true, "copy [auth]"), (false, "enable it on the other nodes")] {
+        let (dir, at) = (tempfile::tempdir().unwrap(), free(2));
+        let member = |i: usize, roles, is_on| {
+            let dir = dir.path().join(i.to_string());
+            let mut config = config(&dir, roles, &at[i], &[at[0].authority()], SECRET);
+            config.peers.as_mut().unwrap().parity = AuthParity::new(is_on);
+            Member { config, handle: None }
+        };
+        let mut seed = member(0, Roles::Gateway, is_on);
+        seed.start().unwrap();
+        // A service manager starts the node again.
+        for _ in 0..2 {
+            let refusal = member(1, Roles::Target, !is_on).start().unwrap_err();
+            assert!(matches!(&refusal, ControlError::NotTaken(why) if why.contains(remedy)), "{refusal}");
+        }
+        assert!(seed.view().smap.targets.is_empty());
+        assert!(!seed.config.peers.as_ref().unwrap().parity.differs());
+    }
 }
 
 #[test]

@@ -39,6 +39,8 @@ pub struct Request<'r> {
     pub peer: SocketAddr,
     /// The socket.
     pub socket: &'r weir_ring::Fd,
+    /// Whether the node's own user or root has the other end of the socket. Only a node without credentials finds out.
+    pub is_own_user: bool,
     /// The listener that accepted its connection.
     pub side: Side,
     /// The proof that it needs if it comes from a node.

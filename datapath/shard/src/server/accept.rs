@@ -49,9 +49,6 @@ pub(crate) async fn accept<H: Handlers>(shard: Rc<Shard>, side: Side, listener: 
                 continue;
             }
         };
-        if side == Side::Public && shard.shared.admits.as_ref().is_some_and(|admits| !admits(peer)) {
-            continue;
-        }
         // The packets of a client on this host arrive on the client's CPU, which is the worst one for its shard.
         let cpu = (!is_on_this_host(&sock)).then(|| sys::incoming_cpu(&sock)).flatten();
         let near = cpu.and_then(|cpu| *shards_on.entry(cpu).or_insert_with(|| weir_threads::shard_on(cpu)));

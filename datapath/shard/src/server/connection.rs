@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
+use std::io;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
@@ -9,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use weir_conn::{Conn, ConnError, Pauses, Scarce, full};
 use weir_http::{Head, HeaderSlots, HttpError, Parsed, parse};
-use weir_ring::{Buf, Fd};
+use weir_ring::{Buf, Fd, sys};
 use weir_types::limits;
 use weir_types::meter::{self, Meter};
 
@@ -47,6 +48,10 @@ pub(crate) async fn connection<H: Handlers>(
     let mut conn = Conn::new(shard.handle.clone(), sock.clone());
     let is_handed_over = read.inspect(|bytes| conn.unread(bytes)).is_some();
     conn.is_local = peer.is_none();
+    // Only the node's user and root can open its Unix socket.
+    let Ok(is_own_user) = peer.map_or(Ok(true), |_| is_own_user(shard, side, &sock)) else {
+        return Scarce::Connections.note_shortage();
+    };
     let peer = peer.unwrap_or(SocketAddr::from(([127, 0, 0, 1], 0)));
     if (side == Side::Peers || shard.handshakes.is_some())
         && !conn.is_local
@@ -111,6 +116,7 @@ pub(crate) async fn connection<H: Handlers>(
             head: parsed,
             peer,
             socket: &sock,
+            is_own_user,
             side,
             proof,
             id,
@@ -148,6 +154,18 @@ pub(crate) async fn connection<H: Handlers>(
     }
     drop(early);
     Box::pin(conn.linger()).await;
+}
+
+/// The value of [`Request::is_own_user`] for a TCP connection.
+fn is_own_user(shard: &Shard, side: Side, sock: &Fd) -> io::Result<bool> {
+    if side == Side::Peers || !shard.gate.anonymous_allowed() {
+        return Ok(false);
+    }
+    match (sys::peer_address(sock), sys::local_address(sock)) {
+        (Ok(client), Ok(server)) => (shard.shared.is_own_user)(client, server),
+        // The client has reset the connection.
+        _ => Ok(false),
+    }
 }
 
 fn metered<F: Future>(meter: &Rc<RefCell<Meter>>, mut work: Pin<&mut F>) -> impl Future<Output = F::Output> {

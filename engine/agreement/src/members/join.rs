@@ -62,7 +62,7 @@ pub(crate) async fn meet(
     }
     let found = search(network, &others, may_create).await?;
     found.iter().try_for_each(|found| config.intent.check(found, "a seed"))?;
-    Ok(found)
+    network.objection().map_or(Ok(found), |why| Err(ControlError::NotTaken(why.into())))
 }
 
 /// Whether a process of some cluster runs at one of these control listeners.

@@ -30,6 +30,11 @@ pub trait Network: Sync {
     /// `host:port` of the processes to ask for the cluster.
     fn seeds(&self) -> &[String];
 
+    /// Why this process must not join the cluster whose nodes have answered it.
+    fn objection(&self) -> Option<&'static str> {
+        None
+    }
+
     /// Creates a transport for a member of a cluster. Without `member`, the transport can only send [`PeerCall::Who`].
     fn transport(&self, member: Option<(&ClusterUuid, &Published)>) -> Box<dyn Transport>;
 }

@@ -267,8 +267,8 @@ fn add(context: &Context, args: AddArgs) -> Result<(), ToolError> {
         text.push_str(ORIGINS);
     }
     context.output.result(&json!(node), |out| {
-        writeln!(out, "# For `weir serve --config` on the new node, with the cluster's secret in join_secret. Off loopback")?;
-        writeln!(out, "# it needs [auth] as the other nodes have it. It joins by itself when it starts.")?;
+        writeln!(out, "# For `weir serve --config` on the new node, with the cluster's secret in join_secret. If the other")?;
+        writeln!(out, "# nodes have [auth], copy that section and token.key. The node then joins by itself when it starts.")?;
         write!(out, "{text}")
     })
 }

@@ -18,7 +18,7 @@ use weir_client::Client;
 use weir_node::StopSignals;
 use weir_types::limits::VOTERS_MAX;
 
-use super::{PlaygroundArgs, READY_MAX, make};
+use super::{PlaygroundArgs, READY_MAX, SHARED, make};
 use crate::error::ToolError;
 use crate::serve::NOT_TAKEN;
 
@@ -74,7 +74,7 @@ impl Cluster {
         let root = dir.join("cluster");
         make(&root)?;
         let mut cluster = Self { nodes: Vec::new(), _lock: take_over(&root)? };
-        let secret = secret(&root)?;
+        let secret = secret(root.join("secret"))?;
         for i in 0..all {
             let (role, name) = match i.checked_sub(gateways) {
                 None => ("gateway", format!("p{}", i + 1)),
@@ -87,6 +87,9 @@ impl Cluster {
             command.args(["--shards", &args.shards.max(1).to_string(), "--buffers", BUFFERS]);
             command.arg("--join-secret").arg(&secret).arg("--dir").arg(root.join(&name).join("node"));
             command.args((0..gateways).flat_map(|seed| ["--seed".to_owned(), at(1, seed)]));
+            if args.share {
+                command.arg("--config").arg(share(&root, &root.join(&name).join("node"))?);
+            }
             if role == "target" {
                 for mountpath in (1..=args.mountpaths).map(|n| root.join(&name).join(format!("mp{n}"))) {
                     make(&mountpath)?;
@@ -204,9 +207,20 @@ fn vote(client: &Client, gateways: usize) -> Result<bool, ToolError> {
     Ok(figures.lines().any(|line| line == voters))
 }
 
-/// The file of the nodes' secret, made once.
-fn secret(root: &Path) -> Result<PathBuf, ToolError> {
-    let path = root.join("secret");
+/// Gives the node with the state directory `dir` the token key of all nodes. Returns the configuration of `--share`.
+fn share(root: &Path, dir: &Path) -> Result<PathBuf, ToolError> {
+    let (key, config) = (secret(root.join("token.key"))?, root.join("share.toml"));
+    make(dir)?;
+    fs::copy(key, dir.join("token.key")).map_err(ToolError::file(dir))?;
+    // Nodes that have started may be reading the file.
+    if !fs::read(&config).is_ok_and(|text| text == SHARED.as_bytes()) {
+        fs::write(&config, SHARED).map_err(ToolError::file(&config))?;
+    }
+    Ok(config)
+}
+
+/// The file of a secret that the nodes share, made once.
+fn secret(path: PathBuf) -> Result<PathBuf, ToolError> {
     if !path.exists() {
         let text: String = rand::rng().sample_iter(Alphanumeric).take(SECRET_CHARS).map(char::from).collect();
         let file = fs::File::options().write(true).create_new(true).mode(0o600).open(&path);

@@ -29,6 +29,9 @@ const READY_MAX: Duration = Duration::from_secs(30);
 const MOUNTPATHS_MAX: usize = 64;
 /// The node and the sample's origin share one process, and keep about half as many files open.
 const OPEN_FILES_MIN: u64 = 512;
+/// The configuration that `--share` stands for.
+const SHARED: &str =
+    "auth.trusted_networks = [{ network = '127.0.0.0/8', user = 'local', access = 'admin' }]\n";
 
 #[derive(Args, Debug)]
 pub(crate) struct PlaygroundArgs {
@@ -56,6 +59,9 @@ pub(crate) struct PlaygroundArgs {
     /// A directory on this host from which `weir promote` may import files; may be repeated
     #[arg(long = "promote-dir", value_name = "DIR")]
     promote_dirs: Vec<PathBuf>,
+    /// Give every user of this host full access, also to the origin. By default only you and root have it
+    #[arg(long)]
+    share: bool,
     /// Log level: error, warn, info, debug, trace. WEIR_LOG overrides it
     #[arg(long, value_name = "LEVEL", default_value = "warn")]
     log: String,
@@ -138,6 +144,7 @@ fn config(args: &PlaygroundArgs, dir: &Path) -> Result<NodeConfig, ToolError> {
     let mountpaths: Vec<_> = (1..=args.mountpaths).map(|n| dir.join(format!("mp{n}"))).collect();
     mountpaths.iter().try_for_each(|path| make(path))?;
     make(&dir.join("node"))?;
+    let settings = toml::from_str(if args.share { SHARED } else { "" }).expect("both texts are valid");
     Ok(NodeConfig {
         dir: dir.join("node"),
         listen: ([127, 0, 0, 1], args.port).into(),
@@ -146,7 +153,7 @@ fn config(args: &PlaygroundArgs, dir: &Path) -> Result<NodeConfig, ToolError> {
         promote_dirs: args.promote_dirs.clone(),
         // Do not pin threads: other programs share a laptop's cores.
         pin: false,
-        ..NodeConfig::default()
+        ..settings
     })
 }
 
