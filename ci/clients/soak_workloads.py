@@ -276,7 +276,7 @@ class Jobs(Workload):
         for key in keys:
             self.check(f"the copy of {key}", bytes(self.client.read(f"ais://protected/{key}")), self.soak.dataset[key])
         # This comes last, because it is refused while a target is offline.
-        weir("evict", "-r", f"s3://remote/{prefix}")
+        weir("evict", "-r", f"s3://remote/{prefix}*")
         self.count("rounds")
         return self.random.uniform(10, 25)
 

@@ -168,7 +168,7 @@ def test_no_migrated_object_hides_a_newer_version(site, first):
             # AIS answers 409 to a HEAD that finds its cached object outdated.
             assert learn(tiers[way], name).status in ((200, 409) if way == "latest" else (200,)), way
     site.weir("ls", "s3://listed")
-    site.weir("evict", "-r", "s3://prefix/small")
+    site.weir("evict", "-r", "s3://prefix/small*")
     if first == "rebalance":
         site.rebalance()
     for tier in tiers.values():

@@ -85,7 +85,7 @@ def test_an_old_version_comes_from_the_origin_once(s3, nodes, name, ids):
     assert read(s3, name) == CONTENTS[-1] and fetched_by_a_read() == 0
 
 
-@pytest.mark.parametrize("words", [["s3://kept/{}"], ["-r", "s3://kept/ü"], ["-r", "s3://kept"]], ids=["name", "prefix", "bucket"])
+@pytest.mark.parametrize("words", [["s3://kept/{}"], ["-r", "s3://kept/ü*"], ["-r", "s3://kept"]], ids=["name", "prefix", "bucket"])
 def test_an_eviction_takes_old_versions(s3, direct, nodes, name, ids, words):
     assert read(s3, name, VersionId=ids[0]) == CONTENTS[0]
     direct.delete_object(Bucket="kept", Key=name, VersionId=ids[0])

@@ -25,6 +25,7 @@ mod entries;
 mod expiry;
 mod expression;
 pub mod hub;
+mod keys;
 pub mod limits;
 pub mod md5;
 pub mod meter;
@@ -66,6 +67,7 @@ pub use document::{CorsRule, Document, DocumentKind, DocumentUse, PublicAccessBl
 pub use entries::EntryId;
 pub use expiry::{Aging, DAY_SECONDS, Expiry, ExpiryRule};
 pub use expression::{folded_classes, large_classes};
+pub use keys::Keys;
 pub use object::{KEY_END, ObjectName, ObjectNameError};
 pub use origin::{Fetched, OriginKind, web_bucket, web_server};
 pub use passed::PassedHeaders;

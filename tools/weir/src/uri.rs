@@ -4,7 +4,12 @@ use std::fmt;
 use std::str::FromStr;
 
 pub(crate) use weir_client::{PATH, QUERY, Uri};
-use weir_types::{Bucket, ObjectName};
+use weir_types::{Bucket, Keys, ObjectName};
+
+/// The keys that a URI stands for, in a command that must not reach its neighbours.
+pub(crate) fn keys(uri: &Uri) -> Keys {
+    Keys::named(&uri.bucket, &uri.name)
+}
 
 /// A bucket alone.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -227,14 +227,15 @@ fn a_prefix_without_a_slash_is_remarked_on(rig: &Rig) {
     let quiet = rig.shell("$WEIR put -r --as-prefix s ais://b/p");
     assert_eq!((quiet.ok().is_empty(), quiet.text().1.as_str()), (false, ""));
 
-    rig.shell("$WEIR put s/1.tar ais://b/tr/1; $WEIR put s/1.tar ais://b/tr2/1").ok();
-    let dry = rig.shell("$WEIR rm -r --dry-run ais://b/tr");
-    assert_eq!(dry.ok(), "would delete ais://b/tr/1\nwould delete ais://b/tr2/1\n");
-    let rm = rig.shell("$WEIR rm -r ais://b/tr");
-    rm.says(0, &["1 of 2 objects are not below ais://b/tr/, as ais://b/tr2/1"]);
-    assert_eq!(rm.ok(), "deleted 2\n");
+    rig.shell("for key in tr tr/1 tr2/1 trail; do $WEIR put s/1.tar ais://b/$key; done").ok();
+    let dry = rig.shell("$WEIR rm -r --dry-run ais://b/tr/");
+    assert_eq!(dry.ok(), "would delete ais://b/tr/1\n");
+    assert_eq!(rig.shell("$WEIR rm -r ais://b/tr").ok(), "deleted 2\n");
+    assert_eq!(rig.shell("$WEIR rm -r ais://b/tr").ok(), "deleted 0\n");
+    assert_eq!(rig.names("ais://b/tr"), ["tr2/1", "trail"]);
+    assert_eq!(rig.shell("$WEIR rm -r 'ais://b/tr*'").ok(), "deleted 2\n");
     assert_eq!(rig.shell("$WEIR rm -f ais://b/nosuch").ok(), "deleted 0\n");
-    rig.shell("$WEIR rm -r ais://b/nosuch").says(0, &["no object key begins with ais://b/nosuch"]);
+    rig.shell("$WEIR rm -r ais://b/nosuch").says(0, &["no object matches ais://b/nosuch"]);
 }
 
 /// `script` gives a command a terminal.
@@ -242,13 +243,6 @@ fn a_person_is_asked(rig: &Rig) {
     let answered = |answer: &str, command: &str| {
         rig.shell(&format!("echo {answer} | script -qec \"$WEIR {command}\" /dev/null"))
     };
-    rig.shell("$WEIR put s/1.tar ais://b/q/1; $WEIR put s/1.tar ais://b/q2/1").ok();
-    let refused = answered("n", "rm -r ais://b/q");
-    assert!(refused.text().0.contains("Delete all 2?"), "{:?}", refused.text());
-    assert_eq!(refused.output.status.code(), Some(1));
-    assert_eq!(rig.names("ais://b/q"), ["q/1", "q2/1"]);
-    answered("y", "rm -r ais://b/q").ok();
-    assert!(rig.names("ais://b/q").is_empty());
     answered("y", "put -r s ais://b/q").ok();
     assert_eq!(rig.names("ais://b/q"), ["q/1.tar", "q/2.tar", "q/d/3"]);
     // Give the command no input, because the terminal would echo it at an unpredictable place in the table.

@@ -123,10 +123,11 @@ fn the_sample(weir: &Playground, work: &Path) {
     assert_eq!(weir.names("s3://sample", &["--cached"]).len(), 32);
     weir.fails(&["get", "s3://sample/none", text(&copy)], "does not exist");
     // Evicts by prefix, and then the whole bucket. The output counts only objects that were cached.
-    assert_eq!(weir.json(&["evict", "-r", "s3://sample/shard-00"])["evicted"], 10);
+    assert_eq!(weir.json(&["evict", "-r", "s3://sample/shard-00"])["evicted"], 0);
+    assert_eq!(weir.json(&["evict", "-r", "s3://sample/shard-00*"])["evicted"], 10);
     assert_eq!(weir.names("s3://sample", &["--cached"]).len(), 22);
     // The objects of the second listing are gone by their turn, as if a full cache had evicted them.
-    assert_eq!(weir.json(&["evict", "-r", "-j", "1", "s3://sample", "s3://sample/shard-01"])["evicted"], 22);
+    assert_eq!(weir.json(&["evict", "-r", "-j", "1", "s3://sample", "s3://sample/shard-01*"])["evicted"], 22);
     weir.fails(&["evict", "s3://sample/shard-010.bin"], "is not cached");
     assert_eq!(weir.json(&["evict", "-r", "s3://sample"])["evicted"], 0);
     assert_eq!(weir.names("s3://sample", &["--cached"]).len(), 0);

@@ -14,11 +14,11 @@ use crate::uri::Uri;
 
 #[derive(Args, Debug)]
 pub(crate) struct EvictArgs {
-    /// BUCKET/OBJECT of a remote bucket; many with a template. With -r a prefix, or a bucket alone for all of it
+    /// BUCKET/OBJECT of a remote bucket; many with a template. With -r a directory, or a bucket alone for all of it
     #[arg(required = true, value_name = "URI", value_parser = remote,
         add = ArgValueCompleter::new(complete::uris))]
     uris: Vec<Uri>,
-    /// Evict all cached objects with this prefix
+    /// Also evict all objects below this directory. With a * at its end, as in 's3://data/shard-0*', the URI is a prefix
     #[arg(long, short)]
     recursive: bool,
     /// Number of objects to evict in parallel

@@ -53,13 +53,14 @@ pub(crate) mod transfer;
 pub(crate) mod user;
 pub(crate) mod walk;
 
+use weir_ais::LsoFlags;
 use weir_client::api::ListQuery;
 use weir_client::{AccessKey, Client, ENDPOINT_DEFAULT, Options, Profile, Sources, Variables};
 
 use crate::cli::Common;
 use crate::error::ToolError;
 use crate::output::Output;
-use crate::uri::Uri;
+use crate::uri::{Uri, keys};
 
 /// The client and the output settings that a command runs with.
 pub(crate) struct Context {
@@ -117,6 +118,24 @@ fn absent(context: &Context, uri: &Uri, error: ToolError) -> ToolError {
             uri.bucket, uri.name
         )),
         _ => error,
+    }
+}
+
+/// Asks for the names of the objects with a literal prefix.
+fn names_with(prefix: &str, flags: LsoFlags) -> ListQuery {
+    // The node drops one star at the end.
+    let prefix = if prefix.ends_with('*') { format!("{prefix}*") } else { prefix.to_owned() };
+    ListQuery { prefix, props: "name".into(), flags: LsoFlags::NO_DIRS | flags, ..ListQuery::default() }
+}
+
+/// The object that has the name of a directory, if it exists. A caller who may list only the directory finds none.
+fn listed_object(context: &Context, uri: &Uri, flags: LsoFlags) -> Result<Option<String>, ToolError> {
+    let Some(key) = keys(uri).object else { return Ok(None) };
+    // A key sorts before all that begin with it.
+    let ask = ListQuery { page_size: 1, ..names_with(&key, flags) };
+    match context.client.objects(&uri.bucket, ask).next().transpose() {
+        Err(error) if error.status() == Some(403) => Ok(None),
+        first => Ok(first?.map(|entry| entry.name).filter(|name| *name == key)),
     }
 }
 

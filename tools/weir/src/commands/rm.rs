@@ -1,4 +1,4 @@
-//! `weir rm`: deletes objects by name, template or prefix.
+//! `weir rm`: deletes objects by name, template, directory or prefix.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -6,14 +6,13 @@ use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde_json::json;
 use weir_ais::LsoFlags;
-use weir_client::api::ListQuery;
 
-use super::{Context, absent, parallel};
+use super::{Context, absent, listed_object, names_with, parallel};
 use crate::complete;
 use crate::error::ToolError;
 use crate::output::printable;
 use crate::template;
-use crate::uri::{ObjectUri, Uri};
+use crate::uri::{ObjectUri, Uri, keys};
 
 #[derive(Args, Debug)]
 pub(crate) struct RmArgs {
@@ -21,10 +20,10 @@ pub(crate) struct RmArgs {
     #[arg(required = true, value_name = "URI", value_parser = named,
         add = ArgValueCompleter::new(complete::uris))]
     uris: Vec<Uri>,
-    /// Delete all objects with this prefix. End a directory with a slash: `train` also matches `train2/`
+    /// Also delete all objects below this directory. With a * at its end, as in 'ais://data/shard-0*', the URI is a prefix
     #[arg(long, short)]
     recursive: bool,
-    /// Ignore missing objects, and do not ask for confirmation
+    /// Ignore missing objects
     #[arg(long, short)]
     force: bool,
     /// Print the object keys without deleting anything
@@ -39,12 +38,6 @@ pub(crate) fn run(context: &Context, args: RmArgs) -> Result<(), ToolError> {
     let mut objects = Vec::new();
     for uri in &args.uris {
         let found = self::objects(context, uri, args.recursive.then(LsoFlags::default))?;
-        if found.is_empty() {
-            context.output.note(&format!("no object key begins with {}/{}", uri.bucket, uri.name));
-        }
-        if args.recursive && !args.force && !args.dry_run {
-            consent(context, uri, &found)?;
-        }
         objects.extend(found);
     }
     if args.dry_run {
@@ -71,53 +64,26 @@ pub(crate) fn run(context: &Context, args: RmArgs) -> Result<(), ToolError> {
     context.output.result(&json!({ "deleted": deleted }), |out| writeln!(out, "deleted {deleted}"))
 }
 
-/// Warns if a prefix such as `train` would delete `train2/` along with `train/`. A user at a terminal must confirm. A
-/// script gets a note on standard error.
-fn consent(context: &Context, uri: &Uri, found: &[ObjectUri]) -> Result<(), ToolError> {
-    let Some((outside, example)) = neighbours(&uri.name, found) else { return Ok(()) };
-    let (place, example) = (format!("{}/{}", uri.bucket, uri.name), printable(&example.to_string()));
-    let all = found.len();
-    let fact = format!("{outside} of {all} objects are not below {place}/, as {example}");
-    match context.output.ask(&format!("{fact}.\nDelete all {all}?"))? {
-        Some(true) => Ok(()),
-        Some(false) => Err(ToolError::Usage(format!(
-            "nothing was deleted; `weir rm -r {place}/` deletes the directory alone"
-        ))),
-        None => {
-            context.output.note(&format!("{fact}: a slash at the end names the directory alone"));
-            Ok(())
-        }
-    }
-}
-
-/// Finds the objects that a prefix without a trailing slash matches outside the directory of that name. Returns their
-/// number and the first of them. `None` unless the prefix matches both the directory and other names.
-fn neighbours<'o>(prefix: &str, found: &'o [ObjectUri]) -> Option<(usize, &'o ObjectUri)> {
-    let rest = |object: &ObjectUri| object.name.as_str().get(prefix.len()..).unwrap_or_default().to_owned();
-    if prefix.ends_with('/') || !found.iter().any(|object| rest(object).starts_with('/')) {
-        return None;
-    }
-    let mut outside = found.iter().filter(|object| !matches!(rest(object).chars().next(), None | Some('/')));
-    let first = outside.next()?;
-    Some((1 + outside.count(), first))
-}
-
-/// The objects that one argument selects. If `recursive` has listing flags, the argument is a prefix. Otherwise it is a
-/// template or a name.
+/// The objects that one argument selects. If `recursive` has listing flags, those are all of its [`keys`]. Otherwise it is
+/// a template or a name.
 pub(super) fn objects(
     context: &Context,
     uri: &Uri,
     recursive: Option<LsoFlags>,
 ) -> Result<Vec<ObjectUri>, ToolError> {
     let names = if let Some(flags) = recursive {
-        let ask = ListQuery {
-            prefix: uri.name.clone(),
-            props: "name".into(),
-            flags: LsoFlags::NO_DIRS | flags,
-            ..ListQuery::default()
-        };
-        let entries = context.client.objects(&uri.bucket, ask);
-        entries.map(|e| e.map(|e| e.name)).collect::<Result<Vec<_>, _>>()?
+        let mut names = Vec::from_iter(listed_object(context, uri, flags)?);
+        for prefix in keys(uri).prefixes {
+            for entry in context.client.objects(&uri.bucket, names_with(&prefix, flags)) {
+                names.push(entry?.name);
+            }
+        }
+        if names.is_empty() {
+            let hint =
+                if keys(uri).object.is_some() { "; a * at its end would make it a prefix" } else { "" };
+            context.output.note(&printable(&format!("no object matches {uri}{hint}")));
+        }
+        names
     } else {
         template::expand(&uri.name)?
     };
@@ -131,25 +97,5 @@ fn named(text: &str) -> Result<Uri, String> {
     match uri.name.as_str() {
         "" => Err("expected BUCKET/OBJECT; `weir rmb` deletes a bucket with all it holds".into()),
         _ => Ok(uri),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn neighbours_of_a_directory_are_told() {
-        let check = |prefix: &str, names: &[&str], expected: Option<(usize, &str)>| {
-            let uri = |name: &&str| format!("ais://b/{name}").parse::<ObjectUri>().unwrap();
-            let found: Vec<_> = names.iter().map(uri).collect();
-            let got = neighbours(prefix, &found).map(|(count, object)| (count, object.name.to_string()));
-            assert_eq!(got, expected.map(|(count, name)| (count, name.to_owned())), "{prefix} {names:?}");
-        };
-        check("train", &["train", "train/1", "train/2"], None);
-        check("train", &["train/1", "train2/1", "trainer"], Some((2, "train2/1")));
-        check("train/", &["train/1", "train/2"], None);
-        check("shard-0", &["shard-01", "shard-02"], None);
-        check("train", &[], None);
     }
 }

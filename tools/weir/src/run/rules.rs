@@ -9,7 +9,7 @@ use weir_cluster::units::parse_duration;
 use weir_cluster::{CacheChange, CacheRules, Edit, IMMUTABLE};
 use weir_node::Node;
 use weir_types::limits::{CACHE_RULES_OF_BUCKET_MAX, OBJECT_NAME_BYTES_MAX};
-use weir_types::{Bucket, KEY_END, Provider, hub};
+use weir_types::{Bucket, Keys, Provider, hub};
 
 use crate::error::ToolError;
 use crate::uri::Uri;
@@ -47,12 +47,8 @@ impl Rules {
 
     /// Whether a read of this object at S3 may do without revalidation.
     pub(super) fn trust(&self, bucket: &str, key: &str) -> bool {
-        let covers = |(of, name): &(Bucket, String)| {
-            let is_within = |rest: &str| {
-                name.is_empty() || name.ends_with('/') || rest.is_empty() || rest.starts_with('/')
-            };
-            of.name.as_str() == bucket && key.strip_prefix(name.as_str()).is_some_and(is_within)
-        };
+        let covers =
+            |(of, name): &(Bucket, String)| of.name.as_str() == bucket && Keys::named(of, name).contains(key);
         self.max_age.is_some_and(|ttl| !ttl.is_zero()) || self.immutable.iter().any(covers)
     }
 
@@ -92,10 +88,7 @@ impl Rules {
     fn prefixes(&self) -> BTreeSet<(&Bucket, String)> {
         let mut all = BTreeSet::new();
         for (bucket, name) in &self.immutable {
-            match name.is_empty() || name.ends_with('/') {
-                true => all.extend([(bucket, name.clone())]),
-                false => all.extend(['/', KEY_END].map(|end| (bucket, format!("{name}{end}")))),
-            }
+            all.extend(Keys::named(bucket, name).rule_prefixes().map(|prefix| (bucket, prefix)));
         }
         all
     }
