@@ -113,7 +113,7 @@ def new_key(console):
 def test_the_life_of_a_user(log_in, team):
     console = log_in("root", "users")
     console.click("Add user")
-    console.confirm("Add", {"Name": "cleo", "Bucket or prefix, or * for everything": "ais://home/cleo/"})
+    console.confirm("Add", {"Name": "cleo", "Bucket or folder, or * for everything": "ais://home/cleo/"})
     console.click("Create key: cleo")
     console.submit("Create", {"Days until it expires": "30"})
     first = team.keys["cleo"] = new_key(console)
@@ -121,7 +121,7 @@ def test_the_life_of_a_user(log_in, team):
     assert refusal(team.s3("cleo").put_object, **put) == "AccessDenied"
     console.click("Edit permissions: cleo")
     console.click("Add a permission")
-    console.fill({"Bucket or prefix, or * for everything": "ais://home/shared/", "write": True}, console.dialog.get_by_role("group").last)
+    console.fill({"Bucket or folder, or * for everything": "ais://home/shared/", "write": True}, console.dialog.get_by_role("group").last)
     console.check("rights", "narrow")
     console.confirm("Save")
     assert refusal(team.s3("cleo").put_object, **put) is None

@@ -4,7 +4,7 @@
 use serde::{Deserialize, Deserializer, Serialize};
 use weir_http::{Method, percent_decode};
 use weir_types::limits::RULES_MAX;
-use weir_types::{Access, Bucket, BucketName, Namespace, Provider, Rule, Scope};
+use weir_types::{Access, Bucket, BucketName, Keys, Namespace, Provider, Rule, Scope};
 
 use crate::AisError;
 
@@ -96,8 +96,22 @@ pub struct KeyOrder {
 pub struct Right {
     /// `read`, `list`, `write`, `delete`, `admin`, `monitor`.
     pub allow: Vec<String>,
-    /// A bucket with an optional prefix of object names, as in `ais://data/train/`, or `*`.
+    /// A bucket, a directory as in `ais://data/train`, a raw prefix as in `ais://data/shard-*`, or `*`.
     pub on: String,
+}
+
+impl Right {
+    /// The same right with its directory or prefix spelled out, as [`rights`] shows it.
+    pub fn explicit(self) -> Vec<Self> {
+        let Ok(Some((bucket, name))) = place(&self.on) else { return vec![self] };
+        let prefixes = Keys::named(&bucket, &name).prefixes;
+        let right = |prefix: &String| Self { allow: self.allow.clone(), on: shown(&bucket, prefix) };
+        prefixes.iter().map(right).collect()
+    }
+}
+
+fn shown(bucket: &Bucket, prefix: &str) -> String {
+    if prefix.is_empty() { bucket.to_string() } else { Keys::uri_of(bucket, prefix) }
 }
 
 /// A user in a list. `K` lets a client keep the JSON of each key.
@@ -328,11 +342,13 @@ pub fn rules(rights: &[Right]) -> Result<Vec<Rule>, AisError> {
             Some((_, prefix)) if in_buckets.allows(ADMIN_OF_BUCKET) && !prefix.is_empty() => {
                 return Err(AisError::Bad(format!("{:?}: only whole buckets have administrators", right.on)));
             }
-            Some((bucket, prefix)) => {
+            Some((bucket, name)) => {
                 // Even a user with rights on only a prefix must be able to check that the bucket exists, and to see it
                 // in lists.
                 add(&mut rules, Rule::within(bucket.clone(), "", Access::HEAD_BUCKET | Access::LIST_BUCKETS));
-                add(&mut rules, Rule::within(bucket, prefix, in_buckets));
+                for prefix in Keys::named(&bucket, &name).prefixes {
+                    add(&mut rules, Rule::within(bucket.clone(), prefix, in_buckets));
+                }
             }
         }
         if rules.len() > RULES_MAX {
@@ -350,8 +366,7 @@ pub fn rights(rules: &[Rule]) -> Vec<Right> {
     let right = |rule: &Rule| {
         let (on, is_everywhere) = match &rule.scope {
             Scope::Cluster => ("*".to_owned(), true),
-            Scope::Bucket { bucket, prefix } if prefix.is_empty() => (bucket.to_string(), false),
-            Scope::Bucket { bucket, prefix } => (format!("{bucket}/{prefix}"), false),
+            Scope::Bucket { bucket, prefix } => (shown(bucket, prefix), false),
         };
         let has = |(_, in_buckets, on_cluster): &&(&str, Access, Access)| {
             let needed = if is_everywhere { *in_buckets | *on_cluster } else { *in_buckets };
@@ -413,10 +428,27 @@ mod tests {
             vec![right(&["monitor"], "*"), right(&["read"], "s3://backup")],
             vec![right(&["list", "monitor"], "*")],
             vec![right(&["admin"], "ais://#ns/data")],
-            vec![right(&["read"], "ais://data/ü b/*"), right(&["list"], "s3://data")],
+            vec![right(&["read"], "ais://data/ü b/**"), right(&["list"], "s3://data")],
         ] {
             assert_eq!(rights(&rules(&given).unwrap()), given);
         }
+    }
+
+    #[test]
+    fn a_name_is_a_directory_and_a_stored_prefix_keeps_its_meaning() {
+        let stored = |on| rules(&[right(&["read"], on)]).unwrap().pop().unwrap().scope;
+        let scope = |prefix: &str| Scope::Bucket {
+            bucket: bucket_named("ais://data").unwrap(),
+            prefix: prefix.into(),
+        };
+        assert_eq!(stored("ais://data/ann"), scope("ann/"));
+        assert_eq!(stored("ais://data/ann*"), scope("ann"));
+        let old = Rule {
+            scope: scope("ann"),
+            ..rules(&[right(&["read"], "ais://data/x/")]).unwrap().pop().unwrap()
+        };
+        assert_eq!(rights(&[old]), [right(&["read"], "ais://data/ann*")]);
+        assert_eq!(right(&["read"], "ais://data/ann").explicit(), [right(&["read"], "ais://data/ann/")]);
     }
 
     /// Releases up to 0.5.0 do not know that bit, so they grant nothing.

@@ -11,8 +11,8 @@ use crate::uri::Uri;
 /// Rights, as flags of several commands.
 #[derive(Args, Debug, Default)]
 pub(crate) struct Rights {
-    /// Read and list objects of a bucket, or below a prefix: ais://data or ais://data/train/. `*` means all buckets;
-    /// may be repeated
+    /// Read and list objects of a bucket, a directory or a prefix: ais://data, ais://data/train or 'ais://data/shard-*'.
+    /// `*` means all buckets; may be repeated
     #[arg(long, value_name = "WHERE")]
     read: Vec<Place>,
     /// Create, replace and delete objects there
@@ -30,7 +30,7 @@ pub(crate) struct Rights {
     admin: bool,
 }
 
-/// A bucket with a prefix, or `*`.
+/// A bucket with a directory or a prefix, or `*`.
 #[derive(Clone, Debug)]
 struct Place(String);
 
@@ -81,7 +81,14 @@ impl Rights {
         let write = self.write.iter().map(|on| right(&["write", "delete"], on));
         let single =
             self.allow.iter().map(|Single(words, on)| Right { allow: words.clone(), on: on.0.clone() });
-        everything.into_iter().chain(monitor).chain(read).chain(write).chain(single).collect()
+        everything
+            .into_iter()
+            .chain(monitor)
+            .chain(read)
+            .chain(write)
+            .chain(single)
+            .flat_map(Right::explicit)
+            .collect()
     }
 }
 

@@ -65,7 +65,7 @@ export class RightsEditor {
     const row = h(
       'fieldset',
       { 'aria-label': 'Permission' },
-      field('Bucket or prefix, or * for everything', place),
+      field('Bucket or folder, or * for everything', place, 'End it with * for all keys that begin with it.'),
       h(
         'div',
         { class: 'actions' },
