@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use weir_types::limits::HUB_AGE_SECONDS;
-use weir_types::{Bucket, KEY_END, hub};
+use weir_types::{Bucket, KEY_END, Keys, hub};
 
 pub use change::{CacheChange, Edit};
 pub use default_ttl::DefaultTtl;
@@ -101,7 +101,7 @@ impl CacheRules {
 
     /// The policy for an object. Each setting comes from the longest prefix that states it.
     pub fn of(&self, bucket: &Bucket, name: &str) -> Policy {
-        let of_key = |rules: &BucketRules| rules.policy(rules.exact(name).or_else(|| rules.longest(name)));
+        let of_key = |rules: &BucketRules| rules.policy(rules.innermost(name));
         let mut policy = self.0.get(bucket).map_or_else(Policy::default, of_key);
         if bucket.is_of_hub(hub::API) {
             let document = hub::Document::parse(name);
@@ -171,6 +171,11 @@ impl From<BucketRules> for Stated {
 }
 
 impl BucketRules {
+    /// The index of the innermost rule that covers a key.
+    fn innermost(&self, name: &str) -> Option<usize> {
+        self.exact(name).or_else(|| self.longest(name))
+    }
+
     /// The index of the rule for only this key.
     fn exact(&self, name: &str) -> Option<usize> {
         self.rules.binary_search_by(|rule| rule.prefix.chars().cmp(name.chars().chain([KEY_END]))).ok()
@@ -198,5 +203,5 @@ impl BucketRules {
 
 /// A bucket and a prefix, as users write them.
 fn place(bucket: &Bucket, prefix: &str) -> String {
-    if prefix.is_empty() { bucket.to_string() } else { format!("{bucket}/{prefix}") }
+    if prefix.is_empty() { bucket.to_string() } else { Keys::uri_of(bucket, prefix) }
 }

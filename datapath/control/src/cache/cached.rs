@@ -12,7 +12,7 @@ use weir_ais::Cached;
 use weir_cluster::ClusterView;
 use weir_store::{CountQuery, ListQuery};
 use weir_types::limits::{LIST_PAGE_MAX, PEER_COUNT_MAX};
-use weir_types::{BlocksId, Bucket};
+use weir_types::{BlocksId, Bucket, KEY_END};
 use weir_work::{Backend, CountCall};
 
 use crate::core::ControlCore;
@@ -79,6 +79,9 @@ async fn count_all(backend: &dyn Backend, view: &ClusterView) -> Result<Count, C
             let mut pinned = cached;
             if !prefix.is_empty() {
                 pinned = whole_objects(backend, bucket, prefix).await?.0;
+            }
+            // A listing cannot tell the blocks of one key from those of longer keys.
+            if !prefix.is_empty() && !prefix.ends_with(KEY_END) {
                 pinned += partial_objects(backend, &bucket.blocks(), BlocksId::stem(prefix)).await?;
             }
             pins.push((bucket.clone(), prefix.clone(), pinned.cached_bytes));
@@ -87,16 +90,17 @@ async fn count_all(backend: &dyn Backend, view: &ClusterView) -> Result<Count, C
     Ok(Count { buckets, pins, on_disk, ended: runtime::now(), took: runtime::since(begun) })
 }
 
-/// Counts the whole objects of a bucket. Also returns the bytes of all their copies.
+/// Counts the whole objects under a rule's prefix. Also returns the bytes of all their copies.
 async fn whole_objects(
     backend: &dyn Backend,
     bucket: &Bucket,
     prefix: &str,
 ) -> Result<(Cached, u64), ControlError> {
     let (mut cached, mut on_disk, mut next) = (Cached::default(), 0, Some(String::new()));
+    let key = prefix.strip_suffix(KEY_END);
     while let Some(start_after) = next {
-        let query =
-            CountQuery { prefix: prefix.to_owned(), start_after, last: None, names_max: PEER_COUNT_MAX };
+        let (prefix, last) = (key.unwrap_or(prefix).to_owned(), key.map(str::to_owned));
+        let query = CountQuery { prefix, start_after, last, names_max: PEER_COUNT_MAX };
         let sizes;
         (sizes, next) = backend.count(CountCall { bucket: bucket.clone(), query, counts: None }).await?;
         cached += Cached { cached_objects: sizes.objects, partial_objects: 0, cached_bytes: sizes.bytes };

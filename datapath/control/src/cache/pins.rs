@@ -5,8 +5,8 @@ use std::time::Duration;
 use weir_agreement::{ControlError, runtime};
 use weir_cluster::{CacheChange, CacheRules, ClusterError, ClusterView, PinCount, PinSizes};
 use weir_store::ListQuery;
-use weir_types::Error;
 use weir_types::limits::PIN_LISTING_SECONDS_MAX;
+use weir_types::{Error, KEY_END, Keys};
 
 use super::{Question, of_cluster};
 use crate::core::ControlCore;
@@ -31,9 +31,9 @@ pub(crate) async fn pin_sizes(
     if let Some(bytes) = stated {
         return Ok(Some(count.stated(bytes, room)));
     }
-    let place = format!("{}/{}", change.bucket, count.prefix());
+    let place = Keys::uri_of(&change.bucket, count.prefix());
     let advice = "state the size of the prefix with --size";
-    if !change.bucket.is_listed_by_origin(count.prefix()) {
+    if !change.bucket.is_listed_by_origin(count.prefix().trim_end_matches(KEY_END)) {
         return Err(refusal(format!("cannot pin {place}: its origin cannot list it; {advice}")));
     }
     let listed = list(core, &view, change, &mut count, room);
@@ -51,14 +51,20 @@ async fn list(
     count: &mut PinCount,
     room: u64,
 ) -> Result<(), ControlError> {
-    let list = ListQuery { prefix: count.prefix().to_owned(), limit: PAGE, ..ListQuery::default() };
+    // A key sorts before all that begin with it, so the first page has it.
+    let is_one_key = count.prefix().ends_with(KEY_END);
+    let list = ListQuery {
+        prefix: count.prefix().trim_end_matches(KEY_END).to_owned(),
+        limit: PAGE,
+        ..ListQuery::default()
+    };
     let mut query = core.remote_query(&change.bucket, list)?;
     loop {
         let page = core.job_page(&change.bucket, &query).await?;
         page.entries.iter().for_each(|entry| count.add(entry.name.as_str(), entry.size));
         CacheRules::clone(&view.cache)
             .apply(&CacheChange { sizes: Some(count.sizes(room)), ..change.clone() })?;
-        if !query.advance(&page) {
+        if is_one_key || !query.advance(&page) {
             return Ok(());
         }
     }

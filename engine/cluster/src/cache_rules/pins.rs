@@ -91,14 +91,14 @@ impl CacheRules {
 }
 
 impl PinCount {
-    /// The prefix to list.
+    /// The prefix of the rule that is counted. It may be that of one key.
     pub fn prefix(&self) -> &str {
         &self.after.rules[self.root].prefix
     }
 
     /// Counts an object of the listing.
     pub fn add(&mut self, name: &str, size: u64) {
-        for at in self.after.outwards(self.after.longest(name)) {
+        for at in self.after.outwards(self.after.innermost(name)) {
             let Some(bytes) = &mut self.bytes[at] else { break };
             *bytes = bytes.saturating_add(size);
         }

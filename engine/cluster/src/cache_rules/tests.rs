@@ -44,7 +44,8 @@ fn rules(lines: &[&str]) -> Result<CacheRules, String> {
         let (mut change, before) = (change(line), rules.clone());
         if let Some(mut count) = rules.pin_count(&change).map_err(|error| error.to_string())? {
             let prefix = count.prefix().to_owned();
-            let listed = OBJECTS.iter().filter(|(name, _)| name.starts_with(&prefix));
+            let listed =
+                OBJECTS.iter().filter(|(name, _)| name.starts_with(prefix.trim_end_matches(KEY_END)));
             listed.for_each(|(name, size)| count.add(name, *size));
             change.sizes = Some(count.sizes(200));
         }
@@ -86,6 +87,8 @@ fn no_object_counts_for_two_pins() {
         (&["a/b/ no-pin", "a/ pin", "a/b/ pin"], 70),
         (&["z no-pin", "* pin"], 150),
         (&["a/ pin", "a/ no-pin"], 0),
+        (&["a\0 pin", "ab\0 pin"], 80),
+        (&["a/1\0 no-pin", "a/ pin"], 60),
     ] {
         assert_eq!(rules(lines).unwrap().pinned_bytes(), bytes, "{lines:?}");
     }
@@ -109,7 +112,7 @@ fn contradictions_are_refused() {
         (&["z no-pin", "* pin", "z -pin"], "cannot pin s3://b: it has 310 B"),
         (&["a/ ttl=1"], "whole bucket"),
         (&["a/ budget=0"], "above 0"),
-        (&["a/ pin", "a -pin"], "s3://b/a has no such rule"),
+        (&["a/ pin", "a -pin"], "s3://b/a* has no such rule"),
     ] {
         let error = rules(lines).unwrap_err();
         assert!(error.contains(words), "{lines:?}: {error}");

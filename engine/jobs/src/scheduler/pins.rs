@@ -9,7 +9,7 @@ use weir_agreement::runtime;
 use weir_cluster::{
     ClusterView, JobId, JobOrder, KnownOwners, PrefetchKind, PrefetchOrder, Replicas, Selection, hrw,
 };
-use weir_types::Bucket;
+use weir_types::{Bucket, KEY_END};
 
 use crate::core::Core;
 use crate::runner::parts::start_as;
@@ -51,7 +51,10 @@ impl Pins {
             as_what: PrefetchKind::Objects,
             bucket: bucket.clone(),
             bid: info.bid,
-            selection: Selection::Prefix(prefix.clone()),
+            selection: match prefix.strip_suffix(KEY_END) {
+                Some(key) => Selection::Names(vec![key.to_owned()]),
+                None => Selection::Prefix(prefix.clone()),
+            },
             flat: false,
             // Under write-back, others may have changed a name while its owner was away.
             latest: has_rule(view, &bucket, &prefix),
@@ -90,9 +93,14 @@ impl Pins {
     }
 }
 
-/// One job for each pinned prefix that its origin can list. `change` names the reason, and decides the IDs.
+/// One job for each pinned key, and each pinned prefix that its origin can list. `change` names the reason, and decides the IDs.
 fn prefetches(view: &ClusterView, change: &str) -> impl Iterator<Item = (JobId, Bucket, String)> {
-    let pins = view.cache.outer_pins().filter(|(bucket, prefix)| bucket.is_listed_by_origin(prefix));
+    // The pin of a directory comes with one for the object of that name, which seldom exists.
+    let has_objects = |(bucket, prefix): &(&Bucket, &str)| match prefix.ends_with(KEY_END) {
+        true => view.cache.rules(bucket).iter().any(|rule| rule.prefix == *prefix && rule.pinned_bytes > 0),
+        false => bucket.is_listed_by_origin(prefix),
+    };
+    let pins = view.cache.outer_pins().filter(has_objects);
     pins.map(move |(bucket, prefix)| {
         let digest = hrw::digest(format!("{change} {bucket}/{prefix}").as_bytes());
         let entropy = std::array::from_fn(|at| hrw::mix(digest.wrapping_add(at as u64)) as u8);

@@ -106,7 +106,7 @@ async fn set(core: &ControlCore, order: CacheOrder, asked: &Asked<'_>) -> Answer
     let (prefix, back) = (change.prefix.clone(), order.write_back);
     if change.sets() || back.switch == Edit::Set(()) {
         // A rule for a misspelled bucket would never have an effect.
-        core.bucket_with(&bucket, &prefix).await.map_err(error::of)?;
+        core.bucket_with(&bucket, prefix.trim_end_matches(weir_types::KEY_END)).await.map_err(error::of)?;
     }
     if back == WriteBackOrder::default() || has_effect(&*core.view().map_err(error::of)?, &change) {
         change.sizes = cache::pin_sizes(core, &change, order.size).await.map_err(error::of)?;

@@ -122,6 +122,8 @@ fn part_of(state: KeyState) -> CachedPart {
 
 /// The prefix of the rule that pins a name. The rules are in the order of their prefixes, so the last match is the longest.
 fn pinned_by<'r>(rules: &'r [CacheRule], name: &str) -> Option<&'r str> {
-    let deciding = rules.iter().rfind(|rule| rule.pin.is_some() && name.starts_with(&rule.prefix))?;
+    let covers =
+        |prefix: &str| name.starts_with(prefix) || prefix.strip_suffix(weir_types::KEY_END) == Some(name);
+    let deciding = rules.iter().rfind(|rule| rule.pin.is_some() && covers(&rule.prefix))?;
     (deciding.pin == Some(true)).then_some(deciding.prefix.as_str())
 }
