@@ -183,7 +183,7 @@ def test_after_more_losses_than_promised_the_changes_wait_for_an_operator(saving
     assert "Contents" not in saving.origin.list_objects_v2(Bucket="runs")
     for target in ("/s3/runs/first", "/s3/runs/other", "/s3/runs?list-type=2"):
         assert b"may be lost" in saving.attempt("GET", target).body, target
-    saving.weir("flush", "s3://runs", "--resume")
+    saving.weir("flush", "s3://runs", "--accept-loss", "--resume")
     assert saving.origin.list_objects_v2(Bucket="runs")["KeyCount"] > 0
 
 

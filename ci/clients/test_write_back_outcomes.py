@@ -179,7 +179,7 @@ def test_a_returning_disk_brings_no_older_change_back(request, disks, gone):
         assert host.flush().returncode == 0 and host.saved() == {b"step 2"}
     else:
         assert "--accept-loss" in host.flush().stderr and host.ask("GET", "run/0").status == 503
-        assert host.flush("--resume").returncode == 0
+        assert host.flush("--accept-loss", "--resume").returncode == 0
     host.save(b"step 3")
     assert host.flush().returncode == 0
     host.mount(host.node.mountpaths[:gone])
@@ -222,6 +222,7 @@ def test_a_change_without_a_readable_copy_is_a_possible_loss(request, damage, di
     for action in ("accept_loss", "resume"):
         order = {"bucket": f"s3://{host.bucket}", "prefix": "run/other/", "action": action}
         assert b"whole rule" in once(host.node.port, "POST", "/v1/cache/pending", json.dumps(order).encode()).body
+    assert "nothing is confirmed" in host.flush("--resume").stderr
     assert "run/old stays" in host.flush("--accept-loss").stderr
     assert host.origin.get_object(Bucket=host.bucket, Key="run/old")["Body"].read() == b"safe"
     assert host.flush("--resume").returncode == 0
@@ -248,7 +249,7 @@ def test_rules_of_one_bucket_accept_their_loss_together(request):
     assert "may be lost" in host.flush().stderr
     assert "share this loss" in host.flush("--accept-loss").stderr
     host.mount(host.node.mountpaths[:2])
-    weir(host.node.url, "flush", f"s3://{host.bucket}", "--resume")
+    weir(host.node.url, "flush", f"s3://{host.bucket}", "--accept-loss", "--resume")
     assert host.saved() == {b"step 2"}
 
 

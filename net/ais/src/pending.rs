@@ -33,7 +33,8 @@ pub struct PendingOrder {
     pub exact: bool,
     /// For a discard: the greatest stamp of its changes.
     pub until: Option<u64>,
-    /// For a discard: `false` if its preview showed no loss, so that it accepts none.
+    /// For a discard: `false` if its preview showed no loss, so that it accepts none. A resume accepts a loss only
+    /// with `true`.
     pub accepts_loss: Option<bool>,
 }
 

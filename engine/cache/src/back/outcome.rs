@@ -50,7 +50,7 @@ pub fn describe_loss(bucket: &Bucket, rule: &WriteBack) -> (String, String) {
         "acknowledged changes of {place} may be lost with a disk, a target or a damaged file, so its origin may be stale"
     );
     let action = format!(
-        "Bring missing disks back if you can, and check the origin. Then run `weir flush {place} --accept-loss`; --resume also confirms pending deletions and overwrites"
+        "Bring missing disks back if you can, and check the origin. Then run `weir flush {place} --accept-loss`, which holds pending deletions and overwrites until you confirm them with --resume"
     );
     (problem, action)
 }

@@ -39,9 +39,9 @@ pub(crate) struct FlushArgs {
     #[arg(long, value_name = "SECONDS")]
     timeout: Option<u64>,
     /// Continue without the changes that may be lost with a disk or a target. Pending deletions and overwrites are held
-    #[arg(long, conflicts_with_all = ["discard", "resume"])]
+    #[arg(long, conflicts_with = "discard")]
     accept_loss: bool,
-    /// Confirm the changes that are held after a discard or a loss, and accept a possible loss
+    /// Confirm the changes that are held after a discard or an accepted loss
     #[arg(long, conflicts_with = "discard")]
     resume: bool,
     /// Show and drop the pending changes under this prefix. One that is in flight may still reach the origin
@@ -67,7 +67,9 @@ pub(crate) fn run(context: &Context, args: &FlushArgs) -> Result<(), ToolError> 
         FlushArgs { accept_loss: true, .. } => PendingAction::AcceptLoss,
         _ => PendingAction::Retry,
     };
-    let rules = act(context, deadline, PendingMsg::new(bucket, prefix, action))?;
+    let accepts_loss = (args.resume && args.accept_loss).then_some(true);
+    let rules =
+        act(context, deadline, PendingMsg { accepts_loss, ..PendingMsg::new(bucket, prefix, action) })?;
     if rules.is_empty() {
         context.output.note(&format!("{place} has no write-back, so no change waits for its origin"));
     }

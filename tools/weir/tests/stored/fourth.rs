@@ -90,7 +90,7 @@ pub(super) fn resume_after_restore(world: &World) {
             node,
             "POST /v1/cache/pending",
             &[],
-            br#"{"bucket": "s3://later", "action": "resume"}"#,
+            br#"{"bucket": "s3://later", "action": "resume", "accepts_loss": true}"#,
         );
     }
 }

@@ -5,7 +5,7 @@ use weir_ais::{
     AisError, ChangeJson, ChangesJson, DiscardJson, PendingAction, PendingOrder, PendingQuery, WriteBackJson,
     WriteBacksJson,
 };
-use weir_cache::back::{Changes, Flush, expect_whole_loss};
+use weir_cache::back::{Changes, Flush, describe_loss, expect_whole_loss};
 use weir_cluster::{ClusterView, DiscardScope, WriteBack, WriteBackEdit};
 use weir_types::{Access, Bucket};
 
@@ -47,6 +47,10 @@ pub(super) async fn act(core: &ControlCore, order: PendingOrder, asked: &Asked<'
         let confirming = order.action == PendingAction::Resume;
         for rule in rules(&view, &bucket, &order.prefix, asked)? {
             core.expect_release_within(&bucket, rule, &order.prefix, confirming).await.map_err(error::of)?;
+            if confirming && rule.may_have_lost() && order.accepts_loss != Some(true) {
+                let (problem, action) = describe_loss(&bucket, rule);
+                return Err(AisError::Bad(format!("nothing is confirmed: {problem}. {action}")));
+            }
         }
     }
     let mut rows = Vec::new();

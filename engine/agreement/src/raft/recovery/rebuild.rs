@@ -346,7 +346,7 @@ impl Work<'_> {
             rules.distrust(&bucket, version, version);
             self.gaps.push(format!(
                 "{bucket} may have lost pending changes, and returns 503 until you accept that. Send those that are left \
-                 with `weir flush {bucket} --resume`, or drop them with --discard. Then set its write-back again"
+                 with `weir flush {bucket} --accept-loss --resume`, or drop them with --discard. Then set its write-back again"
             ));
         }
         Ok(())
