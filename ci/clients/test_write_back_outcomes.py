@@ -60,10 +60,11 @@ def test_a_writer_repairs_a_refusal_even_in_a_full_rule(rule, repair, order):
 @pytest.mark.parametrize("keeps", [True, False])
 def test_a_discard_shows_its_changes_and_holds_the_deletion_behind_them(rule, keeps):
     refused_move(rule)
-    shown = rule.site.run("flush", f"{rule.uri}moved", "--discard").stderr
+    shown = rule.site.run("flush", f"{rule.uri}moved*", "--discard").stderr
     assert f"drop PUT {rule.uri}moved.index" in shown and f"hold DELETE {rule.uri}source" in shown and "only copy" in shown
-    assert "moved.index" not in rule.site.weir("flush", f"{rule.uri}moved", "--discard", "--exact", "--force")
+    assert "moved.index" not in rule.site.weir("flush", f"{rule.uri}moved", "--discard", *["--exact"] * keeps, "--force")
     assert f"`weir flush {rule.uri} --resume`" in rule.site.run("flush", f"{rule.uri}other/", "--resume").stderr
+    assert "whole rule" in rule.site.run("flush", f"{rule.uri}sour", "--resume").stderr
     assert "--resume" in rule.site.run("flush", rule.uri).stderr and list(rule.objects(rule.direct)) == ["source"]
     rule.site.weir("flush", *([f"{rule.uri}source", "--discard", "--force"] if keeps else [f"{rule.uri}source", "--resume"]))
     rule.flush()

@@ -29,7 +29,7 @@ pub struct PendingOrder {
     pub prefix: String,
     /// The action.
     pub action: PendingAction,
-    /// For a discard: whether the prefix is a whole key.
+    /// Whether the prefix is a whole key.
     pub exact: bool,
     /// For a discard: the greatest stamp of its changes.
     pub until: Option<u64>,

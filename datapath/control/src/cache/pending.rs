@@ -8,7 +8,7 @@ use weir_ais::{PendingJson, StuckJson, WriteBackJson};
 use weir_auth::Grant;
 use weir_cache::back::{Stuck, Sums, describe_loss, limits};
 use weir_cluster::{ClusterView, WriteBack};
-use weir_types::{Bucket, Error};
+use weir_types::{Bucket, Error, Keys};
 
 use crate::core::ControlCore;
 
@@ -82,7 +82,7 @@ fn in_words(
     stuck: &Stuck,
     grant: Option<&Grant>,
 ) -> StuckJson {
-    let (name, all) = (stuck.name.as_str(), format!("{bucket}/{}", rule.prefix));
+    let (name, all) = (stuck.name.as_str(), Keys::uri_of(bucket, &rule.prefix));
     let problem = match grant.is_none_or(|grant| grant.may_know(bucket, name)) {
         true if stuck.needs_confirmation || stuck.is_conflict => {
             format!("{bucket}/{name} stays at the origin, and all later changes wait: {}", stuck.why)

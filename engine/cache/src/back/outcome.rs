@@ -9,7 +9,7 @@
 use serde::{Deserialize, Serialize};
 use weir_cluster::{ClusterError, ClusterView, WriteBack};
 use weir_types::limits::PENDING_SHOWN_MAX;
-use weir_types::{Bucket, Error, ObjectName};
+use weir_types::{Bucket, Error, Keys, ObjectName};
 use weir_work::EntryCall;
 
 use super::{Amount, Entry};
@@ -45,7 +45,7 @@ impl Flush {
 
 /// The problem of a rule that may have lost changes, and its remedy.
 pub fn describe_loss(bucket: &Bucket, rule: &WriteBack) -> (String, String) {
-    let place = format!("{bucket}/{}", rule.prefix);
+    let place = Keys::uri_of(bucket, &rule.prefix);
     let problem = format!(
         "acknowledged changes of {place} may be lost with a disk, a target or a damaged file, so its origin may be stale"
     );

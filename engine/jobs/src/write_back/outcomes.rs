@@ -3,7 +3,7 @@
 use weir_agreement::ControlError;
 use weir_cache::back::{Changes, Flush, Sums, expect_whole_loss};
 use weir_cluster::{ClusterError, DiscardScope, HeldDeletions, WriteBack, WriteBackEdit};
-use weir_types::{Bucket, Error};
+use weir_types::{Bucket, Error, Keys};
 use weir_work::peer::PendingQuestion;
 
 use super::patiently;
@@ -122,29 +122,35 @@ impl Core {
         &self,
         bucket: &Bucket,
         rule: &WriteBack,
-        keys: &str,
+        keys: &DiscardScope,
         confirming: bool,
     ) -> Result<(), Error> {
         let prefix = &rule.prefix;
-        if prefix.starts_with(keys)
+        if !keys.is_one_key && prefix.starts_with(&keys.keys)
             || !(rule.may_have_lost() || confirming && self.holds_others(bucket, rule, keys).await?)
         {
             return Ok(());
         }
         let flag = if confirming { "--resume" } else { "--accept-loss" };
+        let (keys, all) = (&keys.keys, Keys::uri_of(bucket, prefix));
         Err(Error::invalid(format!(
-            "{flag} applies to the whole rule, and would affect changes outside {bucket}/{keys}: to do that, run `weir flush {bucket}/{prefix} {flag}`"
+            "{flag} applies to the whole rule, and would affect changes outside {bucket}/{keys}: to do that, run `weir flush {all} {flag}`"
         )))
     }
 
-    async fn holds_others(&self, bucket: &Bucket, rule: &WriteBack, keys: &str) -> Result<bool, Error> {
+    async fn holds_others(
+        &self,
+        bucket: &Bucket,
+        rule: &WriteBack,
+        keys: &DiscardScope,
+    ) -> Result<bool, Error> {
         let Some(held) = rule.held.filter(|_| rule.confirmed_from == 0) else {
             // After a loss, a returning target may still bring overwrites of any key.
             return Ok(rule.confirmed_from > 0);
         };
-        let except = DiscardScope { keys: keys.to_owned(), is_one_key: false, until: u64::MAX };
-        let others =
-            self.changes(bucket, &rule.prefix, PendingQuestion::Deletions(held.after, Some(except))).await?;
+        let others = self
+            .changes(bucket, &rule.prefix, PendingQuestion::Deletions(held.after, Some(keys.clone())))
+            .await?;
         Ok(others.first.first().is_some_and(|first| first.stamp <= held.until))
     }
 

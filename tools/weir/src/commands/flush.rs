@@ -11,6 +11,7 @@ use serde_json::json;
 use weir_ais::{PendingAction, PendingMsg};
 use weir_client::Client;
 use weir_client::api::Backlog;
+use weir_types::Keys;
 use weir_types::limits::ORIGIN_DOUBT_SECONDS;
 
 use super::Context;
@@ -18,7 +19,7 @@ use crate::complete;
 use crate::error::ToolError;
 use crate::output::{printable, size};
 use crate::progress::Progress;
-use crate::uri::Uri;
+use crate::uri::{Uri, keys};
 
 /// Pause between two questions.
 const LOOK: Duration = Duration::from_millis(100);
@@ -32,7 +33,7 @@ const EXPLAIN_AFTER: Duration = Duration::from_secs(10);
 #[derive(Args, Debug)]
 #[command(after_help = "The command does not wait for changes that are acknowledged after it starts.")]
 pub(crate) struct FlushArgs {
-    /// A remote bucket, or BUCKET/PREFIX
+    /// A remote bucket, a directory, an object, or a prefix as in 's3://data/run-*'
     #[arg(value_name = "URI", add = ArgValueCompleter::new(complete::uris))]
     uri: Uri,
     /// Fail after this many seconds. The changes stay pending
@@ -44,10 +45,10 @@ pub(crate) struct FlushArgs {
     /// Confirm the changes that are held after a discard or an accepted loss
     #[arg(long, conflicts_with = "discard")]
     resume: bool,
-    /// Show and drop the pending changes under this prefix. One that is in flight may still reach the origin
+    /// Show and drop the pending changes of this URI. One that is in flight may still reach the origin
     #[arg(long)]
     discard: bool,
-    /// With --discard: the URI is one object, not a prefix
+    /// With --discard: only the object with this name, and no directory
     #[arg(long, requires = "discard")]
     exact: bool,
     /// With --discard: do not ask for confirmation
@@ -56,8 +57,7 @@ pub(crate) struct FlushArgs {
 }
 
 pub(crate) fn run(context: &Context, args: &FlushArgs) -> Result<(), ToolError> {
-    let (bucket, prefix) = (&args.uri.bucket, &args.uri.name);
-    let (place, began) = (printable(&format!("{bucket}/{prefix}")), Instant::now());
+    let (bucket, began) = (&args.uri.bucket, Instant::now());
     let deadline = args.timeout.and_then(|seconds| began.checked_add(Duration::from_secs(seconds)));
     if args.discard {
         return discard::run(context, args, deadline);
@@ -67,9 +67,9 @@ pub(crate) fn run(context: &Context, args: &FlushArgs) -> Result<(), ToolError> 
         FlushArgs { accept_loss: true, .. } => PendingAction::AcceptLoss,
         _ => PendingAction::Retry,
     };
-    let accepts_loss = (args.resume && args.accept_loss).then_some(true);
-    let rules =
-        act(context, deadline, PendingMsg { accepts_loss, ..PendingMsg::new(bucket, prefix, action) })?;
+    let (prefix, rules) = begin(context, args, action, deadline)?;
+    let place = printable(&format!("{bucket}/{}", args.uri.name));
+    let uri = Uri { bucket: bucket.clone(), name: prefix.clone() };
     if rules.is_empty() {
         context.output.note(&format!("{place} has no write-back, so no change waits for its origin"));
     }
@@ -79,7 +79,7 @@ pub(crate) fn run(context: &Context, args: &FlushArgs) -> Result<(), ToolError> 
     let changes: u64 = rules.iter().map(|rule| rule.pending.changes).sum();
     let bytes = rules.iter().map(|rule| rule.pending.bytes).sum();
     let progress = Progress::start(&place, bytes, !context.output.json);
-    let waited = rules.iter().try_for_each(|rule| wait(context, &args.uri, rule, &progress, deadline));
+    let waited = rules.iter().try_for_each(|rule| wait(context, &uri, rule, &progress, deadline));
     progress.end();
     waited?;
     let seconds = began.elapsed().as_secs_f64();
@@ -98,6 +98,45 @@ pub(crate) fn run(context: &Context, args: &FlushArgs) -> Result<(), ToolError> 
             ),
         }
     })
+}
+
+/// The orders for the directory or prefix that the URI names, and then for its object.
+fn orders(args: &FlushArgs, action: PendingAction) -> Vec<PendingMsg> {
+    let Keys { object, prefixes } = match args.exact {
+        true => Keys { object: Some(args.uri.name.clone()), prefixes: Vec::new() },
+        false => keys(&args.uri),
+    };
+    let accepts_loss = (args.resume && args.accept_loss).then_some(true);
+    let order = |name: &str, exact| PendingMsg {
+        exact,
+        accepts_loss,
+        ..PendingMsg::new(&args.uri.bucket, name, action)
+    };
+    prefixes.iter().map(|prefix| order(prefix, false)).chain(object.map(|key| order(&key, true))).collect()
+}
+
+/// Sends the action. Returns the prefix for which the cluster has accepted it, and the rules that it has affected.
+fn begin(
+    context: &Context,
+    args: &FlushArgs,
+    action: PendingAction,
+    deadline: Option<Instant>,
+) -> Result<(String, Vec<Backlog>), ToolError> {
+    let send = |order: PendingMsg| Ok((order.prefix.clone(), act(context, deadline, order)?));
+    let mut orders = orders(args, action);
+    let (object, directory) = (orders.pop_if(|order| order.exact), orders.swap_remove(0));
+    let Some(object) = object else { return send(directory) };
+    if action == PendingAction::Retry {
+        // To wait for the neighbours too does no harm, but the caller may have a permission only for the directory.
+        return send(PendingMsg { exact: false, ..object }).or_else(|error: ToolError| {
+            match error.may_pass() {
+                true => Err(error),
+                false => send(directory),
+            }
+        });
+    }
+    // An action affects whole rules. The cluster refuses it unless the directory, or the object, has all held changes.
+    send(directory).or_else(|error| send(object).ok().filter(|(_, rules)| !rules.is_empty()).ok_or(error))
 }
 
 /// Warns of pending changes, and of those that may be lost, for a command that stops or removes nodes.

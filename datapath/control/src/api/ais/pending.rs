@@ -42,11 +42,14 @@ pub(super) async fn act(core: &ControlCore, order: PendingOrder, asked: &Asked<'
     if order.action != PendingAction::Retry {
         on_bucket(asked, Access::PATCH, &bucket)?;
     }
+    let mut rules = rules(&view, &bucket, &order.prefix, asked)?;
+    rules.retain(|rule| !order.exact || order.prefix.starts_with(&rule.prefix));
     if matches!(order.action, PendingAction::AcceptLoss | PendingAction::Resume) {
         expect_whole_loss(&view, &bucket, &order.prefix).map_err(error::of)?;
         let confirming = order.action == PendingAction::Resume;
-        for rule in rules(&view, &bucket, &order.prefix, asked)? {
-            core.expect_release_within(&bucket, rule, &order.prefix, confirming).await.map_err(error::of)?;
+        let keys = DiscardScope { keys: order.prefix.clone(), is_one_key: order.exact, until: u64::MAX };
+        for rule in &rules {
+            core.expect_release_within(&bucket, rule, &keys, confirming).await.map_err(error::of)?;
             if confirming && rule.may_have_lost() && order.accepts_loss != Some(true) {
                 let (problem, action) = describe_loss(&bucket, rule);
                 return Err(AisError::Bad(format!("nothing is confirmed: {problem}. {action}")));
@@ -54,7 +57,7 @@ pub(super) async fn act(core: &ControlCore, order: PendingOrder, asked: &Asked<'
         }
     }
     let mut rows = Vec::new();
-    for rule in rules(&view, &bucket, &order.prefix, asked)? {
+    for rule in rules {
         let prefix = &rule.prefix;
         match order.action {
             PendingAction::PreviewDiscard | PendingAction::Discard => {

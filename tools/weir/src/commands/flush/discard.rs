@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 use weir_ais::{DiscardJson, PendingAction, PendingMsg};
 use weir_client::api::Backlog;
+use weir_types::{Bucket, Keys};
 
-use super::{Context, FlushArgs, act};
+use super::{Context, FlushArgs, act, orders};
 use crate::error::ToolError;
 use crate::output::{printable, size};
 
@@ -15,18 +16,34 @@ use crate::output::{printable, size};
 const QUIET: Duration = Duration::from_secs(2);
 
 pub(super) fn run(context: &Context, args: &FlushArgs, deadline: Option<Instant>) -> Result<(), ToolError> {
-    let (bucket, prefix) = (&args.uri.bucket, args.uri.name.as_str());
-    let place = printable(&format!("{bucket}/{prefix}"));
-    let order =
-        |prefix: &str, action| PendingMsg { exact: args.exact, ..PendingMsg::new(bucket, prefix, action) };
-    let mut planned = act(context, deadline, order(prefix, PendingAction::PreviewDiscard))?;
-    planned.retain(|rule| !args.exact || prefix.starts_with(&rule.prefix));
+    let (bucket, name) = (&args.uri.bucket, args.uri.name.as_str());
+    let place = printable(&format!("{bucket}/{name}"));
+    let mut planned = Vec::new();
+    for order in orders(args, PendingAction::PreviewDiscard) {
+        let (prefix, exact) = (order.prefix.clone(), order.exact);
+        for rule in act(context, deadline, order)? {
+            let preview = rule.discard()?;
+            let order = PendingMsg {
+                exact,
+                until: Some(preview.until),
+                accepts_loss: Some(preview.accepts_loss),
+                ..PendingMsg::new(bucket, rule.narrow(&prefix), PendingAction::Discard)
+            };
+            let has_effect = preview.dropped.changes > 0 || preview.accepts_loss;
+            planned.extend((!exact || prefix.starts_with(&rule.prefix)).then_some((order, rule, has_effect)));
+        }
+    }
+    // Most names are either a directory or an object, and the other half is not worth a line.
+    match planned.iter().any(|(.., has_effect)| *has_effect) {
+        true => planned.retain(|(.., has_effect)| *has_effect),
+        false => planned.truncate(1),
+    }
     if planned.is_empty() {
         return Err(ToolError::Usage(format!("{place} has no write-back")));
     }
     if !args.force {
-        for rule in &planned {
-            effects(rule, rule.discard()?).iter().for_each(|line| context.output.note(line));
+        for (_, rule, _) in &planned {
+            effects(bucket, rule, rule.discard()?).iter().for_each(|line| context.output.note(line));
         }
         context.output.note(
             "warning: a dropped write may be the only copy of an object that was moved or copied here, because only deletions under the same rule are held. Download what you need through Weir first",
@@ -44,24 +61,22 @@ pub(super) fn run(context: &Context, args: &FlushArgs, deadline: Option<Instant>
             output.note("waiting for the cluster: after an earlier discard, this can take a minute");
         }
     });
-    for rule in &planned {
-        let (preview, mut order) = (rule.discard()?, order(rule.narrow(prefix), PendingAction::Discard));
-        (order.until, order.accepts_loss) = (Some(preview.until), Some(preview.accepts_loss));
+    for (order, ..) in planned {
         done.extend(act(context, deadline, order)?);
     }
     drop(running);
     let rules = done.iter().map(Backlog::discard).collect::<Result<Vec<_>, _>>()?;
-    context.output.result(&json!({ "discarded": format!("{bucket}/{prefix}"), "rules": rules }), |out| {
+    context.output.result(&json!({ "discarded": format!("{bucket}/{name}"), "rules": rules }), |out| {
         writeln!(out, "dropped the pending changes of {place}")?;
-        let mut lines = done.iter().zip(&rules).flat_map(|(rule, discard)| effects(rule, discard));
+        let mut lines = done.iter().zip(&rules).flat_map(|(rule, discard)| effects(bucket, rule, discard));
         lines.try_for_each(|line| writeln!(out, "{line}"))
     })
 }
 
 /// The lines that describe a discard in one rule.
-fn effects(rule: &Backlog, discard: &DiscardJson) -> Vec<String> {
+fn effects(remote: &Bucket, rule: &Backlog, discard: &DiscardJson) -> Vec<String> {
     let (bucket, mut lines) = (&rule.bucket, Vec::new());
-    let place = format!("{bucket}/{}", rule.prefix);
+    let place = format!("{bucket}/{}", Keys::name_of(remote, &rule.prefix));
     for (verb, changes) in [("drop", &discard.dropped), ("hold", &discard.held)] {
         lines.extend(changes.first.iter().map(|change| match change.size {
             Some(bytes) => format!("{verb} PUT {bucket}/{} ({})", change.key, size(bytes)),
