@@ -71,7 +71,7 @@ pub enum UsersOrder {
     AddKey(KeyOrder),
     RotateKey { id: String, days: Option<u64>, kept_days: u64 },
     RemoveKey { id: String },
-    Withdraw { tokens: Vec<String> },
+    Withdraw { tokens: Vec<String>, verify: bool },
     OwnKeys,
     Blocked,
     SetBlocked { name: String, is_blocked: bool },
@@ -198,6 +198,9 @@ pub struct RotateMsg {
 #[allow(missing_docs, reason = "docs/internals/admin-api.md describes the fields")]
 pub struct TokenList {
     pub tokens: Vec<String>,
+    /// Weir's addition. AuthN sends the tokens of all its clusters to each, and expects no error.
+    #[serde(default)]
+    pub verify: bool,
 }
 
 /// Reads the rights in a response. Unlike those in a request, they may have the fields of a later release.
@@ -264,7 +267,10 @@ impl UsersOrder {
                 Self::RotateKey { id, days: check_days(msg.days)?, kept_days }
             }
             UsersOp::RemoveKey { id } => Self::RemoveKey { id },
-            UsersOp::Withdraw => Self::Withdraw { tokens: json::<TokenList>(body)?.tokens },
+            UsersOp::Withdraw => {
+                let TokenList { tokens, verify } = json(body)?;
+                Self::Withdraw { tokens, verify }
+            }
         })
     }
 }
@@ -491,7 +497,7 @@ mod tests {
         assert!(UsersOrder::read(UsersOp::RotateKey { id: "K".into() }, b"").is_ok());
         let list = br#"{"tokens":["a.b.c"],"version":"3"}"#;
         assert!(
-            matches!(UsersOrder::read(UsersOp::Withdraw, list), Ok(UsersOrder::Withdraw { tokens }) if tokens.len() == 1)
+            matches!(UsersOrder::read(UsersOp::Withdraw, list), Ok(UsersOrder::Withdraw { tokens, verify: false }) if tokens.len() == 1)
         );
     }
 }

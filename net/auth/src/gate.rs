@@ -1,6 +1,7 @@
 //! The gate: it checks the credential of a request and returns a grant.
 
 mod oidc;
+mod revocation;
 mod sts;
 pub(crate) mod trust;
 

@@ -106,6 +106,12 @@ fn a_key_reaches_as_far_as_its_user_and_is_withdrawn_everywhere() {
     assert_eq!(with_token(&cluster, "HEAD /v1/buckets/other?provider=ais"), all(200));
     assert_eq!(ann.statuses(&cluster, "GET /data/ann/x"), all(403));
     assert_eq!(ann.statuses(&cluster, "PUT /data/bob/x"), all(200));
+    for typed in [&format!("\"{token}\""), &token[..token.len() - 3], "a.b.c"] {
+        let output = run(&cluster, 2, &format!("token revoke {typed}"));
+        let text = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && text.contains("no token of this cluster"), "{text}");
+    }
+    weir(&cluster, 2, &format!("token revoke {token}"));
     weir(&cluster, 2, &format!("token revoke {token}"));
     assert_eq!(with_token(&cluster, "HEAD /v1/buckets/data?provider=ais"), all(401));
 

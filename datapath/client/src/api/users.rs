@@ -60,9 +60,12 @@ impl Client {
         self.execute(&key(Method::Delete, id))
     }
 
-    /// Revokes bearer tokens.
+    /// Revokes bearer tokens. Fails afterwards if one of them is no token of the cluster.
     pub fn revoke_tokens(&self, tokens: &[String]) -> Result<()> {
-        self.execute(&Request::new(Method::Delete, "/v1/tokens").json(&TokenList { tokens: tokens.to_vec() }))
+        self.execute(
+            &Request::new(Method::Delete, "/v1/tokens")
+                .json(&TokenList { tokens: tokens.to_vec(), verify: true }),
+        )
     }
 
     /// All rate limits.

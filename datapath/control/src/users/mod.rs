@@ -104,7 +104,7 @@ pub(crate) async fn carry_out(
             users.key(&id)?;
             UsersChange::RemoveKey { id }
         }
-        UsersOrder::Withdraw { tokens } => {
+        UsersOrder::Withdraw { tokens, .. } => {
             // The gates refuse every token without a readable expiry, so such a token need not be recorded.
             // The session of an OIDC token may outlast it, and must stay revoked.
             let read = |token: &String| {

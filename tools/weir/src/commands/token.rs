@@ -49,7 +49,7 @@ pub(crate) struct TokenArgs {
 
 #[derive(Subcommand, Debug)]
 enum TokenCommand {
-    /// Revoke tokens. Every node refuses them immediately
+    /// Revoke tokens. Every node refuses them immediately. Fails if one is no token of the cluster
     Revoke(RevokeArgs),
 }
 
@@ -79,6 +79,9 @@ fn revoke(context: &Context, args: RevokeArgs) -> Result<(), ToolError> {
     }
     let tokens = tokens.iter().map(|token| token.trim_start_matches('\u{feff}').trim());
     let tokens = Vec::from_iter(tokens.filter(|token| !token.is_empty()).map(str::to_owned));
+    if tokens.is_empty() {
+        return Err(ToolError::Usage("expected a token, got none: nothing was revoked".into()));
+    }
     context.client.revoke_tokens(&tokens)?;
     context
         .output

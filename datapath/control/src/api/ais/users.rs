@@ -41,8 +41,33 @@ pub(super) async fn answer(core: &ControlCore, op: UsersOp, asked: &Asked<'_>) -
         }
         _ => as_admin()?,
     }
+    let to_verify = match &order {
+        UsersOrder::Withdraw { tokens, verify: true } => Some(tokens.clone()),
+        _ => None,
+    };
     let answer = users::carry_out(core, order, grant).await.map_err(error::of)?;
+    // The revocation comes first, so that neither a typo nor an unreachable issuer keeps a leaked token alive.
+    if let Some(tokens) = to_verify {
+        expect_signed(core, tokens).await?;
+    }
     Ok(answer.map_or_else(|| ControlResponse::new(200), |answer| json(&answer)))
+}
+
+/// Fails if one of these texts is no token of the cluster. The error has its position, because it may be nearly a secret.
+async fn expect_signed(core: &ControlCore, tokens: Vec<String>) -> Result<(), AisError> {
+    let (gate, all) = (core.config.gate.clone(), tokens.len());
+    let wrong = super::node::on_worker(move || {
+        Vec::from_iter(
+            (1..).zip(&tokens).filter_map(|(at, token)| Some((at, gate.expect_signed(token).err()?))),
+        )
+    })
+    .await?;
+    let Some((at, why)) = wrong.first() else { return Ok(()) };
+    Err(AisError::Bad(format!(
+        "revoked {} of {all}: number {at} is no token of this cluster ({why}), so the token that you meant may still work. \
+         Expected the whole token, without quotes or \"Bearer\"",
+        all - wrong.len()
+    )))
 }
 
 async fn add_own_key(
