@@ -157,7 +157,7 @@ def test_a_late_commit_undoes_no_later_change(tmp_path, fault):
     with site(tmp_path) as at:
         _, healthy, other, faulty = at.start_weir([{}, {}, {}, {"disks": 2, "served": ["disk"]}])
         healthy.weir("create", *SLICED, "ais://sliced")
-        healthy.weir("cache", "set", "s3://remote/key", "--write-back")
+        healthy.weir("cache", "set", "s3://remote/key*", "--write-back")
         sizes = {"protected": 100, "remote": 100, "sliced": 1_200_000}
 
         def write_all(byte):

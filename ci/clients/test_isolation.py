@@ -71,7 +71,7 @@ def test_an_isolated_host_serves_no_key_that_has_failed_over(tmp_path, place):
 def test_a_removed_host_serves_no_outdated_object(tmp_path):
     with site(tmp_path) as at:
         healthy, _, faulty = at.start_weir()
-        healthy.weir("cache", "set", "s3://remote/fixed", "--immutable")
+        healthy.weir("cache", "set", "s3://remote/fixed*", "--immutable")
         paths = [f"/s3/remote/{faulty.owned_key('remote', prefix)}" for prefix in ("replaced", "fixed", "deleted")]
         s3 = faulty.s3(retries=False)
 

@@ -11,6 +11,14 @@ pub(crate) fn keys(uri: &Uri) -> Keys {
     Keys::named(&uri.bucket, &uri.name)
 }
 
+/// Fails if the last part of a name is a pattern, for which a rule would have no effect.
+pub(crate) fn expect_no_pattern(name: &str) -> Result<(), String> {
+    match name.rsplit('/').next().is_some_and(|last| last.contains(['*', '?', '{'])) {
+        true => Err("patterns are not supported: name the directory, with its last slash".into()),
+        false => Ok(()),
+    }
+}
+
 /// A bucket alone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct BucketUri(pub(crate) Bucket);

@@ -22,7 +22,7 @@ const KNOWN_ELSEWHERE: [(&[&str], &str); 11] = [
     (&["cat"], "`weir get ais://BUCKET/OBJECT -` writes to standard output"),
     (&["mb", "mkdir", "make"], "`weir create ais://BUCKET` makes a bucket"),
     (&["rb", "rmdir", "destroy"], "`weir rmb ais://BUCKET` deletes a bucket with all its objects"),
-    (&["pin", "unpin"], "`weir cache set s3://BUCKET/PREFIX --pin` pins, `weir cache unset` ends a pin"),
+    (&["pin", "unpin"], "`weir cache set s3://BUCKET/DIRECTORY --pin` pins, `weir cache unset` ends a pin"),
     (&["list", "dir"], "`weir ls` lists buckets, `weir ls ais://BUCKET` objects"),
     (&["delete", "del", "remove"], "`weir rm ais://BUCKET/OBJECT` deletes an object"),
     (

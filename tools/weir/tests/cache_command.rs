@@ -103,8 +103,14 @@ fn rules_are_checked_and_outlive_their_bucket_and_a_restart() {
         "it has 700 B or more, other pins have 244.14 KiB, and the targets have space for 0 B",
     );
     // A change that pins nothing more needs no room.
-    weir(&cluster, "cache set s3://b/train/0 --pin");
-    weir(&cluster, "cache unset s3://b/train/0");
+    assert!(weir(&cluster, "cache set s3://b/train/0* --pin").contains("s3://b/train/0* "));
+    refuses("cache unset s3://b/train/0", "is called train/0*");
+    weir(&cluster, "cache unset s3://b/train/0*");
+    let named = weir(&cluster, "cache set s3://b/train/0001 --pin --immutable");
+    assert!(named.contains("train/0001/ ") && named.contains("(only this key)"), "{named}");
+    assert!(named.contains("pin (100 B), immutable") && !named.contains("warning"), "{named}");
+    weir(&cluster, "cache unset s3://b/train/0001");
+    refuses("cache set s3://b/*.json --max-age 0", "patterns are not supported");
     weir(&cluster, "bucket props set ais://own backend_bck=s3://b");
     weir(&cluster, "cache set ais://own --budget 1G --metadata-ttl 1m");
 

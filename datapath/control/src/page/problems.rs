@@ -62,7 +62,10 @@ pub(super) fn find(live: &Live) -> Vec<Problem> {
 
 /// The reason why the origin does not get the pending changes of a rule.
 fn pending(rule: &weir_ais::WriteBackJson) -> Option<Problem> {
-    let place = format!("{}/{}", rule.bucket, rule.prefix);
+    let place = weir_ais::bucket_named(&rule.bucket).map_or_else(
+        || format!("{}/{}", rule.bucket, rule.prefix),
+        |bucket| weir_types::Keys::uri_of(&bucket, &rule.prefix),
+    );
     if let Some(loss) = &rule.loss {
         return Some(critical(
             Kind::WriteBackBlocked,

@@ -154,7 +154,7 @@ users: []
 #   secretName: weir-trainer        # gets a key of the user, and the endpoint
 #   serviceAccounts: [ml/trainer]   # NAMESPACE/NAME or NAMESPACE/*: pods with these act as the user, without a key
 cacheRules: []
-# - uri: s3://datasets/train/
+# - uri: s3://datasets/train/       # a bucket, a directory with its slash, or a prefix that ends with *
 #   pin: true                       # also budget, cache, maxAge, immutable, metadataTtl, size, writeBack, maxPending,
 #                                   # maxPendingChanges and pendingReplicas, as `weir cache set` has them
 

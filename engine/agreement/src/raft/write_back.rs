@@ -59,8 +59,8 @@ pub(super) fn apply(view: &mut ClusterView, change: &WriteBackChange, index: u64
 pub(super) fn expect_none(view: &ClusterView, bucket: &Bucket) -> Result<(), Refused> {
     match view.write_back.rules(bucket).first() {
         Some(rule) => Err(Refused::Invalid(format!(
-            "{bucket} may have changes that its origin lacks: run `weir cache unset {bucket}/{} --write-back` first",
-            rule.prefix
+            "{bucket} may have changes that its origin lacks: run `weir cache unset {} --write-back` first",
+            weir_types::Keys::uri_of(bucket, &rule.prefix)
         ))),
         None => Ok(()),
     }

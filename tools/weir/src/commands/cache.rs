@@ -1,7 +1,7 @@
 //! `weir cache`: the figures and the rules of the cache.
 
 mod fees;
-mod rules;
+pub(crate) mod rules;
 pub(crate) mod waits;
 
 use clap::{Args, Subcommand};
@@ -34,7 +34,7 @@ pub(crate) struct CacheArgs {
 
 #[derive(Subcommand, Debug)]
 enum CacheCommand {
-    /// Set rules for a remote bucket or a prefix. For each setting, the longest matching prefix wins
+    /// Set rules for a remote bucket or a part of it. For each setting, the longest matching prefix wins
     Set(rules::SetArgs),
     /// Remove the rule of a bucket or a prefix, or only some of its settings
     Unset(rules::UnsetArgs),

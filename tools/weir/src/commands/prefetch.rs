@@ -11,7 +11,7 @@ use super::{Context, prefetch_hub};
 use crate::complete;
 use crate::error::ToolError;
 use crate::template;
-use crate::uri::Uri;
+use crate::uri::{Uri, keys};
 
 /// Objects that are here already are not fetched again.
 #[derive(Args, Debug)]
@@ -50,6 +50,9 @@ pub(crate) fn run(context: &Context, args: PrefetchArgs) -> Result<(), ToolError
                 )));
             }
             (false, name) => names.entry(&uri.bucket).or_default().push(name.into()),
+            (true, name) if name.ends_with('*') => {
+                orders.push((&uri.bucket, Selection::Prefix(keys(uri).directory().into())));
+            }
             (true, template) => orders.push((&uri.bucket, Selection::Template(template.into()))),
         }
     }

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 use weir_ais::{CacheBucketJson, CacheRuleMsg};
 use weir_client::{Client, Uri};
+use weir_types::Keys;
 use weir_types::limits::{
     MAX_AGE_SECONDS, PENDING_CHANGES_USUAL, PENDING_REPLICAS_USUAL, PENDING_SHARE_OF_DISKS,
 };
@@ -15,6 +16,7 @@ use weir_types::limits::{
 use super::declared::{named, word};
 use super::owned::Owned;
 use super::plan::Declared;
+use crate::commands::cache::rules::means_no_rule;
 use crate::error::ToolError;
 
 /// The settings of a rule, as the values name them.
@@ -25,7 +27,12 @@ pub(super) fn by_uri(declared: &Declared) -> Result<BTreeMap<String, Settings>, 
     let mut rules = BTreeMap::<_, Settings>::new();
     for rule in &declared.cache_rules {
         let Uri { bucket, name } = rule.uri.parse().map_err(ToolError::Usage)?;
-        rules.entry(format!("{bucket}/{name}")).or_default().extend(rule.settings.clone());
+        // The chart's schema admits only explicit directories and prefixes. In the values of earlier charts, a name is a prefix.
+        let prefix = match Keys::named(&bucket, &name) {
+            Keys { object: None, mut prefixes } if prefixes.len() == 1 => prefixes.remove(0),
+            _ => name,
+        };
+        rules.entry(format!("{bucket}/{prefix}")).or_default().extend(rule.settings.clone());
     }
     Ok(rules)
 }
@@ -136,13 +143,6 @@ fn remove_unseen(
         }
     }
     Ok(())
-}
-
-/// Whether a refusal says that there is nothing to remove. Its status is also that of a contradiction.
-fn means_no_rule(refusal: &str) -> bool {
-    ["has no such rule", "has no write-back", "has no origin", "expected a prefix of"]
-        .iter()
-        .any(|words| refusal.contains(words))
 }
 
 fn inherits_immutability(present: &CacheBucketJson, prefix: &str) -> bool {

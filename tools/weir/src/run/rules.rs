@@ -12,7 +12,7 @@ use weir_types::limits::{CACHE_RULES_OF_BUCKET_MAX, OBJECT_NAME_BYTES_MAX};
 use weir_types::{Bucket, Keys, Provider, hub};
 
 use crate::error::ToolError;
-use crate::uri::Uri;
+use crate::uri::{Uri, expect_no_pattern};
 
 /// Most URIs after `--immutable`. Each takes up to two rules, and the cache gets them all in one argument of 128 KiB.
 const URIS_MAX: usize = 100;
@@ -107,9 +107,7 @@ fn immutable(text: &str) -> Result<(Bucket, String), String> {
     if name.len() >= OBJECT_NAME_BYTES_MAX {
         return Err(format!("expected a key of less than {OBJECT_NAME_BYTES_MAX} bytes, got {}", name.len()));
     }
-    if name.rsplit('/').next().is_some_and(|last| last.contains(['*', '?', '{'])) {
-        return Err("patterns are not supported: name the directory, with its last slash".into());
-    }
+    expect_no_pattern(&name)?;
     Ok((bucket, name))
 }
 

@@ -10,7 +10,8 @@ use crate::origin::Fault;
 
 pub(super) const DEFAULT_TTL: &str = "2h0m";
 /// The cached objects of the archive. Under a TTL, a restarted node would revalidate them at an origin that has lost them.
-const IMMUTABLE: [&str; 3] = ["s3://remote", "s3://ruled/partial", "s3://ruled/pinned/old"];
+const IMMUTABLE: [(&str, &str); 3] =
+    [("s3://remote", ""), ("s3://ruled", "partial"), ("s3://ruled", "pinned/old")];
 /// The pending objects with their sizes. The last one had an earlier version, which is pending too.
 const PENDING: [(&str, usize); 4] = [("empty", 0), ("small", 900), ("weights", 3 << 20), ("latest", 70_000)];
 /// An object at the origin whose deletion is pending.
@@ -32,8 +33,9 @@ pub(super) fn block_origin(world: &World) {
 pub(super) fn store(world: &World) {
     for node in ENTRIES {
         output_of(world.client(node).args(["cache", "default", DEFAULT_TTL]));
-        for uri in IMMUTABLE {
-            output_of(world.client(node).args(["cache", "set", uri, "--immutable"]));
+        for (bucket, prefix) in IMMUTABLE {
+            let rule = json!({"bucket": bucket, "prefix": prefix, "immutable": true});
+            change(world, node, "PUT /v1/cache", &[], rule.to_string().as_bytes());
         }
         let rule = json!({"bucket": "s3://later", "prefix": key(node, ""), "write_back": true});
         change(world, node, "PUT /v1/cache", &[], rule.to_string().as_bytes());

@@ -5,18 +5,19 @@ use std::io::{self, Write};
 use clap::{ArgGroup, Args};
 use clap_complete::engine::ArgValueCompleter;
 use weir_ais::{CacheBucketJson, CacheRuleJson, CacheRuleMsg, WriteBackJson};
-use weir_types::KEY_END;
+use weir_client::api::Json;
+use weir_types::{KEY_END, Keys};
 
 use crate::commands::Context;
 use crate::complete;
 use crate::error::ToolError;
-use crate::output::{printable, size, table};
-use crate::uri::Uri;
+use crate::output::{printable, shell_word, size, table};
+use crate::uri::{Uri, expect_no_pattern, keys};
 
 #[derive(Args, Debug)]
 #[command(group = ArgGroup::new("setting").required(true).multiple(true))]
 pub(super) struct SetArgs {
-    /// A remote bucket, or BUCKET/PREFIX
+    /// A remote bucket, a directory, an object, or a prefix as in 's3://data/shard-*'
     #[arg(value_name = "URI", add = ArgValueCompleter::new(complete::uris))]
     uri: Uri,
     /// Exempt these objects from eviction, unless local data needs the space. Fails if they cannot fit. Pinning does not
@@ -64,7 +65,7 @@ pub(super) struct SetArgs {
 
 #[derive(Args, Debug)]
 pub(super) struct UnsetArgs {
-    /// A remote bucket, or BUCKET/PREFIX, as it was set. The rules of longer prefixes stay
+    /// The URI as it was set, or as `weir cache` shows it. The rules of longer prefixes stay
     #[arg(value_name = "URI", add = ArgValueCompleter::new(complete::uris))]
     uri: Uri,
     /// Remove --pin or --no-pin
@@ -90,41 +91,52 @@ pub(super) struct UnsetArgs {
 pub(super) fn set(context: &Context, args: &SetArgs) -> Result<(), ToolError> {
     let either = |yes: bool, no: bool| (yes || no).then_some(yes);
     let Uri { bucket, name } = &args.uri;
-    let order = CacheRuleMsg {
-        bucket: bucket.to_string(),
-        prefix: name.clone(),
-        pin: either(args.pin, args.no_pin),
-        no_cache: either(args.no_cache, args.cache),
-        budget: args.budget.as_deref().map(Into::into),
-        max_age: args.max_age.clone(),
-        immutable: args.immutable.then_some(true),
-        metadata_ttl: args.metadata_ttl.clone(),
-        size: args.size.as_deref().map(Into::into),
-        write_back: args.write_back.then_some(true),
-        max_pending: args.max_pending.as_deref().map(Into::into),
-        max_pending_changes: args.max_pending_changes,
-        pending_replicas: args.pending_replicas,
-        unset: Vec::new(),
-    };
-    let answer = change(context, &order)?;
-    if let Some(at) = name.find(['*', '?', '{', '[']) {
-        let (name, before) = (printable(name), printable(&name[..at]));
-        let advice = format!("To cover more, unset it and set it for the prefix \"{before}\"");
-        context.output.note(&format!(
-            "a rule takes no pattern, so it applies only to keys that begin with exactly \"{name}\". {advice}"
-        ));
+    let (keys, bucket_text) = (keys(&args.uri), bucket.to_string());
+    if keys.object.is_some() {
+        expect_no_pattern(name).map_err(ToolError::Call)?;
     }
+    let prefixes = Vec::from_iter(keys.clone().rule_prefixes());
+    let order = |prefix: &String| {
+        let of_objects = CacheRuleMsg {
+            bucket: bucket_text.clone(),
+            prefix: prefix.clone(),
+            pin: either(args.pin, args.no_pin),
+            no_cache: either(args.no_cache, args.cache),
+            max_age: args.max_age.clone(),
+            immutable: args.immutable.then_some(true),
+            ..CacheRuleMsg::default()
+        };
+        // The first rule has the settings of a whole directory. A stated size counts once.
+        if prefix != keys.directory() {
+            let CacheRuleMsg { pin, no_cache, immutable, .. } = of_objects;
+            let sets = pin.or(no_cache).or(immutable).is_some() || args.max_age.is_some();
+            let size = (args.pin && args.size.is_some()).then(|| 0.into());
+            return sets.then_some(CacheRuleMsg { size, ..of_objects });
+        }
+        Some(CacheRuleMsg {
+            budget: args.budget.as_deref().map(Into::into),
+            metadata_ttl: args.metadata_ttl.clone(),
+            size: args.size.as_deref().map(Into::into),
+            write_back: args.write_back.then_some(true),
+            max_pending: args.max_pending.as_deref().map(Into::into),
+            max_pending_changes: args.max_pending_changes,
+            pending_replicas: args.pending_replicas,
+            ..of_objects
+        })
+    };
+    let answers = prefixes.iter().filter_map(order).map(|order| context.client.set_cache_rule(&order));
+    let Some(answer) = answers.collect::<Result<Vec<_>, _>>()?.pop() else { return Ok(()) };
+    show(context, &answer)?;
     if args.pin {
         let place = printable(&format!("{}/{name}", answer.bucket));
-        if answer.rules.iter().any(|rule| rule.prefix == *name && rule.pinned_bytes == Some(0)) {
-            context.output.note(&format!(
-                "warning: the origin has no data below {place}: check the prefix with `weir ls`"
-            ));
-            return Ok(());
-        }
-        context
-            .output
-            .note(&format!("a pin keeps objects once they are read; `weir prefetch -r {place}` loads them"));
+        let mut own = answer.rules.iter().filter(|rule| prefixes.contains(&rule.prefix)).peekable();
+        context.output.note(&match own.peek().is_some() && own.all(|rule| rule.pinned_bytes == Some(0)) {
+            true => format!("warning: the origin has no data in {place}: check the name with `weir ls`"),
+            false => format!(
+                "a pin keeps objects once they are read; `weir prefetch -r {}` loads them",
+                shell_word(&place)
+            ),
+        });
     }
     Ok(())
 }
@@ -134,37 +146,54 @@ pub(super) fn unset(context: &Context, args: &UnsetArgs) -> Result<(), ToolError
     let all =
         !(args.pin || args.budget || args.no_cache || args.max_age || args.metadata_ttl || args.write_back);
     // Earlier releases refuse settings that they do not know.
-    let has_write_back = || match context.client.cache(Some(bucket)) {
+    let has_write_back = |prefix: &str| match context.client.cache(Some(bucket)) {
         Ok(cache) => {
-            Ok(cache.buckets.iter().flat_map(|row| &row.write_back).any(|rule| rule.prefix == *name))
+            Ok(cache.buckets.iter().flat_map(|row| &row.write_back).any(|rule| rule.prefix == prefix))
         }
         // The change itself reports a wrong bucket or a missing permission.
         Err(error) if matches!(error.status(), Some(400..=404)) => Ok(false),
         Err(error) => Err(error),
     };
-    let settings = [
-        ("pin", all || args.pin),
-        ("budget", all || args.budget),
-        ("no_cache", all || args.no_cache),
-        ("max_age", all || args.max_age),
-        ("write_back", args.write_back || all && has_write_back()?),
-        ("metadata_ttl", (all && name.is_empty()) || args.metadata_ttl),
-    ];
-    let unset =
-        Vec::from_iter(settings.into_iter().filter(|(_, goes)| *goes).map(|(setting, _)| setting.into()));
-    let order =
-        CacheRuleMsg { bucket: bucket.to_string(), prefix: name.clone(), unset, ..CacheRuleMsg::default() };
-    change(context, &order).map(drop)
+    let (mut answer, mut absence) = (None, None);
+    for prefix in keys(&args.uri).rule_prefixes() {
+        let settings = [
+            ("pin", all || args.pin),
+            ("budget", all || args.budget),
+            ("no_cache", all || args.no_cache),
+            ("max_age", all || args.max_age),
+            ("write_back", args.write_back || all && has_write_back(&prefix)?),
+            ("metadata_ttl", (all && prefix.is_empty()) || args.metadata_ttl),
+        ];
+        let unset =
+            Vec::from_iter(settings.into_iter().filter(|(_, goes)| *goes).map(|(setting, _)| setting.into()));
+        let order = CacheRuleMsg { bucket: bucket.to_string(), prefix, unset, ..CacheRuleMsg::default() };
+        match context.client.set_cache_rule(&order) {
+            Err(error) if means_no_rule(&error.to_string()) => absence = absence.or(Some(error)),
+            other => answer = Some(other?),
+        }
+    }
+    match (answer, absence) {
+        (Some(answer), _) => show(context, &answer),
+        (None, Some(error)) if keys(&args.uri).object.is_some() => {
+            Err(ToolError::Usage(format!("{error}. The rule of a raw prefix is called {}*", printable(name))))
+        }
+        (None, absence) => absence.map_or(Ok(()), |error| Err(error.into())),
+    }
 }
 
-/// Sends a change, and prints the rules that the bucket has then.
-fn change(context: &Context, order: &CacheRuleMsg) -> Result<CacheBucketJson, ToolError> {
-    let bucket = context.client.set_cache_rule(order)?;
-    context.output.result(&bucket, |out| match rows(&bucket).is_empty() {
+/// Whether a refusal says that there is nothing to remove. Its status is also that of a contradiction.
+pub(crate) fn means_no_rule(refusal: &str) -> bool {
+    ["has no such rule", "has no write-back", "has no origin", "expected a prefix of"]
+        .iter()
+        .any(|words| refusal.contains(words))
+}
+
+/// Prints the rules that a bucket has after a change.
+fn show(context: &Context, bucket: &Json<CacheBucketJson>) -> Result<(), ToolError> {
+    context.output.result(bucket, |out| match rows(bucket).is_empty() {
         true => writeln!(out, "{} has no cache rules", printable(&bucket.bucket)),
-        false => print(out, rows(&bucket)),
-    })?;
-    Ok(bucket.into_inner())
+        false => print(out, rows(bucket)),
+    })
 }
 
 /// Prints the rows of [`rows`] as a table.
@@ -178,7 +207,10 @@ pub(super) fn rows(bucket: &CacheBucketJson) -> Vec<[String; 2]> {
     let place = |prefix: &str| match prefix.strip_suffix(KEY_END) {
         Some(key) => format!("{name}/{key} (only this key)"),
         None if prefix.is_empty() => name.clone(),
-        None => format!("{name}/{prefix}"),
+        None => match weir_ais::bucket_named(name) {
+            Some(bucket) => Keys::uri_of(&bucket, prefix),
+            None => format!("{name}/{prefix}"),
+        },
     };
     let mut rows = Vec::from_iter(bucket.rules.iter().map(|rule| [place(&rule.prefix), settings(rule)]));
     for rule in &bucket.write_back {
