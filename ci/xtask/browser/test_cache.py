@@ -66,6 +66,18 @@ def test_a_user_prefetches_pins_and_evicts(log_in, team, origin, remote):
     assert rules(team, "speech")["rules"] == []
 
 
+def test_the_pin_of_an_object_leaves_its_neighbours(log_in, team, remote):
+    remote("single", "model.bin", "model.bin.old")
+    console = log_in("root", "folder/s3://single")
+    listing = console.page.get_by_role("region", name="Objects")
+    console.select("model.bin")
+    console.click("Pin", listing)
+    console.confirm("Pin")
+    expect(console.entry("model.bin")).to_contain_text("Pinned")
+    expect(console.entry("model.bin.old")).not_to_contain_text("Pinned")
+    assert [(rule["prefix"], rule["pinned_bytes"]) for rule in rules(team, "single")["rules"]] == [("model.bin\0", SIZE)]
+
+
 def test_a_job_is_watched_and_stopped(log_in, team, origin, remote):
     remote("slow", "a", "b")
     team.add("reader", "--read", "s3://slow")
@@ -97,7 +109,7 @@ def test_rules_are_added_changed_and_removed(log_in, team, remote):
     console.confirm("Save", {"Budget": "10GiB", "Object TTL": "immutable", "Metadata TTL": "1m"})
     expect(console.row("The whole bucket")).to_contain_text("Budget 10 GiBImmutableMetadata TTL 1m")
     console.click("Add rule")
-    console.confirm("Save", {"Prefix": "train/", "Pin": "Pinned"})
+    console.confirm("Save", {"Prefix": "train", "Pin": "Pinned"})
     console.click("Edit the rule for s3://ruled")
     console.confirm("Save", {"Budget": "", "Object TTL": "5m"})
     expect(console.row("The whole bucket")).to_contain_text("TTL 5m")
@@ -160,9 +172,12 @@ def test_an_exception_from_a_pin_is_confirmed_first(log_in, team, remote):
     team.weir("cache", "set", "s3://pins/a/", "--pin")
     console = log_in("root", "object/s3://pins/a/1")
     console.click("Unpin")
-    expect(console.dialog).to_contain_text("all keys that begin with:s3://pins/a/1")
+    expect(console.dialog).to_contain_text("cache rules for:s3://pins/a/1")
     console.click("Cancel")
     assert len(rules(team, "pins")["rules"]) == 1
+    console.click("Unpin")
+    console.confirm("Unpin")
+    assert [rule["prefix"] for rule in rules(team, "pins")["rules"]] == ["a/", "a/1\0"]
 
 
 def test_immutable_objects_open_while_the_origin_is_away(visit, tmp_path):

@@ -76,6 +76,12 @@ import { random } from './sha256.js';
  */
 export const showCache = bucket => ask('GET', '/v1/cache', { query: { bucket } });
 
+/** Ends the prefix of a rule that covers one key. */
+export const KEY_END = '\0';
+
+/** The prefix of the rule for exactly this folder or object. @param {import('./catalog.js').Entry} entry */
+export const rulePrefixOf = entry => (isFolder(entry) ? entry.name : entry.name + KEY_END);
+
 /** @param {string} bucket @param {string} prefix @param {object} settings */
 export const setRule = (bucket, prefix, settings) =>
   send('PUT', '/v1/cache', { json: { bucket, prefix, ...settings } });

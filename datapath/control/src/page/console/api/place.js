@@ -16,6 +16,13 @@ export function parsePlace(text) {
 /** @param {Place} place */
 export const placeText = ({ bucket, name }) => (name ? `${bucket}/${name}` : bucket);
 
+/** A literal prefix as a user writes it: a raw one ends with a star. @param {string} prefix */
+export const prefixText = prefix =>
+  prefix.endsWith('\0') ? `${prefix.slice(0, -1)} (only this key)` : /[^/]$/.test(prefix) ? `${prefix}*` : prefix;
+
+/** The literal prefix that a user means: a name without a star at its end is a folder. @param {string} text */
+export const prefixMeant = text => (text.endsWith('*') ? text.slice(0, -1) : /[^/]$/.test(text) ? `${text}/` : text);
+
 /** The folder of a name, with its slash. @param {string} name */
 export const folderOf = name => name.slice(0, name.lastIndexOf('/') + 1);
 

@@ -1,8 +1,8 @@
 // The actions on objects and folders: prefetch, pin, evict and delete. Each button appears only with its right.
 
-import { setRule, startJob } from '../api/cache.js';
+import { rulePrefixOf, setRule, startJob } from '../api/cache.js';
 import { isFolder, isPinned } from '../api/catalog.js';
-import { placeText } from '../api/place.js';
+import { placeText, prefixText } from '../api/place.js';
 import { prompt } from '../ui/dialog.js';
 import { h } from '../ui/dom.js';
 import { checkbox, field, input, option } from '../ui/fields.js';
@@ -24,6 +24,9 @@ const NAMED_MAX = 5;
 
 /** Whether the cluster may lack some of its bytes. @param {Entry} entry */
 const mayLack = entry => entry.cached !== 'whole';
+
+/** @param {Entry} entry */
+const hasOwnPin = entry => entry.pinned_by === rulePrefixOf(entry);
 
 /** @param {Scope} scope @param {Entry[]} entries */
 export function cacheButtons(scope, entries) {
@@ -62,7 +65,7 @@ async function pin(scope, entries) {
   const { bucket } = scope.objects;
   const [loads, size] = [checkbox(scope.rights.may.includes('prefetch')), input({ placeholder: '10TiB' })];
   const body = [
-    h('p', {}, 'Cached objects stay, however full the disks get. A pin applies to all keys that begin with:'),
+    h('p', {}, 'Cached objects stay, however full the disks get. This pins:'),
     named(scope, entries),
     entries.length === 1 &&
       isFolder(entries[0]) &&
@@ -70,7 +73,8 @@ async function pin(scope, entries) {
     loads.checked && option('Prefetch the objects too', loads),
   ];
   const pinAll = async () => {
-    for (const { name } of entries) await setRule(bucket, name, { pin: true, size: size.value.trim() || undefined });
+    for (const entry of entries)
+      await setRule(bucket, rulePrefixOf(entry), { pin: true, size: size.value.trim() || undefined });
     if (loads.checked && entries.some(mayLack)) await start('prefetch', scope, entries.filter(mayLack));
   };
   const submit = () => keepingPage(pinAll()).finally(scope.changed);
@@ -84,13 +88,13 @@ async function pin(scope, entries) {
  */
 async function unpin(scope, entries) {
   const unpinAll = async () => {
-    for (const { name, pinned_by } of entries)
-      await setRule(scope.objects.bucket, name, pinned_by === name ? { unset: ['pin'] } : { pin: false });
+    for (const entry of entries)
+      await setRule(scope.objects.bucket, rulePrefixOf(entry), hasOwnPin(entry) ? { unset: ['pin'] } : { pin: false });
   };
   const submit = () => keepingPage(unpinAll()).finally(scope.changed);
-  if (entries.every(({ name, pinned_by }) => pinned_by === name)) return submit();
+  if (entries.every(hasOwnPin)) return submit();
   const body = [
-    h('p', {}, 'This adds an exception to the cache rules. It applies to all keys that begin with:'),
+    h('p', {}, 'This adds an exception to the cache rules for:'),
     named(scope, entries),
   ];
   await prompt({ title: `Unpin ${subject(entries)}?`, body, verb: 'Unpin', submit });
@@ -139,6 +143,9 @@ const named = ({ objects: { bucket } }, entries) =>
   h(
     'ul',
     { class: 'named' },
-    entries.slice(0, NAMED_MAX).map(({ name }) => h('li', {}, nameText(placeText({ bucket, name })))),
+    entries
+      .slice(0, NAMED_MAX)
+      .map(entry => (isFolder(entry) ? prefixText(entry.name) : entry.name))
+      .map(name => h('li', {}, nameText(placeText({ bucket, name })))),
     entries.length > NAMED_MAX && h('li', {}, `and ${count(entries.length - NAMED_MAX)} more`),
   );

@@ -1,6 +1,6 @@
 // The changes that origins do not have yet, for each rule with write-back.
 
-import { placeText } from '../api/place.js';
+import { placeText, prefixText } from '../api/place.js';
 import { h } from '../ui/dom.js';
 import { count, duration, size } from '../ui/format.js';
 import { table, unseen } from '../ui/table.js';
@@ -17,7 +17,7 @@ export const pendingTable = (rules, retry) =>
         title: 'Prefix',
         kind: 'main',
         cell: ({ bucket, prefix, pending }) => [
-          nameText(placeText({ bucket, name: prefix })),
+          nameText(placeText({ bucket, name: prefixText(prefix) })),
           pending?.stuck && h('small', {}, pending.stuck.problem),
         ],
       },

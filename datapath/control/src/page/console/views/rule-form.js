@@ -1,7 +1,7 @@
 // The dialogs that change a rule of the cache. They send only the settings that the user has changed.
 
 import { setRule } from '../api/cache.js';
-import { placeText } from '../api/place.js';
+import { placeText, prefixMeant, prefixText } from '../api/place.js';
 import { prompt } from '../ui/dialog.js';
 import { h } from '../ui/dom.js';
 import { field, input, select } from '../ui/fields.js';
@@ -32,7 +32,8 @@ const textsOf = rule => ({
  * @param {string} [suggested] The prefix of a new rule.
  */
 export function editRule(bucket, rule, others, suggested) {
-  const [before, prefix] = [textsOf(rule ?? {}), input({ value: rule?.prefix ?? suggested, readonly: Boolean(rule) })];
+  const before = textsOf(rule ?? {});
+  const place = input({ value: prefixText(rule?.prefix ?? suggested ?? ''), readonly: Boolean(rule) });
   const controls = {
     pin: select({ ...INHERITED, true: 'Pinned', false: 'Not pinned' }, before.pin),
     no_cache: select({ ...INHERITED, false: 'Cache', true: 'Bypass the cache' }, before.no_cache),
@@ -42,7 +43,7 @@ export function editRule(bucket, rule, others, suggested) {
     metadata_ttl: input({ value: before.metadata_ttl, placeholder: '1m' }),
   };
   const body = [
-    field('Prefix', prefix, 'Empty for the whole bucket.'),
+    field('Prefix', place, 'A folder, or empty for the whole bucket. End it with * for all keys that begin with it.'),
     h(
       'div',
       { class: 'columns' },
@@ -55,11 +56,11 @@ export function editRule(bucket, rule, others, suggested) {
     ),
   ];
   const submit = async () => {
-    if (!rule && others.some(other => other.prefix === prefix.value))
-      throw new Error('This prefix has a rule: edit that one.');
+    const prefix = rule?.prefix ?? prefixMeant(place.value);
+    if (!rule && others.some(other => other.prefix === prefix)) throw new Error('This prefix has a rule: edit that one.');
     const after = Object.fromEntries(Object.entries(controls).map(([name, control]) => [name, control.value.trim()]));
     if (Object.keys(after).some(name => after[name] !== before[name]))
-      await setRule(bucket, prefix.value, changeOf(before, after));
+      await setRule(bucket, prefix, changeOf(before, after));
     else if (!rule) throw new Error('Choose at least one setting.');
   };
   return prompt({ title: rule ? 'Edit the rule' : 'Add a rule', body, verb: 'Save', submit });
@@ -73,7 +74,7 @@ export const removeRule = (bucket, rule) =>
       'p',
       {},
       'The rules of shorter prefixes then apply to ',
-      nameText(placeText({ bucket, name: rule.prefix })),
+      nameText(placeText({ bucket, name: prefixText(rule.prefix) })),
       '.',
     ),
     verb: 'Remove',

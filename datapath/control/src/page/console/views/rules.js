@@ -1,7 +1,8 @@
 // The cache of one remote bucket: its figures, its rules, and its pending changes.
 
-import { retryPending, showCache } from '../api/cache.js';
+import { KEY_END, retryPending, showCache } from '../api/cache.js';
 import { rightsBelow } from '../api/catalog.js';
+import { prefixText } from '../api/place.js';
 import { h, update } from '../ui/dom.js';
 import { dollars, percent, plural, size } from '../ui/format.js';
 import { hrefOf } from '../ui/routes.js';
@@ -37,11 +38,11 @@ export async function rulesView({ place, signal }) {
     const actions = rule => [
       button('Edit', () => editRule(bucket, rule, rules).then(refresh), {
         kind: 'quiet',
-        label: `Edit the rule for ${rule.prefix || bucket}`,
+        label: `Edit the rule for ${prefixText(rule.prefix) || bucket}`,
       }),
       button('Remove', () => removeRule(bucket, rule).then(refresh), {
         kind: 'quiet',
-        label: `Remove the rule for ${rule.prefix || bucket}`,
+        label: `Remove the rule for ${prefixText(rule.prefix) || bucket}`,
       }),
     ];
     update(
@@ -148,7 +149,11 @@ const ruleTable = (bucket, rules, actions) =>
         title: 'Prefix',
         kind: 'name',
         cell: ({ prefix }) =>
-          h('a', { href: hrefOf('folder', { bucket, name: prefix }) }, prefix ? nameText(prefix) : 'The whole bucket'),
+          h(
+            'a',
+            { href: hrefOf('folder', { bucket, name: prefix.replace(KEY_END, '') }) },
+            prefix ? nameText(prefixText(prefix)) : 'The whole bucket',
+          ),
       },
       { title: 'Settings', kind: 'main', cell: rule => h('span', { class: 'badges' }, badgesOf(rule)) },
       {
