@@ -111,7 +111,7 @@ def test_a_copy_of_the_latest_versions_takes_the_changed_objects(cluster, origin
     tier.make("o", 10, "old")
     assert tier.s3("GET", "o").status == 200
     tier.make("o", 20, "new")
-    weir(cluster.url, "cp", flag, f"s3://{tier.bucket}", f"ais://to{flag}")
+    weir(cluster.url, "cp", "--cached", flag, f"s3://{tier.bucket}", f"ais://to{flag}")
     assert ask(tier.port, "GET", f"/s3/to{flag}/o").body == data.content("new", 20)
 
 

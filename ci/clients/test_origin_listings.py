@@ -225,7 +225,7 @@ def test_pending_objects_count_as_cached_and_pending_deletions_as_gone(world):
         assert tree.ls("--cached", "--no-recursion", uri=f"{tree.uri}/new") == ["new/shard.tar"]
         assert tree.summary() == (3, 1)
         for flags in ([], ["--latest"], ["--sync"]):
-            assert tree.copied(*flags) == here, flags
+            assert tree.copied("--cached", *flags) == here, flags
         assert tree.ls("--members") == sorted([*here, "new/shard.tar/member"])
         versions = pool.submit(tree.listed, "list_object_versions", "", "", 1000)
         assert tree.ls("--diff") == []

@@ -3,10 +3,8 @@
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde_json::json;
-use weir_ais::{EntryFlags, LsoFlags};
-use weir_client::api::{CopyJob, ListQuery};
+use weir_client::api::CopyJob;
 use weir_cluster::Selection;
-use weir_types::Bucket;
 
 use super::jobs::Waiting;
 use super::{Context, absent, parallel};
@@ -18,8 +16,6 @@ use crate::uri::{ObjectUri, Uri};
 
 /// Single objects that are copied at once.
 const AT_ONCE: usize = 8;
-/// Names that an origin lists for the count of objects that are not cached. The copy waits for the count.
-const COUNTED_MAX: usize = 100_000;
 
 /// `weir cp ais://a ais://b` copies a bucket. Objects that are there already with the same content stay as they are.
 #[derive(Args, Debug)]
@@ -33,8 +29,11 @@ pub(crate) struct CpArgs {
     /// Copy all objects with this prefix. Each new key is the destination prefix followed by the full source key
     #[arg(long, short)]
     recursive: bool,
-    /// For a remote bucket, also copy objects that are not cached
-    #[arg(long, visible_alias = "all")]
+    /// For a remote bucket, copy only the objects that are fully cached. A copy onto itself always does
+    #[arg(long)]
+    cached: bool,
+    /// Also copy objects that are not cached. This is the default
+    #[arg(long, alias = "all", hide = true, conflicts_with = "cached")]
     origin: bool,
     #[command(flatten)]
     follow: Follow,
@@ -86,70 +85,15 @@ pub(crate) fn copy(context: &Context, mut args: CpArgs) -> Result<(), ToolError>
         objects(context, single, &to, (args.uris.len() > 1, args.follow))?;
     }
     for from in &sets {
+        // A copy onto itself refreshes the cache, and must not fetch the whole bucket.
+        let at_origin = args.origin || !(args.cached || from.bucket == to.bucket && to.name.is_empty());
         let job = match template::is_template(&from.name) && !args.recursive {
             true => matching(context, from, &to, args.follow)?,
-            false => bucket(context, from, &to, (args.origin, args.follow))?,
+            false => context.client.copy_bucket(&args.follow.job(from, &to), &from.name, at_origin)?,
         };
         args.waiting.follow(context, Some(&job), "copied")?;
     }
     Ok(())
-}
-
-/// Copies a bucket, or the objects below a prefix.
-fn bucket(
-    context: &Context,
-    from: &Uri,
-    to: &Uri,
-    (origin, follow): (bool, Follow),
-) -> Result<String, ToolError> {
-    // Count before the job begins, because a job with `--latest` replaces cached objects.
-    let copies_cached = !origin && from.bucket != to.bucket && has_origin(context, &from.bucket);
-    let left_out = copies_cached.then(|| uncached(context, from, follow)).flatten();
-    let job = context.client.copy_bucket(&follow.job(from, to), &from.name, origin)?;
-    if let Some(left_out) = left_out {
-        context.output.note(&format!("{}; --all copies them too", printable(&left_out)));
-    }
-    Ok(job)
-}
-
-/// Whether the bucket is remote, or stands for a remote one.
-fn has_origin(context: &Context, bucket: &Bucket) -> bool {
-    bucket.is_remote() || matches!(context.client.backend_of(bucket), Ok(Some(_)))
-}
-
-/// Says how many objects below a prefix are not cached. `None` if all are.
-fn uncached(context: &Context, from: &Uri, follow: Follow) -> Option<String> {
-    // Any other listing would drop the changed copies, which the job is to bring up to date.
-    let compares = if follow.latest || follow.sync { LsoFlags::DIFF } else { LsoFlags::default() };
-    let ask = ListQuery {
-        prefix: from.name.clone(),
-        props: "name,size".into(),
-        flags: LsoFlags::NO_DIRS | compares,
-        ..ListQuery::default()
-    };
-    let mut entries = context.client.objects(&from.bucket, ask);
-    let (mut count, mut first) = (0, None);
-    for entry in entries.by_ref().take(COUNTED_MAX) {
-        match entry {
-            Ok(entry) if entry.flags.has(EntryFlags::CACHED) => {}
-            Ok(entry) => {
-                count += 1;
-                first.get_or_insert(entry.name);
-            }
-            Err(error) => {
-                let error = ToolError::from(error);
-                return Some(format!("left out the objects that are not cached, uncounted: {error}"));
-            }
-        }
-    }
-    let what = if count == 1 { "object that is" } else { "objects that are" };
-    let example = first.map(|name| format!(", such as {name:?}")).unwrap_or_default();
-    match entries.next() {
-        None => (count > 0).then(|| format!("left out {count} {what} not cached{example}")),
-        Some(_) => Some(format!(
-            "left out {count} {what} not cached among the first {COUNTED_MAX}{example}, and all such objects after them"
-        )),
-    }
 }
 
 /// Copies the objects that a template stands for.

@@ -116,7 +116,7 @@ fn a_job_that_needs_a_listing_fails_and_deletes_nothing() {
         site.url()
     ));
     world.weir(&["get", "ht://web/a", "-"]);
-    world.weir(&["cp", "ht://web", "ais://own"]);
+    world.weir(&["cp", "ht://web", "ais://own", "--cached"]);
     world.weir(&["evict", "-r", "ht://web"]);
     let complaint = world.refused(&["cp", "ht://web", "ais://own", "--all", "--sync"]);
     assert!(complaint.contains("web servers have no listings"), "{complaint}");

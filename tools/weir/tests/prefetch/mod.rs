@@ -173,21 +173,22 @@ fn commands_say_which_input_they_left_out() {
     let dir = tempfile::tempdir().unwrap();
     let origin = origin(10);
     let cluster = Cluster::start(dir.path(), 2, origin.port);
-    let (template, cached) =
-        ("s3://b/even/{00000..00003}", r#"left out 8 objects that are not cached, such as "even/00004""#);
+    let template = "s3://b/even/{00000..00003}";
     for (args, status, words) in [
         (&["prefetch", template][..], 1, "left out 2 inputs"),
         (&["prefetch", template, "--allow-gaps"], 0, r#""even/00003""#),
         (&["cp", template, "ais://some"], 1, r#""even/00001""#),
         (&["cp", template, "ais://some", "--allow-gaps", "--json"], 0, r#""left_out""#),
-        (&["cp", "s3://b", "ais://cached"], 0, cached),
+        (&["cp", "s3://b", "ais://cached", "--cached"], 0, "copied 2 objects"),
+        (&["cp", "s3://b", "s3://b", "--latest"], 0, "copied"),
+        (&["cp", "s3://b", "ais://still", "--cached"], 0, "copied 2 objects"),
     ] {
         let (got, text) = weir(&cluster, args);
         assert!(got == status && text.contains(words), "{args:?}: {got} {text}");
     }
     let id = cluster.begin(BUCKET, PREFETCH, &json!({"objnames": ["gone"]}));
     assert_eq!((weir(&cluster, &["wait", &id]).0, weir(&cluster, &["wait", &id, "--allow-gaps"]).0), (1, 0));
-    let (status, text) = weir(&cluster, &["cp", "s3://b", "ais://all", "--all"]);
+    let (status, text) = weir(&cluster, &["cp", "s3://b", "ais://all"]);
     assert!(status == 0 && text.starts_with("copied 10 objects") && !text.contains("left out"), "{text}");
 }
 
