@@ -271,7 +271,7 @@ class Jobs(Workload):
         keys = [key for key in self.soak.dataset if key.startswith(prefix)]
         self.clear()
         weir("prefetch", "-r", f"s3://remote/{prefix}")
-        weir("cp", "-r", "--all", f"s3://remote/{prefix}", "ais://protected/")
+        weir("cp", "-r", f"s3://remote/{prefix}*", "ais://protected/")
         check_keys("the copy", self.soak.keys("ais://protected/"), keys)
         for key in keys:
             self.check(f"the copy of {key}", bytes(self.client.read(f"ais://protected/{key}")), self.soak.dataset[key])

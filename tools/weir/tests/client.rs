@@ -101,7 +101,7 @@ fn commands_lose_nothing() {
     pipes_and_devices_are_read_to_their_end(&rig);
     directories_come_whole_or_with_a_word(&rig);
     several_sources_keep_their_names(&rig);
-    a_prefix_without_a_slash_is_remarked_on(&rig);
+    a_name_without_a_slash_is_a_directory(&rig);
     a_person_is_asked(&rig);
     wrong_calls_are_answered_in_words(&rig);
 }
@@ -220,12 +220,19 @@ fn several_sources_keep_their_names(rig: &Rig) {
     rig.shell("$WEIR put s/1.tar bucket").says(2, &["expected PROVIDER://BUCKET"]);
 }
 
-/// Without a terminal, the prefix is used as it is, and the command only prints a note.
-fn a_prefix_without_a_slash_is_remarked_on(rig: &Rig) {
-    rig.shell("$WEIR put -r s ais://b/p").says(0, &["note:", "ais://b/p/"]);
-    assert_eq!(rig.names("ais://b/p"), ["p1.tar", "p2.tar", "pd/3", "piped"]);
-    let quiet = rig.shell("$WEIR put -r --as-prefix s ais://b/p");
+fn a_name_without_a_slash_is_a_directory(rig: &Rig) {
+    rig.shell("$WEIR put -r s ais://b/p").ok();
+    assert_eq!(rig.names("ais://b/p"), ["p/1.tar", "p/2.tar", "p/d/3", "piped"]);
+    let quiet = rig.shell("$WEIR put -r --as-prefix s ais://b/q");
     assert_eq!((quiet.ok().is_empty(), quiet.text().1.as_str()), (false, ""));
+    assert_eq!(rig.names("ais://b/q"), ["q1.tar", "q2.tar", "qd/3"]);
+    rig.shell("$WEIR cp -r ais://b/p ais://copies/old2 && $WEIR cp -r ais://b/piped ais://copies/old2").ok();
+    rig.shell("$WEIR cp -r --sync 'ais://b/q1*' ais://copies/old").ok();
+    assert_eq!(
+        rig.names("ais://copies"),
+        ["old/q1.tar", "old2/p/1.tar", "old2/p/2.tar", "old2/p/d/3", "old2/piped"]
+    );
+    rig.shell("$WEIR rm -r 'ais://b/q*'").ok();
 
     rig.shell("for key in tr tr/1 tr2/1 trail; do $WEIR put s/1.tar ais://b/$key; done").ok();
     let dry = rig.shell("$WEIR rm -r --dry-run ais://b/tr/");

@@ -11,17 +11,17 @@ use super::jobs::Waiting;
 use crate::complete;
 use crate::error::ToolError;
 use crate::template;
-use crate::uri::{ObjectUri, Uri};
+use crate::uri::{ObjectUri, Uri, keys};
 
 /// The members have the order of the arguments.
 #[derive(Args, Debug)]
 #[command(override_usage = "weir archive [OPTIONS] <URI>... <ARCHIVE>")]
 pub(crate) struct ArchiveArgs {
-    /// Objects of one bucket, a template as in ais://data/{000..999}.jpg, or with -r a prefix. The last argument is the
+    /// Objects of one bucket, a template as in ais://data/{000..999}.jpg, or with -r a directory. The last argument is the
     /// archive, whose extension selects the format: .tar, .tgz, .tar.gz, .tar.lz4, .tar.zst or .zip
     #[arg(required = true, num_args = 2.., value_name = "URI", add = ArgValueCompleter::new(complete::uris))]
     uris: Vec<Uri>,
-    /// Archive all objects with this prefix
+    /// Archive all objects below this directory, or with a prefix that ends with *
     #[arg(long, short)]
     recursive: bool,
     /// Add to the archive if it exists, instead of replacing it
@@ -56,6 +56,9 @@ fn selection(uris: &[Uri], recursive: bool) -> Result<(&Bucket, Selection), Tool
     }
     let is_set = |uri: &Uri| recursive || template::is_template(&uri.name);
     let value = match uris {
+        [uri] if recursive && !template::is_template(&uri.name) => {
+            Selection::Template(keys(uri).directory().into())
+        }
         [uri] if is_set(uri) => Selection::Template(uri.name.clone()),
         _ if uris.iter().any(is_set) => {
             return Err(wrong("expected one template or prefix at a time: add more with --append"));
@@ -81,6 +84,8 @@ mod tests {
         check(&["ais://b/x", "ais://b/a"], false, Some(Selection::Names(vec!["x".into(), "a".into()])));
         check(&["ais://b/{1..3}"], false, Some(Selection::Template("{1..3}".into())));
         check(&["ais://b/d/"], true, Some(Selection::Template("d/".into())));
+        check(&["ais://b/d"], true, Some(Selection::Template("d/".into())));
+        check(&["ais://b/d*"], true, Some(Selection::Template("d".into())));
         check(&["ais://b"], true, Some(Selection::Template("".into())));
         check(&["ais://b"], false, None);
         check(&["ais://b/x", "ais://c/x"], false, None);

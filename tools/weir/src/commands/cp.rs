@@ -3,16 +3,17 @@
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde_json::json;
+use weir_ais::LsoFlags;
 use weir_client::api::CopyJob;
 use weir_cluster::Selection;
 
 use super::jobs::Waiting;
-use super::{Context, absent, parallel};
+use super::{Context, absent, listed_object, names_with, parallel};
 use crate::complete;
 use crate::error::ToolError;
 use crate::output::printable;
 use crate::template;
-use crate::uri::{ObjectUri, Uri};
+use crate::uri::{ObjectUri, Uri, keys};
 
 /// Single objects that are copied at once.
 const AT_ONCE: usize = 8;
@@ -21,12 +22,13 @@ const AT_ONCE: usize = 8;
 #[derive(Args, Debug)]
 #[command(override_usage = "weir cp [OPTIONS] <URI>... <DEST>")]
 pub(crate) struct CpArgs {
-    /// A bucket, BUCKET/OBJECT, many objects by a template as in ais://data/shard-{000..127}.tar, or with -r a prefix.
-    /// The last one is the destination: BUCKET, BUCKET/PREFIX/ or BUCKET/OBJECT
+    /// A bucket, BUCKET/OBJECT, many objects by a template as in ais://data/shard-{000..127}.tar, or with -r a directory.
+    /// The last one is the destination: a bucket, a directory, or BUCKET/OBJECT for one object
     #[arg(required = true, num_args = 2.., value_name = "URI", value_parser = place,
         add = ArgValueCompleter::new(complete::uris))]
     uris: Vec<Uri>,
-    /// Copy all objects with this prefix. Each new key is the destination prefix followed by the full source key
+    /// Also copy all objects below this directory, or with a prefix that ends with *. Each new key is the destination
+    /// followed by the full source key
     #[arg(long, short)]
     recursive: bool,
     /// For a remote bucket, copy only the objects that are fully cached. A copy onto itself always does
@@ -84,21 +86,30 @@ pub(crate) fn copy(context: &Context, mut args: CpArgs) -> Result<(), ToolError>
     if !single.is_empty() {
         objects(context, single, &to, (args.uris.len() > 1, args.follow))?;
     }
+    let to = Uri { name: keys(&to).directory().into(), ..to };
     for from in &sets {
         // A copy onto itself refreshes the cache, and must not fetch the whole bucket.
         let at_origin = args.origin || !(args.cached || from.bucket == to.bucket && to.name.is_empty());
-        let job = match template::is_template(&from.name) && !args.recursive {
-            true => matching(context, from, &to, args.follow)?,
-            false => context.client.copy_bucket(&args.follow.job(from, &to), &from.name, at_origin)?,
-        };
-        args.waiting.follow(context, Some(&job), "copied")?;
+        let job = args.follow.job(from, &to);
+        let wait = |id: String| args.waiting.follow(context, Some(&id), "copied");
+        if template::is_template(&from.name) && !args.recursive {
+            wait(context.client.copy_objects(&job, &Selection::Template(from.name.clone()))?)?;
+            continue;
+        }
+        let flags = if at_origin { LsoFlags::default() } else { LsoFlags::CACHED };
+        let object = listed_object(context, from, flags)?;
+        if let Some(key) = &object {
+            wait(context.client.copy_objects(&job, &Selection::Names(vec![key.clone()]))?)?;
+        }
+        for prefix in keys(from).prefixes {
+            let is_empty =
+                || context.client.objects(&from.bucket, names_with(&prefix, flags)).next().is_none();
+            if object.is_none() || args.follow.sync || !is_empty() {
+                wait(context.client.copy_bucket(&job, &prefix, at_origin)?)?;
+            }
+        }
     }
     Ok(())
-}
-
-/// Copies the objects that a template stands for.
-fn matching(context: &Context, from: &Uri, to: &Uri, follow: Follow) -> Result<String, ToolError> {
-    Ok(context.client.copy_objects(&follow.job(from, to), &Selection::Template(from.name.clone()))?)
 }
 
 /// Copies objects one by one. [`named`] gives the name of each copy.

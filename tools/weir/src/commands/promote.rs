@@ -8,14 +8,14 @@ use super::Context;
 use super::jobs::Waiting;
 use crate::complete;
 use crate::error::ToolError;
-use crate::uri::Uri;
+use crate::uri::{Uri, keys};
 
 /// The targets read the files themselves, from the directories that `promote_dirs` of their configuration allows.
 #[derive(Args, Debug)]
 pub(crate) struct PromoteArgs {
     /// A file or a directory on the hosts of the targets, as an absolute path
     path: String,
-    /// BUCKET[/PREFIX/]; for a single file also BUCKET/OBJECT
+    /// BUCKET[/DIRECTORY/]; for a single file without -r also BUCKET/OBJECT
     #[arg(add = ArgValueCompleter::new(complete::uris))]
     uri: Uri,
     /// Include subdirectories
@@ -35,10 +35,11 @@ pub(crate) struct PromoteArgs {
 }
 
 pub(crate) fn run(context: &Context, args: PromoteArgs) -> Result<(), ToolError> {
+    let object = if args.recursive { keys(&args.uri).directory().into() } else { args.uri.name };
     let files = PromoteMsg {
         node: super::cluster::target_id(&context.client, args.node.as_deref())?.unwrap_or_default(),
         source: args.path,
-        object: args.uri.name,
+        object,
         recursive: args.recursive,
         overwrite: args.overwrite,
         delete_source: args.delete_source,

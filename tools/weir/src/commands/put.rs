@@ -15,7 +15,7 @@ use crate::complete;
 use crate::error::ToolError;
 use crate::output::printable;
 use crate::progress::Progress;
-use crate::uri::{ObjectUri, Uri};
+use crate::uri::{ObjectUri, Uri, keys};
 
 /// `weir put SOURCE... URI`: the last argument is the destination, as with cp. Sources and destination are one
 /// list, because clap would otherwise allow no flags between them.
@@ -33,7 +33,7 @@ pub(crate) struct PutArgs {
     /// directory's name
     #[arg(long, short)]
     recursive: bool,
-    /// With -r: prepend the prefix to the keys as it is, without adding a slash
+    /// With -r: prepend the name to the keys without adding a slash, as a * at its end does
     #[arg(long, requires = "recursive")]
     as_prefix: bool,
     /// With -r: skip symbolic links
@@ -95,7 +95,7 @@ fn one(context: &Context, args: &PutArgs, source: &Path, uri: &Uri) -> Result<Pl
     if found.files.is_empty() && found.failed.is_empty() {
         return Err(ToolError::Usage(format!("{} holds no files", source.display())));
     }
-    let prefix = prefix(context, args, uri, &found)?;
+    let prefix = if args.as_prefix { uri.name.clone() } else { keys(uri).directory().to_owned() };
     found.files.iter_mut().for_each(|file| file.name.insert_str(0, &prefix));
     Ok(planned(context, found))
 }
@@ -149,30 +149,6 @@ fn several(context: &Context, args: &PutArgs, sources: &[PathBuf], uri: &Uri) ->
 fn planned(context: &Context, found: Found) -> Plan {
     context.output.notes(&found.remarks());
     found.failed.into_iter().map(Err).chain(found.files.into_iter().map(Ok)).collect()
-}
-
-/// The prefix for the names of a directory's files. Without a trailing slash, the prefix `train` turns `a/1` into
-/// `traina/1`. Scripts rely on that, so they get only a note. A user at a terminal is asked whether to add the slash.
-fn prefix(context: &Context, args: &PutArgs, uri: &Uri, found: &Found) -> Result<String, ToolError> {
-    let name = &uri.name;
-    let Some(first) = found.files.first().filter(|_| !is_directory(uri) && !args.as_prefix) else {
-        return Ok(name.clone());
-    };
-    let place = format!("{}/{name}", uri.bucket);
-    let example = printable(&format!("{place}{}", first.name));
-    let question = format!(
-        "{place} has no slash at its end, so the first object would be {example}.\nStore below {place}/ instead?"
-    );
-    match context.output.ask(&question)? {
-        Some(true) => Ok(format!("{name}/")),
-        Some(false) => Ok(name.clone()),
-        None => {
-            context.output.note(&format!(
-                "names begin with {name} directly, as in {example}. {place}/ stores below a directory; --as-prefix confirms them"
-            ));
-            Ok(name.clone())
-        }
-    }
 }
 
 /// Whether the URI names a bucket or a directory, so that files keep their own names below it.
