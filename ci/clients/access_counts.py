@@ -112,7 +112,7 @@ def test_a_quota_with_64_writers(guarded):
     assert GIB <= summary["bytes"] < 8 * GIB
     rate, above = GIB / (sorted(stored)[GIB // len(body) - 1] - begun), summary["bytes"] - GIB
     print(f"\nquota: {above / data.MIB:.0f} MiB above it, {above / rate:.2f} s of writes at {rate / data.MIB:.0f} MiB/s")
-    guarded.weir("rmb", "ais://limited")
+    guarded.weir("rmb", "--force", "ais://limited")
 
 
 def test_a_rate_over_three_nodes(guarded):

@@ -198,7 +198,7 @@ def test_client_commands(node, tmp_path):
     weir("show", "bucket", "ais://typed")
     weir("rm", "ais://typed/dir/o")
     weir("get", "ais://typed/dir/o", "-", status=1)
-    weir("rmb", "ais://typed")
+    weir("rmb", "--force", "ais://typed")
     assert "typed" not in weir("ls")
 
 

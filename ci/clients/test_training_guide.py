@@ -51,7 +51,7 @@ def url(cluster):
     run(cluster.url, sys.executable, guide.EXAMPLES / "make_shards.py")
     yield cluster.url
     Bucket(cluster.url, "train").destroy()
-    run(cluster.url, "sh", "-ec", "for b in ais://loose ais://texts; do if weir ls | grep -q $b; then weir rmb $b; fi; done")
+    run(cluster.url, "sh", "-ec", "for b in ais://loose ais://texts; do if weir ls | grep -q $b; then weir rmb --force $b; fi; done")
 
 
 def test_the_guide(url):

@@ -72,7 +72,7 @@ pub(crate) fn run(common: &Common, args: &RemovalArgs) -> Result<PathBuf> {
     let p99_before = reads_p99(common, args, &single, &node, true)?;
     let cpu_before = background_cpu_seconds(&node);
     let mut rmb = Command::new(&single.weir);
-    command::run(rmb.args(["rmb", "--endpoint", &node.url, &format!("ais://{removed}")]))?;
+    command::run(rmb.args(["rmb", "--force", "--endpoint", &node.url, &format!("ais://{removed}")]))?;
     let p99_during = reads_p99(common, args, &single, &node, false)?;
     let mut weir_cpu = background_cpu_seconds(&node) - cpu_before;
     let begun = Instant::now();

@@ -92,7 +92,7 @@ pub(crate) enum Command {
     Mv(cp::MvArgs),
     /// Delete objects
     Rm(rm::RmArgs),
-    /// Delete buckets with all their objects
+    /// Delete buckets, and after a confirmation their objects
     Rmb(rmb::RmbArgs),
     /// Show the object count and total size of buckets
     Summary(summary::SummaryArgs),

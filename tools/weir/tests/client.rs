@@ -250,7 +250,15 @@ fn a_person_is_asked(rig: &Rig) {
     let answered = |answer: &str, command: &str| {
         rig.shell(&format!("echo {answer} | script -qec \"$WEIR {command}\" /dev/null"))
     };
-    answered("y", "put -r s ais://b/q").ok();
+    rig.shell(
+        "$WEIR create ais://empty ais://full && $WEIR put s/1.tar ais://full/ && $WEIR put -r s ais://b/q",
+    )
+    .ok();
+    rig.shell("$WEIR rmb ais://empty ais://full").says(1, &["ais://full is not empty", "--force"]);
+    assert_eq!(answered("n", "rmb ais://full").output.status.code(), Some(1));
+    assert_eq!(rig.names("ais://full"), ["1.tar"]);
+    answered("y", "rmb ais://full").ok();
+    rig.shell("$WEIR rmb ais://empty && ! $WEIR ls ais://full").ok();
     assert_eq!(rig.names("ais://b/q"), ["q/1.tar", "q/2.tar", "q/d/3"]);
     // Give the command no input, because the terminal would echo it at an unpredictable place in the table.
     let table = rig.shell("script -qec \"$WEIR ls --props copies,name ais://b/q/d\" /dev/null </dev/null");

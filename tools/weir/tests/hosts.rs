@@ -226,7 +226,7 @@ fn totals_are_private_and_deleted_names_lose_their_labels() {
     assert_eq!(labels(), [true, true]);
     weir("user rm ann");
     until("the user's label is free", || (labels() == [false, true]).then_some(()));
-    weir("rmb ais://data");
+    weir("rmb --force ais://data");
     until("the bucket's label is free", || (labels() == [false, false]).then_some(()));
 }
 

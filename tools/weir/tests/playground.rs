@@ -192,7 +192,7 @@ fn names_and_pipes(weir: &Playground) {
         assert_eq!(weir.ok(&["get", &uri, "-"]), name);
         assert!(weir.names("ais://mine", &[]).contains(&name.to_owned()), "{name}");
     }
-    weir.ok(&["rmb", "ais://mine"]);
+    weir.ok(&["rmb", "-f", "ais://mine"]);
     weir.fails(&["ls", "ais://mine"], "does not exist");
     weir.ok(&["rmb", "-f", "ais://mine"]);
 }

@@ -202,7 +202,7 @@ fn cluster(
         let measured = written.and_then(|written| bench.get(&target, &written));
         let removed = client.destroy_bucket(&bucket);
         if removed.is_err() {
-            output.note(&format!("{bucket} remains: remove it with `weir rmb {bucket}`"));
+            output.note(&format!("{bucket} remains: remove it with `weir rmb --force {bucket}`"));
         }
         measured?;
         removed?;
