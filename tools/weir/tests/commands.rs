@@ -150,6 +150,7 @@ fn buckets_and_objects_are_copied_and_renamed(world: &World) {
     assert_eq!(world.names("ais://from"), ["train/1", "train/2", "x", "z"]);
     world.run("weir cp ais://from/none ais://few/").fails(&["does not exist"]);
     world.run("weir cp ais://from/train ais://few/").fails(&["add -r"]);
+    world.run("weir cp ais://from/x ais://all/x ais://few/").fails(&["would both be ais://few/x"]);
     world.run("weir cp d/x ais://few/").fails(&["weir put"]);
     world.run("weir mv ais://from/x ais://few/x").fails(&["weir cp ais://from/x ais://few/x"]);
     assert!(world.ok("weir mv ais://few ais://renamed").contains("renamed ais://few to ais://renamed"));

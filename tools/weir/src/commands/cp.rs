@@ -1,5 +1,7 @@
 //! Copies within the cluster, and renames. The bytes do not pass through this program.
 
+use std::collections::HashMap;
+
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use serde_json::json;
@@ -124,6 +126,14 @@ fn objects(
             "{}/{}: several objects need a prefix that ends with a slash",
             to.bucket, to.name
         )));
+    }
+    let mut sources = HashMap::new();
+    for uri in &from {
+        let name = named(to, &uri.name);
+        if let Some(other) = sources.insert(name.clone(), uri).filter(|other| *other != uri) {
+            let text = format!("{other} and {uri} would both be {}/{name}: nothing was copied", to.bucket);
+            return Err(ToolError::Usage(printable(&text)));
+        }
     }
     let total = parallel::run(AT_ONCE, from.into_iter().map(Ok), |uri| {
         let source = ObjectUri::new(&uri.bucket, &uri.name).map_err(ToolError::Usage)?;
