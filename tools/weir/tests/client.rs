@@ -227,7 +227,7 @@ fn a_name_without_a_slash_is_a_directory(rig: &Rig) {
     assert_eq!((quiet.ok().is_empty(), quiet.text().1.as_str()), (false, ""));
     assert_eq!(rig.names("ais://b/q"), ["q1.tar", "q2.tar", "qd/3"]);
     rig.shell("$WEIR cp -r ais://b/p ais://copies/old2 && $WEIR cp -r ais://b/piped ais://copies/old2").ok();
-    rig.shell("$WEIR cp -r --sync 'ais://b/q1*' ais://copies/old").ok();
+    rig.shell("$WEIR cp -r 'ais://b/q1*' ais://copies/old").ok();
     assert_eq!(
         rig.names("ais://copies"),
         ["old/q1.tar", "old2/p/1.tar", "old2/p/2.tar", "old2/p/d/3", "old2/piped"]
