@@ -322,8 +322,9 @@ def test_a_rebuilt_loader_may_skip_batches_but_not_divide_them(dataset):
     order = consume([job(dataset, 2, 4)[0]])
     skipping, dividing = (itertools.islice(loader.batch_sampler, 2, None, stride) for stride in (1, 2))
     assert consume([torch.utils.data.DataLoader(dataset, batch_sampler=skipping)]) == order[8:]
-    with pytest.raises(ValueError, match="rank=0 and world_size=1"):
-        list(torch.utils.data.DataLoader(dataset, batch_sampler=dividing))
+    for batches in dividing, (batch[:2] for batch in loader.batch_sampler):
+        with pytest.raises(ValueError, match="rank=0 and world_size=1"):
+            list(torch.utils.data.DataLoader(dataset, batch_sampler=batches))
 
 
 def test_members_are_bytes_and_suffixes_ignore_case(client, bucket):

@@ -23,6 +23,11 @@ from weir._native import Index, Prefetch
 # A transform gets this many samples at a time, so that the raw bytes of a whole batch do not add to the budget.
 TAKE_SAMPLES = 16
 
+_DIVIDED_TWICE = (
+    "a framework divides these batches among ranks a second time, which would lose samples. "
+    "For Accelerate's `prepare`, make the loader with rank=0 and world_size=1"
+)
+
 # The samples of a batch in order, as runs of indices into one listing, which is given by its name.
 Runs = list[tuple[str, list[int]]]
 
@@ -64,7 +69,12 @@ class Batch(list[int]):
 
     def __reduce__(self) -> tuple[Any, ...]:
         hint, self.hint = self.hint, None
-        return (Batch, (self[:], hint)) if hint else (list, (self[:],))
+        return (Batch, (self.copy(), hint)) if hint else (list, (self.copy(),))
+
+    def __getitem__(self, index: Any) -> Any:
+        if isinstance(index, slice) and self.hint and self.hint.is_divided and len(range(len(self))[index]) < len(self):
+            raise ValueError(_DIVIDED_TWICE)
+        return super().__getitem__(index)
 
 
 def with_hints(
@@ -129,10 +139,7 @@ class Stream:
     def begin(self, hint: Hint, client: Client) -> Reads:
         worker = get_worker_info()
         if hint.is_divided and self._last_step >= 0 and hint.step - self._last_step > (worker.num_workers if worker else 1):
-            raise ValueError(
-                "a framework divides these batches among ranks a second time, which would lose samples. "
-                "For Accelerate's `prepare`, make the loader with rank=0 and world_size=1"
-            )
+            raise ValueError(_DIVIDED_TWICE)
         self._last_step = hint.step
         if self._steps and self._steps[0] < hint.step or self._last_reads and not self._last_reads.is_finished:
             self._steps = self._prefetch = self._last_reads = None

@@ -10,9 +10,9 @@ import torch.distributed as dist
 
 from weir import ChangedError
 
-# How long a rank waits before its last batch for any other rank to begin the pass.
+# How long rank 0 waits before its last batch for any other rank to begin the pass. Only it evaluates alone or dispatches batches.
 ALONE_SECONDS = 60
-# How long it waits for all of them, of which one may be saving a checkpoint. NCCL would end the job after 600 s.
+# How long a rank waits otherwise. Rank 0 may be saving a checkpoint. NCCL would end the job after 600 s.
 LATE_SECONDS = 540
 
 # The passes of this process over each dataset.
@@ -81,7 +81,7 @@ class Comparison:
         began = time.monotonic()
         while (arrived := self._arrived()) < self._ranks:
             waited = time.monotonic() - began
-            if waited >= (ALONE_SECONDS if arrived == 1 else LATE_SECONDS):
+            if waited >= (ALONE_SECONDS if arrived == 1 and dist.get_rank() == 0 else LATE_SECONDS):
                 raise RuntimeError(
                     f"the loader divides its samples among {self._ranks} ranks, but only {arrived} began this pass within {waited:.0f} s. "
                     "To read all samples on one rank, also for Accelerate's dispatch_batches, make a loader with rank=0 and world_size=1. "
