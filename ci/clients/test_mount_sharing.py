@@ -228,13 +228,27 @@ def test_a_killed_job_leaves_its_log(hosts):
         until(line, lambda expected=expected: hosts[1].get("log") == expected)
 
 
+@pytest.mark.parametrize("hosts", ["protected", "remote", "write-back"], indirect=True)
+def test_a_rewrite_leaves_the_time_of_its_directory_and_readdir_shows_its_inode(hosts):
+    one, two = hosts
+    for step in "9", "10":
+        (one / step).mkdir()
+        (one / step / "state").write_bytes(b"1")
+    one.shell("printf 2 >9/state; printf 3 >>9/state; touch 9/state")
+    for host in hosts:
+        assert max(("9", "10"), key=lambda step: (host / step).stat().st_mtime_ns) == "10"
+        assert [entry.inode() for entry in os.scandir(host / "9")] == [(host / "9/state").stat().st_ino]
+    (one / "9/more").write_bytes(b"1")
+    assert (two / "9").stat().st_mtime_ns > (two / "10").stat().st_mtime_ns
+
+
 def test_a_lock_and_a_map_outlast_their_version(hosts):
     one = hosts[0]
     one.put("model", data.content("model", 3 * MIB))
     with ThreadPoolExecutor() as threads, open(one / "model", "rb") as old, mmap.mmap(old.fileno(), 0, prot=mmap.PROT_READ) as pages:
         fcntl.flock(old, fcntl.LOCK_EX)
         (one / "model").write_bytes(b"new")
-        assert [one.shell(f"flock {how} model true").returncode for how in ("-n", "-w 0.1")] == [1, 1]
+        assert [host.shell(f"flock {how} model true").returncode for host in hosts for how in ("-n", "-w 0.1")] == [1] * 4
         waiter = threads.submit(one.shell, "flock model cat model")
         assert os.pread(old.fileno(), 3, 2 * MIB) == pages[2 * MIB:][:3] == data.content("model", 3, 2 * MIB)
     assert waiter.result().stdout == "new"

@@ -106,6 +106,7 @@ pub const TARGETS: &[Target] = &[
     target("origin", origins::answer, origins::answers, limits::ORIGIN_XML_BYTES_MAX, origins::costly),
     target("peer", peers::message, peers::messages, limits::PEER_PAGE_BYTES_MAX, uniform),
     target("fuse", mounts::request, mounts::requests, 1 << 20, mounts::costly),
+    target("lock", mounts::lock, mounts::locks, 64 << 10, uniform),
 ];
 
 fn texts(texts: &[&str]) -> Vec<Vec<u8>> {

@@ -60,6 +60,6 @@ pub(crate) fn number(errno: Errno) -> nix::errno::Errno {
     macro_rules! same {
         ($($name:ident)*) => { match errno { $(Errno::$name => nix::errno::Errno::$name,)* } };
     }
-    same!(EACCES EBADF EDQUOT EEXIST EFBIG EILSEQ EINTR EINVAL EIO ENAMETOOLONG ENOENT ENOSPC ENOSYS
+    same!(EACCES EBADF EDQUOT EEXIST EFBIG EILSEQ EINTR EINVAL EIO ENAMETOOLONG ENOENT ENOLCK ENOSPC ENOSYS
         ENOTEMPTY EOPNOTSUPP EPERM EPROTO EREMCHG EROFS ESTALE EXDEV)
 }

@@ -100,6 +100,10 @@ impl Host for Linux {
         self.notify(&Reply::forget_attributes(node));
     }
 
+    fn drop_pages(&self, node: u64) {
+        self.notify(&Reply::forget_pages(node));
+    }
+
     fn extend(&self, node: u64, size: u64) {
         self.notify(&Reply::extend(node, size));
     }

@@ -20,6 +20,8 @@ use crate::{host, recovery};
 const REPORT_EVERY: Duration = Duration::from_secs(2);
 /// Time between two looks at the tables.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// Time between two looks for the locks that need a renewal.
+const LEASES_EVERY: Duration = Duration::from_secs(1);
 /// Time between two searches for the staging directories of ended mounts.
 const ADOPT_EVERY: Duration = Duration::from_secs(10);
 /// Inodes that are looked at with one lock of the tree.
@@ -51,10 +53,11 @@ pub(crate) fn start(
     )?;
     every("probe", REPORT_EVERY, Box::new(|mount| mount.client.tend()))?;
     every("origin", REPORT_EVERY, Box::new(|mount| mount.client.probe_origin()))?;
+    every("leases", LEASES_EVERY, Box::new(|mount| mount.files.renew_leases()))?;
+    every("locks", Duration::ZERO, Box::new(Mount::serve_waiters))?;
     if mount.settings.staging.is_some() {
         every("logs", LOOK_EVERY, Box::new(|mount| mount.files.upload_due(false)))?;
         every("retries", LOOK_EVERY, Box::new(|mount| mount.files.upload_due(true)))?;
-        every("leases", REPORT_EVERY, Box::new(|mount| mount.files.renew_leases()))?;
         // The previous mount may still be ending when this one starts.
         every("adopt", ADOPT_EVERY, Box::new(adopt))?;
         every("renames", REPORT_EVERY, Box::new(|mount| mount.files.poll_renames()))?;

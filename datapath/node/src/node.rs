@@ -250,6 +250,11 @@ impl Node {
             reports: Default::default(),
             passable: Default::default(),
             delegations: weir_cluster::Delegations::default(),
+            file_locks: weir_cluster::FileLocks::since(
+                control.views().load_full(),
+                Instant::now(),
+                weir_disks::committer::now_ns(),
+            ),
             moved_keys: weir_cluster::MovedKeys::default(),
             removed_dirs: weir_cluster::RemovedDirs::since(weir_disks::committer::now_ns()),
             disks,

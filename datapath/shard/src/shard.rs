@@ -189,6 +189,8 @@ pub struct Shared {
     pub passable: crate::object::pass::Passable,
     /// The logs whose mounts may defer uploads.
     pub delegations: weir_cluster::Delegations,
+    /// The locks of programs in mounts.
+    pub file_locks: weir_cluster::FileLocks,
     /// The directories that mounts have removed.
     pub removed_dirs: weir_cluster::RemovedDirs,
     /// The keys to which renames have moved its objects.

@@ -72,7 +72,7 @@ pub struct Draft {
     pub(crate) opened: Option<u64>,
     /// Whether `link` has published it since its last open. The other name is a copy, which no write would reach.
     pub(crate) is_linked: bool,
-    /// Whether its last writer was killed while it was replacing a binary file.
+    /// Whether its last writer was killed while it was replacing a binary file, which it had opened with `O_TRUNC`.
     pub(crate) is_killed: bool,
     /// The end of a failed write that no later one has made up for, or 0.
     pub(crate) refused_end: u64,

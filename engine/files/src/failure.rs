@@ -15,6 +15,7 @@ pub enum Errno {
     EIO,
     ENAMETOOLONG,
     ENOENT,
+    ENOLCK,
     ENOSPC,
     ENOSYS,
     ENOTEMPTY,
@@ -35,7 +36,7 @@ pub enum Outage {
     Cluster,
     /// The origin is unavailable, and the cluster has neither a copy nor a pending change of the key.
     Origin,
-    /// The cluster is renaming a directory above the path, or recalls the path's delegation.
+    /// The cluster is renaming a directory above the path, recalls the path's delegation, or lets mounts reclaim their locks.
     Rename,
 }
 

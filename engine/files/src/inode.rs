@@ -90,6 +90,8 @@ pub struct Use {
     /// Whether the cluster refuses to check this directory.
     pub(crate) is_unchecked: bool,
     pub(crate) mtime: Mtime,
+    /// When the name of a file was created.
+    pub(crate) created_ns: Option<u64>,
 }
 
 /// Where the time of a file comes from.
@@ -175,6 +177,7 @@ impl Inode {
     pub(crate) fn pin(&mut self, object: &Stored) {
         (self.read_tag, self.etag, self.log) =
             (Some(object.version.tag), object.etag.as_str().into(), object.log);
+        self.using.created_ns = object.name_ns();
     }
 
     /// Takes the time in a response about its object, if that is the time of the write.
@@ -207,6 +210,16 @@ impl Inode {
         if let Some(draft) = &mut self.draft {
             (draft.is_whole, draft.in_doubt, draft.expect) = (false, None, Expect::of(object));
             draft.charged = object.map_or(0, |object| object.version.size);
+        }
+    }
+
+    /// Drops a truncation that has changed nothing but the time. A program that polls a lock opens its file so each time.
+    pub(crate) fn undo_empty_truncation(&mut self) {
+        let is_empty = self.stored.is_some_and(|stored| stored.size == 0);
+        if let Some(draft) =
+            self.draft.as_mut().filter(|draft| is_empty && draft.len == 0 && draft.backlog.is_none())
+        {
+            draft.note_sent(0);
         }
     }
 

@@ -19,8 +19,8 @@
 //! | `check_budget` | how often an open from the cache may ask whether its directory was replaced |
 //! | `draft` | a file that is being written |
 //! | `inode` | a file or a directory that the kernel knows |
+//! | `locks` | the locks of open files |
 //! | `tree` | all inodes and handles, and their invariants |
-//! | `flocks` | the locks of open files |
 //! | `log` | the records from which a new process gets the tree |
 //! | `ports` | the cluster, the staging files and the host, as the calls see them |
 //! | `fs` | carries out the calls of programs |
@@ -31,10 +31,10 @@ mod callers;
 mod check_budget;
 mod draft;
 mod failure;
-mod flocks;
 mod fs;
 mod inode;
 mod listings;
+mod locks;
 mod log;
 mod modes;
 mod object;
@@ -50,6 +50,7 @@ pub use failure::{Errno, Failure, Outage, Result};
 pub use fs::{Fetcher, FileSystem, Named, Names, OpenFlags, Options, Request, Stat, TreeGuard, Way, Write};
 pub use inode::{Handle, Inode, Use};
 pub use listings::{Found, Lifetimes, Listings, PageQuery};
+pub use locks::FileLock;
 pub use log::LogError;
 pub use modes::Modes;
 pub use object::{DirStamp, Entry, Expect, LogId, Source, Stored, Version};

@@ -136,6 +136,14 @@ impl Listings {
         })
     }
 
+    /// The meaning of a name, of any age.
+    pub(crate) fn last_known(&self, dir: &str, name: &str) -> Option<Option<Entry>> {
+        match self.find(dir, name, 0) {
+            Found::Known(entry, _) => Some(entry),
+            Found::Ask(_) => None,
+        }
+    }
+
     /// Most directories fit into their first page, so that page comes first unless it is known to end too early.
     fn query(&self, dir: &str, key: &str, now_ns: u64) -> PageQuery {
         let is_large = self.dirs.get(dir).is_some_and(|known| match known.pages.first_key_value() {

@@ -10,11 +10,12 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use weir_types::ByteLock;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::reader::Position;
 use crate::tree::Changed;
-use crate::{DirStamp, Handle, Inode, Reader, Tree};
+use crate::{DirStamp, FileLock, Handle, Inode, Reader, Tree};
 
 const HEAD_BYTES: usize = 12;
 /// Records in one batch of a snapshot.
@@ -34,12 +35,14 @@ enum Record<'t> {
     Reader(u64, Option<Cow<'t, Reader>>),
     Position(u64, Option<Position>),
     Inode050(u64, Option<released::Inode050>),
+    /// Release 0.6.0 had only `flock`: whether it is exclusive.
     Flock(u64, Option<bool>),
     ShownSizes(released::ShownSizes),
     OpenDir(released::OpenDir),
     WorkingDir(released::WorkingDir),
     LastFilled(Option<DirStamp>),
     Inode(u64, Option<Cow<'t, Inode>>),
+    Locks(u64, Vec<FileLock>),
 }
 
 impl Tree {
@@ -71,7 +74,7 @@ impl Tree {
         let mut all = inodes
             .chain(handles)
             .chain(self.readers.keys().copied().map(Changed::Reader))
-            .chain(self.flocks.keys().copied().map(Changed::Flock))
+            .chain(self.locks.by_handle.keys().copied().map(Changed::Locks))
             .chain([Changed::LastFilled, Changed::Notes]);
         std::iter::from_fn(move || {
             let parts = Vec::from_iter(all.by_ref().take(SNAPSHOT_RECORDS));
@@ -88,7 +91,9 @@ impl Tree {
                 Changed::Handle(id) => Record::Handle(id, self.handle(id)),
                 Changed::Reader(id) => Record::Reader(id, self.readers.get(&id).map(Cow::Borrowed)),
                 Changed::Position(id) => Record::Position(id, self.readers.get(&id).map(Reader::position)),
-                Changed::Flock(id) => Record::Flock(id, self.flocks.get(&id).copied()),
+                Changed::Locks(id) => {
+                    Record::Locks(id, self.locks.by_handle.get(&id).cloned().unwrap_or_default())
+                }
                 Changed::LastFilled => Record::LastFilled(self.last_filled),
                 Changed::Notes => Record::Notes(self.next_node, Cow::Borrowed(&self.notes)),
             };
@@ -102,7 +107,7 @@ impl Tree {
 
     /// The tree at the end of a log. The page cache of each inode counts as unknown.
     pub fn restore(mut log: &[u8]) -> Result<Self, LogError> {
-        let (mut tree, mut inodes) = (Self::default(), BTreeMap::new());
+        let (mut tree, mut inodes, mut locks) = (Self::default(), BTreeMap::new(), BTreeMap::new());
         while let Some(mut records) = next_batch(&mut log) {
             while !records.is_empty() {
                 let record;
@@ -117,8 +122,12 @@ impl Tree {
                     Record::Inode040(node, inode) => set(node, inode.map(|old| old.upgrade(node))),
                     Record::Inode050(node, inode) => set(node, inode.map(released::Inode050::upgrade)),
                     Record::ShownSizes(_) | Record::OpenDir(_) | Record::WorkingDir(_) => {}
-                    Record::Flock(id, Some(is_exclusive)) => drop(tree.flocks.insert(id, is_exclusive)),
-                    Record::Flock(id, None) => drop(tree.flocks.remove(&id)),
+                    Record::Flock(id, kind) => {
+                        let lock =
+                            kind.map(|kind| FileLock { owner: id, process: 0, bytes: ByteLock::whole(kind) });
+                        locks.insert(id, Vec::from_iter(lock));
+                    }
+                    Record::Locks(id, held) => drop(locks.insert(id, held)),
                     Record::Handle(id, Some(handle)) => drop(tree.handles.insert(id, handle)),
                     Record::Handle(id, None) => drop(tree.handles.remove(&id)),
                     Record::Reader(id, Some(reader)) => drop(tree.readers.insert(id, reader.into_owned())),
@@ -142,6 +151,7 @@ impl Tree {
             inode.using.has_old_pages = true;
             tree.index(node, inode);
         }
+        locks.into_iter().for_each(|(id, held)| tree.set_locks(id, held));
         Ok(tree)
     }
 }

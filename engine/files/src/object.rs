@@ -85,6 +85,9 @@ pub struct Stored {
     pub etag: String,
     /// Set for a log.
     pub log: Option<LogId>,
+    /// When its name was created, if a mount has rewritten it since, in nanoseconds since 1970.
+    #[serde(skip)]
+    pub created_ns: Option<u64>,
     /// The ETags that these bytes had before a rename, a `touch` or a write-back upload.
     #[serde(skip)]
     pub former_etags: Vec<String>,
@@ -107,6 +110,11 @@ impl Stored {
     /// The object for a reader.
     pub fn at(&self, path: &str) -> Source {
         Source { path: path.into(), version: self.version, log: self.log, is_here: false }
+    }
+
+    /// When its name was created, as far as that is known.
+    pub(crate) fn name_ns(&self) -> Option<u64> {
+        self.created_ns.or(Some(self.version.modified_ns)).filter(|time_ns| *time_ns != 0)
     }
 
     /// Whether it has the bytes of another object, perhaps under another key.

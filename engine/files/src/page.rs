@@ -19,7 +19,7 @@ pub struct Page {
     pub hidden: usize,
     /// Whether an object has the name of the directory with a slash, as some programs make for an empty directory.
     pub has_marker: bool,
-    /// The latest time of its files and its marker, in nanoseconds since 1970.
+    /// When the last of its files or its marker was created, in nanoseconds since 1970.
     pub(crate) newest_ns: u64,
     /// The latest of the files that `newest_ns` leaves out.
     pub(crate) undated: Option<Box<Undated>>,
@@ -138,9 +138,11 @@ impl Page {
         !self.has_marker && self.count() == 0 && self.until.is_none()
     }
 
-    /// Changes with its keys.
-    pub(crate) fn digest(&self) -> u64 {
-        xxhash_rust::xxh3::xxh3_64(self.keys.as_bytes())
+    /// Changes with its keys after this one. The sum over a directory does not depend on where its pages end.
+    pub(crate) fn digest(&self, after: &str) -> u64 {
+        self.keys_after(after)
+            .map(|key| xxhash_rust::xxh3::xxh3_64(key.as_bytes()))
+            .fold(0, u64::wrapping_add)
     }
 
     fn key(&self, at: usize) -> &str {

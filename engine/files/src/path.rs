@@ -42,11 +42,6 @@ pub(crate) fn is_table_name(path: &str) -> bool {
     [".csv", ".tsv", ".jsonl", ".ndjson"].iter().any(|suffix| path.ends_with(suffix))
 }
 
-/// Whether the file is below a directory `.locks`, where Hugging Face's cache has its locks.
-pub(crate) fn is_lock_file(path: &str) -> bool {
-    path.rsplit('/').skip(1).any(|dir| dir == ".locks")
-}
-
 /// Whether the file `old` may belong to the checkpoint that the file `new` is to succeed. It does if both are in one directory,
 /// or if their paths branch into two directories that differ only in digits or have a file at the same place.
 pub(crate) fn may_precede(old: &str, new: &str, exists: impl FnOnce(&str) -> bool) -> bool {

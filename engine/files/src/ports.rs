@@ -3,6 +3,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use weir_types::{ByteLock, LockRequest};
+
 use crate::{DirStamp, Expect, Failure, Freed, LogId, Page, PageQuery, Result, Source, Stored, Tree};
 
 /// Whether a request is retried during an outage.
@@ -28,6 +30,8 @@ pub struct Upload<'u> {
     pub expect: Expect,
     /// Set if readers should follow the object.
     pub log: Option<LogId>,
+    /// When the name was created, if the upload rewrites a file.
+    pub created_ns: Option<u64>,
     /// Whether the object keeps its metadata.
     pub keeps_metadata: bool,
     /// If a directory above the path was renamed after this [index](Allowance::index), the upload fails with `EREMCHG`.
@@ -46,6 +50,7 @@ impl<'u> Upload<'u> {
             offset: 0,
             expect,
             log: None,
+            created_ns: None,
             keeps_metadata: false,
             opened: None,
             note_id: &|_| (),
@@ -121,6 +126,8 @@ pub trait Cluster: Send + Sync {
     fn delegate(&self, path: &str, opened: Option<u64>) -> bool;
     /// Returns the delegation, if this mount has it. After a failure it expires.
     fn return_delegation(&self, path: &str);
+    /// Makes one attempt. Returns a lock of another mount that is in the way.
+    fn lock(&self, path: &str, request: &LockRequest) -> Result<Option<ByteLock>>;
     /// The new path of a file that was opened at this index, if it has moved, and the present index.
     /// If that path is denied, the result is the old key [outside](crate::path::OUTSIDE) the mount, and `opened`.
     fn locate(&self, path: &str, opened: u64, retry: Retry) -> Result<(Option<String>, u64)>;
@@ -194,6 +201,8 @@ pub trait Host: Send + Sync {
     fn free(&self, freed: Freed);
     /// Invalidates the kernel's attributes of an inode.
     fn invalidate(&self, node: u64);
+    /// Invalidates its cached pages too. The caller holds no lock that a read needs.
+    fn drop_pages(&self, node: u64);
     /// Raises the kernel's size of an inode. `sendfile` uses that size without revalidating it.
     fn extend(&self, node: u64, size: u64);
     /// The `st_ino` of the working directory of the program that this thread serves. `None` if the mount cannot inspect it.

@@ -8,7 +8,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::{DirStamp, Draft, Entry, Handle, Inode, Page, Reader, Stored, Use, Version, path};
+use crate::locks::{Held, Locks};
+use crate::{
+    DirStamp, Draft, Entry, FileLock, Handle, Inode, Page, Reader, SECOND_NS, Stored, Use, Version, path,
+};
 
 /// The inode of the mount's top directory.
 pub const ROOT: u64 = 1;
@@ -29,7 +32,7 @@ pub(crate) enum Changed {
     Handle(u64),
     Reader(u64),
     Position(u64),
-    Flock(u64),
+    Locks(u64),
     LastFilled,
     Notes,
 }
@@ -61,8 +64,7 @@ pub struct Tree {
     /// The named directories.
     dirs: BTreeMap<Box<str>, u64>,
     stale_dirs: BTreeSet<u64>,
-    /// The handles that hold an `flock`, and whether that is exclusive.
-    pub(crate) flocks: BTreeMap<u64, bool>,
+    pub(crate) locks: Locks,
     /// The last listing that has shown a key of the mounted prefix, unless this mount may have emptied it since.
     pub(crate) last_filled: Option<DirStamp>,
     freed: Vec<Freed>,
@@ -70,7 +72,7 @@ pub struct Tree {
 
 impl Default for Tree {
     fn default() -> Self {
-        let (inodes, handles, readers, changed, notes, flocks, last_filled, freed) = Default::default();
+        let (inodes, handles, readers, changed, notes, locks, last_filled, freed) = Default::default();
         let (named, own, drafts, dirs, stale_dirs) = Default::default();
         let mut tree = Self {
             inodes,
@@ -84,7 +86,7 @@ impl Default for Tree {
             drafts,
             dirs,
             stale_dirs,
-            flocks,
+            locks,
             last_filled,
             freed,
         };
@@ -169,13 +171,21 @@ impl Tree {
 
     /// The `st_ino` that a path has with this meaning.
     pub fn number(path: &str, entry: Entry) -> u64 {
+        // An origin's listing and its HEAD agree only on the second.
         let seed = if let Entry::File(version) = entry {
-            version.tag ^ version.modified_ns.rotate_left(17)
+            version.tag ^ (version.modified_ns / SECOND_NS).rotate_left(17)
         } else {
             0
         };
         // Some programs take the number for a signed one, and 0 for a deleted entry.
         xxh3_64_with_seed(path.as_bytes(), seed) >> 2 | 1 << 32
+    }
+
+    /// The `st_ino` that a lookup gives a path with this meaning. An inode keeps its number when it is renamed or written.
+    pub(crate) fn present_number(&self, path: &str, entry: Option<Entry>) -> u64 {
+        let known = self.named(path).map(|node| &self.inodes[&node]);
+        let known = known.filter(|inode| inode.is_own() || entry.is_none_or(|entry| inode.is(entry)));
+        known.map_or_else(|| Self::number(path, entry.unwrap_or(Entry::Dir)), |inode| inode.number)
     }
 
     /// The state of an inode that the log leaves out.
@@ -360,6 +370,12 @@ impl Tree {
         if is_named {
             self.unname(to);
         }
+        for handle in
+            Vec::from_iter(self.locks.handles(&inode.path).filter(|id| self.handles[id].node == node))
+        {
+            let locks = self.locks.take(handle, &inode.path).unwrap_or_default();
+            self.locks.insert(handle, to, locks);
+        }
         (inode.path, inode.is_named) = (to.into(), is_named);
         (inode.using.epoch, inode.using.keys) = (inode.using.epoch.wrapping_add(1), 0);
         inode.using.dir = 0;
@@ -382,8 +398,8 @@ impl Tree {
 
     /// Removes a handle. The draft of its inode ends with the last one.
     pub fn close(&mut self, id: u64) {
+        self.set_locks(id, Vec::new());
         if let Some(handle) = self.handles.remove(&id) {
-            self.changed.extend(self.flocks.remove(&id).map(|_| Changed::Flock(id)));
             self.changed.push(Changed::Handle(id));
             self.count_handle(handle, -1);
         }
@@ -397,6 +413,30 @@ impl Tree {
                 inode.verify();
             }
             _ => drop(self.edit(handle.node, |inode| inode.using.count(handle, step))),
+        }
+    }
+
+    /// The file of a handle, as locks know it: its path, and its inode if it was deleted.
+    pub(crate) fn locked_file(&self, handle: u64) -> Option<(String, Option<u64>)> {
+        let node = self.handle(handle)?.node;
+        self.get(node).map(|inode| (inode.path().to_owned(), inode.is_removed.then_some(node)))
+    }
+
+    /// The locks on all versions of such a file.
+    pub(crate) fn locks_on(&self, path: &str, deleted: Option<u64>) -> Held {
+        let is_meant = |node: u64| self.inodes[&node].is_removed.then_some(node) == deleted;
+        let handles = self.locks.handles(path).filter(|id| is_meant(self.handles[id].node));
+        handles.flat_map(|id| self.locks.by_handle[&id].iter().map(move |lock| (id, *lock))).collect()
+    }
+
+    /// Replaces the locks of an open handle.
+    pub(crate) fn set_locks(&mut self, id: u64, locks: Vec<FileLock>) {
+        let Some(inode) = self.handles.get(&id).and_then(|handle| self.inodes.get(&handle.node)) else {
+            return;
+        };
+        if self.locks.take(id, &inode.path).is_some() || !locks.is_empty() {
+            self.locks.insert(id, &inode.path, locks);
+            self.changed.push(Changed::Locks(id));
         }
     }
 
@@ -439,7 +479,10 @@ impl Tree {
         assert_eq!(nodes(Inode::is_stale_dir), self.stale_dirs);
         assert_eq!(nodes(|inode| inode.draft.is_some()), self.drafts);
         assert!(self.named.iter().all(|(path, node)| self.inodes[node].path == *path));
-        assert!(self.flocks.keys().all(|handle| self.handles.contains_key(handle)));
+        let lockers =
+            self.locks.by_path.iter().flat_map(|(path, ids)| ids.iter().map(move |id| (*id, &**path)));
+        let holders = self.locks.by_handle.keys().map(|id| (*id, self.inodes[&self.handles[id].node].path()));
+        assert_eq!(BTreeMap::from_iter(lockers), BTreeMap::from_iter(holders));
         for (node, inode) in self.from(0) {
             let handles = self.handles.values().filter(|handle| handle.node == node).count();
             assert_eq!(inode.using.handles as usize, handles, "{inode:?}");
@@ -489,6 +532,26 @@ mod tests {
         tree.close(7);
         assert_eq!((tree.named("d/final"), tree.own_count()), (None, 0));
         assert_eq!(tree.take_freed(), [Freed::Staging(9)]);
+    }
+
+    #[test]
+    fn a_lock_covers_all_versions_of_a_file_until_it_is_deleted() {
+        let mut tree = Tree::default();
+        let nodes = [1, 2].map(|id| {
+            let node = tree.enter("a", Some(Entry::File(Version::of_cluster(1, id)))).unwrap();
+            tree.open(id, Handle { node, writer: None, is_passed: false });
+            tree.set_locks(
+                id,
+                vec![FileLock { owner: id, process: 0, bytes: weir_types::ByteLock::whole(false) }],
+            );
+            node
+        });
+        tree.rename("a", "b");
+        let mut tree = Tree::restore(&Vec::from_iter(tree.snapshot().flatten())).unwrap();
+        assert_eq!(["a", "b"].map(|path| tree.locks_on(path, None).len()), [0, 2]);
+        tree.close(1);
+        tree.remove("b");
+        assert_eq!([None, Some(nodes[1])].map(|deleted| tree.locks_on("b", deleted).len()), [0, 1]);
     }
 
     #[test]

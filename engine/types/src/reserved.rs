@@ -41,6 +41,8 @@ pub const WRITTEN: &str = "weir.written";
 pub const DOWNLOAD: &str = "weir.download";
 /// The ID that a mount has given all versions of a log.
 pub const LOG: &str = "weir.log";
+/// In a file that a mount has rewritten: when its name was created, in nanoseconds since 1970.
+pub const CREATED: &str = "weir.created";
 /// The last ETags that the bytes had before a mount's rename or `touch`, with commas between them.
 pub const FORMER_ETAGS: &str = "weir.former-etags";
 /// The idempotency token of the mount that has created the object exclusively.

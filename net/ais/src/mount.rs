@@ -53,6 +53,12 @@ pub const DELEGATE_HEADER: &str = "Weir-Delegate";
 pub const RETURN_HEADER: &str = "Weir-Return";
 /// In a HEAD, with the mount's ID: waits until no other mount has closed bytes of the key that are not uploaded.
 pub const RECALL_HEADER: &str = "Weir-Recall";
+/// In a check: a [`weir_types::LockRequest`]. In the response: another mount's lock that is in the way, or [`NO_CONFLICT`].
+pub const LOCK_HEADER: &str = "Weir-Lock";
+/// No lock is in the way.
+pub const NO_CONFLICT: &str = "free";
+/// In a write to a file that exists, and in responses about that version: when its name was created, in nanoseconds since 1970.
+pub const CREATED_HEADER: &str = "Weir-Created";
 /// In a change, with the value `owner`: the key's owner evaluates the conditions, because the origin cannot.
 pub const CONDITIONS_HEADER: &str = "Weir-Conditions";
 /// In a PUT: appends the body to an object of this size.

@@ -6,7 +6,7 @@ mod reply;
 mod request;
 
 pub use reply::{Attributes, Entries, Entry, Opened, Reply, Started, head};
-pub use request::{Call, FuseError, Request};
+pub use request::{Call, FuseError, Lock, Request};
 
 /// Bytes of a WRITE request before its data.
 pub const WRITE_HEAD_BYTES: usize = 80;
@@ -15,6 +15,8 @@ pub const WRITE_HEAD_BYTES: usize = 80;
 pub mod ability {
     /// The kernel may have several reads of one file's pages in flight.
     pub const ASYNC_READ: u64 = 1;
+    /// The file system keeps the locks of `fcntl`.
+    pub const POSIX_LOCKS: u64 = 1 << 1;
     /// OPEN carries `O_TRUNC`, in place of a separate truncation.
     pub const ATOMIC_TRUNCATE: u64 = 1 << 3;
     /// A write may be longer than a page.

@@ -143,6 +143,11 @@ impl Reply {
         Self::default().u32s(&[bytes as u32, 0])
     }
 
+    /// The answer to GETLK: the first and the last byte, the kind and the holder of a lock that is in the way, or `F_UNLCK`.
+    pub fn lock((first, last): (u64, u64), kind: i32, process: u32) -> Self {
+        Self::default().u64s(&[first, last]).u32s(&[kind.cast_unsigned(), process])
+    }
+
     /// The answer to STATFS: the total and the free bytes.
     pub fn space((total, free): (u64, u64), name_bytes_max: u32) -> Self {
         Self::default().u64s(&[total / 4096, free / 4096, free / 4096, 1 << 38, 1 << 38]).u32s(&[
@@ -181,6 +186,11 @@ impl Reply {
     /// A whole message: the kernel forgets the attributes of an inode, and keeps its pages.
     pub fn forget_attributes(node: u64) -> Vec<u8> {
         Self::default().u64s(&[node, u64::MAX, 0]).notice(2)
+    }
+
+    /// A whole message: the kernel forgets the pages too. It waits for those that are being read.
+    pub fn forget_pages(node: u64) -> Vec<u8> {
+        Self::default().u64s(&[node, 0, 0]).notice(2)
     }
 
     /// A whole message: the kernel raises its size of an inode. It is a STORE of no bytes at that offset.

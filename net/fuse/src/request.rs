@@ -25,6 +25,25 @@ pub struct Request<'b> {
     pub call: Call<'b>,
 }
 
+/// The lock in a call of `flock` or `fcntl`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Lock {
+    /// The open file.
+    pub handle: u64,
+    /// The process, as in FLUSH, or else the open file.
+    pub owner: u64,
+    /// The offset of its first byte.
+    pub first: u64,
+    /// The offset of its last byte.
+    pub last: u64,
+    /// `F_RDLCK`, `F_WRLCK` or `F_UNLCK`.
+    pub kind: i32,
+    /// The caller's process ID, or 0.
+    pub process: u32,
+    /// Whether the call is `flock`.
+    pub is_flock: bool,
+}
+
 /// An operation. An `owner` stands for the descriptor table of the calling process.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[allow(missing_docs, reason = "each is the operation or field of that name in fuse.h")]
@@ -71,10 +90,11 @@ pub enum Call<'b> {
     Access {
         mask: u32,
     },
-    /// SETLK, or SETLKW if it `waits`. `kind` is `F_RDLCK`, `F_WRLCK` or `F_UNLCK`.
-    Lock {
-        handle: u64,
-        kind: i32,
+    /// GETLK.
+    TestLock(Lock),
+    /// SETLK, or SETLKW if it `waits`.
+    SetLock {
+        lock: Lock,
         waits: bool,
     },
     /// The caller of the request with this [`Request::id`] has got a signal.
@@ -218,11 +238,8 @@ impl<'b> Fields<'b> {
             }
             29 => Call::ReleaseDir { handle: self.u64()? },
             30 | 38 => Call::Nothing,
-            32 | 33 => Call::Lock {
-                handle: self.u64()?,
-                kind: self.skip(24)?.u32()?.cast_signed(),
-                waits: code == 33,
-            },
+            31 => Call::TestLock(self.lock()?),
+            32 | 33 => Call::SetLock { lock: self.lock()?, waits: code == 33 },
             34 => Call::Access { mask: self.u32()? },
             35 => Call::Create { flags: self.u32()?.cast_signed(), name: self.skip(12)?.name()? },
             36 => Call::Interrupt { id: self.u64()? & !RESENT },
@@ -243,6 +260,12 @@ impl<'b> Fields<'b> {
             }
             other => Call::Other(other),
         })
+    }
+
+    fn lock(&mut self) -> Result<Lock, FuseError> {
+        let (handle, owner, first, last) = (self.u64()?, self.u64()?, self.u64()?, self.u64()?);
+        let (kind, process, is_flock) = (self.u32()?.cast_signed(), self.u32()?, self.u32()? & 1 != 0);
+        Ok(Lock { handle, owner, first, last, kind, process, is_flock })
     }
 
     fn set_attr(&mut self) -> Result<Call<'b>, FuseError> {

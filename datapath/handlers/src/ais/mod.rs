@@ -12,6 +12,7 @@ mod members;
 mod message;
 mod mount;
 mod mount_copy;
+mod mount_locks;
 mod mount_report;
 mod mount_sharing;
 mod mount_write;
@@ -27,7 +28,7 @@ mod stand_in;
 mod transform;
 mod write;
 
-use weir_ais::mount::{CHECK_HEADER, DIR_REMOVED_HEADER, DIR_TIME_HEADER, KEEP_HEADER};
+use weir_ais::mount::{CHECK_HEADER, DIR_REMOVED_HEADER, DIR_TIME_HEADER, KEEP_HEADER, LOCK_HEADER};
 use weir_ais::{AisError, AisOp, ObjectOp, Where};
 use weir_auth::{BodyRule, Grant};
 use weir_conn::{Conn, ConnError, Scarce};
@@ -192,6 +193,9 @@ impl Ais<'_, '_> {
         self.admit_as_target(asked)?;
         self.caught_up(asked).await?;
         let checked = if matches!(op, ObjectOp::Head(_)) { self.mount_number(CHECK_HEADER)? } else { None };
+        if let Some(text) = checked.and(self.mount_field(LOCK_HEADER)) {
+            return Box::pin(self.lock_file(conn, body, asked, text)).await;
+        }
         let needed = match checked {
             Some(_) if self.mount_field(DIR_REMOVED_HEADER).is_some() => Access::DELETE_OBJECT,
             Some(_) => Access::PUT,

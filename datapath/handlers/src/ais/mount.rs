@@ -218,10 +218,12 @@ impl Ais<'_, '_> {
 /// The header fields that name a version.
 pub(super) fn version_fields(record: &Record) -> impl Iterator<Item = (&'static str, String)> {
     let log = record.custom.get(reserved::LOG).map(|log| (mount::LOG_HEADER, log.to_owned()));
+    let created = record.custom.get(reserved::CREATED).map(|time| (mount::CREATED_HEADER, time.to_owned()));
     let former = Vec::from_iter(copies::former_etags(record));
     [(mount::ETAG_HEADER, record.etag_text()), (mount::MODIFIED_HEADER, mtime_ns(record).to_string())]
         .into_iter()
         .chain(log)
+        .chain(created)
         .chain((!former.is_empty()).then(|| (mount::FORMER_ETAGS_HEADER, former.join(","))))
 }
 

@@ -31,8 +31,11 @@ use crate::archive::kept::tags_at_origin;
 /// Bytes of an append's body to receive at a time.
 const PIECE_BYTES: usize = 64 << 10;
 /// The header fields that become reserved metadata, each with its key and its greatest length.
-const MARKS: [(&str, &str, usize); 2] =
-    [(mount::LOG_HEADER, reserved::LOG, 40), (mount::CREATOR_HEADER, reserved::CREATOR, 128)];
+const MARKS: [(&str, &str, usize); 3] = [
+    (mount::LOG_HEADER, reserved::LOG, 40),
+    (mount::CREATED_HEADER, reserved::CREATED, 20),
+    (mount::CREATOR_HEADER, reserved::CREATOR, 128),
+];
 
 impl Ais<'_, '_> {
     /// Whether a mount's write must not replace an object.

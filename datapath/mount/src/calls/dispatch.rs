@@ -47,11 +47,15 @@ impl Mount {
 
     fn start(&self, major: u32, offered: u64) -> Result<Reply> {
         use ability::*;
-        let usual = ASYNC_READ | ATOMIC_TRUNCATE | BIG_WRITES | PARALLEL_LOOKUPS | FLOCK;
-        // Unless the mount is immutable, the kernel looks each file up anyway.
-        let listing = if self.settings.lifetime.is_some() { 0 } else { READDIR_PLUS | READDIR_PLUS_AUTO };
+        let usual = ASYNC_READ | ATOMIC_TRUNCATE | BIG_WRITES | PARALLEL_LOOKUPS;
+        // In an immutable mount the kernel keeps the locks, and needs no lookup of a listed file.
+        let caching = if self.settings.lifetime.is_some() {
+            FLOCK | POSIX_LOCKS
+        } else {
+            READDIR_PLUS | READDIR_PLUS_AUTO
+        };
         let passing = if self.settings.socket.is_some() { PASSTHROUGH } else { 0 };
-        let abilities = offered & (usual | MAX_PAGES | EXTENDED | DIRECT_MAPS | RESEND | passing | listing);
+        let abilities = offered & (usual | MAX_PAGES | EXTENDED | DIRECT_MAPS | RESEND | passing | caching);
         if major != 7 {
             return Err(Failure::new(Errno::EPROTO, format!("the kernel speaks FUSE {major}: expected 7")));
         }
@@ -84,7 +88,7 @@ impl Mount {
                 process::note_interrupt(id);
                 self.wake_waiters();
             }
-            Call::Lock { handle, kind, waits } => self.flock(request, handle, kind, waits),
+            Call::SetLock { ref lock, waits } => self.set_lock(request, lock, waits),
             Call::Read { handle, offset, len, is_for_pages } => {
                 return Some(self.read(
                     handle,
@@ -109,7 +113,12 @@ impl Mount {
             Call::Open { flags } if flags & (libc::O_ACCMODE | libc::O_TRUNC) == libc::O_RDONLY => {
                 Ok(done.opened(&self.open_to_read(node, caller)?))
             }
-            Call::Flush { handle, owner } => files.flush(handle, owner, thread).map(|()| done),
+            Call::Flush { handle, owner } => {
+                let flushed = files.flush(handle, owner, thread);
+                self.wake_waiters();
+                flushed.map(|()| done)
+            }
+            Call::TestLock(ref lock) => self.test_lock(lock),
             Call::Sync { handle } => files.sync(handle).map(|()| done),
             Call::Release { handle } => {
                 self.release(node, handle);
@@ -195,7 +204,9 @@ impl Mount {
             Call::RemoveDir { name } => files.remove_dir((node, name), caller).map(|()| done),
             Call::Rename { flags, .. } if flags & !libc::RENAME_NOREPLACE != 0 => Err(Errno::EINVAL.into()),
             Call::Rename { name, to_dir, to_name, flags } => {
-                files.rename((node, name), (to_dir, to_name), flags != 0, caller).map(|()| done)
+                files.rename((node, name), (to_dir, to_name), flags != 0, caller)?;
+                files.renew_leases();
+                Ok(done)
             }
             Call::Link { node: file, name } => files.link(file, (node, name), caller).map(entry),
             _ => Err(Errno::EPERM.into()),

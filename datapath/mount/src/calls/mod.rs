@@ -2,7 +2,7 @@
 
 mod access;
 mod dispatch;
-mod flock;
+mod locks;
 mod read;
 
 use std::collections::{HashMap, VecDeque};
@@ -47,8 +47,7 @@ pub(crate) struct Mount {
     pub(crate) abilities: AtomicU64,
     /// Cleared when the kernel refuses passthrough to this process.
     may_pass: AtomicBool,
-    /// The calls of `flock` that wait.
-    waiters: Mutex<Vec<flock::Waiter>>,
+    waiters: locks::Waiters,
     /// Stands in for unknown times, in nanoseconds since 1970.
     started_ns: u64,
 }
@@ -80,7 +79,7 @@ impl Mount {
             abilities: host.state.abilities().into(),
             may_pass: true.into(),
             readings: Mutex::default(),
-            waiters: Mutex::default(),
+            waiters: locks::Waiters::default(),
             started_ns,
             settings,
             host,

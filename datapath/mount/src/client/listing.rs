@@ -56,10 +56,13 @@ impl Client {
         let versions = rows().map(|(key, row)| (key, version(row, is_remote, has_mtimes)));
         let mut page = Page::new((&query.after, until), asked_ns, versions);
         page.stamp = dir_stamp(&headers);
-        if has_mtimes && rows().any(|(_, row)| is_late(row)) {
+        if has_mtimes && rows().any(|(_, row)| is_late(row) || !row.version.is_empty()) {
             page.date(rows().map(|(key, row)| {
                 let is_of_upload = is_late(row) && !row.flags.has(EntryFlags::CACHED);
-                (key, version(row, is_remote, true).modified_ns, is_of_upload)
+                // A rewritten file counts with the time at which its name was created.
+                let time_ns =
+                    row.version.parse().unwrap_or_else(|_| version(row, is_remote, true).modified_ns);
+                (key, time_ns, is_of_upload)
             }));
         }
         self.counts.add(Count::HiddenNames, page.hidden as u64);

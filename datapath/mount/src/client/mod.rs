@@ -14,8 +14,8 @@ use std::sync::atomic::AtomicBool;
 use parking_lot::RwLock;
 use weir_ais::headers::names::ATIME;
 use weir_ais::mount::{
-    DIR_MAP_HEADER, DIR_TIME_HEADER, ETAG_HEADER, FORMER_ETAGS_HEADER, LOG_HEADER, MODIFIED_HEADER, MountMap,
-    OPENED_HEADER,
+    CREATED_HEADER, DIR_MAP_HEADER, DIR_TIME_HEADER, ETAG_HEADER, FORMER_ETAGS_HEADER, LOG_HEADER,
+    MODIFIED_HEADER, MountMap, OPENED_HEADER,
 };
 use weir_client::{Error, Headers, Method, Node, Options, Request, Response, Routing, Tries};
 use weir_files::{Cluster as _, DirStamp, Errno, Failure, LogId, PageQuery, Result, Retry, Stored, Version};
@@ -122,6 +122,7 @@ impl Client {
             version,
             etag: etag.trim_matches('"').to_owned(),
             log: headers.get(LOG_HEADER).and_then(LogId::parse),
+            created_ns: time(CREATED_HEADER),
             former_etags: headers
                 .get(FORMER_ETAGS_HEADER)
                 .unwrap_or_default()

@@ -6,8 +6,8 @@ use std::time::Duration;
 use percent_encoding::percent_decode_str;
 use weir_ais::mount::{
     CHECK_HEADER, DELEGATE_HEADER, DIR_GAP_HEADER, DIR_MAP_HEADER, DIR_REMOVED_HEADER, DIR_TIME_HEADER,
-    MKDIR_PREFIX, MOVED_FROM_HEADER, MOVED_HEADER, OPENED_HEADER, PROTOCOL, RECALL_HEADER, RETURN_HEADER,
-    ROOM_HEADER, TRACE_HEADER,
+    LOCK_HEADER, MKDIR_PREFIX, MOVED_FROM_HEADER, MOVED_HEADER, NO_CONFLICT, OPENED_HEADER, PROTOCOL,
+    RECALL_HEADER, RETURN_HEADER, ROOM_HEADER, TRACE_HEADER,
 };
 use weir_client::{Method, Request, Response, Tries};
 use weir_files::{
@@ -15,10 +15,15 @@ use weir_files::{
     Source, Stored, Transfer, Upload, path,
 };
 
+use weir_types::{ByteLock, LockRequest};
+
 use super::write::{opened, patience};
 use super::{Client, dir_stamp, tries_of};
 use crate::ahead::PIECE_BYTES;
 use crate::failure::of_request;
+
+/// The longest wait for a node that judges locks. A renewal must reach its successor within the grace period.
+const LOCK_PATIENCE: Duration = Duration::from_secs(5);
 
 type Field = (&'static str, String);
 
@@ -107,6 +112,19 @@ impl Cluster for Client {
 
     fn return_delegation(&self, path: &str) {
         drop(self.send(&self.check_of(path, 0, [self.id_in(RETURN_HEADER)]), &mut Tries::single()));
+    }
+
+    fn lock(&self, path: &str, request: &LockRequest) -> Result<Option<ByteLock>> {
+        let request = self.check_of(path, 0, [(LOCK_HEADER, request.to_string())]).timeout(LOCK_PATIENCE);
+        let answer = self.send(&request, &mut Tries::single()).map_err(|failure| match failure.errno {
+            Errno::ENOSPC => Failure { errno: Errno::ENOLCK, ..failure },
+            _ => failure,
+        })?;
+        match answer.headers.get(LOCK_HEADER) {
+            Some(NO_CONFLICT) => Ok(None),
+            Some(text) => Ok(Some(ByteLock::parse(text).ok_or(Errno::EPROTO)?)),
+            None => Err(Failure::new(Errno::ENOLCK, "a node is too old for file locks: upgrade the cluster")),
+        }
     }
 
     fn download(

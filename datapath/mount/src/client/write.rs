@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use weir_ais::mount::{APPEND_HEADER, KEEP_HEADER, LOG_HEADER, OPENED_HEADER};
+use weir_ais::mount::{APPEND_HEADER, CREATED_HEADER, KEEP_HEADER, LOG_HEADER, OPENED_HEADER};
 use weir_client::{Body, Method, Tries};
 use weir_files::{Errno, Expect, Failure, Result, Retry, Stored, Upload};
 use weir_types::limits::PARTS_MAX;
@@ -39,6 +39,7 @@ fn fields(upload: &Upload<'_>) -> Vec<(&'static str, String)> {
     };
     how.into_iter()
         .chain(upload.log.map(|log| (LOG_HEADER, log.to_string())))
+        .chain(upload.created_ns.map(|time_ns| (CREATED_HEADER, time_ns.to_string())))
         .chain(opened(upload.opened))
         .collect()
 }

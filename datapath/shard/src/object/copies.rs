@@ -159,6 +159,7 @@ fn attrs_of_copy(record: &Record, to: &Place) -> Attrs {
     custom.remove(cold::STORAGE_CLASS);
     weir_origin::OriginFields::default().store_in(&mut custom);
     custom.remove(reserved::CREATOR);
+    custom.remove(reserved::CREATED);
     custom.remove(reserved::FORMER_ETAGS);
     if !to.is_for_rename {
         custom.remove(reserved::LOG);

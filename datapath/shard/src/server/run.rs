@@ -175,6 +175,7 @@ async fn until_drained(shard: &Shard) {
         follow_disks(shard);
         shard.links.flush_reports(&shard.shared.reports);
         let now = shard.handle.now();
+        shard.shared.file_locks.follow(&shard.view(), now);
         if now - swept >= LINKS_SWEEP {
             shard.links.sweep(now);
             if shard.shared.origins.is_used_up() {

@@ -3,6 +3,7 @@
 //! A file of the backlog has a manifest beside its staging file, so it survives the mount. Its program may have ignored the
 //! error of `close`, and go on to delete the previous checkpoint. So such deletions fail until the file is uploaded.
 
+use std::cell::Cell;
 use weir_types::limits::MOUNT_APPEND_BYTES_MAX;
 
 use super::staging::Manifest;
@@ -23,6 +24,30 @@ fn failed(inode: &Inode) -> Option<&Draft> {
 }
 
 impl FileSystem {
+    /// Uploads a closed file, or adds it to the backlog.
+    pub(super) fn store(&self, node: u64, occasion: Occasion) -> Result<()> {
+        if self.with_draft(node, Draft::only_appends) == Some(false) {
+            // This file may announce that a log is complete.
+            self.upload_deferred();
+        }
+        let is_kept = Cell::new(false);
+        self.with_current_path(node, || {
+            if self.defer(node) {
+                return Ok(());
+            }
+            let Err(failure) = self.upload(node, occasion) else { return Ok(()) };
+            self.keep_failed(node, &failure);
+            is_kept.set(true);
+            Err(failure)
+        })
+        .inspect_err(|failure| {
+            // The lock may have failed.
+            if !is_kept.get() {
+                self.keep_failed(node, failure);
+            }
+        })
+    }
+
     /// Leaves a closed log to the background if that bucket is empty. TensorBoard reopens its file for each event.
     pub(super) fn defer(&self, node: u64) -> bool {
         let backlog = |inode: &Inode| {

@@ -3,13 +3,13 @@
 //! The kernel reports every end of a descriptor alike, by FLUSH: a `close`, that of a duplicate, and the death of a process.
 //! After the last descriptor and map it sends RELEASE, for which no program waits.
 
-use std::cell::Cell;
+use weir_types::ByteLock;
 
 use super::state::FileSystem;
 use super::upload::Occasion;
 use crate::draft::SNIFF_BYTES;
 use crate::path_locks::Mode;
-use crate::{Draft, Errno, Failure, Inode, Result, Retry};
+use crate::{Draft, Errno, Failure, FileLock, Inode, Result, Retry};
 
 impl FileSystem {
     /// The inode and the opener of a handle that may write.
@@ -18,8 +18,13 @@ impl FileSystem {
         Ok((handle.node, handle.writer.ok_or(Errno::EBADF)?))
     }
 
-    /// The end of one descriptor of a handle, in the thread `thread` of the process `owner`.
+    /// The end of one descriptor of a handle, in the thread `thread` of the process `owner`. It ends that process's `fcntl` locks.
     pub fn flush(&self, handle: u64, owner: u64, thread: u32) -> Result<()> {
+        let uploaded = self.upload_closed(handle, owner, thread);
+        uploaded.and(self.unlock(handle, FileLock { owner, process: 0, bytes: ByteLock::whole(false) }))
+    }
+
+    fn upload_closed(&self, handle: u64, owner: u64, thread: u32) -> Result<()> {
         let Ok((node, opener)) = self.writer(handle) else { return Ok(()) };
         let (number, Some(draft)) =
             self.with_inode(node, |inode| (inode.number, inode.changed().cloned()))?
@@ -37,7 +42,9 @@ impl FileSystem {
             return Err(Errno::ESTALE.into());
         }
         let is_killed = self.host.is_killed(thread);
-        let is_half = is_killed && draft.overwrites && self.is_binary(node, &draft);
+        // Updates in place are kept, also those after the new content's first upload.
+        let replaces = draft.is_truncated && draft.overwrites && draft.sent == 0;
+        let is_half = is_killed && replaces && self.is_binary(node, &draft);
         if is_writer && is_half != draft.is_killed {
             self.edit_draft(node, |draft| draft.is_killed = is_half);
         }
@@ -83,30 +90,6 @@ impl FileSystem {
             || start.contains(&0)
     }
 
-    /// Uploads a closed file, or adds it to the backlog.
-    pub(super) fn store(&self, node: u64, occasion: Occasion) -> Result<()> {
-        if self.with_draft(node, Draft::only_appends) == Some(false) {
-            // This file may announce that a log is complete.
-            self.upload_deferred();
-        }
-        let is_kept = Cell::new(false);
-        self.with_current_path(node, || {
-            if self.defer(node) {
-                return Ok(());
-            }
-            let Err(failure) = self.upload(node, occasion) else { return Ok(()) };
-            self.keep_failed(node, &failure);
-            is_kept.set(true);
-            Err(failure)
-        })
-        .inspect_err(|failure| {
-            // The lock may have failed.
-            if !is_kept.get() {
-                self.keep_failed(node, failure);
-            }
-        })
-    }
-
     /// `fsync`, or the end of a write with `O_SYNC`.
     pub fn sync(&self, handle: u64) -> Result<()> {
         let node = self.tree().handle(handle).ok_or(Errno::EBADF)?.node;
@@ -115,8 +98,7 @@ impl FileSystem {
 
     /// The end of a handle. It uploads the changes that no `close` has, such as those of a shared map.
     pub fn release(&self, handle: u64) {
-        self.end_lease(handle);
-        let Ok((node, _)) = self.writer(handle) else { return self.tree().close(handle) };
+        let Ok((node, _)) = self.writer(handle) else { return self.close_handle(handle) };
         let _lock = self.lock_node(Mode::Exclusive, node);
         let unsaved = |inode: &Inode| {
             let draft =
@@ -135,6 +117,6 @@ impl FileSystem {
             }),
             _ => {}
         }
-        self.tree().close(handle);
+        self.close_handle(handle);
     }
 }

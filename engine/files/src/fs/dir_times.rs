@@ -1,15 +1,14 @@
-//! Derives the time of a directory from listings. Programs sort checkpoints by it.
+//! Derives the time of a directory from listings: it is that of its last new name. Programs sort checkpoints by it.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use super::large_dirs::STEP_NS;
 use super::state::FileSystem;
 use crate::{Errno, Page, ROOT, Result, Retry, Tree, path};
 
 /// A deletion in a directory with more keys needs no listing to know that the directory stays.
 pub(super) const MANY_KEYS: u32 = 64;
-/// The least step of a directory's time, in nanoseconds. Programs keep times in floating point.
-const STEP_NS: u64 = 1000;
 /// The most listings for the time of one directory.
 const DATED_DEPTH_MAX: usize = 4;
 /// Directories that are listed in parallel for a program that walks through their parent.
@@ -18,7 +17,7 @@ const PREFETCHED_MAX: usize = 32;
 impl FileSystem {
     /// Takes a directory's time from its first page. A deletion leaves no time, so it advances that by the least step.
     pub(super) fn note_page(&self, tree: &mut Tree, node: u64, page: &Page) {
-        let digest = page.digest();
+        let digest = page.digest("");
         let newest_ns = if node == ROOT { page.listed_ns() } else { page.newest_ns };
         tree.edit(node, |dir| {
             let has_changed = dir.using.digest.replace(digest).is_some_and(|last| last != digest);
@@ -31,6 +30,7 @@ impl FileSystem {
             dir.using.keys = page.count() as u32 + if page.has_marker { MANY_KEYS } else { 0 };
             dir.using.counted_ns = page.asked_ns;
         });
+        self.begin_survey(tree, node, page);
     }
 
     /// Takes a directory's time from listings within their TTL. During an outage it may return an estimate instead,

@@ -127,13 +127,20 @@ impl FileSystem {
             let reader = self.new_reader(&tree, &dir);
             tree.set_reader(handle, Some(reader));
         }
-        let plain = |path: &str, is_dir| Named {
-            stat: Stat { number: Tree::number(path, Entry::Dir), is_dir, ..Stat::default() },
-            ..Named::default()
+        let plain = |tree: &Tree, path: &str, is_dir| {
+            let (dir, name) = path::split(path);
+            let entry = match is_dir {
+                true => Some(Entry::Dir),
+                false => self.listings.lock().last_known(dir, name).flatten(),
+            };
+            Named {
+                stat: Stat { number: tree.present_number(path, entry), is_dir, ..Stat::default() },
+                ..Named::default()
+            }
         };
         for (name, path) in DOTS.into_iter().zip([&*dir, path::split(&dir).0]).skip(offset as usize) {
             at += 1;
-            names.push(name, at, &plain(path, true));
+            names.push(name, at, &plain(&tree, path, true));
         }
         // Other mounts must see the lookup of each file.
         let gives_inodes = names.wants_inodes() && !self.options.is_writable && self.options.ttl.is_none();
@@ -144,22 +151,25 @@ impl FileSystem {
                     let named = (gives_inodes && has_room)
                         .then(|| self.enter_listed(&mut tree, &path, began_ns))
                         .flatten();
-                    let named = named.filter(|named| named.node != 0).unwrap_or_else(|| plain(&path, is_dir));
+                    let named =
+                        named.filter(|named| named.node != 0).unwrap_or_else(|| plain(&tree, &path, is_dir));
                     at += 1;
                     names.push(path::split(&path).1, at, &named);
                 }
                 // After a failure, the kernel would not know of the inodes that were counted.
                 Next::Page(after) if at == offset.max(DOTS.len() as u64) => {
+                    let after = after.to_owned();
                     let cached = match self.fetched_page(node, thread, true).filter(|_| after.is_empty()) {
                         Some(page) => Ok(page),
-                        None if self.options.is_writable => Err(PageQuery::after(after)),
-                        None => self.listings.lock().page_after(&dir, after, began_ns),
+                        None if self.options.is_writable => Err(PageQuery::after(&after)),
+                        None => self.listings.lock().page_after(&dir, &after, began_ns),
                     };
                     drop(tree);
                     let page = cached.or_else(|query| self.fetch_page(&dir, &query, Retry::UntilTimeout))?;
                     self.expect_current(node)?;
                     tree = self.tree();
                     tree.add_page(handle, &page);
+                    self.survey(&mut tree, node, &after, &page);
                 }
                 _ => return Ok(()),
             }

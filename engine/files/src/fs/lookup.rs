@@ -270,11 +270,10 @@ impl FileSystem {
     /// The meaning of a path, of any age.
     fn last_known(&self, path: &str) -> Option<Option<Entry>> {
         let (tree, (dir, name)) = (self.tree(), path::split(path));
-        match (tree.named(path).and_then(|node| tree.get(node)), self.listings.lock().find(dir, name, 0)) {
+        match (tree.named(path).and_then(|node| tree.get(node)), self.listings.lock().last_known(dir, name)) {
             (Some(inode), _) if inode.is_dir => Some(Some(Entry::Dir)),
             (Some(inode), _) => Some(inode.stored.map(Entry::File)),
-            (None, Found::Known(entry, _)) => Some(entry),
-            (None, Found::Ask(_)) => None,
+            (None, listed) => listed,
         }
     }
 

@@ -13,6 +13,7 @@
 //! | `swaps` | readers while another host swaps a directory | 1 |
 //! | `dirs` | tells a directory from its successor in a writable mount | 5 |
 //! | `pages` | fetches listings | |
+//! | `large_dirs` | notices changes beyond the first page of a directory | |
 //! | `dir_times` | derives the time of a directory | |
 //! | `file_times` | finds the write times that listings lack | |
 //! | `versions` | when an inode takes a new version, and when it is replaced | 1, 2 |
@@ -20,7 +21,7 @@
 //! | `moved` | open files follow the renames of other hosts | 2 |
 //! | `upload` | sends a draft, and detects conflicts | 3 |
 //! | `backlog` | uploads in the background, and keeps refused files | 3, 4 |
-//! | `leases` | the locks that span hosts | |
+//! | `locking` | `flock` and `fcntl` locks, among all hosts | 1 |
 //! | `lookup` | the meaning of a name, also during an outage | 1 |
 //! | `listing` | `opendir` and `readdir` | 1 |
 //! | `stat` | the kernel's lookups, and attributes | 1 |
@@ -36,8 +37,9 @@ mod close;
 mod dir_times;
 mod dirs;
 mod file_times;
-mod leases;
+mod large_dirs;
 mod listing;
+mod locking;
 mod lookup;
 mod moved;
 mod names;

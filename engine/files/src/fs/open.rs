@@ -99,9 +99,6 @@ impl FileSystem {
         self.check_parent_of(node)?;
         self.confirm_open(node, request.thread)?;
         let ([path], _lock) = self.lock(Mode::Exclusive, || Ok([self.path_of(node)?]))?;
-        // A waiter truncates its empty lock file on each poll, which is not worth an upload.
-        let is_poll = path::is_lock_file(&path) && self.with_inode(node, Inode::size)? == 0;
-        let flags = OpenFlags { truncates: flags.truncates && !is_poll, ..flags };
         let (backlog, only_adds) =
             (self.with_draft(node, |draft| draft.backlog).flatten(), flags.appends && !flags.truncates);
         if !only_adds {

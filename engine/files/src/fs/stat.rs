@@ -156,6 +156,7 @@ impl FileSystem {
             }
         };
         let estimate_ns = if lacks_time { self.date_dir(node) } else { Ok(None) };
+        self.poll_survey(node);
         self.expect_current(node)?;
         let ttl = match estimate_ns {
             _ if self.options.is_writable => Duration::ZERO,

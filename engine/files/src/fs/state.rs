@@ -7,11 +7,11 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
+use weir_types::ByteLock;
 use weir_types::limits::OBJECT_NAME_BYTES_MAX;
 
 use crate::callers::{Caller, Callers};
 use crate::check_budget::CheckBudget;
-use crate::flocks::Leases;
 use crate::path_locks::{Mode, PathLock, PathLocks};
 use crate::{
     Cluster, Draft, Entry, Errno, Failure, Host, Inode, Lifetimes, Listings, Outage, Result, SECOND_NS,
@@ -75,8 +75,32 @@ pub struct FileSystem {
     pub(super) locks: PathLocks,
     /// Lookups that need the same page take turns.
     pub(super) listing_turns: Box<[Mutex<()>]>,
-    pub(super) leases: Mutex<Leases>,
+    /// By path.
+    pub(super) leases: Mutex<HashMap<String, Lease>>,
+    /// Requests about the locks on one path take turns.
+    pub(super) lease_turns: Box<[Mutex<()>]>,
     pub(super) soft: Soft,
+}
+
+/// The locks on a path that a node has, or may have.
+pub(super) struct Lease {
+    pub(super) ranges: Vec<ByteLock>,
+    pub(super) due_ns: u64,
+}
+
+/// A pass over the names of a directory with several pages.
+#[derive(Default)]
+pub(super) struct Survey {
+    /// The key after which it goes on. `None` at its end.
+    pub(super) after: Option<String>,
+    pub(super) digest: u64,
+    pub(super) newest_ns: u64,
+    /// The digest of the last complete pass.
+    pub(super) last: Option<u64>,
+    /// When the first pass began, in nanoseconds since 1970.
+    pub(super) since_ns: u64,
+    /// When a `stat` last continued it.
+    pub(super) polled_ns: u64,
 }
 
 /// The state that a new worker begins without. No other lock is taken while one of these is held.
@@ -102,6 +126,10 @@ pub(super) struct Soft {
     pub(super) check_budget: Mutex<CheckBudget>,
     /// The highest [index](crate::DirStamp::index) that a read-only mount has seen.
     pub(super) last_rename: AtomicU64,
+    /// By the inode of the directory.
+    pub(super) surveys: Mutex<HashMap<u64, Survey>>,
+    /// The sequence number of the last request about locks.
+    pub(super) lock_sequence: AtomicU64,
     /// The last directory whose time has taken a listing.
     pub(super) last_dated: Mutex<Option<String>>,
     /// The directories that other hosts have replaced, until the kernel is told.
@@ -127,7 +155,8 @@ impl FileSystem {
             }
         }
         Self {
-            leases: Mutex::new(tree.leases()),
+            leases: Mutex::default(),
+            lease_turns: (0..256).map(|_| Mutex::default()).collect(),
             tree: Mutex::new(tree),
             listings: Mutex::new(Listings::new(lifetimes, options.listing_bytes_max)),
             listing_turns: (0..256).map(|_| Mutex::default()).collect(),
@@ -154,6 +183,8 @@ impl FileSystem {
         self.soft.reserved.lock().retain(|_, (_, until_ns)| now_ns < *until_ns);
         self.soft.gaps.lock().retain(|_, until_ns| now_ns < *until_ns);
         self.soft.notices.lock().retain(|(.., at_ns)| now_ns < at_ns + NOTICE_TTL_NS);
+        let tree = self.tree.lock();
+        self.soft.surveys.lock().retain(|node, _| tree.get(*node).is_some());
     }
 
     /// The texts about recent files that were not stored under their names, the latest first.
@@ -231,6 +262,7 @@ impl FileSystem {
     pub(super) fn touch_parent(&self, tree: &mut Tree, path: &str) {
         if let Some(dir) = tree.named(path::split(path).0) {
             tree.edit(dir, |dir| dir.modified_ns = self.host.wall_ns().max(dir.modified_ns + 1));
+            self.soft.surveys.lock().remove(&dir);
         }
         self.soft.changed_ns.store(self.host.now_ns(), Relaxed);
     }

@@ -4,6 +4,8 @@ mod bucket;
 mod dirs;
 mod host;
 mod kernel;
+mod listings;
+mod locks;
 mod prefix;
 mod seeded;
 mod swaps;
@@ -144,27 +146,6 @@ fn a_late_recovery_leaves_a_rewritten_name_alone() {
 }
 
 #[test]
-fn a_lease_passes_to_another_host_when_its_holder_closes_or_dies() {
-    let (_, mut hosts) = site(false);
-    hosts[0].make_dir(".locks").unwrap();
-    let handles = hosts.each_mut().map(|host| host.open(".locks/a", "w").unwrap());
-    let take =
-        |host: &Kernel, handle| host.files.try_lease(handle, &host.files.lease_key(handle).unwrap()).unwrap();
-    assert!(take(&hosts[0], handles[0]));
-    for _ in 0..5 {
-        hosts[0].restart_worker();
-        hosts.iter_mut().for_each(|host| host.idle(20));
-        assert!(!take(&hosts[1], handles[1]));
-    }
-    hosts[0].reboot();
-    hosts[1].idle(31);
-    let again = hosts[0].open(".locks/a", "w").unwrap();
-    assert!(take(&hosts[1], handles[1]) && !take(&hosts[0], again));
-    hosts[1].close(handles[1]).unwrap();
-    assert!(take(&hosts[0], again));
-}
-
-#[test]
 fn a_reader_beside_one_of_two_appenders_gets_the_stored_order() {
     let (bucket, [mut host, mut other]) = site(false);
     host.save("log", "a", &vec![0; 1 << 20]).unwrap();
@@ -194,6 +175,20 @@ fn a_killed_writer_replaces_any_file_but_a_binary_one() {
         host.kill(handle);
         assert_eq!(other.load("a").unwrap(), if is_stored { new } else { old });
         assert_eq!(host.files.notices().is_empty(), is_stored);
+    }
+}
+
+#[test]
+fn a_killed_writer_keeps_its_updates_in_place() {
+    for mode in ["r+", "w"] {
+        let (_, [mut host, mut other]) = site(false);
+        let handle = host.save("a", "w", &[0; 4]).and_then(|()| host.open("a", mode)).unwrap();
+        if mode == "w" {
+            host.write(handle, Some(0), &[0; 4]).and(host.files.sync(handle)).unwrap();
+        }
+        host.write(handle, Some(1), &[1, 0]).unwrap();
+        host.kill(handle);
+        assert_eq!(other.load("a").unwrap(), [0, 1, 0, 0], "{mode}");
     }
 }
 

@@ -122,6 +122,7 @@ impl FileSystem {
             offset: if appends || !draft.is_whole { base_bytes } else { 0 },
             expect: if replaces { Expect::Any } else { draft.expect.clone() },
             log: is_log.then(|| base.as_ref().and_then(|base| base.log).unwrap_or_else(new_log)),
+            created_ns: inode.using.created_ns.filter(|_| draft.expect != Expect::Absent),
             keeps_metadata: !draft.is_truncated && draft.expect != Expect::Absent,
             opened: draft.opened,
             note_id: &|id| self.note_multipart(node, path, id),

@@ -108,7 +108,13 @@ impl FileSystem {
         }
         let old = self.cluster.head(&path, false, Retry::UntilTimeout)?.ok_or(Errno::ESTALE)?;
         let empty = Upload::whole(&path, self.host.random(), 0, Expect::of(Some(&old)));
-        let upload = Upload { offset: old.version.size, log: old.log, keeps_metadata: true, ..empty };
+        let upload = Upload {
+            offset: old.version.size,
+            log: old.log,
+            created_ns: old.name_ns(),
+            keeps_metadata: true,
+            ..empty
+        };
         let stored = self.cluster.upload(&upload, Retry::UntilTimeout);
         self.host.free(Freed::Staging(upload.file));
         match stored {

@@ -17,7 +17,7 @@ use weir_http::Method;
 use weir_jobs::{Copies, Held};
 use weir_store::{ListQuery, ListedObject, Rows, StoreError};
 use weir_types::limits::S3_PAGE_MAX;
-use weir_types::{Access, Bucket, CustomMeta, Error, Provider, RELAY_HEADER, RESERVED_META_PREFIX};
+use weir_types::{Access, Bucket, CustomMeta, Error, Provider, RELAY_HEADER, RESERVED_META_PREFIX, reserved};
 use weir_work::{KeyState, LocalPage, RemoteEntry, RemotePage};
 
 use super::node::on_worker;
@@ -258,6 +258,14 @@ impl Raw {
             }
             None => entry,
         };
+        // It asks for no version, and gets the creation time of a rewritten file there.
+        let with_created = |entry: LsoEntry, here: Option<&Held>| {
+            let here = here.filter(|_| is_of_mount && !msg.shown().version);
+            match here.and_then(|here| here.object.custom.get(reserved::CREATED)) {
+                Some(time) => LsoEntry { version: time.to_owned(), ..entry },
+                None => entry,
+            }
+        };
         let (objects, prefixes): (Vec<LsoEntry>, &[String]) = match self {
             // All objects of an AIS bucket are in the cluster.
             Self::Local(_) if msg.flags.has(LsoFlags::NOT_CACHED) => return Ok(Vec::new()),
@@ -266,7 +274,8 @@ impl Raw {
                 for row in page.rows.iter() {
                     let here = Held { object: row.object()?, place: page.place(&row) };
                     let mtime_ns = written_ns(&here).or_else(|| here.object.remote.as_ref()?.modified_ns);
-                    entries.push(with_mtime(held(row.name, &here, bucket, shown, target), mtime_ns));
+                    let entry = with_mtime(held(row.name, &here, bucket, shown, target), mtime_ns);
+                    entries.push(with_created(entry, Some(&here)));
                 }
                 (entries, &page.common_prefixes)
             }
@@ -310,7 +319,9 @@ impl Raw {
                     None => outside(e, bucket.provider, shown),
                 };
                 let entry = |e: &RemoteEntry| {
-                    let mut entry = with_mtime(entry(e), mtime_ns(local.get(e.name.as_str()), e));
+                    let here = local.get(e.name.as_str());
+                    let current = here.filter(|here| e.state == KeyState::Pending || !is_changed(here, e));
+                    let mut entry = with_created(with_mtime(entry(e), mtime_ns(here, e)), current);
                     if is_of_mount && view.write_back.has_had(bucket, e.name.as_str()) {
                         entry.flags = entry.flags | EntryFlags::WRITE_BACK;
                     }

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use weir_types::{ByteLock, LockAction, LockRequest};
+
 use super::host::Machine;
 use crate::*;
 
@@ -34,6 +36,7 @@ pub(super) struct Bucket {
     pub(super) objects: BTreeMap<String, (Vec<u8>, Stored)>,
     pub(super) is_remote: bool,
     pub(super) quota: Option<u64>,
+    pub(super) page_names: Option<usize>,
     pub(super) fault: Option<Fault>,
     /// The number of uploads, and the bytes that have passed in either direction.
     pub(super) traffic: (u64, u64),
@@ -46,6 +49,8 @@ pub(super) struct Bucket {
     map_version: u64,
     /// The holder of each delegation, and whether it is recalled.
     delegations: BTreeMap<String, (u64, bool)>,
+    /// The locks of each key and mount.
+    pub(super) locks: BTreeMap<(String, u64), Vec<ByteLock>>,
     /// The directory renames. Their number is the log index.
     pub(super) renames: Vec<(String, String)>,
     /// The old and the new key of each moved object.
@@ -186,7 +191,18 @@ impl Cluster for Link {
             let rows = within.filter_map(|(key, (_, stored))| {
                 Some((key.strip_prefix(&prefix)?.split_inclusive('/').next().unwrap_or(""), stored.version))
             });
-            let mut page = Page::new((&query.after, None), asked_ns, rows);
+            let mut rows =
+                Vec::from_iter(rows.filter(|(key, _)| query.after.is_empty() || *key > &*query.after));
+            let until = bucket.page_names.filter(|names| rows.len() > *names).map(|names| {
+                rows.truncate(names);
+                rows[names - 1].0
+            });
+            let mut page = Page::new((&query.after, until), asked_ns, rows.clone());
+            let created_ns = |key: &str| bucket.objects.get(&format!("{prefix}{key}"))?.1.created_ns;
+            page.date(
+                rows.iter()
+                    .map(|(key, version)| (*key, created_ns(key).unwrap_or(version.modified_ns), false)),
+            );
             page.stamp = Some(bucket.stamp());
             (bucket.fault != Some(Fault::Unlisted)).then_some(page).ok_or_else(outage)
         })
@@ -217,6 +233,21 @@ impl Cluster for Link {
 
     fn return_delegation(&self, path: &str) {
         self.0.lock().delegations.retain(|key, held| key != path || held.0 != self.1.id);
+    }
+
+    fn lock(&self, path: &str, request: &LockRequest) -> Result<Option<ByteLock>> {
+        self.change(|bucket| {
+            let others =
+                bucket.locks.iter().filter(|((key, mount), _)| key == path && *mount != request.mount);
+            let mut theirs = others.flat_map(|(_, locks)| locks).copied();
+            let conflict = theirs.find(|theirs| request.locks.iter().any(|own| own.conflicts_with(theirs)));
+            if request.action == LockAction::Renew || request.action == LockAction::Take && conflict.is_none()
+            {
+                bucket.locks.insert((path.into(), request.mount), request.locks.clone());
+                bucket.locks.retain(|_, locks| !locks.is_empty());
+            }
+            Ok(conflict)
+        })
     }
 
     fn locate(&self, path: &str, opened: u64, _: Retry) -> Result<(Option<String>, u64)> {
@@ -305,7 +336,10 @@ impl Cluster for Link {
             let old = bucket.get(upload.path).filter(|_| upload.offset > 0).unwrap_or_default();
             assert_eq!(old.len() as u64, upload.offset);
             bucket.traffic = (bucket.traffic.0 + 1, bucket.traffic.1 + sent.len() as u64);
-            Ok(bucket.put(upload.path, [old, sent].concat(), upload.log))
+            bucket.put(upload.path, [old, sent].concat(), upload.log);
+            let stored = &mut bucket.objects.get_mut(upload.path).unwrap().1;
+            stored.created_ns = upload.created_ns;
+            Ok(stored.clone())
         })
     }
 

@@ -102,6 +102,8 @@ impl Host for Machine {
 
     fn invalidate(&self, _: u64) {}
 
+    fn drop_pages(&self, _: u64) {}
+
     fn extend(&self, _: u64, _: u64) {}
 
     fn working_dir(&self) -> Option<u64> {

@@ -18,7 +18,7 @@ pub(super) struct Kernel {
     pub(super) thread: u32,
 }
 
-impl Names for Vec<String> {
+impl Names for Vec<(String, u64)> {
     fn wants_inodes(&self) -> bool {
         false
     }
@@ -27,8 +27,8 @@ impl Names for Vec<String> {
         true
     }
 
-    fn push(&mut self, name: &str, _: u64, _: &Named) {
-        self.push(name.into());
+    fn push(&mut self, name: &str, _: u64, named: &Named) {
+        self.push((name.into(), named.stat.number));
     }
 }
 
@@ -194,11 +194,16 @@ impl Kernel {
     }
 
     pub(super) fn list(&self, path: &str) -> Result<Vec<String>> {
+        Ok(self.entries(path)?.into_iter().map(|(name, _)| name).collect())
+    }
+
+    /// The names of a directory, with their inode numbers.
+    pub(super) fn entries(&self, path: &str) -> Result<Vec<(String, u64)>> {
         let open =
             || self.node(path).and_then(|node| self.files.open_dir((node, 0), self.thread).map(|()| node));
         let (node, mut names) = (again_if_stale(open)?, Vec::new());
-        // The mount's own names, the page, and the end.
-        (0..3).try_for_each(|_| self.files.read_dir((node, 0), 1, names.len() as u64, &mut names))?;
+        // The mount's own names, the pages, and the end.
+        (0..8).try_for_each(|_| self.files.read_dir((node, 0), 1, names.len() as u64, &mut names))?;
         self.files.close_dir(0);
         names.sort();
         Ok(names.split_off(2))
