@@ -383,7 +383,7 @@ class Site:
     def start_weir(self, hosts=({}, {}, {})):
         """Starts a `WeirHost` for each set of arguments, with the buckets `plain` and `protected` (two replicas). The first one leads."""
         first, *_ = [WeirHost(self, **arguments).start().ready() for arguments in hosts]
-        first.weir("create", "ais://plain")
+        first.weir("create", "--replicas", "1", "ais://plain")
         first.weir("create", "-p", "ec.enabled=true", "-p", "ec.objsize_limit=-1", "-p", "ec.parity_slices=1", "ais://protected")
         first.weir("cluster", "wait", "--timeout", 120)
         voters = min(5, sum(arguments.get("role", "both") in ("both", "gateway") for arguments in hosts))

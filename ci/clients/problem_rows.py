@@ -110,7 +110,7 @@ def origin_with(at, **settings):
 
 
 def one_host(at, kind=WeirHost, **arguments):
-    kind(at, **arguments).start().ready().weir("create", "ais://plain")
+    kind(at, **arguments).start().ready().weir("create", "--replicas", "1", "ais://plain")
 
 
 def two_disks(at):
@@ -123,7 +123,7 @@ def one_clock(at):
 
 def three_hosts(at):
     first, _, _ = [kind(at).start().ready() for kind in (WeirHost, WeirHost, ClockedHost)]
-    first.weir("create", "ais://plain")
+    first.weir("create", "--replicas", "1", "ais://plain")
     until("the gateways vote", lambda: first.metric("weir_raft_voters") == 3)
     first.lead()
 

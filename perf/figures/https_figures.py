@@ -80,7 +80,7 @@ def cluster(running, weir, home, hosts, flags=(), cpus=SERVER_CPU, init_flags=()
         token = subprocess.run([weir, "token", "--dir", own / "state"], check=True, capture_output=True, text=True).stdout.strip()
         as_admin = {**os.environ, "WEIR_ENDPOINT": urls[-1], "WEIR_TOKEN": token, "AIS_CLIENT_CA": str(first / "ca.crt")}
         wait_for(lambda env=as_admin: subprocess.run([weir, "ls"], env=env, capture_output=True, check=False).returncode == 0)
-    subprocess.run([weir, "create", "ais://data"], env=as_admin, check=True, stdout=subprocess.DEVNULL)
+    subprocess.run([weir, "create", "--replicas", "1", "ais://data"], env=as_admin, check=True, stdout=subprocess.DEVNULL)
     client = dict(shlex.split(line)[0].split("=", 1) for line in re.findall("export (.*)", (first / "client.env").read_text()))
     return Servers(pids, ["--api", "s3", "--bucket", "data", "--endpoint", ",".join(urls)], {**os.environ, **client})
 

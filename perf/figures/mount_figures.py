@@ -112,7 +112,7 @@ def start_node(undo, base, files, **more):
     node.start()
     undo.callback(node.stop)
     os.environ["WEIR_TOKEN"] = node.token()
-    weir(node.url, "create", "ais://data")
+    weir(node.url, "create", "--replicas", "1", "ais://data")
     for part in files.iterdir():
         weir(node.url, "put", "-r", part, f"ais://data/{part.name}/")
     return node

@@ -112,7 +112,8 @@ class Losses(Cluster):
         return Wire(self.gateway)
 
     def create(self, bucket, props=None):
-        """An attempt that was answered with 503 may have created the bucket, so 409 counts too."""
+        """Without `props` it has a single copy. An attempt that was answered with 503 may have created it, so 409 counts too."""
+        props = props or {"ec": {"enabled": False}}
         answer = self.ask("POST", f"/v1/buckets/{bucket}?provider=ais", {"action": "create-bck", "value": props})
         assert answer.status in (200, 409), answer
 

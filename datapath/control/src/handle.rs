@@ -9,7 +9,7 @@ use arc_swap::ArcSwap;
 use futures_channel::oneshot;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError, mpsc};
-use weir_agreement::{Applied, Command, ControlError, Identity, runtime};
+use weir_agreement::{Applied, Command, ControlError, Identity};
 use weir_cluster::{BucketInfo, BucketPropsPatch, ClusterView, Lease, NodeId};
 use weir_types::{Bucket, BucketName};
 
@@ -30,6 +30,7 @@ pub(crate) enum Message {
 /// A call with a typed answer.
 pub(crate) enum Call {
     Propose(Command, oneshot::Sender<Result<Applied, ControlError>>),
+    CreateBucket(Bucket, BucketPropsPatch, oneshot::Sender<Result<BucketInfo, ControlError>>),
     FindRemote(Bucket, oneshot::Sender<Result<BucketInfo, ControlError>>),
     SetPrimary(NodeId, oneshot::Sender<Result<(), ControlError>>),
     ReportBypassed(NodeId, Vec<u64>, oneshot::Sender<Result<bool, ControlError>>),
@@ -130,8 +131,8 @@ impl ControlHandle {
         bucket: Bucket,
         props: BucketPropsPatch,
     ) -> Result<BucketInfo, ControlError> {
-        let now_ns = runtime::now_ns();
-        self.propose(Command::CreateBucket { bucket, props, now_ns }).await?.into_bucket()
+        let (reply, answer) = oneshot::channel();
+        self.call(Call::CreateBucket(bucket, props, reply), answer).await
     }
 
     /// Adds a remote bucket after a HEAD request to its origin. A known bucket is returned at once.

@@ -284,6 +284,9 @@ async fn carry_out(core: Arc<ControlCore>, call: Call, permit: OwnedSemaphorePer
         Call::Propose(command, reply) => {
             let _ = reply.send(core.raft.propose(command).await);
         }
+        Call::CreateBucket(bucket, props, reply) => {
+            let _ = reply.send(crate::api::create_bucket(&core, bucket, props).await);
+        }
         Call::SetPrimary(gateway, reply) => {
             let _ = reply.send(core.raft.set_primary(&gateway).await);
         }

@@ -36,6 +36,10 @@ pub struct LiveJson {
     /// Whether they are left out, because the caller is no administrator.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_activity_denied: bool,
+    /// The first local buckets that one failure would damage, although nobody has chosen that: the failure of a target if there
+    /// are several, and otherwise of a disk. Only administrators get them.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub without_redundancy: String,
     /// The critical problems come first.
     pub problems: Vec<Problem>,
 }

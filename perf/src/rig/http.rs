@@ -65,11 +65,11 @@ impl Client {
         self.get(url).map(|response| response.status().as_u16())
     }
 
-    /// Creates an AIS bucket, or keeps it if it exists. `relaxed` sets its durability to relaxed.
+    /// Creates an AIS bucket with a single copy, or keeps it if it exists. `relaxed` sets its durability to relaxed.
     pub(crate) fn make_bucket(&self, endpoint: &str, bucket: &str, relaxed: bool) -> Result<()> {
         let url = format!("{endpoint}/v1/buckets/{bucket}?provider=ais");
-        let made =
-            self.authorized(self.agent.post(&url)).send_json(serde_json::json!({"action": "create-bck"}));
+        let order = serde_json::json!({"action": "create-bck", "value": {"ec": {"enabled": false}}});
+        let made = self.authorized(self.agent.post(&url)).send_json(order);
         expect(&url, made, &[200, 409])?;
         if relaxed {
             let props = serde_json::json!({"action": "set-bprops", "value": {"durability": "relaxed"}});

@@ -140,10 +140,15 @@ impl Cluster {
     }
 
     fn create(&self, bucket: &str, protection: Option<Protection>) -> Result<(), ChaosError> {
-        let props = protection.map(|protection| match protection {
-            Protection::Replicas => json!({"ec": {"enabled": true, "objsize_limit": -1, "parity_slices": 1}}),
-            Protection::Slices => json!({"ec": {"enabled": true, "data_slices": 3, "parity_slices": 2}}),
-        });
+        let props = match protection {
+            None => json!({"ec": {"enabled": false}}),
+            Some(Protection::Replicas) => {
+                json!({"ec": {"enabled": true, "objsize_limit": -1, "parity_slices": 1}})
+            }
+            Some(Protection::Slices) => {
+                json!({"ec": {"enabled": true, "data_slices": 3, "parity_slices": 2}})
+            }
+        };
         let target = format!("/v1/buckets/{bucket}?provider=ais");
         self.command("POST", &target, &json!({"action": "create-bck", "value": props}), |answer| {
             answer.status == 409

@@ -12,6 +12,7 @@ pub(crate) mod tests;
 use std::net::SocketAddr;
 use std::pin::pin;
 
+pub(crate) use ais::redundancy::create as create_bucket;
 pub(crate) use ais::{PrefixCounts, enforce_forever, told, told_change};
 pub(crate) use documents::doubts;
 pub(crate) use map_json::{map_json, silent_since};

@@ -101,7 +101,18 @@ pub(super) async fn gather(core: &ControlCore) -> LiveJson {
         activity,
         problems,
         is_activity_denied: false,
+        without_redundancy: without_redundancy(&view),
     }
+}
+
+/// `--replicas 1` marks its choice by tolerating no failure.
+fn without_redundancy(view: &ClusterView) -> String {
+    let has_several_targets = view.smap.targets.len() > 1;
+    let is_exposed = |bucket: &&Bucket| {
+        let props = view.bmd.get(bucket).map(|info| &info.props).filter(|_| !bucket.is_internal());
+        props.is_some_and(|props| props.ec.parity_slices > 0 && (has_several_targets || props.copies() == 1))
+    };
+    Bucket::listed(&Vec::from_iter(view.bmd.unprotected().filter(is_exposed).cloned()))
 }
 
 /// Only the problems, which need no count of the cached objects.

@@ -111,6 +111,7 @@ fn render(mut live: LiveJson) -> [Bytes; 2] {
     let whole = weir_ais::json(&live);
     live.is_activity_denied = live.activity.take().is_some();
     live.waits.clear();
+    live.without_redundancy.clear();
     for one in &mut live.problems {
         one.problem = one.redacted.take().unwrap_or_else(|| std::mem::take(&mut one.problem));
     }

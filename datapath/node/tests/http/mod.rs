@@ -153,7 +153,8 @@ impl Client {
     pub(crate) fn make_bucket(&mut self, name: &str, durability: &str) {
         let json = "Content-Type: application/json\r\n";
         let line = format!("POST /v1/buckets/{name}?provider=ais");
-        assert_eq!(self.ask(&line, json, br#"{"action":"create-bck"}"#), 200);
+        let single_copy = br#"{"action":"create-bck","value":{"mirror":{"enabled":false}}}"#;
+        assert_eq!(self.ask(&line, json, single_copy), 200);
         let props = format!(r#"{{"action":"set-bprops","value":{{"durability":"{durability}"}}}}"#);
         let line = format!("PATCH /v1/buckets/{name}?provider=ais");
         assert_eq!(self.ask(&line, json, props.as_bytes()), 200);

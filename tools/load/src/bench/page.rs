@@ -122,7 +122,8 @@ impl BenchReport {
         };
         format!(
             "Weir {version}. Cores of this host: {cores}. Threads of the load generator: {threads}. Each measurement \
-             lasts at most {seconds} s. PUTs are durable and create new objects, and GETs read each object once. \
+             lasts at most {seconds} s. PUTs are durable and create new objects with a single copy, and GETs read \
+             each object once. \
              {setting} A MB is 10<sup>6</sup> bytes."
         )
     }

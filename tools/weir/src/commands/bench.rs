@@ -139,7 +139,7 @@ fn disks(bench: &mut Bench, paths: &[PathBuf], counts: &[usize], space: u64) -> 
         };
         bench.announce("starting a node")?;
         let mut node = Node::start(used, bench)?;
-        node.client.create_bucket(&bucket, &json!({}))?;
+        node.client.create_bucket(&bucket, &single_copy())?;
         let written = bench.put(&target(&node)?, room);
         // If the node has died, its log explains more than the failed requests do.
         node.alive()?;
@@ -187,7 +187,7 @@ fn cluster(
     for &disks in counts {
         bench.check()?;
         let bucket = bucket()?;
-        client.create_bucket(&bucket, &json!({ "durability": "durable" })).map_err(with_rights)?;
+        client.create_bucket(&bucket, &single_copy()).map_err(with_rights)?;
         let target = Target {
             endpoints: endpoints.clone(),
             tls: client.tls(),
@@ -225,4 +225,9 @@ fn with_rights(error: impl Into<ToolError>) -> ToolError {
 fn bucket() -> Result<Bucket, ToolError> {
     let name = BucketName::new(format!("weir-bench-{:016x}", rand::random::<u64>()));
     Ok(Bucket::global(Provider::Ais, name.map_err(|e| ToolError::Usage(e.to_string()))?))
+}
+
+/// The properties of the benchmark's buckets. A second copy would hide the speed of the disks.
+fn single_copy() -> serde_json::Value {
+    json!({ "durability": "durable", "ec": { "enabled": false, "parity_slices": 0 } })
 }

@@ -12,7 +12,8 @@ const SLICES_MAX: u8 = 32;
 
 #[derive(Args, Debug)]
 pub(crate) struct Redundancy {
-    /// Keep each object on this many targets. 1 turns replication and erasure coding off
+    /// Keep each object on this many targets. 1 keeps a single copy, without mirroring. A new bucket
+    /// has two by default, or two on the disks of a single target
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=i64::from(SLICES_MAX) + 1))]
     replicas: Option<u8>,
     /// Store large objects as data and parity slices, as in 4+2. It needs one target for each slice, and one more
@@ -40,7 +41,7 @@ impl Redundancy {
     pub(super) fn add_to(&self, mut props: Vec<(String, Value)>) -> Result<Vec<(String, Value)>, ToolError> {
         let (flag, own): (_, &[(&str, Value)]) = match (self.replicas, self.erasure_coding) {
             (None, None) => return Ok(props),
-            (Some(1), _) => ("--replicas", &[("enabled", false.into())]),
+            (Some(1), _) => ("--replicas", &[("enabled", false.into()), ("parity_slices", 0.into())]),
             (Some(replicas), _) => (
                 "--replicas",
                 &[
@@ -66,6 +67,10 @@ impl Redundancy {
             )));
         }
         props.extend(own.iter().map(|(key, value)| (format!("ec.{key}"), value.clone())));
+        if self.replicas == Some(1) && !props.iter().any(|(name, _)| name.split('.').next() == Some("mirror"))
+        {
+            props.push(("mirror.enabled".into(), false.into()));
+        }
         Ok(props)
     }
 }
@@ -95,7 +100,11 @@ mod tests {
     #[test]
     fn flags_become_properties_or_name_their_conflict() {
         for (flags, named, expected) in [
-            ("--replicas 1", &["etag"][..], "etag=1 ec.enabled=false "),
+            (
+                "--replicas 1",
+                &["etag"][..],
+                "etag=1 ec.enabled=false ec.parity_slices=0 mirror.enabled=false ",
+            ),
             ("--replicas 3", &[], "ec.enabled=true ec.parity_slices=2 ec.objsize_limit=-1 "),
             (
                 "--erasure-coding 4+2",

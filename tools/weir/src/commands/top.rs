@@ -9,7 +9,7 @@ use std::time::Duration;
 use clap::Args;
 use comfy_table::Table;
 use weir_ais::hosts::{Host, hosts};
-use weir_ais::live::{LiveJson, NodeRow, NodeState};
+use weir_ais::live::{LiveJson, NodeRole, NodeRow, NodeState};
 use weir_ais::mount::COUNTS;
 
 use super::Context;
@@ -110,6 +110,23 @@ fn fallback_note(nodes: &[NodeRow]) -> Option<String> {
     ))
 }
 
+/// A single copy may be what the owner wants, so it is not among the problems either.
+fn redundancy_note(live: &LiveJson) -> Option<String> {
+    let targets = live.nodes.iter().filter(|node| node.role == NodeRole::Target).count();
+    let (part, remedy) = match (targets, live.disks.len()) {
+        (2.., _) => ("host", "To protect a bucket: weir bucket props set BUCKET --replicas 2"),
+        (_, 2..) => ("disk", "To mirror a bucket: weir bucket props set BUCKET mirror.enabled=true"),
+        _ => ("disk", "A second copy needs another disk or host"),
+    };
+    (!live.without_redundancy.is_empty()).then(|| {
+        format!(
+            "\nNOTE: the loss of a {part} would destroy objects of {}\n  {remedy}\n  \
+             To accept a single copy: weir bucket props set BUCKET --replicas 1\n",
+            printable(&live.without_redundancy)
+        )
+    })
+}
+
 /// The whole page.
 fn text(live: &LiveJson, width: usize) -> String {
     let hosts = hosts(&live.nodes);
@@ -133,6 +150,7 @@ fn text(live: &LiveJson, width: usize) -> String {
         let _ = writeln!(out, "  {}", printable(&problem.action));
     }
     out.extend(fallback_note(&live.nodes));
+    out.extend(redundancy_note(live));
     let _ = write!(out, "\n{}{}", history(live, width), mounts(&live.nodes));
     let _ = match &live.activity {
         Some(recent) => write!(out, "\n{}", activity::text(recent, None)),

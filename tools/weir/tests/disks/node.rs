@@ -69,7 +69,8 @@ impl Node {
     }
 
     fn create(&self, bucket: &str) {
-        let made = self.of(&format!("POST /v1/buckets/{bucket}?provider=ais"), br#"{"action":"create-bck"}"#);
+        let single_copy = br#"{"action":"create-bck","value":{"mirror":{"enabled":false}}}"#;
+        let made = self.of(&format!("POST /v1/buckets/{bucket}?provider=ais"), single_copy);
         assert_eq!(made.status, 200, "{made:?}");
     }
 

@@ -282,13 +282,13 @@ impl Cluster {
         })
     }
 
-    /// Creates a bucket through a node, and repeats the request while the answer is 503. Then waits until all
+    /// Creates a bucket with a single copy through a node, and repeats the request while the answer is 503. Then waits until all
     /// running nodes know the bucket.
     pub(crate) fn create(&self, through: usize, bucket: &str) {
         // The origins of most tests have a bucket of every name.
         let line = format!("POST /v1/buckets/{bucket}?provider=ais&dont_head_remote_bck=true");
-        let answer =
-            repeat(During::Calm, &line, || self.ask(through, &line, &[], br#"{"action":"create-bck"}"#));
+        let order = br#"{"action":"create-bck","value":{"ec":{"enabled":false}}}"#;
+        let answer = repeat(During::Calm, &line, || self.ask(through, &line, &[], order));
         assert!([200, 409].contains(&answer.status), "{answer:?}");
         for node in self.running() {
             let head = || self.of(node, &format!("HEAD /v1/buckets/{bucket}?provider=ais"), &[], b"").status;

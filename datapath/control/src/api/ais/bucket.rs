@@ -12,7 +12,7 @@ use weir_work::{RemoteOrigin, not_configured};
 use super::node::on_worker;
 use super::{
     Answer, backing, error, header_json, inventory, jobs, json, mirror, on_bucket, on_cluster, on_creation,
-    on_mask, on_removal, on_selection,
+    on_mask, on_removal, on_selection, redundancy,
 };
 use crate::ControlResponse;
 use crate::api::Asked;
@@ -176,10 +176,17 @@ async fn create_own(
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
         .partition(|(name, _)| name.to_ascii_lowercase().starts_with("backend_bck"));
     let others = BucketPropsPatch::new(others, props.force())?;
-    let info = core.create_bucket(bucket.clone(), others).await.map_err(error::of)?;
-    if let Err(refused) =
-        backing::set(core, &bucket, &BucketPropsPatch::new(backend, false)?, &asked.grant).await
+    let backend = BucketPropsPatch::new(backend, false)?;
+    // An alias has no objects of its own.
+    let info = match BucketProps::default()
+        .patched(&backend, &bucket, usize::MAX)
+        .is_ok_and(|props| props == BucketProps::default())
     {
+        true => redundancy::create(core, bucket.clone(), others).await,
+        false => core.create_bucket(bucket.clone(), others).await,
+    }
+    .map_err(error::of)?;
+    if let Err(refused) = backing::set(core, &bucket, &backend, &asked.grant).await {
         core.destroy_bucket(bucket, Some(info.bid)).await.map_err(error::of)?;
         return Err(refused);
     }
@@ -196,6 +203,7 @@ pub(super) async fn patch(core: &ControlCore, bucket: Bucket, asked: &Asked<'_>)
                 on_bucket(asked, Access::SET_BUCKET_ACL, &bucket)?;
             }
             expect_guards_kept(core, &bucket, &props, asked)?;
+            let props = redundancy::with_slices(core, &bucket, props).map_err(error::of)?;
             mirror::settable(core, &bucket, &props).await?;
             if backing::set(core, &bucket, &props, &asked.grant).await? {
                 return Ok(ControlResponse::new(200));
@@ -207,7 +215,7 @@ pub(super) async fn patch(core: &ControlCore, bucket: Bucket, asked: &Asked<'_>)
             if backing::behind(core, bucket.clone())? != bucket {
                 asked.grant.expect_to_change_alias().map_err(AisError::of)?;
             }
-            Command::ResetBucketProps { bucket: bucket.clone() }
+            redundancy::reset(core, bucket.clone()).await?
         }
     };
     mirror::follow(core, &bucket, command, asked).await

@@ -5,7 +5,7 @@ use std::time::Duration;
 use weir_agreement::runtime;
 use weir_ais::AisError;
 use weir_auth::{Denied, Grant, NewTags};
-use weir_cluster::{BucketInfo, BucketProps, BucketPropsPatch, ClusterView, CopyOrder, JobOrder};
+use weir_cluster::{BucketInfo, BucketProps, BucketPropsPatch, CopyOrder, JobOrder};
 use weir_jobs::begin_rebalance;
 use weir_types::policy::{Action, Need};
 use weir_types::{Access, Bucket};
@@ -43,24 +43,31 @@ pub(super) fn buckets_of(order: &JobOrder) -> Option<(&Bucket, &Bucket)> {
     }
 }
 
-/// The bucket to create before a job begins, if the job would create one that refuses its writes. A new destination has
-/// the properties of its source. This one has them too, except for the access mask.
-pub(super) fn writable_destination(
-    view: &ClusterView,
+/// The bucket to create before a job begins, if the job would create one that refuses its writes or lacks the default redundancy.
+/// Otherwise a new destination has the properties of its source, if that is local.
+pub(super) async fn new_destination(
+    core: &ControlCore,
     order: &JobOrder,
 ) -> Result<Option<(Bucket, BucketPropsPatch)>, AisError> {
-    let Some((from, to)) = buckets_of(order) else { return Ok(None) };
-    let props = &view.bmd.expect(from)?.props;
-    if from.is_remote() || view.bmd.get(to).is_some() || props.access.allows(Access::PUT) {
+    let view = core.view().map_err(error::of)?;
+    let Some((from, to)) = buckets_of(order).filter(|(_, to)| view.bmd.get(to).is_none()) else {
         return Ok(None);
-    }
+    };
+    let (source, inherited) = (&view.bmd.expect(from)?.props, BucketProps::inherit(&view.config, to));
+    let props = if from.is_remote() { &inherited } else { source };
+    let is_writable = props.access.allows(Access::PUT);
     if order.copies().is_some_and(CopyOrder::is_rename) {
-        return Err(AisError::Forbidden(format!(
-            "bucket {from} takes no objects, and its new name would not either: allow writes, then rename it"
-        )));
+        return match is_writable {
+            true => Ok(None),
+            false => Err(AisError::Forbidden(format!(
+                "bucket {from} takes no objects, and its new name would not either: allow writes, then rename it"
+            ))),
+        };
     }
-    let props = BucketProps { access: Access::ALL, ..props.clone() };
-    Ok(Some((to.clone(), BucketProps::inherit(&view.config, to).patch_to(&props)?)))
+    let access = if is_writable { props.access } else { Access::ALL };
+    let props = inherited.patch_to(&BucketProps { access, ..props.clone() })?;
+    let redundant = super::redundancy::with_default(core, to, &props).await.map_err(error::of)?;
+    Ok(redundant.or((!is_writable).then_some(props)).map(|props| (to.clone(), props)))
 }
 
 /// Checks the rights for a rename. The right to rename is enough, as in AIS. But a client with rights on objects of the

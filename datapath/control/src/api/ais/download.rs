@@ -82,7 +82,7 @@ async fn checked(
             on_creation(asked, &order.bucket)?;
             core.keep_remote_name(&order.bucket).await.map_err(error::of)?;
             let props = BucketPropsPatch::new([], false)?;
-            core.create_bucket(order.bucket.clone(), props).await.map_err(error::of)?
+            super::redundancy::create(core, order.bucket.clone(), props).await.map_err(error::of)?
         }
     };
     on_mask(asked, Access::PUT, &order.bucket, &info, "DOWNLOAD")?;

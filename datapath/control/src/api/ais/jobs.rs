@@ -117,7 +117,7 @@ async fn propose(
     order: JobOrder,
     caller: Option<JobCaller>,
 ) -> Result<(), AisError> {
-    let destination = copy::writable_destination(&*core.view().map_err(error::of)?, &order)?;
+    let destination = copy::new_destination(core, &order).await?;
     let start = Command::StartJob {
         id: id.clone(),
         order: Box::new(order.clone()),

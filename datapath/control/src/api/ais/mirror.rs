@@ -43,12 +43,15 @@ pub(super) async fn settable(
     }
 }
 
-/// Asks every present target for its mountpaths, and refuses more copies than the smallest number.
-async fn refuse_too_many(core: &ControlCore, copies: usize) -> Result<(), AisError> {
+/// Asks every present target for its mountpaths. Returns the smallest number, with its target.
+pub(super) async fn fewest_mountpaths(core: &ControlCore) -> Result<Option<(usize, String)>, AisError> {
     let targets = others::of_each(core, others::here(core, Role::Target)?, &What::Mountpaths).await?;
     let available = |mountpaths: &Value| mountpaths.get("available")?.as_array().map(Vec::len);
-    let fewest = targets.iter().filter_map(|(id, all)| Some((available(all)?, id))).min();
-    match fewest {
+    Ok(targets.iter().filter_map(|(id, all)| Some((available(all)?, id.to_string()))).min())
+}
+
+async fn refuse_too_many(core: &ControlCore, copies: usize) -> Result<(), AisError> {
+    match fewest_mountpaths(core).await? {
         Some((have, target)) if copies > have => Err(AisError::Bad(format!(
             "number of copies ({copies}) exceeds the number of mountpaths ({have}) of t[{target}]"
         ))),
@@ -109,6 +112,7 @@ pub(super) async fn protect(
 ) -> Answer {
     on_bucket(asked, Access::PATCH, &bucket)?;
     if !props.is_empty() {
+        let props = super::redundancy::with_slices(core, &bucket, props).map_err(error::of)?;
         settable(core, &bucket, &props).await?;
         let command = Command::SetBucketProps { bucket: bucket.clone(), props };
         core.raft.propose(command).await.map_err(error::of)?;

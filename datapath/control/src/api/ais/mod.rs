@@ -31,6 +31,7 @@ mod own_jobs;
 mod pending;
 mod prefetch;
 mod promote;
+pub(crate) mod redundancy;
 mod rename_prefix;
 mod selection;
 mod shards;

@@ -72,7 +72,13 @@ pub(super) async fn create(
     if is_local {
         return Ok(made);
     }
-    match core.create_bucket(bucket.clone(), BucketPropsPatch::new([], false).map_err(S3Error::of)?).await {
+    match crate::api::create_bucket(
+        core,
+        bucket.clone(),
+        BucketPropsPatch::new([], false).map_err(S3Error::of)?,
+    )
+    .await
+    {
         Ok(info) if !tags.is_empty() => {
             let change = DocumentsChange::Set { bucket, bid: info.bid, document: tags.into() };
             core.raft.propose(Command::Documents(Box::new(change))).await.map_err(S3Error::of)?;
