@@ -2,6 +2,7 @@
 
 import errno
 import fcntl
+import mmap
 import os
 import sqlite3
 import struct
@@ -25,6 +26,26 @@ for _ in range(10):
     getattr(fcntl, sys.argv[1])(file, fcntl.LOCK_EX)
     os.pwrite(file, b"%d" % (int(os.pread(file, 9, 0) or 0) + 1), 0)
     getattr(fcntl, sys.argv[1])(file, fcntl.LOCK_UN)
+"""
+MAPPED = """
+import fcntl, mmap
+file = open("count", "r+b")
+count = mmap.mmap(file.fileno(), 1)
+for _ in range(10):
+    fcntl.flock(file, fcntl.LOCK_EX)
+    count[0] += 1
+    fcntl.flock(file, fcntl.LOCK_UN)
+"""
+REOPENED = """
+import fcntl
+kept, lock = open("count", "r+b"), open("lock", "ab")
+for _ in range(10):
+    fcntl.flock(lock, fcntl.LOCK_EX)
+    with open("count", "r+b") as file:
+        count = file.read()[0]
+        file.seek(0)
+        file.write(bytes([count + 1]))
+    fcntl.flock(lock, fcntl.LOCK_UN)
 """
 BY_SHELL = "for n in $(seq 10); do flock count sh -c 'n=$(cat count); echo $((n + 1)) >count'; done"
 INSERTS = """
@@ -56,6 +77,27 @@ def test_no_increment_is_lost(hosts):
         on_each([*hosts, hosts[0]], words)
         assert (int(hosts[0].get("count")), hosts[0].names()) == (30, ["count"])
         (hosts[0] / "count").unlink()
+
+
+@pytest.mark.parametrize("program", [MAPPED, REOPENED], ids=["mapped", "reopened"])
+def test_an_unlock_stores_what_no_close_has(hosts, program):
+    hosts[0].put("count", b"\0")
+    on_each(hosts, [sys.executable, "-c", program])
+    assert hosts[0].get("count") == bytes([20])
+
+
+@pytest.mark.parametrize("hosts", ["protected", "remote", "write-back"], indirect=True)
+def test_two_hosts_fill_different_rows_of_one_map(hosts):
+    hosts[0].put("rows", bytes(4))
+    with open(hosts[0] / "rows", "r+b") as one, open(hosts[1] / "rows", "r+b") as two:
+        maps = [mmap.mmap(file.fileno(), 4) for file in (one, two)]
+        assert [rows[:] for rows in maps] == [bytes(4)] * 2
+        for at, row in enumerate(b"abcd"):
+            maps[at % 2][at] = row
+            maps[at % 2].flush()
+        for rows in maps:
+            rows.close()
+    assert (hosts[0].get("rows"), hosts[0].names()) == (b"abcd", ["rows"])
 
 
 def test_two_hosts_write_one_sqlite_database(hosts):

@@ -1,9 +1,12 @@
 //! A file that is being written. Its new bytes are in a staging file until they are uploaded.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 use weir_types::limits::MOUNT_APPEND_BYTES_MAX;
 
 use crate::Expect;
+use crate::patches::Patches;
 
 /// Processes whose writes a draft tells apart. With more, each process counts as a writer.
 const WRITERS_MAX: usize = 1024;
@@ -88,6 +91,12 @@ pub struct Draft {
     /// When the next upload in the background is due. 0 if none is scheduled.
     #[serde(skip)]
     pub(crate) due_ns: u64,
+    /// Set if all changes are known writes at offsets, which another version of the object can take.
+    #[serde(skip)]
+    pub(crate) patches: Option<Arc<Patches>>,
+    /// Whether a program has closed it after an update in place, and has kept it open by another handle.
+    #[serde(skip)]
+    pub(crate) is_half_closed: bool,
 }
 
 impl Draft {
@@ -138,6 +147,7 @@ impl Draft {
         if end == self.len {
             (self.is_changed, self.backlog, self.pattern) = (false, None, Pattern::Appended);
             self.writers.clear();
+            (self.patches, self.is_half_closed) = (Some(Arc::default()), false);
         }
     }
 }

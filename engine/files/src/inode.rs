@@ -67,6 +67,8 @@ pub struct Use {
     pub trusted_until_ns: u64,
     /// Whether the page cache may have pages of an earlier content.
     pub has_old_pages: bool,
+    /// Whether its draft has taken another host's bytes, which the page cache lacks.
+    pub(crate) is_merged: bool,
     /// Whether a handle has brought all bytes into the page cache.
     pub has_all_pages: bool,
     /// Whether the next open should use the page cache.

@@ -39,6 +39,7 @@ mod log;
 mod modes;
 mod object;
 mod page;
+mod patches;
 pub mod path;
 mod path_locks;
 mod ports;

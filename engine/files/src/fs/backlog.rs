@@ -112,7 +112,7 @@ impl FileSystem {
         let aside = path::join(dir, &format!("unsaved-{:016x}", self.host.random()));
         self.add_notice(&aside, format!("{why}; its bytes are in {aside}"));
         (draft.expect, draft.opened, draft.in_doubt) = (Expect::Absent, None, None);
-        (draft.is_whole, draft.is_truncated, draft.overwrites) = (true, false, false);
+        (draft.is_whole, draft.is_truncated, draft.overwrites, draft.patches) = (true, false, false, None);
         (draft.pattern, draft.sent, draft.charged, draft.due_ns) = (Pattern::Random, 0, 0, 1);
         aside
     }

@@ -49,6 +49,10 @@ impl FileSystem {
             self.edit_draft(node, |draft| draft.is_killed = is_half);
         }
         if self.host.can_write(thread, number) || process != opener && self.host.can_write(opener, number) {
+            let has_others = self.with_inode(node, |inode| inode.using.writers > 1)?;
+            if let Some(draft) = self.tree().unlogged_draft(node) {
+                draft.is_half_closed |= has_others && draft.overwrites && draft.patches.is_some();
+            }
             return Ok(());
         }
         if self.with_draft(node, Draft::is_torn) == Some(true) {

@@ -14,7 +14,7 @@ use super::upload::Occasion;
 use crate::draft::Backlog;
 use crate::locks::{self, FileLock, Held};
 use crate::path_locks::Mode;
-use crate::{Entry, Errno, Failure, Inode, Outage, Result, SECOND_NS};
+use crate::{Draft, Entry, Errno, Expect, Failure, Inode, Outage, Result, SECOND_NS};
 
 /// The interval of renewals. A node's grace period depends on it.
 const RENEW_NS: u64 = 5 * SECOND_NS;
@@ -49,7 +49,11 @@ impl FileSystem {
             self.tree().edit(node, Inode::undo_empty_truncation);
             return Ok(false);
         }
-        if own.is_empty() {
+        // Other hosts may have changed any bytes that the caller had not locked.
+        if !own
+            .iter()
+            .any(|(_, old)| old.bytes.first <= lock.bytes.first && lock.bytes.last <= old.bytes.last)
+        {
             self.refresh(node).inspect_err(|_| drop(self.change_locks(handle, lock, false)))?;
         }
         Ok(true)
@@ -92,11 +96,18 @@ impl FileSystem {
         held
     }
 
-    /// Uploads the changes of a file before an exclusive lock on it ends.
+    /// Uploads the changes of a file before an exclusive lock on it ends, and those of the files that it may have guarded.
     fn upload_locked(&self, own: &Held, range: ByteLock) -> Result<()> {
         let ending = own.iter().filter(|(_, lock)| lock.bytes.is_exclusive && lock.bytes.overlaps(&range));
-        let nodes =
+        let mut nodes =
             BTreeSet::from_iter(ending.filter_map(|(handle, _)| Some(self.tree().handle(*handle)?.node)));
+        if nodes.is_empty() {
+            return Ok(());
+        }
+        // The kernel first writes the dirty pages of maps.
+        nodes.iter().for_each(|node| self.host.drop_pages(*node));
+        nodes
+            .extend(self.tree().drafts().filter(|(_, _, draft)| draft.is_half_closed).map(|(node, ..)| node));
         let is_due = |inode: &Inode| {
             inode.unsaved().is_some_and(|draft| !draft.is_torn() && draft.backlog != Some(Backlog::Failed))
         };
@@ -138,8 +149,11 @@ impl FileSystem {
     fn refresh(&self, node: u64) -> Result<()> {
         self.catch_up(&self.path_of(node)?)?;
         let ([path], lock) = self.lock(Mode::Exclusive, || Ok([self.path_of(node)?]))?;
-        let may_change =
-            |inode: &Inode| !inode.is_removed && inode.changed().is_none() && inode.using.passed == 0;
+        let may_change = |inode: &Inode| {
+            let may_merge =
+                |draft: &Draft| draft.patches.is_some() && draft.in_doubt.is_none() && !draft.only_appends();
+            !inode.is_removed && inode.changed().is_none_or(may_merge) && inode.using.passed == 0
+        };
         if !self.with_inode(node, may_change)? {
             return Ok(());
         }
@@ -152,6 +166,15 @@ impl FileSystem {
             }
             Err(failure) => return Err(failure),
         };
+        if let Some(expect) =
+            self.with_inode(node, |inode| inode.changed().map(|draft| draft.expect.clone()))?
+        {
+            if expect != Expect::of(Some(&stored)) && self.merge(node, &stored)? {
+                drop(lock);
+                self.show_merged(node);
+            }
+            return Ok(());
+        }
         let mut tree = self.tree();
         if tree.get(node).is_some_and(may_change) && !self.adopt(&mut tree, node, &stored) {
             tree.edit(node, |inode| inode.rebase(Some(&stored)));

@@ -41,6 +41,7 @@ mod large_dirs;
 mod listing;
 mod locking;
 mod lookup;
+mod merge;
 mod moved;
 mod names;
 mod open;

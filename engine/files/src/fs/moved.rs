@@ -21,7 +21,7 @@ impl FileSystem {
                 Err(failure) if failure.errno == Errno::EREMCHG => {
                     _ = self.follow_rename(node, Retry::UntilTimeout)?
                 }
-                done => return done,
+                done => return done.inspect(|()| self.show_merged(node)),
             }
         }
         Err(Errno::EREMCHG.into())

@@ -73,6 +73,7 @@ impl FileSystem {
             pattern: Pattern::Sequential,
             is_changed: true,
             is_truncated: true,
+            patches: None,
             ..self.new_draft(&Inode::default())
         }
     }

@@ -1,5 +1,7 @@
 //! Fills staging files with the bytes of their objects, and writes the manifests with which they survive the mount.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
 use super::state::FileSystem;
@@ -28,6 +30,7 @@ impl FileSystem {
             expect: Expect::of(object.as_ref()),
             charged,
             modified_ns,
+            patches: Some(Arc::default()),
             ..Draft::default()
         }
     }
@@ -95,7 +98,7 @@ impl FileSystem {
         inode.changed().map_or(Ok(()), |draft| self.write_manifest(&inode, draft))
     }
 
-    fn write_manifest(&self, inode: &Inode, draft: &Draft) -> Result<()> {
+    pub(super) fn write_manifest(&self, inode: &Inode, draft: &Draft) -> Result<()> {
         if draft.backlog.is_none() {
             return Ok(());
         }

@@ -5,6 +5,7 @@
 //! | the object has these bytes | an earlier attempt has stored them |
 //! | another host has renamed the object | they follow it |
 //! | they were written with `O_APPEND` | they follow the other writer's bytes |
+//! | another host has updated other bytes of it | they are [merged](super::merge) |
 //! | the object is gone, or the program that truncated the file has not closed it yet | they replace it |
 //! | otherwise | a conflict: `ESTALE` |
 
@@ -13,6 +14,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use weir_types::limits::MOUNT_APPEND_BYTES_MAX;
 
 use super::state::FileSystem;
+use crate::draft::Pattern;
 use crate::{
     Allowance, Draft, Entry, Errno, Expect, Failure, Inode, LogId, Result, Retry, SECOND_NS, Stored, Tree,
     Upload, path,
@@ -110,7 +112,8 @@ impl FileSystem {
             && end - draft.sent <= MOUNT_APPEND_BYTES_MAX
             && matches!(draft.expect, Expect::Etag(_))
             && self.cluster.is_upgraded();
-        let replaces = draft.is_truncated && occasion == Occasion::Sync && !appends && !draft.only_appends();
+        let is_new = draft.is_truncated && (draft.patches.is_none() || draft.pattern != Pattern::Random);
+        let replaces = is_new && occasion == Occasion::Sync && !appends && !draft.only_appends();
         let is_log = appends
             || draft.is_log() && (occasion != Occasion::Sync || draft.only_appends() && draft.unsent() > 0);
         let new_log =
@@ -211,6 +214,13 @@ impl FileSystem {
             // The caller locks the new path.
             return if self.path_of(node)? == upload.path { Ok(false) } else { Err(Errno::EREMCHG.into()) };
         }
+        // A log is uploaded while it grows.
+        let is_locked = occasion != Occasion::Background || !draft.is_log();
+        if let Some(now) = now.as_ref().filter(|_| is_locked && !draft.only_appends())
+            && self.merge(node, now)?
+        {
+            return Ok(false);
+        }
         let may_replace =
             now.is_none() || draft.is_truncated && (occasion == Occasion::Sync || draft.backlog.is_none());
         if draft.only_appends() {
@@ -218,7 +228,8 @@ impl FileSystem {
             self.host.invalidate(node);
         } else if draft.is_whole && may_replace {
             self.edit_draft(node, |draft| {
-                (draft.expect, draft.overwrites, draft.in_doubt) = (Expect::of(now.as_ref()), true, None)
+                (draft.expect, draft.overwrites, draft.in_doubt) = (Expect::of(now.as_ref()), true, None);
+                draft.patches = None;
             });
         } else {
             return Err(Failure::new(Errno::ESTALE, "another writer has changed it meanwhile"));

@@ -45,7 +45,14 @@ impl FileSystem {
                 (at, if at == len || last == request.id { Pattern::Sequential } else { Pattern::Random })
             }
         };
+        if offset.is_some() {
+            self.note_patch(node, at, bytes, owner.is_none())?;
+        }
         let note = |draft: &mut Draft| {
+            // An append has no fixed offset, and an upload in the background may have forgotten this write.
+            draft
+                .patches
+                .take_if(|patches| offset.is_none() || owner.is_some() && patches.iter().next().is_none());
             draft.note_change(owner, pattern, at, bytes);
             if pattern != Pattern::Random {
                 draft.last_append = (request.id, at);
@@ -159,6 +166,7 @@ impl FileSystem {
             return Ok(());
         }
         self.prepare(node, size)?;
+        self.edit_draft(node, |draft| drop(draft.patches.take_if(|_| size < old)));
         let note = |draft: &mut Draft| draft.note_change(owner, Pattern::Random, size, &[]);
         self.change(node, size, old.min(size)..size, note, |file| self.staging.resize(file, size))
     }

@@ -5,7 +5,7 @@ use weir_types::ByteLock;
 use super::bucket::Fault;
 use super::kernel::Kernel;
 use super::site;
-use crate::FileLock;
+use crate::{Errno, FileLock};
 
 fn flock(handle: u64, is_exclusive: bool) -> FileLock {
     FileLock { owner: handle, process: 0, bytes: ByteLock::whole(is_exclusive) }
@@ -90,4 +90,40 @@ fn polling_a_lock_uploads_nothing() {
         waiter.close(handle).unwrap();
     }
     assert_eq!(bucket.lock().traffic.0, 0);
+}
+
+#[test]
+fn hosts_update_different_records_of_one_file() {
+    for is_remote in [false, true] {
+        let (bucket, mut hosts) = site(is_remote);
+        bucket.lock().put("table", b"....".to_vec(), None);
+        let handles = hosts.each_mut().map(|host| host.open("table", "r+").unwrap());
+        let record = |at| FileLock {
+            owner: 1,
+            process: 7,
+            bytes: ByteLock { first: at, last: at, is_exclusive: true },
+        };
+        for (own, at, byte) in [(0, 0, b"a"), (1, 1, b"b"), (0, 5, b"c"), (1, 2, b"d")] {
+            assert!(hosts[own].files.try_lock(handles[own], record(at)).unwrap());
+            hosts[own].write(handles[own], Some(at), byte).unwrap();
+        }
+        hosts[1].files.unlock(handles[1], record(1)).unwrap();
+        assert!(hosts[0].files.try_lock(handles[0], record(1)).unwrap());
+        assert_eq!(hosts[0].read(handles[0], 0).unwrap(), b"abd.\0c");
+        hosts[1].write(handles[1], Some(2), b"e").and(hosts[1].close(handles[1])).unwrap();
+        hosts[0].close(handles[0]).unwrap();
+        assert_eq!(hosts[1].load("table").unwrap(), b"abe.\0c");
+    }
+}
+
+#[test]
+fn updates_of_the_same_bytes_or_of_a_shortened_file_conflict() {
+    for (mode, theirs) in [("r+", &b".x"[..]), ("w", b"..."), ("w", b"xxxx")] {
+        let (bucket, [mut host, mut other]) = site(false);
+        bucket.lock().put("table", b"....".to_vec(), None);
+        let handle = host.open("table", "r+").unwrap();
+        host.write(handle, Some(1), b"a").and(other.save("table", mode, theirs)).unwrap();
+        assert_eq!(host.close(handle).unwrap_err().errno, Errno::ESTALE);
+        assert!(other.load("table").unwrap().starts_with(theirs));
+    }
 }
