@@ -36,9 +36,9 @@ def site(request, scratch):
 def test_each_way_to_a_new_bucket_gives_the_default(site):
     cluster, default = site
     url = cluster.url
-    weir(url, "create", "ais://made", "-p", "durability=relaxed")
+    weir(url, "create", "ais://made", "-p", "mirror.enabled=false" if default == (2, 1) else "ec.enabled=false")
     weir(url, "create", "ais://chosen", "--replicas", "1")
-    weir(url, "create", "ais://old", "ais://reset", "-p", "ec.enabled=false")
+    weir(url, "create", "ais://old", "ais://reset", "-p", "ec.enabled=false", "-p", "mirror.enabled=false")
     assert once(cluster.nodes[0].port, "PUT", "/s3/by-s3").status == 200
     for name in "old", "chosen":
         weir(url, "cp", f"ais://{name}", f"ais://{name}-copy")

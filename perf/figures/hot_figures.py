@@ -156,7 +156,7 @@ def test_many_readers_of_one_object(tmp_path):
         origin.make("far", "model", SIZE)
         nodes = [start_node(undo, tmp_path, prefix, n, origin) for n in range(NODES)]
         until("all targets have joined", lambda: len(json.loads(call("GET", "/v1/daemon?what=smap"))["tmap"]) == NODES)
-        order = b'{"action":"create-bck","value":{"ec":{"enabled":false}}}'
+        order = b'{"action":"create-bck","value":{"ec":{"enabled":false},"mirror":{"enabled":false}}}'
         until("the bucket is made", lambda: call("POST", "/v1/buckets/own?provider=ais", order) is not None)
         for name in ("s3", "ais", "alone"):
             until("the object is stored", lambda name=name: call("PUT", f"/s3/own/{name}", content.read_bytes()) is not None)

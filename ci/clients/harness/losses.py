@@ -113,7 +113,7 @@ class Losses(Cluster):
 
     def create(self, bucket, props=None):
         """Without `props` it has a single copy. An attempt that was answered with 503 may have created it, so 409 counts too."""
-        props = props or {"ec": {"enabled": False}}
+        props = props or {"ec": {"enabled": False}, "mirror": {"enabled": False}}
         answer = self.ask("POST", f"/v1/buckets/{bucket}?provider=ais", {"action": "create-bck", "value": props})
         assert answer.status in (200, 409), answer
 

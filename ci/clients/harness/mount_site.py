@@ -53,7 +53,7 @@ class Site(Team):
 
     def bucket(self, *properties):
         self.count += 1
-        self.weir("create", f"ais://b{self.count:02}", *(word for pair in properties or ["ec.enabled=false"] for word in ("-p", pair)))
+        self.weir("create", f"ais://b{self.count:02}", *(word for pair in properties or ["ec.parity_slices=0"] for word in ("-p", pair)))
         return f"b{self.count:02}"
 
     def credentials(self, user):

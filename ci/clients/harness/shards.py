@@ -84,7 +84,7 @@ class Bucket:
         return self.ask(method, f"buckets/{self.name}", {"action": action, "value": value}, **options).read()
 
     def create(self):
-        self.act("POST", "create-bck", {"ec": {"enabled": False}})
+        self.act("POST", "create-bck", {"ec": {"enabled": False}, "mirror": {"enabled": False}})
         return self
 
     def destroy(self):

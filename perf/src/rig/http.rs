@@ -68,7 +68,7 @@ impl Client {
     /// Creates an AIS bucket with a single copy, or keeps it if it exists. `relaxed` sets its durability to relaxed.
     pub(crate) fn make_bucket(&self, endpoint: &str, bucket: &str, relaxed: bool) -> Result<()> {
         let url = format!("{endpoint}/v1/buckets/{bucket}?provider=ais");
-        let order = serde_json::json!({"action": "create-bck", "value": {"ec": {"enabled": false}}});
+        let order = serde_json::json!({"action": "create-bck", "value": {"ec": {"enabled": false}, "mirror": {"enabled": false}}});
         let made = self.authorized(self.agent.post(&url)).send_json(order);
         expect(&url, made, &[200, 409])?;
         if relaxed {

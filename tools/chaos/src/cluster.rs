@@ -141,7 +141,7 @@ impl Cluster {
 
     fn create(&self, bucket: &str, protection: Option<Protection>) -> Result<(), ChaosError> {
         let props = match protection {
-            None => json!({"ec": {"enabled": false}}),
+            None => json!({"ec": {"enabled": false}, "mirror": {"enabled": false}}),
             Some(Protection::Replicas) => {
                 json!({"ec": {"enabled": true, "objsize_limit": -1, "parity_slices": 1}})
             }

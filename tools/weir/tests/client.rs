@@ -243,6 +243,7 @@ fn a_name_without_a_slash_is_a_directory(rig: &Rig) {
     assert_eq!(rig.shell("$WEIR rm -r 'ais://b/tr*'").ok(), "deleted 2\n");
     assert_eq!(rig.shell("$WEIR rm -f ais://b/nosuch").ok(), "deleted 0\n");
     rig.shell("$WEIR rm -r ais://b/nosuch").says(0, &["no object matches ais://b/nosuch"]);
+    rig.shell("$WEIR cp -r ais://b/nosuch ais://b/copy").says(1, &["no object matches ais://b/nosuch"]);
 }
 
 /// `script` gives a command a terminal.

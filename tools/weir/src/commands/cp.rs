@@ -89,6 +89,12 @@ pub(crate) fn copy(context: &Context, mut args: CpArgs) -> Result<(), ToolError>
         objects(context, single, &to, (args.uris.len() > 1, args.follow))?;
     }
     let to = Uri { name: keys(&to).directory().into(), ..to };
+    if args.follow.sync && !sets.is_empty() && !to.name.is_empty() {
+        return Err(ToolError::Usage(format!(
+            "--sync keeps the keys, so its destination is a bucket, such as {}",
+            to.bucket
+        )));
+    }
     for from in &sets {
         // A copy onto itself refreshes the cache, and must not fetch the whole bucket.
         let at_origin = args.origin || !(args.cached || from.bucket == to.bucket && to.name.is_empty());
@@ -100,13 +106,18 @@ pub(crate) fn copy(context: &Context, mut args: CpArgs) -> Result<(), ToolError>
         }
         let flags = if at_origin { LsoFlags::default() } else { LsoFlags::CACHED };
         let object = listed_object(context, from, flags)?;
+        let is_empty = |prefix: &String| {
+            context.client.objects(&from.bucket, names_with(prefix, flags)).next().is_none()
+        };
+        let must_exist = at_origin && !args.follow.sync && !from.name.is_empty();
+        if must_exist && object.is_none() && keys(from).prefixes.iter().all(is_empty) {
+            return Err(ToolError::Usage(printable(&format!("no object matches {from}"))));
+        }
         if let Some(key) = &object {
             wait(context.client.copy_objects(&job, &Selection::Names(vec![key.clone()]))?)?;
         }
         for prefix in keys(from).prefixes {
-            let is_empty =
-                || context.client.objects(&from.bucket, names_with(&prefix, flags)).next().is_none();
-            if object.is_none() || args.follow.sync || !is_empty() {
+            if object.is_none() || args.follow.sync || !is_empty(&prefix) {
                 wait(context.client.copy_bucket(&job, &prefix, at_origin)?)?;
             }
         }

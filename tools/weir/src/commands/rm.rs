@@ -48,7 +48,17 @@ pub(crate) fn run(context: &Context, args: RmArgs) -> Result<(), ToolError> {
     }
     let missing = AtomicUsize::new(0);
     let total = parallel::run(args.jobs, objects.into_iter().map(Ok), |object| {
-        match context.client.delete_object(&object.bucket, object.name.as_str()) {
+        let (bucket, name) = (&object.bucket, object.name.as_str());
+        // An origin confirms the deletion of any key.
+        let is_unchecked = bucket.is_remote() && !args.recursive && !args.force;
+        if is_unchecked && matches!(context.client.exists_now(bucket, name), Ok(false)) {
+            let missing = ToolError::Refused {
+                status: 404,
+                message: format!("object {:?} does not exist", format!("{bucket}/{name}")),
+            };
+            return Err(absent(context, &Uri { bucket: bucket.clone(), name: name.into() }, missing));
+        }
+        match context.client.delete_object(bucket, name) {
             Err(error) if args.force && error.is_absence() => {
                 missing.fetch_add(1, Ordering::Relaxed);
                 Ok(0)

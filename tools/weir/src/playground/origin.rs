@@ -105,7 +105,7 @@ fn bucket(client: &Client, name: &str) -> Result<Bucket, ToolError> {
     let name = BucketName::new(name).map_err(|e| ToolError::Node(e.to_string()))?;
     let bucket = Bucket::global(Provider::Ais, name);
     if !client.buckets(Some(Provider::Ais))?.contains(&bucket) {
-        client.create_bucket(&bucket, &json!({ "ec": { "enabled": false } }))?;
+        client.create_bucket(&bucket, &json!({ "ec": { "parity_slices": 0 } }))?;
     }
     Ok(bucket)
 }

@@ -35,12 +35,12 @@ pub(super) async fn with_default(
         (BucketProps::inherit(&view.config, bucket), view.smap.active_targets().count());
     // The destination of a copy inherits the mark of `--replicas 1`.
     let is_single = props.iter().any(|pair| pair == ("ec.parity_slices", "0"));
-    if bucket.is_remote()
-        || is_single
-        || inherited.ec.enabled
-        || names(props, "ec.enabled")
-        || names(props, "mirror.enabled")
-    {
+    // Turning one kind of redundancy off says nothing about the other.
+    let is_chosen = names(props, if targets > 1 { "ec.enabled" } else { "mirror.enabled" })
+        || inherited
+            .patched(props, bucket, targets)
+            .is_ok_and(|own| own.ec.enabled || own.mirror.enabled && names(props, "mirror.enabled"));
+    if bucket.is_remote() || is_single || inherited.ec.enabled || is_chosen {
         return Ok(None);
     }
     let default = match targets {
