@@ -143,20 +143,6 @@ def gated_host(at):
     host.start().ready().weir("cache", "set", "s3://remote/back/", "--write-back", "--max-pending-changes", 10)
 
 
-def upgraded_host(at):
-    """The directories that an earlier release has written. Placement depends on the paths of the disks."""
-    host = WeirHost(at)
-    with tarfile.open(ROOT / "tools/weir/tests/stored/4af956ea.tar.gz") as archive:
-        run("tar", "--xattrs", "--xattrs-include=user.*", "--no-same-owner", "-xf", archive.name, "-C", host.disk.path, "./alone")
-    own, etc = host.disk.path / "alone", host.config.parent
-    settings = {"dir": "state", "mountpaths": [f"/proc/self/cwd/disks/{n}" for n in range(2)], "listen": f"{host.address}:{PUBLIC}",
-                "shards": 1, "buffers": 64, "pin": False, "auth": {"tokens": True},
-                "tls": {"certificate": etc / "tls.crt", "key": etc / "tls.key"}}
-    host.config.write_text("".join(f"{key} = {toml(value)}\n" for key, value in settings.items()))
-    host.command, at.token = ["env", "-C", own, *host.command], run(binary(), "token", "--dir", own / "state")
-    host.start().ready()
-
-
 # Hosts and links.
 
 
@@ -461,12 +447,6 @@ def damaged_key_file(at):
     path.write_bytes(key)
 
 
-@contextlib.contextmanager
-def no_finalize(at):
-    yield
-    remedy(at, "upgrade_pending", "cluster finalize")
-
-
 @dataclasses.dataclass(frozen=True)
 class Row:
     scene: Callable
@@ -525,5 +505,4 @@ ROWS = {
     "totals_incomplete": Row(growing, full_state_directory, "warning"),
     "few_voters": Row(growing, second_host, "warning"),
     # The stored node has pending changes for an origin that is not there.
-    "upgrade_pending": Row(upgraded_host, no_finalize, "warning", stays=("write_back_behind",)),
 }

@@ -149,10 +149,6 @@ groups:
         expr: weir:problems{kind="configuration"}
         for: 30m
         annotations: { summary: "The configuration of a host or a bucket needs a correction", description: *see }
-      - alert: WeirUpgradePending
-        expr: weir:problems{kind="upgrade_pending"}
-        for: 7d
-        annotations: { summary: "An upgrade is not finalized", description: *see }
       - alert: WeirTotalsIncomplete
         expr: weir:problems{kind="totals_incomplete"}
         for: 30m

@@ -151,8 +151,7 @@ impl Cluster {
         let mut cluster = Self::of(world, gateways, targets + later + caches);
         cluster.trouble = trouble;
         cluster.processes.iter_mut().skip(gateways + targets).for_each(|process| process.waits = true);
-        let cluster = cluster.with_caches(caches);
-        if cluster.world.chance(300) { cluster.upgraded() } else { cluster }
+        cluster.with_caches(caches)
     }
 
     pub(super) fn of(world: Rc<World>, gateways: usize, targets: usize) -> Self {
@@ -364,7 +363,6 @@ impl Cluster {
             return;
         }
         match what {
-            0 if !self.processes[0].config.format.is_tagged() => self.finalize(),
             0..12 => self.ask(),
             12..17 => self.change_members(),
             17 | 18 => self.begin_job(),

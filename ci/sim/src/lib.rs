@@ -43,7 +43,7 @@
 //! | `losses` | a protected bucket whose targets are killed, emptied and brought back |
 //! | `gray` | hosts that half work, and the liveness rules |
 //! | `scenarios` | scenarios with a fixed order of events |
-//! | `formats` | such scenarios for the finalization, and for abandoned removals of buckets |
+//! | `removals` | such scenarios for abandoned removals of buckets |
 //! | `schemes` | such scenarios for buckets with slices |
 //! | `fanout` | counts the calls that each kind of request causes |
 //! | `scale` | cache nodes, and large clusters |
@@ -63,7 +63,6 @@ mod disk;
 mod drives;
 mod early;
 mod fanout;
-mod formats;
 mod gray;
 mod history;
 mod ledger;
@@ -78,6 +77,7 @@ mod promises;
 mod races;
 mod readers;
 mod relay;
+mod removals;
 mod savers;
 mod scale;
 mod scenarios;

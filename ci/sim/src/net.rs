@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_channel::oneshot;
 use futures_util::future::BoxFuture;
 use weir_agreement::{NOT_KNOWN, Network, PeerAnswer, PeerCall, PeerError, Published, Transport};
-use weir_cluster::{ClusterUuid, Format};
+use weir_cluster::ClusterUuid;
 use weir_jobs::PeerService;
 
 use crate::shard::Shard;
@@ -212,7 +212,6 @@ impl Transport for Link {
         at: &'a str,
         to: &'a str,
         call: &'a PeerCall,
-        format: Format,
     ) -> BoxFuture<'a, Result<PeerAnswer, PeerError>> {
         Box::pin(async move {
             let (name, to) = (call.name(), to.to_owned());
@@ -220,16 +219,15 @@ impl Transport for Link {
                 let receiver = world.net.listening.borrow().get(at).map_or(NOBODY, |there| there.place);
                 *world.net.requests.borrow_mut().entry((name, world.place(), receiver)).or_default() += 1;
             }
-            let body = call.encode(format).expect("a call can be written");
+            let body = call.encode().expect("a call can be written");
             let answered = carry(at, Port::Control, move |there: Listener| async move {
                 // The call is meant for the node that had this address before.
                 if to != NOT_KNOWN && !there.hub.raft.published().me().has(&to) {
                     return None;
                 }
-                there.hub.raft.learn_format(&body);
                 let call = PeerCall::decode(&body).expect("a call is read as it was written");
                 let answer = there.hub.answer(call).await;
-                Some(answer.encode(there.hub.raft.format()).expect("an answer can be written"))
+                Some(answer.encode().expect("an answer can be written"))
             });
             match answered.expect("a simulation runs on this thread").await {
                 Ok(Some(body)) => PeerAnswer::decode(&body).map_err(|e| PeerError::Failed(e.to_string())),

@@ -50,17 +50,15 @@ pub(super) fn run_forgotten_sublease(seed: u64) -> Result<Outcome, Wrong> {
     )
 }
 
-/// Cache nodes leave Raft at the finalization. One is then lost until it is removed, and returns.
+/// Cache nodes are no members of Raft. One is lost until it is removed, and returns.
 pub(super) fn run_life_of_cache_nodes(seed: u64) -> Result<Outcome, Wrong> {
     story(
         seed,
-        |world| Cluster::of(world, 1, 3).with_caches(2).upgraded(),
+        |world| Cluster::of(world, 1, 3).with_caches(2),
         |cluster| {
             cluster.start_all();
             cluster.rest()?;
-            cluster.until("all are members", |cluster| cluster.raft_members() == 4)?;
-            cluster.finalize();
-            cluster.until("the cache nodes leave Raft", |cluster| cluster.raft_members() == 2)?;
+            cluster.until("only the others are members", |cluster| cluster.raft_members() == 2)?;
             cluster.kill(3, true);
             for _ in 0..CACHE_AWAY_SECONDS_MAX {
                 cluster.ask();

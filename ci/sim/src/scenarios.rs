@@ -61,11 +61,11 @@ pub(super) fn run_flood_of_changes(seed: u64) -> Result<Outcome, Wrong> {
 
 /// A process reaches no gateway for some seconds, between the two changes that remove a bucket.
 pub(super) fn run_cut_while_a_bucket_goes(seed: u64) -> Result<Outcome, Wrong> {
-    story(seed, |world| Cluster::of(world, 3, 1).upgraded(), Cluster::cut_while_a_bucket_goes)
+    story(seed, |world| Cluster::of(world, 3, 1), Cluster::cut_while_a_bucket_goes)
 }
 
 impl Cluster {
-    /// The bucket must go. Before the finalization, its mark would let it take no objects for minutes.
+    /// The bucket must go.
     fn cut_while_a_bucket_goes(&mut self) -> Result<(), Wrong> {
         self.start_all();
         self.rest()?;

@@ -11,7 +11,6 @@ use weir_replicas::Bug as OfObjects;
 
 use crate::Wrong;
 use crate::cluster::{Outcome, run};
-use crate::formats::{run_abandoned_removal, run_missed_finalization};
 use crate::gray::{run_gray, run_gray_mix};
 use crate::losses::{
     run_failure_during_sync, run_half_a_change, run_hand_over, run_last_replica, run_late_messages,
@@ -20,6 +19,7 @@ use crate::losses::{
 use crate::outcomes::{run_discarded_move, run_lost_change, run_risky_writes};
 use crate::races::{run_late_opening, run_refusal_beside_listing, run_write_of_earlier_process};
 use crate::readers::{run_exact_readers, run_migrations, run_readers};
+use crate::removals::run_abandoned_removal;
 use crate::savers::{run_late_request, run_return_with_a_copy, run_savers, run_unheard_hand_over};
 use crate::scale::{
     run_cache_nodes, run_forgotten_sublease, run_large, run_life_of_cache_nodes, run_starved_leader,
@@ -162,7 +162,7 @@ fn cache_nodes_are_waited_for_after_their_gateway_restarts() {
 
 #[test]
 #[ignore = "slow: cargo xtask test"]
-fn cache_nodes_leave_raft_at_the_finalization_and_return_after_their_removal() {
+fn cache_nodes_stay_out_of_raft_and_return_after_their_removal() {
     holds(run_life_of_cache_nodes, 1);
 }
 
@@ -278,13 +278,6 @@ fn the_removal_of_a_marked_bucket_outlasts_a_short_cut() {
 #[ignore = "slow: cargo xtask test"]
 fn an_abandoned_removal_reopens_its_bucket() {
     holds(run_abandoned_removal, STORY_SEEDS);
-}
-
-#[test]
-#[ignore = "slow: cargo xtask test"]
-fn a_follower_that_missed_the_finalization_keeps_added_fields() {
-    holds(run_missed_finalization, STORY_SEEDS);
-    finds_by(run_missed_finalization, OfAgreement::FormatOfView);
 }
 
 #[test]

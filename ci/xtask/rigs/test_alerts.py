@@ -39,7 +39,7 @@ def test_only_the_alert_of_a_fault_fires(case):
     series = [{"series": re.sub(r"\{|$", f'{{job="weir",instance="{at}",', name, count=1).removesuffix("}") + "}",
                "values": f"{value}+0x3000"}
               for at, node in enumerate(nodes) for name, value in node.items()]
-    firing = {"expr": 'count by (alertname) (ALERTS{alertstate="firing"})', "eval_time": "8d" if case == "upgrade_pending" else "2h",
+    firing = {"expr": 'count by (alertname) (ALERTS{alertstate="firing"})', "eval_time": "2h",
               "exp_samples": [{"labels": f'{{alertname="{alert}"}}', "value": 1} for alert in alerts]}
     (RIG / "alerts.yml").write_text(yaml.safe_dump({
         "rule_files": [str(RULES)], "evaluation_interval": "4m",

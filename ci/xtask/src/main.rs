@@ -81,8 +81,8 @@ const HELP: &str = "usage: cargo xtask COMMAND
   loom                  test all interleavings of the mailbox
   injected              check that the tests find each injected bug
   upgrade [--from REV] [--program FILE] [--record]
-                        upgrade an older cluster node by node under load, then downgrade or finalize it. Default for REV: the
-                        first release. Without FILE it builds the older version. With --record the older version stores
+                        upgrade an older cluster node by node under load, and roll it back. Default for REV: the
+                        previous release. Without FILE it builds the older version. With --record the older version stores
                         data for the test that later versions open it
   package archive|deb|image|helm [--out DIR] [--binary FILE] [--fast]
                         make a package: an archive for every Linux, a package for Debian, a container image, a Helm

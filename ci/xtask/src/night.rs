@@ -161,9 +161,7 @@ fn real_platforms(steps: &mut Steps, _seed: u64) {
 }
 
 fn upgrades(steps: &mut Steps, _seed: u64) {
-    for release in upgrade::RELEASES {
-        upgrade::run(steps, &["--from".into(), release.into()]);
-    }
+    upgrade::run(steps, &[]);
 }
 
 #[cfg(test)]

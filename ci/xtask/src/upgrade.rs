@@ -1,19 +1,18 @@
-//! `cargo xtask upgrade`: upgrades a cluster from an older version to this version node by node, and then downgrades
-//! it. Another cluster is upgraded and finalized. With `--record` the older version stores data for `tools/weir/tests/stored` instead.
+//! `cargo xtask upgrade`: upgrades a cluster from the previous release node by node, rolls it back, and tries a wrong upgrade
+//! path. With `--record` that release stores data for `tools/weir/tests/stored` instead.
 
 use std::path::{Path, PathBuf};
 
 use crate::flags;
 use crate::steps::{Steps, cargo, program, root, target};
 
-/// The versions whose data and state every later one must open, oldest first.
-pub(crate) const RELEASES: [&str; 6] =
-    ["d10e579", "14351e95", "9bec2aef", "4af956ea", "fe57ae35", "0621be4d"];
+/// The release from which a cluster rolls forward.
+pub(crate) const PREVIOUS: &str = "0621be4d";
 
 /// Runs the test with the program of the older version, which it builds unless `--program` names one.
 pub(crate) fn run(steps: &mut Steps, arguments: &[String]) {
     let value = |flag| flags::value(arguments, flag);
-    let from = value("--from").unwrap_or(RELEASES[0]);
+    let from = value("--from").unwrap_or(PREVIOUS);
     let name: String = from.chars().filter(char::is_ascii_alphanumeric).collect();
     let Some(older) = value("--program")
         .and_then(|path| std::path::absolute(path).ok())
@@ -24,7 +23,7 @@ pub(crate) fn run(steps: &mut Steps, arguments: &[String]) {
     let (test, what) = if arguments.iter().any(|argument| argument == "--record") {
         ("stored::record::", format!("data of {from}"))
     } else {
-        ("upgrade::", format!("upgrade from {from}: rollback and finalization"))
+        ("upgrade::", format!("upgrade from {from}, and rollback"))
     };
     let mut command = cargo(&[
         "test",
@@ -38,13 +37,6 @@ pub(crate) fn run(steps: &mut Steps, arguments: &[String]) {
         "--test-threads=1",
     ]);
     command.env("WEIR_OLD", older);
-    // The first release has neither TLS between nodes nor protected buckets.
-    if from != RELEASES[0] {
-        command.envs([("WEIR_OLD_IS_SECURE", "1"), ("WEIR_OLD_HAS_STATUS", "1")]);
-    }
-    command.envs((!RELEASES[..3].contains(&from)).then_some(("WEIR_OLD_HAS_WRITE_BACK", "1")));
-    command.envs((!RELEASES[..4].contains(&from)).then_some(("WEIR_OLD_HAS_USAGE", "1")));
-    command.envs((!RELEASES[..5].contains(&from)).then_some(("WEIR_OLD_HAS_NEWEST_FORMAT", "1")));
     command.env("WEIR_ARCHIVE", root().join(format!("tools/weir/tests/stored/{name}.tar.gz")));
     steps.command(&what, command);
 }

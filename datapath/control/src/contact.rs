@@ -39,7 +39,7 @@ pub(crate) struct LeaseStatus {
 }
 
 impl LeaseStatus {
-    /// The body of a request for only these fields. A node of release 0.4.0 ignores it.
+    /// The body of a request for only these fields.
     pub(crate) const SELECTOR: &[u8] = b"lease";
 
     pub(crate) fn of(core: &ControlCore, view: &ClusterView) -> Self {
@@ -48,7 +48,7 @@ impl LeaseStatus {
 }
 
 /// The body of a status request with which an owner asks for a [promise](ClusterView::promise). The response is a
-/// boolean. A node of release 0.4.0 sends its status instead, and so promises nothing.
+/// boolean.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct PromiseRequest {
     owner: NodeId,
@@ -179,7 +179,6 @@ async fn status(core: &ControlCore, node: &Node) -> Option<LeaseStatus> {
     runtime::timeout(ANSWER_MAX, page::ask(core, node, What::NodeStatus, LeaseStatus::SELECTOR)).await.ok()?
 }
 
-/// `None` for a node of release 0.4.0, which does not say.
 fn has_lease(status: &LeaseStatus) -> Option<bool> {
     status.health.as_ref().map(|health| health.has_lease)
 }

@@ -26,8 +26,7 @@ const CONFIRM_MAX: Duration = Duration::from_secs(5);
 /// Added to a removal's wait: the last lease, the last votes, and 1 s of clock drift.
 const MARGIN: Duration = Duration::from_secs(7);
 
-/// The body of a status request that asks for a vote. The response is a boolean. A node of release 0.4.0 sends its status
-/// instead, and so gives no vote.
+/// The body of a status request that asks for a vote. The response is a boolean.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct RemovalQuery {
     target: NodeId,
@@ -58,8 +57,7 @@ pub(crate) async fn confirm_forever(core: Arc<ControlCore>) {
             FuturesUnordered::from_iter(committee.others.iter().map(|id| gets_vote(&core, &view, id, &body)));
         let mut votes = 0;
         loop {
-            // Only a finalized cluster remembers the committee that can grant more.
-            if stale < committee.allows(votes) && (view.is_finalized() || stale < WITH_MAJORITY) {
+            if stale < committee.allows(votes) {
                 view.note_membership(asked);
             }
             let Some(is_vote) = answers.next().await else { break };

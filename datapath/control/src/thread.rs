@@ -53,11 +53,10 @@ impl Control {
     pub fn identity(config: &ControlConfig) -> Result<Identity, ControlError> {
         let db = Db::open(&config.member.state_dir)?;
         let runtime = Builder::new_current_thread().enable_all().build();
-        runtime.map_err(|e| ControlError::Thread(e.to_string()))?.block_on(identity(
-            &db,
-            &config.member,
-            config.network(),
-        ))
+        runtime.map_err(|e| ControlError::Thread(e.to_string()))?.block_on(async {
+            peers::expect_upgrade_path(&db, config).await?;
+            identity(&db, &config.member, config.network()).await
+        })
     }
 
     /// Starts the control thread. Waits until the node has formed or joined its cluster, and a view is

@@ -29,7 +29,7 @@ pub(crate) async fn send_forever(core: Arc<Core>) {
         let mut delivered = Delivered::new();
         for _ in 0..REFRESH_ROUNDS {
             runtime::sleep(Duration::from_secs(USAGE_SAVE_SECONDS)).await;
-            if let Some(view) = core.view().ok().filter(|view| view.is_finalized()) {
+            if let Ok(view) = core.view() {
                 send(&core, &view, records, &mut delivered).await;
             }
         }

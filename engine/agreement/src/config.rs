@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use weir_cluster::{ClusterConfig, ClusterUuid, Format, Me, NetInfo, NodeId, Roles};
+use weir_cluster::{ClusterConfig, ClusterUuid, Me, NetInfo, NodeId, Roles};
 
 use crate::Intent;
 
@@ -34,8 +34,6 @@ pub struct MemberConfig {
     pub is_ephemeral: bool,
     /// Configuration for a new cluster. An existing cluster keeps its own.
     pub cluster: ClusterConfig,
-    /// Format of a new cluster. Only tests choose an older one.
-    pub format: Format,
     /// Log entries between two snapshots; [`SNAPSHOT_ENTRIES`] by default.
     pub snapshot_entries: u64,
 }
@@ -55,7 +53,6 @@ impl MemberConfig {
             domain: String::new(),
             is_ephemeral: false,
             cluster: ClusterConfig::default(),
-            format: Format::NEWEST,
             snapshot_entries: SNAPSHOT_ENTRIES,
         }
     }

@@ -10,7 +10,6 @@
 
 mod config;
 mod error;
-mod format;
 mod members;
 mod peers;
 mod raft;
@@ -25,6 +24,7 @@ pub use raft::command::{Applied, Command, PartEnd, Refused};
 pub use raft::db::Db;
 pub use raft::history::begin_term;
 pub use raft::machine::{Published, UsersFollower};
+pub use raft::migrate::unfinalized_members;
 pub use raft::node::{Progress, RaftNode, identity};
 pub use raft::recovery::{
     AllowedGaps, DiskFacts, FoundBucket, OwnKeys, PROCEDURE, RecoveryError, Restored, SAVED_BYTES_MAX, Saved,

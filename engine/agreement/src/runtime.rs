@@ -208,8 +208,6 @@ pub enum Bug {
     ReturnAfterRemoval,
     /// A process that has marked a bucket gives its removal up at the first failure.
     MarkAbandoned,
-    /// A process writes the old format until it has applied the finalization.
-    FormatOfView,
     /// A sync of replicas ignores that another target lacks an object.
     ReplicaPassedOver,
     /// A target that lost its objects stays the owner of a name if the name's other targets were lost before it.

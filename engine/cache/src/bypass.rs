@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use weir_cluster::failover::{self, Bypass, BypassChange};
-use weir_cluster::{ClusterView, Format, NodeId};
+use weir_cluster::{ClusterView, NodeId};
 use weir_types::limits::ORIGIN_DOUBT_SECONDS;
 use weir_types::{Bucket, Error};
 
@@ -46,10 +46,9 @@ impl Drop for Turn<'_> {
     }
 }
 
-/// Whether writes of a key may bypass its owner. Earlier releases would go on serving their copies, and the owner of a
-/// write-back key has pending changes that must reach the origin first.
+/// Whether writes of a key may bypass its owner. The owner of a write-back key has pending changes that must reach the origin first.
 pub fn is_allowed(view: &ClusterView, bucket: &Bucket, key: &str) -> bool {
-    view.format >= Format::BYPASSES && bucket.is_remote() && view.write_back.of(bucket, key).is_none()
+    bucket.is_remote() && view.write_back.of(bucket, key).is_none()
 }
 
 /// Whether the owner of a key is known to be down, and a stand-in may write in its place.

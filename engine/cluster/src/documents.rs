@@ -341,10 +341,6 @@ impl Policies for ClusterView {
         self.bmd.aliases(&bucket.name).iter().filter(is_same).map(|alias| alias.name.as_str()).collect()
     }
 
-    fn has_older_nodes(&self) -> bool {
-        !self.is_finalized()
-    }
-
     fn user_created_ns(&self, name: &str) -> Option<u64> {
         self.users.user(name).ok().map(|user| user.created_ns)
     }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A cluster's format. Every member supports it, and only `weir cluster finalize` raises it.
+/// A cluster's format. Every member supports it, and only a finalization raises it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Format(pub u32);
 
@@ -13,18 +13,8 @@ impl Format {
     pub const POSITIONAL: Self = Self(1);
     /// Release 0.5.0: fields are identified by their names ([`weir_types::tagged`]).
     pub const TAGGED: Self = Self(2);
-    /// Release 0.6.0: the state has [`Bypasses`](crate::failover::Bypasses), so write-through can fail over.
-    pub const BYPASSES: Self = Self(3);
-    /// Release 0.6.0: cached copies have small checksum blocks, which earlier releases would get wrong in a copy that shares
-    /// their extents. And targets hand over the fragments of blocks.
-    pub const SMALL_RANGES: Self = Self(3);
-    /// The newest format that this release supports.
-    pub const NEWEST: Self = Self::BYPASSES;
-
-    /// Whether this format uses the tagged encoding.
-    pub fn is_tagged(self) -> bool {
-        self >= Self::TAGGED
-    }
+    /// The format of every cluster that serves, since release 0.6.0.
+    pub const NEWEST: Self = Self(3);
 }
 
 /// The format of a state or node that names none.

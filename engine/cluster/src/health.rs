@@ -30,7 +30,7 @@ impl Fault {
     /// All faults, the most severe first.
     pub const ALL: [Self; 4] = [Self::Lagging, Self::Unreachable, Self::DiskStalled, Self::DiskFull];
 
-    /// The flag that records the fault in the cluster map. Earlier releases keep it and ignore it.
+    /// The flag that records the fault in the cluster map.
     pub const fn flag(self) -> NodeFlags {
         NodeFlags(match self {
             Self::Lagging => 1 << 35,

@@ -346,7 +346,7 @@ pub enum Selection {
     Template(String),
     /// All objects with this prefix.
     Prefix(String),
-    /// Objects and folders. Only for a job that deletes, evicts or prefetches, in a finalized cluster.
+    /// Objects and folders. Only for a job that deletes, evicts or prefetches.
     Entries(Entries),
 }
 

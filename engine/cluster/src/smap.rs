@@ -82,7 +82,7 @@ impl NodeFlags {
     /// answered with 503. This flag is Weir's own, and AIS clients do not see it.
     pub const AWAY: Self = Self(1 << 32);
     /// Together with [`Self::AWAY`]: the target announced its stop a moment ago, and is expected back. Requests that
-    /// need it wait. This flag is Weir's own too. Earlier releases keep it and ignore it.
+    /// need it wait. This flag is Weir's own too.
     pub const RESTARTING: Self = Self(1 << 33);
     /// The gateway is a cache node: it has disks for extra copies, and never votes. This flag is Weir's own too.
     pub const CACHE: Self = Self(1 << 34);

@@ -143,7 +143,7 @@ pub enum UsersChange {
         /// Current time, in seconds since 1970.
         now: u64,
     },
-    /// Blocks or unblocks a user or a person. Only for a finalized cluster.
+    /// Blocks or unblocks a user or a person.
     SetBlocked {
         /// The name.
         name: String,

@@ -80,12 +80,6 @@ impl ClusterView {
         }
     }
 
-    /// Whether the cluster uses the tagged format, so that every node runs at least release 0.5.0. Until then,
-    /// [added](weir_types::tagged::added) fields are dropped, and no node may send a new variant.
-    pub fn is_finalized(&self) -> bool {
-        self.format.is_tagged()
-    }
-
     /// Whether the key is at or below the source or the destination of a running directory rename.
     pub fn is_renaming(&self, bucket: &Bucket, key: &str) -> bool {
         self.jobs.prefix_renames().any(|(_, rename)| rename.covers(bucket, key))

@@ -245,18 +245,19 @@ impl WriteBacks {
         })
     }
 
-    /// Applies the change with this log index. If it fails, nothing has changed.
+    /// Applies the change with this log index. If it fails, nothing has changed. `is_tagged` is false only in the replay of
+    /// a log of release 0.4.0.
     pub fn apply(
         &mut self,
         change: &WriteBackChange,
         index: u64,
-        is_finalized: bool,
+        is_tagged: bool,
     ) -> Result<(), ClusterError> {
         let WriteBackChange { bucket, prefix, edit } = change;
         let mut rule = match (self.at(bucket, prefix), edit) {
             (Some(rule), _) => rule.clone(),
             (None, WriteBackEdit::Set { .. })
-                if is_finalized && self.rules(bucket).iter().any(WriteBack::may_have_lost) =>
+                if is_tagged && self.rules(bucket).iter().any(WriteBack::may_have_lost) =>
             {
                 return conflict(format!(
                     "{bucket} may have lost pending changes: see `weir flush {bucket}` first"
@@ -265,7 +266,7 @@ impl WriteBacks {
             (None, WriteBackEdit::Set { .. }) => self.new_rule(bucket, prefix)?,
             (None, _) => return conflict(format!("{bucket}/{prefix} has no write-back of its own")),
         };
-        let dropped_at = if is_finalized { index } else { 0 };
+        let dropped_at = if is_tagged { index } else { 0 };
         match edit {
             WriteBackEdit::Set { bytes_max, changes_max, replicas } => {
                 expect_limits(*bytes_max, *changes_max, *replicas)?;

@@ -47,7 +47,7 @@ impl Reports {
     /// Records the report of one process, and returns the totals of all processes.
     pub(crate) fn hear(&self, view: &ClusterView, report: BudgetsReport) -> BudgetsTotal {
         let BudgetsReport { from, used, asked } = report;
-        if view.is_finalized() && view.smap.node(from.as_str()).is_some_and(Node::is_cache) {
+        if view.smap.node(from.as_str()).is_some_and(Node::is_cache) {
             let mut heard = self.0.lock();
             heard.asked_at_caches.insert(from, (runtime::now(), asked));
             return heard.total.clone();
@@ -56,7 +56,7 @@ impl Reports {
         let (mut heard, now) = (self.0.lock(), runtime::now());
         let is_here = |id: &NodeId| view.smap.node(id.as_str()).is_some_and(Node::is_here);
         heard.asked_at.insert(from.clone(), (now, asked));
-        let is_member = |node: &Node| node.is_here() && !(node.is_cache() && view.is_finalized());
+        let is_member = |node: &Node| node.is_here() && !node.is_cache();
         heard.asked_at.retain(|id, _| view.smap.node(id.as_str()).is_some_and(is_member));
         let mut total = BudgetsTotal { heard: heard.asked_at.len(), ..BudgetsTotal::default() };
         for (id, used) in &heard.used_at {

@@ -195,12 +195,10 @@ async fn ping(raft: &RaftNode, target: &Node) -> Sent {
 
 async fn through_leader(raft: &RaftNode, target: &Node, call: &PeerCall, within: Duration) -> Sent {
     let view = raft.view().map_err(unsent)?;
-    let can_help = |leader: &&Node| {
-        view.is_finalized() && !view.me.is(leader) && leader.intra_control != target.intra_control
-    };
+    let can_help = |leader: &&Node| !view.me.is(leader) && leader.intra_control != target.intra_control;
     let leader =
         view.smap.primary_node().filter(can_help).ok_or_else(|| unsent("no leader can forward it"))?;
-    let call = PeerCall::Forward { to: target.id.clone(), call: call.encode(raft.format()).map_err(unsent)? };
+    let call = PeerCall::Forward { to: target.id.clone(), call: call.encode().map_err(unsent)? };
     direct(raft, leader, &call, within).await
 }
 

@@ -28,14 +28,13 @@ pub(crate) struct Marks(Mutex<BTreeSet<u64>>);
 /// Keeps a mark from being cleared until it is dropped.
 pub(crate) struct HeldMark<'m> {
     marks: &'m Marks,
-    /// `None` until the cluster is finalized.
     pub(crate) mark: Option<RemovalMark>,
 }
 
 impl Marks {
     /// Creates the mark for a new request.
     pub(crate) fn hold(&self, view: &ClusterView) -> HeldMark<'_> {
-        let node = view.me.id().filter(|_| view.is_finalized()).cloned();
+        let node = view.me.id().cloned();
         let mark = node.map(|node| RemovalMark { id: u64::from_le_bytes(runtime::random()), node });
         self.0.lock().extend(mark.iter().map(|mark| mark.id));
         HeldMark { marks: self, mark }

@@ -66,10 +66,9 @@ impl SyncedUploads {
     }
 }
 
-/// Whether a new upload of the name gets replicas. Nodes of release 0.4.0 would store a part as the object itself.
+/// Whether a new upload of the name gets replicas.
 pub fn wants_replicas(view: &ClusterView, Named { bucket, name, digest }: Named<'_>) -> bool {
-    view.is_finalized()
-        && view.witnessed(bucket, name.as_str(), digest).is_some()
+    view.witnessed(bucket, name.as_str(), digest).is_some()
         && view.bmd.get(bucket).is_some_and(|info| info.props.replicas_after().is_none())
 }
 

@@ -220,7 +220,7 @@ pub const LOG_PAGE_BYTES: usize = 512 << 10;
 pub const NODES_MAX: usize = 2048;
 /// Cache nodes of one cluster. Replaced hosts count for another minute.
 pub const CACHE_NODES_MAX: usize = 16_384;
-/// All nodes of a cluster that is not finalized. Earlier releases have this limit, and must reach the same state.
+/// All nodes of a cluster of release 0.4.0. The replay of its log must refuse the same ones.
 pub const UNFINALIZED_NODES_MAX: usize = 1024;
 /// Cache nodes that follow one gateway. Each sends its control thread a request per keepalive interval.
 pub const CACHE_NODES_PER_GATEWAY_MAX: usize = 1024;

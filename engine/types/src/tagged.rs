@@ -2,8 +2,8 @@
 //!
 //! | encoding | bytes | written | a field marked [`added`] | an unknown field |
 //! |---|---|---|---|---|
-//! | positional | postcard | until the cluster is finalized | is omitted, and read as its default | cannot be skipped |
-//! | tagged | `FF 00`, then MessagePack with field and variant names | afterwards | is carried | is ignored |
+//! | positional | postcard | for the responses about listings; by releases up to 0.4.0 for everything | is omitted, and read as its default | cannot be skipped |
+//! | tagged | `FF 00`, then MessagePack with field and variant names | for everything else | is carried | is ignored |
 //!
 //! Renaming a field or variant changes the tagged format. MessagePack cannot tell `Some(None)` or `Some(())` from
 //! `None`, so use an enum for those. docs/decisions/0096-tagged-format.md has all rules.
@@ -46,9 +46,9 @@ pub fn decode<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, Error> {
     T::deserialize(&mut from).map_err(|error| Error::Tagged(error.to_string()))
 }
 
-/// Encodes a value in the tagged encoding if `is_finalized`, and otherwise in the positional one.
-pub fn encode_if<T: Serialize + ?Sized>(is_finalized: bool, value: &T) -> Result<Vec<u8>, Error> {
-    if is_finalized { encode(value) } else { Ok(postcard::to_stdvec(value)?) }
+/// Encodes a value without names.
+pub fn encode_positional<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, Error> {
+    Ok(postcard::to_stdvec(value)?)
 }
 
 /// Decodes either encoding. `T` must not begin with a raw byte or a float, which could look like the prefix.
@@ -126,10 +126,10 @@ mod tests {
 
     #[test]
     fn the_positional_encoding_omits_an_added_field() {
-        let bytes = encode_if(false, &new(Some(7))).unwrap();
-        assert_eq!(bytes, encode_if(false, &OLD).unwrap());
+        let bytes = encode_positional(&new(Some(7))).unwrap();
+        assert_eq!(bytes, encode_positional(&OLD).unwrap());
         assert_eq!(decode_either::<New>(&bytes).unwrap(), new(None));
-        assert!((0..70_000u32).all(|first| !is_tagged(&encode_if(false, &(first, 0u8)).unwrap())));
+        assert!((0..70_000u32).all(|first| !is_tagged(&encode_positional(&(first, 0u8)).unwrap())));
     }
 
     #[test]

@@ -212,7 +212,7 @@ pub enum Errand {
     Own,
     /// Bring its replicas in sync. The target with this ID has one that may be out of date or unwanted.
     Sync(NodeId),
-    /// Migrate the cached object of the target with this ID. Only a finalized cluster sends this.
+    /// Migrate the cached object of the target with this ID.
     Migrate(NodeId),
 }
 
@@ -239,7 +239,7 @@ pub enum ListingCall {
     /// Events say that these objects have changed at their origin.
     Changed { bucket: Bucket, names: Vec<ObjectName> },
     /// Like `Listed`, for this user. The answer is `true` if the target has no cached object in the page's span, and knows
-    /// no newer owners. Only a finalized cluster sends this.
+    /// no newer owners.
     ListedIsVacant { news: PageNews, owners: KnownOwners, caller: Option<u64> },
     /// The time on the clock of its cache. This call and the next need cluster format 3.
     Clock,
@@ -310,7 +310,7 @@ pub enum PendingQuestion {
     Dropped(weir_cluster::DiscardScope),
     /// The deletions with a greater stamp than this one, except those that the discard would drop.
     Deletions(u64, Option<weir_cluster::DiscardScope>),
-    /// To the coordinator of a finalized cluster: a round for this owner, and the owners that have changes up to this stamp.
+    /// To the coordinator: a round for this owner, and the owners that have changes up to this stamp.
     Round(NodeId, Option<u64>),
 }
 

@@ -53,9 +53,6 @@ pub struct ClusterRow {
     pub buckets: usize,
     /// Whether a majority of the gateways confirms a leader, so that this node can accept changes.
     pub has_leader: bool,
-    /// Whether an upgrade awaits `weir cluster finalize`.
-    #[serde(default)]
-    pub needs_finalize: bool,
     /// The share of the disks that a rebuild may fill, in percent. `None` without protected buckets.
     pub rebuild_percent_max: Option<i64>,
 }
@@ -340,7 +337,6 @@ word_enums! {
         JobFailed = "job_failed",
         JobStuck = "job_stuck",
         Configuration = "configuration",
-        UpgradePending = "upgrade_pending",
         TotalsIncomplete = "totals_incomplete",
         Panic = "panic",
     }

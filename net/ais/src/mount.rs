@@ -197,7 +197,7 @@ impl MountMap {
             version: view.smap.version,
             caches_metadata: view.cache.metadata_ttl(&bucket).is_some(),
             bucket: Some(bucket),
-            protocol: if view.is_finalized() { PROTOCOL } else { 0 },
+            protocol: PROTOCOL,
             ..Self::default()
         };
         if is_forwarded

@@ -164,10 +164,6 @@ impl TokenIssuers {
         })
     }
 
-    pub(crate) fn providers(&self) -> &[Provider] {
-        &self.shared.providers
-    }
-
     fn provider(&self, issuer: &str) -> Option<&Provider> {
         self.shared.providers.iter().find(|provider| provider.issuer == issuer)
     }

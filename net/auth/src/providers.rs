@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value};
 use weir_types::limits::PERSON_NAME_BYTES_MAX;
-use weir_types::policy::Statement;
 
 use crate::gate::trust::Entry;
 use crate::membership::{Membership, Omitted};
@@ -105,17 +104,6 @@ impl Provider {
         })?;
         membership.omitted = omitted;
         Ok(membership)
-    }
-
-    /// Whether a statement restricts a name that a token can have besides its first user.
-    pub(crate) fn has_later_match(&self, statement: &Statement) -> bool {
-        self.users.iter().enumerate().any(|(at, mapping)| match mapping.user.as_str() {
-            // A name that is no user is passed over, so the order does not matter.
-            ANY => {
-                statement.may_restrict(&|_| true) && self.users.iter().any(|other| other.may_hide(mapping))
-            }
-            user => statement.restricts(user) && self.users[..at].iter().any(|other| other.may_hide(mapping)),
-        })
     }
 
     fn matches(
@@ -268,30 +256,6 @@ mod tests {
         ] {
             let found = provider.identify(claims.as_object().unwrap(), None, &directory()).unwrap();
             assert_eq!(found.map(|(name, _)| name).as_deref(), expected, "{claims}");
-        }
-    }
-
-    #[test]
-    fn only_overlapping_mappings_hide_a_denial_from_older_nodes() {
-        let denial = Statement {
-            allows: false,
-            principals: Chosen { named: vec![Who::Named("team".into())], is_inverted: false },
-            actions: Actions::default(),
-            resources: Chosen { named: Vec::new(), is_inverted: true },
-            conditions: Vec::new(),
-        };
-        for (mappings, is_hidden) in [
-            (&[("groups", "a", "ann"), ("groups", "b", "team")][..], true),
-            (&[("groups", "b", "team"), ("groups", "a", "ann")], false),
-            (&[("groups", "*", "*")], true),
-            (&[("email", "*@example.org", "*")], false),
-            (&[("sub", "ml:*", "ann"), ("sub", "ml:a", "team")], true),
-            (&[("sub", "ml:*", "ann"), ("sub", "ops:*", "team")], false),
-            (&[("sub", "ml:a", "ann"), ("sub", "ml:ab", "team")], false),
-        ] {
-            let users =
-                mappings.iter().map(|(claim, is, user)| json!({ "claim": claim, "is": is, "user": user }));
-            assert_eq!(provider(None, users.collect()).has_later_match(&denial), is_hidden, "{mappings:?}");
         }
     }
 }

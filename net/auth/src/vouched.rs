@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use weir_http::Head;
 use weir_types::{Access, Bucket, Rule, Scope};
@@ -78,8 +77,7 @@ struct Wire {
     buckets: Vec<(Bucket, Access)>,
 }
 
-/// The second part of an encoded grant, after the [`Wire`]. Nodes of earlier versions do not read it, and so see fewer
-/// rights.
+/// The second part of an encoded grant, after the [`Wire`].
 #[derive(Serialize, Deserialize, Default)]
 struct More {
     /// Rules of the user and of the key, if the fields of [`Wire`] cannot express them.
@@ -89,7 +87,7 @@ struct More {
     token: Option<TokenDigest>,
 }
 
-/// The third part of an encoded grant, after [`More`]. Nodes of earlier versions neither send nor read it.
+/// The third part of an encoded grant, after [`More`].
 #[derive(Serialize, Deserialize, Default)]
 struct Source {
     /// Whether the rights are those of a user of the cluster, and not listed in the token.
@@ -102,9 +100,8 @@ enum WirePrincipal {
     AccessKey(String),
     Subject(String),
     Public,
-    /// A node of an earlier version cannot read this, so it cannot overlook the session's policy.
     InSession(Box<WirePrincipal>, Box<Session>),
-    /// The same, if a node must not overlook the session's membership either.
+    /// The same for a person, who has the united permissions of its users.
     WithMembership(Box<WirePrincipal>, Box<Session>),
 }
 
@@ -310,7 +307,7 @@ fn encode(grant: &Grant, facts: Option<&Facts>) -> String {
         Principal::User { name, key } => (WirePrincipal::Subject(name.to_string()), Some(key.to_string())),
     };
     let principal = match grant.session() {
-        Some(session) if grant.needs_membership() => {
+        Some(session) if grant.is_person() => {
             WirePrincipal::WithMembership(Box::new(principal), Box::new(Session::clone(session)))
         }
         Some(session) => WirePrincipal::InSession(Box::new(principal), Box::new(Session::clone(session))),
@@ -361,10 +358,12 @@ fn entries(rights: &Rights, ruled: &Ruled) -> Option<Vec<(Bucket, Access)>> {
 
 fn decode(text: &str, body: BodyRule) -> Result<(Grant, Source, Option<Facts>), Denied> {
     let bytes = BASE64.decode(text).map_err(|_| Denied::Peer)?;
-    let (wire, rest): (Wire, _) = postcard::take_from_bytes(&bytes).map_err(|_| Denied::Peer)?;
-    let (more, rest) = optional_part::<More>(rest)?;
-    let (source, rest) = optional_part::<Source>(rest)?;
-    let (facts, rest) = optional_part::<Option<Facts>>(rest)?;
+    let ((wire, more, source), rest): ((Wire, More, Source), _) =
+        postcard::take_from_bytes(&bytes).map_err(|_| Denied::Peer)?;
+    let (facts, rest) = match rest {
+        [] => (None, rest),
+        _ => postcard::take_from_bytes(rest).map_err(|_| Denied::Peer)?,
+    };
     let (principal, session) = match wire.principal {
         WirePrincipal::InSession(principal, mut session)
         | WirePrincipal::WithMembership(principal, mut session) => {
@@ -386,14 +385,6 @@ fn decode(text: &str, body: BodyRule) -> Result<(Grant, Source, Option<Facts>), 
         None => Rights::of_entries(wire.cluster, wire.buckets),
     };
     Ok((Grant::new(principal, rights, body).with_token(more.token).in_session(session), source, facts))
-}
-
-/// Reads a part that earlier versions do not send, and returns the bytes after it.
-fn optional_part<T: DeserializeOwned + Default>(bytes: &[u8]) -> Result<(T, &[u8]), Denied> {
-    match bytes {
-        [] => Ok((T::default(), bytes)),
-        _ => postcard::take_from_bytes(bytes).map_err(|_| Denied::Peer),
-    }
 }
 
 #[cfg(test)]
@@ -465,18 +456,6 @@ mod tests {
         let voucher = vouching("0123456789abcdef", ["p1p1p1p1"]).voucher(&grant, &passed(&target));
         let line = "DELETE  HTTP/1.1\r\n".len() + target.len() + marks + voucher.len();
         assert!(line <= limits::REQUEST_LINE_BYTES_MAX, "{line}");
-    }
-
-    /// Nodes of earlier versions send and read only the [`Wire`] part of an encoded grant, without [`More`].
-    #[test]
-    fn earlier_versions_understand_each_other() {
-        let bytes = BASE64.decode(encode(&grant(), None)).unwrap();
-        let (wire, rest): (Wire, _) = postcard::take_from_bytes(&bytes).unwrap();
-        assert!(!rest.is_empty());
-        assert_eq!((wire.cluster, wire.buckets.len()), (Access::GET, 1));
-        let old = BASE64.encode(postcard::to_stdvec(&wire).unwrap());
-        assert_eq!(decode(&old, BodyRule::Plain).unwrap().0.rights(), grant().rights());
-        assert!(postcard::from_bytes::<More>(rest).is_ok());
     }
 
     fn passed(target: &str) -> RelayedRequest<'_> {

@@ -1,8 +1,8 @@
-//! A rolling upgrade: the test upgrades the nodes of an older version one by one while clients read and write. Then it
+//! A rolling upgrade: the test upgrades the nodes of the previous release one by one while clients read and write. Then it
 //! downgrades them. Everything that the older version stored stays readable. `cargo xtask upgrade` builds the older
 //! program.
 
-mod finalize;
+mod pending;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -35,11 +35,6 @@ impl Drop for Stop<'_> {
     }
 }
 
-/// Whether the older version has TLS between nodes and protected buckets. The test then uses both.
-fn is_secure() -> bool {
-    std::env::var_os("WEIR_OLD_IS_SECURE").is_some()
-}
-
 /// Repeats a request, as clients do, while nodes restart.
 fn steadily(port: u16, line: &str, fields: &[&str], body: &[u8]) -> Answer {
     repeat(During::Kill, line, || ask(port, line, fields, body))
@@ -65,8 +60,7 @@ fn load(ports: &[u16], stored: &Mutex<BTreeMap<String, u64>>, next: &AtomicU64, 
             "{name} of {port}: {}",
             read.status
         );
-        if is_secure() && seed.is_multiple_of(16) {
-            // A newer owner sends an object of this size early, which an older target refuses.
+        if seed.is_multiple_of(16) {
             let (name, bytes) = (format!("/protected/{seed}"), content(seed, 3 << 20));
             assert_eq!(steadily(port, &format!("PUT {name}"), &[], &bytes).status, 200, "{name}");
             assert!(steadily(port, &format!("GET {name}"), &[], b"").body == bytes, "{name}");
@@ -102,9 +96,7 @@ fn replace_all(cluster: &mut Cluster, program: &Path) {
 fn a_cluster_is_upgraded_and_goes_back_under_load() {
     let old = PathBuf::from(std::env::var_os("WEIR_OLD").expect("WEIR_OLD: the path of an older program"));
     let dir = tempfile::tempdir().unwrap();
-    if is_secure() {
-        std::fs::write(dir.path().join("weir.toml"), "intra_tls = \"required\"\n").unwrap();
-    }
+    std::fs::write(dir.path().join("weir.toml"), "intra_tls = \"required\"\n").unwrap();
     let mut cluster = Cluster::prepare(dir.path(), 3, 3, false, &["mp2"]);
     cluster.nodes.iter_mut().for_each(|node| node.program.clone_from(&old));
     cluster.nodes.iter_mut().for_each(nodes::Node::start);
@@ -115,7 +107,7 @@ fn a_cluster_is_upgraded_and_goes_back_under_load() {
         ("hasty", r#"{"durability":"relaxed"}"#),
         ("protected", r#"{"ec":{"enabled":true,"objsize_limit":-1,"parity_slices":1}}"#),
     ];
-    for (bucket, props) in kinds.into_iter().filter(|(bucket, _)| *bucket != "protected" || is_secure()) {
+    for (bucket, props) in kinds {
         cluster.create(0, bucket);
         let action = format!(r#"{{"action":"set-bprops","value":{props}}}"#);
         let set = cluster.of(0, &format!("PATCH /v1/buckets/{bucket}?provider=ais"), &[], action.as_bytes());

@@ -71,7 +71,6 @@ async fn ask_one<T: DeserializeOwned + Send + 'static>(
     if within.is_zero() {
         return Err("other nodes took too long".into());
     }
-    // Release 0.4.0 decodes this call and refuses its body, so the cluster need not be finalized.
     let call = PeerCall::About { node: node.id.clone(), what: What::Cache, body: weir_ais::json(&question) };
     let Ok(Ok(PeerAnswer::Told { status, body, .. })) =
         runtime::timeout(within, core.ask_api(node, call, within)).await
@@ -84,7 +83,6 @@ async fn ask_one<T: DeserializeOwned + Send + 'static>(
 fn parse<T: DeserializeOwned>(status: u16, body: &[u8]) -> Result<T, String> {
     match status {
         200 => serde_json::from_slice(body).map_err(|error| format!("its response is invalid: {error}")),
-        400 => Err("it runs an earlier release".into()),
         _ => {
             let error: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
             Err(error["message"].as_str().map_or_else(|| format!("it returned {status}"), str::to_owned))

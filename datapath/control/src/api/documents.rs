@@ -2,10 +2,10 @@
 //! serve clients has applied it.
 
 use weir_agreement::Command;
-use weir_auth::{Gate, Grant};
+use weir_auth::Grant;
 use weir_cluster::{ClusterView, DocumentsChange};
 use weir_s3::{S3Code, S3Error, Setting, bucket_documents, render};
-use weir_types::policy::{Policy, Statement};
+use weir_types::policy::Policy;
 use weir_types::{Access, Bucket, BucketName, Document, DocumentKind, DocumentUse, ExpiryRule, Provider};
 use weir_work::RemoteOrigin;
 
@@ -60,7 +60,7 @@ impl Use<'_> {
             DocumentUse::Put => {
                 let document = bucket_documents::parse(kind, &asked.body, named.as_str())?;
                 match &document {
-                    Document::Policy(policy) => expect_enforced(&view, &core.config.gate, bucket, policy)?,
+                    Document::Policy(policy) => expect_enforced(&view, bucket, policy)?,
                     Document::Lifecycle { rules, .. } => expect_no_denial(&asked.grant, bucket, rules)?,
                     Document::PublicAccessBlock(_) | Document::Cors(_) | Document::Tags(_) => {}
                 }
@@ -77,7 +77,7 @@ impl Use<'_> {
                 DocumentsChange::Set { bucket: bucket.clone(), bid, document }
             }
         };
-        // Set-up scripts remove what is not there. That writes no entry that earlier releases could not read.
+        // Set-up scripts remove what is not there. That needs no log entry.
         if of == DocumentUse::Put || view.documents.get(bucket, kind).is_some() {
             core.raft.propose(Command::Documents(Box::new(change))).await.map_err(S3Error::of)?;
         }
@@ -124,9 +124,7 @@ fn expect_no_denial(grant: &Grant, bucket: &Bucket, rules: &[ExpiryRule]) -> Res
 }
 
 /// Refuses a policy that must not or cannot take effect in this bucket.
-fn expect_enforced(view: &ClusterView, gate: &Gate, bucket: &Bucket, policy: &Policy) -> Result<(), S3Error> {
-    let present = view.documents.policy(bucket).map_or(&[][..], |policy| &policy.statements);
-    let is_too_new = |statement: &Statement| gate.needs_membership(statement) && !present.contains(statement);
+fn expect_enforced(view: &ClusterView, bucket: &Bucket, policy: &Policy) -> Result<(), S3Error> {
     let (code, text) = match policy.is_public() {
         true if view.documents.block(bucket).block_public_policy => (
             S3Code::AccessDenied,
@@ -140,50 +138,7 @@ fn expect_enforced(view: &ClusterView, gate: &Gate, bucket: &Bucket, policy: &Po
             S3Code::MalformedPolicy,
             "the policy is refused: s3:ExistingObjectTag needs tags, which only the origin has",
         ),
-        _ if !view.is_finalized() && policy.statements.iter().any(is_too_new) => (
-            S3Code::MalformedPolicy,
-            "the policy is refused: nodes of release 0.4.0 would not apply it to all members of an OIDC group. Finish the upgrade, and run `weir cluster finalize`",
-        ),
         _ => return Ok(()),
     };
     Err(S3Error::new(code, text))
-}
-
-#[cfg(test)]
-mod tests {
-    use weir_auth::{Credentials, Mapping, Secret, TokenIssuers};
-    use weir_cluster::Format;
-
-    use super::*;
-    use crate::api::tests::Node;
-
-    #[test]
-    fn a_new_denial_of_a_group_needs_a_finalized_cluster() {
-        let users =
-            vec![Mapping { claim: "groups".into(), is: "*".into(), and: [].into(), user: "*".into() }];
-        let issuers = TokenIssuers::new(
-            Vec::new(),
-            Vec::new(),
-            None,
-            vec![weir_auth::Provider { users, ..Default::default() }],
-        );
-        let plain =
-            Gate::new(Credentials { token_key: Some(Secret::new([1; 32])), ..Default::default() }).unwrap();
-        let (with_groups, node) = (plain.clone().with_issuers(issuers.unwrap()), Node::start());
-        let text = r#"{"Statement": {"Effect": "Deny", "Principal": {"AWS": "temps"}, "Action": "s3:GetObject", "Resource": "arn:aws:s3:::data/*"}}"#;
-        let Ok(Document::Policy(policy)) =
-            bucket_documents::parse(DocumentKind::Policy, text.as_bytes(), "data")
-        else {
-            panic!("{text}")
-        };
-        let accepts = |gate: &Gate, format| {
-            let view = ClusterView { format, ..ClusterView::clone(&node.handle.view()) };
-            expect_enforced(&view, gate, &weir_jobs::memory::ais("data"), &policy).is_ok()
-        };
-        assert!(accepts(&with_groups, Format::NEWEST) && accepts(&plain, Format::POSITIONAL));
-        assert!(!accepts(&with_groups, Format::POSITIONAL));
-        node.ok("PUT /data", "");
-        assert_eq!(node.get("PUT /data?policy", text).0, 204);
-        assert!(accepts(&with_groups, Format::POSITIONAL));
-    }
 }

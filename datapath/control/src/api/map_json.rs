@@ -3,19 +3,18 @@
 use serde_json::{Value, json};
 use weir_agreement::Absences;
 use weir_ais::{SmapJson, rfc3339};
-use weir_cluster::{Format, Node, Smap};
+use weir_cluster::{Node, Smap};
 
 /// The map's JSON shows times in whole seconds.
 const SECOND_NS: u64 = 1_000_000_000;
 
 /// The map in the form that AIS clients read, with Weir's additions and with sorted keys.
-pub(crate) fn map_json(absences: &Absences, smap: &Smap, format: Format) -> Value {
+pub(crate) fn map_json(absences: &Absences, smap: &Smap) -> Value {
     let mut map = SmapJson::from(smap);
     for (id, shown) in map.pmap.iter_mut().chain(&mut map.tmap) {
         shown.silent_since = smap.node(id).and_then(|node| silent_since(absences, node));
     }
     map.nodes_with_keys = smap.keys.keys().map(ToString::to_string).collect();
-    map.needs_finalize = format < Format::NEWEST;
     json!(map)
 }
 
@@ -41,7 +40,7 @@ mod tests {
         let absences = Absences::default();
         let silent = |smap: &Smap, now_ns: u64| {
             absences.note(smap, now_ns);
-            let map = map_json(&absences, smap, Format::NEWEST);
+            let map = map_json(&absences, smap);
             assert_eq!(map["tmap"]["target01"]["daemon_id"], "target01");
             assert!(map["pmap"]["gateway0"].get("silent_since").is_none());
             ["target01", "target02"].map(|id| map["tmap"][id].get("silent_since").cloned())

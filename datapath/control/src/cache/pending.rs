@@ -52,7 +52,7 @@ pub(crate) fn shown(
         stamp: sums.greatest,
         stuck: loss
             .clone()
-            .or_else(|| sums.stuck.as_ref().map(|stuck| in_words(view, (bucket, rule), stuck, grant))),
+            .or_else(|| sums.stuck.as_ref().map(|stuck| in_words((bucket, rule), stuck, grant))),
         cluster_bytes: cluster.map(|(all, _)| all.bytes),
         cluster_max_bytes: cluster.map(|(_, most)| most),
     };
@@ -76,12 +76,7 @@ pub(crate) fn oldest_seconds(sums: &Sums) -> u64 {
     sums.oldest_ns.map_or(0, |oldest| runtime::now_ns().saturating_sub(oldest) / 1_000_000_000)
 }
 
-fn in_words(
-    view: &ClusterView,
-    (bucket, rule): (&Bucket, &WriteBack),
-    stuck: &Stuck,
-    grant: Option<&Grant>,
-) -> StuckJson {
+fn in_words((bucket, rule): (&Bucket, &WriteBack), stuck: &Stuck, grant: Option<&Grant>) -> StuckJson {
     let (name, all) = (stuck.name.as_str(), Keys::uri_of(bucket, &rule.prefix));
     let problem = match grant.is_none_or(|grant| grant.may_know(bucket, name)) {
         true if stuck.needs_confirmation || stuck.is_conflict => {
@@ -97,9 +92,8 @@ fn in_words(
     } else if stuck.is_conflict {
         "Download the pending version through Weir if you need it. Then drop it with `weir flush URI --discard --exact`".into()
     } else if stuck.is_lasting {
-        let first = if view.is_finalized() { "" } else { "run `weir cluster finalize`, and " };
         format!(
-            "Fix the cause, or {first}overwrite or delete that object through Weir. Then run `weir flush {all}`. As a last resort, `weir flush URI --discard --exact` drops the object's pending changes. Download the object through Weir first: if it was moved here, it may be the only copy, and overwriting or deleting it releases the deletion of its source"
+            "Fix the cause, or overwrite or delete that object through Weir. Then run `weir flush {all}`. As a last resort, `weir flush URI --discard --exact` drops the object's pending changes. Download the object through Weir first: if it was moved here, it may be the only copy, and overwriting or deleting it releases the deletion of its source"
         )
     } else {
         "Weir is retrying: see `weir logs --errors`. If the origin takes other writes, it may be unable to store this key: download the object through Weir, and drop its changes with `weir flush URI --discard --exact`. Otherwise check the origin and the network".into()

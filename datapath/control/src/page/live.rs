@@ -154,7 +154,6 @@ async fn facts(core: &ControlCore, view: &ClusterView, cache: impl Future<Output
             .filter(|(bucket, _)| bucket.slices_of().is_none() && !bucket.holds_entries())
             .count(),
         rebuild_percent_max: view.bmd.replicas().map(|_| view.config.space.highwm),
-        needs_finalize: view.format < weir_cluster::Format::NEWEST,
         has_leader: core.raft.lease().holds(Instant::now()),
     };
     let mut all_disks = Vec::new();

@@ -22,14 +22,6 @@ pub(super) fn warning(kind: Kind, problem: String, action: impl Into<String>) ->
 pub(super) fn find(live: &Live) -> Vec<Problem> {
     let hosts = weir_ais::hosts::hosts(&live.nodes);
     let mut found = super::faults::find(live, &hosts);
-    if live.cluster.needs_finalize {
-        found.push(warning(
-            Kind::UpgradePending,
-            "The upgrade is not finalized: a rollback is possible, but some features and fixes are inactive"
-                .into(),
-            "When every node runs the new release and you will not roll back: weir cluster finalize",
-        ));
-    }
     found.extend(super::hosts::find(live, &hosts));
     found.extend(super::issuers::find(live));
     found.extend(super::disks::find(live, &hosts));
@@ -130,17 +122,18 @@ fn unsaved(live: &Live, found: &mut Vec<Problem>) {
     for ((_, user), report) in mounts.iter().take(MOUNTS_MAX) {
         let weir_ais::mount::Unsaved { unsaved, host, dir, file, cause, notices, notice, .. } = report;
         let others = |count: u64| if count > 1 { format!(" and {} more", count - 1) } else { String::new() };
+        let of_user = if user.is_empty() { String::new() } else { format!(" of {user}") };
         if *unsaved > 0 {
             found.push(critical(
                 Kind::MountUnsaved,
-                format!("The mount {dir:?} of {user} on {host:?} cannot save {file:?}{}: {cause:?}", others(*unsaved)),
+                format!("The mount {dir:?}{of_user} on {host:?} cannot save {file:?}{}: {cause:?}", others(*unsaved)),
                 "Fix the cause, and the mount retries. Or mv the file to another name, or rm it to drop the unsaved changes",
             ).redacted("A mount cannot save a file. An administrator sees which"));
         }
         if *notices > 0 {
             found.push(warning(
                 Kind::MountUnsaved,
-                format!("The mount {dir:?} of {user} on {host:?} reports {notice:?}{}", others(*notices)),
+                format!("The mount {dir:?}{of_user} on {host:?} reports {notice:?}{}", others(*notices)),
                 "Check the job that wrote the file. This warning ends after an hour, or when the file is rewritten or removed",
             ).redacted("A mount has not saved a file as it was written. An administrator sees which"));
         }

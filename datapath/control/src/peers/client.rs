@@ -31,7 +31,7 @@ const DETACHED_MAX: usize = NODES_MAX;
 const DETACHED_BYTES_MAX: usize = 64 << 10;
 
 /// The client for requests to other nodes. It stores no addresses: each call has its own.
-struct Peers {
+pub(super) struct Peers {
     /// A connection runs on the runtime that opened it. So two pools keep the keepalives away from the workers.
     agreement: Client<Connector, Full<Bytes>>,
     work: Client<Connector, Full<Bytes>>,
@@ -67,11 +67,7 @@ impl Network for PeersConfig {
     }
 
     fn transport(&self, member: Option<(&ClusterUuid, &Published)>) -> Box<dyn Transport> {
-        let Some((cluster, published)) = member else {
-            let connector = Connector::new(self.tls(&Me::default(), |_| None), None);
-            let peers = Peers::new(self.key.clone(), &connector, NOT_KNOWN, NOT_KNOWN);
-            return Box::new(Peers { parity: self.parity.clone(), ..peers });
-        };
+        let Some((cluster, published)) = member else { return Box::new(Peers::of_stranger(self)) };
         let from = published.me().id().map_or(NOT_KNOWN, NodeId::as_str);
         let connector = Connector::new(self.published_tls(published), Some(published.clone()));
         let peers = Peers::new(self.key.clone(), &connector, cluster.as_str(), from);
@@ -85,10 +81,9 @@ impl Transport for Peers {
         endpoint: &'a str,
         to: &'a str,
         call: &'a PeerCall,
-        format: Format,
     ) -> BoxFuture<'a, Result<PeerAnswer, PeerError>> {
         let to = if to == weir_agreement::NOT_KNOWN { NOT_KNOWN } else { to };
-        Box::pin(self.post(endpoint, to, call, format))
+        Box::pin(self.post(endpoint, to, call))
     }
 }
 
@@ -115,15 +110,24 @@ impl Peers {
         }
     }
 
-    async fn post(
+    /// A client for a process that names no cluster. It can only send [`PeerCall::Who`].
+    pub(super) fn of_stranger(config: &PeersConfig) -> Self {
+        let connector = Connector::new(config.tls(&Me::default(), |_| None), None);
+        Self {
+            parity: config.parity.clone(),
+            ..Self::new(config.key.clone(), &connector, NOT_KNOWN, NOT_KNOWN)
+        }
+    }
+
+    /// Sends a request as a process that supports this format. Returns the response, and whether it is signed.
+    pub(super) async fn send(
         &self,
-        endpoint: &str,
-        to: &str,
+        (endpoint, to): (&str, &str),
         call: &PeerCall,
-        format: Format,
-    ) -> Result<PeerAnswer, PeerError> {
+        supported: Format,
+    ) -> Result<(Response<Bytes>, bool), PeerError> {
         let at = |what: &dyn std::fmt::Display| format!("{} of {endpoint}: {what}", call.name());
-        let body = call.encode(format).map_err(|e| PeerError::Unreachable(at(&e)))?;
+        let body = call.encode().map_err(|e| PeerError::Unreachable(at(&e)))?;
         let proof = self.key.sign(&Statement {
             cluster: &self.cluster,
             from: &self.from,
@@ -138,11 +142,10 @@ impl Peers {
             .method(Method::POST)
             .uri(Connector::url(endpoint, to))
             .header(PEER_HEADER, &proof)
-            .header(FORMAT_HEADER, Format::NEWEST.0)
+            .header(FORMAT_HEADER, supported.0)
             .body(Full::new(Bytes::from(body)))
             .map_err(|e| PeerError::Unreachable(at(&e)))?;
         let pool = if call.is_agreement() { &self.agreement } else { &self.work };
-        let sent = Instant::now();
         let whole = receive(pool.request(request), at(&""));
         // A dropped request closes its connection. A slow peer would then get a handshake after each timeout, and
         // become slower still.
@@ -156,9 +159,16 @@ impl Peers {
             }
             None => whole.await?,
         };
-        let (status, body) = (response.status(), response.body());
         let came = response.headers().get(PEER_HEADER).and_then(|v| v.to_str().ok()).unwrap_or("");
-        let is_signed = self.key.is_answer(&proof, status.as_u16(), body, came);
+        let is_signed = self.key.is_answer(&proof, response.status().as_u16(), response.body(), came);
+        Ok((response, is_signed))
+    }
+
+    async fn post(&self, endpoint: &str, to: &str, call: &PeerCall) -> Result<PeerAnswer, PeerError> {
+        let at = |what: &dyn std::fmt::Display| format!("{} of {endpoint}: {what}", call.name());
+        let sent = Instant::now();
+        let (response, is_signed) = self.send((endpoint, to), call, Format::NEWEST).await?;
+        let (status, body) = (response.status(), response.body());
         let is_skewed = is_signed && self.note_clock(to, sent, &response);
         if status != StatusCode::OK {
             let text: String = String::from_utf8_lossy(body).chars().take(500).collect();
@@ -241,7 +251,7 @@ mod tests {
             });
             let socket = tokio::select! {
                 socket = request => kept.insert(socket.unwrap()),
-                answer = peers.post(&endpoint, NOT_KNOWN, &PeerCall::Who, Format::NEWEST) => panic!("{answer:?}"),
+                answer = peers.post(&endpoint, NOT_KNOWN, &PeerCall::Who) => panic!("{answer:?}"),
             };
             tokio::task::yield_now().await;
             socket.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").unwrap();

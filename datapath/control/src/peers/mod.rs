@@ -6,6 +6,7 @@
 
 mod client;
 mod connector;
+mod migrate;
 mod moved;
 mod refusals;
 mod server;
@@ -15,15 +16,16 @@ mod tests;
 
 use weir_agreement::runtime;
 
+pub(crate) use migrate::expect_upgrade_path;
 pub(crate) use server::{listen, serve};
 
 /// The URL path of all requests between nodes.
 const PATH: &str = "/weir/peer";
 
-/// The header field with the newest format that the sender supports. Releases up to 0.4.0 do not send it.
+/// The header field with the newest format that the sender supports.
 const FORMAT_HEADER: &str = "weir-format";
 
-/// The header field of a response with its sender's clock, in milliseconds since 1970. Releases up to 0.5.0 do not send it.
+/// The header field of a response with its sender's clock, in milliseconds since 1970.
 const TIME_HEADER: &str = "weir-time";
 
 /// The header field of a response that says whether its sender requires credentials of clients: `true` or `false`.

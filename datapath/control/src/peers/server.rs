@@ -253,11 +253,10 @@ impl Server {
         let body = body.map_err(|e| bad(e.to_string()))?.to_bytes();
         let peer =
             self.verifier.verify(proof, method.as_str(), &target, &body, now_ms()).map_err(forbidden)?;
-        self.check_format(supported.map(Format).unwrap_or_default())?;
+        super::migrate::expect_format(supported.map(Format).unwrap_or_default()).map_err(forbidden)?;
         let call = PeerCall::decode(&body).map_err(|e| bad(format!("request of a node: {e}")))?;
         if !peer.is_joining() {
             self.check_ids(other, peer.id(), &call).map_err(forbidden)?;
-            self.hub.raft.learn_format(&body);
         } else if !matches!(call, PeerCall::Who) {
             return Err(forbidden(format!("{}: expected a member of the cluster", call.name())));
         }
@@ -270,21 +269,8 @@ impl Server {
                 None => self.hub.answer(call).await,
             }
         };
-        let body =
-            answer.encode(self.hub.raft.format()).map_err(|e| bad(format!("response to a node: {e}")))?;
+        let body = answer.encode().map_err(|e| bad(format!("response to a node: {e}")))?;
         Ok((StatusCode::OK, body))
-    }
-
-    /// Refuses a node whose release is too old for the cluster. That node shows the message to its operator.
-    fn check_format(&self, supported: Format) -> Result<(), Refusal> {
-        match self.hub.raft.format() {
-            format if format > supported => Err(forbidden(format!(
-                "the cluster is finalized at format {format}, and the node supports only format {supported}: \
-                 upgrade the node to release {}",
-                env!("CARGO_PKG_VERSION")
-            ))),
-            _ => Ok(()),
-        }
     }
 
     /// With TLS, checks the peer's certificate against the sender's ID, and against each node ID that the

@@ -213,16 +213,11 @@ impl Ais<'_, '_> {
         // Ignore parts beyond the handle's count: they were not acknowledged, or the client does not rely on them.
         parts.retain(|part| part.number <= handle.parts);
         let begun = AppendHandle::new(handle.node.clone(), handle.upload.clone());
-        let without = |left_out: u32| {
-            parts.iter().fold(begun.clone(), |seen, part| match part.record.checksum_of(DIGESTED) {
-                _ if part.number <= left_out => seen.with_part(0, &Checksum::NONE),
-                sum => seen.with_part(part.record.size, sum.unwrap_or(&Checksum::NONE)),
-            })
-        };
-        let there = without(old_parts);
-        // The handles of earlier versions cover the old content too. Accepting them lets the caller test a guess of it.
-        let is_earlier = || self.grant.may_know(&place.bucket, place.name.as_str()) && without(0) == *handle;
-        if there != *handle && !is_earlier() {
+        let there = parts.iter().fold(begun, |seen, part| match part.record.checksum_of(DIGESTED) {
+            _ if part.number <= old_parts => seen.with_part(0, &Checksum::NONE),
+            sum => seen.with_part(part.record.size, sum.unwrap_or(&Checksum::NONE)),
+        });
+        if there != *handle {
             let text = format!(
                 "the appended data does not match the handle: expected \"{handle}\", got \"{there}\""
             );

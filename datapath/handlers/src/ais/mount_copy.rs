@@ -24,7 +24,6 @@ impl Ais<'_, '_> {
         Ok(self.is_move()?
             || self.request.is_of_mount()
                 && self.request.side == Side::Public
-                && owner.view.is_finalized()
                 && owner.view.write_back.of(&owner.bucket, name.as_str()).is_some())
     }
 

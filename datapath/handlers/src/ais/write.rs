@@ -144,8 +144,7 @@ impl Ais<'_, '_> {
             .header(NEED_HEADER)
             .filter(|_| self.request.side == Side::Peers)
             .unwrap_or_default();
-        // Nodes of 0.4.0 relay this field from their clients.
-        let is_rename = need.starts_with(copies::RENAME) && there.view.is_finalized();
+        let is_rename = need.starts_with(copies::RENAME);
         let to = if is_rename { to.for_rename() } else { to };
         let mut record = None;
         if !copies::is_needless(shard, &to, need).await {

@@ -115,13 +115,6 @@ impl Hub<'_, '_> {
                 if answer.status != 200 {
                     return Err(HubError::in_answer(&answer));
                 }
-                if with_hashes(name).is_some_and(|subject| hub_masks::has_masked_hash(subject, &answer.body))
-                {
-                    let text = format!(
-                        "a node of an earlier release has {name} with hidden hashes: upgrade that node"
-                    );
-                    return Err(HubError::new(503, "", text));
-                }
                 Ok(answer.body)
             }
         }
@@ -161,8 +154,7 @@ impl Hub<'_, '_> {
         path: &str,
     ) -> Result<Handled, Refusal> {
         let (bucket, name) = head.file(path);
-        // An owner of an earlier release would use the token for a public file at once.
-        let is_spare = bucket != hub::GATED && self.request.shard.view().is_finalized();
+        let is_spare = bucket != hub::GATED;
         let token = if is_spare { self.token.as_ref() } else { self.lent_for(head) };
         let mut object = Object::new(bucket, &name, token)?;
         note::bucket(&object.bucket);

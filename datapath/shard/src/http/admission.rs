@@ -25,10 +25,7 @@ impl Request<'_> {
                 now_ns / 1_000_000,
                 self.proof,
             )?;
-            // A node of release 0.4.0 would relay a client's own field of this name.
-            if let Some(client) =
-                self.head.header(CLIENT_HEADER).filter(|_| shard.shared.view.load().is_finalized())
-            {
+            if let Some(client) = self.head.header(CLIENT_HEADER) {
                 read_client(client);
             }
             return Ok(match received.facts {
@@ -68,8 +65,7 @@ impl Request<'_> {
     /// The value for [`Request::follower`] in a request of the S3 or hub API.
     pub fn follower_of<'g>(&self, grant: &'g Grant) -> Option<&'g Grant> {
         let view = self.follows_redirects().then(|| self.shard.view())?;
-        let stays = !view.is_finalized()
-            || view.me.ids().filter_map(|id| view.smap.node(id.as_str())).any(|node| node.is_cache())
+        let stays = view.me.ids().filter_map(|id| view.smap.node(id.as_str())).any(|node| node.is_cache())
             // The policy may not fit into a URL.
             || grant.session_policy().is_some()
             // Each use of a ticket counts, so the read would count twice.

@@ -36,7 +36,7 @@ pub(crate) const OVER_HEADER: &str = "weir-over";
 /// With [`HELD_REPLICA`]: the crc32c of the object's bytes. Without this field, the record's checksums are compared.
 pub(crate) const CRC_HEADER: &str = "weir-crc32c";
 /// With [`HELD_REPLICA`], in place of [`TURN_HEADER`]: the body has bytes that a later change may use. Its value is
-/// [`EARLY_SLICE`] or [`EARLY_REPLICA`]. Targets of earlier releases refuse such a request.
+/// [`EARLY_SLICE`] or [`EARLY_REPLICA`].
 pub(crate) const EARLY_HEADER: &str = "weir-early";
 /// [`EARLY_HEADER`] for a slice.
 pub(crate) const EARLY_SLICE: &str = "slice";
@@ -47,13 +47,12 @@ pub(crate) const TICKET_HEADER: &str = "weir-ticket";
 /// With [`HELD_TAKE`]: the size of a protected object, and the start and length of the range that its owner asks for.
 /// The holder of a slice sends those bytes of the range that it has.
 pub(crate) const RANGE_HEADER: &str = "weir-range";
-/// With [`HELD_TAKE`]: the part of a cached object that its new owner asks for. Only a finalized cluster sends it.
+/// With [`HELD_TAKE`]: the part of a cached object that its new owner asks for.
 pub(crate) const CACHED_HEADER: &str = "weir-cached";
 /// The map version of the node that asks. A target that knows a later map must not say that an object does
 /// not exist.
 pub(crate) const MAP_HEADER: &str = "weir-map";
 /// A holder adds this to a 503 whose cause passes by itself, such as a newer map or a lost lease. Damage does not.
-/// Holders of earlier releases never add it.
 pub(crate) const RETRY_HEADER: &str = "Retry-After";
 /// ID of the upload that an owner asks for or, with [`HELD_REPLICA`], changes.
 pub(crate) const UPLOAD_HEADER: &str = "weir-upload";
@@ -74,7 +73,7 @@ pub const REACHED_HEADER: &str = "weir-reached";
 
 /// The path of a probe of the data port.
 pub(crate) const PROBE_PATH: &str = "/v1/probe";
-/// [`HELD_HEADER`] in a probe. Release 0.4.0 then refuses it on the shard, which proves as much as a success.
+/// [`HELD_HEADER`] in a probe.
 pub(crate) const HELD_PROBE: &str = "probe";
 /// In a probe: the digests of the target's keys that stand-ins have read.
 pub(crate) const BYPASSED_HEADER: &str = "weir-bypassed";

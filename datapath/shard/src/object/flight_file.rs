@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join;
-use weir_cluster::Format;
 use weir_disks::{RingDisk, RingFile, uring::RingBuf};
 use weir_store::{
     Attrs, Buffer as _, Change, Durability, Flight, FlightError, FlightHead, Lead, Prepared, Put, StoreError,
@@ -47,7 +46,7 @@ pub(crate) async fn write<B: AsRef<[u8]>>(
         let options =
             WriteOptions { size_hint, durability, cached: !is_direct, small_in_memory: false, kinds };
         let mut writer = volume.writer(&options).await?;
-        if let Some(size) = size_hint.filter(|_| place.view.format >= Format::SMALL_RANGES) {
+        if let Some(size) = size_hint {
             writer.use_fine_blocks(size);
         }
         lead.begin(head.clone(), &writer);

@@ -146,7 +146,7 @@ impl<'s> Fetched<'s> {
     }
 
     /// Asks the owner for the record of an object that the caller may read, without any of its bytes. `bucket` is the
-    /// name in the S3 API. `None` after any refusal or failure, and from a node of release 0.5.0.
+    /// name in the S3 API. `None` after any refusal or failure.
     pub(crate) async fn record_at(
         shard: &Shard,
         grant: &Grant,
@@ -487,7 +487,7 @@ pub(super) fn head_of(
     for (name, value) in asked.fields {
         head.header(name, value)?;
     }
-    for (name, value) in vouched.iter().chain(&client_field(&there.view)) {
+    for (name, value) in vouched.iter().chain(&client_field()) {
         head.header(name, value)?;
     }
     let framing = match asked.method {

@@ -67,7 +67,7 @@ impl Prober {
         let mut due = self.detector.borrow_mut().step(&view, now);
         for owner in self.shard.shared.reports.bypasses.due(|id| view.smap.targets.contains_key(id)) {
             self.note(&owner, Evidence::Suspected);
-            if view.is_finalized() && stand_in::needs_reports(&view.smap.targets[&owner]) {
+            if stand_in::needs_reports(&view.smap.targets[&owner]) {
                 self.report_by_control(&owner);
             }
             // Reads wait for this report.
@@ -125,12 +125,11 @@ impl Prober {
             Some((_, link)) => link,
             None => open(&self.shard, target, || self.note(target, Evidence::Connected)).await?,
         };
-        // Release 0.4.0 tells no uptime, and takes no reports.
-        let takes_reports = ask(&self.shard, target, &mut link, None).await?.is_some();
+        ask(&self.shard, target, &mut link, None).await?;
         // The report precedes the verdict, which sends reads back to the target.
         let bypasses = &self.shard.shared.reports.bypasses;
         let (report, last) = bypasses.report(target);
-        for keys in bypasses::encode(&report).filter(|_| takes_reports) {
+        for keys in bypasses::encode(&report) {
             ask(&self.shard, target, &mut link, Some(&keys)).await?;
         }
         bypasses.confirm(target, last);

@@ -98,9 +98,7 @@ pub(crate) async fn wait_for_report(shard: &Shard, bucket: &Bucket, name: &Objec
 /// report, or it revalidates every read because it is marked offline or has no lease.
 pub(crate) async fn fence_owner(shard: &Shard, bucket: &Bucket, name: &ObjectName) -> Result<(), Failure> {
     report(shard, bucket, name);
-    if !shard.view().is_finalized() {
-        wait_for_report(shard, bucket, name).await;
-    } else if !wait(shard, (bucket, name), REPORT_WAIT_MAX, |_, owner| !needs_reports(owner)).await {
+    if !wait(shard, (bucket, name), REPORT_WAIT_MAX, |_, owner| !needs_reports(owner)).await {
         return Err(Error::unavailable("cannot report a failed-over read to the key's owner").into());
     }
     Ok(())

@@ -1,7 +1,6 @@
 //! The header fields that tie a node's work to the client's request at another node.
 
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
-use weir_cluster::ClusterView;
 use weir_types::meter::{self, CacheResult, Cause, Meter};
 use weir_types::usage::Totals;
 
@@ -24,10 +23,10 @@ pub(crate) fn cache_status(result: CacheResult) -> &'static str {
     }
 }
 
-/// The field for a request to a peer. Release 0.4.0 would leave its fast path for it.
-pub fn client_field(view: &ClusterView) -> Option<(&'static str, String)> {
+/// The field for a request to a peer.
+pub fn client_field() -> Option<(&'static str, String)> {
     meter::with(|Meter { account, .. }| {
-        let client = account.client.filter(|_| view.is_finalized())?;
+        let client = account.client?;
         Some((CLIENT_HEADER, format!("{client},{}", utf8_percent_encode(&account.user, NON_ALPHANUMERIC))))
     })?
 }

@@ -320,7 +320,7 @@ impl<'h> Relay<'_, 'h> {
         let own = vouched.ok_or(HttpError::Reply("this node has no join secret"))?;
         let mut vouched = Vec::with_capacity(own.len() + 3);
         vouched.extend(own);
-        vouched.extend(client_field(&self.there.view));
+        vouched.extend(client_field());
         vouched.extend((self.mode == Mode::StandIn).then(|| (STAND_IN_HEADER, "1".to_owned())));
         if self.mode == Mode::Held {
             vouched.push((HELD_HEADER, HELD_READ.to_owned()));

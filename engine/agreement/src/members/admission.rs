@@ -11,7 +11,6 @@ use weir_cluster::{ClusterView, Node, NodeFlags};
 use weir_types::limits::ADMISSIONS_MAX;
 
 use super::PeersState;
-use super::keepalive_server::is_on;
 use crate::ControlError;
 use crate::raft::admission::{Admission, asks_to_cache};
 use crate::raft::command::Command;
@@ -84,23 +83,8 @@ impl RaftNode {
     async fn put_on_map(&self, batch: Vec<Admission>) -> Result<(), ControlError> {
         let view = self.view()?;
         batch.iter().for_each(|admission| note_successors(&view, &admission.nodes));
-        if view.is_finalized() && !batch.is_empty() {
-            return self.write(Command::Join(batch)).await.map(drop);
-        }
-        // Earlier releases need an entry for each node.
-        for admission in &batch {
-            for node in &admission.nodes {
-                let view = self.view()?;
-                if is_on(&view, node) {
-                    continue;
-                }
-                if admission.is_new {
-                    let admit = if asks_to_cache(node) { Command::AdmitCache } else { Command::Admit };
-                    self.write(admit(Box::new(node.clone()))).await?;
-                } else if view.smap.node(node.id.as_str()).is_some() {
-                    self.admit_again(node).await?;
-                }
-            }
+        if !batch.is_empty() {
+            self.write(Command::Join(batch)).await?;
         }
         Ok(())
     }
@@ -108,8 +92,7 @@ impl RaftNode {
     /// Updates a node that is on the map, and clears its away flag. Fails if the node has been removed.
     ///
     /// The view does not show a removal that waits in the log, and [`Command::Admit`] would put the node back with its
-    /// old objects. So an empty change of its flags goes first, which is refused after a removal. [`Command::Join`]
-    /// does that in one step, but earlier releases would stop at it during an upgrade.
+    /// old objects. So an empty change of its flags goes first, which is refused after a removal.
     pub(super) async fn admit_again(&self, node: &Node) -> Result<(), ControlError> {
         let Some(peers_state) = self.peers_state() else { return Ok(()) };
         let _alone = peers_state.removing.lock().await;

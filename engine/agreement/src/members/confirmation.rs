@@ -1,6 +1,6 @@
 //! The leader confirms its quorum, and gives up the leadership if it is the faulty part itself.
 //!
-//! Nothing here waits for Raft's queue or for a disk, except in a cluster that is not finalized.
+//! Nothing here waits for Raft's queue or for a disk.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -36,7 +36,7 @@ impl RaftNode {
                 continue;
             }
             let vote = self.raft().metrics().borrow().vote;
-            let is_direct = self.format().is_tagged() && !injected(Bug::ConfirmedInQueue);
+            let is_direct = !injected(Bug::ConfirmedInQueue);
             let confirms = self.as_leader(vote, |leading| {
                 if let Ok(view) = self.view() {
                     self.watch(&peers_state, leading, vote, &view);

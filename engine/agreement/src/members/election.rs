@@ -1,7 +1,7 @@
 //! Elections with a pre-vote: a voter raises its term only after a quorum has said that it would vote for it.
 //!
 //! So a process that was frozen, or that nobody can call, does not depose a working leader. openraft 0.9 has no
-//! pre-vote, so this module replaces its election timer. Until the cluster is finalized, openraft's timer runs instead.
+//! pre-vote, so this module replaces its election timer.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -50,7 +50,7 @@ impl RaftNode {
     }
 
     fn has_pre_vote(&self) -> bool {
-        self.format().is_tagged() && !injected(Bug::NoPreVote)
+        !injected(Bug::NoPreVote)
     }
 
     fn is_election_due(&self, extra: Duration) -> bool {

@@ -5,7 +5,6 @@ use std::time::Duration;
 use weir_cluster::ClusterUuid;
 
 use super::backoff::{Backoff, patience};
-use crate::format::KnownFormat;
 use crate::peers::{NOT_KNOWN, Network, PeerAnswer, PeerCall, PeerError, Peers};
 use crate::{ControlError, MemberConfig, PROCEDURE, runtime};
 
@@ -75,7 +74,7 @@ async fn search(
     seeds: &[&String],
     asks_once: bool,
 ) -> Result<Option<ClusterUuid>, ControlError> {
-    let peers = Peers::new(network.transport(None), KnownFormat::default());
+    let peers = Peers::new(network.transport(None));
     let begin = runtime::now();
     let (mut backoff, mut rounds) = (Backoff::default(), 0);
     loop {

@@ -3,14 +3,11 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use weir_cluster::Format;
-
 use super::PeersState;
 use super::backoff::{ANSWER_MAX, Backoff, KEEPALIVE, patience};
 use super::monitor::PROBE_AFTER;
 use crate::peers::{Keepalive, KeepaliveAnswer, NOT_KNOWN, PeerAnswer, PeerCall, PeerError, Report};
 use crate::raft::node::RaftNode;
-use crate::raft::pure_cache;
 use crate::runtime::{self, Bug, injected};
 use crate::{ControlError, PROCEDURE};
 
@@ -85,7 +82,6 @@ impl RaftNode {
                 let from = if injected(Bug::LeaseFromAnswer) { runtime::now() } else { asked };
                 self.take_lease(peers_state, from + Duration::from_millis(millis)).await;
             }
-            Ok(PeerAnswer::Keepalive(KeepaliveAnswer::FollowGateway)) => self.format.raise(Format::TAGGED),
             Ok(PeerAnswer::Keepalive(KeepaliveAnswer::Redirect(endpoint, id))) => {
                 let named = Some((endpoint, id)).filter(|named| Some(named) != self.leader().as_ref());
                 *peers_state.redirect.lock() = named;
@@ -215,10 +211,7 @@ impl RaftNode {
             // The wait ends early when a lease arrives.
             let _ = runtime::timeout(backoff.pause(), lent).await;
         }
-        // A leader of an earlier release admits any target.
-        let view = self.view()?;
-        let admitted = peers_state.nodes.iter().try_for_each(|node| pure_cache::admit(&view, node));
-        admitted.map_err(ControlError::NotTaken)
+        Ok(())
     }
 
     /// Asks the seeds whether they belong to the cluster that this process leads alone. Fails if a seed

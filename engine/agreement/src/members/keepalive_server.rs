@@ -19,12 +19,12 @@ impl RaftNode {
         let (Some(peers_state), Ok(view)) = (self.peers_state(), self.view()) else {
             return KeepaliveAnswer::NotLeader;
         };
-        if view.is_finalized() && hello.nodes.iter().any(asks_to_cache) {
+        if hello.nodes.iter().any(asks_to_cache) {
             return KeepaliveAnswer::FollowGateway;
         }
         let introduced = self.note_address(peers_state, &view, &hello);
         if !self.leads() {
-            let leader = introduced.or_else(|| self.leader()).filter(|_| view.is_finalized());
+            let leader = introduced.or_else(|| self.leader());
             return leader.map_or(KeepaliveAnswer::NotLeader, |(endpoint, id)| {
                 KeepaliveAnswer::Redirect(endpoint, id)
             });
@@ -39,10 +39,7 @@ impl RaftNode {
             return KeepaliveAnswer::Refused(why);
         }
         // The monitor would never hear of a target whose gateway the map shows as a cache node.
-        if view.is_finalized()
-            && hello.nodes.len() > 1
-            && view.smap.node(main.id.as_str()).is_some_and(Node::is_cache)
-        {
+        if hello.nodes.len() > 1 && view.smap.node(main.id.as_str()).is_some_and(Node::is_cache) {
             return KeepaliveAnswer::Refused(
                 "this node has joined as a cache node: empty its state directory to give it a target".into(),
             );
@@ -72,9 +69,7 @@ impl RaftNode {
         let settled = is_member && is_shown;
         // A delayed keepalive from the time when a process was new may arrive after the process was removed,
         // while its old lease still runs. The challenge distinguishes such a replay from a live process.
-        if let Some(nonce) =
-            leading.challenge(id, (hello.fresh || asks_to_cache(main)) && !settled, hello.nonce, now)
-        {
+        if let Some(nonce) = leading.challenge(id, hello.fresh && !settled, hello.nonce, now) {
             return KeepaliveAnswer::Challenge { nonce };
         }
         let Keepalive { applied, run_id, key, .. } = hello;
@@ -135,9 +130,9 @@ impl RaftNode {
     }
 }
 
-/// Whether the sender may be added to the map. A cache node always may, because it has no objects that could be outdated.
+/// Whether the sender may be added to the map.
 fn is_new(hello: &Keepalive) -> bool {
-    hello.fresh || hello.nodes.iter().any(asks_to_cache) || injected(Bug::RemovedIsTakenIn)
+    hello.fresh || injected(Bug::RemovedIsTakenIn)
 }
 
 /// Whether the node [is on the map as it is](is_mapped), and is not marked away for its silence or its stop.

@@ -81,6 +81,9 @@ impl RaftNode {
 
     async fn tend(&self, peers_state: &PeersState) {
         let (Ok(view), Some(me)) = (self.view(), peers_state.nodes.first()) else { return };
+        if let Some(migration) = self.migration() {
+            return self.change(migration).await;
+        }
         let all = self.lease_candidates(&view);
         let is_new_primary = view.smap.primary != me.id && view.smap.gateways.contains_key(&me.id);
         if is_new_primary && !self.would_delay_failover(peers_state) {
@@ -137,13 +140,11 @@ impl RaftNode {
         None
     }
 
-    /// The processes that may hold a lease of a leader. After the finalization, a cache node stays a Raft member until
+    /// The processes that may hold a lease of a leader. After a migration, a cache node stays a Raft member until
     /// its last such lease has ended.
     pub(super) fn lease_candidates(&self, view: &ClusterView) -> Vec<Process> {
         let stored = self.raft().metrics().borrow().membership_config.clone();
-        processes_with(&view.smap, |cache| {
-            !view.is_finalized() || stored.membership().get_node(&cache.id.digest()).is_some()
-        })
+        processes_with(&view.smap, |cache| stored.membership().get_node(&cache.id.digest()).is_some())
     }
 
     /// Makes a change on the leader's own initiative. If the change fails, the next round tries again.

@@ -51,5 +51,5 @@ pub use join::Intent;
 pub(crate) use join::{any_answers, meet};
 pub(crate) use leader_state::{AWAY_AFTER, LeaderState};
 pub use peers_state::PeersState;
-pub(crate) use process::{Process, processes};
+pub(crate) use process::processes;
 pub use process::{member_count, process_count};

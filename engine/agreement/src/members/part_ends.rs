@@ -27,7 +27,7 @@ pub(super) struct PartEnds {
 impl RaftNode {
     /// Commits a command on the leader, alone or in a batch, and waits for all lease holders to apply it.
     pub(crate) async fn propose_leading(&self, command: Command) -> Proposed {
-        let may_batch = self.leads() && self.view().is_ok_and(|view| view.is_finalized());
+        let may_batch = self.leads();
         let end = match command {
             Command::EndPart { job, target, done, now_ns } if may_batch => {
                 PartEnd { owners: None, job, target, done, now_ns }

@@ -35,9 +35,9 @@ pub(crate) fn processes(smap: &Smap) -> Vec<Process> {
     processes_with(smap, |_| true)
 }
 
-/// The processes that belong in the Raft group. Cache nodes do only until the cluster is finalized.
+/// The processes that belong in the Raft group. Cache nodes follow a gateway instead.
 pub(super) fn members(view: &ClusterView) -> Vec<Process> {
-    processes_with(&view.smap, |_| !view.is_finalized())
+    processes_with(&view.smap, |_| false)
 }
 
 /// Like [`processes`], with only some of the cache nodes.

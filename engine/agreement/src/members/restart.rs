@@ -31,7 +31,7 @@ const LEAD_MAX: Duration = Duration::from_secs(3);
 /// How long steps 2 to 4 may take. They are three changes of the log, and a busy disk needs a second for each. Without
 /// them, the clients would wait as long for the mark of a silent target.
 const NAMES_MAX: Duration = Duration::from_secs(5);
-/// Announcements that may fail before the process gives up. Its leader is stopping too, or is of an earlier release.
+/// Announcements that may fail before the process gives up. Its leader is stopping too.
 const FAILURES_MAX: usize = 10;
 
 impl RaftNode {
@@ -46,7 +46,7 @@ impl RaftNode {
             if let Err(why) = announced.unwrap_or(Err("the leader needs too long")) {
                 tracing::info!("this target stops without a graceful failover: {why}");
             }
-            // Without the mark, ordinary keepalives keep the lease for the drain, also with a leader of an earlier release.
+            // Without the mark, ordinary keepalives keep the lease for the drain.
             let is_marked = node.view().is_ok_and(|view| own_target(&view).is_some_and(Node::is_restarting));
             peers_state.announcing.store(is_marked, Ordering::Relaxed);
         };

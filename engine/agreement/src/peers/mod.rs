@@ -9,13 +9,12 @@ mod wire;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use weir_cluster::{ClusterUuid, Format};
+use weir_cluster::ClusterUuid;
 
 pub use codec::is_peer_message;
 pub(crate) use wire::{Keepalive, KeepaliveAnswer, Proposed, Report};
 pub use wire::{PeerAnswer, PeerCall};
 
-use crate::format::KnownFormat;
 use crate::raft::machine::Published;
 use crate::runtime;
 
@@ -47,20 +46,18 @@ pub trait Transport: Send + Sync {
         endpoint: &'a str,
         to: &'a str,
         call: &'a PeerCall,
-        format: Format,
     ) -> BoxFuture<'a, Result<PeerAnswer, PeerError>>;
 }
 
 /// The client for requests to other nodes. Each call has its own address, which counts unless the node has moved.
 pub struct Peers {
     transport: Box<dyn Transport>,
-    format: KnownFormat,
     pub(crate) moved: moved::Moved,
 }
 
 impl Peers {
-    pub(crate) fn new(transport: Box<dyn Transport>, format: KnownFormat) -> Self {
-        Self { transport, format, moved: moved::Moved::default() }
+    pub(crate) fn new(transport: Box<dyn Transport>) -> Self {
+        Self { transport, moved: moved::Moved::default() }
     }
 
     /// Sends a request to the node `to` at `endpoint` (`host:port`). `to` is [`NOT_KNOWN`] if the ID is not
@@ -74,7 +71,7 @@ impl Peers {
     ) -> Result<PeerAnswer, PeerError> {
         let moved = self.moved.endpoint(to, endpoint);
         let endpoint = moved.as_deref().unwrap_or(endpoint);
-        let whole = self.transport.exchange(endpoint, to, call, self.format.get());
+        let whole = self.transport.exchange(endpoint, to, call);
         let late = |_| PeerError::Failed(format!("{} of {endpoint}: no response in {within:?}", call.name()));
         let answer = runtime::timeout(within, whole).await.map_err(late)?;
         if moved.is_some() && matches!(answer, Err(PeerError::Unreachable(_) | PeerError::Refused(_))) {

@@ -71,7 +71,7 @@ pub enum PeerCall {
         bucket: Bucket,
         /// The part of the bucket to list.
         part: Part,
-        /// The owners that the sender knows. Releases before 0.4.0 neither send nor read this field.
+        /// The owners that the sender knows.
         owners: Option<KnownOwners>,
         /// A digest of the user's name, by which users take turns. `None` for a job.
         #[serde(default, with = "weir_types::tagged::added")]
@@ -454,55 +454,5 @@ impl PeerCall {
                 | Self::Elect
                 | Self::Lead { .. }
         )
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use weir_store::ListQuery;
-    use weir_types::{BucketName, Provider};
-
-    use super::*;
-
-    #[test]
-    fn requests_to_all_owners_only_add_a_last_field_to_those_of_earlier_releases() {
-        let bucket = || Bucket::global(Provider::Ais, BucketName::new("data").unwrap());
-        let part = || Part::from(ListQuery::default());
-        let (first, second) = (|| "a/".to_owned(), || "b".to_owned());
-        let owners = Some(postcard::from_bytes::<KnownOwners>(&[7, 9]).unwrap());
-        // Each request, and its form in earlier releases: the number of the variant, and its fields.
-        for (call, old) in [
-            (
-                PeerCall::List { bucket: bucket(), part: part(), owners, caller: Some(1) },
-                postcard::to_stdvec(&(15u32, bucket(), part())),
-            ),
-            (
-                PeerCall::Count {
-                    bucket: bucket(),
-                    prefix: first(),
-                    start_after: second(),
-                    owners,
-                    caller: Some(1),
-                },
-                postcard::to_stdvec(&(16u32, bucket(), first(), second())),
-            ),
-            (
-                PeerCall::Uploads { bucket: bucket(), after: (first(), second()), owners },
-                postcard::to_stdvec(&(17u32, bucket(), first(), second())),
-            ),
-        ] {
-            let (new, old) = (postcard::to_stdvec(&call).unwrap(), old.unwrap());
-            assert_eq!(new, [&old[..], &[1, 7, 9]].concat(), "{call:?}");
-            for malformed in [&[1][..], &[1, 7], &[1, 7, 0x80], &[2, 7, 9]] {
-                assert!(PeerCall::decode(&[&old, malformed].concat()).is_err(), "{malformed:?}");
-            }
-            for (bytes, expected) in [(new, owners), (old, None)] {
-                let read = PeerCall::decode(&bytes).unwrap();
-                assert_eq!(
-                    (read.name(), read.known_owners().map(|(_, known)| known)),
-                    (call.name(), expected)
-                );
-            }
-        }
     }
 }

@@ -33,7 +33,7 @@ pub(super) fn exceeded_limit(view: &ClusterView, nodes: &[Node]) -> Option<(usiz
     if new == 0 || view.smap.len() + new <= UNFINALIZED_NODES_MAX {
         return None;
     }
-    if !view.is_finalized() {
+    if super::migrate::is_positional(view) {
         return Some((UNFINALIZED_NODES_MAX, "nodes before `weir cluster finalize`"));
     }
     let caches = view.smap.gateways.values().filter(|node| node.is_cache()).count();
@@ -163,6 +163,6 @@ mod tests {
             *node = Node::new(node.id.clone(), node.role, NetInfo::new("h".repeat(253), 8081));
         }
         let batch = Command::Join(vec![process; ADMISSIONS_MAX]);
-        assert!(batch.encode(Format::NEWEST).unwrap().len() < COMMAND_BYTES_MAX);
+        assert!(batch.encode().unwrap().len() < COMMAND_BYTES_MAX);
     }
 }

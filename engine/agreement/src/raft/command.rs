@@ -284,7 +284,7 @@ pub enum Command {
         /// The nodes. Those that have left the map are skipped.
         nodes: Vec<NodeId>,
     },
-    /// Ends several parts, of one job or of many. Only a finalized cluster has this.
+    /// Ends several parts, of one job or of many.
     EndParts(Vec<PartEnd>),
     /// Puts processes on the map, or clears their away flags. It skips those that the state does not allow.
     Join(Vec<Admission>),
@@ -295,7 +295,7 @@ pub enum Command {
         /// Those to remove from the map, if they are still offline.
         removed: Vec<NodeId>,
     },
-    /// Opens or closes a bypass of a target's cache. Only a cluster of [`Format::BYPASSES`] has this.
+    /// Opens or closes a bypass of a target's cache.
     Bypass(Box<weir_cluster::failover::BypassChange>),
 }
 
@@ -337,13 +337,13 @@ impl Command {
             primary,
             config,
             max_age: Duration::from_secs(MAX_AGE_SECONDS),
-            format: member.format,
+            format: Format::NEWEST,
         }
     }
 
-    /// The command's bytes in a cluster of this format.
-    pub fn encode(&self, format: Format) -> Result<Vec<u8>, tagged::Error> {
-        tagged::encode_if(format.is_tagged(), self)
+    /// The command's bytes.
+    pub fn encode(&self) -> Result<Vec<u8>, tagged::Error> {
+        tagged::encode(self)
     }
 }
 

@@ -23,7 +23,6 @@ use weir_types::tagged;
 
 use super::types::Entry;
 use super::vitals::Vitals;
-use crate::format::KnownFormat;
 use crate::{ControlError, runtime};
 
 /// Name of the file in the state directory.
@@ -161,17 +160,14 @@ pub(super) fn decode_entry(index: u64, bytes: &[u8]) -> Result<Entry, DbError> {
 }
 
 /// Encodes a value of [`LOG`].
-pub(super) fn encode_entry(entry: &Entry, format: Format) -> Result<Vec<u8>, DbError> {
-    tagged::encode_if(format.is_tagged(), entry)
-        .map_err(|error| DbError::Encode { what: "log entry".into(), error })
+pub(super) fn encode_entry(entry: &Entry) -> Result<Vec<u8>, DbError> {
+    tagged::encode(entry).map_err(|error| DbError::Encode { what: "log entry".into(), error })
 }
 
 /// The open file, shared by clones. redb holds a lock on it, so a second process cannot open it.
 #[derive(Clone)]
 pub struct Db {
     database: Arc<Database>,
-    /// Every write transaction records this format.
-    pub(crate) format: KnownFormat,
     pub(crate) vitals: Arc<Vitals>,
 }
 
@@ -188,8 +184,7 @@ impl Db {
             fs::remove_file(&at).map_err(|e| wrap(e.to_string()))?;
         }
         let database = open_checked(&at, fresh)?;
-        let db =
-            Self { database: Arc::new(database), format: KnownFormat::default(), vitals: Arc::default() };
+        let db = Self { database: Arc::new(database), vitals: Arc::default() };
         db.prepare().map_err(|e| wrap(e.to_string()))?;
         if fresh {
             fs::rename(&at, &path).map_err(|e| wrap(e.to_string()))?;
@@ -209,7 +204,6 @@ impl Db {
         let database = Database::builder().set_cache_size(CACHE_BYTES).create_with_backend(file);
         let db = Self {
             database: Arc::new(database.map_err(|error| failed(error.into()))?),
-            format: KnownFormat::default(),
             vitals: Arc::default(),
         };
         db.prepare().map_err(failed)?;
@@ -219,18 +213,11 @@ impl Db {
     /// Creates the tables and checks the format, so that later reads find both.
     fn prepare(&self) -> Result<(), DbError> {
         let tx = self.database.begin_write()?;
-        {
-            tx.open_table(LOG)?;
-            let mut meta = tx.open_table(META)?;
-            let got = meta.get(key::FORMAT)?.map(|v| decode::<Format>(key::FORMAT, v.value())).transpose()?;
-            match got {
-                Some(got) if got <= Format::NEWEST => {
-                    self.format.raise(got);
-                    return Ok(());
-                }
-                Some(got) => return Err(DbError::Format { got }),
-                None => meta.insert(key::FORMAT, encode(key::FORMAT, &Format::POSITIONAL)?.as_slice())?,
-            };
+        tx.open_table(LOG)?;
+        match value_of_write(&tx, key::FORMAT)? {
+            Some(got) if got > Format::NEWEST => return Err(DbError::Format { got }),
+            Some(_) => return Ok(()),
+            None => {}
         }
         tx.commit()?;
         Ok(())
@@ -274,12 +261,12 @@ impl Db {
         let is_durable = matches!(durability, Durability::Immediate);
         let _pending = self.vitals.begin_write(is_durable);
         runtime::wait_for_disk(is_durable).await;
-        let Self { database, format, .. } = self.clone();
+        let database = self.database.clone();
         on_worker(move || {
             let mut tx = database.begin_write()?;
             tx.set_durability(durability)?;
             write(&tx)?;
-            commit(tx, format.get())
+            commit(tx)
         })
         .await
     }
@@ -315,14 +302,14 @@ impl Db {
     ) -> Result<(), DbError> {
         let tx = self.database.begin_write()?;
         write(&tx)?;
-        commit(tx, self.format.get())
+        commit(tx)
     }
 }
 
-/// Commits a transaction that may have written values of `format`.
-fn commit(tx: WriteTransaction, format: Format) -> Result<(), DbError> {
-    if value_of_write(&tx, key::FORMAT)? < Some(format) {
-        put(&tx, key::FORMAT, &format)?;
+/// Commits a transaction. Releases that do not know the newest format refuse the file afterwards.
+fn commit(tx: WriteTransaction) -> Result<(), DbError> {
+    if value_of_write(&tx, key::FORMAT)? < Some(Format::NEWEST) {
+        put(&tx, key::FORMAT, &Format::NEWEST)?;
     }
     Ok(tx.commit()?)
 }

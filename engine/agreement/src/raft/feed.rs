@@ -148,7 +148,6 @@ impl RaftNode {
 #[cfg(test)]
 mod tests {
     use openraft::{CommittedLeaderId, EntryPayload};
-    use weir_cluster::Format;
 
     use super::*;
 
@@ -160,7 +159,7 @@ mod tests {
         let written = db.write_now(|tx| {
             for index in 10..50 {
                 let entry = Entry { log_id: id(2, index), payload: EntryPayload::Blank };
-                tx.open_table(LOG)?.insert(index, db::encode_entry(&entry, Format::NEWEST)?.as_slice())?;
+                tx.open_table(LOG)?.insert(index, db::encode_entry(&entry)?.as_slice())?;
             }
             tx.open_table(META)?.insert(key::SNAPSHOT, vec![0; piece + 5].as_slice())?;
             db::put(

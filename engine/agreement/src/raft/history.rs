@@ -61,7 +61,7 @@ pub async fn begin_term(
         .map_err(failed)
 }
 
-fn stored_membership(db: &Db) -> Result<Membership<RaftId, Peer>, DbError> {
+pub(super) fn stored_membership(db: &Db) -> Result<Membership<RaftId, Peer>, DbError> {
     db.read_now(|tx| {
         for row in tx.open_table(LOG)?.iter()?.rev() {
             let (index, bytes) = row?;

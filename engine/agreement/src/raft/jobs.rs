@@ -1,6 +1,6 @@
 //! Decides when a job starts, and at which targets.
 //!
-//! Until the cluster is finalized, the result must be that of earlier releases: no queue, and a part at every target.
+//! In the replay of a positional log there is no queue, and every target gets a part.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,13 +11,14 @@ use weir_cluster::{
 use weir_types::limits::{JOBS_QUEUED_MAX, JOBS_RUNNING_MAX};
 
 use super::command::Refused;
+use super::migrate::is_positional;
 
 /// The successors of a key's owner that stand by during an archive or a download. If the key moves further, the job reports it.
 const STANDBYS: usize = 3;
 
 /// A new job's place in the queue. `None` if it starts at once.
 pub(super) fn place(view: &ClusterView, id: &JobId, order: &JobOrder) -> Result<Option<Queued>, Refused> {
-    match view.is_finalized() {
+    match !is_positional(view) {
         true if view.jobs.accepts(id, order) => match view.jobs.queue_place(id, order, view.index) {
             Some(_) if !can_wait(order) => Err(Refused::TooManyJobs(JOBS_RUNNING_MAX as u64)),
             place => Ok(place),
@@ -55,7 +56,7 @@ pub(super) fn targets(view: &ClusterView, id: &JobId, order: &JobOrder) -> Vec<N
         None if order.division() == Division::Any => Vec::from_iter(
             view.smap.owner(hrw::digest(id.as_str().as_bytes())).map(|target| target.id.clone()),
         ),
-        None if !view.is_finalized() => view.smap.active_targets().map(|target| target.id.clone()).collect(),
+        None if is_positional(view) => view.smap.active_targets().map(|target| target.id.clone()).collect(),
         None => match protected_owners(view, order).map(BTreeSet::from_iter).or_else(|| writers(view, order))
         {
             Some(owners) => owners.into_iter().cloned().collect(),
@@ -98,5 +99,5 @@ pub(super) fn protected_owners<'v>(
 ) -> Option<impl Iterator<Item = &'v NodeId>> {
     let (replicas, bid) = (view.bmd.replicas()?, view.bmd.get(order.walks()?)?.bid);
     let owners = order.key_digests()?.filter_map(move |digest| replicas.of(bid, digest)?.owner());
-    (view.is_finalized() && replicas.has(bid) && !replicas.may_be_unsure(bid)).then_some(owners)
+    (!is_positional(view) && replicas.has(bid) && !replicas.may_be_unsure(bid)).then_some(owners)
 }

@@ -131,14 +131,13 @@ impl RaftLogStorage<Types> for LogStore {
         if let Some(last) = entries.last() {
             self.db.vitals.appended.store(last.log_id.index, Ordering::Release);
         }
-        let format = self.db.format.get();
         let written = self
             .db
             .write(move |tx| {
                 let mut table = tx.open_table(LOG)?;
                 for entry in &entries {
                     let index = entry.log_id.index;
-                    table.insert(index, db::encode_entry(entry, format)?.as_slice())?;
+                    table.insert(index, db::encode_entry(entry)?.as_slice())?;
                 }
                 Ok(())
             })

@@ -230,17 +230,9 @@ impl RaftStateMachine<Types> for Machine {
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
         let (current, published) = (self.current.clone(), self.published.clone());
-        let db = self.db.clone();
         let answers = on_worker(move || {
             let mut current = current.lock();
-            let before = current.state.format();
             let answers: Vec<Answer> = entries.into_iter().map(|entry| current.apply(entry)).collect();
-            let format = current.state.format();
-            if format > before {
-                // From here on, an earlier release refuses the file.
-                db.format.raise(format);
-                db.write_now(|_| Ok(()))?;
-            }
             // Publish before anybody gets an answer: a client that is told of a change must be able to see
             // it.
             if let Some(view) = current.state.view() {
@@ -269,7 +261,6 @@ impl RaftStateMachine<Types> for Machine {
         };
         let (bytes, of) = (snapshot.into_inner(), meta.clone());
         let (next, bytes) = on_worker(move || Ok((restored(&of, &bytes)?, bytes))).await.map_err(failed)?;
-        self.db.format.raise(next.state.format());
         store(&self.db, meta.clone(), bytes).await.map_err(failed)?;
         if let Some(view) = next.state.view() {
             self.published.publish(view);

@@ -14,6 +14,7 @@ pub(crate) mod history;
 mod jobs;
 pub(crate) mod log;
 pub(crate) mod machine;
+pub(crate) mod migrate;
 pub(crate) mod network;
 pub(crate) mod node;
 mod owners;

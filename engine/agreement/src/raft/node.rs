@@ -21,7 +21,6 @@ use super::network::Links;
 use super::recovery::PROCEDURE;
 use super::types::{Peer, Raft, RaftId};
 use super::vitals::Vitals;
-use crate::format::KnownFormat;
 use crate::members::{self, PeersState};
 use crate::peers::{Network, Peers};
 use crate::runtime::{self, ControlThread};
@@ -41,7 +40,6 @@ pub struct RaftNode {
     raft: Raft,
     published: Published,
     lease: Lease,
-    pub(crate) format: KnownFormat,
     identity: Identity,
     id: RaftId,
     /// Whether the cluster existed before this process. It must not create that cluster again.
@@ -123,7 +121,6 @@ impl RaftNode {
         let machine = Machine::open(db.clone(), published.clone()).map_err(failed)?;
         let joins = db.value_now::<bool>(key::JOINS).map_err(failed)?.unwrap_or(false);
         let is_salvaged = db.value_now::<bool>(key::SALVAGED).map_err(failed)?.unwrap_or(false);
-        let format = db.format.clone();
         let vitals = db.vitals.clone();
         vitals.ballot.lock().vote = db.value_now(key::VOTE).map_err(failed)?.unwrap_or_default();
         // With a network, `campaign_forever` decides about elections.
@@ -132,8 +129,7 @@ impl RaftNode {
             None => None,
             Some(network) => {
                 let member = db.value_now::<bool>(key::MEMBER).map_err(failed)?.unwrap_or(false);
-                let way =
-                    Peers::new(network.transport(Some((&identity.cluster, &published))), format.clone());
+                let way = Peers::new(network.transport(Some((&identity.cluster, &published))));
                 let nodes = roles(&identity, config);
                 Some(Arc::new(PeersState::new(
                     Arc::new(way),
@@ -156,7 +152,6 @@ impl RaftNode {
             raft,
             published,
             lease,
-            format,
             identity,
             id: id.digest(),
             joins,
@@ -180,6 +175,12 @@ impl RaftNode {
     /// applied every acknowledged change. If no majority answers, a process with earlier state continues
     /// without a lease: see `meet`.
     pub async fn settle(&self, config: &MemberConfig, now_ns: u64) -> Result<(), ControlError> {
+        self.form_or_meet(config, now_ns).await?;
+        self.await_migration().await;
+        Ok(())
+    }
+
+    async fn form_or_meet(&self, config: &MemberConfig, now_ns: u64) -> Result<(), ControlError> {
         let is_new = !self.raft.is_initialized().await.map_err(agreement)?;
         let creates = !self.joins && config.intent.may_create();
         let alone = if is_new { creates } else { self.votes_alone() && !self.is_salvaged };
@@ -243,8 +244,10 @@ impl RaftNode {
                     "a target or a cache node cannot create a cluster: name a gateway among the seeds".into(),
                 )
             })?;
-            self.format.raise(config.format);
             self.write(Command::create(self.identity.cluster.clone(), now_ns, primary, config)).await?;
+        }
+        if let Some(migration) = self.migration() {
+            self.write(migration).await?;
         }
         for mut node in nodes {
             let view = self.view()?;
@@ -263,15 +266,12 @@ impl RaftNode {
     pub async fn write(&self, command: Command) -> Result<Applied, ControlError> {
         let invalid =
             |error: tagged::Error| crate::Refused::Invalid(format!("cannot encode the change: {error}"));
-        let encoded = command.encode(self.format()).map_err(invalid)?;
-        let bytes = encoded.len();
+        let bytes = command.encode().map_err(invalid)?.len();
         if bytes > COMMAND_BYTES_MAX {
             // A log entry that no node accepts would block all entries after it.
             let what = format!("a change of {bytes} bytes: expected at most {COMMAND_BYTES_MAX}");
             return Err(crate::Refused::Invalid(what).into());
         }
-        // Before the finalization this drops the added fields, so that the entry is the same in both encodings.
-        let command: Command = tagged::decode_either(&encoded).map_err(invalid)?;
         let _alone = match (&command, self.peers_state()) {
             (Command::RemoveNode { .. }, Some(peers_state)) => Some(peers_state.removing.lock().await),
             _ => None,

@@ -22,7 +22,8 @@ pub(super) fn settle(view: &mut ClusterView, before: &Arc<Smap>) {
     if owners(before) == owners(&view.smap) {
         return;
     }
-    if view.is_finalized() {
+    let records_changes = !super::migrate::is_positional(view);
+    if records_changes {
         Arc::make_mut(&mut view.smap).targets_changed = Some(smap.version);
     }
     let nothing_kept = view.bmd.iter().next().is_none() && view.bmd.removing().is_empty();
@@ -34,7 +35,7 @@ pub(super) fn settle(view: &mut ClusterView, before: &Arc<Smap>) {
     let stays = |id: &&NodeId| view.smap.targets.get(*id).is_some_and(holds);
     let targets = before.targets.keys().filter(stays).cloned().collect();
     let mut moving = PendingMoves::begin(view.moving.as_deref(), view.smap.version, owners(before), targets);
-    if let Some(first) = moving.as_mut().filter(|_| view.moving.is_none() && view.is_finalized()) {
+    if let Some(first) = moving.as_mut().filter(|_| view.moving.is_none() && records_changes) {
         first.settled = Some(owners(before));
     }
     view.moving = moving.map(Arc::new);

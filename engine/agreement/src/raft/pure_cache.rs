@@ -8,8 +8,7 @@ use super::command::{Command, Refused};
 
 /// Refuses commands that would bring the two together.
 pub(super) fn guard(view: &ClusterView, command: &Command) -> Result<(), Refused> {
-    // Earlier releases refuse nothing here, and all nodes must reach the same state.
-    if !view.is_finalized() {
+    if super::migrate::is_positional(view) {
         return Ok(());
     }
     let bucket = match command {
@@ -41,9 +40,7 @@ pub(crate) fn admit(view: &ClusterView, node: &Node) -> Result<(), String> {
     if !node.is_ephemeral() {
         return Ok(());
     }
-    let why = if !view.is_finalized() {
-        "the cluster is not finalized: run `weir cluster finalize`".into()
-    } else if view.smap.node(node.id.as_str()).is_some_and(|known| !known.is_ephemeral()) {
+    let why = if view.smap.node(node.id.as_str()).is_some_and(|known| !known.is_ephemeral()) {
         "it joined as a durable one: decommission it, and start it with empty directories".into()
     } else if let Some((bucket, rule)) = view.write_back.iter().next() {
         format!("{bucket}/{} has write-back: end it with `weir cache unset`", rule.prefix)

@@ -365,7 +365,7 @@ mod tests {
         let stalled = Symptoms { stalled_disks: disk, ..full.clone() };
         let low = Symptoms { is_low_on_space: true, ..well.clone() };
         let check = |world: &World, seen: [&Symptoms; 3], expected: Option<Fault>| {
-            let view = ClusterView { format: weir_cluster::Format::NEWEST, ..world.view().clone() };
+            let view = world.view().clone();
             let mark =
                 view.disk_mark(&id(1), |target| (1..=3).position(|n| id(n) == *target).map(|at| seen[at]));
             assert_eq!(mark, expected.map(Fault::flag).unwrap_or_default(), "{seen:?}");

@@ -1,12 +1,8 @@
 //! The bytes of a snapshot of the replicated state.
-//!
-//! A tagged snapshot is one [`Image`]. A positional one has the fields of release 0.1.0, followed by the parts that
-//! releases up to 0.4.0 appended. That list is closed: a new part is only a new field of [`Image`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use weir_cluster::failover::Bypasses;
 use weir_cluster::{
@@ -16,7 +12,7 @@ use weir_cluster::{
 use weir_types::Bucket;
 use weir_types::tagged::{self, added};
 
-/// The content of a snapshot.
+/// The content of a snapshot. A new part is a new field with a default.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Image {
     index: u64,
@@ -28,47 +24,41 @@ pub(super) struct Image {
     #[serde(default, with = "added")]
     format: Format,
     #[serde(default, with = "added")]
-    removing: BTreeSet<Bucket>,
+    pub(super) removing: BTreeSet<Bucket>,
     #[serde(default, with = "added")]
-    jobs: Jobs,
+    pub(super) jobs: Jobs,
     #[serde(default, with = "added")]
-    moving: PendingMoves,
+    pub(super) moving: PendingMoves,
     #[serde(default, with = "added")]
-    replicas: Replicas,
+    pub(super) replicas: Replicas,
     #[serde(default, with = "added")]
-    etls: Etls,
+    pub(super) etls: Etls,
     #[serde(default, with = "added")]
-    users: Users,
+    pub(super) users: Users,
     #[serde(default, with = "added")]
-    budgets: Budgets,
+    pub(super) budgets: Budgets,
     #[serde(default, with = "added")]
-    domains: Domains,
+    pub(super) domains: Domains,
     #[serde(default, with = "added")]
-    replica_domains: (Domains, Domains),
+    pub(super) replica_domains: (Domains, Domains),
     #[serde(default, with = "added")]
-    is_handing_over: bool,
+    pub(super) is_handing_over: bool,
     #[serde(default, with = "added")]
-    keys: BTreeMap<NodeId, [u8; 32]>,
+    pub(super) keys: BTreeMap<NodeId, [u8; 32]>,
     #[serde(default, with = "added")]
-    cache: CacheRules,
+    pub(super) cache: CacheRules,
     #[serde(default, with = "added")]
-    documents: Documents,
+    pub(super) documents: Documents,
     #[serde(default, with = "added")]
-    default_max_age: DefaultTtl,
+    pub(super) default_max_age: DefaultTtl,
     #[serde(default, with = "added")]
-    write_back: WriteBacks,
+    pub(super) write_back: WriteBacks,
     #[serde(default, with = "added")]
     bypasses: Bypasses,
 }
 
-/// Encodes a view in its own format.
 pub(super) fn encode(view: Option<&ClusterView>) -> Result<Vec<u8>, tagged::Error> {
-    let image = view.map(Image::of);
-    let mut bytes = tagged::encode_if(view.is_some_and(ClusterView::is_finalized), &image)?;
-    if let Some(image) = image.filter(|image| !image.format.is_tagged()) {
-        image.append_parts(&mut bytes)?;
-    }
-    Ok(bytes)
+    tagged::encode(&view.map(Image::of))
 }
 
 /// Decodes a snapshot. Refuses a newer format, whose unknown fields this release would drop.
@@ -76,8 +66,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Option<ClusterView>, tagged::Error>
     let image: Option<Image> = if tagged::is_tagged(bytes) {
         tagged::decode(bytes)?
     } else {
-        let (image, rest): (Option<Image>, _) = postcard::take_from_bytes(bytes)?;
-        image.map(|image| image.with_parts(rest)).transpose()?
+        super::migrate::positional_image(bytes)?
     };
     match image {
         Some(Image { format, .. }) if format > Format::NEWEST => {
@@ -145,57 +134,4 @@ impl Image {
             me: Arc::default(),
         }
     }
-
-    /// Appends the parts of a positional snapshot. Empty ones at the end are left out, for the releases that lack them.
-    fn append_parts(self, bytes: &mut Vec<u8>) -> Result<(), postcard::Error> {
-        let domains = (self.domains, self.replica_domains);
-        let parts = [
-            (self.removing.is_empty(), postcard::to_stdvec(&self.removing)?),
-            (self.jobs.is_empty(), postcard::to_stdvec(&self.jobs)?),
-            (self.moving == PendingMoves::default(), postcard::to_stdvec(&self.moving)?),
-            (self.replicas == Replicas::default(), postcard::to_stdvec(&self.replicas)?),
-            (self.etls.is_empty(), postcard::to_stdvec(&self.etls)?),
-            (self.users.is_empty(), postcard::to_stdvec(&self.users)?),
-            (self.budgets.is_empty(), postcard::to_stdvec(&self.budgets)?),
-            (domains == Default::default(), postcard::to_stdvec(&domains)?),
-            (!self.is_handing_over, postcard::to_stdvec(&self.is_handing_over)?),
-            (self.keys.is_empty(), postcard::to_stdvec(&self.keys)?),
-            (self.cache.is_empty(), postcard::to_stdvec(&self.cache)?),
-            (self.documents.is_empty(), postcard::to_stdvec(&self.documents)?),
-            (self.default_max_age == DefaultTtl::default(), postcard::to_stdvec(&self.default_max_age)?),
-            (self.write_back.is_empty(), postcard::to_stdvec(&self.write_back)?),
-        ];
-        let written = parts.iter().rposition(|(is_empty, _)| !is_empty).map_or(0, |last| last + 1);
-        bytes.extend(parts.into_iter().take(written).flat_map(|(_, part)| part));
-        Ok(())
-    }
-
-    /// Reads the bytes of [`Self::append_parts`].
-    fn with_parts(mut self, mut rest: &[u8]) -> Result<Self, postcard::Error> {
-        self.removing = part(&mut rest)?;
-        self.jobs = part(&mut rest)?;
-        self.moving = part(&mut rest)?;
-        self.replicas = part(&mut rest)?;
-        self.etls = part(&mut rest)?;
-        self.users = part(&mut rest)?;
-        self.budgets = part(&mut rest)?;
-        (self.domains, self.replica_domains) = part(&mut rest)?;
-        self.is_handing_over = part(&mut rest)?;
-        self.keys = part(&mut rest)?;
-        self.cache = part(&mut rest)?;
-        self.documents = part(&mut rest)?;
-        self.default_max_age = part(&mut rest)?;
-        self.write_back = part(&mut rest)?;
-        Ok(self)
-    }
-}
-
-/// Takes the next part of a positional snapshot. A part that is left out is empty.
-fn part<T: Default + DeserializeOwned>(rest: &mut &[u8]) -> Result<T, postcard::Error> {
-    if rest.is_empty() {
-        return Ok(T::default());
-    }
-    let (part, left) = postcard::take_from_bytes(rest)?;
-    *rest = left;
-    Ok(part)
 }

@@ -32,11 +32,6 @@ impl State {
         self.view.as_ref()
     }
 
-    /// The cluster's format.
-    pub(crate) fn format(&self) -> Format {
-        self.view().map(|view| view.format).unwrap_or_default()
-    }
-
     /// Encodes the state for [`State::decode`].
     pub fn encode(&self) -> Result<Vec<u8>, tagged::Error> {
         snapshot::encode(self.view.as_ref())
@@ -145,7 +140,7 @@ impl State {
             (_, Command::Create { uuid, now_ns, primary, config, max_age, format }) => {
                 self.carry_out(index, Command::Form { uuid, now_ns, primary, config })?;
                 self.view.iter_mut().for_each(|view| view.format = format);
-                if let Some(view) = self.view.as_mut().filter(|view| view.is_finalized()) {
+                if let Some(view) = self.view.as_mut().filter(|view| !super::migrate::is_positional(view)) {
                     view.users = Arc::new(Users::of_new_cluster());
                 }
                 self.carry_out(index, Command::SetMaxAge(weir_cluster::DefaultTtl::of_new_cluster(max_age)))?
@@ -154,9 +149,7 @@ impl State {
             (Some(view), Command::Form { .. }) => return Err(Refused::Formed(view.smap.uuid.clone())),
             (Some(view), Command::Finalize { format, checked }) => {
                 finalize(view, format, &checked)?;
-                if view.is_finalized() {
-                    write_back::mirror_on_single_target(view);
-                }
+                write_back::mirror_on_single_target(view);
                 None
             }
             (Some(view), Command::PutNode(node)) => put_node(view, *node)?,

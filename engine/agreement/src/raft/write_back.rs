@@ -6,6 +6,7 @@ use weir_cluster::{Bmd, ClusterView, WriteBack, WriteBackChange, WriteBackEdit, 
 use weir_types::Bucket;
 
 use super::command::{Command, Refused};
+use super::migrate::is_positional;
 use super::owners::owners;
 
 /// Applies a change of a rule. A bucket has its internal one from its first rule to the end of its last.
@@ -14,10 +15,11 @@ pub(super) fn apply(view: &mut ClusterView, change: &WriteBackChange, index: u64
     let created_ns = view.bmd.expect(bucket)?.created_ns;
     view.bmd.takes_objects(bucket)?;
     let mut rules = WriteBacks::clone(&view.write_back);
-    rules.apply(change, index, view.is_finalized())?;
+    let is_tagged = !is_positional(view);
+    rules.apply(change, index, is_tagged)?;
     let (before, after) = (view.write_back.at(bucket, prefix), rules.at(bucket, prefix));
     let Some(entries) = before.or(after).map(|rule| rule.entries.clone()) else { return Ok(()) };
-    let (active, is_new) = (owners(&view.smap), before.is_none() && view.is_finalized());
+    let (active, is_new) = (owners(&view.smap), before.is_none() && is_tagged);
     let may_fail_over =
         is_new && view.moving.is_none() && view.bmd.replicas().is_some_and(|all| all.follows_online(&active));
     if before.is_some() != after.is_some() && !view.has_same_owners(&active) && !may_fail_over {
@@ -78,7 +80,7 @@ pub(super) enum Damage {
 impl Damage {
     /// Call this before the command is applied.
     pub(super) fn of(view: Option<&ClusterView>, command: &Command) -> Self {
-        match (view.filter(|view| view.is_finalized()), command) {
+        match (view.filter(|view| !is_positional(view)), command) {
             (Some(_), Command::LoseReplicas { has_lost_data: true, has_mirrors: true, .. }) => Self::OneDisk,
             (Some(_), Command::LoseReplicas { has_lost_data: true, .. }) => Self::Any,
             (Some(view), Command::RemoveNode { node }) if view.smap.targets.contains_key(node) => Self::Any,
@@ -93,7 +95,7 @@ pub(super) fn follow(view: &mut ClusterView, before: &Arc<Bmd>, damage: Damage) 
         return;
     }
     Arc::make_mut(&mut view.write_back).keep_only(|bucket| view.bmd.get(bucket).is_some());
-    if view.is_finalized() {
+    if !is_positional(view) {
         mirror_on_single_target(view);
     }
     let Some(replicas) = view.bmd.replicas() else { return };

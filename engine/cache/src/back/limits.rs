@@ -13,7 +13,7 @@ pub(super) fn with_replicas(view: &ClusterView, rule: &WriteBack, amount: Amount
 }
 
 /// The pending data of all rules with its replicas, and the bytes at which `rule` takes no more. A rule may have a
-/// greater limit than the cluster's. `None` until the cluster is finalized, because only then are its sums known.
+/// greater limit than the cluster's. `None` until its sums are known.
 pub fn of_cluster(view: &ClusterView, rule: &WriteBack, sums: &Sums) -> Option<(Amount, u64)> {
     let mut all = with_replicas(view, rule, sums.stored);
     all += sums.other_rules;

@@ -28,10 +28,7 @@ impl Flush {
     /// Fails if a change under this prefix may have ended without arriving. The view must be newer than the sums.
     pub fn expect_complete(self, view: &ClusterView, bucket: &Bucket, prefix: &str) -> Result<(), Error> {
         let rules = || view.write_back.rules(bucket).iter().filter(|rule| rule.overlaps(prefix));
-        let has_dropped = match view.is_finalized() {
-            true => view.write_back.has_dropped(bucket, prefix, self.since),
-            false => rules().any(|rule| rule.changed > self.since && rule.discarded.is_some()),
-        };
+        let has_dropped = view.write_back.has_dropped(bucket, prefix, self.since);
         let what = match rules().try_for_each(|rule| expect_no_loss(bucket, rule)) {
             Err(loss) => loss.message,
             Ok(()) if !has_dropped || injected(Bug::DiscardCountsAsArrived) => return Ok(()),

@@ -104,8 +104,7 @@ enum Migrated {
 /// The targets from which this one may get a cached object. Empty unless the owners have just changed.
 pub fn sources(name: Name<'_>) -> Vec<&NodeId> {
     let Name { view, bucket, digest, .. } = name;
-    let applies = view.is_finalized()
-        && view.may_be_moving(bucket)
+    let applies = view.may_be_moving(bucket)
         && !name.stands_in
         && name.version.is_none()
         && view.is_own_digest(bucket, name.name.as_str(), digest)

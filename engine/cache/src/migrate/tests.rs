@@ -98,10 +98,8 @@ fn a_holder_keeps_its_share_of_a_budget_until_its_objects_have_migrated() {
 }
 
 #[test]
-fn only_an_owner_in_a_finalized_cluster_asks_previous_owners() {
-    let mut rig = after(&["holder01"]);
+fn only_an_owner_asks_previous_owners() {
+    let rig = after(&["holder01"]);
     assert_eq!(sources(rig.name(0)), [&id("holder01")]);
     assert!(sources(Name { stands_in: true, ..rig.name(0) }).is_empty());
-    rig.view.format = Format::default();
-    assert!(sources(rig.name(0)).is_empty());
 }

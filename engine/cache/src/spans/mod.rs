@@ -126,7 +126,7 @@ impl<'w> Wish<'w> {
     /// `None` if no page can help: the listings of some origins are slow, or are no proof.
     pub(crate) fn new(name: Name<'w>, age: u64, term: Moment, now: Moment) -> Option<Self> {
         let kind = name.bucket.origin_kind().filter(|kind| kind.has_flat_names() && age >= AGE_MIN)?;
-        let are_shared = name.view.smap.targets.len() > 1 && name.view.is_finalized();
+        let are_shared = name.view.smap.targets.len() > 1;
         Some(Self { name, kind, terms: Terms { bid: name.bid, age, term, are_shared }, now })
     }
 

@@ -90,7 +90,7 @@ fn takes_place(order: &JobOrder) -> bool {
 
 /// The positional encoding has the same length in every release, so all nodes get the same result.
 fn slots(order: &JobOrder) -> usize {
-    tagged::encode_if(false, order).map_or(1, |bytes| bytes.len().div_ceil(JOB_QUEUE_SLOT_BYTES))
+    tagged::encode_positional(order).map_or(1, |bytes| bytes.len().div_ceil(JOB_QUEUE_SLOT_BYTES))
 }
 
 /// The use of a limited number of places.

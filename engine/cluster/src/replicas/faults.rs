@@ -42,8 +42,7 @@ impl ClusterView {
     pub fn allows_disk_mark(&self, target: &NodeId, fault: Fault) -> bool {
         // Write-back refuses changes without a second target, whereas a full owner writes through.
         let needs_two = fault == Fault::DiskFull && self.write_back.iter().next().is_some();
-        self.is_finalized()
-            && self.bmd.replicas().is_some()
+        self.bmd.replicas().is_some()
             && self.other_holders(target).count() > usize::from(needs_two)
             && self.bears_loss_of(target)
     }

@@ -44,7 +44,7 @@ impl Core {
         target: &Node,
         bucket: &Bucket,
     ) -> Result<bool, ControlError> {
-        let answer = if view.is_finalized() && !view.me.is(target) {
+        let answer = if !view.me.is(target) {
             self.at_owner(target, bucket, |owners| PeerCall::HasNoObjects { bucket: bucket.clone(), owners })
                 .await?
         } else {

@@ -1,8 +1,7 @@
 //! Offers this target's cached objects to their new owners, and evicts them here. [`weir_cache::migrate`] has the
 //! owner's side.
 //!
-//! The origin has these objects too, so no job waits long for them. They are only evicted if their owner keeps failing,
-//! or if the cluster may have nodes of release 0.4.0.
+//! The origin has these objects too, so no job waits long for them. They are only evicted if their owner keeps failing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -103,7 +102,7 @@ impl Walk<'_> {
         for (name, object) in page.objects {
             match view.owner(self.bucket, name.as_str()) {
                 _ if stays(&view, self.bucket, &name) => {}
-                Some(owner) if view.is_finalized() && !self.of.failures.lock().is_given_up(&owner.id) => {
+                Some(owner) if !self.of.failures.lock().is_given_up(&owner.id) => {
                     offers.push(Due { owner: owner.id.clone(), name, bytes: object.size });
                 }
                 _ => evicted.push(name),

@@ -140,6 +140,6 @@ fn encoded(answer: &impl Serialize) -> Result<Vec<u8>, ControlError> {
 }
 
 fn encoded_as(is_tagged: bool, answer: &impl Serialize) -> Result<Vec<u8>, ControlError> {
-    tagged::encode_if(is_tagged, answer)
+    if is_tagged { tagged::encode(answer) } else { tagged::encode_positional(answer) }
         .map_err(|error| ControlError::Elsewhere(format!("a listing's response: {error}")))
 }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use weir_agreement::{ControlError, runtime};
 use weir_cache::{Moment, version};
-use weir_cluster::{ClusterView, Format, IMMUTABLE, Node, NodeId, hrw};
+use weir_cluster::{ClusterView, IMMUTABLE, Node, NodeId, hrw};
 use weir_types::Bucket;
 use weir_work::RemotePage;
 use weir_work::peer::ListingCall;
@@ -32,8 +32,7 @@ impl Core {
     ) {
         let Ok(view) = self.view() else { return };
         let told = marks_by_owner(&view, bucket, page, copies).into_iter().filter_map(|(id, marks)| {
-            let knows_call = |owner: &&Node| view.me.is(owner) || view.format >= Format::BYPASSES;
-            let owner = view.smap.targets.get(id).filter(|owner| owner.is_here()).filter(knows_call)?;
+            let owner = view.smap.targets.get(id).filter(|owner| owner.is_here())?;
             Some(self.confirm_at(owner, marks, asked))
         });
         if let Some(error) = join_all(Vec::from_iter(told)).await.into_iter().find_map(Result::err) {

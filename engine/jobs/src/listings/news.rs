@@ -34,7 +34,7 @@ impl Core {
                 .inspect(|owner| sizes.entry(&owner.id).or_default().push((digest, entry.size)));
         }
         let is_short = page.entries.len() + page.common_prefixes.len() < view.smap.targets.len();
-        let asks = is_short && view.is_finalized() && !view.may_be_moving(bucket);
+        let asks = is_short && !view.may_be_moving(bucket);
         let (owners, Caller(caller)) = (view.owners(bucket), Caller::current());
         let told = view.smap.targets.values().filter(|target| target.is_here()).map(|target| {
             let news = PageNews {

@@ -2,8 +2,6 @@
 //!
 //! The owner answers for each name, after the work on that name is durable. It admits the batches of all targets
 //! through one gate, so its own disks and clients decide how fast it works.
-//!
-//! An owner of an earlier version refuses a batch. It then gets one request for each name.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,9 +9,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::{Stream, StreamExt, stream};
-use weir_agreement::{ControlError, PeerAnswer, PeerCall};
-use weir_cluster::{Node, NodeId};
-use weir_types::limits::{JOB_OBJECTS_OF_DISK, JOB_STEPS_ELSEWHERE_MAX, MOVE_SECONDS_MAX};
+use weir_agreement::{PeerAnswer, PeerCall};
+use weir_cluster::NodeId;
+use weir_types::limits::{JOB_OBJECTS_OF_DISK, MOVE_SECONDS_MAX};
 use weir_types::{Bucket, Error, ObjectName};
 use weir_work::peer::Errand;
 
@@ -116,37 +114,16 @@ impl Sender<'_> {
             objects: objects.iter().map(|due| (due.name.clone(), due.bytes)).collect(),
             index: view.index,
         };
-        match self.ask(owner, call, objects).await {
+        let seconds = MOVE_SECONDS_MAX + objects.iter().map(|due| 1 + (due.bytes >> 20)).sum::<u64>();
+        let asked = self.core.ask(owner, call, Duration::from_secs(seconds));
+        let error = match self.core.unless_away(owner, asked).await {
             Ok(PeerAnswer::Batch(outcomes)) if outcomes.len() == objects.len() => {
                 return outcomes.into_iter().map(Some).collect();
             }
-            Ok(_) => {}
-            Err(error) if matches!(self.errand, Errand::Migrate(_)) => {
-                return vec![Some(Err(error.to_string())); objects.len()];
-            }
-            Err(error) => tracing::debug!("{owner} is asked for each name of a batch: {error}"),
-        }
-        let alone: Vec<_> = objects.iter().map(|due| self.send_alone(owner, due, view.index)).collect();
-        stream::iter(alone).buffered(JOB_STEPS_ELSEWHERE_MAX).collect().await
-    }
-
-    async fn send_alone(&self, owner: &Node, due: &Due, index: u64) -> Option<Outcome> {
-        if !(self.goes_on)() {
-            return None;
-        }
-        let (bucket, name) = (self.bucket.clone(), due.name.clone());
-        let call = match self.errand {
-            Errand::Own => PeerCall::Own { bucket, name, index },
-            Errand::Sync(at) => PeerCall::SyncReplicas { bucket, name, at: at.clone(), index },
-            Errand::Migrate(_) => return Some(Err(crate::gather::unexpected(owner).to_string())),
+            Ok(_) => crate::gather::unexpected(owner).to_string(),
+            Err(error) => error.to_string(),
         };
-        let answer = self.ask(owner, call, std::slice::from_ref(due)).await;
-        Some(answer.map(|_| 0).map_err(|error| error.to_string()))
-    }
-
-    async fn ask(&self, owner: &Node, call: PeerCall, objects: &[Due]) -> Result<PeerAnswer, ControlError> {
-        let seconds = MOVE_SECONDS_MAX + objects.iter().map(|due| 1 + (due.bytes >> 20)).sum::<u64>();
-        self.core.unless_away(owner, self.core.ask(owner, call, Duration::from_secs(seconds))).await
+        vec![Some(Err(error)); objects.len()]
     }
 }
 

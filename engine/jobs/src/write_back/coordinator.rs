@@ -60,7 +60,7 @@ struct Idle {
 /// disk can then give an idle owner acknowledged entries.
 pub(super) fn of<'v>(view: &'v ClusterView, rule: &WriteBack) -> Option<&'v Node> {
     let (replicas, epoch) = view.bmd.replicas().zip(Epoch::of(view, &rule.entries))?;
-    if !view.is_finalized() || rule.may_have_lost() || replicas.may_be_unsure(epoch.bid) {
+    if rule.may_have_lost() || replicas.may_be_unsure(epoch.bid) {
         return None;
     }
     let in_sync = view.smap.targets.keys().filter(|id| replicas.has_all(id.as_str()));

@@ -32,11 +32,6 @@ impl Core {
         let Some(newest) = lost.max_by_key(|id| id.map_version) else { return Ok(()) };
         if !self.is_reported(queue, newest) {
             let what = format!("a pending change of {bucket} has no readable copy");
-            if !view.is_finalized() {
-                return Err(Error::unavailable(format_args!(
-                    "{what}: run `weir cluster finalize`, and then `weir flush {bucket}`"
-                )));
-            }
             self.edit_write_back(bucket, prefix, WriteBackEdit::ReportLoss).await?;
             tracing::error!(file = %newest.name(), "{what}: see `weir flush {bucket}`");
         }

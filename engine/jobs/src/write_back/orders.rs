@@ -53,11 +53,7 @@ impl Core {
         if rule.is_none() {
             let change =
                 WriteBackChange { bucket: bucket.clone(), prefix: prefix.to_owned(), edit: edit.clone() };
-            weir_cluster::WriteBacks::clone(&view.write_back).apply(
-                &change,
-                view.index,
-                view.is_finalized(),
-            )?;
+            weir_cluster::WriteBacks::clone(&view.write_back).apply(&change, view.index, true)?;
             let tried = self.try_write(bucket, prefix, TestWrite::Object).await;
             tried
                 .map_err(|error| error.about("write-back needs an origin that takes writes and deletions"))?;
@@ -132,10 +128,7 @@ impl Core {
                 queue.accepted_headers().into_iter().filter(|digest| !announced.contains(digest)),
             );
             // A writer whose headers never repeat must not fill the Raft log.
-            if !new.is_empty()
-                && announced.len() < ACCEPTED_HEADERS_MAX
-                && self.view().is_ok_and(|view| view.is_finalized())
-            {
+            if !new.is_empty() && announced.len() < ACCEPTED_HEADERS_MAX {
                 announced.extend_from_slice(&new);
                 let edit =
                     self.edit_write_back(&queue.bucket, &queue.prefix, WriteBackEdit::AcceptHeaders(new));

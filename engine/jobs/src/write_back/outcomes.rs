@@ -2,7 +2,7 @@
 
 use weir_agreement::ControlError;
 use weir_cache::back::{Changes, Flush, Sums, expect_whole_loss};
-use weir_cluster::{ClusterError, DiscardScope, HeldDeletions, WriteBack, WriteBackEdit};
+use weir_cluster::{DiscardScope, HeldDeletions, WriteBack, WriteBackEdit};
 use weir_types::{Bucket, Error, Keys};
 use weir_work::peer::PendingQuestion;
 
@@ -91,15 +91,7 @@ impl Core {
     pub async fn discard(&self, bucket: &Bucket, plan: &Discard) -> Result<(), ControlError> {
         let Discard { scope, hold, rule: WriteBack { prefix, changed, .. }, .. } = plan;
         if plan.dropped.amount.changes > 0 {
-            let edit = match self.view()?.is_finalized() {
-                true => {
-                    WriteBackEdit::DiscardHolding { scope: scope.clone(), held: *hold, changed: *changed }
-                }
-                false if scope.is_one_key || plan.held.amount.changes > 0 => {
-                    return Err(needs_finalized("a discard of one key, or with deletions behind it,"));
-                }
-                false => WriteBackEdit::Discard(scope.keys.clone(), scope.until),
-            };
+            let edit = WriteBackEdit::DiscardHolding { scope: scope.clone(), held: *hold, changed: *changed };
             // A rule remembers only its last discard, so the entries of the one before must be gone.
             patiently(|| async {
                 let busy = || {
@@ -160,15 +152,8 @@ impl Core {
         let Some(rule) = view.write_back.at(bucket, prefix).filter(|rule| rule.may_have_lost()) else {
             return Ok(());
         };
-        let all = DiscardScope { keys: String::new(), is_one_key: false, until: u64::MAX };
-        let edit = if view.is_finalized() {
-            let held = Some(self.hold(rule, 0, self.pending(bucket, prefix, None).await?.greatest));
-            WriteBackEdit::AcceptLoss { held, changed: rule.changed }
-        } else if self.changes(bucket, prefix, PendingQuestion::Dropped(all)).await?.amount.changes == 0 {
-            WriteBackEdit::Resume
-        } else {
-            return Err(needs_finalized("holding the surviving changes after a loss"));
-        };
+        let held = Some(self.hold(rule, 0, self.pending(bucket, prefix, None).await?.greatest));
+        let edit = WriteBackEdit::AcceptLoss { held, changed: rule.changed };
         self.edit_write_back(bucket, prefix, edit).await
     }
 
@@ -196,9 +181,4 @@ impl Core {
         let all = patiently(|| self.ask_owners::<Changes>(bucket, prefix, what.clone(), true)).await?;
         Ok(all.into_iter().map(|(_, changes)| changes).fold(Changes::default(), Changes::with))
     }
-}
-
-fn needs_finalized(what: &str) -> ControlError {
-    ClusterError::Conflict { what: format!("{what} needs a finalized upgrade: run `weir cluster finalize`") }
-        .into()
 }

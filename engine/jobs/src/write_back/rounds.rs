@@ -181,29 +181,28 @@ pub(crate) async fn answer(core: &Core, call: PendingCall) -> Result<Vec<u8>, Co
         return Err(owners_changing().into());
     }
     let answer = match call.what {
-        PendingQuestion::Sums(until) => encoded(&view, &pending.sums(&queue, &view, until).await?),
-        PendingQuestion::SumsAfter(_) => encoded(&view, &pending.sums(&queue, &view, None).await?),
+        PendingQuestion::Sums(until) => encoded(&pending.sums(&queue, &view, until).await?),
+        PendingQuestion::SumsAfter(_) => encoded(&pending.sums(&queue, &view, None).await?),
         PendingQuestion::Round(owner, awaited) => {
             let all = core.coordinate(&view, &queue, &owner).await?;
-            encoded(&view, &Round::of(&all, &owner, awaited))
+            encoded(&Round::of(&all, &owner, awaited))
         }
         PendingQuestion::Retry => {
             queue.retry();
-            encoded(&view, &pending.sums(&queue, &view, None).await?)
+            encoded(&pending.sums(&queue, &view, None).await?)
         }
-        PendingQuestion::Page(part) => encoded(&view, &queue.page(&view, &part.into()).await?),
+        PendingQuestion::Page(part) => encoded(&queue.page(&view, &part.into()).await?),
         PendingQuestion::Stored(owner, after) => {
-            encoded(&view, &load::stored(core, &view, rule, &owner, after).await?)
+            encoded(&load::stored(core, &view, rule, &owner, after).await?)
         }
         PendingQuestion::Dropped(scope) => {
-            encoded(&view, &queue.changes(&view, |entry| scope.has(entry.name.as_str(), entry.stamp)).await?)
+            encoded(&queue.changes(&view, |entry| scope.has(entry.name.as_str(), entry.stamp)).await?)
         }
         PendingQuestion::Deletions(after, except) => {
             let stays = |entry: &Entry| {
                 !except.as_ref().is_some_and(|scope| scope.has(entry.name.as_str(), entry.stamp))
             };
             encoded(
-                &view,
                 &queue
                     .changes(&view, |entry| entry.object.is_none() && entry.stamp > after && stays(entry))
                     .await?,
@@ -221,7 +220,6 @@ fn owners_changing() -> Error {
     Error::unavailable("the owners of pending changes are changing")
 }
 
-fn encoded(view: &ClusterView, answer: &impl Serialize) -> Result<Vec<u8>, ControlError> {
-    tagged::encode_if(view.is_finalized(), answer)
-        .map_err(|error| ControlError::Elsewhere(format!("pending changes: {error}")))
+fn encoded(answer: &impl Serialize) -> Result<Vec<u8>, ControlError> {
+    tagged::encode(answer).map_err(|error| ControlError::Elsewhere(format!("pending changes: {error}")))
 }

@@ -102,8 +102,7 @@ impl Core {
                 return attempt(EntryCall { must_not_overwrite: false, ..call }).await;
             }
         }
-        let may_repair =
-            call.is_replaced && self.view()?.is_finalized() && !injected(Bug::RefusalNeverRepaired);
+        let may_repair = call.is_replaced && !injected(Bug::RefusalNeverRepaired);
         if !(may_repair
             && done.as_ref().is_err_and(is_refusal)
             && self.try_write(&queue.bucket, &queue.prefix, TestWrite::Part).await.is_ok())
@@ -179,8 +178,7 @@ impl Core {
             if let Some(stamp) =
                 queue.awaited().filter(|stamp| awaited.first().is_none_or(|first| stamp < first))
             {
-                let is_long =
-                    self.view().is_ok_and(|view| view.is_finalized()) && before.repairs_until.is_none();
+                let is_long = before.repairs_until.is_none();
                 awaited.insert(stamp);
                 let is_repeat = repeated.take() == Some(stamp);
                 polls.push(async move {

@@ -73,7 +73,7 @@ mod tests {
             (Key::TlsVersion, b"\x01", Key::SecureTransport),
             (Key::PrincipalIsService, b"\x01", Key::SecureTransport),
         ] {
-            assert_eq!(tagged::encode_if(false, &key).unwrap(), released);
+            assert_eq!(tagged::encode_positional(&key).unwrap(), released);
             assert_eq!(tagged::decode_either::<Key>(released).unwrap(), read);
             assert_eq!(tagged::decode::<Key>(&tagged::encode(&key).unwrap()).unwrap(), key);
         }

@@ -109,11 +109,6 @@ pub trait Policies: Send + Sync {
     /// Whether a bucket with a policy passes a test.
     fn any_with_policy(&self, test: &dyn Fn(&Bucket) -> bool) -> bool;
 
-    /// Whether a node of release 0.4.0 may evaluate them, which knows only one name of a caller.
-    fn has_older_nodes(&self) -> bool {
-        false
-    }
-
     /// When the user with this name was created, in nanoseconds since 1970.
     fn user_created_ns(&self, _name: &str) -> Option<u64> {
         None

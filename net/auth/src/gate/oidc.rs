@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value};
 use weir_http::Head;
-use weir_types::policy::Statement;
 
 use super::{Checked, Gate, Kind, Presented};
 use crate::callers::Bearer;
@@ -84,14 +83,6 @@ impl Gate {
             userinfo.map(|userinfo| identity.add(userinfo)).transpose()?;
             Ok(WebIdentity { audiences: std::slice::from_ref(&client.client_id), ..identity })
         })
-    }
-
-    /// Whether a node of release 0.4.0, which knows only the first user of a token, could let a token pass this statement.
-    pub fn needs_membership(&self, statement: &Statement) -> bool {
-        self.issuers()
-            .into_iter()
-            .flat_map(TokenIssuers::providers)
-            .any(|provider| provider.has_later_match(statement))
     }
 
     fn issuers(&self) -> Option<&TokenIssuers> {

@@ -2,9 +2,6 @@
 
 use std::iter::once;
 
-use weir_types::Bucket;
-use weir_types::policy::Statement;
-
 use super::Grant;
 use crate::membership::Membership;
 use crate::{Denied, Directory};
@@ -43,23 +40,5 @@ impl Grant {
     /// Whether the caller is a person with the united permissions of its users.
     pub(crate) fn is_person(&self) -> bool {
         self.membership().is_some_and(|membership| membership.is_united)
-    }
-
-    /// Whether a node of release 0.4.0, which sees only the caller's own name, would misjudge the request.
-    pub(crate) fn needs_membership(&self) -> bool {
-        let (Some(membership), Some(judged)) = (self.membership(), &self.judged) else {
-            return self.is_person();
-        };
-        let policies = &*judged.policies;
-        let restricts = |statement: &Statement| {
-            self.other_names(true).any(|name| statement.restricts(name))
-                || membership.omitted.is_some_and(|omitted| {
-                    statement.may_restrict(&|name| omitted.may_include(name, policies))
-                })
-        };
-        let is_restricted = |bucket: &Bucket| {
-            self.policy(bucket).is_some_and(|policy| policy.statements.iter().any(restricts))
-        };
-        self.is_person() || policies.has_older_nodes() && policies.any_with_policy(&is_restricted)
     }
 }

@@ -79,16 +79,6 @@ impl Mapping {
         self.and.keys().chain([&self.claim]).find(|claim| is_omitted(claim) && !claims.contains_key(*claim))
     }
 
-    /// Whether one token may match both mappings with different users. A personal claim has a single value.
-    pub(super) fn may_hide(&self, other: &Self) -> bool {
-        let covers = |a: &str, b: &str| a.split_once(ANY).map_or(a == b, |(start, _)| b.starts_with(start));
-        let is_single = self.claim == other.claim && self.is_personal();
-        if self.user == other.user {
-            return self.user == ANY && !is_single;
-        }
-        !is_single || covers(&self.is, &other.is) || covers(&other.is, &self.is)
-    }
-
     /// Whether its claim names an individual, and not a group.
     pub(super) fn is_personal(&self) -> bool {
         ["sub", EMAIL, "preferred_username", "upn"].contains(&self.claim.as_str())

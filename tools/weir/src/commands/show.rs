@@ -78,12 +78,6 @@ fn cluster(context: &Context) -> Result<(), ToolError> {
         }
         writeln!(out, "{table}")
     })?;
-    if map.needs_finalize {
-        context.output.note(
-            "the upgrade is not finalized: when every node runs the new release and you will not roll back, run \
-             `weir cluster finalize`",
-        );
-    }
     if context.client.lacks_leader() {
         context.output.note(
             "this node has no contact with a leader: the map may be stale, and the cluster is read-only until \

@@ -260,12 +260,7 @@ impl Cluster {
                 if (ready.status, map.status) != (200, 200) {
                     return None;
                 }
-                let mut map: Value = serde_json::from_slice(&map.body).unwrap();
-                if self.nodes.iter().any(|node| node.program != Path::new(WEIR)) {
-                    // Earlier releases do not show these fields.
-                    map.as_object_mut().unwrap().remove("nodes_with_keys");
-                    map.as_object_mut().unwrap().remove("needs_finalize");
-                }
+                let map: Value = serde_json::from_slice(&map.body).unwrap();
                 if self.running().any(|running| is_away(&map, &self.nodes[running])) {
                     return None;
                 }
@@ -287,7 +282,7 @@ impl Cluster {
     pub(crate) fn create(&self, through: usize, bucket: &str) {
         // The origins of most tests have a bucket of every name.
         let line = format!("POST /v1/buckets/{bucket}?provider=ais&dont_head_remote_bck=true");
-        let order = br#"{"action":"create-bck","value":{"ec":{"enabled":false}}}"#;
+        let order = br#"{"action":"create-bck","value":{"ec":{"enabled":false},"mirror":{"enabled":false}}}"#;
         let answer = repeat(During::Calm, &line, || self.ask(through, &line, &[], order));
         assert!([200, 409].contains(&answer.status), "{answer:?}");
         for node in self.running() {

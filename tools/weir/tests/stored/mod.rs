@@ -12,6 +12,7 @@ mod record;
 mod second;
 mod sixth;
 mod third;
+mod upgrade;
 mod world;
 
 use std::path::{Path, PathBuf};
@@ -92,11 +93,9 @@ fn opens(archive: &str) {
     };
     compare(&world, "first start");
     assert_eq!(world.origin.count("GET"), 0, "cached objects were read from their origin");
-    // Restart, so that the nodes also read the state that this version has written, in both formats.
-    world.finalize(!has_sixth);
+    // Restart, so that the nodes also read the state that this version has written.
     world.restart();
     assert_eq!(world.default_ttls(), [json!(null), json!(null)], "a choice after the upgrade stays");
-    assert!((0..world.nodes.len()).all(|node| !world.needs_finalize(node)));
     compare(&world, "second start");
     begun.iter().for_each(|begun| begun.complete(&world));
     for node in [0, world.nodes.len() - 1] {
@@ -130,6 +129,6 @@ fn opens(archive: &str) {
         drop(world);
         let dir = tempfile::tempdir().unwrap();
         unpack(&archives().join(archive), dir.path());
-        third::backup::check(dir.path(), &recorded, has_fourth, !has_sixth);
+        third::backup::check(dir.path(), &recorded, has_fourth);
     }
 }

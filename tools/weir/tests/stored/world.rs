@@ -31,7 +31,7 @@ pub(crate) struct World {
     pub(crate) dir: PathBuf,
     /// Those of [`NODES`] that the directory has.
     pub(crate) nodes: Vec<&'static str>,
-    program: PathBuf,
+    pub(super) program: PathBuf,
     /// The clock of all nodes and commands, unless they have the real one.
     clock: Option<Clock>,
     pub(crate) origin: &'static FaultOrigin,
@@ -143,10 +143,6 @@ impl World {
         }
     }
 
-    pub(crate) fn needs_finalize(&self, node: usize) -> bool {
-        self.of(node, "GET /v1/daemon?what=smap", &[], b"").text().contains("needs_finalize")
-    }
-
     /// The default TTLs of the standalone node and the cluster.
     pub(crate) fn default_ttls(&self) -> [serde_json::Value; 2] {
         [ALONE, 1].map(|node| {
@@ -159,15 +155,6 @@ impl World {
     pub(crate) fn never_expire(&self) {
         for node in [ALONE, 1] {
             let answer = self.of(node, "PUT /v1/cache/default", &[], br#"{"max_age": "none"}"#);
-            assert_eq!(answer.status, 200, "{}", answer.text());
-        }
-    }
-
-    /// Finalizes the standalone node and the cluster. If their format `is_old`, they must not have done so by themselves.
-    pub(crate) fn finalize(&self, is_old: bool) {
-        for node in [ALONE, 1] {
-            assert_eq!(self.needs_finalize(node), is_old);
-            let answer = self.of(node, "PUT /v1/cluster", &[], br#"{"action":"finalize"}"#);
             assert_eq!(answer.status, 200, "{}", answer.text());
         }
     }

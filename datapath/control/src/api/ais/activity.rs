@@ -41,7 +41,7 @@ fn trace_message(body: &[u8]) -> Result<TraceMsg, AisError> {
     serde_json::from_slice(body).map_err(|error| AisError::Bad(format!("invalid trace: {error}")))
 }
 
-/// Answers another node's question. It never returns 400, by which the sender recognizes an earlier release.
+/// Answers another node's question.
 pub(super) async fn told(core: &ControlCore, question: Question) -> Answer {
     let backend = core.backend.clone();
     let answer = on_worker(move || question.answer(backend.records()?)).await?;

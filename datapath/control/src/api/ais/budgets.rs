@@ -39,8 +39,7 @@ pub(super) fn with_stored_name(
     if view.users.user(user).is_ok() || view.budgets.rate(user).is_some() {
         return Ok(change);
     }
-    // Release 0.4.0 compares addresses exactly.
-    if user.contains('@') && view.is_finalized() {
+    if user.contains('@') {
         *user = canonical_name(user.trim()).into_owned();
     } else if requests.is_some()
         && let Some((meant, _)) = view.users.iter().find(|(name, _)| name.eq_ignore_ascii_case(user.trim()))

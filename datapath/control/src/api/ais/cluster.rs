@@ -118,8 +118,11 @@ pub(super) async fn change(
         ClusterPut::RotateLogs => return others::change_all(core, &asked.body).await,
         ClusterPut::Node(action) => return members::act(core, &action).await,
         ClusterPut::Finalize => {
-            let changed = core.raft.finalize().await.map_err(error::of)?;
-            return Ok(json(&weir_ais::FinalizedJson { changed, format: core.raft.format() }));
+            // This release has the format of the previous one, and migrates older clusters before it serves.
+            return Ok(json(&weir_ais::FinalizedJson {
+                changed: false,
+                format: weir_cluster::Format::NEWEST,
+            }));
         }
         ClusterPut::Shutdown => return members::shutdown(core).await,
         ClusterPut::Unsupported(what) => return Err(what.into()),

@@ -124,7 +124,7 @@ async fn propose(
         now_ns: runtime::now_ns(),
         caller,
     };
-    let bytes = start.encode(core.raft.format()).map_or(usize::MAX, |bytes| bytes.len());
+    let bytes = start.encode().map_or(usize::MAX, |bytes| bytes.len());
     if bytes > COMMAND_BYTES_MAX {
         return Err(AisError::Bad(format!(
             "the job and its list of names take {bytes} bytes: expected at most {COMMAND_BYTES_MAX}; \

@@ -34,7 +34,7 @@ pub(super) fn own(core: &ControlCore) -> Result<NodeId, AisError> {
 pub(super) async fn about(core: &ControlCore, id: &NodeId, what: What, body: &[u8]) -> Answer {
     let view = core.view().map_err(error::of)?;
     Ok(match what {
-        What::Smap => json(&map_json(core.raft.published().absences(), &view.smap, view.format)),
+        What::Smap => json(&map_json(core.raft.published().absences(), &view.smap)),
         What::Bmd => on_worker(move || json(&bmd_json(&view.bmd))).await?,
         What::Config => json(&node_config_json(&local_config(core).await?, &view)),
         What::ClusterConfig => json(&cluster_config_json(&view)),

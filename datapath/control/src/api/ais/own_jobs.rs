@@ -71,8 +71,7 @@ pub(super) fn stopped(body: &[u8]) -> String {
     }
 }
 
-/// Refuses a job beyond its caller's share of the queue, or of the running jobs if the cluster is not finalized. Keep
-/// the result until the job is recorded.
+/// Refuses a job beyond its caller's share of the queue. Keep the result until the job is recorded.
 pub(super) async fn place<'c>(
     core: &'c ControlCore,
     id: &JobId,
@@ -81,7 +80,7 @@ pub(super) async fn place<'c>(
     let Some(caller) = id.user() else { return Ok(None) };
     let turn = core.parts.starting.lock().await;
     let view = core.view().map_err(error::of)?;
-    if view.jobs.may_run(id) || view.is_finalized() && view.jobs.accepts(id, order) {
+    if view.jobs.may_run(id) || view.jobs.accepts(id, order) {
         return Ok(Some(turn));
     }
     let own = view.jobs.iter().filter(|job| job.runs() && job.id.user() == Some(caller)).count();

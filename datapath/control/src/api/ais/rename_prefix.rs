@@ -85,11 +85,6 @@ async fn start(
     order: &RenameOrder,
     asked: &Asked<'_>,
 ) -> Result<(), AisError> {
-    if !core.view().map_err(error::of)?.is_finalized() {
-        return Err(AisError::Bad(
-            "rename-prefix needs a finalized upgrade: run weir cluster finalize".into(),
-        ));
-    }
     if order.bucket.origin_kind().is_some_and(|kind| kind.is_read_only()) {
         return Err(AisError::Forbidden(format!("the origin of {} is read-only", order.bucket)));
     }
@@ -147,7 +142,7 @@ fn expect_no_overlap(core: &ControlCore, order: &RenameOrder) -> Result<(), AisE
 /// The stamp for a mount's listing that begins now, if mounts can replace the bucket's directories.
 pub(super) fn dir_stamp(core: &ControlCore, bucket: &Bucket) -> Option<[(&'static str, String); 3]> {
     let is_writable = !bucket.origin_kind().is_some_and(|kind| kind.is_read_only());
-    let view = core.view().ok().filter(|view| is_writable && view.is_finalized())?;
+    let view = core.view().ok().filter(|_| is_writable)?;
     Some(weir_ais::mount::dir_stamp(&view, bucket, runtime::now_ns()))
 }
 

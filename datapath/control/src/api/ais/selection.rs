@@ -51,19 +51,10 @@ pub(super) async fn begin(
     let id = own_jobs::owned_id(&format!("s{:014x}", digest >> 8), asked)?;
     let view = core.view().map_err(error::of)?;
     if view.jobs.get(id.as_str()).is_none() {
-        let selection = readable_by_all(msg.entries, view.is_finalized())?;
+        let selection = Selection::Entries(msg.entries);
         jobs::start_as(core, id.clone(), order(msg.action, bucket, info.bid, selection), asked).await?;
     }
     Ok(ControlResponse::new(200).body("text/plain; charset=utf-8", id.to_string()))
-}
-
-fn readable_by_all(entries: Entries, is_finalized: bool) -> Result<Selection, AisError> {
-    if is_finalized {
-        return Ok(Selection::Entries(entries));
-    }
-    let why = "until the upgrade is finalized, a job takes either objects or one folder: \
-               select less, or run weir cluster finalize";
-    <[Selection; 1]>::try_from(entries.split()).map(|[only]| only).map_err(|_| AisError::Bad(why.into()))
 }
 
 fn order(action: SelectionAction, bucket: Bucket, bid: u64, selection: Selection) -> JobOrder {
@@ -81,19 +72,5 @@ fn order(action: SelectionAction, bucket: Bucket, bid: u64, selection: Selection
             latest: false,
             workers: 0,
         })),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_cluster_that_is_not_finalized_gets_no_new_variant() {
-        let texts = |words: &str| Vec::from_iter(words.split_whitespace().map(String::from));
-        let old = |names, prefixes| readable_by_all(Entries::new(texts(names), texts(prefixes)), false).ok();
-        assert_eq!(old("b a b", ""), Some(Selection::Names(texts("a b"))));
-        assert_eq!(old("d/a", "d/e/ d/ d/f/"), Some(Selection::Prefix("d/".into())));
-        assert_eq!([old("a", "d/"), old("", "d/ e/")], [None, None]);
     }
 }

@@ -3,7 +3,7 @@
 use weir_agreement::runtime;
 use weir_ais::{AisError, KeyOrder, UsersOp, UsersOrder};
 use weir_auth::{Delegation, Principal, canonical_name};
-use weir_cluster::{ClusterView, KeyCreator};
+use weir_cluster::KeyCreator;
 use weir_types::{Access, tagged};
 
 use super::{Answer, error, json, on_cluster};
@@ -26,13 +26,11 @@ pub(super) async fn answer(core: &ControlCore, op: UsersOp, asked: &Asked<'_>) -
         UsersOrder::AddKey(order)
             if order.user.is_empty() || order.user == owner.0 && as_admin().is_err() =>
         {
-            expect_finalized(&view, "a self-service key")?;
             return add_own_key(core, order, delegation()?, asked).await;
         }
         UsersOrder::OwnKeys => {}
         UsersOrder::RemoveKey { ref id } if view.users.key(id).is_ok_and(|key| key.owner() == owner) => {}
         UsersOrder::SetBlocked { ref name, .. } => {
-            expect_finalized(&view, "blocking")?;
             if grant.blockable_names().any(|own| canonical_name(own) == canonical_name(name)) {
                 return Err(AisError::Bad(format!(
                     "{name} is one of your own names: ask another administrator"
@@ -92,10 +90,4 @@ async fn add_own_key(
     let purpose = users::Purpose::SelfService(creator, delegation.ends(&asked.head, now_ns / 1_000_000_000));
     let key = users::add_key(core, KeyOrder { user: user.into(), ..order }, purpose, now_ns).await;
     Ok(json(&key.map_err(error::of)?))
-}
-
-/// A node of release 0.4.0 would ignore a block, and the limits of a self-service key.
-fn expect_finalized(view: &ClusterView, feature: &str) -> Result<(), AisError> {
-    let refusal = || AisError::Bad(format!("{feature} needs a finalized upgrade: run weir cluster finalize"));
-    view.is_finalized().then_some(()).ok_or_else(refusal)
 }

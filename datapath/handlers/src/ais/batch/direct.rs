@@ -13,7 +13,6 @@ use weir_shard::http::body::Body;
 use weir_shard::http::request::Handled;
 use weir_shard::records::note;
 use weir_shard::{Failure, Op, Side};
-use weir_types::{Error, Reason};
 
 use super::frames::{Head, heartbeat};
 use super::item::{Found, Mode, Outcome, Unread};
@@ -38,10 +37,6 @@ impl Ais<'_, '_> {
         let request = BatchRequest { items: direct::Request::read(&message)?, ..BatchRequest::default() };
         if self.request.side == Side::Peers {
             return self.give(conn, request, mode).await;
-        }
-        if !view.is_finalized() {
-            let why = "direct batches need a finalized cluster: read the items with GETs";
-            return Err(Failure::from(Error::new(Reason::Unsupported, why)).into());
         }
         let is_routed = head.header(weir_types::ROUTE_HEADER).is_some();
         let request = Rc::new(BatchRequest { latest: head.has_no_cache(), is_routed, ..request });

@@ -11,10 +11,10 @@ use weir_store::StoreError;
 
 use super::ahead::Ahead;
 use super::frames::{Head, heartbeat};
-use super::item::{Found, Mode, Unread, Why};
+use super::item::{Found, Mode};
 use super::out::Out;
 use super::reads::Role;
-use super::sources::{FORBIDDEN, KEEP, LATEST, STAND_IN};
+use super::sources::{KEEP, LATEST, STAND_IN};
 use crate::ais::Ais;
 use crate::ais::errors::Refusal;
 
@@ -41,12 +41,7 @@ impl Ais<'_, '_> {
         let sent = async {
             for number in numbers {
                 let next = out.wait(items.next(shard), &heartbeat(mode, number)).await?;
-                let mut next = next.ok_or(StoreError::GivenUp("the reads of a batch ended early"))?;
-                if let Err(unread @ Unread { why: Why::Forbidden, .. }) = &mut next.found
-                    && !has(FORBIDDEN)
-                {
-                    unread.why = Why::Failed;
-                }
+                let next = next.ok_or(StoreError::GivenUp("the reads of a batch ended early"))?;
                 out.write(&Head::of(mode, number, &next)).await?;
                 match next.found {
                     Ok(Found::Size(_)) => {}

@@ -32,11 +32,11 @@ use crate::archive;
 pub(super) const MODE: &str = "mode";
 /// Query parameter of a request between nodes that stands for [`BatchRequest::latest`].
 pub(super) const LATEST: &str = "latest";
-/// Query parameter by which a node says that it knows [`Why::Forbidden`]. Nodes of earlier releases do not.
+/// Query parameter by which a node says that it knows [`Why::Forbidden`]. Only release 0.6.0 reads it.
 pub(super) const FORBIDDEN: &str = "forbidden";
-/// Query parameter by which a node says that it reuses the connection. Nodes of earlier releases do not.
+/// Query parameter by which a node says that it reuses the connection.
 pub(super) const KEEP: &str = "keep";
-/// Query parameter for [`Role::StandIn`]. Nodes of earlier releases ignore it, and refuse the items.
+/// Query parameter for [`Role::StandIn`].
 pub(super) const STAND_IN: &str = "stand-in";
 
 /// Pause before items are planned again.

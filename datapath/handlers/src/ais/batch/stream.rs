@@ -1,7 +1,6 @@
 //! The connection on which another owner sends its items of a batch.
 //!
-//! The answer has no length: it ends with its last item. The connection then serves other requests, unless the owner is
-//! of an earlier release and closes it.
+//! The answer has no length: it ends with its last item. The connection then serves other requests.
 
 use std::time::Duration;
 
@@ -65,7 +64,7 @@ impl Stream {
         let vouched = vouched.ok_or(HttpError::Reply("this node has no join secret"))?;
         let mut head = Vec::with_capacity(1024);
         let mut fields = RequestHead::new(&mut head, method, path, query, &link.to.to_string())?;
-        for (name, value) in vouched.iter().chain(&client_field(&there.view)) {
+        for (name, value) in vouched.iter().chain(&client_field()) {
             fields.header(name, value)?;
         }
         fields.finish(Framing::Length(body.len() as u64), false);

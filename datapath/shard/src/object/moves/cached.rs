@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use weir_cache::migrate::{self, Migration, Migrator, from_holder};
 use weir_cache::version::is_same;
-use weir_cluster::{Format, NodeId};
+use weir_cluster::NodeId;
 use weir_disks::{RingFile, uring::RingBuf};
 use weir_store::{
     Change, Expected, FlightError, FlightHead, Lead, Outcome, Piece, Record, StoreError, Terms,
@@ -155,9 +155,6 @@ impl RemoteKey<'_> {
 
     /// The numbers of the fragments that a holder has.
     async fn fragments(&self, holder: &NodeId, id: BlocksId) -> Result<Vec<u64>, Failure> {
-        if self.place.view.format < Format::SMALL_RANGES {
-            return Ok(Vec::new());
-        }
         let (grant, there) = (own_grant(&self.place.bucket), self.place.at(holder));
         let from = Taking { shard: self.shard, grant: &grant, there: &there, name: &self.place.name };
         let Some((fetched, numbers)) = from.take_cached(Wanted::Fragments(id).to_string()).await? else {

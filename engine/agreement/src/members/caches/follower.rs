@@ -31,9 +31,9 @@ struct Session {
 }
 
 impl RaftNode {
-    /// Whether this process is a cache node that follows a gateway. Once that holds, it always does.
+    /// Whether this process is a cache node that follows a gateway.
     pub(crate) fn follows_gateway(&self) -> bool {
-        self.format().is_tagged() && self.peers_state().is_some_and(|state| state.is_cache())
+        self.peers_state().is_some_and(|state| state.is_cache())
     }
 
     /// The gateway that has last given this cache node a sublease. `None` for a Raft member.

@@ -86,9 +86,7 @@ impl RaftNode {
             self.peers_state().filter(|state| state.may_sublease() && !injected(Bug::SubleasesIgnored))?;
         let has_unknown = runtime::now() < peers_state.old_subleases_end
             && !injected(Bug::OldSubleasesForgotten)
-            && self
-                .view()
-                .is_ok_and(|view| view.is_finalized() && view.smap.gateways.values().any(Node::is_cache));
+            && self.view().is_ok_and(|view| view.smap.gateways.values().any(Node::is_cache));
         if has_unknown { Some(0) } else { peers_state.subleases.lock().applied(runtime::now()) }
     }
 

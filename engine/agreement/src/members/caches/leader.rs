@@ -25,7 +25,7 @@ impl RaftNode {
         leading: &mut LeaderState,
         report: CacheReport,
     ) {
-        let Some(view) = self.view().ok().filter(|view| view.is_finalized()) else { return };
+        let Ok(view) = self.view() else { return };
         let now = self.vitals().awake();
         leading.caches.extend(report.online.into_iter().map(|id| (id, now)));
         for admission in report.joining {
@@ -66,13 +66,9 @@ impl RaftNode {
         let is_lost = |node: &&Node| {
             self.published().absences().silent_for(&node.id).as_secs() >= CACHE_AWAY_SECONDS_MAX
         };
-        let mut lost = caches().filter(is_lost).map(|node| node.id.clone()).inspect(|id| {
+        let lost = caches().filter(is_lost).map(|node| node.id.clone()).inspect(|id| {
             tracing::info!("the cache node {id} is still offline: removed from the cluster");
         });
-        if !view.is_finalized() {
-            // They are Raft members, which the monitor marks.
-            return lost.next().map(|node| Command::RemoveNode { node });
-        }
         let (mut heard, mut offline) = (BTreeMap::new(), Vec::new());
         for Node { id, intra_control, .. } in caches().filter(|node| node.is_here()) {
             let heard_at = leading.caches.get(&id.digest()).copied().unwrap_or(now);

@@ -1,4 +1,4 @@
-//! In a finalized cluster, a cache node follows one gateway instead of the leader. It gets the log from that gateway, and
+//! A cache node follows one gateway instead of the leader. It gets the log from that gateway, and
 //! a *sublease*: a lease that ends no later than the gateway's own.
 //!
 //! | file | its part |

@@ -103,8 +103,7 @@ impl Monitor {
         let silent =
             self.all.iter().filter(is_silent).filter_map(|(_, watched)| watched.mark_silent(view, now));
         let mut marks: Vec<Mark> = silent.collect();
-        // A leader of an earlier release would never clear a fault.
-        if !marks.is_empty() || !view.is_finalized() {
+        if !marks.is_empty() {
             return marks;
         }
         for (id, observed) in self.faults(view, leader, now) {
@@ -165,7 +164,7 @@ impl Watched {
         let keeps_fault = now.since(self.heard_at()) < FAULT_KEPT;
         let is_meant = |node: &Node| !keeps_fault || !is_held(node);
         let mut mark = self.mark(view, true, None, |node| is_meant(node).then_some(NodeFlags::AWAY))?;
-        if view.is_finalized() && self.main_node(view).is_some_and(Node::is_here) {
+        if self.main_node(view).is_some_and(Node::is_here) {
             // Each log entry costs a sync at the leader, and then one at a follower.
             let nodes =
                 self.process.nodes.iter().filter(|id| view.smap.node(id.as_str()).is_some_and(is_meant));

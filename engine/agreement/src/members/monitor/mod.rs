@@ -43,8 +43,8 @@ const LAPSES_FORGOTTEN: Duration = Duration::from_secs(10);
 pub(super) struct Monitor {
     /// The previous leader, if this process has followed it. It was silent during the election already.
     pub(super) predecessor: Option<RaftId>,
-    /// The last map, and whether the cluster was finalized.
-    tracked: Option<(Arc<Smap>, bool)>,
+    /// The last map.
+    tracked: Option<Arc<Smap>>,
     all: BTreeMap<RaftId, Watched>,
 }
 
@@ -159,10 +159,7 @@ impl Watched {
 impl Monitor {
     /// Follows the Raft members of the map.
     pub(super) fn track(&mut self, view: &ClusterView, now: Awake) {
-        let last = self.tracked.replace((view.smap.clone(), view.is_finalized()));
-        if last.is_some_and(|(smap, was_finalized)| {
-            Arc::ptr_eq(&smap, &view.smap) && was_finalized == view.is_finalized()
-        }) {
+        if self.tracked.replace(view.smap.clone()).is_some_and(|last| Arc::ptr_eq(&last, &view.smap)) {
             return;
         }
         let mut before = std::mem::take(&mut self.all);

@@ -41,7 +41,7 @@ fn number(host: usize) -> RaftId {
 impl World {
     /// Healthy hosts with a bucket of two replicas.
     fn new(hosts: usize) -> Self {
-        let mut world = Self::unprotected(hosts, Format::NEWEST);
+        let mut world = Self::unprotected(hosts);
         let props = [("ec.enabled", "true"), ("ec.objsize_limit", "-1"), ("ec.parity_slices", "1")];
         let props =
             BucketPropsPatch::new(props.map(|(key, value)| (key.into(), value.into())), false).unwrap();
@@ -50,9 +50,9 @@ impl World {
         world
     }
 
-    fn unprotected(hosts: usize, format: Format) -> Self {
+    fn unprotected(hosts: usize) -> Self {
         let mut world = Self { hosts: vec![Host::default(); hosts], ..Self::default() };
-        let config = MemberConfig { format, ..MemberConfig::new("unused", NetInfo::default()) };
+        let config = MemberConfig::new("unused", NetInfo::default());
         world.apply(Command::create(
             ClusterUuid::new("Yx3l2Jk9p").unwrap(),
             1,
@@ -177,13 +177,12 @@ fn the_process_with_the_most_broken_links_is_marked_once_and_returns() {
 fn marks_stay_within_the_protection_and_half_of_the_targets() {
     let all: Vec<_> =
         (0..5).flat_map(|from| (0..5).map(move |to| (from, to))).filter(|(a, b)| a != b).collect();
-    let plain = || World::unprotected(5, Format::NEWEST);
+    let plain = || World::unprotected(5);
     for (mut world, links, marked) in [
         (World::new(5), &all[..], 1),
         (World::new(5), &[(1, 2), (2, 1)], 1),
         (plain(), &all[..], 2),
         (plain(), &[(1, 2)], 0),
-        (World::unprotected(5, Format::POSITIONAL), &all[..], 0),
     ] {
         world.cut(links);
         assert_eq!((world.pass(120).matches('u').count(), world.marks), (marked, marked), "{links:?}");

@@ -16,7 +16,7 @@ use crate::{ControlError, runtime};
 /// The greatest size of a file in bytes. The state at all its limits is smaller.
 pub const SAVED_BYTES_MAX: u64 = 1 << 30;
 const MAGIC: &[u8] = b"WEIRST";
-/// The versions of the file. It is tagged if its state is, so that the previous release reads it until the finalization.
+/// The versions of the file. Only the second one is written.
 const POSITIONAL: &[u8] = b"01";
 const TAGGED: &[u8] = b"02";
 
@@ -78,11 +78,8 @@ impl StateCopy {
 impl Saved {
     /// The bytes of the file.
     pub fn encode(&self) -> Result<Vec<u8>, RecoveryError> {
-        let is_tagged = self.state.as_ref().is_some_and(|state| tagged::is_tagged(&state.bytes));
-        let version = if is_tagged { TAGGED } else { POSITIONAL };
-        let body =
-            tagged::encode_if(is_tagged, self).map_err(|e| RecoveryError(format!("cannot encode: {e}")))?;
-        Ok([MAGIC, version, &Crc32c::of(&body).to_le_bytes(), &body].concat())
+        let body = tagged::encode(self).map_err(|e| RecoveryError(format!("cannot encode: {e}")))?;
+        Ok([MAGIC, TAGGED, &Crc32c::of(&body).to_le_bytes(), &body].concat())
     }
 
     /// Reads the bytes of a file.

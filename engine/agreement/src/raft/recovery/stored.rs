@@ -196,7 +196,6 @@ fn install(
         ),
         snapshot_id: format!("restored-{}", last.index),
     };
-    db.format.raise(view.format);
     let bytes = encoded(&State::from(view))?;
     db.write_now(|tx| {
         tx.open_table(LOG)?.retain(|_, _| false)?;

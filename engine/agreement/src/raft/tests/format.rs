@@ -1,16 +1,14 @@
 //! The finalization, and the state that only a finalized cluster has.
 
-use std::collections::BTreeSet;
-
 use weir_cluster::{
-    BucketPropsPatch, Format, KnownOwners, NetInfo, Node, NodeId, RemovalMark, Role, WriteBackChange,
-    WriteBackEdit,
+    BucketPropsPatch, ClusterUuid, Format, KnownOwners, NetInfo, Node, NodeId, RemovalMark, Role,
+    WriteBackChange, WriteBackEdit,
 };
 use weir_types::{Bucket, BucketName, Provider, tagged};
 
 use super::life::{bucket, config, create, start};
 use crate::raft::db::key;
-use crate::{Command, Db, MemberConfig, Saved};
+use crate::{Command, Db, State};
 
 fn mark(id: u64) -> Option<RemovalMark> {
     Some(RemovalMark { id, node: NodeId::new("gateway0").unwrap() })
@@ -24,70 +22,44 @@ fn other_target() -> Box<Node> {
     Box::new(Node::new(NodeId::new("target09").unwrap(), Role::Target, NetInfo::new("h", 9)))
 }
 
-#[tokio::test]
-async fn the_format_changes_only_at_the_finalization() {
-    // The state comes from the log, or from a snapshot.
-    for snapshot_entries in [1000, 1] {
-        let dir = tempfile::tempdir().unwrap();
-        let config = MemberConfig { format: Format::POSITIONAL, snapshot_entries, ..config(dir.path()) };
-        for (name, format) in [("before", Format::POSITIONAL), ("after", Format::NEWEST)] {
-            let node = start(&config).await;
-            if format.is_tagged() {
-                assert!(node.finalize().await.unwrap() && !node.finalize().await.unwrap());
-            }
-            node.propose(create(name)).await.unwrap();
-            node.propose(begin(name, 1)).await.unwrap();
-            let backup = node.backup().await.unwrap();
-            assert!(backup.starts_with(format!("WEIRST0{}", format.min(Format::TAGGED)).as_bytes()));
-            assert!(Saved::decode(&backup).unwrap().known_buckets().unwrap().contains(&bucket(name)));
-            node.shutdown().await;
-            drop(node);
-            assert_eq!(closed(&config).await.value_now(key::FORMAT).unwrap(), Some(format));
-        }
-        let view = start(&config).await.view().unwrap();
-        assert!(view.is_finalized());
-        assert_eq!(["before", "after"].map(|name| view.bmd.mark(&bucket(name)).cloned()), [None, mark(1)]);
+/// The state of a cluster with one host, as release 0.4.0 created it.
+fn old_state() -> State {
+    let (mut state, node) =
+        (State::default(), |id, role| Node::new(NodeId::new(id).unwrap(), role, NetInfo::new("h", 1)));
+    let (uuid, primary) = (ClusterUuid::new("Yx3l2Jk9p").unwrap(), Box::new(node("gateway0", Role::Gateway)));
+    state.apply(1, Command::Form { uuid, now_ns: 1, primary, config: Box::default() }).unwrap();
+    state.apply(2, Command::Admit(Box::new(node("target00", Role::Target)))).unwrap();
+    state
+}
+
+fn finalize(checked: &[&str]) -> Command {
+    Command::Finalize {
+        format: Format::NEWEST,
+        checked: checked.iter().map(|id| NodeId::new(*id).unwrap()).collect(),
     }
 }
 
-/// Opens the state file, once the last snapshot task has released it.
-async fn closed(config: &MemberConfig) -> Db {
-    for _ in 0..10_000 {
-        match Db::open(&config.state_dir) {
-            Ok(db) => return db,
-            Err(_) => tokio::time::sleep(std::time::Duration::from_millis(10)).await,
-        }
-    }
-    panic!("the state file stays open");
+#[test]
+fn the_replay_of_a_refused_finalization_keeps_the_format_which_a_snapshot_records() {
+    let mut state = old_state();
+    assert!(state.apply(3, finalize(&["gateway0"])).unwrap_err().to_string().contains("node target00"));
+    assert_eq!(State::decode(&state.encode().unwrap()).unwrap().view().unwrap().format, Format::POSITIONAL);
 }
 
-#[tokio::test]
-async fn an_unchecked_node_prevents_the_finalization() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = start(&MemberConfig { format: Format::POSITIONAL, ..config(dir.path()) }).await;
-    let checked = BTreeSet::from([node.identity().gateway.clone(), node.identity().target.clone()]);
-    node.propose(Command::Admit(other_target())).await.unwrap();
-    let late = node.propose(Command::Finalize { format: Format::TAGGED, checked }).await.unwrap_err();
-    for error in [late, node.finalize().await.unwrap_err()] {
-        assert!(error.to_string().contains("node target09"), "{error}");
-    }
-    assert_eq!((node.format(), node.view().unwrap().format), (Format::POSITIONAL, Format::POSITIONAL));
-}
-
-#[tokio::test]
-async fn the_finalization_mirrors_the_pending_changes_of_a_single_target() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = start(&MemberConfig { format: Format::POSITIONAL, ..config(dir.path()) }).await;
-    let bucket = Bucket::global(Provider::Aws, BucketName::new("b").unwrap());
+#[test]
+fn the_finalization_mirrors_the_pending_changes_of_a_single_target() {
+    let (mut state, bucket) = (old_state(), Bucket::global(Provider::Aws, BucketName::new("b").unwrap()));
     let edit = WriteBackEdit::Set { bytes_max: 1, changes_max: 1, replicas: 2 };
     let change = WriteBackChange { bucket: bucket.clone(), prefix: String::new(), edit };
-    node.propose(Command::AddRemoteBucket { bucket: bucket.clone(), now_ns: 1 }).await.unwrap();
-    node.propose(Command::WriteBack(Box::new(change))).await.unwrap();
-    let mirrors = || node.view().unwrap().bmd.get(&bucket.entries().unwrap()).unwrap().props.mirror.enabled;
-    assert!(!mirrors());
-    node.finalize().await.unwrap();
+    state.apply(3, Command::AddRemoteBucket { bucket: bucket.clone(), now_ns: 1 }).unwrap();
+    state.apply(4, Command::WriteBack(Box::new(change))).unwrap();
+    let mirrors = |state: &State| {
+        state.view().unwrap().bmd.get(&bucket.entries().unwrap()).unwrap().props.mirror.enabled
+    };
+    assert!(!mirrors(&state));
+    state.apply(5, finalize(&["gateway0", "target00"])).unwrap();
     // Earlier entries have no mirror, so the loss of a disk must still be reported.
-    assert!(mirrors() && !node.view().unwrap().write_back.rules(&bucket)[0].is_mirrored);
+    assert!(mirrors(&state) && !state.view().unwrap().write_back.rules(&bucket)[0].is_mirrored);
 }
 
 #[test]

@@ -62,7 +62,7 @@ impl Queue {
             self.expect_room(table, (view, rule), new.name, new.bytes)?;
             table.begin_commit(new.id, new.bytes);
             let after = before.greatest.max(table.last_stamp(new.name));
-            Ok::<_, Error>(stamps(rule, after, waiter.now(), view.is_finalized()))
+            Ok::<_, Error>(stamps(rule, after, waiter.now()))
         });
         let (after, stamp) = stamps.await??;
         let mut changing = Changing { queue: self, id: new.id, outcome: None };
@@ -128,9 +128,8 @@ impl Queue {
 ///
 /// The clock spreads the stamps of concurrent changes, so that later ones wait for fewer of them. It also puts a change
 /// behind the entries of missing disks, which no round sees.
-fn stamps(rule: &WriteBack, after: u64, now: Moment, is_finalized: bool) -> (u64, u64) {
-    let clock = if is_finalized || rule.may_have_lost() { now / 1000 } else { 0 };
-    let stamp = clock.max(after.max(rule.decided_until()) + 1);
+fn stamps(rule: &WriteBack, after: u64, now: Moment) -> (u64, u64) {
+    let stamp = (now / 1000).max(after.max(rule.decided_until()) + 1);
     (if rule.may_have_lost() { stamp - 1 } else { after }, stamp)
 }
 
@@ -152,11 +151,9 @@ mod tests {
         let (bucket, mut rules) =
             (Bucket::global(Provider::Aws, BucketName::new("b").unwrap()), WriteBacks::default());
         rules.cover(&bucket, 1).unwrap();
-        let both = |rules: &WriteBacks| {
-            [false, true].map(|is_finalized| stamps(&rules.rules(&bucket)[0], 3, 90_000, is_finalized))
-        };
-        assert_eq!(both(&rules), [(3, 4), (3, 90)]);
+        let of = |rules: &WriteBacks| stamps(&rules.rules(&bucket)[0], 3, 90_000);
+        assert_eq!(of(&rules), (3, 90));
         rules.distrust(&bucket, 2, 2);
-        assert_eq!(both(&rules), [(89, 90); 2]);
+        assert_eq!(of(&rules), (89, 90));
     }
 }

@@ -23,7 +23,7 @@ pub(super) fn store(world: &World, node: usize) {
 }
 
 /// Restores the nodes of a newly unpacked archive, and checks their data.
-pub(crate) fn check(dir: &Path, recorded: &[Recorded], has_pending: bool, has_old_format: bool) {
+pub(crate) fn check(dir: &Path, recorded: &[Recorded], has_pending: bool) {
     let mut world = World::of_archive(dir);
     restore(&world);
     world.run();
@@ -31,7 +31,6 @@ pub(crate) fn check(dir: &Path, recorded: &[Recorded], has_pending: bool, has_ol
         let jobs = world.of(1, "GET /v1/cluster?what=running_all", &[], b"{}").text();
         (jobs.trim() == "[]" && world.is_in_sync()).then_some(())
     });
-    world.finalize(has_old_format);
     world.never_expire();
     if has_pending {
         fourth::resume_after_restore(&world);

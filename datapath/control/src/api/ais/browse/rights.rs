@@ -24,7 +24,7 @@ pub(super) fn caller(core: &ControlCore, grant: &Grant) -> Answer {
         ("create_buckets", on_cluster(Access::CREATE_BUCKET)),
         ("monitor", grant.may_monitor()),
         ("show_cluster", on_cluster(Access::SHOW_CLUSTER)),
-        ("own_keys", view.is_finalized() && Delegation::of(grant, &core.config.users.load()).is_ok()),
+        ("own_keys", Delegation::of(grant, &core.config.users.load()).is_ok()),
         ("administer", on_cluster(Access::ADMIN)),
     ]);
     let places = places(&view, grant).into_iter();

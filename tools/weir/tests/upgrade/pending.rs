@@ -1,12 +1,11 @@
-//! A rolling upgrade that ends with `weir cluster finalize`. If the older release has write-back, all changes stay
-//! pending throughout, because the origin refuses them.
+//! A rolling upgrade with write-back. All changes stay pending throughout, because the origin refuses them.
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 
 use super::{replace, steadily};
-use crate::nodes::{Cluster, Node, WEIR, content, output_of, until, weir_at};
+use crate::nodes::{Cluster, Node, WEIR, content, output_of, weir_at};
 use crate::origin::{Fault, FaultOrigin};
 
 /// The acknowledged state of each key: its bytes, or `None` after a deletion.
@@ -53,96 +52,46 @@ impl Written {
     }
 }
 
-fn assert_has(text: &str, expected: &str) {
-    assert!(text.contains(expected), "expected {expected:?} in: {text}");
-}
-
 #[test]
 #[ignore = "needs an older program: cargo xtask upgrade"]
-fn an_upgrade_and_its_finalization_lose_no_pending_change() {
+fn an_upgrade_loses_no_pending_change() {
     let old = PathBuf::from(std::env::var_os("WEIR_OLD").expect("WEIR_OLD: the path of an older program"));
-    let has_write_back = std::env::var_os("WEIR_OLD_HAS_WRITE_BACK").is_some();
-    let has_old_format = std::env::var_os("WEIR_OLD_HAS_NEWEST_FORMAT").is_none();
     let (dir, listener) = (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
-    let mut cluster = Cluster::prepare(dir.path(), 3, 4, false, &[]);
+    let mut cluster = Cluster::prepare(dir.path(), 3, 3, false, &[]);
     for node in &mut cluster.nodes {
         node.program.clone_from(&old);
-        if has_write_back {
-            node.caches(listener.local_addr().unwrap().port());
-        }
+        node.caches(listener.local_addr().unwrap().port());
     }
-    let (origin, mut newcomer) = (FaultOrigin::on(listener), cluster.nodes.pop().unwrap());
+    let origin = FaultOrigin::on(listener);
     cluster.nodes.iter_mut().for_each(Node::start);
     cluster.agreed(None);
     let port = cluster.nodes[1].port;
     let weir = |words: &str| output_of(weir_at(port).args(words.split(' ')));
-    let errors_of = |words: &str| {
-        String::from_utf8(weir_at(port).args(words.split(' ')).output().unwrap().stderr).unwrap()
-    };
-    if has_write_back {
-        let set = steadily(
-            port,
-            "PUT /v1/cache",
-            &[],
-            br#"{"bucket":"s3://data","prefix":"run/","write_back":true}"#,
-        );
-        assert_eq!(set.status, 200, "{}", set.text());
-        origin.put("run/0-0", b"old");
-        for kind in ["PUT", "DELETE"] {
-            origin.fail(kind, &vec![Fault::Refuse(503, "ServiceUnavailable"); 100_000]);
-        }
-    } else {
-        cluster.create(0, "data");
+    let set =
+        steadily(port, "PUT /v1/cache", &[], br#"{"bucket":"s3://data","prefix":"run/","write_back":true}"#);
+    assert_eq!(set.status, 200, "{}", set.text());
+    origin.put("run/0-0", b"old");
+    for kind in ["PUT", "DELETE"] {
+        origin.fail(kind, &vec![Fault::Refuse(503, "ServiceUnavailable"); 100_000]);
     }
 
     let mut written = Written::default();
     written.round(&cluster);
     // Old and new gateways each meet old and new targets.
     for node in [3, 1, 4, 2, 0, 5] {
-        if node == 5 && has_old_format {
-            assert_has(&errors_of("cluster finalize"), "runs an earlier release");
-            if std::env::var_os("WEIR_OLD_HAS_USAGE").is_none() {
-                assert_has(&errors_of("usage"), "no report from");
-            }
-        }
         replace(&mut cluster, node, Path::new(WEIR));
         written.round(&cluster);
-        // The first release lacks the status report that this command reads.
-        if node == 5 || std::env::var_os("WEIR_OLD_HAS_STATUS").is_some() {
-            weir("cluster wait --timeout 180");
-        }
+        weir("cluster wait --timeout 180");
     }
-    if has_old_format {
-        cluster.nodes[2].kill();
-        assert_has(&errors_of("cluster finalize"), "is unknown");
-        cluster.nodes[2].start();
-        cluster.agreed(None);
-        assert_has(&errors_of("show cluster"), "weir cluster finalize");
-        assert_has(&weir("top"), "weir cluster finalize");
-        assert_has(&weir("cluster finalize"), "is finalized");
-    }
-    assert_has(&weir("cluster finalize"), "already");
-    until("the reminder goes", || (!weir("top").contains("finalize")).then_some(()));
-    written.round(&cluster);
-
-    if has_old_format {
-        assert_has(&newcomer.refusal(), "upgrade the node");
-    }
+    assert!(weir("cluster finalize").contains("already"));
     cluster.nodes.iter_mut().for_each(Node::kill);
-    for node in cluster.nodes.iter_mut().filter(|_| has_old_format) {
-        node.program.clone_from(&old);
-        assert_has(&node.refusal(), "format");
-        node.program = WEIR.into();
-    }
     cluster.nodes.iter_mut().for_each(Node::start);
     cluster.agreed(None);
     written.round(&cluster);
-    if has_write_back {
-        assert_eq!(origin.object("run/latest"), None);
-        origin.heal();
-        weir("flush s3://data/run/");
-        for (key, bytes) in &written.keys {
-            assert!(origin.object(key).map(|object| object.body.to_vec()) == *bytes, "{key}");
-        }
+    assert_eq!(origin.object("run/latest"), None);
+    origin.heal();
+    weir("flush s3://data/run/");
+    for (key, bytes) in &written.keys {
+        assert!(origin.object(key).map(|object| object.body.to_vec()) == *bytes, "{key}");
     }
 }
