@@ -3,7 +3,7 @@
     pytest ci/clients/access_counts.py -s -k "not records"      # two minutes
     pytest ci/clients/access_counts.py -s -k records            # 300 GiB through loopback
 
-The tests print their figures, and assert only counts and bytes. perf/reports/access has the results.
+The tests print their figures, and assert only counts and bytes.
 """
 
 import contextlib

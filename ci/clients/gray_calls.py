@@ -3,7 +3,6 @@
 The loop is open, so a call that hangs delays no other. Only the writes of one key wait for each other, which orders its versions.
 """
 
-import collections
 import concurrent.futures
 import dataclasses
 import time
@@ -209,13 +208,3 @@ class Job:
         for kind, key, upload in self.uploads:
             self._begin(kind, f"GET {key} at the end", upload.get).result()
         self.pool.shutdown()
-
-    def summary(self):
-        """The counts for "read KIND" and "write KIND"."""
-        groups = collections.defaultdict(list)
-        for call in self.calls:
-            groups[f"{'write' if call.is_write else 'read'} {call.kind}"].append(call)
-        return {name: {"calls": len(calls), "failed": sum(bool(call.error) for call in calls),
-                       "wrong": sum(isinstance(call.error, WrongBytes) for call in calls),
-                       "retried": sum(bool(call.retries or call.error) for call in calls),
-                       "seconds": round(max(call.seconds for call in calls), 1)} for name, calls in sorted(groups.items())}

@@ -1,4 +1,4 @@
-"""The faults that test_gray_failures.py judges, and that perf/figures/gray_figures.py measures.
+"""The faults that test_gray_failures.py judges.
 
 Host 0 leads, the client uses host 1, and host 2 is the other follower.
 """
@@ -30,8 +30,6 @@ class Row:
     writes: tuple = WRITES
     # Whether `weir top` must name the faulty host.
     is_named: bool = True
-    # MinIO has no leader, state directory, origin or jobs, and only one port.
-    applies_to_minio: bool = False
 
     def promises(self, call):
         return call.kind in (self.writes if call.is_write else self.reads)
@@ -92,39 +90,35 @@ def silent_connections(host):
 
 SLOW_STATE = ({"served": ["state"]},) * 3
 SINGLE = {
-    "follower_killed": Row("follower killed", lambda host: host.killed(), applies_to_minio=True),
+    "follower_killed": Row("follower killed", lambda host: host.killed()),
     "leader_killed": Row("leader killed", lambda host: host.killed(), LEADER),
-    "follower_frozen": Row("follower frozen", lambda host: host.frozen(), applies_to_minio=True),
+    "follower_frozen": Row("follower frozen", lambda host: host.frozen()),
     "leader_frozen": Row("leader frozen", lambda host: host.frozen(), LEADER),
-    "stutter": Row("follower stops 4 s in 5", lambda host: host.stuttering(), applies_to_minio=True),
+    "stutter": Row("follower stops 4 s in 5", lambda host: host.stuttering()),
     "data_port": Row("one data port blocked", lambda host: host.blocked(DATA)),
     "leader_control_port": Row("leader's control port blocked", lambda host: host.blocked(CONTROL), LEADER),
     "follower_control_port": Row("follower's control port blocked, new buckets",
                                  lambda host: with_new_buckets(host, host.blocked(CONTROL))),
-    "deaf_leader": Row("one-way partition: nobody can call the leader", lambda host: host.blocked(PUBLIC, CONTROL, DATA), LEADER,
-                       applies_to_minio=True),
-    "mute_follower": Row("one-way partition: a follower can call nobody", lambda host: host.mute(), applies_to_minio=True),
+    "deaf_leader": Row("one-way partition: nobody can call the leader", lambda host: host.blocked(PUBLIC, CONTROL, DATA), LEADER),
+    "mute_follower": Row("one-way partition: a follower can call nobody", lambda host: host.mute()),
     "one_link": Row("one-way partition: the client's host cannot call a follower",
-                    lambda host: host.blocked(PUBLIC, CONTROL, DATA, source=host.site.hosts[CLIENT]), applies_to_minio=True),
+                    lambda host: host.blocked(PUBLIC, CONTROL, DATA, source=host.site.hosts[CLIENT])),
     "follower_dir_hangs": Row("follower's `dir` hangs, new buckets", lambda host: with_new_buckets(host, host.state.frozen())),
     "leader_dir_hangs": Row("leader's `dir` hangs, new buckets", lambda host: with_new_buckets(host, host.state.frozen()), LEADER),
     "dir_full": Row("one `dir` full, jobs", full_state),
-    "disk_writes_hang": Row("one disk's writes hang", lambda host: host.disk.frozen(), applies_to_minio=True),
-    "disk_hangs": Row("one disk's reads and writes hang", lambda host: host.disk.hanging(), hosts=({}, {}, {"served": ["disk"]}),
-                      applies_to_minio=True),
-    "disk_full": Row("one disk full", lambda host: host.disk.full(), applies_to_minio=True),
+    "disk_writes_hang": Row("one disk's writes hang", lambda host: host.disk.frozen()),
+    "disk_hangs": Row("one disk's reads and writes hang", lambda host: host.disk.hanging(), hosts=({}, {}, {"served": ["disk"]})),
+    "disk_full": Row("one disk full", lambda host: host.disk.full()),
     "origin_hangs": Row("origin hangs", lambda host: host.site.origin_hanging(), reads=("cached", "protected", "plain"),
                         writes=("protected", "plain"), is_named=False),
     "jobs_300ms": Row("jobs, flushes of 0.3 s", lambda host: jobs_on_slow_syncs(host, 0.3), LEADER, SLOW_STATE, is_named=False),
     "jobs_700ms": Row("jobs, flushes of 0.7 s", lambda host: jobs_on_slow_syncs(host, 0.7), LEADER, SLOW_STATE, is_named=False),
-    "silent_connections": Row("1,000 silent connections", silent_connections, is_named=False, applies_to_minio=True),
+    "silent_connections": Row("1,000 silent connections", silent_connections, is_named=False),
 }
 NO_QUORUM = {"reads": ("cached", "cold"), "writes": (), "is_named": False}
 DOUBLE = {
-    "two_killed": Row("two hosts killed", lambda host: together(host.killed(), host.site.hosts[LEADER].killed()), **NO_QUORUM,
-                      applies_to_minio=True),
-    "two_frozen": Row("two hosts frozen", lambda host: together(host.frozen(), host.site.hosts[LEADER].frozen()), **NO_QUORUM,
-                      applies_to_minio=True),
+    "two_killed": Row("two hosts killed", lambda host: together(host.killed(), host.site.hosts[LEADER].killed()), **NO_QUORUM),
+    "two_frozen": Row("two hosts frozen", lambda host: together(host.frozen(), host.site.hosts[LEADER].frozen()), **NO_QUORUM),
     "quorum_frozen": Row("two of three gateways frozen, all targets up", lambda host: together(*(h.frozen() for h in host.site.hosts[3:])),
                          hosts=({}, *[{"role": "target"}] * 2, *[{"role": "gateway"}] * 2),
                          **NO_QUORUM | {"reads": ("cached", "cold", "protected", "plain")}),
@@ -132,7 +126,7 @@ DOUBLE = {
 ROWS = SINGLE | DOUBLE
 
 
-def weir_job(at, row, kinds=tuple(BUCKETS)):
+def weir_job(at, row, kinds):
     """Starts the hosts of a row, and prepares a job whose downloads come from the faulty host. Each host owns open uploads."""
     hosts = at.start_weir(row.hosts)
     hosts[LEADER].weir("cache", "set", "s3://remote/back/", "--write-back")

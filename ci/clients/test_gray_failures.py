@@ -1,7 +1,7 @@
 """A job survives a host that half works, and a busy cluster is not taken for a faulty one.
 
 No duration is asserted. A fault lasts until the calls that began during it have ended, so a call that waits for the repair fails
-the test. perf/figures/gray_figures.py measures the waits.
+the test.
 """
 
 import json

@@ -1,14 +1,12 @@
-"""One epoch of a PyTorch `DataLoader` with each of the usual datasets. Writes the report `loaders`.
+"""One epoch of a PyTorch `DataLoader` with each of the usual datasets. `python perf/page loaders` runs it.
 
 It needs two idle cores, and `pip install tools/python torch pillow aistore litdata s3torchconnector webdataset`.
 """
 
-import importlib.metadata
 import io
 import itertools
 import multiprocessing
 import shutil
-import statistics
 from concurrent.futures import ProcessPoolExecutor
 
 import boto3
@@ -19,18 +17,17 @@ import s3torchconnector
 import torch
 import webdataset
 import weir.torch
-from direct_site import BATCH, measure, provenance, site  # noqa: F401
-from harness.figures import RESULT, bar_chart, save_result, scale
-from harness.node import ROOT
+from harness.figures import save_result, scale
 from harness.stage import tar
 from litdata.streaming import Cache
+from loader_site import measure, site  # noqa: F401
 from PIL import Image
 from torch.utils.data import DataLoader
 
-REPORT = ROOT / "perf/reports/loaders"
-SHARDS, MEMBERS, ROUNDS = scale(32, page=16, trial=2), 128, scale(3, trial=1)
+SHARDS, MEMBERS, BATCH, ROUNDS = scale(16, trial=2), 128, 128, scale(3, trial=1)
 SAMPLES = SHARDS * MEMBERS
-PEERS = ["torch", "s3torchconnector", "webdataset", "litdata", "aistore"]
+# The loaders that are also measured with JPEG decoding, in one round.
+DECODING = ["local files", "Weir, objects", "s3torchconnector"]
 
 
 def image(seed):
@@ -130,10 +127,10 @@ LOADERS = {
 }
 
 
-def epoch(site, name, decodes, is_cached, total_bytes):
+def epoch(site, name, decodes, total_bytes):
     make, directory = LOADERS[name]
     loader = make(site, decode if decodes else len, batch_size=BATCH, num_workers=2 if decodes else 0)
-    site.set_cached(directory, is_cached)
+    site.warm(directory)
 
     def run():
         batches = [len(batch) if decodes else int(batch.sum()) for batch in loader]
@@ -142,52 +139,14 @@ def epoch(site, name, decodes, is_cached, total_bytes):
     return measure(site.servers, run)
 
 
-def is_on_page(round_: int, decodes: bool, is_cached: bool, name: str) -> bool:
-    return is_cached and (not decodes or (round_ == 0 and name in ("local files", "Weir, objects", "s3torchconnector")))
-
-
-def write_report(costs, total_bytes):
-    REPORT.mkdir(exist_ok=True)
-    medians = {case: list(map(statistics.median, zip(*rounds, strict=True))) for case, rounds in costs.items()}
-    rows = []
-    for decodes, title, plot in (False, "Without decoding", "raw.svg"), (True, "With JPEG decoding", "decoded.svg"):
-        rows += ["", f"## {title}", "", "| loader | from memory: client, µs | servers | samples/s | from the disks: client | servers | "
-                 "samples/s |", "|---|" + "---:|" * 6]
-        for name in LOADERS:
-            cells = (medians[name, decodes, is_cached] for is_cached in (True, False))
-            rows.append(f"| {name} |" + "".join(f" {own:,.0f} | {servers:,.0f} | {1e6 / wall:,.0f} |" for own, servers, wall in cells))
-        rows += ["", f"![{title}]({plot})"]
-        bars = sorted(((name, medians[name, decodes, True][0]) for name in LOADERS), key=lambda bar: bar[1])
-        (REPORT / plot).write_text(bar_chart(f"{title}: the client's CPU time for a sample from memory, in µs", bars))
-    print(tables := "\n".join(rows))
-    (REPORT / "report.md").write_text(f"""# PyTorch data loaders
-
-`pytest perf/figures/loader_figures.py -s`, at {provenance()}. \
-Packages: {", ".join(f"{name} {importlib.metadata.version(name)}" for name in PEERS)}.
-
-A `DataLoader` reads one shuffled epoch of {SAMPLES:,} JPEGs of {total_bytes / SAMPLES / 1000:.0f} KB in batches of {BATCH}, from three \
-hosts of `weir init` that share one core and one virtual disk.
-Decoding uses two worker processes, and raw reads use none. The figures are the CPU time for each sample, as medians of {ROUNDS} rounds.
-Each epoch has a new process, so it includes connections, workers and the first use of memory, but not the listing.
-WebDataset and litdata read whole shards and shuffle within a window; the others shuffle globally. litdata starts with an empty local cache.
-{tables}
-""")
-
-
 @pytest.mark.timeout(3600)
 def test_loaders(site):
-    total_bytes, costs = fill(site), {}
-    for round_, decodes, is_cached, name in itertools.product(range(ROUNDS), (False, True), (True, False), LOADERS):
-        if RESULT and not is_on_page(round_, decodes, is_cached, name):
+    total_bytes, epochs = fill(site), {"raw": {}, "decoded": {}}
+    for round_, decodes, name in itertools.product(range(ROUNDS), (False, True), LOADERS):
+        if decodes and (round_ or name not in DECODING):
             continue
         # The runtimes of some loaders do not survive a fork, so none may start in this process.
         with ProcessPoolExecutor(1, multiprocessing.get_context("fork")) as process:
-            cost = process.submit(epoch, site, name, decodes, is_cached, total_bytes).result()
-        costs.setdefault((name, decodes, is_cached), []).append(cost)
-    if RESULT:
-        epochs = {"raw": {}, "decoded": {}}
-        for (name, decodes, _), rounds in costs.items():
-            epochs["decoded" if decodes else "raw"][name] = [cost._asdict() for cost in rounds]
-        save_result(epochs)
-    else:
-        write_report(costs, total_bytes)
+            cost = process.submit(epoch, site, name, decodes, total_bytes).result()
+        epochs["decoded" if decodes else "raw"].setdefault(name, []).append(cost._asdict())
+    save_result(epochs)

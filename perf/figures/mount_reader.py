@@ -1,9 +1,7 @@
 """The reader of mount_figures.py. It prepares a pass, waits for a line, and prints the CPU seconds of the pass."""
 
-import mmap
 import os
 import socket
-import ssl
 import sys
 import time
 import urllib.parse
@@ -20,17 +18,9 @@ def read(path: str) -> None:
     os.close(file)
 
 
-def mapped(path: str) -> None:
-    with open(path, "rb") as file, mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ) as pages, memoryview(pages) as view:
-        for at in range(0, len(view), len(ROOM)):
-            ROOM[:] = view[at : at + len(ROOM)]
-
-
 def getter(url: urllib.parse.SplitResult) -> Callable[[str], None]:
     """The cheapest client: one connection, and a prepared head. The URL's fragment is its token."""
     line = socket.create_connection((url.hostname, url.port))
-    if url.scheme == "https":
-        line = ssl.create_default_context(cafile=os.environ["AIS_CLIENT_CA"]).wrap_socket(line, server_hostname=url.hostname)
     rest = f" HTTP/1.1\r\nHost: {url.netloc}\r\nAuthorization: Bearer {url.fragment}\r\n\r\n"
 
     def get(path: str) -> None:
@@ -45,21 +35,11 @@ def getter(url: urllib.parse.SplitResult) -> Callable[[str], None]:
 
 
 def work_of(way: str, place: str, names: list[str]) -> Callable[[], object]:
-    if way == "images":
-        import torchvision
-
-        images = torchvision.datasets.ImageFolder(place)
-        return lambda: sum(images[number][0].width for number in range(len(images)))
-    if way == "model":
-        import transformers
-
-        load = transformers.BertModel.from_pretrained
-        return lambda: [sum(float(weights.detach().sum()) for weights in load(place).parameters()) for _ in range(3)]
     if way == "get":
         url = urllib.parse.urlsplit(place)
         each, place = getter(url), url.path
     else:
-        each = {"read": read, "mmap": mapped}[way]
+        each = read
     return lambda: [each(f"{place}/{name}") for name in names]
 
 

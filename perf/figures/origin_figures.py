@@ -15,7 +15,7 @@ from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 
 import runai_model_streamer
 import s3torchconnector.dcp  # noqa: F401 (imported once, for all forked ranks)
-from checkpoint_figures import ranks
+from checkpoint_ranks import ranks
 from harness import data
 from harness.cluster import Cluster
 from harness.figures import save_result, scale
@@ -71,15 +71,15 @@ def checkpoints(origin: Origin, url: str) -> dict[str, list[float]]:
     cases: dict[str, list[float]] = {"bytes": [MODEL_BYTES], "weir": []}
     origin.make("saves")
     origin.set(keep=0, total=0, copies=1)
-    with ranks(origin.url, MODEL_BYTES) as order:
-        order("save", "s3://saves/warm-up")
+    with ranks(origin.url, MODEL_BYTES) as save:
+        save("s3://saves/warm-up")
         origin.set(total=RATE)
-        cases["origin"] = [order("save", "s3://saves/alone")]
+        cases["origin"] = [save("s3://saves/alone")]
     weir(url, "cache", "set", "s3://saves", "--write-back")
-    with ranks(url, MODEL_BYTES) as order:
+    with ranks(url, MODEL_BYTES) as save:
         for step in range(ROUNDS):
             origin.set(total=RATE)
-            cases["weir"].append(order("save", f"s3://saves/{step}"))
+            cases["weir"].append(save(f"s3://saves/{step}"))
             # The upload ends between two checkpoints.
             origin.set(total=0)
             weir(url, "flush", "s3://saves")

@@ -2,10 +2,9 @@
 
     pytest perf/figures/range_figures.py -s
 
-The tests print their figures, and assert only counts and bytes. perf/reports/ranges has the results. With WEIR_OLD, the path of an
-older `weir`, cold whole GETs are compared with that program.
+The tests print their figures, and assert only counts and bytes. perf/reports/ranges has the results.
 
-Aims: warm ranges reach 0.9 of the rate of a whole object, cold GETs lose nothing, and epochs over twice the disk hit 35 %.
+Aims: warm ranges reach 0.9 of the rate of a whole object, and epochs over twice the disk hit 35 %.
 """
 
 import json
@@ -103,30 +102,4 @@ def test_epochs_over_twice_the_tier(start, origin, tmp_path, gib, size, step):
             with tier.counting() as seen:
                 together([lambda n=n: read(names[n::4]) for n in range(4)])
             say(f"{gib} GiB, objects of {size >> 20} MiB, hits of epoch {epoch} in percent", 100 - 100 * seen["bytes"] / (count * size))
-        node.stop()
-
-
-@pytest.mark.skipif("WEIR_OLD" not in os.environ, reason="WEIR_OLD names no older program")
-@pytest.mark.parametrize(("size", "count", "connections"), [(16 << 10, 4000, 64), (MIB, 500, 16), (64 * MIB, 8, 1)])
-def test_cold_whole_gets(start, origin, monkeypatch, size, count, connections):
-    nodes = [start("new", mountpaths=1, origins=[origin.url], buffers=512)]
-    with monkeypatch.context() as patch:
-        patch.setenv("WEIR_BIN", os.environ["WEIR_OLD"])
-        nodes.append(start("old", mountpaths=1, origins=[origin.url], buffers=512))
-    origin.set(delay_ms=5)
-    rates, costs = [], []
-    for turn in range(ROUNDS):
-        origin.make("tier", f"{turn}/", size, count=count, etag="e")
-        spent = {}
-        for node in nodes[:: 1 if turn % 2 else -1]:
-            cpu = node.cpu_seconds()
-            report = load(node.url, "get", f"{turn}/", "--names", count, "--size", size, "--connections", connections,
-                          "--order", "sequential", "--operations", count)
-            spent[node] = report["seconds"], node.cpu_seconds() - cpu
-            assert once(node.port, "DELETE", "/v1/buckets/tier?provider=aws", b'{"action":"evict-remote-bck"}').status == 200
-        rates.append(spent[nodes[1]][0] / spent[nodes[0]][0])
-        costs.append(spent[nodes[0]][1] / spent[nodes[1]][1])
-    say(f"cold GETs of {size >> 10} KiB, rate relative to the older program", rates)
-    say("CPU time relative to it", costs)
-    for node in nodes:
         node.stop()

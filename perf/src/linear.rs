@@ -1,7 +1,7 @@
 //! Measures the sustained throughput of N disks in one node, and of a cluster of N hosts with one disk each.
 //!
-//! `disks` times a whole pass over a set, which ends when the disk with the most objects does. Here the time counts
-//! only while all connections have work, so a few seconds are enough.
+//! A whole pass over a set ends when the disk with the most objects does. So the time counts only while all
+//! connections have work, and a few seconds are enough.
 
 use std::path::{Path, PathBuf};
 

@@ -1,25 +1,19 @@
 //! `weir-perf`: repeatable measurements. One command writes one report. METHOD.md says what each command
 //! needs and how long it takes.
 
-mod disks;
 mod erase;
 mod error;
 mod fairness;
-mod join;
 mod linear;
-mod listing;
 mod moves;
 mod options;
 mod peers;
-mod removal;
 mod report;
 mod rig;
 mod runtimes;
 mod scale;
 mod scaling;
-mod slow;
 mod stats;
-mod training;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -42,8 +36,6 @@ struct Cli {
 
 #[derive(Subcommand, Debug)]
 enum Command {
-    /// Throughput of N disks with a fixed bandwidth, in one node and in several
-    Disks(disks::DisksArgs),
     /// Sustained throughput of N disks in one node, or of a cluster of N hosts
     Linear(linear::LinearArgs),
     /// Weir, nginx, fio and other endpoints on one core
@@ -54,22 +46,12 @@ enum Command {
     Fairness(fairness::FairnessArgs),
     /// Reads over time while objects move between nodes or disks, or while nodes die
     Moves(moves::MovesArgs),
-    /// Listings over several targets: names per CPU second, time of a page, and memory
-    Listing(listing::ListingArgs),
     /// Ten million objects on one node: PUTs, the start after a crash, listings and memory
     Scale(scale::ScaleArgs),
     /// CPU time by kind of thread for each kind of work, and the predicted ceilings of a large host
     Scaling(scaling::ScalingArgs),
-    /// CPU time to remove a large bucket, and the latency of reads meanwhile
-    Removal(removal::RemovalArgs),
-    /// Data that moves when a target joins, and the latency of reads meanwhile
-    Join(join::JoinArgs),
-    /// Rate and cost of reads from a healthy disk beside a slow one
-    Slow(slow::SlowArgs),
     /// A target is killed and erased while a protected bucket is copied, again and again
     Erase(erase::EraseArgs),
-    /// How many accelerators one core feeds without making them wait
-    Training(training::TrainingArgs),
     /// All reports, one after the other
     All,
     /// Remove mounts, devices, cgroups and processes that a killed run left behind
@@ -103,20 +85,14 @@ fn run(line: impl IntoIterator<Item = OsString>) -> Result<Vec<PathBuf>> {
     let common = &cli.common;
     if common.quick {
         match &mut cli.command {
-            Command::Disks(args) => args.quicken(given),
             Command::Linear(args) => args.quicken(given),
             Command::Peers(args) => args.quicken(given),
             Command::Runtimes(args) => args.quicken(given),
             Command::Fairness(args) => args.quicken(given),
             Command::Moves(args) => args.quicken(given),
-            Command::Listing(args) => args.quicken(given),
             Command::Scale(args) => args.quicken(given),
             Command::Scaling(args) => args.quicken(given),
-            Command::Removal(args) => args.quicken(given),
-            Command::Join(args) => args.quicken(given),
-            Command::Slow(args) => args.quicken(given),
             Command::Erase(args) => args.quicken(given),
-            Command::Training(args) => args.quicken(given),
             Command::All | Command::Clean | Command::RuntimeServer(_) => {}
         }
     }
@@ -125,20 +101,14 @@ fn run(line: impl IntoIterator<Item = OsString>) -> Result<Vec<PathBuf>> {
     }
     rig::stop::catch_signals()?;
     let written = match &cli.command {
-        Command::Disks(args) => disks::run(common, args)?,
         Command::Linear(args) => linear::run(common, args)?,
         Command::Peers(args) => peers::run(common, args)?,
         Command::Runtimes(args) => runtimes::run(common, args)?,
         Command::Fairness(args) => fairness::run(common, args)?,
         Command::Moves(args) => moves::run(common, args)?,
-        Command::Listing(args) => listing::run(common, args)?,
         Command::Scale(args) => scale::run(common, args)?,
         Command::Scaling(args) => scaling::run(common, args)?,
-        Command::Removal(args) => removal::run(common, args)?,
-        Command::Join(args) => join::run(common, args)?,
-        Command::Slow(args) => slow::run(common, args)?,
         Command::Erase(args) => erase::run(common, args)?,
-        Command::Training(args) => training::run(common, args)?,
         Command::All => return all(),
         Command::Clean => return rig::place::clean(&common.base).map(|()| Vec::new()),
         Command::RuntimeServer(_) => return Ok(Vec::new()),
@@ -149,10 +119,7 @@ fn run(line: impl IntoIterator<Item = OsString>) -> Result<Vec<PathBuf>> {
 /// Writes all reports, each with the flags of this command line.
 fn all() -> Result<Vec<PathBuf>> {
     let mut written = Vec::new();
-    for name in [
-        "runtimes", "fairness", "slow", "listing", "scale", "scaling", "removal", "join", "moves", "erase",
-        "training", "disks", "linear", "peers",
-    ] {
+    for name in ["runtimes", "fairness", "scale", "scaling", "moves", "erase", "linear", "peers"] {
         let line = std::env::args_os().map(|word| if word == "all" { name.into() } else { word });
         written.append(&mut run(line)?);
     }

@@ -8,13 +8,13 @@ import time
 
 from .data import SHORT
 
-# Set by `python perf/page`. A benchmark then runs only the cases of that page, and saves them here in place of its report.
+# Set by `python perf/page`. A benchmark saves its result in this file.
 RESULT = os.environ.get("WEIR_RESULT")
 
 
-def scale(full: int, *, page: int | None = None, trial: int) -> int:
-    """A count or size for this form of the benchmark."""
-    return full if not RESULT else trial if SHORT else page or full
+def scale(full: int, *, trial: int) -> int:
+    """A count or size for a measurement, or for `python perf/page --trial`."""
+    return trial if RESULT and SHORT else full
 
 
 def save_result(result: object) -> None:

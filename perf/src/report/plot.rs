@@ -97,11 +97,8 @@ impl Lines {
             };
             drawn.label(name).legend(move |(x, y)| PathElement::new([(x, y), (x + 18, y)], style));
         }
-        // The legend must not hide the start of the lines.
-        let starts_high = |line: &Line| line.points.first().is_some_and(|first| first.1 > y_max / 2.0);
-        let is_right = self.marks.is_empty() && self.series.iter().any(starts_high);
         plot.configure_series_labels()
-            .position(if is_right { SeriesLabelPosition::UpperRight } else { SeriesLabelPosition::UpperLeft })
+            .position(SeriesLabelPosition::UpperLeft)
             .background_style(WHITE.mix(0.8))
             .border_style(BLACK.mix(0.3))
             .draw()

@@ -52,11 +52,6 @@ impl Backing {
         command::run(&mut words(&mount))?;
         Ok(Self { dir, medium })
     }
-
-    /// The path of a file in the tmpfs.
-    pub(crate) fn file(&self, name: &str) -> PathBuf {
-        self.dir.join(name)
-    }
 }
 
 impl Drop for Backing {
@@ -108,21 +103,14 @@ impl Disk {
     /// Replaces the content of the disk with an empty file system, and mounts it.
     pub(crate) fn format(&self) -> Result<()> {
         unmount(&self.mount);
-        format(&self.device, &self.mount)
+        command::run(&mut words(&format!("mkfs.xfs -q -f -K -i size=1024 {}", self.device)))?;
+        mount_device(&self.device, &self.mount)
     }
 
     /// Empties the kernel's caches of this file system, and of no other.
     pub(crate) fn remount(&self) -> Result<()> {
         unmount(&self.mount);
         mount_device(&self.device, &self.mount)
-    }
-
-    /// Sets the device's read-ahead in KiB and returns the previous value. The setting remains after the loop device is
-    /// detached.
-    pub(crate) fn read_ahead(&self, kib: &str) -> Result<String> {
-        let path = format!("/sys/block/{}/queue/read_ahead_kb", self.name());
-        let before = std::fs::read_to_string(&path).map_err(PerfError::io(&path))?;
-        std::fs::write(&path, kib).map_err(PerfError::io(path)).map(|()| before)
     }
 
     /// Mount point of the file system.
@@ -151,12 +139,6 @@ impl Drop for Disk {
             eprintln!("{} could not be removed: run weir-perf clean", self.device);
         }
     }
-}
-
-/// Creates an empty file system on a device and mounts it.
-pub(crate) fn format(device: &str, mount: &Path) -> Result<()> {
-    command::run(&mut words(&format!("mkfs.xfs -q -f -K -i size=1024 {device}")))?;
-    mount_device(device, mount)
 }
 
 fn mount_device(device: &str, mount: &Path) -> Result<()> {

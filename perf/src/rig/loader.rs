@@ -31,8 +31,6 @@ pub(crate) struct Load<'a> {
     pub(crate) names: u64,
     /// Prefix of the object names. `None` lets the load generator derive it from the seed.
     pub(crate) prefix: Option<&'a str>,
-    /// A file with object names. It replaces `names`.
-    pub(crate) names_from: Option<&'a Path>,
     pub(crate) seed: u64,
     pub(crate) connections: usize,
     /// Limits of the load generator's speed. There are none by default.
@@ -161,7 +159,6 @@ impl<'a> Load<'a> {
             size: 0,
             names: 1,
             prefix: None,
-            names_from: None,
             seed: 1,
             connections: 16,
             pace: Pace::default(),
@@ -215,10 +212,7 @@ impl Load<'_> {
         let Self { size, connections, seed, .. } = self;
         let numbers = format!("--size {size} --connections {connections} --threads 1 {length} --seed {seed}");
         command.args(numbers.split(' '));
-        match self.names_from {
-            Some(file) => command.arg("--names-from").arg(file),
-            None => command.args(["--names", &self.names.to_string()]),
-        };
+        command.args(["--names", &self.names.to_string()]);
         if let Some(rate) = self.pace.requests {
             command.args(["--rate", &rate.to_string()]);
         }
@@ -364,7 +358,7 @@ pub(crate) fn get_latency(page: &str) -> Result<Latency> {
 }
 
 /// The value of one line of a metrics page.
-pub(crate) fn metric(page: &str, name: &str) -> Result<f64> {
+fn metric(page: &str, name: &str) -> Result<f64> {
     let value = page.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok());
     value.ok_or_else(|| PerfError::parse(name, "a line of /metrics", page))
 }
@@ -448,7 +442,6 @@ mod tests {
             size: 4096,
             names: 10,
             prefix: None,
-            names_from: None,
             seed: 7,
             connections: 16,
             pace: Pace { requests: Some(2000.0), stream: Some(5) },
@@ -462,8 +455,6 @@ mod tests {
             cpus: "1",
             servers: &[5, 6],
         };
-        let listed = Load { names_from: Some(Path::new("/n")), ..load.clone() };
-        assert!(command::line(&listed.command()).contains(" --seed 7 --names-from /n --rate 2000 "));
         assert_eq!(
             command::line(&load.command()),
             "weir load get --endpoint http://127.0.0.1:1 --api http --size 4096 --connections 16 --threads 1 \

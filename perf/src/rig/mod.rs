@@ -18,5 +18,4 @@ pub(crate) mod place;
 pub(crate) mod playground;
 pub(crate) mod process;
 pub(crate) mod single;
-pub(crate) mod slow;
 pub(crate) mod stop;

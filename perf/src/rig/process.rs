@@ -196,13 +196,6 @@ pub(crate) fn cpu_seconds(pids: &[u32]) -> f64 {
     pids.iter().filter_map(|pid| used_seconds(&machine::read(&format!("/proc/{pid}/stat")).ok()?)).sum()
 }
 
-/// CPU seconds of the running threads of a process whose names begin with `name`.
-pub(crate) fn thread_cpu_seconds(pid: u32, name: &str) -> f64 {
-    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
-    let stats = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("stat")).ok());
-    stats.filter(|stat| stat.contains(&format!(" ({name}"))).filter_map(|stat| used_seconds(&stat)).sum()
-}
-
 /// User and system time in seconds, from the text of /proc/PID/stat.
 fn used_seconds(stat: &str) -> Option<f64> {
     let mut fields = stat.rsplit_once(") ")?.1.split(' ').skip(11);
