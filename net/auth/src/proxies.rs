@@ -59,7 +59,7 @@ impl TryFrom<Vec<Network>> for TrustedProxies {
     type Error = String;
 
     fn try_from(networks: Vec<Network>) -> Result<Self, String> {
-        match networks.iter().find(|network| network.prefix == 0) {
+        match networks.iter().find(|network| network.prefix() == 0) {
             Some(all) => {
                 Err(format!("expected only the proxies, got {all}: every client could claim any address"))
             }

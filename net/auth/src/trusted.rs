@@ -47,7 +47,7 @@ impl TrustedNetwork {
     /// `access`, or else those of the cluster's user with this name.
     pub fn new(network: &str, user: &str, access: Option<Access>) -> Result<Self, AuthError> {
         // A prefix length of 0 is a mistake.
-        let parsed = network.parse::<Network>().ok().filter(|parsed| parsed.prefix > 0 && !user.is_empty());
+        let parsed = network.parse::<Network>().ok().filter(|parsed| parsed.prefix() > 0 && !user.is_empty());
         let network = parsed.ok_or_else(|| AuthError::Network { got: network.to_owned() })?;
         Ok(Self { network, user: user.into(), access })
     }

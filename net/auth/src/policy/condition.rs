@@ -5,11 +5,11 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
 
+use ipnet::IpNet;
 use weir_types::policy::{Action, Condition, Key, Test};
 use weir_types::tag_pairs;
 
 use super::{Case, NewTags, Truth};
-use crate::network::masked;
 use crate::rights::Touched;
 
 /// The values of a fact. Empty if the request does not have it.
@@ -113,9 +113,9 @@ impl Case<'_> {
                 .parse()
                 .is_ok_and(|number| bounds.iter().any(|(min, max)| (*min..=*max).contains(&number))),
             Test::InNetwork(networks) => value.parse().is_ok_and(|peer: IpAddr| {
-                networks.iter().any(|(address, bits)| {
-                    peer.is_ipv4() == address.is_ipv4() && masked(peer, *bits) == masked(*address, *bits)
-                })
+                networks
+                    .iter()
+                    .any(|(address, bits)| IpNet::new(*address, *bits).is_ok_and(|net| net.contains(&peer)))
             }),
             Test::Always(result) => *result,
         }
