@@ -4,27 +4,16 @@ use std::borrow::Cow;
 
 /// Decodes a file as UTF-8, or as UTF-16 if it begins with that byte order mark.
 pub(crate) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, String> {
-    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (pairs, odd) = rest.as_chunks::<2>();
-        let text = char::decode_utf16(pairs.iter().map(|pair| unit(*pair))).collect::<Result<String, _>>();
-        match text {
-            Ok(text) if odd.is_empty() => Ok(Cow::Owned(text)),
-            _ => Err("expected UTF-16, as its first bytes say: save it as UTF-8".to_owned()),
-        }
-    };
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        _ if bytes.contains(&0) => Err("expected text, got zero bytes: save it as UTF-8".to_owned()),
-        _ => {
-            let text = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-            std::str::from_utf8(text).map(Cow::Borrowed).map_err(|error| {
-                let before = text.get(..error.valid_up_to()).unwrap_or_default();
-                let line = 1 + before.iter().filter(|byte| **byte == b'\n').count();
-                format!("line {line} is not UTF-8: save the file as UTF-8")
-            })
-        }
+    let (text, encoding, is_malformed) = encoding_rs::UTF_8.decode(bytes);
+    if text.contains('\0') {
+        return Err("expected text, got zero bytes: save it as UTF-8".to_owned());
     }
+    if is_malformed {
+        let line =
+            1 + text.chars().take_while(|c| *c != char::REPLACEMENT_CHARACTER).filter(|c| *c == '\n').count();
+        return Err(format!("line {line} is not {}: save the file as UTF-8", encoding.name()));
+    }
+    Ok(text)
 }
 
 /// Splits a text at LF or CR LF. A text without any LF is split at CR.

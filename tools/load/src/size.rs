@@ -16,23 +16,10 @@ impl FromStr for Bytes {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let expected =
-            || format!("a size: expected a number with K, M, G or T (4KiB, 1M, 0.5G), got {text:?}");
-        let digits = text.trim().find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.trim().len());
-        let (number, unit) = text.trim().split_at(digits);
-        let shift = match unit.trim().to_ascii_lowercase().as_str() {
-            "" | "b" => 0,
-            "k" | "kb" | "kib" => 10,
-            "m" | "mb" | "mib" => 20,
-            "g" | "gb" | "gib" => 30,
-            "t" | "tb" | "tib" => 40,
-            _ => return Err(expected()),
-        };
-        let bytes = match number.parse::<u64>() {
-            Ok(whole) => whole.checked_mul(1 << shift).ok_or_else(expected)?,
-            Err(_) => (number.parse::<f64>().map_err(|_| expected())? * f64::from(shift).exp2()) as u64,
-        };
-        Ok(Self(bytes))
+        let bytes = parse_size::Config::new().with_binary().parse_size(text.trim());
+        bytes.map(Self).map_err(|_| {
+            format!("a size: expected a number with K, M, G or T (4KiB, 1M, 0.5G), got {text:?}")
+        })
     }
 }
 
