@@ -202,5 +202,6 @@ impl Variables {
 }
 
 fn text_of(path: &Path) -> Result<String> {
-    Ok(std::fs::read_to_string(path).map_err(Error::file(path))?.trim_start_matches('\u{feff}').into())
+    let text = std::fs::read_to_string(path).map_err(Error::file(path))?;
+    Ok(weir_types::text_without_byte_order_mark(&text).into())
 }

@@ -83,7 +83,7 @@ pub use slices::{Scheme, SlicesId};
 pub use tags::{URL_ENCODED, tag_pairs, tags_text};
 pub use tar_padding::TarPadding;
 pub use template::Template;
-pub use text::{controls_terminal, shell_word, without_byte_order_mark};
+pub use text::{controls_terminal, shell_word, text_without_byte_order_mark, without_byte_order_mark};
 pub use versions::{Deleted, NULL_VERSION, VersionEntry, VersionsPage, VersionsQuery};
 pub use waits::{DirectoryWaits, Waits};
 pub use write_log::{LoggedWrite, OriginWrites, WriteLog, WriteOutcome, WritesCursor};

@@ -32,7 +32,7 @@ impl Node {
             return Err(S3Code::MaxMessageLengthExceeded.into());
         }
         let text = std::str::from_utf8(body).map_err(|_| malformed("not UTF-8"))?;
-        let node = read(text.trim_start_matches('\u{feff}'))?;
+        let node = read(weir_types::text_without_byte_order_mark(text))?;
         if node.name == root {
             Ok(node)
         } else {

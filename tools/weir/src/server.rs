@@ -174,9 +174,8 @@ fn value(env: &Variables, names: &[&str]) -> Result<Option<String>, ToolError> {
             // As in MinIO, a plain name is that of a secret of the container.
             let path = Path::new("/run/secrets").join(path);
             let text = std::fs::read_to_string(&path).map_err(ToolError::file(path))?;
-            return Ok(
-                Some(text.trim_start_matches('\u{feff}').trim().to_owned()).filter(|text| !text.is_empty())
-            );
+            let text = weir_types::text_without_byte_order_mark(&text).trim();
+            return Ok((!text.is_empty()).then(|| text.to_owned()));
         }
     }
     Ok(None)

@@ -142,7 +142,7 @@ impl OriginConfig {
             };
             let text = std::fs::read_to_string(&file)
                 .map_err(|e| bad("keys_dir", format!("{}: {e}", file.display())))?;
-            text.trim_start_matches('\u{feff}').trim().clone_into(setting);
+            weir_types::text_without_byte_order_mark(&text).trim().clone_into(setting);
             has_any = true;
         }
         if let Some(file) = Some(dir.join("key.json")).filter(|file| file.exists()) {

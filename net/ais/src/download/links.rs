@@ -72,7 +72,7 @@ pub(super) fn range(template: &str, subdir: &str) -> Result<Links, AisError> {
 /// A URL with its scheme. As in AIS, `http://` is the default.
 pub(super) fn whole(link: &str) -> Result<String, AisError> {
     // A list from a file may bring its line ends and its byte order mark.
-    let link = link.trim_start_matches('\u{feff}').trim();
+    let link = weir_types::text_without_byte_order_mark(link).trim();
     match link.split_once("://") {
         None if link.is_empty() => Err(AisError::Bad("download request: missing \"link\"".into())),
         None => Ok(format!("http://{link}")),

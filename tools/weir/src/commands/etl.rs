@@ -193,7 +193,7 @@ impl Definition {
             return Ok(weir_node::etl_of_code(name, &code).to_string());
         }
         let text = fs::read_to_string(&self.spec).map_err(ToolError::file(&self.spec))?;
-        Ok(text.trim_start_matches('\u{feff}').to_owned())
+        Ok(weir_types::text_without_byte_order_mark(&text).to_owned())
     }
 }
 

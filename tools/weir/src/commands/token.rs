@@ -77,7 +77,7 @@ fn revoke(context: &Context, args: RevokeArgs) -> Result<(), ToolError> {
             _ => tokens.push(token),
         }
     }
-    let tokens = tokens.iter().map(|token| token.trim_start_matches('\u{feff}').trim());
+    let tokens = tokens.iter().map(|token| weir_types::text_without_byte_order_mark(token).trim());
     let tokens = Vec::from_iter(tokens.filter(|token| !token.is_empty()).map(str::to_owned));
     if tokens.is_empty() {
         return Err(ToolError::Usage("expected a token, got none: nothing was revoked".into()));
