@@ -6,8 +6,7 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use pem::{EncodeConfig, LineEnding, Pem};
 use weir_origin::AwsSettings;
 
 const PREFIX: &str = "weir-run-";
@@ -98,15 +97,10 @@ impl Drop for Bundles {
 
 /// The host's authorities in PEM. `None` if it has none.
 fn of_host() -> Option<Vec<u8>> {
-    let mut text = Vec::new();
-    for certificate in rustls_native_certs::load_native_certs().certs {
-        text.extend(b"-----BEGIN CERTIFICATE-----\n");
-        STANDARD
-            .encode(certificate)
-            .as_bytes()
-            .chunks(64)
-            .for_each(|line| text.extend([line, b"\n"].concat()));
-        text.extend(b"-----END CERTIFICATE-----\n");
-    }
-    Some(text).filter(|text| !text.is_empty())
+    let config = EncodeConfig::new().set_line_ending(LineEnding::LF);
+    let all = rustls_native_certs::load_native_certs().certs;
+    let text = String::from_iter(
+        all.iter().map(|der| pem::encode_config(&Pem::new("CERTIFICATE", der.to_vec()), config)),
+    );
+    Some(text.into_bytes()).filter(|text| !text.is_empty())
 }
