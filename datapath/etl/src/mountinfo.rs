@@ -1,4 +1,4 @@
-//! The kernel's table of mounts.
+//! The kernel's table of mounts. `procfs` leaves the escapes in paths, and refuses a table with a path that is not UTF-8.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;

@@ -2,6 +2,8 @@
 //!
 //! An object is two binary messages: one in JSON that names it, and one with its bytes. The server answers with the
 //! result as a binary message, or with an error as text.
+//!
+//! The frames are written here, because a library would hold each message in memory. Objects and results are streamed.
 
 use std::io::{self, Read as _, Write};
 use std::net::TcpStream;
