@@ -3,6 +3,8 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use procfs::{CpuTime, CurrentSI as _, KernelStats};
+
 /// The time over which the load is averaged.
 const WINDOW: Duration = Duration::from_secs(4);
 
@@ -13,8 +15,7 @@ pub(crate) struct Load(VecDeque<(Instant, [u64; 2])>);
 impl Load {
     /// The recent load in percent of all processors, or 0 if the kernel does not tell it.
     pub(crate) fn percent(&mut self) -> u64 {
-        let stat = std::fs::read_to_string("/proc/stat").unwrap_or_default();
-        let Some([busy, all]) = ticks(&stat) else { return 0 };
+        let Ok([busy, all]) = KernelStats::current().map(|stats| ticks(&stats.total)) else { return 0 };
         self.0.retain(|(at, _)| at.elapsed() < WINDOW);
         self.0.push_back((Instant::now(), [busy, all]));
         let [busy_before, all_before] = self.0[0].1;
@@ -22,11 +23,9 @@ impl Load {
     }
 }
 
-fn ticks(stat: &str) -> Option<[u64; 2]> {
-    let fields = Vec::from_iter(stat.split_whitespace().skip(1).map_while(|field| field.parse::<u64>().ok()));
-    let [user, nice, system, idle, iowait, irq, softirq, steal, ..] = fields[..] else { return None };
-    let busy = user + system + irq + softirq + steal;
-    Some([busy, busy + nice + idle + iowait])
+fn ticks(cpu: &CpuTime) -> [u64; 2] {
+    let busy = cpu.user + cpu.system + [cpu.irq, cpu.softirq, cpu.steal].iter().flatten().sum::<u64>();
+    [busy, busy + cpu.nice + cpu.idle + cpu.iowait.unwrap_or(0)]
 }
 
 #[cfg(test)]
@@ -35,7 +34,8 @@ mod tests {
 
     #[test]
     fn low_priority_and_waits_for_disks_are_no_load() {
-        assert_eq!(ticks("cpu  1 100 2 200 400 4 8 16 0 0\ncpu0 1 1 1"), Some([31, 731]));
-        assert_eq!(ticks(""), None);
+        let text = &b"cpu  1 100 2 200 400 4 8 16 0 0\nctxt 0\nbtime 0\nprocesses 0\n"[..];
+        let stats: KernelStats = procfs::FromReadSI::from_read(text, procfs::current_system_info()).unwrap();
+        assert_eq!(ticks(&stats.total), [31, 731]);
     }
 }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use procfs::process::{Process, Stat, Task};
 
 /// The reader checks this often whether the program has ended.
 const PERIOD: Duration = Duration::from_secs(2);
@@ -64,7 +65,7 @@ impl Watch {
                     starved += looked.elapsed().saturating_sub(cpu.saturating_sub(before));
                 }
                 (looked, has_ended) =
-                    (Instant::now(), status_fields(child.id()).first().is_some_and(|state| state == "Z"));
+                    (Instant::now(), stat(child.id()).is_some_and(|stat| stat.state == 'Z'));
             }
             if let Some(limit) = self.limit.filter(|limit| !has_ended && begin.elapsed() > *limit + starved) {
                 show(&format!("FAILED to end within {} s, so it was killed", limit.as_secs()));
@@ -77,20 +78,17 @@ impl Watch {
     }
 }
 
-/// The content of one file of `/proc` for each thread of a process.
-fn of_threads(process: u32, file: &str) -> impl Iterator<Item = String> {
-    let threads = std::fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten();
-    threads.filter_map(move |thread| std::fs::read_to_string(thread.path().join(file)).ok())
+fn threads(process: u32) -> impl Iterator<Item = Task> {
+    Process::new(process.cast_signed()).and_then(|process| process.tasks()).into_iter().flatten().flatten()
 }
 
 /// Whether a thread of the process runs, or waits only for a processor.
 fn is_runnable(process: u32) -> bool {
-    of_threads(process, "stat").any(|text| from_state_on(&text).starts_with('R'))
+    threads(process).any(|thread| thread.stat().is_ok_and(|stat| stat.state == 'R'))
 }
 
 fn children(process: u32) -> Vec<u32> {
-    let all: String = of_threads(process, "children").collect();
-    all.split_whitespace().filter_map(|child| child.parse().ok()).collect()
+    threads(process).flat_map(|thread| thread.children().unwrap_or_default()).collect()
 }
 
 /// Kills the nodes of a test too. The test has no process group of its own, because Ctrl-C would not reach that.
@@ -101,22 +99,15 @@ fn kill_with_descendants(process: u32) {
     children.into_iter().for_each(kill_with_descendants);
 }
 
-/// The fields of `/proc/PID/stat` from the state on. The file exists until the process has been waited for.
-fn status_fields(process: u32) -> Vec<String> {
-    let text = std::fs::read_to_string(format!("/proc/{process}/stat")).unwrap_or_default();
-    from_state_on(&text).split(' ').map(str::to_owned).collect()
+/// The figures of a process. They exist until the process has been waited for.
+fn stat(process: u32) -> Option<Stat> {
+    Process::new(process.cast_signed()).ok()?.stat().ok()
 }
 
-/// The text of a file `stat` after the program's name, which may contain blanks and brackets.
-fn from_state_on(text: &str) -> &str {
-    text.rsplit_once(") ").map_or("", |(_, rest)| rest)
-}
-
-/// The time of a process, and of those for which it has waited. Linux counts it in hundredths of a second.
+/// The time of a process, and of those for which it has waited.
 fn processor_time(process: u32) -> Duration {
-    let ticks: u64 =
-        status_fields(process).iter().skip(11).take(4).filter_map(|field| field.parse::<u64>().ok()).sum();
-    Duration::from_millis(10 * ticks)
+    let ticks = |stat: Stat| (stat.utime + stat.stime).saturating_add_signed(stat.cutime + stat.cstime);
+    Duration::from_millis(stat(process).map_or(0, ticks) * 1000 / procfs::ticks_per_second())
 }
 
 /// The parent is read first, so a child that ends meanwhile does not count twice.

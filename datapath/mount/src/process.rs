@@ -8,13 +8,13 @@ use std::sync::Once;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use procfs::FromRead as _;
+use procfs::process::Stat;
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use weir_files::Request;
 
 /// Descriptors of one process that a `close` looks through.
 const DESCRIPTORS_MAX: usize = 8192;
-/// The position of the exit status among the fields of `stat` that follow the program's name.
-const EXIT_STATUS_FIELD: usize = 49;
 /// How long a killed process waits for the upload of its file, which then goes on in the background.
 const KILLED_WAIT_MAX: Duration = Duration::from_secs(10);
 
@@ -76,7 +76,8 @@ pub(crate) fn working_dir() -> Option<u64> {
     statx(CWD, path, AtFlags::STATX_DONT_SYNC, StatxFlags::INO).ok().map(|dir| dir.stx_ino)
 }
 
-/// The file `status` of a thread.
+/// The file `status` of a thread. `procfs` would parse all of its fields at each `close`, and refuses a thread whose name
+/// is not UTF-8.
 pub(crate) struct Status(u32, String);
 
 impl Status {
@@ -111,11 +112,8 @@ impl Status {
         if self.field("VmSize:").is_some() {
             return false;
         }
-        let stat = fs::read(format!("/proc/{}/stat", self.0)).unwrap_or_default();
-        let stat = String::from_utf8_lossy(&stat);
-        let status =
-            stat.rsplit(')').next().and_then(|fields| fields.split_whitespace().nth(EXIT_STATUS_FIELD));
-        status.and_then(|status| status.parse::<u64>().ok()).is_some_and(|status| status & 0x7f != 0)
+        let stat = Stat::from_file(format!("/proc/{}/stat", self.0));
+        stat.is_ok_and(|stat| stat.exit_code.is_some_and(|status| status & 0x7f != 0))
     }
 }
 

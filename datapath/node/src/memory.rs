@@ -3,6 +3,8 @@
 use std::fs::read_to_string;
 use std::path::{Path, PathBuf};
 
+use procfs::{FromRead as _, ProcessCGroups};
+
 /// The limit in bytes; `None` if the kernel does not say.
 pub(crate) fn bytes_max() -> Option<u64> {
     machine("MemTotal:").into_iter().chain(limits().into_iter().map(|(limit, _)| limit)).min()
@@ -14,13 +16,14 @@ pub(crate) fn page_cache_bytes() -> Option<u64> {
     machine("MemAvailable:").into_iter().chain(of_groups).min().map(|bytes| bytes / 8 * 7)
 }
 
+/// `procfs` refuses the whole file if one of Linux's usual fields is missing. A node in a sandbox needs its limit too.
 fn machine(name: &str) -> Option<u64> {
     field(&read_to_string("/proc/meminfo").ok()?, name)?.checked_mul(1024)
 }
 
 /// The limits of the process's control groups, each with its directory.
 fn limits() -> Vec<(u64, PathBuf)> {
-    let own = read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let Ok(own) = ProcessCGroups::from_file("/proc/self/cgroup") else { return Vec::new() };
     let hierarchies = [
         (group_of(&own), "/sys/fs/cgroup", "memory.max"),
         // Above this limit the kernel slows the node down.
@@ -58,17 +61,14 @@ fn field(text: &str, name: &str) -> Option<u64> {
     lines.find_map(|mut words| words.next().filter(|first| *first == name).and(words.next()))?.parse().ok()
 }
 
-/// The process's group in the unified hierarchy, from /proc/self/cgroup.
-fn group_of(cgroup: &str) -> Option<&str> {
-    cgroup.lines().find_map(|line| line.strip_prefix("0::"))
+/// The process's group in the unified hierarchy.
+fn group_of(own: &ProcessCGroups) -> Option<&str> {
+    Some(&own.0.iter().find(|group| group.hierarchy == 0)?.pathname)
 }
 
-/// The process's group in the memory hierarchy of version 1, from /proc/self/cgroup.
-fn memory_group_of(cgroup: &str) -> Option<&str> {
-    cgroup.lines().find_map(|line| {
-        let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
-        controllers.split(',').any(|name| name == "memory").then_some(group)
-    })
+/// The process's group in the memory hierarchy of version 1.
+fn memory_group_of(own: &ProcessCGroups) -> Option<&str> {
+    Some(&own.0.iter().find(|group| group.controllers.iter().any(|name| name == "memory"))?.pathname)
 }
 
 #[cfg(test)]
@@ -105,9 +105,11 @@ mod tests {
     fn kernel_memory_limits_are_parsed() {
         assert_eq!(field("MemTotal:       24571320 kB\nMemFree: 1 kB\n", "MemTotal:"), Some(24_571_320));
         assert_eq!(field("MemFree: 1 kB\n", "MemTotal:"), None);
-        assert_eq!(group_of("1:name=x:/y\n0::/system.slice/weir\n"), Some("/system.slice/weir"));
-        let old = "4:cpu,memory:/docker/ab\n0::/\n";
-        assert_eq!((memory_group_of(old), memory_group_of("0::/x\n")), (Some("/docker/ab"), None));
+        let groups = |text: &str| ProcessCGroups::from_read(text.as_bytes()).unwrap();
+        let (new, old) =
+            (groups("1:name=x:/y\n0::/system.slice/weir\n"), groups("4:cpu,memory:/docker/ab\n0::/\n"));
+        assert_eq!(group_of(&new), Some("/system.slice/weir"));
+        assert_eq!((memory_group_of(&old), memory_group_of(&new)), (Some("/docker/ab"), None));
         assert!(bytes_max().is_none_or(|bytes| bytes > 1 << 20));
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use procfs::DiskStat;
 use weir_disks::{DiskSet, Duty};
 use weir_etl::Mount;
 use weir_work::{DiskCounters, MountpathFacts};
@@ -35,8 +36,9 @@ pub fn point_of(path: &Path) -> Option<PathBuf> {
 /// Name and counters of the disk below `path`. `None` if the file system has no disk of its own (tmpfs,
 /// overlay).
 pub(crate) fn disk(path: &Path) -> Option<(String, DiskCounters)> {
-    let (major, minor) = device(path)?;
-    counters(&std::fs::read_to_string("/proc/diskstats").ok()?, major, minor)
+    let number = device(path)?;
+    let mut all = procfs::diskstats().ok()?.into_iter();
+    all.find(|disk| (disk.major as u64, disk.minor as u64) == number).map(counters)
 }
 
 /// State and space of all mountpaths of a node.
@@ -88,22 +90,15 @@ fn device(path: &Path) -> Option<(u64, u64)> {
     Some(((device >> 8) & 0xfff, (device & 0xff) | ((device >> 12) & 0xf_ff00)))
 }
 
-/// Finds a device in /proc/diskstats. Format of a line: major, minor, name, reads, reads merged, sectors
-/// read, ms, writes, writes merged, sectors written, ms, in progress, ms busy ...
-fn counters(table: &str, major: u64, minor: u64) -> Option<(String, DiskCounters)> {
-    table.lines().find_map(|line| {
-        let fields: Vec<&str> = line.split_ascii_whitespace().collect();
-        let number = |at: usize| fields.get(at).and_then(|field| field.parse::<u64>().ok());
-        (number(0)? == major && number(1)? == minor).then_some(())?;
-        let counters = DiskCounters {
-            reads: number(3)?,
-            read_bytes: number(5)?.saturating_mul(SECTOR_BYTES),
-            writes: number(7)?,
-            written_bytes: number(9)?.saturating_mul(SECTOR_BYTES),
-            busy_ms: number(12)?,
-        };
-        Some(((*fields.get(2)?).to_owned(), counters))
-    })
+fn counters(disk: DiskStat) -> (String, DiskCounters) {
+    let counters = DiskCounters {
+        reads: disk.reads,
+        read_bytes: disk.sectors_read.saturating_mul(SECTOR_BYTES),
+        writes: disk.writes,
+        written_bytes: disk.sectors_written.saturating_mul(SECTOR_BYTES),
+        busy_ms: disk.time_in_progress,
+    };
+    (disk.name, counters)
 }
 
 #[cfg(test)]
@@ -117,8 +112,8 @@ mod tests {
 
     #[test]
     fn counters_are_read() {
-        let table = "   7       1 loop1 1 0 8 2 3 0 16 4 0 5 6\n 259       0 nvme0n1 10 1 20 3 40 5 60 7 0 80 90 1 2 3 4\n";
-        let (name, got) = counters(table, 259, 0).unwrap();
+        let line = " 259       0 nvme0n1 10 1 20 3 40 5 60 7 0 80 90 1 2 3 4";
+        let (name, got) = counters(DiskStat::from_line(line).unwrap());
         let want = DiskCounters {
             reads: 10,
             read_bytes: 20 * 512,
@@ -127,7 +122,6 @@ mod tests {
             busy_ms: 80,
         };
         assert_eq!((name.as_str(), got), ("nvme0n1", want));
-        assert_eq!(counters(table, 259, 1), None);
-        assert_eq!(counters("7 1 loop1 1\n", 7, 1), None);
+        assert_eq!(disk(Path::new("/proc")), None);
     }
 }

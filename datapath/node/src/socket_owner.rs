@@ -1,12 +1,14 @@
 //! Finds the user at the other end of a TCP connection on loopback.
 
+use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsRawFd as _;
-use std::{fs, io};
 
 use nix::errno::Errno;
 use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, send, socket};
 use nix::unistd::geteuid;
+use procfs::net::TcpNetEntries;
+use procfs::{FromReadSI as _, ProcError};
 
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
 
@@ -75,19 +77,15 @@ fn by_table(client: SocketAddr, server: SocketAddr) -> io::Result<Option<(u32, u
         SocketAddr::V6(_) => end,
     };
     for (table, ends) in [("tcp", [client, server]), ("tcp6", [client, server].map(mapped))] {
-        let text = match fs::read_to_string(format!("/proc/self/net/{table}")) {
-            Err(error) if is_shortage(&error) => return Err(error),
-            read => read.unwrap_or_default(),
+        let sockets = match TcpNetEntries::from_file(
+            format!("/proc/self/net/{table}"),
+            procfs::current_system_info(),
+        ) {
+            Err(ProcError::Io(error, _)) if is_shortage(&error) => return Err(error),
+            read => read.map(|all| all.0).unwrap_or_default(),
         };
-        let [from, to] = ends.map(as_in_table);
-        let found = text.lines().find_map(|line| match Vec::from_iter(line.split_whitespace())[..] {
-            [_, local, remote, _, _, _, _, user, _, inode, ..] if local == from && remote == to => {
-                user.parse().ok().zip(inode.parse().ok())
-            }
-            _ => None,
-        });
-        if found.is_some() {
-            return Ok(found);
+        if let Some(found) = sockets.iter().find(|one| [one.local_address, one.remote_address] == ends) {
+            return Ok(Some((found.uid, found.inode)));
         }
     }
     Ok(None)
@@ -95,12 +93,6 @@ fn by_table(client: SocketAddr, server: SocketAddr) -> io::Result<Option<(u32, u
 
 fn is_shortage(error: &io::Error) -> bool {
     matches!(error.raw_os_error().map(Errno::from_raw), Some(Errno::EMFILE | Errno::ENFILE))
-}
-
-fn as_in_table(end: SocketAddr) -> String {
-    let octets = octets(end.ip());
-    let words = octets.as_chunks().0.iter().map(|word| format!("{:08X}", u32::from_ne_bytes(*word)));
-    format!("{}:{:04X}", String::from_iter(words), end.port())
 }
 
 fn octets(address: IpAddr) -> Vec<u8> {

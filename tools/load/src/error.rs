@@ -38,15 +38,16 @@ pub enum LoadError {
         first: String,
     },
     /// A server's process does not exist, or its statistics have an unexpected format.
-    #[error("{path}: expected {expected}, got {got}")]
-    Proc {
-        /// The file below /proc or /sys.
-        path: PathBuf,
-        /// The expected content.
-        expected: &'static str,
-        /// The actual content.
-        got: String,
+    #[error("process {pid}: expected a running process, got: {error}")]
+    Process {
+        /// The ID of the process.
+        pid: i32,
+        /// The cause.
+        error: procfs::ProcError,
     },
+    /// The host's statistics could not be read.
+    #[error("the host's statistics: {0}")]
+    Host(#[from] procfs::ProcError),
     /// A file could not be read or written.
     #[error("{path}: {error}", path = path.display())]
     File {

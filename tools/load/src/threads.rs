@@ -1,8 +1,9 @@
 //! Measures the CPU time of each thread of some processes, from the scheduler's statistics.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::time::{Duration, Instant};
+
+use procfs::process::{Process, Task};
 
 use crate::cpu::Sample;
 use crate::error::LoadError;
@@ -24,7 +25,7 @@ pub struct Meter {
 }
 
 /// The name and the CPU time in nanoseconds of each thread, by its ID.
-type Threads = BTreeMap<u32, (String, u64)>;
+type Threads = BTreeMap<i32, (String, u64)>;
 
 /// The result of a measurement.
 #[derive(Debug, Clone, Default)]
@@ -96,13 +97,10 @@ impl ThreadTime {
 }
 
 fn read(pids: &[i32]) -> Threads {
-    let tasks = pids.iter().flat_map(|pid| fs::read_dir(format!("/proc/{pid}/task"))).flatten().flatten();
+    let tasks = pids.iter().flat_map(|pid| Process::new(*pid)?.tasks()).flatten().flatten();
     // A thread may end at any moment. Then its files are gone, and it keeps the time of the sample before.
-    let one = |task: fs::DirEntry| {
-        let text = |name: &str| fs::read_to_string(task.path().join(name)).ok();
-        let ns = text("schedstat")?.split(' ').next()?.parse().ok()?;
-        Some((task.file_name().to_str()?.parse().ok()?, (text("comm")?.trim_end().to_owned(), ns)))
-    };
+    let one =
+        |task: Task| Some((task.tid, (task.stat().ok()?.comm, task.schedstat().ok()?.sum_exec_runtime)));
     tasks.filter_map(one).collect()
 }
 
@@ -126,7 +124,7 @@ mod tests {
 
     #[test]
     fn workers_count_with_their_owner() {
-        let threads = |all: &[(u32, &str, u64)]| -> Threads {
+        let threads = |all: &[(i32, &str, u64)]| -> Threads {
             all.iter().map(|(id, name, s)| (*id, ((*name).to_owned(), s * 1_000_000_000))).collect()
         };
         let first = threads(&[(7, "shard-12", 5), (8, "iou-wrk-7", 1)]);

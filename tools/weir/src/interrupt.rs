@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
 
+use procfs::process::Process;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use signal_hook::low_level::emulate_default_handler;
@@ -68,7 +69,7 @@ pub(crate) fn flag() -> io::Result<Arc<AtomicBool>> {
 }
 
 fn is_ignored(signal: i32) -> bool {
-    ignored(&fs::read_to_string("/proc/self/status").unwrap_or_default()) >> (signal - 1) & 1 == 1
+    Process::myself().and_then(|own| own.stat()).is_ok_and(|stat| stat.sigignore >> (signal - 1) & 1 == 1)
 }
 
 /// Waits for signals in a thread. Signals that the parent has set to be ignored, as `nohup` does, stay ignored.
@@ -83,12 +84,6 @@ fn watch() {
             drop(emulate_default_handler(signal));
         }
     });
-}
-
-/// Reads the mask of ignored signals from a process's `status`. Bit 0 is signal 1. The mask is 0 if the text has none.
-fn ignored(status: &str) -> u64 {
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -109,7 +104,7 @@ mod tests {
 
     #[test]
     fn ignored_signals_are_read() {
-        assert_eq!(ignored("Name:\tweir\nSigIgn:\t0000000000001003\nSigCgt:\t0\n"), 0x1003);
-        assert_eq!(ignored(""), 0);
+        // Rust's runtime ignores SIGPIPE, and no process can ignore SIGKILL.
+        assert!(is_ignored(signal_hook::consts::SIGPIPE) && !is_ignored(signal_hook::consts::SIGKILL));
     }
 }

@@ -8,6 +8,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 
+use procfs::FromRead as _;
+use procfs::process::Stat;
 use weir_store::{Identity, ProbeState};
 use weir_threads::Place;
 use weir_types::limits::DISK_SUSPECT_TICKS;
@@ -88,7 +90,7 @@ impl Probe {
 }
 
 fn is_runnable(task: &Path) -> bool {
-    fs::read_to_string(task.join("stat")).is_ok_and(|stat| stat.contains(") R "))
+    Stat::from_file(task.join("stat")).is_ok_and(|stat| stat.state == 'R')
 }
 
 fn read(root: &Path) -> io::Result<()> {

@@ -3,12 +3,14 @@
 //! This works on hosts that give the node no control group ([`crate::cgroup`]). Each process also has a limit of its own
 //! (`RLIMIT_DATA`), which applies between two samples.
 
-use std::fs;
+use std::io::Read as _;
 use std::thread::sleep;
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
-use nix::unistd::{Pid, SysconfVar, sysconf};
+use nix::unistd::Pid;
+use procfs::FromRead as _;
+use procfs::process::{Status, all_processes};
 
 use super::{USAGE, report};
 
@@ -16,6 +18,8 @@ use super::{USAGE, report};
 const LOOK: Duration = Duration::from_millis(100);
 /// Number of samples between two reports to the node.
 const REPORT: u32 = 10;
+/// Linux counts processor time in 100 ticks a second on every machine.
+const TICK_MS: u64 = 10;
 
 /// One process.
 struct Process {
@@ -27,8 +31,6 @@ struct Process {
 }
 
 pub(super) fn watch(memory_bytes: u64) {
-    let hertz =
-        sysconf(SysconfVar::CLK_TCK).ok().flatten().and_then(|n| u64::try_from(n).ok()).unwrap_or(100);
     for look in 0_u32.. {
         let mut processes = processes();
         processes.sort_unstable_by_key(|process| std::cmp::Reverse(process.bytes));
@@ -49,7 +51,7 @@ pub(super) fn watch(memory_bytes: u64) {
         }
         if look % REPORT == 0 {
             let ticks: u64 = processes.iter().map(|process| process.ticks).sum();
-            report(&format!("{USAGE} {} {bytes}", ticks * 1000 / hertz.max(1)));
+            report(&format!("{USAGE} {} {bytes}", ticks * TICK_MS));
         }
         sleep(LOOK);
     }
@@ -57,29 +59,23 @@ pub(super) fn watch(memory_bytes: u64) {
 
 /// All processes of the sandbox: its `/proc` has no others.
 fn processes() -> Vec<Process> {
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let ids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    ids.filter_map(read).collect()
+    all_processes().into_iter().flatten().flatten().filter_map(|process| read(&process)).collect()
 }
 
 /// `None` if the process has ended meanwhile.
-fn read(id: i32) -> Option<Process> {
-    let bytes_of = |text: &str, field: &str| {
-        let line = text.lines().find_map(|line| line.strip_prefix(field))?;
-        line.trim().trim_end_matches(" kB").parse::<u64>().ok().map(|kib| kib << 10)
-    };
-    let status = fs::read_to_string(format!("/proc/{id}/status")).ok()?;
-    let (private, mut shared) = (bytes_of(&status, "RssAnon:")?, bytes_of(&status, "RssShmem:")?);
+fn read(process: &procfs::process::Process) -> Option<Process> {
+    // The library refuses a process whose name is not UTF-8, and such a process must count too.
+    let mut status = Vec::new();
+    process.open_relative("status").ok()?.read_to_end(&mut status).ok()?;
+    let status = Status::from_read(String::from_utf8_lossy(&status).as_bytes()).ok()?;
+    let (private, mut shared) = (status.rssanon? << 10, status.rssshmem? << 10);
     if shared > 0 {
         // `smaps_rollup` gives this process's share of the shared pages. It is expensive, so read it
         // only if there are any.
-        let divided = fs::read_to_string(format!("/proc/{id}/smaps_rollup")).unwrap_or_default();
-        shared = bytes_of(&divided, "Pss_Shmem:").unwrap_or(shared);
+        let mut divided = process.smaps_rollup().into_iter().flat_map(|all| all.memory_map_rollup);
+        shared = divided.find_map(|all| all.extension.map.get("Pss_Shmem").copied()).unwrap_or(shared);
     }
-    let stat = fs::read_to_string(format!("/proc/{id}/stat")).ok()?;
-    // The name may have spaces and parentheses. After it come the state and numbers.
-    let (_, rest) = stat.rsplit_once(')')?;
-    // User and system time of the process, then those of its ended children.
-    let ticks = rest.split_whitespace().skip(11).take(4).filter_map(|n| n.parse::<u64>().ok()).sum();
-    Some(Process { id, bytes: private + shared, ticks })
+    let stat = process.stat().ok()?;
+    let ticks = (stat.utime + stat.stime).saturating_add_signed(stat.cutime + stat.cstime);
+    Some(Process { id: process.pid, bytes: private + shared, ticks })
 }

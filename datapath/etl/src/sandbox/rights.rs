@@ -6,6 +6,8 @@ use nix::sched::{CloneFlags, unshare};
 use nix::sys::prctl;
 use nix::sys::resource::{Resource, setrlimit};
 use nix::unistd::{Gid, Uid, setgroups, setresgid, setresuid};
+use procfs::FromRead as _;
+use procfs::process::Status;
 use weir_types::limits::ETL_PROCESSES_MAX;
 
 use super::{Step, step};
@@ -34,10 +36,8 @@ pub(super) fn map(user: (u32, u32), group: (u32, u32)) -> Step<()> {
 
 /// The memory of this process that counts for its limit.
 fn used_bytes() -> Result<u64, String> {
-    let status = fs::read_to_string("/proc/self/status").map_err(|error| error.to_string())?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmData:"));
-    let kib = line.and_then(|line| line.trim().trim_end_matches(" kB").parse::<u64>().ok());
-    kib.map(|kib| kib << 10).ok_or_else(|| "/proc/self/status has no VmData".into())
+    let status = Status::from_file("/proc/self/status").map_err(|error| error.to_string())?;
+    status.vmdata.map(|kib| kib << 10).ok_or_else(|| "/proc/self/status has no VmData".into())
 }
 
 /// Limits this process and its children, and gives up all rights for good.

@@ -382,8 +382,7 @@ fn failure(report: &Report) -> Option<String> {
 
 /// Bytes that a process has read from disks. `None` if the kernel does not count them.
 fn bytes_read(pid: u32) -> Option<u64> {
-    let text = std::fs::read_to_string(format!("/proc/{pid}/io")).ok()?;
-    text.lines().find_map(|line| line.strip_prefix("read_bytes: "))?.parse().ok()
+    Some(procfs::process::Process::new(pid.cast_signed()).ok()?.io().ok()?.read_bytes)
 }
 
 fn cores() -> usize {

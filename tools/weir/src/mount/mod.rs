@@ -183,9 +183,8 @@ fn plan(common: &Common, args: &MountArgs, output: Output) -> Result<Plan, ToolE
 fn socket(args: &MountArgs, output: Output) -> Option<PathBuf> {
     let usual = || Some(PathBuf::from(SOCKET_DEFAULT)).filter(|path| path.parent().is_some_and(Path::exists));
     let socket = args.socket.clone().or_else(usual).filter(|_| !args.no_passthrough)?;
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let abilities =
-        status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("CapEff:")?.trim(), 16).ok());
+        procfs::process::Process::myself().and_then(|own| own.status()).ok().map(|status| status.capeff);
     let lack = match () {
         () if abilities.is_some_and(|bits| bits & SYS_ADMIN == 0) => "root (CAP_SYS_ADMIN)",
         () if !crate::kernel::is_at_least([6, 9]) => "Linux 6.9",

@@ -6,7 +6,7 @@
 
 use std::collections::HashSet;
 use std::ffi::{CStr, OsString};
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Read as _};
 use std::os::fd::RawFd;
 use std::os::unix::process::ExitStatusExt as _;
@@ -20,6 +20,7 @@ use nix::sys::prctl::{set_child_subreaper, set_name};
 use nix::sys::signal::{SigSet, Signal, kill};
 use nix::unistd::{Pid, close, getpgid, getpgrp};
 use parking_lot::Mutex;
+use procfs::process::all_processes;
 use rustix::process::{WaitOptions, wait};
 
 use super::{own_process, program, say};
@@ -140,9 +141,9 @@ fn kill_all() {
 /// A process that forks and exits during the listing stays in it as a zombie, so the list is empty only if no process is left.
 fn descendants() -> Vec<Pid> {
     while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    let mut others = Vec::from_iter(pids.filter_map(|pid| Some((pid, parent_unless_run(pid)?))));
+    let all = all_processes().into_iter().flatten().flat_map(|process| process?.stat());
+    let others = all.filter(|stat| stat.comm.as_bytes() != SUPERVISOR_NAME.to_bytes());
+    let mut others = Vec::from_iter(others.map(|stat| (stat.pid, stat.ppid)));
     let mut found = HashSet::from([process::id().cast_signed()]);
     loop {
         let count = found.len();
@@ -151,13 +152,4 @@ fn descendants() -> Vec<Pid> {
             return found.into_iter().map(Pid::from_raw).filter(|pid| *pid != Pid::this()).collect();
         }
     }
-}
-
-fn parent_unless_run(pid: i32) -> Option<i32> {
-    let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
-    // The second field is the process's name in parentheses, which may have any bytes.
-    let (open, close) =
-        (stat.iter().position(|byte| *byte == b'(')?, stat.iter().rposition(|byte| *byte == b')')?);
-    let parent = str::from_utf8(stat.get(close..)?).ok()?.split(' ').nth(2)?.parse().ok();
-    parent.filter(|_| stat.get(open + 1..close) != Some(SUPERVISOR_NAME.to_bytes()))
 }

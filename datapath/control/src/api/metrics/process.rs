@@ -1,7 +1,7 @@
 //! Metrics of the process, under the names that Prometheus's client libraries use.
 
-use std::fs;
-
+use nix::sys::resource::{Resource, getrlimit};
+use procfs::process::Process;
 use weir_http::prometheus::{Kind, Metrics};
 
 /// Call this on a thread that may block. A figure that the kernel does not tell is absent.
@@ -9,24 +9,17 @@ pub(super) fn figures() -> String {
     let mut out = Metrics::default();
     out.begin("weir_build_info", Kind::Gauge, "The release of this node.");
     out.sample(&[("version", &env!("CARGO_PKG_VERSION"))], 1);
-    let number = |file: &str, line: &str| -> Option<u64> {
-        let text = fs::read_to_string(file).ok()?;
-        text.lines().find_map(|one| one.strip_prefix(line))?.split_whitespace().next()?.parse().ok()
-    };
-    let resident = number("/proc/self/status", "VmRSS:").map(|kib| kib << 10);
+    let resident =
+        Process::myself().and_then(|own| own.status()).ok().and_then(|status| Some(status.vmrss? << 10));
+    let open = Process::myself().and_then(|own| own.fd_count()).ok().map(|count| count as u64);
+    let open_max = getrlimit(Resource::RLIMIT_NOFILE).ok().map(|(soft, _)| soft);
     let figures = [
         ("process_resident_memory_bytes", "Resident memory.", resident),
-        ("process_open_fds", "Open files and sockets.", open_files()),
-        ("process_max_fds", "The limit of open files.", number("/proc/self/limits", "Max open files")),
+        ("process_open_fds", "Open files and sockets.", open),
+        ("process_max_fds", "The limit of open files.", open_max),
     ];
     for (name, help, value) in figures {
         value.into_iter().for_each(|value| out.gauge(name, help, value));
     }
     out.into_text()
-}
-
-/// Since Linux 6.2 the size of the directory is the count, which saves reading it.
-fn open_files() -> Option<u64> {
-    let size = fs::metadata("/proc/self/fd").ok()?.len();
-    if size > 0 { Some(size) } else { Some(fs::read_dir("/proc/self/fd").ok()?.count() as u64) }
 }
