@@ -121,7 +121,10 @@ pub(crate) const ABSENT: &[(&[&str], &[&str])] = &[
         &["engine/work", "engine/agreement", "engine/jobs"],
         &["io-uring", "hyper", "hyper-util", "http", "rustls"],
     ),
-    (&["net/http1", "net/ais", "net/s3", "net/auth"], &["tokio", "io-uring", "nix", "libc", "axum", "hyper"]),
+    (
+        &["net/http1", "net/ais", "net/s3", "net/sigv4", "net/auth"],
+        &["tokio", "io-uring", "nix", "libc", "axum", "hyper"],
+    ),
 ];
 
 /// Runtimes that are used only to compare them with Weir's reactor, and the only directories that may depend

@@ -4,16 +4,15 @@ use std::fmt;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use percent_encoding::{AsciiSet, percent_decode_str, percent_encode, utf8_percent_encode};
-use ring::{digest, hmac};
+use percent_encoding::utf8_percent_encode;
+use ring::hmac;
 use serde_json::json;
 use time::{Date, OffsetDateTime};
+use weir_sigv4::{ALGORITHM, Request, Scope, UNSIGNED_PAYLOAD, canonical, stamp};
 use weir_types::Access;
 
-use crate::{Credential, Method, PATH, QUERY};
+use crate::{Credential, Method, QUERY};
 
-const ALGORITHM: &str = "AWS4-HMAC-SHA256";
-const PAYLOAD: &str = "UNSIGNED-PAYLOAD";
 /// Lifetime of a token that the client issues, in seconds. A command may pass it to a task that takes days.
 const TOKEN_SECONDS: i64 = 7 * 24 * 3600;
 
@@ -41,18 +40,26 @@ impl AccessKey {
         // Browsers leave the default port out of Host.
         let host = host.trim_end_matches(if scheme == "https" { ":443" } else { ":80" }).to_ascii_lowercase();
         let stamp = stamp(OffsetDateTime::now_utc());
-        let key = DailyKey::new(self, &stamp);
+        let key = self.daily_key(&stamp);
         // A session token has no character that needs an escape.
         let token =
             String::from_iter(self.session.iter().flat_map(|token| ["&X-Amz-Security-Token=", token]));
         let query = format!(
             "X-Amz-Algorithm={ALGORITHM}&X-Amz-Credential={}&X-Amz-Date={stamp}&X-Amz-Expires={seconds}\
              {token}&X-Amz-SignedHeaders=host",
-            utf8_percent_encode(&format!("{}/{}", self.id, key.scope), QUERY)
+            utf8_percent_encode(&key.credential(&self.id), QUERY)
         );
-        let signature =
-            key.sign(&stamp, &format!("{method}\n{path}\n{query}\nhost:{host}\n\nhost\n{PAYLOAD}"));
-        format!("{scheme}://{host}{path}?{query}&X-Amz-Signature={signature}")
+        let request =
+            Request { method: method.as_str(), host: &host, path, query: &query, payload: UNSIGNED_PAYLOAD };
+        let mut url = format!("{scheme}://{host}{path}?{query}&X-Amz-Signature=");
+        key.signature_into(&mut url, &stamp, request, &[("host", &host)]);
+        url
+    }
+
+    fn daily_key(&self, stamp: &str) -> weir_sigv4::Signer<'static> {
+        let scope =
+            Scope { date: stamp[..8].to_owned().into(), region: "us-east-1".into(), service: "s3".into() };
+        weir_sigv4::Signer::new(self.secret.as_bytes(), scope)
     }
 }
 
@@ -61,7 +68,7 @@ pub(crate) struct Signer {
     pub(crate) credential: Credential,
     pub(crate) day: Date,
     pub(crate) token: Option<String>,
-    key: Option<DailyKey>,
+    key: Option<weir_sigv4::Signer<'static>>,
 }
 
 impl Signer {
@@ -70,7 +77,7 @@ impl Signer {
             Credential::Anonymous => (None, None),
             Credential::Token(token) => (Some(token.clone()), None),
             Credential::TokenKey(key) => (Some(operator_token(key, now)), None),
-            Credential::Key(key) => (None, Some(DailyKey::new(key, &stamp(now)))),
+            Credential::Key(key) => (None, Some(key.daily_key(&stamp(now)))),
         };
         Self { credential, day: now.date(), token, key }
     }
@@ -93,71 +100,23 @@ impl Signer {
         else {
             return;
         };
-        let (stamp, (path, query)) = (stamp(now), canonical(target));
-        let (mut request, mut names) = (String::with_capacity(512), String::from("host"));
-        request.extend([method.as_str(), "\n", &path, "\n", &query, "\nhost:", host, "\n"]);
+        let (stamp, (path, sent_query)) = (stamp(now), target.split_once('?').unwrap_or((target, "")));
+        // A node refuses a malformed escape whatever the signature is.
+        let (path, mut query) =
+            (canonical::path(path).unwrap_or_default(), String::with_capacity(sent_query.len()));
+        _ = canonical::query_into(&mut query, sent_query);
+        let request =
+            Request { method: method.as_str(), host, path: &path, query: &query, payload: UNSIGNED_PAYLOAD };
         let session = session.as_deref().map(|token| ("x-amz-security-token", token));
-        let own = [("x-amz-content-sha256", PAYLOAD), ("x-amz-date", &stamp)].into_iter().chain(session);
+        let own =
+            [("x-amz-content-sha256", UNSIGNED_PAYLOAD), ("x-amz-date", &stamp)].into_iter().chain(session);
         own.clone().for_each(|(name, value)| head.extend([name, ": ", value, "\r\n"]));
         let given = headers.iter().filter(|(name, _)| name.starts_with("x-amz-"));
-        let mut signed = Vec::from_iter(own.chain(given.map(|(name, value)| (*name, value.as_str()))));
-        signed.sort_unstable();
-        for (name, value) in signed {
-            request.extend([name, ":"]);
-            // The canonical value has one space between its words.
-            let words = value.split_ascii_whitespace().enumerate();
-            request.extend(words.flat_map(|(at, word)| [if at == 0 { "" } else { " " }, word]));
-            request.push('\n');
-            names.extend([";", name]);
-        }
-        request.extend(["\n", &names, "\n", PAYLOAD]);
-        head.extend(["Authorization: ", ALGORITHM, " Credential=", id, "/", &key.scope]);
-        head.extend([", SignedHeaders=", &names, ", Signature=", &key.sign(&stamp, &request), "\r\n"]);
+        let signed = own.chain(given.map(|(name, value)| (*name, value.as_str())));
+        head.push_str("Authorization: ");
+        key.authorization_into(head, (id, &stamp), request, signed);
+        head.push_str("\r\n");
     }
-}
-
-struct DailyKey {
-    scope: String,
-    key: hmac::Key,
-}
-
-impl DailyKey {
-    fn new(key: &AccessKey, stamp: &str) -> Self {
-        let scope = format!("{}/us-east-1/s3/aws4_request", &stamp[..8]);
-        let first = hmac_key(format!("AWS4{}", key.secret).as_bytes());
-        let key =
-            scope.split('/').fold(first, |key, part| hmac_key(hmac::sign(&key, part.as_bytes()).as_ref()));
-        Self { scope, key }
-    }
-
-    fn sign(&self, stamp: &str, canonical_request: &str) -> String {
-        let digest = hex::encode(digest::digest(&digest::SHA256, canonical_request.as_bytes()));
-        hex::encode(hmac::sign(&self.key, [ALGORITHM, stamp, &self.scope, &digest].join("\n").as_bytes()))
-    }
-}
-
-fn hmac_key(bytes: &[u8]) -> hmac::Key {
-    hmac::Key::new(hmac::HMAC_SHA256, bytes)
-}
-
-fn stamp(at: OffsetDateTime) -> String {
-    let ((year, month, day), (hour, minute, second)) = (at.to_calendar_date(), at.to_hms());
-    format!("{year:04}{:02}{day:02}T{hour:02}{minute:02}{second:02}Z", u8::from(month))
-}
-
-/// The path, and the sorted parameters, each with exactly the escapes that AWS prescribes.
-fn canonical(target: &str) -> (String, String) {
-    let escaped = |text: &str, set: &'static AsciiSet| {
-        String::from_iter(percent_encode(&std::borrow::Cow::from(percent_decode_str(text)), set))
-    };
-    let parameter = |pair: &str| {
-        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        [name, value].map(|part| escaped(&part.replace('+', " "), QUERY))
-    };
-    let (path, query) = target.split_once('?').unwrap_or((target, ""));
-    let mut pairs = Vec::from_iter(query.split('&').filter(|pair| !pair.is_empty()).map(parameter));
-    pairs.sort();
-    (escaped(path, PATH), Vec::from_iter(pairs.iter().map(|pair| pair.join("="))).join("&"))
 }
 
 /// A JWT with all permissions. Tokens are revoked by their digest, so `jti` makes each unique.
@@ -172,14 +131,6 @@ fn operator_token(key: &[u8], now: OffsetDateTime) -> String {
     });
     let parts = [json!({ "typ": "JWT", "alg": "HS256" }), claims];
     let text = parts.map(|part| BASE64_URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
-    format!("{text}.{}", BASE64_URL_SAFE_NO_PAD.encode(hmac::sign(&hmac_key(key), text.as_bytes())))
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn escapes_and_order_are_those_of_aws() {
-        let (path, query) = super::canonical("/v1/users/a%2Db+c:d?pid=x&a-b=1&a=%7e/+&flag");
-        assert_eq!([path, query], ["/v1/users/a-b%2Bc%3Ad", "a=~%2F%20&a-b=1&flag=&pid=x"]);
-    }
+    let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), text.as_bytes());
+    format!("{text}.{}", BASE64_URL_SAFE_NO_PAD.encode(signature))
 }

@@ -9,7 +9,7 @@ use crate::OriginError;
 mod credentials;
 
 pub(crate) use credentials::Environment;
-pub(crate) use credentials::{Addressing, Keys, Renewal, domain_of_region, sigv4, sigv4::Signable};
+pub(crate) use credentials::{Addressing, Keys, Renewal, domain_of_region};
 pub use credentials::{AwsKeys, AwsRole, AwsSettings, Credentials, aws_keys};
 
 /// Seconds that one call may wait while its origin asks for fewer requests. S3 clients wait 60 seconds for an answer

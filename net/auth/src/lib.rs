@@ -62,7 +62,7 @@ pub use sealed::{Opener, SecretsKey, generate_access_key};
 pub use secret::Secret;
 pub use session::{Applicant, Session, SessionKey, is_session_token};
 pub use shares::{Share, Shares};
-pub use sigv4::{ChunkSigner, ForeignSignature, in_query as is_presigned};
+pub use sigv4::{ChunkSigner, ForeignSecret, ForeignSignature, in_query as is_presigned};
 pub use token::{issue_token, token_expiry, token_issuer};
 pub use trusted::{OpenRoute, TrustedNetwork};
 pub use version2::stands_for_field;

@@ -15,7 +15,6 @@ mod limits;
 mod oauth;
 mod process;
 mod renewal;
-pub(crate) mod sigv4;
 
 use std::fmt;
 use std::time::SystemTime;

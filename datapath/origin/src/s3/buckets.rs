@@ -4,7 +4,7 @@ use bytes::Bytes;
 use http::{HeaderMap, Method};
 
 use super::client::{Ask, Client};
-use super::{change, signed};
+use super::{change, sign};
 use crate::endpoint::{Endpoint, is_valid_region};
 use crate::rest::{About, text};
 use crate::{OriginError, RemoteBucket};
@@ -18,7 +18,7 @@ impl Client {
     ) -> Result<(), OriginError> {
         let endpoint = &self.candidates(bucket)?[0];
         self.core.shared.ready(endpoint, Some((&bucket.name, ""))).await?;
-        let ask = change::Ask::new(Method::PUT, bucket, "", signed::hash(&configuration));
+        let ask = change::Ask::new(Method::PUT, bucket, "", sign::hash(&configuration));
         self.core.routes.forget(bucket);
         self.change(endpoint, About::bucket(endpoint, bucket), &ask, &configuration).await.map(drop)
     }
@@ -26,7 +26,7 @@ impl Client {
     /// Deletes an empty bucket.
     pub(crate) async fn delete_bucket(&self, bucket: &RemoteBucket) -> Result<(), OriginError> {
         let endpoint = self.route(bucket, "").await?;
-        let ask = change::Ask::new(Method::DELETE, bucket, "", signed::hash(b""));
+        let ask = change::Ask::new(Method::DELETE, bucket, "", sign::hash(b""));
         let deleted = self.change(&endpoint, About::bucket(&endpoint, bucket), &ask, &Bytes::new()).await;
         self.core.routes.forget(bucket);
         match deleted {

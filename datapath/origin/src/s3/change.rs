@@ -11,7 +11,7 @@ use weir_types::{ObjectName, PassedHeaders};
 
 use super::answer::Refusal;
 use super::client::{Client, passed_to};
-use super::signed;
+use super::sign;
 use super::xml::Element;
 use crate::endpoint::Endpoint;
 use crate::rest::{About, Outgoing, Retries, Temporary};
@@ -31,7 +31,7 @@ pub(super) struct Ask<'a> {
     pub(super) query: Vec<(&'a str, &'a str)>,
     /// Names in lower case. All of them are signed.
     pub(super) headers: Vec<(String, String)>,
-    /// SHA-256 of the body, or [`signed::UNSIGNED`].
+    /// SHA-256 of the body, or [`weir_sigv4::UNSIGNED_PAYLOAD`].
     pub(super) hash: String,
     /// How much longer than usual the origin may take to begin its answer.
     pub(super) silence: Duration,
@@ -108,7 +108,7 @@ impl<'a> Ask<'a> {
         let target = endpoint.target(Some(&self.bucket.name), self.key, &self.query);
         let mut headers = self.headers_for(endpoint);
         let asked = (self.method.as_str(), &target, self.hash.as_str());
-        signed::sign(asked, &mut headers, (&endpoint.region, SystemTime::now()), endpoint.credentials());
+        sign::sign(asked, &mut headers, (&endpoint.region, SystemTime::now()), endpoint.credentials());
         let mut request = target.request(&self.method);
         for (name, value) in &headers {
             // Metadata may have any characters, so the value goes as bytes.

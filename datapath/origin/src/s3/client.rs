@@ -17,7 +17,7 @@ use weir_types::{BucketName, ObjectName, PassedHeaders, Provider, Reach};
 
 use super::answer::Refusal;
 use super::route::Routes;
-use super::sign::{self, Signing};
+use super::sign::{EMPTY_SHA256, sign};
 use super::xml::{Element, Rows};
 use crate::endpoint::{Endpoint, SignedFor};
 use crate::rest::{About, Outgoing, Pool, Retries, Shared, Temporary, chain};
@@ -306,17 +306,10 @@ fn request(
     let target = endpoint.target(ask.bucket, ask.key, ask.query);
     let mut headers = ask.headers.clone();
     headers.extend(passed_to(endpoint, passed));
-    let signing = Signing {
-        method: ask.method.as_str(),
-        target: &target,
-        headers: &headers,
-        region: &endpoint.region,
-        now,
-    };
-    let signed =
-        sign::sign(&signing, endpoint.credentials().filter(|_| !passed.has(PassedHeaders::UNSIGNED)));
+    let keys = endpoint.credentials().filter(|_| !passed.has(PassedHeaders::UNSIGNED));
+    sign((ask.method.as_str(), &target, EMPTY_SHA256), &mut headers, (&endpoint.region, now), keys);
     let mut request = target.request(&ask.method);
-    for (name, value) in headers.iter().chain(&signed) {
+    for (name, value) in &headers {
         request = request.header(*name, value);
     }
     if ask.accepts_gzip || endpoint.decompresses() {

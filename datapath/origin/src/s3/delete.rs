@@ -12,7 +12,7 @@ use weir_types::{ChecksumKind, Classified as _, Deleted, ObjectName};
 use super::answer::Refusal;
 use super::change::Ask;
 use super::client::Client;
-use super::signed;
+use super::sign;
 use crate::rest::About;
 use crate::{ChangeConditions, OriginError, RemoteBucket};
 
@@ -32,7 +32,7 @@ impl Client {
             if_match: conditions.if_match.as_deref(),
             ..About::object(&endpoint, bucket, object.as_str())
         };
-        let mut ask = Ask::new(Method::DELETE, bucket, object.as_str(), signed::hash(b""));
+        let mut ask = Ask::new(Method::DELETE, bucket, object.as_str(), sign::hash(b""));
         ask.conditions(conditions);
         ask.query.extend(bucket.version_query());
         match self.change(&endpoint, about, &ask, &Bytes::new()).await {
@@ -68,7 +68,7 @@ impl Client {
         let mut refused: HashMap<String, OriginError> = HashMap::new();
         if !keys.is_empty() {
             let body = Bytes::from(format!("<Delete><Quiet>true</Quiet>{keys}</Delete>"));
-            let mut ask = Ask::new(Method::POST, bucket, "", signed::hash(&body));
+            let mut ask = Ask::new(Method::POST, bucket, "", sign::hash(&body));
             ask.query = vec![("delete", "")];
             let md5 = weir_types::checksum::of(ChecksumKind::Md5, &body);
             ask.header("content-md5", STANDARD.encode(md5.value));

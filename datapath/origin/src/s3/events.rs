@@ -7,8 +7,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::client::Client;
-use super::signed;
-use crate::config::{Signable, sigv4};
+use super::sign;
 use crate::endpoint::{Endpoint, region_of_host};
 use crate::rest::{Outgoing, from_json};
 use crate::{OriginConfig, OriginError};
@@ -107,12 +106,9 @@ fn request(
         vec![("content-type", CONTENT_TYPE.to_owned()), ("x-amz-target", format!("AmazonSQS.{action}"))];
     if let Some(keys) = endpoint.credentials() {
         let (payload, region) =
-            (&signed::hash(body.as_bytes()), region_of_host(host).unwrap_or(&endpoint.region));
-        let (method, path, query, service, now) = ("POST", "/", "", "sqs", SystemTime::now());
-        let signable =
-            Signable { method, host, path, query, headers: &headers, payload, region, service, now };
-        let added = sigv4::sign(&signable, &keys);
-        headers.extend(added);
+            (&sign::hash(body.as_bytes()), region_of_host(host).unwrap_or(&endpoint.region));
+        let request = weir_sigv4::Request { method: "POST", host, path: "/", query: "", payload };
+        sign::sign_for("sqs", request, &mut headers, (region, SystemTime::now()), &keys);
     }
     let request =
         Request::post(format!("{}://{host}/", queue.scheme_str().unwrap_or("https"))).header("host", host);

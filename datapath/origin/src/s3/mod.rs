@@ -16,7 +16,6 @@ mod put;
 mod route;
 mod settings;
 mod sign;
-mod signed;
 mod tags;
 mod upload;
 mod versions;

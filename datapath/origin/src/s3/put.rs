@@ -12,7 +12,6 @@ use weir_types::{Checksum, ObjectName};
 use super::change::{Ask, Tries, written};
 use super::checksums::{self, Use};
 use super::client::Client;
-use super::signed;
 use crate::backend::Object;
 use crate::endpoint::Endpoint;
 use crate::rest::{About, Outgoing, Temporary};
@@ -60,7 +59,7 @@ impl Client {
             ..About::object(endpoint, bucket, object.as_str())
         };
         let number = call.part.as_ref().map(|(_, number)| number.to_string()).unwrap_or_default();
-        let mut ask = Ask::new(Method::PUT, bucket, object.as_str(), signed::UNSIGNED.to_owned());
+        let mut ask = Ask::new(Method::PUT, bucket, object.as_str(), weir_sigv4::UNSIGNED_PAYLOAD.to_owned());
         match &call.part {
             Some((upload, _)) => ask.query = vec![("partNumber", &number), ("uploadId", upload)],
             None => {

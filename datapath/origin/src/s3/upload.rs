@@ -15,7 +15,7 @@ use super::checksums::{self, Use};
 use super::client::Client;
 use super::delete::escaped;
 use super::put::describe;
-use super::signed;
+use super::sign;
 use super::xml::Element;
 use crate::backend::Object;
 use crate::endpoint::Endpoint;
@@ -77,7 +77,7 @@ impl Client {
         checksum: Option<UploadChecksum>,
     ) -> Result<(String, bool), OriginError> {
         let about = About::object(endpoint, bucket, object.as_str());
-        let mut ask = Ask::new(Method::POST, bucket, object.as_str(), signed::hash(b""));
+        let mut ask = Ask::new(Method::POST, bucket, object.as_str(), sign::hash(b""));
         ask.query = vec![("uploads", "")];
         describe(&mut ask, headers);
         let algorithm = checksum.and_then(|checksum| checksums::algorithm(checksum.kind));
@@ -117,7 +117,7 @@ impl Client {
         };
         let parts_text: String = parts.iter().enumerate().map(part).collect();
         let body = Bytes::from(format!("<CompleteMultipartUpload>{parts_text}</CompleteMultipartUpload>"));
-        let mut ask = Ask::new(Method::POST, bucket, object.as_str(), signed::hash(&body));
+        let mut ask = Ask::new(Method::POST, bucket, object.as_str(), sign::hash(&body));
         ask.query = vec![("uploadId", upload)];
         ask.conditions(conditions);
         expected.iter().for_each(|(name, value)| ask.header(name, value));
@@ -163,7 +163,7 @@ impl Client {
     ) -> Result<(), OriginError> {
         let endpoint = self.route(bucket, object.as_str()).await?;
         let about = About::object(&endpoint, bucket, object.as_str());
-        let mut ask = Ask::new(Method::DELETE, bucket, object.as_str(), signed::hash(b""));
+        let mut ask = Ask::new(Method::DELETE, bucket, object.as_str(), sign::hash(b""));
         ask.query = vec![("uploadId", upload)];
         for _ in 0..ABORTS_MAX {
             match self.change(&endpoint, about, &ask, &Bytes::new()).await {
@@ -213,7 +213,7 @@ impl Client {
             }
         };
         let method = if tags.is_empty() { Method::DELETE } else { Method::PUT };
-        let mut ask = Ask::new(method, bucket, object.as_str(), signed::hash(&body));
+        let mut ask = Ask::new(method, bucket, object.as_str(), sign::hash(&body));
         ask.query = vec![("tagging", "")];
         self.note(bucket, self.change(&endpoint, about, &ask, &body).await).map(drop)
     }

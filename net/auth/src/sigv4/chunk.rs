@@ -2,11 +2,10 @@
 
 use hmac::Mac;
 use sha2::{Digest, Sha256};
+use weir_sigv4::{HmacSha256, Scope, string_to_sign};
 
 use crate::Denied;
 use crate::body::digest;
-use crate::sigv4::claim::Scope;
-use crate::sigv4::{HmacSha256, string_to_sign};
 
 /// Checks the signatures of one aws-chunked body. Each signature covers the previous one, so nobody can drop,
 /// repeat or reorder chunks. The first link is the signature of the request itself.

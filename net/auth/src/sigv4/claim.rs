@@ -4,28 +4,13 @@
 use std::borrow::Cow;
 
 use weir_http::query_pairs;
+use weir_sigv4::Scope;
 use weir_types::limits::PRESIGNED_SECONDS_MAX;
 
 use crate::Denied;
 use crate::body::digest;
 use crate::session::is_session_token;
 use crate::sigv4::Service;
-
-/// The scope of a signing key: day, region and service.
-#[derive(Clone)]
-pub(crate) struct Scope<'h> {
-    pub(crate) date: Cow<'h, str>,
-    pub(crate) region: Cow<'h, str>,
-    pub(crate) service: Cow<'h, str>,
-}
-
-impl Scope<'_> {
-    /// A copy that owns its text.
-    pub(crate) fn to_static(&self) -> Scope<'static> {
-        let own = |text: &str| Cow::Owned(text.to_owned());
-        Scope { date: own(&self.date), region: own(&self.region), service: own(&self.service) }
-    }
-}
 
 /// A signature, and the list of parts that it covers.
 pub(crate) struct Claim<'h> {

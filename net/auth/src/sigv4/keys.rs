@@ -3,8 +3,8 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
-use hmac::Mac;
 use parking_lot::Mutex;
+use weir_sigv4::{HmacSha256, Scope};
 use weir_types::Access;
 use weir_types::limits::SIGNING_KEYS_MAX;
 
@@ -13,8 +13,7 @@ use crate::directory::KnownKey;
 use crate::grant::Principal;
 use crate::rights::Rights;
 use crate::session::{Opened, Roots};
-use crate::sigv4::HmacSha256;
-use crate::sigv4::claim::{Claim, Scope};
+use crate::sigv4::claim::Claim;
 use crate::{BodyRule, Denied, Directory, Grant, Secret, SharedDirectory};
 
 /// Access keys, which clones share, and a bounded cache of signing keys, which each clone has for itself.
@@ -207,7 +206,7 @@ impl AccessKeys {
         if let Some(found) = self.cache.lock().iter().find(known) {
             return found.clone();
         }
-        let mac = derive(key.secret(), scope);
+        let mac = scope.signing_key(key.secret().expose());
         let [date, region, service] =
             [&scope.date, &scope.region, &scope.service].map(|text| text.to_string());
         Arc::new(SigningKey { id: id.clone(), serial, date, region, service, mac })
@@ -227,25 +226,10 @@ impl AccessKeys {
     }
 }
 
-/// An HMAC with this key, which may have any length.
-pub(crate) fn keyed(key: &[u8]) -> HmacSha256 {
-    HmacSha256::new_from_slice(key).unwrap_or_else(|_| unreachable!("HMAC takes keys of any length"))
-}
-
-/// The signing key of a secret for one day, region and service.
-pub(super) fn derive(secret: &Secret, scope: &Scope<'_>) -> HmacSha256 {
-    let mut start = zeroize::Zeroizing::new(b"AWS4".to_vec());
-    start.extend_from_slice(secret.expose());
-    let mut mac = keyed(&start);
-    for step in [&*scope.date, &*scope.region, &*scope.service, "aws4_request"] {
-        mac.update(step.as_bytes());
-        mac = keyed(&mac.finalize().into_bytes());
-    }
-    mac
-}
-
 #[cfg(test)]
 mod tests {
+    use hmac::Mac;
+
     use super::*;
 
     fn scope(region: &str) -> Scope<'_> {

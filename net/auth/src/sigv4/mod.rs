@@ -9,22 +9,21 @@ mod keys;
 
 use std::borrow::Cow;
 
-use hmac::{Hmac, Mac};
-use sha2::Sha256;
+use hmac::Mac;
 use weir_http::{Head, QueryPairs};
+use weir_sigv4::{ALGORITHM, string_to_sign};
 use weir_types::limits::SIGNATURE_SKEW_SECONDS_MAX;
 
 use crate::body::PayloadMode;
 use crate::{BodyRule, Denied, Grant, date};
 
 use canonical::PayloadLine;
-use claim::{Claim, Scope};
+use claim::Claim;
 
 pub use chunk::ChunkSigner;
-pub use foreign::ForeignSignature;
-pub(crate) use keys::{AccessKeys, keyed};
-
-type HmacSha256 = Hmac<Sha256>;
+pub use foreign::{ForeignSecret, ForeignSignature};
+pub(crate) use keys::AccessKeys;
+pub(crate) use weir_sigv4::keyed;
 
 /// The parameter of a presigned URL with the token of a session.
 const TOKEN_PARAMETER: &str = "X-Amz-Security-Token";
@@ -175,7 +174,7 @@ fn admit(
 
         let signing = keys.signing_key(key, &claim.scope);
         let mut mac = signing.mac.clone();
-        string_to_sign(&mut mac, "AWS4-HMAC-SHA256", &stamp.text, &claim.scope);
+        string_to_sign(&mut mac, ALGORITHM, &stamp.text, &claim.scope);
         mac.update(hex::Buffer::<32>::new().format(&hash).as_bytes());
         // The comparison takes constant time.
         mac.verify_slice(&claim.signature).map_err(|_| Denied::Signature)?;
@@ -190,23 +189,4 @@ fn admit(
             other => other.unchained(),
         })
     })
-}
-
-/// Writes the three lines with which every string to sign starts.
-fn string_to_sign(mac: &mut HmacSha256, algorithm: &str, stamp: &str, scope: &Scope<'_>) {
-    let parts = [
-        algorithm,
-        "\n",
-        stamp,
-        "\n",
-        &scope.date,
-        "/",
-        &scope.region,
-        "/",
-        &scope.service,
-        "/aws4_request\n",
-    ];
-    for part in parts {
-        mac.update(part.as_bytes());
-    }
 }

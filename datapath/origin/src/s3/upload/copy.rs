@@ -14,7 +14,7 @@ use crate::rest::About;
 use crate::s3::change::Ask;
 use crate::s3::client::Client;
 use crate::s3::put::describe;
-use crate::s3::{checksums, signed};
+use crate::s3::{checksums, sign};
 use crate::{CopyCall, CopySource, Made, OriginError};
 
 /// How much longer than other requests a copy may take before its answer begins. MinIO is silent until it has copied.
@@ -39,7 +39,7 @@ impl Client {
         let if_match = call.conditions.if_match.as_deref();
         let about = About { if_match, ..About::object(&endpoint, to, object.as_str()) };
         let number = call.part.as_ref().map(|(_, number)| number.to_string()).unwrap_or_default();
-        let mut ask = Ask::new(Method::PUT, to, object.as_str(), signed::hash(b""));
+        let mut ask = Ask::new(Method::PUT, to, object.as_str(), sign::hash(b""));
         (ask.silence, ask.early) = (SILENCE, Some(&call.early));
         ask.header("x-amz-copy-source", path_of(&call.source));
         call.source.conditions.iter().for_each(|(name, value)| ask.header(name, value));

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use http::Uri;
 use parking_lot::Mutex;
 use quick_xml::events::Event;
-use weir_auth::{ForeignSignature, Secret};
+use weir_auth::{ForeignSecret, ForeignSignature};
 use weir_origin::AwsRole;
 
 use super::direct::peek;
@@ -22,7 +22,7 @@ const NEUTRAL: [&str; 7] =
 pub(super) struct Identity {
     role: Option<AwsRole>,
     /// The latest access keys that are judged, with the secrets of the run's own.
-    keys: Mutex<VecDeque<(String, Option<Secret>)>>,
+    keys: Mutex<VecDeque<(String, Option<ForeignSecret>)>>,
     /// The first long-term key of the run's source. The lock lets one request at a time ask that source.
     long_term: tokio::sync::Mutex<Option<String>>,
 }
@@ -37,9 +37,9 @@ impl Identity {
     }
 
     fn judged(&self, signature: &ForeignSignature) -> Option<bool> {
-        let keys = self.keys.lock();
-        let (_, secret) = keys.iter().rfind(|(id, _)| *id == signature.key_id)?;
-        Some(secret.as_ref().is_some_and(|secret| signature.is_made_with(secret)))
+        let mut keys = self.keys.lock();
+        let (_, secret) = keys.iter_mut().rfind(|(id, _)| *id == signature.key_id)?;
+        Some(secret.as_mut().is_some_and(|secret| signature.is_made_with(secret)))
     }
 
     fn note(&self, id: String, secret: Option<String>) {
@@ -47,7 +47,7 @@ impl Identity {
         if keys.len() >= ENTRIES_MAX {
             keys.pop_front();
         }
-        keys.push_back((id, secret.map(Secret::new)));
+        keys.push_back((id, secret.map(ForeignSecret::new)));
     }
 
     /// Asks the run's source for its key, which may have been renewed. The error says why there is none.
