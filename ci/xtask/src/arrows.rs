@@ -122,7 +122,7 @@ pub(crate) const ABSENT: &[(&[&str], &[&str])] = &[
         &["io-uring", "hyper", "hyper-util", "http", "rustls"],
     ),
     (
-        &["net/http1", "net/ais", "net/s3", "net/sigv4", "net/auth"],
+        &["net/http1", "net/ais", "net/xml", "net/s3", "net/sigv4", "net/auth"],
         &["tokio", "io-uring", "nix", "libc", "axum", "hyper"],
     ),
 ];

@@ -7,7 +7,7 @@ use crate::documents::parse_tagging;
 use crate::error::{Result, S3Code, S3Error};
 use crate::render::{CONTENT_TYPE, tag_set};
 use crate::tags::BUCKET_TAGS_MAX;
-use crate::xml::{Node, Writer, malformed};
+use crate::xml::{self, Shape, Writer, malformed};
 use crate::{cors, lifecycle, policy};
 
 const BLOCK: &str = "PublicAccessBlockConfiguration";
@@ -52,10 +52,10 @@ pub fn doubts(document: &Document, is_remote: bool, is_user: &dyn Fn(&str) -> bo
 }
 
 fn block(body: &[u8]) -> Result<PublicAccessBlock> {
-    let root = Node::parse(body, BLOCK)?;
+    let root = xml::parse(body, BLOCK)?;
     root.expect_only(&SWITCHES)?;
     let [acls, ignored, policy, restricted] = SWITCHES.map(|name| {
-        let text = root.text_of(name).unwrap_or("false").trim().to_ascii_lowercase();
+        let text = root.optional(name).unwrap_or("false").trim().to_ascii_lowercase();
         text.parse().map_err(|_| malformed(format!("{name}: expected true or false")))
     });
     Ok(PublicAccessBlock {

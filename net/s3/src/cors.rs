@@ -4,10 +4,11 @@
 
 use weir_types::CorsRule;
 use weir_types::limits::{CORS_RULES_MAX, HEADERS_MAX};
+use weir_xml::Element;
 
 use crate::error::{Result, S3Code, S3Error};
 use crate::request::RequestHead;
-use crate::xml::{Node, Writer, malformed};
+use crate::xml::{self, Shape, Writer, malformed};
 
 const METHODS: [&str; 5] = ["GET", "PUT", "POST", "DELETE", "HEAD"];
 const ELEMENTS: [&str; 6] =
@@ -18,7 +19,7 @@ pub type Fields = Vec<(&'static str, String)>;
 
 /// Reads a `CORSConfiguration`.
 pub(crate) fn parse(body: &[u8]) -> Result<Vec<CorsRule>> {
-    let root = Node::parse(body, "CORSConfiguration")?;
+    let root = xml::parse(body, "CORSConfiguration")?;
     root.expect_only(&["CORSRule"])?;
     root.expect_xml_characters()?;
     if !(1..=CORS_RULES_MAX).contains(&root.children.len()) {
@@ -27,7 +28,7 @@ pub(crate) fn parse(body: &[u8]) -> Result<Vec<CorsRule>> {
     root.children.iter().map(rule).collect()
 }
 
-fn rule(node: &Node) -> Result<CorsRule> {
+fn rule(node: &Element) -> Result<CorsRule> {
     node.expect_only(&ELEMENTS)?;
     let texts = |name: &str, expected: &str, is_valid: fn(&str) -> bool| {
         let checked = |text: &str| match is_valid(text) {
@@ -43,12 +44,12 @@ fn rule(node: &Node) -> Result<CorsRule> {
     };
     let seconds = |text: &str| text.trim().parse().map_err(|_| malformed("MaxAgeSeconds is not a number"));
     let rule = CorsRule {
-        id: node.text_of("ID").map(str::to_owned),
+        id: node.optional("ID").map(str::to_owned),
         origins: texts("AllowedOrigin", "a site as https://example.com, with at most one *", is_word)?,
         methods: texts("AllowedMethod", "GET, PUT, POST, DELETE or HEAD", |text| METHODS.contains(&text))?,
         headers: texts("AllowedHeader", "the name of a header, with at most one *", is_word)?,
         exposed: texts("ExposeHeader", "the name of a header", is_word)?,
-        max_age: node.text_of("MaxAgeSeconds").map(seconds).transpose()?,
+        max_age: node.optional("MaxAgeSeconds").map(seconds).transpose()?,
     };
     match rule.origins.is_empty() || rule.methods.is_empty() {
         true => Err(malformed("a CORSRule needs an AllowedOrigin and an AllowedMethod")),

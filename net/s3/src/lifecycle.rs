@@ -6,10 +6,11 @@ use std::str::FromStr;
 
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use weir_types::{Aging, DAY_SECONDS, Document, Expiry, ExpiryRule};
+use weir_xml::Element;
 
 use crate::dates::{parse_any_date, shown_date};
 use crate::error::{Result, S3Code, S3Error};
-use crate::xml::{Node, Writer, malformed};
+use crate::xml::{self, Shape, Writer, malformed};
 
 /// The header field with the end of an object.
 pub const EXPIRATION: &str = "x-amz-expiration";
@@ -49,7 +50,7 @@ const REPEATED: [&str; 4] = ["Rule", "Tag", "Transition", "NoncurrentVersionTran
 
 /// Reads a `LifecycleConfiguration`. Rules for old versions are kept, and have no effect.
 pub(crate) fn parse(body: &[u8]) -> Result<Document> {
-    let mut root = Node::parse(body, "LifecycleConfiguration")?;
+    let mut root = xml::parse(body, "LifecycleConfiguration")?;
     root.expect_xml_characters()?;
     name_rules(&mut root)?;
     let mut w = Writer::new("LifecycleConfiguration");
@@ -65,12 +66,12 @@ pub(crate) fn parse(body: &[u8]) -> Result<Document> {
 }
 
 /// Checks the IDs of the rules, and gives one to each rule that has none.
-fn name_rules(root: &mut Node) -> Result<()> {
+fn name_rules(root: &mut Element) -> Result<()> {
     if root.children.is_empty() {
         return Err(malformed("expected at least one Rule"));
     }
     let mut ids = HashSet::new();
-    for id in root.children.iter().filter_map(|rule| rule.text_of("ID")).filter(|id| !id.is_empty()) {
+    for id in root.children.iter().filter_map(|rule| rule.optional("ID")).filter(|id| !id.is_empty()) {
         if id.chars().count() > ID_CHARS_MAX || !ids.insert(id.to_owned()) {
             return Err(S3Error::argument(
                 "ID",
@@ -80,18 +81,18 @@ fn name_rules(root: &mut Node) -> Result<()> {
         }
     }
     let mut free = (1..).map(|number| format!("rule-{number}")).filter(|id| !ids.contains(id));
-    for rule in root.children.iter_mut().filter(|rule| rule.text_of("ID").is_none_or(str::is_empty)) {
+    for rule in root.children.iter_mut().filter(|rule| rule.optional("ID").is_none_or(str::is_empty)) {
         rule.children.retain(|part| part.name != "ID");
         rule.children.insert(
             0,
-            Node { name: "ID".into(), text: free.next().unwrap_or_default(), children: Vec::new() },
+            Element { name: "ID".into(), text: free.next().unwrap_or_default(), children: Vec::new() },
         );
     }
     Ok(())
 }
 
 /// Writes the children of an element. One that is misspelled or comes twice is refused: a lost filter deletes too much.
-fn copy_children(node: &Node, w: &mut Writer) -> Result<()> {
+fn copy_children(node: &Element, w: &mut Writer) -> Result<()> {
     let known = SHAPE.iter().find(|(name, _)| *name == node.name).map(|(_, children)| *children);
     match known {
         None => w.own_text(&node.text),
@@ -112,7 +113,7 @@ fn copy_children(node: &Node, w: &mut Writer) -> Result<()> {
 }
 
 /// `None` if the rule has no effect.
-fn rule(node: &Node) -> Result<Option<ExpiryRule>> {
+fn rule(node: &Element) -> Result<Option<ExpiryRule>> {
     let is_enabled = match node.required("Status")?.trim() {
         "Enabled" => true,
         "Disabled" => false,
@@ -134,7 +135,7 @@ fn rule(node: &Node) -> Result<Option<ExpiryRule>> {
     rule.upload_days = of_part("AbortIncompleteMultipartUpload", "DaysAfterInitiation")?;
     of_part("NoncurrentVersionExpiration", "NoncurrentDays")?;
     node.all("Transition")
-        .filter_map(|transition| transition.text_of("Date"))
+        .filter_map(|transition| transition.optional("Date"))
         .try_for_each(|text| date(text).map(drop))?;
     if rule.upload_days.is_some()
         && (!rule.tags.is_empty() || rule.larger_than.or(rule.smaller_than).is_some())
@@ -145,8 +146,8 @@ fn rule(node: &Node) -> Result<Option<ExpiryRule>> {
 }
 
 /// Adds the filters among the children of an element. An object must pass all filters of a rule.
-fn narrow(rule: &mut ExpiryRule, node: &Node) -> Result<()> {
-    match node.text_of("Prefix") {
+fn narrow(rule: &mut ExpiryRule, node: &Element) -> Result<()> {
+    match node.optional("Prefix") {
         Some(prefix) if prefix.starts_with(&rule.prefix) => prefix.clone_into(&mut rule.prefix),
         Some(prefix) if !rule.prefix.starts_with(prefix) => {
             return Err(malformed("a rule has two different prefixes"));
@@ -155,15 +156,15 @@ fn narrow(rule: &mut ExpiryRule, node: &Node) -> Result<()> {
     }
     for tag in node.all("Tag") {
         rule.tags
-            .push((tag.required("Key")?.to_owned(), tag.text_of("Value").unwrap_or_default().to_owned()));
+            .push((tag.required("Key")?.to_owned(), tag.optional("Value").unwrap_or_default().to_owned()));
     }
     rule.larger_than = rule.larger_than.max(number(node, "ObjectSizeGreaterThan")?);
     rule.smaller_than = rule.smaller_than.into_iter().chain(number(node, "ObjectSizeLessThan")?).min();
     Ok(())
 }
 
-fn expiry(node: &Node) -> Result<Option<Expiry>> {
-    match (node.child("Days"), node.text_of("Date"), node.child("ExpiredObjectDeleteMarker")) {
+fn expiry(node: &Element) -> Result<Option<Expiry>> {
+    match (node.child("Days"), node.optional("Date"), node.child("ExpiredObjectDeleteMarker")) {
         (Some(_), None, _) => Ok(Some(Expiry::Days(days(node, "Days")?))),
         (None, Some(text), _) => Ok(Some(Expiry::Date(date(text)?))),
         (None, None, Some(_)) => Ok(None),
@@ -171,16 +172,16 @@ fn expiry(node: &Node) -> Result<Option<Expiry>> {
     }
 }
 
-fn number<T: FromStr>(node: &Node, name: &'static str) -> Result<Option<T>> {
+fn number<T: FromStr>(node: &Element, name: &'static str) -> Result<Option<T>> {
     let read = |text: &str| {
         text.trim().parse().map_err(|_| S3Error::argument(name, text, "expected a whole number"))
     };
-    node.text_of(name).map(read).transpose()
+    node.optional(name).map(read).transpose()
 }
 
-fn days(node: &Node, name: &'static str) -> Result<u32> {
+fn days(node: &Element, name: &'static str) -> Result<u32> {
     let refused = || {
-        S3Error::argument(name, node.text_of(name).unwrap_or_default(), format!("{name} must be at least 1"))
+        S3Error::argument(name, node.optional(name).unwrap_or_default(), format!("{name} must be at least 1"))
     };
     number(node, name)?.filter(|days| *days > 0).ok_or_else(refused)
 }

@@ -3,11 +3,10 @@
 use super::*;
 use crate::error::S3Code;
 use crate::flexible::FlexibleKind;
-use crate::xml::Node;
 
 /// Checks that a document is well-formed, and compares the content of its root.
 fn check(body: Vec<u8>, root: &str, expected: &str) {
-    Node::parse(&body, root).unwrap();
+    crate::xml::parse(&body, root).unwrap();
     let text = String::from_utf8(body).unwrap();
     let from = text.find(&format!("<{root}")).unwrap();
     let from = from + text[from..].find('>').unwrap() + 1;

@@ -97,7 +97,7 @@ fn absent_bucket_settings_have_their_own_codes() {
     for (name, _) in ABSENT {
         if let Absent::Document(text) = absent(name) {
             let root = text.split("\n<").nth(1).and_then(|t| t.split(' ').next()).unwrap();
-            assert!(crate::xml::Node::parse(text.as_bytes(), root).is_ok(), "{text}");
+            assert!(crate::xml::parse(text.as_bytes(), root).is_ok(), "{text}");
         }
     }
 }

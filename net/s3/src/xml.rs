@@ -1,9 +1,8 @@
-//! Reads XML requests into a small tree with limits, and writes XML answers with escaped text.
+//! Checks the shape of XML requests, and writes XML answers with escaped text.
 
 use percent_encoding::AsciiSet;
-use quick_xml::Reader;
-use quick_xml::events::{BytesRef, Event};
 pub(crate) use weir_types::URL_ENCODED;
+use weir_xml::Element;
 
 use crate::error::{Result, S3Code, S3Error};
 
@@ -12,70 +11,58 @@ pub(crate) const KEY_ENCODED: &AsciiSet = &URL_ENCODED.remove(b'/');
 /// The namespace of S3's documents.
 pub(crate) const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 
-/// Upper limit for nested elements. The deepest document that the server reads has six levels.
-const DEPTH_MAX: usize = 10;
-/// Upper limit for elements in one document: enough for 10,000 parts with eight elements each.
-const ELEMENTS_MAX: usize = 100_000;
-
-/// An element of a request: its local name, its own text and its children.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Node {
-    pub(crate) name: String,
-    pub(crate) text: String,
-    pub(crate) children: Vec<Node>,
+/// Parses a document whose root has this name.
+pub(crate) fn parse(body: &[u8], root: &str) -> Result<Element> {
+    if body.len() > weir_types::limits::XML_BYTES_MAX {
+        return Err(S3Code::MaxMessageLengthExceeded.into());
+    }
+    let text = std::str::from_utf8(body).map_err(|_| malformed("not UTF-8"))?;
+    let node = Element::parse_request(weir_types::text_without_byte_order_mark(text)).map_err(malformed)?;
+    if node.name == root {
+        Ok(node)
+    } else {
+        Err(malformed(format!("expected {root}, got {:.64}", node.name)))
+    }
 }
 
-impl Node {
-    /// Parses a document whose root has this name. Document types are refused, and with them custom entities.
-    pub(crate) fn parse(body: &[u8], root: &str) -> Result<Self> {
-        if body.len() > weir_types::limits::XML_BYTES_MAX {
-            return Err(S3Code::MaxMessageLengthExceeded.into());
-        }
-        let text = std::str::from_utf8(body).map_err(|_| malformed("not UTF-8"))?;
-        let node = read(weir_types::text_without_byte_order_mark(text))?;
-        if node.name == root {
-            Ok(node)
-        } else {
-            Err(malformed(format!("expected {root}, got {:.64}", node.name)))
-        }
-    }
-
-    /// The first child with this name.
-    pub(crate) fn child(&self, name: &str) -> Option<&Node> {
-        self.children.iter().find(|c| c.name == name)
-    }
-
-    /// All children with this name.
-    pub(crate) fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Node> {
-        self.children.iter().filter(move |c| c.name == name)
-    }
-
+/// The shape that S3 expects of an element of a request.
+pub(crate) trait Shape {
     /// The text of the first child with this name, as sent.
-    pub(crate) fn text_of(&self, name: &str) -> Option<&str> {
+    fn optional(&self, name: &str) -> Option<&str>;
+
+    /// The text of a required child.
+    fn required(&self, name: &str) -> Result<&str>;
+
+    /// Fails if a child has none of these names.
+    fn expect_only(&self, names: &[&str]) -> Result<()>;
+
+    /// Fails if a text has a character that XML 1.0 lacks. No client could read such a document back.
+    fn expect_xml_characters(&self) -> Result<()>;
+}
+
+impl Shape for Element {
+    fn optional(&self, name: &str) -> Option<&str> {
         self.child(name).map(|c| c.text.as_str())
     }
 
-    /// Fails if a child has none of these names.
-    pub(crate) fn expect_only(&self, names: &[&str]) -> Result<()> {
+    fn required(&self, name: &str) -> Result<&str> {
+        self.optional(name).ok_or_else(|| malformed(format!("{} has no {name}", self.name)))
+    }
+
+    fn expect_only(&self, names: &[&str]) -> Result<()> {
         match self.children.iter().find(|child| !names.contains(&child.name.as_str())) {
             Some(child) => Err(malformed(format!("{} cannot have {:.64}", self.name, child.name))),
             None => Ok(()),
         }
     }
 
-    /// Fails if a text has a character that XML 1.0 lacks. No client could read such a document back.
-    pub(crate) fn expect_xml_characters(&self) -> Result<()> {
+    fn expect_xml_characters(&self) -> Result<()> {
         let is_lacking =
             |c: &char| matches!(c, '\0'..' ' | '\u{fffe}' | '\u{ffff}') && !"\t\n\r".contains(*c);
         match self.text.chars().find(is_lacking) {
             Some(c) => Err(malformed(format!("{:.64} has the character U+{:04X}", self.name, u32::from(c)))),
             None => self.children.iter().try_for_each(Self::expect_xml_characters),
         }
-    }
-
-    /// The text of a required child.
-    pub(crate) fn required(&self, name: &str) -> Result<&str> {
-        self.text_of(name).ok_or_else(|| malformed(format!("{} has no {name}", self.name)))
     }
 }
 
@@ -85,67 +72,6 @@ pub(crate) fn malformed(what: impl std::fmt::Display) -> S3Error {
         S3Code::MalformedXML,
         format!("the XML is not well-formed or not of the expected shape: {what}"),
     )
-}
-
-fn read(text: &str) -> Result<Node> {
-    let mut reader = Reader::from_str(text);
-    reader.config_mut().expand_empty_elements = true;
-    let (mut open, mut root, mut elements): (Vec<Node>, Option<Node>, usize) = (Vec::new(), None, 0);
-    loop {
-        match reader.read_event().map_err(malformed)? {
-            Event::Start(start) => {
-                elements += 1;
-                if root.is_some() || open.len() >= DEPTH_MAX || elements > ELEMENTS_MAX {
-                    return Err(malformed("too many or too deeply nested elements"));
-                }
-                let name =
-                    std::str::from_utf8(start.local_name().into_inner()).map_err(malformed)?.to_owned();
-                open.push(Node { name, ..Node::default() });
-            }
-            // The XML reader has checked that this name matches the innermost element.
-            Event::End(_) => {
-                let node = open.pop().ok_or_else(|| malformed("an element ends that did not begin"))?;
-                match open.last_mut() {
-                    Some(parent) => parent.children.push(node),
-                    None => root = Some(node),
-                }
-            }
-            Event::Text(t) => add_text(&mut open, &t.xml10_content().map_err(malformed)?)?,
-            Event::CData(t) => add_text(&mut open, &t.xml10_content().map_err(malformed)?)?,
-            Event::GeneralRef(r) => {
-                let c = referenced(&r)?;
-                add_text(&mut open, c.encode_utf8(&mut [0; 4]))?;
-            }
-            Event::DocType(_) => return Err(malformed("a document type is not allowed")),
-            Event::Decl(_) | Event::PI(_) | Event::Comment(_) | Event::Empty(_) => {}
-            Event::Eof if open.is_empty() => return root.ok_or_else(|| malformed("no element")),
-            Event::Eof => return Err(malformed("an element does not end")),
-        }
-    }
-}
-
-fn add_text(open: &mut [Node], text: &str) -> Result<()> {
-    match open.last_mut() {
-        Some(node) => node.text.push_str(text),
-        None if text.trim().is_empty() => {}
-        None => return Err(malformed("text outside of the root element")),
-    }
-    Ok(())
-}
-
-/// Decodes a character reference or one of XML's five predefined entities.
-fn referenced(reference: &BytesRef<'_>) -> Result<char> {
-    if let Some(c) = reference.resolve_char_ref().map_err(malformed)? {
-        return Ok(c);
-    }
-    match reference.decode().map_err(malformed)?.as_ref() {
-        "lt" => Ok('<'),
-        "gt" => Ok('>'),
-        "amp" => Ok('&'),
-        "apos" => Ok('\''),
-        "quot" => Ok('"'),
-        other => Err(malformed(format!("the entity {other:.32} is not known"))),
-    }
 }
 
 /// Writes one document. Element names are constants, and all text is escaped.

@@ -4,10 +4,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::{HeaderMap, Response, StatusCode};
 use weir_types::{Checksum, ChecksumKind};
+use weir_xml::Element;
 
 use super::directories::IS_FOLDER;
 use super::names;
-use crate::rest::{About, Said, content, modified, plain_etag, size, text, words};
+use crate::rest::{About, Said, content, modified, plain_etag, size, text};
 use crate::{OriginError, OriginObject, Written};
 
 /// The metadata in the head of an answer about a blob. In a Data Lake account, a directory exists only as its marker, and a
@@ -63,10 +64,10 @@ pub(super) fn written(head: &HeaderMap) -> Written {
 
 /// Reads an error. An answer to HEAD has its code in the head only.
 pub(super) fn said(head: &HeaderMap, body: &[u8]) -> Said {
-    let (mut words, _) = words(body, &[]).unwrap_or_default();
-    let code = text(head, "x-ms-error-code").or_else(|| words.remove("Code")).unwrap_or_default();
+    let document = Element::parse(body).unwrap_or_default();
+    let code = text(head, "x-ms-error-code").unwrap_or_else(|| document.text_below("Code").to_owned());
     // Keep only the first line of the message. The second has the ID of the request, and the third the time.
-    let message = words.remove("Message").unwrap_or_default().lines().next().unwrap_or_default().to_owned();
+    let message = document.text_below("Message").lines().next().unwrap_or_default().to_owned();
     let message = match code.as_str() {
         "SnapshotsPresent" => format!("{message} Delete the snapshots with Azure's tools first"),
         "InvalidBlobOrBlock" | "InvalidBlockList" => format!(

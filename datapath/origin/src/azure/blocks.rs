@@ -8,11 +8,12 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use http::{Method, Response};
 use weir_types::Provider;
+use weir_xml::Element;
 
 use super::write::{Fields, conditions, described};
 use super::{Azure, answer};
 use crate::backend::Object;
-use crate::rest::{About, Bodies, Outgoing, Source, Web, words};
+use crate::rest::{About, Bodies, Outgoing, Source, Web};
 use crate::{ChangeConditions, ObjectHeaders, OriginError, PutCall, RemoteBucket, Written};
 
 /// Hex digits that tell the blocks of one upload from those of others.
@@ -67,8 +68,8 @@ async fn staged_id_bytes(origin: &Azure, web: &Web, about: About<'_>, path: &str
     let query = [("comp", "blocklist"), ("blocklisttype", "uncommitted")];
     let build = || origin.request(Method::GET, path, &query, &[], Outgoing::default());
     let answer = web.document(origin.asked(about), build).await.ok()?;
-    let (words, _) = words(answer.body(), &[]).ok()?;
-    Some(STANDARD.decode(words.get("Name")?).ok()?.len())
+    let blocks = Element::parse(answer.body()).ok()?;
+    Some(STANDARD.decode(&blocks.find("Name")?.text).ok()?.len())
 }
 
 /// Longest upload ID, in bytes. The ID contains the metadata: S3 allows 2 KiB, and base64 makes it longer.

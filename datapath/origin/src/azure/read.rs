@@ -2,11 +2,12 @@
 
 use http::Method;
 use weir_types::RangeSpec;
+use weir_xml::Element;
 
 use super::{Azure, answer, bucket_path, directories, list, pages};
 use crate::backend::{Accepts, Object};
 use crate::endpoint::Site;
-use crate::rest::{self, About, Opened, Outgoing, Reads, Web, words};
+use crate::rest::{self, About, Opened, Outgoing, Reads, Web};
 use crate::{ListPage, ListQuery, OriginBucket, OriginError, OriginObject, RemoteBucket};
 
 impl Reads for Azure {
@@ -93,9 +94,12 @@ impl Reads for Azure {
             Ok(answer) => answer,
             Err(error) => return self.unless_untagged(web, object, error).await.map(|()| Vec::new()),
         };
-        let (_, rows) = words(answer.body(), &["Tag"]).map_err(|got| about.protocol("tags", got))?;
-        let of = |row: &rest::Words, name: &str| row.get(name).cloned().unwrap_or_default();
-        Ok(rows.iter().map(|row| (of(row, "Key"), of(row, "Value"))).collect())
+        if answer.body().is_empty() {
+            return Ok(Vec::new());
+        }
+        let document = Element::parse(answer.body()).map_err(|got| about.protocol("tags", got))?;
+        let tags = document.find("TagSet").into_iter().flat_map(|set| set.all("Tag"));
+        Ok(tags.map(|tag| (tag.text_of("Key").to_owned(), tag.text_of("Value").to_owned())).collect())
     }
 }
 

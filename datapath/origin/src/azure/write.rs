@@ -4,10 +4,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::{Method, Response};
+use quick_xml::escape::escape;
 
 use super::{Azure, answer, blocks, directories, names};
 use crate::backend::Object;
-use crate::rest::{About, Bodies, Reads, Source, Web, Writes, escaped};
+use crate::rest::{About, Bodies, Reads, Source, Web, Writes};
 use crate::{ChangeConditions, ObjectHeaders, OriginError, PutCall, Written};
 
 /// Header fields: names in lower case, and values.
@@ -150,7 +151,7 @@ impl Writes for Azure {
         let about = About::object(&self.site, object.0, object.1.as_str());
         let (path, is_removal) = (self.path_or_directory(web, object).await?, tags.is_empty());
         let tag = |(key, value): &(String, String)| {
-            format!("<Tag><Key>{}</Key><Value>{}</Value></Tag>", escaped(key), escaped(value))
+            format!("<Tag><Key>{}</Key><Value>{}</Value></Tag>", escape(key), escape(value))
         };
         let tags: String = tags.iter().map(tag).collect();
         let xml = Bytes::from(format!(

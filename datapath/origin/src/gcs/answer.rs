@@ -10,8 +10,9 @@ use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use weir_types::{Checksum, ChecksumKind};
+use weir_xml::Element;
 
-use crate::rest::{Said, from_json, text, words};
+use crate::rest::{Said, from_json, text};
 use crate::{ContentHeaders, ObjectHeaders, OriginObject, Written};
 
 /// The generations of an object's bytes and of its metadata.
@@ -155,9 +156,8 @@ pub(super) fn said(_: &HeaderMap, body: &[u8]) -> Said {
             Said::new(reason, error.message)
         }
         Err(_) if body.starts_with(b"<") => {
-            let mut words = words(body, &[]).map(|(words, _)| words).unwrap_or_default();
-            let mut word = |name: &str| words.remove(name).unwrap_or_default();
-            Said::new(word("Code"), word("Message"))
+            let document = Element::parse(body).unwrap_or_default();
+            Said::new(document.text_below("Code"), document.text_below("Message"))
         }
         Err(_) => Said::new("", String::from_utf8_lossy(body).lines().next().unwrap_or_default()),
     };

@@ -5,13 +5,15 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::{Method, Response};
 use percent_encoding::utf8_percent_encode;
+use quick_xml::escape::escape;
 use weir_types::Provider;
+use weir_xml::Element;
 
 use super::Gcs;
 use super::answer::{self, said};
 use crate::backend::Object;
 use crate::endpoint::PATH;
-use crate::rest::{About, Bodies, Refusal, Source, Web, escaped, plain_etag, text, words};
+use crate::rest::{About, Bodies, Refusal, Source, Web, plain_etag, text};
 use crate::{ChangeConditions, ObjectHeaders, OriginError, PutCall, RemoteBucket, Written};
 
 impl RemoteBucket {
@@ -51,7 +53,8 @@ pub(super) async fn begin(
     let path = path(object);
     let build = |body| origin.request(Method::POST, &path, &[("uploads", "")], &fields, body);
     let read = |answer: &Response<Vec<u8>>| {
-        let id = words(answer.body(), &[]).ok().and_then(|(mut words, _)| words.remove("UploadId"));
+        let id =
+            Element::parse(answer.body()).ok().map(|document| document.text_below("UploadId").to_owned());
         let id = id.filter(|id| !id.is_empty());
         id.ok_or_else(|| Refusal::lasting(about.protocol("an UploadId", "none")))
     };
@@ -89,7 +92,7 @@ pub(super) async fn complete(
 ) -> Result<Option<String>, OriginError> {
     let about = About::object(&origin.site, object.0, object.1.as_str());
     let part = |(number, etag): &(u32, String)| {
-        let etag = escaped(etag);
+        let etag = escape(etag);
         format!("<Part><PartNumber>{number}</PartNumber><ETag>\"{etag}\"</ETag></Part>")
     };
     let parts: String = parts.iter().map(part).collect();
@@ -97,8 +100,7 @@ pub(super) async fn complete(
     let path = path(object);
     let build = |body| origin.request(Method::POST, &path, &[("uploadId", upload)], &[], body);
     let read = |answer: &Response<Vec<u8>>| {
-        let (words, _) = words(answer.body(), &[]).unwrap_or_default();
-        if !words.contains_key("CompleteMultipartUploadResult") {
+        if Element::parse(answer.body()).unwrap_or_default().name != "CompleteMultipartUploadResult" {
             let said = said(answer.headers(), answer.body());
             return Err(Refusal::lasting(
                 about.protocol("a completed upload", format!("{} {}", said.code, said.message)),

@@ -19,7 +19,6 @@ mod routes;
 mod service;
 mod shared;
 mod tree;
-mod words;
 
 pub(crate) use crate::download::Opened;
 pub(crate) use body::{Body, count_bytes};
@@ -40,7 +39,6 @@ pub(crate) use routes::Routes;
 pub(crate) use service::{Bodies, Reads, Writes, first_byte};
 pub(crate) use shared::Shared;
 pub(crate) use tree::{Entry, Tree};
-pub(crate) use words::{Words, escaped, words};
 
 use futures_util::future::BoxFuture;
 

@@ -4,8 +4,8 @@
 use std::time::SystemTime;
 
 use http::{HeaderMap, StatusCode};
+use weir_xml::Element;
 
-use super::xml::Element;
 use crate::rest::{About, Temporary, content_range};
 use crate::{OriginError, RemoteBucket};
 

@@ -8,11 +8,11 @@ use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response};
 use hyper::body::Incoming;
 use weir_types::{ObjectName, PassedHeaders};
+use weir_xml::Element;
 
 use super::answer::Refusal;
 use super::client::{Client, passed_to};
 use super::sign;
-use super::xml::Element;
 use crate::endpoint::Endpoint;
 use crate::rest::{About, Outgoing, Retries, Temporary};
 use crate::{ChangeConditions, EarlyHead, OriginError, OriginFields, RemoteBucket, Written};

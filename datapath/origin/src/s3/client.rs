@@ -14,11 +14,11 @@ use hyper::body::Incoming;
 use rand::Rng;
 use weir_types::limits::ORIGIN_XML_BYTES_MAX;
 use weir_types::{BucketName, ObjectName, PassedHeaders, Provider, Reach};
+use weir_xml::Element;
 
 use super::answer::Refusal;
 use super::route::Routes;
 use super::sign::{EMPTY_SHA256, sign};
-use super::xml::{Element, Rows};
 use crate::endpoint::{Endpoint, SignedFor};
 use crate::rest::{About, Outgoing, Pool, Retries, Shared, Temporary, chain};
 use crate::{OriginConfig, OriginError, RemoteBucket};
@@ -48,6 +48,23 @@ impl Core {
 pub(crate) struct Client {
     pub(super) core: Arc<Core>,
     pub(super) http: Pool,
+}
+
+/// Takes the rows of a long document while it is parsed, so that they never fill a tree.
+pub(super) trait Rows: Default {
+    /// Looks at a child of the root. Returns whether it was a row, which the tree then lacks.
+    fn take(&mut self, child: &Element) -> bool;
+
+    fn parse(xml: &[u8]) -> Result<(Element, Self), String> {
+        let mut rows = Self::default();
+        Ok((Element::parse_rows(xml, 1, |child| rows.take(child))?, rows))
+    }
+}
+
+impl Rows for () {
+    fn take(&mut self, _: &Element) -> bool {
+        false
+    }
 }
 
 /// One request before it is signed.
@@ -255,8 +272,7 @@ impl Client {
             temporary: Some(Temporary::default()),
         })?;
         let lasting = |error| Refusal { error, temporary: None };
-        let (document, rows) =
-            Element::parse_rows(&body).map_err(|got| lasting(about.protocol(root, got)))?;
+        let (document, rows) = R::parse(&body).map_err(|got| lasting(about.protocol(root, got)))?;
         match document.name.as_str() {
             name if name == root => Ok((document, rows)),
             // Some servers, such as moto, end the root element's name with `Response` instead of `Result`.

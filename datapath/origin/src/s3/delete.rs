@@ -139,8 +139,9 @@ pub(super) fn escaped(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use weir_xml::Element;
+
     use super::*;
-    use crate::s3::xml::Element;
 
     #[test]
     fn keys_survive_xml() {

@@ -8,10 +8,10 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use weir_types::limits::S3_PAGE_MAX;
 use weir_types::{BucketName, ObjectName, Provider};
+use weir_xml::Element;
 
-use super::client::{Ask, Client};
+use super::client::{Ask, Client, Rows};
 use super::pages::Server;
-use super::xml::{Element, Rows};
 use crate::backend::Listed;
 use crate::endpoint::Endpoint;
 use crate::rest::{About, Answer, plain_etag};
@@ -197,7 +197,7 @@ mod tests {
     fn read(body: &str) -> Result<ListPage, OriginError> {
         let xml = format!("<ListBucketResult>{body}</ListBucketResult>");
         let about = About { endpoint: "http://h", bucket: None, object: "", if_match: None };
-        page(about, Element::parse_rows(xml.as_bytes()).unwrap())
+        page(about, Rows::parse(xml.as_bytes()).unwrap())
     }
 
     fn check(body: &str, expected: Result<(&[&str], &[&str], bool), ()>) {

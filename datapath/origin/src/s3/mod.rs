@@ -19,7 +19,6 @@ mod sign;
 mod tags;
 mod upload;
 mod versions;
-mod xml;
 
 pub(crate) use checksums::RefusedChecksums;
 pub(crate) use client::{Client, Core};

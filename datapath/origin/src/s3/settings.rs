@@ -2,9 +2,9 @@
 
 use serde_json::Value;
 use weir_types::ObjectName;
+use weir_xml::Element;
 
 use super::client::{Ask, Client};
-use super::xml::Element;
 use crate::rest::About;
 use crate::{OriginError, RemoteBucket};
 

@@ -1,9 +1,9 @@
 //! Tags of an object (S3 API reference, "GetObjectTagging").
 
 use weir_types::ObjectName;
+use weir_xml::Element;
 
 use super::client::{Ask, Client};
-use super::xml::Element;
 use crate::rest::About;
 use crate::{OriginError, RemoteBucket};
 

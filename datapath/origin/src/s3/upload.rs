@@ -9,6 +9,7 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use http::{HeaderMap, Method};
 use weir_types::{ChecksumKind, ObjectName};
+use weir_xml::Element;
 
 use super::change::{Ask, written};
 use super::checksums::{self, Use};
@@ -16,7 +17,6 @@ use super::client::Client;
 use super::delete::escaped;
 use super::put::describe;
 use super::sign;
-use super::xml::Element;
 use crate::backend::Object;
 use crate::endpoint::Endpoint;
 use crate::rest::{About, plain_etag, text};

@@ -2,11 +2,11 @@
 
 use weir_types::limits::S3_PAGE_MAX;
 use weir_types::{NULL_VERSION, VersionEntry, VersionsPage, VersionsQuery};
+use weir_xml::Element;
 
 use super::client::{Ask, Client};
 use super::list::{decode, instant, is_encoded};
 use super::pages;
-use super::xml::Element;
 use crate::rest::{About, Answer, plain_etag};
 use crate::{OriginError, RemoteBucket};
 

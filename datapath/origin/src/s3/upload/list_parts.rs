@@ -2,12 +2,12 @@
 
 use http::Method;
 use weir_types::limits::PARTS_MAX;
+use weir_xml::Element;
 
 use super::{checksum_in, modified_in};
 use crate::backend::Object;
 use crate::rest::{About, plain_etag};
 use crate::s3::client::{Ask, Client};
-use crate::s3::xml::Element;
 use crate::{ListedPart, OriginError};
 
 impl Client {

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 use http::Uri;
 use parking_lot::Mutex;
-use quick_xml::events::Event;
 use weir_auth::{ForeignSecret, ForeignSignature};
 use weir_origin::AwsRole;
+use weir_xml::Element;
 
 use super::direct::peek;
 use super::store::{host, port};
@@ -147,19 +147,8 @@ fn key_in(document: &[u8]) -> Option<(String, String)> {
         let field = |name: &str| json["roleCredentials"][name].as_str().map(str::to_owned);
         return field("accessKeyId").zip(field("secretAccessKey"));
     }
-    let element = |name: &str| {
-        let mut reader = quick_xml::Reader::from_str(str::from_utf8(document).ok()?);
-        loop {
-            match reader.read_event().ok()? {
-                Event::Start(start) if start.local_name().as_ref() == name.as_bytes() => {
-                    let text = reader.read_text(start.name()).ok()?;
-                    return Some(quick_xml::escape::unescape(&text.decode().ok()?).ok()?.into_owned());
-                }
-                Event::Eof => return None,
-                _ => {}
-            }
-        }
-    };
+    let root = Element::parse(document).ok()?;
+    let element = |name: &str| root.find(name).map(|found| found.text.clone());
     element("AccessKeyId").zip(element("SecretAccessKey"))
 }
 
