@@ -6,7 +6,7 @@ use bytes::{Buf, Bytes};
 use http_body_util::BodyExt;
 use hyper::body::{Body as _, Incoming};
 
-use super::client::chain;
+use super::chain;
 use super::head::Wanted;
 
 /// The body of an answer, and the position of the requested bytes in it.

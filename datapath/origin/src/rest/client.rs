@@ -1,20 +1,17 @@
-//! One request and its answer: pooled connections, time limits, and retries after temporary failures.
+//! The requests to all origins but S3: their connections, their redirects, and bodies that wait for `100 Continue`.
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::future::{Either, select};
 use http::{HeaderMap, HeaderValue, Request, Response};
-use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
-use rand::Rng;
 use tokio::sync::Notify;
 use weir_types::limits::ORIGIN_XML_BYTES_MAX;
 
 use super::Shared;
-use super::connections::{Pools, Unanswered};
+use super::connections::Pools;
 use super::outgoing::{Outgoing, Source};
 use super::redirect::{Hops, is_followed};
 use super::refusal::{About, BARRED, Refusal, Said};
@@ -23,9 +20,6 @@ use crate::OriginError;
 use crate::endpoint::{Redirects, Site};
 use crate::verdict::Retry;
 
-/// The fraction of `throttled_max` that a change may spend in pauses between retries. Clients wait a minute for an
-/// answer, so the node must give up before that.
-const PATIENCE: f64 = 5.0 / 6.0;
 /// Time after which a body is sent although the origin has not answered `Expect: 100-continue`.
 const CONTINUE_MAX: Duration = Duration::from_secs(1);
 
@@ -66,13 +60,7 @@ impl Web {
         asked: Asked<'_>,
         build: impl Fn() -> Built + Send + Sync,
     ) -> Result<Response<Incoming>, OriginError> {
-        let mut retries = Retries::of_read(self.shared.config.throttled_max);
-        loop {
-            match self.follow(asked, &build).await {
-                Ok(response) => return Ok(response),
-                Err(refusal) => self.pause(&mut retries, refusal).await?,
-            }
-        }
+        self.shared.retry(|| self.follow(asked, &build)).await
     }
 
     /// Sends a request once. It fails only if the origin gives no answer at all, or must not be contacted.
@@ -100,17 +88,8 @@ impl Web {
         most: usize,
         build: impl Fn() -> Built + Send + Sync,
     ) -> Result<Response<Vec<u8>>, OriginError> {
-        let mut retries = Retries::of_read(self.shared.config.throttled_max);
-        loop {
-            let answer = match self.follow(asked, &build).await {
-                Ok(response) => self.whole(asked.about, response, most).await,
-                Err(refusal) => Err(refusal),
-            };
-            match answer {
-                Ok(document) => return Ok(document),
-                Err(refusal) => self.pause(&mut retries, refusal).await?,
-            }
-        }
+        let once = || async { self.shared.whole(asked.about, self.follow(asked, &build).await?, most).await };
+        self.shared.retry(once).await
     }
 
     /// Sends a change until the origin has carried it out or refuses it. `read` gets the whole answer, and finds errors
@@ -122,7 +101,7 @@ impl Web {
         build: impl Fn(Outgoing) -> Built + Send + Sync,
         read: impl Fn(&Response<Vec<u8>>) -> Result<T, Refusal> + Send + Sync,
     ) -> Result<T, OriginError> {
-        let patience = self.shared.config.throttled_max.mul_f64(PATIENCE);
+        let patience = self.shared.patience();
         if let Some(bucket) = asked.about.bucket {
             asked.site.ready_to_change((&bucket.name, ""), patience).await?;
         }
@@ -138,6 +117,7 @@ impl Web {
                     Err(error) => Err(Refusal::lasting(error)),
                 },
                 Ok(response) => self
+                    .shared
                     .whole(asked.about, response, ORIGIN_XML_BYTES_MAX)
                     .await
                     .and_then(|answer| read(&answer)),
@@ -152,7 +132,7 @@ impl Web {
             if let Some(temporary) = &mut refusal.temporary {
                 temporary.throttled |= whole;
             }
-            self.pause(&mut retries, refusal).await.map_err(|error| match unsure {
+            self.shared.pause(&mut retries, refusal).await.map_err(|error| match unsure {
                 true => error.unsure(),
                 false => error,
             })?;
@@ -219,17 +199,6 @@ impl Web {
         }
     }
 
-    /// Waits before the next try. Returns the error if no try is left.
-    async fn pause(&self, retries: &mut Retries, refusal: Refusal) -> Result<(), OriginError> {
-        let Some(temporary) = refusal.temporary else { return Err(refusal.error) };
-        self.shared.counters.failures.fetch_add(1, Ordering::Relaxed);
-        let chance: f64 = rand::rng().random();
-        let Some(pause) = retries.pause(temporary, chance) else { return Err(refusal.error) };
-        self.shared.counters.retries.fetch_add(1, Ordering::Relaxed);
-        tokio::time::sleep(pause).await;
-        Ok(())
-    }
-
     /// Sends one request. The time limit for the answer begins when `sent` resolves. An answer that comes
     /// earlier counts too.
     async fn exchange(
@@ -238,43 +207,12 @@ impl Web {
         request: Built,
         sent: impl Future + Send,
     ) -> Result<Response<Incoming>, Refusal> {
-        let silent = |got: String| {
-            self.shared.problems.note_silence(site, &got);
-            let error = OriginError::Unreachable { endpoint: site.url.clone(), got };
-            Refusal { error, temporary: Some(Temporary::default()) }
-        };
-        let request = request.map_err(|e| {
-            let (status, code) = (400, "InvalidArgument".to_owned());
-            let got = format!("a name or value that no HTTP header can have: {e}");
-            Refusal::lasting(OriginError::Denied { place: about.place(), status, code, got })
-        })?;
-        crate::quota::admit().map_err(Refusal::lasting)?;
-        request
-            .body()
-            .watched
-            .may_send()
-            .map_err(|why| Refusal::lasting(crate::watch::withheld(about, why)))?;
-        self.shared.counters.request(about.bucket, &request);
+        let request = self.shared.admit(about, request)?;
         let changed = (!request.method().is_safe()).then_some(about.object);
         let answer = pin!(self.pools.send(&self.shared.config, site.reach(request.uri()), request));
         // Keep `sent` alive after the answer has arrived, because dropping it may close the connection.
         let sent = pin!(sent);
-        let head_max = self.shared.config.head_limit();
-        let answer = match select(answer, sent).await {
-            Either::Left((answer, _)) => Ok(answer),
-            Either::Right((_, answer)) => tokio::time::timeout(head_max, answer).await,
-        };
-        let response = match answer {
-            Ok(Ok(response)) => response,
-            Ok(Err(Unanswered::Unconnected(why) | Unanswered::Failed(why))) => return Err(silent(why)),
-            Ok(Err(Unanswered::Withheld(why))) => {
-                return Err(Refusal::lasting(crate::watch::withheld(about, why)));
-            }
-            Ok(Err(barred)) => return Err(Refusal::lasting(about.forbidden(barred.to_string()))),
-            Err(_) => return Err(silent(format!("no response within {head_max:?}"))),
-        };
-        self.shared.problems.note_answer(site);
-        crate::quota::charge(response.status());
+        let response = self.shared.answer(site, about, answer, sent).await?;
         let has_own_credentials = about.bucket.is_none_or(|bucket| bucket.token.is_none());
         if has_own_credentials {
             self.shared.problems.note_status(site, response.status());
@@ -284,7 +222,7 @@ impl Web {
         }
         let (head, body) = response.into_parts();
         // The body only adds detail to the error. If it cannot be read, the status alone must do.
-        let body = self.read(body, ORIGIN_XML_BYTES_MAX).await.unwrap_or_default();
+        let body = self.shared.read(body, ORIGIN_XML_BYTES_MAX).await.unwrap_or_default();
         let mut refusal = Refusal::of(about, head.status, &head.headers, said(&head.headers, &body), &body);
         let bucket = about.bucket.map(|bucket| bucket.paced());
         if let (Some(bucket), Some(temporary)) = (bucket, &mut refusal.temporary) {
@@ -299,46 +237,4 @@ impl Web {
         }
         Err(refusal)
     }
-
-    async fn whole(
-        &self,
-        about: About<'_>,
-        response: Response<Incoming>,
-        most: usize,
-    ) -> Result<Response<Vec<u8>>, Refusal> {
-        let (head, body) = response.into_parts();
-        let body = self.read(body, most).await.map_err(|got| Refusal {
-            error: about.protocol("a whole response", got),
-            temporary: Some(Temporary::default()),
-        })?;
-        Ok(Response::from_parts(head, body))
-    }
-
-    /// Reads a whole body of limited size. The stall limit holds between two pieces. The error says why it
-    /// failed.
-    async fn read(&self, body: Incoming, most: usize) -> Result<Vec<u8>, String> {
-        let mut body = Limited::new(body, most);
-        let mut bytes = Vec::new();
-        loop {
-            match tokio::time::timeout(self.shared.config.stall_max, body.frame()).await {
-                Ok(None) => return Ok(bytes),
-                Ok(Some(Ok(frame))) => bytes.extend_from_slice(frame.data_ref().map_or(&[], |d| d)),
-                Ok(Some(Err(error))) => return Err(chain(&*error)),
-                Err(_) => return Err(format!("{} bytes, then silence", bytes.len())),
-            }
-        }
-    }
-}
-
-/// The error and its causes in one line. It leaves out hyper's own "client error (Connect)", which adds
-/// nothing.
-pub(crate) fn chain(error: &dyn std::error::Error) -> String {
-    let all = std::iter::successors(Some(error), |error| error.source()).map(ToString::to_string);
-    let mut texts: Vec<_> = all.collect();
-    if texts.len() > 1 && texts.first().is_some_and(|text| text.starts_with("client error (")) {
-        texts.remove(0);
-    }
-    // Some errors repeat the text of their cause.
-    texts.dedup_by(|cause, text| text.ends_with(cause.as_str()));
-    texts.join(": ")
 }

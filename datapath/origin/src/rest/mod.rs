@@ -1,11 +1,12 @@
-//! Code that all origins share: the heads of answers, the bodies of GET and PUT, and the pauses between retries. The
-//! origins other than S3 also share connections and the meaning of answers.
+//! Code that all origins share: the heads of answers, the bodies of GET and PUT, and the steps of a request with its
+//! retries. The origins other than S3 also share connections and the meaning of answers.
 //!
 //! Each kind of origin builds its requests and reads its answers in a module of its own.
 
 mod body;
 mod client;
 mod connections;
+mod exchange;
 mod head;
 mod json;
 mod origins;
@@ -22,9 +23,10 @@ mod tree;
 
 pub(crate) use crate::download::Opened;
 pub(crate) use body::{Body, count_bytes};
-pub(crate) use client::{Asked, Built, Web, chain};
+pub(crate) use client::{Asked, Built, Web};
 pub use connections::Relay;
 pub(crate) use connections::{Pool, Unanswered, ignored_variables};
+pub(crate) use exchange::chain;
 pub(crate) use head::{
     Wanted, content, content_range, for_bytes, modified, plain_etag, range_header, size, text, wanted,
 };
@@ -33,7 +35,7 @@ pub(crate) use origins::Client;
 pub(crate) use outgoing::{Outgoing, Source};
 pub(crate) use probes::{is_allowed, prefixes_around};
 pub(crate) use redirect::Hops;
-pub(crate) use refusal::{About, Refusal, Said};
+pub(crate) use refusal::{About, Refusal, Said, reason_and_first_line};
 pub(crate) use retry::{Retries, Temporary};
 pub(crate) use routes::Routes;
 pub(crate) use service::{Bodies, Reads, Writes, first_byte};

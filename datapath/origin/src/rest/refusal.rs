@@ -135,7 +135,7 @@ impl Refusal {
         body: &[u8],
     ) -> Self {
         let got = match [said.code.as_str(), said.message.as_str()] {
-            ["", ""] => reason_and_first_line(status, body),
+            ["", ""] => reason_and_first_line(status, body, &['<', '{']),
             [code, ""] => code.to_owned(),
             ["", message] => format!("{}: {message}", reason(status)),
             [code, message] => format!("{code}: {message}"),
@@ -171,12 +171,13 @@ fn reason(status: StatusCode) -> &'static str {
     status.canonical_reason().unwrap_or("of no known meaning")
 }
 
-/// The reason phrase of the status, and the first line of a plain-text body.
-fn reason_and_first_line(status: StatusCode, body: &[u8]) -> String {
+/// The reason phrase of the status, and the first line of a plain-text body. A body that begins with one of the
+/// characters `markup` is no plain text.
+pub(crate) fn reason_and_first_line(status: StatusCode, body: &[u8], markup: &[char]) -> String {
     let text = String::from_utf8_lossy(body);
     let line = text.trim_start().lines().next().unwrap_or_default().trim_end();
     let line: String = line.chars().filter(|c| !c.is_control()).take(LINE_CHARS_MAX).collect();
-    let is_text = !line.is_empty() && !line.starts_with(['<', '{']);
+    let is_text = !line.is_empty() && !line.starts_with(markup);
     if is_text { format!("{}: {line}", reason(status)) } else { reason(status).into() }
 }
 

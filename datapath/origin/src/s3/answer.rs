@@ -6,43 +6,32 @@ use std::time::SystemTime;
 use http::{HeaderMap, StatusCode};
 use weir_xml::Element;
 
-use crate::rest::{About, Temporary, content_range};
+use crate::rest::{About, Refusal, Temporary, content_range, reason_and_first_line};
 use crate::{OriginError, RemoteBucket};
 
-/// Longest text that an error repeats from an answer that is no S3 document, in characters.
-const LINE_CHARS_MAX: usize = 200;
-
-/// A failed request.
-#[derive(Debug)]
-pub(super) struct Refusal {
-    pub(super) error: OriginError,
-    /// Set if the same request may succeed a little later.
-    pub(super) temporary: Option<Temporary>,
-}
-
 impl Refusal {
-    /// Interprets an answer with an error status.
-    pub(super) fn of(about: About<'_>, status: StatusCode, head: &HeaderMap, body: &[u8]) -> Self {
+    /// Interprets S3's answer with an error status.
+    pub(super) fn of_s3(about: About<'_>, status: StatusCode, head: &HeaderMap, body: &[u8]) -> Self {
         let document = Element::parse(body).unwrap_or_default();
         let got = match code_and_message(&document) {
             // The answer is no S3 document, so it is from a proxy or another kind of server. Its first line
             // often names the cause.
-            text if text.is_empty() => reason_and_first_line(status, body),
+            text if text.is_empty() => reason_and_first_line(status, body, &['<']),
             text => text,
         };
         let region = head.get("x-amz-bucket-region").and_then(|v| v.to_str().ok());
         let size = content_range(head).and_then(|sent| sent.size);
-        Self::new(about, status.as_u16(), &document, head, got, region, size)
+        Self::of_code(about, status.as_u16(), &document, head, got, region, size)
     }
 
     /// Interprets an `<Error>` document that came with status 200. S3 sends the status of a long answer
     /// before it knows the result.
     pub(super) fn of_document(about: About<'_>, document: &Element, head: &HeaderMap) -> Self {
         let status = status_of(document.word_of("Code"));
-        Self::new(about, status, document, head, code_and_message(document), None, None)
+        Self::of_code(about, status, document, head, code_and_message(document), None, None)
     }
 
-    fn new(
+    fn of_code(
         about: About<'_>,
         status: u16,
         document: &Element,
@@ -98,15 +87,6 @@ fn code_and_message(document: &Element) -> String {
     parts.into_iter().filter(|t| !t.is_empty()).collect::<Vec<_>>().join(": ")
 }
 
-/// The reason phrase of the status, and the first line of a plain-text body.
-fn reason_and_first_line(status: StatusCode, body: &[u8]) -> String {
-    let reason = status.canonical_reason().unwrap_or("of no known meaning");
-    let text = String::from_utf8_lossy(body);
-    let line = text.trim_start().lines().next().unwrap_or_default().trim_end();
-    let line: String = line.chars().filter(|c| !c.is_control()).take(LINE_CHARS_MAX).collect();
-    if line.is_empty() || line.starts_with('<') { reason.into() } else { format!("{reason}: {line}") }
-}
-
 /// The status that belongs to an S3 code, for an error that came with status 200.
 fn status_of(code: &str) -> u16 {
     match code {
@@ -149,7 +129,7 @@ mod tests {
                 code => format!("<Error><Code>{code}</Code><Message>m</Message></Error>"),
             };
             let status = StatusCode::from_u16(status).unwrap();
-            let got = Refusal::of(about(&bucket, object), status, &head, body.as_bytes()).error;
+            let got = Refusal::of_s3(about(&bucket, object), status, &head, body.as_bytes()).error;
             assert!(format!("{got:?}").starts_with(expected), "{got:?}");
         };
         check("o", 404, "", "NotFound { bucket: \"s3://b\", object: \"o\"");
@@ -183,7 +163,7 @@ mod tests {
                 head.insert("x-amz-bucket-region", region.parse().unwrap());
             }
             let status = StatusCode::from_u16(status).unwrap();
-            let text = Refusal::of(about(&bucket, "o"), status, &head, body.as_bytes()).error.to_string();
+            let text = Refusal::of_s3(about(&bucket, "o"), status, &head, body.as_bytes()).error.to_string();
             for part in expected.iter().chain(&["s3://b/o at http://h"]) {
                 assert!(text.contains(part), "{part}: {text}");
             }

@@ -10,16 +10,12 @@ use hyper::body::Incoming;
 use weir_types::{ObjectName, PassedHeaders};
 use weir_xml::Element;
 
-use super::answer::Refusal;
 use super::client::{Client, passed_to};
 use super::sign;
 use crate::endpoint::Endpoint;
-use crate::rest::{About, Outgoing, Retries, Temporary};
+use crate::rest::{About, Outgoing, Refusal, Retries, Temporary};
 use crate::{ChangeConditions, EarlyHead, OriginError, OriginFields, RemoteBucket, Written};
 
-/// The fraction of `throttled_max` that a change may spend in pauses between retries. S3 clients wait a minute for an
-/// answer, so the node must give up before that.
-const PATIENCE: f64 = 5.0 / 6.0;
 /// The header that asks for encryption. The names of the headers with its details begin with this one.
 const ENCRYPTION: &str = "x-amz-server-side-encryption";
 
@@ -135,7 +131,7 @@ impl<'c> Tries<'c> {
         endpoint: &Endpoint,
         ask: &'c Ask<'c>,
     ) -> Result<Self, OriginError> {
-        let patience = client.core.shared.config.throttled_max.mul_f64(PATIENCE);
+        let patience = client.core.shared.patience();
         endpoint.ready_to_change((&ask.bucket.name, ask.key), patience).await?;
         ask.has_bare_etag.store(endpoint.needs_bare_etags.load(Ordering::Relaxed), Ordering::Relaxed);
         Ok(Self { client, ask, retries: Retries::new(patience), unsure: false })
@@ -151,7 +147,7 @@ impl<'c> Tries<'c> {
         }
         let patient = |t: Temporary| Temporary { throttled: t.throttled || whole, ..t };
         let refusal = Refusal { temporary: refusal.temporary.map(patient), ..refusal };
-        self.client.pause(&mut self.retries, refusal).await.map_err(|error| self.ended_by(error))
+        self.client.core.shared.pause(&mut self.retries, refusal).await.map_err(|error| self.ended_by(error))
     }
 
     /// Whether the object has the quoted ETag that the origin has just refused.

@@ -1,5 +1,4 @@
-//! One request and its answer: pooled connections, signatures, time limits, and retries after temporary
-//! failures.
+//! The requests to S3: their connections, their signatures, and the lessons that an endpoint draws from a refusal.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -7,20 +6,17 @@ use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use futures_util::future::{Either, select};
+use futures_util::TryFutureExt as _;
 use http::{Method, Request, Response};
-use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
-use rand::Rng;
 use weir_types::limits::ORIGIN_XML_BYTES_MAX;
 use weir_types::{BucketName, ObjectName, PassedHeaders, Provider, Reach};
 use weir_xml::Element;
 
-use super::answer::Refusal;
 use super::route::Routes;
 use super::sign::{EMPTY_SHA256, sign};
 use crate::endpoint::{Endpoint, SignedFor};
-use crate::rest::{About, Outgoing, Pool, Retries, Shared, Temporary, chain};
+use crate::rest::{About, Built, Outgoing, Pool, Refusal, Shared, Temporary, Unanswered};
 use crate::{OriginConfig, OriginError, RemoteBucket};
 
 /// The S3 endpoints, which all origin threads share.
@@ -121,13 +117,7 @@ impl Client {
         about: About<'_>,
         ask: &Ask<'_>,
     ) -> Result<Response<Incoming>, OriginError> {
-        let mut retries = Retries::of_read(self.core.shared.config.throttled_max);
-        loop {
-            match self.ask_once(endpoint, about, ask).await {
-                Ok(response) => return Ok(response),
-                Err(refusal) => self.pause(&mut retries, refusal).await?,
-            }
-        }
+        self.core.shared.retry(|| self.ask_once(endpoint, about, ask)).await
     }
 
     /// Like [`Self::ask`], for an answer that is an XML document with the root element `root`.
@@ -149,31 +139,12 @@ impl Client {
         ask: &Ask<'_>,
         root: &'static str,
     ) -> Result<(Element, R), OriginError> {
-        let mut retries = Retries::of_read(self.core.shared.config.throttled_max);
-        loop {
-            let came = match self.ask_once(endpoint, about, ask).await {
-                Ok(response) => {
-                    endpoint.list_order.note_answer(response.headers());
-                    self.read_document(about, response, root).await
-                }
-                Err(refusal) => Err(refusal),
-            };
-            match came {
-                Ok(document) => return Ok(document),
-                Err(refusal) => self.pause(&mut retries, refusal).await?,
-            }
-        }
-    }
-
-    /// Waits before the next try. Returns the error if no try is left.
-    pub(super) async fn pause(&self, retries: &mut Retries, refusal: Refusal) -> Result<(), OriginError> {
-        let Some(temporary) = refusal.temporary else { return Err(refusal.error) };
-        self.core.shared.counters.failures.fetch_add(1, Ordering::Relaxed);
-        let chance: f64 = rand::rng().random();
-        let Some(pause) = retries.pause(temporary, chance) else { return Err(refusal.error) };
-        self.core.shared.counters.retries.fetch_add(1, Ordering::Relaxed);
-        tokio::time::sleep(pause).await;
-        Ok(())
+        let once = || async {
+            let response = self.ask_once(endpoint, about, ask).await?;
+            endpoint.list_order.note_answer(response.headers());
+            self.read_document(about, response, root).await
+        };
+        self.core.shared.retry(once).await
     }
 
     pub(super) async fn ask_once(
@@ -196,44 +167,14 @@ impl Client {
         &self,
         endpoint: &Endpoint,
         about: About<'_>,
-        request: Result<Request<Outgoing>, http::Error>,
+        request: Built,
         sent: impl Future,
     ) -> Result<Response<Incoming>, Refusal> {
-        let silent = |mut got: String| {
-            if endpoint.tls && got.contains("InvalidContentType") {
-                got.push_str("; the endpoint does not speak TLS: use http://");
-            }
-            self.core.shared.problems.note_silence(endpoint, &got);
-            let error = OriginError::Unreachable { endpoint: endpoint.url.clone(), got };
-            Refusal { error, temporary: Some(Temporary::default()) }
-        };
-        let request = request.map_err(|e| {
-            let (status, code) = (400, "InvalidArgument".to_owned());
-            let got = format!("a name or value that no HTTP header can have: {e}");
-            Refusal {
-                error: OriginError::Denied { place: about.place(), status, code, got },
-                temporary: None,
-            }
-        })?;
-        crate::quota::admit().map_err(|error| Refusal { error, temporary: None })?;
-        let stopped = |why| Refusal { error: crate::watch::withheld(about, why), temporary: None };
-        request.body().watched.may_send().map_err(stopped)?;
-        self.core.shared.counters.request(about.bucket, &request);
+        let request = self.core.shared.admit(about, request)?;
         let is_change = !request.method().is_safe();
         let signed_for = request.extensions().get::<SignedFor>().cloned().unwrap_or_default();
-        let head_max = self.core.shared.config.head_limit();
-        let answer = match select(pin!(self.http.send(request)), pin!(sent)).await {
-            Either::Left((answer, _)) => Ok(answer),
-            Either::Right((_, answer)) => tokio::time::timeout(head_max, answer).await,
-        };
-        let response = match answer {
-            Ok(Ok(response)) => response,
-            Ok(Err(crate::rest::Unanswered::Withheld(why))) => return Err(stopped(why)),
-            Ok(Err(error)) => return Err(silent(error.to_string())),
-            Err(_) => return Err(silent(format!("no response within {head_max:?}"))),
-        };
-        self.core.shared.problems.note_answer(endpoint);
-        crate::quota::charge(response.status());
+        let answer = pin!(self.http.send(request).map_err(|why| explained(endpoint, why)));
+        let response = self.core.shared.answer(endpoint, about, answer, pin!(sent)).await?;
         self.core.shared.problems.note_status(endpoint, response.status());
         if response.status().is_success() {
             return Ok(response);
@@ -241,7 +182,7 @@ impl Client {
         let (head, body) = response.into_parts();
         // The body only adds detail to the error. If it cannot be read, the status alone must do.
         let body = self.read(body).await.unwrap_or_default();
-        let mut refusal = Refusal::of(about, head.status, &head.headers, &body);
+        let mut refusal = Refusal::of_s3(about, head.status, &head.headers, &body);
         let bucket = about.bucket.map(|bucket| &bucket.name);
         if let (Some(bucket), Some(temporary)) = (bucket, &mut refusal.temporary) {
             let changed = is_change.then_some(about.object);
@@ -266,13 +207,8 @@ impl Client {
         response: Response<Incoming>,
         root: &'static str,
     ) -> Result<(Element, R), Refusal> {
-        let (head, body) = response.into_parts();
-        let body = self.read(body).await.map_err(|got| Refusal {
-            error: about.protocol("a whole response", got),
-            temporary: Some(Temporary::default()),
-        })?;
-        let lasting = |error| Refusal { error, temporary: None };
-        let (document, rows) = R::parse(&body).map_err(|got| lasting(about.protocol(root, got)))?;
+        let (head, body) = self.core.shared.whole(about, response, ORIGIN_XML_BYTES_MAX).await?.into_parts();
+        let (document, rows) = R::parse(&body).map_err(|got| Refusal::lasting(about.protocol(root, got)))?;
         match document.name.as_str() {
             name if name == root => Ok((document, rows)),
             // Some servers, such as moto, end the root element's name with `Response` instead of `Result`.
@@ -280,26 +216,28 @@ impl Client {
                 Ok((document, rows))
             }
             "Error" => Err(Refusal::of_document(about, &document, &head.headers)),
-            name => Err(lasting(
+            name => Err(Refusal::lasting(
                 about.protocol(root, format!("<{name}>; is this the endpoint of an S3 service?")),
             )),
         }
     }
 
-    /// Reads a whole body of limited size. The stall limit holds between two pieces. The error says why it
-    /// failed.
+    /// Reads a body that is no larger than a document. The error says why it failed.
     pub(super) async fn read(&self, body: Incoming) -> Result<Vec<u8>, String> {
-        let mut body = Limited::new(body, ORIGIN_XML_BYTES_MAX);
-        let mut bytes = Vec::new();
-        loop {
-            match tokio::time::timeout(self.core.shared.config.stall_max, body.frame()).await {
-                Ok(None) => return Ok(bytes),
-                Ok(Some(Ok(frame))) => bytes.extend_from_slice(frame.data_ref().map_or(&[], |d| d)),
-                Ok(Some(Err(error))) => return Err(chain(&*error)),
-                Err(_) => return Err(format!("{} bytes, then silence", bytes.len())),
-            }
-        }
+        self.core.shared.read(body, ORIGIN_XML_BYTES_MAX).await
     }
+}
+
+/// Adds advice to the cause. An endpoint with a barred address counts as unreachable, so it is a problem for the operator.
+fn explained(endpoint: &Endpoint, why: Unanswered) -> Unanswered {
+    if matches!(why, Unanswered::Withheld(_)) {
+        return why;
+    }
+    let mut got = why.to_string();
+    if endpoint.tls && got.contains("InvalidContentType") {
+        got.push_str("; the endpoint does not speak TLS: use http://");
+    }
+    Unanswered::Failed(got)
 }
 
 /// A client's headers, and the consent to pay if the endpoint's configuration gives it.

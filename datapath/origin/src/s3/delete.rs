@@ -9,11 +9,10 @@ use futures_util::future::join_all;
 use http::{HeaderMap, Method};
 use weir_types::{ChecksumKind, Classified as _, Deleted, ObjectName};
 
-use super::answer::Refusal;
 use super::change::Ask;
 use super::client::Client;
 use super::sign;
-use crate::rest::About;
+use crate::rest::{About, Refusal};
 use crate::{ChangeConditions, OriginError, RemoteBucket};
 
 /// Concurrent requests that replace one DeleteObjects.
