@@ -10,7 +10,7 @@ mod credentials;
 
 pub(crate) use credentials::Environment;
 pub(crate) use credentials::{Addressing, Keys, Renewal, domain_of_region};
-pub use credentials::{AwsKeys, AwsRole, AwsSettings, Credentials, aws_keys};
+pub use credentials::{AwsKeys, AwsRole, AwsSettings, Credentials, aws_keys, split_aws_host};
 
 /// Seconds that one call may wait while its origin asks for fewer requests. S3 clients wait 60 seconds for an answer
 /// by default, and try again after that.

@@ -37,17 +37,19 @@ mod web;
 mod write;
 mod write_calls;
 
-pub use config::{AwsKeys, AwsRole, AwsSettings, Credentials, OriginConfig, OriginsConfig, aws_keys};
+pub use config::{
+    AwsKeys, AwsRole, AwsSettings, Credentials, OriginConfig, OriginsConfig, aws_keys, split_aws_host,
+};
 pub use error::OriginError;
 pub use fields::OriginFields;
 pub use flow::{Gate, Traffic, Turn};
 pub use handle::{Call, Origins, OriginsHandle};
-pub use hub::masks as hub_masks;
+pub use hub::{HUB_URL, masks as hub_masks};
 pub use model::{
     ContentHeaders, LentToken, ListEntry, ListPage, ListQuery, OriginBucket, OriginObject, OriginPart,
     OriginStats, RemoteBucket, RemoteBucketName,
 };
-pub use rest::Relay;
+pub use rest::{Relay, port};
 pub use s3::QueuedEvent;
 pub use stream::{Chunks, OriginStream};
 pub use threads::bind_thread;

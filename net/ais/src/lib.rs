@@ -100,7 +100,7 @@ pub use promote_action::{ObjectsPost, PromoteMsg};
 pub use query::Query;
 pub use redirect::{Redirect, RedirectBase};
 pub use render::{CONTENT_JSON, CONTENT_MSGPACK, Where, accepts_msgpack, json};
-pub use route::{claims, route};
+pub use route::{HUB_PATH, claims, route};
 pub use selection_action::{SelectionAction, SelectionMsg};
 pub use settings_json::{Document, assignments, read_settings, settings_json};
 pub use shapes::{

@@ -16,6 +16,9 @@ use crate::{
     etl, sort, users,
 };
 
+/// The beginning of the routes that stand in for the Hugging Face hub. No bucket can have the name `v1`.
+pub const HUB_PATH: &str = "/v1/hf/";
+
 /// Whether a path belongs to the AIS API; every other path is S3's.
 pub fn claims(path: &str) -> bool {
     let path = path.strip_prefix('/').unwrap_or(path);

@@ -20,7 +20,7 @@ use std::fmt;
 use std::time::SystemTime;
 
 pub(crate) use aws::{Addressing, domain_of_region};
-pub use aws::{AwsKeys, AwsRole, AwsSettings, aws_keys};
+pub use aws::{AwsKeys, AwsRole, AwsSettings, aws_keys, split_aws_host};
 pub(crate) use environment::Environment;
 pub(crate) use renewal::Renewal;
 

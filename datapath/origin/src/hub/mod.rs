@@ -23,6 +23,8 @@ use crate::endpoint::{QUERY, Redirects, Site};
 use crate::rest::{self, About, Answer, Asked, Entry, Hops, Opened, Reads, Said, Tree, Web, Writes};
 use crate::{ListPage, ListQuery, OriginBucket, OriginConfig, OriginError, OriginObject, RemoteBucket};
 
+/// The URL of the hub, unless a mirror is configured.
+pub const HUB_URL: &str = "https://huggingface.co";
 /// Maximum number of cached signed URLs. Only downloads in progress need them.
 const LINKS_MAX: usize = 1024;
 
@@ -81,7 +83,7 @@ impl Hub {
         let url = Some(config.endpoint.trim_end_matches('/')).filter(|url| !url.is_empty());
         // A configured endpoint is a mirror, which may redirect to files in a private network.
         let redirects = if url.is_some() { Redirects::Anywhere } else { Redirects::OwnOrPublic };
-        let site = Site::new(config, url.unwrap_or("https://huggingface.co"))?.following(redirects);
+        let site = Site::new(config, url.unwrap_or(HUB_URL))?.following(redirects);
         Ok(Self {
             site,
             tree: Tree::default(),

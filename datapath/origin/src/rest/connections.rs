@@ -119,6 +119,11 @@ fn host(url: &Uri) -> &str {
     url.host().unwrap_or_default().trim_matches(['[', ']'])
 }
 
+/// The port in a URL, or else that of its scheme.
+pub fn port(url: &Uri) -> u16 {
+    url.port_u16().unwrap_or(if url.scheme_str() == Some("https") { 443 } else { 80 })
+}
+
 fn allows(reach: Option<Reach>, address: IpAddr) -> bool {
     reach.is_none_or(|reach| reach.allows(address))
 }

@@ -24,8 +24,8 @@ mod tree;
 pub(crate) use crate::download::Opened;
 pub(crate) use body::{Body, count_bytes};
 pub(crate) use client::{Asked, Built, Web};
-pub use connections::Relay;
 pub(crate) use connections::{Pool, Unanswered, ignored_variables};
+pub use connections::{Relay, port};
 pub(crate) use exchange::chain;
 pub(crate) use head::{
     Wanted, content, content_range, for_bytes, modified, plain_etag, range_header, size, text, wanted,

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
+pub use weir_ais::HUB_PATH;
 use weir_auth::{Denied, Grant, INDEX_HEADER, Proof, Shares, Source};
 use weir_conn::{Conn, ConnError};
 use weir_disks::committer::now_ns;
@@ -24,8 +25,6 @@ use crate::records::note;
 use crate::records::peer::{CACHE_STATUS, cache_status};
 use crate::shard::{ControlCall, ControlOp, ControlReply, STALE_HEADER, Shard, Side, Ticket};
 
-/// The beginning of the routes that stand in for the Hugging Face hub. No bucket can have the name `v1`.
-pub const HUB_PATH: &str = "/v1/hf/";
 /// The places in the control core's queue.
 static CONTROL_QUEUE: Shares = Shares::new(limits::CONTROL_QUEUE_MAX);
 

@@ -11,7 +11,7 @@ mod source;
 mod transport;
 
 pub(crate) use settings::{Addressing, domain_of_region};
-pub use settings::{AwsRole, AwsSettings};
+pub use settings::{AwsRole, AwsSettings, split_aws_host};
 
 use super::environment::Environment;
 use super::limits::SEARCH_MAX;

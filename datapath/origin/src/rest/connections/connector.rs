@@ -23,7 +23,7 @@ use weir_trust::Trust;
 use weir_types::Reach;
 
 use super::proxies::{Proxies, Proxy, Way};
-use super::{Unanswered, allows, host};
+use super::{Unanswered, allows, host, port};
 use crate::OriginsConfig;
 use crate::rest::chain;
 
@@ -108,9 +108,8 @@ impl Dialer {
             }
             Way::Tunnel(proxy) => self.tunnel(proxy, url).await,
             Way::CheckedTunnel(proxy) => {
-                let port = url.port_u16().unwrap_or(if url.scheme_str() == Some("https") { 443 } else { 80 });
                 let mut last = Failure::from("the name has no address");
-                for address in resolve(host(&url), port, self.reach).await? {
+                for address in resolve(host(&url), port(&url), self.reach).await? {
                     match self.tunnel(proxy, address.to_string().parse()?).await {
                         Ok(stream) => return Ok(stream),
                         Err(failure) => last = failure,

@@ -8,7 +8,7 @@ use http::{HeaderValue, Uri};
 use percent_encoding::percent_decode_str;
 use weir_types::Reach;
 
-use super::host;
+use super::{host, port};
 use crate::config::Environment;
 
 /// The spellings of each variable. The one in lower case wins, as in curl and Python.
@@ -90,11 +90,10 @@ impl Proxies {
 /// Whether an entry of `NO_PROXY`, in lower case, applies to a URL.
 pub(super) fn exempts(entry: &str, url: &Uri) -> bool {
     let host = host(url).trim_end_matches('.').to_ascii_lowercase();
-    let port = url.port_u16().unwrap_or(if url.scheme_str() == Some("https") { 443 } else { 80 });
     match entry.rsplit_once(':') {
         // Without brackets, the last part of an IPv6 address is no port.
         Some((hosts, only)) if hosts.ends_with(']') || !hosts.contains(':') => {
-            only.parse() == Ok(port) && covers(hosts, &host)
+            only.parse() == Ok(port(url)) && covers(hosts, &host)
         }
         _ => covers(entry, &host),
     }

@@ -2,16 +2,17 @@
 
 use http::header::{ACCEPT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HOST, LOCATION};
 use http::{Method, StatusCode, Uri};
+use weir_ais::HUB_PATH;
 
 use super::direct::peek;
 use super::{Proxy, Request, Response, failure, hang_up, whole};
 
-/// The path of the Hub, at the proxy as at the node.
-pub(in crate::run) const PATH: &str = "/v1/hf";
+/// The path of the Hub, at the proxy as at the node, without the last slash.
+pub(in crate::run) const PATH: &str = HUB_PATH.split_at(HUB_PATH.len() - 1).0;
 
 pub(super) fn endpoint() -> String {
     let named = std::env::var("HF_ENDPOINT").ok().filter(|url| !url.is_empty());
-    named.map_or("https://huggingface.co".into(), |url| url.trim_end_matches('/').into())
+    named.map_or(weir_origin::HUB_URL.into(), |url| url.trim_end_matches('/').into())
 }
 
 pub(super) async fn answer(proxy: &Proxy, request: Request) -> Response {

@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, VecDeque};
 use http::Uri;
 use parking_lot::Mutex;
 use weir_auth::{ForeignSecret, ForeignSignature};
-use weir_origin::AwsRole;
+use weir_origin::{AwsRole, port, split_aws_host};
 use weir_xml::Element;
 
 use super::direct::peek;
-use super::store::{host, port};
+use super::store::host;
 use super::{ENTRIES_MAX, Proxy, Request, Response, cli_sessions};
 
 /// The parameters of STS that change no permission. A session policy or a tag would.
@@ -100,8 +100,7 @@ impl Proxy {
 /// Whether this is a host of STS or IAM Identity Center.
 pub(super) fn is_issuer(url: &Uri) -> bool {
     let name = host(url);
-    let is_at_aws =
-        [".amazonaws.com", ".amazonaws.com.cn", ".amazonaws.eu"].iter().any(|domain| name.ends_with(domain));
+    let is_at_aws = split_aws_host(&name).is_some();
     let named = ["AWS_ENDPOINT_URL_STS", "AWS_ENDPOINT_URL_SSO", "AWS_ENDPOINT_URL"].map(std::env::var);
     let mut named = named.into_iter().filter_map(|url| url.ok()?.parse::<Uri>().ok());
     is_at_aws && ["sts.", "sts-fips.", "portal.sso."].iter().any(|start| name.starts_with(start))

@@ -16,10 +16,11 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode
 use tokio::sync::OnceCell;
 use weir_auth::ForeignSignature;
 use weir_http::HeaderSlots;
+use weir_origin::port;
 use weir_types::PassedHeaders;
 
 use super::direct::peek;
-use super::store::{Address, host, port};
+use super::store::{Address, host};
 use super::{Body, ENTRIES_MAX, ORIGIN_WAIT, Proxy, Request, Response, failure, whole};
 use crate::run::cache::{DOMAIN, bucket_creation};
 

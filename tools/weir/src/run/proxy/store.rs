@@ -1,6 +1,7 @@
 //! Decides whether a URL belongs to the run's origin, and finds its bucket and key.
 
 use http::Uri;
+use weir_origin::{port, split_aws_host};
 
 pub(super) struct Store {
     pub(super) url: Uri,
@@ -70,8 +71,7 @@ impl Store {
 
 /// Reads `[BUCKET.]s3[-fips][.dualstack][.REGION].amazonaws.SUFFIX`. Access points, websites and S3 Express have other names.
 fn at_aws(host: &str) -> Option<(&str, Partition)> {
-    let (labels, suffix) =
-        host.rsplit_once(".amazonaws.").filter(|(_, end)| ["com", "com.cn", "eu"].contains(end))?;
+    let (labels, domain) = split_aws_host(host)?;
     let split = |labels| str::rsplit_once(labels, '.').unwrap_or(("", labels));
     let (mut before, mut last) = split(labels);
     let is_region = !last.starts_with("s3") && last.ends_with(|end: char| end.is_ascii_digit());
@@ -82,16 +82,12 @@ fn at_aws(host: &str) -> Option<(&str, Partition)> {
     if last == "dualstack" {
         (before, last) = split(before);
     }
-    let partition = Partition { domain: suffix.into(), is_fips: last == "s3-fips", is_government };
+    let partition = Partition { domain: domain.into(), is_fips: last == "s3-fips", is_government };
     matches!(last, "s3" | "s3-fips").then_some((before, partition))
 }
 
 pub(super) fn host(url: &Uri) -> String {
     url.host().unwrap_or_default().to_ascii_lowercase()
-}
-
-pub(super) fn port(url: &Uri) -> u16 {
-    url.port_u16().unwrap_or(if url.scheme_str() == Some("https") { 443 } else { 80 })
 }
 
 #[cfg(test)]

@@ -4,6 +4,8 @@ use super::profiles::Profiles;
 use super::source::{Identity, Source};
 use crate::config::credentials::{Credentials, Environment};
 
+/// The domain of all regions that [`PARTITIONS`] does not name.
+const DOMAIN: &str = "amazonaws.com";
 /// The beginning of a region's name, and the domain of its partition (botocore's `partitions.json`).
 const PARTITIONS: [(&str, &str); 6] = [
     ("cn-", "amazonaws.com.cn"),
@@ -155,12 +157,16 @@ impl Addressing {
     }
 }
 
+/// Splits `LABELS.amazonaws.SUFFIX` into the labels and the domain, if a partition has that domain.
+pub fn split_aws_host(host: &str) -> Option<(&str, &str)> {
+    let at = host.rfind(".amazonaws.")?;
+    let (labels, domain) = (&host[..at], &host[at + 1..]);
+    (domain == DOMAIN || PARTITIONS.iter().any(|(_, known)| *known == domain)).then_some((labels, domain))
+}
+
 /// The domain of a region's partition.
 pub(crate) fn domain_of_region(region: &str) -> &'static str {
-    PARTITIONS
-        .into_iter()
-        .find(|(start, _)| region.starts_with(start))
-        .map_or("amazonaws.com", |(_, domain)| domain)
+    PARTITIONS.into_iter().find(|(start, _)| region.starts_with(start)).map_or(DOMAIN, |(_, domain)| domain)
 }
 
 #[cfg(test)]
