@@ -12,7 +12,7 @@ use weir_files::{FileSystem, Host};
 
 use crate::staging::MANIFEST;
 
-/// The file that names the cluster, the bucket and the prefix. Release 0.4.0 has neither it nor the lock.
+/// The file that names the cluster, the bucket and the prefix.
 const SOURCE: &str = "source";
 
 /// Creates a mount's staging directory, and locks it for this process and all that it starts or becomes.

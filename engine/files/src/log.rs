@@ -2,9 +2,7 @@
 //!
 //! A log is a sequence of batches. Each has its length (4 bytes), its XXH3 (8 bytes) and records in postcard. A record has
 //! the whole state of one inode or handle, or the position in a directory. A batch that is cut off counts as not written. A running mount passes its log to a
-//! newer program, so a change of the records needs a new variant.
-
-mod released;
+//! newer program, so a change of the records needs a new variant. The log of release 0.6.0 is the oldest that this one reads.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -23,23 +21,25 @@ const SNAPSHOT_RECORDS: usize = 1024;
 
 /// A log that this program cannot read.
 #[derive(Debug, thiserror::Error)]
-#[error("the saved state of the mount has a record that this version does not know")]
+#[error("the saved state of the mount has a record that this version does not know: mount again")]
 pub struct LogError;
 
+/// Postcard identifies a variant by its position, so the retired ones keep their places.
 #[derive(Serialize, Deserialize)]
+#[allow(clippy::large_enum_variant, reason = "only one record exists at a time")]
 enum Record<'t> {
-    Inode040(u64, Option<released::Inode040>),
+    Retired0,
     Handle(u64, Option<Handle>),
     /// The next inode's number, and the caller's notes.
     Notes(u64, Cow<'t, [u8]>),
     Reader(u64, Option<Cow<'t, Reader>>),
     Position(u64, Option<Position>),
-    Inode050(u64, Option<released::Inode050>),
+    Retired5,
     /// Release 0.6.0 had only `flock`: whether it is exclusive.
     Flock(u64, Option<bool>),
-    ShownSizes(released::ShownSizes),
-    OpenDir(released::OpenDir),
-    WorkingDir(released::WorkingDir),
+    Retired7,
+    Retired8,
+    Retired9,
     LastFilled(Option<DirStamp>),
     Inode(u64, Option<Cow<'t, Inode>>),
     Locks(u64, Vec<FileLock>),
@@ -112,16 +112,19 @@ impl Tree {
             while !records.is_empty() {
                 let record;
                 (record, records) = postcard::take_from_bytes(records).map_err(|_| LogError)?;
-                let mut set = |node: u64, inode: Option<Inode>| {
-                    tree.next_node = tree.next_node.max(node.saturating_add(1));
-                    inodes.remove(&node);
-                    inodes.extend(inode.map(|inode| (node, inode)));
-                };
                 match record {
-                    Record::Inode(node, inode) => set(node, inode.map(Cow::into_owned)),
-                    Record::Inode040(node, inode) => set(node, inode.map(|old| old.upgrade(node))),
-                    Record::Inode050(node, inode) => set(node, inode.map(released::Inode050::upgrade)),
-                    Record::ShownSizes(_) | Record::OpenDir(_) | Record::WorkingDir(_) => {}
+                    Record::Inode(node, inode) => {
+                        tree.next_node = tree.next_node.max(node.saturating_add(1));
+                        inodes.remove(&node);
+                        inodes.extend(inode.map(|inode| (node, inode.into_owned())));
+                    }
+                    Record::Retired0
+                    | Record::Retired5
+                    | Record::Retired7
+                    | Record::Retired8
+                    | Record::Retired9 => {
+                        return Err(LogError);
+                    }
                     Record::Flock(id, kind) => {
                         let lock =
                             kind.map(|kind| FileLock { owner: id, process: 0, bytes: ByteLock::whole(kind) });
@@ -210,39 +213,18 @@ mod tests {
         }
     }
 
-    fn restore_batch(records: &[u8]) -> Tree {
-        Tree::restore(
-            &[&(records.len() as u32).to_le_bytes()[..], &xxh3_64(records).to_le_bytes(), records].concat(),
-        )
-        .unwrap()
-    }
-
     #[test]
-    fn an_unsaved_file_of_release_0_4_keeps_its_staging_file() {
-        // Inode 2, "a", with a changed draft that expects no object, and its handle 7.
-        let records = [
-            0, 2, 1, 1, b'a', 1, 0, 1, 9, 0, 0, 0, 0, 0, 1, 1, 1, 0, 0, 0, 3, 0, 1, 0, 1, 5, 1, 7, 1, 2, 1,
-            4, 0,
-        ];
-        let tree = restore_batch(&records);
-        let (node, inode, draft) = tree.drafts().next().unwrap();
-        assert_eq!((tree.own("a"), inode.using.writers), (Some(node), 1));
-        assert_eq!((draft.file, draft.is_whole, &draft.expect), (2, true, &crate::Expect::Absent));
-    }
-
-    #[test]
-    fn the_log_of_release_0_5_keeps_its_directories_and_unsaved_files() {
-        // Written by that release: the working directory `d`, a descriptor, a shown size, and a rewrite of `d/a`.
-        let text = "050201016401000001f2d3c793d39380bf11010000000000c3dd9ae7c8bbf0fb1800000101010100eedddfd1c9bbf0fb1802\
-                    080e01020102db6a000700017201db6adb6a80897a9e9cc4eac8bbf0fb189e9cc4eac8bbf0fb1800000000000090aa83d4c9\
-                    bbf0fb18000114010301db6a0005030103642f6101000001cce0fea3bfc0d0e215000000000000000001c9a8e2e4eee2a791\
-                    ee010100010101010000000002203134393630336536633033353136333632613864613233663632346462393435030100001a\
-                    000000019cc6ab81d8c9d0cc0e01000000";
-        let byte = |at: usize| u8::from_str_radix(&text[at..at + 2], 16).unwrap();
-        let tree = restore_batch(&Vec::from_iter((0..text.len()).step_by(2).map(byte)));
-        let ((node, _, draft), dir) = (tree.drafts().next().unwrap(), tree.get(2).unwrap());
-        assert!(dir.was_entered && dir.stamp.is_some() && tree.own("d/a") == Some(node));
-        assert!(draft.is_binary && draft.overwrites && draft.is_truncated && draft.charged == 3);
+    fn records_keep_the_numbers_of_release_0_6() {
+        let restore = |records: &[u8]| {
+            let head = [&(records.len() as u32).to_le_bytes()[..], &xxh3_64(records).to_le_bytes()].concat();
+            Tree::restore(&[&head, records].concat())
+        };
+        // No handle, reader, position or lock 7, no stamp, no inode 9, and one byte of notes.
+        let tree = restore(&[1, 7, 0, 3, 7, 0, 4, 7, 0, 6, 7, 0, 10, 0, 11, 9, 0, 2, 0, 1, 42]).unwrap();
+        assert_eq!((tree.next_node, tree.notes()), (10, &[42][..]));
+        for unknown in [0, 5, 7, 8, 9, 99] {
+            assert!(restore(&[unknown]).is_err(), "{unknown}");
+        }
     }
 
     #[test]

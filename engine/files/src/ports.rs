@@ -108,8 +108,6 @@ pub trait Cluster: Send + Sync {
     fn is_remote(&self) -> bool;
     /// Whether a listing of this directory shows all its objects. That of a web server shows only the cached ones.
     fn lists_all(&self, dir: &str) -> bool;
-    /// Whether all nodes support appends and directory renames.
-    fn is_upgraded(&self) -> bool;
     /// A page of a directory. `asked_ns` is the present time.
     fn list(&self, dir: &str, query: &PageQuery, asked_ns: u64, retry: Retry) -> Result<Page>;
     /// Whether a HEAD that is not fresh, or a listing, may miss a direct change at the origin.

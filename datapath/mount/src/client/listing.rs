@@ -49,19 +49,16 @@ impl Client {
                 )?)
             }
         };
-        // Nodes of 0.4.0 list the time at which they cached an object.
-        let has_mtimes = self.is_upgraded();
         let rows = || page.entries.iter().filter_map(|row| Some((row.name.strip_prefix(&prefix)?, row)));
         let is_late = |row: &LsoEntry| row.flags.has(EntryFlags::WRITE_BACK);
-        let versions = rows().map(|(key, row)| (key, version(row, is_remote, has_mtimes)));
+        let versions = rows().map(|(key, row)| (key, version(row, is_remote)));
         let mut page = Page::new((&query.after, until), asked_ns, versions);
         page.stamp = dir_stamp(&headers);
-        if has_mtimes && rows().any(|(_, row)| is_late(row) || !row.version.is_empty()) {
+        if rows().any(|(_, row)| is_late(row) || !row.version.is_empty()) {
             page.date(rows().map(|(key, row)| {
                 let is_of_upload = is_late(row) && !row.flags.has(EntryFlags::CACHED);
                 // A rewritten file counts with the time at which its name was created.
-                let time_ns =
-                    row.version.parse().unwrap_or_else(|_| version(row, is_remote, true).modified_ns);
+                let time_ns = row.version.parse().unwrap_or_else(|_| version(row, is_remote).modified_ns);
                 (key, time_ns, is_of_upload)
             }));
         }
@@ -70,12 +67,12 @@ impl Client {
     }
 }
 
-fn version(row: &LsoEntry, is_remote: bool, has_mtimes: bool) -> Version {
+fn version(row: &LsoEntry, is_remote: bool) -> Version {
     let nanos = |time: Option<SystemTime>| time?.duration_since(UNIX_EPOCH).ok()?.as_nanos().try_into().ok();
     match is_remote {
         true => Version::of_origin(
             row.size,
-            nanos(row.stored().filter(|_| has_mtimes).or_else(|| row.modified())).unwrap_or(0),
+            nanos(row.stored().or_else(|| row.modified())).unwrap_or(0),
             row.origin_etag().unwrap_or_default(),
         ),
         false => Version::of_cluster(row.size, nanos(row.stored()).unwrap_or(0)),

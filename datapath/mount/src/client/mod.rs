@@ -15,7 +15,7 @@ use parking_lot::RwLock;
 use weir_ais::headers::names::ATIME;
 use weir_ais::mount::{
     CREATED_HEADER, DIR_MAP_HEADER, DIR_TIME_HEADER, ETAG_HEADER, FORMER_ETAGS_HEADER, LOG_HEADER,
-    MODIFIED_HEADER, MountMap, OPENED_HEADER,
+    MODIFIED_HEADER, MountMap, OPENED_HEADER, PROTOCOL,
 };
 use weir_client::{Error, Headers, Method, Node, Options, Request, Response, Routing, Tries};
 use weir_files::{Cluster as _, DirStamp, Errno, Failure, LogId, PageQuery, Result, Retry, Stored, Version};
@@ -45,7 +45,14 @@ pub fn check(settings: &Settings) -> std::result::Result<Vec<String>, MountError
         (Client::new(settings.clone(), StagingDir::new(None), &[])?, |failure: Failure| {
             MountError(failure.why)
         });
-    client.follow(client.report_to(&client.gateway().map_err(failed)?, &[]).map_err(failed)?);
+    let told = client.report_to(&client.gateway().map_err(failed)?, &[]).map_err(failed)?;
+    if told.protocol < PROTOCOL {
+        return Err(MountError(format!(
+            "the cluster offers mount protocol {}, and this mount needs {PROTOCOL}: upgrade the cluster, and run `weir cluster finalize`",
+            told.protocol
+        )));
+    }
+    client.follow(told);
     // The first key may be the directory's marker.
     let of_names = match client.list("", &PageQuery { after: String::new(), names: 2 }, 0, Retry::Never) {
         Ok(page) => {

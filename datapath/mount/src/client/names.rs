@@ -3,7 +3,7 @@
 use serde_json::json;
 use weir_ais::mount::{CREATOR_HEADER, MOVE_HEADER, SIZE_HEADER, SOURCE_ETAG_HEADER};
 use weir_client::{Method, Request, Response, Tries};
-use weir_files::{Cluster as _, Errno, Expect, Failure, Result, Retry, Stored, Transfer};
+use weir_files::{Errno, Expect, Failure, Result, Stored, Transfer};
 
 use super::write::{opened, patience};
 use super::{Client, failure_after};
@@ -54,23 +54,6 @@ impl Client {
             self.version(&answer.headers, size),
             answer.headers.get(SOURCE_ETAG_HEADER).unwrap_or_default().to_owned(),
         ))
-    }
-
-    /// A move for nodes that only copy.
-    pub(super) fn move_in_steps(&self, transfer: Transfer<'_>) -> Result<(Stored, String)> {
-        let head = || self.head(transfer.from, true, Retry::UntilTimeout);
-        let old = head()?.ok_or(Errno::ENOENT)?;
-        let (new, _) = self.copy_object(Transfer {
-            size: old.version.size,
-            is_move: false,
-            is_exclusive: false,
-            ..transfer
-        })?;
-        // An origin gives the copy of a multipart object another ETag.
-        let is_of_old = new.etag == old.etag || head()?.is_some_and(|now| now.version.is_same(&old.version));
-        self.delete(transfer.from, &Expect::of(Some(&old)), None)?;
-        let etag = if is_of_old { old.etag } else { new.etag.clone() };
-        Ok((new, etag))
     }
 
     /// Starts the job, and waits for its end.

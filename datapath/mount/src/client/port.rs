@@ -6,8 +6,8 @@ use std::time::Duration;
 use percent_encoding::percent_decode_str;
 use weir_ais::mount::{
     CHECK_HEADER, DELEGATE_HEADER, DIR_GAP_HEADER, DIR_MAP_HEADER, DIR_REMOVED_HEADER, DIR_TIME_HEADER,
-    LOCK_HEADER, MKDIR_PREFIX, MOVED_FROM_HEADER, MOVED_HEADER, NO_CONFLICT, OPENED_HEADER, PROTOCOL,
-    RECALL_HEADER, RETURN_HEADER, ROOM_HEADER, TRACE_HEADER,
+    LOCK_HEADER, MKDIR_PREFIX, MOVED_FROM_HEADER, MOVED_HEADER, NO_CONFLICT, OPENED_HEADER, RECALL_HEADER,
+    RETURN_HEADER, ROOM_HEADER, TRACE_HEADER,
 };
 use weir_client::{Method, Request, Response, Tries};
 use weir_files::{
@@ -65,10 +65,6 @@ impl Cluster for Client {
         !self.is_remote() || self.bucket().is_listed_by_origin(&self.prefix_of(dir))
     }
 
-    fn is_upgraded(&self) -> bool {
-        self.told.read().protocol >= PROTOCOL
-    }
-
     fn list(&self, dir: &str, query: &PageQuery, asked_ns: u64, retry: Retry) -> Result<Page> {
         self.ask_origin(retry, |cluster| self.list_with(cluster, dir, query, asked_ns, false))
     }
@@ -107,7 +103,7 @@ impl Cluster for Client {
 
     fn delegate(&self, path: &str, since: Option<u64>) -> bool {
         let fields = opened(since).into_iter().chain([self.id_in(DELEGATE_HEADER)]);
-        self.is_upgraded() && self.send(&self.check_of(path, 0, fields), &mut Tries::single()).is_ok()
+        self.send(&self.check_of(path, 0, fields), &mut Tries::single()).is_ok()
     }
 
     fn return_delegation(&self, path: &str) {
@@ -141,9 +137,6 @@ impl Cluster for Client {
     }
 
     fn check(&self, path: &str, size: u64, retry: Retry) -> Result<Allowance> {
-        if !self.is_upgraded() {
-            return Ok(Allowance::default());
-        }
         let answer = self.send(&self.check_of(path, size, None), &mut tries_of(retry))?;
         let [room, index] = [ROOM_HEADER, OPENED_HEADER].map(|name| answer.headers.parsed(name));
         Ok(Allowance { room, index })
@@ -172,9 +165,6 @@ impl Cluster for Client {
     }
 
     fn check_dir(&self, dir: &str, since: Option<DirStamp>, timeout: Option<Duration>) -> Result<DirCheck> {
-        if !self.is_upgraded() {
-            return Err(Errno::EOPNOTSUPP.into());
-        }
         // The prefix of the mount is the marker of its top directory.
         let marker = if dir.is_empty() { String::new() } else { path::marker(dir) };
         let mut request = self
@@ -190,9 +180,6 @@ impl Cluster for Client {
     }
 
     fn report_removal(&self, dir: &str) -> Result<()> {
-        if !self.is_upgraded() {
-            return Ok(());
-        }
         let request = self.check_of(&path::marker(dir), 0, [(DIR_REMOVED_HEADER, "1".to_owned())]);
         self.send(&request, &mut Tries::default()).map(drop)
     }
@@ -214,7 +201,7 @@ impl Cluster for Client {
     }
 
     fn copy(&self, transfer: Transfer<'_>) -> Result<(Stored, String)> {
-        if self.is_upgraded() { self.copy_object(transfer) } else { self.move_in_steps(transfer) }
+        self.copy_object(transfer)
     }
 
     fn delete(&self, path: &str, expect: &Expect, since: Option<u64>) -> Result<()> {

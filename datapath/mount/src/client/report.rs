@@ -2,7 +2,7 @@
 
 use weir_ais::mount::MountMap;
 use weir_client::{Error, Node};
-use weir_files::{Cluster as _, Errno, Failure, Result};
+use weir_files::{Errno, Failure, Result};
 use weir_types::Bucket;
 
 use super::Client;
@@ -26,7 +26,7 @@ impl Client {
 
     /// The total and the free bytes of the bucket, if it has a limit and a node answers.
     pub(crate) fn space(&self) -> Option<(u64, u64)> {
-        let node = self.cluster.live_gateway().filter(|_| self.is_upgraded())?;
+        let node = self.cluster.live_gateway()?;
         self.report_to(&node, &[("space", "1".into())]).ok()?.space
     }
 
@@ -43,7 +43,9 @@ impl Client {
     pub(super) fn report_to(&self, node: &Node, counts: &[(&str, String)]) -> Result<MountMap> {
         self.cluster.fetch_map(node, &self.settings.bucket, counts).map_err(|error| match error {
             Error::Refused { status: 400 | 404 | 405, message, .. } => {
-                Failure::new(Errno::EIO, refusal(node.url(), &message))
+                let url = node.url();
+                let why = format!("cannot mount from {url}: check that this is the URL of a Weir node, release 0.6.0 or later ({message})");
+                Failure::new(Errno::EIO, why)
             }
             error => of_request(error),
         })
@@ -111,32 +113,5 @@ impl Client {
     /// Closes idle connections, and prepares for a failover.
     pub(crate) fn tend(&self) {
         self.cluster.tend();
-    }
-}
-
-/// Explains why a server refused a report. Only a release without mounts calls the path of reports invalid.
-fn refusal(server: &str, reason: &str) -> String {
-    if reason.contains("invalid URL path") {
-        format!("{server} does not support mounts: upgrade the cluster ({reason})")
-    } else {
-        format!("cannot mount from {server}: check that this is the URL of a Weir node ({reason})")
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::refusal;
-
-    #[test]
-    fn only_a_release_without_mounts_needs_an_upgrade() {
-        for (reason, is_old) in [
-            ("invalid URL path \"/v1/mounts/b\"", true),
-            ("this address speaks HTTPS: begin its URL with https://", false),
-            ("http://h:1 returned status 404", false),
-        ] {
-            let text = refusal("http://h:1", reason);
-            assert!(text.contains(reason), "{text}");
-            assert_eq!(text.contains("upgrade"), is_old, "{text}");
-        }
     }
 }

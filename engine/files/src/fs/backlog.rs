@@ -264,11 +264,7 @@ impl FileSystem {
             let is_plain = self.with_draft(node, |draft| {
                 draft.is_log() && !draft.overwrites && draft.unsent() <= MOUNT_APPEND_BYTES_MAX
             });
-            let mode = if is_plain == Some(true) && self.cluster.is_upgraded() {
-                Mode::Upload
-            } else {
-                Mode::Exclusive
-            };
+            let mode = if is_plain == Some(true) { Mode::Upload } else { Mode::Exclusive };
             // A long rename above one file must not hold up the others.
             let Ok(path) = self.path_of(node) else { continue };
             let Ok(lock) = self.locks.lock(mode, &[&path], || true) else { continue };

@@ -51,7 +51,7 @@ impl FileSystem {
     }
 
     /// Returns `false` if the origin cannot have such keys.
-    pub(super) fn store_marker(&self, dir: &str, creator: Creator) -> Result<bool> {
+    fn store_marker(&self, dir: &str, creator: Creator) -> Result<bool> {
         let marker = Some(path::marker(dir)).filter(|marker| self.fits(marker)).ok_or(Errno::ENAMETOOLONG)?;
         match self.cluster.create(&marker, creator) {
             Err(Failure { errno: Errno::EINVAL | Errno::EOPNOTSUPP, .. }) => Ok(false),

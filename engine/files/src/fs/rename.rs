@@ -5,9 +5,7 @@ use super::lookup::{Meaning, Named};
 use super::state::{FileSystem, Request};
 use super::upload::Occasion;
 use crate::path_locks::Mode;
-use crate::{
-    Creator, Draft, Entry, Errno, Expect, Failure, Inode, Result, Retry, Stored, Transfer, Tree, path,
-};
+use crate::{Draft, Entry, Errno, Expect, Failure, Inode, Result, Retry, Stored, Transfer, Tree, path};
 
 impl FileSystem {
     /// Renames a file or a directory. When it returns, a file's content is stored under the new name.
@@ -153,26 +151,13 @@ impl FileSystem {
     }
 
     fn move_objects(&self, (from, to): (&str, &str), since: Option<u64>, request: Request) -> Result<()> {
-        if self.cluster.is_upgraded() {
-            let is_own = |tree: &Tree| tree.own(from).is_some() || tree.has_own_below(from);
-            return match self.cluster.rename_dir(from, to, self.token(request), since) {
-                Err(failure) if failure.errno == Errno::ENOENT && is_own(&self.tree()) => {
-                    self.expect_empty(to).map(drop)
-                }
-                renamed => renamed,
-            };
-        }
-        let has_marker = self.expect_empty(to)?;
-        self.expect_empty(from).map_err(|failure| match failure.errno {
-            Errno::ENOTEMPTY => {
-                Failure::new(Errno::EXDEV, "renaming a directory needs `weir cluster finalize`")
+        let is_own = |tree: &Tree| tree.own(from).is_some() || tree.has_own_below(from);
+        match self.cluster.rename_dir(from, to, self.token(request), since) {
+            Err(failure) if failure.errno == Errno::ENOENT && is_own(&self.tree()) => {
+                self.expect_empty(to).map(drop)
             }
-            _ => failure,
-        })?;
-        if has_marker || self.store_marker(to, Creator::Other(self.token(request)))? {
-            self.cluster.delete(&path::marker(from), &Expect::Any, None)?;
+            renamed => renamed,
         }
-        Ok(())
     }
 
     fn note_renamed(&self, tree: &mut Tree, from: &str, to: &str, entry: Entry) {
@@ -206,9 +191,6 @@ impl FileSystem {
                 Errno::EPERM,
                 format!("{from} cannot be linked while another process writes it"),
             ));
-        }
-        if !self.cluster.is_upgraded() {
-            return Err(Failure::new(Errno::EPERM, "a link needs `weir cluster finalize`"));
         }
         let size =
             self.with_inode(node, |inode| inode.is_named().then(|| inode.size()))?.ok_or(Errno::ESTALE)?;

@@ -110,8 +110,7 @@ impl FileSystem {
         let base_bytes = base.as_ref().map_or(0, |base| base.version.size);
         let appends = base_bytes > 0
             && end - draft.sent <= MOUNT_APPEND_BYTES_MAX
-            && matches!(draft.expect, Expect::Etag(_))
-            && self.cluster.is_upgraded();
+            && matches!(draft.expect, Expect::Etag(_));
         let is_new = draft.is_truncated && (draft.patches.is_none() || draft.pattern != Pattern::Random);
         let replaces = is_new && occasion == Occasion::Sync && !appends && !draft.only_appends();
         let is_log = appends

@@ -71,7 +71,7 @@ impl FileSystem {
             inode.is_named()
                 && inode.draft.as_ref().is_some_and(|draft| !draft.is_changed && draft.len >= COPY_BYTES)
         };
-        if self.with_inode(node, is_spent).unwrap_or(false) && self.cluster.is_upgraded() {
+        if self.with_inode(node, is_spent).unwrap_or(false) {
             self.edit_draft(node, |draft| {
                 (draft.file, draft.is_whole, draft.sent, draft.len) = (self.host.random(), false, 0, 0)
             });
@@ -110,7 +110,7 @@ impl FileSystem {
             inode.modified_ns = if inode.is_dir { self.host.wall_ns() } else { 0 };
             !inode.is_dir && inode.is_named() && inode.changed().is_none()
         };
-        if self.tree().edit(node, is_stored) != Some(true) || !self.cluster.is_upgraded() {
+        if self.tree().edit(node, is_stored) != Some(true) {
             return Ok(());
         }
         let old = self.cluster.head(&path, false, Retry::UntilTimeout)?.ok_or(Errno::ESTALE)?;

@@ -16,7 +16,7 @@ use super::grpc::Status;
 const ORDER_BYTES_MAX: u64 = 8 << 20;
 /// How long a healthy mounter may take to answer a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Precedes the status code at the end of an error. Release 0.4.0 sends and expects only a text.
+/// Precedes the status code at the end of an error.
 const CODE_LABEL: &str = "; gRPC code ";
 
 /// Each order may be repeated.

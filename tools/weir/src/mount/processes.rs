@@ -104,8 +104,6 @@ pub(super) fn start_in_background(
 /// Runs workers until the mount ends.
 pub(super) fn supervise(plan: &Plan, device: File, state: File) -> Result<(), ToolError> {
     logging::start("info");
-    // Release 0.4.0 has started its mounts without the lock.
-    plan.claim_staging().unwrap_or_else(|error| tracing::warn!("{error}"));
     let (attached, source) = (plan.attached(), plan.source.clone());
     std::thread::spawn(move || {
         if weir_mount::Attached::on(&attached.dir).as_ref() == Some(&attached) && attached.wait().is_ok() {
@@ -117,8 +115,10 @@ pub(super) fn supervise(plan: &Plan, device: File, state: File) -> Result<(), To
     if matches!(ended, Ok(Ended::Replaced)) {
         return Err(plan.become_supervisor(device, state));
     }
+    // After a failure, the directory may have the only copy of files that were still open.
+    ended?;
     plan.remove_staging();
-    Ok(ended.map(drop)?)
+    Ok(())
 }
 
 pub(crate) fn run_role(role: Role) -> Result<(), ToolError> {

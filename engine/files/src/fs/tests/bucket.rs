@@ -180,10 +180,6 @@ impl Cluster for Link {
         false
     }
 
-    fn is_upgraded(&self) -> bool {
-        true
-    }
-
     fn list(&self, dir: &str, query: &PageQuery, asked_ns: u64, _: Retry) -> Result<Page> {
         self.ask(|bucket| {
             let prefix = if dir.is_empty() { String::new() } else { path::marker(dir) };
