@@ -14,7 +14,7 @@ use crate::{Client, Error, Method, Node, Request, Result, Retry, To};
 
 /// The longest wait for a map.
 pub(crate) const MAP_TIMEOUT: Duration = Duration::from_secs(5);
-/// A map in use is refreshed at this age. No hint tells of a new `backend_bck`, and old releases send no hints.
+/// A map in use is refreshed at this age. No hint tells of a new `backend_bck`.
 const MAP_TTL: Duration = Duration::from_secs(60);
 /// The shortest pause between refreshes that hints or failures cause.
 const REFRESH_PAUSE: Duration = Duration::from_secs(1);

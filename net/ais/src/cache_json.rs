@@ -1,6 +1,6 @@
 //! The figures of the cache, as `/v1/cache` returns them.
 
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 use weir_cluster::NodeId;
 use weir_types::CacheCounts;
 
@@ -11,13 +11,12 @@ use crate::{CacheRuleJson, WriteBackJson};
 pub struct CacheJson {
     /// The remote buckets of which the caller may list something.
     pub buckets: Vec<CacheBucketJson>,
-    /// As in [`DefaultTtlJson`]. The outer `None` comes from release 0.3.0, which has no default TTL.
-    #[serde(default, deserialize_with = "present")]
-    pub default_max_age: Option<Option<String>>,
-    /// The file names that each read revalidates, unless a rule states a TTL. Releases up to 0.5.0 have none.
-    #[serde(default)]
+    /// As in [`DefaultTtlJson`].
+    #[serde(deserialize_with = "Option::deserialize")]
+    pub default_max_age: Option<String>,
+    /// The file names that each read revalidates, unless a rule states a TTL.
     pub pointer_files: Vec<String>,
-    /// The directories whose hits have waited longest for revalidation. Releases up to 0.6.0 have none.
+    /// The directories whose hits have waited longest for revalidation. Release 0.6.0 has none.
     #[serde(default)]
     pub waits: Vec<WaitsJson>,
     /// The targets whose share the figures lack.
@@ -115,9 +114,4 @@ pub struct FeesJson {
     pub saved_usd: f64,
     /// How to lower the fees.
     pub advice: Option<String>,
-}
-
-/// Distinguishes `null` from a missing field.
-fn present<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Option<String>>, D::Error> {
-    Option::deserialize(from).map(Some)
 }

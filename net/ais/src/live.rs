@@ -1,6 +1,6 @@
 //! The state of the cluster that the console and `weir top` show. Programs read it too, so its names must not change.
 //!
-//! A field has a default only if an earlier release lacks it, so an incomplete report does not parse as a healthy one.
+//! A field has a default only if a node may omit it, so an incomplete report does not parse as a healthy one.
 
 #![allow(missing_docs, reason = "the names of the figures include their units")]
 
@@ -23,15 +23,13 @@ pub struct LiveJson {
     /// The running jobs come first.
     pub jobs: Vec<JobRow>,
     /// The busiest remote buckets come first.
-    #[serde(default)]
     pub cache: Vec<CacheRow>,
     /// The longest waits for revalidation come first. Only administrators get them.
     #[serde(default)]
     pub waits: Vec<WaitsJson>,
-    #[serde(default)]
     pub write_back: Vec<WriteBackJson>,
     pub history: Series,
-    /// The busiest users, buckets and clients. Releases up to 0.4.0 do not report them.
+    /// The busiest users, buckets and clients.
     pub activity: Option<crate::activity::Recent>,
     /// Whether they are left out, because the caller is no administrator.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -67,19 +65,16 @@ pub struct NodeRow {
     pub role: NodeRole,
     pub address: String,
     /// Its name, or its address if it has none.
-    #[serde(default)]
     pub host: String,
     /// Disks that it has found empty and taken in again since its start.
-    #[serde(default)]
     pub emptied_disks: u64,
     /// Whether it runs on epoll instead of io_uring.
-    #[serde(default)]
     pub io_fallback: bool,
     /// The failure domain of a target; empty for none.
     pub domain: String,
     pub state: NodeState,
     /// The fault for which the leader has marked it.
-    #[serde(default, serialize_with = "write_fault", deserialize_with = "read_fault")]
+    #[serde(serialize_with = "write_fault", deserialize_with = "read_fault")]
     pub fault: Option<Fault>,
     /// Its own report. The page shows it among the problems.
     #[serde(skip)]
@@ -126,7 +121,6 @@ pub struct NodeRow {
 #[derive(Serialize, Deserialize, Default, Clone, Debug)]
 pub struct DiskRow {
     pub node: String,
-    #[serde(default)]
     pub host: String,
     pub path: String,
     pub state: DiskState,
@@ -182,20 +176,14 @@ pub struct Series {
     pub get_micros: Vec<Option<u64>>,
     pub put_micros: Vec<Option<u64>>,
     /// Bytes from origins.
-    #[serde(default)]
     pub origin_bytes: Vec<u64>,
     /// The share of the remote bytes read that the cache had; `null` in steps without such reads.
-    #[serde(default)]
     pub hit_percent: Vec<Option<u64>>,
     /// The two parts of those bytes.
-    #[serde(default)]
     pub hit_bytes: Vec<u64>,
-    #[serde(default)]
     pub missed_bytes: Vec<u64>,
     /// The 99th percentile of the times, rounded up by at most a quarter.
-    #[serde(default)]
     pub get_p99_micros: Vec<Option<u64>>,
-    #[serde(default)]
     pub put_p99_micros: Vec<Option<u64>>,
 }
 
@@ -203,7 +191,6 @@ pub struct Series {
 #[derive(Serialize, Deserialize, PartialEq, Eq, Clone, Debug)]
 pub struct Problem {
     pub severity: Severity,
-    #[serde(default)]
     pub kind: Kind,
     /// The host that it is about, if that is one.
     pub host: Option<String>,

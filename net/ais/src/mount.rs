@@ -169,7 +169,7 @@ pub struct Unsaved {
 pub struct MountMap {
     /// The cluster's ID.
     pub cluster: String,
-    /// The version of the cluster map. Release 0.4.0 sends none.
+    /// The version of the cluster map.
     #[serde(default)]
     pub version: u64,
     /// The bucket that has the objects: the one that was named, or its `backend_bck`.

@@ -398,16 +398,16 @@ pub struct NodeStatus {
     /// Weir's addition: the mounts that report unsaved files to this node, each with its user.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unsaved: Vec<(String, crate::mount::Unsaved)>,
-    /// Weir's addition: the faults that the node's process observes. Releases up to 0.4.0 do not report them.
+    /// Weir's addition: the faults that the node's process observes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<NodeHealth>,
     /// Weir's addition: the token issuers whose keys the node cannot fetch, each with the reason.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unreachable_issuers: Vec<(String, String)>,
-    /// Weir's addition: keyed hashes of the settings that should be the same on all hosts. Releases up to 0.4.0 have none.
+    /// Weir's addition: keyed hashes of the settings that should be the same on all hosts.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub fingerprints: BTreeMap<String, String>,
-    /// Weir's addition. Releases up to 0.5.0 do not report it.
+    /// Weir's addition.
     #[serde(default)]
     pub vitals: Vitals,
 }

@@ -91,8 +91,8 @@ pub struct WriteBackJson<D = DiscardJson> {
     pub pending_replicas: u8,
     /// Whether the rule takes no new changes.
     pub ending: bool,
-    /// The log index of the cluster state from before the figures. Release 0.4.0 lacks it.
-    pub index: Option<u64>,
+    /// The log index of the cluster state from before the figures.
+    pub index: u64,
     /// Set while acknowledged changes may be lost.
     pub loss: Option<StuckJson>,
     /// The effect of a discard, in the response to one.

@@ -1,7 +1,4 @@
 //! Reads the actions that start one job on several objects and folders.
-//!
-//! They are not options of AIS's `*-listrange`: a node of an earlier release would ignore `prefixes` there, and take the
-//! rest of the message for the whole bucket.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

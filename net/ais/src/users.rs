@@ -153,8 +153,7 @@ pub struct KeyJson {
 pub struct NewKeyJson {
     /// Access key ID.
     pub id: String,
-    /// Its user. Releases up to 0.4.0 do not send it.
-    #[serde(default)]
+    /// Its user.
     pub user: String,
     /// The secret.
     pub secret: String,
@@ -457,7 +456,6 @@ mod tests {
         assert_eq!(right(&["read"], "ais://data/ann").explicit(), [right(&["read"], "ais://data/ann/")]);
     }
 
-    /// Releases up to 0.5.0 do not know that bit, so they grant nothing.
     #[test]
     fn monitoring_adds_no_other_access() {
         assert_eq!(rules(&[right(&["monitor"], "*")]).unwrap(), [Rule::everywhere(Access(1 << 32))]);

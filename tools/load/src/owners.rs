@@ -34,8 +34,6 @@ pub struct Owners {
 
 #[derive(Deserialize)]
 struct Map {
-    /// Release 0.4.0 sends none.
-    #[serde(default)]
     version: u64,
     bucket: Bucket,
     targets: Vec<(u64, Option<String>)>,

@@ -47,9 +47,7 @@ fn an_incomplete_report_is_not_a_healthy_one() {
 
 #[test]
 fn reports_of_other_releases_pass_through_unchanged() {
-    let newer_than_0_2 = "/cache /write_back /cluster/needs_finalize /history/origin_bytes /history/hit_percent \
-                          /nodes/0/host /nodes/0/emptied_disks /nodes/0/io_fallback /nodes/0/fault";
-    let earlier = newer_than_0_2.split(' ').fold(live(), without);
+    let earlier = without(live(), "/waits");
     assert_eq!(json!(ask(&earlier, Client::live).unwrap()), earlier);
 
     let mut later = live();
@@ -66,9 +64,9 @@ fn reports_of_other_releases_pass_through_unchanged() {
 
 #[test]
 fn missing_figures_do_not_end_a_flush() {
-    let of_0_4 = json!({ "write_back": [{
+    let body = json!({ "write_back": [{
         "bucket": "s3://b", "prefix": "", "max_pending": 9, "max_pending_changes": 9, "pending_replicas": 2,
-        "ending": false,
+        "ending": false, "index": 5,
         "pending": { "changes": 1, "bytes": 1, "staged_bytes": 0, "oldest_seconds": 0, "stamp": 7, "stuck": null },
     }]});
     let pointers = [
@@ -78,22 +76,21 @@ fn missing_figures_do_not_end_a_flush() {
         "/write_back/0/pending/stamp",
     ];
     let call = |client: &Client| client.act_on_pending(&retry());
-    check_required(&of_0_4, &pointers, call);
-    assert!(ask(&of_0_4, call).unwrap()[0].discard().is_err());
+    check_required(&body, &pointers, call);
+    assert!(ask(&body, call).unwrap()[0].discard().is_err());
 }
 
 #[test]
 fn absent_figures_and_ttls_are_not_invented() {
-    let mut body = json!({
+    let body = json!({
         "buckets": [{ "bucket": "s3://b", "metadata_ttl": null, "rules": [] }],
         "missing_targets": [], "counting_targets": [], "counted_seconds_ago": 0,
+        "default_max_age": null, "pointer_files": [],
     });
     let call = |client: &Client| client.cache(None);
-    check_required(&body, &["/buckets", "/buckets/0/rules", "/missing_targets"], call);
+    check_required(&body, &["/buckets", "/buckets/0/rules", "/missing_targets", "/default_max_age"], call);
     let cache = ask(&body, call).unwrap();
     assert!(cache.buckets[0].figures.is_none() && cache.default_max_age.is_none());
-    body["default_max_age"] = Value::Null;
-    assert_eq!(ask(&body, call).unwrap().default_max_age, Some(None));
 }
 
 #[test]
@@ -114,7 +111,7 @@ fn a_missing_setting_is_not_its_default() {
 }
 
 #[test]
-fn requests_omit_the_fields_that_earlier_releases_refuse() {
+fn requests_omit_unset_fields() {
     assert_eq!(without_nulls(&retry()), json!({ "bucket": "s3://b", "prefix": "", "action": "retry" }));
     let rule = CacheRuleMsg { pin: Some(false), ..CacheRuleMsg::default() };
     assert_eq!(without_nulls(&rule), json!({ "bucket": "", "prefix": "", "pin": false, "unset": [] }));

@@ -21,7 +21,7 @@ pub struct Backlog {
     pub prefix: String,
     /// The pending changes of the whole rule.
     pub pending: PendingJson,
-    index: Option<u64>,
+    index: u64,
     discard: Option<Json<DiscardJson>>,
 }
 
@@ -79,7 +79,7 @@ impl Client {
             .query("bucket", bucket)
             .query("prefix", earlier.narrow(prefix))
             .query("until", earlier.pending.stamp)
-            .query("since", earlier.index.unwrap_or(u64::MAX));
+            .query("since", earlier.index);
         Ok(self.backlogs(&request)?.pop().map(|rule| rule.pending))
     }
 

@@ -63,7 +63,7 @@ fn action(name: &str, value: Value) -> Value {
     json!({ "action": name, "value": value })
 }
 
-/// A message without its unset fields, because earlier releases refuse fields that they do not know.
+/// A message without its unset fields, because a node of the previous release refuses fields that it does not know.
 fn without_nulls(message: &impl Serialize) -> Value {
     let mut message = json!(message);
     if let Value::Object(fields) = &mut message {

@@ -77,7 +77,7 @@ impl Client {
 
     /// Copies the current version of an object, and returns its ETag for [`Client::delete_if_match`].
     pub fn copy_current(&self, from: (&Bucket, &str), to: (&Bucket, &str)) -> Result<String> {
-        // Release 0.4.0 does not name the version that it has copied.
+        // Only the responses to mounts and renames name the version that was copied.
         let head = Request::object(Method::Head, from.0, from.1).headers([no_cache()]);
         let before = Version::of(&self.send(&head)?)?;
         let request = writing(Method::Put, from.0, from.1).query("object_to", to.0.uname(to.1));

@@ -74,7 +74,7 @@ impl Client {
         loop {
             let (items, mut done) = (slots.iter().map(|slot| slot.item), 0);
             let mut response = match self.post_items(direct::PATH, owner, items, &mut tries) {
-                // An older release or a proxy refuses the batch as a whole.
+                // A proxy may refuse the batch as a whole.
                 Err(error @ Error::Refused { .. }) if !error.is_temporary() => return Ok(()),
                 response => response?,
             };

@@ -48,7 +48,7 @@ impl<W: Write> IndexWriter<W> {
         if self.block.len() as u64 == BLOCK_SAMPLES {
             self.write_block()?;
         }
-        // Offsets are left out: release 0.4 lists none, and an upgrade must not prevent a resume.
+        // Offsets are left out: saved checkpoints have fingerprints without them.
         for field in [sample.uri.as_bytes(), &sample.version.to_le_bytes(), sample.stem.as_bytes()] {
             self.fingerprint = xxh3_64_with_seed(field, self.fingerprint);
         }

@@ -110,10 +110,9 @@ impl Client {
 /// An ordinary listing of members is no substitute for a page: it does not show lost or replaced ones.
 fn explain_refusal(error: Error) -> Error {
     match error.status() {
-        Some(400 | 404 | 405 | 501) => Error::Config(format!(
-            "a dataset of shards needs release 0.5 on all nodes, `weir cluster finalize`, and access to {}: {error}",
-            direct::MEMBERS_PATH
-        )),
+        Some(400 | 404 | 405 | 501) => {
+            Error::Config(format!("a dataset of shards needs access to {}: {error}", direct::MEMBERS_PATH))
+        }
         _ => error,
     }
 }

@@ -64,7 +64,7 @@ pub(crate) fn shown(
         pending_replicas: view.bmd.get(&rule.entries).map_or(0, |info| info.props.replicas()),
         ending: rule.is_ending,
         pending: sums.as_ref().ok().map(figures),
-        index: Some(view.index),
+        index: view.index,
         loss,
         discard: None,
         error: sums.err().map(|error| error.message),

@@ -83,11 +83,9 @@ fn show(context: &Context, bucket: Option<BucketUri>) -> Result<(), ToolError> {
             writeln!(out)?;
             rules::print(out, rows)?;
         }
-        answer
-            .default_max_age
-            .iter()
-            .try_for_each(|age| writeln!(out, "\n{}", default_age(age.as_deref())))?;
-        if !answer.pointer_files.is_empty() && answer.default_max_age != Some(Some(ZERO_TTL.into())) {
+        let age = answer.default_max_age.as_deref();
+        writeln!(out, "\n{}", default_age(age))?;
+        if !answer.pointer_files.is_empty() && age != Some(ZERO_TTL) {
             let files = printable(&answer.pointer_files.join(", "));
             writeln!(out, "Every read revalidates these files, unless a rule sets a TTL: {files}")?;
         }

@@ -116,7 +116,7 @@ fn ls(context: &Context, of: Option<&str>) -> Result<(), ToolError> {
     let mut users = context.client.users()?;
     users.retain(|user| of.is_none_or(|of| user.name == of));
     let keys = || users.iter().flat_map(|user| user.keys.iter().map(move |key| (user.name.as_str(), key)));
-    // The keys are listed even so, because earlier releases record no use.
+    // The keys are worth listing without their last use.
     let warn = |error: &_| context.output.note(&format!("warning: the last use is unknown: {error}"));
     let uses = context.client.key_uses().inspect_err(warn).ok();
     uses.iter().for_each(|uses| activity::warn_of(context, &uses.missing));

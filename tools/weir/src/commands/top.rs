@@ -157,9 +157,7 @@ fn text(live: &LiveJson, width: usize) -> String {
         None if live.is_activity_denied => {
             writeln!(out, "\nThe load by user and by client needs an administrator")
         }
-        None => {
-            writeln!(out, "\nNOTE: this node runs an earlier release, which does not report throttled users")
-        }
+        None => Ok(()),
     };
     let cache = live.cache.iter().take(BUCKETS_MAX).map(|row| (&row.bucket, Some(&row.figures)));
     if !live.cache.is_empty() {

@@ -1,7 +1,7 @@
 //! Makes the cache rules follow the values.
 //!
 //! One request replaces a declared rule whole, so a pin never lapses in between. Write-back is the exception: it ends only
-//! if the values have stated it, because earlier charts left it to `weir cache set`.
+//! if the values have stated it, because an operator may have begun it with `weir cache set`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +27,7 @@ pub(super) fn by_uri(declared: &Declared) -> Result<BTreeMap<String, Settings>, 
     let mut rules = BTreeMap::<_, Settings>::new();
     for rule in &declared.cache_rules {
         let Uri { bucket, name } = rule.uri.parse().map_err(ToolError::Usage)?;
-        // The chart's schema admits only explicit directories and prefixes. In the values of earlier charts, a name is a prefix.
+        // The chart's schema admits only explicit directories and prefixes. In the chart of 0.6.0, a name is a prefix.
         let prefix = match Keys::named(&bucket, &name) {
             Keys { object: None, mut prefixes } if prefixes.len() == 1 => prefixes.remove(0),
             _ => name,
@@ -91,7 +91,7 @@ fn replace(
     }
     let mut change = change_of(present, &prefix, settings, stated);
     if settings.get("immutable") == Some(&false.into()) && inherits_immutability(present, &prefix) {
-        let default = cache.default_max_age.clone().flatten().unwrap_or(format!("{MAX_AGE_SECONDS}s"));
+        let default = cache.default_max_age.clone().unwrap_or(format!("{MAX_AGE_SECONDS}s"));
         change.max_age.get_or_insert(default);
         change.unset.retain(|name| name != "max_age");
     }

@@ -189,7 +189,7 @@ async fn show(core: &ControlCore, bucket: Option<Bucket>, asked: &Asked<'_>) -> 
         };
         super::json(&json!(CacheJson {
             buckets: Vec::from_iter(buckets.iter().map(row)),
-            default_max_age: Some(view.cache.default_max_age().map(print_duration)),
+            default_max_age: view.cache.default_max_age().map(print_duration),
             pointer_files: weir_cluster::POINTER_FILES.map(String::from).into(),
             waits: cache::longest_waits(&view, &sums.waits, |bucket, directory| {
                 buckets.contains(bucket) && may_list(&grant, bucket, directory)

@@ -145,7 +145,7 @@ pub(super) fn unset(context: &Context, args: &UnsetArgs) -> Result<(), ToolError
     let Uri { bucket, name } = &args.uri;
     let all =
         !(args.pin || args.budget || args.no_cache || args.max_age || args.metadata_ttl || args.write_back);
-    // Earlier releases refuse settings that they do not know.
+    // A request to end write-back is meant only for a prefix that has it.
     let has_write_back = |prefix: &str| match context.client.cache(Some(bucket)) {
         Ok(cache) => {
             Ok(cache.buckets.iter().flat_map(|row| &row.write_back).any(|rule| rule.prefix == prefix))

@@ -1,4 +1,4 @@
-//! Waits until a cluster is *at rest*, so that it can spare a node. It asks only questions that earlier releases answer too.
+//! Waits until a cluster is *at rest*, so that it can spare a node.
 
 use std::time::{Duration, Instant};
 
