@@ -157,9 +157,6 @@ pub(crate) struct BucketArgs {
     /// For a remote bucket, transform only cached objects
     #[arg(long)]
     cached: bool,
-    /// Also transform objects that are not cached. This is the default
-    #[arg(long, hide = true, conflicts_with = "cached")]
-    origin: bool,
     #[command(flatten)]
     waiting: Waiting,
 }

@@ -51,7 +51,7 @@ pub(crate) mod top;
 pub(crate) mod trace;
 pub(crate) mod transfer;
 pub(crate) mod user;
-pub(crate) mod walk;
+mod walk;
 
 use weir_ais::LsoFlags;
 use weir_client::api::ListQuery;

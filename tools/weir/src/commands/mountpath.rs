@@ -21,7 +21,6 @@ const LOOK: Duration = Duration::from_millis(500);
 #[derive(Subcommand, Debug)]
 pub(crate) enum MountpathCommand {
     /// Show mountpaths with their state and space
-    #[command(alias = "ls")]
     List(ListArgs),
     /// Add a directory as a mountpath. Objects move to it while the node stays online
     Attach(AttachArgs),

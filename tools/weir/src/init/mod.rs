@@ -40,7 +40,7 @@ const READY_MAX: Duration = Duration::from_secs(60);
 #[derive(Args, Debug)]
 pub(crate) struct InitArgs {
     /// A directory on a dedicated, mounted disk; may be repeated. On a terminal, the command prompts for missing options
-    #[arg(long = "disk", alias = "mountpath", value_name = "DIR")]
+    #[arg(long = "disk", value_name = "DIR")]
     disks: Vec<PathBuf>,
     /// The name or address under which clients reach this host. The default is 127.0.0.1
     #[arg(long, value_name = "HOST")]

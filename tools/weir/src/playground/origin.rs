@@ -15,7 +15,7 @@ use weir_node::{AccessKey, AuthConfig, NodeConfig, NodeError};
 use weir_types::{Access, Bucket, BucketName, Provider};
 
 use super::{make, sample};
-use crate::commands::{parallel, transfer, walk};
+use crate::commands::{parallel, transfer};
 use crate::error::ToolError;
 use crate::node::Running;
 use crate::progress::Progress;
@@ -40,8 +40,7 @@ pub(super) struct Origin {
 }
 
 impl Origin {
-    /// Starts the node. Its first start stores the sample, and the files below `origin/`, where earlier versions
-    /// kept the origin's buckets as directories.
+    /// Starts the node. Its first start stores the sample.
     pub(super) fn start(dir: &Path) -> Result<Self, ToolError> {
         let home = dir.join(DIR);
         let key = AccessKey { id: random(20), secret: random(40) };
@@ -52,7 +51,6 @@ impl Origin {
         if !filled.exists() {
             let client = Client::new(&origin.url, Some(token(&home.join("node"))?))?;
             store_sample(&client)?;
-            store_files(&client, &dir.join("origin"))?;
             fs::write(&filled, "").map_err(ToolError::file(&filled))?;
         }
         Ok(origin)
@@ -122,25 +120,6 @@ fn store_sample(client: &Client) -> Result<(), ToolError> {
     stored.map(drop)
 }
 
-/// Stores the files of each directory below `root` in a bucket of the directory's name.
-fn store_files(client: &Client, root: &Path) -> Result<(), ToolError> {
-    let Ok(dirs) = fs::read_dir(root) else { return Ok(()) };
-    let progress = Progress::start("origin", 0, false);
-    for dir in dirs.flatten().filter(|dir| dir.path().is_dir()) {
-        let name = dir.file_name();
-        let Some(name) = name.to_str().filter(|name| BucketName::new(*name).is_ok()) else { continue };
-        let bucket = bucket(client, name)?;
-        let found = walk::Walk::below(&dir.path(), "", true, &Default::default());
-        let files = found.failed.into_iter().map(Err).chain(found.files.into_iter().map(Ok));
-        parallel::run(JOBS, files, |file: walk::Local| {
-            let uri = ObjectUri::new(&bucket, &file.name).map_err(ToolError::Node)?;
-            let open = || fs::File::open(&file.path).map(|file| Box::new(file) as _);
-            transfer::put(client, &uri, &[], &open, Some(file.bytes), &progress)
-        })?;
-    }
-    Ok(())
-}
-
 fn random(len: usize) -> String {
     rand::rng().sample_iter(Alphanumeric).take(len).map(char::from).collect()
 }
@@ -162,10 +141,8 @@ mod tests {
     }
 
     #[test]
-    fn the_sample_and_earlier_files_need_the_key() {
+    fn the_sample_needs_the_key() {
         let dir = tempfile::tempdir().unwrap();
-        fs::create_dir_all(dir.path().join("origin/mine/below")).unwrap();
-        fs::write(dir.path().join("origin/mine/below/o"), "hello").unwrap();
         let origin = Origin::start(dir.path()).unwrap();
         let bucket =
             |name: &str| RemoteBucket::of(&Bucket::global(Provider::Aws, BucketName::new(name).unwrap()));
@@ -176,13 +153,13 @@ mod tests {
             block_on(known.handle().list_page(&bucket(name), query)).unwrap().entries
         };
         assert_eq!(page(sample::BUCKET).len() as u64, sample::SHARDS);
-        let name = ObjectName::new("below/o").unwrap();
+        let name = ObjectName::new(sample::name(0)).unwrap();
         // Clients tell versions apart by the ETag, so listings and HEAD must agree.
-        let head = block_on(known.handle().head(&bucket("mine"), &name)).unwrap();
-        assert!(head.etag.is_some() && head.size == 5);
-        assert_eq!(page("mine")[0].etag, head.etag);
+        let head = block_on(known.handle().head(&bucket(sample::BUCKET), &name)).unwrap();
+        assert!(head.etag.is_some() && head.size == sample::SHARD_BYTES);
+        assert_eq!(page(sample::BUCKET)[0].etag, head.etag);
         let stranger = client(&origin, Credentials::Anonymous);
-        let refused = block_on(stranger.handle().head(&bucket("mine"), &name));
+        let refused = block_on(stranger.handle().head(&bucket(sample::BUCKET), &name));
         assert!(matches!(refused, Err(OriginError::Denied { .. })), "{refused:?}");
     }
 }

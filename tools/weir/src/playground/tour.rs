@@ -27,8 +27,8 @@ struct Figures {
     bytes: u64,
     cold_seconds: f64,
     warm_seconds: f64,
-    /// The mean time of one ranged read, cold and warm. Files of earlier versions lack it.
-    range_seconds: Option<(f64, f64)>,
+    /// The mean time of one ranged read, cold and warm.
+    range_seconds: (f64, f64),
 }
 
 /// At the first start, times a cold and a warm read of the sample. Prints these times at every start.
@@ -48,7 +48,7 @@ pub(super) fn run(client: &Client, dir: &Path) -> Result<(), ToolError> {
 }
 
 fn measure(client: &Client) -> Result<Figures, ToolError> {
-    let range_seconds = Some((footers(client)?, footers(client)?));
+    let range_seconds = (footers(client)?, footers(client)?);
     for n in 0..sample::SHARDS {
         let ObjectUri { bucket, name } = uri(n)?;
         client.evict_object(&bucket, name.as_str())?;
@@ -93,29 +93,23 @@ fn read(client: &Client) -> Result<parallel::Total, ToolError> {
 
 impl Figures {
     fn text(&self, when: &str) -> String {
-        let ranges = self.range_seconds.map(|(cold, warm)| {
-            format!(
-                "A range of {} at the end of each object:
-  cold, from the origin     {:>9.1} ms
-  warm, from this node      {:>9.1} ms
-",
-                size(FOOTER_BYTES),
-                cold * 1e3,
-                warm * 1e3,
-            )
-        });
         format!(
             "\nThe sample, {} in {} objects, {when}:
   cold, from the origin     {:>12}   {:.2} s
   warm, from this node      {:>12}   {:.2} s
-{}",
+A range of {} at the end of each object:
+  cold, from the origin     {:>9.1} ms
+  warm, from this node      {:>9.1} ms
+",
             size(self.bytes),
             sample::SHARDS,
             speed(self.bytes, self.cold_seconds),
             self.cold_seconds,
             speed(self.bytes, self.warm_seconds),
             self.warm_seconds,
-            ranges.unwrap_or_default(),
+            size(FOOTER_BYTES),
+            self.range_seconds.0 * 1e3,
+            self.range_seconds.1 * 1e3,
         )
     }
 }
@@ -126,7 +120,7 @@ mod tests {
 
     #[test]
     fn both_speeds_are_told() {
-        let range_seconds = Some((0.0052, 0.0004));
+        let range_seconds = (0.0052, 0.0004);
         let text =
             Figures { bytes: 64 << 20, cold_seconds: 2.0, warm_seconds: 0.5, range_seconds }.text("just now");
         for part in ["64.0 MiB in 32 objects", "32.0 MiB/s", "128.0 MiB/s", "5.2 ms", "0.4 ms"] {
