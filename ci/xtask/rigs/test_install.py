@@ -59,14 +59,12 @@ def test_weir_works_through_a_forwarded_port():
         "weir get ais://results/by-name - | cmp - file; weir get ais://results/piped - | cmp - file"]), cwd=PLACE)
 
 
-def test_without_earlier_values_undeclared_access_needs_a_review():
-    """Like Argo CD's first sync of a cluster of release 0.4.0, this install finds neither a record nor a revision."""
+def test_without_a_record_undeclared_access_needs_a_review():
     weir("user", "add", "leaver", "--read=*")
     key = json.loads(weir("key", "create", "trainer", "--json"))["id"]
     weir("cache", "set", "s3://datasets/dropped/", "--immutable")
     kubectl("annotate", "configmap", "weir-cluster", "weir/owned-")
-    kubectl("delete", "secrets", "-l", "owner=helm")
-    shell(f"! {release.UPGRADE} --install")
+    shell(f"! {release.UPGRADE}")
     log = kubectl("logs", "job/weir-finish")
     assert f"lack the user leaver, the key {key} of trainer, the cache rule s3://datasets/dropped/." in log
     shell(re.search("`(kubectl annotate .*)`", log)[1])

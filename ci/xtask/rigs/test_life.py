@@ -1,5 +1,5 @@
 """The life of one cluster on a real Kubernetes, under boto3 with its default retries. It begins with the chart and the
-program of an earlier release. Each test goes on from the one before."""
+program of the previous release. Each test goes on from the one before."""
 
 import json
 import os
@@ -16,7 +16,7 @@ from release import ORIGIN, PLACE, UPGRADE, printed, shell, state, weir
 from traffic import Traffic
 
 __all__ = ["state"]
-RELEASED = "9bec2aef"
+RELEASED = "0621be4d"
 KEYS = {"AWS_ACCESS_KEY_ID": "trainer", "AWS_SECRET_ACCESS_KEY": "a long secret"}
 VALUES = {
     "auth": {"accessKeys": [{"id": KEYS["AWS_ACCESS_KEY_ID"], "secret": KEYS["AWS_SECRET_ACCESS_KEY"]}]},

@@ -1,4 +1,4 @@
-"""A cluster of the chart and the program of release 0.4.0 is upgraded, follows its values, and becomes a pure cache.
+"""A cluster of the chart and the program of release 0.6.0 is upgraded, follows its values, and becomes a pure cache.
 Each test goes on from the one before."""
 
 import json
@@ -15,7 +15,7 @@ from release import PLACE, UPGRADE, backends, shell, state, weir
 from traffic import Traffic, content
 
 __all__ = ["state"]
-RELEASED = "4af956ea"
+RELEASED = "0621be4d"
 [TRAINER] = release.values()["users"]
 PURE = "--set pureCache=true --set-json 'buckets=[]'"
 # Only uploads send large packets to the origin.
@@ -66,7 +66,7 @@ def evict_finish():
 def test_the_upgrade_fails_no_call_although_its_job_is_evicted(traffic):
     change(nodeImage={"tag": "second"}, users=[TRAINER | {"write": ["*"]}],
            cacheRules=[{"uri": "s3://datasets/changing/", "immutable": False}, {"uri": "s3://datasets/out/", "pin": False}])
-    with traffic.during("from 0.4.0"), ThreadPoolExecutor() as pool:
+    with traffic.during("from 0.6.0"), ThreadPoolExecutor() as pool:
         evicted = pool.submit(evict_finish)
         shell(UPGRADE)
         evicted.result()
@@ -109,8 +109,7 @@ def test_rules_follow_the_values_and_pending_changes_reach_the_origin(traffic, o
 def test_values_that_would_lose_data_are_refused(traffic):
     assert "fullnameOverride cannot change" in shell(f"{UPGRADE} --set fullnameOverride=other", check=False)
     for reason, remedy in [("the local bucket ais://results", "rmb --force ais://results"),
-                           ("the pending changes of s3://datasets/out/", "cache unset s3://datasets/out/"),
-                           ("weir cluster finalize", "cluster finalize --force")]:
+                           ("the pending changes of s3://datasets/out/", "cache unset s3://datasets/out/")]:
         assert reason in shell(f"{UPGRADE} {PURE}", check=False)
         weir(*remedy.split())
 

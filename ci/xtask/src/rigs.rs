@@ -5,7 +5,7 @@ use crate::{clients, upgrade};
 
 const SUITE: &str = "ci/xtask/rigs";
 /// The tests that begin with the chart and the program of a release.
-const UPGRADES: [(&str, &str); 2] = [("test_life.py", "9bec2aef"), ("test_upgrade.py", "4af956ea")];
+const UPGRADES: [(&str, &str); 2] = [("test_life.py", "0621be4d"), ("test_upgrade.py", "0621be4d")];
 
 /// One installation of the chart, with reads and writes.
 pub(crate) fn short(steps: &mut Steps) {

@@ -50,7 +50,6 @@ impl Release {
             unless_absent(context.client.remove_user(name))?;
             OUTPUT.note(&format!("the user {name} is removed with its keys"));
         }
-        // Release 0.4.0 kept the users that its values dropped.
         for user in users.iter().filter(|user| !owned.users.contains(&user.name)) {
             OUTPUT.note(&format!(
                 "the user {} is not in the values, and keeps its access until `weir user rm`",

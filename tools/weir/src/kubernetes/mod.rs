@@ -2,8 +2,9 @@
 //!
 //! | step | file | work |
 //! |---|---|---|
-//! | prepare | `keys` | makes the keys of a new cluster |
+//! | prepare | `upgrade` | refuses a cluster that cannot be upgraded while it runs |
 //! | | `limits`, `pure_cache` | refuses values that would lose data |
+//! | | `keys` | makes the keys of a new cluster |
 //! | | `resize` | drains the nodes that will go, and makes way for StatefulSets that Helm cannot change |
 //! | Helm | | applies the chart. The StatefulSets replace no pod by themselves |
 //! | finish | `resize` | takes the drained nodes off the map, and deletes their volume claims |
@@ -26,6 +27,7 @@ mod resize;
 mod roll;
 mod rules;
 mod steward;
+mod upgrade;
 
 use std::path::PathBuf;
 
@@ -66,12 +68,11 @@ pub(crate) fn run(step: Step) -> Result<(), ToolError> {
         Step::Prepare => {
             let release = Release { api, plan: Plan::of_environment()? };
             release.check_name()?;
+            release.check_upgrade()?;
             release.check_volumes()?;
             release.check_purity()?;
             release.make_keys()?;
             release.drain()?;
-            // The gateways of earlier charts lack the label that the Service is about to select.
-            until(|| release.steer(release.census(pods::Role::Target)?).map(|()| None))?;
             release.make_way()
         }
         Step::Finish => {

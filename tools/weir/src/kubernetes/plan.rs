@@ -30,9 +30,9 @@ pub(super) struct Plan {
     pub(super) has_own_tls: bool,
     /// The place of the token for Prometheus.
     pub(super) metrics_token: Option<SecretKey>,
-    /// Helm's Secrets of the last revisions, the newest first.
-    #[serde(default)]
-    pub(super) revisions: Vec<String>,
+    /// The chart of release 0.6.0 sends this.
+    #[serde(default, rename = "revisions")]
+    _revisions: serde::de::IgnoredAny,
     #[serde(default)]
     pub(super) declared: Declared,
 }
@@ -43,7 +43,6 @@ pub(super) struct SecretKey {
     pub(super) key: String,
 }
 
-/// The plan of release 0.4.0 has these fields at its top.
 #[derive(Deserialize, Default, Debug)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Declared {

@@ -22,8 +22,7 @@ pub(super) enum Role {
     Gateway,
 }
 
-/// In the order of an upgrade. A leader of release 0.3.0 finds a restarted target only when the name servers do, and
-/// requests wait for that target meanwhile. So the gateways go first.
+/// In the order of an upgrade.
 pub(super) const ROLES: [Role; 2] = [Role::Gateway, Role::Target];
 
 impl Role {

@@ -35,10 +35,6 @@ impl Release {
                 "a pure cache would lose the pending changes of {}/{}: end its write-back first",
                 rule.bucket, rule.prefix
             )
-        } else if client.cluster_map()?.needs_finalize
-            || client.live()?.cluster.version.as_str() != env!("CARGO_PKG_VERSION")
-        {
-            "upgrade without pureCache first, and run `weir cluster finalize`".into()
         } else {
             return Ok(());
         })

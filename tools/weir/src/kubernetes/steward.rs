@@ -36,7 +36,7 @@ const TOKEN_LOOK: Duration = Duration::from_secs(300);
 
 /// The state of a StatefulSet. It spares most rounds the list of all pods.
 #[derive(Clone, Copy)]
-pub(super) struct Census {
+struct Census {
     size: u64,
     /// Whether all pods are current and ready.
     is_complete: bool,
@@ -62,19 +62,18 @@ impl Release {
         }
     }
 
-    pub(super) fn census(&self, role: Role) -> Result<Census, ToolError> {
+    fn census(&self, role: Role) -> Result<Census, ToolError> {
         let set = self.set(role)?.unwrap_or_default();
         let (size, status) = (set["spec"]["replicas"].as_u64().unwrap_or(0), &set["status"]);
         let is_observed = status["observedGeneration"] == set["metadata"]["generation"];
         let counts = ["replicas", "readyReplicas", "updatedReplicas"];
-        let has_label = set["spec"]["template"]["metadata"]["labels"][SERVES] == "true";
-        let is_complete = has_label && is_observed && counts.iter().all(|count| status[count] == size);
+        let is_complete = is_observed && counts.iter().all(|count| status[count] == size);
         Ok(Census { size, is_complete })
     }
 
-    /// The gateways serve clients unless most targets do, and at least two. Targets of earlier charts cannot, and after a
-    /// restart of all pods none is ready until the replicas are in sync.
-    pub(super) fn steer(&self, Census { size, is_complete }: Census) -> Result<(), ToolError> {
+    /// The gateways serve clients unless most targets do, and at least two. After a restart of all pods, no
+    /// target is ready until the replicas are in sync.
+    fn steer(&self, Census { size, is_complete }: Census) -> Result<(), ToolError> {
         let serves = |pod: &&Value| is_ready(pod) && pod["metadata"]["labels"][SERVES] == "true";
         let serving =
             if is_complete { size } else { self.pods(Role::Target)?.iter().filter(serves).count() as u64 };
@@ -158,10 +157,7 @@ impl Release {
             return Ok(());
         }
         let key = env(&["WEIR_TOKEN_KEY_FILE"]).unwrap_or_default();
-        // Nodes of release 0.5.0 do not know the permission to monitor, and may run until the upgrade is finalized.
-        let may_roll_back = self.gateway()?.client.cluster_map()?.needs_finalize;
-        let access = if may_roll_back { Access::SHOW_CLUSTER } else { Access::MONITOR };
-        let (token, _) = token::signed(key.as_ref(), "prometheus", access, 30 * RENEWAL.as_secs())?;
+        let (token, _) = token::signed(key.as_ref(), "prometheus", Access::MONITOR, 30 * RENEWAL.as_secs())?;
         let metadata = json!({ "name": place.name, "annotations": { ISSUED: ago(Duration::ZERO) } });
         self.api.put(SECRETS, &json!({ "metadata": metadata, "stringData": { &place.key: token } }))
     }

@@ -20,7 +20,6 @@ A step without hooks runs all the time. */}}
   "hasOwnTls" (not (empty (include "weir.hasOwnTls" $root))) -}}
 {{- if .hooks }}
 {{- $_ := set $plan "declared" (pick $values "buckets" "users" "cacheRules") }}
-{{- $_ := set $plan "revisions" (include "weir.revisions" $root | fromJsonArray) }}
 {{- else if $values.monitoring.enabled }}
 {{- $_ := set $plan "metricsToken" $values.monitoring.tokenSecret }}
 {{- end }}
@@ -121,13 +120,4 @@ spec:
         {{- with include "weir.tlsSecret" $root }}
         {{- include "weir.trustVolume" (dict "secret" . "optional" $isFirst) | nindent 8 }}
         {{- end }}
-{{- end }}
-
-{{/* The names of Helm's Secrets of the ten revisions before this one, the newest first. */}}
-{{- define "weir.revisions" -}}
-{{- $names := list }}
-{{- range untilStep (sub .Release.Revision 1 | int) (sub .Release.Revision 11 | max 0 | int) -1 }}
-{{- $names = append $names (printf "sh.helm.release.v1.%s.v%d" $.Release.Name .) }}
-{{- end }}
-{{- toJson $names }}
 {{- end }}

@@ -14,9 +14,6 @@
 - { apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list, patch, delete] }
 - { apiGroups: [""], resources: [configmaps], verbs: [create] }
 - { apiGroups: [""], resources: [configmaps], resourceNames: [{{ include "weir.name" . }}-cluster], verbs: [get, patch] }
-{{- with include "weir.revisions" . | fromJsonArray }}
-- { apiGroups: [""], resources: [secrets], resourceNames: {{ toJson . }}, verbs: [get] }
-{{- end }}
 {{- $secrets := list }}
 {{- range .Values.users }}{{ $secrets = append $secrets .secretName }}{{ end }}
 {{- with compact $secrets }}
