@@ -48,6 +48,9 @@ pub(crate) enum PerfError {
     /// A measurement of the load generator's library failed.
     #[error(transparent)]
     Load(#[from] weir_load::LoadError),
+    /// A file of /proc could not be read.
+    #[error(transparent)]
+    Proc(#[from] procfs::ProcError),
     /// A plot could not be drawn.
     #[error("plot {0}")]
     Plot(String),

@@ -309,11 +309,8 @@ struct Sample {
 
 impl Sample {
     fn now(watch: &Watch<'_>) -> Self {
-        let diskstats = machine::read("/proc/diskstats").unwrap_or_default();
-        let bytes = watch.disks.iter().filter_map(|d| machine::disk_bytes(&diskstats, d));
-        let (read, written) = bytes.fold((0, 0), |sum, disk| (sum.0 + disk.0, sum.1 + disk.1));
-        let stat = machine::read("/proc/stat").unwrap_or_default();
-        let (softirq, _) = machine::cpu_ticks(&stat, watch.cpu).unwrap_or_default();
+        let (read, written) = machine::disk_bytes(|name| watch.disks.iter().any(|disk| *disk == name));
+        let softirq = machine::softirq_ticks(watch.cpu).unwrap_or(0);
         Self { at: Instant::now(), read, written, softirq }
     }
 }

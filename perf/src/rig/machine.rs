@@ -3,6 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
+use procfs::{CpuInfo, CpuTime, Current, CurrentSI, KernelStats, Meminfo};
+
 use crate::error::{PerfError, Result};
 
 /// Unit of /proc/diskstats in bytes. It is independent of the device's sector size.
@@ -12,27 +14,16 @@ const WORKQUEUES: &str = "/sys/devices/virtual/workqueue/cpumask";
 /// File in which the original mask is kept while it is changed.
 const MASK_NOTE: &str = "workqueue-cpumask";
 
-/// Bytes that `device` (for example `loop0`) has read and written since boot, from the text of
-/// /proc/diskstats.
-pub(crate) fn disk_bytes(diskstats: &str, device: &str) -> Option<(u64, u64)> {
-    diskstats.lines().find_map(|line| {
-        let mut fields = line.split_whitespace().skip(2);
-        if fields.next()? != device {
-            return None;
-        }
-        let read = fields.nth(2)?.parse::<u64>().ok()?;
-        let written = fields.nth(3)?.parse::<u64>().ok()?;
-        Some((read * SECTOR, written * SECTOR))
-    })
+/// Bytes that these devices (for example `loop0`) have read and written since boot.
+pub(crate) fn disk_bytes(is_watched: impl Fn(&str) -> bool) -> (u64, u64) {
+    let disks = procfs::diskstats().unwrap_or_default().into_iter().filter(|disk| is_watched(&disk.name));
+    disks
+        .fold((0, 0), |sum, disk| (sum.0 + disk.sectors_read * SECTOR, sum.1 + disk.sectors_written * SECTOR))
 }
 
-/// Ticks of one CPU from the text of /proc/stat: those in soft interrupts, and all that were not idle.
-pub(crate) fn cpu_ticks(stat: &str, cpu: usize) -> Option<(u64, u64)> {
-    let name = format!("cpu{cpu}");
-    let line = stat.lines().find(|line| line.split(' ').next() == Some(&name))?;
-    let fields: Vec<u64> = line.split_whitespace().skip(1).map_while(|f| f.parse().ok()).collect();
-    let [user, nice, system, _idle, _iowait, irq, softirq, ..] = fields[..] else { return None };
-    Some((softirq, user + nice + system + irq + softirq))
+/// Ticks that one CPU has spent in soft interrupts since boot.
+pub(crate) fn softirq_ticks(cpu: usize) -> Option<u64> {
+    KernelStats::current().ok()?.cpu_time.get(cpu)?.softirq
 }
 
 /// Number of CPUs.
@@ -42,15 +33,8 @@ pub(crate) fn cores() -> usize {
 
 /// CPU seconds that all processes and the kernel have used since boot.
 pub(crate) fn busy_seconds() -> Result<f64> {
-    let stat = read("/proc/stat")?;
-    let ticks = (0..).map_while(|cpu| cpu_ticks(&stat, cpu)).map(|(_, busy)| busy).sum::<u64>();
-    Ok(ticks as f64 / TICKS)
-}
-
-/// A value of /proc/meminfo in bytes.
-pub(crate) fn memory_bytes(meminfo: &str, name: &str) -> Option<u64> {
-    let line = meminfo.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
-    Some(line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()? << 10)
+    let CpuTime { user, nice, system, irq, softirq, .. } = KernelStats::current()?.total;
+    Ok((user + nice + system + irq.unwrap_or(0) + softirq.unwrap_or(0)) as f64 / TICKS)
 }
 
 /// Ticks per second in /proc. The kernel's interface fixes this value.
@@ -90,19 +74,15 @@ pub(crate) struct Machine {
 
 impl Machine {
     pub(crate) fn here() -> Self {
-        let cpuinfo = read("/proc/cpuinfo").unwrap_or_default();
-        let model = cpuinfo.lines().find_map(|l| l.strip_prefix("model name")?.split_once(": "));
-        let family = |name: &str| {
-            let line = cpuinfo.lines().find_map(|l| l.strip_prefix(name)?.split_once(": "));
-            line.map_or("?", |(_, v)| v).to_owned()
-        };
-        let memory = memory_bytes(&read("/proc/meminfo").unwrap_or_default(), "MemTotal").unwrap_or(0);
+        let cpus = CpuInfo::current().ok();
+        let field = |name| cpus.as_ref().and_then(|cpus| cpus.get_field(0, name)).unwrap_or("?");
+        let memory = Meminfo::current().map_or(0, |memory| memory.mem_total);
         Self {
             cpu: format!(
                 "{} (family {}, model {})",
-                model.map_or("unknown", |(_, m)| m),
-                family("cpu family"),
-                family("model\t")
+                field("model name"),
+                field("cpu family"),
+                field("model")
             ),
             cores: cores(),
             memory_gib: (memory >> 20) as f64 / 1024.0,
@@ -165,27 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn diskstats() {
-        let text = "   7       0 loop0 12 0 96 5 7 1 2048 9 0 8 14 0 0 0 0 0 0\n   7      10 loop10 1 2 3 4 5 6 7 8 9\n";
-        assert_eq!(disk_bytes(text, "loop0"), Some((96 * 512, 2048 * 512)));
-        assert_eq!(disk_bytes(text, "loop10"), Some((3 * 512, 7 * 512)));
-        assert_eq!(disk_bytes(text, "loop1"), None);
-        assert_eq!(disk_bytes("7 0 loop0 1", "loop0"), None);
-    }
-
-    #[test]
-    fn stat_of_a_cpu() {
-        let text = "cpu  1 2 3 4 5 6 7\ncpu0 10 1 20 1000 50 2 7 0 0 0\ncpu1 1 1 1 1 1 1 1 0\n";
-        assert_eq!(cpu_ticks(text, 0), Some((7, 40)));
-        assert_eq!(cpu_ticks(text, 1), Some((1, 5)));
-        assert_eq!(cpu_ticks(text, 2), None);
-    }
-
-    #[test]
-    fn meminfo_and_masks() {
-        let text = "MemTotal:       24000 kB\nMemAvailable:   1000 kB\n";
-        assert_eq!(memory_bytes(text, "MemAvailable"), Some(1000 << 10));
-        assert_eq!(memory_bytes(text, "Mem"), None);
+    fn masks() {
         assert_eq!(mask(0), "1");
         assert_eq!(mask(5), "20");
         assert_eq!(mask(33), "2,00000000");

@@ -8,7 +8,8 @@ use std::fs::File;
 use std::io::{Read, Write};
 use std::path::PathBuf;
 
-use super::machine::{memory_bytes, read};
+use procfs::{Current, Meminfo};
+
 use super::place::Place;
 use super::stop;
 use crate::error::{PerfError, Result};
@@ -33,7 +34,7 @@ impl Held {
     /// Occupies all available memory except `leave` bytes, and fills those with the page cache of a file in
     /// `place`. Call it after the disk images exist. Leaving more than the machine has turns both off.
     pub(crate) fn take(place: &Place, leave: u64) -> Result<Self> {
-        let available = meminfo("MemAvailable")?;
+        let available = Meminfo::current()?.mem_available.unwrap_or(0);
         let bytes = usize::try_from(available.saturating_sub(leave)).unwrap_or(0);
         let mut mapping = vec![0u8; bytes];
         for (count, page) in mapping.chunks_mut(PAGE).enumerate() {
@@ -42,7 +43,7 @@ impl Held {
             }
             page[0] = 1;
         }
-        let filler_bytes = if leave < meminfo("MemTotal")? { leave.min(FILLER_MAX) } else { 0 };
+        let filler_bytes = if leave < Meminfo::current()?.mem_total { leave.min(FILLER_MAX) } else { 0 };
         let held = Self { mapping, filler: place.base().join("filler"), filler_bytes };
         held.write_filler()?;
         held.fill()?;
@@ -59,7 +60,7 @@ impl Held {
     pub(crate) fn fill(&self) -> Result<()> {
         let mut piece = vec![0; PIECE];
         let mut file = File::open(&self.filler).map_err(PerfError::io("filler"))?;
-        while meminfo("MemFree")? > FREE_ENOUGH {
+        while Meminfo::current()?.mem_free > FREE_ENOUGH {
             stop::check()?;
             if file.read(&mut piece).map_err(PerfError::io("filler"))? == 0 {
                 break;
@@ -83,9 +84,4 @@ impl Drop for Held {
     fn drop(&mut self) {
         let _ = std::fs::remove_file(&self.filler);
     }
-}
-
-fn meminfo(name: &str) -> Result<u64> {
-    let text = read("/proc/meminfo")?;
-    memory_bytes(&text, name).ok_or_else(|| PerfError::parse("/proc/meminfo", "its usual lines", &text))
 }

@@ -97,17 +97,10 @@ pub(crate) fn clean(base: &Path) -> Result<()> {
     std::fs::remove_dir_all(base).map_err(PerfError::io(base.display().to_string()))
 }
 
-fn mounts_below(base: &Path) -> Result<Vec<PathBuf>> {
-    let text = std::fs::read_to_string("/proc/self/mounts").map_err(PerfError::io("/proc/self/mounts"))?;
-    Ok(mounted(&text, base))
-}
-
 /// Mount points below `base`. The last one mounted comes first.
-fn mounted(mounts: &str, base: &Path) -> Vec<PathBuf> {
-    let points = mounts.lines().filter_map(|line| line.split(' ').nth(1)).map(PathBuf::from);
-    let mut points: Vec<PathBuf> = points.filter(|p| p.starts_with(base)).collect();
-    points.reverse();
-    points
+fn mounts_below(base: &Path) -> Result<Vec<PathBuf>> {
+    let points = procfs::mounts()?.into_iter().rev().map(|mount| PathBuf::from(mount.fs_file));
+    Ok(points.filter(|point| point.starts_with(base)).collect())
 }
 
 /// Path of a program that is installed.
@@ -120,12 +113,6 @@ pub(crate) fn find(tool: &str) -> Option<PathBuf> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn mount_points_are_listed_in_reverse_order() {
-        let text = "proc /proc proc rw 0 0\nback /b/back tmpfs rw 0 0\n/dev/loop0 /b/d0 xfs rw 0 0\nx /bb/d0 xfs rw 0 0\n";
-        assert_eq!(mounted(text, Path::new("/b")), [Path::new("/b/d0"), Path::new("/b/back")]);
-    }
 
     #[test]
     fn programs_are_found_on_the_path() {

@@ -1,20 +1,20 @@
 //! Runs a cluster with `weir playground`: gateways and targets, each a separate process.
 
 use std::ffi::OsString;
-use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use procfs::process::Process;
 use serde::Serialize;
 use serde_json::Value;
 
 use super::cgroup::Cgroup;
 use super::command;
 use super::http;
-use super::process::{Server, Start};
+use super::process::{Server, Start, family, process};
 use crate::error::{PerfError, Result};
 
 /// Time limit for a cluster to become ready.
@@ -54,7 +54,7 @@ pub(crate) struct Playground {
 /// The command line and environment of a node that was killed, to start it again.
 pub(crate) struct Killed {
     /// The program, followed by its arguments.
-    command: Vec<OsString>,
+    command: Vec<String>,
     environment: Vec<(OsString, OsString)>,
     url: String,
 }
@@ -99,25 +99,15 @@ impl Playground {
 
     /// Kills the node at this URL with SIGKILL.
     pub(crate) fn kill(&self, url: &str) -> Result<Killed> {
-        let words = |pid: u32, file: &str| {
-            let text = std::fs::read(format!("/proc/{pid}/{file}")).unwrap_or_default();
-            let words = text.split(|byte| *byte == 0).filter(|word| !word.is_empty());
-            words.map(|word| OsString::from_vec(word.to_vec())).collect::<Vec<_>>()
-        };
+        let words = |pid| process(pid).and_then(|process| process.cmdline().ok()).unwrap_or_default();
         let address = url.trim_start_matches("http://");
-        let serves = |pid: &u32| {
-            words(*pid, "cmdline").windows(2).any(|two| two[0] == "--listen" && two[1] == address)
-        };
+        let serves = |pid: &u32| words(*pid).windows(2).any(|two| two[0] == "--listen" && two[1] == address);
         // A node that was started again is a child of this process, and not of the playground.
-        let pid = super::process::family(std::process::id()).into_iter().find(serves);
+        let pid = family(std::process::id()).into_iter().find(serves);
         let pid = pid.ok_or_else(|| PerfError::Refused(format!("no node of the playground serves {url}")))?;
         // Without this flag the node would stop at once, because its input is empty when it starts again.
-        let command = words(pid, "cmdline").into_iter().filter(|word| word != "--until-stdin-ends").collect();
-        let environment = words(pid, "environ").into_iter().filter_map(|word| {
-            let text = word.into_string().ok()?;
-            text.split_once('=').map(|(name, value)| (name.into(), value.into()))
-        });
-        let environment = environment.collect();
+        let command = words(pid).into_iter().filter(|word| word != "--until-stdin-ends").collect();
+        let environment = Vec::from_iter(Process::new(pid.cast_signed())?.environ()?);
         let killed = kill(Pid::from_raw(pid.cast_signed()), Signal::SIGKILL);
         killed.map_err(|e| PerfError::Refused(format!("kill of {url}: {e}")))?;
         Ok(Killed { command, environment, url: url.to_owned() })
@@ -141,7 +131,7 @@ impl Killed {
         for flag in self.command.windows(2).filter(|flag| flag[0] == "--dir" || flag[0] == "--mountpath") {
             // The dying process may still create a file.
             super::stop::until(READY_MAX, || Ok(std::fs::remove_dir_all(&flag[1]).ok()))?;
-            std::fs::create_dir(&flag[1]).map_err(PerfError::io(flag[1].to_string_lossy()))?;
+            std::fs::create_dir(&flag[1]).map_err(PerfError::io(&flag[1]))?;
         }
         Ok(())
     }

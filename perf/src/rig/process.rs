@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
+use procfs::process::Process;
 
 use super::{cgroup::Cgroup, command, machine, stop};
 use crate::error::{PerfError, Result};
@@ -76,7 +77,7 @@ impl Server {
 
     /// The greatest resident memory that the server's process has had, in bytes.
     pub(crate) fn peak_resident(&self) -> u64 {
-        memory(self.pid(), "VmHWM").unwrap_or(0)
+        process(self.pid()).and_then(|process| process.status().ok()?.vmhwm).unwrap_or(0) << 10
     }
 
     /// Process IDs of the server and all its descendants.
@@ -146,15 +147,14 @@ impl Drop for Server {
     }
 }
 
-/// Start time of a process in ticks since boot. `None` if there is no process with this ID.
-fn started(pid: u32) -> Option<u64> {
-    start_ticks(&std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
+/// The process with this ID, if there is one.
+pub(crate) fn process(pid: u32) -> Option<Process> {
+    Process::new(pid.cast_signed()).ok()
 }
 
-/// The same, from the text of /proc/PID/stat.
-fn start_ticks(stat: &str) -> Option<u64> {
-    // The process name is in parentheses and may contain anything, even parentheses and spaces.
-    stat.rsplit_once(") ")?.1.split(' ').nth(19)?.parse().ok()
+/// Start time of a process in ticks since boot. `None` if there is no process with this ID.
+fn started(pid: u32) -> Option<u64> {
+    Some(process(pid)?.stat().ok()?.starttime)
 }
 
 /// Kills the servers that are recorded in `dir`. Skips an ID that belongs to a newer process.
@@ -182,33 +182,21 @@ pub(crate) fn family(pid: u32) -> Vec<u32> {
     let mut at = 0;
     while let Some(pid) = all.get(at).copied() {
         at += 1;
-        let tasks = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
-        for task in tasks {
-            let children = std::fs::read_to_string(task.path().join("children")).unwrap_or_default();
-            all.extend(children.split_whitespace().filter_map(|c| c.parse::<u32>().ok()));
-        }
+        let tasks = process(pid).and_then(|process| process.tasks().ok()).into_iter().flatten().flatten();
+        all.extend(tasks.flat_map(|task| task.children().unwrap_or_default()));
     }
     all
 }
 
 /// CPU seconds that the processes have used.
 pub(crate) fn cpu_seconds(pids: &[u32]) -> f64 {
-    pids.iter().filter_map(|pid| used_seconds(&machine::read(&format!("/proc/{pid}/stat")).ok()?)).sum()
-}
-
-/// User and system time in seconds, from the text of /proc/PID/stat.
-fn used_seconds(stat: &str) -> Option<f64> {
-    let mut fields = stat.rsplit_once(") ")?.1.split(' ').skip(11);
-    Some((fields.next()?.parse::<f64>().ok()? + fields.next()?.parse::<f64>().ok()?) / machine::TICKS)
+    let stats = pids.iter().filter_map(|pid| process(*pid)?.stat().ok());
+    stats.map(|stat| stat.utime + stat.stime).sum::<u64>() as f64 / machine::TICKS
 }
 
 /// Resident memory of the processes in bytes.
 pub(crate) fn resident(pids: &[u32]) -> u64 {
-    pids.iter().filter_map(|pid| memory(*pid, "VmRSS")).sum()
-}
-
-fn memory(pid: u32, field: &str) -> Option<u64> {
-    machine::memory_bytes(&machine::read(&format!("/proc/{pid}/status")).ok()?, field)
+    pids.iter().filter_map(|pid| process(*pid)?.status().ok()?.vmrss).sum::<u64>() << 10
 }
 
 #[cfg(test)]
@@ -217,23 +205,13 @@ mod tests {
 
     /// Whether a process has ended. A zombie, which its parent has not waited for, has ended too.
     fn is_gone(pid: u32) -> bool {
-        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-        stat.is_empty() || stat.contains(") Z ")
-    }
-
-    #[test]
-    fn a_process_name_may_contain_parentheses() {
-        let text = "42 (a) b (c) S 1 42 42 0 -1 4194560 100 0 0 0 250 150 0 0 20 0 3 0 1000 1 1\n";
-        assert_eq!(start_ticks(text), Some(1000));
-        assert_eq!(used_seconds(text), Some(4.0));
-        assert_eq!(start_ticks("42 (a) S 1"), None);
-        assert_eq!(started(std::process::id()), started(std::process::id()));
-        assert!(started(std::process::id()).is_some());
+        process(pid).is_none_or(|process| !process.is_alive())
     }
 
     #[test]
     fn the_use_of_a_process_is_read() {
         let own = [std::process::id()];
+        assert!(started(own[0]).is_some());
         assert!(resident(&own) > 0 && cpu_seconds(&own) >= 0.0 && resident(&[]) == 0);
     }
 
