@@ -163,7 +163,6 @@ fn person(claims: &Map<String, Value>, claim: &str) -> Result<String, Denied> {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
-    use weir_types::policy::{Actions, Chosen, Who};
 
     use super::*;
 

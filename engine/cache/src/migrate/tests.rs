@@ -1,6 +1,6 @@
 use std::collections::BTreeSet;
 
-use weir_cluster::{Format, JobId, JobOrder, PendingMoves};
+use weir_cluster::{JobId, JobOrder, PendingMoves};
 use weir_types::limits::MIGRATION_KEYS_MAX;
 
 use super::*;

@@ -1,6 +1,6 @@
 //! Drives the monitor with keepalives, and applies its marks to the replicated state. Host 0 leads.
 
-use weir_cluster::{BucketPropsPatch, ClusterUuid, Fault, Format, NetInfo, Node, Role};
+use weir_cluster::{BucketPropsPatch, ClusterUuid, Fault, NetInfo, Node, Role};
 use weir_types::{Bucket, BucketName, Provider};
 
 use super::*;
