@@ -27,15 +27,9 @@ const QUOTED_CHARS_MAX: usize = 500;
 pub(crate) const S3_PATH: &str = "/s3/";
 
 /// The code of an error document of the S3 API, and a message that includes the code.
-pub(crate) fn s3_error(document: &str) -> Option<(&str, String)> {
-    let error = document.split_once("<Error>")?.1;
-    let field = |tag| error.split_once(tag).and_then(|(_, rest)| rest.split('<').next()).unwrap_or_default();
-    let entities = [("&quot;", "\""), ("&apos;", "'"), ("&lt;", "<"), ("&gt;", ">"), ("&amp;", "&")];
-    let message = format!("{}: {}", field("<Code>"), field("<Message>"));
-    Some((
-        field("<Code>"),
-        entities.iter().fold(message, |text, (entity, plain)| text.replace(entity, plain)),
-    ))
+pub(crate) fn s3_error(document: &str) -> Option<(String, String)> {
+    let error = weir_xml::Element::parse(document.as_bytes()).ok().filter(|root| root.name == "Error")?;
+    Some((error.text_of("Code").into(), format!("{}: {}", error.text_of("Code"), error.text_of("Message"))))
 }
 
 /// How the end of a body is known.

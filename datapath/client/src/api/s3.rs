@@ -52,7 +52,7 @@ impl Client {
 /// A slow copy or completion gets the status 200 at once, and reports its failure in the body.
 fn refuse_late_error(document: &str) -> Result<()> {
     let Some((code, message)) = s3_error(document) else { return Ok(()) };
-    let status = match code {
+    let status = match code.as_str() {
         "AccessDenied" => 403,
         "NoSuchKey" => 404,
         "PreconditionFailed" => 412,
