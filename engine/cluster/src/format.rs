@@ -29,28 +29,3 @@ impl fmt::Display for Format {
         self.0.fmt(f)
     }
 }
-
-/// Implements serde for a type that the positional encoding stores as `$stored`. The tagged encoding has the type's own
-/// fields, which it derives with `#[serde(remote = "Self")]`.
-macro_rules! positional_as {
-    ($type:ty, $stored:ty) => {
-        impl serde::Serialize for $type {
-            fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-                match to.is_human_readable() {
-                    true => Self::serialize(self, to),
-                    false => <$stored>::from(self.clone()).serialize(to),
-                }
-            }
-        }
-
-        impl<'de> serde::Deserialize<'de> for $type {
-            fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-                match from.is_human_readable() {
-                    true => Self::deserialize(from),
-                    false => <$stored>::deserialize(from).map(Self::from),
-                }
-            }
-        }
-    };
-}
-pub(crate) use positional_as;

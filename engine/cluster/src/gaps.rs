@@ -5,8 +5,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use weir_types::limits::{GAP_TEXT_BYTES_MAX, GAPS_NAMED_MAX};
 
-/// Separates the fields of the stored form. No name or reason contains it.
-const APART: char = '\0';
+/// Separates the fields of an [old stored form](crate::migrate). No name or reason contains it.
+pub(crate) const APART: char = '\0';
 
 /// One input that a job left out.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -40,28 +40,6 @@ impl Gaps {
         self.count = self.count.saturating_add(other.count);
         let room = GAPS_NAMED_MAX.saturating_sub(self.first.len());
         self.first.extend(other.first.iter().take(room).cloned());
-    }
-
-    /// Puts the gaps and a part's error into one text. The positional encoding has no other place for them.
-    pub(crate) fn stored(&self, error: Option<String>) -> Option<String> {
-        if self.count == 0 && error.as_ref().is_none_or(|error| !error.starts_with(APART)) {
-            return error;
-        }
-        let mut text = format!("{APART}{}{APART}{}", self.count, self.first.len());
-        text.extend(self.first.iter().map(|Gap { name, why }| format!("{APART}{name}{APART}{why}")));
-        text.extend(error.map(|error| format!("{APART}{error}")));
-        Some(text)
-    }
-
-    /// Reads the text of [`Self::stored`]. `None` if it is a plain error.
-    pub(crate) fn read(text: &str) -> Option<(Self, Option<String>)> {
-        let mut fields = text.strip_prefix(APART)?.split(APART);
-        let count = fields.next()?.parse().ok()?;
-        let named: usize = fields.next()?.parse().ok()?;
-        let gap = |_| Some(Gap { name: fields.next()?.into(), why: fields.next()?.into() });
-        let first = (0..named).map(gap).collect::<Option<_>>()?;
-        let error: Vec<&str> = fields.collect();
-        Some((Self { count, first }, (!error.is_empty()).then(|| error.join("\0"))))
     }
 }
 
@@ -108,17 +86,5 @@ mod tests {
         assert!(all.to_string().ends_with(r#""d": gone; and 23 more"#), "{all}");
         let long = gaps(&[(&"é".repeat(5000), "")]);
         assert_eq!(long.first[0].name, "é".repeat(GAP_TEXT_BYTES_MAX / 2) + "...");
-    }
-
-    #[test]
-    fn no_name_or_error_is_mistaken_for_another_field() {
-        for gaps in [gaps(&[]), gaps(&[("", "")]), gaps(&[("a\0b", "c\0"), ("d", "e")])] {
-            for error in [None, Some(""), Some("disk"), Some("\x001\x000"), Some("a\0b")] {
-                let error = error.map(str::to_owned);
-                let text = gaps.stored(error.clone());
-                let read = text.as_deref().and_then(Gaps::read).unwrap_or((Gaps::default(), text));
-                assert_eq!(read, (gaps.clone(), error));
-            }
-        }
     }
 }

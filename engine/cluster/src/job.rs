@@ -69,29 +69,6 @@ pub struct Done {
     pub gaps: Gaps,
 }
 
-crate::format::positional_as!(Done, StoredDone);
-
-/// [`Done`] in the positional encoding.
-#[derive(Serialize, Deserialize)]
-struct StoredDone {
-    objects: u64,
-    bytes: u64,
-    error: Option<String>,
-}
-
-impl From<Done> for StoredDone {
-    fn from(Done { objects, bytes, error, gaps }: Done) -> Self {
-        Self { objects, bytes, error: gaps.stored(error) }
-    }
-}
-
-impl From<StoredDone> for Done {
-    fn from(StoredDone { objects, bytes, error }: StoredDone) -> Self {
-        let (gaps, error) = error.as_deref().and_then(Gaps::read).unwrap_or((Gaps::default(), error));
-        Self { objects, bytes, error, gaps }
-    }
-}
-
 impl Done {
     /// Whether the part failed only because it left input out.
     fn fails_by_gaps(&self) -> bool {
@@ -392,10 +369,6 @@ mod tests {
             let mut done = Done::default();
             (0..gaps).for_each(|i| done.gaps.add(&format!("{n}-{i}"), "gone"));
             done.error = error(&done.gaps);
-            let bytes = postcard::to_stdvec(&done).unwrap();
-            assert_eq!(postcard::from_bytes::<Done>(&bytes).unwrap(), done);
-            let (_, _, error): (u64, u64, Option<String>) = postcard::from_bytes(&bytes).unwrap();
-            assert!(error.is_some(), "earlier versions read the record, and see that something is wrong");
             jobs.end_part(&job_id(1), &target(n), done, 6);
             let job = jobs.get("job000001").unwrap();
             (job.failure(), job.parts[&target(n)].done.gaps.first.len())

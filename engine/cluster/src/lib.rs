@@ -40,6 +40,7 @@ mod lease;
 mod ledger;
 mod me;
 pub mod membership;
+mod migrate;
 mod moved_keys;
 mod moving;
 mod nearest;

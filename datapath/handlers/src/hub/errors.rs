@@ -72,11 +72,7 @@ impl HubError {
                 field: field(RETRY_HEADER).map(|(_, seconds)| (RETRY_HEADER, seconds.clone())),
                 ..Self::new(answer.status, code, message)
             },
-            None => Self::new(
-                503,
-                "",
-                format!("another node returned {}: it may run an earlier release", answer.status),
-            ),
+            None => Self::new(503, "", format!("another node returned {}", answer.status)),
         }
     }
 

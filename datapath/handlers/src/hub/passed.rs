@@ -110,7 +110,7 @@ fn unanswered(error: HubError) -> HubError {
         NO_ENTRY => HubError::new(
             502,
             "",
-            "no response to this call: the hub is a mirror that does not know its parameters, or a node runs an earlier release",
+            "no response to this call: the hub is a mirror that does not know its parameters",
         ),
         _ => error,
     }

@@ -126,12 +126,6 @@ impl Statement {
         self.restricted_principals().any(|name| name == user) || self.restricting_tests().any(matches)
     }
 
-    /// Whether it may [restrict](Self::restricts) one of the names for which `is_possible` holds.
-    pub fn may_restrict(&self, is_possible: &dyn Fn(&str) -> bool) -> bool {
-        self.restricted_principals().any(is_possible)
-            || self.restricting_tests().any(|test| test.may_match(is_possible))
-    }
-
     fn restricted_principals(&self) -> impl Iterator<Item = &str> {
         let named = self.principals.named.iter().filter(|_| self.allows == self.principals.is_inverted);
         named.filter_map(|who| if let Who::Named(name) = who { Some(name.as_str()) } else { None })
