@@ -107,7 +107,7 @@ def defined(weir, name, runtime, **more):
 
 
 def create(weir, bucket):
-    ok(ask(weir, "POST", f"/v1/buckets/{bucket}", {"action": "create-bck", "value": {"ec": {"enabled": False}, "mirror": {"enabled": False}}}))
+    ok(ask(weir, "POST", f"/v1/buckets/{bucket}", {"action": "create-bck", "value": {"ec": {"parity_slices": 0}}}))
 
 
 def path(name, etl=None, args="", pipeline=""):

@@ -13,15 +13,14 @@ import re
 import shlex
 import shutil
 import struct
-import tarfile
 from collections.abc import Callable
 
-from faults import CONTROL, DATA, OUTSIDE, PUBLIC, WeirHost, background, run
+from faults import CONTROL, DATA, OUTSIDE, WeirHost, background, run
 from harness.authority import Authority
 from harness.gate import Gate
 from harness.losses import until
 from harness.mount import Mount
-from harness.node import ROOT, binary, toml
+from harness.node import ROOT, toml
 from harness.provider import Provider
 from harness.wire import Closed
 
