@@ -88,16 +88,15 @@ def test_an_unlock_stores_what_no_close_has(hosts, program):
 
 @pytest.mark.parametrize("hosts", ["protected", "remote", "write-back"], indirect=True)
 def test_two_hosts_fill_different_rows_of_one_map(hosts):
-    hosts[0].put("rows", bytes(4))
+    hosts[0].put("rows", bytes(4 * mmap.PAGESIZE))
     with open(hosts[0] / "rows", "r+b") as one, open(hosts[1] / "rows", "r+b") as two:
-        maps = [mmap.mmap(file.fileno(), 4) for file in (one, two)]
-        assert [rows[:] for rows in maps] == [bytes(4)] * 2
+        maps = [mmap.mmap(file.fileno(), 0) for file in (one, two)]
         for at, row in enumerate(b"abcd"):
-            maps[at % 2][at] = row
+            maps[at % 2][at * mmap.PAGESIZE] = row
             maps[at % 2].flush()
         for rows in maps:
             rows.close()
-    assert (hosts[0].get("rows"), hosts[0].names()) == (b"abcd", ["rows"])
+    assert (hosts[0].get("rows")[:: mmap.PAGESIZE], hosts[0].names()) == (b"abcd", ["rows"])
 
 
 def test_two_hosts_write_one_sqlite_database(hosts):

@@ -9,7 +9,7 @@ use super::staging::COPY_BYTES;
 use super::state::FileSystem;
 use crate::draft::Pattern;
 use crate::patches::digest;
-use crate::{Draft, Entry, Expect, Freed, Inode, Result, Stored};
+use crate::{Draft, Entry, Expect, Freed, Inode, Result, Retry, Stored};
 
 impl FileSystem {
     /// Notes a write before the staging file gets it. The kernel writes a map by whole pages, of which only the changed part counts.
@@ -83,6 +83,35 @@ impl FileSystem {
                 self.staging.write(new.file, start, &ours)?;
             }
         }
+        Ok(true)
+    }
+
+    /// Moves a file without changes to the version that another host has updated in place, if it is open for writing.
+    /// Returns `false` if the file was shortened or replaced.
+    pub(super) fn follow_update(&self, node: u64) -> Result<bool> {
+        let old = self.with_inode(node, Inode::clone)?;
+        let is_idle = |inode: &Inode| {
+            inode.using.writers > 0
+                && !inode.is_removed
+                && inode.staged().is_none()
+                && inode.readable() == old.readable()
+        };
+        let is_update = |now: &Stored| {
+            let is_new =
+                old.readable().is_some_and(|own| !own.is_same(&now.version) && own.size <= now.version.size);
+            is_new && now.created_ns.is_some() && now.created_ns == old.using.created_ns
+        };
+        let now =
+            if is_idle(&old) { self.cluster.head(old.path(), true, Retry::UntilTimeout)? } else { None };
+        let mut tree = self.tree();
+        let Some(now) = now.filter(|now| is_update(now) && tree.get(node).is_some_and(is_idle)) else {
+            return Ok(false);
+        };
+        tree.edit(node, |inode| {
+            inode.rebase(Some(&now));
+            inode.using.is_merged = true;
+        });
+        self.note(old.path(), Some(Entry::File(now.version)));
         Ok(true)
     }
 

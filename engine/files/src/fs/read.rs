@@ -164,7 +164,10 @@ impl FileSystem {
             };
             // This mount may be renaming or replacing the object. Afterwards the inode knows where the bytes are.
             let _lock = self.lock_node(Mode::Lookup, node)?;
-            if object()? == Some(source) && !self.follow_copy(node, Retry::UntilTimeout)? {
+            if object()? == Some(source)
+                && !self.follow_copy(node, Retry::UntilTimeout)?
+                && !self.follow_update(node)?
+            {
                 self.tree().using(node).ok_or(Errno::ESTALE)?.trusted_until_ns = 0;
                 return Err(stale);
             }

@@ -182,7 +182,12 @@ impl FileSystem {
     /// Prepares a change that is no append. It must not mix with bytes that a program has already closed.
     fn prepare(&self, node: u64, kept: u64) -> Result<()> {
         self.clear_backlog(node, Occasion::Retry)?;
-        self.stage(node, kept)
+        loop {
+            match self.stage(node, kept) {
+                Err(failure) if failure.errno == Errno::ESTALE && self.follow_update(node)? => {}
+                staged => return staged,
+            }
+        }
     }
 
     /// Changes a range of the staging file, which gets the size `len`. After a failure it keeps its earlier bytes.

@@ -127,3 +127,13 @@ fn updates_of_the_same_bytes_or_of_a_shortened_file_conflict() {
         assert!(other.load("table").unwrap().starts_with(theirs));
     }
 }
+
+#[test]
+fn a_writer_begins_with_the_version_that_another_host_has_updated_since_its_open() {
+    let (bucket, mut hosts) = site(false);
+    bucket.lock().put("table", b"...".to_vec(), None);
+    let handles = hosts.each_mut().map(|host| host.open("table", "r+").unwrap());
+    hosts[0].write(handles[0], Some(0), b"a").and(hosts[0].close(handles[0])).unwrap();
+    hosts[1].write(handles[1], Some(1), b"b").and(hosts[1].close(handles[1])).unwrap();
+    assert_eq!(hosts[0].load("table").unwrap(), b"ab.");
+}
