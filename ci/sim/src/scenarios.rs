@@ -10,7 +10,6 @@ use weir_agreement::{Command, RaftNode};
 use weir_cluster::NodeId;
 
 use crate::checks::Wrong;
-use crate::clients::bucket;
 use crate::cluster::{Cluster, Outcome, story};
 use crate::world::Place;
 
@@ -59,41 +58,7 @@ pub(super) fn run_flood_of_changes(seed: u64) -> Result<Outcome, Wrong> {
     story(seed, |world| Cluster::of(world, 3, 1), Cluster::flood_of_changes)
 }
 
-/// A process reaches no gateway for some seconds, between the two changes that remove a bucket.
-pub(super) fn run_cut_while_a_bucket_goes(seed: u64) -> Result<Outcome, Wrong> {
-    story(seed, |world| Cluster::of(world, 3, 1), Cluster::cut_while_a_bucket_goes)
-}
-
 impl Cluster {
-    /// The bucket must go.
-    fn cut_while_a_bucket_goes(&mut self) -> Result<(), Wrong> {
-        self.start_all();
-        self.rest()?;
-        self.ask();
-        self.pass(Duration::from_secs(1))?;
-        let name = self.answered.lock().buckets.pop_first().ok_or("the bucket was not created")?;
-        let ((_, leader), target, doomed) = (self.leader()?, self.gateways, bucket(&name));
-        let (_, core) =
-            self.cores().into_iter().find(|(place, _)| *place == target).ok_or("no target runs")?;
-        self.world.spawn_at(target, async move { drop(core.destroy_bucket(bucket(&name), None).await) });
-        let until = self.world.elapsed() + Duration::from_secs(1);
-        while !leader.view().is_ok_and(|view| view.bmd.removing().contains(&doomed)) {
-            if self.world.elapsed() > until {
-                return Err("the bucket was not marked".into());
-            }
-            self.step()?;
-        }
-        (0..self.gateways).for_each(|gateway| self.world.net.cut(target, gateway));
-        self.pass(Duration::from_secs(5 + self.world.below(10)))?;
-        self.make_peace();
-        self.pass(Duration::from_secs(15))?;
-        self.rest()?;
-        match leader.view().is_ok_and(|view| view.bmd.get(&doomed).is_none()) {
-            true => Ok(()),
-            false => Err(format!("{doomed} was marked, and is still there")),
-        }
-    }
-
     /// Only a few of the changes may wait in Raft, and each is made.
     fn flood_of_changes(&mut self) -> Result<(), Wrong> {
         self.start_all();

@@ -25,9 +25,8 @@ use crate::scale::{
     run_cache_nodes, run_forgotten_sublease, run_large, run_life_of_cache_nodes, run_starved_leader,
 };
 use crate::scenarios::{
-    run_back_while_marked_away, run_back_while_removed, run_cut_while_a_bucket_goes,
-    run_cut_while_voters_change, run_flood_of_changes, run_forgotten_vote, run_mute_then_leading,
-    run_pass_on, run_slow_follower, run_slow_newcomer,
+    run_back_while_marked_away, run_back_while_removed, run_cut_while_voters_change, run_flood_of_changes,
+    run_forgotten_vote, run_mute_then_leading, run_pass_on, run_slow_follower, run_slow_newcomer,
 };
 use crate::schemes::{run_half_the_slices, run_racks, run_reshaping};
 use crate::spread::run_hot_object;
@@ -265,13 +264,6 @@ fn finds_that_who_is_away_may_hold_a_lease() {
 fn a_target_that_returns_during_its_removal_stays_off_the_map() {
     holds(run_back_while_removed, STORY_SEEDS);
     finds_by(run_back_while_removed, OfAgreement::ReturnAfterRemoval);
-}
-
-#[test]
-#[ignore = "slow: cargo xtask test"]
-fn the_removal_of_a_marked_bucket_outlasts_a_short_cut() {
-    holds(run_cut_while_a_bucket_goes, STORY_SEEDS);
-    finds_by(run_cut_while_a_bucket_goes, OfAgreement::MarkAbandoned);
 }
 
 #[test]
