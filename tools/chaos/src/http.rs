@@ -1,15 +1,14 @@
 //! An HTTP client that never retries. So the caller always knows whether a request did not happen, or may
 //! have happened.
 
-use std::collections::HashMap;
-use std::io::{ErrorKind, Read, Write};
-use std::net::{SocketAddr, TcpStream};
-use std::time::{Duration, Instant};
+use std::io::{ErrorKind, Read as _};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use ureq::{Agent, Error, Timeout};
 
 /// Time limit to connect.
 const CONNECT: Duration = Duration::from_secs(2);
-/// Maximum number of header fields in an answer.
-const FIELDS_MAX: usize = 64;
 /// The state that `weir top` shows. It is HTML unless the request accepts JSON.
 pub const LIVE_PAGE: &str = "/metrics/live";
 
@@ -65,120 +64,65 @@ pub enum Failed {
 
 /// A client that keeps one connection to each server.
 pub struct Client {
-    within: Duration,
+    agent: Agent,
     /// The value of `Authorization`, if any.
     bearer: Option<String>,
-    open: HashMap<SocketAddr, TcpStream>,
 }
 
 impl Client {
-    /// A client with this time limit for an answer.
+    /// A client with this time limit for each phase of a request.
     pub fn new(within: Duration, bearer: Option<String>) -> Self {
-        Self { within, bearer, open: HashMap::new() }
+        let config = Agent::config_builder().proxy(None).max_redirects(0).http_status_as_error(false);
+        let (config, limit) = (config.timeout_connect(Some(CONNECT)), Some(within));
+        let config = config.timeout_send_request(limit).timeout_send_body(limit).timeout_recv_response(limit);
+        Self { agent: config.timeout_recv_body(limit).build().into(), bearer }
     }
 
     /// Sends a request once.
     pub fn ask(&mut self, to: SocketAddr, request: &Request<'_>) -> Result<Answer, Failed> {
-        let mut stream = match self.open.remove(&to).filter(is_open) {
-            Some(stream) => stream,
-            None => connect(to).map_err(|e| Failed::NotSent(format!("{to}: {e}")))?,
+        let (agent, url) = (&self.agent, format!("http://{to}{}", request.target));
+        let call = match request.method {
+            "GET" => agent.get(url).force_send_body(),
+            "HEAD" => agent.head(url).force_send_body(),
+            "DELETE" => agent.delete(url).force_send_body(),
+            "PUT" => agent.put(url),
+            "POST" => agent.post(url),
+            "PATCH" => agent.patch(url),
+            other => return Err(Failed::NotSent(format!("{other} is no known method"))),
         };
-        let mut message = format!("{} {} HTTP/1.1\r\nHost: {to}\r\n", request.method, request.target);
-        if let Some(bearer) = &self.bearer {
-            message.push_str(&format!("Authorization: {bearer}\r\n"));
-        }
-        if request.target == LIVE_PAGE {
-            message.push_str("Accept: application/json\r\n");
-        }
-        message.push_str(&format!("Content-Length: {}\r\n\r\n", request.body.len()));
-        let until = Instant::now() + self.within;
-        let no_answer = |e: std::io::Error| Failed::NoAnswer(format!("{to}: {e}"));
-        stream.set_write_timeout(Some(self.within)).map_err(no_answer)?;
-        let message = [message.as_bytes(), request.body].concat();
-        // If writing fails, the server may have refused the request early. Then its answer is already here.
-        let sent = stream.write_all(&message);
-        let (answer, keep) = receive(&mut stream, request.method == "HEAD", until).map_err(no_answer)?;
-        if keep && sent.is_ok() && answer.whole {
-            self.open.insert(to, stream);
-        }
-        Ok(answer)
+        let fields = [
+            ("Authorization", self.bearer.as_deref()),
+            ("Accept", (request.target == LIVE_PAGE).then_some("application/json")),
+        ];
+        let call = fields.into_iter().fold(call, |call, (name, value)| {
+            value.into_iter().fold(call, |call, value| call.header(name, value))
+        });
+        let mut response = call.send(request.body).map_err(|error| match is_unsent(&error) {
+            true => Failed::NotSent(format!("{to}: {error}")),
+            false => Failed::NoAnswer(format!("{to}: {error}")),
+        })?;
+        let fields = response
+            .headers()
+            .iter()
+            .map(|(name, value)| (name.to_string(), String::from_utf8_lossy(value.as_bytes()).into()));
+        let (status, fields, mut body) = (response.status().as_u16(), fields.collect(), Vec::new());
+        let whole = response.body_mut().as_reader().read_to_end(&mut body).is_ok();
+        Ok(Answer { status, fields, body, whole })
     }
 }
 
-fn connect(to: SocketAddr) -> std::io::Result<TcpStream> {
-    let stream = TcpStream::connect_timeout(&to, CONNECT)?;
-    stream.set_nodelay(true)?;
-    Ok(stream)
-}
-
-/// Whether the server has neither closed an idle connection nor sent anything on it.
-fn is_open(stream: &TcpStream) -> bool {
-    let quiet = stream.set_nonblocking(true).is_ok()
-        && matches!(stream.peek(&mut [0]), Err(e) if e.kind() == ErrorKind::WouldBlock);
-    quiet && stream.set_nonblocking(false).is_ok()
-}
-
-/// Reads the answer. Also returns whether the connection can be used again.
-fn receive(stream: &mut TcpStream, headless: bool, until: Instant) -> std::io::Result<(Answer, bool)> {
-    let mut bytes = Vec::new();
-    let (mut answer, used) = loop {
-        if let Some(head) = head(&bytes)? {
-            if head.0.status >= 200 {
-                break head;
-            }
-            bytes.drain(..head.1);
-            continue;
-        }
-        if more(stream, &mut bytes, until)? == 0 {
-            return Err(ErrorKind::UnexpectedEof.into());
-        }
-    };
-    bytes.drain(..used);
-    let length = match answer.status {
-        _ if headless => Some(0),
-        204 | 304 => Some(0),
-        _ => answer.field("content-length").and_then(|n| n.parse::<usize>().ok()),
-    };
-    while length.is_none_or(|length| bytes.len() < length) {
-        // If the connection breaks within the body, the answer is kept and marked incomplete.
-        match more(stream, &mut bytes, until) {
-            Ok(n) if n > 0 => {}
-            Ok(_) | Err(_) => break,
-        }
+/// Whether only a `connect` can fail in this way.
+fn is_unsent(error: &Error) -> bool {
+    use ErrorKind::{ConnectionRefused, HostUnreachable, NetworkUnreachable};
+    match error {
+        Error::Io(error) => matches!(error.kind(), ConnectionRefused | HostUnreachable | NetworkUnreachable),
+        error => matches!(error, Error::ConnectionFailed | Error::Timeout(Timeout::Connect)),
     }
-    answer.whole = length.is_none_or(|length| bytes.len() == length);
-    answer.body = bytes;
-    let closes = answer.field("connection").is_some_and(|c| c.eq_ignore_ascii_case("close"));
-    Ok((answer, length.is_some() && !closes))
-}
-
-/// Reads once and returns the number of bytes.
-fn more(stream: &mut TcpStream, bytes: &mut Vec<u8>, until: Instant) -> std::io::Result<usize> {
-    let left = until.saturating_duration_since(Instant::now());
-    if left.is_zero() {
-        return Err(ErrorKind::TimedOut.into());
-    }
-    stream.set_read_timeout(Some(left))?;
-    let mut piece = [0; 16 << 10];
-    let n = stream.read(&mut piece)?;
-    bytes.extend_from_slice(&piece[..n]);
-    Ok(n)
-}
-
-/// Parses a head and returns its length. `None` if the head is not complete.
-fn head(bytes: &[u8]) -> std::io::Result<Option<(Answer, usize)>> {
-    let mut slots = [httparse::EMPTY_HEADER; FIELDS_MAX];
-    let mut parsed = httparse::Response::new(&mut slots);
-    let status = parsed.parse(bytes).map_err(|e| std::io::Error::new(ErrorKind::InvalidData, e))?;
-    let httparse::Status::Complete(used) = status else { return Ok(None) };
-    let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
-    let fields = parsed.headers.iter().map(|field| (field.name.to_owned(), text(field.value))).collect();
-    let status = parsed.code.unwrap_or_default();
-    Ok(Some((Answer { status, fields, body: Vec::new(), whole: false }, used)))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write as _;
     use std::net::TcpListener;
 
     use super::*;
