@@ -1,5 +1,5 @@
 #!/bin/bash
-# MinIO in the foreground, for `weir-perf peers --peer`: on the measured disk, one drive for each node.
+# MinIO in the foreground, for `weir-perf peers --peer`: on the measured disk.
 # MINIO is the binary, unless it is on the PATH. The access key is the peer's `key=`.
 set -eu
 : "${RIG_DISK:?}" "${RIG_RUN:?}" "${RIG_KEY:?the option key=ID:SECRET of the peer}" "${MINIO:=minio}"
@@ -16,21 +16,6 @@ if [[ $RIG_URL = https:* ]]; then
     -subj /CN=minio -addext "subjectAltName=IP:$host" -addext basicConstraints=CA:FALSE \
     -keyout "$certificates/private.key" -out "$certificates/public.crt"
 fi
-serve=("$MINIO" server --quiet --certs-dir "$certificates")
-if [ "$RIG_NODES" = 1 ]; then
-  # A directory of the drive is a bucket.
-  mkdir -p "$RIG_DISK"/perf-{hot,cold,durable,relaxed}
-  exec "${serve[@]}" --address "$address" "$RIG_DISK"
-fi
-ports=$(seq "$port" $((port + RIG_NODES - 1)))
-drives=()
-for each in $ports; do
-  mkdir -p "$RIG_DISK/$each"/perf-{hot,cold,durable,relaxed}
-  drives+=("${RIG_URL%:*}:$each$RIG_DISK/$each")
-done
-trap 'kill $(jobs -p) 2>/dev/null; wait' EXIT
-trap exit TERM INT
-for each in $ports; do
-  "${serve[@]}" --address "$host:$each" "${drives[@]}" &
-done
-wait
+# A directory of the drive is a bucket.
+mkdir -p "$RIG_DISK"/perf-{hot,durable,relaxed}
+exec "$MINIO" server --quiet --certs-dir "$certificates" --address "$address" "$RIG_DISK"

@@ -1,31 +1,27 @@
-//! Measures how large streams slow down small reads: the p99 latency of 4K GETs in the server, alone and
+//! Measures how large streams slow down small reads: the p99 latency of 4K GETs from the disk, in the server, alone and
 //! while streams of 1 GiB objects run.
 //!
 //! Aim: the streams raise that p99 at most threefold.
 
 use std::path::{Path, PathBuf};
 
-use clap::{Args, ValueEnum};
+use clap::Args;
 use serde::Serialize;
 
 use crate::error::{PerfError, Result};
-use crate::options::{Common, quick};
+use crate::options::Common;
 use crate::report::Report;
-use crate::report::table::{figure, median, parse_size, ratio, size, table};
-use crate::rig::disk::{Backing, Disk, Medium};
+use crate::report::table::parse_size;
+use crate::rig::disk::{Backing, Disk};
 use crate::rig::http;
 use crate::rig::loader::{Latency, Load, Pace, Watch, get_latency};
 use crate::rig::machine::Workers;
 use crate::rig::memory::Held;
 use crate::rig::node::{Node, NodeSpec};
 use crate::rig::place::Place;
-use crate::stats::{Evidence, Spread, marks};
 
 const SMALL: u64 = 4 << 10;
 const BUCKET: &str = "perf-fairness";
-/// Number of small objects that are read from memory. The first read of each goes to the disk. With so few objects,
-/// such reads are far less than 1% of all reads.
-const HOT_NAMES: u64 = 64;
 /// Number of large objects. They take more space than the memory that is left for page cache.
 const LARGE_NAMES: u64 = 4;
 /// Bytes of the disk beside the large objects: the small ones with their inodes, and the file system's metadata.
@@ -38,9 +34,6 @@ const TRAIL_SECONDS: f64 = 0.5;
 /// The flags of `fairness`
 #[derive(Args, Debug, Clone)]
 pub(crate) struct FairnessArgs {
-    /// Where the small objects are
-    #[arg(long, value_delimiter = ',', value_enum, default_value = "memory,disk")]
-    sets: Vec<Set>,
     /// GiB of memory that stay available for page cache and the server. The rest is occupied
     #[arg(long, default_value_t = 3)]
     leave_gib: u32,
@@ -67,31 +60,6 @@ pub(crate) struct FairnessArgs {
     pub(crate) seconds: f64,
 }
 
-impl FairnessArgs {
-    /// Uses smaller values for all flags that are not on the command line.
-    pub(crate) fn quicken(&mut self, given: impl Fn(&str) -> bool) {
-        quick(&given, "runs", &mut self.runs, 1);
-        quick(&given, "cold_names", &mut self.cold_names, 20_000);
-    }
-}
-
-/// Where the small objects are when they are read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ValueEnum)]
-#[serde(rename_all = "lowercase")]
-enum Set {
-    Memory,
-    Disk,
-}
-
-impl Set {
-    fn name(self) -> &'static str {
-        match self {
-            Self::Memory => "memory",
-            Self::Disk => "disk",
-        }
-    }
-}
-
 #[derive(Debug, Clone, Serialize)]
 struct Run {
     /// Latency in the server in microseconds: from the request head until the kernel took the last byte of
@@ -110,39 +78,33 @@ struct Run {
 
 #[derive(Debug, Clone, Serialize)]
 struct Row {
-    set: Set,
     streams: usize,
     runs: Vec<Run>,
 }
 
 /// Measures and writes the report.
 pub(crate) fn run(common: &Common, args: &FairnessArgs) -> Result<PathBuf> {
-    let mut report = Report::new("fairness", "Small reads beside large streams", common);
-    let rows = measure(common, args)?;
-    fill(&mut report, &rows, args);
-    report.write()
+    let report = Report::new("fairness", "Small reads beside large streams", common);
+    report.write_rows(measure(common, args)?)
 }
 
 fn measure(common: &Common, args: &FairnessArgs) -> Result<Vec<Row>> {
     let weir = common.weir()?;
-    let place = Place::open(&common.base, &["mkfs.xfs", "losetup", "taskset", "fallocate", "dd"])?;
+    let place = Place::open(&common.base, &["mkfs.xfs", "losetup", "taskset", "fallocate"])?;
     let _workers = Workers::keep_to(place.base(), common.load_cpu)?;
     let bytes = LARGE_NAMES * args.stream_size + SPARE_BYTES;
-    let backing = Backing::make(&place, Medium::Tmpfs, bytes)?;
+    let backing = Backing::make(&place, bytes)?;
     let disk = Disk::make(&place, &backing, "d0", bytes)?;
     let _held = Held::take(&place, u64::from(args.leave_gib) << 30)?;
     let rig = Rig { common, args, weir: &weir, place: &place, disk: &disk };
     rig.write_sets()?;
-    let case = |set, streams| Row { set, streams, runs: Vec::new() };
-    let mut rows: Vec<Row> =
-        args.sets.iter().flat_map(|&set| [case(set, 0), case(set, args.streams)]).collect();
+    let mut rows = Vec::from([0, args.streams].map(|streams| Row { streams, runs: Vec::new() }));
     for _ in 0..args.runs {
         for row in &mut rows {
             let seed = row.runs.len() as u64 + 1;
-            row.runs.push(rig.run(row.set, row.streams, seed)?);
+            row.runs.push(rig.run(row.streams, seed)?);
         }
     }
-    rows.iter().for_each(progress);
     Ok(rows)
 }
 
@@ -161,14 +123,14 @@ impl Rig<'_> {
         let cpus = self.common.server_cpu.to_string();
         let dir = self.place.base().join("node");
         let spec = NodeSpec { name: "weir", dir, mountpaths: &mountpaths, shards: 1, cpus: &cpus, pin: true };
-        spec.start(self.weir, &self.place.dir("run")?, None)
+        spec.start(self.weir, &self.place.dir("run")?)
     }
 
     fn write_sets(&self) -> Result<()> {
         let _ = std::fs::remove_dir_all(self.place.base().join("node"));
         let node = self.start()?;
         http::make_bucket(&node.url, BUCKET, false)?;
-        let small = self.args.cold_names.max(HOT_NAMES);
+        let small = self.args.cold_names;
         for (prefix, size, names, connections) in
             [("small-", SMALL, small, 16), ("large-", self.args.stream_size, LARGE_NAMES, 2)]
         {
@@ -204,12 +166,12 @@ impl Rig<'_> {
         Watch { disks, cpu: self.common.server_cpu }
     }
 
-    fn run(&self, set: Set, streams: usize, seed: u64) -> Result<Run> {
+    fn run(&self, streams: usize, seed: u64) -> Result<Run> {
         self.disk.remount()?;
         let node = self.start()?;
         let pids = node.server.pids();
         let cpu = self.common.load_cpu.to_string();
-        let names = if set == Set::Memory { HOT_NAMES } else { self.args.cold_names };
+        let names = self.args.cold_names;
         let small = Load {
             seed,
             pace: Pace { requests: Some(self.args.rate), stream: None },
@@ -250,78 +212,4 @@ impl Rig<'_> {
             })
         })
     }
-}
-
-fn spread(row: &Row, of: impl Fn(&Run) -> f64) -> Option<Spread> {
-    Spread::of(row.runs.iter().map(of))
-}
-
-fn progress(row: &Row) {
-    eprintln!(
-        "4K from {}, {} streams: p50 {} us, p99 {} us in the server",
-        row.set.name(),
-        row.streams,
-        median(spread(row, |r| r.server_us.p50)),
-        median(spread(row, |r| r.server_us.p99)),
-    );
-}
-
-fn fill(report: &mut Report, rows: &[Row], args: &FairnessArgs) {
-    report.text(format!(
-        "4K GETs run in open loop at {} per second over 16 connections: alone, and beside {} streams of {} objects. A \
-         client takes {} MB/s (10^6 bytes) from each stream. One shard runs on one core with one disk. The reads from \
-         memory use {HOT_NAMES} names. The reads from disk use {} names, and all caches are empty at the start. The \
-         server measures the time from the request head until the kernel took the last byte. Its figures are for all \
-         GETs since its start, so each run has a fresh server. The streams add only a few of ten thousand requests. \
-         There are {} interleaved runs of {} s. The figures are medians, and each ratio is from one round.",
-        args.rate,
-        args.streams,
- size(args.stream_size),
-        args.stream_rate / 1_000_000,
-        args.cold_names,
-        args.runs,
-        args.seconds,
-    ));
-    let head = [
-        "4K from",
-        "streams",
-        "p50 us",
-        "p99 us",
-        "p99.9 us",
-        "p99 to alone",
-        "client p99 us",
-        "req/s",
-        "streams MB/s",
-        "core busy",
-        "marks",
-    ];
-    let lines: Vec<Vec<String>> = rows.iter().map(|row| line(row, rows)).collect();
-    report.text(table(&head, 2, &lines));
-    for row in rows {
-        report.row(serde_json::json!(row));
-    }
-}
-
-fn line(row: &Row, rows: &[Row]) -> Vec<String> {
-    let p99 = |row: &Row| -> Vec<Option<f64>> { row.runs.iter().map(|r| Some(r.server_us.p99)).collect() };
-    let alone = rows.iter().find(|other| other.set == row.set && other.streams == 0);
-    let marks = marks(Evidence {
-        runs: row.runs.len(),
-        errors: row.runs.iter().map(|r| r.errors).sum(),
-        loader_bound: row.runs.iter().filter(|r| r.loader_bound).count(),
-        device_share: None,
-    });
-    vec![
-        row.set.name().into(),
-        row.streams.to_string(),
-        median(spread(row, |r| r.server_us.p50)),
-        median(spread(row, |r| r.server_us.p99)),
-        median(spread(row, |r| r.server_us.p999)),
-        ratio(alone.and_then(|alone| Spread::ratio(&p99(row), &p99(alone)))),
-        median(spread(row, |r| r.client_us.p99)),
-        median(spread(row, |r| r.requests_per_second)),
-        spread(row, |r| r.stream_bytes_per_second / 1e6).map_or("-".into(), |s| figure(s.median)),
-        spread(row, |r| r.core_busy).map_or("-".into(), |s| format!("{:.0} %", s.median * 100.0)),
-        marks.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "),
-    ]
 }

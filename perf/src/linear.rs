@@ -10,12 +10,12 @@ use serde::Serialize;
 use weir_load::bench::drop_pages;
 
 use crate::error::{PerfError, Result};
-use crate::options::{Common, quick};
+use crate::options::Common;
 use crate::report::Report;
-use crate::report::table::{figure, parse_size, size, table};
+use crate::report::table::parse_size;
 use crate::rig::cgroup::Cgroup;
-use crate::rig::disk::{Backing, Disk, Medium};
-use crate::rig::fio::{self, Fio, Work};
+use crate::rig::disk::{Backing, Disk};
+use crate::rig::fio;
 use crate::rig::hosts::HostsSpec;
 use crate::rig::loader::{Load, Watch};
 use crate::rig::node::NodeSpec;
@@ -26,7 +26,6 @@ use crate::rig::{http, machine};
 const BUCKET: &str = "perf-linear";
 /// Space on a disk in bytes for the journal and the file system's metadata.
 const SPARE_BYTES: u64 = 320 << 20;
-const FIO_BYTES: u64 = 16 << 20;
 const WARMUP_SECONDS: f64 = 1.0;
 
 /// The flags of `linear`
@@ -53,12 +52,6 @@ pub(crate) struct LinearArgs {
 }
 
 impl LinearArgs {
-    /// Uses smaller values for all flags that are not on the command line.
-    pub(crate) fn quicken(&mut self, given: impl Fn(&str) -> bool) {
-        quick(&given, "counts", &mut self.counts, vec![1, 2]);
-        quick(&given, "seconds", &mut self.seconds, 2);
-    }
-
     /// Objects on each disk: more than a run can request, so no GET finds its object in a cache.
     fn names_per_disk(&self) -> u64 {
         let bytes = (f64::from(self.seconds) + WARMUP_SECONDS) * self.bandwidth as f64 * 1.05e6;
@@ -80,25 +73,8 @@ struct Row {
 
 /// Measures and writes the report.
 pub(crate) fn run(common: &Common, args: &LinearArgs) -> Result<PathBuf> {
-    let mut report = Report::new("linear", "Sustained throughput by number of disks or hosts", common);
-    let rows = measure(common, args)?;
-    report.text(format!(
-        "Each disk is limited to {} MB/s, and has {} requests for objects of {} in progress. PUTs are durable, and GETs \
-         read each object once. Each case runs once, for {} s after a warm-up. All programs share all cores.",
-        args.bandwidth,
-        args.depth,
-        size(args.size),
-        args.seconds
-    ));
-    let line = |row: &Row| {
-        let figures = [row.weir / 1e6, row.devices / 1e6, 100.0 * row.weir / row.fio].map(figure);
-        [row.mode.into(), row.count.to_string()].into_iter().chain(figures).collect()
-    };
-    let head =
-        ["request", if args.hosts { "hosts" } else { "disks" }, "MB/s", "devices, MB/s", "% of N x fio"];
-    report.text(table(&head, 1, &rows.iter().map(line).collect::<Vec<_>>()));
-    rows.iter().for_each(|row| report.row(serde_json::json!(row)));
-    report.write()
+    let report = Report::new("linear", "Sustained throughput by number of disks or hosts", common);
+    report.write_rows(measure(common, args)?)
 }
 
 fn measure(common: &Common, args: &LinearArgs) -> Result<Vec<Row>> {
@@ -106,7 +82,7 @@ fn measure(common: &Common, args: &LinearArgs) -> Result<Vec<Row>> {
     let place = Place::open(&common.base, &["fio", "mkfs.xfs", "losetup", "fallocate", "dd"])?;
     let most = args.counts.iter().copied().max().unwrap_or(1);
     let bytes = 2 * args.names_per_disk() * args.size + SPARE_BYTES;
-    let backing = Backing::make(&place, Medium::Tmpfs, bytes * u64::from(most))?;
+    let backing = Backing::make(&place, bytes * u64::from(most))?;
     let disks = (0..most).map(|number| Disk::make(&place, &backing, &format!("d{number}"), bytes));
     let disks = disks.collect::<Result<Vec<_>>>()?;
     let group = Cgroup::make("linear")?;
@@ -141,21 +117,10 @@ impl Rig<'_> {
 
     /// Bytes per second that fio reads, and that it writes durably.
     fn fio(&mut self, disks: &[Disk]) -> Result<[f64; 2]> {
-        let files: Vec<PathBuf> = disks.iter().map(|disk| disk.mount().join("fio")).collect();
-        files.iter().try_for_each(|file| fio::lay_out(file, FIO_BYTES))?;
-        let reads = Fio {
-            work: Work::Read,
-            files: &files,
-            file_bytes: FIO_BYTES,
-            block: self.args.size,
-            // fio counts the bytes of requests that began in its warm-up, so a deep queue would overstate the rate.
-            depth: 2,
-            warmup: WARMUP_SECONDS / 2.0,
-            seconds: self.args.seconds.into(),
-            cpus: "",
-        };
-        let writes = Fio { work: Work::WriteAndSync, ..reads.clone() };
-        self.throttled(disks, || Ok([reads.run()?.bytes_per_second, writes.run()?.bytes_per_second]))
+        let (file, args) = (disks[0].mount().join("fio"), self.args);
+        fio::lay_out(&file)?;
+        let rate = |work| fio::rate(work, &file, args.size, args.seconds);
+        self.throttled(disks, || Ok([rate(fio::READS)?, rate(fio::WRITES)?]))
     }
 
     /// Starts Weir on these disks, and measures it.
@@ -166,12 +131,11 @@ impl Rig<'_> {
         if !self.args.hosts {
             let spec =
                 NodeSpec { name: "weir", dir, mountpaths, shards: machine::cores(), cpus: "", pin: false };
-            let node = spec.start(weir, &run, None)?;
+            let node = spec.start(weir, &run)?;
             http::make_bucket(&node.url, BUCKET, false)?;
             return self.load(disks, alone, Load::reads(weir, &node.url, BUCKET));
         }
-        let hosts =
-            HostsSpec { name: "weir", home: &dir, disks: mountpaths, cpus: "" }.start(weir, &run, None)?;
+        let hosts = HostsSpec { name: "weir", home: &dir, disks: mountpaths, cpus: "" }.start(weir, &run)?;
         hosts.client.make_bucket(&hosts.urls[0], BUCKET, false)?;
         let (key, authority) = (Some(&hosts.key), Some(&*hosts.tls.authority));
         let reads =

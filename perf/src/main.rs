@@ -11,18 +11,16 @@ mod peers;
 mod report;
 mod rig;
 mod runtimes;
-mod scale;
 mod scaling;
 mod stats;
 
-use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use error::Result;
+use error::{PerfError, Result};
 use options::Common;
 
 #[derive(Parser, Debug)]
@@ -44,16 +42,12 @@ enum Command {
     Runtimes(runtimes::RuntimesArgs),
     /// Latency of small reads beside large streams
     Fairness(fairness::FairnessArgs),
-    /// Reads over time while objects move between nodes or disks, or while nodes die
+    /// Reads over time while objects move between nodes or disks
     Moves(moves::MovesArgs),
-    /// Ten million objects on one node: PUTs, the start after a crash, listings and memory
-    Scale(scale::ScaleArgs),
-    /// CPU time by kind of thread for each kind of work, and the predicted ceilings of a large host
+    /// CPU time by kind of thread for large objects over HTTPS, and the predicted ceilings of a large host
     Scaling(scaling::ScalingArgs),
     /// A target is killed and erased while a protected bucket is copied, again and again
     Erase(erase::EraseArgs),
-    /// All reports, one after the other
-    All,
     /// Remove mounts, devices, cgroups and processes that a killed run left behind
     Clean,
     /// One of the servers that `runtimes` compares
@@ -62,11 +56,9 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    match run(std::env::args_os()) {
+    match run() {
         Ok(written) => {
-            for dir in written {
-                eprintln!("written: {}", dir.display());
-            }
+            written.inspect(|dir| eprintln!("written: {}", dir.display()));
             ExitCode::SUCCESS
         }
         Err(error) => {
@@ -76,28 +68,23 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs one command line. Returns the directories of the reports.
-fn run(line: impl IntoIterator<Item = OsString>) -> Result<Vec<PathBuf>> {
-    let matches = Cli::command().get_matches_from(line);
+/// Returns the directory of the report, if the command writes one.
+fn run() -> Result<Option<PathBuf>> {
+    let matches = Cli::command().get_matches();
     let mut cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let own = matches.subcommand().map(|(_, own)| own);
     let given = |id: &str| own.is_some_and(|m| m.value_source(id) == Some(ValueSource::CommandLine));
     let common = &cli.common;
     if common.quick {
         match &mut cli.command {
-            Command::Linear(args) => args.quicken(given),
-            Command::Peers(args) => args.quicken(given),
             Command::Runtimes(args) => args.quicken(given),
-            Command::Fairness(args) => args.quicken(given),
             Command::Moves(args) => args.quicken(given),
-            Command::Scale(args) => args.quicken(given),
-            Command::Scaling(args) => args.quicken(given),
             Command::Erase(args) => args.quicken(given),
-            Command::All | Command::Clean | Command::RuntimeServer(_) => {}
+            _ => return Err(PerfError::Refused("--quick is for runtimes, moves and erase".into())),
         }
     }
     if let Command::RuntimeServer(args) = &cli.command {
-        return runtimes::serve(args).map(|()| Vec::new());
+        return runtimes::serve(args).map(|()| None);
     }
     rig::stop::catch_signals()?;
     let written = match &cli.command {
@@ -106,22 +93,10 @@ fn run(line: impl IntoIterator<Item = OsString>) -> Result<Vec<PathBuf>> {
         Command::Runtimes(args) => runtimes::run(common, args)?,
         Command::Fairness(args) => fairness::run(common, args)?,
         Command::Moves(args) => moves::run(common, args)?,
-        Command::Scale(args) => scale::run(common, args)?,
         Command::Scaling(args) => scaling::run(common, args)?,
         Command::Erase(args) => erase::run(common, args)?,
-        Command::All => return all(),
-        Command::Clean => return rig::place::clean(&common.base).map(|()| Vec::new()),
-        Command::RuntimeServer(_) => return Ok(Vec::new()),
+        Command::Clean => return rig::place::clean(&common.base).map(|()| None),
+        Command::RuntimeServer(_) => return Ok(None),
     };
-    Ok(vec![written])
-}
-
-/// Writes all reports, each with the flags of this command line.
-fn all() -> Result<Vec<PathBuf>> {
-    let mut written = Vec::new();
-    for name in ["runtimes", "fairness", "scale", "scaling", "moves", "erase", "linear", "peers"] {
-        let line = std::env::args_os().map(|word| if word == "all" { name.into() } else { word });
-        written.append(&mut run(line)?);
-    }
-    Ok(written)
+    Ok(Some(written))
 }

@@ -16,9 +16,6 @@ pub(crate) struct Common {
     /// Directory for mounts, logs and a file of a few GiB. It must not be on tmpfs. `clean` removes it
     #[arg(long, global = true, default_value = "/var/tmp/weir-perf")]
     pub(crate) base: PathBuf,
-    /// Write the report to NAME-PART. Use it with flags that select some cases, to keep the whole report
-    #[arg(long, global = true, value_name = "PART")]
-    pub(crate) part: Option<String>,
     /// Directory for the reports
     #[arg(long, global = true, default_value = concat!(env!("CARGO_MANIFEST_DIR"), "/reports"))]
     pub(crate) reports: PathBuf,
@@ -36,8 +33,7 @@ pub(crate) struct Common {
 impl Common {
     /// The directory of a report.
     pub(crate) fn report_dir(&self, name: &str) -> PathBuf {
-        let part = self.part.as_ref().map_or_else(String::new, |part| format!("-{part}"));
-        self.reports.join(format!("{name}{part}{}", if self.quick { "-quick" } else { "" }))
+        self.reports.join(format!("{name}{}", if self.quick { "-quick" } else { "" }))
     }
 
     /// The weir binary. Fails if it does not exist.

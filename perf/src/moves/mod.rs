@@ -1,8 +1,6 @@
 //! Measures what clients see while objects move. A bucket is copied and a target leaves. A disk is detached
-//! and attached again. The leader and a target are killed and started again. Reads continue all the time, and
+//! and attached again. Reads continue all the time, and
 //! the report shows their throughput over time. At the end every object is read and compared.
-//!
-//! Aims: a new leader within 3 s, the rate of the remaining disks after a loss, and the full rate 5 s after a return.
 
 mod rig;
 mod text;
@@ -18,15 +16,15 @@ use crate::options::{Common, quick};
 use crate::report::Report;
 use crate::rig::machine;
 use crate::rig::playground::Moved;
-use rig::{COPY, Rig, SET, settle};
+use rig::{COPY, Rig, SET};
 
 /// The flags of `moves`
 #[derive(Args, Debug, Clone)]
 pub(crate) struct MovesArgs {
     /// Events during the reads
-    #[arg(long, value_delimiter = ',', value_enum, default_values_t = [Show::Rebalance, Show::Resilver, Show::Loss])]
+    #[arg(long, value_delimiter = ',', value_enum, default_values_t = [Show::Rebalance, Show::Resilver])]
     pub(crate) show: Vec<Show>,
-    /// Targets, each a separate process. There is also one gateway, or three for `loss`, which kills one
+    /// Targets, each a separate process. There is also one gateway
     #[arg(long, default_value_t = 5)]
     pub(crate) targets: usize,
     /// Disks of each target
@@ -72,8 +70,6 @@ pub(crate) enum Show {
     Rebalance,
     /// A disk is detached, then attached again
     Resilver,
-    /// The leader is killed and started again, then a target
-    Loss,
 }
 
 impl Show {
@@ -81,7 +77,6 @@ impl Show {
         match self {
             Self::Rebalance => "rebalance",
             Self::Resilver => "resilver",
-            Self::Loss => "loss",
         }
     }
 }
@@ -110,8 +105,6 @@ pub(crate) struct Shown {
     pub(crate) errors: u64,
     /// CPU time of all processes on the machine, as a share of all cores.
     pub(crate) busy: f64,
-    /// Seconds until another gateway led.
-    pub(crate) led_again: Option<f64>,
     /// Number of objects that were read and compared at the end, by bucket.
     pub(crate) checked: Vec<(String, u64)>,
 }
@@ -128,10 +121,10 @@ pub(crate) fn run(common: &Common, args: &MovesArgs) -> Result<PathBuf> {
 }
 
 fn shown(common: &Common, args: &MovesArgs, show: Show) -> Result<Shown> {
-    let rig = Rig::start(common, args, show)?;
+    let rig = Rig::start(common, args)?;
     rig.write_set()?;
     let (begin, used) = (Instant::now(), machine::busy_seconds()?);
-    let (reads, (steps, led_again)) = std::thread::scope(|scope| {
+    let (reads, steps) = std::thread::scope(|scope| {
         let (load, watch) = rig.reads();
         let reads = scope.spawn(move || load.run(&watch));
         let steps = Steps { rig: &rig, args, begin, done: Vec::new() }.of(show);
@@ -145,7 +138,7 @@ fn shown(common: &Common, args: &MovesArgs, show: Show) -> Result<Shown> {
     }
     let rate = reads.per_second.iter().map(|second| second.arrived_bytes as f64 / 1e6).collect();
     let (requests, errors) = (reads.requests, reads.errors);
-    let shown = Shown { show, steps, rate, requests, errors, busy, led_again, checked };
+    let shown = Shown { show, steps, rate, requests, errors, busy, checked };
     text::progress(&shown);
     rig.stop()?;
     Ok(shown)
@@ -160,10 +153,9 @@ struct Steps<'r> {
 }
 
 impl Steps<'_> {
-    /// Runs the events and returns them. Also returns the seconds until another gateway became the leader, if the
-    /// leader was killed.
-    fn of(mut self, show: Show) -> Result<(Vec<Step>, Option<f64>)> {
-        let (all, mut led_again) = (self.args.disks(), None);
+    /// Runs the events and returns them.
+    fn of(mut self, show: Show) -> Result<Vec<Step>> {
+        let all = self.args.disks();
         match show {
             Show::Rebalance => {
                 self.step("copy of the bucket", all, |rig| rig.copy())?;
@@ -176,24 +168,8 @@ impl Steps<'_> {
                 self.step("a disk is taken out", all - 1, |rig| rig.detach(&target, &disk))?;
                 self.step("it is taken in again", all, |rig| rig.attach(&target, &disk))?;
             }
-            Show::Loss => {
-                let leader = self.rig.leader()?;
-                let mut killed = None;
-                self.step("the leader is killed", all, |rig| {
-                    killed = Some(rig.kill(&leader)?);
-                    led_again = Some(rig.led_again(&leader)?.as_secs_f64());
-                    settle()
-                })?;
-                self.step("it is started again", all, |rig| rig.start_again(killed.as_ref()))?;
-                let target = self.rig.a_target_url()?;
-                self.step("a target is killed", all - self.args.mountpaths, |rig| {
-                    killed = Some(rig.kill(&target)?);
-                    settle()
-                })?;
-                self.step("it is started again", all, |rig| rig.start_again(killed.as_ref()))?;
-            }
         }
-        Ok((self.done, led_again))
+        Ok(self.done)
     }
 
     fn step(&mut self, what: &str, disks: usize, act: impl FnOnce(&Rig<'_>) -> Result<Moved>) -> Result<()> {

@@ -1,23 +1,20 @@
 //! The cluster under test: a playground of several processes with mountpaths on emulated disks. The client
 //! commands of `weir` change it.
 
-use std::cell::RefCell;
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use super::{MovesArgs, Show};
+use super::MovesArgs;
 use crate::error::{PerfError, Result};
 use crate::options::Common;
 use crate::rig::cgroup::Cgroup;
-use crate::rig::disk::{Backing, Disk, Medium};
+use crate::rig::disk::{Backing, Disk};
 use crate::rig::loader::{Load, Watch};
 use crate::rig::machine::Workers;
 use crate::rig::place::Place;
-use crate::rig::playground::{JOB_MAX, Killed, Moved, Playground, PlaygroundSpec, ids, sum};
-use crate::rig::process::Server;
+use crate::rig::playground::{JOB_MAX, Moved, Playground, PlaygroundSpec, ids, sum};
 use crate::rig::{command, http, playground, stop};
 
 /// The bucket that is read, and the bucket that gets its copy.
@@ -33,15 +30,6 @@ const PLAYGROUND: &str = "playground";
 const SPARE: u64 = 448 << 20;
 /// Connections that write the objects and compare them at the end.
 const CHECKERS: usize = 16;
-/// Time after a node was killed during which nothing else happens.
-const SETTLE: Duration = Duration::from_secs(5);
-/// Time limit for a new leader.
-const LEADER_MAX: Duration = Duration::from_secs(60);
-
-/// Waits after a node was killed, so that the reads show the effect.
-pub(super) fn settle() -> Result<Moved> {
-    stop::sleep(SETTLE).map(|()| Moved::default())
-}
 
 /// The running cluster. Rust drops the fields in this order: processes before disks, and disks before their
 /// images.
@@ -49,9 +37,6 @@ pub(super) struct Rig<'a> {
     common: &'a Common,
     args: &'a MovesArgs,
     weir: PathBuf,
-    run: PathBuf,
-    /// Nodes that were killed and started again.
-    again: RefCell<Vec<Server>>,
     playground: Playground,
     group: Cgroup,
     _disks: Vec<Disk>,
@@ -61,7 +46,7 @@ pub(super) struct Rig<'a> {
 }
 
 impl<'a> Rig<'a> {
-    pub(super) fn start(common: &'a Common, args: &'a MovesArgs, show: Show) -> Result<Self> {
+    pub(super) fn start(common: &'a Common, args: &'a MovesArgs) -> Result<Self> {
         let weir = common.weir()?;
         let place = Place::open(&common.base, &["mkfs.xfs", "losetup", "fallocate"])?;
         let workers = Workers::keep_to(place.base(), common.load_cpu)?;
@@ -70,7 +55,7 @@ impl<'a> Rig<'a> {
         // Each disk also has room for the copy of the bucket, and for its part of the objects of a target
         // that left.
         let bytes = 3 * (args.mib << 20) + SPARE;
-        let backing = Backing::make(&place, Medium::Tmpfs, bytes * args.disks() as u64)?;
+        let backing = Backing::make(&place, bytes * args.disks() as u64)?;
         let mut disks = Vec::new();
         for target in 1..=args.targets {
             for mountpath in 1..=args.mountpaths {
@@ -81,23 +66,16 @@ impl<'a> Rig<'a> {
         let mut group = Cgroup::make(PLAYGROUND)?;
         let run = place.dir("run")?;
         let (targets, mountpaths) = (args.targets, args.mountpaths);
-        let gateways = if show == Show::Loss { 3 } else { 1 };
         let spec = PlaygroundSpec {
             weir: &weir,
             dir: &dir,
             run: &run,
-            gateways,
+            gateways: 1,
             targets,
             mountpaths,
             cgroup: Some(&group),
         };
-        let mut playground = spec.start()?;
-        // The readers use a gateway that does not lead, because the leader is killed.
-        let map = playground::map(&playground.url)?;
-        let other = playground::nodes(&map, "pmap").find(|(id, _)| Some(*id) != playground::leader(&map));
-        if let Some((_, url)) = other {
-            playground.url = url.to_owned();
-        }
+        let playground = spec.start()?;
         for disk in &disks {
             let bytes = args.bandwidth * 1_000_000;
             group.throttle(&disk.number()?, bytes, bytes)?;
@@ -107,8 +85,6 @@ impl<'a> Rig<'a> {
             common,
             args,
             weir,
-            run,
-            again: RefCell::default(),
             playground,
             group,
             _disks: disks,
@@ -119,7 +95,6 @@ impl<'a> Rig<'a> {
     }
 
     pub(super) fn stop(self) -> Result<()> {
-        self.again.take().into_iter().try_for_each(Server::stop)?;
         self.playground.server.stop()
     }
 
@@ -185,43 +160,6 @@ impl<'a> Rig<'a> {
         playground::targets(&self.playground.url)?
             .pop()
             .ok_or_else(|| PerfError::Refused("the map has no target".into()))
-    }
-
-    /// The URL of the last target on the map.
-    pub(super) fn a_target_url(&self) -> Result<String> {
-        let map = playground::map(&self.playground.url)?;
-        let url = playground::nodes(&map, "tmap").last().map(|(_, url)| url.to_owned());
-        url.ok_or_else(|| PerfError::Refused("the map has no target".into()))
-    }
-
-    /// The URL of the leader.
-    pub(super) fn leader(&self) -> Result<String> {
-        let map = playground::map(&self.playground.url)?;
-        let leader = playground::leader(&map);
-        let url = playground::nodes(&map, "pmap").find(|(id, _)| Some(*id) == leader);
-        url.map(|(_, url)| url.to_owned())
-            .ok_or_else(|| PerfError::parse("the map", "a leader", &map.to_string()))
-    }
-
-    pub(super) fn kill(&self, url: &str) -> Result<Killed> {
-        self.playground.kill(url)
-    }
-
-    /// Waits until a gateway other than the one at this URL leads. Returns the time that took.
-    pub(super) fn led_again(&self, dead: &str) -> Result<Duration> {
-        let begin = Instant::now();
-        let led = stop::until(LEADER_MAX, || {
-            let other = self.leader().ok().filter(|leader| leader != dead);
-            Ok(other.map(|_| begin.elapsed()))
-        })?;
-        led.ok_or_else(|| PerfError::Refused("no other gateway leads".into()))
-    }
-
-    pub(super) fn start_again(&self, killed: Option<&Killed>) -> Result<Moved> {
-        if let Some(killed) = killed {
-            self.again.borrow_mut().push(killed.start(&self.run, Some(&self.group))?);
-        }
-        Ok(Moved::default())
     }
 
     /// One mountpath of a target.

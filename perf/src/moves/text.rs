@@ -44,11 +44,6 @@ pub(super) fn fill(report: &mut Report, all: &[Shown], args: &MovesArgs) -> Resu
             100.0 * shown.busy,
             checked(shown)
         ));
-        if let Some(seconds) = shown.led_again {
-            report.text(format!(
-                "There are three gateways, and the readers use one that does not lead. Another gateway led {seconds:.1} s after the leader was killed. After a node is killed, nothing else happens for 5 s."
-            ));
-        }
         report.plot(shown.show.name(), title(shown), plot(shown, args.bandwidth).svg()?);
         report.row(serde_json::json!(shown));
     }
@@ -59,7 +54,6 @@ fn title(shown: &Shown) -> &'static str {
     match shown.show {
         super::Show::Rebalance => "A bucket is copied, a target leaves",
         super::Show::Resilver => "A disk is taken out and in again",
-        super::Show::Loss => "The leader is killed and started again, then a target",
     }
 }
 
@@ -156,7 +150,6 @@ mod tests {
             requests: 100,
             errors: 0,
             busy: 0.5,
-            led_again: None,
             checked: vec![("b".into(), 10)],
         }
     }

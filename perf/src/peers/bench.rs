@@ -2,29 +2,27 @@
 //! every server that accepts PUTs, and runs the cases.
 
 use std::cell::Cell;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use serde::Serialize;
 
 use super::PeersArgs;
-use super::plan::{COLD, Case, Contender, DURABLE, HOT, RELAXED, Sets};
+use super::plan::{Case, Contender, DURABLE, HOT, RELAXED, Sets};
 use super::servers::{Servers, Setting};
 use crate::error::{PerfError, Result};
 use crate::options::Common;
 use crate::rig::disk::{Backing, Disk};
-use crate::rig::fio::{self, Fio, Work};
-use crate::rig::loader::{Errors, Latency, Load, Measured, Pace, Watch};
-use crate::rig::machine::{Caches, Workers, drop_caches};
+use crate::rig::loader::{Errors, Latency, Load, Measured, Watch};
+use crate::rig::machine::Workers;
 use crate::rig::memory::Held;
 use crate::rig::place::Place;
 use crate::rig::stop;
 
-/// Space in bytes for the objects of Weir and nginx, PUTs in progress and fio's file.
-const DISK_BYTES: u64 = 6 << 30;
+/// Space in bytes for the objects of Weir and nginx, and for PUTs in progress.
+const DISK_BYTES: u64 = 3 << 30;
 /// Space in bytes for the objects of one peer, which stores its own copies.
-const PEER_BYTES: u64 = 4 << 30;
-const FIO_BYTES: u64 = 1 << 30;
+const PEER_BYTES: u64 = 2 << 30;
 /// Prefix of all object names on all servers.
 const PREFIX: &str = "perf-";
 /// Time limit for the node to write its journal back to plain files when it stops.
@@ -36,13 +34,9 @@ pub(crate) struct Run {
     pub(crate) requests: f64,
     pub(crate) gib: f64,
     pub(crate) latency_us: Latency,
-    /// CPU time of the server's processes per request. `None` for fio, which is no server.
+    /// CPU time of the server's processes per request. `None` if they are unknown.
     pub(crate) cpu_us: Option<f64>,
     pub(crate) cpu_seconds_per_gib: Option<f64>,
-    /// Time in soft interrupts on the server's core per request.
-    pub(crate) softirq_us: Option<f64>,
-    /// Share of the served bytes that the disk read.
-    pub(crate) device_share: Option<f64>,
     pub(crate) loader_bound: bool,
     pub(crate) errors: u64,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -50,12 +44,14 @@ pub(crate) struct Run {
 }
 
 /// One server in one case, with its runs.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize)]
 pub(crate) struct Row {
     pub(crate) case: Case,
     pub(crate) size: u64,
     pub(crate) connections: usize,
+    #[serde(skip)]
     pub(crate) contender: Contender,
+    #[serde(rename = "server")]
     pub(crate) name: String,
     pub(crate) runs: Vec<Run>,
 }
@@ -63,23 +59,18 @@ pub(crate) struct Row {
 /// Measures everything that `args` selects.
 pub(crate) fn measure(common: &Common, args: &PeersArgs) -> Result<Vec<Row>> {
     let weir = common.weir()?;
-    let place =
-        Place::open(&common.base, &["nginx", "fio", "mkfs.xfs", "losetup", "taskset", "fallocate", "dd"])?;
+    let place = Place::open(&common.base, &["nginx", "mkfs.xfs", "losetup", "taskset", "fallocate"])?;
     let _workers = Workers::keep_to(place.base(), common.load_cpu)?;
     let bytes = DISK_BYTES + PEER_BYTES * args.peers.len() as u64;
-    // Without the cold sets half of the space is enough.
-    let bytes = if args.cases.iter().any(|case| case.is_cold()) { bytes } else { bytes / 2 };
-    let backing = Backing::make(&place, args.medium, bytes)?;
+    let backing = Backing::make(&place, bytes)?;
     let disk = Disk::make(&place, &backing, "d0", bytes)?;
     let held = Held::take(&place, (args.leave_gib * f64::from(1 << 30)) as u64)?;
-    eprintln!("memory held: {:.1} GiB", held.bytes() as f64 / f64::from(1 << 30));
     let setting = Setting { common, args, weir: &weir, place: &place, disk: &disk };
     let mut rows = Vec::new();
     for size in args.sizes.iter().copied() {
         disk.format()?;
         let _ = std::fs::remove_dir_all(setting.node_dir());
-        let bench =
-            Bench { setting, sets: Sets::of(size, args.cold_names), held: &held, seeds: Cell::new(0) };
+        let bench = Bench { setting, sets: Sets::of(size), held: &held, seeds: Cell::new(0) };
         bench.size(&mut rows)?;
     }
     Ok(rows)
@@ -95,87 +86,45 @@ struct Bench<'a> {
 impl Bench<'_> {
     fn size(&self, rows: &mut Vec<Row>) -> Result<()> {
         let args = self.setting.args;
-        let is_read = |set: &Case| args.cases.iter().any(|case| case.bucket() == set.bucket());
-        let sets: Vec<Case> = [Case::GetHot, Case::GetCold].into_iter().filter(is_read).collect();
-        if !sets.is_empty() {
-            self.fill_sets(&sets)?;
+        let has_reads = args.cases.contains(&Case::GetHot);
+        if has_reads {
+            self.fill_set()?;
         }
-        let fio_file = self.setting.disk.mount().join("fio");
-        if args.cases.iter().any(|case| args.contenders(*case).contains(&Contender::Fio)) {
-            fio::lay_out(&fio_file, FIO_BYTES)?;
-        }
-        let (cold, warm): (Vec<Case>, Vec<Case>) = args.cases.iter().partition(|case| case.is_cold());
-        for (cases, is_cold) in [(warm, false), (cold, true)] {
-            if cases.is_empty() {
-                continue;
-            }
-            // The kernel charges inodes and dentries to the root cgroup. So they stay cached, whatever the
-            // limit of a server.
-            touch_inodes(self.setting.disk.mount())?;
-            self.held.fill()?;
-            let most = args.connections.iter().copied().max().unwrap_or(1);
-            let mut servers =
-                self.setting.start(!sets.is_empty(), is_cold.then(|| self.sets.cold_slack(most)))?;
-            self.make_buckets(&servers)?;
-            if cases.contains(&Case::GetHot) {
-                self.setting
-                    .bucket_dirs(HOT)
-                    .iter()
-                    .filter(|dir| dir.exists())
-                    .try_for_each(|dir| read_all(dir))?;
-            }
-            for case in cases {
-                self.case(case, &mut servers, &fio_file, rows)?;
-            }
-            servers.stop()?;
-        }
-        Ok(())
+        self.held.fill()?;
+        let mut servers = self.setting.start(has_reads)?;
+        self.make_buckets(&servers)?;
+        self.setting.bucket_dirs(HOT).iter().filter(|dir| dir.exists()).try_for_each(|dir| read_all(dir))?;
+        args.cases.iter().try_for_each(|case| self.case(*case, &mut servers, rows))?;
+        servers.stop()
     }
 
     fn make_buckets(&self, servers: &Servers) -> Result<()> {
         let make = |bucket| servers.make_bucket(bucket, bucket == RELAXED, self.setting.args);
-        [HOT, COLD, DURABLE, RELAXED].into_iter().try_for_each(make)
+        [HOT, DURABLE, RELAXED].into_iter().try_for_each(make)
     }
 
     /// Writes the objects through Weir and all peers. When it returns, Weir's objects are plain files, which
     /// nginx can serve.
-    fn fill_sets(&self, sets: &[Case]) -> Result<()> {
-        let args = self.setting.args;
-        let servers = self.setting.start(false, Some(512 << 20))?;
+    fn fill_set(&self) -> Result<()> {
+        let (servers, names) = (self.setting.start(false)?, self.sets.hot);
         self.make_buckets(&servers)?;
-        let writers = std::iter::once(Contender::Weir).chain((0..args.peers.len()).map(Contender::Peer));
-        for contender in writers {
-            for &case in sets {
-                eprintln!(
-                    "{} x {} into {} of {}",
-                    self.sets.names(case),
-                    self.sets.size,
-                    case.bucket(),
-                    self.name(contender)
-                );
-                let quick = Timing { connections: 32, seconds: 1.0, warmup: 0.0, prefill: true };
-                let failed = self.load(case, contender, &servers, &quick)?.outcome.errors_by_kind;
-                if !failed.is_empty() {
-                    let got = format!("{} is not complete: {failed:?}", case.bucket());
-                    return Err(PerfError::Server { name: self.name(contender), got });
-                }
-            }
+        let peers = (0..self.setting.args.peers.len()).map(Contender::Peer);
+        for contender in std::iter::once(Contender::Weir).chain(peers) {
+            eprintln!("{names} x {} into {HOT} of {}", self.sets.size, self.name(contender));
+            let quick = Timing { connections: 32, seconds: 1.0, warmup: 0.0, prefill: true };
+            self.load(Case::GetHot, contender, &servers, &quick)?.outcome.without_errors()?;
         }
         servers.stop()?;
-        for &case in sets {
-            let (bucket, names) = (case.bucket(), self.sets.names(case));
-            let files = || self.setting.bucket_dirs(bucket).iter().map(|dir| count(dir)).sum::<u64>();
-            let plain = stop::until(PLAIN_LIMIT, || Ok((files() == names).then_some(())))?;
-            plain.ok_or_else(|| PerfError::Server {
-                name: "weir".into(),
-                got: format!("{} plain files of {bucket}, expected {names}", files()),
-            })?;
-            self.setting.link_for_nginx(bucket)?;
-        }
-        Ok(())
+        let files = || self.setting.bucket_dirs(HOT).iter().map(|dir| count(dir)).sum::<u64>();
+        let plain = stop::until(PLAIN_LIMIT, || Ok((files() == names).then_some(())))?;
+        plain.ok_or_else(|| PerfError::Server {
+            name: "weir".into(),
+            got: format!("{} plain files of {HOT}, expected {names}", files()),
+        })?;
+        self.setting.link_for_nginx(HOT)
     }
 
-    fn case(&self, case: Case, servers: &mut Servers, fio_file: &Path, rows: &mut Vec<Row>) -> Result<()> {
+    fn case(&self, case: Case, servers: &mut Servers, rows: &mut Vec<Row>) -> Result<()> {
         let args = self.setting.args;
         for connections in args.connections.iter().copied() {
             let contenders = args.contenders(case);
@@ -195,22 +144,13 @@ impl Bench<'_> {
             let timing = Timing { connections, seconds, warmup: args.warmup, prefill: false };
             for _ in 0..args.runs {
                 for row in &mut own {
-                    match case {
-                        Case::GetColdInodes => drop_caches(Caches::Inodes)?,
-                        Case::GetOnce => drop_caches(Caches::Pages)?,
-                        _ => {}
-                    }
                     // Write back the dirty pages of the previous run, so that they do not compete with this run for the
                     // disk.
                     nix::unistd::sync();
-                    row.runs.push(match row.contender {
-                        Contender::Fio => self.fio(case, fio_file, &timing)?,
-                        contender => self.served(case, self.load(case, contender, servers, &timing)?),
-                    });
+                    row.runs.push(served(&self.load(case, row.contender, servers, &timing)?));
                     servers.alive()?;
                 }
             }
-            own.iter().for_each(super::text::progress);
             rows.append(&mut own);
         }
         Ok(())
@@ -220,9 +160,7 @@ impl Bench<'_> {
         match contender {
             Contender::Weir => "weir".into(),
             Contender::WeirRouted => "weir routed".into(),
-            Contender::NginxSendfile => "nginx sendfile".into(),
-            Contender::NginxDirectio => "nginx aio+directio".into(),
-            Contender::Fio => "fio".into(),
+            Contender::Nginx => "nginx sendfile".into(),
             Contender::Peer(index) => {
                 self.setting.args.peers.get(index).map_or("peer".into(), |p| p.name.clone())
             }
@@ -234,32 +172,26 @@ impl Bench<'_> {
         let target = servers
             .target(contender, case, self.setting.args)
             .ok_or_else(|| PerfError::Server { name: self.name(contender), got: "does not run".into() })?;
-        let is_one_pass = case == Case::GetOnce || timing.prefill;
-        let passes = if is_one_pass { Some(1) } else { self.setting.args.passes };
+        let passes = if timing.prefill { Some(1) } else { self.setting.args.passes };
         let load = Load {
-            weir: self.setting.weir,
             mode: if case.is_put() || timing.prefill { "put" } else { "get" },
-            endpoint: &target.endpoint,
             api: &target.api,
             direct: target.direct.as_deref(),
             key: target.key.as_ref(),
             authority: servers.authority(),
-            bucket: case.bucket(),
             size: self.sets.size,
-            names: self.sets.names(case),
+            names: if case.is_put() { self.sets.put } else { self.sets.hot },
             prefix: Some(PREFIX),
             seed: self.seed(),
             connections: timing.connections,
-            pace: Pace::default(),
             seconds: timing.seconds,
             warmup: timing.warmup,
             once: passes.is_some(),
             passes: passes.unwrap_or(1),
-            sequential: false,
             routed: contender == Contender::WeirRouted,
-            prefill: false,
             cpus: &common.load_cpu.to_string(),
             servers: &target.pids,
+            ..Load::reads(self.setting.weir, &target.endpoint, case.bucket())
         };
         load.run(&Watch { disks: &[self.setting.disk.name().to_owned()], cpu: common.server_cpu })
     }
@@ -270,54 +202,20 @@ impl Bench<'_> {
         self.seeds.set(self.seeds.get() + 1);
         self.seeds.get()
     }
+}
 
-    fn served(&self, case: Case, measured: Measured) -> Run {
-        let outcome = &measured.outcome;
-        let requests = outcome.requests as f64;
-        let gib = outcome.bytes as f64 / f64::from(1 << 30);
-        let cpu = (!outcome.server.is_empty()).then(|| outcome.server_cpu_seconds());
-        let served = outcome.bytes as f64 / outcome.seconds;
-        Run {
-            requests: outcome.requests_per_second,
-            gib: outcome.gib_per_second,
-            latency_us: outcome.latency_us,
-            cpu_us: cpu.map(|s| s * 1e6 / requests),
-            cpu_seconds_per_gib: cpu.map(|s| s / gib),
-            softirq_us: Some(measured.softirq_seconds * 1e6 / requests),
-            device_share: case.is_cold().then(|| measured.device_per_second.0 / served),
-            loader_bound: outcome.loader_bound(),
-            errors: outcome.errors,
-            errors_by_kind: outcome.errors_by_kind.clone(),
-        }
-    }
-
-    fn fio(&self, case: Case, file: &Path, timing: &Timing) -> Result<Run> {
-        let files = [PathBuf::from(file)];
-        let cpus = self.setting.common.server_cpu.to_string();
-        let fio = Fio {
-            work: if case.is_put() { Work::WriteAndSync } else { Work::Read },
-            files: &files,
-            file_bytes: FIO_BYTES,
-            block: self.sets.size,
-            depth: timing.connections,
-            warmup: timing.warmup,
-            seconds: timing.seconds,
-            cpus: &cpus,
-        };
-        let rates = fio.run()?;
-        let [p50, p99, p999] = rates.latency_us;
-        Ok(Run {
-            requests: rates.per_second,
-            gib: rates.bytes_per_second / f64::from(1 << 30),
-            latency_us: Latency { p50, p99, p999 },
-            cpu_us: None,
-            cpu_seconds_per_gib: None,
-            softirq_us: None,
-            device_share: None,
-            loader_bound: false,
-            errors: 0,
-            errors_by_kind: Vec::new(),
-        })
+fn served(Measured { outcome, .. }: &Measured) -> Run {
+    let gib = outcome.bytes as f64 / f64::from(1 << 30);
+    let cpu = (!outcome.server.is_empty()).then(|| outcome.server_cpu_seconds());
+    Run {
+        requests: outcome.requests_per_second,
+        gib: outcome.gib_per_second,
+        latency_us: outcome.latency_us,
+        cpu_us: cpu.map(|s| s * 1e6 / outcome.requests as f64),
+        cpu_seconds_per_gib: cpu.map(|s| s / gib),
+        loader_bound: outcome.loader_bound(),
+        errors: outcome.errors,
+        errors_by_kind: outcome.errors_by_kind.clone(),
     }
 }
 
@@ -338,11 +236,6 @@ fn count(dir: &Path) -> u64 {
         Ok(())
     });
     files
-}
-
-/// Reads the metadata of every file, so that its inode and dentry are cached and charged to the root cgroup.
-fn touch_inodes(dir: &Path) -> Result<()> {
-    walk(dir, &mut |path| path.metadata().map(drop))
 }
 
 /// Reads every file, so that its pages are cached.

@@ -3,36 +3,22 @@
 use std::path::PathBuf;
 
 use super::PeersArgs;
-use super::plan::{COLD, Case, Contender, HOT};
+use super::plan::{Case, Contender, HOT};
 use crate::error::{PerfError, Result};
 use crate::options::Common;
-use crate::rig::cgroup::Cgroup;
 use crate::rig::disk::Disk;
 use crate::rig::hosts::{Hosts, HostsSpec, TlsFiles};
 use crate::rig::http::Client;
 use crate::rig::nginx::{self, Nginx};
 use crate::rig::node::{Node, NodeSpec, bucket_dir};
-use crate::rig::peer::Peer;
 use crate::rig::place::Place;
 use crate::rig::process::Server;
 
-/// Extra memory in bytes for a peer in cold cases, on top of its use after startup and the case's `cold_slack`.
-/// `limit=` overrides it.
-const PEER_SLACK: u64 = 256 << 20;
-
-/// Memory limit in bytes under which Weir starts for cold cases. Its cache of small objects then has 64 MiB.
-const START_BYTES: u64 = 512 << 20;
-
-/// Extra memory in bytes for Weir in cold cases, on top of its use after startup. It covers the caches of small objects
-/// and of open objects, and the allocator's huge pages. With too little, the kernel evicts Weir's code, and the run hangs.
-const OWN_SLACK: u64 = 128 << 20;
-
-/// Running servers. Rust drops the fields in this order, so each cgroup goes after its processes.
+/// Running servers.
 pub(crate) struct Servers {
     weir: Weir,
     nginx: Option<Nginx>,
-    peers: Vec<Peer>,
-    groups: Vec<Cgroup>,
+    peers: Vec<Server>,
 }
 
 /// Weir in one of its two forms.
@@ -103,17 +89,10 @@ impl Setting<'_> {
         self.place.base().join("node")
     }
 
-    /// Starts Weir and the peers, and nginx if the objects have been written. With `cold`, each server gets a memory
-    /// cgroup whose limit is the server's use after startup plus `cold` bytes.
-    pub(crate) fn start(&self, nginx: bool, cold: Option<u64>) -> Result<Servers> {
+    /// Starts Weir and the peers, and nginx if the objects have been written.
+    pub(crate) fn start(&self, nginx: bool) -> Result<Servers> {
         let run = self.place.dir("run")?;
         let cpus = self.common.server_cpu.to_string();
-        let group = |name: &str| cold.map(|_| Cgroup::make(name)).transpose();
-        let limit = |group: Option<&Cgroup>, extra: Option<u64>| match (group, extra) {
-            (Some(group), Some(extra)) => group.limit(Some(group.needed()? + extra)),
-            _ => Ok(()),
-        };
-        let mut groups = Vec::new();
         let (paths, home) = (self.mountpaths(), self.node_dir());
         let spec = NodeSpec {
             name: "weir",
@@ -123,41 +102,20 @@ impl Setting<'_> {
             cpus: &cpus,
             pin: true,
         };
-        let own = group("weir")?;
-        // Weir sizes its cache of small objects from the memory limit at startup.
-        own.as_ref().map_or(Ok(()), |group| group.limit(Some(START_BYTES * paths.len() as u64)))?;
         let hosts = HostsSpec { name: "weir", home: &home, disks: &paths, cpus: &cpus };
         let weir = match self.args.https {
-            Some(_) => Weir::Https(hosts.start(self.weir, &run, own.as_ref())?),
-            None => Weir::Plain(spec.start(self.weir, &run, own.as_ref())?),
+            Some(_) => Weir::Https(hosts.start(self.weir, &run)?),
+            None => Weir::Plain(spec.start(self.weir, &run)?),
         };
-        limit(own.as_ref(), cold.map(|bytes| bytes + OWN_SLACK * paths.len() as u64))?;
-        groups.extend(own);
-        let own = if nginx { group("nginx")? } else { None };
-        let served = if nginx {
-            Some(nginx::start(&run, &self.sets_of_files(), weir.tls(), &cpus, own.as_ref())?)
-        } else {
-            None
-        };
-        limit(own.as_ref(), cold)?;
-        groups.extend(own);
-        let mut servers = Servers { weir, nginx: served, peers: Vec::new(), groups };
+        let nginx =
+            nginx.then(|| nginx::start(&run, (HOT, &self.nginx_dir(HOT)), weir.tls(), &cpus)).transpose()?;
+        let mut servers = Servers { weir, nginx, peers: Vec::new() };
         for peer in &self.args.peers {
-            let own = group(&peer.name)?;
             let disk = self.disk.mount().join(format!("peer-{}", peer.name));
             std::fs::create_dir_all(&disk).map_err(crate::error::PerfError::io("directory of a peer"))?;
-            servers.peers.push(peer.start(&run, &disk, servers.weir.tls(), &cpus, own.as_ref())?);
-            match peer.limit_mib {
-                Some(mib) => own.as_ref().map_or(Ok(()), |group| group.limit(Some(mib << 20)))?,
-                None => limit(own.as_ref(), cold.map(|bytes| bytes + PEER_SLACK))?,
-            }
-            servers.groups.extend(own);
+            servers.peers.push(peer.start(&run, &disk, servers.weir.tls(), &cpus)?);
         }
         Ok(servers)
-    }
-
-    fn sets_of_files(&self) -> Vec<(String, PathBuf)> {
-        [HOT, COLD].map(|bucket| (bucket.to_owned(), self.nginx_dir(bucket))).into()
     }
 }
 
@@ -172,28 +130,25 @@ pub(crate) struct Target {
 }
 
 impl Servers {
-    /// The destination for `contender` in `case`. `None` for fio, which is no server.
+    /// The destination for `contender` in `case`. `None` if it does not run.
     pub(crate) fn target(&self, contender: Contender, case: Case, args: &PeersArgs) -> Option<Target> {
-        let nginx = |url: fn(&Nginx) -> &str| {
-            let nginx = self.nginx.as_ref()?;
-            let endpoint = format!("{}/{}", url(nginx), case.bucket());
-            Some(Target { endpoint, api: "http".into(), direct: None, key: None, pids: nginx.server.pids() })
-        };
         match contender {
             Contender::Weir | Contender::WeirRouted => {
                 let (endpoint, api, key) = match &self.weir {
-                    Weir::Plain(node) => (node.url.clone(), args.api.clone(), None),
+                    Weir::Plain(node) => (node.url.clone(), "ais".into(), None),
                     Weir::Https(hosts) => (hosts.endpoints(), "s3".into(), Some(hosts.key.clone())),
                 };
                 let pids = self.weir.servers().iter().flat_map(Server::pids).collect();
                 Some(Target { endpoint, api, direct: None, key, pids })
             }
-            Contender::NginxSendfile => nginx(|n| &n.sendfile),
-            Contender::NginxDirectio => nginx(|n| &n.directio),
-            Contender::Fio => None,
+            Contender::Nginx => {
+                let Nginx { server, url } = self.nginx.as_ref()?;
+                let endpoint = format!("{url}/{}", case.bucket());
+                Some(Target { endpoint, api: "http".into(), direct: None, key: None, pids: server.pids() })
+            }
             Contender::Peer(index) => {
                 let (peer, spec) = (self.peers.get(index)?, args.peers.get(index)?);
-                let (endpoint, api, direct) = (spec.endpoints(), spec.api.clone(), spec.direct.clone());
+                let (endpoint, api, direct) = (spec.url.clone(), spec.api.clone(), spec.direct.clone());
                 Some(Target { endpoint, api, direct, key: spec.key.clone(), pids: peer.pids() })
             }
         }
@@ -224,19 +179,17 @@ impl Servers {
         if let Some(nginx) = &mut self.nginx {
             nginx.server.alive()?;
         }
-        self.peers.iter_mut().try_for_each(Peer::alive)
+        self.peers.iter_mut().try_for_each(Server::alive)
     }
 
     /// Stops all of them in order.
     pub(crate) fn stop(self) -> Result<()> {
-        let Self { weir, nginx, peers, groups } = self;
+        let Self { weir, nginx, peers } = self;
         match weir {
             Weir::Plain(node) => node.server.stop()?,
             Weir::Https(hosts) => hosts.stop()?,
         }
         nginx.map_or(Ok(()), |n| n.server.stop())?;
-        peers.into_iter().try_for_each(Peer::stop)?;
-        drop(groups);
-        Ok(())
+        peers.into_iter().try_for_each(Server::stop)
     }
 }

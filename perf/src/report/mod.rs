@@ -14,8 +14,7 @@ use crate::options::Common;
 use crate::rig::command;
 use crate::rig::machine::Machine;
 
-/// A report that is being written. Its directory is `<reports>/<name>`. The name ends with `-<part>` if the
-/// report covers only a part of the cases, and with `-quick` after a run with `--quick`.
+/// A report that is being written. Its directory is `<reports>/<name>`. The name ends with `-quick` after a run with `--quick`.
 #[derive(Debug)]
 pub(crate) struct Report {
     name: &'static str,
@@ -67,6 +66,15 @@ impl Report {
     /// Adds a row to data.json.
     pub(crate) fn row(&mut self, row: Value) {
         self.data.push(row);
+    }
+
+    /// Writes a report that has only data, from which the performance page makes its tables.
+    pub(crate) fn write_rows(
+        mut self,
+        rows: impl IntoIterator<Item = impl serde::Serialize>,
+    ) -> Result<PathBuf> {
+        rows.into_iter().for_each(|row| self.row(json!(row)));
+        self.write()
     }
 
     /// Writes report.md, data.json, commands.txt and the plots. Returns the directory.
@@ -219,7 +227,6 @@ mod tests {
     fn a_report_is_written_completely() {
         let dir = tempfile::tempdir().unwrap();
         let common = Common {
-            part: Some("y".into()),
             quick: true,
             reports: dir.path().to_owned(),
             base: dir.path().to_owned(),
@@ -231,10 +238,10 @@ mod tests {
         report.text(format!("words in {}/run", dir.path().display()));
         report.plot("p", "a plot", "<svg/>".into());
         report.row(json!({"a": 1}));
-        std::fs::create_dir(dir.path().join("x-y-quick")).unwrap();
-        std::fs::write(dir.path().join("x-y-quick/old.svg"), "").unwrap();
+        std::fs::create_dir(dir.path().join("x-quick")).unwrap();
+        std::fs::write(dir.path().join("x-quick/old.svg"), "").unwrap();
         let at = report.write().unwrap();
-        assert_eq!(at, dir.path().join("x-y-quick"));
+        assert_eq!(at, dir.path().join("x-quick"));
         let text = std::fs::read_to_string(at.join("report.md")).unwrap();
         for word in
             ["# X", "Quick run", "words in $BASE/run", "![a plot](p.svg)", "| commit |", "| machine |"]

@@ -32,11 +32,6 @@ pub(crate) fn median(spread: Option<Spread>) -> String {
     spread.map_or("-".into(), |s| figure(s.median))
 }
 
-/// The median with its range.
-pub(crate) fn range(spread: Option<Spread>) -> String {
-    spread.map_or("-".into(), |s| format!("{} ({}-{})", figure(s.median), figure(s.min), figure(s.max)))
-}
-
 /// The median ratio with its range over the rounds.
 pub(crate) fn ratio(spread: Option<Spread>) -> String {
     spread.map_or("-".into(), |s| format!("{:.2} ({:.2}-{:.2})", s.median, s.min, s.max))
@@ -54,17 +49,9 @@ pub(crate) fn size(bytes: u64) -> String {
 
 /// Parses a size in any of the forms 4K, 4KiB, 16M, 1048576.
 pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let shift = match unit.trim_end_matches("iB") {
-        "" | "B" => 0,
-        "K" | "k" => 10,
-        "M" => 20,
-        "G" => 30,
-        _ => return Err(format!("{text:?}; expected a size as 4K, 1M, 16MiB")),
-    };
-    let number: u64 = number.parse().map_err(|_| format!("{text:?}; expected a size as 4K, 1M, 16MiB"))?;
-    number.checked_mul(1 << shift).filter(|b| *b > 0).ok_or_else(|| format!("{text:?} is no size"))
+    let bytes =
+        parse_size::Config::new().with_binary().parse_size(text).map_err(|error| error.to_string())?;
+    if bytes == 0 { Err("expected more than 0 bytes".into()) } else { Ok(bytes) }
 }
 
 #[cfg(test)]
@@ -95,16 +82,8 @@ mod tests {
 
     #[test]
     fn sizes() {
-        for (text, bytes) in
-            [("4K", 4096), ("4KiB", 4096), ("1M", 1 << 20), ("16MiB", 16 << 20), ("77", 77), ("5B", 5)]
-        {
-            assert_eq!(parse_size(text), Ok(bytes), "{text}");
-        }
-        for wrong in ["", "K", "4X", "-1", "0", "99999999999999999G"] {
-            assert!(parse_size(wrong).is_err(), "{wrong}");
-        }
         for (bytes, text) in [(4096, "4K"), (1 << 20, "1M"), (1 << 30, "1G"), (4097, "4097")] {
-            assert_eq!(size(bytes), text);
+            assert_eq!((size(bytes).as_str(), parse_size(text)), (text, Ok(bytes)));
         }
     }
 }

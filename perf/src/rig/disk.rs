@@ -13,44 +13,22 @@ pub(crate) const BACKING: &str = "back";
 /// for a moment.
 const UNMOUNT_TRIES: u32 = 100;
 
-/// The storage below the loop devices.
-#[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Medium {
-    /// Memory: no device is faster, so the server is the limit
-    Tmpfs,
-    /// The disk of --base, with its latency and its syncs
-    Disk,
-}
-
-impl Medium {
-    pub(crate) fn words(self) -> &'static str {
-        match self {
-            Self::Tmpfs => "tmpfs",
-            Self::Disk => "a file on the host's own disk",
-        }
-    }
-}
-
 /// The directory for the disk images. Dropping this value unmounts it, which must happen after its disks are
 /// gone.
 #[derive(Debug)]
 pub(crate) struct Backing {
     dir: PathBuf,
-    medium: Medium,
 }
 
 impl Backing {
     /// Makes space for images of `bytes` in total.
-    pub(crate) fn make(place: &Place, medium: Medium, bytes: u64) -> Result<Self> {
+    pub(crate) fn make(place: &Place, bytes: u64) -> Result<Self> {
         let dir = place.dir(BACKING)?;
-        if medium == Medium::Disk {
-            return Ok(Self { dir, medium });
-        }
         // Without huge pages each 4 KiB of an image is a separate page, and copying takes twice as long.
         let mount =
             format!("mount -t tmpfs -o size={},huge=always weir-perf {}", bytes + (64 << 20), dir.display());
         command::run(&mut words(&mount))?;
-        Ok(Self { dir, medium })
+        Ok(Self { dir })
     }
 }
 
@@ -76,15 +54,6 @@ impl Disk {
         let image = backing.dir.join(format!("{}.img", name.replace('/', "-")));
         let mount = place.dir(name)?;
         command::run(&mut words(&format!("fallocate -l {bytes} {}", image.display())))?;
-        if backing.medium == Medium::Disk {
-            // Write the whole image once. Otherwise the first write of each block would also change the metadata of the
-            // host's file system.
-            let count = bytes >> 22;
-            command::run(&mut words(&format!(
-                "dd if=/dev/zero of={} bs=4M count={count} oflag=direct conv=notrunc,fsync",
-                image.display()
-            )))?;
-        }
         let attach = format!("losetup -f --show --direct-io=on --sector-size 4096 {}", image.display());
         let device = match command::run(&mut words(&attach)) {
             Ok(said) => said.trim().to_owned(),

@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use super::cgroup::Cgroup;
 use super::command;
 use super::http::{self, Client};
 use super::process::{Server, Start};
@@ -45,7 +44,7 @@ pub(crate) struct TlsFiles {
 
 impl HostsSpec<'_> {
     /// Sets the hosts up unless that is done, starts them, and waits until all are on the cluster map.
-    pub(crate) fn start(&self, weir: &Path, run: &Path, cgroup: Option<&Cgroup>) -> Result<Hosts> {
+    pub(crate) fn start(&self, weir: &Path, run: &Path) -> Result<Hosts> {
         let first = self.etc(1);
         if !first.exists() {
             self.init(weir)?;
@@ -66,7 +65,7 @@ impl HostsSpec<'_> {
             serve.args(["serve", "--config"]).arg(self.etc(number).join("weir.toml"));
             serve.args(self.cpus.is_empty().then_some("--no-pin"));
             let name = &format!("{}-{number}", self.name);
-            servers.push(Start { name, cpus: self.cpus, cgroup, dir: run }.run(&serve)?);
+            servers.push(Start { name, cpus: self.cpus, cgroup: None, dir: run }.run(&serve)?);
         }
         // The first node has made the key for tokens when it answers.
         servers[0].wait_ready(START_LIMIT, || client.status(&url).is_some())?;

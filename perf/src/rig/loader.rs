@@ -428,29 +428,16 @@ mod tests {
     #[test]
     fn the_command_line_has_all_settings() {
         let load = Load {
-            weir: Path::new("weir"),
-            mode: "get",
-            endpoint: "http://127.0.0.1:1",
             api: "http",
-            direct: None,
-            key: None,
-            authority: None,
-            bucket: "b",
             size: 4096,
             names: 10,
-            prefix: None,
             seed: 7,
-            connections: 16,
             pace: Pace { requests: Some(2000.0), stream: Some(5) },
             seconds: 1.5,
             warmup: 0.5,
-            once: false,
-            passes: 1,
-            sequential: false,
-            routed: false,
-            prefill: false,
             cpus: "1",
             servers: &[5, 6],
+            ..Load::reads(Path::new("weir"), "http://127.0.0.1:1", "b")
         };
         assert_eq!(
             command::line(&load.command()),

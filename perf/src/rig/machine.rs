@@ -45,24 +45,6 @@ pub(crate) fn read(path: &str) -> Result<String> {
     std::fs::read_to_string(path).map_err(PerfError::io(path))
 }
 
-/// Kernel caches, by their number in /proc/sys/vm/drop_caches.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Caches {
-    /// The page cache.
-    Pages = 1,
-    /// Inodes and dentries.
-    Inodes = 2,
-    /// Inodes, dentries and the page cache.
-    All = 3,
-}
-
-/// Writes all changes to the disks, and empties these caches.
-pub(crate) fn drop_caches(caches: Caches) -> Result<()> {
-    nix::unistd::sync();
-    std::fs::write("/proc/sys/vm/drop_caches", (caches as u8).to_string())
-        .map_err(PerfError::io("drop_caches"))
-}
-
 /// The machine of a report.
 #[derive(Debug, Clone, serde::Serialize)]
 pub(crate) struct Machine {

@@ -25,7 +25,7 @@ const FREE_ENOUGH: u64 = 512 << 20;
 /// Memory that stays occupied until this value is dropped.
 #[derive(Debug)]
 pub(crate) struct Held {
-    mapping: Vec<u8>,
+    _mapping: Vec<u8>,
     filler: PathBuf,
     filler_bytes: u64,
 }
@@ -44,15 +44,10 @@ impl Held {
             page[0] = 1;
         }
         let filler_bytes = if leave < Meminfo::current()?.mem_total { leave.min(FILLER_MAX) } else { 0 };
-        let held = Self { mapping, filler: place.base().join("filler"), filler_bytes };
+        let held = Self { _mapping: mapping, filler: place.base().join("filler"), filler_bytes };
         held.write_filler()?;
         held.fill()?;
         Ok(held)
-    }
-
-    /// Size of the mapping in bytes.
-    pub(crate) fn bytes(&self) -> usize {
-        self.mapping.len()
     }
 
     /// Reads the file until little memory is free. Call it before each part of a measurement, because deleted

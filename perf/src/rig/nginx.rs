@@ -1,12 +1,9 @@
-//! Runs nginx on the files that Weir wrote, tuned as well as possible. One of its servers uses sendfile, the
-//! other direct I/O on threads.
+//! Runs nginx on the files that Weir wrote, tuned as well as possible.
 
-use std::fmt::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use super::cgroup::Cgroup;
 use super::hosts::TlsFiles;
 use super::http::{self, Client};
 use super::process::{Server, Start};
@@ -18,47 +15,28 @@ const START_LIMIT: Duration = Duration::from_secs(20);
 #[derive(Debug)]
 pub(crate) struct Nginx {
     pub(crate) server: Server,
-    /// URL of the server that uses sendfile. Callers append `/<set>`, the name of a served directory.
-    pub(crate) sendfile: String,
-    /// URL of the server that uses direct I/O on threads.
-    pub(crate) directio: String,
+    pub(crate) url: String,
 }
 
-/// Starts nginx for these named directories. It serves a file as `/<name>/<file>`, by HTTPS if there is `tls`.
-pub(crate) fn start(
-    run: &Path,
-    sets: &[(String, PathBuf)],
-    tls: Option<&TlsFiles>,
-    cpus: &str,
-    cgroup: Option<&Cgroup>,
-) -> Result<Nginx> {
-    let (sendfile, directio) = (http::free_port()?, http::free_port()?);
+/// Starts nginx for a named directory. It serves a file as `/<name>/<file>`, by HTTPS if there is `tls`.
+pub(crate) fn start(run: &Path, set: (&str, &Path), tls: Option<&TlsFiles>, cpus: &str) -> Result<Nginx> {
+    let port = http::free_port()?;
     let file = run.join("nginx.conf");
-    let text = configuration(run, sets, tls, sendfile, directio);
+    let text = configuration(run, set, tls, port);
     std::fs::write(&file, text).map_err(PerfError::io(file.display().to_string()))?;
     let program = super::place::find("nginx").unwrap_or_else(|| "nginx".into());
     let mut program = Command::new(program);
     program.arg("-p").arg(run).arg("-c").arg(&file);
-    let mut server = Start { name: "nginx", cpus, cgroup, dir: run }.run(&program)?;
+    let mut server = Start { name: "nginx", cpus, cgroup: None, dir: run }.run(&program)?;
     let client = Client::of(tls.map(|tls| &*tls.authority))?;
-    let url = |port: u16| format!("{}://127.0.0.1:{port}", tls.map_or("http", |_| "https"));
+    let url = format!("{}://127.0.0.1:{port}", tls.map_or("http", |_| "https"));
     // Any status means that nginx is ready. There is no file at the root.
-    server.wait_ready(START_LIMIT, || client.status(&url(directio)).is_some())?;
-    Ok(Nginx { server, sendfile: url(sendfile), directio: url(directio) })
+    server.wait_ready(START_LIMIT, || client.status(&url).is_some())?;
+    Ok(Nginx { server, url })
 }
 
-fn configuration(
-    run: &Path,
-    sets: &[(String, PathBuf)],
-    tls: Option<&TlsFiles>,
-    sendfile: u16,
-    directio: u16,
-) -> String {
-    let mut locations = String::new();
-    for (name, dir) in sets {
-        let _ = writeln!(locations, "    location /{name}/ {{ alias \"{}/\"; }}", dir.display());
-    }
-    let run = run.display();
+fn configuration(run: &Path, (name, dir): (&str, &Path), tls: Option<&TlsFiles>, port: u16) -> String {
+    let (run, dir) = (run.display(), dir.display());
     let (ssl, cached) = match tls {
         // TLS in the process cannot use sendfile.
         Some(_) => (" ssl", "; output_buffers 1 256k;"),
@@ -88,29 +66,10 @@ http {{
   default_type application/octet-stream;
   {certificate}
   server {{
-    listen 127.0.0.1:{sendfile}{ssl}{cached}
-{locations}  }}
-  server {{
-    listen 127.0.0.1:{directio}{ssl}; sendfile off; aio threads; directio 512; output_buffers 2 512k;
-{locations}  }}
+    listen 127.0.0.1:{port}{ssl}{cached}
+    location /{name}/ {{ alias \"{dir}/\"; }}
+  }}
 }}
 "
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn both_servers_serve_every_set() {
-        let sets = [("hot".to_owned(), PathBuf::from("/d0/@ais/hot/%ob"))];
-        let text = configuration(Path::new("/r"), &sets, None, 1, 2);
-        assert_eq!(text.matches("location /hot/ { alias \"/d0/@ais/hot/%ob/\"; }").count(), 2);
-        assert_eq!(text.matches('{').count(), text.matches('}').count());
-        assert!(
-            text.contains("listen 127.0.0.1:1 sndbuf=256k")
-                && text.contains("listen 127.0.0.1:2; sendfile off")
-        );
-    }
 }

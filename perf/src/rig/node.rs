@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use super::cgroup::Cgroup;
 use super::http;
 use super::process::{Server, Start};
 use crate::error::{PerfError, Result};
@@ -34,29 +33,17 @@ pub(crate) struct Node {
 
 impl NodeSpec<'_> {
     /// Starts the node and waits until it is ready.
-    pub(crate) fn start(&self, weir: &Path, run: &Path, cgroup: Option<&Cgroup>) -> Result<Node> {
-        self.start_with("", weir, run, cgroup)
-    }
-
-    /// The same with further `settings` in TOML.
-    pub(crate) fn start_with(
-        &self,
-        settings: &str,
-        weir: &Path,
-        run: &Path,
-        cgroup: Option<&Cgroup>,
-    ) -> Result<Node> {
+    pub(crate) fn start(&self, weir: &Path, run: &Path) -> Result<Node> {
         std::fs::create_dir_all(&self.dir).map_err(PerfError::io(self.dir.display().to_string()))?;
         for path in self.mountpaths {
             std::fs::create_dir_all(path).map_err(PerfError::io(path.display().to_string()))?;
         }
         let address = format!("127.0.0.1:{}", http::free_port()?);
         let file = run.join(format!("{}.toml", self.name));
-        std::fs::write(&file, self.toml(&address) + settings)
-            .map_err(PerfError::io(file.display().to_string()))?;
+        std::fs::write(&file, self.toml(&address)).map_err(PerfError::io(file.display().to_string()))?;
         let mut program = Command::new(weir);
         program.arg("serve").arg("--config").arg(&file);
-        let start = Start { name: self.name, cpus: self.cpus, cgroup, dir: run };
+        let start = Start { name: self.name, cpus: self.cpus, cgroup: None, dir: run };
         let mut server = start.run(&program)?;
         let url = format!("http://{address}");
         let health = format!("{url}/v1/health?readiness=true");

@@ -151,11 +151,6 @@ impl Killed {
     }
 }
 
-/// ID of the leader on a cluster map.
-pub(crate) fn leader(map: &Value) -> Option<&str> {
-    map["proxy_si"]["daemon_id"].as_str()
-}
-
 /// IDs and public URLs of the gateways (`pmap`) or the targets (`tmap`) on a cluster map.
 pub(crate) fn nodes<'m>(map: &'m Value, kind: &str) -> impl Iterator<Item = (&'m str, &'m str)> {
     let nodes = map.get(kind).and_then(Value::as_object).into_iter().flatten();
@@ -170,11 +165,7 @@ pub(crate) fn map(url: &str) -> Result<Value> {
 
 /// IDs of the targets on the map.
 pub(crate) fn targets(url: &str) -> Result<Vec<String>> {
-    map(url).map(|map| targets_of(&map))
-}
-
-fn targets_of(map: &Value) -> Vec<String> {
-    nodes(map, "tmap").map(|(id, _)| id.to_owned()).collect()
+    Ok(nodes(&map(url)?, "tmap").map(|(id, _)| id.to_owned()).collect())
 }
 
 /// The IDs of these jobs.
@@ -214,11 +205,9 @@ mod tests {
         let map = json!({
             "tmap": {"a": node("http://a"), "b": node("http://b")},
             "pmap": {"p": node("http://p")},
-            "proxy_si": {"daemon_id": "p"},
         });
-        assert_eq!(targets_of(&map), ["a", "b"]);
+        assert_eq!(Vec::from_iter(nodes(&map, "tmap").map(|(id, _)| id)), ["a", "b"]);
         assert_eq!(nodes(&map, "pmap").collect::<Vec<_>>(), [("p", "http://p")]);
-        assert_eq!(leader(&map), Some("p"));
-        assert!(targets_of(&json!({})).is_empty());
+        assert_eq!(nodes(&json!({}), "tmap").count(), 0);
     }
 }

@@ -10,7 +10,7 @@ use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
 use procfs::process::Process;
 
-use super::{cgroup::Cgroup, command, machine, stop};
+use super::{cgroup::Cgroup, command, stop};
 use crate::error::{PerfError, Result};
 
 /// Time that a server has to end after SIGTERM, before it is killed.
@@ -73,11 +73,6 @@ impl Start<'_> {
 impl Server {
     pub(crate) fn pid(&self) -> u32 {
         self.child.id()
-    }
-
-    /// The greatest resident memory that the server's process has had, in bytes.
-    pub(crate) fn peak_resident(&self) -> u64 {
-        process(self.pid()).and_then(|process| process.status().ok()?.vmhwm).unwrap_or(0) << 10
     }
 
     /// Process IDs of the server and all its descendants.
@@ -188,17 +183,6 @@ pub(crate) fn family(pid: u32) -> Vec<u32> {
     all
 }
 
-/// CPU seconds that the processes have used.
-pub(crate) fn cpu_seconds(pids: &[u32]) -> f64 {
-    let stats = pids.iter().filter_map(|pid| process(*pid)?.stat().ok());
-    stats.map(|stat| stat.utime + stat.stime).sum::<u64>() as f64 / machine::TICKS
-}
-
-/// Resident memory of the processes in bytes.
-pub(crate) fn resident(pids: &[u32]) -> u64 {
-    pids.iter().filter_map(|pid| process(*pid)?.status().ok()?.vmrss).sum::<u64>() << 10
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -206,13 +190,6 @@ mod tests {
     /// Whether a process has ended. A zombie, which its parent has not waited for, has ended too.
     fn is_gone(pid: u32) -> bool {
         process(pid).is_none_or(|process| !process.is_alive())
-    }
-
-    #[test]
-    fn the_use_of_a_process_is_read() {
-        let own = [std::process::id()];
-        assert!(started(own[0]).is_some());
-        assert!(resident(&own) > 0 && cpu_seconds(&own) >= 0.0 && resident(&[]) == 0);
     }
 
     #[test]

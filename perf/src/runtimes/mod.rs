@@ -25,7 +25,7 @@ use crate::options::{Common, quick};
 use crate::report::Report;
 use crate::report::plot::Bars;
 use crate::report::table::{self, figure, ratio, size, table};
-use crate::rig::disk::{Backing, Disk, Medium};
+use crate::rig::disk::{Backing, Disk};
 use crate::rig::loader::{Load, Measured, Pace, Watch};
 use crate::rig::machine::Workers;
 use crate::rig::process::{Server, Start};
@@ -152,10 +152,10 @@ impl Row {
 /// Measures all three runtimes and writes the report.
 pub(crate) fn run(common: &Common, args: &RuntimesArgs) -> Result<PathBuf> {
     let weir = common.weir()?;
-    let place = Place::open(&common.base, &["mkfs.xfs", "losetup", "taskset", "fallocate", "dd"])?;
+    let place = Place::open(&common.base, &["mkfs.xfs", "losetup", "taskset", "fallocate"])?;
     let mut report = Report::new("runtimes", "Three runtimes, one loop", common);
     let _workers = Workers::keep_to(place.base(), common.load_cpu)?;
-    let backing = Backing::make(&place, Medium::Tmpfs, DISK_BYTES)?;
+    let backing = Backing::make(&place, DISK_BYTES)?;
     let disk = Disk::make(&place, &backing, "d0", DISK_BYTES)?;
     let mut rows = Vec::new();
     for size in args.sizes.iter().copied() {

@@ -23,7 +23,6 @@ const BRIEF: &str = "brief threads";
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 pub(super) struct Kind {
     pub(super) name: &'static str,
-    pub(super) unit: &'static str,
     pub(super) network: u64,
     pub(super) read: u64,
     pub(super) written: u64,
@@ -80,12 +79,6 @@ impl Cost {
 
     pub(super) fn total_us(&self) -> f64 {
         self.cpu_us.values().sum()
-    }
-
-    /// The share of the CPU time that threads of a fixed number have.
-    pub(super) fn fixed_share(&self) -> f64 {
-        let fixed = self.cpu_us.iter().filter(|(thread, _)| growing(thread).is_none());
-        fixed.fold(0.0, |sum, (_, us)| sum + us) / self.total_us()
     }
 
     /// Units per second that the threads of the large host allow, and the kind of thread that sets this limit.
@@ -160,16 +153,5 @@ mod tests {
         let routed =
             cost(Kind { is_in_cluster: false, ..kind }, &[("shard-0", 80.0, 0.0)]).in_cluster_of(16, 4);
         assert_eq!((routed.total_us(), routed.ceiling()), (80.0, (50e3, "network")));
-    }
-
-    #[test]
-    fn only_threads_of_a_fixed_number_count_as_fixed() {
-        let threads = [
-            ("control", 1.0, 0.0),
-            ("control-worker", 2.0, 0.0),
-            ("origin-0", 4.0, 0.0),
-            ("control-state", 1.0, 0.0),
-        ];
-        assert_eq!(cost(Kind::default(), &threads).fixed_share(), 0.25);
     }
 }
