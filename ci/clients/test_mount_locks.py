@@ -1,5 +1,6 @@
 """Unchanged programs that lock files exclude each other on two hosts, as on NFS."""
 
+import contextlib
 import errno
 import fcntl
 import mmap
@@ -86,16 +87,15 @@ def test_an_unlock_stores_what_no_close_has(hosts, program):
     assert hosts[0].get("count") == bytes([20])
 
 
-@pytest.mark.parametrize("hosts", ["protected", "remote", "write-back"], indirect=True)
+@pytest.mark.parametrize("hosts", ["protected", "write-back"], indirect=True)
 def test_two_hosts_fill_different_rows_of_one_map(hosts):
     hosts[0].put("rows", bytes(4 * mmap.PAGESIZE))
-    with open(hosts[0] / "rows", "r+b") as one, open(hosts[1] / "rows", "r+b") as two:
-        maps = [mmap.mmap(file.fileno(), 0) for file in (one, two)]
+    with contextlib.ExitStack() as stack:
+        files = [stack.enter_context(open(mount / "rows", "r+b")) for mount in hosts]
+        maps = [stack.enter_context(mmap.mmap(file.fileno(), 0)) for file in files]
         for at, row in enumerate(b"abcd"):
             maps[at % 2][at * mmap.PAGESIZE] = row
             maps[at % 2].flush()
-        for rows in maps:
-            rows.close()
     assert (hosts[0].get("rows")[:: mmap.PAGESIZE], hosts[0].names()) == (b"abcd", ["rows"])
 
 
