@@ -95,7 +95,8 @@ def test_a_monitoring_user_gets_nothing_else(log_in, team):
 
 
 def test_buckets_show_their_redundancy(log_in, team):
-    schemes = {"single": ({"ec": {"parity_slices": 0}}, "None"), "twice": ({"ec": {"enabled": True, "objsize_limit": -1, "parity_slices": 1}}, "2 replicas")}
+    schemes = {"single": ({"ec": {"parity_slices": 0}}, "None"),
+               "twice": ({"ec": {"enabled": True, "objsize_limit": -1, "parity_slices": 1}}, "2 replicas")}
     for name, (props, _) in schemes.items():
         team.must("POST", f"/v1/buckets/{name}?provider=ais", {"action": "create-bck", "value": props})
     console = log_in("root", "buckets")
