@@ -32,7 +32,8 @@ fn spoil(path: &PathBuf, way: usize) {
 /// A node whose first disk is leaving, and the damaged objects that remain on that disk.
 fn with_stayed(dir: &Path) -> (Running, Vec<String>) {
     let node = start(dir, &["mp1", "mp2"], |_| {}).unwrap();
-    assert_eq!(node.ask("PUT /kept", b"").0, 200);
+    let single_copy = br#"{"action":"create-bck","value":{"mirror":{"enabled":false}}}"#;
+    assert_eq!(node.ask("POST /v1/buckets/kept?provider=ais", single_copy).0, 200);
     for n in 0..OBJECTS {
         assert_eq!(node.ask(&format!("PUT /kept/o{n}"), &vec![n as u8; BYTES]).0, 200);
     }

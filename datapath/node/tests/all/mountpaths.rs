@@ -14,7 +14,8 @@ fn a_lost_disk_is_out_of_service_until_it_is_replaced_at_its_path() {
     };
     {
         let node = node(&dir, &["mp1", "mp2"]).unwrap();
-        assert_eq!(node.ask("PUT /kept", b"").0, 200);
+        let single_copy = br#"{"action":"create-bck","value":{"mirror":{"enabled":false}}}"#;
+        assert_eq!(node.ask("POST /v1/buckets/kept?provider=ais", single_copy).0, 200);
         (0..32).for_each(|n| assert_eq!(node.ask(&format!("PUT /kept/{n}"), b"x").0, 200));
         assert_eq!(statuses(&node), [200; 32]);
     }
