@@ -24,6 +24,19 @@ fn on_top_of(first: &[(&str, &str)], props: &BucketPropsPatch) -> Result<BucketP
     Ok(BucketPropsPatch::new(all, props.force())?)
 }
 
+/// Waits up to 10 s for a target that is still starting.
+async fn has_several_disks(core: &ControlCore) -> Result<bool, Error> {
+    let mut retries = 0..100;
+    loop {
+        match mirror::fewest_mountpaths(core).await {
+            Ok(fewest) => return Ok(matches!(fewest, Some((2.., _)))),
+            Err(failed) if retries.next().is_none() => return Err(Error::busy(failed.to_string())),
+            Err(_) => {}
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+    }
+}
+
 /// `props` with the default redundancy. `None` if a bucket with them gets none.
 pub(super) async fn with_default(
     core: &ControlCore,
@@ -45,9 +58,9 @@ pub(super) async fn with_default(
     }
     let default = match targets {
         2.. => REPLICATED,
-        _ => match mirror::fewest_mountpaths(core).await.map_err(|failed| Error::busy(failed.to_string()))? {
-            Some((2.., _)) => MIRRORED,
-            _ => return Ok(None),
+        _ => match has_several_disks(core).await? {
+            true => MIRRORED,
+            false => return Ok(None),
         },
     };
     // Some properties exclude a second copy, such as `write_policy.data=never`. `weir status` names such a bucket.
