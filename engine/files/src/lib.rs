@@ -17,6 +17,7 @@
 //! | `reader` | the position of a program in a directory |
 //! | `callers` | the last calls of each thread, which tell a scan from a single `stat` |
 //! | `check_budget` | how often an open from the cache may ask whether its directory was replaced |
+//! | `patches` | the ranges of a file that were updated in place |
 //! | `draft` | a file that is being written |
 //! | `inode` | a file or a directory that the kernel knows |
 //! | `locks` | the locks of open files |
