@@ -87,7 +87,7 @@ def test_an_unlock_stores_what_no_close_has(hosts, program):
     assert hosts[0].get("count") == bytes([20])
 
 
-@pytest.mark.parametrize("hosts", ["protected", "write-back"], indirect=True)
+@pytest.mark.parametrize("hosts", ["protected", "remote", "write-back"], indirect=True)
 def test_two_hosts_fill_different_rows_of_one_map(hosts):
     hosts[0].put("rows", bytes(4 * mmap.PAGESIZE))
     with contextlib.ExitStack() as stack:
@@ -97,6 +97,17 @@ def test_two_hosts_fill_different_rows_of_one_map(hosts):
             maps[at % 2][at * mmap.PAGESIZE] = row
             maps[at % 2].flush()
     assert (hosts[0].get("rows")[:: mmap.PAGESIZE], hosts[0].names()) == (b"abcd", ["rows"])
+
+
+@pytest.mark.parametrize("hosts, size", [("protected", 4096), ("remote", 4096), ("remote", 70 << 20)], indirect=["hosts"])
+def test_two_hosts_sync_different_bytes_at_the_same_time(hosts, size):
+    hosts[0].put("rows", bytes(size))
+    with open(hosts[0] / "rows", "r+b", 0) as first, open(hosts[1] / "rows", "r+b", 0) as second, ThreadPoolExecutor() as pool:
+        for turn in range(10 if size == 4096 else 1):
+            for at, file in enumerate([first, second]):
+                os.pwrite(file.fileno(), b"x", 2 * turn + at)
+            list(pool.map(os.fsync, [first, second]))
+    assert (hosts[0].get("rows") == b"xx" * (turn + 1) + bytes(size - 2 * turn - 2), hosts[0].names()) == (True, ["rows"])
 
 
 def test_two_hosts_write_one_sqlite_database(hosts):

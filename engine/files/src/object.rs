@@ -117,6 +117,11 @@ impl Stored {
         self.created_ns.or(Some(self.version.modified_ns)).filter(|time_ns| *time_ns != 0)
     }
 
+    /// Whether a mount has made it by changing the file whose name was created at this time, and not by replacing that file.
+    pub(crate) fn is_update_of(&self, created_ns: Option<u64>) -> bool {
+        self.created_ns.is_some() && self.created_ns == created_ns
+    }
+
     /// Whether it has the bytes of another object, perhaps under another key.
     pub(crate) fn is_copy_of(&self, old: &Self) -> bool {
         self.version.size == old.version.size

@@ -12,7 +12,7 @@ use weir_shard::http::body::Body;
 use weir_shard::http::request::Handled;
 use weir_shard::object::place::{KeyLock, Place};
 use weir_shard::object::remote_write::back;
-use weir_shard::object::{latest, mtime_ns};
+use weir_shard::object::{get, latest, mtime_ns};
 use weir_store::Record;
 use weir_types::{Access, CustomMeta, ObjectName, reserved};
 
@@ -37,6 +37,12 @@ fn renames(place: &Place) -> impl Iterator<Item = (&Job, &RenameOrder)> {
 /// Whether a marker begins a new directory.
 pub(super) fn is_of_mkdir(custom: &CustomMeta) -> bool {
     custom.get(reserved::CREATOR).is_some_and(|token| token.starts_with(mount::MKDIR_PREFIX))
+}
+
+/// Whether the object has this ETag, or had it while it was pending.
+pub(super) fn has_etag(object: &Record, etag: &str) -> bool {
+    let etag = etag.trim_matches('"');
+    object.etag_text() == etag || object.custom.get(reserved::FIRST_ETAG) == Some(etag)
 }
 
 impl Ais<'_, '_> {
@@ -66,15 +72,36 @@ impl Ais<'_, '_> {
                 shard.handle.sleep(RECALL_POLL).await;
             }
         }
+        let conditions = self.stated_conditions();
         // The condition of a copy is about another key.
-        if !self.is_checked_by_owner(place) || matches!(op, ObjectOp::Copy { .. }) {
+        let is_checked = self.is_checked_by_owner(place) && !matches!(op, ObjectOp::Copy { .. });
+        if !is_checked && !self.is_of_update(place, &op) {
             return self.here(conn, body, place, op).await;
         }
+        // Only the cached object tells a mount's update from a replacement. It is absent during a write-through, and an
+        // overlapping write or a 412 of the origin evicts it.
         let _lock = place.lock(shard, KeyLock::Conditions).await;
-        match back::check_latest(shard, place, &self.stated_conditions()).await {
+        let is_outdated =
+            |cached: &Record| conditions.if_match.as_ref().is_some_and(|etag| !has_etag(cached, etag));
+        if !is_checked && !get::head(shard, place).await.is_ok_and(|cached| is_outdated(&cached)) {
+            return self.here(conn, body, place, op).await;
+        }
+        match back::check_latest(shard, place, &conditions).await {
             Ok(()) => self.here(conn, body, place, op).await,
             Err(failure) => self.answer_change(conn, Op::Put, place, Err(failure)).await,
         }
+    }
+
+    /// Whether the request writes a changed file through to the origin, or asks for the version on which to base that change.
+    fn is_of_update(&self, place: &Place, op: &ObjectOp) -> bool {
+        let is_step = match op {
+            ObjectOp::Put { .. } | ObjectOp::Post { .. } => {
+                self.mount_field("if-match").is_some() && self.mount_field(mount::APPEND_HEADER).is_none()
+            }
+            ObjectOp::Head(_) => self.mount_field("cache-control") == Some("no-cache"),
+            _ => false,
+        };
+        is_step && place.bucket.is_remote() && !place.writes_back()
     }
 
     /// Whether this node evaluates the request's conditions in place of the origin.

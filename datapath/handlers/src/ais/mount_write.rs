@@ -23,7 +23,7 @@ use weir_types::{
 
 use super::Ais;
 use super::errors::{Refusal, about};
-use super::mount_sharing::is_of_mkdir;
+use super::mount_sharing::{has_etag, is_of_mkdir};
 use super::write::origin_headers;
 use crate::archive::Aligned;
 use crate::archive::kept::tags_at_origin;
@@ -136,7 +136,7 @@ impl Ais<'_, '_> {
         offset: u64,
     ) -> Result<Handled, Refusal> {
         let (shard, marks) = (self.request.shard, self.marks()?);
-        let etag = self.mount_field("if-match").map(|etag| etag.trim_matches('"'));
+        let etag = self.mount_field("if-match");
         let Some((etag, bytes)) = etag.zip(body.announced().filter(|bytes| *bytes <= MOUNT_APPEND_BYTES_MAX))
         else {
             let text =
@@ -151,9 +151,7 @@ impl Ais<'_, '_> {
             source::check(shard, &read, &place.bucket).await?;
             let whole = get::open_whole(shard, &read).await?;
             let old = whole.record();
-            if old.size != offset
-                || old.etag_text() != etag && old.custom.get(reserved::FIRST_ETAG) != Some(etag)
-            {
+            if old.size != offset || !has_etag(old, etag) {
                 let (name, got) = (place.name.clone(), old.etag_text());
                 return Err(StoreError::Precondition { what: "If-Match", name, got }.into());
             }

@@ -89,7 +89,7 @@ pub enum KeyLock {
     Mount = 1,
     /// Held by a write that takes over the object's room in the quota: its move, or an overwrite in a full bucket.
     Quota,
-    /// Serializes the conditional changes of mounts at an origin that has no conditions. It is taken first.
+    /// Serializes the conditional changes of mounts at an origin. It is taken first.
     Conditions,
 }
 

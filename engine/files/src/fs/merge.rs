@@ -35,7 +35,7 @@ impl FileSystem {
     /// Returns whether the draft is now based on `now`. The caller has locked the path exclusively.
     pub(super) fn merge(&self, node: u64, now: &Stored) -> Result<bool> {
         let inode = self.with_inode(node, Inode::clone)?;
-        let is_same_file = inode.stored.is_none() || inode.using.created_ns == now.name_ns();
+        let is_same_file = inode.stored.is_none() || now.is_update_of(inode.using.created_ns);
         let may_merge = |old: &&Draft| is_same_file && old.is_whole && old.sent <= now.version.size;
         let Some(old) = inode.unsaved().filter(may_merge).filter(|old| old.patches.is_some()) else {
             return Ok(false);
@@ -99,7 +99,7 @@ impl FileSystem {
         let is_update = |now: &Stored| {
             let is_new =
                 old.readable().is_some_and(|own| !own.is_same(&now.version) && own.size <= now.version.size);
-            is_new && now.created_ns.is_some() && now.created_ns == old.using.created_ns
+            is_new && now.is_update_of(old.using.created_ns)
         };
         let now =
             if is_idle(&old) { self.cluster.head(old.path(), true, Retry::UntilTimeout)? } else { None };

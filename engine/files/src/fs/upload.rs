@@ -201,10 +201,16 @@ impl FileSystem {
             }
             false => now.version.size == size && !draft.only_appends(),
         };
-        if let Some(now) = now.as_ref().filter(may_be_ours)
-            && self.has_bytes(now, upload)?
-        {
-            return self.commit(node, now, upload.range.end);
+        // If another write replaces `now` during its download, the next attempt finds that one.
+        let is_overtaken =
+            |read: &Result<bool>| read.as_ref().is_err_and(|failure| failure.errno == Errno::ESTALE);
+        if let Some(now) = now.as_ref().filter(may_be_ours) {
+            let is_ours = self.has_bytes(now, upload);
+            if is_overtaken(&is_ours) {
+                return Ok(false);
+            } else if is_ours? {
+                return self.commit(node, now, upload.range.end);
+            }
         }
         let base = self.with_inode(node, Inode::source)?;
         if base.is_some_and(|base| now.as_ref().is_none_or(|now| !now.contains(&base)))
@@ -215,10 +221,11 @@ impl FileSystem {
         }
         // A log is uploaded while it grows.
         let is_locked = occasion != Occasion::Background || !draft.is_log();
-        if let Some(now) = now.as_ref().filter(|_| is_locked && !draft.only_appends())
-            && self.merge(node, now)?
-        {
-            return Ok(false);
+        if let Some(now) = now.as_ref().filter(|_| is_locked && !draft.only_appends()) {
+            let is_merged = self.merge(node, now);
+            if is_overtaken(&is_merged) || is_merged? {
+                return Ok(false);
+            }
         }
         let may_replace =
             now.is_none() || draft.is_truncated && (occasion == Occasion::Sync || draft.backlog.is_none());
