@@ -155,6 +155,7 @@ def test_jobs_reach_every_key_and_listings_drop_no_copy(world, seed):
     for prefix, delimiter, size in itertools.product(PREFIXES, ["", "/"], [2, 1000]):
         assert tree.listed("list_object_versions", prefix, delimiter, size) == rows(keys, prefix, delimiter), (prefix, delimiter, size)
     tree.site.weir("rm", "-rf", f"{tree.uri}/a/")
+    assert [tree.site.run("rm", *flags, f"{tree.uri}/a/gone").returncode == 0 for flags in ([], ["-f"])] == [False, True]
     left = tree.direct.list_objects_v2(Bucket=tree.bucket)["Contents"]
     assert sorted(row["Key"] for row in left) == [key for key in keys if not key.startswith("a/")]
 
