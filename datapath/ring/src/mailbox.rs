@@ -134,21 +134,6 @@ impl<T> Mailbox<T> {
         self.0.senders.load(Ordering::Acquire) == 0 && self.0.queue.is_empty()
     }
 
-    /// Waits for a message, then moves up to `max` waiting messages into `batch`. Returns 0 if every sender
-    /// is gone.
-    pub async fn recv_batch(&mut self, batch: &mut Vec<T>, max: usize) -> usize {
-        let Some(first) = self.recv().await else { return 0 };
-        batch.push(first);
-        let mut taken = 1;
-        while taken < max
-            && let Some(next) = self.try_recv()
-        {
-            batch.push(next);
-            taken += 1;
-        }
-        taken
-    }
-
     /// One poll of [`Mailbox::recv`], for hand-written futures.
     pub fn poll_recv(&mut self, cx: &mut Context<'_>) -> Poll<Option<T>> {
         if let Some(message) = self.0.queue.pop() {

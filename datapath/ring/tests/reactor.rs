@@ -244,10 +244,9 @@ fn mailboxes_carry_every_message_between_reactors() {
             drop(sender);
             let reactor = Reactor::new(&config()).unwrap();
             let sum = reactor.block_on(async {
-                let (mut sum, mut batch) = (0, Vec::new());
-                while inbox.recv_batch(&mut batch, 16).await > 0 {
-                    assert!(batch.len() <= 16);
-                    sum += batch.drain(..).sum::<u64>();
+                let mut sum = 0;
+                while let Some(message) = inbox.recv().await {
+                    sum += message;
                 }
                 sum
             });

@@ -206,8 +206,6 @@ pub enum Bug {
     RemovedIsTakenIn,
     /// A node that returns is admitted although its removal stands earlier in the log.
     ReturnAfterRemoval,
-    /// A process that has marked a bucket gives its removal up at the first failure.
-    MarkAbandoned,
     /// A sync of replicas ignores that another target lacks an object.
     ReplicaPassedOver,
     /// A target that lost its objects stays the owner of a name if the name's other targets were lost before it.

@@ -17,7 +17,6 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use tokio::sync::Mutex;
-use weir_agreement::runtime::{Bug, injected};
 use weir_agreement::{Command, ControlError, PeerAnswer, PeerCall, RaftNode, runtime};
 use weir_cluster::{ClusterView, Node};
 use weir_types::{Bucket, Error};
@@ -103,9 +102,7 @@ impl Core {
         loop {
             match self.raft.propose(destroy.clone()).await {
                 Ok(_) => return Ok(()),
-                Err(error @ ControlError::NoAgreement(_))
-                    if runtime::since(begin) < INSIST_MAX && !injected(Bug::MarkAbandoned) =>
-                {
+                Err(error @ ControlError::NoAgreement(_)) if runtime::since(begin) < INSIST_MAX => {
                     unclear = Some(error);
                     runtime::sleep(LOOK).await;
                 }

@@ -80,17 +80,6 @@ impl<D: Disk> Names<D> {
         Ok(None)
     }
 
-    /// Up to `max` names; fewer only at the end.
-    pub async fn next_some(&mut self, max: usize) -> Result<Vec<ObjectName>, StoreError> {
-        let mut some = Vec::new();
-        while some.len() < max
-            && let Some(name) = self.next().await?
-        {
-            some.push(name);
-        }
-        Ok(some)
-    }
-
     async fn enter(&mut self, path: DiskPath, prefix: Option<Vec<u8>>) -> Result<(), StoreError> {
         match self.volume.disk.open_dir(&path).await {
             Ok(reader) => self.open.push(Level { path, prefix, reader }),

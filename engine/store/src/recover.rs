@@ -16,8 +16,6 @@ use crate::{
 pub struct Recovered {
     /// Work files and half-removed directories that were found in `%wk/`.
     pub work_files: usize,
-    /// Uploads that were removed, because their object is complete or because they never began.
-    pub uploads_removed: usize,
     /// Uploads in progress.
     pub uploads: usize,
     /// Buckets that have a directory on this mountpath, or names that wait for write-back.
@@ -107,7 +105,6 @@ impl<D: Disk> Committer<D> {
                 found.uploads += 1;
             } else {
                 self.doom_now(&dir).await?;
-                found.uploads_removed += 1;
             }
         }
         Ok(())

@@ -149,15 +149,6 @@ impl Gate {
         self
     }
 
-    /// Makes the gate accept only signatures for this region. Without this call it accepts any region.
-    #[must_use]
-    pub fn for_region(mut self, region: &str) -> Self {
-        if let Kind::Checked(Checked { keys, .. }) = &mut self.kind {
-            keys.set_region(region);
-        }
-        self
-    }
-
     /// Derives the keys of sessions from a secret that all nodes share. Without this call, the gate takes its token key.
     #[must_use]
     pub fn with_cluster_secret(mut self, secret: Secret) -> Self {

@@ -21,7 +21,6 @@ fn a_narrower_gate_knows_its_own_credentials_only() {
     let only_keys = Gate::new(Credentials { access_keys: keys(), token_key: None }).unwrap();
     let only_tokens =
         Gate::new(Credentials { token_key: Some(Secret::new(TOKEN_KEY)), ..Default::default() }).unwrap();
-    let regional = gate().for_region("us-east-1");
     for (gate, request, want) in [
         (&only_keys, plan(0).in_header(), None),
         (&only_keys, bearer(0, &token(Access::ALL)), Some(Denied::TokensOff)),
@@ -30,12 +29,6 @@ fn a_narrower_gate_knows_its_own_credentials_only() {
         (&only_tokens, plan(0).in_header(), Some(Denied::UnknownKey)),
         (&only_tokens, plan(0).in_query("60"), Some(Denied::UnknownKey)),
         (&only_tokens, plain(0, ""), Some(Denied::Missing)),
-        (&regional, plan(0).in_header(), None),
-        (
-            &regional,
-            changed(|p| p.region = "us-east-2".into())(0).in_header(),
-            Some(Denied::Malformed("Credential: the region is not this node's")),
-        ),
     ] {
         assert_eq!(admit(gate, &request, DAY).err(), want.map(Refusal::Denied), "{request}");
     }

@@ -85,8 +85,6 @@ pub(crate) fn sleeps() -> Sleeps {
 pub struct Limits {
     /// Open files.
     pub open_files: u64,
-    /// Locked memory in bytes, which includes registered buffers. `u64::MAX` means no limit.
-    pub locked_bytes: u64,
 }
 
 /// Raises the limits of open files and locked memory to the hard limit. Locked memory goes beyond it if the
@@ -94,10 +92,7 @@ pub struct Limits {
 pub fn raise_limits() -> io::Result<Limits> {
     raise(Resource::RLIMIT_NOFILE, false)?;
     raise(Resource::RLIMIT_MEMLOCK, true)?;
-    Ok(Limits {
-        open_files: getrlimit(Resource::RLIMIT_NOFILE)?.0,
-        locked_bytes: getrlimit(Resource::RLIMIT_MEMLOCK)?.0,
-    })
+    Ok(Limits { open_files: getrlimit(Resource::RLIMIT_NOFILE)?.0 })
 }
 
 /// The present limit of open files.

@@ -84,8 +84,11 @@ fn going_over_a_bucket_reads_each_entry_once_however_large_it_is() {
     let volume = node.volume();
     let before = node.disk.inner().entries_read();
     let mut found = block_on(async {
-        let mut names = volume.names(&bucket("b")).await.unwrap();
-        names.next_some(usize::MAX).await.unwrap()
+        let (mut names, mut found) = (volume.names(&bucket("b")).await.unwrap(), Vec::new());
+        while let Some(name) = names.next().await.unwrap() {
+            found.push(name);
+        }
+        found
     });
     let read = node.disk.inner().entries_read() - before;
     found.sort();

@@ -13,7 +13,6 @@ use crate::directory::KnownKey;
 use crate::grant::Principal;
 use crate::rights::Rights;
 use crate::session::{Opened, Roots};
-use crate::sigv4::claim::Claim;
 use crate::{BodyRule, Denied, Directory, Grant, Secret, SharedDirectory};
 
 /// Access keys, which clones share, and a bounded cache of signing keys, which each clone has for itself.
@@ -21,7 +20,6 @@ pub(crate) struct AccessKeys {
     /// Keys of the configuration. Each has every right.
     keys: Arc<HashMap<Arc<str>, Secret>>,
     users: SharedDirectory,
-    region: Option<Arc<str>>,
     cache: Mutex<VecDeque<Arc<SigningKey>>>,
     pub(crate) callers: Callers,
     pub(crate) roots: Roots,
@@ -49,15 +47,8 @@ pub(crate) struct SigningKey {
 
 impl Clone for AccessKeys {
     fn clone(&self) -> Self {
-        let (keys, users, region) = (self.keys.clone(), self.users.clone(), self.region.clone());
-        Self {
-            keys,
-            users,
-            region,
-            cache: Mutex::default(),
-            callers: Callers::default(),
-            roots: self.roots.clone(),
-        }
+        let (keys, users) = (self.keys.clone(), self.users.clone());
+        Self { keys, users, cache: Mutex::default(), callers: Callers::default(), roots: self.roots.clone() }
     }
 }
 
@@ -117,15 +108,10 @@ impl AccessKeys {
         Self {
             keys: Arc::new(keys),
             users,
-            region: None,
             cache: Mutex::default(),
             callers: Callers::default(),
             roots: Roots::default(),
         }
-    }
-
-    pub(crate) fn set_region(&mut self, region: &str) {
-        self.region = Some(Arc::from(region));
     }
 
     pub(crate) fn set_users(&mut self, users: SharedDirectory) {
@@ -135,16 +121,6 @@ impl AccessKeys {
     /// The users of the cluster.
     pub(crate) fn users(&self) -> &SharedDirectory {
         &self.users
-    }
-
-    /// Refuses a claim for another region if a region is configured.
-    pub(crate) fn check_region(&self, claim: &Claim<'_>) -> Result<(), Denied> {
-        match &self.region {
-            Some(region) if **region != *claim.scope.region => {
-                Err(claim.malformed("Credential: the region is not this node's"))
-            }
-            _ => Ok(()),
-        }
     }
 
     /// Finds the access key with this ID. A key in the configuration takes precedence over a user's key.

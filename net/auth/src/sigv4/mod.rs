@@ -124,7 +124,6 @@ pub(crate) fn admit_form(
     now: u64,
 ) -> Result<Grant, Denied> {
     let claim = Claim::new(credential.into(), "host".into(), signature, true, Service::S3)?;
-    keys.check_region(&claim)?;
     keys.admit((&claim.key_id, token), now, |key| {
         let mac = keys.signing_key(key, &claim.scope).mac.clone().chain_update(policy);
         mac.verify_slice(&claim.signature).map(|()| BodyRule::Plain).map_err(|_| Denied::Signature)
@@ -166,7 +165,6 @@ fn admit(
     if stamp.text.get(..8) != Some(claim.scope.date.as_ref()) {
         return Err(claim.malformed("the credential's date is not that of the request"));
     }
-    keys.check_region(claim)?;
     keys.admit((&claim.key_id, token), now, |key| {
         timely(stamp.seconds)?;
         canonical::check_signed(head, &claim.signed)?;
