@@ -18,6 +18,7 @@
 //! | `file_times` | finds the write times that listings lack | |
 //! | `versions` | when an inode takes a new version, and when it is replaced | 1, 2 |
 //! | `staging` | fills staging files, and writes their manifests | |
+//! | `merge` | combines updates in place with those of other hosts | 2, 3 |
 //! | `moved` | open files follow the renames of other hosts | 2 |
 //! | `upload` | sends a draft, and detects conflicts | 3 |
 //! | `backlog` | uploads in the background, and keeps refused files | 3, 4 |
