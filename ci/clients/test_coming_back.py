@@ -50,7 +50,7 @@ def disks(tmp_path):
 @pytest.mark.parametrize("copies", [1, 2])
 def test_an_emptied_disk_is_used_again(disks, start, is_running, copies):
     node = start(mountpath_dirs=disks)
-    weir(node.url, "create", "ais://b", *(["-p", "mirror.enabled=true", "-p", "mirror.copies=2"] if copies > 1 else []))
+    weir(node.url, "create", "ais://b", *(["-p", "mirror.enabled=true", "-p", "mirror.copies=2"] if copies > 1 else ["--replicas", "1"]))
     put_all(node)
     node.stop()
     if is_running:
@@ -84,7 +84,7 @@ def test_a_disk_that_has_moved_to_another_path_has_lost_nothing(disks, start):
 
 def test_another_empty_directory_is_not_an_emptied_disk(disks, start):
     node = start(mountpath_dirs=disks)
-    weir(node.url, "create", "ais://b")
+    weir(node.url, "create", "ais://b", "--replicas", "1")
     put_all(node)
     node.stop()
     real = disks[0].resolve()
@@ -106,7 +106,7 @@ def test_a_new_node_replaces_its_predecessor_only_if_that_loses_nothing(assemble
     [gateway], lost = cluster.gateways, cluster.targets[0]
     weir(cluster.url, "create", "ais://b", *PROTECTED)
     if has_unprotected:
-        weir(cluster.url, "create", "ais://plain")
+        weir(cluster.url, "create", "--replicas", "1", "ais://plain")
     put_all(gateway)
 
     def targets():

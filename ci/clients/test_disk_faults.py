@@ -48,7 +48,7 @@ def settle(host):
 def test_a_frozen_disk_leaves_the_other_one_its_buffers_and_workers(tmp_path):
     with site(tmp_path) as at:
         host = WeirHost(at, disks=2, shards=1).start().ready()
-        host.weir("create", "ais://plain")
+        host.weir("create", "--replicas", "1", "ais://plain")
         keys, old, new = [f"key-{number}" for number in range(200)], os.urandom(100_000), os.urandom(100_000)
 
         def put(body):
@@ -70,7 +70,7 @@ def test_a_frozen_disk_leaves_the_other_one_its_buffers_and_workers(tmp_path):
 def test_a_write_during_a_hanging_journal_commit_blocks_no_io_thread(tmp_path):
     with site(tmp_path) as at, ThreadPoolExecutor() as pool:
         host = WeirHost(at, served=["disk"], shards=1).start().ready()
-        host.weir("create", "ais://plain")
+        host.weir("create", "--replicas", "1", "ais://plain")
         with contextlib.closing(http.client.HTTPSConnection(host.address, PUBLIC, timeout=20, context=at.tls)) as put:
             put.request("PUT", "/s3/plain/key", bytes(9 << 20), {"Authorization": f"Bearer {at.token}", "Content-Length": str(10 << 20)})
             files = host.disk.path / "weir/%wk"
@@ -145,7 +145,7 @@ def test_an_immutable_copy_is_not_served_after_a_stall_has_blocked_its_eviction(
 def test_a_slow_disk_stays_in_service(tmp_path):
     with site(tmp_path) as at:
         host = WeirHost(at, served=["disk"]).start().ready()
-        host.weir("create", "ais://plain")
+        host.weir("create", "--replicas", "1", "ais://plain")
         with host.disk.slow_syncs(1.5):
             assert set(statuses(host, "PUT", "plain", bytes(300_000))) == {200}
         assert "is stalled" not in host.log()
@@ -238,7 +238,7 @@ def test_no_mark_for_a_huge_object_or_a_full_cluster(tmp_path):
 def test_a_stalled_disk_can_be_given_up_but_not_drained(tmp_path):
     with site(tmp_path) as at:
         host = WeirHost(at, disks=2).start().ready()
-        host.weir("create", "ais://plain")
+        host.weir("create", "--replicas", "1", "ais://plain")
         path = host.disks[0].path / "weir"
         with host.disks[0].frozen():
             assert 503 in statuses(host, "PUT", "plain", b"late")

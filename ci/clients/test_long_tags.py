@@ -15,7 +15,7 @@ pytest.importorskip("boto3")
 from harness.team import TOKEN_KEY, Team, refusal  # noqa: E402
 
 BUCKETS = {
-    "plain": {},
+    "plain": {"ec": {"parity_slices": 0}},
     "mirrored": {"mirror": {"enabled": True, "copies": 2}},
     "replicas": {"ec": {"enabled": True, "parity_slices": 1, "objsize_limit": -1}},
     "slices": {"ec": {"enabled": True, "data_slices": 2, "parity_slices": 1, "objsize_limit": 0}},

@@ -17,7 +17,7 @@ from harness.node import ORIGIN_KEYS, binary, free_port, search_path
 from harness.readers import wait_for
 
 DOCS = pathlib.Path(__file__).resolve().parents[2] / "docs"
-FIRST, ADMINISTER, JOIN, PROTECT = (block.text for block in guide.examples_of("test_production_guide"))
+FIRST, ADMINISTER, JOIN = (block.text for block in guide.examples_of("test_production_guide"))
 SHARD = data.content(1, 100_000)
 
 
@@ -95,7 +95,7 @@ def test_from_a_bucket_and_disks_to_a_cluster(hosts, origin):
         shutil.copytree(first.base / "etc/weir", host.base / "first-host")
         assert "omit --replace" in host.shell(JOIN.replace("--join", "--replace removed --join")).stderr
         host.run(JOIN)
-    first.as_administrator(PROTECT + "weir create ais://new")
+    first.as_administrator("weir create ais://new")
     assert re.search(r"ec.enabled\s+true", others[1].as_administrator("weir bucket props show ais://new"))
     assert re.search(r"ec.enabled\s+false", first.as_administrator("weir bucket props reset s3://datasets; weir bucket props show s3://datasets"))
     assert "this host has a node" in first.shell(FIRST.splitlines()[0]).stderr

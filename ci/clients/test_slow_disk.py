@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from harness import data
-from harness.node import Node, binary
+from harness.node import Node, binary, weir
 from harness.wire import once
 
 MIB = 1 << 20
@@ -92,7 +92,7 @@ def node(tmp_path):
 
 def test_no_shard_waits_for_a_slow_disk(node):
     node, slow = node
-    assert once(node.port, "PUT", "/slow").status == 200
+    weir(node.url, "create", "--replicas", "1", "ais://slow")
     sizes = [4096] * 32 + [100_000] * 10 + [2 * MIB] * 4
     for i, size in enumerate(sizes):
         assert once(node.port, "PUT", f"/slow/dir{i % 5}/o{i}", data.content(f"o{i}", size)).status == 200

@@ -162,7 +162,7 @@ def test_an_expiry_acts_only_while_its_order_stands(assemble):
     """The jobs of two unprotected buckets wait for a target. Their orders are withdrawn before it returns."""
     cluster = assemble("withdrawn", hosts=3, shards=1)
     node, away = cluster.nodes[0], cluster.nodes[2]
-    weir(node, "create", "ais://removed", "ais://read-only", "ais://unguarded")
+    weir(node, "create", "--replicas", "1", "ais://removed", "ais://read-only", "ais://unguarded")
     weir(node, "create", "ais://safe", "-p", "ec.enabled=true", "-p", "ec.parity_slices=1", "-p", "ec.objsize_limit=-1")
     wait_for(lambda: once(node.port, "GET", "/v1/cluster?what=running_all", b"{}").body in (b"null", b"[]"))
     for bucket in ("removed", "read-only", "unguarded", "safe"):

@@ -98,6 +98,8 @@ fn jobs_are_shown_and_waited_for() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(dir.path(), 1, 2, false);
     cluster.create(0, "src");
+    // With replicas, the failover below would stop the rename.
+    cluster.create(0, "dst");
     fill(&cluster, "src");
     let id = post(&cluster, "src", "dst", "copy-bck", &Value::Null).text();
     let (status, out, error) = weir(&cluster, &["wait", &id]);

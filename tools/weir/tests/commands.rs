@@ -118,7 +118,7 @@ fn settings_are_changed_by_name(world: &World) {
 }
 
 fn properties_are_changed_and_copies_follow(world: &World) {
-    world.ok("weir create ais://props && for i in {1..20}; do echo $i > f$i; done && weir put f{1..20} ais://props/");
+    world.ok("weir create --replicas 1 ais://props && for i in {1..20}; do echo $i > f$i; done && weir put f{1..20} ais://props/");
     let set = world.json("weir bucket props set ais://props mirror.enabled=true extra.custom=1.10");
     assert_eq!(set["changed"].as_array().unwrap().len(), 2, "{set}");
     let job = set["job"].as_str().unwrap();
