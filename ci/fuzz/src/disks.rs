@@ -65,6 +65,30 @@ pub(crate) fn block(bytes: &[u8]) -> bool {
     is_journal_batch(bytes) | is_block_of_names(bytes)
 }
 
+/// The header of an extent, the footer of its segment, and a tombstone.
+pub(crate) fn extents() -> Vec<Vec<u8>> {
+    use weir_extents::{Class, Extent, Geometry, Keeper, Key, Options};
+    let (disk, geometry) = (SimDisk::new(), Geometry { segment_bytes: 16 << 10, file_slots: 1 });
+    let stored = async {
+        let options = Options { dir: DiskPath::root(), geometry, epoch: 1, extents_max: 0 };
+        let mut keeper = Keeper::open(disk.clone(), options).await?;
+        keeper.grow().await?;
+        let mut batch = keeper.extents().batch(Vec::with_capacity(4096));
+        let extent =
+            Extent { key: Key::of_object(1, "a"), offset: 0, metadata: b"record", data: b"data", usage: 0 };
+        batch.push(&extent).expect("it is small");
+        keeper.extents().append(&disk, Class(0), batch).await?;
+        keeper.checkpoint().await
+    };
+    block_on(stored).expect("the disk is healthy");
+    let (files, end) = (disk.files(), geometry.segment_bytes);
+    vec![
+        files["segments-0"][..256].to_vec(),
+        files["segments-0"][end - 40..].to_vec(),
+        files["tombstones"].clone(),
+    ]
+}
+
 pub(crate) fn blocks() -> Vec<Vec<u8>> {
     let files = FILLED.with(SimDisk::files);
     let batch = files.values().flat_map(|file| file.chunks(512)).find(|sector| is_journal_batch(sector));

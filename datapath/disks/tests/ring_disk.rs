@@ -19,7 +19,7 @@ const MIB: usize = 1 << 20;
 const XFS_BYTES_MIN: u64 = 300 << 20;
 
 /// Runs `test` in a directory of the machine's own file system, on XFS and on tmpfs, with every role.
-fn everywhere(test: impl Fn(&Path, Role)) {
+pub(crate) fn everywhere(test: impl Fn(&Path, Role)) {
     for role in [Role::Shard { of: 1 }, Role::Background, Role::Committer] {
         let plain = tempfile::tempdir().unwrap();
         let mounted: Vec<_> =
