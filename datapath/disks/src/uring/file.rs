@@ -26,6 +26,8 @@ pub(super) struct OpenFile {
     /// Whether the file's name may have been missing from the kernel's caches. Its attributes may then be uncached too,
     /// so a shard reads them through the ring.
     pub(super) cold: bool,
+    /// Whether the file's pages may be those of another file, as on overlayfs. The kernel then reports none.
+    pub(super) is_layered: bool,
     /// Set for files opened for reading. They never change, so one `fstat` is enough.
     pub(super) stat: Option<FileStat>,
     pub(super) path: DiskPath,
@@ -50,7 +52,8 @@ impl OpenFile {
     /// and reading them needs no kernel thread. File systems without a device of their own, such as NFS, tell nothing.
     pub(super) fn note_stat(&mut self, stat: &sys::Stat) {
         let has_only_data = stat.allocated == stat.size.next_multiple_of(BLOCK_BYTES);
-        self.cold &= !(has_only_data && libc::major(stat.device) != 0);
+        self.is_layered = libc::major(stat.device) == 0;
+        self.cold &= !has_only_data || self.is_layered;
         self.stat = Some(file_stat(stat));
         self.charged = stat.allocated.into();
     }
@@ -76,6 +79,7 @@ impl RingFile {
             aligned: false,
             direct,
             cold: true,
+            is_layered: false,
             stat: None,
             path,
             is_outdated,
@@ -134,7 +138,7 @@ impl RingFile {
         let pages = (offset + bytes).div_ceil(page_bytes) - offset / page_bytes;
         match sys::cachestat(&self.0.fd, offset, bytes) {
             Ok(cache) if cache.cached >= pages => Residency::Whole,
-            Ok(cache) if cache.cached == 0 => Residency::Absent,
+            Ok(cache) if cache.cached == 0 && !self.0.is_layered => Residency::Absent,
             _ => Residency::Part,
         }
     }

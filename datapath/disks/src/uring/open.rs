@@ -157,6 +157,7 @@ impl RingDisk {
         direct: bool,
     ) -> io::Result<OpenFile> {
         let file = |(fd, cold), direct| OpenFile {
+            is_layered: false,
             fd,
             aligned: direct,
             direct: AtomicBool::new(direct),
