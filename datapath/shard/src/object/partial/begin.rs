@@ -61,7 +61,7 @@ pub(crate) async fn begin(
     shard.shared.partials.restart(id);
     let wanted = match is_exact(range) {
         true => {
-            shard.shared.partials.is_sequential(id, got, got.start, place.reads_samples.get());
+            shard.shared.partials.is_sequential(id, (got, got.start), size, place.reads_samples.get());
             let numbers = blocks_of_bytes(got).map(|block| number_within(block, got, size));
             // Far into a huge object, a part of a block has no number.
             let numbers = numbers.filter(|number| is_within(remote.bytes(*number), got));

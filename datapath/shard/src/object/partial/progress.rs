@@ -30,6 +30,9 @@ const SERIES_MIN: u8 = 12;
 /// Or this many with this many bytes. Two ranges are often chance, and a few tiny ones are the header of a record. This does
 /// not hold for samples: each may have several members, and a shuffle of a small shard often yields three neighbours.
 const SHORT_SERIES_MIN: (u8, u64) = (2, 128 << 10);
+/// A shuffle yields such a short series by chance once its recent ranges cover much of the object. So a short series counts only
+/// beside this many other series, or if their number times its range's length is at most one of this many parts of the object.
+const OTHER_SERIES_MAX: (u64, u64) = (3, 32);
 /// Groups of 64 blocks of one object in which unread blocks are known.
 const MARK_WORDS_MAX: usize = 64;
 
@@ -110,8 +113,8 @@ impl Progress {
         Some(ahead)
     }
 
-    /// Notes a range whose bytes from `at` on are missing. Returns whether its reader is sequential.
-    fn is_sequential(&mut self, range: ByteRange, at: u64, is_sample: bool) -> bool {
+    /// Notes a range whose bytes from `at` on are missing, in an object of `size` bytes. Returns whether its reader is sequential.
+    fn is_sequential(&mut self, (range, at): (ByteRange, u64), size: u64, is_sample: bool) -> bool {
         let continues = |end: u64| range.start.checked_sub(end).is_some_and(|gap| gap <= GAP_BYTES_MAX);
         // Readers of the same range must get the same answer, or they would not share its download.
         let series = self.missed.iter().rev().find_map(|&(earlier, (count, bytes))| match earlier == range {
@@ -125,7 +128,11 @@ impl Progress {
         self.missed.push((range, (count, bytes)));
         let enters_next_block = at % CACHE_BLOCK_BYTES <= GAP_BYTES_MAX
             && self.runs.iter().any(|run| run.read.end == at / CACHE_BLOCK_BYTES);
-        let is_short_series = !is_sample && count >= SHORT_SERIES_MIN.0 && bytes >= SHORT_SERIES_MIN.1;
+        let others =
+            (self.missed.iter().filter(|(_, (count, _))| *count == 0).count() as u64).saturating_sub(1);
+        let is_shuffle =
+            is_sample || others > OTHER_SERIES_MAX.0 && others * range.len > size / OTHER_SERIES_MAX.1;
+        let is_short_series = !is_shuffle && count >= SHORT_SERIES_MIN.0 && bytes >= SHORT_SERIES_MIN.1;
         count >= SERIES_MIN || is_short_series || enters_next_block
     }
 
@@ -175,9 +182,15 @@ impl Partials {
         self.with(id, read.is_missing, |progress| progress.read(read))?
     }
 
-    /// Notes a range whose bytes from `at` on are missing. Returns whether its reader is sequential.
-    pub(super) fn is_sequential(&self, id: BlocksId, range: ByteRange, at: u64, is_sample: bool) -> bool {
-        self.with(id, true, |progress| progress.is_sequential(range, at, is_sample)).unwrap_or(false)
+    /// See [`Progress::is_sequential`].
+    pub(super) fn is_sequential(
+        &self,
+        id: BlocksId,
+        missing: (ByteRange, u64),
+        size: u64,
+        is_sample: bool,
+    ) -> bool {
+        self.with(id, true, |progress| progress.is_sequential(missing, size, is_sample)).unwrap_or(false)
     }
 
     /// Forgets the readers of an object that was evicted, so that new ones do not inherit their read-ahead.
@@ -323,8 +336,9 @@ mod tests {
     fn a_reader_is_sequential_from_its_third_range_on() {
         let mut progress = Progress::default();
         let starts = [9_000_000, 0, 100_000, 100_000, 500_000, 200_512, 200_512, 300_512, 400_000];
-        let answers =
-            starts.map(|start| progress.is_sequential(ByteRange { start, len: 100_000 }, start, false));
+        let answers = starts.map(|start| {
+            progress.is_sequential((ByteRange { start, len: 100_000 }, start), 10_000_000, false)
+        });
         assert_eq!(answers, [false, false, false, false, false, true, true, true, false]);
     }
 
@@ -333,7 +347,7 @@ mod tests {
         let first_sequential = |numbers: &[u64], is_sample| {
             let mut progress = Progress::default();
             let mut ranges = numbers.iter().map(|n| ByteRange { start: n * 110_592, len: 110_000 });
-            ranges.position(|range| progress.is_sequential(range, range.start, is_sample))
+            ranges.position(|range| progress.is_sequential((range, range.start), 150 * 110_592, is_sample))
         };
         let mut numbers = Vec::from_iter(0..150);
         assert_eq!(first_sequential(&numbers, true), Some(12));
@@ -345,13 +359,14 @@ mod tests {
                     u32::from(first_sequential(&numbers, is_sample).is_some());
             }
         }
-        assert!(mistaken[0] > 50 && mistaken[1] == 0, "{mistaken:?}");
+        assert!(mistaken[0] <= 2 && mistaken[1] == 0, "{mistaken:?}");
     }
 
     #[test]
     fn a_few_tiny_ranges_make_no_reader_sequential() {
         let mut progress = Progress::default();
-        let mut is_sequential = |start, len| progress.is_sequential(ByteRange { start, len }, start, false);
+        let mut is_sequential =
+            |start, len| progress.is_sequential((ByteRange { start, len }, start), 1 << 30, false);
         assert!(![(0, 30), (30, 4), (34, 500_000)].into_iter().any(|(start, len)| is_sequential(start, len)));
         assert_eq!((0..20).position(|n| is_sequential(5_000_000 + n * 512, 512)), Some(12));
     }

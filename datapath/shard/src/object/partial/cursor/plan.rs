@@ -64,7 +64,12 @@ impl Cursor {
         if !is_fragment(exact) && !later.clone().any(is_fragment) {
             return in_blocks().await;
         }
-        let is_sequential = partials.is_sequential(id, self.range, at, remote.place.reads_samples.get());
+        let is_sequential = partials.is_sequential(
+            id,
+            (self.range, at),
+            remote.record.size,
+            remote.place.reads_samples.get(),
+        );
         let advised = advice(exact);
         match remote.cover(exact)[..] {
             [wider] if wider != exact => return alone(wider),
