@@ -4,6 +4,10 @@ import contextlib
 import json
 import os
 import random
+import re
+import socket
+import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from harness import data
@@ -83,6 +87,79 @@ def test_a_full_cache_passes_random_small_ranges_through_and_keeps_those_that_re
             for start in range(0, 4 * data.MIB, small):
                 tier.read("forward", start, small)
         assert sent["gets"] <= 25
+
+
+def missed(tier, count):
+    """Reads a dataset, and returns the number of objects that the origin has sent."""
+    with tier.counting() as sent:
+        assert {tier.s3("GET", f"set{number:08}").status for number in range(count)} == {200}
+    return sent["gets"]
+
+
+@pytest.fixture
+def warm(scratch, origin, request):
+    """A disk of 128 MiB with a dataset of 60 objects and 60 MiB, which was read twice."""
+    name = re.sub("[^a-z0-9]", "", request.node.name)[-40:]
+    with small_node(scratch(name), origin, "128m") as node:
+        tier = Tier(node.port, origin, name)
+        origin.make(tier.bucket, "set", data.MIB, count=60)
+        assert [missed(tier, 60), missed(tier, 60)] == [60, 0]
+        yield tier
+
+
+def announce(tier, name, size):
+    """Begins a PUT, and waits until the node has admitted it."""
+    writer = socket.create_connection(("127.0.0.1", tier.port), 60)
+    writer.sendall(f"PUT /s3/{tier.bucket}/{name} HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: {size}\r\nExpect: 100-continue\r\n\r\n".encode())
+    assert writer.recv(4096).split()[1] == b"100"
+    return writer
+
+
+def test_writes_that_are_admitted_together_all_succeed(warm):
+    def send(writer):
+        with writer:
+            writer.sendall(bytes(16 * data.MIB))
+            return writer.recv(4096).split()[1]
+
+    writers = []
+    for number in range(10):
+        writers.append(announce(warm, f"rank{number}", 16 * data.MIB))
+        time.sleep(0.06)
+    with ThreadPoolExecutor(10) as pool:
+        assert set(pool.map(send, writers)) == {b"200"}
+
+
+@pytest.mark.parametrize("mib", [55, 110])
+def test_a_write_evicts_nothing_for_bytes_that_have_not_arrived(warm, mib):
+    with announce(warm, "checkpoint", mib * data.MIB):
+        time.sleep(0.6)
+    assert missed(warm, 60) == 0
+
+
+def test_checkpoints_that_nobody_reads_displace_each_other_and_no_dataset(warm):
+    for number in range(30):
+        assert warm.s3("PUT", f"checkpoint{number}", bytes(4 * data.MIB)).status == 200
+    assert (missed(warm, 60), warm.cached("checkpoint0")) == (0, 0)
+
+
+def begin_upload(tier, name, parts):
+    """The upload's ID, and the document that completes it."""
+    upload = re.search("<UploadId>(.*)</UploadId>", tier.s3("POST", f"{name}?uploads").body.decode())[1]
+    answers = [tier.s3("PUT", f"{name}?uploadId={upload}&partNumber={at}", bytes([at]) * (5 * data.MIB)) for at in range(1, parts + 1)]
+    assert {answer.status for answer in answers} == {200}
+    named = "".join(f"<Part><PartNumber>{at}</PartNumber><ETag>{one.header('etag')}</ETag></Part>" for at, one in enumerate(answers, 1))
+    return upload, f"<CompleteMultipartUpload>{named}</CompleteMultipartUpload>".encode()
+
+
+@pytest.mark.parametrize("parts", [10, 30])
+def test_parts_that_the_origin_has_give_way_and_their_upload_completes(warm, origin, parts):
+    upload, document = begin_upload(warm, "checkpoint", parts)
+    origin.make(warm.bucket, "set", data.MIB, count=90)
+    assert [missed(warm, 90), missed(warm, 90)] == [30, 0]
+    done = warm.s3("POST", f"checkpoint?uploadId={upload}", document)
+    assert done.status == 200 and b"<ETag>" in done.body, done
+    last = warm.s3("GET", "checkpoint", Range="bytes=-1")
+    assert (last.body, last.header("content-range").split("/")[1]) == (bytes([parts]), str(parts * 5 * data.MIB))
 
 
 @pytest.fixture(scope="module")

@@ -12,6 +12,7 @@ use weir_cluster::{CacheRule, ClusterView};
 use weir_types::Bucket;
 use weir_types::limits::BUDGET_PARTS;
 
+use super::claims::Claim;
 use super::policy::Trend;
 use super::queue::{Ask, Queue};
 use super::ranges::Crowded;
@@ -111,9 +112,11 @@ fn share_of(rule: &CacheRule, targets: usize) -> Option<u64> {
     rule.budget.map(|bytes| bytes / targets as u64)
 }
 
-/// The bytes that budgets hold for a copy on its way. They go back, unless [`Reserved::keep`] is called.
+/// The bytes that a disk and its budgets hold for a copy on its way. The budgets get them back, unless [`Reserved::keep`] is called.
 #[derive(Default)]
 pub struct Reserved {
+    /// The space on the disk.
+    pub claim: Claim,
     budgets: Vec<Arc<Budget>>,
     digest: u64,
     bytes: u64,
@@ -128,7 +131,8 @@ impl Reserved {
         index: u64,
         wake: impl Fn(),
     ) -> Option<Self> {
-        let mut reserved = Self { budgets: Vec::new(), digest, bytes: ask.bytes, is_stored: false };
+        let mut reserved =
+            Self { claim: Claim::default(), budgets: Vec::new(), digest, bytes: ask.bytes, is_stored: false };
         for budget in budgets {
             if !budget.take(digest, ask, index, &wake).await {
                 return None;

@@ -13,6 +13,7 @@ use weir_cluster::{ClusterView, Fill};
 use weir_store::{Disk as _, StoreError};
 
 use super::budget::{Budget, Counted};
+use super::claims::{Counts, Sender};
 use super::queue::{Ask, Need, Queue, Refusal};
 use super::round::{Freed, Goal, Round};
 use super::survey::{Opened, Part};
@@ -54,19 +55,16 @@ impl Budgets {
 }
 
 /// The used bytes of a file system once the space of all evicted files is back.
-///
-/// The figure is too low by the fills that were admitted, but had not allocated their bytes, when a round began. So
-/// the file system may never show it.
 #[derive(Clone, Copy)]
 pub(super) struct Expected {
     used: u64,
-    /// The bytes that the queues had admitted at the time of `used`.
-    admitted: u64,
+    /// The bytes that claims had settled at the time of `used`.
+    settled: u64,
 }
 
 impl Expected {
-    fn used(self, admitted: u64) -> u64 {
-        self.used.saturating_add(admitted.wrapping_sub(self.admitted))
+    fn used(self, settled: u64) -> u64 {
+        self.used.saturating_add(settled.wrapping_sub(self.settled))
     }
 }
 
@@ -160,9 +158,13 @@ impl Evictor {
             disks.iter().for_each(|disk| disk.mountpath.note_space(space));
         }
         let queues = Vec::from_iter(disks.iter().map(|disk| &disk.room.queue));
-        let admitted = || queues.iter().fold(0u64, |all, queue| all.wrapping_add(queue.admitted()));
-        let (space, admitted_before) = (space_now(&volume).await, admitted());
-        let expected = first.room.expected.lock().take().map_or(u64::MAX, |last| last.used(admitted_before));
+        let sum = |of: fn(&Counts) -> u64| {
+            disks.iter().fold(0u64, |all, disk| all.wrapping_add(of(&disk.room.claims.counts())))
+        };
+        let (settled, filling) =
+            (|| sum(|counts| counts.settled), || sum(|counts| counts.of(Sender::Server)));
+        let (space, settled_before) = (space_now(&volume).await, settled());
+        let expected = first.room.expected.lock().take().map_or(u64::MAX, |last| last.used(settled_before));
         let asks = Vec::from_iter(queues.iter().flat_map(|queue| queue.open(view.index)));
         let (used, marks, files) =
             (space.used.min(expected), marks(&view.config.space, space.total()), of_files(space));
@@ -172,7 +174,11 @@ impl Evictor {
             let goal = goal_of_disk(view, files.used, files.total(), asks.iter().map(one_each).collect());
             Some(Goal { counts_files: true, ..goal.filter(|_| files.total() > 0)? })
         };
-        let Some(goal) = goal_of_disk(view, used, space.total(), asks.clone()).or_else(of_inodes) else {
+        let claimed =
+            if asks.iter().all(|(ask, _)| *ask == Ask::AHEAD) { filling() } else { sum(Counts::all) };
+        let Some(goal) =
+            goal_of_disk(view, used.saturating_add(claimed), space.total(), asks.clone()).or_else(of_inodes)
+        else {
             return false;
         };
         let remote = view.bmd.iter().filter(|(bucket, _)| bucket.is_remote());
@@ -194,7 +200,7 @@ impl Evictor {
         let published = self.0.volumes.disks();
         let is_in_service =
             || published.closes_by().is_none() && disks.iter().all(|disk| published.load().has(disk.id));
-        let expected = Expected { used: used.saturating_sub(bytes), admitted: admitted_before };
+        let expected = Expected { used: used.saturating_sub(bytes), settled: settled_before };
         let is_met = freed.as_ref().is_ok_and(|freed| freed.refused_bytes.is_none());
         let is_back = |now| of_files(now).used <= files.used.saturating_sub(bytes / 2);
         while round.goal.counts_files
@@ -209,10 +215,10 @@ impl Evictor {
             && Instant::now() < until
             && is_in_service()
         {
-            if space_now(&volume).await.used <= expected.used(admitted()).saturating_add(bytes / 4) {
+            if space_now(&volume).await.used <= expected.used(settled()).saturating_add(bytes / 4) {
                 break;
             }
-            if is_met && expected.used(admitted()) > marks.begin {
+            if is_met && expected.used(settled()).saturating_add(filling()) > marks.begin {
                 // New fills need a round in any case, and would soon have to wait for it.
                 *first.room.expected.lock() = Some(expected);
                 break;

@@ -40,6 +40,16 @@ pub(super) struct Past {
 }
 
 impl Past {
+    /// The past of a copy that a client wrote at this time.
+    pub(super) fn unread(written_ms: u64) -> Self {
+        Self { read_ms: written_ms, reads: 0, state: State::Cached }
+    }
+
+    /// Whether a client has written the copy, and nobody has read its name.
+    pub(super) fn is_unread(self) -> bool {
+        self.reads == 0 && self.state == State::Cached
+    }
+
     /// An entry has, from its highest bit: 16 bits of the name's digest, 2 of the state, 4 of the count, 42 of time.
     fn pack(self, digest: u64) -> u64 {
         digest >> 48 << 48 | (self.state as u64) << 46 | u64::from(self.reads) << 42 | self.read_ms & TIME
@@ -111,6 +121,12 @@ impl History {
         };
         self.set(digest, past.read_again(now_ms, state));
         age
+    }
+
+    /// Notes a copy that a client writes. It inherits the reads of the name.
+    pub(super) fn write(&self, digest: u64, now_ms: u64) {
+        let reads = self.past(digest).map_or(0, |past| past.reads);
+        self.set(digest, Past { reads, ..Past::unread(now_ms) });
     }
 
     /// Notes that a job wants a copy of the name.

@@ -10,6 +10,7 @@
 //! | `awaited` | the blocks that were downloaded ahead of their readers |
 //! | `policy` | decides the order of eviction |
 //! | `ranges` | decides which small ranges a full disk or budget caches |
+//! | `claims` | the space of transfers that are admitted but not written yet |
 //! | `queue` | the fills and writes that wait for room |
 //! | `budget` | this target's share of a rule's budget |
 //! | `tally` | the bytes under a budget |
@@ -18,10 +19,12 @@
 //! | `survey` | finds the copies that go first |
 //! | `stretches` | bounds the work of a survey |
 //! | `partial` | finds blocks without a header, and headers without blocks |
+//! | `uploads` | finds and removes the parts that an origin has too |
 //! | `extra` | removes the extra copies of objects that are no longer hot |
 
 mod awaited;
 mod budget;
+mod claims;
 pub(crate) mod evictor;
 mod extra;
 mod history;
@@ -35,6 +38,7 @@ mod simulation;
 mod stretches;
 mod survey;
 mod tally;
+mod uploads;
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -55,12 +59,15 @@ use crate::uring::RingDisk;
 use awaited::Awaited;
 use budget::Budget;
 pub use budget::Reserved;
+pub use claims::Claim;
+use claims::{Claims, Counts, Sender};
 use history::{History, State};
 use policy::Trend;
 use queue::{Ask, Need, Queue};
 pub use ranges::RangeRoom;
 use ranges::{Crowded, Misses, ROOM_PARTS};
 use stretches::{Position, Stretches};
+pub use uploads::{ORIGIN_CHECKSUM, is_cache_only};
 
 /// A write of less than one of this many parts of a disk needs no look at the free space, unless the disk is nearly
 /// full.
@@ -83,6 +90,7 @@ pub struct Room {
     misses: Misses,
     crowded: Crowded,
     trend: Trend,
+    claims: Claims,
     queue: Queue,
     /// The budgets of the target. All disks have the same.
     budgets: ArcSwap<Vec<Arc<Budget>>>,
@@ -110,6 +118,7 @@ impl Room {
             misses: Misses::default(),
             crowded: Crowded::default(),
             trend: Trend::default(),
+            claims: Claims::default(),
             queue: Queue::default(),
             budgets: ArcSwap::default(),
             latest_fill: Mutex::default(),
@@ -194,38 +203,47 @@ impl Room {
         let budgets = self.budgets.load_full();
         let covering = budgets.iter().filter(|budget| budget.covers(named.bucket, named.name.as_str()));
         let covering = covering.filter(|budget| !budget.is_lifted(view));
-        let reserved = Reserved::take(covering, (named.digest, ask), view.index, || self.wake()).await?;
-        let space = self.wait(|| space_now(volume), (&view.config.space, view.index), ask).await;
+        let mut reserved = Reserved::take(covering, (named.digest, ask), view.index, || self.wake()).await?;
+        let (space, claim) = self.wait(|| space_now(volume), (&view.config.space, view.index), ask).await;
         let is_open = |space: Space| view.config.space.fill(space.used, space.total()) < Fill::Out;
-        let fits = is_open(space) && is_open(of_files(space)) && bytes <= space.free;
-        if fits {
-            self.note_fill(named, bytes, space.total());
-        }
-        fits.then_some(reserved)
+        reserved.claim = claim.filter(|_| is_open(space) && is_open(of_files(space)))?;
+        self.note_fill(named, bytes, space.total());
+        Some(reserved)
     }
 
-    /// Whether a block of an extra copy may be stored. It never waits, and never takes the disk above `space.highwm`.
+    /// Room for a block of an extra copy. It never waits, and never takes the disk above `space.highwm`.
     pub async fn for_extra(
         &self,
         volume: &Volume<RingDisk>,
         view: &ClusterView,
         named: Named<'_>,
         bytes: u64,
-    ) -> bool {
-        let space = space_now(volume).await;
-        let [_, high, _] = view.config.space.marks(space.total());
-        if is_due(&view.config.space, space, bytes) {
-            self.wake();
+    ) -> Option<Reserved> {
+        let (before, space) = (self.claims.counts(), space_now(volume).await);
+        let high = |total| view.config.space.marks(total)[1];
+        let mut reserved = Reserved::default();
+        reserved.claim = self.claim(&view.config.space, (before, space), high, (Sender::Server, bytes))?;
+        self.note_fill(named, bytes, space.total());
+        Some(reserved)
+    }
+
+    /// Room for the copy of a write that can also go straight to its origin. It never waits, and copies give way only
+    /// for the bytes that have arrived.
+    pub async fn for_optional_write(
+        &self,
+        volume: &Volume<RingDisk>,
+        view: &ClusterView,
+        named: Named<'_>,
+        bytes: u64,
+    ) -> Option<Claim> {
+        let mut claim = Claim::default();
+        if !is_negligible(volume, view, bytes) {
+            let (before, space) = (self.claims.counts(), space_now(volume).await);
+            let writes = |total| marks(&view.config.space, total).writes;
+            claim = self.claim(&view.config.space, (before, space), writes, (Sender::Client, bytes))?;
         }
-        let files = of_files(space);
-        let has_inode = view.config.space.fill(files.used, files.total()) == Fill::Room;
-        let fits = self
-            .queue
-            .take(Ask { need: Need::Fill, bytes }, high.checked_sub(space.used).filter(|_| has_inode));
-        if fits {
-            self.note_fill(named, bytes, space.total());
-        }
-        fits
+        self.note_write(named, bytes);
+        Some(claim)
     }
 
     /// Has copies evicted until a user's write of `bytes` fits, as far as possible. Returns the disk's space after that.
@@ -235,62 +253,71 @@ impl Room {
         view: &ClusterView,
         named: Named<'_>,
         bytes: u64,
-    ) -> Space {
-        let seen = volume.mountpath().space();
-        let total = seen.total();
+    ) -> (Space, Option<Claim>) {
         if named.bucket.is_remote() && bytes > 0 {
-            // The write leaves a copy. No budget refuses it: the evictor removes the excess afterwards.
-            self.budgets
-                .load()
-                .iter()
-                .filter(|budget| budget.covers(named.bucket, named.name.as_str()))
-                .for_each(|budget| budget.tally.lock().add(named.digest, bytes));
-            self.note_fill(named, bytes, total);
+            self.note_write(named, bytes);
         }
-        let is_far = |space: Space, least: u64| {
-            space.used.saturating_add((space.total() / PARTS).max(least))
-                <= marks(&view.config.space, space.total()).writes
-        };
-        let files = of_files(with_journal(volume, seen));
-        let has_inodes = files.total() == 0 || is_far(files, FILES_UNSEEN_MAX * FILE_BYTES);
-        if is_far(seen, 0) && has_inodes && bytes < total / SMALL_WRITE_PARTS {
-            return seen;
+        if is_negligible(volume, view, bytes) {
+            return (volume.mountpath().space(), None);
         }
         // Boxed, so that connections do not hold the state of the wait.
         let ask = Ask { need: if named.bucket.is_remote() { Need::Write } else { Need::Store }, bytes };
         Box::pin(self.wait(|| space_now(volume), (&view.config.space, view.index), ask)).await
     }
 
-    /// Waits until the bytes fit below the mark for their need, or until waiting is of no use. Returns the space.
-    /// `look` reads the disk's space, and `index` is the log index of the view that has the watermarks.
+    /// Waits until the bytes fit below the mark for their need, or until waiting is of no use. Returns the space, and a claim if
+    /// the bytes fit on the disk at all. `look` reads the disk's space, and `index` is the log index of the view that has the watermarks.
     async fn wait<F: Future<Output = Space>>(
         &self,
         look: impl Fn() -> F,
         (watermarks, index): (&weir_cluster::Space, u64),
         ask: Ask,
-    ) -> Space {
-        let mut waiter = None;
+    ) -> (Space, Option<Claim>) {
+        let sender = if ask.need >= Need::Write { Sender::Client } else { Sender::Server };
+        // Each look has its own marks: the total grows while the blocks that ext4 reserves for root are in use.
+        let (limit, mut waiter) = (|total| marks(watermarks, total).limit(ask.need), None);
         loop {
-            // Each look has its own marks: the total grows while the blocks that ext4 reserves for root are in use.
-            let space = look().await;
-            let limit_of = |space: Space| marks(watermarks, space.total()).limit(ask.need);
-            let files = of_files(space);
-            let (limit, has_inode) = (limit_of(space), files.used <= limit_of(files));
-            let is_due = is_due(watermarks, space, ask.bytes);
-            if self.queue.take(ask, limit.checked_sub(space.used).filter(|_| has_inode)) {
-                if is_due {
-                    self.wake();
-                }
-                return space;
+            let (before, space) = (self.claims.counts(), look().await);
+            if let Some(claim) = self.claim(watermarks, (before, space), limit, (sender, ask.bytes)) {
+                return (space, Some(claim));
             }
-            let may_fit = ask.bytes <= if ask.need >= Need::Write { space.total() } else { limit };
+            let may_fit =
+                ask.bytes <= if ask.need >= Need::Write { space.total() } else { limit(space.total()) };
             let waiter = waiter.get_or_insert_with(|| self.queue.join(ask));
             if !may_fit || !waiter.pause(index, || self.wake()).await {
-                self.queue.take(ask, Some(u64::MAX));
                 // The evictor may have freed space just before it gave up.
-                return look().await;
+                let (before, space) = (self.claims.counts(), look().await);
+                return (space, self.claims.take(sender, ask.bytes, space.free, before));
             }
         }
+    }
+
+    /// Claims bytes if they and an inode fit below a mark, which `limit` computes from the disk's size. Wakes the evictor if it is due.
+    fn claim(
+        &self,
+        watermarks: &weir_cluster::Space,
+        (before, space): (Counts, Space),
+        limit: impl Fn(u64) -> u64,
+        (sender, bytes): (Sender, u64),
+    ) -> Option<Claim> {
+        let files = of_files(space);
+        let room =
+            limit(space.total()).checked_sub(space.used).filter(|_| files.used <= limit(files.total()));
+        let claim = room.and_then(|room| self.claims.take(sender, bytes, room, before));
+        if is_due(watermarks, space, bytes.saturating_add(before.all())) {
+            self.wake();
+        }
+        claim
+    }
+
+    /// Notes the copy that a write leaves. It is no read, so it does not count for the reach.
+    fn note_write(&self, named: Named<'_>, bytes: u64) {
+        // No budget refuses the copy: the evictor removes the excess afterwards.
+        let budgets = self.budgets.load();
+        let covering = budgets.iter().filter(|budget| budget.covers(named.bucket, named.name.as_str()));
+        covering.for_each(|budget| budget.tally.lock().add(named.digest, bytes));
+        self.history.write(named.digest, now_ms());
+        self.note_copy(named);
     }
 
     fn note_fill(&self, named: Named<'_>, bytes: u64, total: u64) {
@@ -301,6 +328,10 @@ impl Room {
         let age_ms = self.history.fill(named.digest, now_ms, soon_ms);
         self.trend.fill(bytes, age_ms, total / PARTS, now_ms);
         budgets().for_each(|budget| budget.trend.fill(bytes, age_ms, budget.share / PARTS, now_ms));
+        self.note_copy(named);
+    }
+
+    fn note_copy(&self, named: Named<'_>) {
         self.queue.note_fill();
         *self.latest_fill.lock() = Some((named.bucket.clone(), named.name.as_str().to_owned()));
     }
@@ -330,6 +361,18 @@ impl Marks {
     fn limit(&self, need: Need) -> u64 {
         if need >= Need::Write { self.writes } else { self.fills }
     }
+}
+
+/// Whether a write is so small, and the disk so far from full, that the committer's figure of the space is good enough.
+fn is_negligible(volume: &Volume<RingDisk>, view: &ClusterView, bytes: u64) -> bool {
+    let is_far = |space: Space, least: u64| {
+        space.used.saturating_add((space.total() / PARTS).max(least))
+            <= marks(&view.config.space, space.total()).writes
+    };
+    let seen = volume.mountpath().space();
+    let files = of_files(with_journal(volume, seen));
+    let has_inodes = files.total() == 0 || is_far(files, FILES_UNSEEN_MAX * FILE_BYTES);
+    is_far(seen, 0) && has_inodes && bytes < seen.total() / SMALL_WRITE_PARTS
 }
 
 /// The inodes of a disk, in the units of [`FILE_BYTES`]. Small objects use them up long before the bytes.
@@ -398,7 +441,8 @@ mod tests {
         };
         let (room, watermarks) = (Room::new(Path::new("/"), 1000), weir_cluster::Space::default());
         let reactor = Reactor::new(&ReactorConfig { buffers: 0, ..ReactorConfig::default() }).unwrap();
-        let space = reactor.block_on(room.wait(look, (&watermarks, 1), Ask { need: Need::Write, bytes: 5 }));
+        let (space, _) =
+            reactor.block_on(room.wait(look, (&watermarks, 1), Ask { need: Need::Write, bytes: 5 }));
         assert_eq!(watermarks.fill(space.used, space.total()), Fill::Room);
     }
 }

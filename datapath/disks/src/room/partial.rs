@@ -44,7 +44,15 @@ impl Round {
                 let (rank, past) =
                     ((Tier::Usual, Rank::Garbage), Past { read_ms: 0, reads: 0, state: State::Cached });
                 let (name, bytes) = (name.to_owned(), listed.size);
-                candidates.push(Candidate { rank, disk: at, part: partial.part, name, bytes, past });
+                candidates.push(Candidate {
+                    rank,
+                    disk: at,
+                    part: partial.part,
+                    name,
+                    upload: None,
+                    bytes,
+                    past,
+                });
                 if candidates.len() < most { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             };
             disk.each(&part.stored, (&partial.id.prefix(&name), ""), add).await?;

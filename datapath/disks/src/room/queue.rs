@@ -10,8 +10,6 @@ use weir_types::limits;
 
 /// Pause between two looks of a waiter.
 const LOOK: Duration = Duration::from_millis(4);
-/// Admitted bytes count as used for this time, and at most twice as long. By then their writer has allocated them.
-const UNALLOCATED: Duration = Duration::from_millis(25);
 
 /// Why room is needed. A greater need may evict more.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -20,7 +18,7 @@ pub(super) enum Need {
     Fill,
     /// A prefetch makes a copy. It also evicts from buckets without `lru.enabled`.
     Job,
-    /// A user writes a remote object. It evicts every copy that is not pinned.
+    /// A user writes a remote object whose bytes must pass the disk. It evicts every copy that is not pinned.
     Write,
     /// A user stores data that no origin has. Even pinned copies give way, after all others.
     Store,
@@ -58,11 +56,6 @@ struct State {
     waiting: BTreeMap<Ask, u64>,
     refusal: Option<Refusal>,
     fills: u64,
-    /// All bytes that were admitted.
-    admitted: u64,
-    /// The bytes that were admitted in the current period of [`UNALLOCATED`], and in the one before.
-    recent: [u64; 2],
-    period_began: Option<Instant>,
 }
 
 impl State {
@@ -77,23 +70,6 @@ impl State {
 }
 
 impl Queue {
-    /// Admits a request if it fits into `room` bytes, together with those that were admitted just before.
-    pub(super) fn take(&self, ask: Ask, room: Option<u64>) -> bool {
-        let (mut state, now) = (self.0.lock(), Instant::now());
-        let age = state.period_began.map_or(Duration::MAX, |began| now.saturating_duration_since(began));
-        if age >= UNALLOCATED {
-            state.recent = [0, if age < 2 * UNALLOCATED { state.recent[0] } else { 0 }];
-            state.period_began = Some(now);
-        }
-        let needed = state.recent.iter().fold(ask.bytes, |sum, bytes| sum.saturating_add(*bytes));
-        let fits = room.is_some_and(|room| needed <= room);
-        if fits {
-            state.recent[0] = state.recent[0].saturating_add(ask.bytes);
-            state.admitted = state.admitted.wrapping_add(ask.bytes);
-        }
-        fits
-    }
-
     /// Adds a request. It stays in the queue until the waiter is dropped.
     pub(super) fn join(&self, ask: Ask) -> Waiter<'_> {
         *self.0.lock().waiting.entry(ask).or_default() += 1;
@@ -122,11 +98,6 @@ impl Queue {
     /// The number of new copies so far.
     pub(super) fn fills(&self) -> u64 {
         self.0.lock().fills
-    }
-
-    /// The bytes that were admitted so far. The number wraps around.
-    pub(super) fn admitted(&self) -> u64 {
-        self.0.lock().admitted
     }
 }
 

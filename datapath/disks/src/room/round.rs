@@ -16,7 +16,7 @@ use super::policy::Rank;
 use super::queue::{Ask, Need};
 use super::stretches::Stretches;
 use super::survey::{Candidate, Opened, Part, Partial, Survey, Tier, on_disk};
-use super::{FILE_BYTES, fetching_since_ms, now_ms};
+use super::{FILE_BYTES, fetching_since_ms, now_ms, uploads};
 use crate::background::{Crew, Walker};
 use crate::change::change_by_name;
 use crate::set::Disk;
@@ -85,14 +85,14 @@ impl Round {
         let needed = |bytes_max| goal.wanted(bytes_max).saturating_sub(goal.end);
         let needed_of_pins = |bytes_max| goal.wanted(bytes_max).saturating_sub(goal.end_of_pins);
         let most = needed(u64::MAX).max(goal.used.saturating_sub(goal.low));
-        let stale_ms = u64::try_from(self.view.config.lru.dont_evict_time.as_millis()).unwrap_or(u64::MAX);
-        let stale_ms = now_ms().saturating_sub(stale_ms);
+        let stale_ms = now_ms().saturating_sub(self.question(0).in_use_ms());
         while freed.bytes < needed(bytes_max) {
             let mut candidates = self
                 .survey_all(crew, if goal.counts_files { u64::MAX } else { most - freed.bytes }, stretches)
                 .await?;
             candidates.sort_unstable();
             let mut left: u64 = stretches.iter().map(|stretches| stretches.popularity().bytes()).sum();
+            left += candidates.iter().filter(|one| one.upload.is_some()).map(|one| one.bytes).sum::<u64>();
             if stretches.iter().all(Stretches::is_one) {
                 // No copy goes for a request that would not fit without all of them.
                 bytes_max = goal.total.saturating_add(left + freed.bytes).saturating_sub(goal.used);
@@ -215,6 +215,9 @@ impl Round {
             candidates = all.candidates.into_vec();
             self.check(disk, all.partials.into_values(), &mut candidates).await?;
         }
+        if self.budget.is_none() {
+            candidates.extend(uploads::candidates(survey, disk).await?);
+        }
         Ok(candidates)
     }
 
@@ -231,8 +234,9 @@ impl Round {
             let mut counts: BTreeMap<usize, (u64, u64)> = BTreeMap::new();
             for (candidate, _) in batch.iter().zip(done).filter(|(_, is_evicted)| *is_evicted) {
                 let is_block = self.parts[candidate.part].has_blocks();
+                let is_object = !is_block && candidate.upload.is_none();
                 let (objects, bytes) = counts.entry(candidate.part).or_default();
-                (*objects, *bytes) = (*objects + u64::from(!is_block), *bytes + candidate.bytes);
+                (*objects, *bytes) = (*objects + u64::from(is_object), *bytes + candidate.bytes);
                 freed += self.weight(candidate.bytes);
                 if let Some((object, id, _)) = BlocksId::of_name(&candidate.name).filter(|_| is_block) {
                     partials.insert(Partial { part: candidate.part, object: object.to_owned(), id });
@@ -255,6 +259,9 @@ impl Round {
 
     /// Evicts a candidate, unless it was pinned or has gained in value since the survey. Returns whether it did.
     async fn evict_one(&self, disk: &Opened, survey: &Survey<'_>, candidate: &Candidate) -> bool {
+        if let Some(upload) = &candidate.upload {
+            return uploads::evict(disk, survey, candidate, upload).await;
+        }
         let Walker { volumes, state, .. } = &*disk.walker;
         let (part, room) = (&self.parts[candidate.part], &disk.disk.room);
         let (Ok(name), Some(view)) = (ObjectName::new(&candidate.name), state.views().now()) else {

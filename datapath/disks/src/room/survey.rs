@@ -74,12 +74,14 @@ impl Part {
     }
 }
 
-/// A copy or block that may be evicted. Candidates are ordered as they go.
+/// A copy, block or upload that may be evicted. Candidates are ordered as they go.
 pub(super) struct Candidate {
     pub(super) rank: (Tier, Rank),
     pub(super) disk: usize,
     pub(super) part: usize,
     pub(super) name: String,
+    /// Set for the parts of an upload of this name.
+    pub(super) upload: Option<String>,
     pub(super) bytes: u64,
     pub(super) past: Past,
 }
@@ -113,7 +115,7 @@ pub(super) struct Partial {
 pub(super) struct Opened {
     pub(super) walker: Rc<Walker>,
     pub(super) disk: Disk,
-    volume: Volume<RingDisk>,
+    pub(super) volume: Volume<RingDisk>,
 }
 
 impl Opened {
@@ -240,6 +242,7 @@ impl Survey<'_> {
                         disk: at,
                         part: number,
                         name: String::new(),
+                        upload: None,
                         bytes: listed.size,
                         past,
                     };
@@ -288,9 +291,21 @@ impl Survey<'_> {
         let rank = if rules.no_cache {
             (Tier::Usual, Rank::Unwanted)
         } else {
-            (if is_pinned { Tier::Pinned } else { part.tier }, order.rank(arrived_ms, past))
+            let rank =
+                if past.is_unread() { self.rank_of_unread(past) } else { order.rank(arrived_ms, past) };
+            (if is_pinned { Tier::Pinned } else { part.tier }, rank)
         };
         Some((rank, past))
+    }
+
+    /// The time after a read for which a copy counts as in use, in milliseconds.
+    pub(super) fn in_use_ms(&self) -> u64 {
+        u64::try_from(self.view.config.lru.dont_evict_time.as_millis()).unwrap_or(u64::MAX)
+    }
+
+    /// Most written objects are checkpoints that nobody reads. So they go before the copies in use, but after older ones.
+    pub(super) fn rank_of_unread(&self, past: Past) -> Rank {
+        Rank::Idle(past.read_ms.saturating_sub(self.in_use_ms()))
     }
 
     pub(super) fn is_held(&self, past: Past) -> bool {
@@ -303,7 +318,9 @@ impl Surveyed {
     fn add(&mut self, candidate: Candidate, name: &str, bytes: u64) {
         self.found.popularity.add(candidate.past.reads, on_disk(candidate.bytes));
         if !matches!(candidate.rank.1, Rank::Valued(_)) {
-            self.found.oldest_ms = self.found.oldest_ms.min(candidate.past.read_ms.max(1));
+            let read_ms =
+                if let Rank::Idle(read_ms) = candidate.rank.1 { read_ms } else { candidate.past.read_ms };
+            self.found.oldest_ms = self.found.oldest_ms.min(read_ms.max(1));
         }
         let is_full = self.candidate_bytes >= bytes || self.candidates.len() >= limits::EVICTIONS_MAX;
         if is_full && self.candidates.peek().is_none_or(|last| candidate >= *last) {

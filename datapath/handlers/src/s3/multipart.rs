@@ -20,7 +20,7 @@ use weir_shard::object::place::Place;
 use weir_shard::object::remote_write::PartOf;
 use weir_shard::object::uploads::{Seams, Upload};
 use weir_shard::object::{put, remote_write, uploads};
-use weir_store::{Attrs, Etag, Expected, PartChoice, Record, StoreError, UploadInfo, is_replicated_upload};
+use weir_store::{Attrs, Etag, Expected, PartChoice, Record, StoreError, is_replicated_upload};
 use weir_types::limits::PART_CHECKSUMS_BYTES_MAX;
 use weir_types::{Checksum, ChecksumKind, reserved};
 
@@ -83,11 +83,11 @@ impl S3<'_, '_> {
             None => op.body,
         };
         let to_origin = upload.part(op.part).map(|part| part.with_md5(plan.md5));
-        let kept = match keeper(place, &upload, plan.length).await? {
-            Some(local) => {
-                Some(self.keep_part((conn, body), place, (local, op.part), &plan, to_origin.clone()).await)
+        let kept = match keeps_part(place, &upload, plan.length).await? {
+            true => {
+                Some(self.keep_part((conn, body), place, (&upload, op.part), &plan, to_origin.clone()).await)
             }
-            None => None,
+            false => None,
         };
         // Other writes may have taken the room meanwhile.
         let is_full = matches!(&kept, Some(Err(Refusal::Answer(error, _))) if error.code == S3Code::InsufficientStorage);
@@ -132,7 +132,7 @@ impl S3<'_, '_> {
         &self,
         (conn, body): (&mut Conn, &mut Body),
         place: &Place,
-        (upload, number): (&UploadInfo, u32),
+        (upload, number): (&Upload, u32),
         plan: &BodyPlan,
         to_origin: Option<PartOf>,
     ) -> Result<(String, Option<StoredChecksum>), Refusal> {
@@ -153,7 +153,7 @@ impl S3<'_, '_> {
             }
             None => prepared.md5_etag(),
         };
-        let part = uploads::put_part(shard, place, &upload.id, number, prepared, etag).await?;
+        let part = upload.put_part((shard, place), number, prepared, etag).await?;
         Ok((part.record.etag_text(), checksum))
     }
 
@@ -193,9 +193,9 @@ impl S3<'_, '_> {
         let (shard, kind) = (self.request.shard, upload.checksum().map(|(kind, _)| kind));
         let (source, _) = self.source(&op.source, &op.source_conditions, op.range, place).await?;
         let range = multipart::resolve_copy_range(op.range, source.size())?;
-        let (local, to_origin) = match (keeper(place, upload, Some(range.len)).await?, upload.part(op.part)) {
-            (Some(local), to_origin) => (local, to_origin),
-            (None, part) => {
+        let to_origin = match (keeps_part(place, upload, Some(range.len)).await?, upload.part(op.part)) {
+            (true, to_origin) => to_origin,
+            (false, part) => {
                 let part = part.ok_or(StoreError::Bug("an upload is neither here nor at its origin"))?;
                 let passed = Box::pin(part.pass_copy(shard, place, (source, range), kind)).await?;
                 Box::pin(upload.note_passed(shard, place, &passed)).await?;
@@ -211,7 +211,7 @@ impl S3<'_, '_> {
             Some(part) => Box::pin(remote_write::finish_part(shard, place, &prepared, None, part)).await?,
             None => prepared.md5_etag(),
         };
-        Ok(part_view(&uploads::put_part(shard, place, &local.id, op.part, prepared, etag).await?, kind))
+        Ok(part_view(&upload.put_part((shard, place), op.part, prepared, etag).await?, kind))
     }
 
     pub(super) async fn complete_upload(
@@ -329,24 +329,20 @@ impl S3<'_, '_> {
 
     /// The parts that this node knows.
     async fn local_parts(&self, place: &Place, upload: &Upload) -> Result<Vec<PartView>, Refusal> {
-        let Some(local) = &upload.local else { return Ok(Vec::new()) };
-        let (parts, kind) = (uploads::parts(self.request.shard, place, &local.id).await?, upload.checksum());
+        let (parts, kind) = (upload.local_parts(self.request.shard, place).await?, upload.checksum());
         let view =
             |part| uploads::passed_part(part).unwrap_or_else(|| part_view(part, kind.map(|(kind, _)| kind)));
         Ok(parts.iter().map(view).collect())
     }
 }
 
-/// The local upload, if it is to keep a part of this size.
-async fn keeper<'u>(
-    place: &Place,
-    upload: &'u Upload,
-    bytes: Option<u64>,
-) -> Result<Option<&'u UploadInfo>, Refusal> {
-    match &upload.local {
-        Some(_) if upload.is_at_origin() && lacks_room(place, bytes).await? => Ok(None),
-        local => Ok(local.as_ref()),
-    }
+/// Whether this node is to keep a part of this size.
+async fn keeps_part(place: &Place, upload: &Upload, bytes: Option<u64>) -> Result<bool, Refusal> {
+    Ok(match &upload.local {
+        Some(_) if upload.is_cache_only() => !lacks_room(place, bytes).await?,
+        Some(_) if upload.is_at_origin() => !remote_write::must_be_passed(place, bytes).await?,
+        local => local.is_some(),
+    })
 }
 
 fn listed_view(part: ListedPart) -> PartView {

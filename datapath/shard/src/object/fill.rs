@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 
 use futures_channel::oneshot;
 use weir_cache::Question;
+use weir_disks::room::Claim;
 use weir_disks::{RingDisk, RingFile};
 use weir_origin::{OriginObject, OriginStream};
 use weir_store::{
@@ -159,7 +160,7 @@ impl Source {
         to: (&Place, &Lead<RingFile>),
         head: FlightHead,
         kinds: &[ChecksumKind],
-        reason: Reason,
+        (reason, claim): (Reason, &Claim),
     ) -> Result<Writer<RingDisk>, Failure> {
         let is_direct = reason == Reason::Job && self.facts().size >= DIRECT_BYTES_MIN;
         match self {
@@ -168,13 +169,20 @@ impl Source {
                     stream.chunks.yield_to_clients();
                 }
                 flight_file::write(shard, to, head, kinds, is_direct, async || {
-                    Ok(stream.chunks.next_chunk().await?)
+                    Ok(stream
+                        .chunks
+                        .next_chunk()
+                        .await?
+                        .inspect(|chunk| claim.settle(chunk.as_ref().len() as u64)))
                 })
                 .await
             }
             Self::Blocks(facts, remote) => {
                 let mut pieces = remote.pieces_for_copy(ByteRange { start: 0, len: facts.size });
-                flight_file::write(shard, to, head, kinds, is_direct, async || Ok(pieces.next().await?)).await
+                let next = async || {
+                    Ok(pieces.next().await?.inspect(|piece| claim.settle(piece.as_ref().len() as u64)))
+                };
+                flight_file::write(shard, to, head, kinds, is_direct, next).await
             }
         }
     }
@@ -230,7 +238,7 @@ async fn fill(
     drop(unkept);
     let (checksums, blocks) = (source.checksums(place), blocks_of(&source));
     let kinds = put::kinds(place, checksums.iter().map(|sum| sum.kind));
-    let written = source.write(shard, (place, &lead), head.clone(), &kinds, reason).await;
+    let written = source.write(shard, (place, &lead), head.clone(), &kinds, (reason, &reserved.claim)).await;
     let expected = Expected { size: Some(size), checksums };
     let prepared = match async { Ok::<_, Failure>(written?.finish(&expected).await?) }.await {
         Ok(prepared) => prepared,

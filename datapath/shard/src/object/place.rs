@@ -5,7 +5,7 @@ mod restart;
 mod tags;
 mod write_through;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +13,7 @@ use std::time::Duration;
 use weir_auth::Permit;
 use weir_cache::{Client, Demand, Want};
 use weir_cluster::{BucketInfo, ClusterError, ClusterView, Fill, NodeId, Policy, Protected, Replicas, hrw};
+use weir_disks::room::Claim;
 use weir_disks::{
     CommitError, Disk, DiskSet, RingDisk, RingFile,
     change::{self, Home},
@@ -76,6 +77,8 @@ pub struct Place {
     pub(crate) reads_samples: Cell<bool>,
     /// Whether the evictor knows of the read already. A second count would make one pass look like reuse.
     pub(crate) is_counted: Cell<bool>,
+    /// The space that the admission of a write has reserved.
+    pub(crate) claim: RefCell<Option<Rc<Claim>>>,
     /// The party that waits for a change of a remote object.
     pub(crate) client: Client,
     /// During such a change, the handle whose requests need its permit.
@@ -301,6 +304,7 @@ impl Place {
             is_of_mount: Cell::new(false),
             reads_samples: Cell::new(false),
             is_counted: Cell::new(false),
+            claim: RefCell::default(),
             token: None,
             passed: PassedHeaders::default(),
             version: None,
@@ -706,6 +710,7 @@ impl Shard {
             role,
             demand: Cell::new(Demand { came, want: Want::Usual }),
             is_counted: Cell::new(false),
+            claim: RefCell::default(),
             has_asked: Cell::new(false),
             is_of_mount: Cell::new(false),
             reads_samples: Cell::new(false),

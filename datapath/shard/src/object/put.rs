@@ -20,6 +20,9 @@ use crate::object::replicas::Early;
 use crate::object::{get, room};
 use crate::shard::Shard;
 
+/// A body of unknown length gets its room in steps of this many bytes.
+const UNANNOUNCED_STEP_BYTES: u64 = 1 << 20;
+
 /// Refuses a write that would fail anyway, before any of its body is read.
 pub async fn admit(place: &Place, announced: Option<u64>) -> Result<(), Failure> {
     if place.bucket.is_remote() {
@@ -99,19 +102,37 @@ pub(crate) async fn room_on_disk(place: &Place, announced: Option<u64>) -> Resul
 /// Like [`room_on_disk`], for a write that can go straight to its origin. A full disk then causes no failover.
 pub(crate) async fn room_or_origin(place: &Place, announced: Option<u64>) -> Result<(), Failure> {
     let Some(bytes) = announced else { return Box::pin(room_on_disk(place, None)).await };
-    match room_here(place, bytes).await {
+    unless_stalled(place, room_here(place, bytes).await).await
+}
+
+/// Like [`room_or_origin`], but nothing is evicted beforehand.
+pub(crate) async fn spare_room(place: &Place, bytes: u64) -> Result<(), Failure> {
+    let room = async {
+        expect_writable(place)?;
+        room::for_optional_write(place, bytes).await
+    };
+    unless_stalled(place, room.await).await
+}
+
+async fn unless_stalled(place: &Place, room: Result<(), Failure>) -> Result<(), Failure> {
+    match room {
         Err(Failure::Store(error)) if error.is_stall() => Err(place.after_error(error).await.into()),
         room => room,
     }
 }
 
 async fn room_here(place: &Place, bytes: u64) -> Result<(), Failure> {
-    place.disk().watch.admit(Wait::Write)?;
-    let mountpath = place.volume().mountpath();
-    if let Some(why) = mountpath.poisoned() {
-        return Err(StoreError::Poisoned(why.to_owned()).into());
-    }
+    expect_writable(place)?;
     room::for_write(place, bytes).await
+}
+
+fn expect_writable(place: &Place) -> Result<(), Failure> {
+    place.disk().watch.admit(Wait::Write)?;
+    place
+        .volume()
+        .mountpath()
+        .poisoned()
+        .map_or(Ok(()), |why| Err(StoreError::Poisoned(why.to_owned()).into()))
 }
 
 /// The kinds of checksums that a PUT computes: the bucket's first, then the others, each once.
@@ -217,6 +238,14 @@ pub(crate) async fn receive_into(
         body.announced().map_or(limits::IO_BUFFER_BYTES, |n| (n as usize).clamp(1, limits::IO_BUFFER_BYTES));
     let mut filled = fill(conn, body, volume.disk(), want).await?;
     while !filled.is_empty() {
+        let steps = |bytes: u64| bytes / UNANNOUNCED_STEP_BYTES;
+        if body.announced().is_none()
+            && steps(writer.written() + filled.len() as u64) > steps(writer.written())
+        {
+            // The body may end within the step, so only the write itself can tell that it does not fit.
+            drop(Box::pin(room::for_write(place, UNANNOUNCED_STEP_BYTES)).await);
+        }
+        room::note_written(place, filled.len());
         if let Some(early) = &mut early {
             Box::pin(early.send(&filled)).await;
         }
@@ -338,6 +367,7 @@ pub async fn copy_in(
                 if buf.len() == limits::IO_BUFFER_BYTES {
                     let (back, written) = writer.write(buf).await;
                     written?;
+                    room::note_written(to, back.len());
                     buf = back;
                     buf.set_len(0);
                 }

@@ -1,6 +1,7 @@
 //! Tells the evictor ([`weir_disks::room`]) of reads, fills and writes, and waits for it where a disk is full.
 
 use std::pin::pin;
+use std::rc::Rc;
 
 use weir_cluster::Fill;
 use weir_disks::room::{RangeRoom, Reserved};
@@ -26,10 +27,12 @@ pub(crate) async fn for_range(place: &Place, range: ByteRange) -> RangeRoom {
     place.disk().room.for_range(place.volume(), &place.view, named(place), range).await
 }
 
-/// Whether to keep a block of an extra copy.
-pub(crate) async fn for_extra(place: &Place, bytes: u64) -> bool {
-    !place.disk().watch.is_stalled()
-        && place.disk().room.for_extra(place.volume(), &place.view, named(place), bytes).await
+/// Room for a block of an extra copy.
+pub(crate) async fn for_extra(place: &Place, bytes: u64) -> Option<Reserved> {
+    if place.disk().watch.is_stalled() {
+        return None;
+    }
+    place.disk().room.for_extra(place.volume(), &place.view, named(place), bytes).await
 }
 
 /// Notes a read of such a block, or of a page of members.
@@ -37,18 +40,42 @@ pub(crate) fn note_extra_read(place: &Place) {
     place.disk().room.note_read(named(place));
 }
 
-/// Has cached copies evicted until a user's write fits. Fails if it does not fit without them either.
+/// Has cached copies evicted until a user's write fits, and reserves its room. Fails if it does not fit without them either.
 pub(crate) async fn for_write(place: &Place, bytes: u64) -> Result<(), Failure> {
+    release(place);
     let space = pin!(place.disk().room.for_write(place.volume(), &place.view, named(place), bytes));
-    let space = place.disk().watch.unless_stalled(space).await?;
+    let (space, claim) = place.disk().watch.unless_stalled(space).await?;
     // The error and the metrics show the committer's figure, which lags a little. So that figure must agree.
     if place.view.config.space.fill(space.used, space.total()) == Fill::Out && place.is_out_of_space() {
         return Err(Failure::Full(place.fill_in_words()));
     }
     if bytes > space.free {
-        return Err(StoreError::NoSpace(DiskError::of_file("allocate", DiskErrorKind::NoSpace)).into());
+        return Err(no_space());
     }
+    place.claim.replace(claim.map(Rc::new));
     Ok(())
+}
+
+/// Reserves room for the copy of a write-through. Fails if the disk has none at present.
+pub(crate) async fn for_optional_write(place: &Place, bytes: u64) -> Result<(), Failure> {
+    let claim = pin!(place.disk().room.for_optional_write(place.volume(), &place.view, named(place), bytes));
+    let claim = place.disk().watch.unless_stalled(claim).await?.ok_or_else(no_space)?;
+    place.claim.replace(Some(Rc::new(claim)));
+    Ok(())
+}
+
+fn no_space() -> Failure {
+    StoreError::NoSpace(DiskError::of_file("allocate", DiskErrorKind::NoSpace)).into()
+}
+
+/// Gives up the room that was reserved for a write at this place.
+pub(crate) fn release(place: &Place) {
+    note_written(place, usize::MAX);
+}
+
+/// Notes that the disk has got more bytes of the write at this place.
+pub(crate) fn note_written(place: &Place, bytes: usize) {
+    place.claim.borrow().iter().for_each(|claim| claim.settle(bytes as u64));
 }
 
 /// Notes a read of an object, a cached copy or a block.

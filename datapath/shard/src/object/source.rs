@@ -232,6 +232,7 @@ async fn write(
         }
         let (back, written) = writer.write(buf).await;
         written?;
+        super::room::note_written(to, n);
         buf = back;
     }
     let whole = range.len == fetched.record().size;

@@ -25,8 +25,8 @@ use weir_disks::committer::now_ns;
 use weir_disks::{RingDisk, RingFile};
 use weir_origin::{ChangeConditions, ObjectHeaders, OriginError, OriginFields, Written};
 use weir_store::{
-    Attrs, ContentHeaders, Durability, Etag, Prepared, Record, RemoteIdentity, VersionRule, WriteOptions,
-    Writer,
+    Attrs, ContentHeaders, Durability, Etag, Prepared, Record, RemoteIdentity, StoreError, VersionRule,
+    WriteOptions, Writer,
 };
 use weir_types::{Checksum, ChecksumKind, CustomMeta, Deleted, WriteOutcome, limits, reserved};
 
@@ -37,7 +37,7 @@ use crate::object::{cold, pending, put, version};
 use crate::shard::Shard;
 use back::Back;
 pub use many::delete_many;
-pub use pass::{Passing, is_passed};
+pub use pass::{Passing, is_passed, must_be_passed};
 pub(crate) use send::part_of_cut;
 pub use send::{Outgoing, PartOf};
 pub use tags::set_tags;
@@ -204,7 +204,13 @@ impl<'s> RemoteWrite<'s> {
             headers: Box::new(self.headers.clone()),
             conditions: self.conditions.clone(),
         });
-        let (writer, outgoing) = receive(shard, conn, body, place, &kinds, early, self.md5).await?;
+        let (writer, outgoing) = match receive(shard, conn, body, place, &kinds, early, self.md5).await {
+            // Other data has taken the room meanwhile. The client's retry goes straight to the origin.
+            Err(Failure::Store(StoreError::NoSpace(_))) if body.announced().is_some() => {
+                return Err(Failure::Overloaded("the disk has just become full: try again"));
+            }
+            received => received?,
+        };
         self.outgoing = outgoing;
         Ok(writer)
     }
@@ -258,7 +264,7 @@ fn as_remote(place: &Place, mut attrs: Attrs, written: Written) -> Attrs {
     attrs.custom.remove(reserved::ORIGIN_UPLOAD);
     attrs.custom.remove(reserved::PATCHED);
     attrs.custom.remove(reserved::REQUEST);
-    attrs.custom.remove(upload::ORIGIN_CHECKSUM);
+    attrs.custom.remove(weir_disks::room::ORIGIN_CHECKSUM);
     written.fields.or(&OriginFields::stored(&attrs.custom)).store_in(&mut attrs.custom);
     // If the pair does not fit, mounts show the origin's time.
     let _ = attrs.custom.set(reserved::WRITTEN, attrs.modified_ns.unwrap_or_else(now_ns).to_string());

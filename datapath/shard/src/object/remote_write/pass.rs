@@ -15,12 +15,30 @@ use crate::http::body::Body;
 use crate::object::place::Place;
 use crate::object::{cold, pending, put};
 
-/// Whether a body of this size must be passed on without a copy. A small body needs no room: it fits in the journal.
+/// Whether a body of this size goes to the origin without a copy. Cached objects give way beforehand only if the copy will stay
+/// or is small. Otherwise the body needs room that the disk has at present.
 pub async fn is_passed(place: &Place, size: Option<u64>) -> Result<bool, Failure> {
+    let stays = || place.writes_back() || place.view.cache.of(&place.bucket, place.name.as_str()).pinned;
+    match size.filter(|size| *size > limits::JOURNAL_OBJECT_BYTES_MAX && !stays()) {
+        Some(bytes) => is_refused(place, size, put::spare_room(place, bytes)).await,
+        None => must_be_passed(place, size).await,
+    }
+}
+
+/// Whether a body has no room even after cached objects have given way. A small body needs none: it fits in the journal.
+pub async fn must_be_passed(place: &Place, size: Option<u64>) -> Result<bool, Failure> {
+    is_refused(place, size, put::room_or_origin(place, size)).await
+}
+
+async fn is_refused(
+    place: &Place,
+    size: Option<u64>,
+    room: impl Future<Output = Result<(), Failure>>,
+) -> Result<bool, Failure> {
     if place.stands_in() && place.expect_disk().is_err() {
         return Ok(true);
     }
-    match put::room_or_origin(place, size).await {
+    match room.await {
         Ok(()) => Ok(false),
         Err(Failure::Full(_) | Failure::Store(StoreError::NoSpace(_))) if size.is_some() => {
             Ok(size > Some(limits::JOURNAL_OBJECT_BYTES_MAX))

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use weir_cache::back::Risk;
 use weir_conn::Conn;
+use weir_disks::room::ORIGIN_CHECKSUM;
 use weir_disks::{RingDisk, RingFile};
 use weir_origin::{ChangeConditions, ListedPart, ObjectHeaders, OriginError, UploadChecksum};
 use weir_s3::flexible::ChecksumType;
@@ -27,9 +28,6 @@ use crate::object::uploads::{self, AtOrigin, Seams, Upload, speaks_s3};
 use crate::object::{cold, put};
 use crate::shard::Shard;
 pub use complete::complete;
-
-/// Key of the reserved metadata that marks an upload whose origin keeps the flexible checksum too.
-pub(super) const ORIGIN_CHECKSUM: &str = "weir.origin-checksum";
 
 /// The ID of the upload at the origin. `None` if the bucket has no origin.
 pub fn origin_upload(upload: &UploadInfo) -> Option<String> {

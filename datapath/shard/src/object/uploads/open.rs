@@ -11,9 +11,11 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use weir_disks::RingFile;
+use weir_disks::committer::now_ns;
 use weir_s3::flexible::{ChecksumType, FlexibleKind, StoredChecksum};
 use weir_s3::uploads::{NO_LOCAL_ID, PartView};
-use weir_store::{PartInfo, UploadInfo};
+use weir_store::{Etag, PartInfo, Prepared, Record, StoreError, UploadInfo};
 use weir_types::{ChecksumKind, OriginKind};
 
 use crate::fail::Failure;
@@ -64,6 +66,44 @@ impl Upload {
     /// Whether an origin gets the parts as they arrive.
     pub fn is_at_origin(&self) -> bool {
         self.origin.is_some()
+    }
+
+    /// Whether this node keeps the parts only for the cache. The evictor may then remove the local upload at any time.
+    pub fn is_cache_only(&self) -> bool {
+        self.local.as_ref().is_some_and(|local| weir_disks::room::is_cache_only(&local.record))
+    }
+
+    /// The parts that this node has, by number.
+    pub async fn local_parts(&self, shard: &Shard, place: &Place) -> Result<Vec<PartInfo>, Failure> {
+        let Some(local) = &self.local else { return Ok(Vec::new()) };
+        match super::parts(shard, place, &local.id).await {
+            parts if self.is_cache_only() => Ok(super::if_open(parts)?.unwrap_or_default()),
+            parts => parts,
+        }
+    }
+
+    /// Stores a part, which has got `etag` from the origin if that has the upload.
+    pub async fn put_part(
+        &self,
+        (shard, place): (&Shard, &Place),
+        number: u32,
+        prepared: Prepared<RingFile>,
+        etag: Option<Etag>,
+    ) -> Result<PartInfo, Failure> {
+        let local = self.local.as_ref().ok_or(StoreError::Bug("a part is stored without a local upload"))?;
+        let unkept = (self.is_cache_only() && etag.is_some()).then(|| {
+            let (size, checksums, etag) = (prepared.size, prepared.checksums.clone(), etag.clone());
+            PartInfo {
+                number,
+                record: Record { size, checksums, etag, modified_ns: now_ns(), ..Record::default() },
+            }
+        });
+        match (super::put_part(shard, place, &local.id, number, prepared, etag).await, unkept) {
+            (Err(Failure::Store(StoreError::NoSuchUpload { .. } | StoreError::NoSpace(_))), Some(part)) => {
+                Ok(part)
+            }
+            (stored, _) => stored,
+        }
     }
 
     /// Whether the origin keeps the flexible checksum.
@@ -157,8 +197,6 @@ pub fn passed_part(part: &PartInfo) -> Option<PartView> {
 
 #[cfg(test)]
 mod tests {
-    use weir_store::{Etag, Record};
-
     use super::*;
 
     #[test]

@@ -8,7 +8,6 @@ use std::sync::atomic::Ordering;
 use futures_util::future::join_all;
 use weir_cluster::NodeId;
 use weir_disks::RingFile;
-use weir_disks::room::Reserved;
 use weir_replicas::spread::{Feed, Part, Want};
 use weir_store::{Flight, FlightError};
 use weir_types::limits::{BLOCKS_OF_REQUEST_MAX as STRIPE, STRIPES_AHEAD_MAX};
@@ -122,8 +121,8 @@ impl Extra {
                 (number, Joined::Leads(lead), place) => {
                     let flight = lead.flight().clone();
                     match room::for_extra(&place, self.bytes(number..number + 1).len).await {
-                        true => claimed.push(Claimed { number, place, lead, reserved: Reserved::default() }),
-                        false => lead.fail(FlightError::NoSpace),
+                        Some(reserved) => claimed.push(Claimed { number, place, lead, reserved }),
+                        None => lead.fail(FlightError::NoSpace),
                     }
                     Joined::Follows(flight)
                 }

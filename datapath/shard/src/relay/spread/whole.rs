@@ -7,7 +7,6 @@ use std::sync::atomic::Ordering;
 
 use weir_ais::mount::Pass;
 use weir_auth::Grant;
-use weir_disks::room::Reserved;
 use weir_disks::uring::RingBuf;
 use weir_replicas::spread::{Feed, Part};
 use weir_store::{Change, Chunks, FlightError, Record};
@@ -130,10 +129,10 @@ impl Extra {
             Joined::Follows(flight) => return Ok(flight.finished().await?),
             Joined::Leads(lead) => lead,
         };
-        if !room::for_extra(&place, size).await {
+        let Some(reserved) = room::for_extra(&place, size).await else {
             lead.fail(FlightError::NoSpace);
             return Ok(());
-        }
+        };
         let (mut at, mut source, mut used) = (0, None, Vec::new());
         let next = async || {
             while at < size {
@@ -148,8 +147,7 @@ impl Extra {
             }
             Ok(None)
         };
-        let stored =
-            Claimed { number: 0, place, lead, reserved: Reserved::default() }.store(shard, size, next).await;
+        let stored = Claimed { number: 0, place, lead, reserved }.store(shard, size, next).await;
         // After a failure the blocks go too, because one of them may be its cause.
         for number in used.into_iter().filter(|_| !self.is_one_block()) {
             let block = self.block(number)?;

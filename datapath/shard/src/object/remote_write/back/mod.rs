@@ -83,6 +83,8 @@ impl<'s> Back<'s> {
         body: &mut Body,
         kinds: &[ChecksumKind],
     ) -> Result<Writer<RingDisk>, Failure> {
+        // The bytes go to the entry's disk, and not to that of the key.
+        crate::object::room::release(&self.place);
         let entry = self.admit(body.announced()).await?;
         let (writer, transfers) = put::receive_object(self.shard, conn, body, &entry, kinds).await?;
         self.transfers = Some(transfers);

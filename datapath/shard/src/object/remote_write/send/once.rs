@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use weir_origin::{BodyDigest, BodySink, BodyTries, Call, OriginError, OriginsHandle, PutCall, Written};
 use weir_types::checksum::Hasher;
-use weir_types::{Checksum, ChecksumKind};
+use weir_types::{Checksum, ChecksumKind, limits};
 
 use crate::fail::Failure;
 use crate::object::cold;
@@ -15,8 +15,8 @@ use crate::object::remote_write::md5_of;
 
 /// The largest body that waits in memory, in bytes. Most SDKs send parts of 5 to 16 MiB.
 const HELD_BODY_BYTES_MAX: u64 = 16 << 20;
-/// Bytes of all bodies that wait in this node's memory.
-const HELD_BYTES_MAX: u64 = 256 << 20;
+/// Bytes of all bodies that wait in this node's memory, before it is fitted to the memory limit.
+const HELD_BYTES_MAX: usize = 256 << 20;
 
 static HELD_BYTES: AtomicU64 = AtomicU64::new(0);
 
@@ -29,7 +29,8 @@ pub(crate) struct Held {
 impl Held {
     fn reserve(bytes: u64) -> Option<Self> {
         let add = |held: u64| {
-            (bytes <= HELD_BODY_BYTES_MAX && held + bytes <= HELD_BYTES_MAX).then(|| held + bytes)
+            (bytes <= HELD_BODY_BYTES_MAX && held + bytes <= limits::fitted(HELD_BYTES_MAX) as u64)
+                .then(|| held + bytes)
         };
         HELD_BYTES.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
         Some(Self { pieces: Vec::new(), bytes })

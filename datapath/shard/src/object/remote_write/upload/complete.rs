@@ -14,6 +14,7 @@ use weir_types::reserved;
 use super::{at_origin, of_upload};
 use crate::fail::Failure;
 use crate::object::place::Place;
+use crate::object::remote_write::is_passed;
 use crate::object::remote_write::send::{self, Target};
 use crate::object::remote_write::{Through, back, headers};
 use crate::object::uploads::{self, AtOrigin, Seams, Upload};
@@ -32,7 +33,7 @@ pub async fn complete(
     let origin = at_origin(upload).map(|origin| AtOrigin { id, ..origin });
     let mut completion = Completion { parts, ..Completion::default() };
     if let Some(kind) = origin.as_ref().and_then(AtOrigin::kept_checksum) {
-        let stored = stored_parts(shard, place, upload).await?;
+        let stored = by_number(uploads::parts(shard, place, &upload.id).await?);
         let checksum = |(number, _): &(u32, String)| stored.get(number)?.record.checksum_of(kind).cloned();
         // If a part lacks its checksum, the origin's refusal says so.
         completion.checksums = completion.parts.iter().map_while(checksum).collect();
@@ -57,7 +58,9 @@ impl Upload {
         let queue = pending::queue(shard, place);
         let _turn =
             back::choose_mode(shard, place, queue.as_deref(), Risk::NeedsOrigin, &mut conditions).await?;
-        let (kept, early) = (self.kept(shard, place, &completion.parts).await?, completion.early.clone());
+        let (stored, early) = (by_number(self.local_parts(shard, place).await?), completion.early.clone());
+        let (kept, bytes) =
+            (self.kept(&stored, &completion.parts), stored.values().map(|part| part.record.size).sum());
         let mut through = Through::begin(shard, place)?;
         through.prepare_to_send().await?;
         let (origins, remote) = (cold::origins(shard, &through.place)?, cold::remote_bucket(place));
@@ -87,6 +90,8 @@ impl Upload {
         // The client's answer may begin while the parts are joined.
         early.set(made.written.clone());
         let assembled = match (assembled, kept) {
+            // Unless the file system shares their blocks, the parts need their space a second time.
+            (None, Some(_)) if self.is_cache_only() && is_passed(place, Some(bytes)).await.unwrap_or(true) => None,
             (None, Some((local, choice))) => uploads::assemble(shard, place, &local.id, choice, Seams::Kept)
                 .await
                 .inspect_err(|failure| tracing::warn!(name = %place.name, "the uploaded object is not cached: {failure}"))
@@ -113,14 +118,12 @@ impl Upload {
     }
 
     /// The local upload and the choice of its parts, if it has the bytes of all these parts.
-    async fn kept(
+    fn kept(
         &self,
-        shard: &Shard,
-        place: &Place,
+        stored: &HashMap<u32, PartInfo>,
         parts: &[(u32, String)],
-    ) -> Result<Option<(&UploadInfo, Vec<PartChoice>)>, Failure> {
-        let Some(local) = &self.local else { return Ok(None) };
-        let stored = stored_parts(shard, place, local).await?;
+    ) -> Option<(&UploadInfo, Vec<PartChoice>)> {
+        let local = self.local.as_ref()?;
         let choose = |(number, etag): &(u32, String)| {
             let is_kept =
                 |part: &PartInfo| part.record.etag_text() == *etag && uploads::passed_part(part).is_none();
@@ -129,16 +132,12 @@ impl Upload {
                 .is_some_and(is_kept)
                 .then(|| PartChoice { number: *number, etag: Some(etag.clone()) })
         };
-        Ok(parts.iter().map(choose).collect::<Option<_>>().map(|choice| (local, choice)))
+        Some((local, parts.iter().map(choose).collect::<Option<_>>()?))
     }
 }
 
-async fn stored_parts(
-    shard: &Shard,
-    place: &Place,
-    upload: &UploadInfo,
-) -> Result<HashMap<u32, PartInfo>, Failure> {
-    Ok(uploads::parts(shard, place, &upload.id).await?.into_iter().map(|part| (part.number, part)).collect())
+fn by_number(parts: Vec<PartInfo>) -> HashMap<u32, PartInfo> {
+    parts.into_iter().map(|part| (part.number, part)).collect()
 }
 
 /// Assembles an upload, and writes the result to the origin in place of the upload `id` there.
