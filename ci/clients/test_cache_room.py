@@ -110,7 +110,8 @@ def warm(scratch, origin, request):
 def announce(tier, name, size):
     """Begins a PUT, and waits until the node has admitted it."""
     writer = socket.create_connection(("127.0.0.1", tier.port), 60)
-    writer.sendall(f"PUT /s3/{tier.bucket}/{name} HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: {size}\r\nExpect: 100-continue\r\n\r\n".encode())
+    fields = f"Host: 127.0.0.1\r\nContent-Length: {size}\r\nExpect: 100-continue\r\n"
+    writer.sendall(f"PUT /s3/{tier.bucket}/{name} HTTP/1.1\r\n{fields}\r\n".encode())
     assert writer.recv(4096).split()[1] == b"100"
     return writer
 

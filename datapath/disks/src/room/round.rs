@@ -216,7 +216,11 @@ impl Round {
             self.check(disk, all.partials.into_values(), &mut candidates).await?;
         }
         if self.budget.is_none() {
-            candidates.extend(uploads::candidates(survey, disk).await?);
+            // An upload that cannot be read must not stop the eviction of other data.
+            match uploads::candidates(survey, disk).await {
+                Ok(found) => candidates.extend(found),
+                Err(error) => tracing::debug!("uploads are not evicted: {error}"),
+            }
         }
         Ok(candidates)
     }

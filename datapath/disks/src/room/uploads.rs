@@ -35,11 +35,13 @@ pub(super) async fn candidates(
             disk.expect_in_service()?;
             let parts = match disk.volume.parts(&part.remote, &upload.name, &upload.id).await {
                 Ok(parts) => parts,
-                // It has ended meanwhile, or is damaged. Neither must stop the eviction of other data.
-                Err(error) => {
-                    tracing::debug!(name = %upload.name, "an upload is not evicted: {error}");
-                    continue;
-                }
+                // It has ended meanwhile, or a part is damaged.
+                Err(
+                    StoreError::NoSuchUpload { .. }
+                    | StoreError::Record { .. }
+                    | StoreError::Truncated { .. },
+                ) => continue,
+                Err(error) => return Err(error),
             };
             let Some(written_ns) = parts.iter().map(|part| part.record.modified_ns).max() else { continue };
             let past = Past::unread(written_ns / 1_000_000);
