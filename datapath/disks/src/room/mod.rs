@@ -60,7 +60,7 @@ use awaited::Awaited;
 use budget::Budget;
 pub use budget::Reserved;
 pub use claims::Claim;
-use claims::{Claims, Counts, Sender};
+use claims::{Claims, Sender};
 use history::{History, State};
 use policy::Trend;
 use queue::{Ask, Need, Queue};
@@ -219,10 +219,11 @@ impl Room {
         named: Named<'_>,
         bytes: u64,
     ) -> Option<Reserved> {
-        let (before, space) = (self.claims.counts(), space_now(volume).await);
         let high = |total| view.config.space.marks(total)[1];
+        let (space, claim) =
+            self.claim(&view.config.space, space_now(volume), high, (Sender::Server, bytes)).await;
         let mut reserved = Reserved::default();
-        reserved.claim = self.claim(&view.config.space, (before, space), high, (Sender::Server, bytes))?;
+        reserved.claim = claim?;
         self.note_fill(named, bytes, space.total());
         Some(reserved)
     }
@@ -238,9 +239,9 @@ impl Room {
     ) -> Option<Claim> {
         let mut claim = Claim::default();
         if !is_negligible(volume, view, bytes) {
-            let (before, space) = (self.claims.counts(), space_now(volume).await);
             let writes = |total| marks(&view.config.space, total).writes;
-            claim = self.claim(&view.config.space, (before, space), writes, (Sender::Client, bytes))?;
+            claim =
+                self.claim(&view.config.space, space_now(volume), writes, (Sender::Client, bytes)).await.1?;
         }
         self.note_write(named, bytes);
         Some(claim)
@@ -277,9 +278,9 @@ impl Room {
         // Each look has its own marks: the total grows while the blocks that ext4 reserves for root are in use.
         let (limit, mut waiter) = (|total| marks(watermarks, total).limit(ask.need), None);
         loop {
-            let (before, space) = (self.claims.counts(), look().await);
-            if let Some(claim) = self.claim(watermarks, (before, space), limit, (sender, ask.bytes)) {
-                return (space, Some(claim));
+            let (space, claim) = self.claim(watermarks, look(), limit, (sender, ask.bytes)).await;
+            if claim.is_some() {
+                return (space, claim);
             }
             let may_fit =
                 ask.bytes <= if ask.need >= Need::Write { space.total() } else { limit(space.total()) };
@@ -292,14 +293,15 @@ impl Room {
         }
     }
 
-    /// Claims bytes if they and an inode fit below a mark, which `limit` computes from the disk's size. Wakes the evictor if it is due.
-    fn claim(
+    /// Looks at the disk, and claims bytes if they and an inode fit below a mark, which `limit` computes from the disk's size. Wakes the evictor if it is due.
+    async fn claim(
         &self,
         watermarks: &weir_cluster::Space,
-        (before, space): (Counts, Space),
+        look: impl Future<Output = Space>,
         limit: impl Fn(u64) -> u64,
         (sender, bytes): (Sender, u64),
-    ) -> Option<Claim> {
+    ) -> (Space, Option<Claim>) {
+        let (before, space) = (self.claims.counts(), look.await);
         let files = of_files(space);
         let room =
             limit(space.total()).checked_sub(space.used).filter(|_| files.used <= limit(files.total()));
@@ -307,7 +309,7 @@ impl Room {
         if is_due(watermarks, space, bytes.saturating_add(before.all())) {
             self.wake();
         }
-        claim
+        (space, claim)
     }
 
     /// Notes the copy that a write leaves. It is no read, so it does not count for the reach.
