@@ -317,7 +317,7 @@ pub async fn find(
 
 /// Looks for a name on all disks that may hold it, as a reader does. `open` opens it on one disk.
 ///
-/// 1. Try the disk that the name belongs to, if it decides ([`DiskSet::first_decides`]).
+/// 1. Try the disk that the name belongs to, if it decides ([`DiskState::first_decides`]).
 /// 2. For an object with copies, try the disk that has the current version.
 /// 3. For an object without copies, try the other disks while names are being moved.
 /// 4. Then try the first disk again: the object may have moved there meanwhile.
@@ -337,7 +337,7 @@ pub async fn look<T>(
     loop {
         let at = set.placed(digest).ok_or(StoreError::Unavailable("no disk is in service"))?;
         let first = tried.is_none_or(|tried| tried.version != set.version).then_some(at);
-        let first = first.filter(|_| set.first_decides(copies));
+        let first = first.filter(|_| state.first_decides(&set, copies));
         let opened = async |at: usize| {
             let disk = set.disks.get(at).ok_or(StoreError::Unavailable("no disk is in service"))?;
             let volume = volumes.at(&set, at).ok_or(StoreError::Unavailable("a disk could not be opened"))?;

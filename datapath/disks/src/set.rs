@@ -173,14 +173,6 @@ impl DiskSet {
         hrw::pick_many(now, object, copies) != hrw::pick_many(next.iter().copied(), object, copies)
     }
 
-    /// Whether a reader may rely on the copy on the first disk of a name. While names move, a change in progress may
-    /// have written to that disk as a secondary disk, under an earlier set. That copy must not be visible yet, because
-    /// the change may still be undone.
-    #[inline]
-    pub fn first_decides(&self, copies: usize) -> bool {
-        self.settled || copies <= 1
-    }
-
     /// The disk out of service that may hold one of the copies of a name.
     pub fn away_of_copies(&self, object: u64, copies: usize) -> Option<&Away> {
         if self.away.is_empty() {

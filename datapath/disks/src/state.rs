@@ -12,7 +12,7 @@ use crate::background::{Crew, To};
 use crate::blocks::BlockOrders;
 use crate::mirror::Repairs;
 use crate::mirror::delayed::DelayedCopies;
-use crate::set::Disks;
+use crate::set::{DiskSet, Disks};
 use crate::uring::RingFile;
 
 /// Sends messages to other targets. Any thread may use it.
@@ -65,6 +65,15 @@ impl DiskState {
     pub fn connect(&self, port: Arc<dyn TargetPort>) {
         // A second call would bring the same port.
         let _ = self.port.set(port);
+    }
+
+    /// Whether a reader may rely on the copy on the first disk of a name. While names move, a change in progress may
+    /// have written to that disk as a secondary disk, under an earlier set. That copy must not be visible yet, because
+    /// the change may still be undone. After a crash, another disk may have an interrupted change, which preconditions,
+    /// listings and the repair treat as done.
+    #[inline]
+    pub fn first_decides(&self, set: &DiskSet, copies: usize) -> bool {
+        copies <= 1 || (set.settled && !self.replicas.out_of_sync.is_recovering())
     }
 
     /// Whether all copies of all objects are in sync, as far as is known.

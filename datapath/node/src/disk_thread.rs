@@ -217,6 +217,9 @@ impl DiskManager {
         if self.has_lost {
             self.mark_loss(&walker);
         }
+        if !self.was_even {
+            walker.state().replicas.out_of_sync.mark_crash();
+        }
         let (sender, asks) = sync_channel(ASKS_MAX);
         let monitor = Monitor::start(walker.state().clone());
         let monitor =
@@ -232,9 +235,6 @@ impl DiskManager {
 
     fn serve(mut self, asks: &Receiver<Ask>, walker: &WalkerPort, pages: Option<&PageCache>) {
         let mut measured = Instant::now();
-        if !self.was_even {
-            walker.state().replicas.out_of_sync.mark();
-        }
         loop {
             match asks.recv_timeout(LOOK) {
                 Ok(Ask::Change(change, tell)) => {

@@ -17,12 +17,24 @@ struct Marks {
     made: AtomicU64,
     /// The value of `made` up to which a pass has repaired everything.
     seen_to: AtomicU64,
+    /// The value of `made` after the mark of a crash.
+    crash: AtomicU64,
 }
 
 impl OutOfSync {
     /// Records that some copies may be out of sync.
     pub fn mark(&self) {
         self.0.made.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// Records that the previous process ended without a clean stop.
+    pub fn mark_crash(&self) {
+        self.0.crash.store(self.0.made.fetch_add(1, Ordering::AcqRel) + 1, Ordering::Release);
+    }
+
+    /// Whether the repair after a crash may still complete an interrupted change.
+    pub fn is_recovering(&self) -> bool {
+        self.0.seen_to.load(Ordering::Acquire) < self.0.crash.load(Ordering::Acquire)
     }
 
     /// The number of marks so far. A repair pass reads this number when it begins, and gives it to
@@ -68,6 +80,17 @@ impl Drop for Changing {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_first_pass_ends_the_recovery_from_a_crash() {
+        let out_of_sync = OutOfSync::default();
+        out_of_sync.mark_crash();
+        let first = out_of_sync.due().unwrap();
+        assert!(out_of_sync.is_recovering());
+        out_of_sync.mark();
+        out_of_sync.seen_to(first);
+        assert!(!out_of_sync.is_recovering() && out_of_sync.due().is_some());
+    }
 
     #[test]
     fn marks_set_during_a_pass_are_due_after_it() {

@@ -11,7 +11,7 @@
 //! | 3. the first holder's copy written and named: **visible** | the new version at all holders | the new state |
 //! | 4. answer | | |
 //!
-//! (*) If the first holder is lost as well, or once the copies are repaired, readers may see the new state.
+//! (*) If the first holder is lost, once the copies are repaired, or after a restart, readers may see the new state.
 //!
 //! A removal takes the same order: the first holder removes its copy last. So if only the other holders have an object,
 //! the first holder's copy counts as lost, not as removed. Copies that a crash left out of sync are repaired by commit

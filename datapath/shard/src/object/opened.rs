@@ -272,8 +272,9 @@ async fn open_here(shard: &Shard, place: &Place) -> Result<(Rc<Opened>, bool), S
         shard.metrics.record_hit();
         return Ok((kept, true));
     }
+    let state = shard.shared.walker.state();
     let opened = match open_at(place, place.disk().id, place.volume()).await {
-        Ok(opened) if !place.set().first_decides(opened.object.record().copies.into()) => {
+        Ok(opened) if !state.first_decides(place.set(), opened.object.record().copies.into()) => {
             Box::pin(search(shard, place)).await?
         }
         Ok(opened) if opened.object.record().copies > 1 => balanced(shard, place, Rc::new(opened)).await,

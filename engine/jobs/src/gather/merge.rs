@@ -10,7 +10,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::Arc;
 
-use weir_store::{ListQuery, Row};
+use weir_store::ListQuery;
 use weir_work::{LocalPage, Place};
 
 /// Number of names requested beyond a holder's share, in standard deviations of an even spread. With this
@@ -63,13 +63,19 @@ impl Holder {
     }
 
     /// Moves the first entry to the merged page, or drops it if it is already there (`is_new` is false).
+    /// Of copies that are out of sync, the page gets the latest commit, which their repair will keep.
     fn give(&self, is_object: bool, is_new: bool, page: &mut LocalPage) {
         let used = if is_object { &self.objects_used } else { &self.prefixes_used };
         let at = used.replace(used.get() + 1);
         if is_object {
-            let row = self.page.rows.get(at).filter(|_| is_new);
-            let place = |row: &Row<'_>| self.places.get(usize::from(row.place)).copied().unwrap_or(u16::MAX);
-            row.into_iter().for_each(|row| page.rows.push(row.at(place(&row))));
+            let Some(row) = self.page.rows.get(at) else { return };
+            if !is_new {
+                if !page.rows.last().is_some_and(|listed| row.supersedes(&listed)) {
+                    return;
+                }
+                page.rows.pop();
+            }
+            page.rows.push(row.at(self.places.get(usize::from(row.place)).copied().unwrap_or(u16::MAX)));
         } else {
             page.common_prefixes.extend(self.page.common_prefixes.get(at).filter(|_| is_new).cloned());
         }
@@ -174,7 +180,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use proptest::prelude::*;
-    use weir_store::Record;
+    use weir_store::{CommitId, Record};
 
     use super::*;
 
@@ -201,6 +207,21 @@ mod tests {
             }
         }
         page
+    }
+
+    #[test]
+    fn copies_that_are_out_of_sync_are_listed_with_the_latest_commit() {
+        let mut merge = Merge::new(ListQuery { limit: 2, ..ListQuery::default() }, 3);
+        for (holder, sizes) in [[1, 9], [3, 8], [2, 9]].into_iter().enumerate() {
+            let mut page = LocalPage::default();
+            for (name, size) in ["a", "b"].into_iter().zip(sizes) {
+                let commit = CommitId { map_version: 1, sequence: size };
+                page.rows.push_record(name, 0, &Record { commit, size, ..Record::default() });
+            }
+            merge.answer(holder, page);
+        }
+        assert!(merge.questions().is_empty());
+        assert_eq!(Vec::from_iter(merge.finish().rows.iter().map(|row| row.object().unwrap().size)), [3, 9]);
     }
 
     fn merged(holders: &[BTreeSet<String>], query: &ListQuery, questions_max: usize) -> LocalPage {

@@ -113,6 +113,12 @@ impl<'r> Row<'r> {
         postcard::from_bytes(self.facts).map_err(|_| self.malformed("facts"))
     }
 
+    /// Whether this is a later commit of the other row's object.
+    pub fn supersedes(&self, other: &Self) -> bool {
+        let commit = |row: &Self| row.object().ok().map(|object| object.commit);
+        self.facts != other.facts && self.name == other.name && commit(self) > commit(other)
+    }
+
     /// The row's name as an object name, or an error if it is not a valid one.
     pub fn object_name(&self) -> Result<ObjectName, StoreError> {
         ObjectName::new(self.name).map_err(|_| self.malformed("name"))
@@ -211,6 +217,13 @@ impl Rows {
         let start = self.bytes.len();
         if row.write(&mut self.bytes) {
             self.starts.push(start);
+        }
+    }
+
+    /// Removes the last row.
+    pub fn pop(&mut self) {
+        if let Some(start) = self.starts.pop() {
+            self.bytes.truncate(start);
         }
     }
 
