@@ -114,6 +114,7 @@ impl Origin {
                 version,
                 modified_ns,
                 storage_class: None,
+                created_ns: None,
                 state: KeyState::Unknown,
             })
         });

@@ -95,6 +95,7 @@ impl Memory {
             version: None,
             modified_ns: Some(1_763_685_131_000_000_000),
             storage_class: None,
+            created_ns: None,
             state: KeyState::Unknown,
         };
         let objects = names.iter().map(|n| ((*n).to_owned(), entry(n))).collect();

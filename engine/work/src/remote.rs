@@ -245,6 +245,8 @@ pub struct RemoteEntry {
     pub modified_ns: Option<u64>,
     /// Storage class as the origin names it, such as `GLACIER`; `None` if the listing has none.
     pub storage_class: Option<String>,
+    /// For a pending file that a mount has rewritten: when its name was created, nanoseconds since 1970.
+    pub created_ns: Option<u64>,
     /// `Pending` if the origin is yet to get the object. Otherwise `Unknown`: only the cached copies tell more.
     pub state: KeyState,
 }

@@ -37,6 +37,7 @@ pub(super) async fn page(
         version: None,
         modified_ns: e.last_modified.and_then(since_1970),
         storage_class: e.storage_class,
+        created_ns: None,
         state: KeyState::Unknown,
     };
     let page = RemotePage {

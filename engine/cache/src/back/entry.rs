@@ -34,6 +34,15 @@ pub struct Stored {
     pub size: u64,
     /// The ETag that S3 will compute.
     pub etag: String,
+    /// See [`reserved::CREATED`].
+    #[serde(default)]
+    pub created_ns: Option<u64>,
+}
+
+impl Stored {
+    fn new(size: u64, etag: String, custom: &CustomMeta) -> Self {
+        Self { size, etag, created_ns: custom.get(reserved::CREATED).and_then(|time| time.parse().ok()) }
+    }
 }
 
 impl Entry {
@@ -45,7 +54,12 @@ impl Entry {
     /// The entry in a row of the internal bucket's listing. `None` if the row is no entry.
     pub fn of_row(name: &str, row: &ListedObject) -> Option<Self> {
         let etag = row.remote.as_ref().and_then(|remote| remote.etag.clone()).unwrap_or_default();
-        Self::read(EntryId::parse(name)?, &row.custom, Stored { size: row.size, etag }, row.modified_ns)
+        Self::read(
+            EntryId::parse(name)?,
+            &row.custom,
+            Stored::new(row.size, etag, &row.custom),
+            row.modified_ns,
+        )
     }
 
     /// The entry in a record of the internal bucket.
@@ -53,7 +67,7 @@ impl Entry {
         Self::read(
             id,
             &record.custom,
-            Stored { size: record.size, etag: record.etag_text() },
+            Stored::new(record.size, record.etag_text(), &record.custom),
             record.modified_ns,
         )
     }

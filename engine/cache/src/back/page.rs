@@ -124,6 +124,7 @@ impl PendingPage {
                         version: None,
                         modified_ns: Some(time),
                         storage_class: None,
+                        created_ns: stored.created_ns,
                         state: KeyState::Pending,
                     }))
                 }

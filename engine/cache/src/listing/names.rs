@@ -66,6 +66,7 @@ impl Names {
                     version: facts.version.map(str::to_owned),
                     modified_ns: facts.modified_ns,
                     storage_class: facts.storage_class.map(str::to_owned),
+                    created_ns: None,
                     state: KeyState::Unknown,
                 })),
             }

@@ -225,6 +225,10 @@ fn written_ns(here: &Held) -> Option<u64> {
     written::time_ns(&here.object.custom, here.object.remote.as_ref())
 }
 
+fn created_ns(here: &Held) -> Option<u64> {
+    here.object.custom.get(reserved::CREATED)?.parse().ok()
+}
+
 /// The mtime of a listed object in a mount. A pending object is listed with its write time.
 fn mtime_ns(here: Option<&Held>, there: &RemoteEntry) -> Option<u64> {
     let current = here.filter(|here| there.state != KeyState::Pending && !is_changed(here, there));
@@ -259,12 +263,10 @@ impl Raw {
             None => entry,
         };
         // It asks for no version, and gets the creation time of a rewritten file there.
-        let with_created = |entry: LsoEntry, here: Option<&Held>| {
-            let here = here.filter(|_| is_of_mount && !msg.shown().version);
-            match here.and_then(|here| here.object.custom.get(reserved::CREATED)) {
-                Some(time) => LsoEntry { version: time.to_owned(), ..entry },
-                None => entry,
-            }
+        let shows_created = is_of_mount && !msg.shown().version;
+        let with_created = |entry: LsoEntry, time_ns: Option<u64>| match time_ns.filter(|_| shows_created) {
+            Some(time_ns) => LsoEntry { version: time_ns.to_string(), ..entry },
+            None => entry,
         };
         let (objects, prefixes): (Vec<LsoEntry>, &[String]) = match self {
             // All objects of an AIS bucket are in the cluster.
@@ -275,7 +277,7 @@ impl Raw {
                     let here = Held { object: row.object()?, place: page.place(&row) };
                     let mtime_ns = written_ns(&here).or_else(|| here.object.remote.as_ref()?.modified_ns);
                     let entry = with_mtime(held(row.name, &here, bucket, shown, target), mtime_ns);
-                    entries.push(with_created(entry, Some(&here)));
+                    entries.push(with_created(entry, created_ns(&here)));
                 }
                 (entries, &page.common_prefixes)
             }
@@ -320,8 +322,11 @@ impl Raw {
                 };
                 let entry = |e: &RemoteEntry| {
                     let here = local.get(e.name.as_str());
-                    let current = here.filter(|here| e.state == KeyState::Pending || !is_changed(here, e));
-                    let mut entry = with_created(with_mtime(entry(e), mtime_ns(here, e)), current);
+                    let created_ns = match e.state {
+                        KeyState::Pending => e.created_ns,
+                        _ => here.filter(|here| !is_changed(here, e)).and_then(created_ns),
+                    };
+                    let mut entry = with_created(with_mtime(entry(e), mtime_ns(here, e)), created_ns);
                     if is_of_mount && view.write_back.has_had(bucket, e.name.as_str()) {
                         entry.flags = entry.flags | EntryFlags::WRITE_BACK;
                     }

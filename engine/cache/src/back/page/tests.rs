@@ -13,8 +13,11 @@ type Listed = (Vec<(String, bool)>, Option<String>);
 
 fn worlds() -> impl Iterator<Item = World> {
     (0..6usize.pow(KEYS.len() as u32)).map(|number| {
-        let changes =
-            [None, Some(Item::Deleted), Some(Item::Object(Stored { size: 1, etag: "e".into() }, 1))];
+        let changes = [
+            None,
+            Some(Item::Deleted),
+            Some(Item::Object(Stored { size: 1, etag: "e".into(), created_ns: None }, 1)),
+        ];
         let states = (0..).map(|at| number / 6usize.pow(at) % 6);
         KEYS.into_iter()
             .zip(states)
@@ -58,6 +61,7 @@ fn a_listing_of_the_origin_has_pending_objects_and_no_pending_deletions() {
             version: None,
             modified_ns: None,
             storage_class: None,
+            created_ns: None,
             state: KeyState::Unknown,
         };
         let origin =
@@ -86,7 +90,10 @@ fn a_listing_of_the_cache_has_pending_objects_and_no_pending_deletions() {
 
 #[test]
 fn a_prefix_with_the_key_of_a_pending_change_must_be_verified() {
-    let changes = [("gone", Item::Deleted), ("new", Item::Object(Stored { size: 1, etag: "e".into() }, 1))];
+    let changes = [
+        ("gone", Item::Deleted),
+        ("new", Item::Object(Stored { size: 1, etag: "e".into(), created_ns: None }, 1)),
+    ];
     let pending = PendingPage::of(changes.into_iter(), &ListQuery { limit: 9, ..ListQuery::default() });
     let common_prefixes = ["gone/", "new/", "other/"].map(String::from).into();
     assert_eq!(

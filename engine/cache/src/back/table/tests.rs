@@ -16,7 +16,8 @@ fn drain(changes: &[&str]) -> (Vec<usize>, bool) {
     rules.apply(&WriteBackChange { bucket: bucket.clone(), prefix: String::new(), edit }, 1, true).unwrap();
     let (rule, mut tables, mut arrived) = (&rules.rules(&bucket)[0], <[Table; 3]>::default(), Vec::new());
     for (change, after) in changes.iter().zip(0..) {
-        let object = (!change.starts_with('-')).then(|| Stored { size: 1, etag: String::new() });
+        let object =
+            (!change.starts_with('-')).then(|| Stored { size: 1, etag: String::new(), created_ns: None });
         let (id, name) =
             (EntryId { digest: 0, map_version: 1, nonce: after }, ObjectName::new(&change[1..]).unwrap());
         let entry = Entry { stamp: after + 1, after, id, name, object, accepted_ns: 0, has_parts: false };

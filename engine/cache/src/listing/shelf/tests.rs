@@ -40,6 +40,7 @@ fn entry(name: &str, size: u64) -> RemoteEntry {
         version: None,
         modified_ns: None,
         storage_class: None,
+        created_ns: None,
         state: KeyState::Unknown,
     }
 }
