@@ -12,12 +12,13 @@ import zipfile
 import pytest
 from harness import data, disks
 from harness.data import MIB
+from harness.extents import Extent, extents
 from harness.files import found
 from harness.node import binary
 from harness.origin import Origin
 from harness.readers import Read, lose, together, wait_for
 from harness.tier import Tier, ask, with_ttl
-from harness.wire import Closed, once
+from harness.wire import Closed, Wire, once
 
 GIB = 1 << 30
 FOOTER = 64 << 10
@@ -49,8 +50,9 @@ def tier(node, origin, request):
 
 
 def blocks(node, name):
-    """The files of an object's blocks."""
-    return sorted(found(node.mountpaths, f"@ais/#weir-blocks/*/%ob/{name}.*"))
+    """The extents of an object's blocks. A block whose download has paused gets a file."""
+    files = [Extent(path.name, path, 0, 0) for path in found(node.mountpaths, f"@ais/#weir-blocks/*/%ob/{name}.*")]
+    return sorted(files + [extent for extent in extents(node.mountpaths) if extent.name.startswith(f"{name}.")])
 
 
 @contextlib.contextmanager
@@ -332,17 +334,18 @@ def test_blocks_survive_a_kill_and_need_no_origin(node, tier):
     assert seen == NOTHING
 
 
-@pytest.mark.parametrize("damage", ["flipped", "zeros", "short", "removed"])
-@pytest.mark.parametrize("size", [9 * MIB, 3 * MIB, 50_000], ids=["block", "whole", "small"])
+@pytest.mark.parametrize("size, damage", [*((3 * MIB, damage) for damage in ("flipped", "zeros", "short", "removed")),
+                                          *((size, damage) for size in (9 * MIB, 50_000, 9000) for damage in ("flipped", "zeros"))])
 def test_damaged_bytes_are_read_from_the_origin_again(node, tier, damage, size):
     name, length = f"damaged-{damage}-{size}", min(size, 3 * MIB)
     tier.make(name, size)
     tier.read(name, 0, length)
-    files = blocks(node, name)[1:2] or found(node.mountpaths, f"@aws/*/%ob/{name}")
-    with open(files[0], "r+b") as file:
-        file.seek(length // 5)
-        {"flipped": lambda: file.write(b"x" * 4), "zeros": lambda: file.write(bytes(8192)),
-         "short": file.truncate, "removed": files[0].unlink}[damage]()
+    files = [Extent(name, path, 0, size) for path in found(node.mountpaths, f"@aws/*/%ob/{name}")]
+    stored, = blocks(node, name)[1:2] or files or [extent for extent in extents(node.mountpaths) if extent.name == name]
+    with open(stored.path, "r+b") as file:
+        file.seek(stored.offset + length // 5)
+        {"flipped": lambda: file.write(b"x" * 4), "zeros": lambda: file.write(bytes(4096)),
+         "short": file.truncate, "removed": stored.path.unlink}[damage]()
     for _ in range(2):
         tier.read(name, 0, length)
     with tier.counting() as seen:
@@ -465,3 +468,25 @@ def test_blocks_move_with_their_disks(start, origin):
         for name in "abcdef":
             tier.read(name, 1, 3 * MIB - 1)
     assert seen == NOTHING
+
+
+@pytest.mark.parametrize("whole", [False, True], ids=["partial", "whole"])
+def test_a_repeated_range_gets_the_same_answer_until_its_object_changes(tier, whole):
+    """From the third read on, a connection's shard answers from the page cache."""
+    tier.rule(immutable=True)
+    tier.make("o", 200_000 if whole else 9 * MIB)
+    if whole:
+        assert {tier.s3("GET", "o").status for _ in range(8)} == {200}
+    own = {"date", "x-amz-request-id", "cache-status"}
+    with Wire(tier.port) as wire:
+        def answers(asked):
+            every = [wire.request("GET", f"/{tier.bucket}/o", headers=[("Range", asked)]) for _ in range(6)]
+            return [(one.status, one.body, sorted(pair for pair in one.headers if pair[0].lower() not in own)) for one in every]
+
+        for start, length in (5, 100), (70_000, 65_536):
+            first, *later = answers(f"bytes={start}-{start + length - 1}")
+            assert first[:2] == (206, data.content("o", length, start)) and all(answer == later[0] for answer in later)
+            assert later[0][:2] == first[:2]
+        assert tier.s3("PUT", "o", b"new content").status == 200
+        assert {answer[:2] for answer in answers("bytes=5-104")} == {(206, b"ontent")}
+        assert {answer[0] for answer in answers("bytes=70000-135535")} == {416}

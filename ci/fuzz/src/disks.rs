@@ -67,25 +67,46 @@ pub(crate) fn block(bytes: &[u8]) -> bool {
 
 /// The header of an extent, the footer of its segment, and a tombstone.
 pub(crate) fn extents() -> Vec<Vec<u8>> {
-    use weir_extents::{Class, Extent, Geometry, Keeper, Key, Options};
-    let (disk, geometry) = (SimDisk::new(), Geometry { segment_bytes: 16 << 10, file_slots: 1 });
+    let disk = SimDisk::new();
     let stored = async {
-        let options = Options { dir: DiskPath::root(), geometry, epoch: 1, extents_max: 0 };
-        let mut keeper = Keeper::open(disk.clone(), options).await?;
-        keeper.grow().await?;
-        let mut batch = keeper.extents().batch(Vec::with_capacity(4096));
-        let extent =
-            Extent { key: Key::of_object(1, "a"), offset: 0, metadata: b"record", data: b"data", usage: 0 };
-        batch.push(&extent).expect("it is small");
-        keeper.extents().append(&disk, Class(0), batch).await?;
-        keeper.checkpoint().await
+        let options = MountpathOptions {
+            segment_bytes: 64 << 10,
+            journal_bytes: 64 << 10,
+            ..MountpathOptions::new(BootId([1; 16]))
+        };
+        let attach = Attach {
+            cluster: "c".into(),
+            node: "n".into(),
+            mountpath: Some("m".into()),
+            epoch_min: 0,
+            create: true,
+        };
+        let mut committer = Committer::new(disk.clone(), Mountpath::attach(&disk, &attach, options).await?);
+        committer.recover().await?;
+        let prepared =
+            committer.volume().writer_with(b"data"[..].into(), &[])?.finish(&Expected::default()).await?;
+        let (bucket, name) = (Bucket::of_member_pages(), ObjectName::new("a").expect("it is a name"));
+        let put = Put {
+            bucket,
+            name,
+            prepared,
+            terms: Default::default(),
+            attrs: Default::default(),
+            flight: None,
+            upload: None,
+        };
+        let request =
+            Request { change: Change::Put(Box::new(put)), combined: None, now_ns: 1, reply: Box::new(drop) };
+        committer.execute(vec![request]).await;
+        committer.close(|| true).await
     };
     block_on(stored).expect("the disk is healthy");
-    let (files, end) = (disk.files(), geometry.segment_bytes);
+    let files = disk.files();
+    let segment = &files["%wk/extents.0"];
     vec![
-        files["segments-0"][..256].to_vec(),
-        files["segments-0"][end - 40..].to_vec(),
-        files["tombstones"].clone(),
+        segment[..512].to_vec(),
+        segment[segment.len() - 42..].to_vec(),
+        files["%wk/extents.tombstones"].clone(),
     ]
 }
 

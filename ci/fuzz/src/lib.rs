@@ -102,7 +102,7 @@ pub const TARGETS: &[Target] = &[
     target("record", disks::record, disks::records, weir_store::RECORD_BYTES_MAX, uniform),
     target("identity", disks::identity, disks::identities, 64 << 10, uniform),
     target("block", disks::block, disks::blocks, limits::JOURNAL_BATCH_BYTES_MAX, uniform),
-    target("extent", weir_extents::is_well_formed, disks::extents, limits::IO_BUFFER_BYTES, uniform),
+    target("extent", weir_store::sim::is_part_of_segment, disks::extents, limits::IO_BUFFER_BYTES, uniform),
     target("disk", disks::disk, disks::damages, 8 << 10, disks::costly_damages),
     target("origin", origins::answer, origins::answers, limits::ORIGIN_XML_BYTES_MAX, origins::costly),
     target("peer", peers::message, peers::messages, limits::PEER_PAGE_BYTES_MAX, uniform),

@@ -400,6 +400,7 @@ async fn wait<D: weir_store::Disk>(
         }
         if clock.is_due(handle) {
             clock.tick(handle, committer).await;
+            chores.resume(handle.now());
         }
         if chores.is_due(handle.now()) {
             chores.step(committer, || is_idle(mailbox)).await;

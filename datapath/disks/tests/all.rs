@@ -1,7 +1,6 @@
 //! Tests on real disks and rings. They form one program, so that the crate is linked once.
 
 mod closing;
-mod extents;
 mod ring_disk;
 mod thread_limit;
 

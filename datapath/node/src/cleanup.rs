@@ -103,12 +103,11 @@ async fn last_read(
         Err(error) if error.is_not_found() || error.is_damage() => return Ok(None),
         Err(error) => return Err(error.into()),
     };
-    // An object without a file of its own was written a moment ago, so it counts as just read. A new object may reuse a
-    // work file that was created long before, with an old access time. So the change time, which the rename sets,
-    // counts too.
+    // A new object may reuse a work file that was created long before, with an old access time. So the change time,
+    // which the rename sets, counts too.
     let stat = object.file().and_then(|file| weir_ring::sys::fstat(file.fd()).ok());
     let last = |stat: weir_ring::sys::Stat| stat.atime_ns.max(stat.ctime_ns);
-    let read = stat.map_or(u64::MAX, |stat| u64::try_from(last(stat)).unwrap_or(0));
+    let read = stat.map_or(0, |stat| u64::try_from(last(stat)).unwrap_or(0));
     let accessed_ns = read.max(object.record().modified_ns);
     Ok(Some(ColdObject { accessed_ns, bytes: object.size(), bucket: bucket.clone(), name }))
 }

@@ -75,6 +75,8 @@ pub(crate) struct DiskManagerConfig {
     /// The part of each disk that stays free for other programs, in percent.
     pub(crate) reserved_percent: u8,
     pub(crate) keeps_uploads: bool,
+    /// Memory for the indexes of extents, all disks together, in bytes.
+    pub(crate) extent_index_bytes: usize,
     pub(crate) allowance: Option<Arc<weir_store::Allowance>>,
 }
 
@@ -90,7 +92,9 @@ pub(crate) struct DiskManager {
     clock: Arc<CommitClock>,
     /// Each disk's share of the memory for listing indexes, in bytes.
     index_share: usize,
-    /// The part of that memory that is not assigned to a disk, in bytes.
+    /// The same for the index of extents.
+    extent_index_share: usize,
+    /// The part of the memory for listing indexes that is not assigned to a disk, in bytes.
     index_left: usize,
     threads: BTreeMap<DiskId, Kept>,
     labels: Labels,
@@ -131,6 +135,7 @@ impl DiskManager {
         let shares = (2 * open.len()).max(4);
         let index_share = limits::fitted(limits::LIST_INDEX_BYTES_MAX) / shares;
         let mut this = Self {
+            extent_index_share: config.extent_index_bytes / open.len().max(1),
             config,
             has_lost: registry.lost,
             registry,
@@ -500,6 +505,7 @@ impl DiskManager {
         let mut options = MountpathOptions::new(self.config.boot);
         let index_bytes = self.index_share.min(self.index_left);
         (options.index_bytes_max, options.reserved_percent) = (index_bytes, self.config.reserved_percent);
+        options.extent_index_bytes_max = self.extent_index_share;
         options.keeps_uploads = self.config.keeps_uploads;
         options.allowance.clone_from(&self.config.allowance);
         (options.clock, options.epoch_min) = (self.clock.clone(), epoch);

@@ -17,7 +17,7 @@ const REMOTE_FACTS_BYTES_MAX: usize = limits::STORED_LISTINGS_BYTES_MAX
 pub(crate) struct MemoryBounds {
     /// I/O buffers of all shards and walkers, with the spare ones of connections.
     pub(crate) io_buffers: usize,
-    /// Indexes for listings.
+    /// Indexes for listings, and of extents.
     pub(crate) indexes: usize,
     /// Small objects that wait for the committers, summed over all mountpaths.
     pub(crate) to_commit: usize,
@@ -47,7 +47,7 @@ impl MemoryBounds {
         Self {
             io_buffers: (shards * buffers + mountpaths * WALKER_BUFFERS) * limits::IO_BUFFER_BYTES
                 + shards * weir_shard::spare::KEPT_BYTES_MAX,
-            indexes: fit.of(limits::LIST_INDEX_BYTES_MAX),
+            indexes: fit.of(limits::LIST_INDEX_BYTES_MAX) + sizes.extent_index_bytes,
             to_commit: mountpaths
                 * (fit.of(limits::COMMIT_QUEUE_MAX) + limits::COMMIT_BATCH_MAX)
                 * limits::JOURNAL_OBJECT_BYTES_MAX as usize,

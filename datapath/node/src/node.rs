@@ -144,6 +144,7 @@ impl Node {
             of_several: config.intra_control.is_some() && config.job.is_none(),
             // The parts of a killed job would never be evicted. The origin has them too, so the upload can still go on.
             keeps_uploads: config.job.is_none(),
+            extent_index_bytes: plan.sizes.extent_index_bytes,
             allowance: allowance.clone(),
             boot: BootId(boot),
             closed: closed.clone(),

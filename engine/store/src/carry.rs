@@ -16,19 +16,23 @@ impl<D: Disk> Volume<D> {
         if object.record().is_stub() {
             return self.stub(object.record(), parts).await;
         }
-        let options = WriteOptions {
-            size_hint: Some(object.size()),
-            durability: Durability::Durable,
-            ..WriteOptions::default()
+        let writer = if object.file().is_none() {
+            // An object without a file of its own needs none here either.
+            self.writer_with(object.bytes().await?, &[])?
+        } else {
+            let size_hint = Some(object.size());
+            let options =
+                WriteOptions { size_hint, durability: Durability::Durable, ..WriteOptions::default() };
+            let mut writer = self.writer(&options).await?;
+            for chunk in object.chunks(object.all()) {
+                let piece = object.read(chunk).await?;
+                writer.write(piece.buf).await.1?;
+            }
+            writer
         };
-        let mut writer = self.writer(&options).await?;
-        for chunk in object.chunks(object.all()) {
-            let piece = object.read(chunk).await?;
-            writer.write(piece.buf).await.1?;
-        }
         let expected = Expected { size: Some(object.size()), checksums: Vec::new() };
         let mut prepared = writer.finish_parts(&expected, parts).await?;
-        prepared.checksums = object.record().checksums.clone();
+        (prepared.checksums, prepared.durability) = (object.record().checksums.clone(), Durability::Durable);
         Ok(prepared)
     }
 
@@ -48,6 +52,9 @@ impl<D: Disk> Volume<D> {
         disk: &D,
         prepared: &Prepared<D::File>,
     ) -> Result<Prepared<D::File>, StoreError> {
+        if prepared.is_header() {
+            return self.header(prepared.size).await;
+        }
         let file = match &prepared.body {
             Body::Memory(content) => return Ok(prepared.in_memory(content.clone())),
             Body::File(work) => work.file().clone(),
@@ -59,9 +66,6 @@ impl<D: Disk> Volume<D> {
             ..WriteOptions::default()
         };
         let parts = parts_of(disk, prepared).await?;
-        if prepared.is_header() {
-            return self.header(size).await;
-        }
         if !prepared.spans.is_empty() {
             let (checksums, spans) = (prepared.checksums.clone(), prepared.spans.clone());
             return self.stub(&Record { size, checksums, spans, ..Record::default() }, parts).await;

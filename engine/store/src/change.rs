@@ -387,6 +387,13 @@ pub enum Change<F> {
         /// Its name.
         name: ObjectName,
     },
+    /// Gives a small cached object a file of its own, with the same record. `NotFound` if it is absent or has one.
+    MakeFile {
+        /// The bucket.
+        bucket: Bucket,
+        /// The object.
+        name: ObjectName,
+    },
 }
 
 /// The result of a PUT.
@@ -492,6 +499,7 @@ impl<F> Change<F> {
             | Self::PutPart { bucket, name, .. }
             | Self::AbortUpload { bucket, name, .. }
             | Self::DropUpload { bucket, name, .. }
+            | Self::MakeFile { bucket, name }
             | Self::ColdBegin { bucket, name } => (bucket, Some(name)),
             Self::DestroyBucket { bucket } | Self::Barrier { bucket } => (bucket, None),
         }

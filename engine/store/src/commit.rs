@@ -32,6 +32,8 @@ mod adopt;
 mod batch;
 mod beside;
 mod dirs;
+mod extents;
+mod extents_upkeep;
 mod full;
 mod housekeeping;
 mod injected;
@@ -83,6 +85,13 @@ pub struct Committer<D: Disk> {
     shortage: Option<StoreError>,
     /// Work on the index of names.
     upkeep: names::Upkeep<D>,
+    /// Set once the mountpath has had an extent.
+    keeper: Option<crate::extents::Keeper<D>>,
+    /// The sizes of its segments, and whether it is large enough for new extents.
+    geometry: (crate::extents::Geometry, bool),
+    unswept: extents_upkeep::Unswept,
+    /// Whether shards may have extents open that have left the index with their rows.
+    has_lost_extents: bool,
     #[cfg(any(test, feature = "sim"))]
     injected: Option<InjectedBug>,
 }
@@ -91,6 +100,10 @@ impl<D: Disk> Committer<D> {
     /// Creates the committer of a mountpath. A mountpath must have only one.
     pub fn new(disk: D, mountpath: Arc<Mountpath<D::File>>) -> Self {
         Self {
+            keeper: None,
+            geometry: extents::geometry_of(&mountpath),
+            unswept: Vec::new(),
+            has_lost_extents: false,
             parallel: Volume::new(disk.in_parallel(), mountpath.clone()),
             volume: Volume::new(disk, mountpath),
             known_dirs: HashSet::new(),
@@ -160,9 +173,11 @@ impl<D: Disk> Committer<D> {
         if let Some(bug) = self.injected {
             return self.round_with(bug, steps).await;
         }
+        self.prepare_extents(&mut steps).await;
         self.sync_files_and_log(&mut steps).await;
         self.place_sidecars(&mut steps).await;
         let changing = Changing::begin(&self.mountpath().generations, &steps);
+        self.append_extents(&mut steps).await;
         self.make_visible(&mut steps).await;
         self.sync_names(&mut steps).await;
         self.conclude(steps, changing).await;
@@ -233,6 +248,7 @@ impl<D: Disk> Committer<D> {
             }
             if let (true, (bucket, None)) = (step.visible, &step.name) {
                 self.mountpath().names.remove(bucket);
+                self.drop_group(bucket).await;
                 if let Err(error) = self.forget_pending_write_back(bucket).await {
                     step.error = Some(error);
                 }
@@ -264,7 +280,7 @@ impl<D: Disk> Committer<D> {
                     step.touched = Some(path);
                 }
             },
-            Action::Cold | Action::None => {}
+            Action::Extent | Action::Cold | Action::None => {}
         }
         Ok(())
     }
@@ -312,8 +328,10 @@ impl<D: Disk> Committer<D> {
                 self.doubt(&step.name).await;
             }
             self.update_index(step);
+            self.conclude_extent(step);
         }
         changing.end(&self.mountpath().generations);
+        self.close_lost_extents();
         let mut leftovers = Vec::with_capacity(steps.len());
         let disk = self.volume.disk.clone();
         let wakes = disk.hold_wakes();
@@ -350,7 +368,7 @@ impl<D: Disk> Committer<D> {
     }
 
     fn answer(&mut self, mut step: Step<D::File>) {
-        if step.error.is_none() && step.visible {
+        if step.error.is_none() && step.refusal.is_none() && step.visible {
             assert!(step.names_synced || !step.durable, "{:?}: acknowledged before it is durable", step.name);
             self.mountpath().commits.fetch_add(1, Ordering::Relaxed);
             self.count_uploads(&mut step);
@@ -364,7 +382,7 @@ impl<D: Disk> Committer<D> {
                 Some(error) => lead.fail(error.into()),
             }
         }
-        let outcome = match (step.error.take(), &step.action) {
+        let outcome = match (step.error.take().or(step.refusal.take()), &step.action) {
             (Some(error), _) => Err(error),
             (None, Action::Cold) => Ok(self.cold(&mut step)),
             (None, _) => step.outcome.take().ok_or(StoreError::Bug("a committed change has no outcome")),

@@ -33,6 +33,8 @@ pub enum Access {
     Buffered,
     /// Without the page cache, if the file system can. This is a request, not a requirement.
     Direct,
+    /// Through the page cache, without the kernel's read-ahead.
+    Scattered,
 }
 
 /// Facts about a file.
@@ -229,6 +231,11 @@ pub trait Disk: Clone + 'static {
     /// Reserves space for a file of `bytes`. It may do nothing, or change the file's size, so the store
     /// truncates the file later.
     async fn allocate(&self, file: &Self::File, bytes: u64) -> Result<(), DiskError>;
+    /// Like [`allocate`](Self::allocate), for a range of a sparse file.
+    async fn allocate_at(&self, file: &Self::File, offset: u64, bytes: u64) -> Result<(), DiskError>;
+    /// Gives the space of a range back, which then reads as zeros. It may do nothing. Pages that a socket still holds keep their
+    /// bytes, if the range is aligned to 2 MiB.
+    async fn deallocate(&self, file: &Self::File, offset: u64, bytes: u64) -> Result<(), DiskError>;
     /// Sets the size.
     async fn truncate(&self, file: &Self::File, bytes: u64) -> Result<(), DiskError>;
     /// Makes content, size and attributes durable. On Linux this is `fsync`: the `fdatasync` of ext4 may skip

@@ -136,6 +136,11 @@ impl<F> Flight<F> {
         !self.outdated.load(Ordering::Acquire) && self.map_version == map_version
     }
 
+    /// The number of readers that wait for it.
+    pub fn waiting(&self) -> usize {
+        self.state.lock().wakers.len()
+    }
+
     /// The number of bytes that can already be read.
     pub fn written(&self) -> u64 {
         self.state.lock().written

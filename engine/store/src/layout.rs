@@ -8,7 +8,7 @@ use weir_types::{Bucket, ObjectName, Provider};
 
 use crate::{DiskPath, PathError};
 
-/// Work files, and directories that are being removed, of all buckets. It is on the same file system as the
+/// Work files, extents, and directories that are being removed, of all buckets. It is on the same file system as the
 /// objects, so that a rename suffices.
 pub(crate) const WORK_DIR: &str = "%wk";
 /// Directory of the mountpath's identity and journal.
@@ -40,6 +40,8 @@ pub(crate) struct BucketDirs {
     pub(crate) named: DiskPath,
     pub(crate) beside: DiskPath,
     pub(crate) uploads: DiskPath,
+    /// The digest of the bucket's path, which the keys of its extents have.
+    pub(crate) digest: u64,
 }
 
 impl BucketDirs {
@@ -70,6 +72,7 @@ impl BucketDirs {
             named: bucket.join(NAMED_DIR)?,
             beside: bucket.join(BESIDE_DIR)?,
             uploads: bucket.join(UPLOAD_DIR)?,
+            digest: xxhash_rust::xxh3::xxh3_64(bucket.to_string().as_bytes()),
             bucket,
         })
     }

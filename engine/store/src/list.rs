@@ -12,6 +12,7 @@ use crate::{Disk, PendingWriteBack, StoreError, Volume};
 
 mod collect;
 mod count;
+mod extents;
 mod index;
 mod pages;
 mod rows;
@@ -51,7 +52,7 @@ pub struct Page {
 }
 
 /// A name with an acknowledged state that waits for write-back.
-type Waiting = (ObjectName, PendingWriteBack);
+pub(crate) type Waiting = (ObjectName, PendingWriteBack);
 
 impl<D: Disk> Volume<D> {
     /// Returns one page of a bucket. The page includes every change that was answered before the call.
@@ -64,8 +65,14 @@ impl<D: Disk> Volume<D> {
         if query.limit == 0 {
             return Ok(Page::default());
         }
+        // An object may go from an extent to a file, but not back. So in this order it is on one of the pages.
+        let extents = self.list_extents(bucket, query).await?;
+        Ok(extents::union(query, self.list_files(bucket, query).await?, extents))
+    }
+
+    async fn list_files(&self, bucket: &Bucket, query: &ListQuery) -> Result<Page, StoreError> {
         let waiting = self.waiting(bucket, query);
-        if let Some(page) = self.page_by_names(bucket, query, &waiting).await? {
+        if let Some(page) = self.page_by_names(bucket, query, &waiting, crate::sorted::Kind::Files).await? {
             return Ok(page);
         }
         loop {

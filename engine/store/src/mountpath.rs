@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use weir_types::limits::{JOURNAL_SEGMENT_BYTES, LIST_INDEX_BYTES_MAX};
 use weir_types::{Bucket, ChecksumKind, ObjectName};
 
+use crate::extents::Extents;
 use crate::generation::{Generations, Slot, Verified};
 use crate::list::Index;
 use crate::sorted::NameIndex;
@@ -71,6 +72,10 @@ pub struct MountpathOptions {
     pub journal_bytes: u64,
     /// Whether the mountpath keeps an index of its names on the disk. It needs the journal.
     pub keeps_names: bool,
+    /// The size of the segments that hold small cached objects, in bytes. A power of two. Small disks get half of it, or none.
+    pub segment_bytes: usize,
+    /// Memory limit for the index of those objects, in bytes. Further ones get files.
+    pub extent_index_bytes_max: usize,
     /// Whether the open uploads of the previous process stay.
     pub keeps_uploads: bool,
     /// The source of commit IDs.
@@ -92,6 +97,8 @@ impl MountpathOptions {
             index_bytes_max: LIST_INDEX_BYTES_MAX,
             journal_bytes: JOURNAL_SEGMENT_BYTES,
             keeps_names: true,
+            segment_bytes: crate::SEGMENT_BYTES_MAX,
+            extent_index_bytes_max: usize::MAX,
             keeps_uploads: true,
             clock: Arc::default(),
             epoch_min: 0,
@@ -120,7 +127,7 @@ pub struct Stats {
     pub read_errors: u64,
     /// Work files open or waiting to be named.
     pub work_files: usize,
-    /// Bytes of the listing indexes.
+    /// Bytes of the listing indexes, and of the index of extents.
     pub index_bytes: usize,
     /// Names that wait for write-back.
     pub pending_write_back: usize,
@@ -151,6 +158,8 @@ pub struct Mountpath<F> {
     pub(crate) generations: Generations,
     pub(crate) index: Index,
     pub(crate) names: NameIndex<F>,
+    /// Set once the mountpath has had an extent.
+    pub(crate) extents: OnceLock<Arc<Extents<F>>>,
     pub(crate) ready: Mutex<VecDeque<(DiskPath, F)>>,
     pub(crate) abandoned: Mutex<Vec<DiskPath>>,
     pub(crate) work_count: AtomicU64,
@@ -181,6 +190,7 @@ impl<F: Clone + Send + Sync + 'static> Mountpath<F> {
         let mountpath = Self {
             index: Index::new(options.index_bytes_max),
             names: NameIndex::default(),
+            extents: OnceLock::new(),
             identity,
             record_bytes_max,
             options,
@@ -301,6 +311,13 @@ impl<F> Mountpath<F> {
         }
     }
 
+    /// Counts a failed read, unless the disk is not its cause.
+    pub(crate) fn read_error(&self, error: crate::DiskError) -> StoreError {
+        let error = StoreError::from(error);
+        self.read_errors.fetch_add(u64::from(!error.is_stall() && !error.is_shortage()), Ordering::Relaxed);
+        error
+    }
+
     /// The generation of a slot, for caches of open objects. Read it **before** opening an object. The open
     /// object may be reused only while the generation stays the same. `None`: a change is becoming visible,
     /// so do not cache.
@@ -322,7 +339,9 @@ impl<F> Mountpath<F> {
             corrupt_blocks: self.corrupt_blocks.load(Ordering::Relaxed),
             read_errors: self.read_errors.load(Ordering::Relaxed),
             work_files: self.work_open.load(Ordering::Relaxed),
-            index_bytes: self.index.bytes() + self.names.bytes(),
+            index_bytes: self.index.bytes()
+                + self.names.bytes()
+                + self.extents.get().map_or(0, |all| all.index_bytes()),
             pending_write_back: self.acknowledged.len(),
             pending_write_back_bytes: self.acknowledged.bytes(),
         }

@@ -7,14 +7,19 @@ use weir_types::{Bucket, ObjectName};
 
 use crate::layout::BucketDirs;
 use crate::volume::Look;
-use crate::{Access, Disk, DiskErrorKind, DiskPath, EntryKind, StoreError, Volume};
+use crate::{Access, Disk, DiskErrorKind, DiskPath, EntryKind, ListQuery, StoreError, Volume};
+
+/// Names of extents that are read at a time.
+const PAGE_NAMES: usize = 1024;
 
 /// A walk over the names of a bucket. A name that exists during the whole walk comes at least once. A name
 /// that is written or removed meanwhile may or may not come.
 pub struct Names<D: Disk> {
     volume: Volume<D>,
-    /// Acknowledged names that may still wait for write-back.
+    /// Names without a file: acknowledged ones that may still wait for write-back, and then a page of extents.
     pending_write_back: Vec<ObjectName>,
+    /// The bucket, and the name after which its extents are yet to come.
+    extents: Option<(Bucket, String)>,
     /// The open directories, each inside the previous one: at most one for each component of a name.
     open: Vec<Level<D::Dir>>,
 }
@@ -34,7 +39,8 @@ impl<D: Disk> Volume<D> {
         // here or in its directory.
         let pending_write_back = self.mountpath.acknowledged().of_bucket(bucket);
         let pending_write_back = pending_write_back.into_iter().map(|(name, _)| name).collect();
-        let mut names = Names { volume: self.clone(), pending_write_back, open: Vec::new() };
+        let extents = Some((bucket.clone(), String::new()));
+        let mut names = Names { volume: self.clone(), pending_write_back, extents, open: Vec::new() };
         let dirs = BucketDirs::of(bucket)?;
         names.enter(dirs.named.clone(), None).await?;
         names.enter(dirs.objects.clone(), Some(Vec::new())).await?;
@@ -45,6 +51,14 @@ impl<D: Disk> Volume<D> {
 impl<D: Disk> Names<D> {
     /// The next name, or `None` at the end.
     pub async fn next(&mut self) -> Result<Option<ObjectName>, StoreError> {
+        if self.pending_write_back.is_empty()
+            && let Some((bucket, start_after)) = self.extents.take()
+        {
+            let query = ListQuery { start_after, limit: PAGE_NAMES, ..ListQuery::default() };
+            let page = self.volume.list_extents(&bucket, &query).await?;
+            self.pending_write_back.extend(page.rows.iter().filter_map(|row| row.object_name().ok()));
+            self.extents = page.next.map(|next| (bucket, next));
+        }
         if let Some(name) = self.pending_write_back.pop() {
             return Ok(Some(name));
         }

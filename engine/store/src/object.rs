@@ -1,6 +1,7 @@
 //! Reads of open objects. Every read covers whole checksum blocks, and checks them before it returns bytes.
 
 use std::borrow::Cow;
+use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -8,6 +9,7 @@ use weir_types::limits::IO_BUFFER_BYTES;
 use weir_types::{ByteRange, ObjectName};
 
 use crate::blocks::{block_count, crc32c};
+use crate::extents::Pinned;
 use crate::sidecar::Sidecar;
 use crate::volume::OwnMountpath;
 use crate::{Blocks, Buffer, Disk, DiskError, DiskErrorKind, Mountpath, Record, StoreError};
@@ -20,11 +22,14 @@ pub struct Object<D: Disk> {
     pub(crate) record: Arc<Record>,
     pub(crate) source: Source<D::File>,
     pub(crate) beside: Option<Sidecar<D::File>>,
+    /// All its bytes, unverified, if they were read with its record.
+    pub(crate) ahead: Cell<Option<Piece<D::Buf>>>,
 }
 
 /// The source of an object's bytes.
 pub(crate) enum Source<F> {
     File(F),
+    Extent(Pinned<F>),
     Memory(Arc<[u8]>),
     /// The store has only the record. The caller gets the bytes elsewhere.
     Elsewhere,
@@ -123,11 +128,26 @@ impl<D: Disk> Object<D> {
     }
 
     /// The open file, for callers that send the bytes without a copy in memory (sendfile). Such bytes are not
-    /// checked; see [`verify`](Self::verify). `None` if the bytes are in memory.
+    /// checked; see [`verify`](Self::verify). `None` if the object has no file of its own.
     pub fn file(&self) -> Option<&D::File> {
         match &self.source {
             Source::File(file) => Some(file),
-            Source::Memory(_) | Source::Elsewhere => None,
+            Source::Extent(_) | Source::Memory(_) | Source::Elsewhere => None,
+        }
+    }
+
+    /// Like [`file`](Self::file), but the file may hold other objects too. Also returns the offset of the object's first byte.
+    pub fn stored(&self) -> Option<(&D::File, u64)> {
+        match &self.source {
+            Source::Extent(extent) => Some(extent.data(true)),
+            _ => Some((self.file()?, 0)),
+        }
+    }
+
+    /// Chooses whether later reads go through the page cache, if the object has no file of its own.
+    pub fn use_page_cache(&self, uses_cache: bool) {
+        if let Source::Extent(extent) = &self.source {
+            extent.uses_cache.set(uses_cache);
         }
     }
 
@@ -140,7 +160,7 @@ impl<D: Disk> Object<D> {
     /// They match their checksums.
     pub fn content(&self) -> Option<&Arc<[u8]>> {
         match &self.source {
-            Source::File(_) | Source::Elsewhere => None,
+            Source::File(_) | Source::Extent(_) | Source::Elsewhere => None,
             Source::Memory(content) => Some(content),
         }
     }
@@ -156,6 +176,7 @@ impl<D: Disk> Object<D> {
             record: self.record.clone(),
             source: Source::Memory(content),
             beside: None,
+            ahead: Cell::default(),
         })
     }
 
@@ -180,7 +201,14 @@ impl<D: Disk> Object<D> {
             )));
         }
         let buf = match &self.source {
-            Source::File(file) => self.read_file(file, chunk).await?,
+            Source::File(_) | Source::Extent(_) => {
+                let (file, start) = match &self.source {
+                    Source::Extent(extent) => extent.data(extent.uses_cache.get()),
+                    _ => self.stored().expect("the object has a file"),
+                };
+                let read = read_full(&self.disk, file, start + chunk.offset, chunk.len).await;
+                read.map_err(|error| self.mountpath.read_error(error))?
+            }
             Source::Memory(content) => {
                 let start = usize::try_from(chunk.offset).unwrap_or(usize::MAX);
                 let bytes = content.get(start..).and_then(|b| b.get(..chunk.len)).unwrap_or_default();
@@ -199,13 +227,25 @@ impl<D: Disk> Object<D> {
         Ok(Piece { buf, from: chunk.from, to: chunk.to })
     }
 
-    async fn read_file(&self, file: &D::File, chunk: Chunk) -> Result<D::Buf, StoreError> {
-        read_full(&self.disk, file, chunk.offset, chunk.len).await.map_err(|error| {
-            let error = StoreError::from(error);
-            let is_of_disk = !error.is_stall() && !error.is_shortage();
-            self.mountpath.read_errors.fetch_add(u64::from(is_of_disk), Ordering::Relaxed);
-            error
-        })
+    /// Takes and checks the bytes that [`Volume::open_to_read`](crate::Volume::open_to_read) has read, if there are any.
+    pub async fn take_read_ahead(&self) -> Result<Option<Piece<D::Buf>>, StoreError> {
+        let Some(piece) = self.ahead.take() else { return Ok(None) };
+        let len = piece.to - piece.from;
+        self.check(Chunk { offset: 0, len, from: 0, to: len }, piece.bytes()).await.map(|()| Some(piece))
+    }
+
+    /// Drops those bytes, and so frees their buffer.
+    pub fn drop_read_ahead(&self) {
+        self.ahead.take();
+    }
+
+    /// Reads and checks all bytes of a small object. A stub or a header has none.
+    pub async fn bytes(&self) -> Result<Arc<[u8]>, StoreError> {
+        let mut bytes = Vec::new();
+        for chunk in self.chunks(self.all()).filter(|_| self.record.spans.is_empty()) {
+            bytes.extend_from_slice(self.read(chunk).await?.bytes());
+        }
+        Ok(weir_types::shared_copy(&bytes))
     }
 
     /// Reads and checks the whole object. A stub has no bytes to check.
@@ -243,7 +283,7 @@ impl<D: Disk> Object<D> {
         }
     }
 
-    async fn check(&self, chunk: Chunk, bytes: &[u8]) -> Result<(), StoreError> {
+    pub(crate) async fn check(&self, chunk: Chunk, bytes: &[u8]) -> Result<(), StoreError> {
         let block_bytes = self.record.blocks.block_bytes();
         let first = chunk.offset / u64::from(block_bytes);
         let count = block_count(chunk.len as u64, block_bytes);

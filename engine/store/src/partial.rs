@@ -1,6 +1,6 @@
 //! Partial objects: remote objects of which only some blocks are cached.
 //!
-//! The object's name has a *header*: an empty file with the object's record. So every change of the name, and every
+//! The object's name has a *header*: an empty object with the remote object's record. So every change of the name, and every
 //! eviction, treats a partial object like a whole one. The blocks are objects of another bucket
 //! ([`weir_types::BlocksId`]).
 
@@ -10,7 +10,6 @@ use weir_types::{BlocksId, CustomMeta, ObjectName, reserved};
 
 use crate::blocks::{BLOCK_BYTES_MIN, Sums};
 use crate::object::Source;
-use crate::work::WorkFile;
 use crate::writer::Body;
 use crate::{Disk, Durability, ListedObject, Object, Prepared, Record, Span, StoreError, Volume};
 
@@ -57,9 +56,7 @@ impl<D: Disk> Volume<D> {
     pub async fn header(&self, size: u64) -> Result<Prepared<D::File>, StoreError> {
         self.mountpath.refuse_poisoned()?;
         let sums = Sums { size: 0, block_bytes: BLOCK_BYTES_MIN, sums: Vec::new() };
-        let work = WorkFile::take(&self.disk, &self.mountpath, false).await;
-        let work = self.mountpath.written(work.map_err(StoreError::from))?;
-        let (body, relaxed) = (Body::File(work), Durability::Relaxed);
+        let (body, relaxed) = (Body::Memory(Arc::default()), Durability::Relaxed);
         let empty =
             Prepared::new(&self.disk, &self.mountpath, body, sums, Vec::new(), Vec::new(), relaxed).await?;
         let span = Span { file: reserved::BLOCKS.to_owned(), offset: 0, length: size };

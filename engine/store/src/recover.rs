@@ -4,6 +4,7 @@
 use weir_types::Bucket;
 
 use crate::commit::Uploader;
+use crate::extents::is_file_of_extents;
 use crate::layout::{self, BucketDirs};
 use crate::volume::Look;
 use crate::{
@@ -69,8 +70,9 @@ impl<D: Disk> Committer<D> {
     /// [`do_housekeeping`](Self::do_housekeeping).
     pub async fn recover(&mut self) -> Result<Recovered, StoreError> {
         let mut found = Recovered::default();
-        self.sweep_work_dir(&mut found).await?;
+        let has_extents = self.sweep_work_dir(&mut found).await?;
         found.refiled = self.open_journal().await?;
+        self.recover_extents(has_extents).await?;
         for bucket in self.volume().buckets().await? {
             found.buckets += 1;
             self.recover_uploads(&bucket, &mut found).await?;
@@ -79,10 +81,13 @@ impl<D: Disk> Committer<D> {
         Ok(found)
     }
 
-    async fn sweep_work_dir(&mut self, found: &mut Recovered) -> Result<(), StoreError> {
+    /// Returns whether it has left files of extents.
+    async fn sweep_work_dir(&mut self, found: &mut Recovered) -> Result<bool, StoreError> {
         let work = layout::work_dir();
         let mut entries = Vec::new();
         self.volume().disk().list_dir(&work, &mut |entry| entries.push(entry)).await?;
+        let (extents, entries): (Vec<_>, Vec<_>) =
+            entries.into_iter().partition(|entry| is_file_of_extents(&entry.name));
         for entry in entries {
             let path = work.join(&entry.name)?;
             found.work_files += 1;
@@ -91,7 +96,7 @@ impl<D: Disk> Committer<D> {
                 EntryKind::File | EntryKind::Other => gone_ok(self.volume().disk().unlink(&path).await)?,
             }
         }
-        Ok(())
+        Ok(!extents.is_empty())
     }
 
     async fn recover_uploads(&mut self, bucket: &Bucket, found: &mut Recovered) -> Result<(), StoreError> {

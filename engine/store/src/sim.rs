@@ -10,6 +10,7 @@ mod faulty;
 mod names;
 mod state;
 
+pub use crate::extents::is_part_of_segment;
 pub use disk::{SimDir, SimDisk};
 pub use faulty::{Fault, Faulty};
 pub use state::Crash;

@@ -1,6 +1,6 @@
 //! The index of names: the rows of all listings of a mountpath, in sorted files on the mountpath itself.
 //!
-//! The index is never the only source of a name: it repeats what the objects' files say. Changes go to a table in
+//! The index is never the only source of a name: it repeats what the objects' files and extents say. Changes go to a table in
 //! memory first. From time to time the committer writes the table to a new *run*, a sorted file, and merges older runs.
 //! A *manifest* lists the valid runs.
 //!
@@ -27,6 +27,7 @@ pub(crate) mod block;
 mod build;
 mod changes;
 mod filter;
+mod groups;
 mod manifest;
 mod merge;
 mod run;
@@ -36,7 +37,7 @@ mod upkeep;
 pub(crate) use build::Build;
 pub(crate) use changes::{ChangeLog, Changed, ChangedRow, append};
 use filter::Filter;
-pub(crate) use manifest::{InJournal, Loaded, discard, load, make_dir, publish};
+pub(crate) use manifest::{InJournal, Loaded, discard, load, make_dir, publish, sync_names};
 pub(crate) use merge::{MemoryRow, Merge};
 pub(crate) use run::ReadError;
 use run::Run;
@@ -69,6 +70,13 @@ struct BucketRows {
     relaxed: bool,
 }
 
+/// The objects of a bucket that a row can stand for. Each kind has its rows under a number of its own.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Kind {
+    Files,
+    Extents,
+}
+
 /// The index of names of one mountpath.
 pub(crate) struct NameIndex<F> {
     state: Mutex<State<F>>,
@@ -79,6 +87,8 @@ struct State<F> {
     on: bool,
     damaged: bool,
     buckets: HashMap<Bucket, BucketRows>,
+    /// The numbers of the rows of extents. These rows are never built anew.
+    groups: HashMap<Bucket, u32>,
     next_bucket: u32,
     table: Table,
     /// The table that is being written to a run.
@@ -146,6 +156,7 @@ impl<F> Default for NameIndex<F> {
             on: false,
             damaged: false,
             buckets: HashMap::new(),
+            groups: HashMap::new(),
             next_bucket: 0,
             table: Table::default(),
             frozen: None,
@@ -161,6 +172,21 @@ impl<F> Default for NameIndex<F> {
 }
 
 impl<F> State<F> {
+    /// The number of a bucket's rows, and whether they are complete. `None` if it has no such objects on this mountpath.
+    fn rows_of(&self, bucket: &Bucket, kind: Kind) -> Option<(u32, bool)> {
+        match kind {
+            Kind::Files => self.buckets.get(bucket).map(|rows| (rows.id, rows.complete)),
+            Kind::Extents => self.groups.get(bucket).map(|id| (*id, true)),
+        }
+    }
+
+    fn set(&mut self, (bucket, name): (&Bucket, &ObjectName), kind: Kind, facts: Option<&[u8]>) {
+        let Some((id, _)) = self.rows_of(bucket, kind) else { return };
+        self.changes += 1;
+        self.table
+            .set(key_from(id.to_be_bytes(), name.as_str().as_bytes(), true).into(), facts.map(Into::into));
+    }
+
     fn add_bucket(&mut self, bucket: &Bucket, complete: bool) -> &mut BucketRows {
         self.next_bucket += 1;
         let rows = BucketRows { id: self.next_bucket, complete, relaxed: false };
@@ -204,11 +230,7 @@ impl<F> NameIndex<F> {
 
     /// Sets the encoded listing metadata of a name; `None` removes the name.
     pub(crate) fn set_facts(&self, bucket: &Bucket, name: &ObjectName, facts: Option<&[u8]>) {
-        let mut state = self.state.lock();
-        let Some(id) = state.buckets.get(bucket).map(|rows| rows.id) else { return };
-        state.changes += 1;
-        let key = key_from(id.to_be_bytes(), name.as_str().as_bytes(), true).into();
-        state.table.set(key, facts.map(Into::into));
+        self.state.lock().set((bucket, name), Kind::Files, facts);
     }
 
     /// Notes that a bucket has a relaxed change. Returns whether a manifest must say so before the change.
@@ -277,6 +299,7 @@ impl<F> NameIndex<F> {
         (state.on, state.damaged) = (false, false);
         (state.table, state.frozen) = (Table::default(), None);
         state.buckets.clear();
+        state.groups.clear();
         state.runs.clear();
     }
 
@@ -296,7 +319,7 @@ impl<F> NameIndex<F> {
     /// the index cannot answer.
     pub(crate) fn view(
         &self,
-        bucket: &Bucket,
+        (bucket, kind): (&Bucket, Kind),
         bound: &[u8],
         inclusive: bool,
         memory_max: usize,
@@ -305,14 +328,13 @@ impl<F> NameIndex<F> {
         if !state.on || state.damaged {
             return None;
         }
-        // A bucket without an entry has no directory on this mountpath.
-        let Some(rows) = state.buckets.get(bucket) else {
+        let Some((id, is_complete)) = state.rows_of(bucket, kind) else {
             return Some(View { id: [0; 4], memory: Vec::new(), runs: Vec::new(), until: None });
         };
-        if !rows.complete {
+        if !is_complete {
             return None;
         }
-        let id = rows.id.to_be_bytes();
+        let id = id.to_be_bytes();
         let start: Arc<[u8]> = key_from(id, bound, inclusive).into();
         let (mut memory, mut until) = (Vec::new(), None::<Arc<[u8]>>);
         for table in [Some(&state.table), state.frozen.as_deref()].into_iter().flatten() {
@@ -329,16 +351,20 @@ impl<F> NameIndex<F> {
     /// Whether the disk certainly has no file for a name. This needs no disk call. The result reflects every change
     /// that has been answered.
     pub(crate) fn lacks(&self, bucket: &Bucket, name: &ObjectName) -> bool {
+        self.lacks_row(bucket, name, Kind::Files)
+    }
+
+    /// Like [`lacks`](Self::lacks), for either kind. Without the index there are no extents.
+    pub(crate) fn lacks_row(&self, bucket: &Bucket, name: &ObjectName, kind: Kind) -> bool {
         let state = self.state.lock();
-        if !state.on || state.damaged {
+        let is_usable = state.on && !state.damaged;
+        let Some((id, is_complete)) = state.rows_of(bucket, kind) else {
+            return is_usable || kind == Kind::Extents;
+        };
+        if !is_usable || !is_complete {
             return false;
         }
-        // A bucket without an entry has no directory on this mountpath.
-        let Some(rows) = state.buckets.get(bucket) else { return true };
-        if !rows.complete {
-            return false;
-        }
-        let key = key_from(rows.id.to_be_bytes(), name.as_str().as_bytes(), true);
+        let key = key_from(id.to_be_bytes(), name.as_str().as_bytes(), true);
         let mut tables = [Some(&state.table), state.frozen.as_deref()].into_iter().flatten();
         match tables.find_map(|table| table.rows.get(key.as_slice())) {
             Some(row) => row.is_none(),
@@ -461,13 +487,13 @@ impl<F> NameIndex<F> {
             (all.saturating_mul(1000) / (all - largest).max(1), all)
         };
         let window = windows.min_by_key(cost).filter(|window| 2 * cost(window).1 < free_bytes)?;
-        let ids = |wanted: fn(&BucketRows) -> bool| {
+        let ids = |wanted: fn(&BucketRows) -> bool| -> HashSet<u32> {
             state.buckets.values().filter(|rows| wanted(rows)).map(|rows| rows.id).collect()
         };
         Some(Chosen {
             has_oldest: window.end == runs.len(),
             runs: runs.get(window)?.to_vec(),
-            used: ids(|_| true),
+            used: state.groups.values().copied().chain(ids(|_| true)).collect(),
             incomplete: ids(|rows| !rows.complete),
         })
     }

@@ -122,6 +122,18 @@ impl<D: Disk> Volume<D> {
         name: &ObjectName,
         access: Access,
     ) -> Result<Object<D>, StoreError> {
+        self.open_to_read(bucket, name, access, |_| false).await
+    }
+
+    /// Like [`open_as`](Self::open_as). If the object's bytes can come from the disk with its record, `reads_ahead` decides by their
+    /// number whether they do. [`Object::take_read_ahead`] then has them.
+    pub async fn open_to_read(
+        &self,
+        bucket: &Bucket,
+        name: &ObjectName,
+        access: Access,
+        reads_ahead: impl FnOnce(u64) -> bool,
+    ) -> Result<Object<D>, StoreError> {
         let absent = || StoreError::NotFound { bucket: bucket.clone(), name: name.clone() };
         let slot = Slot::of(bucket, name);
         let generation = self.mountpath.generation(slot);
@@ -131,6 +143,12 @@ impl<D: Disk> Volume<D> {
                 return Ok(self.object(name, record, Source::Memory(content), None));
             }
             None => {}
+        }
+        if self.mountpath.extents.get().is_some()
+            && bucket.holds_copies()
+            && let Some(object) = self.open_extent(bucket, name, reads_ahead).await?
+        {
+            return Ok(object);
         }
         // The index saves the disk calls for an absent name, but all threads share its lock. So a thread skips it while
         // its names exist. It comes after the acknowledged changes: write-back sets a name's row before it removes the
@@ -323,6 +341,7 @@ impl<D: Disk> Volume<D> {
             record,
             source,
             beside,
+            ahead: Default::default(),
         }
     }
 }

@@ -171,7 +171,7 @@ impl<D: Disk> Writer<D> {
         kinds: &[ChecksumKind],
     ) -> Self {
         let (size, mut hashers) = (content.len() as u64, hashers(kinds));
-        let mut summer = Summer::new(size);
+        let mut summer = Summer::fine(size);
         summer.update(&content);
         hashers.iter_mut().for_each(|(_, hasher)| hasher.update(&content));
         Self {
@@ -466,6 +466,8 @@ pub struct Prepared<F> {
     pub durability: Durability,
     /// The replicas or slices that other targets have got already.
     pub sent_early: Vec<SentEarly>,
+    /// Whether even a small cached object must get a file of its own.
+    pub needs_file: bool,
 }
 
 impl<F: Clone + Send + Sync + 'static> Prepared<F> {
@@ -506,6 +508,7 @@ impl<F: Clone + Send + Sync + 'static> Prepared<F> {
             multipart_etag: None,
             durability,
             sent_early: Vec::new(),
+            needs_file: false,
         })
     }
 }
@@ -536,6 +539,7 @@ impl<F> Prepared<F> {
             multipart_etag: self.multipart_etag.clone(),
             durability: self.durability,
             sent_early: Vec::new(),
+            needs_file: self.needs_file,
         }
     }
 

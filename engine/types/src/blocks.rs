@@ -150,6 +150,11 @@ impl Bucket {
         }
     }
 
+    /// Whether its objects on a disk are cached data, which an origin or another node has too.
+    pub fn holds_copies(&self) -> bool {
+        self.is_remote() || self.holds_blocks()
+    }
+
     /// Whether this is a bucket that [`Bucket::blocks`], [`Bucket::of_extra_copies`] or [`Bucket::of_member_pages`] returns.
     pub fn holds_blocks(&self) -> bool {
         self.namespace.name == NAMESPACE && !self.is_remote() && BlocksId::parse(self.name.as_str()).is_some()

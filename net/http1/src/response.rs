@@ -136,6 +136,11 @@ impl FieldLines {
         Ok(self)
     }
 
+    /// Their memory, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.0.capacity()
+    }
+
     /// The names and values.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         std::str::from_utf8(&self.0).unwrap_or_default().lines().filter_map(|line| line.split_once(": "))

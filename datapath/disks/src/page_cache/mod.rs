@@ -187,6 +187,12 @@ impl Pages {
         Verdict { is_cached, is_verified: is_cached && after.proof == read.proof(), loads, is_repeated: true }
     }
 
+    /// Whether the page cache is expected to have the range.
+    pub fn expects(&self, read: &Read) -> bool {
+        let found = self.shared.table.find(read.key().0, self.shared.period.load(Relaxed));
+        found.is_some_and(|(_, entry)| entry.state != State::Seen)
+    }
+
     /// Notes that a client reads a file while it is downloaded.
     pub fn note_fill(&self, read: &Read) {
         let (key, bytes) = read.key();

@@ -14,7 +14,7 @@ use weir_types::limits::BUDGET_PARTS;
 
 use super::claims::Claim;
 use super::policy::Trend;
-use super::queue::{Ask, Queue};
+use super::queue::{Ask, Need, Queue};
 use super::ranges::Crowded;
 use super::stretches::Stretches;
 use super::survey::Part;
@@ -83,7 +83,8 @@ impl Budget {
 
     /// Adds the bytes of a new copy, and waits for the evictor if they do not fit. Returns whether they fit.
     async fn take(&self, digest: u64, ask: Ask, index: u64, wake: impl Fn()) -> bool {
-        let limit = self.share.saturating_add(self.share / BUDGET_PARTS);
+        let beyond = if ask.need == Need::Spare { 0 } else { self.share / BUDGET_PARTS };
+        let limit = self.share.saturating_add(beyond);
         let mut waiter = None;
         while !self.tally.lock().reserve(digest, ask.bytes, limit) {
             let waiter = waiter.get_or_insert_with(|| self.queue.join(ask));

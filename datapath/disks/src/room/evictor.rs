@@ -176,9 +176,12 @@ impl Evictor {
         };
         let claimed =
             if asks.iter().all(|(ask, _)| *ask == Ask::AHEAD) { filling() } else { sum(Counts::all) };
-        let Some(goal) =
-            goal_of_disk(view, used.saturating_add(claimed), space.total(), asks.clone()).or_else(of_inodes)
-        else {
+        let of_spare = || {
+            let ask = queues.iter().filter_map(|queue| queue.spare()).max()?;
+            Some(Goal::of_spare(ask, used.saturating_add(claimed), space.total(), marks.end_of_spare))
+        };
+        let goal = goal_of_disk(view, used.saturating_add(claimed), space.total(), asks.clone());
+        let Some(goal) = goal.or_else(of_inodes).or_else(of_spare) else {
             return false;
         };
         let remote = view.bmd.iter().filter(|(bucket, _)| bucket.is_remote());
@@ -289,7 +292,8 @@ fn goal_of(budget: &Budget, view: &ClusterView) -> Option<Goal> {
     let (used, asks) = (budget.used(), budget.queue.open(view.index));
     let (total, end) = (budget.share, budget.end());
     let goal = Goal { used, total, end, end_of_pins: end, counts_files: false, low: used, kept: 0, asks };
-    (!goal.asks.is_empty() && goal.wanted(u64::MAX) > budget.share).then_some(goal)
+    let of_spare = || Some(Goal::of_spare(budget.queue.spare()?, used, total, end));
+    (!goal.asks.is_empty() && goal.wanted(u64::MAX) > budget.share).then_some(goal).or_else(of_spare)
 }
 
 /// Whether a budget needs a round, or a new count because the disks have changed.
@@ -333,6 +337,10 @@ impl<'q> Attempt<'q> {
         match freed {
             Ok(_) | Err(StoreError::Unavailable(_) | StoreError::Shortage(_)) => {}
             Err(error) => tracing::warn!("cached objects cannot be evicted: {error}"),
+        }
+        if round.goal.need() == Need::Spare {
+            let until = refused.map(|_| Instant::now() + rest(took));
+            return self.fills.into_iter().for_each(|(queue, _)| queue.answer_spare(until));
         }
         let Some(bytes) = refused else { return };
         // Only a round in vain needs a long pause. The time of evictions says nothing about the next survey.

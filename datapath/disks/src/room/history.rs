@@ -89,6 +89,12 @@ impl History {
         self.find(digest).map(|(_, past)| past)
     }
 
+    /// Whether a name without a past was never read. The table has forgotten nothing in its place.
+    pub(super) fn is_new(&self, digest: u64) -> bool {
+        let (segment, line) = self.place(digest);
+        segment.get().is_none_or(|lines| lines[line].0.iter().any(|entry| entry.load(Ordering::Relaxed) == 0))
+    }
+
     /// Notes a read of a copy. Returns the time since the previous read in milliseconds, unless it is 0.
     #[inline]
     pub(super) fn read(&self, digest: u64, now_ms: u64) -> Option<u64> {

@@ -9,6 +9,7 @@
 //! | `history` | remembers the reads of names |
 //! | `awaited` | the blocks that were downloaded ahead of their readers |
 //! | `policy` | decides the order of eviction |
+//! | `admission` | decides which copies a full disk or budget stores |
 //! | `ranges` | decides which small ranges a full disk or budget caches |
 //! | `claims` | the space of transfers that are admitted but not written yet |
 //! | `queue` | the fills and writes that wait for room |
@@ -17,11 +18,13 @@
 //! | `evictor` | decides when to evict, and how much |
 //! | `round` | frees a number of bytes |
 //! | `survey` | finds the copies that go first |
+//! | `segments` | widens an eviction to whole segments |
 //! | `stretches` | bounds the work of a survey |
 //! | `partial` | finds blocks without a header, and headers without blocks |
 //! | `uploads` | finds and removes the parts that an origin has too |
 //! | `extra` | removes the extra copies of objects that are no longer hot |
 
+mod admission;
 mod awaited;
 mod budget;
 mod claims;
@@ -33,6 +36,7 @@ mod policy;
 mod queue;
 mod ranges;
 mod round;
+mod segments;
 #[cfg(test)]
 mod simulation;
 mod stretches;
@@ -51,11 +55,12 @@ use parking_lot::Mutex;
 use weir_cluster::{ClusterView, Fill, JobOrder};
 use weir_replicas::Named;
 use weir_store::{Disk as _, Space, Volume};
-use weir_types::ByteRange;
 use weir_types::limits::{self, EVICTION_PARTS as PARTS};
+use weir_types::{BlocksId, ByteRange};
 
 use crate::committer::now_ns;
 use crate::uring::RingDisk;
+use admission::Admission;
 use awaited::Awaited;
 use budget::Budget;
 pub use budget::Reserved;
@@ -86,6 +91,7 @@ pub struct Room {
     /// When the disk was attached, in milliseconds since 1970.
     attached_ms: u64,
     history: History,
+    admission: Admission,
     awaited: Awaited,
     misses: Misses,
     crowded: Crowded,
@@ -114,6 +120,7 @@ impl Room {
                 names.clamp(limits::REMEMBERED_NAMES_MIN, limits::fitted(limits::REMEMBERED_NAMES_MAX)),
             ),
             attached_ms: now_ms(),
+            admission: Admission::default(),
             awaited: Awaited::default(),
             misses: Misses::default(),
             crowded: Crowded::default(),
@@ -189,17 +196,42 @@ impl Room {
         }
     }
 
-    /// Room for a copy of `bytes`, if it may be stored. Waits for the evictor if that is behind.
+    /// Room for a copy of `bytes`, if it may be stored. Waits for the evictor if that is behind. With `is_needed`, somebody needs
+    /// the copy at once, so it displaces others even if it will not stay.
     pub async fn for_copy(
         &self,
         volume: &Volume<RingDisk>,
         view: &ClusterView,
         named: Named<'_>,
-        bytes: u64,
+        (bytes, is_needed): (u64, bool),
     ) -> Option<Reserved> {
         let is_for_job = self.history.past(named.digest).is_some_and(|past| past.state == State::Prefetched)
             && fetching_since_ms(view).is_some();
-        let ask = Ask { need: if is_for_job { Need::Job } else { Need::Fill }, bytes };
+        let is_worthy = || {
+            self.admission.is_worthy(&self.history, named.digest, (now_ms(), self.soon_ms(named)))
+                || is_pinned(view, named)
+        };
+        let need = match is_for_job {
+            true => Need::Job,
+            false if is_needed || is_worthy() => Need::Fill,
+            false => Need::Spare,
+        };
+        let reserved = self.reserve(volume, view, named, Ask { need, bytes }).await;
+        match &reserved {
+            Some(_) => self.note_fill(named, bytes, volume.mountpath().space().total()),
+            None if need == Need::Spare => self.note_drop(named, bytes, volume.mountpath().space().total()),
+            None => {}
+        }
+        reserved
+    }
+
+    async fn reserve(
+        &self,
+        volume: &Volume<RingDisk>,
+        view: &ClusterView,
+        named: Named<'_>,
+        ask: Ask,
+    ) -> Option<Reserved> {
         let budgets = self.budgets.load_full();
         let covering = budgets.iter().filter(|budget| budget.covers(named.bucket, named.name.as_str()));
         let covering = covering.filter(|budget| !budget.is_lifted(view));
@@ -207,7 +239,6 @@ impl Room {
         let (space, claim) = self.wait(|| space_now(volume), (&view.config.space, view.index), ask).await;
         let is_open = |space: Space| view.config.space.fill(space.used, space.total()) < Fill::Out;
         reserved.claim = claim.filter(|_| is_open(space) && is_open(of_files(space)))?;
-        self.note_fill(named, bytes, space.total());
         Some(reserved)
     }
 
@@ -287,6 +318,9 @@ impl Room {
             let waiter = waiter.get_or_insert_with(|| self.queue.join(ask));
             if !may_fit || !waiter.pause(index, || self.wake()).await {
                 // The evictor may have freed space just before it gave up.
+                if ask.need == Need::Spare {
+                    return self.claim(watermarks, look(), limit, (sender, ask.bytes)).await;
+                }
                 let (before, space) = (self.claims.counts(), look().await);
                 return (space, self.claims.take(sender, ask.bytes, space.free, before));
             }
@@ -323,14 +357,30 @@ impl Room {
     }
 
     fn note_fill(&self, named: Named<'_>, bytes: u64, total: u64) {
-        let (now_ms, budgets) = (now_ms(), self.budgets.load());
-        let budgets = || budgets.iter().filter(|budget| budget.covers(named.bucket, named.name.as_str()));
-        let soon_ms =
-            budgets().map(|budget| budget.trend.soon_ms()).min().unwrap_or_else(|| self.trend.soon_ms());
-        let age_ms = self.history.fill(named.digest, now_ms, soon_ms);
-        self.trend.fill(bytes, age_ms, total / PARTS, now_ms);
-        budgets().for_each(|budget| budget.trend.fill(bytes, age_ms, budget.share / PARTS, now_ms));
+        self.note_miss(named, bytes, total);
         self.note_copy(named);
+    }
+
+    /// Notes a download that is not stored. For the policy, its copy is evicted at once.
+    fn note_drop(&self, named: Named<'_>, bytes: u64, total: u64) {
+        self.note_miss(named, bytes, total);
+        self.history.past(named.digest).inspect(|past| self.history.evict(named.digest, *past));
+        self.admission.note_drop();
+    }
+
+    fn note_miss(&self, named: Named<'_>, bytes: u64, total: u64) {
+        let (now_ms, budgets) = (now_ms(), self.budgets.load());
+        let age_ms = self.history.fill(named.digest, now_ms, self.soon_ms(named));
+        self.trend.fill(bytes, age_ms, total / PARTS, now_ms);
+        let covering = budgets.iter().filter(|budget| budget.covers(named.bucket, named.name.as_str()));
+        covering.for_each(|budget| budget.trend.fill(bytes, age_ms, budget.share / PARTS, now_ms));
+    }
+
+    /// See [`Trend::soon_ms`].
+    fn soon_ms(&self, named: Named<'_>) -> u64 {
+        let budgets = self.budgets.load();
+        let covering = budgets.iter().filter(|budget| budget.covers(named.bucket, named.name.as_str()));
+        covering.map(|budget| budget.trend.soon_ms()).min().unwrap_or_else(|| self.trend.soon_ms())
     }
 
     fn note_copy(&self, named: Named<'_>) {
@@ -348,7 +398,9 @@ impl Room {
 /// Amounts of used bytes on a disk, in rising order.
 #[derive(Clone, Copy)]
 struct Marks {
-    /// An eviction ends here.
+    /// An eviction of idle copies for [`Need::Spare`] ends here.
+    end_of_spare: u64,
+    /// Any other eviction ends here. Requests with [`Need::Spare`] wait above this mark, so they never begin one.
     end: u64,
     /// An eviction begins above this mark, so that the disk stays below `space.highwm`.
     begin: u64,
@@ -361,7 +413,11 @@ struct Marks {
 impl Marks {
     /// A request with this need waits above this mark.
     fn limit(&self, need: Need) -> u64 {
-        if need >= Need::Write { self.writes } else { self.fills }
+        match need {
+            Need::Spare => self.end,
+            Need::Fill | Need::Job => self.fills,
+            Need::Write | Need::Store => self.writes,
+        }
     }
 }
 
@@ -393,7 +449,16 @@ fn is_due(watermarks: &weir_cluster::Space, space: Space, bytes: u64) -> bool {
 fn marks(space: &weir_cluster::Space, total: u64) -> Marks {
     let [_, high, writes] = space.marks(total);
     let begin = high.saturating_sub(total / PARTS);
-    Marks { end: begin.saturating_sub(total / PARTS), begin, fills: high.midpoint(writes), writes }
+    let [end, end_of_spare] = [1, 2].map(|parts| begin.saturating_sub(parts * (total / PARTS)));
+    Marks { end_of_spare, end, begin, fills: high.midpoint(writes), writes }
+}
+
+/// Whether a rule pins the object of this copy or block.
+fn is_pinned(view: &ClusterView, Named { bucket, name, .. }: Named<'_>) -> bool {
+    let Some((object, ..)) = BlocksId::of_name(name.as_str()).filter(|_| bucket.holds_blocks()) else {
+        return view.cache.of(bucket, name.as_str()).pinned;
+    };
+    view.cache.buckets().any(|remote| view.cache.of(remote, object).pinned && remote.blocks() == *bucket)
 }
 
 /// The start of the oldest running job that downloads copies, in milliseconds since 1970.

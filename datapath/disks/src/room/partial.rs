@@ -52,6 +52,7 @@ impl Round {
                     upload: None,
                     bytes,
                     past,
+                    space: None,
                 });
                 if candidates.len() < most { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             };

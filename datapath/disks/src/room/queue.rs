@@ -14,6 +14,8 @@ const LOOK: Duration = Duration::from_millis(4);
 /// Why room is needed. A greater need may evict more.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Need {
+    /// A client's read makes a copy that is not [worth](super::admission) one in use. It evicts only idle copies.
+    Spare,
     /// A client's read makes a copy.
     Fill,
     /// A prefetch makes a copy. It also evicts from buckets without `lru.enabled`.
@@ -56,6 +58,10 @@ struct State {
     waiting: BTreeMap<Ask, u64>,
     refusal: Option<Refusal>,
     fills: u64,
+    /// The largest request with [`Need::Spare`] since the evictor has last looked for idle copies, in bytes.
+    spare_bytes: Option<u64>,
+    /// Set if it found too few. It looks again after this time, and until it has found enough, no such request waits.
+    no_spare_until: Option<Instant>,
 }
 
 impl State {
@@ -63,7 +69,7 @@ impl State {
     fn refuses(&self, ask: Ask, index: u64) -> bool {
         self.refusal.is_some_and(|refusal| {
             let is_current = index <= refusal.index && Instant::now() < refusal.until;
-            let is_same = ask.need == Need::Fill || self.fills == refusal.fills;
+            let is_same = ask.need <= Need::Fill || self.fills == refusal.fills;
             is_current && is_same && ask.need <= refusal.ask.need && ask.bytes >= refusal.ask.bytes
         })
     }
@@ -74,7 +80,7 @@ impl Queue {
     pub(super) fn join(&self, ask: Ask) -> Waiter<'_> {
         *self.0.lock().waiting.entry(ask).or_default() += 1;
         let seconds = match ask.need {
-            Need::Fill => limits::FILL_WAIT_SECONDS_MAX,
+            Need::Spare | Need::Fill => limits::FILL_WAIT_SECONDS_MAX,
             Need::Job | Need::Write | Need::Store => limits::WRITE_WAIT_SECONDS_MAX,
         };
         Waiter { queue: self, ask, until: Instant::now() + Duration::from_secs(seconds) }
@@ -84,7 +90,20 @@ impl Queue {
     pub(super) fn open(&self, index: u64) -> Vec<(Ask, u64)> {
         let state = self.0.lock();
         let all = state.waiting.iter().map(|(ask, count)| (*ask, *count)).chain([(Ask::AHEAD, 1)]);
-        all.filter(|(ask, _)| !state.refuses(*ask, index)).collect()
+        all.filter(|(ask, _)| ask.need > Need::Spare && !state.refuses(*ask, index)).collect()
+    }
+
+    /// The request for which the evictor should look for idle copies now.
+    pub(super) fn spare(&self) -> Option<Ask> {
+        let state = self.0.lock();
+        let is_due = state.no_spare_until.is_none_or(|until| Instant::now() >= until);
+        state.spare_bytes.filter(|_| is_due).map(|bytes| Ask { need: Need::Spare, bytes })
+    }
+
+    /// Notes that the evictor has looked for idle copies. `refused_until` is set if it found too few.
+    pub(super) fn answer_spare(&self, refused_until: Option<Instant>) {
+        let mut state = self.0.lock();
+        (state.spare_bytes, state.no_spare_until) = (None, refused_until);
     }
 
     pub(super) fn refuse(&self, refusal: Refusal) {
@@ -112,7 +131,14 @@ impl Waiter<'_> {
     /// Wakes the evictor and waits a moment. Returns `false` at once if the time is over, or if the evictor has
     /// refused under the view with this log index.
     pub(super) async fn pause(&self, index: u64, wake: impl Fn()) -> bool {
-        if Instant::now() >= self.until || self.queue.0.lock().refuses(self.ask, index) {
+        let is_refused = {
+            let mut state = self.queue.0.lock();
+            if self.ask.need == Need::Spare {
+                state.spare_bytes = state.spare_bytes.max(Some(self.ask.bytes));
+            }
+            self.ask.need == Need::Spare && state.no_spare_until.is_some() || state.refuses(self.ask, index)
+        };
+        if Instant::now() >= self.until || is_refused {
             return false;
         }
         wake();

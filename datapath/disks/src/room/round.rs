@@ -16,7 +16,7 @@ use super::policy::Rank;
 use super::queue::{Ask, Need};
 use super::stretches::Stretches;
 use super::survey::{Candidate, Opened, Part, Partial, Survey, Tier, on_disk};
-use super::{FILE_BYTES, fetching_since_ms, now_ms, uploads};
+use super::{FILE_BYTES, fetching_since_ms, now_ms, segments, uploads};
 use crate::background::{Crew, Walker};
 use crate::change::change_by_name;
 use crate::set::Disk;
@@ -53,6 +53,20 @@ pub(super) struct Goal {
 }
 
 impl Goal {
+    /// The goal for a request with [`Need::Spare`].
+    pub(super) fn of_spare(ask: Ask, used: u64, total: u64, end: u64) -> Self {
+        Self {
+            used,
+            total,
+            end,
+            end_of_pins: end,
+            counts_files: false,
+            low: used,
+            kept: 0,
+            asks: vec![(ask, 1)],
+        }
+    }
+
     pub(super) fn need(&self) -> Need {
         self.asks.iter().map(|(ask, _)| ask.need).max().unwrap_or(Need::Fill)
     }
@@ -100,7 +114,8 @@ impl Round {
             let mut planned = freed.bytes;
             let goes = |candidate: &Candidate| {
                 let is_stale = candidate.past.read_ms <= stale_ms || candidate.rank.1 <= Rank::Unwanted;
-                let may_go = is_stale || left > goal.kept || candidate.rank.0 == Tier::Extra;
+                let is_in_use = candidate.rank.1 > Rank::Idle(u64::MAX) && goal.need() == Need::Spare;
+                let may_go = !is_in_use && (is_stale || left > goal.kept) || candidate.rank.0 == Tier::Extra;
                 let needed = if candidate.rank.0 == Tier::Pinned {
                     needed_of_pins(bytes_max)
                 } else {
@@ -117,7 +132,7 @@ impl Round {
                 goes
             };
             candidates.retain(goes);
-            let bytes = self.evict_all(crew, candidates).await?;
+            let bytes = self.evict_all(crew, candidates, stretches).await?;
             freed.bytes += bytes;
             if bytes == 0 && freed.bytes < needed(bytes_max) {
                 if goal.need() == Need::Store && freed.bytes >= needed_of_pins(bytes_max) {
@@ -153,13 +168,26 @@ impl Round {
     }
 
     /// Evicts the candidates of all disks at once. Returns the bytes freed.
-    async fn evict_all(self: &Arc<Self>, crew: &Crew, all: Vec<Candidate>) -> Result<u64, StoreError> {
+    async fn evict_all(
+        self: &Arc<Self>,
+        crew: &Crew,
+        all: Vec<Candidate>,
+        stretches: &[Stretches],
+    ) -> Result<u64, StoreError> {
         let mut by_disk: BTreeMap<usize, Vec<Candidate>> = BTreeMap::new();
         all.into_iter().for_each(|candidate| by_disk.entry(candidate.disk).or_default().push(candidate));
         let evictions = by_disk.into_iter().map(|(at, own)| {
-            let round = self.clone();
+            let (round, hot_reads) = (self.clone(), stretches[at].popularity().hot_reads());
             Opened::on_walker(crew, self.disks[at].clone(), move |disk| async move {
-                round.evict(&disk, &own).await
+                if round.budget.is_some() || round.goal.counts_files {
+                    return round.evict(&disk, &own).await;
+                }
+                let mut order = disk.disk.room.trend.order(now_ms());
+                order.hot_reads = hot_reads;
+                let (own, emptied) = segments::widen((&round.question(0), &order), &disk, own).await;
+                let freed = round.evict(&disk, &own).await;
+                segments::free(&disk, &round.parts[0], &emptied).await;
+                freed
             })
         });
         join_all(evictions).await.into_iter().sum()
@@ -176,6 +204,7 @@ impl Round {
             held_since_ms,
             keeps_awaited,
             takes_pins,
+            needs_files: self.goal.counts_files,
             page_bytes_max,
             bytes,
         }
@@ -241,7 +270,7 @@ impl Round {
                 let is_object = !is_block && candidate.upload.is_none();
                 let (objects, bytes) = counts.entry(candidate.part).or_default();
                 (*objects, *bytes) = (*objects + u64::from(is_object), *bytes + candidate.bytes);
-                freed += self.weight(candidate.bytes);
+                freed += candidate.space.unwrap_or(self.weight(candidate.bytes));
                 if let Some((object, id, _)) = BlocksId::of_name(&candidate.name).filter(|_| is_block) {
                     partials.insert(Partial { part: candidate.part, object: object.to_owned(), id });
                 }

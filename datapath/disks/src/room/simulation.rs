@@ -6,8 +6,9 @@ use std::collections::{BTreeMap, HashMap};
 
 use weir_cluster::hrw::mix;
 
+use super::admission::Admission;
 use super::history::History;
-use super::policy::{Popularity, Trend};
+use super::policy::{Popularity, Rank, Trend};
 use super::{PARTS, marks};
 
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -43,12 +44,25 @@ struct Tier {
     seen: HashMap<u64, (u64, u64)>,
     history: History,
     trend: Trend,
+    admission: Admission,
+    /// The copies that were stored.
+    writes: usize,
 }
 
 impl Tier {
     fn new(policy: Policy, size: u64) -> Self {
-        let (copies, seen, trend) = Default::default();
-        Self { policy, size, now: 1 << 40, copies, seen, history: History::new(1 << 16), trend }
+        let (copies, seen, trend, admission, writes) = Default::default();
+        Self {
+            policy,
+            size,
+            now: 1 << 40,
+            copies,
+            seen,
+            history: History::new(1 << 16),
+            trend,
+            admission,
+            writes,
+        }
     }
 
     /// Reads the names, and returns the percentage of hits.
@@ -67,29 +81,52 @@ impl Tier {
             self.history.read(name, now).into_iter().for_each(|age| self.trend.read(age));
             return true;
         }
-        let age = self.history.fill(name, now, self.trend.soon_ms());
+        let (marks, soon_ms) = (marks(&Default::default(), self.size), self.trend.soon_ms());
+        let is_spare = self.policy == Weir && !self.admission.is_worthy(&self.history, name, (now, soon_ms));
+        if is_spare && self.copies.len() as u64 >= marks.end {
+            let idle = self.ranks().into_iter().take_while(|(rank, _)| *rank <= Rank::Idle(u64::MAX));
+            self.evict_to(marks.end_of_spare, idle.map(|(_, name)| name));
+        }
+        let age = self.history.fill(name, now, soon_ms);
         self.trend.fill(1, age, self.size / PARTS, now);
+        if is_spare && self.copies.len() as u64 >= marks.end {
+            self.history.evict(name, self.history.past(name).unwrap());
+            self.admission.note_drop();
+            return false;
+        }
         self.copies.insert(name, Copy { arrived: now, read: now, is_proven: is_ghost });
-        let marks = marks(&Default::default(), self.size);
+        self.writes += 1;
         if self.copies.len() as u64 > marks.begin {
-            for name in self.in_order().into_iter().take(self.copies.len() - marks.end as usize) {
-                self.copies.remove(&name);
-                self.history.evict(name, self.history.past(name).unwrap());
-            }
+            self.evict_to(marks.end, self.in_order().into_iter());
         }
         false
     }
 
-    fn in_order(&self) -> Vec<u64> {
-        let mut names: Vec<u64> = self.copies.keys().copied().collect();
-        if self.policy == Weir {
-            let past = |name: &u64| self.history.past(*name).unwrap();
-            let (mut order, mut popularity) = (self.trend.order(self.now), Popularity::default());
-            names.iter().for_each(|name| popularity.add(past(name).reads, 1));
-            order.hot_reads = popularity.hot_reads();
-            names.sort_by_cached_key(|name| order.rank(self.copies[name].arrived, past(name)));
-            return names;
+    fn evict_to(&mut self, mark: u64, names: impl Iterator<Item = u64>) {
+        for name in names.take(self.copies.len() - mark as usize) {
+            self.copies.remove(&name);
+            self.history.evict(name, self.history.past(name).unwrap());
         }
+    }
+
+    /// The copies in Weir's order of eviction.
+    fn ranks(&self) -> Vec<(Rank, u64)> {
+        let past = |name: &u64| self.history.past(*name).unwrap();
+        let (mut order, mut popularity) = (self.trend.order(self.now), Popularity::default());
+        self.copies.keys().for_each(|name| popularity.add(past(name).reads, 1));
+        order.hot_reads = popularity.hot_reads();
+        let mut ranks = Vec::from_iter(
+            self.copies.iter().map(|(name, copy)| (order.rank(copy.arrived, past(name)), *name)),
+        );
+        ranks.sort_unstable();
+        ranks
+    }
+
+    fn in_order(&self) -> Vec<u64> {
+        if self.policy == Weir {
+            return self.ranks().into_iter().map(|(_, name)| name).collect();
+        }
+        let mut names: Vec<u64> = self.copies.keys().copied().collect();
         let on_probation = self.copies.values().filter(|copy| !copy.is_proven).count() as u64;
         names.sort_by_cached_key(|name| {
             let copy = &self.copies[name];
@@ -188,6 +225,7 @@ fn workloads(size: u64) -> Vec<Workload> {
 fn the_policy_is_near_the_best_in_every_workload() {
     const SIZE: u64 = 320;
     eprintln!("| workload | {} |", POLICIES.map(|policy| format!("{policy:?}")).join(" | "));
+    let mut missed = Vec::new();
     for (name, before, measured, least) in workloads(SIZE) {
         let hits = POLICIES.map(|policy| {
             let mut tier = Tier::new(policy, SIZE);
@@ -196,6 +234,16 @@ fn the_policy_is_near_the_best_in_every_workload() {
         });
         eprintln!("| {name} | {} |", hits.map(|hits| hits.to_string()).join(" | "));
         let [.., own] = hits;
-        assert!(own >= least, "{name}: {hits:?}");
+        missed.extend((own < least).then_some(name));
     }
+    assert!(missed.is_empty(), "{missed:?}");
+}
+
+#[test]
+fn later_epochs_over_three_times_the_disk_store_few_of_their_misses() {
+    let (mut tier, later) = (Tier::new(Weir, 320), epochs(1, 960, 2..4));
+    tier.run(&epochs(1, 960, 0..2));
+    tier.writes = 0;
+    let misses = (100 - tier.run(&later)) * later.len() / 100;
+    assert!(tier.writes * 5 <= misses, "{} of {misses}", tier.writes);
 }

@@ -63,6 +63,10 @@ impl Part {
         Self { remote: stored.clone(), stored, prefix: String::new(), tier: Tier::Usual }
     }
 
+    pub(super) fn holds_pages(&self) -> bool {
+        self.stored == Bucket::of_member_pages()
+    }
+
     pub(super) fn has_blocks(&self) -> bool {
         !self.stored.is_remote()
     }
@@ -84,6 +88,8 @@ pub(super) struct Candidate {
     pub(super) upload: Option<String>,
     pub(super) bytes: u64,
     pub(super) past: Past,
+    /// For an extent: its share of the space that its segment frees, in bytes.
+    pub(super) space: Option<u64>,
 }
 
 impl Ord for Candidate {
@@ -191,6 +197,8 @@ pub(super) struct Survey<'s> {
     pub(super) keeps_awaited: bool,
     /// Whether pinned copies may go.
     pub(super) takes_pins: bool,
+    /// Whether only objects with a file of their own may go.
+    pub(super) needs_files: bool,
     /// The most bytes of pages of members that count as pinned on one disk.
     pub(super) page_bytes_max: u64,
     /// The bytes to find.
@@ -228,8 +236,7 @@ impl Survey<'_> {
                 Some((bucket, name)) if part.stored == *bucket => name.as_str(),
                 _ => "",
             };
-            let mut pinned_bytes =
-                if part.stored == Bucket::of_member_pages() { self.page_bytes_max } else { 0 };
+            let mut pinned_bytes = if part.holds_pages() { self.page_bytes_max } else { 0 };
             let visit = |name: &str, listed: &ListedObject| {
                 if listed.modified_ns / 1_000_000 < paired_ms {
                     all.sample(number, part, name, listed, now_ms);
@@ -245,6 +252,7 @@ impl Survey<'_> {
                         upload: None,
                         bytes: listed.size,
                         past,
+                        space: None,
                     };
                     all.add(candidate, name, self.bytes);
                 }
@@ -267,7 +275,7 @@ impl Survey<'_> {
     /// `None` for a name that must stay. A header stays, because its eviction would drop all blocks of its object.
     ///
     /// A name that is in use counts as pinned if it fits into `pinned_bytes`, from which it then takes its size.
-    fn rank(
+    pub(super) fn rank(
         &self,
         disk: &Disk,
         order: &Order,
@@ -279,6 +287,9 @@ impl Survey<'_> {
         let arrived_ms = listed.modified_ns / 1_000_000;
         let digest = hrw::object_digest(&part.stored, name);
         if self.keeps_awaited && part.has_blocks() && disk.room.awaited.has(digest, now_ms()) {
+            return None;
+        }
+        if self.needs_files && super::segments::segment_of(disk, part, name).is_some() {
             return None;
         }
         let known = disk.room.history.past(digest);

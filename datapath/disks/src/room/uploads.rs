@@ -47,6 +47,7 @@ pub(super) async fn candidates(
             let past = Past::unread(written_ns / 1_000_000);
             let is_pinned = survey.view.cache.of(&part.remote, upload.name.as_str()).pinned;
             candidates.push(Candidate {
+                space: None,
                 rank: (if is_pinned { Tier::Last } else { Tier::Usual }, survey.rank_of_unread(past)),
                 disk: at,
                 part: number,

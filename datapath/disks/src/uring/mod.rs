@@ -179,6 +179,16 @@ impl RingDisk {
         }
     }
 
+    async fn fallocate(&self, file: &RingFile, mode: i32, offset: u64, bytes: u64) -> Result<(), DiskError> {
+        let done = self.call(Wait::Write, |ring| ring.fallocate(file.fd(), mode, offset, bytes)).await;
+        self.charge_file(file);
+        match done {
+            // Not every file system can allocate. Then a write fails later if there is no space.
+            Err(e) if e.raw_os_error() == Some(libc::EOPNOTSUPP) => Ok(()),
+            other => other.map_err(|e| at("allocate", file.path(), &e)),
+        }
+    }
+
     /// A buffer from the heap instead of the pool. For work that must not wait for a second pool buffer while
     /// it holds one.
     pub fn heap(&self, bytes: usize) -> RingBuf {
@@ -251,6 +261,9 @@ impl Disk for RingDisk {
         let stat = sys::fstat(&file.fd).map_err(|e| at("open", path, &e))?;
         if stat.kind == sys::FileKind::Directory {
             return Err(DiskError::at("open", path, DiskErrorKind::IsDirectory));
+        }
+        if access == Access::Scattered {
+            sys::fadvise_random(&file.fd).map_err(|e| at("open", path, &e))?;
         }
         file.note_stat(&stat);
         Ok(RingFile(Arc::new(file)))
@@ -385,13 +398,15 @@ impl Disk for RingDisk {
     }
 
     async fn allocate(&self, file: &RingFile, bytes: u64) -> Result<(), DiskError> {
-        let done = self.call(Wait::Write, |ring| ring.fallocate(file.fd(), 0, 0, bytes)).await;
-        self.charge_file(file);
-        match done {
-            // Not every file system can allocate. Then a write fails later if there is no space.
-            Err(e) if e.raw_os_error() == Some(libc::EOPNOTSUPP) => Ok(()),
-            other => other.map_err(|e| at("allocate", file.path(), &e)),
-        }
+        self.allocate_at(file, 0, bytes).await
+    }
+
+    async fn allocate_at(&self, file: &RingFile, offset: u64, bytes: u64) -> Result<(), DiskError> {
+        self.fallocate(file, 0, offset, bytes).await
+    }
+
+    async fn deallocate(&self, file: &RingFile, offset: u64, bytes: u64) -> Result<(), DiskError> {
+        self.fallocate(file, libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE, offset, bytes).await
     }
 
     async fn truncate(&self, file: &RingFile, bytes: u64) -> Result<(), DiskError> {

@@ -68,8 +68,8 @@ impl Part {
     /// Whether the page cache has the bytes. `None` unless they are in a file of this node as they are. The part must
     /// not be empty.
     pub(crate) fn is_in_page_cache(&self) -> Option<bool> {
-        let (file, range) = self.opened.object.file().zip(self.plain())?;
-        Some(file.residency(range.start, range.len) == Residency::Whole)
+        let ((file, offset), range) = self.opened.object.stored().zip(self.plain())?;
+        Some(file.residency(offset + range.start, range.len) == Residency::Whole)
     }
 
     /// Reads all bytes into memory, from another copy if this one is damaged. Call it for small parts only.

@@ -29,7 +29,7 @@ impl Source {
     /// Whether this node has all its bytes.
     pub(crate) fn is_local(&self) -> bool {
         let object = &self.found.opened.object;
-        object.file().is_some() || object.content().is_some()
+        object.stored().is_some() || object.content().is_some()
     }
 
     /// The place of its stored bytes.

@@ -94,11 +94,12 @@ impl S3<'_, '_> {
         if get.checksum_mode && selection.whole {
             self.read_checksum(place, &readable.record, &mut facts).await;
         }
-        let is_plain = *get == GetObject { checksum_mode: get.checksum_mode, ..GetObject::default() };
+        let is_plain =
+            *get == GetObject { checksum_mode: get.checksum_mode, range: get.range, ..GetObject::default() };
+        let dialect = Dialect::s3(get.checksum_mode);
         let end = place.expiration(&readable.record).map(|end| (EXPIRATION, end));
-        let head = match readable.opened().filter(|_| is_plain) {
+        let head = match readable.opened().filter(|_| is_plain && get.range.is_none()) {
             Some(opened) => {
-                let dialect = Dialect::s3(get.checksum_mode);
                 hot::note(self.request, dialect, place, &readable);
                 self.plain_head(
                     opened.lines(dialect, || self.lines(get, &facts, &selection)),
@@ -106,7 +107,19 @@ impl S3<'_, '_> {
                     end,
                 )
             }
-            None => self.object_head(get, &facts, &readable.record, &selection, end),
+            None => {
+                let lines = self.lines_of(get, &facts, &readable.record, &selection);
+                let head = self.plain_head(&lines, &selection, end);
+                if let Some(asked) = get.range.filter(|_| is_plain && selection.partial) {
+                    hot::note_range(
+                        self.request,
+                        (dialect, place, &readable),
+                        (asked, selection.range),
+                        lines,
+                    );
+                }
+                head
+            }
         };
         let status = if selection.partial { 206 } else { 200 };
         let sent = spread::answer(self.request, conn, place, readable, selection.range, (status, head)).await;
@@ -183,7 +196,7 @@ impl S3<'_, '_> {
             }
             false => place.expiration(&record).map(|end| (EXPIRATION, end)),
         };
-        let mut head = self.object_head(get, &facts, &record, &selection, more);
+        let mut head = self.plain_head(&self.lines_of(get, &facts, &record, &selection), &selection, more);
         add_costs(&mut head);
         conn.send_two(&head, &[]).await?;
         Ok(Handled { op: Op::Head, status: if selection.partial { 206 } else { 200 }, broken: false })
@@ -231,21 +244,15 @@ impl S3<'_, '_> {
         Ok(())
     }
 
-    fn object_head(
-        &self,
-        get: &GetObject,
-        facts: &Facts,
-        record: &Record,
-        selection: &Selection,
-        more: MoreField,
-    ) -> Vec<u8> {
+    /// The fields of [`Self::lines`], and the range.
+    fn lines_of(&self, get: &GetObject, facts: &Facts, record: &Record, selection: &Selection) -> FieldLines {
         let mut lines = self.lines(get, facts, selection);
         if selection.partial {
             let ByteRange { start, len } = selection.range;
             let range = format_args!("bytes {start}-{}/{}", start + len - 1, record.size);
             report("content-range", lines.header("content-range", range).map(drop));
         }
-        self.plain_head(&lines, selection, more)
+        lines
     }
 
     /// The header fields that describe the object, and the node's ID.

@@ -119,6 +119,7 @@ fn write_back(
     let manager = DiskManagerConfig {
         reserved_percent: config.reserved_percent,
         keeps_uploads: true,
+        extent_index_bytes: 0,
         allowance: None,
         dir: config.dir.clone(),
         cluster: cluster.to_string(),

@@ -286,6 +286,12 @@ pub fn fadvise_dont_need(file: &impl AsFd, offset: u64, len: u64) -> io::Result<
     Ok(nix::fcntl::posix_fadvise(file, signed(offset)?, signed(len)?, advice)?)
 }
 
+/// Turns the kernel's read-ahead off for reads through this descriptor.
+pub fn fadvise_random(file: &impl AsFd) -> io::Result<()> {
+    note("fadvise_random");
+    Ok(nix::fcntl::posix_fadvise(file, 0, 0, nix::fcntl::PosixFadviseAdvice::POSIX_FADV_RANDOM)?)
+}
+
 /// Sets or clears O_DIRECT: whether reads and writes through this descriptor bypass the page cache. It clears the other
 /// status flags, such as O_APPEND: keeping them would take a second call.
 pub fn set_direct_io(file: &impl AsFd, direct: bool) -> io::Result<()> {

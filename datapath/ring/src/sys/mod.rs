@@ -15,9 +15,9 @@ mod xattr;
 
 pub use entries::{DirItem, ReadDir, read_dir};
 pub use file::{
-    PageCache, Space, Stat, cachestat, clone_range, copy_file_range, fadvise_dont_need, fallocate, fdatasync,
-    flock_exclusive, fstat, fstatat, fsync, ftruncate, pread, pread_cached, preadv, pwrite, pwrite_durable,
-    sendfile, set_direct_io, statfs, syncfs, uses_direct_io,
+    PageCache, Space, Stat, cachestat, clone_range, copy_file_range, fadvise_dont_need, fadvise_random,
+    fallocate, fdatasync, flock_exclusive, fstat, fstatat, fsync, ftruncate, pread, pread_cached, preadv,
+    pwrite, pwrite_durable, sendfile, set_direct_io, statfs, syncfs, uses_direct_io,
 };
 pub use name_service::restrict_name_services;
 pub use names::{FileKind, linkat_tmpfile, mkdirat, open_dir, openat2, renameat2, rmdirat, unlinkat};

@@ -35,6 +35,8 @@ pub(crate) const DIRECT_BYTES_MIN: u64 = 8 << 20;
 pub(crate) enum Reason {
     /// A client reads it, or has just read it.
     Client,
+    /// A mount needs it as a file of its own.
+    Mount,
     /// A job wants it on the disk.
     Job,
 }
@@ -221,7 +223,8 @@ async fn fill(
         let is_current = begun.as_ref().is_none_or(|begun| begun.keep().is_some());
         download.keep().filter(|_| is_current && cold::may_keep(place, &head.attrs.content))
     };
-    let Some(reserved) = room::for_copy(place, size).await else {
+    let is_needed = reason != Reason::Client || lead.flight().waiting() > 1;
+    let Some(reserved) = room::for_download(place, size, is_needed).await else {
         let Source::Origin(stream) = source else { return lead.fail(FlightError::NoSpace) };
         let is_huge = size > place.volume().mountpath().space().total() / 2;
         match partial::id_of(place, &stream).filter(|_| is_huge).and_then(|id| Some((id, permit()?))) {
@@ -241,7 +244,10 @@ async fn fill(
     let written = source.write(shard, (place, &lead), head.clone(), &kinds, (reason, &reserved.claim)).await;
     let expected = Expected { size: Some(size), checksums };
     let prepared = match async { Ok::<_, Failure>(written?.finish(&expected).await?) }.await {
-        Ok(prepared) => prepared,
+        Ok(mut prepared) => {
+            prepared.needs_file = reason == Reason::Mount;
+            prepared
+        }
         // Report this as the origin's error: reading the object again would return the same damaged bytes.
         Err(Failure::Store(error @ StoreError::ChecksumMismatch { .. })) => {
             tracing::warn!(bucket = %place.bucket, name = %place.name, "damaged at the origin: {error}");

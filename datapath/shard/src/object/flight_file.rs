@@ -23,8 +23,8 @@ const ALIGN: usize = 4096;
 /// How long received bytes wait for more before they are written and shown to the readers.
 const GATHER_MAX: Duration = Duration::from_millis(4);
 
-/// An object up to this size in bytes needs no work file while it arrives: its readers get it from memory, and the committer
-/// writes it.
+/// An object up to this size in bytes, like any block, needs no work file while it arrives: its readers get it from memory, and the
+/// committer stores it as an extent.
 const SMALL_BYTES_MAX: u64 = limits::IO_BUFFER_BYTES as u64;
 /// A small object whose next bytes take longer than this is streamed like a large one.
 const SMALL_PAUSE_MAX: Duration = Duration::from_millis(100);
@@ -56,7 +56,8 @@ pub(crate) async fn write<B: AsRef<[u8]>>(
         lead.advance(writer.written());
         Ok::<_, Failure>((writer, gathered))
     };
-    let small = size_hint.filter(|size| *size <= SMALL_BYTES_MAX).map(|size| size as usize);
+    let small_max = if place.bucket.holds_blocks() { limits::CACHE_BLOCK_BYTES } else { SMALL_BYTES_MAX };
+    let small = size_hint.filter(|size| *size <= small_max).map(|size| size as usize);
     let (mut content, mut filled) = (small.map(|size| Arc::from_iter(repeat_n(0, size))), 0);
     let ((mut writer, mut gathered), mut came) = loop {
         let mut coming = pin!(next());

@@ -19,6 +19,7 @@ use weir_cluster::hrw;
 use weir_disks::page_cache::Read;
 use weir_disks::{CommitError, DiskId, DiskSet, RingDisk, RingFile, relocate};
 use weir_http::FieldLines;
+use weir_ring::Extra;
 use weir_store::clock::{Clock, Costs, Seen};
 use weir_store::{CommitId, Object, Record, Slot, StoreError, Volume};
 use weir_types::{ByteRange, limits};
@@ -91,6 +92,8 @@ pub struct Opened {
     /// cached, but the header is.
     through: Option<(Rc<Remote>, Option<Rc<Opened>>)>,
     lines: [OnceCell<FieldLines>; 4],
+    /// The permit for the buffer with the bytes that came with its record.
+    ahead: Cell<Option<Extra>>,
 }
 
 impl Opened {
@@ -107,6 +110,7 @@ impl Opened {
             derived: RefCell::default(),
             through: None,
             lines: Default::default(),
+            ahead: Cell::default(),
         }
     }
 
@@ -114,6 +118,12 @@ impl Opened {
     pub(crate) fn through(place: &Place, remote: Rc<Remote>, header: Option<Rc<Opened>>) -> Rc<Self> {
         let object = place.volume().without_bytes(&place.name, remote.record.clone());
         Rc::new(Self { through: Some((remote, header)), ..Self::new(place, place.disk().id, None, object) })
+    }
+
+    /// Frees the buffer with the bytes that came with its record, unless a reader has taken it.
+    pub(crate) fn drop_read_ahead(&self) {
+        self.object.drop_read_ahead();
+        self.ahead.take();
     }
 
     /// The source of its bytes, if they are not in a file or in memory.
@@ -169,8 +179,9 @@ impl Opened {
         let Record { commit, blocks, .. } = &**self.object.record();
         // With the time of the last write, a change by another program is verified too.
         let modified_ns = self.object.file().map_or(0, RingFile::modified_ns);
+        let offset = self.object.stored().map_or(0, |(_, offset)| offset);
         Read {
-            content: commit.sequence ^ hrw::mix(commit.map_version ^ modified_ns),
+            content: commit.sequence ^ hrw::mix(commit.map_version ^ modified_ns ^ offset),
             block_bytes: if range == self.object.all() { 1 } else { blocks.block_bytes().into() },
             ..file_read(self.key, self.disk, range)
         }
@@ -186,6 +197,7 @@ impl Opened {
         let more = derived + self.object.record().tags_file.map_or(0, |file| usize::from(file.bytes));
         match self.object.content() {
             Some(content) => [0, content.len() + ENTRY_BYTES + more],
+            None if self.object.file().is_none() => [0, ENTRY_BYTES + more],
             None => [1, more],
         }
     }
@@ -267,13 +279,29 @@ async fn open_judged(shard: &Shard, place: &Place) -> Result<(Rc<Opened>, bool),
 
 async fn open_here(shard: &Shard, place: &Place) -> Result<(Rc<Opened>, bool), StoreError> {
     if let Some(kept) =
-        find(shard, place).filter(|kept| kept.object.file().is_none() || !place.has_stalled_reads())
+        find(shard, place).filter(|kept| kept.object.stored().is_none() || !place.has_stalled_reads())
     {
         shard.metrics.record_hit();
         return Ok((kept, true));
     }
+    // A read that revalidates its copy looks at it twice.
+    let last = place.last_opened.borrow().upgrade();
+    if let Some(last) = last
+        .filter(|last| last.is_of(place) && last.disk == place.disk().id && last.is_current() == Some(true))
+    {
+        return Ok((last, false));
+    }
     let state = shard.shared.walker.state();
-    let opened = match open_at(place, place.disk().id, place.volume()).await {
+    let mut permit = None;
+    // The request may wait for its origin before it sends the bytes, so most buffers must stay free for others.
+    let reads_ahead = |len| {
+        let read = file_read((place.digest(), place.bid()), place.disk().id, ByteRange { start: 0, len });
+        permit = (place.reads_all.get() && !shard.pages.expects(&read))
+            .then(|| shard.handle.buffers().extra())
+            .flatten();
+        permit.is_some()
+    };
+    let opened = match open_to_read(place, place.disk().id, place.volume(), reads_ahead).await {
         Ok(opened) if !state.first_decides(place.set(), opened.object.record().copies.into()) => {
             Box::pin(search(shard, place)).await?
         }
@@ -285,7 +313,11 @@ async fn open_here(shard: &Shard, place: &Place) -> Result<(Rc<Opened>, bool), S
         }
         Err(error) => return Err(error),
     };
-    let again = shard.opened.borrow_mut().admits(place.digest(), opened.object.size());
+    opened.ahead.set(permit);
+    if place.bucket.is_remote() {
+        place.last_opened.replace(Rc::downgrade(&opened));
+    }
+    let again = shard.opened.borrow_mut().admits(place.digest(), &opened.object);
     // An object may be in memory because its file is not written yet. It is cached like any other and counts
     // towards the limit on bytes.
     if again {
@@ -295,8 +327,18 @@ async fn open_here(shard: &Shard, place: &Place) -> Result<(Rc<Opened>, bool), S
 }
 
 async fn open_at(place: &Place, disk: DiskId, volume: &Volume<RingDisk>) -> Result<Opened, StoreError> {
+    open_to_read(place, disk, volume, |_| false).await
+}
+
+async fn open_to_read(
+    place: &Place,
+    disk: DiskId,
+    volume: &Volume<RingDisk>,
+    reads_ahead: impl FnOnce(u64) -> bool,
+) -> Result<Opened, StoreError> {
     let generation = volume.mountpath().generation(place.slot());
-    let object = volume.open_as(&place.bucket, &place.name, weir_store::Access::Direct).await?;
+    let object =
+        volume.open_to_read(&place.bucket, &place.name, weir_store::Access::Direct, reads_ahead).await?;
     #[cfg(debug_assertions)]
     let generation =
         crate::injected::late_generation(generation, || volume.mountpath().generation(place.slot()));
@@ -467,11 +509,12 @@ impl OpenCache {
     }
 
     /// Notes an open. Returns whether to cache the object.
-    fn admits(&mut self, digest: u64, size: u64) -> bool {
+    fn admits(&mut self, digest: u64, object: &Object<RingDisk>) -> bool {
         let [files, bytes] = self.kept.costs();
-        let is_full = match size <= limits::HOT_OBJECT_BYTES_MAX {
-            true => bytes + size as usize + ENTRY_BYTES > self.bytes_max,
-            false => files >= self.files_max,
+        let is_full = match object.size() {
+            size @ ..=limits::HOT_OBJECT_BYTES_MAX => bytes + size as usize + ENTRY_BYTES > self.bytes_max,
+            _ if object.file().is_none() => bytes + ENTRY_BYTES > self.bytes_max,
+            _ => files >= self.files_max,
         };
         if !self.seen.again(digest) {
             return false;
@@ -508,6 +551,7 @@ impl OpenCache {
 
 /// Caches an object if no change was in progress when it was opened, and if its disk is still in service.
 fn keep(shard: &Shard, opened: Rc<Opened>) {
+    opened.drop_read_ahead();
     let is_settled = opened.generation.is_some() && opened.first().1.is_some();
     let holds_reserve = opened.object.files().any(|file| weir_disks::descriptors::is_reserved(file.fd()));
     if is_settled && !holds_reserve && shard.shared.disks.load().has(opened.disk) {

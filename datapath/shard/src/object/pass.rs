@@ -18,7 +18,7 @@ use weir_ais::mount::Pass;
 use weir_cache::resolve::Resolved;
 use weir_cluster::hrw;
 use weir_disks::{RingDisk, relocate};
-use weir_store::{Access, Object, Record};
+use weir_store::{Access, Change, Object, Record};
 use weir_types::limits;
 
 use crate::fail::Failure;
@@ -106,13 +106,13 @@ pub async fn own(
         (Resolved::Whole((opened, _)), _) => (opened.object.record().clone(), true),
         _ if !cold::may_fetch(place) || !place.keeps_copies() => return Ok(None),
         (_, Pass::Now) => {
-            fill::bring(shard, place, fill::Reason::Client).await?;
+            fill::bring(shard, place, fill::Reason::Mount).await?;
             (get::head(shard, place).await?, false)
         }
         (_, Pass::Later) => {
             let (owner, object) = (shard.clone(), place.clone());
             prepare(shard, place.digest(), async move {
-                drop(fill::bring(&owner, &object, fill::Reason::Client).await);
+                drop(fill::bring(&owner, &object, fill::Reason::Mount).await);
             });
             return Ok(None);
         }
@@ -130,10 +130,23 @@ pub async fn own(
     Ok(file.map(|file| (file, record)))
 }
 
-/// Opens the file at a place. A shard's own cache may have only the bytes.
+/// Opens the file at a place, and first gives an extent one. A shard's own cache may have only the bytes.
 pub(crate) async fn find(shard: &Shard, place: &Place) -> Option<Object<RingDisk>> {
     let state = shard.shared.walker.state();
-    relocate::find(&shard.volumes, state, &place.bucket, &place.name, Access::Buffered).await.ok()
+    let find = async || {
+        relocate::find(&shard.volumes, state, &place.bucket, &place.name, Access::Buffered).await.ok()
+    };
+    let found = find().await?;
+    if found.file().is_some() || !place.bucket.holds_copies() || found.record().partial().is_some() {
+        return Some(found);
+    }
+    // Another request may have made the file meanwhile.
+    drop(
+        place
+            .change(shard, Change::MakeFile { bucket: place.bucket.clone(), name: place.name.clone() })
+            .await,
+    );
+    find().await
 }
 
 /// A new descriptor that can only read the object's file. `None` unless the file is whole and verified.

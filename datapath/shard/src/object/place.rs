@@ -6,7 +6,7 @@ mod tags;
 mod write_through;
 
 use std::cell::{Cell, RefCell};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,6 +28,7 @@ use crate::fail::Failure;
 pub use crate::fail::PlaceError;
 use crate::http::request::Request;
 use crate::object::cold;
+use crate::object::opened::Opened;
 use crate::peers::{Intent, stand_in};
 use crate::shard::Shard;
 pub use crate::there::There;
@@ -75,6 +76,10 @@ pub struct Place {
     is_of_mount: Cell<bool>,
     /// Whether the request reads samples of a shard.
     pub(crate) reads_samples: Cell<bool>,
+    /// Whether the next open is for a read of all bytes.
+    pub(crate) reads_all: Cell<bool>,
+    /// The cached copy that the request has opened last, while it has it open.
+    pub(crate) last_opened: RefCell<Weak<Opened>>,
     /// Whether the evictor knows of the read already. A second count would make one pass look like reuse.
     pub(crate) is_counted: Cell<bool>,
     /// The space that the admission of a write has reserved.
@@ -303,6 +308,8 @@ impl Place {
             has_asked: Cell::new(false),
             is_of_mount: Cell::new(false),
             reads_samples: Cell::new(false),
+            reads_all: Cell::new(false),
+            last_opened: RefCell::default(),
             is_counted: Cell::new(false),
             claim: RefCell::default(),
             token: None,
@@ -714,6 +721,8 @@ impl Shard {
             has_asked: Cell::new(false),
             is_of_mount: Cell::new(false),
             reads_samples: Cell::new(false),
+            reads_all: Cell::new(false),
+            last_opened: RefCell::default(),
             token: None,
             passed: PassedHeaders::default(),
             version: None,

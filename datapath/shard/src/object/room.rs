@@ -15,11 +15,16 @@ use crate::shard::Shard;
 
 /// Room for `bytes` more at this place. Without it, the reader gets them straight from the origin.
 pub(crate) async fn for_copy(place: &Place, bytes: u64) -> Option<Reserved> {
+    for_download(place, bytes, true).await
+}
+
+/// Like [`for_copy`], but a full cache refuses a copy that would not stay, unless it `is_needed` by more than one reader or as a file.
+pub(crate) async fn for_download(place: &Place, bytes: u64, is_needed: bool) -> Option<Reserved> {
     // New copies would keep a full target from returning.
     if !place.keeps_copies() || place.disk().watch.is_full() {
         return None;
     }
-    place.disk().room.for_copy(place.volume(), &place.view, named(place), bytes).await
+    place.disk().room.for_copy(place.volume(), &place.view, named(place), (bytes, is_needed)).await
 }
 
 /// How much to cache of a missing range of this object.

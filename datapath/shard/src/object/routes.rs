@@ -8,13 +8,18 @@
 use std::rc::Rc;
 
 use weir_cluster::{ClusterView, hrw};
+use weir_http::FieldLines;
+use weir_store::CommitId;
 use weir_store::clock::Clock;
+use weir_types::ByteRange;
 
 use crate::object::opened::Dialect;
 use crate::object::place::Place;
 
 /// Memory of a route besides its texts, in bytes.
 const ROUTE_BYTES: usize = size_of::<Route>() + 128;
+/// The same for its range.
+const RANGE_BYTES: usize = size_of::<RangeRoute>() + size_of::<Place>() + 128;
 /// Longest target to remember, in bytes.
 const TARGET_BYTES_MAX: usize = 512;
 /// Routes that one sweep checks. More would hold up the shard's requests.
@@ -25,6 +30,26 @@ pub(crate) struct Route {
     target: Box<str>,
     pub(crate) dialect: Dialect,
     pub(crate) place: Place,
+    pub(crate) range: Option<Box<RangeRoute>>,
+}
+
+/// The bytes that a `Range` field stands for, in one version of an object.
+pub(crate) struct RangeRoute {
+    pub(crate) field: Box<str>,
+    /// The commit of the object, or of its header.
+    pub(crate) commit: CommitId,
+    /// The fields of the answer.
+    pub(crate) lines: FieldLines,
+    /// The position after the last byte that the field names, if it names one.
+    pub(crate) end: Option<u64>,
+    /// The block with the bytes, unless the object is whole.
+    pub(crate) block: Option<Place>,
+    /// The bytes within the block or the object.
+    pub(crate) bytes: ByteRange,
+}
+
+fn digest_of(target: &str, range: Option<&str>) -> u64 {
+    hrw::digest(target.as_bytes()) ^ range.map_or(0, |range| hrw::mix(hrw::digest(range.as_bytes())))
 }
 
 /// The routes of a shard, by the digest of the target.
@@ -58,20 +83,34 @@ impl Routes {
         self.unswept -= count;
     }
 
-    /// The route of a target, if it is known. Its place may be outdated.
-    pub(crate) fn find(&mut self, target: &str) -> Option<Rc<Route>> {
-        self.kept.find(hrw::digest(target.as_bytes())).filter(|route| *route.target == *target).cloned()
+    /// The route of a target and a `Range` field, if it is known. Its place may be outdated.
+    pub(crate) fn find(&mut self, target: &str, range: Option<&str>) -> Option<Rc<Route>> {
+        let is_same = |route: &&Rc<Route>| {
+            *route.target == *target && route.range.as_ref().map(|own| &*own.field) == range
+        };
+        self.kept.find(digest_of(target, range)).filter(is_same).cloned()
     }
 
     /// Remembers the object that a target stands for.
-    pub(crate) fn note(&mut self, target: &str, dialect: Dialect, place: &Place) {
+    pub(crate) fn note(
+        &mut self,
+        target: &str,
+        dialect: Dialect,
+        place: &Place,
+        range: Option<Box<RangeRoute>>,
+    ) {
         // Such a target is usually used once.
         if target.len() > TARGET_BYTES_MAX || target.contains("X-Amz-") {
             return;
         }
-        let route = Route { target: target.into(), dialect, place: place.clone() };
-        // The place has the names a second time.
-        self.kept.keep(hrw::digest(target.as_bytes()), [0, ROUTE_BYTES + 2 * target.len()], Rc::new(route));
+        let digest = digest_of(target, range.as_ref().map(|range| &*range.field));
+        // Each place has the names once more.
+        let more = range
+            .as_ref()
+            .map_or(0, |range| RANGE_BYTES + range.field.len() + range.lines.bytes() + 2 * target.len());
+        let route = Route { target: target.into(), dialect, place: place.clone(), range };
+        route.place.last_opened.take();
+        self.kept.keep(digest, [0, ROUTE_BYTES + 2 * target.len() + more], Rc::new(route));
     }
 }
 

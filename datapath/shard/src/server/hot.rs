@@ -1,4 +1,4 @@
-//! The fast path for GETs of whole objects that are open, and in memory or in the page cache. It does not
+//! The fast path for repeated GETs, whole or of a range, whose bytes are open, and in memory or in the page cache. It does not
 //! allocate, and waits only for the client's socket. All other requests take the normal path.
 
 use std::rc::Rc;
@@ -7,11 +7,10 @@ use std::sync::LazyLock;
 use weir_auth::{GRANT_HEADER, Grant, INDEX_HEADER, PEER_HEADER};
 use weir_cache::{Demand, Want, read};
 use weir_conn::{Conn, ConnError};
-use weir_disks::RingFile;
 use weir_http::{BodyLength, FieldLines, Framing, Head, Method, ResponseHead};
-use weir_types::Access;
 use weir_types::limits::SPREAD_BYTES_MIN;
 use weir_types::meter::CacheResult;
+use weir_types::{Access, ByteRange, RangeSpec};
 
 use crate::http::fields::{FOLLOWER_HEADER, KEEPER_HEADER};
 use crate::http::ids::REQUEST_ID;
@@ -19,8 +18,8 @@ use crate::http::request::{Handled, Request};
 use crate::metrics::Op;
 use crate::object::opened::{self, Dialect, Opened};
 use crate::object::place::Place;
-use crate::object::routes::{Route, unmarked};
-use crate::object::{counts, get, room};
+use crate::object::routes::{RangeRoute, Route, unmarked};
+use crate::object::{counts, get, latest, room};
 use crate::records::note;
 use crate::records::peer::{CACHE_STATUS, CLIENT_HEADER, cache_status};
 use crate::relay::{divert, spread};
@@ -79,34 +78,75 @@ pub(crate) async fn serve(request: &Request<'_>, conn: &Conn) -> Option<Result<H
 /// remembered, because it leaves no cached object either.
 pub fn note(request: &Request<'_>, dialect: Dialect, place: &Place, readable: &get::Readable) {
     if readable.is_read_again()
-        && is_plain(request)
-        && let Some((target, _)) = unmarked(request.head.target)
+        && request.head.header("range").is_none()
+        && let Some(target) = target_to_note(request, place)
+    {
+        request.shard.routes.borrow_mut().note(target, dialect, place, None);
+    }
+}
+
+/// Like [`note`], for a GET of the range `asked`. It gets these bytes of the object, under the fields `lines`.
+pub fn note_range(
+    request: &Request<'_>,
+    (dialect, place, readable): (Dialect, &Place, &get::Readable),
+    (asked, range): (RangeSpec, ByteRange),
+    lines: FieldLines,
+) -> Option<()> {
+    let (shard, (block, bytes)) = (request.shard, readable.piece(range)?);
+    // A read at the edge of an object may have to ask its origin.
+    let RangeSpec::From(1.., last) = asked else { return None };
+    let stored = opened::find(shard, block.unwrap_or(place))?;
+    let target = target_to_note(request, place).filter(|_| is_ready(&stored, bytes))?;
+    let (field, commit) =
+        (request.head.header("range")?.into(), opened::find(shard, place)?.object.record().commit);
+    let end = last.map(|last| last.saturating_add(1));
+    let range = RangeRoute { field, commit, lines, end, block: block.cloned(), bytes };
+    (commit == readable.record.commit)
+        .then(|| shard.routes.borrow_mut().note(target, dialect, place, Some(range.into())))
+}
+
+fn target_to_note<'r>(request: &Request<'r>, place: &Place) -> Option<&'r str> {
+    let (target, _) = unmarked(request.head.target)?;
+    if place.bucket.is_remote() && latest::is_always_revalidated(request.shard, place) {
+        return None;
+    }
+    let may_return = is_plain(request)
         && place.is_current(request.shard)
         && !place.stands_in()
         && !place.writes_back()
         && !target.contains("versionId")
-        && !weir_auth::has_ticket(&request.head)
-    {
-        request.shard.routes.borrow_mut().note(target, dialect, place);
-    }
+        && !weir_auth::has_ticket(&request.head);
+    may_return.then_some(target)
+}
+
+/// Whether bytes of an open object can be sent without a read from the disk.
+fn is_ready(stored: &Opened, bytes: ByteRange) -> bool {
+    stored.object.content().is_some() || get::is_sendable(stored, bytes)
 }
 
 struct Hit {
     dialect: Dialect,
-    opened: Rc<Opened>,
+    route: Rc<Route>,
+    /// The object or the block with the bytes, and their position in it.
+    stored: Rc<Opened>,
+    bytes: ByteRange,
     /// When lifecycle rules end the object. Only then a hit allocates.
     expiration: Option<String>,
     /// Whether the bucket has CORS rules, so that another site would get another answer.
     varies: bool,
     is_remote: bool,
-    /// The file to send, which was completely in the page cache when checked. `None` if the bytes are in memory.
-    file: Option<RingFile>,
+}
+
+impl Hit {
+    fn status(&self) -> u16 {
+        if self.route.range.is_some() { 206 } else { 200 }
+    }
 }
 
 fn find(request: &Request<'_>) -> Option<Hit> {
     let shard = request.shard;
     let (target, index) = unmarked(request.head.target).filter(|_| request.head.method == Method::Get)?;
-    let route = shard.routes.borrow_mut().find(target)?;
+    let route = shard.routes.borrow_mut().find(target, request.head.header("range"))?;
     // If the sender has a newer view than this node, take the normal path: it waits until the node has caught up.
     let is_behind = index.max(peers_index(request)?) > shard.shared.view.load().index;
     if is_behind || !is_plain(request) || !route.place.is_current(shard) {
@@ -124,7 +164,17 @@ fn find(request: &Request<'_>) -> Option<Hit> {
         Dialect::S3 | Dialect::S3WithChecksums => Dialect::s3(weir_s3::wants_checksums(&request.head)),
     };
     let opened = opened::find(shard, &route.place)?;
-    opened.lines_written(dialect)?;
+    let (record, block) =
+        (opened.object.record(), route.range.as_ref().and_then(|range| range.block.as_ref()));
+    let bytes = match &route.range {
+        None => opened.lines_written(dialect).map(|_| opened.object.all())?,
+        Some(range) => {
+            let is_misled = range.end.is_some_and(|end| latest::is_misled(shard, &route.place, end, record));
+            (range.commit == record.commit && dialect == route.dialect && !is_misled)
+                .then_some(range.bytes)?
+        }
+    };
+    let stored = block.map_or(Some(opened.clone()), |block| opened::find(shard, block))?;
     let (cache, name, is_remote) =
         (&shard.shared.cache, route.place.cached_name(shard), route.place.bucket.is_remote());
     let is_due = is_remote && !opened.proof.get().holds(cache, name);
@@ -132,7 +182,7 @@ fn find(request: &Request<'_>) -> Option<Hit> {
         return None;
     }
     // Other nodes may have to take the readers of a large object.
-    if opened.object.size() >= SPREAD_BYTES_MIN
+    if bytes.len >= SPREAD_BYTES_MIN
         && (request.head.header(KEEPER_HEADER).is_some()
             || index == 0 && spread::may_send_on(request)
             || divert::is_possible(request, &route.place))
@@ -140,10 +190,9 @@ fn find(request: &Request<'_>) -> Option<Hit> {
     {
         return None;
     }
-    let file = match opened.object.content() {
-        Some(_) => None,
-        None => Some(get::sendable_file(&opened)?.clone()),
-    };
+    if !is_ready(&stored, bytes) {
+        return None;
+    }
     let grant = request.admit().ok()?;
     if !is_permitted(&grant, &route) {
         return None;
@@ -156,16 +205,16 @@ fn find(request: &Request<'_>) -> Option<Hit> {
     shard.metrics.record_hit();
     note::bucket(&route.place.bucket);
     note::lookup(&route.place.bucket, true);
-    room::note_read(shard, &route.place);
+    room::note_read(shard, block.unwrap_or(&route.place));
     if route.place.bucket.is_remote() {
-        counts::read(shard, &route.place, opened.object.size(), true);
+        counts::read(shard, &route.place, bytes.len, true);
     }
     let expiration = dialect.is_s3().then(|| route.place.expiration(opened.object.record())).flatten();
     let documents = &route.place.view.documents;
     let is_of_client = dialect.is_s3() && request.side == Side::Public;
     let has_rules = || documents.has_cors() && !documents.cors(&route.place.bucket).is_empty();
     let varies = is_of_client && (shard.shared.default_cors.is_some() || has_rules());
-    Some(Hit { dialect, opened, expiration, varies, is_remote, file })
+    Some(Hit { dialect, route, stored, bytes, expiration, varies, is_remote })
 }
 
 fn is_plain(request: &Request<'_>) -> bool {
@@ -180,7 +229,10 @@ fn has_plain_fields(head: &Head<'_>, side: Side) -> bool {
     let of_peers =
         |name: &str| side == Side::Peers && PEERS_FIELDS.iter().any(|f| f.eq_ignore_ascii_case(name));
     let is_plain = |name: &str| PLAIN_FIELDS.iter().any(|plain| plain.eq_ignore_ascii_case(name));
-    head.iter().all(|(name, _)| is_plain(name) || of_peers(name))
+    let mut has_range = false;
+    let mut is_only_range =
+        |name: &str| name.eq_ignore_ascii_case("range") && !std::mem::replace(&mut has_range, true);
+    head.iter().all(|(name, _)| is_plain(name) || is_only_range(name) || of_peers(name))
 }
 
 /// The log index of the peer that relayed the request, or 0 if no peer did. `None` if it is malformed.
@@ -199,15 +251,16 @@ fn is_permitted(grant: &Grant, route: &Route) -> bool {
 }
 
 async fn send(request: &Request<'_>, conn: &Conn, hit: &Hit) -> Result<Handled, ConnError> {
-    let (shard, object) = (request.shard, &hit.opened.object);
-    let content = object.content().map(AsRef::as_ref).unwrap_or_default();
+    let (shard, object, ByteRange { start, len }) = (request.shard, &hit.stored.object, hit.bytes);
+    let content = object.content().map_or(&[][..], |content| &content[start as usize..][..len as usize]);
+    let is_in_file = object.content().is_none();
     let left = {
         let mut head = shard.scratch.borrow_mut();
         write_head(&mut head, request, hit);
         // A peer has many requests in progress, so its answers share one system call. The connection's loop flushes them.
-        let sent = match request.side == Side::Peers && hit.file.is_none() && conn.queue(&head, content)? {
+        let sent = match request.side == Side::Peers && !is_in_file && conn.queue(&head, content)? {
             true => head.len() + content.len(),
-            false => conn.send_now(&head, content, hit.file.is_some())?,
+            false => conn.send_now(&head, content, is_in_file)?,
         };
         // If the socket did not take everything, copy the unsent bytes: other requests reuse the head's buffer.
         (sent < head.len() + content.len()).then(|| conn.left(&head, content, sent))
@@ -216,20 +269,19 @@ async fn send(request: &Request<'_>, conn: &Conn, hit: &Hit) -> Result<Handled, 
         let len = left.len();
         conn.send(left, 0..len).await?;
     }
-    let broken = match &hit.file {
-        Some(file) => get::send_file(shard, conn, &hit.opened, file).await.is_err(),
-        None => false,
-    };
-    shard.metrics.record_sent(object.size());
-    Ok(Handled { op: Op::Get, status: 200, broken })
+    let broken = is_in_file && get::send_file(shard, conn, &hit.stored, hit.bytes).await.is_err();
+    shard.metrics.record_sent(len);
+    Ok(Handled { op: Op::Get, status: hit.status(), broken })
 }
 
 fn write_head(out: &mut Vec<u8>, request: &Request<'_>, hit: &Hit) {
     out.clear();
-    let mut head = ResponseHead::new(out, 200);
+    let mut head = ResponseHead::new(out, hit.status());
     // This fails only for an invalid date, and the date is made here.
     let _ = request.shard.with_date(|date| head.date(date).map(drop));
-    if let Some(lines) = hit.opened.lines_written(hit.dialect) {
+    if let Some(lines) =
+        hit.route.range.as_ref().map(|range| &range.lines).or(hit.stored.lines_written(hit.dialect))
+    {
         head.lines(lines);
     }
     if hit.dialect.is_s3() {
@@ -245,5 +297,5 @@ fn write_head(out: &mut Vec<u8>, request: &Request<'_>, hit: &Hit) {
         let _ = head.header("Vary", "Origin");
     }
     request.add_more_fields(&mut head);
-    head.finish(BodyLength::Length(hit.opened.object.size()), request.keep);
+    head.finish(BodyLength::Length(hit.bytes.len), request.keep);
 }

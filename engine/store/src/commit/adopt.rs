@@ -8,6 +8,7 @@ use super::step::{Listed, Step};
 use super::{Bug, Committer};
 use crate::layout::BucketDirs;
 use crate::volume::{Found, Located};
+use crate::writer::Body;
 use crate::{Access, Blocks, Committed, Disk, Durability, Outcome, Prepared, Record, StoreError};
 
 impl<D: Disk> Committer<D> {
@@ -24,7 +25,8 @@ impl<D: Disk> Committer<D> {
     ) -> Result<Step<D::File>, StoreError> {
         let dirs = BucketDirs::of(&bucket)?;
         let Found { located, blocked } = self.volume.locate(&dirs, &name, Access::Buffered).await?;
-        let present = self.present(&dirs, &name, located.as_ref(), !damaged).await?;
+        let (may_have_extent, extent) = self.find_extent((&bucket, &name), !damaged).await?;
+        let present = self.present(&dirs, &name, located.as_ref(), !damaged).await?.or(extent);
         let stays = |p: &&Record| p.commit > from.commit || (p.commit == from.commit && !damaged);
         if let Some(present) = present.as_ref().filter(|p| stays(p) && !self.has_bug(Bug::AdoptOverNewer)) {
             return Err(StoreError::Precondition {
@@ -53,8 +55,19 @@ impl<D: Disk> Committer<D> {
             boot: None,
             ..from
         };
-        let mut step =
-            self.file_step((&bucket, &name), prepared, &mut record, &dirs.beside, to, before).await?;
+        let mut step = match (&located, &prepared.body) {
+            (None, Body::Memory(data)) if self.wants_extent(&bucket, &prepared, record.custom.bytes()) => {
+                let mut step =
+                    self.extent_step((&bucket, &name), (record, data.clone()), present.map(|p| p.size))?;
+                step.extent.removes = may_have_extent;
+                return Ok(step);
+            }
+            _ => {
+                let content = (prepared.body, prepared.beside);
+                self.file_step((&bucket, &name), content, &mut record, &dirs.beside, to, before).await?
+            }
+        };
+        step.extent.removes = may_have_extent;
         let record = Arc::new(record);
         step.listed = Listed::Set(record.clone());
         step.durable = true;

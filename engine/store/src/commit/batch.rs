@@ -39,7 +39,8 @@ impl<D: Disk> Committer<D> {
             false => vec![(false, batch)],
         };
         for (journaled, run) in runs {
-            if journaled {
+            // An earlier run may have given one of the names an extent.
+            if journaled && (self.keeper.is_none() || self.are_journaled(&run)) {
                 self.execute_journaled(run, &mut Vec::new).await;
             } else {
                 self.mountpath().batches.fetch_add(1, Ordering::Relaxed);
@@ -50,6 +51,7 @@ impl<D: Disk> Committer<D> {
         if !self.mountpath().is_halted() {
             self.poll_flush().await;
         }
+        self.free_segments().await;
         self.refresh_work_files().await;
     }
 

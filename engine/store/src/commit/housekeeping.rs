@@ -86,6 +86,7 @@ impl<D: Disk> Committer<D> {
         }
         self.remove_doomed().await
             || self.mountpath().index.free_some()
+            || self.tend_extents().await
             || self.keep_names().await
             || self.sweep_one().await
     }

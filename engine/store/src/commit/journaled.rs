@@ -37,8 +37,13 @@ impl<D: Disk> Committer<D> {
             journal.has_live() && journal.is_live(&(bucket.clone(), name.clone()))
         };
         match change {
+            _ if matches!(change.key(), (bucket, Some(name)) if self.may_have_extent(bucket, name)) => false,
+            Change::Put(put) if self.wants_extent(&put.bucket, &put.prepared, attrs_bytes(&put.attrs)) => {
+                false
+            }
             Change::Put(put) => {
                 let in_memory = matches!(put.prepared.body, Body::Memory(_))
+                    && !put.prepared.is_header()
                     && put.prepared.size <= JOURNAL_OBJECT_BYTES_MAX;
                 let plain = put.flight.is_none() && put.upload.is_none();
                 in_memory
@@ -123,6 +128,7 @@ impl<D: Disk> Committer<D> {
 
     /// Steps 4 and 5: makes the changes visible, then answers.
     pub(super) fn publish(&mut self, Group { planned, refused, .. }: Group<D::File>) {
+        self.close_lost_extents();
         let mountpath = self.mountpath().clone();
         let slots: HashSet<Slot> = planned.iter().map(|p| p.slot).collect();
         let late = self.has_bug(Bug::BumpAfterRename);
@@ -205,7 +211,7 @@ pub(super) fn bytes_of<F>(change: &Change<F>) -> usize {
 }
 
 /// Bytes of the attributes that a client sent with its object.
-fn attrs_bytes(attrs: &Attrs) -> usize {
+pub(super) fn attrs_bytes(attrs: &Attrs) -> usize {
     let c = &attrs.content;
     let texts =
         [&c.content_type, &c.encoding, &c.disposition, &c.language, &c.cache_control, &c.expires].into_iter();

@@ -5,6 +5,7 @@
 //! then reads the name's row from its file. Versions of Weir without an index ignore the entry. The rows of relaxed
 //! changes go to a log in the page cache instead.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use std::sync::atomic::Ordering::Relaxed;
@@ -39,6 +40,10 @@ pub(super) struct Upkeep<D: Disk> {
     ending: Option<Task>,
     /// The open log file. It holds the rows of relaxed changes that are not in a run yet.
     log: Option<ChangeLog<D::File>>,
+    /// The logs with rows of extents that may not be durable, by their numbers.
+    unsynced: BTreeMap<u64, D::File>,
+    /// The last log whose name is durable.
+    named_log: Option<u64>,
     /// Whether the index was lost, and must be built anew.
     pub(super) lost: bool,
     rebuilds: u32,
@@ -53,9 +58,25 @@ impl<D: Disk> Default for Upkeep<D> {
             build: None,
             ending: None,
             log: None,
+            unsynced: BTreeMap::new(),
+            named_log: None,
             lost: false,
             rebuilds: 0,
         }
+    }
+}
+
+impl<D: Disk> Upkeep<D> {
+    /// Makes the rows of all extents durable.
+    pub(super) async fn sync_logs(&mut self, disk: &D) -> Result<(), DiskError> {
+        while let Some((number, file)) = self.unsynced.first_key_value() {
+            disk.sync(file).await?;
+            if self.named_log != Some(*number) {
+                sorted::sync_names(disk).await?;
+            }
+            self.named_log = self.unsynced.pop_first().map(|(number, _)| number);
+        }
+        Ok(())
     }
 }
 
@@ -86,6 +107,8 @@ impl<D: Disk> Committer<D> {
         }
         self.mountpath().has_stale_index.store(removed.is_err(), Relaxed);
         self.mountpath().names.stop();
+        self.forget_lost_groups();
+        self.has_lost_extents = self.keeper.is_some();
         Ok(removed?)
     }
 
@@ -149,7 +172,7 @@ impl<D: Disk> Committer<D> {
         }
     }
 
-    async fn publish_names(&mut self) {
+    pub(super) async fn publish_names(&mut self) {
         let (index, boot) = (&self.volume.mountpath.names, self.mountpath().options().boot);
         if let Err(error) = sorted::publish(&self.volume.disk, index, boot).await {
             self.note_names(error.into()).await;
@@ -185,13 +208,19 @@ impl<D: Disk> Committer<D> {
             step.error.is_none() && step.changes_names() && !matches!(step.listed, Listed::Same)
         };
         let named = || steps.iter().filter(is_named);
-        if !self.mountpath().names.is_on() || named().next().is_none() {
+        let of_extents = Vec::from_iter(steps.iter().filter_map(|step| self.changed_extent_row(step)));
+        let has_extents = !of_extents.is_empty();
+        if !self.mountpath().names.is_on() || named().next().is_none() && !has_extents {
             return self.sync_files(steps).await;
         }
         let relaxed = || named().filter(|step| !step.durable);
         self.mark_relaxed(relaxed().map(|step| &step.name.0)).await;
-        let rows: Vec<Changed> = relaxed().filter_map(|step| self.changed_row(step)).collect();
+        let rows: Vec<Changed> =
+            relaxed().filter_map(|step| self.changed_row(step)).chain(of_extents).collect();
         self.log_rows(&rows).await;
+        if let Some(ChangeLog { number, file, .. }) = self.upkeep.log.as_ref().filter(|_| has_extents) {
+            self.upkeep.unsynced.entry(*number).or_insert_with(|| file.clone());
+        }
         let is_durable = |step: &&Step<D::File>| step.durable && step.name.1.is_some();
         let names: Vec<_> =
             steps.iter().filter(is_named).filter(is_durable).map(|s| s.name.clone()).collect();

@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use futures_util::poll;
 use weir_types::{Bucket, ObjectName};
 
+use super::journaled::attrs_bytes;
 use super::step::{Action, Listed, Step};
 use super::upload::UploadId;
 use super::{Committer, Uploader};
@@ -125,6 +126,12 @@ impl<D: Disk> Committer<D> {
                 self.plan_abort(bucket, name, &upload, true).await
             }
             Change::ColdBegin { bucket, name } => self.plan_cold(bucket, name).await,
+            Change::MakeFile { bucket, name } => match self.open_extent(&bucket, &name).await? {
+                Some(old) => {
+                    Box::pin(self.plan_rewrite(&bucket, (&old, Record::clone(old.record())), true)).await
+                }
+                None => Err(StoreError::NotFound { bucket, name }),
+            },
         }
     }
 
@@ -175,9 +182,16 @@ impl<D: Disk> Committer<D> {
             None => None,
         };
         let done_upload = upload.as_ref().map(|id| dirs.uploads.join(id)).transpose()?;
-        let Found { located, blocked } = self.find_place(&dirs, bucket, name).await?;
+        let wants_extent = upload.is_none()
+            && combined.is_none()
+            && self.wants_extent(bucket, &prepared, attrs_bytes(attrs));
+        let Found { located, blocked } = match wants_extent && self.mountpath().names.lacks(bucket, name) {
+            true => Found { located: None, blocked: false },
+            false => self.find_place(&dirs, bucket, name).await?,
+        };
         let sure = !terms.is_empty() || attrs.moved.is_some();
-        let present = self.present(&dirs, name, located.as_ref(), sure).await?;
+        let (may_have_extent, extent) = self.find_extent((bucket, name), sure).await?;
+        let present = self.present(&dirs, name, located.as_ref(), sure).await?.or(extent);
         if combined.is_none() && present.as_ref().is_some_and(|p| p.copies > 1) {
             let (bucket, name, terms, attrs) = (bucket.clone(), name.clone(), terms.clone(), attrs.clone());
             let put = Put { bucket, name, prepared, terms, attrs, flight: None, upload };
@@ -185,24 +199,38 @@ impl<D: Disk> Committer<D> {
         }
         terms.check(bucket, name, present.as_ref())?;
         attrs.refuse_outdated(name, present.as_ref())?;
-        let (to, before) = self.destination(&dirs, name, located.as_ref(), blocked)?;
-        let escaped = to.is_within(&dirs.named);
         let commit = self.commit_of(attrs, combined);
         let mut record = self.new_record(&prepared, attrs, commit, now_ns);
         record.copies = combined.map_or(1, |all| all.copies);
-        record.name = escaped.then(|| name.clone());
         record.version = attrs.version.after(present.as_ref());
         record.created_ns = created_ns(attrs, combined, present.as_ref(), &record);
         record.upload = upload;
+        if let (true, None, Body::Memory(data)) = (wants_extent, &located, &prepared.body) {
+            let mut step =
+                self.extent_step((bucket, name), (record, data.clone()), present.map(|p| p.size))?;
+            step.extent.removes = may_have_extent;
+            return Ok(step);
+        }
+        let (to, before) = self.destination(&dirs, name, located.as_ref(), blocked)?;
+        record.name = to.is_within(&dirs.named).then(|| name.clone());
         let durable = prepared.durability == Durability::Durable;
-        let mut step =
-            self.file_step((bucket, name), prepared, &mut record, &dirs.beside, to, before).await?;
+        let mut step = self
+            .file_step(
+                (bucket, name),
+                (prepared.body, prepared.beside),
+                &mut record,
+                &dirs.beside,
+                to,
+                before,
+            )
+            .await?;
         let record = Arc::new(record);
         step.listed = Listed::Set(record.clone());
         step.durable = durable;
         step.replaces(&dirs.beside, located.as_ref().and_then(Located::readable), Some(&record));
         step.uploads_more = uploader.map(|user| (user, -1));
         step.done_upload = done_upload;
+        step.extent.removes = may_have_extent;
         step.outcome =
             Some(Outcome::Committed(Committed { record, replaced_bytes: present.map(|p| p.size) }));
         Ok(step)
@@ -276,13 +304,12 @@ impl<D: Disk> Committer<D> {
     pub(super) async fn file_step(
         &self,
         (bucket, name): (&Bucket, &ObjectName),
-        prepared: Prepared<D::File>,
+        (body, sidecar): (Body<D::File>, Option<WorkFile<D::File>>),
         record: &mut Record,
         beside_dir: &DiskPath,
         to: DiskPath,
         before: Vec<DiskPath>,
     ) -> Planned<D::File> {
-        let Prepared { body, beside: sidecar, .. } = prepared;
         let mut beside = Vec::from_iter(self.put_tags_beside(record, (name, beside_dir)).await?);
         let bytes = self.mountpath().encode(record)?;
         let work = match body {
@@ -338,15 +365,24 @@ impl<D: Disk> Committer<D> {
         with_copies: bool,
     ) -> Planned<D::File> {
         let absent = || StoreError::NotFound { bucket: bucket.clone(), name: name.clone() };
-        if self.mountpath().names.lacks(&bucket, &name) {
-            return Err(absent());
-        }
         let dirs = BucketDirs::of(&bucket)?;
-        let located = self.parallel.locate(&dirs, &name, Access::Buffered).await?.located;
+        let (may_have_extent, extent) = self.find_extent((&bucket, &name), !terms.is_empty()).await?;
+        let located = match self.mountpath().names.lacks(&bucket, &name) {
+            true => None,
+            false => self.parallel.locate(&dirs, &name, Access::Buffered).await?.located,
+        };
         if located.is_none() {
             self.mountpath().note_absent(&bucket, &name);
         }
-        let located = located.filter(|l| l.record.is_some()).ok_or_else(absent)?;
+        let Some(located) = located.filter(|l| l.record.is_some()) else {
+            if let Some(extent) = &extent {
+                terms.check(&bucket, &name, Some(extent))?;
+            }
+            return match may_have_extent {
+                true => Ok(self.removal_of_extent((bucket, name), extent)),
+                false => Err(absent()),
+            };
+        };
         let present = self.present(&dirs, &name, Some(&located), !terms.is_empty()).await?;
         // A caller that sets `if_commit` is moving the object, and takes care of the copies itself.
         let alone = !with_copies && terms.if_commit.is_none();
@@ -366,6 +402,7 @@ impl<D: Disk> Committer<D> {
         // Make the removal of an escaped name durable. If a power loss brought its file back, that file could conflict
         // with the same name under its plain path.
         step.durable = durable || escaped;
+        step.extent.removes = may_have_extent;
         step.removal = true;
         step.replaces(&dirs.beside, located.readable(), None);
         step.empty_below = path.parent().map(|dir| (dir, until.clone()));
@@ -382,6 +419,13 @@ impl<D: Disk> Committer<D> {
         durable: bool,
         combined: Option<CombinedChange>,
     ) -> Planned<D::File> {
+        if let Some(extent) = self.open_extent(&bucket, &name).await? {
+            let mut record = Record::clone(extent.record());
+            terms.check(&bucket, &name, Some(&record))?;
+            change.apply(&mut record)?;
+            record.commit = self.mountpath().next_commit();
+            return Box::pin(self.plan_rewrite(&bucket, (&extent, record), false)).await;
+        }
         let (file, mut record) = self.present_file(&bucket, &name).await?;
         if combined.is_none() && record.copies > 1 {
             let durability = if durable { Durability::Durable } else { Durability::Relaxed };

@@ -6,6 +6,7 @@ use weir_types::{Bucket, ObjectName};
 
 use super::Uploader;
 use super::beside::Beside;
+use super::extents::ExtentChange;
 use crate::generation::Slot;
 use crate::work::WorkFile;
 use crate::{DiskPath, Lead, Outcome, Record, Reply, StoreError};
@@ -29,6 +30,8 @@ pub(super) enum Action<F> {
     Record { file: F, record: Vec<u8> },
     /// A directory is removed with its contents.
     Tree { path: DiskPath },
+    /// Only the name's extent changes.
+    Extent,
     /// The request leads a cold flight or joins one.
     Cold,
     /// There is nothing to do, or the action was carried out.
@@ -53,6 +56,9 @@ pub(super) struct Step<F> {
     /// New files beside the object. They get their names in step 3.
     pub(super) beside: Vec<Beside<F>>,
     pub(super) listed: Listed,
+    pub(super) extent: ExtentChange,
+    /// The answer of a change that only clears up after an object that is gone.
+    pub(super) refusal: Option<StoreError>,
     pub(super) durable: bool,
     pub(super) removal: bool,
     /// Whether step 2 succeeded: the bytes of a durable change are durable, but have no name yet.
@@ -88,6 +94,8 @@ impl<F> Step<F> {
             action,
             beside: Vec::new(),
             listed: Listed::Same,
+            extent: ExtentChange::default(),
+            refusal: None,
             durable: false,
             removal: false,
             bytes_synced: false,
@@ -112,8 +120,8 @@ impl<F> Step<F> {
     pub(super) fn slot(&self) -> Option<Slot> {
         let (bucket, name) = &self.name;
         match self.listed {
-            Listed::Same => None,
-            Listed::Set(_) | Listed::Gone => name.as_ref().map(|name| Slot::of(bucket, name)),
+            Listed::Same if !self.extent.is_some() => None,
+            _ => name.as_ref().map(|name| Slot::of(bucket, name)),
         }
     }
 

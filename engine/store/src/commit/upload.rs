@@ -79,7 +79,9 @@ impl<D: Disk> Committer<D> {
         record.boot = None;
         let dir = BucketDirs::of(&bucket)?.uploads.join(&id)?;
         let to = dir.join(UPLOAD_FILE)?;
-        let mut step = self.file_step((&bucket, &name), prepared, &mut record, &dir, to, Vec::new()).await?;
+        let mut step = self
+            .file_step((&bucket, &name), (prepared.body, prepared.beside), &mut record, &dir, to, Vec::new())
+            .await?;
         step.durable = durable;
         step.replaces(&dir, None, Some(&record));
         step.uploads_more = is_new.then_some((uploader, 1));
@@ -116,7 +118,9 @@ impl<D: Disk> Committer<D> {
         };
         let mut record = self.new_record(&prepared, &attrs, self.mountpath().next_commit(), now_ns);
         let durable = prepared.durability == Durability::Durable;
-        let mut step = self.file_step((&bucket, &name), prepared, &mut record, &dir, to, Vec::new()).await?;
+        let mut step = self
+            .file_step((&bucket, &name), (prepared.body, prepared.beside), &mut record, &dir, to, Vec::new())
+            .await?;
         step.durable = durable;
         step.replaces(&dir, present.as_ref().and_then(Located::readable), Some(&record));
         step.outcome = Some(Outcome::Part(PartInfo { number, record }));

@@ -70,14 +70,16 @@ impl<D: Disk> Committer<D> {
     }
 
     /// The committer's thread calls this about every half second. Names that already waited at the last tick become due
-    /// for [`write_back_due`](Self::write_back_due). Returns whether the journal still needs further ticks.
+    /// for [`write_back_due`](Self::write_back_due). Returns whether the journal or the extents need further ticks.
     pub async fn tick(&mut self) -> bool {
+        let has_extents_due = self.tick_extents().await;
         let Some(journal) = &mut self.journal else { return false };
         journal.tick();
         let lag = &self.mountpath().lag_ticks;
         lag.store(lag.load(Relaxed).saturating_sub(1), Relaxed);
         self.step_emptying().await;
-        !self.mountpath().is_halted() && self.journal.as_ref().is_some_and(|j| !j.is_settled())
+        !self.mountpath().is_halted()
+            && (has_extents_due || self.journal.as_ref().is_some_and(|j| !j.is_settled()))
     }
 
     /// Whether names wait for write-back.
@@ -88,6 +90,9 @@ impl<D: Disk> Committer<D> {
     /// Clean shutdown: writes every change to its file and empties the journal. It calls `goes_on` after
     /// every few names and stops early on `false`. The journal then keeps the rest, as after a crash.
     pub async fn close(&mut self, goes_on: impl Fn() -> bool) -> Result<(), StoreError> {
+        for _ in 0..2 {
+            self.checkpoint_extents().await;
+        }
         while self.write_back_some(FILED_AT_ONCE).await {
             if !goes_on() {
                 return Err(StoreError::Unavailable(
@@ -355,6 +360,8 @@ impl<D: Disk> Committer<D> {
             | Change::SetCopies { bucket, name, .. }
             | Change::Delete { bucket, name, .. }
             | Change::Evict { bucket, name }
+            | Change::Release { bucket, name, .. }
+            | Change::MakeFile { bucket, name }
             | Change::Adopt { bucket, name, .. } => self.leave_journal(&(bucket.clone(), name.clone())).await,
             Change::DestroyBucket { bucket } => self.make_room(entry_bytes(bucket, 0, 0, 0)).await,
             _ => Ok(()),

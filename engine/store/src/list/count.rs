@@ -6,7 +6,7 @@ use weir_types::{Bucket, ChecksumKind, Provider, reserved};
 use super::collect::{Collector, Seek};
 use super::rows::facts;
 use super::{ListQuery, Waiting, from};
-use crate::sorted::{Merge, NO_OBJECT, ReadError, View, key_from};
+use crate::sorted::{Kind, Merge, NO_OBJECT, ReadError, View, key_from};
 use crate::{Disk, DiskErrorKind, PendingWriteBack, RecordError, StoreError, Volume};
 
 /// Rows that are copied from each table in memory at a time.
@@ -146,6 +146,9 @@ impl<D: Disk> Volume<D> {
         query: &CountQuery,
         counts: impl Fn(&str, u8) -> bool,
     ) -> Result<Counted, StoreError> {
+        if self.has_extents(bucket) {
+            return self.count_by_pages(bucket, query, &counts).await;
+        }
         let waiting = self.waiting(bucket, &query.page(usize::MAX));
         match self.count_by_names(bucket, query, &waiting, &counts).await {
             Err(ReadError::Disk(error)) if error.kind != DiskErrorKind::Io => return Err(error.into()),
@@ -169,7 +172,8 @@ impl<D: Disk> Volume<D> {
         let mut seek = Collector::new(&query.page(0)).start();
         let mut waiting = from(waiting, &seek).iter().peekable();
         loop {
-            let view = self.mountpath.names.view(bucket, &seek.bound, seek.inclusive, MEMORY_ROWS);
+            let view =
+                self.mountpath.names.view((bucket, Kind::Files), &seek.bound, seek.inclusive, MEMORY_ROWS);
             let Some(View { id, memory, runs, until }) = view else { return Ok(None) };
             let until = until.as_deref().and_then(|key| key.get(id.len()..));
             let mut merge = Merge::new(&self.disk, memory, &runs);

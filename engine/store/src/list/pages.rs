@@ -5,7 +5,7 @@ use weir_types::Bucket;
 use super::collect::{Collector, Seek, Then};
 use super::rows::{Row, Rows};
 use super::{ListQuery, Page, Waiting, from, step};
-use crate::sorted::{Merge, NO_OBJECT, ReadError, View, key_from};
+use crate::sorted::{Kind, Merge, NO_OBJECT, ReadError, View, key_from};
 use crate::{Disk, DiskErrorKind, StoreError, Volume};
 
 /// Rows that a page first copies from each in-memory table. If the page needs more, each further copy is four times as
@@ -23,13 +23,14 @@ struct Chunk {
 
 impl<D: Disk> Volume<D> {
     /// A page from the index of names. `None`: the index cannot answer, so the bucket must be walked.
-    pub(super) async fn page_by_names(
+    pub(crate) async fn page_by_names(
         &self,
         bucket: &Bucket,
         query: &ListQuery,
         waiting: &[Waiting],
+        kind: Kind,
     ) -> Result<Option<Page>, StoreError> {
-        match self.try_page_by_names(bucket, query, waiting).await {
+        match self.try_page_by_names(bucket, query, waiting, kind).await {
             Err(ReadError::Disk(error)) if error.kind != DiskErrorKind::Io => Err(error.into()),
             // The index is unreadable, but the objects' files may be intact. Fall back to a walk.
             Err(_) => {
@@ -45,12 +46,13 @@ impl<D: Disk> Volume<D> {
         bucket: &Bucket,
         query: &ListQuery,
         waiting: &[Waiting],
+        kind: Kind,
     ) -> Result<Option<Page>, ReadError> {
         let mut collector = Collector::new(query);
         let mut seek = Some(collector.start());
         let mut memory_rows = MEMORY_ROWS;
         while let Some(start) = seek.take() {
-            let view = self.mountpath.names.view(bucket, &start.bound, start.inclusive, memory_rows);
+            let view = self.mountpath.names.view((bucket, kind), &start.bound, start.inclusive, memory_rows);
             let Some(View { id, memory, runs, until }) = view else { return Ok(None) };
             memory_rows *= 4;
             let until = until.as_deref().and_then(|key| key.get(id.len()..));

@@ -293,6 +293,19 @@ impl Disk for SimDisk {
         self.change("allocate", *file, FileOp::Truncate(size.max(bytes)))
     }
 
+    async fn allocate_at(&self, file: &u64, offset: u64, bytes: u64) -> Done<()> {
+        self.allocate(file, offset + bytes).await
+    }
+
+    async fn deallocate(&self, file: &u64, offset: u64, bytes: u64) -> Done<()> {
+        Yield::default().await;
+        let size = self.with_file("deallocate", *file, |inode| bytes_of(inode))?;
+        match bytes.min(size.saturating_sub(offset)) {
+            0 => Ok(()),
+            bytes => self.change("deallocate", *file, FileOp::Write(offset, vec![0; bytes as usize])),
+        }
+    }
+
     async fn truncate(&self, file: &u64, bytes: u64) -> Done<()> {
         Yield::default().await;
         self.change("truncate", *file, FileOp::Truncate(bytes))

@@ -216,6 +216,12 @@ impl Disk for Faulty {
     async fn allocate(&self, file: &u64, bytes: u64) -> Done<()> {
         self.run("allocate", self.inner.allocate(file, bytes)).await
     }
+    async fn allocate_at(&self, file: &u64, offset: u64, bytes: u64) -> Done<()> {
+        self.run("allocate", self.inner.allocate_at(file, offset, bytes)).await
+    }
+    async fn deallocate(&self, file: &u64, offset: u64, bytes: u64) -> Done<()> {
+        self.run("deallocate", self.inner.deallocate(file, offset, bytes)).await
+    }
     async fn truncate(&self, file: &u64, bytes: u64) -> Done<()> {
         self.run("truncate", self.inner.truncate(file, bytes)).await
     }

@@ -2,7 +2,7 @@
 //!
 //! The committer appends a row before it changes the file of a name. The append goes to the page cache, so it costs no
 //! disk access, and it survives the death of the process. A power loss may destroy the log; then the rows of buckets
-//! with relaxed changes are built anew.
+//! with relaxed changes are built anew. The rows of extents cannot be, so the committer syncs them before an extent's footer.
 //!
 //! A log belongs to a table in memory. When that table is in a run, the log is no longer needed.
 
@@ -37,8 +37,8 @@ pub(crate) type Changed = (Vec<u8>, ChangedRow);
 
 /// The log that takes new rows.
 pub(crate) struct ChangeLog<F> {
-    file: F,
-    number: u64,
+    pub(crate) file: F,
+    pub(crate) number: u64,
     bytes: u64,
 }
 
@@ -76,9 +76,16 @@ async fn create<D: Disk>(disk: &D, number: u64) -> Result<D::File, DiskError> {
     }
 }
 
-/// Reads a log. Each batch has the rows that were appended together.
-pub(super) async fn read<D: Disk>(disk: &D, number: u64) -> Result<Vec<Vec<Changed>>, DiskError> {
+/// Reads a log, and makes it durable if it `syncs`. Each batch has the rows that were appended together.
+pub(super) async fn read<D: Disk>(
+    disk: &D,
+    number: u64,
+    syncs: bool,
+) -> Result<Vec<Vec<Changed>>, DiskError> {
     let file = disk.open(&log_path(number), Access::Buffered).await?;
+    if syncs {
+        disk.sync(&file).await?;
+    }
     let bytes = usize::try_from(disk.stat(&file).await?.size).unwrap_or(0);
     Ok(decode(&read_full(disk, &file, 0, bytes).await?))
 }

@@ -4,7 +4,7 @@
 //! Several manifests may be written at a time, and each is correct from the moment its write begins. Files that an
 //! earlier manifest needs are removed only after a later one is durable.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use futures_util::future::join;
 use serde::{Deserialize, Serialize};
@@ -47,6 +47,9 @@ struct LogPart {
     boot: [u8; 16],
     /// The first log whose rows the runs lack.
     first_log: u64,
+    /// The third part of the file. Releases without extents neither read nor write it.
+    #[serde(skip)]
+    groups: Vec<(Bucket, u32)>,
 }
 
 /// The boot ID in the first part of a manifest, which older versions read. It matches no real boot.
@@ -119,7 +122,7 @@ pub(super) fn log_path(number: u64) -> DiskPath {
 }
 
 /// Makes the names of new runs durable.
-pub(super) async fn sync_names<D: Disk>(disk: &D) -> Result<(), DiskError> {
+pub(crate) async fn sync_names<D: Disk>(disk: &D) -> Result<(), DiskError> {
     disk.sync_dir(&dir()).await
 }
 
@@ -142,8 +145,9 @@ impl<F> State<F> {
         };
         // Writing to memory cannot fail.
         let mut body = postcard::to_stdvec(&manifest).unwrap_or_default();
-        let log = LogPart { boot: boot.0, first_log: self.logs.first };
-        body.extend(postcard::to_stdvec(&log).unwrap_or_default());
+        let groups = Vec::from_iter(self.groups.iter().map(|(bucket, id)| (bucket.clone(), *id)));
+        let log = LogPart { boot: boot.0, first_log: self.logs.first, groups };
+        body.extend(postcard::to_stdvec(&(&log, &log.groups)).unwrap_or_default());
         let mut bytes = MAGIC.to_vec();
         bytes.extend_from_slice(&crc32c(&body).to_le_bytes());
         bytes.extend_from_slice(&body);
@@ -157,7 +161,11 @@ fn decode(bytes: &[u8]) -> Option<(Manifest, Option<LogPart>)> {
     let sum = head.strip_prefix(&MAGIC)?;
     (sum == crc32c(body).to_le_bytes()).then_some(())?;
     let (manifest, rest) = postcard::take_from_bytes(body).ok()?;
-    Some((manifest, postcard::from_bytes(rest).ok()))
+    let log = postcard::take_from_bytes::<LogPart>(rest).ok();
+    Some((
+        manifest,
+        log.map(|(log, rest)| LogPart { groups: postcard::from_bytes(rest).unwrap_or_default(), ..log }),
+    ))
 }
 
 /// Creates the directory of the index.
@@ -237,7 +245,7 @@ async fn files<D: Disk>(disk: &D) -> Result<Vec<String>, DiskError> {
 pub(crate) struct Loaded {
     /// Names whose rows the log leaves uncertain. The caller must read these rows from the files.
     pub(crate) unknown: Vec<(Bucket, ObjectName)>,
-    /// Whether the disk has no manifest.
+    /// Whether the disk has no manifest, or one with the group of a removed bucket.
     pub(crate) is_new: bool,
 }
 
@@ -249,7 +257,8 @@ struct Opened<F> {
     /// Whether the manifest was written during the host's current boot.
     same_boot: bool,
     first_log: u64,
-    /// The logs that are needed, with their numbers. `None`: the manifest has none, or the host was restarted.
+    groups: Vec<(Bucket, u32)>,
+    /// The logs that are needed, with their numbers. `None`: the manifest has none, or no row in them can be trusted.
     logs: Option<Vec<(u64, Vec<Changed>)>>,
 }
 
@@ -299,7 +308,10 @@ pub(crate) async fn load<D: Disk>(
                 loaded.is_new = true;
                 None
             }
-            Some(Opened { number, manifest, runs, same_boot, logs, .. }) => {
+            Some(Opened { number, manifest, runs, same_boot, logs, groups, .. }) => {
+                state.groups.extend(groups.iter().filter(|(bucket, _)| buckets.contains(bucket)).cloned());
+                loaded.is_new = state.groups.len() < groups.len();
+                state.changes += u64::from(loaded.is_new);
                 used.push(format!("{MANIFEST}{number}"));
                 used.extend(manifest.runs.iter().map(|run| format!("{RUN}{run}")));
                 state.manifests.old.push(number);
@@ -331,18 +343,21 @@ impl<F> State<F> {
     fn take_changed(&mut self, changed: impl Iterator<Item = Changed>) -> Vec<(Bucket, ObjectName)> {
         let relaxed = self.buckets.iter().filter(|(_, rows)| rows.relaxed);
         let buckets: HashMap<u32, Bucket> = relaxed.map(|(bucket, rows)| (rows.id, bucket.clone())).collect();
-        let mut unknown = Vec::new();
+        let (groups, mut unknown) = (HashSet::<u32>::from_iter(self.groups.values().copied()), Vec::new());
         for (key, row) in changed {
             let Some((id, name)) = key.split_first_chunk() else { continue };
+            let bucket = buckets.get(&u32::from_be_bytes(*id));
             // Rows of other numbers belong to removed buckets, or to buckets whose rows are built anew.
-            let Some(bucket) = buckets.get(&u32::from_be_bytes(*id)) else { continue };
+            if bucket.is_none() && !groups.contains(&u32::from_be_bytes(*id)) {
+                continue;
+            }
             self.changes += 1;
             match row {
                 ChangedRow::Facts(facts) => self.table.set(key.into(), Some(facts.into())),
                 ChangedRow::Removed => self.table.set(key.into(), None),
                 ChangedRow::Unknown => {
                     let name = std::str::from_utf8(name).ok().and_then(|name| ObjectName::new(name).ok());
-                    unknown.extend(name.map(|name| (bucket.clone(), name)));
+                    unknown.extend(bucket.cloned().zip(name));
                 }
             }
         }
@@ -400,18 +415,23 @@ async fn open<D: Disk>(
     }
     let same_boot = log.as_ref().map_or(manifest.boot, |log| log.boot) == boot.0;
     let first_log = log.as_ref().map_or(0, |log| log.first_log);
-    let mut opened = Opened { number, manifest, runs, same_boot, first_log, logs: None };
-    // The committer does not sync the logs, so they cannot be trusted after the host has restarted.
-    if log.is_none() || !same_boot {
+    let groups = log.as_ref().map_or_else(Vec::new, |log| log.groups.clone());
+    let mut opened = Opened { number, manifest, runs, same_boot, first_log, groups, logs: None };
+    // The committer syncs the logs only for extents. So after the host has restarted, only their rows can be trusted.
+    if log.is_none() || !same_boot && opened.groups.is_empty() {
         return Some(opened);
     }
     let (mut all, mut last_batch) = (Vec::new(), None);
     for number in logs.iter().filter(|log| **log >= first_log) {
-        let mut batches = changes::read(disk, *number).await.ok()?;
+        // The last process may have left extents whose rows are not durable yet.
+        let mut batches = changes::read(disk, *number, !opened.groups.is_empty()).await.ok()?;
         if let Some(batch) = batches.last() {
             last_batch = Some(batch.clone());
         }
         all.push((*number, batches.drain(..).flatten().collect::<Vec<_>>()));
+    }
+    if !opened.groups.is_empty() {
+        sync_names(disk).await.ok()?;
     }
     if let (Some(batch), Some((_, rows))) = (last_batch, all.last_mut()) {
         // The process may have died after it logged the last batch, but before it changed the files. Mark these rows as

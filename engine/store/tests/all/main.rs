@@ -2,6 +2,7 @@
 
 mod common;
 mod crash;
+mod extents;
 mod faults;
 mod full;
 mod given_up;

@@ -39,6 +39,8 @@ pub struct Sizes {
     /// Memory for the pages that confirm cached copies, in bytes. A name takes 8 at its owner. The pages that this node
     /// lists for others may take as much again.
     pub spans_bytes: usize,
+    /// Memory for the indexes of extents, all disks together, in bytes. An extent takes 21.
+    pub extent_index_bytes: usize,
 }
 
 impl Sizes {
@@ -58,6 +60,7 @@ impl Sizes {
             control_workers: cores.div_ceil(4),
             job_bytes: part(memory, 64).max(32 << 20),
             spans_bytes: part(memory, 256),
+            extent_index_bytes: part(memory, 32),
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Tiers that are too small for their data. The origin's count of requests tells what they have kept.
 
+mod extents;
+mod segments;
 mod shards;
 mod tier;
 

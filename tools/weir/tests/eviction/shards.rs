@@ -1,5 +1,8 @@
 //! Datasets of shards that exceed the cache, read as a loader does: it lists the members, and then asks for their ranges.
 
+use std::os::unix::fs::FileExt as _;
+
+use super::extents;
 use serde_json::json;
 use weir_ais::ItemRange;
 use weir_ais::direct::{self, Address, Frame, Item, MemberPage, Request, Status, Version};
@@ -86,8 +89,11 @@ fn the_members_of_a_version_are_listed_without_its_content() {
     assert_eq!((list(&tier, &shard), tier.origin.counts().gets), (Ok(members.clone()), 1));
 
     // A damaged page is made again.
-    for (path, bytes) in tier.files("#weir-blocks/") {
-        std::fs::write(path, vec![1; bytes]).unwrap();
+    for (path, _) in tier.files("/extents.0").iter().filter(|(path, _)| path.ends_with("/extents.0")) {
+        let file = std::fs::File::options().write(true).open(path).unwrap();
+        extents::in_file(path.as_ref())
+            .iter()
+            .for_each(|page| file.write_all_at(b"damage", page.offset).unwrap());
     }
     tier.restart_without(&[]);
     assert_eq!((list(&tier, &shard), tier.origin.counts().gets), (Ok(members), 2));
@@ -103,7 +109,7 @@ fn a_rule_against_caching_covers_the_members() {
     let tier = Tier::large(1);
     tier.rule("train/", json!({"no_cache": true}));
     assert_eq!(list(&tier, &put(&tier, "train/0.tar", "e", (3, 1))).unwrap().len(), 3);
-    assert_eq!(tier.files("#weir-blocks/"), []);
+    assert_eq!([tier.files("#weir-blocks/"), tier.files("/extents.")], [[], []]);
 }
 
 #[test]

@@ -7,6 +7,7 @@ use nix::sys::statvfs::statvfs;
 use serde_json::{Value, json};
 use weir_types::limits::EVICTION_PARTS;
 
+use super::extents;
 use crate::disks::rig::LoopMount;
 use crate::nodes::{Answer, ask, content, output_of, until, weir_command};
 use crate::prefetch::cluster::Cluster;
@@ -31,8 +32,17 @@ pub(crate) struct Tier {
 impl Tier {
     /// One target with a disk of 64 MiB. `None` if this process may not mount.
     pub(crate) fn small() -> Option<Self> {
+        Self::with_disk(64)
+    }
+
+    /// Like [`Self::small`], with a disk that is large enough for extents.
+    pub(crate) fn medium() -> Option<Self> {
+        Self::with_disk(256)
+    }
+
+    fn with_disk(mebibytes: u64) -> Option<Self> {
         let dir = tempfile::tempdir().unwrap();
-        let Some(mount) = LoopMount::make(&dir.path().join("n1"), "mp1", 64) else {
+        let Some(mount) = LoopMount::make(&dir.path().join("n1"), "mp1", mebibytes) else {
             crate::skip::skip("this process may not mount");
             return None;
         };
@@ -90,6 +100,12 @@ impl Tier {
         };
         std::thread::scope(|scope| (0..READERS).for_each(|_| drop(scope.spawn(reader))));
         self.origin.counts().gets - before
+    }
+
+    /// The bytes in use on the first target's disk.
+    pub(crate) fn used(&self) -> usize {
+        let found = statvfs(&self.dir.path().join("n1/mp1")).unwrap();
+        ((found.blocks() - found.blocks_free()) * found.fragment_size()) as usize
     }
 
     /// Waits until the evictor has made room for the last reads. It works behind them, and chooses by the reads of its
@@ -172,7 +188,7 @@ impl Tier {
         });
     }
 
-    /// The paths and sizes of the files on all disks whose paths contain `text`.
+    /// The paths and sizes of the files on all disks whose paths contain `text`. Extents count as files below that of their store.
     pub(crate) fn files(&self, text: &str) -> Vec<(String, usize)> {
         let mut dirs =
             Vec::from_iter((1..self.cluster.nodes.len()).map(|n| self.dir.path().join(format!("n{n}"))));
@@ -182,6 +198,13 @@ impl Tier {
             for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
                 match entry.metadata() {
                     Ok(found) if found.is_dir() => dirs.push(entry.path()),
+                    Ok(_) if entry.file_name() == "extents.0" => {
+                        let path = |name| format!("{}/{name}", entry.path().display());
+                        files.push((entry.path().display().to_string(), 0));
+                        files.extend(
+                            extents::in_file(&entry.path()).into_iter().map(|one| (path(one.name), one.size)),
+                        );
+                    }
                     Ok(found) => files.push((entry.path().display().to_string(), found.len() as usize)),
                     Err(_) => {}
                 }

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::rc::Rc;
 
-use weir_types::{ByteRange, limits, shared_copy};
+use weir_types::{ByteRange, limits};
 
 use super::out::Outgoing;
 use crate::fail::Failure;
@@ -18,19 +18,15 @@ pub(super) async fn send(out: &mut Outgoing<'_>, content: &[u8], range: ByteRang
 
 /// Whether to load an object's bytes into memory when it is read again.
 pub(super) fn is_for_memory(opened: &Opened) -> bool {
-    opened.object.file().is_some() && opened.object.size() <= limits::HOT_OBJECT_BYTES_MAX
+    opened.object.stored().is_some() && opened.object.size() <= limits::HOT_OBJECT_BYTES_MAX
 }
 
 /// Loads an object's bytes into memory and verifies them. If they cannot be cached, returns the object as it
 /// was opened.
 pub(super) async fn bring(shard: &Shard, place: &Place, opened: Rc<Opened>) -> Result<Rc<Opened>, Failure> {
     let object = &opened.object;
-    let mut content = Vec::with_capacity(object.size() as usize);
     super::choose_way_of(shard, &opened, object.all())?;
-    for chunk in object.chunks(object.all()) {
-        content.extend_from_slice(object.read(chunk).await?.bytes());
-    }
-    let kept = opened::keep_content(shard, place, &opened, shared_copy(&content));
+    let kept = opened::keep_content(shard, place, &opened, object.bytes().await?);
     Ok(kept.unwrap_or(opened))
 }
 

@@ -118,6 +118,17 @@ impl Readable {
         }
     }
 
+    /// The stored object with all bytes of `range`, its place if it is a block, and the position of these bytes in it.
+    pub(crate) fn piece(&self, range: ByteRange) -> Option<(Option<&Place>, ByteRange)> {
+        match &self.source {
+            Source::Local { .. } => Some((None, range)),
+            Source::Remote(cursor, Some(_)) => {
+                cursor.only_block(range).map(|(block, range)| (Some(block), range))
+            }
+            _ => None,
+        }
+    }
+
     /// Whether this node has the object, and this shard caches it.
     pub(crate) fn is_read_again(&self) -> bool {
         matches!(self.source, Source::Local { again: true, .. })
@@ -195,6 +206,7 @@ async fn open_key(
     range: Option<RangeSpec>,
 ) -> Result<Readable, Failure> {
     let key = RemoteKey::for_bytes(shard, place);
+    place.reads_all.set(range.is_none());
     let lookup = Lookup { revalidates, reads: Some(range.map_or(Extent::All, |_| Extent::Range)) };
     // Downloaders begin each file with a long range, which mostly has all of it.
     let is_edge =
@@ -288,7 +300,11 @@ impl Readable {
             Source::Local { .. } if record.is_stub() => {
                 Box::pin(opened::restored(shard, place, record.commit)).await?.0
             }
-            Source::Local { opened, .. } => opened,
+            Source::Local { opened, .. } => {
+                // The caller may hold many objects, and reads each in its own way.
+                opened.drop_read_ahead();
+                opened
+            }
             Source::Remote(cursor, header) => Opened::through(place, cursor.give_back(), header),
             Source::Flight(flight, _) => Box::pin(after_flight(shard, place, &flight, &record)).await?,
         };
@@ -445,12 +461,12 @@ async fn of_file(
     while rest.len > 0 {
         let pages = verdict(shard, opened, &opened.read_of(rest));
         let transport = Transport { sendfile: out.sum.is_none(), zero_copy: shard.zero_copy.get() };
-        match choose(Facts {
-            bytes: rest.len,
-            in_memory: opened.object.content().is_some(),
-            pages,
-            transport,
-        }) {
+        let strategy =
+            choose(Facts { bytes: rest.len, in_memory: opened.object.content().is_some(), pages, transport });
+        if strategy != Strategy::Direct {
+            opened.drop_read_ahead();
+        }
+        match strategy {
             Strategy::Memory => {
                 let content = opened.object.content().map(AsRef::as_ref).unwrap_or_default();
                 return memory::send(out, content, rest).await;
@@ -494,10 +510,10 @@ fn take_way(opened: &Opened, pages: Verdict) -> Result<(), Failure> {
 /// Notes a read, and asks the rule of the page cache about it.
 fn verdict(shard: &Shard, opened: &Opened, read: &Read) -> Verdict {
     let ByteRange { start, len } = read.range;
-    let Some(file) = opened.object.file().filter(|_| len > 0) else { return Verdict::default() };
+    let Some((file, offset)) = opened.object.stored().filter(|_| len > 0) else { return Verdict::default() };
     let ask = |is_expected| match is_expected {
-        true => file.residency_of_all(start, len),
-        false => file.residency(start, len),
+        true => file.residency_of_all(offset + start, len),
+        false => file.residency(offset + start, len),
     };
     let pages = shard.pages.read(read, ask);
     // Another shard may have verified the whole file.
@@ -505,24 +521,22 @@ fn verdict(shard: &Shard, opened: &Opened, read: &Read) -> Verdict {
     Verdict { is_verified: opened.checked.get(), ..pages }
 }
 
-/// The file of an object whose whole body may be sent by sendfile. Whether the page cache has the file is
-/// checked on sending.
-pub(crate) fn sendable_file(opened: &Opened) -> Option<&RingFile> {
-    let ready = opened.checked.get() && opened.object.size() >= choose::SENDFILE_BYTES_MIN;
-    opened.object.file().filter(|_| ready)
+/// Whether a range of an object may be sent by sendfile. Whether the page cache has it is checked on sending.
+pub(crate) fn is_sendable(opened: &Opened, range: ByteRange) -> bool {
+    opened.checked.get() && range.len >= choose::SENDFILE_BYTES_MIN && opened.object.stored().is_some()
 }
 
-/// Sends the whole body from the file that [`sendable_file`] returned. The head is already sent.
+/// Sends a range that [`is_sendable`]. The head is already sent.
 pub(crate) async fn send_file(
     shard: &Shard,
     conn: &Conn,
     opened: &Opened,
-    file: &RingFile,
+    range: ByteRange,
 ) -> Result<(), Failure> {
-    let mut rest = opened.object.all();
-    sendfile::body(conn, opened, file, &mut rest, false).await?;
+    let mut rest = range;
+    sendfile::body(conn, opened, &mut rest, false).await?;
     if rest.len == 0 {
-        shard.pages.read(&opened.read_of(opened.object.all()), |_| Residency::Whole);
+        shard.pages.read(&opened.read_of(range), |_| Residency::Whole);
     } else {
         // Boxed: this path is rare, and each connection would hold the state of its future.
         let mut out = Outgoing::headless(conn);

@@ -34,6 +34,11 @@ pub(super) async fn cached(out: &mut Outgoing<'_>, opened: &Opened, range: ByteR
 /// Sends a range of an object past the page cache.
 pub(super) async fn direct(out: &mut Outgoing<'_>, opened: &Opened, range: ByteRange) -> Result<(), Failure> {
     through_cache(opened, false)?;
+    if let Some(Piece { buf, from, .. }) = opened.object.take_read_ahead().await? {
+        opened.drop_read_ahead();
+        let start = from + range.start as usize;
+        return out.send(buf, start..start + range.len as usize).await;
+    }
     copied(out, opened, range, limits::PIECES_AHEAD_MAX).await
 }
 
@@ -159,13 +164,14 @@ impl<'p, R: Future, I: Iterator<Item = R>> Ahead<'p, R, I> {
 /// Chooses how to read a range that is not sent to a client directly. Reads use the page cache only if the whole range
 /// is cached.
 pub fn choose_way(opened: &Opened, range: ByteRange) -> Result<(), Failure> {
-    let Some(file) = opened.object.file() else { return Ok(()) };
-    let there = range.len > 0 && file.residency(range.start, range.len) == Residency::Whole;
+    let Some((file, offset)) = opened.object.stored() else { return Ok(()) };
+    let there = range.len > 0 && file.residency(offset + range.start, range.len) == Residency::Whole;
     through_cache(opened, there)
 }
 
 /// Chooses whether later reads of an object go through the page cache.
 pub(super) fn through_cache(opened: &Opened, cached: bool) -> Result<(), Failure> {
+    opened.object.use_page_cache(cached);
     if let Some(file) = opened.object.file() {
         file.set_direct(!cached).map_err(weir_store::StoreError::from)?;
     }

@@ -1,7 +1,7 @@
 //! Sends verified bytes of the page cache to the socket inside the kernel.
 
 use weir_conn::{BULK_BYTES_MIN, Conn, ConnError};
-use weir_disks::{RingFile, uring::Residency};
+use weir_disks::uring::Residency;
 use weir_types::ByteRange;
 
 use super::out::Outgoing;
@@ -19,10 +19,9 @@ pub(super) async fn send(
     opened: &Opened,
     range: ByteRange,
 ) -> Result<Option<ByteRange>, Failure> {
-    let Some(file) = opened.object.file() else { return Ok(Some(range)) };
     out.head_alone().await?;
     let mut rest = range;
-    let done = body(out.conn, opened, file, &mut rest, true).await;
+    let done = body(out.conn, opened, &mut rest, true).await;
     out.sent += range.len - rest.len;
     done?;
     Ok((rest.len > 0).then_some(rest))
@@ -33,22 +32,24 @@ pub(super) async fn send(
 pub(super) async fn body(
     conn: &Conn,
     opened: &Opened,
-    file: &RingFile,
     rest: &mut ByteRange,
     mut is_cached: bool,
 ) -> Result<(), Failure> {
+    let Some((file, offset)) = opened.object.stored() else { return Ok(()) };
     while rest.len > 0 {
         if rest.len > BULK_BYTES_MIN as u64 {
             conn.handle.bulk_turn().await;
         }
         let turn = rest.len.min(TURN_BYTES_MAX);
         // Checked in every turn: pages may be evicted while the client receives.
-        if !std::mem::take(&mut is_cached) && file.residency_of_all(rest.start, turn) != Residency::Whole {
+        if !std::mem::take(&mut is_cached)
+            && file.residency_of_all(offset + rest.start, turn) != Residency::Whole
+        {
             opened.checked.set(false);
             return Ok(());
         }
         file.set_direct(false).map_err(weir_store::StoreError::from)?;
-        match conn.send_file(file.fd(), rest.start, turn)? {
+        match conn.send_file(file.fd(), offset + rest.start, turn)? {
             Some(0) => return Err(ConnError::Closed.into()),
             Some(sent) => {
                 *rest = ByteRange { start: rest.start + sent as u64, len: rest.len - sent as u64 };

@@ -121,6 +121,16 @@ impl Cursor {
         self.remote
     }
 
+    /// The stored block or fragment that has all bytes of a prepared `range`, and their position in it.
+    pub(crate) fn only_block(&self, range: ByteRange) -> Option<(&Place, ByteRange)> {
+        let Stretch { source: Source::File(_, place), base, end, is_hit: true } = self.open.front()? else {
+            return None;
+        };
+        let is_all = range == self.range && self.at == range.start && *end == self.end();
+        (is_all && place.bucket.holds_blocks())
+            .then(|| (place, ByteRange { start: range.start - base, ..range }))
+    }
+
     fn end(&self) -> u64 {
         self.range.start + self.range.len
     }
@@ -256,6 +266,7 @@ impl Cursor {
         let (remote, exact) = (&self.remote, self.exact(at));
         let open = async |number| {
             let place = remote.block(number)?;
+            place.reads_all.set(number == exact);
             Some((number, open_block(&remote.shard, &place).await?, place))
         };
         let known = remote.cover(exact).first().copied();

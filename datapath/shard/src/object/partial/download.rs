@@ -149,7 +149,7 @@ async fn claim<'r>(
         let joined = match joined {
             Joined::Leads(lead) => {
                 let bytes = remote.bytes(number).len;
-                let reserved = if has_room { room::for_copy(&place, bytes).await } else { None };
+                let reserved = if has_room { room::for_download(&place, bytes, false).await } else { None };
                 has_room = reserved.is_some();
                 let flight = lead.flight().clone();
                 match reserved {

@@ -65,6 +65,7 @@ impl Pieces {
                 None => return Ok(None),
                 Some(Step::Bytes(buf)) => return Ok(Some(Piece { from: 0, to: buf.len(), buf })),
                 Some(Step::File { opened, range, .. }) => {
+                    opened.drop_read_ahead();
                     get::choose_way(&opened, range).map_err(store_error)?;
                     let chunks = opened.object.chunks(range);
                     self.file = Some((opened, chunks, 0));

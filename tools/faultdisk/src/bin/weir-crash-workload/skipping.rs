@@ -99,6 +99,12 @@ impl Disk for Skipping {
     async fn allocate(&self, file: &RingFile, bytes: u64) -> Result<(), DiskError> {
         self.disk.allocate(file, bytes).await
     }
+    async fn allocate_at(&self, file: &RingFile, offset: u64, bytes: u64) -> Result<(), DiskError> {
+        self.disk.allocate_at(file, offset, bytes).await
+    }
+    async fn deallocate(&self, file: &RingFile, offset: u64, bytes: u64) -> Result<(), DiskError> {
+        self.disk.deallocate(file, offset, bytes).await
+    }
     async fn truncate(&self, file: &RingFile, bytes: u64) -> Result<(), DiskError> {
         self.disk.truncate(file, bytes).await
     }

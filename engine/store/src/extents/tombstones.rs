@@ -3,19 +3,20 @@
 //! A record has 32 bytes: a CRC32C of the rest, its kind, the disk's geometry, and two numbers. No record crosses a sector, so a
 //! power loss leaves each one whole or zero. Any other content is damage, after which no extent can be trusted.
 
-use weir_store::{Access, Buffer as _, Disk, DiskError, DiskErrorKind, DiskPath};
 use weir_types::checksum::Crc32c;
 use weir_types::limits::IO_BUFFER_BYTES;
 
-use crate::slots::{Geometry, path_in};
-use crate::take;
+use super::slots::path_of;
+use super::{Geometry, take};
+use crate::layout::work_dir;
+use crate::{Access, Buffer as _, Disk, DiskError, DiskErrorKind, DiskPath};
 
 const RECORD_BYTES: usize = 32;
 const NAME: &str = "tombstones";
 const NEW_NAME: &str = "tombstones.new";
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub(crate) enum Tombstone {
+pub(super) enum Tombstone {
     /// One extent. The record is needed until its segment is reclaimed.
     Extent { slot: u32, position: u32, serial: u64 },
     /// The extents of a key in the segments before a serial number. A load replaces the record by those of the extents.
@@ -42,7 +43,7 @@ impl Tombstone {
         record
     }
 
-    fn fields(record: &[u8]) -> Option<Self> {
+    pub(super) fn fields(record: &[u8]) -> Option<Self> {
         let rest = &mut record.get(4..)?;
         let (kind, _geometry, what, serial) =
             (take::<4>(rest)?, take::<8>(rest)?, take::<8>(rest)?, take::<8>(rest)?);
@@ -55,25 +56,20 @@ impl Tombstone {
     }
 }
 
-pub(crate) fn is_record(bytes: &[u8]) -> bool {
-    Tombstone::fields(bytes).is_some()
-}
-
 /// A log whose records are all durable.
-pub(crate) struct Log<F> {
+pub(super) struct Log<F> {
     file: F,
     geometry: Geometry,
-    pub(crate) records: usize,
+    pub(super) records: usize,
 }
 
 impl<F> Log<F> {
-    /// The records of a directory. `None` if its log is missing or damaged, or is of another geometry.
-    pub(crate) async fn read<D: Disk<File = F>>(
+    /// The records of a disk. `None` if its log is missing or damaged, or is of another geometry.
+    pub(super) async fn read<D: Disk<File = F>>(
         disk: &D,
-        dir: &DiskPath,
         geometry: Geometry,
     ) -> Result<Option<Vec<Tombstone>>, DiskError> {
-        let bytes = match read_all(disk, &path_in(dir, NAME)).await {
+        let bytes = match read_all(disk, &path_of(NAME)).await {
             Err(error) if matches!(error.kind, DiskErrorKind::NotFound | DiskErrorKind::Io) => {
                 return Ok(None);
             }
@@ -87,14 +83,13 @@ impl<F> Log<F> {
         Ok(records.map(parse).collect::<Option<Vec<_>>>().filter(|all| !all.is_empty()))
     }
 
-    /// Replaces the log of a directory, atomically and durably.
-    pub(crate) async fn replace<D: Disk<File = F>>(
+    /// Replaces the log of a disk, atomically and durably.
+    pub(super) async fn replace<D: Disk<File = F>>(
         disk: &D,
-        dir: &DiskPath,
         geometry: Geometry,
         tombstones: &[Tombstone],
     ) -> Result<Self, DiskError> {
-        let new = path_in(dir, NEW_NAME);
+        let new = path_of(NEW_NAME);
         match disk.unlink(&new).await {
             Err(error) if error.kind == DiskErrorKind::NotFound => {}
             unlinked => unlinked?,
@@ -102,13 +97,13 @@ impl<F> Log<F> {
         let mut log = Self { file: disk.create(&new, false).await?, geometry, records: 0 };
         log.write(disk, &[Tombstone::All { before: 0 }]).await?;
         log.append(disk, tombstones).await?;
-        disk.rename(&new, &path_in(dir, NAME)).await?;
-        disk.sync_dir(dir).await?;
+        disk.rename(&new, &path_of(NAME)).await?;
+        disk.sync_dir(&work_dir()).await?;
         Ok(log)
     }
 
     /// Adds records durably. After an error, the log must be replaced.
-    pub(crate) async fn append<D: Disk<File = F>>(
+    pub(super) async fn append<D: Disk<File = F>>(
         &mut self,
         disk: &D,
         tombstones: &[Tombstone],
@@ -135,7 +130,7 @@ impl<F> Log<F> {
     }
 }
 
-async fn read_all<D: Disk>(disk: &D, path: &DiskPath) -> Result<Vec<u8>, DiskError> {
+pub(super) async fn read_all<D: Disk>(disk: &D, path: &DiskPath) -> Result<Vec<u8>, DiskError> {
     let (file, mut bytes) = (disk.open(path, Access::Buffered).await?, Vec::new());
     loop {
         let (buf, read) = disk.read_new(&file, bytes.len() as u64, IO_BUFFER_BYTES).await?;
