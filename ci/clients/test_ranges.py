@@ -12,7 +12,7 @@ import zipfile
 import pytest
 from harness import data, disks
 from harness.data import MIB
-from harness.extents import Extent, extents
+from harness.extents import stored
 from harness.files import found
 from harness.node import binary
 from harness.origin import Origin
@@ -46,13 +46,12 @@ def cluster(assemble, origin):
 def tier(node, origin, request):
     """A bucket for this test alone."""
     yield Tier(node.port, origin, f"b{data.md5(request.node.name.encode())[:12]}")
-    origin.set(conn=0, delay_ms=0, fail=0, cut_after=-1)
+    origin.set(conn=0, delay_ms=0, fail=0, cut_after=-1, stall_after=-1)
 
 
 def blocks(node, name):
     """The extents of an object's blocks. A block whose download has paused gets a file."""
-    files = [Extent(path.name, path, 0, 0) for path in found(node.mountpaths, f"@ais/#weir-blocks/*/%ob/{name}.*")]
-    return sorted(files + [extent for extent in extents(node.mountpaths) if extent.name.startswith(f"{name}.")])
+    return sorted(stored(node.mountpaths, "#weir-blocks/*", f"{name}.*"))
 
 
 @contextlib.contextmanager
@@ -128,6 +127,25 @@ def test_adjacent_ranges_that_arrive_together_fetch_no_byte_twice(tier, length):
             together([lambda n=n, name=name: tier.read(name, n * length, length) for n in range(8)])
             tier.wait_until_cached(name, "whole")
         assert seen["bytes"] == 8 * length
+
+
+@pytest.mark.parametrize("arrived", [20_000, 256 << 10, 600_001, MIB - 1])
+def test_a_block_whose_download_pauses_is_read_meanwhile_and_kept(tier, arrived):
+    tier.rule(immutable=True)
+    tier.make("o", GIB)
+    tier.read("o", 0, 1)
+    tier.origin.set(stall_after=arrived)
+
+    def meanwhile():
+        wait_for(lambda: tier.origin.counts()["get_total"])
+        tier.read("o", 5 * MIB + arrived - 10_000, 5000)
+        tier.origin.set(stall_after=-1)
+
+    with tier.counting():
+        together([lambda: tier.read("o", 5 * MIB, MIB), meanwhile])
+    with tier.counting() as seen:
+        tier.read("o", 5 * MIB, MIB)
+    assert seen == NOTHING
 
 
 def test_a_range_that_opens_a_file_costs_one_request(tier):
@@ -340,12 +358,11 @@ def test_damaged_bytes_are_read_from_the_origin_again(node, tier, damage, size):
     name, length = f"damaged-{damage}-{size}", min(size, 3 * MIB)
     tier.make(name, size)
     tier.read(name, 0, length)
-    files = [Extent(name, path, 0, size) for path in found(node.mountpaths, f"@aws/*/%ob/{name}")]
-    stored, = blocks(node, name)[1:2] or files or [extent for extent in extents(node.mountpaths) if extent.name == name]
-    with open(stored.path, "r+b") as file:
-        file.seek(stored.offset + length // 5)
+    copy, = blocks(node, name)[1:2] or stored(node.mountpaths, tier.bucket, name)
+    with open(copy.path, "r+b") as file:
+        file.seek(copy.offset + length // 5)
         {"flipped": lambda: file.write(b"x" * 4), "zeros": lambda: file.write(bytes(4096)),
-         "short": file.truncate, "removed": stored.path.unlink}[damage]()
+         "short": file.truncate, "removed": copy.path.unlink}[damage]()
     for _ in range(2):
         tier.read(name, 0, length)
     with tier.counting() as seen:

@@ -2,9 +2,10 @@
 
 import contextlib
 import dataclasses
+import fnmatch
 import pathlib
 import struct
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 
 from .files import found
 
@@ -38,6 +39,13 @@ def extents(mountpaths: Iterable[pathlib.Path]) -> list[Extent]:
                 if written == serial and (slot << 32 | position, serial) not in dead:
                     every.add(Extent(header[24:][:name_bytes].decode(), path, slot * SEGMENT_BYTES + position + header_bytes, size))
     return sorted(every)
+
+
+def stored(mountpaths: Sequence[pathlib.Path], bucket: str, name: str) -> list[Extent]:
+    """The files of a bucket's objects whose names match a pattern, and the extents of any bucket with such names."""
+    files = found(mountpaths, f"**/{bucket}/%ob/{name}")
+    return ([Extent(str(path).partition("/%ob/")[2], path, 0, 0) for path in files]
+            + [extent for extent in extents(mountpaths) if fnmatch.fnmatch(extent.name, name)])
 
 
 def entries(footers: bytes) -> Iterator[tuple[int, int, int, int, int]]:

@@ -51,7 +51,7 @@ pub(crate) async fn write<B: AsRef<[u8]>>(
         }
         lead.begin(head.clone(), &writer);
         let mut gathered = Gathered::new(volume.disk(), size_hint);
-        gathered.take(first);
+        gathered.append(&mut writer, lead, first).await?;
         gathered.flush(&mut writer, false).await?;
         lead.advance(writer.written());
         Ok::<_, Failure>((writer, gathered))
@@ -83,14 +83,7 @@ pub(crate) async fn write<B: AsRef<[u8]>>(
     };
     drop(content);
     while let Some(chunk) = came {
-        let mut bytes = chunk.as_ref();
-        while !bytes.is_empty() {
-            bytes = &bytes[gathered.take(bytes)..];
-            if gathered.is_full() {
-                gathered.flush(&mut writer, false).await?;
-                lead.advance(writer.written());
-            }
-        }
+        gathered.append(&mut writer, lead, chunk.as_ref()).await?;
         // The chunk may hold a buffer of the pool, and the next one may wait for such a buffer.
         drop(chunk);
         // The first bytes are written at once. Later ones wait a little for more, because each progress report makes
@@ -184,16 +177,24 @@ impl Gathered {
         Self { buf: Some(buf), len: 0 }
     }
 
-    fn take(&mut self, bytes: &[u8]) -> usize {
-        let Some(room) = self.buf.as_mut().and_then(|b| b.get_mut(self.len..)) else { return 0 };
-        let n = room.len().min(bytes.len());
-        room[..n].copy_from_slice(&bytes[..n]);
-        self.len += n;
-        n
-    }
-
-    fn is_full(&self) -> bool {
-        self.buf.as_ref().is_none_or(|b| b.len() == self.len)
+    /// Takes all these bytes, and writes the buffer whenever it is full.
+    async fn append(
+        &mut self,
+        writer: &mut Writer<RingDisk>,
+        lead: &Lead<RingFile>,
+        mut bytes: &[u8],
+    ) -> Result<(), Failure> {
+        while !bytes.is_empty() {
+            let room = &mut self.buf.as_mut().expect("a flush returns the buffer")[self.len..];
+            let (taken, rest) = bytes.split_at(room.len().min(bytes.len()));
+            room[..taken.len()].copy_from_slice(taken);
+            (self.len, bytes) = (self.len + taken.len(), rest);
+            if taken.len() == room.len() {
+                self.flush(writer, false).await?;
+                lead.advance(writer.written());
+            }
+        }
+        Ok(())
     }
 
     /// Writes the aligned part, or everything if `all`.
