@@ -161,7 +161,7 @@ pub(super) fn order(core: &ControlCore, buckets: &[Bucket], thorough: bool) -> R
         return Err(AisError::Bad("expected exactly one bucket to mirror".into()));
     };
     if bucket.is_remote() {
-        return Err(Unsupported::new("mirror", bucket.to_string()).into());
+        return Err(Unsupported::new(if thorough { "scrub" } else { "mirror" }, bucket.to_string()).into());
     }
     let bid = core.view().map_err(error::of)?.bmd.expect(bucket)?.bid;
     Ok(JobOrder::MakeCopies { bucket: bucket.clone(), bid, thorough })
