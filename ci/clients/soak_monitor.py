@@ -45,13 +45,13 @@ def process_usage(pid: int) -> dict[str, int]:
 
 
 def data_files(host: WeirHost) -> list[pathlib.Path]:
-    """The files of a disk, without its identity, journals, index and spare work files."""
+    """The files of a disk, without its identity, journals, index, segments and spare work files."""
     files, spares = [], []
     for path in files_below(host.disk.path):
         with contextlib.suppress(FileNotFoundError):
             if path.parent.name == "%wk" and not path.stat().st_size:
                 spares.append((path.stat().st_mtime, path))
-            elif ".weir" not in path.parts:
+            elif ".weir" not in path.parts and not path.match("%wk/extents.*"):
                 files.append(path)
     return files + [path for _, path in sorted(spares)[:-SPARE_FILES_MAX]]
 

@@ -12,7 +12,7 @@ import zipfile
 import pytest
 from harness import data, direct, minio
 from harness.data import MIB
-from harness.files import found
+from harness.extents import stored
 from harness.gate import QUICK_ORIGIN, Gate, Passage
 from harness.losses import until
 from harness.node import ORIGIN_KEYS
@@ -159,10 +159,10 @@ def test_corrupt_bytes_come_from_another_copy_or_not_at_all(world, kind):
     expected = {samples["bad"]: files["bad"], bucket.item("name.tar", member="bad"): files["bad"], bucket.item("object"): files["gap"]}
     bucket.expect(expected)
     for key, body in objects.items():
-        [path] = until("the file", lambda key=key: found(bucket.owner(key).mountpaths, f"**/{bucket.name}/%ob/{key}"))
+        [copy] = until("the copy", lambda key=key: stored(bucket.owner(key).mountpaths, bucket.name, key))
         at = MIB - 1 if key == "object" else 600
-        with path.open("r+b") as file:
-            file.seek(at)
+        with copy.path.open("r+b") as file:
+            file.seek(copy.offset + at)
             file.write(bytes([body[at] ^ 1]))
     bucket.expect((dict.fromkeys(expected, 422) if kind == "plain" else expected) | {samples["good"]: b"good"})
 

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from harness import data, repeats
-from harness.files import found
+from harness.extents import stored
 from harness.gate import FAULTS, QUICK_ORIGIN, Gate
 from harness.losses import Losses, until
 from harness.minio import direct, minio
@@ -127,8 +127,7 @@ def test_after_an_absence_each_pinned_object_has_one_copy_at_its_owner(saving):
     expected = sorted((saving.owner_of(name).port, name) for name in NAMES)
 
     def copies():
-        return sorted((node.port, f"step/{path.name}")
-                      for node in saving.targets for path in found(node.mountpaths, "@aws/**/runs/%ob/step/*"))
+        return sorted((node.port, copy.name) for node in saving.targets for copy in stored(node.mountpaths, "runs", "step/*"))
 
     until("the owners have the copies, and nobody else", lambda: copies() == expected)
     listing = {"action": "list", "value": {"flags": "1", "props": "name,size"}}
