@@ -15,7 +15,7 @@ import tarfile
 import threading
 
 import pytest
-from harness import data
+from harness import data, extents
 from harness.data import MIB, SHORT
 from harness.files import found
 from harness.hub import Hub
@@ -233,6 +233,22 @@ def single(scratch):
 
 def file_of(site, bucket, name):
     return until("the object's file", lambda: [path for path in found(site.nodes[0].mountpaths, f"**/{bucket}/**/{name}")])[0]
+
+
+@needs_passthrough
+def test_small_objects_that_s3_clients_have_cached_are_handed_over(site, origin):
+    """They are extents, which get files of their own without another download."""
+    sizes = {"tiny": 3000, "small": 100_000, "largest": 256 << 10}
+    for name, size in sizes.items():
+        origin.make("few", name, size)
+        site.must("GET", f"/s3/few/{name}")
+    origin.reset()
+    for name, size in sizes.items():
+        [owner] = until("the copy", lambda name=name: [node for node in site.nodes if extents.stored(node.mountpaths, "few", name)])
+        with site.mount("s3://few", beside=owner) as mount:
+            assert is_passed(mount, name) and (mount / name).read_bytes() == data.content(name, size)
+        assert site.must("GET", f"/s3/few/{name}").body == data.content(name, size)
+    assert origin.counts()["get_total"] == 0
 
 
 @needs_passthrough
