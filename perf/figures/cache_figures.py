@@ -1,6 +1,7 @@
 """The CPU time of read-through caches while a client reads a dataset for several epochs. `python perf/page caches` runs it.
 
-Each cache has the first core and its default settings. The origin and the client share the last core.
+Each cache has the first core. nginx and Traffic Server are tuned, and the others have their defaults. The origin
+and the client share the last core.
 """
 
 import contextlib
@@ -85,7 +86,7 @@ def measure(cache: Cache, dataset: Dataset, origin: Origin, scratch: pathlib.Pat
     cases = {"first": [epoch(cache, dataset, scratch, settle=1)]}
     cases["memory"] = later_epochs()
     if dataset.size > mmap.PAGESIZE:
-        with cache.group.limited(PAGES_BYTES):
+        with cache.limited(PAGES_BYTES):
             # Weir looks at its limit once a second.
             time.sleep(1.5)
             cases["disk"] = later_epochs()
@@ -105,9 +106,10 @@ def origin() -> Iterator[Origin]:
 @pytest.mark.timeout(1500)
 def test_epochs(origin: Origin, tmp_path: pathlib.Path) -> None:
     results: dict[str, dict[str, object]] = {name: {} for name in DATASETS}
+    buckets = [each.bucket for each in DATASETS.values()]
     for name in os.environ.get("WEIR_CACHES", ",".join(cache_peers.STARTS)).split(","):
         with contextlib.ExitStack() as running:
-            cache = cache_peers.start(name, running, tmp_path / name, origin.url, [each.bucket for each in DATASETS.values()])
+            cache = cache_peers.start(name, running, tmp_path / name.replace(" ", "-"), origin.url, buckets)
             for title, dataset in DATASETS.items():
                 results[title][name] = measure(cache, dataset, origin, tmp_path)
     save_result(results)

@@ -25,21 +25,35 @@ mountpaths = ["{home}/disk"]
 auth.access_keys = [{{ id = "{key}", secret = "{secret}" }}]
 origins = [{{ provider = "s3", endpoint = "{origin}" }}]
 """
-# Slices are nginx's way to cache a range without the rest of its object.
-NGINX = """daemon off; master_process off; user root; pid {home}/pid; error_log {home}/errors; events {{ worker_connections 4096; }}
+# Each range is an entry of its own, which costs less than slices. Open files are cached, and downloads are written in large pieces.
+NGINX = """daemon off; master_process off; user root; pid {home}/pid; error_log {home}/errors;
+worker_rlimit_nofile 20000; events {{ worker_connections 4096; }}
 http {{
-  access_log off; sendfile on; keepalive_requests 100000000;
-  proxy_cache_path {home}/disk levels=1:2 keys_zone=objects:64m inactive=1d use_temp_path=off;
-  upstream origin {{ server {address}; keepalive 64; }}
+  access_log off; sendfile on; keepalive_requests 100000000; open_file_cache max=16000 inactive=1d; open_file_cache_valid 1d;
+  proxy_cache_path {home}/disk levels=2 keys_zone=objects:64m inactive=1d use_temp_path=off;
+  upstream origin {{ server {address}; keepalive 64; keepalive_requests 100000000; }}
   server {{
     listen 127.0.0.1:{port};
     location / {{
-      proxy_pass http://origin; proxy_http_version 1.1; proxy_set_header Connection ""; proxy_buffers 16 64k;
-      slice 1m; proxy_set_header Range $slice_range;
-      proxy_cache objects; proxy_cache_key $uri$slice_range; proxy_cache_valid 200 206 1d;
+      proxy_pass http://origin; proxy_http_version 1.1; proxy_set_header Connection ""; proxy_set_header Range $http_range;
+      proxy_buffers 16 64k; proxy_temp_file_write_size 256k;
+      proxy_cache objects; proxy_cache_key $uri$http_range; proxy_cache_valid 200 206 1d;
     }}
   }}
 }}"""
+TRAFFIC_SERVER: dict[str, int | str] = {
+    # One event thread, no log, and no helper process or name server.
+    "exec_thread.autoconfig": 0, "exec_thread.limit": 1, "exec_thread.affinity": 0, "accept_threads": 0, "log.logging_enabled": 0,
+    "admin.user_id": "#-1", "crash_log_helper": "NULL", "dns.resolv_conf": "NULL", "dns.nameservers": "127.0.0.1",
+    "net.connections_throttle": 4000,
+    # It caches the answers to signed requests, which have no `Cache-Control`, and shares its connections to the origin.
+    "http.cache.required_headers": 0, "http.cache.ignore_authentication": 1, "http.cache.heuristic_min_lifetime": 86400,
+    "http.auth_server_session_private": 0, "http.wait_for_cache": 1,
+    # It stores each download, and any object may enter its memory.
+    "cache.agg_write_backlog": 512 << 20, "cache.ram_cache_cutoff": 16 << 20, "cache.ram_cache.algorithm": 1,
+    "cache.ram_cache.use_seen_filter": 0,
+}
+TRAFFIC_SERVER_MEMORY_BYTES = 2 << 30
 # AIStore's feature flag S3-Use-Path-Style.
 AIS_PATH_STYLE = 1 << 14
 
@@ -84,6 +98,19 @@ class Cache:
     pid: int = 0
     # The flags of `weir load` for this cache, with `{}` for the bucket.
     flags: tuple[str, ...] = (*SIGNED, "--bucket", "{}")
+    # Restarts a cache that uses no page cache, with this many bytes of memory for objects.
+    restart: Callable[[int], None] | None = None
+
+    @contextlib.contextmanager
+    def limited(self, pages_bytes: int) -> Iterator[None]:
+        """Leaves this many bytes of memory for objects."""
+        if self.restart is None:
+            with self.group.limited(pages_bytes):
+                yield
+        else:
+            self.restart(pages_bytes)
+            yield
+            self.restart(TRAFFIC_SERVER_MEMORY_BYTES)
 
     def load(self, bucket: str, *words: object) -> None:
         flags = [flag.format(bucket) for flag in self.flags]
@@ -115,6 +142,28 @@ def nginx(cache: Cache, running: contextlib.ExitStack, origin: str, _: list[str]
     wait_for((cache.home / "pid").exists)
 
 
+def traffic_server(cache: Cache, running: contextlib.ExitStack, origin: str, _: list[str]) -> None:
+    """A plugin caches each range as an entry of its own."""
+    home, process = cache.home, running.enter_context(contextlib.ExitStack())
+    (home / "storage.config").write_text(f"{home}/disk 6G\n")
+    (home / "remap.config").write_text(f"map / {origin}/ @plugin=cache_range_requests.so\n")
+    (home / "plugin.config").touch()
+    (home / "ip_allow.yaml").write_text(json.dumps({"ip_allow": [{"apply": "in", "ip_addrs": "127.0.0.1", "action": "allow"}]}))
+    own = dict.fromkeys(["sysconfdir", "datadir", "localstatedir", "runtimedir", "logdir", "cachedir"], str(home))
+    (root := home / "runroot.yaml").write_text(json.dumps({"prefix": "/usr", "libexecdir": "/usr/lib/trafficserver/modules"} | own))
+
+    def restart(memory_bytes: int) -> None:
+        process.close()
+        settings = TRAFFIC_SERVER | {"http.server_ports": f"{cache.port}:ip-in=127.0.0.1", "cache.ram_cache.size": memory_bytes}
+        lines = (f"CONFIG proxy.config.{key} {'INT' if isinstance(value, int) else 'STRING'} {value}\n" for key, value in settings.items())
+        (home / "records.config").write_text("".join(lines))
+        cache.pid = cache.group.run(process, home / "log", program("traffic_server"), f"--run-root={root}")
+        wait_for(lambda: status(cache.port, "GET", "/"), seconds=60)
+
+    cache.restart = restart
+    restart(TRAFFIC_SERVER_MEMORY_BYTES)
+
+
 def aistore(cache: Cache, running: contextlib.ExitStack, origin: str, buckets: list[str]) -> None:
     """The client asks the target directly, by AIStore's own API. Only the target's CPU time counts."""
     cache.port, gateway = 11081, 11080
@@ -136,7 +185,7 @@ def rclone(cache: Cache, running: contextlib.ExitStack, origin: str, _: list[str
 
 
 STARTS: dict[str, Callable[[Cache, contextlib.ExitStack, str, list[str]], None]] = {
-    "Weir": weir, "nginx": nginx, "AIStore": aistore, "rclone": rclone}
+    "Weir": weir, "nginx": nginx, "Traffic Server": traffic_server, "AIStore": aistore, "rclone": rclone}
 
 
 def start(name: str, running: contextlib.ExitStack, home: pathlib.Path, origin: str, buckets: list[str]) -> Cache:

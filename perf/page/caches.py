@@ -7,10 +7,10 @@ from benchmark import Benchmark, Figure, at_most, number, ratios, spread, table
 # The epochs of each case, by dataset and cache.
 Epochs = dict[str, dict[str, dict[str, list[dict[str, float]]]]]
 
-PEERS = ["nginx", "AIStore", "rclone"]
-# The title of each case, and its aim as a ratio to nginx.
+PEERS = ["nginx", "Traffic Server", "AIStore", "rclone"]
+# The title of each case, and its aim as a ratio to the best peer.
 CASES = {"first": ("first", 1.1), "memory": ("later, from memory", 1.0), "disk": ("later, from the disk", 0.7)}
-TINY_TO_NGINX_MAX = 0.45
+TINY_TO_BEST_MAX = 0.45
 RANGE_FROM_DISK_MAX = 1.6
 COLD_TO_ORIGIN_MAX, WARM_TO_LOCAL_MAX = 1.1, 1.25
 
@@ -19,15 +19,15 @@ def caches(datasets: Epochs) -> Figure:
     def cost(dataset: str, cache: str, case: str, field: str = "us") -> float:
         return median(epoch[field] for epoch in datasets[dataset][cache][case])
 
-    lines = []
+    lines, names = [], [name for name in PEERS if name in datasets["110 KB"]]
     for case, (title, aim) in CASES.items():
         for dataset in (name for name, found in datasets.items() if case in found["Weir"]):
-            own, peers = cost(dataset, "Weir", case), [cost(dataset, peer, case) for peer in PEERS]
-            most = TINY_TO_NGINX_MAX if (dataset, case) == ("4 KiB", "memory") else aim
+            own, peers = cost(dataset, "Weir", case), [cost(dataset, peer, case) for peer in names]
+            most, ratio = TINY_TO_BEST_MAX if (dataset, case) == ("4 KiB", "memory") else aim, own / min(peers)
             cells = [f"**{number(peer)}**" if peer < own else number(peer) for peer in peers]
-            lines.append([title, dataset, number(own), *cells, number(own / peers[0]), at_most(most, own / peers[0])])
+            lines.append([title, dataset, number(own), *cells, number(ratio), at_most(most, ratio)])
     read = cost("ranges of 64 KiB", "Weir", "disk", "disk")
-    text = table(["epoch", "dataset", "Weir", *PEERS, "to nginx", "aim"], lines)
+    text = table(["epoch", "dataset", "Weir", *names, "to the best", "aim"], lines)
     first, memory, disk = (number(cost("110 KB", "Weir", case) / cost("110 KB", "nginx", case)) for case in CASES)
     headline = (f"For objects of 110 KB over HTTP, one node takes {disk} times the CPU time of nginx's cache from the disk, "
                 f"{memory} times from memory, and {first} times on the first read.")
@@ -51,7 +51,7 @@ def queries(engines: dict[str, dict[str, list[float]]]) -> Figure:
 
 
 BENCHMARKS = [
-    Benchmark("caches", "pytest perf/figures/cache_figures.py", caches, ["nginx", "AIStore", "rclone"], memory_gib=12, seconds_max=1500),
+    Benchmark("caches", "pytest perf/figures/cache_figures.py", caches, PEERS, memory_gib=12, seconds_max=1500),
     Benchmark("queries", "pytest perf/figures/query_figures.py", queries, ["DuckDB", "tpchgen-cli", "polars", "pyarrow", "pylance"],
               seconds_max=1200),
 ]

@@ -14,6 +14,7 @@ from harness.node import ROOT, commit_of
 PROGRAMS = {
     "fio": "fio --version",
     "nginx": "nginx -v",
+    "Traffic Server": "traffic_server --version",
     "s3fs": "s3fs --version",
     "rclone": "rclone version",
     "DuckDB": "duckdb --version",
