@@ -29,10 +29,10 @@ def small_node(base, origin, size):
             node.stop()
 
 
-# The smaller objects wait in the journal, and take their inodes only later.
+# The smaller objects wait in the journal, and take their inodes only later. On a disk below 128 MiB, each copy has a file.
 @pytest.mark.parametrize("size", [100, 70_000])
 def test_copies_give_way_when_they_have_taken_the_inodes(scratch, origin, size):
-    with small_node(scratch(f"inodes-{size}"), origin, "500m,nr_inodes=800") as node:
+    with small_node(scratch(f"inodes-{size}"), origin, "120m,nr_inodes=800") as node:
         tier = Tier(node.port, origin, f"inodes-{size}")
         origin.make(tier.bucket, "image", 3000, count=1200)
         for number in range(1200):

@@ -1,11 +1,13 @@
 """The hub hides the hashes of a gated repository from callers that may not read it. No other caller gets that answer."""
 
+import contextlib
 import hashlib
 import json
 import re
 import shutil
 
 import pytest
+from harness import disks
 from harness.cluster import Cluster
 from harness.hub import LARGE_BYTES_MIN, PAGE_ROWS, Hub
 from harness.tier import ask
@@ -23,8 +25,14 @@ class Site:
         auth = {"tokens": True, "trusted_networks": [{"network": "127.0.0.0/8", "user": "lab", "access": "read"}]}
         self.cluster = Cluster(base, hosts=2, token_key="a key for the tokens of this test", mountpaths=1, auth=auth)
         self.hub.name_in(*self.cluster.nodes)
+
+    @contextlib.contextmanager
+    def running(self):
         self.cluster.start()
         self.admin = self.cluster.nodes[0].token()
+        yield self
+        self.cluster.stop()
+        self.hub.shutdown()
 
     def add(self, name, kind="models", others=()):
         """Returns the commit."""
@@ -61,10 +69,19 @@ class Site:
 
 @pytest.fixture(scope="module")
 def site(scratch):
-    site = Site(scratch("hidden-hashes"))
-    yield site
-    site.cluster.stop()
-    site.hub.shutdown()
+    with Site(scratch("hidden-hashes")).running() as site:
+        yield site
+
+
+@pytest.fixture
+def site_of_files(scratch):
+    """On a disk below 128 MiB, each cached object has a file, as in earlier releases."""
+    site = Site(scratch("hidden-hashes-files"))
+    with contextlib.ExitStack() as mounted:
+        for node in site.cluster.nodes:
+            node.mountpaths[0].rmdir()
+            mounted.enter_context(disks.memory(node.mountpaths[0], "120m"))
+        yield mounted.enter_context(site.running())
 
 
 @pytest.mark.parametrize("name, kind, others, first", [
@@ -89,8 +106,10 @@ def test_a_listing_has_no_hidden_hash(site):
     assert b"**" not in listing
 
 
-def test_cached_documents_with_hidden_hashes_are_replaced(site):
+@pytest.mark.root
+def test_cached_documents_with_hidden_hashes_are_replaced(site_of_files):
     """Release 9bec2aef kept such documents. The test has them cached as files of a repository, and copies these into place."""
+    site = site_of_files
     commits = {f"org/kept-{number}": site.add(f"org/kept-{number}") for number in range(4)}
     spoiled = {}
     for name, commit in commits.items():

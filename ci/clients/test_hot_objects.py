@@ -12,7 +12,7 @@ from harness import data, disks
 from harness.authority import Authority
 from harness.cluster import Cluster, Member
 from harness.data import MIB
-from harness.files import found
+from harness.extents import stored
 from harness.losses import until
 from harness.node import binary
 from harness.ports import free_port
@@ -45,7 +45,7 @@ def heat(nodes, target, seed, size):
 
 
 def blocks(node):
-    return [path for path in found(node.mountpaths, f"**/{'0' * 32}/**/*") if path.is_file()]
+    return stored(node.mountpaths, "0" * 32, "[0-9a-f]" * 32 + "/*")
 
 
 def weir(cluster, *words):
@@ -206,7 +206,9 @@ def test_a_cache_node_comes_and_goes_without_a_move(six, scratch):
         # A damaged block is fetched again.
         node.stop()
         for block in blocks(node):
-            block.write_bytes(bytes(MIB))
+            with open(block.path, "r+b") as file:
+                file.seek(block.offset)
+                file.write(bytes(MIB))
         node.start()
         Read(node.port, "/s3/own/near", "near", 3 * MIB)
         put(node, "/s3/own/near", "newer", 3 * MIB)

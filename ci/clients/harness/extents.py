@@ -3,9 +3,12 @@
 import contextlib
 import dataclasses
 import fnmatch
+import io
+import itertools
 import pathlib
 import struct
-from collections.abc import Iterable, Iterator, Sequence
+import time
+from collections.abc import Iterator, Sequence
 
 from .files import found
 
@@ -22,9 +25,14 @@ class Extent:
     size: int
 
 
-def extents(mountpaths: Iterable[pathlib.Path]) -> list[Extent]:
-    """The extents that a restart would load, on disks of 1 to 256 GiB."""
-    every = set()
+def extents(mountpaths: Sequence[pathlib.Path]) -> list[Extent]:
+    """The extents that a restart would load, on disks of 1 to 256 GiB. One scan could miss those that a compaction moves meanwhile."""
+    scans = (scan(mountpaths) for _ in range(100))
+    return next(later for earlier, later in itertools.pairwise(scans) if earlier == later)
+
+
+def scan(mountpaths: Sequence[pathlib.Path]) -> list[Extent]:
+    newest: dict[tuple[pathlib.Path, int, str], Extent] = {}
     for disk in mountpaths:
         with contextlib.suppress(FileNotFoundError), open(path := disk / "%wk/extents.0", "rb") as file:
             lists = [recent.read_bytes() for recent in found([disk], "%wk/extents.recent-*")]
@@ -32,13 +40,15 @@ def extents(mountpaths: Iterable[pathlib.Path]) -> list[Extent]:
                 file.seek(end - (256 << 10))
                 lists.append(file.read(256 << 10))
             dead = {record[3:] for record in struct.iter_unpack("<IIQQQ", (disk / "%wk/extents.tombstones").read_bytes())}
-            for serial, slot, position, header_bytes, size in (entry for footers in lists for entry in entries(footers)):
+            valid = groups(disk)
+            for serial, slot, position, header_bytes, size in sorted(entry for footers in lists for entry in entries(footers, valid)):
                 file.seek(slot * SEGMENT_BYTES + position)
                 header = file.read(header_bytes).ljust(24, b"\0")
-                _, written, _, name_bytes = struct.unpack_from("<IQQH", header)
+                _, written, bucket, name_bytes = struct.unpack_from("<IQQH", header)
                 if written == serial and (slot << 32 | position, serial) not in dead:
-                    every.add(Extent(header[24:][:name_bytes].decode(), path, slot * SEGMENT_BYTES + position + header_bytes, size))
-    return sorted(every)
+                    name = header[24:][:name_bytes].decode()
+                    newest[disk, bucket, name] = Extent(name, path, slot * SEGMENT_BYTES + position + header_bytes, size)
+    return sorted(newest.values())
 
 
 def stored(mountpaths: Sequence[pathlib.Path], bucket: str, name: str) -> list[Extent]:
@@ -48,12 +58,38 @@ def stored(mountpaths: Sequence[pathlib.Path], bucket: str, name: str) -> list[E
             + [extent for extent in extents(mountpaths) if fnmatch.fnmatch(extent.name, name)])
 
 
-def entries(footers: bytes) -> Iterator[tuple[int, int, int, int, int]]:
-    """The serial number, slot, position, header length and size of each extent in the footers at the end of some bytes."""
+def groups(disk: pathlib.Path) -> set[int]:
+    """The groups in the newest complete manifest of a disk's index of names."""
+    def number() -> int:
+        [byte] = manifest.read(1)
+        return byte if byte < 128 else byte - 128 | number() << 7
+
+    def number_of_bucket() -> int:
+        number()
+        for _ in ("uuid", "namespace", "name"):
+            manifest.read(number())
+        return number()
+
+    # The node replaces its manifests at any time.
+    for _ in range(1000):
+        paths = found([disk], ".weir/names/manifest-*")
+        with contextlib.suppress(FileNotFoundError, ValueError):
+            manifest = io.BytesIO(max(paths, key=lambda path: int(path.name.removeprefix("manifest-"))).read_bytes()[28:])
+            number(), number(), [number() for _ in range(number())]
+            [(number_of_bucket(), manifest.read(2)) for _ in range(number())]
+            manifest.read(16), number()
+            return {number_of_bucket() for _ in range(number())}
+        time.sleep(0.01)
+    raise AssertionError(f"{disk} has no complete manifest")
+
+
+def entries(footers: bytes, valid: set[int]) -> Iterator[tuple[int, int, int, int, int]]:
+    """The serial number, slot, position, header length and size of each extent of these groups in the footers that end some bytes."""
     end = len(footers)
     while footers.endswith(b"WEX1", 0, end):
         serial, count = struct.unpack_from("<QI", footers, end - TRAILER_BYTES)
         end -= TRAILER_BYTES + count * ENTRY_BYTES
         for at in range(end, end + count * ENTRY_BYTES, ENTRY_BYTES):
             bits = int.from_bytes(footers[at + 2:at + 18], "little")
-            yield serial, bits >> 19 & 0xFFFFFF, (bits >> 5 & 0x3FFF) * 256, (bits & 31) * 256, bits >> 43 & 0x1FFFFF
+            if int.from_bytes(footers[at + 18:at + 22], "little") in valid:
+                yield serial, bits >> 19 & 0xFFFFFF, (bits >> 5 & 0x3FFF) * 256, (bits & 31) * 256, bits >> 43 & 0x1FFFFF

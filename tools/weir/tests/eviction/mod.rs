@@ -1,6 +1,6 @@
 //! Tiers that are too small for their data. The origin's count of requests tells what they have kept.
 
-mod extents;
+pub(crate) mod extents;
 mod segments;
 mod shards;
 mod tier;

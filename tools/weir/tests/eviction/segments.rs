@@ -36,13 +36,19 @@ fn pinned_extents_outlast_their_neighbours_and_all_space_comes_back() {
     tier.read(&Vec::from_iter(mixed));
     tier.rule("pinned/", json!({"pin": true}));
     tier.read(&scan);
-    for n in 0..tier.size() * 5 / 8 / (8 * MIB) {
+    let written = 0..tier.size() * 5 / 8 / (8 * MIB);
+    for n in written.clone() {
         assert_eq!(tier.of(&format!("PUT /s3/own/{n}"), &[], &body("own", 8 * MIB)).status, 200, "{n}");
     }
-    assert_eq!((tier.read(&pinned), tier.bytes("/pinned/")), (0, pinned.len() * OBJECT));
-    tier.weir(&["rm", "-r", "s3://own/"]);
+    assert_eq!(tier.read(&pinned), 0);
+    // A look at the files misses the extents that a compaction moves meanwhile.
+    until("the disk has them all", || (tier.bytes("/pinned/") == pinned.len() * OBJECT).then_some(()));
+    for n in written {
+        assert_eq!(tier.of(&format!("DELETE /s3/own/{n}"), &[], b"").status, 204, "{n}");
+    }
     tier.rule("pinned/", json!({"pin": false}));
-    tier.weir(&["evict", "-r", "s3://b/"]);
+    tier.weir(&["evict", "-r", "s3://b/pinned/"]);
+    tier.weir(&["evict", "-r", "s3://b/scan/"]);
     until("the disk is empty", || (tier.used() <= empty + 2 * MIB).then_some(()));
 }
 

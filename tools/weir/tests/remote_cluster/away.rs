@@ -98,7 +98,7 @@ impl World {
         });
     }
 
-    fn files(&self, node: usize) -> usize {
+    fn objects(&self, node: usize) -> usize {
         fn count(dir: &Path) -> usize {
             let entries = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
             let of = |path: std::path::PathBuf| match path.is_dir() {
@@ -107,7 +107,8 @@ impl World {
             };
             entries.map(of).sum()
         }
-        count(&self.dir.path().join(format!("n{node}/mp1")))
+        let disk = self.dir.path().join(format!("n{node}/mp1"));
+        count(&disk) + crate::eviction::extents::in_file(&disk.join("%wk/extents.0")).len()
     }
 }
 
@@ -156,7 +157,7 @@ fn objects_of_a_killed_owner_are_read_but_not_kept() {
     }
     assert_eq!(world.origin.changes(), 0);
     assert!(
-        others.iter().map(|node| world.files(*node)).sum::<usize>() <= OBJECTS - lost.len() + copies.len()
+        others.iter().map(|node| world.objects(*node)).sum::<usize>() <= OBJECTS - lost.len() + copies.len()
     );
     // An `ais://` bucket that stands for the remote one has the same owners and stand-ins.
     for line in ["GET /s3/front/o0", "GET /v1/objects/front/o0?provider=ais"] {
