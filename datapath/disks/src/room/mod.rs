@@ -143,10 +143,7 @@ impl Room {
         if let Some(age_ms) = self.history.read(named.digest, now_ms()) {
             self.trend.read(age_ms);
             let budgets = self.budgets.load();
-            budgets
-                .iter()
-                .filter(|budget| budget.covers(named.bucket, named.name.as_str()))
-                .for_each(|budget| budget.trend.read(age_ms));
+            covering(&budgets, named).for_each(|budget| budget.trend.read(age_ms));
         }
     }
 
@@ -185,7 +182,7 @@ impl Room {
         };
         let mut is_crowded = self.crowded.holds(now_ms(), has_room).await;
         let budgets = self.budgets.load_full();
-        for budget in budgets.iter().filter(|budget| budget.covers(named.bucket, named.name.as_str())) {
+        for budget in covering(&budgets, named) {
             let has_room = async || budget.used() <= budget.share - budget.share / ROOM_PARTS;
             is_crowded |= budget.crowded.holds(now_ms(), has_room).await;
         }
@@ -233,8 +230,7 @@ impl Room {
         ask: Ask,
     ) -> Option<Reserved> {
         let budgets = self.budgets.load_full();
-        let covering = budgets.iter().filter(|budget| budget.covers(named.bucket, named.name.as_str()));
-        let covering = covering.filter(|budget| !budget.is_lifted(view));
+        let covering = covering(&budgets, named).filter(|budget| !budget.is_lifted(view));
         let mut reserved = Reserved::take(covering, (named.digest, ask), view.index, || self.wake()).await?;
         let (space, claim) = self.wait(|| space_now(volume), (&view.config.space, view.index), ask).await;
         let is_open = |space: Space| view.config.space.fill(space.used, space.total()) < Fill::Out;
@@ -350,8 +346,7 @@ impl Room {
     fn note_write(&self, named: Named<'_>, bytes: u64) {
         // No budget refuses the copy: the evictor removes the excess afterwards.
         let budgets = self.budgets.load();
-        let covering = budgets.iter().filter(|budget| budget.covers(named.bucket, named.name.as_str()));
-        covering.for_each(|budget| budget.tally.lock().add(named.digest, bytes));
+        covering(&budgets, named).for_each(|budget| budget.tally.lock().add(named.digest, bytes));
         self.history.write(named.digest, now_ms());
         self.note_copy(named);
     }
@@ -372,15 +367,17 @@ impl Room {
         let (now_ms, budgets) = (now_ms(), self.budgets.load());
         let age_ms = self.history.fill(named.digest, now_ms, self.soon_ms(named));
         self.trend.fill(bytes, age_ms, total / PARTS, now_ms);
-        let covering = budgets.iter().filter(|budget| budget.covers(named.bucket, named.name.as_str()));
-        covering.for_each(|budget| budget.trend.fill(bytes, age_ms, budget.share / PARTS, now_ms));
+        covering(&budgets, named)
+            .for_each(|budget| budget.trend.fill(bytes, age_ms, budget.share / PARTS, now_ms));
     }
 
     /// See [`Trend::soon_ms`].
     fn soon_ms(&self, named: Named<'_>) -> u64 {
         let budgets = self.budgets.load();
-        let covering = budgets.iter().filter(|budget| budget.covers(named.bucket, named.name.as_str()));
-        covering.map(|budget| budget.trend.soon_ms()).min().unwrap_or_else(|| self.trend.soon_ms())
+        covering(&budgets, named)
+            .map(|budget| budget.trend.soon_ms())
+            .min()
+            .unwrap_or_else(|| self.trend.soon_ms())
     }
 
     fn note_copy(&self, named: Named<'_>) {
@@ -451,6 +448,11 @@ fn marks(space: &weir_cluster::Space, total: u64) -> Marks {
     let begin = high.saturating_sub(total / PARTS);
     let [end, end_of_spare] = [1, 2].map(|parts| begin.saturating_sub(parts * (total / PARTS)));
     Marks { end_of_spare, end, begin, fills: high.midpoint(writes), writes }
+}
+
+/// The budgets that a name counts towards.
+fn covering<'b>(budgets: &'b [Arc<Budget>], named: Named<'_>) -> impl Iterator<Item = &'b Arc<Budget>> {
+    budgets.iter().filter(move |budget| budget.covers(named.bucket, named.name.as_str()))
 }
 
 /// Whether a rule pins the object of this copy or block.
