@@ -76,6 +76,11 @@ pub fn visible(custom: &CustomMeta) -> CustomMeta {
     out
 }
 
+/// The value of [`CREATED`].
+pub fn created_ns(custom: &CustomMeta) -> Option<u64> {
+    custom.get(CREATED)?.parse().ok()
+}
+
 /// Refuses a client's metadata if it has a reserved key. Returns that key.
 pub fn refuse(custom: &CustomMeta) -> Result<(), &str> {
     keys(custom).next().map_or(Ok(()), Err)

@@ -41,7 +41,7 @@ pub struct Stored {
 
 impl Stored {
     fn new(size: u64, etag: String, custom: &CustomMeta) -> Self {
-        Self { size, etag, created_ns: custom.get(reserved::CREATED).and_then(|time| time.parse().ok()) }
+        Self { size, etag, created_ns: reserved::created_ns(custom) }
     }
 }
 

@@ -226,7 +226,7 @@ fn written_ns(here: &Held) -> Option<u64> {
 }
 
 fn created_ns(here: &Held) -> Option<u64> {
-    here.object.custom.get(reserved::CREATED)?.parse().ok()
+    reserved::created_ns(&here.object.custom)
 }
 
 /// The mtime of a listed object in a mount. A pending object is listed with its write time.
