@@ -16,8 +16,8 @@ const PAGE_NAMES: usize = 1024;
 /// that is written or removed meanwhile may or may not come.
 pub struct Names<D: Disk> {
     volume: Volume<D>,
-    /// Names without a file: acknowledged ones that may still wait for write-back, and then a page of extents.
-    pending_write_back: Vec<ObjectName>,
+    /// Acknowledged names that may still wait for write-back, and then a page of extents.
+    without_files: Vec<ObjectName>,
     /// The bucket, and the name after which its extents are yet to come.
     extents: Option<(Bucket, String)>,
     /// The open directories, each inside the previous one: at most one for each component of a name.
@@ -37,10 +37,10 @@ impl<D: Disk> Volume<D> {
     pub async fn names(&self, bucket: &Bucket) -> Result<Names<D>, StoreError> {
         // Read these names before the directories. Then a name whose write-back happens in between is found
         // here or in its directory.
-        let pending_write_back = self.mountpath.acknowledged().of_bucket(bucket);
-        let pending_write_back = pending_write_back.into_iter().map(|(name, _)| name).collect();
+        let without_files = self.mountpath.acknowledged().of_bucket(bucket);
+        let without_files = without_files.into_iter().map(|(name, _)| name).collect();
         let extents = Some((bucket.clone(), String::new()));
-        let mut names = Names { volume: self.clone(), pending_write_back, extents, open: Vec::new() };
+        let mut names = Names { volume: self.clone(), without_files, extents, open: Vec::new() };
         let dirs = BucketDirs::of(bucket)?;
         names.enter(dirs.named.clone(), None).await?;
         names.enter(dirs.objects.clone(), Some(Vec::new())).await?;
@@ -51,15 +51,15 @@ impl<D: Disk> Volume<D> {
 impl<D: Disk> Names<D> {
     /// The next name, or `None` at the end.
     pub async fn next(&mut self) -> Result<Option<ObjectName>, StoreError> {
-        if self.pending_write_back.is_empty()
+        if self.without_files.is_empty()
             && let Some((bucket, start_after)) = self.extents.take()
         {
             let query = ListQuery { start_after, limit: PAGE_NAMES, ..ListQuery::default() };
             let page = self.volume.list_extents(&bucket, &query).await?;
-            self.pending_write_back.extend(page.rows.iter().filter_map(|row| row.object_name().ok()));
+            self.without_files.extend(page.rows.iter().filter_map(|row| row.object_name().ok()));
             self.extents = page.next.map(|next| (bucket, next));
         }
-        if let Some(name) = self.pending_write_back.pop() {
+        if let Some(name) = self.without_files.pop() {
             return Ok(Some(name));
         }
         while let Some(level) = self.open.last_mut() {

@@ -201,14 +201,8 @@ impl<D: Disk> Object<D> {
             )));
         }
         let buf = match &self.source {
-            Source::File(_) | Source::Extent(_) => {
-                let (file, start) = match &self.source {
-                    Source::Extent(extent) => extent.data(extent.uses_cache.get()),
-                    _ => self.stored().expect("the object has a file"),
-                };
-                let read = read_full(&self.disk, file, start + chunk.offset, chunk.len).await;
-                read.map_err(|error| self.mountpath.read_error(error))?
-            }
+            Source::File(file) => self.read_file((file, 0), chunk).await?,
+            Source::Extent(extent) => self.read_file(extent.data(extent.uses_cache.get()), chunk).await?,
             Source::Memory(content) => {
                 let start = usize::try_from(chunk.offset).unwrap_or(usize::MAX);
                 let bytes = content.get(start..).and_then(|b| b.get(..chunk.len)).unwrap_or_default();
@@ -225,6 +219,11 @@ impl<D: Disk> Object<D> {
         }
         self.check(chunk, &buf).await?;
         Ok(Piece { buf, from: chunk.from, to: chunk.to })
+    }
+
+    async fn read_file(&self, (file, start): (&D::File, u64), chunk: Chunk) -> Result<D::Buf, StoreError> {
+        let read = read_full(&self.disk, file, start + chunk.offset, chunk.len).await;
+        read.map_err(|error| self.mountpath.read_error(error))
     }
 
     /// Takes and checks the bytes that [`Volume::open_to_read`](crate::Volume::open_to_read) has read, if there are any.
