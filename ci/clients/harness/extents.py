@@ -75,9 +75,12 @@ def groups(disk: pathlib.Path) -> set[int]:
         paths = found([disk], ".weir/names/manifest-*")
         with contextlib.suppress(FileNotFoundError, ValueError):
             manifest = io.BytesIO(max(paths, key=lambda path: int(path.name.removeprefix("manifest-"))).read_bytes()[28:])
-            number(), number(), [number() for _ in range(number())]
-            [(number_of_bucket(), manifest.read(2)) for _ in range(number())]
-            manifest.read(16), number()
+            _last_bucket, _last_run = number(), number()
+            for _run in range(number()):
+                number()
+            for _bucket in range(number()):
+                _id, _flags = number_of_bucket(), manifest.read(2)
+            _boot, _first_log = manifest.read(16), number()
             return {number_of_bucket() for _ in range(number())}
         time.sleep(0.01)
     raise AssertionError(f"{disk} has no complete manifest")

@@ -74,18 +74,10 @@ pub(crate) fn extents() -> Vec<Vec<u8>> {
             journal_bytes: 64 << 10,
             ..MountpathOptions::new(BootId([1; 16]))
         };
-        let attach = Attach {
-            cluster: "c".into(),
-            node: "n".into(),
-            mountpath: Some("m".into()),
-            epoch_min: 0,
-            create: true,
-        };
-        let mut committer = Committer::new(disk.clone(), Mountpath::attach(&disk, &attach, options).await?);
-        committer.recover().await?;
+        let mut committer = start_with(&disk, options).await?;
         let prepared =
             committer.volume().writer_with(b"data"[..].into(), &[])?.finish(&Expected::default()).await?;
-        let (bucket, name) = (Bucket::of_member_pages(), ObjectName::new("a").expect("it is a name"));
+        let (bucket, name) = (Bucket::of_member_pages(), name_of("a"));
         let put = Put {
             bucket,
             name,
@@ -138,19 +130,23 @@ fn name_of(text: &str) -> ObjectName {
 }
 
 async fn start(disk: &SimDisk, boot: u8) -> Result<Committer<SimDisk>, StoreError> {
-    let attach = Attach {
-        cluster: "c".into(),
-        node: "n".into(),
-        mountpath: Some("m".into()),
-        epoch_min: 0,
-        create: true,
-    };
     let options = MountpathOptions {
         ready_files: 2,
         journal_bytes: 40 << 10,
         keeps_names: true,
         index_bytes_max: 0,
         ..MountpathOptions::new(BootId([boot; 16]))
+    };
+    start_with(disk, options).await
+}
+
+async fn start_with(disk: &SimDisk, options: MountpathOptions) -> Result<Committer<SimDisk>, StoreError> {
+    let attach = Attach {
+        cluster: "c".into(),
+        node: "n".into(),
+        mountpath: Some("m".into()),
+        epoch_min: 0,
+        create: true,
     };
     let mountpath: Arc<_> = Mountpath::attach(disk, &attach, options).await?;
     let mut committer = Committer::new(disk.clone(), mountpath);
