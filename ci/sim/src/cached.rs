@@ -9,7 +9,8 @@ use futures_channel::oneshot;
 use parking_lot::Mutex;
 use weir_agreement::runtime;
 use weir_cache::back::{Queue, Risk, Waiter};
-use weir_cache::resolve::{Download, Extent, LOOKUPS_MAX, Lookup, Resolved, Storage, resolve};
+use weir_cache::fill::{self, Reader as _};
+use weir_cache::resolve::{Lookup, Resolved, Storage, resolve};
 use weir_cache::version::{self, is_same};
 use weir_cache::{
     Answer, Attempt, Cache, Client, Demand, Doubts, Moment, Name, Next, Owner, Proof, Question, Said,
@@ -26,6 +27,7 @@ use weir_types::{BlocksId, Bucket, EntryId, Error, ObjectName, WriteOutcome, res
 use weir_work::EntryCall;
 
 use crate::content::{self, write_of};
+use crate::fills::Read;
 use crate::origin::{self, Origin, State};
 use crate::shard::{BODY_MAX, Found, Place, found};
 use crate::store::{File, Key, digest, owner};
@@ -131,25 +133,8 @@ impl RemoteKey<'_> {
     }
 
     async fn get(&self) -> Result<u64, StoreError> {
-        let extent = self.extent();
-        for _ in 0..LOOKUPS_MAX {
-            let found = match resolve(self, Lookup { reads: Some(extent), ..Lookup::FRESH }).await? {
-                Resolved::Pending(record, _) | Resolved::Whole(record) => Some(write_of(&record)),
-                Resolved::Deleted => return Err(FlightError::NotFound.into()),
-                Resolved::Partial(header) => self.block(&header).await?,
-                Resolved::Arriving(download, header) => Some(match *download {
-                    Download::Leader(lead) => Box::pin(self.fill(lead, header, extent)).await?,
-                    Download::Follower(_, head) => write_of(&*head?),
-                }),
-                Resolved::Unknown(_) => break,
-            };
-            if let Some(write) = found {
-                return Ok(write);
-            }
-        }
-        let (question, said) = self.read_origin(Arc::default(), None).await;
-        question.settle(self, &said).await;
-        Ok(write_of(&*said?))
+        let read = Read { key: self, extent: self.extent() };
+        Ok(fill::open(&read, read.resolve().await?).await?)
     }
 
     pub(super) fn name(&self) -> &ObjectName {
@@ -166,50 +151,6 @@ impl RemoteKey<'_> {
         let said = origin::read(self.name(), known.map(write_of)).await;
         question.answered(cache, name, known, &said);
         (question, said)
-    }
-
-    async fn fill(
-        &self,
-        lead: Lead<File>,
-        header: Option<Arc<Record>>,
-        extent: Extent,
-    ) -> Result<u64, StoreError> {
-        let (question, said) = self.read_origin(lead.flight().outdated().clone(), None).await;
-        let is_outdated = |header: &Arc<Record>| match &said {
-            Ok(there) => !is_same(header, there),
-            Err(error) => matches!(error, FlightError::NotFound),
-        };
-        if let Some(header) = self.here().await.or(header).filter(is_outdated) {
-            self.remove(&header).await?;
-        }
-        let there = match said {
-            Ok(there) => there,
-            Err(error) => {
-                lead.fail(error.clone());
-                return Err(error.into());
-            }
-        };
-        let (volume, write, mut attrs) = (&self.place.shard.store.volume, write_of(&there), attrs_of(&there));
-        version::stamp(&mut attrs.custom, question.asked());
-        let prepared = if extent == Extent::Range {
-            let id = BlocksId::of(self.name(), there.size, &write.to_string(), "");
-            attrs.custom.set(reserved::BLOCKS, id.to_string()).expect("the metadata is small");
-            volume.header(there.size).await?
-        } else {
-            let size = Some(there.size);
-            let options = WriteOptions { size_hint: size, small_in_memory: false, ..WriteOptions::default() };
-            let mut writer = volume.writer(&options).await?;
-            lead.begin(FlightHead { size, attrs: attrs.clone() }, &writer);
-            runtime::sleep(by_chance(BODY_MAX)).await;
-            writer.write(content::bytes_of(write)).await.1?;
-            writer.finish(&Expected { size, checksums: Vec::new() }).await?
-        };
-        match question.keep() {
-            Some(_permit) => self.store(prepared, attrs, Some(lead)).await,
-            None if prepared.is_header() => drop(lead),
-            None => lead.finish(),
-        }
-        Ok(write)
     }
 
     /// Commits a copy. The request goes on without one.
@@ -306,7 +247,7 @@ impl RemoteKey<'_> {
     }
 }
 
-fn attrs_of(record: &Record) -> Attrs {
+pub(super) fn attrs_of(record: &Record) -> Attrs {
     let Record { custom, etag, remote, .. } = record.clone();
     Attrs { custom, etag, remote, ..Attrs::default() }
 }
@@ -427,6 +368,12 @@ impl From<FlightError> for Failed {
 impl From<StoreError> for Failed {
     fn from(error: StoreError) -> Self {
         Self(error)
+    }
+}
+
+impl From<Failed> for FlightError {
+    fn from(failed: Failed) -> Self {
+        Self::from(&failed.0)
     }
 }
 

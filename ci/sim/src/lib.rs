@@ -24,7 +24,7 @@
 //! | `relay` | leads requests around a faulty owner |
 //! | `spread` | hot objects |
 //! | `origin` | the origin of a remote bucket |
-//! | `cached` | serves its objects |
+//! | `cached`, `fills` | serve its objects |
 //! | `blocks` | its partial objects, and eviction |
 //! | `readers` | programs that read them while others write to the origin |
 //! | `races` | fixed orders of their requests |
@@ -63,6 +63,7 @@ mod disk;
 mod drives;
 mod early;
 mod fanout;
+mod fills;
 mod gray;
 mod history;
 mod ledger;

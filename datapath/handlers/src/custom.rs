@@ -5,7 +5,7 @@ use weir_types::CustomMeta;
 
 use weir_shard::Failure;
 use weir_shard::Shard;
-use weir_shard::object::get;
+use weir_shard::object::opened;
 use weir_shard::object::place::Place;
 
 /// How often to retry if the object changes between reading its metadata and replacing it.
@@ -19,7 +19,7 @@ pub(crate) async fn replace(
     make: impl Fn(&Record) -> Result<CustomMeta, StoreError>,
 ) -> Result<(), Failure> {
     for _ in 0..TRIES {
-        let record = get::head(shard, place).await?;
+        let record = opened::head(shard, place).await?;
         let change = Change::SetCustom {
             bucket: place.bucket.clone(),
             name: place.name.clone(),

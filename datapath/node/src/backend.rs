@@ -18,8 +18,7 @@ use weir_disks::{CommitError, Disks, HealthBounds, Pass, RingFile, WalkerPort};
 use weir_jobs::union;
 use weir_origin::OriginsHandle;
 use weir_ring::Sender;
-use weir_shard::object::moves;
-use weir_shard::object::{copies, fetch, latest, promote, transform};
+use weir_shard::object::{copies, fetch, latest, migration, promote, rebalance, transform};
 use weir_shard::records::Recorder;
 use weir_shard::{Inbound, PromoteDirs, PromoteError, ShardMetrics, Task};
 use weir_store::{Change, Counted, Durability, ListQuery, Record, Terms, UploadInfo, Watch};
@@ -110,7 +109,7 @@ impl NodeBackend {
         upload: Option<String>,
     ) -> Result<Option<u64>, Error> {
         let digest = hrw::object_digest(bucket, name.as_str());
-        self.give_to(digest as usize, moves::claim(bucket.clone(), name.clone(), upload)).await
+        self.give_to(digest as usize, rebalance::claim(bucket.clone(), name.clone(), upload)).await
     }
 
     /// Gives a task to the next shard.
@@ -245,7 +244,7 @@ impl Objects for NodeBackend {
         name: &ObjectName,
         holder: Option<&NodeId>,
     ) -> Result<u64, Error> {
-        self.give(moves::cached::task(bucket.clone(), name.clone(), holder.cloned())).await
+        self.give(migration::task(bucket.clone(), name.clone(), holder.cloned())).await
     }
 
     async fn own_upload(&self, bucket: &Bucket, name: &ObjectName, id: &str) -> Result<(), Error> {

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `resolve` | the state of a key: pending, deleted, whole, partial, arriving or unknown. **Begin here** |
 //! | `read` | the revalidation of a cached object |
+//! | `fill` | the steps of a miss: its retries, its download and its commit |
 //! | `through` | the steps of a write to the origin |
 //! | `order` | which requests of a change may still be sent |
 //! | `bypass` | the steps of a write that cannot invalidate the owner's copy |
@@ -36,6 +37,7 @@ pub mod back;
 pub mod bypass;
 mod cache;
 mod checks;
+pub mod fill;
 mod guard;
 mod injected;
 pub mod listing;

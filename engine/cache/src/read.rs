@@ -539,7 +539,7 @@ fn version_in(said: &Said) -> Option<Option<&Record>> {
     }
 }
 
-fn is_absent(error: &FlightError) -> bool {
+pub(crate) fn is_absent(error: &FlightError) -> bool {
     matches!(error.class(), Class::Absent(Absent::Object(_)))
 }
 

@@ -24,7 +24,7 @@ use weir_shard::http::request::Handled;
 use weir_shard::object::place::Place;
 use weir_shard::object::remote_write::{self, RemoteWrite};
 use weir_shard::object::uploads::Seams;
-use weir_shard::object::{get, put, uploads};
+use weir_shard::object::{get, opened, put, uploads};
 use weir_shard::{Failure, Op};
 use weir_store::{Attrs, Expected, PartChoice, PartInfo, Prepared, StoreError, Terms, UploadInfo};
 use weir_types::checksum::Hasher;
@@ -227,7 +227,7 @@ impl Ais<'_, '_> {
     }
 
     async fn is_flushed(&self, place: &Place, handle: &AppendHandle) -> bool {
-        let record = get::head(self.request.shard, place).await;
+        let record = opened::head(self.request.shard, place).await;
         record.is_ok_and(|record| {
             let flushed = reserved::value(&record.custom, reserved::APPENDED);
             uploads::upload_of(&record) == Some(&handle.upload) && flushed == Some(&handle.acknowledged())

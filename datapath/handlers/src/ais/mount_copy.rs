@@ -7,7 +7,7 @@ use weir_shard::http::fields::NEED_HEADER;
 use weir_shard::http::request::Handled;
 use weir_shard::object::place::{KeyLock, Located, Place, There};
 use weir_shard::object::source::{self, Source};
-use weir_shard::object::{copies, get};
+use weir_shard::object::{copies, opened};
 use weir_shard::{Failure, Op, Side, peers};
 use weir_types::{Access, Bucket, ObjectName, RELAY_HEADER};
 
@@ -82,7 +82,7 @@ impl Ais<'_, '_> {
                 source::check(shard, from, &there.bucket).await?;
                 let need = if is_move { copies::RENAME } else { copies::ALWAYS };
                 let mut fields = vec![(RELAY_HEADER, mount::MARK.to_owned()), (NEED_HEADER, need.to_owned())];
-                fields.extend(get::head(shard, from).await.ok().map(|checked| peers::pin(&checked)));
+                fields.extend(opened::head(shard, from).await.ok().map(|checked| peers::pin(&checked)));
                 fields.extend(self.is_exclusive().then(|| ("If-None-Match", "*".to_owned())));
                 peers::answer_to_copy(shard, &self.grant, &there, (&from.bucket, &from.name), name, &fields)
                     .await

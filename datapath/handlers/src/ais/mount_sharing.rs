@@ -12,7 +12,7 @@ use weir_shard::http::body::Body;
 use weir_shard::http::request::Handled;
 use weir_shard::object::place::{KeyLock, Place};
 use weir_shard::object::remote_write::back;
-use weir_shard::object::{get, latest, mtime_ns};
+use weir_shard::object::{latest, mtime_ns, opened};
 use weir_store::Record;
 use weir_types::{Access, CustomMeta, ObjectName, reserved};
 
@@ -83,7 +83,7 @@ impl Ais<'_, '_> {
         let _lock = place.lock(shard, KeyLock::Conditions).await;
         let is_outdated =
             |cached: &Record| conditions.if_match.as_ref().is_some_and(|etag| !has_etag(cached, etag));
-        if !is_checked && !get::head(shard, place).await.is_ok_and(|cached| is_outdated(&cached)) {
+        if !is_checked && !opened::head(shard, place).await.is_ok_and(|cached| is_outdated(&cached)) {
             return self.here(conn, body, place, op).await;
         }
         match back::check_latest(shard, place, &conditions).await {

@@ -8,10 +8,9 @@ use weir_shard::hot;
 use weir_shard::http::answer::{Answer, add_field, start_head};
 use weir_shard::http::fields::RECORD_HEADER;
 use weir_shard::http::request::Handled;
-use weir_shard::object::latest;
 use weir_shard::object::opened::Dialect;
 use weir_shard::object::place::Place;
-use weir_shard::object::{cold, get, partial};
+use weir_shard::object::{cold, get, latest, lookup, partial};
 use weir_shard::peers::record_text;
 use weir_shard::relay::spread;
 use weir_shard::{Op, Side};
@@ -134,7 +133,7 @@ impl Ais<'_, '_> {
             return Box::pin(self.look_up(conn, place)).await;
         }
         // With `latest`, the comparison below reports a difference. As in AIS, `validate_warm_get` is only about reads.
-        let cached = match self.may_ask_origin(place, args) && !args.latest && !latest::is_always_asked(place)
+        let cached = match self.may_ask_origin(place, args) && !args.latest && !lookup::is_always_asked(place)
         {
             true => latest::within_age(shard, place).await,
             false => latest::in_cluster(shard, place).await,

@@ -8,11 +8,10 @@ use weir_shard::http::answer::Answer;
 use weir_shard::http::body::Body;
 use weir_shard::http::fields::NEED_HEADER;
 use weir_shard::http::request::Handled;
-use weir_shard::object::copies;
 use weir_shard::object::place::{Located, Place, There};
-use weir_shard::object::put;
 use weir_shard::object::remote_write::{self, RemoteWrite};
 use weir_shard::object::source::{Source, must_be_latest};
+use weir_shard::object::{copies, put};
 use weir_shard::peers::{Wanted, have_copied};
 use weir_shard::{Failure, Op, Side};
 use weir_store::{Attrs, Change, CommitId, CustomChange, Expected, Record, StoreError, Terms};
@@ -250,7 +249,8 @@ impl Ais<'_, '_> {
                 .set(reserved::PATCHED, "1")
                 .map_err(|error| named(weir_store::StoreError::from(error).into()))?;
         }
-        if weir_shard::object::get::head(shard, place).await.is_ok_and(|record| record.partial().is_some()) {
+        if weir_shard::object::opened::head(shard, place).await.is_ok_and(|record| record.partial().is_some())
+        {
             // A partial object counts as not cached: its header is replaced when the object becomes whole.
             return Err(named(place.absent().into()));
         }
@@ -311,7 +311,7 @@ impl Ais<'_, '_> {
     async fn rename(&self, conn: &mut Conn, from: &Place, name: &ObjectName) -> Result<Handled, Refusal> {
         if from.name != *name {
             let shard = self.request.shard;
-            let head = async || weir_shard::object::get::head(shard, from).await;
+            let head = async || weir_shard::object::opened::head(shard, from).await;
             let to = self.locate(&from.bucket, name, Access::PUT).await?;
             let before = head().await.map_err(|e| about(e.into(), &self.node(), &from.bucket, &from.name))?;
             let mut copied = match to {
@@ -348,7 +348,7 @@ impl Ais<'_, '_> {
     /// Answers that an existing object is not locked, because no object ever is. Only the owner changes a name, and
     /// readers keep the version that they have opened. A client waits at most for a download from the origin.
     async fn check_lock(&self, conn: &mut Conn, place: &Place) -> Result<Handled, Refusal> {
-        match weir_shard::object::get::head(self.request.shard, place).await {
+        match weir_shard::object::opened::head(self.request.shard, place).await {
             Ok(_) => self.answer(conn, Op::Head, Answer::new(200)).await,
             Err(error) if error.is_not_found() && place.bucket.is_remote() => {
                 self.answer(conn, Op::Head, Answer::new(200)).await

@@ -3,7 +3,7 @@
 use weir_archive::MADE_BY;
 use weir_origin::OriginError;
 use weir_s3::tags::Tags;
-use weir_shard::object::cold;
+use weir_shard::object::latest;
 use weir_shard::object::place::Place;
 use weir_shard::{Failure, Shard};
 use weir_types::{Class, CustomMeta, Error, RESERVED_META_PREFIX, reserved};
@@ -44,7 +44,7 @@ pub(super) fn has_job(custom: &CustomMeta, job: &str) -> bool {
 /// The tags of a remote object, form-encoded. A cached copy has none, and a write at the origin drops them. Empty if
 /// the object is missing, or if this cluster may not read tags.
 pub(crate) async fn tags_at_origin(shard: &Shard, place: &Place) -> Result<String, Failure> {
-    let pairs = match Box::pin(cold::tags(shard, place)).await {
+    let pairs = match Box::pin(latest::tags(shard, place)).await {
         Err(Failure::Origin(OriginError::Denied { .. } | OriginError::NotFound { .. })) => Vec::new(),
         pairs => pairs?,
     };

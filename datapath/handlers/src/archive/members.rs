@@ -15,8 +15,8 @@ use std::time::Duration;
 use weir_archive::pages::Head;
 use weir_archive::zip::{Directory, DirectoryReader, TAIL_BYTES_MAX};
 use weir_archive::{ArchiveError, Codec, Entry, Format, Index, Scanner};
-use weir_shard::object::get;
 use weir_shard::object::opened::{self, Derived, Opened};
+use weir_shard::object::page_cache;
 use weir_shard::object::partial::Pieces;
 use weir_shard::{Failure, Shard};
 use weir_store::StoreError;
@@ -311,7 +311,7 @@ impl Scan {
         let object = &self.opened.object;
         let size = object.size();
         let mut scanner = Scanner::new(self.members.format(), Some(size));
-        get::choose_way(&self.opened, object.all()).map_err(MemberError::from)?;
+        page_cache::choose_way(&self.opened, object.all()).map_err(MemberError::from)?;
         let rest = |at: u64| Pieces::of(&self.opened, ByteRange { start: at, len: size - at });
         let mut pieces = rest(0);
         while scanner.at() < size && !scanner.ended() {

@@ -8,6 +8,7 @@ use weir_disks::uring::Residency;
 use weir_ring::sys;
 use weir_shard::object::get::{self, Outgoing, Readable, SendFailure};
 use weir_shard::object::opened::{self, Opened};
+use weir_shard::object::page_cache;
 use weir_shard::object::partial::Pieces;
 use weir_shard::object::place::Place;
 use weir_shard::{Failure, Shard};
@@ -109,7 +110,7 @@ impl Part {
         match self.size > limits::BATCH_SMALL_BYTES_MAX {
             // Like a GET, this may bring an object that is read again into the page cache.
             true => get::choose_way_of(shard, &self.opened, range)?,
-            false => get::choose_way(&self.opened, range)?,
+            false => page_cache::choose_way(&self.opened, range)?,
         }
         let (mut pieces, mut check, mut end) = (Pieces::of(&self.opened, range), self.check.clone(), 0);
         while let Some(piece) = pieces.next().await? {

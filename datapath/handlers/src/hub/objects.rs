@@ -12,7 +12,7 @@ use weir_shard::http::body::Body;
 use weir_shard::http::fields::LENT_HEADER;
 use weir_shard::http::request::{HUB_PATH, Handled, Request};
 use weir_shard::object::place::{Located, Place, PlaceError, There};
-use weir_shard::object::{get, latest};
+use weir_shard::object::{evict, get, latest};
 use weir_shard::peers::{self, Failover, Intent, LinkError};
 use weir_shard::records::note;
 use weir_shard::relay::spread;
@@ -140,7 +140,7 @@ impl Hub<'_, '_> {
         {
             let (record, content) = self.read_whole(place).await?;
             if hub_masks::has_masked_hash(subject, &content) {
-                latest::evict(shard, place, &record).await?;
+                evict::version(shard, place, &record).await?;
             }
         }
         Ok(())

@@ -15,7 +15,7 @@ use weir_shard::http::answer::Answer;
 use weir_shard::http::request::Handled;
 use weir_shard::object::place::{Located, Place};
 use weir_shard::object::source::{Source, must_be_latest};
-use weir_shard::object::{cold, put, remote_write};
+use weir_shard::object::{cold, latest, put, remote_write};
 use weir_shard::peers::Wanted;
 use weir_store::Record;
 use weir_types::Access;
@@ -102,8 +102,8 @@ impl S3<'_, '_> {
         let (shard, version) = (self.request.shard, source.version.as_deref());
         let pairs = match self.locate(&source.bucket, &source.key, need_to_read(source)).await? {
             Located::Here(place) => match versions::at_origin(&place.bucket, version)? {
-                Some(version) => cold::tags(shard, &place.at_version(version)).await,
-                None => cold::tags(shard, &place).await,
+                Some(version) => latest::tags(shard, &place.at_version(version)).await,
+                None => latest::tags(shard, &place).await,
             },
             Located::There(there) => cold::tags_there(shard, &there, &source.key, version).await,
         };

@@ -15,10 +15,9 @@ use weir_shard::hot;
 use weir_shard::http::answer::{Answer, add_field, report, start_head};
 use weir_shard::http::fields::RECORD_HEADER;
 use weir_shard::http::request::Handled;
-use weir_shard::object::latest;
 use weir_shard::object::opened::{self, Dialect};
 use weir_shard::object::place::Place;
-use weir_shard::object::{checksum, cold, get, partial, remote_write};
+use weir_shard::object::{checksum, get, latest, partial, remote_write};
 use weir_shard::peers::record_text;
 use weir_shard::records::peer::add_costs;
 use weir_shard::relay::spread;
@@ -161,7 +160,7 @@ impl S3<'_, '_> {
             && facts.part_sizes.is_empty()
             && count.is_some_and(|count| number <= count)
         {
-            let part = Box::pin(cold::part(self.request.shard, place, number)).await;
+            let part = Box::pin(remote_write::part_at_origin(self.request.shard, place, number)).await;
             // Without an answer about this version, the whole object is its first and only part.
             let part = if number == 1 { part.unwrap_or_default() } else { part? };
             facts.part_at_origin = part.filter(|part| part.etag == facts.etag);
@@ -315,7 +314,7 @@ impl S3<'_, '_> {
     pub(super) async fn tagging(&self, conn: &mut Conn, place: &Place) -> Result<Handled, Refusal> {
         let mut tags = Facts::of(&self.record(place).await?).tags;
         if tags.is_empty() && place.bucket.is_remote() {
-            tags = Tags::new(cold::tags(self.request.shard, place).await?, OBJECT_TAGS_MAX)?;
+            tags = Tags::new(latest::tags(self.request.shard, place).await?, OBJECT_TAGS_MAX)?;
         }
         self.answer(conn, Op::Head, Answer::new(200).body(XML, render::tagging(&tags))).await
     }

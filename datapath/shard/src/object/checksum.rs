@@ -9,18 +9,15 @@ use weir_store::{CustomChange, Record};
 use weir_types::{CustomMeta, reserved};
 
 use crate::object::place::Place;
-use crate::object::{cold, get, remote_key};
+use crate::object::{cold, opened, remote_key};
 use crate::shard::Shard;
-
-/// Key of the reserved metadata that is `1` while the origin has not said whether the object has a checksum.
-pub(super) const UNKNOWN: &str = "weir.checksum-unknown";
 
 /// How long a read waits for the checksum. Its bytes may be served while the origin is down.
 const WAIT: Duration = Duration::from_secs(2);
 
 /// Whether the origin may have a checksum that this record lacks. A revalidation has added the checksum already.
 pub fn is_unknown(place: &Place, record: &Record) -> bool {
-    record.custom.get(UNKNOWN) == Some("1")
+    record.custom.get(cold::CHECKSUM_UNKNOWN) == Some("1")
         && record.custom.get(reserved::CHECKSUM).is_none()
         && place.bucket.has_s3_origin()
         && !place.has_asked()
@@ -33,13 +30,14 @@ pub async fn fetch(shard: &Shard, place: &Place, record: &Record) -> Option<Stor
     let is_current = is_same(record, &*cold::said(place, Ok(&facts)).ok()?);
     let text = cold::checksum_text(&facts).filter(|_| is_current);
     let mut changes = CustomMeta::default();
-    for (key, value) in
-        [(UNKNOWN, "0")].into_iter().chain(text.as_deref().map(|text| (reserved::CHECKSUM, text)))
+    for (key, value) in [(cold::CHECKSUM_UNKNOWN, "0")]
+        .into_iter()
+        .chain(text.as_deref().map(|text| (reserved::CHECKSUM, text)))
     {
         changes.set(key, value).ok()?;
     }
     if place.keeps_copies()
-        && let Ok(copy) = get::head(shard, place).await
+        && let Ok(copy) = opened::head(shard, place).await
         && is_same(&copy, record)
         && let Err(error) = remote_key::amend(shard, place, &copy, CustomChange::Merge(changes)).await
     {

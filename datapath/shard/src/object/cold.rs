@@ -3,29 +3,28 @@
 use std::sync::{Arc, Once};
 use std::time::SystemTime;
 
-use weir_cache::resolve::Resolved;
-use weir_cache::{Question, Said, read, version};
+use weir_cache::{Question, Said, version};
 use weir_cluster::{BucketProps, ClusterView, Features};
 use weir_disks::committer::now_ns;
 use weir_origin::{OriginError, OriginObject, OriginStream, OriginsHandle, RemoteBucket};
 use weir_s3::flexible::{FlexibleKind, StoredChecksum};
 use weir_store::{Attrs, ContentHeaders, Etag, FlightError, FlightHead, Record, RemoteIdentity, VersionRule};
 use weir_types::{
-    Bucket, BucketName, Checksum, ChecksumKind, Class, Classified, CustomMeta, ObjectName, OriginKind,
-    PassedHeaders, Provider, RESERVED_META_PREFIX, RangeSpec, Reason, limits, reserved, tag_pairs,
+    BlocksId, Bucket, BucketName, Checksum, ChecksumKind, Class, Classified, CustomMeta, ObjectName,
+    OriginKind, PassedHeaders, Provider, RESERVED_META_PREFIX, RangeSpec, Reason, limits, reserved,
 };
 
 use crate::fail::Failure;
-use crate::object::latest;
 use crate::object::place::{Place, There};
-use crate::object::remote_key::RemoteKey;
-use crate::records::note;
 use crate::shard::Shard;
 pub use version::is_same;
 
 /// Key of the reserved metadata that holds the storage class of a remote object, as its origin names it
 /// (`GLACIER`). Absent for `STANDARD`, as `x-amz-storage-class` is.
 pub(crate) const STORAGE_CLASS: &str = "weir.storage-class";
+
+/// Key of the reserved metadata that is `1` while the origin has not said whether the object has a checksum.
+pub(crate) const CHECKSUM_UNKNOWN: &str = "weir.checksum-unknown";
 
 /// Whether the origin must be asked for an object that is missing here. If so, its absence here does not mean
 /// that it does not exist.
@@ -169,50 +168,7 @@ pub(crate) async fn read_origin(
     Ok(stream?)
 }
 
-/// Reads the object's bytes from its origin, past this node's disks. A copy of another version is dropped.
-pub(crate) async fn read_past_disks(
-    shard: &Shard,
-    place: &Place,
-    range: Option<RangeSpec>,
-) -> Result<OriginStream, Failure> {
-    let question = question(shard, place, Arc::default());
-    let stream = read_origin(shard, place, &question, range, None).await;
-    let answer = match &stream {
-        Ok(stream) => Ok(&stream.facts),
-        Err(Failure::Origin(error)) => Err(error),
-        Err(_) => return stream,
-    };
-    question.settle(&RemoteKey::new(shard, place), &said(place, answer)).await;
-    stream
-}
-
-/// The object's metadata, as its origin has it now. A copy of another version is dropped.
-pub(crate) async fn head_origin(shard: &Shard, place: &Place) -> Result<Arc<Record>, Failure> {
-    origins(shard, place)?;
-    Ok(read::ask(&RemoteKey::new(shard, place), None).await?)
-}
-
-/// The metadata of an object that the node has no copy of. It may be a remembered answer.
-pub(crate) async fn metadata(shard: &Shard, place: &Place) -> Result<Arc<Record>, Failure> {
-    origins(shard, place)?;
-    let record = read::metadata(&RemoteKey::new(shard, place)).await?;
-    note::lookup(&place.bucket, weir_types::meter::with(|meter| meter.facts.used_origin) == Some(false));
-    Ok(record)
-}
-
-/// The object's tags, as its origin has them. They can change there without a new ETag, so the cached copy
-/// does not know them.
-pub async fn tags(shard: &Shard, place: &Place) -> Result<Vec<(String, String)>, Failure> {
-    match latest::state(shard, place).await? {
-        Resolved::Pending((opened, _), _) => {
-            Ok(tag_pairs(opened.object.record().custom.tags()).map(|(k, v)| (k.into(), v.into())).collect())
-        }
-        Resolved::Deleted => Ok(Vec::new()),
-        _ => tags_of(origins(shard, place)?, &remote_bucket(place), &place.name).await,
-    }
-}
-
-async fn tags_of(
+pub(crate) async fn tags_of(
     origins: &OriginsHandle,
     bucket: &RemoteBucket,
     name: &ObjectName,
@@ -237,21 +193,6 @@ pub async fn tags_there(
         ..addressed(&there.view, &there.bucket, &info.props)
     };
     tags_of(&shard.shared.origins, &bucket, name).await
-}
-
-/// Where a part of the object lies, as its origin tells.
-pub async fn part(
-    shard: &Shard,
-    place: &Place,
-    number: u32,
-) -> Result<Option<weir_origin::OriginPart>, Failure> {
-    match latest::state(shard, place).await? {
-        Resolved::Pending((opened, _), _) => {
-            Ok(super::remote_write::part_of_cut(opened.object.record(), number))
-        }
-        Resolved::Deleted => Err(place.absent().into()),
-        _ => Ok(origins(shard, place)?.part(&remote_bucket(place), &place.name, number).await?),
-    }
 }
 
 /// Whether the origin allows caching the object. Only a web server's `Cache-Control` applies to this node. In
@@ -294,16 +235,8 @@ pub(crate) fn head_of(place: &Place, facts: &OriginObject) -> FlightHead {
     FlightHead { size: Some(facts.size), attrs }
 }
 
-/// Like [`head_of`], with the stamp of the question, and with the ID of the download if other nodes may keep blocks of it.
-/// An object that is made of the blocks of `header` keeps their ID.
-pub(crate) fn head_of_download(
-    place: &Place,
-    question: &Question,
-    facts: &OriginObject,
-    header: Option<&Record>,
-) -> FlightHead {
-    let mut head = head_of(place, facts);
-    version::stamp(&mut head.attrs.custom, question.asked());
+/// Adds the ID of the download, if other nodes may keep blocks of it. An object that is made of the blocks of `header` keeps their ID.
+pub(crate) fn name_download(head: &mut FlightHead, facts: &OriginObject, header: Option<&Record>) {
     // Without an ETag, a read that breaks off cannot continue at the origin.
     if facts.size >= limits::SPREAD_BYTES_MIN && facts.etag.is_some() {
         let earlier = header.and_then(|header| header.custom.get(reserved::DOWNLOAD));
@@ -311,7 +244,6 @@ pub(crate) fn head_of_download(
         // If the pair does not fit into the record, the object spreads only after its commit.
         let _ = head.attrs.custom.set(reserved::DOWNLOAD, id);
     }
-    head
 }
 
 /// The origin's user metadata, and the reserved pairs that this node derives from the origin's headers.
@@ -322,7 +254,7 @@ fn custom_of(place: &Place, facts: &OriginObject) -> CustomMeta {
     let user = facts.user.iter().filter(|(key, _)| !key.starts_with(RESERVED_META_PREFIX));
     let user = user.map(|(key, value)| (key.as_str(), value.as_str()));
     let checksum = checksum_text(facts);
-    let unknown = facts.hides_checksum.then_some((super::checksum::UNKNOWN, "1"));
+    let unknown = facts.hides_checksum.then_some((CHECKSUM_UNKNOWN, "1"));
     let checksum = checksum.as_deref().map(|checksum| (reserved::CHECKSUM, checksum)).or(unknown);
     for (key, value) in user.chain(class.map(|class| (STORAGE_CLASS, class))).chain(checksum) {
         // Pairs that do not fit into the record are left out. The origin still has them.
@@ -382,4 +314,31 @@ pub(crate) fn record_of(place: &Place, head: &FlightHead) -> Record {
 
 pub(crate) fn since_1970(time: SystemTime) -> Option<u64> {
     time.duration_since(SystemTime::UNIX_EPOCH).ok().map(|d| d.as_nanos() as u64)
+}
+
+/// The record of a header as clients and other nodes see it: that of the origin's object.
+pub fn shown(header: &Record) -> Record {
+    let mut record = Record { spans: Vec::new(), modified_ns: header.last_modified_ns(), ..header.clone() };
+    record.custom.remove(reserved::BLOCKS);
+    record
+}
+
+/// An ETag that tells each version from all others. A weak one does not.
+pub(crate) fn strong(etag: Option<&str>) -> Option<&str> {
+    etag.filter(|etag| !etag.starts_with("W/"))
+}
+
+/// The ID of the blocks of a version. `None` if its ETag does not tell it from all others.
+pub(crate) fn blocks_id(place: &Place, record: &Record) -> Option<BlocksId> {
+    let remote = record.remote.as_ref()?;
+    let etag = strong(remote.etag.as_deref())?;
+    Some(BlocksId::of(&place.name, record.size, etag, remote.version.as_deref().unwrap_or_default()))
+}
+
+/// The ID for the blocks of this version. `None` if it cannot be cached in blocks: the origin must serve ranges, and
+/// tell its versions apart.
+pub(crate) fn id_of(place: &Place, stream: &OriginStream) -> Option<BlocksId> {
+    let facts = &stream.facts;
+    let etag = strong(facts.etag.as_deref()).filter(|_| !stream.ignores_ranges)?;
+    Some(BlocksId::of(&place.name, facts.size, etag, facts.version.as_deref().unwrap_or_default()))
 }

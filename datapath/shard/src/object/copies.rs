@@ -12,13 +12,9 @@ use weir_work::CopyCall;
 
 use crate::fail::Failure;
 use crate::http::fields::NEED_HEADER;
-use crate::object::cold;
-use crate::object::get;
-use crate::object::latest;
 use crate::object::place::{Place, PlaceError, There};
-use crate::object::put;
-use crate::object::remote_write;
 use crate::object::source::Source;
+use crate::object::{cold, lookup, opened, put, remote_write};
 use crate::peers::{have_copied, pin};
 use crate::shard::Shard;
 use crate::task::Task;
@@ -61,7 +57,7 @@ async fn copy(shard: &Rc<Shard>, call: &CopyCall) -> Result<Option<u64>, Failure
             drop(source);
             match have_copied(shard, &grant, &there, (from, name), (to, as_name), &fields).await {
                 Err(failure) if failure.is_not_found() => {
-                    return match get::head(shard, &place).await {
+                    return match opened::head(shard, &place).await {
                         Err(error) if error.is_not_found() => Ok(None),
                         _ => Err(Failure::Overloaded("the copy's owner does not find the object yet")),
                     };
@@ -211,7 +207,7 @@ pub async fn is_needless(shard: &Shard, to: &Place, need: &str) -> bool {
     if matches!(need, "" | ALWAYS) {
         return false;
     }
-    let (record, is_cached) = match latest::state(shard, to).await {
+    let (record, is_cached) = match lookup::state(shard, to).await {
         Ok(Resolved::Pending((opened, _), _)) => (opened.object.record().clone(), false),
         Ok(Resolved::Whole((opened, _)) | Resolved::Partial((opened, _))) => {
             (opened.object.record().clone(), to.bucket.is_remote())
@@ -223,7 +219,7 @@ pub async fn is_needless(shard: &Shard, to: &Place, need: &str) -> bool {
         return suffices;
     }
     // A cached copy does not prove that the origin still has this object.
-    Box::pin(cold::head_origin(shard, to)).await.is_ok_and(|now| cold::is_same(&record, &now))
+    Box::pin(lookup::head_origin(shard, to)).await.is_ok_and(|now| cold::is_same(&record, &now))
 }
 
 fn has_content(record: &Record, need: &str) -> bool {

@@ -16,9 +16,8 @@ use weir_work::{FetchReport, KeyState};
 
 use crate::fail::Failure;
 use crate::object::fill::Reason;
-use crate::object::moves;
 use crate::object::place::{Place, PlaceError};
-use crate::object::{fill, latest, room};
+use crate::object::{fill, lookup, migration, moves, room};
 use crate::shard::Shard;
 use crate::task::Task;
 
@@ -38,7 +37,7 @@ pub fn task(bucket: Bucket, names: Vec<ObjectName>) -> Task<FetchReport> {
 /// Resolves a remote key that this target owns, without a download.
 pub fn resolve(bucket: Bucket, name: ObjectName) -> Task<(KeyState, Option<Record>)> {
     Task::new(async move |shard, _| {
-        let (state, object) = match latest::state(shard, &own_place(shard, &bucket, &name).await?).await? {
+        let (state, object) = match lookup::state(shard, &own_place(shard, &bucket, &name).await?).await? {
             Resolved::Pending(object, _) => (KeyState::Pending, Some(object)),
             Resolved::Deleted => (KeyState::Deleted, None),
             Resolved::Whole(object) => (KeyState::Whole, Some(object)),
@@ -83,9 +82,9 @@ async fn fetch(
     room::note_prefetch(&place);
     if !migrate::sources(place.cached_name(shard)).is_empty() {
         // After a failure, the origin still has the object.
-        drop(Box::pin(moves::cached::for_job(shard, bucket, name, None)).await);
+        drop(Box::pin(migration::for_job(shard, bucket, name, None)).await);
     }
-    match latest::state(shard, &place).await? {
+    match lookup::state(shard, &place).await? {
         Resolved::Pending(..) | Resolved::Whole(_) => return Ok(Fetched::Cached),
         Resolved::Deleted => return Ok(Fetched::Missing),
         Resolved::Partial(_) | Resolved::Arriving(..) | Resolved::Unknown(_) => {}

@@ -1,34 +1,34 @@
 //! Brings a whole remote object onto its disk. All clients that ask for the object at the same time share one flight.
 //! The bytes come from the origin, except those that the node has in blocks.
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use futures_channel::oneshot;
 use weir_cache::Question;
-use weir_disks::room::Claim;
+use weir_cache::fill::{Filler, download};
+use weir_disks::room::{Claim, Reserved};
 use weir_disks::{RingDisk, RingFile};
 use weir_origin::{OriginObject, OriginStream};
 use weir_store::{
-    Change, Condition, Expected, Flight, FlightError, FlightHead, Lead, Outcome, StoreError, Terms, Writer,
+    Attrs, Condition, Expected, Flight, FlightError, FlightHead, Lead, Prepared, Record, StoreError, Terms,
+    Writer,
 };
 use weir_types::{BlocksId, ByteRange, Checksum, ChecksumKind};
 
 use crate::fail::Failure;
-use crate::object::flight_file::{self, flight_error};
-use crate::object::partial::{self, Remote};
+use crate::object::flight_file::{self};
+use crate::object::flights::{Joined, join};
 use crate::object::place::Place;
-use crate::object::{cold, get, latest, put, room};
+use crate::object::remote_key::RemoteKey;
+use crate::object::remote_object::Remote;
+use crate::object::{cold, evict, opened, room, work_file};
 use crate::shard::Shard;
 
 /// Flights that [`bring`] joins for one object. A flight can end without a copy: it made the header of a partial
 /// object, or the cluster map changed meanwhile.
 const FLIGHTS_MAX: usize = 3;
-
-/// A job writes objects from this size on past the page cache, in bytes. The kernel's flushers are slower than many
-/// disks together, and the pages would displace those that clients read.
-pub(crate) const DIRECT_BYTES_MIN: u64 = 8 << 20;
 
 /// Why an object is brought.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -39,26 +39,6 @@ pub(crate) enum Reason {
     Mount,
     /// A job wants it on the disk.
     Job,
-}
-
-/// The committer's answer to a request for an absent object or block.
-pub(crate) enum Joined {
-    /// It has arrived meanwhile.
-    Present,
-    /// Another task brings it.
-    Follows(Arc<Flight<RingFile>>),
-    /// The caller must bring it.
-    Leads(Lead<RingFile>),
-}
-
-/// Joins the flight of an object or block, or gets the lead of a new one.
-pub(crate) async fn join(shard: &Shard, place: &Place) -> Result<Joined, Failure> {
-    let begin = Change::ColdBegin { bucket: place.bucket.clone(), name: place.name.clone() };
-    Ok(match place.change(shard, begin).await? {
-        Outcome::Follow(flight) => Joined::Follows(flight),
-        Outcome::Lead(lead) => Joined::Leads(lead),
-        _ => Joined::Present,
-    })
 }
 
 /// The whole object from its first byte, with its registration as a download.
@@ -106,7 +86,7 @@ pub(crate) async fn bring(shard: &Rc<Shard>, place: &Place, reason: Reason) -> R
         };
         match async { flight.finished().await.and(flight.head().await) }.await {
             Ok(head) if map_version == shard.view().smap.version => return Ok(head.size),
-            Ok(head) if get::head(shard, place).await.is_ok_and(|now| now.partial().is_none()) => {
+            Ok(head) if opened::head(shard, place).await.is_ok_and(|now| now.partial().is_none()) => {
                 return Ok(head.size);
             }
             Ok(_) | Err(FlightError::Abandoned) => {}
@@ -124,24 +104,6 @@ enum Source {
 }
 
 impl Source {
-    /// Asks the origin. The blocks of a partial object count only if the origin still has that version. Its HEAD
-    /// also tells the checksum of the whole object, which answers to ranges lack.
-    async fn open(shard: &Rc<Shard>, place: &Place, question: &Question) -> Result<Self, Failure> {
-        if let Some(header) = get::head(shard, place).await.ok().filter(|record| record.partial().is_some()) {
-            let facts = cold::origins(shard, place)?.head(&cold::remote_bucket(place), &place.name).await;
-            let said = cold::said(place, facts.as_ref());
-            question.answered(&shard.shared.cache, place.cached_name(shard), Some(&header), &said);
-            match facts {
-                Ok(facts) if said.is_ok_and(|there| cold::is_same(&header, &there)) => {
-                    return Ok(Self::Blocks(facts, Remote::of(shard, place, &header)));
-                }
-                Err(error) if !error.is_absence() => return Err(error.into()),
-                _ => latest::evict(shard, place, &header).await?,
-            }
-        }
-        Ok(Self::Origin(cold::read_origin(shard, place, question, None, None).await?))
-    }
-
     fn facts(&self) -> &OriginObject {
         match self {
             Self::Origin(stream) => &stream.facts,
@@ -164,7 +126,7 @@ impl Source {
         kinds: &[ChecksumKind],
         (reason, claim): (Reason, &Claim),
     ) -> Result<Writer<RingDisk>, Failure> {
-        let is_direct = reason == Reason::Job && self.facts().size >= DIRECT_BYTES_MIN;
+        let is_direct = reason == Reason::Job && self.facts().size >= flight_file::DIRECT_BYTES_MIN;
         match self {
             Self::Origin(mut stream) => {
                 if reason == Reason::Job {
@@ -190,6 +152,120 @@ impl Source {
     }
 }
 
+/// The download of one object.
+struct Fill<'f> {
+    shard: &'f Rc<Shard>,
+    key: RemoteKey<'f>,
+    reason: Reason,
+    /// See [`Started::unkept`].
+    unkept: Cell<Option<oneshot::Sender<OriginStream>>>,
+    reserved: Cell<Option<Reserved>>,
+    /// The blocks that the object replaces.
+    blocks: Cell<Option<BlocksId>>,
+}
+
+impl Fill<'_> {
+    /// The end of a download without room: a header for an object that will never fit, or else the stream for its reader.
+    async fn without_room(
+        &self,
+        source: Source,
+        head: &mut FlightHead,
+    ) -> Result<Prepared<RingFile>, FlightError> {
+        let (place, Source::Origin(stream)) = (self.key.place, source) else {
+            return Err(FlightError::NoSpace);
+        };
+        let is_huge = stream.facts.size > place.volume().mountpath().space().total() / 2;
+        match cold::id_of(place, &stream).filter(|_| is_huge) {
+            Some(id) => flight_file::header(place, head, id).await,
+            None => {
+                // The receiver is gone if no client waits for the bytes.
+                if let Some(unkept) = self.unkept.take() {
+                    drop(unkept.send(stream));
+                }
+                Err(FlightError::NoSpace)
+            }
+        }
+    }
+}
+
+impl<'f> Filler for Fill<'f> {
+    type Key = RemoteKey<'f>;
+    type Source = Source;
+
+    fn key(&self) -> &RemoteKey<'f> {
+        &self.key
+    }
+
+    async fn request(&self, header: Option<&Record>) -> Result<Source, FlightError> {
+        let (shard, place) = (self.shard, self.key.place);
+        let (origins, bucket) = (cold::origins(shard, place)?, cold::remote_bucket(place));
+        let source = match header {
+            Some(header) => {
+                let facts = origins.head(&bucket, &place.name).await;
+                facts.map(|facts| Source::Blocks(facts, Remote::of(shard, place, header)))
+            }
+            None => origins.get(&bucket, &place.name, None, None).await.map(Source::Origin),
+        };
+        source.map_err(FlightError::of_origin)
+    }
+
+    fn head(&self, source: &Source) -> FlightHead {
+        cold::head_of(self.key.place, source.facts())
+    }
+
+    async fn write(
+        &self,
+        source: Source,
+        head: &mut FlightHead,
+        lead: &Lead<RingFile>,
+    ) -> Result<Prepared<RingFile>, FlightError> {
+        let (shard, place, size) = (self.shard, self.key.place, source.facts().size);
+        let blocks = if let Source::Blocks(_, remote) = &source { Some(remote) } else { None };
+        cold::name_download(head, source.facts(), blocks.map(|remote| &*remote.record));
+        self.blocks.set(blocks.and_then(|remote| remote.id()));
+        let is_needed = self.reason != Reason::Client || lead.flight().waiting() > 1;
+        let Some(reserved) = room::for_download(place, size, is_needed).await else {
+            return Box::pin(self.without_room(source, head)).await;
+        };
+        self.unkept.take();
+        let checksums = source.checksums(place);
+        let kinds = work_file::kinds(place, checksums.iter().map(|sum| sum.kind));
+        let written =
+            source.write(shard, (place, lead), head.clone(), &kinds, (self.reason, &reserved.claim)).await;
+        self.reserved.set(Some(reserved));
+        let expected = Expected { size: Some(size), checksums };
+        match async { Ok::<_, Failure>(written?.finish(&expected).await?) }.await {
+            Ok(mut prepared) => {
+                prepared.needs_file = self.reason == Reason::Mount;
+                Ok(prepared)
+            }
+            // Report this as the origin's error: reading the object again would return the same damaged bytes.
+            Err(Failure::Store(error @ StoreError::ChecksumMismatch { .. })) => {
+                tracing::warn!(bucket = %place.bucket, name = %place.name, "damaged at the origin: {error}");
+                if self.blocks.get().is_some() {
+                    drop(evict::version(shard, place, &cold::record_of(place, head)).await);
+                }
+                Err(FlightError::Origin(error.to_string()))
+            }
+            Err(failure) => {
+                tracing::warn!(bucket = %place.bucket, name = %place.name, "cold read not cached: {failure}");
+                Err(failure.into())
+            }
+        }
+    }
+
+    fn may_keep(&self, attrs: &Attrs) -> bool {
+        cold::may_keep(self.key.place, &attrs.content)
+    }
+
+    async fn commit(&self, lead: Lead<RingFile>, prepared: Prepared<RingFile>, attrs: Attrs) -> bool {
+        // If the header is gone, somebody has seen a newer version or wants no copy.
+        let header = self.blocks.get().and(attrs.remote.as_ref()).and_then(|remote| remote.etag.clone());
+        let terms = Terms { if_match: header.map(|etag| Condition::Etags(vec![etag])), ..Terms::default() };
+        flight_file::commit(self.shard, (self.key.place, lead), prepared, attrs, terms).await
+    }
+}
+
 async fn fill(
     shard: &Rc<Shard>,
     place: &Place,
@@ -198,87 +274,13 @@ async fn fill(
     unkept: oneshot::Sender<OriginStream>,
     reason: Reason,
 ) {
-    let download = cold::question(shard, place, lead.flight().outdated().clone());
-    let (source, begun) = match begun {
-        Some((stream, begun)) => {
-            if begun.keep().is_none() {
-                // The object was written after the origin was asked, so later readers must not get these bytes.
-                lead.flight().outdated().store(true, Ordering::Release);
-            }
-            (Source::Origin(stream), Some(begun))
+    let (key, unkept, (reserved, blocks)) =
+        (RemoteKey::new(shard, place), Some(unkept).into(), Default::default());
+    let fill = Fill { shard, key, reason, unkept, reserved, blocks };
+    if download(&fill, lead, begun.map(|(stream, question)| (Source::Origin(stream), question))).await {
+        fill.reserved.take().into_iter().for_each(Reserved::keep);
+        if let Some(id) = fill.blocks.get() {
+            shard.shared.walker.state().blocks.remove(&place.bucket, &place.name, id).await;
         }
-        None => match Source::open(shard, place, &download).await {
-            Ok(source) => (source, None),
-            Err(failure) => return lead.fail(flight_error(&failure)),
-        },
-    };
-    let header = if let Source::Blocks(_, remote) = &source { Some(&*remote.record) } else { None };
-    let (head, size) = (
-        cold::head_of_download(place, begun.as_ref().unwrap_or(&download), source.facts(), header),
-        source.facts().size,
-    );
-    // After a write that overlapped with the download, these may be the bytes of an older version. The readers get
-    // them, because their requests overlapped with the write too.
-    let permit = || {
-        let is_current = begun.as_ref().is_none_or(|begun| begun.keep().is_some());
-        download.keep().filter(|_| is_current && cold::may_keep(place, &head.attrs.content))
-    };
-    let is_needed = reason != Reason::Client || lead.flight().waiting() > 1;
-    let Some(reserved) = room::for_download(place, size, is_needed).await else {
-        let Source::Origin(stream) = source else { return lead.fail(FlightError::NoSpace) };
-        let is_huge = size > place.volume().mountpath().space().total() / 2;
-        match partial::id_of(place, &stream).filter(|_| is_huge).and_then(|id| Some((id, permit()?))) {
-            // No eviction will make room for this object. Its readers find the header, and go on in blocks.
-            Some((id, _permit)) => partial::commit_header(shard, place, lead, &head, id).await,
-            None => {
-                // The receiver is gone if no client waits for the bytes.
-                drop(unkept.send(stream));
-                lead.fail(FlightError::NoSpace);
-            }
-        }
-        return;
-    };
-    drop(unkept);
-    let (checksums, blocks) = (source.checksums(place), blocks_of(&source));
-    let kinds = put::kinds(place, checksums.iter().map(|sum| sum.kind));
-    let written = source.write(shard, (place, &lead), head.clone(), &kinds, (reason, &reserved.claim)).await;
-    let expected = Expected { size: Some(size), checksums };
-    let prepared = match async { Ok::<_, Failure>(written?.finish(&expected).await?) }.await {
-        Ok(mut prepared) => {
-            prepared.needs_file = reason == Reason::Mount;
-            prepared
-        }
-        // Report this as the origin's error: reading the object again would return the same damaged bytes.
-        Err(Failure::Store(error @ StoreError::ChecksumMismatch { .. })) => {
-            tracing::warn!(bucket = %place.bucket, name = %place.name, "damaged at the origin: {error}");
-            if blocks.is_some() {
-                drop(latest::evict(shard, place, &cold::record_of(place, &head)).await);
-            }
-            return lead.fail(FlightError::Origin(error.to_string()));
-        }
-        Err(failure) => {
-            tracing::warn!(bucket = %place.bucket, name = %place.name, "cold read not cached: {failure}");
-            return lead.fail(flight_error(&failure));
-        }
-    };
-    let Some(permit) = permit() else { return lead.finish() };
-    // If the header is gone, somebody has seen a newer version or wants no copy.
-    let header = blocks.and(head.attrs.remote.as_ref()).and_then(|remote| remote.etag.clone());
-    let terms = Terms { if_match: header.map(|etag| Condition::Etags(vec![etag])), ..Terms::default() };
-    let is_committed = flight_file::commit(shard, (place, lead), prepared, head.attrs.clone(), terms).await;
-    drop(permit);
-    if !is_committed {
-        return;
-    }
-    reserved.keep();
-    if let Some(id) = blocks {
-        shard.shared.walker.state().blocks.remove(&place.bucket, &place.name, id).await;
-    }
-}
-
-fn blocks_of(source: &Source) -> Option<BlocksId> {
-    match source {
-        Source::Origin(_) => None,
-        Source::Blocks(_, remote) => remote.id(),
     }
 }

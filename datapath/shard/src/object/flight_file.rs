@@ -11,7 +11,7 @@ use weir_store::{
     Attrs, Buffer as _, Change, Durability, Flight, FlightError, FlightHead, Lead, Prepared, Put, StoreError,
     Terms, WriteOptions, Writer,
 };
-use weir_types::{ByteRange, ChecksumKind, limits};
+use weir_types::{BlocksId, ByteRange, ChecksumKind, limits, reserved};
 
 use crate::fail::Failure;
 use crate::object::place::Place;
@@ -28,6 +28,10 @@ const GATHER_MAX: Duration = Duration::from_millis(4);
 const SMALL_BYTES_MAX: u64 = limits::IO_BUFFER_BYTES as u64;
 /// A small object whose next bytes take longer than this is streamed like a large one.
 const SMALL_PAUSE_MAX: Duration = Duration::from_millis(100);
+
+/// A job writes objects from this size on past the page cache, in bytes. The kernel's flushers are slower than many
+/// disks together, and the pages would displace those that clients read.
+pub(crate) const DIRECT_BYTES_MIN: u64 = 8 << 20;
 
 /// Stores the bytes that `next` returns, and reports the progress to the followers. Computes one checksum of each kind.
 /// If `is_direct`, the bytes bypass the page cache.
@@ -160,6 +164,19 @@ pub(crate) async fn commit(
     committed.is_ok()
 }
 
+/// Makes the header of a partial object, and adds the ID of its blocks to the metadata.
+pub(crate) async fn header(
+    place: &Place,
+    head: &mut FlightHead,
+    id: BlocksId,
+) -> Result<Prepared<RingFile>, FlightError> {
+    head.attrs
+        .custom
+        .set(reserved::BLOCKS, id.to_string())
+        .map_err(|error| FlightError::Store(error.to_string()))?;
+    place.volume().header(head.size.unwrap_or(0)).await.map_err(|error| FlightError::from(&error))
+}
+
 /// Collects the origin's chunks into aligned writes.
 struct Gathered {
     /// `None` while it is being written.
@@ -218,6 +235,12 @@ pub(crate) fn flight_error(failure: &Failure) -> FlightError {
         Failure::Store(error) => FlightError::from(error),
         Failure::Origin(error) => FlightError::of_origin(error.clone()),
         other => FlightError::Store(other.to_string()),
+    }
+}
+
+impl From<Failure> for FlightError {
+    fn from(failure: Failure) -> Self {
+        flight_error(&failure)
     }
 }
 

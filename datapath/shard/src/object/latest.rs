@@ -1,4 +1,4 @@
-//! Finds the current object of a key for a request. [`weir_cache::resolve`] has the steps.
+//! Finds the current object of a key for a request.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -8,30 +8,18 @@ use weir_auth::Grant;
 use weir_cache::Want;
 use weir_cache::migrate::Migrator as _;
 use weir_cache::read;
-use weir_cache::resolve::{self, Lookup, Resolved};
-use weir_cache::version::is_same;
-use weir_disks::RingFile;
-use weir_store::{Change, Record, StoreError};
-use weir_types::{Access, Bucket, Error, ObjectName, RangeSpec};
+use weir_cache::resolve::{Lookup, Resolved};
+use weir_store::{Change, Record};
+use weir_types::{Access, Bucket, Error, ObjectName, RangeSpec, tag_pairs};
 
 use crate::fail::Failure;
-use crate::object::opened::{self, Opened};
+use crate::object::lookup::{self, Found, State};
 use crate::object::place::Place;
 use crate::object::remote_key::RemoteKey;
-use crate::object::{cold, get, moves, partial, version};
+use crate::object::{cold, moves, version};
 use crate::records::note;
 use crate::shard::Shard;
 use crate::task::Task;
-
-/// An open object, and whether this shard remembers an earlier read of it. It may be a stub.
-pub type Found = (Rc<Opened>, bool);
-/// The state of a key on this node.
-pub(crate) type State = Resolved<Found, RingFile>;
-
-/// Whether the bucket's properties make every read ask the origin.
-pub fn is_always_asked(place: &Place) -> bool {
-    place.bucket.is_remote() && place.info().props.versioning.follows_origin()
-}
 
 /// Notes the range of a client that has not chosen a version yet, and so may be opening a file. After a redirect, the
 /// client's first request has done that.
@@ -46,49 +34,21 @@ pub(crate) fn revalidates_each_time(place: &Place) -> bool {
     place.bucket.is_remote() && place.demand().want >= Want::Opening
 }
 
-/// Whether this read of a remote object asks the origin, however young the cached object is.
-pub(crate) fn is_always_revalidated(shard: &Shard, place: &Place) -> bool {
-    read::is_always_revalidated(place.cached_name(shard), place.demand().want)
-}
-
-/// Resolves a key of any bucket. A local bucket has the whole object, or the key counts as deleted.
-pub(crate) async fn resolve(key: &RemoteKey<'_>, lookup: Lookup) -> Result<State, Failure> {
-    if key.place.bucket.is_remote() {
-        return resolve::resolve(key, lookup).await;
-    }
-    match opened::open_record(key.shard, key.place).await {
-        Err(error) if error.is_not_found() => Ok(Resolved::Deleted),
-        found => Ok(Resolved::Whole(found?)),
-    }
-}
-
-/// The state of a key, without a request to its origin.
-pub(crate) async fn state(shard: &Shard, place: &Place) -> Result<State, Failure> {
-    resolve(&RemoteKey::new(shard, place), Lookup::LOCAL).await
-}
-
-/// Fails as for an absent object if the key is deleted, or if its origin must not be asked for it.
-pub(crate) fn existing(place: &Place, state: State) -> Result<State, Failure> {
-    match state {
-        Resolved::Deleted => Err(place.absent().into()),
-        Resolved::Unknown(_) if !cold::may_fetch(place) => Err(place.absent().into()),
-        state => Ok(state),
-    }
-}
-
 /// The state of a key whose bytes the request is about to read. It starts no download of a missing object.
 pub(crate) async fn for_read(shard: &Rc<Shard>, place: &Place) -> Result<State, Failure> {
-    existing(place, resolve(&RemoteKey::for_bytes(shard, place), Lookup::FRESH).await?)
+    lookup::existing(place, lookup::resolve(&RemoteKey::for_bytes(shard, place), Lookup::FRESH).await?)
 }
 
 /// The pending object, or else the whole cached one, even if it has expired.
 pub async fn in_cluster(shard: &Shard, place: &Place) -> Result<Option<Found>, Failure> {
-    Ok(existing(place, state(shard, place).await?)?.complete())
+    Ok(lookup::existing(place, lookup::state(shard, place).await?)?.complete())
 }
 
 /// The pending object, or else a whole cached one whose metadata the request may get.
 pub async fn within_age(shard: &Shard, place: &Place) -> Result<Option<Found>, Failure> {
-    let found = existing(place, resolve(&RemoteKey::new(shard, place), Lookup::FRESH).await?)?.complete();
+    let found =
+        lookup::existing(place, lookup::resolve(&RemoteKey::new(shard, place), Lookup::FRESH).await?)?
+            .complete();
     Ok(found.inspect(|_| note::lookup(&place.bucket, true)))
 }
 
@@ -97,7 +57,8 @@ pub async fn record(shard: &Shard, place: &Place) -> Result<Arc<Record>, Failure
     if place.version().is_some() {
         return Box::pin(version::record(shard, place)).await;
     }
-    let state = existing(place, resolve(&RemoteKey::new(shard, place), Lookup::FRESH).await?)?;
+    let state =
+        lookup::existing(place, lookup::resolve(&RemoteKey::new(shard, place), Lookup::FRESH).await?)?;
     if matches!(state, Resolved::Whole(_) | Resolved::Partial(_)) {
         super::counts::head(shard, place);
         note::lookup(&place.bucket, true);
@@ -106,23 +67,21 @@ pub async fn record(shard: &Shard, place: &Place) -> Result<Arc<Record>, Failure
         Resolved::Pending((opened, _), _) | Resolved::Whole((opened, _)) => {
             Ok(opened.object.record().clone())
         }
-        Resolved::Partial((header, _)) => Ok(Arc::new(partial::shown(header.object.record()))),
-        Resolved::Unknown(Some(header)) if header.partial().is_some() => {
-            Ok(Arc::new(partial::shown(&header)))
-        }
+        Resolved::Partial((header, _)) => Ok(Arc::new(cold::shown(header.object.record()))),
+        Resolved::Unknown(Some(header)) if header.partial().is_some() => Ok(Arc::new(cold::shown(&header))),
         Resolved::Unknown(Some(there)) => Ok(there),
-        _ => Box::pin(cold::metadata(shard, place)).await,
+        _ => Box::pin(lookup::metadata(shard, place)).await,
     }
 }
 
 /// The metadata that the origin has now, or is about to get. A copy of another version is dropped.
 pub async fn at_origin(shard: &Shard, place: &Place) -> Result<Arc<Record>, Failure> {
-    match state(shard, place).await? {
+    match lookup::state(shard, place).await? {
         Resolved::Pending((opened, _), _) => Ok(opened.object.record().clone()),
         Resolved::Deleted => Err(place.absent().into()),
         _ => {
             place.raise(Want::Latest);
-            cold::head_origin(shard, place).await
+            lookup::head_origin(shard, place).await
         }
     }
 }
@@ -161,23 +120,6 @@ pub fn note_events(bucket: Bucket, names: Vec<ObjectName>) -> Task<()> {
     })
 }
 
-/// Drops the node's copy if it is of the same version as `old`. Another reader may have replaced it already.
-pub async fn evict(shard: &Shard, place: &Place, old: &Record) -> Result<(), Failure> {
-    if !get::head(shard, place).await.is_ok_and(|now| is_same(&now, old)) {
-        return Ok(());
-    }
-    let evict = Change::Evict { bucket: place.bucket.clone(), name: place.name.clone() };
-    match place.change(shard, evict).await.map_err(Failure::from) {
-        // The copy stays, and each read revalidates it, even under an immutable rule.
-        Err(Failure::Store(StoreError::Stalled(_))) => {
-            shard.shared.cache.guard().note_change(place.digest());
-            Ok(())
-        }
-        Err(failure) if !failure.is_not_found() => Err(failure),
-        _ => Ok(()),
-    }
-}
-
 /// Drops all that the node has of a remote object: its copy, the blocks of its versions, and the origin's answers.
 pub async fn evict_all(shard: &Shard, place: &Place) -> Result<(), Failure> {
     let was_elsewhere = moves::invalidate(shard, place).await?;
@@ -194,14 +136,14 @@ pub async fn evict_all(shard: &Shard, place: &Place) -> Result<(), Failure> {
     }
 }
 
-/// Removes a copy or a block that cannot be read. The origin has its bytes.
-pub(crate) async fn discard(shard: &Shard, place: &Place, why: &StoreError) {
-    if why.is_stall() {
-        return;
-    }
-    tracing::warn!(bucket = %place.object().0, name = %place.name, "a cached file is dropped: {why}");
-    let evict = Change::Evict { bucket: place.bucket.clone(), name: place.name.clone() };
-    if let Err(error) = place.change(shard, evict).await {
-        tracing::debug!(name = %place.name, "the unreadable file stays: {error}");
+/// The object's tags, as its origin has them. They can change there without a new ETag, so the cached copy
+/// does not know them.
+pub async fn tags(shard: &Shard, place: &Place) -> Result<Vec<(String, String)>, Failure> {
+    match lookup::state(shard, place).await? {
+        Resolved::Pending((opened, _), _) => {
+            Ok(tag_pairs(opened.object.record().custom.tags()).map(|(k, v)| (k.into(), v.into())).collect())
+        }
+        Resolved::Deleted => Ok(Vec::new()),
+        _ => cold::tags_of(cold::origins(shard, place)?, &cold::remote_bucket(place), &place.name).await,
     }
 }

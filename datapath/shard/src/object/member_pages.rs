@@ -8,10 +8,11 @@ use std::rc::Rc;
 use weir_store::{Record, StoreError};
 use weir_types::Bucket;
 
-use crate::object::fill::{self, Joined};
-use crate::object::partial::{self, Claimed, Pieces};
+use crate::object::flights::Claimed;
+use crate::object::flights::Joined;
+use crate::object::partial::{self, Pieces};
 use crate::object::place::Place;
-use crate::object::{cold, latest, room, version};
+use crate::object::{cold, evict, flights, room};
 use crate::shard::Shard;
 
 /// The page of one version of a shard that begins at one member.
@@ -40,7 +41,7 @@ impl PageFile {
         };
         match read.await {
             Ok(page) => return Some(page),
-            Err(error) if error.is_damage() => latest::discard(shard, &self.0, &error).await,
+            Err(error) if error.is_damage() => evict::damaged(shard, &self.0, &error).await,
             Err(_) => {}
         }
         None
@@ -49,11 +50,11 @@ impl PageFile {
     /// Stores the page of the shard that has this place and record, if there is room.
     pub async fn store(self, shard: &Shard, (object, record): (&Place, &Record), page: &[u8]) {
         // The conditions are those for the shard's blocks.
-        if version::blocks_id(object, record).is_none() || !cold::may_keep(object, &record.content) {
+        if cold::blocks_id(object, record).is_none() || !cold::may_keep(object, &record.content) {
             return;
         }
         let (Self(place), size) = (self, page.len() as u64);
-        let Ok(Joined::Leads(lead)) = fill::join(shard, &place).await else { return };
+        let Ok(Joined::Leads(lead)) = flights::join(shard, &place).await else { return };
         let Some(reserved) = room::for_copy(&place, size).await else { return };
         let (file, mut rest) = (Claimed { number: 0, place, lead, reserved }, Some(page));
         if let Err(failure) = file.store(shard, size, async || Ok(rest.take())).await {

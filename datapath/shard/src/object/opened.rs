@@ -24,8 +24,8 @@ use weir_store::clock::{Clock, Costs, Seen};
 use weir_store::{CommitId, Object, Record, Slot, StoreError, Volume};
 use weir_types::{ByteRange, limits};
 
-use crate::object::partial::Remote;
 use crate::object::place::Place;
+use crate::object::remote_object::Remote;
 use crate::shard::Shard;
 
 /// Overhead in bytes that each cached entry counts towards the cache's limit, besides the object's content.
@@ -285,7 +285,7 @@ async fn open_here(shard: &Shard, place: &Place) -> Result<(Rc<Opened>, bool), S
         return Ok((kept, true));
     }
     // A read that revalidates its copy looks at it twice.
-    let last = place.last_opened.borrow().upgrade();
+    let last = place.last_opened.borrow().as_ref().and_then(|last| last.upgrade()?.downcast::<Opened>().ok());
     if let Some(last) = last
         .filter(|last| last.is_of(place) && last.disk == place.disk().id && last.is_current() == Some(true))
     {
@@ -315,7 +315,7 @@ async fn open_here(shard: &Shard, place: &Place) -> Result<(Rc<Opened>, bool), S
     };
     opened.ahead.set(permit);
     if place.bucket.is_remote() {
-        place.last_opened.replace(Rc::downgrade(&opened));
+        place.last_opened.replace(Some(Rc::<Opened>::downgrade(&opened)));
     }
     let again = shard.opened.borrow_mut().admits(place.digest(), &opened.object);
     // An object may be in memory because its file is not written yet. It is cached like any other and counts
@@ -559,4 +559,12 @@ fn keep(shard: &Shard, opened: Rc<Opened>) {
         cache.kept.keep(opened.key.0, opened.costs(), opened);
         cache.report(shard);
     }
+}
+
+/// The metadata of an object on this node. It may be the header of a partial object.
+pub async fn head(shard: &Shard, place: &Place) -> Result<Arc<Record>, StoreError> {
+    if place.stands_in() {
+        return Err(place.absent());
+    }
+    Ok(open_record(shard, place).await?.0.object.record().clone())
 }

@@ -12,7 +12,7 @@ use weir_types::{Class, Classified as _, Error, Upstream};
 use crate::fail::Failure;
 use crate::object::place::Place;
 use crate::object::remote_key::RemoteKey;
-use crate::object::{cold, get, latest};
+use crate::object::{cold, latest, lookup, opened};
 use crate::shard::Shard;
 
 /// A revalidation falls back to a cached object that has not expired before this time is over.
@@ -52,7 +52,7 @@ pub async fn record(shard: &Shard, place: &Place) -> Result<Arc<Record>, Failure
     let has_expired =
         |found| expect_fresh(&RemoteKey::new(shard, place), found).is_err_and(|due| due.needs_origin());
     // This step has no timeout: a wait for the pending changes must not pass for an outage of the origin.
-    match &latest::existing(place, latest::state(shard, place).await?)? {
+    match &lookup::existing(place, lookup::state(shard, place).await?)? {
         Resolved::Pending((opened, _), _) => Ok(opened.object.record().clone()),
         Resolved::Unknown(_) if !is_remembered() => bounded(shard, place, lookup).await,
         Resolved::Whole(found) | Resolved::Partial(found) if has_expired(found) => {
@@ -67,7 +67,7 @@ pub async fn record(shard: &Shard, place: &Place) -> Result<Arc<Record>, Failure
 pub async fn base_of_change(shard: &Shard, place: &Place) -> Result<Arc<Record>, Failure> {
     match record(shard, place).await {
         Err(failure) if place.writes_back() && is_cause(&failure) => {
-            get::head(shard, place).await.or(Err(failure))
+            opened::head(shard, place).await.or(Err(failure))
         }
         found => found,
     }

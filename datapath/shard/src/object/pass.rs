@@ -22,9 +22,8 @@ use weir_store::{Access, Change, Object, Record};
 use weir_types::limits;
 
 use crate::fail::Failure;
-use crate::object::latest;
 use crate::object::place::Place;
-use crate::object::{cold, counts, fill, get, room};
+use crate::object::{cold, counts, evict, fill, latest, opened, room};
 use crate::records::note;
 use crate::shard::Shard;
 use known::KnownVersions;
@@ -107,7 +106,7 @@ pub async fn own(
         _ if !cold::may_fetch(place) || !place.keeps_copies() => return Ok(None),
         (_, Pass::Now) => {
             fill::bring(shard, place, fill::Reason::Mount).await?;
-            (get::head(shard, place).await?, false)
+            (opened::head(shard, place).await?, false)
         }
         (_, Pass::Later) => {
             let (owner, object) = (shard.clone(), place.clone());
@@ -179,7 +178,7 @@ pub(crate) async fn verified(
         match object.verify().await {
             Ok(()) => owner.shared.passable.note_verified(key),
             Err(error) if at.bucket.is_remote() || at.bucket.holds_blocks() => {
-                latest::discard(&owner, &at, &error).await
+                evict::damaged(&owner, &at, &error).await
             }
             // The mount's read by request finds the damage too, and has it repaired.
             Err(error) => {

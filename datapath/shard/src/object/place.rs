@@ -1,10 +1,10 @@
 //! Where an object is: its bucket's properties, and the disk of this node that its name belongs to.
 
 mod disk_faults;
-mod restart;
-mod tags;
+pub(super) mod restart;
 mod write_through;
 
+use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use weir_auth::Permit;
 use weir_cache::{Client, Demand, Want};
-use weir_cluster::{BucketInfo, ClusterError, ClusterView, Fill, NodeId, Policy, Protected, Replicas, hrw};
+use weir_cluster::{BucketInfo, ClusterView, Fill, NodeId, Policy, Protected, Replicas, hrw};
 use weir_disks::room::Claim;
 use weir_disks::{
     CommitError, Disk, DiskSet, RingDisk, RingFile,
@@ -27,9 +27,6 @@ use weir_types::{Access, Aging, Bucket, BucketName, ObjectName, PassedHeaders, l
 use crate::fail::Failure;
 pub use crate::fail::PlaceError;
 use crate::http::request::Request;
-use crate::object::cold;
-use crate::object::opened::Opened;
-use crate::peers::{Intent, stand_in};
 use crate::shard::Shard;
 pub use crate::there::There;
 
@@ -42,7 +39,7 @@ const CATCH_UP_TICK: Duration = Duration::from_millis(5);
 /// place. So no handler can touch an object before the gate has admitted the request.
 #[derive(Clone)]
 pub struct Place {
-    permit: Permit,
+    pub(super) permit: Permit,
     /// The view by which the request was admitted.
     pub view: Arc<ClusterView>,
     /// Its bucket.
@@ -63,9 +60,9 @@ pub struct Place {
     /// The version of a remote object that the request names.
     version: Option<Arc<str>>,
     /// The object's tags, if they have decided that the caller may use it.
-    judged_tags: Option<Arc<str>>,
+    pub(super) judged_tags: Option<Arc<str>>,
     /// Whether a write adds to the object, which keeps its tags.
-    extends: bool,
+    pub(super) extends: bool,
     /// Whether a write is the copy of a rename, whose source is then deleted.
     pub(crate) is_for_rename: bool,
     /// How current a copy of a remote object must be for the request.
@@ -78,8 +75,8 @@ pub struct Place {
     pub(crate) reads_samples: Cell<bool>,
     /// Whether the next open is for a read of all bytes.
     pub(crate) reads_all: Cell<bool>,
-    /// The cached copy that the request has opened last, while it has it open.
-    pub(crate) last_opened: RefCell<Weak<Opened>>,
+    /// The cached copy that the request has opened last, while it has it open. Only `opened.rs` knows its type.
+    pub(crate) last_opened: RefCell<Option<Weak<dyn Any>>>,
     /// Whether the evictor knows of the read already. A second count would make one pass look like reuse.
     pub(crate) is_counted: Cell<bool>,
     /// The space that the admission of a write has reserved.
@@ -577,83 +574,6 @@ pub enum Located {
 }
 
 impl Shard {
-    /// Makes the place of an object. Fails if the bucket's own access mask does not allow the operation. If
-    /// the cluster does not know the bucket, its provider's origin is asked, and the bucket is added. Waits for an
-    /// owner that restarts, for a failover, and before a write for the lease.
-    pub async fn place(
-        &self,
-        bucket: &Bucket,
-        name: &ObjectName,
-        permit: Permit,
-    ) -> Result<Place, PlaceError> {
-        self.place_for(Intent::AtOwner, bucket, name, permit).await
-    }
-
-    /// Like [`Shard::place`]. A request that a stand-in can answer does not wait for its owner, and an owner without a
-    /// disk in service gets the place of a stand-in for it.
-    pub async fn place_for(
-        &self,
-        intent: Intent,
-        bucket: &Bucket,
-        name: &ObjectName,
-        mut permit: Permit,
-    ) -> Result<Place, PlaceError> {
-        if let Some(proviso) = permit.take_proviso() {
-            return Box::pin(self.place_by_tags(bucket, name, permit, proviso)).await;
-        }
-        let mut view = self.view();
-        if let Some(behind) = view.bmd.behind(bucket) {
-            // Callers must resolve the bucket to its remote one first. Otherwise the object would never reach
-            // the origin.
-            let what = format!("{bucket} stands for {behind} (backend_bck): expected that name here");
-            return Err(ClusterError::Conflict { what }.into());
-        }
-        if view.bucket(bucket).is_err() && self.may_adopt(bucket) {
-            let mut adopted = self.shared.control.adopt_bucket(bucket.clone()).await;
-            if adopted.is_err()
-                && Box::pin(cold::is_readable(self, bucket, name, PassedHeaders::default())).await
-            {
-                adopted = self.shared.control.adopt_bucket(bucket.clone()).await;
-            }
-            if adopted? {
-                view = self.view();
-            }
-        }
-        let info = view.bucket(bucket)?;
-        if !info.props.access.allows(permit.access()) {
-            return Err(PlaceError::Masked);
-        }
-        let usable = |view| match self.own_place(view, bucket, name, permit.clone()) {
-            Err(PlaceError::NoDisk) if intent.allows_stand_in(&self.view(), bucket, name) => {
-                self.place_as_stand_in(self.view(), bucket, name, permit.clone())
-            }
-            placed => placed,
-        };
-        match usable(view) {
-            Err(error) if error.may_pass() => {
-                let intent = if restart::only_reads(permit.access()) { Intent::Read } else { intent };
-                Box::pin(self.wait_for_owner(bucket, name, intent)).await
-            }
-            Ok(place) if self.is_undisputed(&place.view) => return Ok(place),
-            Err(PlaceError::Elsewhere(_))
-                if bucket.is_remote() && self.shared.reports.bypasses.has_unreported() =>
-            {
-                Box::pin(stand_in::wait_for_report(self, bucket, name)).await;
-            }
-            Ok(_) if self.awaits_lease() && !restart::only_reads(permit.access()) => {
-                Box::pin(self.wait_for_lease()).await.map_err(weir_types::Error::from)?;
-            }
-            Ok(_) => Box::pin(self.wait_for_confirmation(bucket, name)).await,
-            Err(error) => return Err(error),
-        }
-        let is_write = !restart::only_reads(permit.access());
-        let is_promised = |view: &ClusterView| is_write && self.is_promised(view, bucket, name);
-        Box::pin(self.wait_while(weir_cluster::failover::WAIT_MAX, is_promised)).await;
-        let is_confirmed = self.is_ownership_confirmed(bucket, name);
-        let place = usable(self.view())?;
-        if is_confirmed && !is_promised(&place.view) { Ok(place) } else { Err(PlaceError::Unconfirmed) }
-    }
-
     /// Makes the place of an object that this target owns under `view`. Ignores the bucket's access mask.
     pub(crate) fn own_place(
         &self,
@@ -778,9 +698,5 @@ impl Shard {
         }
         let found = self.shared.control.find_bucket(name.clone()).await;
         Ok(found?)
-    }
-
-    fn may_adopt(&self, bucket: &Bucket) -> bool {
-        bucket.origin_kind().is_some_and(|kind| self.shared.origins.serves(kind))
     }
 }

@@ -8,10 +8,9 @@ use weir_types::{Access, limits};
 use weir_work::PromoteCall;
 
 use crate::fail::Failure;
-use crate::object::moves;
 use crate::object::place::{Place, PlaceError, There};
 use crate::object::source::Source;
-use crate::object::{get, put};
+use crate::object::{moves, opened, put};
 use crate::peers::Taking;
 use crate::shard::Shard;
 use crate::task::Task;
@@ -29,7 +28,7 @@ async fn promote(shard: &Shard, call: &PromoteCall) -> Result<Option<u64>, Failu
     let forbidden = |_| Failure::Place(PlaceError::Masked);
     let place = shard.place(bucket, name, grant.require(Access::PUT, bucket).map_err(forbidden)?).await?;
     moves::own(shard, &place).await?;
-    if !overwrite && get::head(shard, &place).await.is_ok() {
+    if !overwrite && opened::head(shard, &place).await.is_ok() {
         return Ok(None);
     }
     let prepared = match from {

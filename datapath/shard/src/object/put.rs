@@ -9,7 +9,7 @@ use weir_disks::faults::Wait;
 use weir_disks::{RingDisk, RingFile, uring::RingBuf};
 use weir_store::{
     Attrs, Buffer as _, Change, Committed, Disk as _, Durability, Expected, Outcome, Prepared, Put, Record,
-    StoreError, Terms, WriteOptions, Writer,
+    StoreError, Terms, Writer,
 };
 use weir_types::{ChecksumKind, Error, Reason, limits, reserved};
 
@@ -17,7 +17,8 @@ use crate::fail::Failure;
 use crate::http::body::Body;
 use crate::object::place::{KeyLock, Place};
 use crate::object::replicas::Early;
-use crate::object::{get, room};
+pub use crate::object::work_file::{kinds, options};
+use crate::object::{get, opened, room};
 use crate::shard::Shard;
 
 /// A body of unknown length gets its room in steps of this many bytes.
@@ -133,22 +134,6 @@ fn expect_writable(place: &Place) -> Result<(), Failure> {
         .mountpath()
         .poisoned()
         .map_or(Ok(()), |why| Err(StoreError::Poisoned(why.to_owned()).into()))
-}
-
-/// The kinds of checksums that a PUT computes: the bucket's first, then the others, each once.
-pub fn kinds(place: &Place, more: impl IntoIterator<Item = ChecksumKind>) -> Vec<ChecksumKind> {
-    let mut kinds = vec![place.info().props.checksum_kind()];
-    for kind in more {
-        if !kinds.contains(&kind) {
-            kinds.push(kind);
-        }
-    }
-    kinds
-}
-
-/// Options for writing the bytes of an object, whose size may be known.
-pub fn options(size_hint: Option<u64>, durability: Durability, kinds: &[ChecksumKind]) -> WriteOptions<'_> {
-    WriteOptions { size_hint, durability, cached: false, small_in_memory: true, kinds }
 }
 
 /// Receives a body into a work file. The next buffer is filled while the last one is written.
@@ -332,11 +317,12 @@ pub async fn commit_once(
     // If the pair does not fit, a retry is refused, as at S3.
     let _ = attrs.custom.set(reserved::CREATOR, mark.clone());
     match commit(shard, place, prepared, attrs, terms, None).await {
-        Err(refusal @ Failure::Store(StoreError::Precondition { .. })) => match get::head(shard, place).await
-        {
-            Ok(record) if record.custom.get(reserved::CREATOR) == Some(&mark) => Ok(record),
-            _ => Err(refusal),
-        },
+        Err(refusal @ Failure::Store(StoreError::Precondition { .. })) => {
+            match opened::head(shard, place).await {
+                Ok(record) if record.custom.get(reserved::CREATOR) == Some(&mark) => Ok(record),
+                _ => Err(refusal),
+            }
+        }
         committed => Ok(committed?.record),
     }
 }

@@ -8,13 +8,13 @@ use weir_cache::resolve::Resolved;
 use weir_conn::full;
 use weir_disks::{RingFile, uring::RingBuf};
 use weir_origin::{OriginObject, RemoteBucket};
-use weir_store::{Buffer as _, Durability, Expected, Prepared, Record};
+use weir_store::{Prepared, Record};
 use weir_types::{Bucket, BucketName, ByteRange, ChecksumKind, ObjectName, limits, reserved};
 
 use crate::fail::Failure;
 use crate::object::get::{self, Whole};
 use crate::object::place::{Located, Place, There};
-use crate::object::{cold, latest, outage, put};
+use crate::object::{cold, latest, lookup, outage, put, work_file};
 use crate::peers::{Fetched, Wanted};
 use crate::shard::Shard;
 
@@ -74,7 +74,7 @@ pub async fn at_origin(
 /// Whether the key has a change that its origin lacks.
 pub(crate) async fn is_pending(shard: &Shard, place: &Place) -> Result<bool, Failure> {
     Ok(place.writes_back()
-        && matches!(latest::state(shard, place).await?, Resolved::Pending(..) | Resolved::Deleted))
+        && matches!(lookup::state(shard, place).await?, Resolved::Pending(..) | Resolved::Deleted))
 }
 
 /// The tags of a source at its origin. Many roles may not read tags, so the request is sent only if there are any.
@@ -179,25 +179,13 @@ impl<'s> Source<'s> {
     }
 }
 
-/// Stores an object of another target in a work file. It is always written durably, because the original is
-/// then deleted.
-pub(crate) async fn receive_moved(
-    fetched: Fetched<'_>,
-    to: &Place,
-    parts: Vec<u64>,
-) -> Result<Prepared<RingFile>, Failure> {
-    let range = fetched.range();
-    let kinds: Vec<ChecksumKind> = fetched.record().checksums.iter().map(|sum| sum.kind).collect();
-    write(fetched, range, to, (&kinds, Durability::Durable), parts).await
-}
-
 async fn receive(
     fetched: Fetched<'_>,
     range: ByteRange,
     to: &Place,
     kinds: &[ChecksumKind],
 ) -> Result<Prepared<RingFile>, Failure> {
-    write(expect_range(fetched, range)?, range, to, (kinds, to.durability()), Vec::new()).await
+    work_file::receive(expect_range(fetched, range)?, range, to, (kinds, to.durability()), Vec::new()).await
 }
 
 fn expect_range(fetched: Fetched<'_>, range: ByteRange) -> Result<Fetched<'_>, Failure> {
@@ -206,38 +194,4 @@ fn expect_range(fetched: Fetched<'_>, range: ByteRange) -> Result<Fetched<'_>, F
         return Err(weir_types::RangeError::Unsatisfiable { size: fetched.record().size }.into());
     }
     Ok(fetched)
-}
-
-async fn write(
-    mut fetched: Fetched<'_>,
-    range: ByteRange,
-    to: &Place,
-    (kinds, durability): (&[ChecksumKind], Durability),
-    parts: Vec<u64>,
-) -> Result<Prepared<RingFile>, Failure> {
-    let volume = to.volume();
-    let mut writer = volume.writer(&put::options(Some(range.len), durability, kinds)).await?;
-    // From the heap, not the pool. Otherwise two nodes could each hold their last pool buffer and wait for
-    // each other.
-    let bytes = range.len.clamp(1, limits::IO_BUFFER_BYTES as u64) as usize;
-    let mut buf = volume.disk().clone().heap(bytes);
-    loop {
-        let n;
-        let filled;
-        (filled, n) = fetched.fill(full(buf.0)).await?;
-        buf = RingBuf(filled);
-        buf.set_len(n);
-        if n == 0 {
-            break;
-        }
-        let (back, written) = writer.write(buf).await;
-        written?;
-        super::room::note_written(to, n);
-        buf = back;
-    }
-    let whole = range.len == fetched.record().size;
-    let sums = fetched.record().checksums.iter().filter(|sum| whole && kinds.contains(&sum.kind));
-    let expected = Expected { size: Some(range.len), checksums: sums.cloned().collect() };
-    fetched.close();
-    Ok(writer.finish_parts(&expected, parts).await?)
 }

@@ -1,6 +1,8 @@
 //! Multipart uploads, for both APIs. The walker does the work that reads directories or assembles files.
 
+pub(crate) mod moved;
 mod open;
+pub(crate) mod replicas;
 
 use std::sync::Arc;
 
@@ -15,9 +17,10 @@ use weir_store::{
 };
 
 use crate::fail::Failure;
+pub use crate::object::local_uploads::parts;
+pub(crate) use crate::object::local_uploads::{here, if_open};
 use crate::object::place::Place;
-use crate::object::replicas::uploads as replicas;
-use crate::object::{latest, moves, put, room};
+use crate::object::{latest, put, room};
 use crate::shard::Shard;
 pub(crate) use open::{AtOrigin, passed_etag, speaks_s3};
 pub use open::{Upload, id_at_s3, local_id, passed_part};
@@ -84,7 +87,7 @@ pub async fn put_part(
 
 /// Removes an upload, on whichever target it is.
 pub async fn abort(shard: &Shard, place: &Place, upload: String) -> Result<(), Failure> {
-    moves::own_upload(shard, place, &upload).await?;
+    moved::own(shard, place, &upload).await?;
     let was_open = if_open(abort_here(shard, place, upload.clone()).await)?;
     // An earlier attempt may have removed only the owner's copy.
     replicas::remove(shard, place, &upload).await?;
@@ -117,14 +120,6 @@ pub fn upload_of(record: &Record) -> Option<&str> {
     record.upload.as_deref().or(record.custom.get(reserved::COMPLETED))
 }
 
-/// Turns `NoSuchUpload` into `None`.
-pub(crate) fn if_open<T>(result: Result<T, Failure>) -> Result<Option<T>, Failure> {
-    match result {
-        Err(Failure::Store(StoreError::NoSuchUpload { .. })) => Ok(None),
-        other => other.map(Some),
-    }
-}
-
 /// The metadata of an upload of this name. First takes the upload from other targets that may hold it. Every
 /// request about an upload starts with this call, which takes the ID that the client has.
 pub async fn info(shard: &Shard, place: &Place, shown: &str) -> Result<UploadInfo, Failure> {
@@ -133,7 +128,7 @@ pub async fn info(shard: &Shard, place: &Place, shown: &str) -> Result<UploadInf
     if place.stands_in() || id == weir_s3::uploads::NO_LOCAL_ID {
         return Err(absent());
     }
-    moves::own_upload(shard, place, id).await?;
+    moved::own(shard, place, id).await?;
     let found = match has_replicas(&place.view, place.named(), id) {
         true => Box::pin(replicas::current(shard, place, id)).await,
         false => here(shard, place, id).await,
@@ -141,30 +136,6 @@ pub async fn info(shard: &Shard, place: &Place, shown: &str) -> Result<UploadInf
     let upload = place.or_failover(found).await?;
     let fits = suffix.is_empty() || upload.record.custom.get(reserved::UPLOAD_ID_SUFFIX) == Some(suffix);
     if fits { Ok(upload) } else { Err(absent()) }
-}
-
-/// The metadata of an upload that is on this target.
-pub(crate) async fn here(shard: &Shard, place: &Place, id: &str) -> Result<UploadInfo, Failure> {
-    let place = place.again(shard, Some(id)).await?;
-    let found = place.volume().upload(&place.bucket, &place.name, id).await;
-    if let Err(damage @ StoreError::Record { .. }) = &found {
-        tracing::error!(bucket = %place.bucket, name = %place.name, "upload {id} is damaged: {damage}");
-    }
-    if found.is_err() && is_replicated_upload(id) {
-        // The upload may have been on a disk that has just failed.
-        shard.shared.walker.state().replicas.refuse_after_loss()?;
-    }
-    Ok(found?)
-}
-
-/// The parts of an upload, by number.
-pub async fn parts(shard: &Shard, place: &Place, id: &str) -> Result<Vec<PartInfo>, Failure> {
-    let place = place.again(shard, Some(id)).await?;
-    let (bucket, name, id) = (place.bucket.clone(), place.name.clone(), id.to_owned());
-    let walker = &shard.shared.walker;
-    let parts =
-        walker.call(place.disk(), move |volume| async move { volume.parts(&bucket, &name, &id).await });
-    Ok(parts.await??)
 }
 
 /// Joins the chosen parts in one file.

@@ -10,14 +10,12 @@ use weir_cache::read;
 use weir_cache::resolve::expect_fresh;
 use weir_cache::version::{is_of, is_same};
 use weir_store::Record;
-use weir_types::BlocksId;
 
 use crate::fail::Failure;
-use crate::object::latest;
 use crate::object::opened::Opened;
 use crate::object::place::Place;
 use crate::object::remote_key::RemoteKey;
-use crate::object::{cold, partial};
+use crate::object::{cold, lookup};
 use crate::shard::Shard;
 
 /// The version's metadata, and the name's copy if that is whole and of this version.
@@ -26,13 +24,13 @@ pub(crate) async fn find(
     place: &Place,
 ) -> Result<(Arc<Record>, Option<(Rc<Opened>, bool)>), Failure> {
     let is_wanted = |record: &Record| place.version().is_none_or(|version| is_of(record, version));
-    let found = latest::state(shard, place).await?.cached();
+    let found = lookup::state(shard, place).await?.cached();
     let copy = found.as_ref().filter(|(opened, _)| is_wanted(opened.object.record()) && place.keeps_copies());
     let fresh = copy.filter(|copy| expect_fresh(&RemoteKey::new(shard, place), copy).is_ok());
     let record = match fresh.map(|(opened, _)| opened.object.record()) {
-        Some(header) if header.partial().is_some() => Arc::new(partial::shown(header)),
+        Some(header) if header.partial().is_some() => Arc::new(cold::shown(header)),
         Some(whole) => whole.clone(),
-        _ if copy.is_some() || cold::may_fetch(place) => cold::metadata(shard, place).await?,
+        _ if copy.is_some() || cold::may_fetch(place) => lookup::metadata(shard, place).await?,
         _ => return Err(place.absent().into()),
     };
     if !is_wanted(&record) {
@@ -49,11 +47,4 @@ pub(crate) async fn find(
 /// The version's metadata.
 pub(crate) async fn record(shard: &Shard, place: &Place) -> Result<Arc<Record>, Failure> {
     Ok(find(shard, place).await?.0)
-}
-
-/// The ID of the blocks of a version. `None` if its ETag does not tell it from all others.
-pub(crate) fn blocks_id(place: &Place, record: &Record) -> Option<BlocksId> {
-    let remote = record.remote.as_ref()?;
-    let etag = partial::strong(remote.etag.as_deref())?;
-    Some(BlocksId::of(&place.name, record.size, etag, remote.version.as_deref().unwrap_or_default()))
 }

@@ -2,12 +2,11 @@
 
 use weir_cache::back::Headers;
 use weir_cache::written::{STAMP_KEY, Subject};
-use weir_origin::{ObjectHeaders, OriginObject};
+use weir_origin::{ContentHeaders, ObjectHeaders, OriginObject};
 use weir_store::Record;
 use weir_types::{CustomMeta, OriginKind, reserved};
 
 use crate::object::place::Place;
-use crate::object::remote_write::back::metadata;
 
 /// Marks the entry of a mount's file. Other clients' objects reach the origin with exactly their own metadata.
 pub(super) fn mark(place: &Place, custom: &mut CustomMeta) {
@@ -52,4 +51,12 @@ pub(super) fn restore(place: &Place, facts: &OriginObject, custom: &mut CustomMe
 fn subject(place: &Place, size: u64) -> Subject<'_> {
     let (bucket, name) = place.object();
     Subject { bucket: bucket.name.as_str(), key: name.as_str(), size }
+}
+
+/// The headers that an origin only stores.
+pub(crate) fn metadata(headers: &ObjectHeaders) -> impl Iterator<Item = (&str, &str)> {
+    let ContentHeaders { content_type, cache_control, disposition, language, .. } = &headers.content;
+    let described = [content_type, cache_control, disposition, language].into_iter().flatten();
+    let user = headers.user.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+    described.map(|value| ("content", value.as_str())).chain(user)
 }

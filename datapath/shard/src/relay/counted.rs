@@ -11,8 +11,8 @@ use weir_types::meter::{self, Cause};
 
 use super::{PIECE_BYTES, Progress, failed};
 use crate::fail::Failure;
-use crate::object::get::PrefixSum;
 use crate::object::place::There;
+use crate::object::prefix_sum::PrefixSum;
 
 const WITHIN: Duration = Duration::from_secs(limits::STALL_SECONDS_MAX);
 

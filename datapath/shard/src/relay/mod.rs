@@ -47,9 +47,9 @@ use crate::http::fields::{
 use crate::http::request::{Handled, Request};
 use crate::http::streamed::framing;
 use crate::metrics::Op;
-use crate::object::get::PrefixSum;
 use crate::object::moves::Moving;
 use crate::object::place::{Place, There};
+use crate::object::prefix_sum::PrefixSum;
 use crate::peers::{
     Failover, Intent, Link, LinkError, PIECE_BYTES, failed, field, is_gone, keep_after, stand_in,
 };

@@ -13,9 +13,9 @@ use crate::http::fields::{PARTS_HEADER, RECORD_HEADER};
 use crate::http::request::{Handled, Request};
 use crate::metrics::Op;
 use crate::object::get::{self, Outgoing};
-use crate::object::moves::cached::{Wanted, expect_disk};
+use crate::object::migration::{Wanted, expect_disk};
 use crate::object::place::Place;
-use crate::object::{latest, opened, partial, version};
+use crate::object::{cold, evict, opened, partial};
 use crate::peers::record_text;
 
 /// Answers the owner. `None` if this target lacks the bytes.
@@ -58,7 +58,7 @@ pub(super) async fn serve(
             };
             partial::each_number(shard, &place, id, add).await?;
         }
-        (Wanted::Range(id, of), None) if version::blocks_id(&place, &record) == Some(id) => range = of,
+        (Wanted::Range(id, of), None) if cold::blocks_id(&place, &record) == Some(id) => range = of,
         (Wanted::Range(id, of), Some(held)) if id == held => {
             let (block, mut found) = (of.start / CACHE_BLOCK_BYTES, None);
             for number in [block, number_within(block, of, record.size)] {
@@ -90,7 +90,7 @@ pub(super) async fn serve(
     let sent = get::body(shard, &mut out, &file, range).await;
     match &sent {
         Ok(()) => out.flush().await?,
-        Err(Failure::Store(error)) => latest::discard(shard, &place, error).await,
+        Err(Failure::Store(error)) => evict::damaged(shard, &place, error).await,
         Err(_) => {}
     }
     Ok(out.head_left().then_some(Handled { op: Op::Control, status: 200, broken: sent.is_err() }))

@@ -19,7 +19,7 @@ use crate::metrics::Op;
 use crate::object::opened::{self, Dialect, Opened};
 use crate::object::place::Place;
 use crate::object::routes::{RangeRoute, Route, unmarked};
-use crate::object::{counts, get, latest, room};
+use crate::object::{counts, get, latest, lookup, room};
 use crate::records::note;
 use crate::records::peer::{CACHE_STATUS, CLIENT_HEADER, cache_status};
 use crate::relay::{divert, spread};
@@ -107,7 +107,7 @@ pub fn note_range(
 
 fn target_to_note<'r>(request: &Request<'r>, place: &Place) -> Option<&'r str> {
     let (target, _) = unmarked(request.head.target)?;
-    if place.bucket.is_remote() && latest::is_always_revalidated(request.shard, place) {
+    if place.bucket.is_remote() && lookup::is_always_revalidated(request.shard, place) {
         return None;
     }
     let may_return = is_plain(request)

@@ -20,10 +20,9 @@ use crate::http::fields::{
 };
 use crate::http::request::{Handled, Request};
 use crate::metrics::Op;
-use crate::object::get;
-use crate::object::moves::cached::Wanted;
+use crate::object::migration::Wanted;
 use crate::object::place::Place;
-use crate::object::remote_write;
+use crate::object::{get, remote_write};
 use crate::peers::record_text;
 use crate::shard::Shard;
 

@@ -6,13 +6,14 @@ use weir_disks::{RingDisk, RingFile};
 use weir_store::{Flight, Record};
 use weir_types::{ByteRange, limits};
 
+use super::memory;
 use super::out::Outgoing;
 use super::remote::rest_from_origin;
-use super::{PrefixSum, memory};
 use crate::fail::Failure;
 use crate::object::flight_file::{self, is_of_this_node};
 use crate::object::partial::retried;
 use crate::object::place::Place;
+use crate::object::prefix_sum::PrefixSum;
 use crate::object::{cold, counts, opened};
 use crate::shard::Shard;
 

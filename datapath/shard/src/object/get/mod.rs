@@ -5,7 +5,6 @@ mod choose;
 mod flight;
 mod memory;
 mod out;
-mod prefix;
 mod reading;
 mod remote;
 mod sendfile;
@@ -26,19 +25,17 @@ use weir_types::limits::CACHE_BLOCK_BYTES;
 use weir_types::{ByteRange, Classified as _, RangeSpec};
 
 use crate::fail::Failure;
-use crate::object::latest;
 use crate::object::opened::{self, Opened};
-use crate::object::partial::{Cursor, Remote};
+use crate::object::partial::Cursor;
 use crate::object::place::Place;
 use crate::object::remote_key::RemoteKey;
-use crate::object::{cold, counts, flight_file, room};
+use crate::object::remote_object::Remote;
+use crate::object::{cold, counts, evict, flight_file, lookup, page_cache, room};
 use crate::records::note;
 use crate::shard::Shard;
 use choose::{Facts, Strategy, Transport, choose};
 use flight::Follower;
 pub use out::Outgoing;
-pub(crate) use prefix::PrefixSum;
-pub use reading::choose_way;
 pub use whole::{Whole, open_whole};
 
 /// The smallest direct read, in bytes.
@@ -212,7 +209,7 @@ async fn open_key(
     let is_edge =
         matches!(place.demand().want, Want::Edge { whole_up_to } if whole_up_to < CACHE_BLOCK_BYTES);
     let asks = || {
-        revalidates && place.bucket.is_remote() && (is_edge || latest::is_always_revalidated(shard, place))
+        revalidates && place.bucket.is_remote() && (is_edge || lookup::is_always_revalidated(shard, place))
     };
     let state = match range.filter(|_| asks()) {
         Some(range) => {
@@ -221,9 +218,9 @@ async fn open_key(
                 ControlFlow::Continue(state) => state,
             }
         }
-        None => latest::resolve(&key, lookup).await?,
+        None => lookup::resolve(&key, lookup).await?,
     };
-    match latest::existing(place, state)? {
+    match lookup::existing(place, state)? {
         Resolved::Whole(found) if !key.has_missed.get() => {
             room::note_read(shard, place);
             local(shard, place, found).await
@@ -263,8 +260,8 @@ impl Seekable {
             return copy;
         }
         // Several items may read `bad`, and the key may have a healthy copy again by now.
-        if head(shard, place).await.is_ok_and(|now| now.commit == bad.object.record().commit) {
-            latest::discard(shard, place, why).await;
+        if opened::head(shard, place).await.is_ok_and(|now| now.commit == bad.object.record().commit) {
+            evict::damaged(shard, place, why).await;
         }
         Some(Opened::through(place, Remote::of(shard, place, bad.object.record()), None))
     }
@@ -322,18 +319,10 @@ async fn after_flight(
         Err(failure) if flight_file::is_of_this_node(&failure) => {}
         finished => finished?,
     }
-    Ok(match latest::state(shard, place).await? {
+    Ok(match lookup::state(shard, place).await? {
         Resolved::Whole((opened, _)) => opened,
         _ => Opened::through(place, Remote::of(shard, place, record), None),
     })
-}
-
-/// The metadata of an object on this node. It may be the header of a partial object.
-pub async fn head(shard: &Shard, place: &Place) -> Result<Arc<Record>, StoreError> {
-    if place.stands_in() {
-        return Err(place.absent());
-    }
-    Ok(opened::open_record(shard, place).await?.0.object.record().clone())
 }
 
 /// Makes an open object readable. A small one that is read again is loaded into memory first.
@@ -383,7 +372,7 @@ pub async fn send(
             }
             Err(Failure::Store(error)) if cold::may_fetch(place) => {
                 Box::pin(async {
-                    latest::discard(shard, place, &error).await;
+                    evict::damaged(shard, place, &error).await;
                     remote::rest_from_origin(shard, &mut out, place, &readable.record, range, None).await
                 })
                 .await
@@ -504,7 +493,7 @@ pub fn choose_way_of_member(shard: &Shard, opened: &Opened, range: ByteRange) ->
 }
 
 fn take_way(opened: &Opened, pages: Verdict) -> Result<(), Failure> {
-    reading::through_cache(opened, pages.uses_cache())
+    page_cache::through_cache(opened, pages.uses_cache())
 }
 
 /// Notes a read, and asks the rule of the page cache about it.

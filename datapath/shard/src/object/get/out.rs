@@ -7,8 +7,8 @@ use weir_conn::{BULK_BYTES_MIN, Conn};
 use weir_disks::uring::RingBuf;
 use weir_types::ByteRange;
 
-use super::PrefixSum;
 use crate::fail::Failure;
+use crate::object::prefix_sum::PrefixSum;
 use crate::records::peer::add_costs;
 
 /// The state of an answer that is being sent.

@@ -9,7 +9,7 @@ use std::task::{Context, Poll};
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesOrdered;
-use weir_disks::uring::{Residency, RingBuf};
+use weir_disks::uring::RingBuf;
 use weir_ring::{BufPool, Extra};
 use weir_store::Piece;
 use weir_types::{ByteRange, limits};
@@ -17,6 +17,7 @@ use weir_types::{ByteRange, limits};
 use super::out::Outgoing;
 use crate::fail::Failure;
 use crate::object::opened::Opened;
+use crate::object::page_cache::through_cache;
 use crate::shard::Shard;
 
 /// Sends a range of an object through the page cache. After the whole object was sent this way, every block
@@ -159,23 +160,6 @@ impl<'p, R: Future, I: Iterator<Item = R>> Ahead<'p, R, I> {
             self.done.push_back(result);
         }
     }
-}
-
-/// Chooses how to read a range that is not sent to a client directly. Reads use the page cache only if the whole range
-/// is cached.
-pub fn choose_way(opened: &Opened, range: ByteRange) -> Result<(), Failure> {
-    let Some((file, offset)) = opened.object.stored() else { return Ok(()) };
-    let there = range.len > 0 && file.residency(offset + range.start, range.len) == Residency::Whole;
-    through_cache(opened, there)
-}
-
-/// Chooses whether later reads of an object go through the page cache.
-pub(super) fn through_cache(opened: &Opened, cached: bool) -> Result<(), Failure> {
-    opened.object.use_page_cache(cached);
-    if let Some(file) = opened.object.file() {
-        file.set_direct(!cached).map_err(weir_store::StoreError::from)?;
-    }
-    Ok(())
 }
 
 #[cfg(test)]

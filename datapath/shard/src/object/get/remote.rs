@@ -11,6 +11,7 @@ use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use weir_cache::fill::{Attempt, Reader};
 use weir_cache::read;
 use weir_cache::resolve::{Download, LOOKUPS_MAX, Lookup, Resolved};
 use weir_disks::RingFile;
@@ -20,60 +21,83 @@ use weir_store::{FlightError, Record, StoreError};
 use weir_types::{ByteRange, Classified, EntryId, RangeSpec, limits};
 
 use super::out::Outgoing;
-use super::{Follower, PrefixSum, Readable, Source, local, of_file};
+use super::{Follower, Readable, Source, local, of_file};
 use crate::fail::Failure;
 use crate::object::fill::{self, Started};
-use crate::object::latest::{self, Found, State};
+use crate::object::lookup::{Found, State};
 use crate::object::opened::Opened;
-use crate::object::partial::{self, Began, Cursor, Remote, Step};
+use crate::object::partial::{self, Began, Cursor, Step};
 use crate::object::place::Place;
+use crate::object::prefix_sum::PrefixSum;
 use crate::object::remote_key::RemoteKey;
-use crate::object::{cold, flight_file, pending, room, version};
+use crate::object::remote_object::Remote;
+use crate::object::{cold, flight_file, lookup, pending, room, version};
 use crate::records::note;
 use crate::shard::Shard;
 
-/// The result of one look.
-enum Look {
-    Open(Readable),
-    /// The name has changed on this node.
-    Again,
-    /// The node cannot keep the bytes.
-    Unkept,
+type Look = Attempt<Readable>;
+
+/// A client's read, for the steps of [`weir_cache::fill`].
+struct Read<'r> {
+    shard: &'r Rc<Shard>,
+    place: &'r Place,
+    lookup: Lookup,
+    range: Option<RangeSpec>,
+}
+
+impl Reader for Read<'_> {
+    type Object = Found;
+    type File = RingFile;
+    type Readable = Readable;
+    type Error = Failure;
+
+    async fn resolve(&self) -> Result<State, Failure> {
+        let (key, again) =
+            (RemoteKey::for_bytes(self.shard, self.place), Lookup { revalidates: true, ..self.lookup });
+        lookup::existing(self.place, lookup::resolve(&key, again).await?)
+    }
+
+    async fn stored(&self, found: Found, entry: Option<EntryId>) -> Result<Readable, Failure> {
+        match entry {
+            Some(id) => of_entry(self.shard, self.place, found, id).await,
+            None => local(self.shard, self.place, found).await.map(Readable::after_a_miss),
+        }
+    }
+
+    async fn blocks(&self, header: &Found) -> Result<Look, Failure> {
+        let range = self.range.unwrap_or(RangeSpec::From(0, None));
+        Ok(under(in_blocks(of_header(self.shard, self.place, &header.0), range, false).await?, Some(header)))
+    }
+
+    async fn arriving(&self, download: Download<RingFile>, header: Option<&Found>) -> Result<Look, Failure> {
+        Ok(under(by_flight(self.shard, self.place, download, header.is_some(), self.range).await?, header))
+    }
+
+    async fn origin(&self) -> Result<Readable, Failure> {
+        let Self { shard, place, range, .. } = *self;
+        match lookup::read_past_disks(shard, place, range).await {
+            Ok(stream) => Ok(Readable::of_remote(&Remote::passing(shard, place, stream))),
+            Err(Failure::Origin(OriginError::Range { .. })) => outside(shard, place).await,
+            Err(failure) => Err(failure),
+        }
+    }
+}
+
+fn under(look: Look, header: Option<&Found>) -> Look {
+    match look {
+        Look::Open(readable) => Look::Open(readable.under(header.map(|(header, _)| header.clone()))),
+        other => other,
+    }
 }
 
 /// Opens the object of a key that the caller has resolved by this lookup.
 pub(super) async fn open(
     shard: &Rc<Shard>,
     place: &Place,
-    (mut state, lookup): (State, Lookup),
+    (state, lookup): (State, Lookup),
     range: Option<RangeSpec>,
 ) -> Result<Readable, Failure> {
-    let mut lookups = 1;
-    let header = loop {
-        // Boxed: a warm range would hold the state of the other futures.
-        let (look, header) = match (state, range) {
-            (Resolved::Pending(found, id), _) => return Box::pin(of_entry(shard, place, found, id)).await,
-            (Resolved::Whole(found), _) => {
-                return local(shard, place, found).await.map(Readable::after_a_miss);
-            }
-            (Resolved::Partial((header, _)), Some(range)) => {
-                (in_blocks(of_header(shard, place, &header), range, false).await?, Some(header))
-            }
-            (Resolved::Arriving(download, header), _) => {
-                let look = Box::pin(by_flight(shard, place, *download, header.is_some(), range)).await?;
-                (look, header.map(|(header, _)| header))
-            }
-            (state, _) => break state.cached().map(|(header, _)| header),
-        };
-        match look {
-            Look::Open(readable) => return Ok(readable.under(header)),
-            Look::Again if lookups < LOOKUPS_MAX => lookups += 1,
-            Look::Again | Look::Unkept => break header,
-        }
-        let (key, again) = (RemoteKey::for_bytes(shard, place), Lookup { revalidates: true, ..lookup });
-        state = latest::existing(place, Box::pin(latest::resolve(&key, again)).await?)?;
-    };
-    Box::pin(unkept(shard, place, header, range)).await
+    weir_cache::fill::open(&Read { shard, place, lookup, range }, state).await
 }
 
 /// Opens a range whose read must revalidate a partial object. A download of missing bytes does so too, so it goes first
@@ -84,14 +108,14 @@ pub(super) async fn open_revalidating(
     (key, lookup): (&RemoteKey<'_>, Lookup),
     range: RangeSpec,
 ) -> Result<ControlFlow<Readable, State>, Failure> {
-    let early = match latest::state(shard, place).await? {
+    let early = match lookup::state(shard, place).await? {
         Resolved::Partial((header, _)) if cold::may_fetch(place) => Some((
             header.object.record().clone(),
             in_blocks(of_header(shard, place, &header), range, false).await?,
         )),
         _ => None,
     };
-    Ok(match (early, latest::resolve(key, lookup).await?) {
+    Ok(match (early, lookup::resolve(key, lookup).await?) {
         (Some((before, Look::Open(readable))), Resolved::Partial((header, _)))
             if *header.object.record() == before =>
         {
@@ -176,7 +200,7 @@ async fn by_flight(
                 || place.is_out_of_space() && room::for_copy(place, limits::CACHE_BLOCK_BYTES).await.is_none()
             {
                 lead.fail(FlightError::NoSpace);
-                return Ok(Look::Unkept);
+                return Ok(Look::Uncached);
             }
             match partial::begin(shard, place, lead, range).await? {
                 Began::Whole(started) => led(started).await,
@@ -196,38 +220,17 @@ async fn by_flight(
         Err(failure) if flight_file::is_of_this_node(&failure) => {
             let stream = unkept.and_then(|mut unkept| unkept.try_recv().ok().flatten());
             let passing = |stream| Look::Open(Readable::of_remote(&Remote::passing(shard, place, stream)));
-            Ok(stream.map_or(Look::Unkept, passing))
+            Ok(stream.map_or(Look::Uncached, passing))
         }
         // The blocks may have every byte.
-        Err(Failure::Origin(error)) if is_partial && error.is_temporary() => Ok(Look::Unkept),
-        Err(failure) => Err(failure),
-    }
-}
-
-/// Opens the object without a flight: from its blocks if it has a header, else from its origin.
-async fn unkept(
-    shard: &Rc<Shard>,
-    place: &Place,
-    header: Option<Rc<Opened>>,
-    range: Option<RangeSpec>,
-) -> Result<Readable, Failure> {
-    if let Some(found) = &header
-        && let Look::Open(readable) =
-            in_blocks(of_header(shard, place, found), range.unwrap_or(RangeSpec::From(0, None)), false)
-                .await?
-    {
-        return Ok(readable.under(header));
-    }
-    match cold::read_past_disks(shard, place, range).await {
-        Ok(stream) => Ok(Readable::of_remote(&Remote::passing(shard, place, stream))),
-        Err(Failure::Origin(OriginError::Range { .. })) => outside(shard, place).await,
+        Err(Failure::Origin(error)) if is_partial && error.is_temporary() => Ok(Look::Uncached),
         Err(failure) => Err(failure),
     }
 }
 
 /// The object of a range that begins after its end. A failed condition of the request takes precedence over that.
 async fn outside(shard: &Rc<Shard>, place: &Place) -> Result<Readable, Failure> {
-    Ok(Readable::of_remote(&Remote::of(shard, place, &*cold::head_origin(shard, place).await?)))
+    Ok(Readable::of_remote(&Remote::of(shard, place, &*lookup::head_origin(shard, place).await?)))
 }
 
 /// Sends the part of `range` that is not sent yet from the origin, past this node's disks. Fails if the

@@ -8,10 +8,10 @@ use weir_store::{Access, Chunk, Object, Piece, Record};
 use weir_types::ByteRange;
 
 use crate::fail::Failure;
-use crate::object::cold;
-use crate::object::opened;
-use crate::object::partial::{Pieces, Remote};
+use crate::object::partial::Pieces;
 use crate::object::place::Place;
+use crate::object::remote_object::Remote;
+use crate::object::{cold, opened};
 use crate::shard::Shard;
 
 /// An open object of this node.

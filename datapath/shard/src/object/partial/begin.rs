@@ -4,15 +4,15 @@
 use std::rc::Rc;
 
 use weir_disks::RingFile;
-use weir_origin::{OriginError, OriginStream};
-use weir_store::{FlightError, FlightHead, Lead, Terms};
+use weir_origin::OriginError;
+use weir_store::{FlightError, Lead, Terms};
 use weir_types::limits::CACHE_BLOCK_BYTES;
-use weir_types::{BlocksId, ByteRange, RangeSpec, block_count, blocks_of_bytes, number_within, reserved};
+use weir_types::{ByteRange, RangeSpec, block_count, blocks_of_bytes, number_within};
 
-use super::feed::Feed;
-use super::{REQUEST_BYTES_MAX, Remote, download, strong};
+use super::{REQUEST_BYTES_MAX, Remote, download};
 use crate::fail::Failure;
 use crate::object::cold;
+use crate::object::feed::Feed;
 use crate::object::fill::{self, Started};
 use crate::object::flight_file::{self, flight_error};
 use crate::object::place::Place;
@@ -49,8 +49,10 @@ pub(crate) async fn begin(
     if stream.range.len == stream.facts.size {
         return Ok(Began::Whole(fill::start(shard, place, lead, Some((stream, guarded)))));
     }
-    let head = cold::head_of_download(place, &guarded, &stream.facts, None);
-    let id = id_of(place, &stream).filter(|_| cold::may_keep(place, &head.attrs.content));
+    let mut head = cold::head_of(place, &stream.facts);
+    weir_cache::version::stamp(&mut head.attrs.custom, guarded.asked());
+    cold::name_download(&mut head, &stream.facts, None);
+    let id = cold::id_of(place, &stream).filter(|_| cold::may_keep(place, &head.attrs.content));
     let Some((id, _permit)) = id.and_then(|id| Some((id, guarded.keep()?))) else {
         lead.fail(FlightError::NoSpace);
         return Ok(Began::Part(Remote::passing(shard, place, stream)));
@@ -73,7 +75,12 @@ pub(crate) async fn begin(
         },
     };
     download::from_answer(&remote, wanted, Feed::from(stream)).await;
-    commit_header(shard, place, lead, &head, id).await;
+    match flight_file::header(place, &mut head, id).await {
+        Ok(header) => {
+            drop(flight_file::commit(shard, (place, lead), header, head.attrs, Terms::default()).await)
+        }
+        Err(error) => lead.fail(error),
+    }
     Ok(Began::Part(remote))
 }
 
@@ -99,34 +106,6 @@ fn widened(range: RangeSpec) -> RangeSpec {
             RangeSpec::From(start, Some(last.map_or(most, |last| (last | (CACHE_BLOCK_BYTES - 1)).min(most))))
         }
         RangeSpec::Last(bytes) => RangeSpec::Last(bytes.clamp(1, REQUEST_BYTES_MAX) + CACHE_BLOCK_BYTES - 1),
-    }
-}
-
-/// The ID for the blocks of this version. `None` if it cannot be cached in blocks: the origin must serve ranges, and
-/// tell its versions apart.
-pub(crate) fn id_of(place: &Place, stream: &OriginStream) -> Option<BlocksId> {
-    let facts = &stream.facts;
-    let etag = strong(facts.etag.as_deref()).filter(|_| !stream.ignores_ranges)?;
-    Some(BlocksId::of(&place.name, facts.size, etag, facts.version.as_deref().unwrap_or_default()))
-}
-
-/// Commits the header of a partial object, which ends the flight. The caller holds the guard's permit.
-pub(crate) async fn commit_header(
-    shard: &Shard,
-    place: &Place,
-    lead: Lead<RingFile>,
-    head: &FlightHead,
-    id: BlocksId,
-) {
-    let mut attrs = head.attrs.clone();
-    if let Err(error) = attrs.custom.set(reserved::BLOCKS, id.to_string()) {
-        return lead.fail(FlightError::Store(error.to_string()));
-    }
-    match place.volume().header(head.size.unwrap_or(0)).await {
-        Ok(prepared) => {
-            flight_file::commit(shard, (place, lead), prepared, attrs, Terms::default()).await;
-        }
-        Err(error) => lead.fail(FlightError::from(&error)),
     }
 }
 

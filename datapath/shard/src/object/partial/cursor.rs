@@ -15,15 +15,15 @@ use weir_types::limits::{BLOCKS_OF_REQUEST_MAX, CACHE_BLOCK_BYTES, IO_BUFFER_BYT
 use weir_types::{ByteRange, block_count, blocks_of_bytes, is_fragment, number_within};
 
 use super::download::Wanted;
-use super::feed::Feed;
 use super::progress::BlockRead;
 use super::{Remote, download, open_block};
 use crate::fail::Failure;
-use crate::object::fill::Joined;
-use crate::object::get::PrefixSum;
+use crate::object::feed::Feed;
+use crate::object::flights::Joined;
 use crate::object::opened::{self, Opened};
 use crate::object::place::Place;
-use crate::object::{counts, flight_file, latest, moves, room};
+use crate::object::prefix_sum::PrefixSum;
+use crate::object::{counts, evict, flight_file, migration, room};
 
 /// The most blocks of a gap that one request reads past the disks. The cursor looks for each of them first.
 const GAP_BLOCKS_MAX: u64 = 256;
@@ -208,7 +208,7 @@ impl Cursor {
     /// Drops the file of the last step, of which only `good` bytes could be read. The origin sends the others.
     pub(crate) async fn recover(&mut self, good: u64, error: StoreError) -> Result<(), Failure> {
         let Some((place, start)) = self.last_file.take() else { return Err(error.into()) };
-        latest::discard(&self.remote.shard, &place, &error).await;
+        evict::damaged(&self.remote.shard, &place, &error).await;
         self.at = start + good;
         self.open.clear();
         if self.at < self.end() {
@@ -349,7 +349,7 @@ impl Cursor {
             return None;
         }
         let end = self.end().min((at / CACHE_BLOCK_BYTES + 1) * CACHE_BLOCK_BYTES);
-        let bytes = moves::cached::read(shard, place, record, ByteRange { start: at, len: end - at }).await?;
+        let bytes = migration::read(shard, place, record, ByteRange { start: at, len: end - at }).await?;
         self.is_migrating.set(true);
         Some(Stretch { source: Source::Origin(Feed::of_bytes(at, bytes)), base: 0, end, is_hit: false })
     }

@@ -6,58 +6,18 @@ use std::rc::Rc;
 
 use futures_util::future::join_all;
 use weir_cluster::hrw;
-use weir_disks::RingFile;
-use weir_disks::room::Reserved;
 use weir_replicas::NameGuard;
-use weir_store::{Attrs, Change, Expected, FlightError, FlightHead, Lead};
+use weir_store::{Change, FlightError};
 use weir_types::{ByteRange, is_fragment};
 
-use super::feed::Feed;
 use super::{REQUEST_BYTES_MAX, Remote, complete};
-use crate::fail::Failure;
-use crate::object::fill::{self, Joined};
-use crate::object::flight_file::{self, flight_error};
+use crate::object::feed::Feed;
+use crate::object::flight_file::flight_error;
+use crate::object::flights::Claimed;
+use crate::object::flights::Joined;
 use crate::object::place::Place;
-use crate::object::room;
+use crate::object::{flights, room};
 use crate::shard::Shard;
-
-/// A block or fragment that this shard must download.
-pub(crate) struct Claimed {
-    pub(crate) number: u64,
-    pub(crate) place: Place,
-    pub(crate) lead: Lead<RingFile>,
-    pub(crate) reserved: Reserved,
-}
-
-impl Claimed {
-    /// Writes the block's `size` bytes as `next` returns them, and commits it.
-    pub(crate) async fn store<B: AsRef<[u8]>>(
-        self,
-        shard: &Shard,
-        size: u64,
-        next: impl AsyncFnMut() -> Result<Option<B>, Failure>,
-    ) -> Result<(), Failure> {
-        let Self { place, lead, reserved, .. } = self;
-        let written = async {
-            let head = FlightHead { size: Some(size), attrs: Attrs::default() };
-            let writer = flight_file::write(shard, (&place, &lead), head, &[], false, next).await?;
-            Ok::<_, Failure>(writer.finish(&Expected { size: Some(size), checksums: Vec::new() }).await?)
-        };
-        match written.await {
-            Ok(prepared) => {
-                let (attrs, terms) = Default::default();
-                if flight_file::commit(shard, (&place, lead), prepared, attrs, terms).await {
-                    reserved.keep();
-                }
-                Ok(())
-            }
-            Err(failure) => {
-                lead.fail(flight_error(&failure));
-                Err(failure)
-            }
-        }
-    }
-}
 
 /// One reader of an object claims blocks at a time. Otherwise neighbours would get different leaders, and a request each.
 pub(crate) async fn turn_to_claim<'s>(shard: &'s Shard, object: &Place) -> NameGuard<'s> {
@@ -127,7 +87,7 @@ async fn claim<'r>(
     let Wanted { exact, ahead } = more;
     let join = async |number| {
         let place = remote.block(number)?;
-        Some((number, fill::join(shard, &place).await.ok()?, place))
+        Some((number, flights::join(shard, &place).await.ok()?, place))
     };
     // A bucket that is gone must get no new directory of blocks.
     if !shard.view().bucket(&object.bucket).is_ok_and(|info| info.bid == object.bid()) {

@@ -20,32 +20,29 @@ mod begin;
 mod complete;
 mod cursor;
 mod download;
-mod feed;
 mod fragments;
 mod pieces;
 mod progress;
 mod stored;
 
-use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use weir_cache::resolve::Resolved;
 use weir_origin::{OriginError, OriginStream};
-use weir_store::Record;
 use weir_types::limits::{BLOCKS_OF_REQUEST_MAX, CACHE_BLOCK_BYTES};
-use weir_types::{BlocksId, Bucket, ByteRange, RangeSpec, bytes_of_number, reserved};
+use weir_types::{ByteRange, RangeSpec, bytes_of_number};
 
 use crate::fail::Failure;
-use crate::object::latest;
+use crate::object::feed::Feed;
 use crate::object::opened::{self, Opened};
 use crate::object::place::Place;
-use crate::object::{cold, version};
+use crate::object::remote_object::Remote;
+use crate::object::{cold, evict, lookup};
 use crate::shard::Shard;
-pub(crate) use begin::{Began, begin, commit_header, id_of};
+pub(crate) use begin::{Began, begin};
 pub(crate) use cursor::{Cursor, Step, changed, retried};
-pub(crate) use download::{Claimed, turn_to_claim};
-use feed::Feed;
+pub(crate) use download::turn_to_claim;
 pub use pieces::Pieces;
 pub use progress::Partials;
 pub(crate) use stored::each_number;
@@ -53,57 +50,7 @@ pub(crate) use stored::each_number;
 /// The most bytes of one request. A range of this length or more is widened to whole blocks, and a shorter one is not.
 const REQUEST_BYTES_MAX: u64 = BLOCKS_OF_REQUEST_MAX * CACHE_BLOCK_BYTES;
 
-/// One version of a remote object that the node has no whole copy of.
-pub(crate) struct Remote {
-    shard: Rc<Shard>,
-    place: Rc<Place>,
-    /// Its metadata, as its origin has it.
-    pub(crate) record: Arc<Record>,
-    /// The ID of its blocks, and their bucket. `None` if the node keeps no blocks of it.
-    blocks: Option<(BlocksId, Bucket)>,
-    /// An answer of the origin that nobody has read yet.
-    unread: RefCell<Option<Feed>>,
-}
-
 impl Remote {
-    /// The object of a header, or of any other record of a remote object.
-    pub(crate) fn of(shard: &Rc<Shard>, place: &Place, record: &Record) -> Rc<Self> {
-        Self::new(shard, place, shown(record), record.partial(), None)
-    }
-
-    /// The version that the place names. Its blocks have no header.
-    pub(crate) fn of_version(shard: &Rc<Shard>, place: &Place, record: &Record) -> Rc<Self> {
-        let id = version::blocks_id(place, record).filter(|_| place.keeps_copies());
-        Self::new(shard, place, record.clone(), id, None)
-    }
-
-    /// The object of an answer that the node does not keep.
-    pub(crate) fn passing(shard: &Rc<Shard>, place: &Place, stream: OriginStream) -> Rc<Self> {
-        let record = cold::record_of(place, &cold::head_of(place, &stream.facts));
-        Self::new(shard, place, record, None, Some(Feed::verified(place, stream)))
-    }
-
-    fn new(
-        shard: &Rc<Shard>,
-        place: &Place,
-        record: Record,
-        id: Option<BlocksId>,
-        unread: Option<Feed>,
-    ) -> Rc<Self> {
-        Rc::new(Self {
-            shard: shard.clone(),
-            place: Rc::new(place.clone()),
-            record: Arc::new(record),
-            blocks: id.map(|id| (id, place.bucket.blocks())),
-            unread: RefCell::new(unread),
-        })
-    }
-
-    /// The ID of its blocks, if the node keeps any.
-    pub(crate) fn id(&self) -> Option<BlocksId> {
-        self.blocks.as_ref().map(|(id, _)| *id)
-    }
-
     /// Reads a range for a client: missing blocks are kept, and the read is counted.
     pub(crate) fn cursor(self: &Rc<Self>, range: ByteRange) -> Cursor {
         Cursor::new(self.clone(), range, true)
@@ -193,7 +140,9 @@ impl Remote {
             stream.range == range && cold::is_same(&self.record, &now)
         };
         let question = cold::question(shard, place, Arc::default());
-        match cold::read_origin(shard, place, &question, wanted, Some((&self.record, strong(etag)))).await {
+        match cold::read_origin(shard, place, &question, wanted, Some((&self.record, cold::strong(etag))))
+            .await
+        {
             Ok(stream) if is_same(&stream) => return Ok(stream),
             Ok(_) | Err(Failure::Origin(OriginError::Changed { .. } | OriginError::Range { .. })) => {}
             Err(failure) if failure.is_not_found() => {}
@@ -201,7 +150,7 @@ impl Remote {
         }
         // The blocks of a named version say nothing about the name's copy.
         if place.version().is_none() {
-            latest::evict(shard, place, &self.record).await?;
+            evict::version(shard, place, &self.record).await?;
         }
         let (place, expected) =
             (format!("{}/{}", place.bucket, place.name), etag.unwrap_or_default().to_owned());
@@ -213,27 +162,15 @@ impl Remote {
 pub(crate) async fn open_block(shard: &Shard, block: &Place) -> Option<Rc<Opened>> {
     match opened::open(shard, block).await {
         Ok((opened, _)) => return Some(opened),
-        Err(error) if error.is_damage() => Box::pin(latest::discard(shard, block, &error)).await,
+        Err(error) if error.is_damage() => Box::pin(evict::damaged(shard, block, &error)).await,
         Err(_) => {}
     }
     None
 }
 
-/// The record of a header as clients and other nodes see it: that of the origin's object.
-pub fn shown(header: &Record) -> Record {
-    let mut record = Record { spans: Vec::new(), modified_ns: header.last_modified_ns(), ..header.clone() };
-    record.custom.remove(reserved::BLOCKS);
-    record
-}
-
 /// The bytes that the node has of a partial object. `None` for any other object, or if the node is too busy to count.
 pub async fn cached_bytes(shard: &Shard, place: &Place) -> Option<u64> {
-    let Ok(Resolved::Partial((header, _))) = latest::state(shard, place).await else { return None };
+    let Ok(Resolved::Partial((header, _))) = lookup::state(shard, place).await else { return None };
     let id = header.object.record().partial()?;
     shard.shared.walker.state().blocks.count(&place.bucket, &place.name, id).await
-}
-
-/// An ETag that tells each version from all others. A weak one does not.
-pub(crate) fn strong(etag: Option<&str>) -> Option<&str> {
-    etag.filter(|etag| !etag.starts_with("W/"))
 }

@@ -9,8 +9,8 @@ use weir_types::ByteRange;
 use super::{Cursor, Step};
 use crate::fail::Failure;
 use crate::object::flight_file::flight_error;
-use crate::object::get;
 use crate::object::opened::Opened;
+use crate::object::page_cache;
 
 /// The verified bytes of a range, in order.
 pub struct Pieces {
@@ -66,7 +66,7 @@ impl Pieces {
                 Some(Step::Bytes(buf)) => return Ok(Some(Piece { from: 0, to: buf.len(), buf })),
                 Some(Step::File { opened, range, .. }) => {
                     opened.drop_read_ahead();
-                    get::choose_way(&opened, range).map_err(store_error)?;
+                    page_cache::choose_way(&opened, range).map_err(store_error)?;
                     let chunks = opened.object.chunks(range);
                     self.file = Some((opened, chunks, 0));
                 }

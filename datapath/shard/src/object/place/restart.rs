@@ -14,7 +14,7 @@ const RESTART_WAIT_MAX: Duration = Duration::from_secs(limits::RESTART_WAIT_SECO
 
 impl PlaceError {
     /// Whether the owner of the name may be restarting, or about to be replaced.
-    pub(super) fn may_pass(&self) -> bool {
+    pub(crate) fn may_pass(&self) -> bool {
         match self {
             Self::Elsewhere(there) => there
                 .node()
@@ -24,7 +24,7 @@ impl PlaceError {
     }
 }
 
-pub(super) fn only_reads(needed: Access) -> bool {
+pub(crate) fn only_reads(needed: Access) -> bool {
     (Access::GET | Access::HEAD_OBJECT).allows(needed)
 }
 
@@ -36,7 +36,7 @@ impl Shard {
 
     /// Waits until the name's owner is back, or the name has another owner. Requests that a stand-in
     /// can answer do not wait.
-    pub(super) async fn wait_for_owner(&self, bucket: &Bucket, name: &ObjectName, intent: Intent) {
+    pub(crate) async fn wait_for_owner(&self, bucket: &Bucket, name: &ObjectName, intent: Intent) {
         if intent.allows_stand_in(&self.view(), bucket, name) {
             return;
         }

@@ -33,12 +33,12 @@ use weir_types::{Checksum, ChecksumKind, CustomMeta, Deleted, WriteOutcome, limi
 use crate::fail::Failure;
 use crate::http::body::Body;
 use crate::object::place::Place;
-use crate::object::{cold, pending, put, version};
+use crate::object::{cold, pending, put};
 use crate::shard::Shard;
 use back::Back;
 pub use many::delete_many;
+pub use parts::part_at_origin;
 pub use pass::{Passing, is_passed, must_be_passed};
-pub(crate) use send::part_of_cut;
 pub use send::{Outgoing, PartOf};
 pub use tags::set_tags;
 use through::Through;
@@ -78,7 +78,7 @@ pub async fn delete(
     let blocks = place
         .version()
         .and(read::last_answer(&shard.shared.cache, place.cached_name(shard)))
-        .and_then(|record| version::blocks_id(place, &record));
+        .and_then(|record| cold::blocks_id(place, &record));
     let mut through = Through::begin(shard, place)?;
     through.prepare_to_send().await?;
     let deleted =

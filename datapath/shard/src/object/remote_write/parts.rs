@@ -13,7 +13,7 @@ use super::send::{self, Source, Target};
 use super::{Through, as_remote, back};
 use crate::fail::Failure;
 use crate::object::place::Place;
-use crate::object::{cold, pending, uploads};
+use crate::object::{cold, lookup, pending, uploads};
 use crate::shard::Shard;
 
 /// The chosen parts of an upload, read as one object.
@@ -72,4 +72,19 @@ pub(super) async fn write_through(
         cold::record_of(place, &FlightHead { size: Some(size), attrs: as_remote(place, attrs, written) });
     through.write.stored(&record);
     Ok(Arc::new(record))
+}
+
+/// Where a part of the object lies, as its origin tells.
+pub async fn part_at_origin(
+    shard: &Shard,
+    place: &Place,
+    number: u32,
+) -> Result<Option<weir_origin::OriginPart>, Failure> {
+    match lookup::state(shard, place).await? {
+        weir_cache::resolve::Resolved::Pending((opened, _), _) => {
+            Ok(super::send::part_of_cut(opened.object.record(), number))
+        }
+        weir_cache::resolve::Resolved::Deleted => Err(place.absent().into()),
+        _ => Ok(cold::origins(shard, place)?.part(&cold::remote_bucket(place), &place.name, number).await?),
+    }
 }

@@ -10,7 +10,7 @@ use weir_store::CustomChange;
 use super::Through;
 use crate::fail::Failure;
 use crate::object::place::Place;
-use crate::object::{cold, get, latest, pending, remote_key};
+use crate::object::{cold, evict, opened, pending, remote_key};
 use crate::shard::Shard;
 
 /// Replaces the object's tags at its origin.
@@ -25,7 +25,7 @@ pub async fn set_tags(shard: &Rc<Shard>, place: &Place, tags: &Tags) -> Result<(
     let pairs = tags.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
     let origins = cold::origins(shard, &through.place)?;
     origins.set_tags(&cold::remote_bucket(place), &place.name, pairs).await?;
-    let Ok(copy) = get::head(shard, place).await else { return Ok(()) };
+    let Ok(copy) = opened::head(shard, place).await else { return Ok(()) };
     let changes = OriginFields::stored(&copy.custom).with_tags(tags.len()).changes_of(&copy.custom);
     let amended = async {
         changes.is_empty()
@@ -33,5 +33,5 @@ pub async fn set_tags(shard: &Rc<Shard>, place: &Place, tags: &Tags) -> Result<(
     };
     // After two changes at once, only the origin knows the number.
     let permit = through.write.amend();
-    if permit.is_some() && amended.await { Ok(()) } else { latest::evict(shard, place, &copy).await }
+    if permit.is_some() && amended.await { Ok(()) } else { evict::version(shard, place, &copy).await }
 }

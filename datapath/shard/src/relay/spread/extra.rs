@@ -15,13 +15,13 @@ use weir_types::{Bucket, ByteRange, blocks_of_bytes, bytes_of_blocks};
 
 use super::supply::{Arriving, Nodes};
 use crate::fail::Failure;
-use crate::object::fill::{self, Joined};
-use crate::object::flight_file;
+use crate::object::flights::Claimed;
+use crate::object::flights::Joined;
 use crate::object::get::{self, Outgoing};
 use crate::object::opened::Opened;
-use crate::object::partial::{self, Claimed};
+use crate::object::partial::{self};
 use crate::object::place::Place;
-use crate::object::{latest, room};
+use crate::object::{evict, flight_file, flights, room};
 use crate::shard::Shard;
 
 /// One read of an extra copy.
@@ -85,7 +85,7 @@ impl Extra {
         room::note_extra_read(place);
         let sent = get::body(&self.shard, out, opened, range).await;
         if let Err(Failure::Store(error)) = &sent {
-            Box::pin(latest::discard(&self.shard, place, error)).await;
+            Box::pin(evict::damaged(&self.shard, place, error)).await;
         }
         sent
     }
@@ -110,7 +110,7 @@ impl Extra {
     async fn claim(self: &Rc<Self>, numbers: impl Iterator<Item = u64>) -> Result<Vec<Joined>, Failure> {
         let join = async |number| {
             let place = self.block(number)?;
-            Ok::<_, Failure>((number, fill::join(&self.shard, &place).await?, place))
+            Ok::<_, Failure>((number, flights::join(&self.shard, &place).await?, place))
         };
         let turn = partial::turn_to_claim(&self.shard, &self.object).await;
         let answers = join_all(numbers.map(join)).await;

@@ -16,11 +16,12 @@ use weir_types::{Access, ByteRange, ObjectName, block_count};
 use super::extra::Extra;
 use super::supply::{Arriving, Nodes, Piece};
 use crate::fail::Failure;
-use crate::object::fill::{self, Joined};
+use crate::object::flights::Claimed;
+use crate::object::flights::Joined;
 use crate::object::opened::Opened;
-use crate::object::partial::{self, Claimed};
+use crate::object::partial::{self};
 use crate::object::place::{Place, There};
-use crate::object::{latest, pass, room};
+use crate::object::{flights, lookup, pass, room};
 use crate::peers::{Fetched, Wanted};
 use crate::shard::Shard;
 
@@ -41,7 +42,7 @@ pub async fn pass_kept(
     }
     let (versions, now) = (&shard.shared.passable.versions, shard.handle.now());
     // Without its lease, this node may have missed a change of the permissions.
-    let may_decide = shard.shared.lease.stale_since(now, now).is_none() && !latest::is_always_asked(&object);
+    let may_decide = shard.shared.lease.stale_since(now, now).is_none() && !lookup::is_always_asked(&object);
     if let Some((part, record)) =
         listed.filter(|_| may_decide).and_then(|listed| versions.find(&object, listed))
     {
@@ -124,7 +125,7 @@ impl Extra {
     /// Writes the file with all bytes, or waits for the task that does.
     async fn join(&self) -> Result<(), Failure> {
         let (shard, size, place) = (&self.shard, self.part.size, self.whole()?);
-        let lead = match fill::join(shard, &place).await? {
+        let lead = match flights::join(shard, &place).await? {
             Joined::Present => return Ok(()),
             Joined::Follows(flight) => return Ok(flight.finished().await?),
             Joined::Leads(lead) => lead,

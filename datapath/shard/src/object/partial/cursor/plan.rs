@@ -15,7 +15,7 @@ use super::super::REQUEST_BYTES_MAX;
 use super::super::download::{self, Wanted};
 use super::super::fragments::{Advice, OVERLAP_BYTES_MAX};
 use super::Cursor;
-use crate::object::fill::Joined;
+use crate::object::flights::Joined;
 use crate::object::place::Place;
 use crate::object::room;
 

@@ -11,7 +11,7 @@ use weir_types::reserved;
 use super::expected::Expected;
 use crate::fail::Failure;
 use crate::object::place::Place;
-use crate::object::{cold, get, latest, outage};
+use crate::object::{lookup, opened, outage};
 use crate::shard::Shard;
 
 /// Fails if the key's pending change contradicts the conditions. Returns the state that has met them, if there is such a
@@ -24,7 +24,7 @@ pub(super) async fn check_pending(
     if *conditions == ChangeConditions::default() {
         return Ok(None);
     }
-    let state = match latest::state(shard, place).await? {
+    let state = match lookup::state(shard, place).await? {
         Resolved::Pending((opened, _), _) => Expected::of_pending(opened.object.record()),
         Resolved::Deleted => Expected::Absent,
         _ => return Ok(None),
@@ -34,7 +34,7 @@ pub(super) async fn check_pending(
 
 /// The ETag that the cached object had while it was pending, and the other one that its origin gave it.
 pub(super) async fn both_etags(shard: &Shard, place: &Place) -> Option<(String, String)> {
-    let copy = get::head(shard, place).await.ok()?;
+    let copy = opened::head(shard, place).await.ok()?;
     Some((copy.custom.get(reserved::FIRST_ETAG)?.to_owned(), copy.etag_text()))
 }
 
@@ -103,7 +103,7 @@ pub(super) async fn defer(
 /// The ETag during an outage of the origin: that of the cached object, or else the one that the mount has seen.
 async fn presumed_etag(shard: &Shard, place: &Place, conditions: &ChangeConditions) -> Option<String> {
     let seen = conditions.if_match.as_deref().filter(|etag| *etag != "*");
-    match get::head(shard, place).await {
+    match opened::head(shard, place).await {
         Ok(cached) => Some(cached.etag_text()),
         Err(_) => seen.map(|etag| etag.trim_matches('"').to_owned()),
     }
@@ -112,7 +112,7 @@ async fn presumed_etag(shard: &Shard, place: &Place, conditions: &ChangeConditio
 /// The ETag of the origin's object. `None` if there is none.
 pub(super) async fn etag_at_origin(shard: &Shard, place: &Place) -> Result<Option<String>, Failure> {
     place.raise(Want::Latest);
-    match cold::head_origin(shard, place).await {
+    match lookup::head_origin(shard, place).await {
         Err(failure) if failure.is_not_found() => Ok(None),
         there => Ok(Some(there?.etag_text())),
     }

@@ -8,8 +8,8 @@ use weir_work::EntryCall;
 use super::conditions::{both_etags, etag_at_origin};
 use super::expected::Expected;
 use crate::fail::Failure;
-use crate::object::cold;
 use crate::object::get::Whole;
+use crate::object::lookup;
 use crate::object::place::Place;
 use crate::object::remote_write::send::Source;
 use crate::shard::Shard;
@@ -62,7 +62,7 @@ async fn is_met(
         return Ok(true);
     }
     let (mut stream, mut hasher) =
-        (cold::read_past_disks(shard, place, None).await?, Hasher::new(checksum.kind));
+        (lookup::read_past_disks(shard, place, None).await?, Hasher::new(checksum.kind));
     if stream.facts.size != *size {
         return Ok(false);
     }
@@ -74,7 +74,7 @@ async fn is_met(
 
 /// An origin that encrypts gives the same bytes another ETag.
 async fn has_same_bytes(shard: &Shard, place: &Place, entry: &Whole<'_>) -> Result<bool, Failure> {
-    let mut stream = cold::read_past_disks(shard, place, None).await?;
+    let mut stream = lookup::read_past_disks(shard, place, None).await?;
     let (mut at, mut is_same) = (0, stream.facts.size == entry.record().size);
     while is_same && let Some(mut theirs) = stream.chunks.next_chunk().await? {
         while is_same && !theirs.is_empty() {

@@ -22,7 +22,6 @@ use weir_types::{ChecksumKind, EntryId, reserved};
 
 pub(super) use conditions::check_at_origin;
 pub use conditions::check_latest;
-pub(crate) use mode::metadata;
 pub(super) use mode::{choose_mode, risk};
 pub(super) use request::{headers_of, keep_request};
 pub use tasks::{abandon, delete_later, send, stage};
@@ -33,7 +32,7 @@ use crate::http::body::Body;
 use crate::object::place::Place;
 use crate::object::put::{self, Transfers};
 use crate::object::remote_key::RemoteKey;
-use crate::object::{cold, get, pending};
+use crate::object::{cold, opened, pending};
 use crate::shard::Shard;
 
 /// A change on its way to becoming an entry.
@@ -152,7 +151,7 @@ impl<'s> Back<'s> {
                 put::commit(shard, &entry, prepared, attrs, Terms::default(), None).await?.record,
             )
         };
-        let cached = async || get::head(shard, &place).await.ok().map(|copy| copy.commit);
+        let cached = async || opened::head(shard, &place).await.ok().map(|copy| copy.commit);
         let old = cached().await;
         let record = queue.accept(&RemoteKey::new(shard, &place), new, check, commit).await?;
         transfers.into_iter().for_each(Transfers::end);

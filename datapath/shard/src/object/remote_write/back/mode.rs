@@ -8,6 +8,7 @@ use super::conditions;
 use crate::fail::Failure;
 use crate::object::place::Place;
 use crate::object::remote_key::RemoteKey;
+use crate::object::write_time::metadata;
 use crate::shard::Shard;
 
 /// Whether the origin may refuse a change. A deletion has no headers, and is empty.
@@ -51,14 +52,6 @@ pub(crate) fn risk(
     }
     all.metadata.extend(metadata(headers));
     Risk::of(place.name.as_str(), is_empty, all)
-}
-
-/// The headers that an origin only stores.
-pub(crate) fn metadata(headers: &ObjectHeaders) -> impl Iterator<Item = (&str, &str)> {
-    let ContentHeaders { content_type, cache_control, disposition, language, .. } = &headers.content;
-    let described = [content_type, cache_control, disposition, language].into_iter().flatten();
-    let user = headers.user.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-    described.map(|value| ("content", value.as_str())).chain(user)
 }
 
 /// Chooses the mode of a change, and waits for the turn of a write-through. Hold the result until the origin has answered.

@@ -19,7 +19,7 @@ use crate::object::get::{self, Whole};
 use crate::object::place::Place;
 use crate::object::remote_write::send::{Destination, Source};
 use crate::object::remote_write::{self, Through, as_remote};
-use crate::object::{cold, pending, put, replicas, write_time};
+use crate::object::{cold, pending, put, uploads, write_time};
 use crate::shard::Shard;
 use crate::task::Task;
 
@@ -54,7 +54,7 @@ pub fn send(call: EntryCall, staged: Option<Staged>) -> Task<()> {
     step(call, async move |shard, call, place| {
         let whole = open(shard, call.id, place).await?;
         carry_out(shard, call, place, &whole, staged).await?;
-        replicas::uploads::end_left_open(shard, place, whole.record()).await;
+        uploads::replicas::end_left_open(shard, place, whole.record()).await;
         Ok(())
     })
 }

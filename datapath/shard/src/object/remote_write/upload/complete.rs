@@ -18,7 +18,7 @@ use crate::object::remote_write::is_passed;
 use crate::object::remote_write::send::{self, Target};
 use crate::object::remote_write::{Through, back, headers};
 use crate::object::uploads::{self, AtOrigin, Seams, Upload};
-use crate::object::{cold, pending, replicas};
+use crate::object::{cold, pending};
 use crate::shard::Shard;
 
 /// Like [`Upload::complete`], for parts that are all on this target.
@@ -105,7 +105,7 @@ impl Upload {
         };
         match local {
             Some(id) if record.upload.as_ref() == Some(&id) => {
-                replicas::uploads::remove_completed(shard, place, &id).await
+                uploads::replicas::remove_completed(shard, place, &id).await
             }
             Some(id) => {
                 if let Err(failure) = uploads::abort(shard, place, id).await {

@@ -1,51 +1,22 @@
 //! Transport for objects that move to a new owner. [`weir_replicas::moves`] decides what to ask the former owners, and
-//! when. `uploads` takes uploads in progress in the same way, and `cached` the cached objects of remote buckets.
-
-pub mod cached;
-mod uploads;
+//! when. `uploads/moved.rs` takes uploads in progress in the same way, and `migration.rs` the cached objects of remote buckets.
 
 use weir_auth::Grant;
 use weir_cluster::{ClusterView, NodeId};
 use weir_disks::RingFile;
 use weir_replicas::moves::{self, Mover};
-use weir_replicas::uploads::has_replicas;
 use weir_replicas::{Named, ReplicaState};
 use weir_store::{Change, CommitId, Prepared, Record, StoreError};
-use weir_types::{Access, Bucket, Error, ObjectName};
+use weir_types::{Access, Bucket};
 
 use crate::fail::Failure;
 use crate::object::place::{Place, There};
-use crate::object::{replicas, source};
+use crate::object::work_file;
 use crate::peers::Taking;
 use crate::shard::Shard;
-use crate::task::Task;
-
-pub(crate) use uploads::{own as own_upload, repair as repair_upload};
-
-/// Takes an object, or its upload with this ID, from the targets that may still hold it. This target must own the name.
-/// The result is the object's size in bytes, if this target took it. A replicated upload is synced instead, on any target.
-pub fn claim(bucket: Bucket, name: ObjectName, upload: Option<String>) -> Task<Option<u64>> {
-    // After any failure another target may still hold the object, so the caller must retry.
-    Task::new(async move |shard, _| {
-        let grant = own_grant(&bucket);
-        let permit = grant.require(Access::GET, &bucket).map_err(Error::busy)?;
-        let view = shard.view();
-        if let Some(id) = upload.as_ref().filter(|id| has_replicas(&view, Named::new(&bucket, &name), id)) {
-            let place = shard.place_under(view, &bucket, &name, permit).map_err(Error::busy)?;
-            return replicas::uploads::sync(shard, &place, id).await.map(|()| None).map_err(Error::busy);
-        }
-        let place = shard.own_place(view, &bucket, &name, permit).map_err(Error::busy)?;
-        let owned = match &upload {
-            None if bucket.is_remote() => invalidate(shard, &place).await.map(|_| None),
-            None => moves::take_over(&Moving { shard, place: &place }).await,
-            Some(id) => own_upload(shard, &place, id).await.map(|()| None),
-        };
-        owned.map_err(Error::busy)
-    })
-}
 
 /// The rights of this node in requests that it makes for itself.
-fn own_grant(bucket: &Bucket) -> Grant {
+pub(crate) fn own_grant(bucket: &Bucket) -> Grant {
     Grant::of_job("rebalance", [(bucket.clone(), Access::ALL)])
 }
 
@@ -136,7 +107,7 @@ impl Mover for Moving<'_> {
     }
 
     async fn commit_here(&self) -> Result<Option<CommitId>, Failure> {
-        match crate::object::get::head(self.shard, self.place).await {
+        match crate::object::opened::head(self.shard, self.place).await {
             Ok(record) => Ok(Some(record.commit)),
             Err(error) if error.is_not_found() => Ok(None),
             Err(error) => Err(error.into()),
@@ -175,5 +146,5 @@ pub(crate) async fn copy_here(
 ) -> Result<Option<(Prepared<RingFile>, Record)>, Failure> {
     let Some((fetched, parts)) = from.take().await? else { return Ok(None) };
     let record = fetched.record().clone();
-    Ok(Some((source::receive_moved(fetched, place, parts).await?, record)))
+    Ok(Some((work_file::receive_moved(fetched, place, parts).await?, record)))
 }

@@ -6,9 +6,8 @@ use weir_auth::{Permit, Proviso};
 use weir_store::{Record, StoreError};
 use weir_types::{Bucket, Error, ObjectName};
 
-use super::{Place, PlaceError};
-use crate::object::get;
-use crate::object::moves;
+use crate::object::place::{Place, PlaceError};
+use crate::object::{moves, opened};
 use crate::shard::Shard;
 
 impl Shard {
@@ -20,11 +19,12 @@ impl Shard {
         permit: Permit,
         proviso: Arc<Proviso>,
     ) -> Result<Place, PlaceError> {
-        let place = self.place(bucket, name, permit).await?;
+        let mut place = self.place(bucket, name, permit).await?;
         moves::own(self, &place).await.map_err(Error::from)?;
         let tags = place.present_tags(self).await?;
         proviso.check(bucket, name.as_str(), &tags).map_err(Error::from)?;
-        Ok(Place { judged_tags: Some(tags), ..place })
+        place.judged_tags = Some(tags);
+        Ok(place)
     }
 }
 
@@ -32,7 +32,9 @@ impl Place {
     /// The same place, for a write that adds to the object and leaves its tags as they are.
     #[must_use]
     pub fn extending(&self) -> Self {
-        Self { extends: true, ..self.clone() }
+        let mut place = self.clone();
+        place.extends = true;
+        place
     }
 
     /// Whether a policy may refuse a write here because of the tags that it gives the object.
@@ -42,7 +44,7 @@ impl Place {
 
     /// The tags of the object here, form-encoded. Empty if there is none.
     async fn present_tags(&self, shard: &Shard) -> Result<Arc<str>, Error> {
-        match get::head(shard, self).await {
+        match opened::head(shard, self).await {
             Ok(record) => Ok(record.custom.tags().into()),
             Err(error) if error.is_not_found() => Ok("".into()),
             Err(error) => Err(error.into()),

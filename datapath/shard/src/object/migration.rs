@@ -16,13 +16,13 @@ use weir_store::{
 use weir_types::limits::{CACHE_BLOCK_BYTES, IO_BUFFER_BYTES, MIGRATION_STALL_SECONDS, MOVE_SECONDS_MAX};
 use weir_types::{Access, BlocksId, Bucket, ByteRange, Error, ObjectName, block_count, bytes_of_number};
 
-use super::own_grant;
 use crate::fail::Failure;
-use crate::object::fill::{self, Joined};
-use crate::object::partial::Claimed;
+use crate::object::flights::Claimed;
+use crate::object::flights::Joined;
+use crate::object::moves::{self, own_grant};
 use crate::object::place::Place;
 use crate::object::remote_key::{self, RemoteKey};
-use crate::object::{cold, flight_file, get, room, version};
+use crate::object::{cold, flight_file, flights, opened, room};
 use crate::peers::{Fetched, Taking};
 use crate::shard::Shard;
 use crate::task::Task;
@@ -114,7 +114,7 @@ pub(crate) fn expect_disk(place: &Place) -> Result<(), Failure> {
 pub(crate) async fn read(shard: &Shard, place: &Place, record: &Record, range: ByteRange) -> Option<Bytes> {
     let key = RemoteKey::new(shard, place);
     for holder in migrate::sources(place.cached_name(shard)) {
-        let wanted = Wanted::Range(version::blocks_id(place, record)?, range);
+        let wanted = Wanted::Range(cold::blocks_id(place, record)?, range);
         // Boxed: other cold reads would hold the state of this future.
         if let Ok(Some(bytes)) =
             Box::pin(from_holder(&key, holder, key.body(holder, wanted, range.len))).await
@@ -176,7 +176,7 @@ impl RemoteKey<'_> {
         };
         let (head, mut left) = (FlightHead { size: Some(copy.size), attrs: migration.attrs() }, copy.size);
         let kinds = Vec::from_iter(copy.checksums.iter().map(|sum| sum.kind));
-        let is_direct = migration.is_for_job && copy.size >= fill::DIRECT_BYTES_MIN;
+        let is_direct = migration.is_for_job && copy.size >= flight_file::DIRECT_BYTES_MIN;
         let next = async || {
             // Another request's timeout must not break a transfer that makes progress.
             let piece =
@@ -198,7 +198,7 @@ impl RemoteKey<'_> {
             }
             prepared => prepared?,
         };
-        let blocks = get::head(shard, place).await.ok().and_then(|header| header.partial());
+        let blocks = opened::head(shard, place).await.ok().and_then(|header| header.partial());
         let Some(permit) = migration.keep() else {
             lead.finish();
             return Ok(false);
@@ -223,11 +223,11 @@ impl RemoteKey<'_> {
         range: ByteRange,
     ) -> Result<Option<u64>, Failure> {
         expect_disk(&place)?;
-        let mut joined = fill::join(self.shard, &place).await?;
+        let mut joined = flights::join(self.shard, &place).await?;
         if let Joined::Follows(flight) = &joined {
             // A reader or another job is fetching the block from the holder, which evicts it once this migration has ended.
             migrate::wait_for(self, flight).await?;
-            joined = fill::join(self.shard, &place).await?;
+            joined = flights::join(self.shard, &place).await?;
         }
         let lead = match joined {
             Joined::Leads(lead) => lead,
@@ -326,7 +326,7 @@ impl Migrator for RemoteKey<'_> {
         let (object, blocks) = (Rc::new(self.place.clone()), self.place.bucket.blocks());
         let one = async |number: u64| {
             // The header is gone if the object was written, evicted or completed, or its bucket removed.
-            if !get::head(self.shard, self.place).await.is_ok_and(|now| now.partial() == Some(id)) {
+            if !opened::head(self.shard, self.place).await.is_ok_and(|now| now.partial() == Some(id)) {
                 return Ok(None);
             }
             let place = object.block(self.shard, &blocks, id.name(&object.name, number))?;
@@ -343,7 +343,7 @@ impl Migrator for RemoteKey<'_> {
     }
 
     async fn release(&self) {
-        drop(self.shard.handle.timeout(STALL, super::drop_copies(self.shard, self.place)).await);
+        drop(self.shard.handle.timeout(STALL, moves::drop_copies(self.shard, self.place)).await);
     }
 }
 

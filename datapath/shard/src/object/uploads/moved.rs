@@ -15,10 +15,10 @@ use weir_disks::relocate;
 use weir_replicas::uploads::has_replicas;
 use weir_store::{Change, Record, StoreError, UploadInfo};
 
-use super::own_grant;
 use crate::fail::Failure;
+use crate::object::moves::own_grant;
 use crate::object::place::Place;
-use crate::object::{source, uploads};
+use crate::object::{uploads, work_file};
 use crate::peers::{LinkError, Taking, UploadPiece};
 use crate::shard::Shard;
 
@@ -105,7 +105,7 @@ async fn fetch_part(
     let part = from.take_upload(UploadPiece { id, part: Some(number) }).await?;
     let (fetched, _) = part.ok_or(Failure::NotHeld)?;
     let etag = fetched.record().etag.clone();
-    let prepared = source::receive_moved(fetched, place, Vec::new()).await?;
+    let prepared = work_file::receive_moved(fetched, place, Vec::new()).await?;
     let (bucket, name) = (place.bucket.clone(), place.name.clone());
     let change = Change::PutPart { bucket, name, upload: id.to_owned(), number, prepared, etag, moved: None };
     place.take_in(shard, change).await?;
