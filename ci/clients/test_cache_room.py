@@ -107,11 +107,11 @@ def warm(scratch, origin, request):
         yield tier
 
 
-def announce(tier, name, size):
+def announce(tier, name, size, bucket=None):
     """Begins a PUT, and waits until the node has admitted it."""
     writer = socket.create_connection(("127.0.0.1", tier.port), 60)
     fields = f"Host: 127.0.0.1\r\nContent-Length: {size}\r\nExpect: 100-continue\r\n"
-    writer.sendall(f"PUT /s3/{tier.bucket}/{name} HTTP/1.1\r\n{fields}\r\n".encode())
+    writer.sendall(f"PUT /s3/{bucket or tier.bucket}/{name} HTTP/1.1\r\n{fields}\r\n".encode())
     assert writer.recv(4096).split()[1] == b"100"
     return writer
 
@@ -130,11 +130,26 @@ def test_writes_that_are_admitted_together_all_succeed(warm):
         assert set(pool.map(send, writers)) == {b"200"}
 
 
-@pytest.mark.parametrize("mib", [55, 110])
-def test_a_write_evicts_nothing_for_bytes_that_have_not_arrived(warm, mib):
-    with announce(warm, "checkpoint", mib * data.MIB):
+@pytest.mark.parametrize("mib", [70, 110])
+@pytest.mark.parametrize("kind", ["through", "pinned", "local", "part"])
+def test_a_write_evicts_nothing_for_bytes_that_have_not_arrived(warm, kind, mib):
+    name, bucket = "checkpoint", "own" if kind in ("local", "part") else None
+    if kind == "pinned":
+        warm.rule(prefix=name, pin=True)
+    if kind == "part":
+        upload = re.search("<UploadId>(.*)</UploadId>", ask(warm.port, "POST", f"/s3/own/{name}?uploads").body.decode())[1]
+        name += f"?uploadId={upload}&partNumber=1"
+    with announce(warm, name, mib * data.MIB, bucket) as writer:
+        writer.sendall(bytes(data.MIB))
         time.sleep(0.6)
     assert missed(warm, 60) == 0
+
+
+def test_a_local_write_takes_the_room_of_copies_as_its_bytes_arrive_unless_it_cannot_fit(warm):
+    assert ask(warm.port, "PUT", "/s3/own/first", bytes(90 * data.MIB)).status == 200
+    with socket.create_connection(("127.0.0.1", warm.port), 60) as writer:
+        writer.sendall(f"PUT /s3/own/second HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: {60 * data.MIB}\r\n\r\n".encode())
+        assert writer.recv(4096).split()[1] == b"507"
 
 
 def test_checkpoints_that_nobody_reads_displace_each_other_and_no_dataset(warm):

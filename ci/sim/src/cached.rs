@@ -11,7 +11,7 @@ use weir_agreement::runtime;
 use weir_cache::back::{Queue, Risk, Waiter};
 use weir_cache::fill::{self, Reader as _};
 use weir_cache::resolve::{Lookup, Resolved, Storage, resolve};
-use weir_cache::version::{self, is_same};
+use weir_cache::version::is_same;
 use weir_cache::{
     Answer, Attempt, Cache, Client, Demand, Doubts, Moment, Name, Next, Owner, Proof, Question, Said,
     SendPermit, Want, WriteThrough, bypass, read,
@@ -19,10 +19,10 @@ use weir_cache::{
 use weir_cluster::ClusterView;
 use weir_replicas::moves::{self, Mover};
 use weir_store::{
-    Attrs, Change, Durability, Expected, FlightError, FlightHead, Lead, Outcome, Prepared, Put, Record,
-    StoreError, Terms, WriteOptions,
+    Attrs, Change, Durability, FlightError, FlightHead, Lead, Outcome, Prepared, Put, Record, StoreError,
+    Terms,
 };
-use weir_types::{BlocksId, Bucket, EntryId, Error, ObjectName, WriteOutcome, reserved};
+use weir_types::{Bucket, EntryId, Error, ObjectName, WriteOutcome};
 
 use weir_work::EntryCall;
 

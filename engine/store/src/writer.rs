@@ -84,6 +84,8 @@ pub struct Writer<D: Disk> {
     /// The stated size, if the file's space is allocated ahead of the writes. Otherwise 0.
     planned: u64,
     allocated: u64,
+    /// The most bytes that are allocated ahead of the content.
+    ahead_max: u64,
     ahead: Ahead,
     failed: Option<StoreError>,
 }
@@ -130,6 +132,7 @@ impl<D: Disk> Writer<D> {
                 durability,
                 planned: 0,
                 allocated: 0,
+                ahead_max: ALLOCATED_AHEAD_BYTES[1],
                 ahead: Ahead::default(),
                 failed,
             });
@@ -156,6 +159,7 @@ impl<D: Disk> Writer<D> {
             durability,
             planned,
             allocated: 0,
+            ahead_max: ALLOCATED_AHEAD_BYTES[1],
             ahead: Ahead::default(),
             failed,
         };
@@ -185,6 +189,7 @@ impl<D: Disk> Writer<D> {
             durability: Durability::Relaxed,
             planned: 0,
             allocated: 0,
+            ahead_max: ALLOCATED_AHEAD_BYTES[1],
             ahead: Ahead::default(),
             failed: None,
         }
@@ -200,13 +205,18 @@ impl<D: Disk> Writer<D> {
         self.summer = Summer::fine(size);
     }
 
+    /// Allocates space only just ahead of the content, for a disk on which it is freed as the bytes arrive.
+    pub fn allocate_sparingly(&mut self) {
+        self.ahead_max = ALLOCATED_AHEAD_BYTES[0];
+    }
+
     /// Allocates the next step of the planned space, unless the file has room for `bytes`.
     async fn allocate(&mut self, bytes: u64) -> Result<(), StoreError> {
         let Gathering::File(work) = &self.body else { return Ok(()) };
         if bytes.min(self.planned) <= self.allocated {
             return Ok(());
         }
-        let [least, most] = ALLOCATED_AHEAD_BYTES;
+        let (least, most) = (ALLOCATED_AHEAD_BYTES[0], self.ahead_max);
         self.allocated = self.planned.min((bytes + (3 * bytes).clamp(least, most)) / least * least);
         let (earlier, allocated) =
             self.ahead.beside(self.disk.allocate(work.file(), self.allocated), 0).await;

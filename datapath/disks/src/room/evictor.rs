@@ -16,6 +16,7 @@ use super::budget::{Budget, Counted};
 use super::claims::{Counts, Sender};
 use super::queue::{Ask, Need, Queue, Refusal};
 use super::round::{Freed, Goal, Round};
+use super::stretches::Stretches;
 use super::survey::{Opened, Part};
 use super::{FILE_BYTES, PARTS, Room, extra, marks, of_files, space_now};
 use crate::background::Walker;
@@ -142,12 +143,28 @@ impl Evictor {
         self.0.spawn(async move {
             let has_freed = match budget {
                 Some(budget) => evictor.for_budget(&view, &disks, &budget).await,
-                None => evictor.for_space(&view, &disks).await,
+                None => {
+                    evictor.estimate(&view, &disks).await;
+                    evictor.for_space(&view, &disks).await
+                }
             };
             drop(running);
             // Fills may have passed the mark again meanwhile.
             disks.iter().filter(|_| has_freed).for_each(|disk| disk.room.wake());
         });
+    }
+
+    /// Tells the writes that wait for a promise how much of a file system they may evict.
+    async fn estimate(&self, view: &Arc<ClusterView>, disks: &[Disk]) {
+        if disks.iter().filter(|disk| disk.room.promises.take_wish()).count() == 0 {
+            return;
+        }
+        let (began, ask) = (Instant::now(), Ask { need: Need::Write, bytes: 0 });
+        let round = round_of_disks(view, disks, Goal::of_spare(ask, 0, u64::MAX, 0));
+        let bytes =
+            with_stretches(disks, async |stretches| round.estimate(&self.0.state.crew, stretches).await)
+                .await;
+        disks.iter().for_each(|disk| disk.room.promises.note_estimate(began, *bytes.as_ref().unwrap_or(&0)));
     }
 
     /// Frees space on one file system, if it needs any. Returns whether it freed some.
@@ -184,19 +201,10 @@ impl Evictor {
         let Some(goal) = goal.or_else(of_inodes).or_else(of_spare) else {
             return false;
         };
-        let remote = view.bmd.iter().filter(|(bucket, _)| bucket.is_remote());
-        let chosen = remote.filter(|(_, info)| info.props.lru.enabled || goal.need() > Need::Fill);
-        // Without the hub's few documents, no cached repository loads while the hub is down.
-        let parts = chosen.flat_map(|(bucket, info)| {
-            Part::both(bucket, "", !info.props.lru.enabled || bucket.is_of_hub(weir_types::hub::API))
-        });
-        let parts = parts.chain([Part::extra(), Part::member_pages()]).collect();
-        let mut stretches =
-            Vec::from_iter(disks.iter().map(|disk| std::mem::take(&mut *disk.room.stretches.lock())));
-        let round = round(view, disks, parts, None, goal);
+        let round = round_of_disks(view, disks, goal);
         let attempt = Attempt::begin(&queues);
-        let freed = round.run(&self.0.state.crew, &mut stretches).await;
-        disks.iter().zip(stretches).for_each(|(disk, stretches)| *disk.room.stretches.lock() = stretches);
+        let freed =
+            with_stretches(disks, async |stretches| round.run(&self.0.state.crew, stretches).await).await;
         let (took, bytes) = (attempt.began.elapsed(), freed.as_ref().map_or(0, |freed| freed.bytes));
         // The next round must see the space of this one. Otherwise it would free the same excess again.
         let until = Instant::now() + FREED_MAX;
@@ -263,6 +271,26 @@ impl Evictor {
         attempt.end(&round, &freed, took);
         freed.is_ok_and(|freed| freed.bytes > 0)
     }
+}
+
+/// A round for a file system.
+fn round_of_disks(view: &Arc<ClusterView>, disks: &[Disk], goal: Goal) -> Arc<Round> {
+    let remote = view.bmd.iter().filter(|(bucket, _)| bucket.is_remote());
+    let chosen = remote.filter(|(_, info)| info.props.lru.enabled || goal.need() > Need::Fill);
+    // Without the hub's few documents, no cached repository loads while the hub is down.
+    let parts = chosen.flat_map(|(bucket, info)| {
+        Part::both(bucket, "", !info.props.lru.enabled || bucket.is_of_hub(weir_types::hub::API))
+    });
+    let parts = parts.chain([Part::extra(), Part::member_pages()]).collect();
+    round(view, disks, parts, None, goal)
+}
+
+async fn with_stretches<T>(disks: &[Disk], work: impl AsyncFnOnce(&mut [Stretches]) -> T) -> T {
+    let mut stretches =
+        Vec::from_iter(disks.iter().map(|disk| std::mem::take(&mut *disk.room.stretches.lock())));
+    let done = work(&mut stretches).await;
+    disks.iter().zip(stretches).for_each(|(disk, stretches)| *disk.room.stretches.lock() = stretches);
+    done
 }
 
 fn round(

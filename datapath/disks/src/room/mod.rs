@@ -12,6 +12,7 @@
 //! | `admission` | decides which copies a full disk or budget stores |
 //! | `ranges` | decides which small ranges a full disk or budget caches |
 //! | `claims` | the space of transfers that are admitted but not written yet |
+//! | `promises` | the space of large bodies, for which copies give way as the bytes arrive |
 //! | `queue` | the fills and writes that wait for room |
 //! | `budget` | this target's share of a rule's budget |
 //! | `tally` | the bytes under a budget |
@@ -33,6 +34,7 @@ mod extra;
 mod history;
 pub(crate) mod partial;
 mod policy;
+mod promises;
 mod queue;
 mod ranges;
 mod round;
@@ -68,6 +70,7 @@ pub use claims::Claim;
 use claims::{Claims, Sender};
 use history::{History, State};
 use policy::Trend;
+use promises::Promises;
 use queue::{Ask, Need, Queue};
 pub use ranges::RangeRoom;
 use ranges::{Crowded, Misses, ROOM_PARTS};
@@ -97,6 +100,7 @@ pub struct Room {
     crowded: Crowded,
     trend: Trend,
     claims: Claims,
+    promises: Promises,
     queue: Queue,
     /// The budgets of the target. All disks have the same.
     budgets: ArcSwap<Vec<Arc<Budget>>>,
@@ -126,6 +130,7 @@ impl Room {
             crowded: Crowded::default(),
             trend: Trend::default(),
             claims: Claims::default(),
+            promises: Promises::default(),
             queue: Queue::default(),
             budgets: ArcSwap::default(),
             latest_fill: Mutex::default(),
@@ -270,7 +275,9 @@ impl Room {
             claim =
                 self.claim(&view.config.space, space_now(volume), writes, (Sender::Client, bytes)).await.1?;
         }
-        self.note_write(named, bytes);
+        if named.bucket.is_remote() {
+            self.note_write(named, bytes);
+        }
         Some(claim)
     }
 
@@ -285,6 +292,17 @@ impl Room {
         if named.bucket.is_remote() && bytes > 0 {
             self.note_write(named, bytes);
         }
+        self.for_step(volume, view, named, bytes).await
+    }
+
+    /// Like [`Self::for_write`], for the next bytes of a write that has a [promise](Self::promise).
+    pub async fn for_step(
+        &self,
+        volume: &Volume<RingDisk>,
+        view: &ClusterView,
+        named: Named<'_>,
+        bytes: u64,
+    ) -> (Space, Option<Claim>) {
         if is_negligible(volume, view, bytes) {
             return (volume.mountpath().space(), None);
         }

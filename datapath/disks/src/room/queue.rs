@@ -9,7 +9,7 @@ use weir_ring::Handle;
 use weir_types::limits;
 
 /// Pause between two looks of a waiter.
-const LOOK: Duration = Duration::from_millis(4);
+pub(super) const LOOK: Duration = Duration::from_millis(4);
 
 /// Why room is needed. A greater need may evict more.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

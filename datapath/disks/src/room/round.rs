@@ -86,6 +86,12 @@ pub(super) struct Freed {
     pub(super) refused_bytes: Option<u64>,
 }
 
+/// The bytes of all copies and uploads that the surveys have seen.
+fn evictable(stretches: &[Stretches], candidates: &[Candidate]) -> u64 {
+    let uploads = candidates.iter().filter(|one| one.upload.is_some()).map(|one| one.bytes);
+    stretches.iter().map(|stretches| stretches.popularity().bytes()).chain(uploads).sum()
+}
+
 impl Round {
     /// Runs the round. `stretches` has an entry for each disk.
     pub(super) async fn run(
@@ -105,8 +111,7 @@ impl Round {
                 .survey_all(crew, if goal.counts_files { u64::MAX } else { most - freed.bytes }, stretches)
                 .await?;
             candidates.sort_unstable();
-            let mut left: u64 = stretches.iter().map(|stretches| stretches.popularity().bytes()).sum();
-            left += candidates.iter().filter(|one| one.upload.is_some()).map(|one| one.bytes).sum::<u64>();
+            let mut left = evictable(stretches, &candidates);
             if stretches.iter().all(Stretches::is_one) {
                 // No copy goes for a request that would not fit without all of them.
                 bytes_max = goal.total.saturating_add(left + freed.bytes).saturating_sub(goal.used);
@@ -143,6 +148,17 @@ impl Round {
         }
         let is_refused = goal.asks.iter().any(|(ask, _)| ask.bytes > bytes_max);
         Ok(Freed { refused_bytes: is_refused.then(|| bytes_max + 1), ..freed })
+    }
+
+    /// Surveys the disks without evicting, and returns the bytes that a round could free at least.
+    pub(super) async fn estimate(
+        self: &Arc<Self>,
+        crew: &Crew,
+        stretches: &mut [Stretches],
+    ) -> Result<u64, StoreError> {
+        stretches.iter_mut().for_each(Stretches::begin_round);
+        let candidates = self.survey_all(crew, 1, stretches).await?;
+        Ok(evictable(stretches, &candidates))
     }
 
     /// The first candidates of each disk, which have `bytes` together.

@@ -48,6 +48,7 @@ impl Ais<'_, '_> {
     ) -> Result<Handled, Refusal> {
         let shard = self.request.shard;
         let named = |failure| about(failure, &self.node(), &place.bucket, &place.name);
+        place.expect_body();
         put::room(place, body.announced()).await.map_err(named)?;
         if let Some(handle) = &handle {
             self.appending(place, handle).await?;

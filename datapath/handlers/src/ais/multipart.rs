@@ -39,6 +39,7 @@ impl Ais<'_, '_> {
     ) -> Result<Handled, Refusal> {
         let shard = self.request.shard;
         let named = |failure| about(failure, &self.node(), &place.bucket, &place.name);
+        place.expect_body();
         put::room(place, body.announced()).await.map_err(named)?;
         remote_write::admit_part(shard, place, body.announced()).await.map_err(named)?;
         if body.announced() == Some(0) {

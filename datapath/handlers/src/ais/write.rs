@@ -34,6 +34,7 @@ impl Ais<'_, '_> {
     ) -> Result<Handled, Refusal> {
         let shard = self.request.shard;
         let named = |failure| about(failure, &self.node(), &place.bucket, &place.name);
+        place.expect_body();
         if !place.bucket.is_remote() {
             put::admit(place, body.announced()).await.map_err(named)?;
         }

@@ -394,6 +394,9 @@ impl<'h> S3<'_, 'h> {
         if place.bucket.is_remote() && self.request.head.refuses_caches() {
             place.raise(weir_shard::Want::NoCache);
         }
+        if matches!(op, ObjectOp::Put(_) | ObjectOp::UploadPart(_)) {
+            place.expect_body();
+        }
         match op {
             ObjectOp::Get(get) => match self.pipeline()? {
                 None => self.get(conn, place, &get).await,

@@ -75,12 +75,18 @@ pub struct Place {
     pub(crate) reads_samples: Cell<bool>,
     /// Whether the next open is for a read of all bytes.
     pub(crate) reads_all: Cell<bool>,
+    /// Whether those bytes are sent before the request waits for anything but a revalidation.
+    pub(crate) sends_at_once: Cell<bool>,
     /// The cached copy that the request has opened last, while it has it open. Only `opened.rs` knows its type.
     pub(crate) last_opened: RefCell<Option<Weak<dyn Any>>>,
     /// Whether the evictor knows of the read already. A second count would make one pass look like reuse.
     pub(crate) is_counted: Cell<bool>,
     /// The space that the admission of a write has reserved.
     pub(crate) claim: RefCell<Option<Rc<Claim>>>,
+    /// Whether the bytes of a write come from a client.
+    pub(crate) expects_body: Cell<bool>,
+    /// Whether `claim` is only a promise, so that the write must make room as its bytes arrive.
+    pub(crate) is_promised: Cell<bool>,
     /// The party that waits for a change of a remote object.
     pub(crate) client: Client,
     /// During such a change, the handle whose requests need its permit.
@@ -236,6 +242,16 @@ impl Place {
         self.is_of_mount.set(true);
     }
 
+    /// Notes that the bytes of a write are the body of a request. Nothing is evicted for them before they arrive.
+    pub fn expect_body(&self) {
+        self.expects_body.set(true);
+    }
+
+    /// Notes that the request opens only this object, and sends it right away.
+    pub fn note_single_read(&self) {
+        self.sends_at_once.set(true);
+    }
+
     /// Notes that the request reads samples of a shard. A shuffle makes some of them follow each other by chance.
     pub fn note_samples(&self) {
         self.reads_samples.set(true);
@@ -306,9 +322,12 @@ impl Place {
             is_of_mount: Cell::new(false),
             reads_samples: Cell::new(false),
             reads_all: Cell::new(false),
+            sends_at_once: Cell::new(false),
             last_opened: RefCell::default(),
             is_counted: Cell::new(false),
             claim: RefCell::default(),
+            expects_body: Cell::new(false),
+            is_promised: Cell::new(false),
             token: None,
             passed: PassedHeaders::default(),
             version: None,
@@ -638,10 +657,13 @@ impl Shard {
             demand: Cell::new(Demand { came, want: Want::Usual }),
             is_counted: Cell::new(false),
             claim: RefCell::default(),
+            expects_body: Cell::new(false),
+            is_promised: Cell::new(false),
             has_asked: Cell::new(false),
             is_of_mount: Cell::new(false),
             reads_samples: Cell::new(false),
             reads_all: Cell::new(false),
+            sends_at_once: Cell::new(false),
             last_opened: RefCell::default(),
             token: None,
             passed: PassedHeaders::default(),

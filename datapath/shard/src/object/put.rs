@@ -21,9 +21,6 @@ pub use crate::object::work_file::{kinds, options};
 use crate::object::{get, opened, room};
 use crate::shard::Shard;
 
-/// A body of unknown length gets its room in steps of this many bytes.
-const UNANNOUNCED_STEP_BYTES: u64 = 1 << 20;
-
 /// Refuses a write that would fail anyway, before any of its body is read.
 pub async fn admit(place: &Place, announced: Option<u64>) -> Result<(), Failure> {
     if place.bucket.is_remote() {
@@ -222,14 +219,18 @@ pub(crate) async fn receive_into(
     let want =
         body.announced().map_or(limits::IO_BUFFER_BYTES, |n| (n as usize).clamp(1, limits::IO_BUFFER_BYTES));
     let mut filled = fill(conn, body, volume.disk(), want).await?;
+    let mut step = None;
+    if place.is_promised.get() {
+        writer.allocate_sparingly();
+    }
     while !filled.is_empty() {
-        let steps = |bytes: u64| bytes / UNANNOUNCED_STEP_BYTES;
-        if body.announced().is_none()
+        let steps = |bytes: u64| bytes / room::STEP_BYTES;
+        if (body.announced().is_none() || place.is_promised.get())
             && steps(writer.written() + filled.len() as u64) > steps(writer.written())
         {
-            // The body may end within the step, so only the write itself can tell that it does not fit.
-            drop(Box::pin(room::for_write(place, UNANNOUNCED_STEP_BYTES)).await);
+            step = Box::pin(room::for_step(place)).await;
         }
+        step.iter().for_each(|step| step.settle(filled.len() as u64));
         room::note_written(place, filled.len());
         if let Some(early) = &mut early {
             Box::pin(early.send(&filled)).await;

@@ -5,8 +5,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use weir_cache::Moment;
 use weir_cache::back::Waiter;
-use weir_cache::{Moment, Owner};
 use weir_cluster::ClusterView;
 use weir_origin::OriginFields;
 use weir_store::{Change, CustomChange, Durability, Record, Terms};

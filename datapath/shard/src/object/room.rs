@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::rc::Rc;
 
 use weir_cluster::Fill;
-use weir_disks::room::{RangeRoom, Reserved};
+use weir_disks::room::{Claim, RangeRoom, Reserved};
 use weir_replicas::Named;
 use weir_store::{DiskError, DiskErrorKind, StoreError};
 use weir_types::ByteRange;
@@ -12,6 +12,9 @@ use weir_types::ByteRange;
 use crate::fail::Failure;
 use crate::object::place::Place;
 use crate::shard::Shard;
+
+/// A body without a reservation gets its room in steps of this many bytes.
+pub(crate) const STEP_BYTES: u64 = 1 << 20;
 
 /// Room for `bytes` more at this place. Without it, the reader gets them straight from the origin.
 pub(crate) async fn for_copy(place: &Place, bytes: u64) -> Option<Reserved> {
@@ -48,6 +51,9 @@ pub(crate) fn note_extra_read(place: &Place) {
 /// Has cached copies evicted until a user's write fits, and reserves its room. Fails if it does not fit without them either.
 pub(crate) async fn for_write(place: &Place, bytes: u64) -> Result<(), Failure> {
     release(place);
+    if bytes > STEP_BYTES && place.expects_body.get() && Box::pin(for_body(place, bytes)).await? {
+        return Ok(());
+    }
     let space = pin!(place.disk().room.for_write(place.volume(), &place.view, named(place), bytes));
     let (space, claim) = place.disk().watch.unless_stalled(space).await?;
     // The error and the metrics show the committer's figure, which lags a little. So that figure must agree.
@@ -59,6 +65,29 @@ pub(crate) async fn for_write(place: &Place, bytes: u64) -> Result<(), Failure> 
     }
     place.claim.replace(claim.map(Rc::new));
     Ok(())
+}
+
+/// Admits a client's body without an eviction, if it fits now or is sure to fit later.
+async fn for_body(place: &Place, bytes: u64) -> Result<bool, Failure> {
+    if for_optional_write(place, bytes).await.is_ok() {
+        return Ok(true);
+    }
+    let promise = pin!(place.disk().room.promise(place.volume(), &place.view, named(place), bytes));
+    let Some(promise) = place.disk().watch.unless_stalled(promise).await? else { return Ok(false) };
+    place.claim.replace(Some(Rc::new(promise)));
+    place.is_promised.set(true);
+    Ok(true)
+}
+
+/// Has cached copies evicted for the next step of a body that has no reservation. The body may end within the step, so only
+/// the write itself can tell that it does not fit.
+pub(crate) async fn for_step(place: &Place) -> Option<Claim> {
+    if !place.is_promised.get() {
+        drop(for_write(place, STEP_BYTES).await);
+        return None;
+    }
+    let step = pin!(place.disk().room.for_step(place.volume(), &place.view, named(place), STEP_BYTES));
+    place.disk().watch.unless_stalled(step).await.ok()?.1
 }
 
 /// Reserves room for the copy of a write-through. Fails if the disk has none at present.
@@ -76,6 +105,7 @@ fn no_space() -> Failure {
 /// Gives up the room that was reserved for a write at this place.
 pub(crate) fn release(place: &Place) {
     note_written(place, usize::MAX);
+    place.is_promised.set(false);
 }
 
 /// Notes that the disk has got more bytes of the write at this place.

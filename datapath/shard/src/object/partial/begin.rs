@@ -77,7 +77,7 @@ pub(crate) async fn begin(
     download::from_answer(&remote, wanted, Feed::from(stream)).await;
     match flight_file::header(place, &mut head, id).await {
         Ok(header) => {
-            drop(flight_file::commit(shard, (place, lead), header, head.attrs, Terms::default()).await)
+            flight_file::commit(shard, (place, lead), header, head.attrs, Terms::default()).await;
         }
         Err(error) => lead.fail(error),
     }

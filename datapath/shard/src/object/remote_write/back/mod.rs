@@ -63,6 +63,7 @@ impl<'s> Back<'s> {
         self.wait_for_second_target().await;
         self.queue.admit(&|| self.shard.view(), &self.place.name, bytes.unwrap_or(1)).await?;
         let entry = pending::entry_place(self.shard, &self.queue.entries, self.id)?;
+        entry.expects_body.set(self.place.expects_body.get());
         put::room_or_origin(&entry, bytes).await?;
         Ok(entry)
     }
