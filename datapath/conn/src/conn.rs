@@ -310,7 +310,7 @@ impl Conn {
         while at < range.end {
             let piece = at..range.end;
             if piece.len() > BULK_BYTES_MIN {
-                self.handle.bulk_turn().await;
+                self.handle.bulk_share(range.len()).await;
             }
             while !self.may_send(piece.len())? {
                 self.has_room().await?;
@@ -417,6 +417,19 @@ impl Conn {
         buf[..head.len()].copy_from_slice(head);
         buf[head.len()..len].copy_from_slice(body);
         self.send_plain(buf, 0..len, false).await.map(spare::give_back)
+    }
+
+    /// Whether an answer of this length is better copied and sent by the ring, in one system call with those of other connections.
+    pub fn sends_in_turn(&self, len: usize) -> bool {
+        len <= spare::SMALL_BYTES_MAX && self.handle.is_batching()
+    }
+
+    /// Lets the other tasks of this turn go first. Call this before a system call that sends many bytes, because it displaces
+    /// their code from the processor's caches.
+    pub async fn after_others(&self) {
+        if self.handle.is_batching() {
+            self.handle.yield_now().await;
+        }
     }
 
     /// Encrypts a small message, which leaves with the next [`Conn::flush`], in the ring's turn. Returns `false` and does

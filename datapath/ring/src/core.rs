@@ -52,6 +52,8 @@ pub(crate) struct Core {
     now: Cell<Instant>,
     /// When the last poll of this turn ended.
     stepped: Cell<Instant>,
+    /// Whether the current turn runs several tasks.
+    pub(crate) is_batching: Cell<bool>,
     pub(crate) running: Cell<bool>,
     pub(crate) closed: Cell<bool>,
     pub(crate) panic_hook: RefCell<Option<PanicHook>>,
@@ -96,6 +98,7 @@ impl Core {
             events: RefCell::default(),
             now: Cell::new(Instant::now()),
             stepped: Cell::new(Instant::now()),
+            is_batching: Cell::new(false),
             running: Cell::new(false),
             closed: Cell::new(false),
             panic_hook: RefCell::new(None),
@@ -247,6 +250,7 @@ impl Core {
     /// Second step: polls the tasks that are in the queue at this moment, up to a limit.
     pub(crate) fn run_ready(&self) {
         let turn = self.ready.borrow().len().min(TURN_POLLS_MAX);
+        self.is_batching.set(turn > 1);
         let mut since = self.now.get();
         for _ in 0..turn {
             let next = self.ready.borrow_mut().pop_front();

@@ -106,7 +106,20 @@ impl Handle {
     /// the order of the requests. A small request therefore waits for one large piece and not for all.
     /// Without other requests, there is no wait.
     pub fn bulk_turn(&self) -> BulkTurn {
-        BulkTurn::new(self.core.clone())
+        BulkTurn::new(self.core.clone(), crate::bulk::TURN_BYTES)
+    }
+
+    /// Like [`Handle::bulk_turn`], for a transfer of this size. Those below a buffer's size share a turn with others.
+    pub fn bulk_share(&self, bytes: usize) -> BulkTurn {
+        match bytes < weir_types::limits::IO_BUFFER_BYTES {
+            true => BulkTurn::new(self.core.clone(), bytes),
+            false => self.bulk_turn(),
+        }
+    }
+
+    /// Whether this turn of the reactor runs several tasks. Their operations then share one system call.
+    pub fn is_batching(&self) -> bool {
+        self.core.is_batching.get()
     }
 
     /// Calls `tell` for every step of this reactor that takes longer than `limit`, on the reactor's thread,

@@ -39,6 +39,23 @@ fn large_transfers_have_one_turn_each_in_the_order_of_asking() {
 }
 
 #[test]
+fn short_transfers_share_a_turn_and_pass_no_stream() {
+    everywhere(async |handle| {
+        let turns = Rc::new(RefCell::new(Vec::new()));
+        for kib in [[256].as_slice(), &[200; 7], &[256, 100]].concat() {
+            let (inner, turns) = (handle.clone(), turns.clone());
+            let transfer = async move {
+                inner.bulk_share(kib << 10).await;
+                turns.borrow_mut().push(inner.stats().turns);
+            };
+            handle.spawn(transfer).unwrap();
+        }
+        until(&handle, || turns.borrow().len() == 10).await;
+        assert_eq!(Vec::from_iter(turns.borrow().chunk_by(PartialEq::eq).map(<[_]>::len)), [1, 5, 2, 1, 1]);
+    });
+}
+
+#[test]
 fn cancelled_waiters_delay_nobody() {
     everywhere(async |handle| {
         handle.bulk_turn().await;

@@ -93,6 +93,9 @@ pub trait Storage: Owner<Error: From<Error>> + Waiter {
     /// Keeps a proof for later reads of the object.
     fn keep_proof(&self, object: &Self::Object, proof: Proof);
 
+    /// Called before an open object waits for its revalidation. It must then hold nothing that other reads need.
+    fn before_revalidation(&self, _object: &Self::Object) {}
+
     /// The committer's response to `Change::ColdBegin`. `None` if the node cannot cache the object.
     async fn begin_download(&self) -> Result<Option<Outcome<Self::File>>, Self::Error>;
 
@@ -212,6 +215,7 @@ fn of_cached<S: Storage>(key: &S, object: S::Object) -> State<S> {
 async fn revalidate<S: Storage>(key: &S, object: S::Object, due: Due) -> Result<State<S>, S::Error> {
     let record = key.inspect(&object).0.clone();
     let began = key.place().0.now();
+    key.before_revalidation(&object);
     let checked = read::check(key, &record, due).await;
     let (cache, name, demand) = key.place();
     match &checked {

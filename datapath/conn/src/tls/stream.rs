@@ -115,6 +115,7 @@ impl Tls {
         mut body: &[u8],
         more: bool,
     ) -> Result<(), ConnError> {
+        let bytes = head.len() + body.len();
         loop {
             self.flush(conn).await?;
             let left = head.len() + body.len();
@@ -122,7 +123,7 @@ impl Tls {
                 return Ok(());
             }
             if left > BULK_BYTES_MIN {
-                conn.handle.bulk_turn().await;
+                conn.handle.bulk_share(bytes).await;
             }
             let n = self.send_now(conn, head, body, more || left > BATCH_BYTES_MAX)?;
             (head, body) = (head.get(n..).unwrap_or_default(), &body[n.saturating_sub(head.len())..]);
@@ -136,13 +137,14 @@ impl Tls {
         buf: &mut Buf,
         mut left: Range<usize>,
     ) -> Result<(), ConnError> {
+        let bytes = left.len();
         loop {
             self.flush(conn).await?;
             if left.is_empty() {
                 return Ok(());
             }
             if left.len() > BULK_BYTES_MIN {
-                conn.handle.bulk_turn().await;
+                conn.handle.bulk_share(bytes).await;
             }
             let len = left.len().min(BATCH_BYTES_MAX);
             self.send_batch_in_place(conn, &mut buf[left.start..], len, len < left.len())?;

@@ -20,6 +20,8 @@ const SPARE_PARTS: u64 = 16;
 /// The mean interval covers about this many missed ranges, or fewer if they fill this many periods.
 const INTERVAL_SAMPLES: u32 = 64;
 const INTERVAL_PERIODS: u64 = 8;
+/// A review reads all periods of an interval, so a long interval gets only about this many.
+const REVIEWS_IN_INTERVAL: u64 = 64;
 /// The limits of [`Ledger::credit`]. The lower one is near 0, because few ranges are loaded below it.
 const CREDIT: [i32; 2] = [-2, 16];
 
@@ -85,7 +87,7 @@ pub(super) struct Ledger {
     samples: u32,
     in_use_since: u64,
     in_use: i64,
-    /// The period and the interval for which `in_use_since` was computed. `None` after a hit that outdates it.
+    /// The rounded period and interval for which `in_use_since` was computed. `None` after a hit that outdates it.
     reviewed: Option<(u64, u64)>,
     /// Loads that got a hit, less those that were lost before one.
     credit: i32,
@@ -162,7 +164,9 @@ impl Ledger {
     pub(super) fn outlook(&mut self) -> Outlook {
         let interval = self.interval as u64 + 1;
         let age_max = (IDLE_INTERVALS_MAX * interval).min(PERIODS / 2);
-        if self.reviewed.replace((self.now, interval)) != Some((self.now, interval)) {
+        let step = (interval / REVIEWS_IN_INTERVAL).next_power_of_two();
+        let due = Some((self.now / step * step, interval / step * step));
+        if std::mem::replace(&mut self.reviewed, due) != due {
             self.review(interval.min(age_max), age_max);
         }
         let left = |used: i64| self.room.saturating_add_signed(-used);

@@ -63,6 +63,7 @@ impl S3<'_, '_> {
                 if get.part == Some(1) { Some(RangeSpec::From(0, None)) } else { get.range },
             );
         }
+        place.note_single_read();
         let mut part = None;
         if place.bucket.is_remote() && may_send_nothing(get) {
             // Boxed: otherwise each connection would hold the state of this future.

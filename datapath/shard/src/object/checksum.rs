@@ -25,6 +25,7 @@ pub fn is_unknown(place: &Place, record: &Record) -> bool {
 
 /// Asks the origin for the checksum of this version, and stores the result with the copy.
 pub async fn fetch(shard: &Shard, place: &Place, record: &Record) -> Option<StoredChecksum> {
+    opened::last_of(place).inspect(|opened| opened.drop_unpermitted());
     let head = cold::origins(shard, place).ok()?.head(&cold::remote_bucket(place), &place.name);
     let facts = shard.handle.timeout(WAIT, head).await.ok()?.ok()?;
     let is_current = is_same(record, &*cold::said(place, Ok(&facts)).ok()?);

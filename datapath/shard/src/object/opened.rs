@@ -126,6 +126,14 @@ impl Opened {
         self.ahead.take();
     }
 
+    /// Like [`Self::drop_read_ahead`], unless the buffer has a permit. Call this before a wait for the origin.
+    pub(crate) fn drop_unpermitted(&self) {
+        match self.ahead.take() {
+            None => self.object.drop_read_ahead(),
+            permit => self.ahead.set(permit),
+        }
+    }
+
     /// The source of its bytes, if they are not in a file or in memory.
     pub(crate) fn remote(&self) -> Option<&Rc<Remote>> {
         self.through.as_ref().map(|(remote, _)| remote)
@@ -285,21 +293,21 @@ async fn open_here(shard: &Shard, place: &Place) -> Result<(Rc<Opened>, bool), S
         return Ok((kept, true));
     }
     // A read that revalidates its copy looks at it twice.
-    let last = place.last_opened.borrow().as_ref().and_then(|last| last.upgrade()?.downcast::<Opened>().ok());
-    if let Some(last) = last
+    if let Some(last) = last_of(place)
         .filter(|last| last.is_of(place) && last.disk == place.disk().id && last.is_current() == Some(true))
     {
         return Ok((last, false));
     }
     let state = shard.shared.walker.state();
-    let mut permit = None;
+    let (mut permit, mut again) = (None, None);
     // The request may wait for its origin before it sends the bytes, so most buffers must stay free for others.
     let reads_ahead = |len| {
         let read = file_read((place.digest(), place.bid()), place.disk().id, ByteRange { start: 0, len });
-        permit = (place.reads_all.get() && !shard.pages.expects(&read))
-            .then(|| shard.handle.buffers().extra())
-            .flatten();
-        permit.is_some()
+        // A cached object must hold no buffer.
+        let is_kept = *again.insert(shard.opened.borrow_mut().admits(place.digest(), len, false));
+        let is_useful = place.reads_all.get() && !is_kept && !shard.pages.expects(&read);
+        permit = is_useful.then(|| shard.handle.buffers().extra()).flatten();
+        permit.is_some() || is_useful && place.sends_at_once.get()
     };
     let opened = match open_to_read(place, place.disk().id, place.volume(), reads_ahead).await {
         Ok(opened) if !state.first_decides(place.set(), opened.object.record().copies.into()) => {
@@ -317,13 +325,19 @@ async fn open_here(shard: &Shard, place: &Place) -> Result<(Rc<Opened>, bool), S
     if place.bucket.is_remote() {
         place.last_opened.replace(Some(Rc::<Opened>::downgrade(&opened)));
     }
-    let again = shard.opened.borrow_mut().admits(place.digest(), &opened.object);
+    let (size, has_file) = (opened.object.size(), opened.object.file().is_some());
+    let again = again.unwrap_or_else(|| shard.opened.borrow_mut().admits(place.digest(), size, has_file));
     // An object may be in memory because its file is not written yet. It is cached like any other and counts
     // towards the limit on bytes.
     if again {
         keep(shard, opened.clone());
     }
     Ok((opened, again))
+}
+
+/// The cached copy that the request has opened last, if it is still open.
+pub(crate) fn last_of(place: &Place) -> Option<Rc<Opened>> {
+    place.last_opened.borrow().as_ref()?.upgrade()?.downcast().ok()
 }
 
 async fn open_at(place: &Place, disk: DiskId, volume: &Volume<RingDisk>) -> Result<Opened, StoreError> {
@@ -509,11 +523,11 @@ impl OpenCache {
     }
 
     /// Notes an open. Returns whether to cache the object.
-    fn admits(&mut self, digest: u64, object: &Object<RingDisk>) -> bool {
+    fn admits(&mut self, digest: u64, size: u64, has_file: bool) -> bool {
         let [files, bytes] = self.kept.costs();
-        let is_full = match object.size() {
-            size @ ..=limits::HOT_OBJECT_BYTES_MAX => bytes + size as usize + ENTRY_BYTES > self.bytes_max,
-            _ if object.file().is_none() => bytes + ENTRY_BYTES > self.bytes_max,
+        let is_full = match size {
+            ..=limits::HOT_OBJECT_BYTES_MAX => bytes + size as usize + ENTRY_BYTES > self.bytes_max,
+            _ if !has_file => bytes + ENTRY_BYTES > self.bytes_max,
             _ => files >= self.files_max,
         };
         if !self.seen.again(digest) {

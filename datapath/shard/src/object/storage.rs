@@ -139,6 +139,10 @@ impl Storage for RemoteKey<'_> {
         opened.proof.set(proof);
     }
 
+    fn before_revalidation(&self, (opened, _): &Self::Object) {
+        opened.drop_unpermitted();
+    }
+
     async fn begin_download(&self) -> Result<Option<Outcome<RingFile>>, Failure> {
         let (shard, place) = (self.shard, self.place);
         self.has_missed.set(true);

@@ -254,20 +254,28 @@ async fn send(request: &Request<'_>, conn: &Conn, hit: &Hit) -> Result<Handled, 
     let (shard, object, ByteRange { start, len }) = (request.shard, &hit.stored.object, hit.bytes);
     let content = object.content().map_or(&[][..], |content| &content[start as usize..][..len as usize]);
     let is_in_file = object.content().is_none();
+    if is_in_file {
+        conn.after_others().await;
+    }
     let left = {
         let mut head = shard.scratch.borrow_mut();
         write_head(&mut head, request, hit);
-        // A peer has many requests in progress, so its answers share one system call. The connection's loop flushes them.
-        let sent = match request.side == Side::Peers && !is_in_file && conn.queue(&head, content)? {
-            true => head.len() + content.len(),
-            false => conn.send_now(&head, content, is_in_file)?,
-        };
-        // If the socket did not take everything, copy the unsent bytes: other requests reuse the head's buffer.
+        // The answers of a turn share one system call, and so do those to a peer. The connection's loop flushes queued ones.
+        let is_batched = !is_in_file && conn.sends_in_turn(head.len() + content.len());
+        let sent =
+            if (is_batched || request.side == Side::Peers && !is_in_file) && conn.queue(&head, content)? {
+                head.len() + content.len()
+            } else if is_batched {
+                0
+            } else {
+                conn.send_now(&head, content, is_in_file)?
+            };
+        // Copy the unsent bytes, because other requests reuse the head's buffer.
         (sent < head.len() + content.len()).then(|| conn.left(&head, content, sent))
     };
     if let Some(left) = left {
         let len = left.len();
-        conn.send(left, 0..len).await?;
+        weir_conn::spare::give_back(conn.send(left, 0..len).await?);
     }
     let broken = is_in_file && get::send_file(shard, conn, &hit.stored, hit.bytes).await.is_err();
     shard.metrics.record_sent(len);

@@ -208,10 +208,10 @@ async fn open_key(
     // Downloaders begin each file with a long range, which mostly has all of it.
     let is_edge =
         matches!(place.demand().want, Want::Edge { whole_up_to } if whole_up_to < CACHE_BLOCK_BYTES);
-    let asks = || {
-        revalidates && place.bucket.is_remote() && (is_edge || lookup::is_always_revalidated(shard, place))
-    };
-    let state = match range.filter(|_| asks()) {
+    let asks =
+        revalidates && place.bucket.is_remote() && (is_edge || lookup::is_always_revalidated(shard, place));
+    place.sends_at_once.update(|at_once| at_once && !asks);
+    let state = match range.filter(|_| asks) {
         Some(range) => {
             match Box::pin(remote::open_revalidating(shard, place, (&key, lookup), range)).await? {
                 ControlFlow::Break(readable) => return Ok(readable),

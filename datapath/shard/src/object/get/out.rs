@@ -64,13 +64,19 @@ impl<'c> Outgoing<'c> {
     }
 
     /// Sends the next bytes of the body.
-    pub(crate) async fn send(&mut self, buf: RingBuf, range: Range<usize>) -> Result<(), Failure> {
+    pub(crate) async fn send(&mut self, mut buf: RingBuf, range: Range<usize>) -> Result<(), Failure> {
         let len = range.len() as u64;
         self.add_to_sum(buf.get(range.clone()).unwrap_or_default());
         let mut left = range;
-        if len > BULK_BYTES_MIN as u64 {
-            self.head_alone().await?;
-        } else if let Some(head) = self.take_head() {
+        let head = self.take_head();
+        if let Some(head) = head.as_ref().filter(|head| head.len() <= left.start) {
+            // The bytes before the body are not needed any more, so one send takes both.
+            left.start -= head.len();
+            buf[left.start..][..head.len()].copy_from_slice(head);
+        } else if let Some(head) = head.as_ref().filter(|_| len > BULK_BYTES_MIN as u64) {
+            self.conn.send_head(head).await?;
+        } else if let Some(head) = head {
+            self.conn.after_others().await;
             let sent = self.conn.send_now(&head, buf.get(left.clone()).unwrap_or_default(), false)?;
             match sent.checked_sub(head.len()) {
                 Some(of_body) => left.start += of_body,
@@ -103,7 +109,10 @@ impl<'c> Outgoing<'c> {
     pub async fn send_bytes(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         let head = self.take_head().unwrap_or_default();
         self.add_to_sum(bytes);
-        self.conn.send_two(&head, bytes).await?;
+        match self.conn.sends_in_turn(head.len() + bytes.len()) {
+            true => self.conn.send_in_turn(&head, bytes).await?,
+            false => self.conn.send_two(&head, bytes).await?,
+        }
         self.sent += bytes.len() as u64;
         Ok(())
     }

@@ -38,7 +38,7 @@ pub(super) async fn body(
     let Some((file, offset)) = opened.object.stored() else { return Ok(()) };
     while rest.len > 0 {
         if rest.len > BULK_BYTES_MIN as u64 {
-            conn.handle.bulk_turn().await;
+            conn.handle.bulk_share(rest.len.min(TURN_BYTES_MAX) as usize).await;
         }
         let turn = rest.len.min(TURN_BYTES_MAX);
         // Checked in every turn: pages may be evicted while the client receives.

@@ -267,6 +267,7 @@ impl Cursor {
         let open = async |number| {
             let place = remote.block(number)?;
             place.reads_all.set(number == exact);
+            place.sends_at_once.set(remote.place.sends_at_once.get() && remote.bytes(number) == self.range);
             Some((number, open_block(&remote.shard, &place).await?, place))
         };
         let known = remote.cover(exact).first().copied();
