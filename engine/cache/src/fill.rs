@@ -156,10 +156,10 @@ pub async fn download<F: Filler>(
     };
     let written = written.await;
     let is_current =
-        |attrs| begun.as_ref().is_none_or(|begun| begun.keep().is_some()) && filler.may_keep(attrs);
+        |attrs: &Attrs| begun.as_ref().is_none_or(|begun| begun.keep().is_some()) && filler.may_keep(attrs);
     match written {
         Ok((prepared, attrs)) => match question.keep().filter(|_| is_current(&attrs)) {
-            Some(_permit) => return filler.commit(lead, prepared, attrs.clone()).await,
+            Some(_permit) => return filler.commit(lead, prepared, attrs).await,
             None if prepared.is_header() => lead.fail(FlightError::NoSpace),
             // These may be the bytes of an older version. The readers get them, because their requests overlapped with the write too.
             None => lead.finish(),

@@ -275,9 +275,7 @@ impl Room {
             claim =
                 self.claim(&view.config.space, space_now(volume), writes, (Sender::Client, bytes)).await.1?;
         }
-        if named.bucket.is_remote() {
-            self.note_write(named, bytes);
-        }
+        self.note_write(named, bytes);
         Some(claim)
     }
 
@@ -289,7 +287,7 @@ impl Room {
         named: Named<'_>,
         bytes: u64,
     ) -> (Space, Option<Claim>) {
-        if named.bucket.is_remote() && bytes > 0 {
+        if bytes > 0 {
             self.note_write(named, bytes);
         }
         self.for_step(volume, view, named, bytes).await
@@ -362,6 +360,9 @@ impl Room {
 
     /// Notes the copy that a write leaves. It is no read, so it does not count for the reach.
     fn note_write(&self, named: Named<'_>, bytes: u64) {
+        if !named.bucket.is_remote() {
+            return;
+        }
         // No budget refuses the copy: the evictor removes the excess afterwards.
         let budgets = self.budgets.load();
         covering(&budgets, named).for_each(|budget| budget.tally.lock().add(named.digest, bytes));

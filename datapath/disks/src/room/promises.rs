@@ -71,9 +71,7 @@ impl Room {
         let free = marks(&view.config.space, space.total()).limit(Need::Write).checked_sub(space.used)?;
         let room = (free + evictable).checked_sub(self.claims.counts().all())?;
         let promise = self.promises.claims.take(Sender::Client, bytes, room, before)?;
-        if named.bucket.is_remote() {
-            self.note_write(named, bytes);
-        }
+        self.note_write(named, bytes);
         Some(promise)
     }
 }

@@ -18,12 +18,11 @@ use weir_store::{
 use weir_types::{BlocksId, ByteRange, Checksum, ChecksumKind};
 
 use crate::fail::Failure;
-use crate::object::flight_file::{self};
 use crate::object::flights::{Joined, join};
 use crate::object::place::Place;
 use crate::object::remote_key::RemoteKey;
 use crate::object::remote_object::Remote;
-use crate::object::{cold, evict, opened, room, work_file};
+use crate::object::{cold, evict, flight_file, opened, room, work_file};
 use crate::shard::Shard;
 
 /// Flights that [`bring`] joins for one object. A flight can end without a copy: it made the header of a partial
