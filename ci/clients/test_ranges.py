@@ -243,19 +243,71 @@ def test_a_read_that_sends_nothing_downloads_nothing(tier, state):
     assert seen["bytes"] == 0
 
 
-def test_an_object_with_all_its_blocks_becomes_a_plain_file(node, tier):
-    size = 12 * MIB + 77
-    tier.make("plain", size)
-    starts = list(range(0, size, 700_000))
+def complete(tier, name, size, step):
+    """Reads a whole object in shuffled ranges."""
+    starts = list(range(0, size, step))
     random.Random(1).shuffle(starts)
+    for start in starts:
+        assert tier.s3("GET", name, Range=f"bytes={start}-{start + step - 1}").status == 206
+    tier.wait_until_cached(name, "whole")
+
+
+def prefetch(tier, name):
+    order = json.dumps({"action": "prefetch-listrange", "value": {"objnames": [name]}}).encode()
+    job = ask(tier.port, "POST", f"/v1/buckets/{tier.bucket}?provider=aws", order).body.decode()
+    subprocess.run([binary(), "job", "wait", job, "--endpoint", f"http://127.0.0.1:{tier.port}"], check=True, capture_output=True)
+
+
+def listed(tier):
+    command = [binary(), "ls", "--cached", f"s3://{tier.bucket}/", "--endpoint", f"http://127.0.0.1:{tier.port}"]
+    return subprocess.run(command, check=True, capture_output=True, text=True).stdout
+
+
+@pytest.mark.parametrize("step", [700_000, MIB, 8 * MIB])
+def test_an_object_with_all_its_blocks_is_cached_without_a_second_write(node, tier, step):
+    name, size = f"complete-{step}", 12 * MIB + 77
+    tier.rule(immutable=True)
+    tier.make(name, size)
     with tier.counting() as seen:
-        for start in starts:
-            tier.read("plain", start, min(700_000, size - start))
-        tier.wait_until_cached("plain", "whole")
-    assert seen["bytes"] == size
-    wait_for(lambda: not blocks(node, "plain"))
-    [file] = [path for disk in node.mountpaths for path in disk.glob(f"@aws/{tier.bucket}/%ob/plain")]
-    assert file.read_bytes() == data.content("plain", size)
+        complete(tier, name, size, step)
+    assert (seen["bytes"], seen["heads"]) == (size, 1)
+    before = blocks(node, name)
+    for _ in range(2):
+        with tier.counting() as seen:
+            Read(tier.port, f"/s3/{tier.bucket}/{name}", name, size)
+            assert [tier.ais("GET", name).body] == batch(tier, {"objname": name}) == [data.content(name, size)]
+            prefetch(tier, name)
+        assert seen == NOTHING and name in listed(tier) and "partial" not in listed(tier)
+        node.kill9()
+        node.start()
+    assert blocks(node, name) == before and not list(found(node.mountpaths, f"@aws/*/%ob/{name}"))
+
+
+def test_a_complete_object_that_loses_a_block_is_partial_until_it_has_it_again(node, tier):
+    tier.rule(immutable=True)
+    tier.make("lossy", 4 * MIB)
+    complete(tier, "lossy", 4 * MIB, MIB)
+    block = blocks(node, "lossy")[2]
+    with open(block.path, "r+b") as file:
+        file.seek(block.offset)
+        file.write(b"damage")
+    Read(tier.port, f"/s3/{tier.bucket}/lossy", "lossy", 4 * MIB)
+    tier.origin.set(fail=500)
+    with pytest.raises(AssertionError):
+        Read(tier.port, f"/s3/{tier.bucket}/lossy", "lossy", 4 * MIB)
+    assert tier.cached("lossy") == 3 * MIB
+    tier.origin.set(fail=0)
+    with tier.counting() as seen:
+        complete(tier, "lossy", 4 * MIB, MIB)
+    assert seen == {"gets": 1, "heads": 0, "bytes": MIB}
+
+
+def test_the_blocks_of_an_archive_become_a_file_when_a_member_is_read(node, tier):
+    members = shards(tier)
+    complete(tier, "s.tar", int(tier.s3("HEAD", "s.tar").header("content-length")), MIB)
+    with tier.counting() as seen:
+        assert tier.ais("GET", "s.tar", "&archpath=2.bin").body == members["2.bin"]
+    assert seen["bytes"] == 0 and found(node.mountpaths, f"@aws/{tier.bucket}/%ob/s.tar")
 
 
 @pytest.mark.parametrize("how", ["get", "prefetch", "batch"])
@@ -267,8 +319,7 @@ def test_a_whole_read_takes_only_the_gaps_from_the_origin(tier, how):
     tier.wait_until_cached("o", 2 * MIB + 5)
     with tier.counting() as seen:
         if how == "prefetch":
-            order = json.dumps({"action": "prefetch-listrange", "value": {"objnames": ["o"]}}).encode()
-            assert ask(tier.port, "POST", f"/v1/buckets/{tier.bucket}?provider=aws", order).status < 300
+            prefetch(tier, "o")
         elif how == "batch":
             assert batch(tier, {"objname": "o"}) == [data.content("o", size)]
         else:

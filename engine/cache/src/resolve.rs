@@ -33,7 +33,7 @@ pub enum Resolved<O, F> {
     Deleted,
     /// A cached object with all its bytes.
     Whole(O),
-    /// The header of an object of which some blocks are cached.
+    /// The header of an object of which some or all blocks are cached.
     Partial(O),
     /// A download, and the header of the blocks that it completes.
     Arriving(Box<Download<F>>, Option<O>),
@@ -63,8 +63,10 @@ pub struct Lookup {
 pub enum Extent {
     /// A range, which blocks can serve.
     Range,
-    /// All of it.
+    /// All of it, which blocks can serve if none is missing.
     All,
+    /// All of it, in one stored object.
+    File,
 }
 
 impl Lookup {
@@ -156,6 +158,9 @@ pub async fn resolve<S: Migrator>(key: &S, lookup: Lookup) -> Result<State<S>, S
         lookups += 1;
         let extent = match (&state, lookup.reads) {
             (Resolved::Whole(_), _) | (Resolved::Partial(_), Some(Extent::Range)) | (_, None) => {
+                return Ok(state);
+            }
+            (Resolved::Partial(header), Some(Extent::All)) if key.inspect(header).0.is_complete() => {
                 return Ok(state);
             }
             _ if lookups > LOOKUPS_MAX => return Ok(state),

@@ -1,4 +1,4 @@
-//! Partial objects: remote objects of which only some blocks are cached.
+//! Partial objects: remote objects that are cached in blocks. One that has all its blocks is *complete*.
 //!
 //! The object's name has a *header*: an empty object with the remote object's record. So every change of the name, and every
 //! eviction, treats a partial object like a whole one. The blocks are objects of another bucket
@@ -6,18 +6,47 @@
 
 use std::sync::Arc;
 
-use weir_types::{BlocksId, CustomMeta, ObjectName, reserved};
+use weir_types::{BlocksId, Bucket, CustomMeta, ObjectName, reserved};
 
 use crate::blocks::{BLOCK_BYTES_MIN, Sums};
 use crate::object::Source;
 use crate::writer::Body;
-use crate::{Disk, Durability, ListedObject, Object, Prepared, Record, Span, StoreError, Volume};
+use crate::{
+    Change, CustomChange, Disk, Durability, ListedObject, Object, Prepared, Record, Span, StoreError, Terms,
+    Volume,
+};
 
 fn blocks_in(custom: &CustomMeta) -> Option<BlocksId> {
     BlocksId::parse(reserved::value(custom, reserved::BLOCKS)?)
 }
 
+fn has_all_blocks(custom: &CustomMeta) -> bool {
+    reserved::value(custom, reserved::ALL_BLOCKS) == Some("1")
+}
+
+impl<F> Change<F> {
+    /// Records in a header whether its object is complete.
+    pub fn of_completeness(bucket: Bucket, name: ObjectName, header: &Record, is_complete: bool) -> Self {
+        let mut pairs = CustomMeta::default();
+        pairs.set(reserved::ALL_BLOCKS, if is_complete { "1" } else { "0" }).expect("one short pair fits");
+        let terms = Terms { if_unchanged: Some(header.commit), ..Terms::default() };
+        Self::SetCustom {
+            bucket,
+            name,
+            change: CustomChange::Merge(pairs),
+            terms,
+            durability: Durability::Relaxed,
+        }
+    }
+}
+
 impl Record {
+    /// Whether the node has all bytes of the object, in one piece or in blocks. A block that was lost with its disk shows only
+    /// when it is read.
+    pub fn is_complete(&self) -> bool {
+        self.partial().is_none() || has_all_blocks(&self.custom)
+    }
+
     /// The ID of the object's blocks, if this is the record of a partial object.
     pub fn partial(&self) -> Option<BlocksId> {
         self.spans.first().and_then(|_| blocks_in(&self.custom))
@@ -30,6 +59,11 @@ impl Record {
 }
 
 impl ListedObject {
+    /// See [`Record::is_complete`].
+    pub fn is_complete(&self) -> bool {
+        self.partial().is_none() || has_all_blocks(&self.custom)
+    }
+
     /// The ID of the object's blocks, if it is a partial object. Its size is that of the whole object.
     pub fn partial(&self) -> Option<BlocksId> {
         self.remote.as_ref().and_then(|_| blocks_in(&self.custom))

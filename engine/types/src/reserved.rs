@@ -30,6 +30,8 @@ pub const APPEND_BASE: &str = "weir.append-base";
 pub const APPENDED: &str = "weir.appended";
 /// Marks the header of a partial object. Its value is the ID of the object's blocks.
 pub const BLOCKS: &str = "weir.blocks";
+/// In such a header: `1` while the node has all blocks, and `0` once it has lost one.
+pub const ALL_BLOCKS: &str = "weir.all-blocks";
 /// The stamp of a cached copy: its origin had this version at this time or later, in nanoseconds since 1970.
 pub const CONFIRMED: &str = "weir.confirmed";
 /// Marks a cached copy whose custom metadata an AIS client has changed. The origin does not have that change.

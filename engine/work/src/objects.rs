@@ -114,10 +114,10 @@ impl Place {
 
     /// The state of a remote key whose object is listed with this place.
     pub fn state_of(&self, object: &ListedObject) -> KeyState {
-        match object.partial() {
+        match object.is_complete() {
             _ if *self.mountpath == *Self::PENDING => KeyState::Pending,
-            Some(_) => KeyState::Partial,
-            None => KeyState::Whole,
+            false => KeyState::Partial,
+            true => KeyState::Whole,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Removes the useless halves of partial objects: blocks without a header, and headers without blocks.
+//! Keeps the two halves of partial objects consistent: removes blocks without a header, and updates or removes the header of evicted blocks.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -76,20 +76,35 @@ pub(crate) async fn evict(
         && let Some((remote, _)) =
             view.bmd.iter().find(|(remote, _)| remote.is_remote() && remote.blocks() == bucket)
     {
-        drop_if_empty(volumes, state, remote, object, id).await;
+        update_header(volumes, state, remote, object, id).await;
     }
     Ok(evicted)
 }
 
-/// Removes the header of a partial object if no disk has a block of it. After a failure the header stays, and a later
-/// survey finds it.
-pub(super) async fn drop_if_empty(
+/// Updates the header of a partial object that has lost blocks.
+pub(super) async fn update_header(
     volumes: &Volumes,
     state: &DiskState,
     bucket: &Bucket,
     object: &str,
     id: BlocksId,
 ) {
+    if let Ok(name) = ObjectName::new(object)
+        && let Ok(Some(header)) = header(volumes, state, bucket, &name, id).await
+        && header.is_complete()
+    {
+        // After a failure, the next read of a missing block does this.
+        drop(
+            change_by_name(volumes, state, Change::of_completeness(bucket.clone(), name, &header, false))
+                .await,
+        );
+    }
+    drop_if_empty(volumes, state, bucket, object, id).await;
+}
+
+/// Removes the header of a partial object if no disk has a block of it. After a failure the header stays, and a later
+/// survey finds it.
+async fn drop_if_empty(volumes: &Volumes, state: &DiskState, bucket: &Bucket, object: &str, id: BlocksId) {
     let (Ok(name), Some(view), set) = (ObjectName::new(object), state.views().now(), volumes.disks().now())
     else {
         return;

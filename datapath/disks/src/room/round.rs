@@ -11,7 +11,7 @@ use weir_store::{Change, StoreError};
 use weir_types::{BlocksId, ObjectName, limits};
 
 use super::budget::Budget;
-use super::partial::drop_if_empty;
+use super::partial::update_header;
 use super::policy::Rank;
 use super::queue::{Ask, Need};
 use super::stretches::Stretches;
@@ -300,7 +300,7 @@ impl Round {
         let Walker { volumes, state, .. } = &*disk.walker;
         let partials = partials.iter().take_while(|_| disk.expect_in_service().is_ok());
         let headers = stream::iter(partials).for_each_concurrent(limits::JOB_OBJECTS_OF_DISK, |partial| {
-            drop_if_empty(volumes, state, &self.parts[partial.part].remote, &partial.object, partial.id)
+            update_header(volumes, state, &self.parts[partial.part].remote, &partial.object, partial.id)
         });
         headers.await;
         Ok(freed)

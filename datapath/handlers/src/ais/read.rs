@@ -133,12 +133,8 @@ impl Ais<'_, '_> {
             return Box::pin(self.look_up(conn, place)).await;
         }
         // With `latest`, the comparison below reports a difference. As in AIS, `validate_warm_get` is only about reads.
-        let cached = match self.may_ask_origin(place, args) && !args.latest && !lookup::is_always_asked(place)
-        {
-            true => latest::within_age(shard, place).await,
-            false => latest::in_cluster(shard, place).await,
-        };
-        let (record, present) = match cached.map_err(named)? {
+        let revalidates = self.may_ask_origin(place, args) && !args.latest && !lookup::is_always_asked(place);
+        let (record, present) = match latest::present(shard, place, revalidates).await.map_err(named)? {
             Some(_) if args.presence == Presence::ExistsOutside => {
                 let object = Cname::new(&place.bucket, &place.name);
                 let text = format!(
@@ -146,7 +142,7 @@ impl Ais<'_, '_> {
                 );
                 return Err(AisError::Bad(text).into());
             }
-            Some((opened, _)) => (opened.object.record().clone(), true),
+            Some(record) => (record, true),
             _ if !self.may_ask_origin(place, args) => return Err(named(place.absent().into())),
             _ if args.latest => (latest::at_origin(shard, place).await.map_err(named)?, false),
             _ => (Box::pin(latest::record(shard, place)).await.map_err(named)?, false),

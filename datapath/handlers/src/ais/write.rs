@@ -250,10 +250,17 @@ impl Ais<'_, '_> {
                 .set(reserved::PATCHED, "1")
                 .map_err(|error| named(weir_store::StoreError::from(error).into()))?;
         }
-        if weir_shard::object::opened::head(shard, place).await.is_ok_and(|record| record.partial().is_some())
-        {
-            // A partial object counts as not cached: its header is replaced when the object becomes whole.
-            return Err(named(place.absent().into()));
+        // A header would lose the change when its object becomes a file.
+        let header = async || {
+            weir_shard::object::opened::head(shard, place).await.ok().filter(|now| now.partial().is_some())
+        };
+        if let Some(first) = header().await {
+            if first.is_complete() {
+                Box::pin(weir_shard::object::get::open_seekable(shard, place)).await.map_err(named)?;
+            }
+            if header().await.is_some() {
+                return Err(named(place.absent().into()));
+            }
         }
         if replace {
             let with_own = |record: &Record| {

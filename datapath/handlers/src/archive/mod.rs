@@ -107,7 +107,7 @@ pub(crate) struct Archive {
 pub(crate) async fn open(shard: &Rc<Shard>, place: &Place, mime: &str) -> Result<Archive, MemberError> {
     // An unknown format is reported before the archive is downloaded.
     Format::of(mime, place.name.as_str())?;
-    let found = get::open_seekable(shard, place, None).await?;
+    let found = get::open_seekable(shard, place).await?;
     Archive::of(shard, Source::new(place.clone(), found), mime).await
 }
 

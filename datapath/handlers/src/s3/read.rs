@@ -350,8 +350,8 @@ impl S3<'_, '_> {
 }
 
 async fn cached_bytes(shard: &Shard, place: &Place) -> u64 {
-    match latest::in_cluster(shard, place).await {
-        Ok(Some((opened, _))) => opened.object.size(),
+    match latest::present(shard, place, false).await {
+        Ok(Some(record)) => record.size,
         _ => partial::cached_bytes(shard, place).await.unwrap_or(0),
     }
 }

@@ -267,6 +267,11 @@ fn custom_of(place: &Place, facts: &OriginObject) -> CustomMeta {
     custom
 }
 
+/// The checksums that an object must have, if the origin's client has not compared them because it came in ranges.
+pub(crate) fn checksums_of_ranges(place: &Place, facts: &OriginObject) -> Vec<Checksum> {
+    facts.checksum.clone().into_iter().chain(md5_to_check(place, facts)).collect()
+}
+
 /// The MD5 that the object must have, if the bucket asks for this check (`checksum.validate_cold_get`). A checksum that
 /// the origin states is always checked.
 pub(crate) fn md5_to_check(place: &Place, facts: &OriginObject) -> Option<Checksum> {
@@ -320,6 +325,7 @@ pub(crate) fn since_1970(time: SystemTime) -> Option<u64> {
 pub fn shown(header: &Record) -> Record {
     let mut record = Record { spans: Vec::new(), modified_ns: header.last_modified_ns(), ..header.clone() };
     record.custom.remove(reserved::BLOCKS);
+    record.custom.remove(reserved::ALL_BLOCKS);
     record
 }
 
@@ -337,8 +343,6 @@ pub(crate) fn blocks_id(place: &Place, record: &Record) -> Option<BlocksId> {
 
 /// The ID for the blocks of this version. `None` if it cannot be cached in blocks: the origin must serve ranges, and
 /// tell its versions apart.
-pub(crate) fn id_of(place: &Place, stream: &OriginStream) -> Option<BlocksId> {
-    let facts = &stream.facts;
-    let etag = strong(facts.etag.as_deref()).filter(|_| !stream.ignores_ranges)?;
-    Some(BlocksId::of(&place.name, facts.size, etag, facts.version.as_deref().unwrap_or_default()))
+pub(crate) fn id_of(place: &Place, head: &FlightHead, stream: &OriginStream) -> Option<BlocksId> {
+    blocks_id(place, &record_of(place, head)).filter(|_| !stream.ignores_ranges)
 }

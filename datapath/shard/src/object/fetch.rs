@@ -17,7 +17,8 @@ use weir_work::{FetchReport, KeyState};
 use crate::fail::Failure;
 use crate::object::fill::Reason;
 use crate::object::place::{Place, PlaceError};
-use crate::object::{fill, lookup, migration, moves, room};
+use crate::object::remote_object::Remote;
+use crate::object::{fill, lookup, migration, moves, partial, room};
 use crate::shard::Shard;
 use crate::task::Task;
 
@@ -41,6 +42,9 @@ pub fn resolve(bucket: Bucket, name: ObjectName) -> Task<(KeyState, Option<Recor
             Resolved::Pending(object, _) => (KeyState::Pending, Some(object)),
             Resolved::Deleted => (KeyState::Deleted, None),
             Resolved::Whole(object) => (KeyState::Whole, Some(object)),
+            Resolved::Partial(header) if header.0.object.record().is_complete() => {
+                (KeyState::Whole, Some(header))
+            }
             Resolved::Partial(header) => (KeyState::Partial, Some(header)),
             Resolved::Arriving(_, header) => (KeyState::Arriving, header),
             Resolved::Unknown(_) => (KeyState::Unknown, None),
@@ -87,7 +91,13 @@ async fn fetch(
     match lookup::state(shard, &place).await? {
         Resolved::Pending(..) | Resolved::Whole(_) => return Ok(Fetched::Cached),
         Resolved::Deleted => return Ok(Fetched::Missing),
-        Resolved::Partial(_) | Resolved::Arriving(..) | Resolved::Unknown(_) => {}
+        Resolved::Partial((header, _)) => {
+            let header = header.object.record();
+            if header.is_complete() && partial::hold_for_job(&Remote::of(shard, &place, header)).await {
+                return Ok(Fetched::Cached);
+            }
+        }
+        Resolved::Arriving(..) | Resolved::Unknown(_) => {}
     }
     if place.disk().watch.is_stalled() {
         return Err(Failure::Overloaded("the object's disk has stalled"));

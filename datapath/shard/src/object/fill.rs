@@ -32,7 +32,7 @@ const FLIGHTS_MAX: usize = 3;
 /// Why an object is brought.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reason {
-    /// A client reads it, or has just read it.
+    /// A client reads it.
     Client,
     /// A mount needs it as a file of its own.
     Mount,
@@ -112,9 +112,10 @@ impl Source {
 
     /// The checksums that the object must have. The origin's client compares the one of a whole stream by itself.
     fn checksums(&self, place: &Place) -> Vec<Checksum> {
-        let facts = self.facts();
-        let unchecked = facts.checksum.clone().filter(|_| matches!(self, Self::Blocks(..)));
-        unchecked.into_iter().chain(cold::md5_to_check(place, facts)).collect()
+        match self {
+            Self::Origin(stream) => Vec::from_iter(cold::md5_to_check(place, &stream.facts)),
+            Self::Blocks(facts, _) => cold::checksums_of_ranges(place, facts),
+        }
     }
 
     async fn write(
@@ -174,7 +175,7 @@ impl Fill<'_> {
             return Err(FlightError::NoSpace);
         };
         let is_huge = stream.facts.size > place.volume().mountpath().space().total() / 2;
-        match cold::id_of(place, &stream).filter(|_| is_huge) {
+        match cold::id_of(place, head, &stream).filter(|_| is_huge) {
             Some(id) => flight_file::header(place, head, id).await,
             None => {
                 // The receiver is gone if no client waits for the bytes.

@@ -39,17 +39,28 @@ pub(crate) async fn for_read(shard: &Rc<Shard>, place: &Place) -> Result<State, 
     lookup::existing(place, lookup::resolve(&RemoteKey::for_bytes(shard, place), Lookup::FRESH).await?)
 }
 
-/// The pending object, or else the whole cached one, even if it has expired.
+/// The pending object, or else the cached one if it is stored in one piece, even if it has expired.
 pub async fn in_cluster(shard: &Shard, place: &Place) -> Result<Option<Found>, Failure> {
     Ok(lookup::existing(place, lookup::state(shard, place).await?)?.complete())
 }
 
-/// The pending object, or else a whole cached one whose metadata the request may get.
-pub async fn within_age(shard: &Shard, place: &Place) -> Result<Option<Found>, Failure> {
-    let found =
-        lookup::existing(place, lookup::resolve(&RemoteKey::new(shard, place), Lookup::FRESH).await?)?
-            .complete();
-    Ok(found.inspect(|_| note::lookup(&place.bucket, true)))
+/// The object's metadata, if the cluster has all its bytes. If it `revalidates`, a cached object must be within its TTL.
+pub async fn present(
+    shard: &Shard,
+    place: &Place,
+    revalidates: bool,
+) -> Result<Option<Arc<Record>>, Failure> {
+    let state = lookup::resolve(&RemoteKey::new(shard, place), Lookup { revalidates, reads: None }).await?;
+    let record = match lookup::existing(place, state)? {
+        Resolved::Partial((header, _)) if header.object.record().is_complete() => {
+            Some(Arc::new(cold::shown(header.object.record())))
+        }
+        state => state.complete().map(|(opened, _)| opened.object.record().clone()),
+    };
+    if revalidates && record.is_some() {
+        note::lookup(&place.bucket, true);
+    }
+    Ok(record)
 }
 
 /// The object's metadata, from this node or from its origin.

@@ -64,7 +64,7 @@ impl Core {
             let page = self.list_page(bucket, &query).await?;
             for row in page.rows.iter() {
                 let object = row.object().map_err(Error::from)?;
-                if object.partial().is_none() {
+                if object.is_complete() {
                     all.add_object(object.size, object.copies);
                 }
             }
@@ -155,7 +155,7 @@ pub async fn count_by_pages<B: Backend + ?Sized>(
             };
             for row in page.rows.iter().filter(is_wanted) {
                 let object = row.object()?;
-                if object.partial().is_none() {
+                if object.is_complete() {
                     sums.add_object(object.size, object.copies);
                 }
             }

@@ -79,7 +79,7 @@ impl Work<'_> {
     /// Copies all objects below a prefix that the cluster has whole, be they cached or pending.
     async fn stored(&self, prefix: &str) {
         let page = |objects: Vec<(ObjectName, ListedObject)>| {
-            let whole = objects.into_iter().filter(|(_, object)| object.partial().is_none());
+            let whole = objects.into_iter().filter(|(_, object)| object.is_complete());
             whole
                 .map(|(name, object)| Asked { name, size: Some(object.size), listed: None })
                 .collect::<Vec<_>>()

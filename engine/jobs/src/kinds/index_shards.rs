@@ -19,7 +19,7 @@ pub(crate) async fn run(share: &Share<'_>, prefix: &str) {
     at_rest(core, || share.goes_on()).await;
     let mut at = Some(ListQuery { prefix: prefix.to_owned(), limit: PAGE, ..ListQuery::default() });
     while let Some(mut shards) = share.readable(&mut at).await {
-        shards.retain(|(name, shard)| Format::of_shard(name.as_str()).is_some() && shard.partial().is_none());
+        shards.retain(|(name, shard)| Format::of_shard(name.as_str()).is_some() && shard.is_complete());
         let all: Vec<_> =
             shards.into_iter().map(|(name, shard)| index(core, bucket, name, shard.size, progress)).collect();
         stream::iter(all).for_each_concurrent(limits::SHARD_SCANS_MAX, |one| one).await;

@@ -137,11 +137,7 @@ fn removed(result: Result<bool, Error>) -> Result<Outcome, Error> {
 }
 
 fn found(record: &Record) -> Outcome {
-    Outcome::Found {
-        size: record.size,
-        modified_ns: record.modified_ns,
-        is_whole: record.partial().is_none(),
-    }
+    Outcome::Found { size: record.size, modified_ns: record.modified_ns, is_whole: record.is_complete() }
 }
 
 async fn copy(

@@ -27,7 +27,7 @@ const PATIENCE: Duration = Duration::from_secs(ORIGIN_PATIENCE_SECONDS_MAX);
 /// The bytes that a job counts for an object that it removes or moves. A listing does not say how many bytes of a
 /// partial object are here.
 pub(crate) fn bytes_here(object: &ListedObject) -> u64 {
-    if object.partial().is_some() { 0 } else { object.size }
+    if object.is_complete() { object.size } else { 0 }
 }
 
 /// The objects on a page of this target's listing.

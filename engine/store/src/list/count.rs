@@ -102,11 +102,12 @@ enum EtagOf<'r> {
     Text(&'r str),
 }
 
-/// Decodes an object's size, its number of copies and whether it is partial from its encoded listing metadata
+/// Decodes an object's size, its number of copies and whether it lacks blocks from its encoded listing metadata
 /// (`facts`).
 fn size_and_copies(facts: &[u8]) -> Option<(u64, u8, bool)> {
     let Size(size, .., custom, remote, copies) = postcard::from_bytes(facts).ok()?;
-    let is_partial = remote.is_some() && custom.iter().any(|(key, _)| *key == reserved::BLOCKS);
+    let is_header = remote.is_some() && custom.iter().any(|(key, _)| *key == reserved::BLOCKS);
+    let is_partial = is_header && !custom.contains(&(reserved::ALL_BLOCKS, "1"));
     Some((size, copies, is_partial))
 }
 

@@ -12,7 +12,7 @@ pub const BLOCKS_AHEAD_MAX: u64 = 1024;
 pub const PARTIAL_OBJECTS_FOLLOWED_MAX: usize = 8192;
 /// Blocks whose fragments a node has in mind. Each takes at most 400 bytes. Other fragments serve only their exact range.
 pub const FRAGMENTED_BLOCKS_MAX: usize = 64 << 10;
-/// Partial objects that have all their blocks and wait to become plain files. Further ones stay in blocks.
+/// Partial objects that have all their blocks and wait for their verification. Further ones are listed as partial.
 pub const PARTIAL_COMPLETIONS_MAX: usize = 1024;
 /// Memory for the answers of origins about single names, in bytes: about 80,000 objects.
 pub const ORIGIN_ANSWERS_BYTES_MAX: usize = 64 << 20;

@@ -180,7 +180,7 @@ async fn local(
         let mut page = directory::page(core, bucket, &query, whole).await?;
         if whole && bucket.is_remote() {
             let mut rows = Rows::default();
-            let is_partial = |object: ListedObject| object.partial().is_some();
+            let is_partial = |object: ListedObject| !object.is_complete();
             page.rows.iter().filter(|row| !row.object().is_ok_and(is_partial)).for_each(|row| rows.push(row));
             page.rows = rows;
         }
@@ -377,7 +377,7 @@ fn held(name: &str, here: &Held, bucket: &Bucket, shown: &Shown<'_>, target: &st
     let custom = if shown.custom { custom_of(object, bucket.provider) } else { CustomMeta::default() };
     let node = if place.target.is_empty() { target } else { &*place.target };
     let chunked = if object.in_parts { EntryFlags::CHUNKED } else { EntryFlags::default() };
-    if object.partial().is_some() {
+    if !object.is_complete() {
         let flags = EntryFlags::PARTIAL;
         let facts = EntryFacts {
             name,

@@ -61,9 +61,9 @@ async fn count(core: Arc<ControlCore>, bucket: Bucket, prefix: String) -> Result
     let mut query = ListQuery { prefix, limit: PAGE, ..ListQuery::default() };
     loop {
         let (mut tars, next) = LocalPage::read(core.list_with_pending(&bucket, &query).await?)?;
-        tars.retain(|(name, tar)| {
-            Format::of_name(name.as_str()) == Some(Format::Tar) && tar.partial().is_none()
-        });
+        tars.retain(|(name, tar)| Format::of_name(name.as_str()) == Some(Format::Tar) && tar.is_complete());
+        // Only a file has an index.
+        tars.extract_if(.., |(_, tar)| tar.partial().is_some()).for_each(|(_, tar)| sum.add(tar.size, None));
         let pieces = tars.iter().map(|(name, _)| PieceOf::object(bucket.clone(), name.clone())).collect();
         let answers = core.backend.contents()?.read(ReadCall { pieces, what: ReadWhat::Indexed }).await?;
         for ((_, tar), answer) in tars.iter().zip(answers) {

@@ -203,11 +203,13 @@ impl<'b> Reads<'b> {
         if item.crc32c.is_some() {
             place.note_samples();
         }
-        let mut readable = get::open(self.shard, place, range).await;
+        let is_archive = item.archpath.is_some() || !self.mode.reads_items();
+        let open = async || get::open_for(self.shard, place, range, is_archive).await;
+        let mut readable = open().await;
         if readable.as_ref().is_err_and(Failure::is_not_found) && !place.holders().is_empty() {
             // Another target may still hold the object.
             Box::pin(moves::own(self.shard, place)).await?;
-            readable = get::open(self.shard, place, range).await;
+            readable = open().await;
         }
         match readable {
             Err(failure) if failure.is_not_found() && place.may_have_left(self.shard) => Err(Failure::Behind),

@@ -174,12 +174,26 @@ fn count(shard: &Shard, place: &Place, is_warm: bool, bytes: u64) {
 
 /// Opens an object for reading. `range` is the one that the caller expects to send. The bytes of a remote object enter
 /// the cache as they are read, and readers of the same bytes share the download.
-pub async fn open(shard: &Rc<Shard>, place: &Place, range: Option<RangeSpec>) -> Result<Readable, Failure> {
+pub fn open(
+    shard: &Rc<Shard>,
+    place: &Place,
+    range: Option<RangeSpec>,
+) -> impl Future<Output = Result<Readable, Failure>> {
+    open_for(shard, place, range, false)
+}
+
+/// Like [`open`]. A caller that `needs_file` and names no range has cached blocks made into one object, as the index of an archive requires.
+pub async fn open_for(
+    shard: &Rc<Shard>,
+    place: &Place,
+    range: Option<RangeSpec>,
+    needs_file: bool,
+) -> Result<Readable, Failure> {
     let note_lookup = |readable: &Readable| note::lookup(&place.bucket, readable.is_warm);
     if place.version().is_some() {
         return Box::pin(remote::open_version(shard, place, range)).await.inspect(note_lookup);
     }
-    open_key(shard, place, true, range).await.inspect(note_lookup)
+    open_key(shard, place, (true, needs_file), range).await.inspect(note_lookup)
 }
 
 /// Like [`open`], for a node that keeps an extra copy. The origin is not asked whether the copy is current: the client's
@@ -189,7 +203,7 @@ pub(crate) async fn open_for_keeper(
     place: &Place,
     range: Option<RangeSpec>,
 ) -> Result<Readable, Failure> {
-    let mut readable = open_key(shard, place, false, range).await?;
+    let mut readable = open_key(shard, place, (false, false), range).await?;
     if let Source::Flight(_, follower) = &mut readable.source {
         *follower = Follower { is_for_keeper: true, sent: Some(Rc::default()) };
     }
@@ -199,12 +213,13 @@ pub(crate) async fn open_for_keeper(
 async fn open_key(
     shard: &Rc<Shard>,
     place: &Place,
-    revalidates: bool,
+    (revalidates, needs_file): (bool, bool),
     range: Option<RangeSpec>,
 ) -> Result<Readable, Failure> {
     let key = RemoteKey::for_bytes(shard, place);
     place.reads_all.set(range.is_none());
-    let lookup = Lookup { revalidates, reads: Some(range.map_or(Extent::All, |_| Extent::Range)) };
+    let whole = if needs_file { Extent::File } else { Extent::All };
+    let lookup = Lookup { revalidates, reads: Some(range.map_or(whole, |_| Extent::Range)) };
     // Downloaders begin each file with a long range, which mostly has all of it.
     let is_edge =
         matches!(place.demand().want, Want::Edge { whole_up_to } if whole_up_to < CACHE_BLOCK_BYTES);
@@ -276,13 +291,9 @@ impl Seekable {
 
 /// Like [`open`], for a caller that reads more than one range, or reads into memory. It waits for a download of the
 /// whole object. If the node can keep no copy, the reads go to the blocks and to the origin.
-pub async fn open_seekable(
-    shard: &Rc<Shard>,
-    place: &Place,
-    range: Option<RangeSpec>,
-) -> Result<Seekable, Failure> {
+pub async fn open_seekable(shard: &Rc<Shard>, place: &Place) -> Result<Seekable, Failure> {
     place.expect_disk()?;
-    open(shard, place, range).await?.into_seekable(shard, place).await
+    open_for(shard, place, None, true).await?.into_seekable(shard, place).await
 }
 
 impl Readable {

@@ -3,7 +3,7 @@
 //! | the node has | a range | the whole object |
 //! |---|---|---|
 //! | nothing | the first request for blocks, or the flight that is under way | a flight |
-//! | a header | its blocks | a flight that takes the cached blocks |
+//! | a header | its blocks | its blocks if none is missing, or else a flight that takes the cached ones |
 //!
 //! If the node cannot keep the bytes, they come straight from the origin.
 

@@ -34,7 +34,9 @@ pub async fn open_whole<'s>(shard: &'s Rc<Shard>, place: &Place) -> Result<Whole
         let mut missed = None;
         // Boxed: copies of other objects would hold the state of this future.
         let found = loop {
-            let found = Box::pin(super::open_seekable(shard, place, None)).await?;
+            let found =
+                Box::pin(async { super::open(shard, place, None).await?.into_seekable(shard, place).await })
+                    .await?;
             let Some(entry) = &found.entry else { break found };
             match Box::pin(open_whole(shard, entry)).await {
                 // The origin has got the change meanwhile.

@@ -52,7 +52,7 @@ pub(crate) async fn begin(
     let mut head = cold::head_of(place, &stream.facts);
     weir_cache::version::stamp(&mut head.attrs.custom, guarded.asked());
     cold::name_download(&mut head, &stream.facts, None);
-    let id = cold::id_of(place, &stream).filter(|_| cold::may_keep(place, &head.attrs.content));
+    let id = cold::id_of(place, &head, &stream).filter(|_| cold::may_keep(place, &head.attrs.content));
     let Some((id, _permit)) = id.and_then(|id| Some((id, guarded.keep()?))) else {
         lead.fail(FlightError::NoSpace);
         return Ok(Began::Part(Remote::passing(shard, place, stream)));

@@ -16,7 +16,7 @@ use weir_types::{ByteRange, block_count, blocks_of_bytes, is_fragment, number_wi
 
 use super::download::Wanted;
 use super::progress::BlockRead;
-use super::{Remote, download, open_block};
+use super::{Remote, complete, download, open_block};
 use crate::fail::Failure;
 use crate::object::feed::Feed;
 use crate::object::flights::Joined;
@@ -301,11 +301,15 @@ impl Cursor {
     /// The source for bytes that are not on the disks.
     async fn missing(&self, at: u64) -> Result<Stretch, Failure> {
         let remote = &self.remote;
-        if let Some(whole) = self.whole().await {
+        let current = remote.current().await;
+        if let Some(whole) = self.whole(current.as_ref()) {
             return Ok(whole);
         }
         if let Some(stretch) = self.previous_owner(at).await {
             return Ok(stretch);
+        }
+        if let Some(header) = current {
+            complete::mark(remote, header.object.record(), false).await;
         }
         let Some((number, place, joined)) = self.download(at).await else { return self.origin(at).await };
         match joined {
@@ -329,18 +333,17 @@ impl Cursor {
     }
 
     async fn without_block(&self, at: u64) -> Result<Stretch, Failure> {
-        match self.whole().await {
+        match self.whole(self.remote.current().await.as_ref()) {
             Some(whole) => Ok(whole),
             None => self.origin(at).await,
         }
     }
 
     /// The rest of the range in the whole copy, if that has replaced the blocks.
-    async fn whole(&self) -> Option<Stretch> {
-        let opened = self.remote.current().await?;
-        let is_whole = opened.object.record().partial().is_none();
-        let source = || Source::File(opened, Place::clone(&self.remote.place));
-        is_whole.then(|| Stretch { source: source(), base: 0, end: self.end(), is_hit: true })
+    fn whole(&self, current: Option<&Rc<Opened>>) -> Option<Stretch> {
+        let opened = current.filter(|opened| opened.object.record().partial().is_none())?;
+        let source = Source::File(opened.clone(), Place::clone(&self.remote.place));
+        Some(Stretch { source, base: 0, end: self.end(), is_hit: true })
     }
 
     /// The bytes from `at` to the end of their block, if they have not migrated yet. The rebalance stores them later.

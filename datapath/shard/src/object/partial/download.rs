@@ -42,7 +42,7 @@ pub(super) async fn request(
     more: Wanted,
 ) -> Option<Joined> {
     let (mut claimed, joined) = claim(remote, turn, needed, more).await;
-    // Without the header, nobody would find the blocks. It is gone if the object was written, evicted or completed.
+    // Without the header, nobody would find the blocks. It is gone if the object was written, evicted or made a file.
     if !claimed.is_empty()
         && remote.place.version().is_none()
         && remote.current().await.is_none_or(|now| now.object.record().partial().is_none())

@@ -12,7 +12,7 @@
 //! | `fragments.rs` | remembers the fragments of a block, and decides when to download all of it |
 //! | `stored.rs` | lists the blocks and fragments on the disks |
 //! | `progress.rs` | decides how far to read ahead |
-//! | `complete.rs` | turns an object that has all its blocks into a plain file |
+//! | `complete.rs` | records whether an object has all its blocks |
 //!
 //! [Decision 57](../../../../../docs/decisions/0057-blocks.md) has the reasons.
 
@@ -41,6 +41,7 @@ use crate::object::remote_object::Remote;
 use crate::object::{cold, evict, lookup};
 use crate::shard::Shard;
 pub(crate) use begin::{Began, begin};
+pub(crate) use complete::hold_for_job;
 pub(crate) use cursor::{Cursor, Step, changed, retried};
 pub(crate) use download::turn_to_claim;
 pub use pieces::Pieces;
@@ -56,7 +57,7 @@ impl Remote {
         Cursor::new(self.clone(), range, true)
     }
 
-    /// Reads a range for the node's own whole copy: missing blocks are not kept a second time.
+    /// Reads a range for the node itself: missing blocks are not kept a second time.
     pub(crate) fn pieces_for_copy(self: &Rc<Self>, range: ByteRange) -> Pieces {
         Pieces::remote(Cursor::new(self.clone(), range, false))
     }

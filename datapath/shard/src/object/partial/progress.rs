@@ -237,7 +237,7 @@ impl Partials {
     }
 }
 
-/// An object that waits to become a plain file.
+/// An object that waits for its verification.
 pub(super) struct Completing<'p> {
     partials: &'p Partials,
     id: BlocksId,
