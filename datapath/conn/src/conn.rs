@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use weir_ring::{Buf, Fd, Handle, Watch, sys};
 
-use crate::is_on_this_host;
 use crate::pause::{LOOK, Patience, Pauses, Scarce};
 use crate::spare;
 use crate::tls::{Offloaded, Tls};
@@ -17,10 +16,6 @@ use crate::zero_copy::Unacknowledged;
 /// A send of more bytes than this waits for its turn in the reactor. So a small answer waits for at most one
 /// large send.
 pub const BULK_BYTES_MIN: usize = 64 << 10;
-
-/// Size of the socket's send buffer when sendfile sends to a client on this host, in bytes. More bytes in the queue would
-/// not stay in the processor's caches. Across a network the kernel sizes the buffer, because it must cover a round trip.
-const SENDFILE_BUFFER_BYTES: usize = 256 << 10;
 
 /// Linux's error number for an operation that was interrupted on request.
 const ECANCELED: i32 = 125;
@@ -62,8 +57,6 @@ pub struct Conn {
     /// The TLS state that stays in this process if the kernel encrypts the connection. The bytes then take the code
     /// path of a plain connection.
     offloaded: Option<Box<Offloaded>>,
-    /// Whether the socket's send buffer is prepared for sendfile.
-    prepared: Cell<bool>,
     /// Sends without copying whose buffers the kernel still has, oldest first.
     pub(crate) lent: RefCell<VecDeque<Unacknowledged>>,
     /// `None` until something is received.
@@ -84,7 +77,6 @@ impl Conn {
             unconfirmed: Cell::new(0),
             tls: None,
             offloaded: None,
-            prepared: Cell::new(false),
             lent: RefCell::default(),
             inbox: None,
             start: 0,
@@ -457,10 +449,6 @@ impl Conn {
     pub fn send_file(&self, file: &Fd, offset: u64, len: u64) -> Result<Option<usize>, ConnError> {
         if let Some(tls) = &self.tls {
             return tls.send_file(self, file, offset, len);
-        }
-        if !self.prepared.replace(true) && is_on_this_host(&self.sock) {
-            // If the system refuses this, sending is only slower.
-            let _ = sys::send_buffer_bytes(&self.sock, SENDFILE_BUFFER_BYTES);
         }
         let len = usize::try_from(len).unwrap_or(usize::MAX);
         if !self.may_send(len)? {

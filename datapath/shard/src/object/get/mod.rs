@@ -479,7 +479,7 @@ async fn of_file(
                 }
                 return Ok(());
             }
-            Strategy::Direct => return reading::direct(out, opened, rest).await,
+            Strategy::Direct => return reading::direct(shard, out, opened, rest).await,
             // Boxed: otherwise each read of a small object would hold the state of these futures.
             Strategy::ZeroCopy => return Box::pin(reading::zero_copy(shard, out, opened, rest)).await,
             Strategy::Sendfile => match Box::pin(sendfile::send(out, opened, rest)).await? {

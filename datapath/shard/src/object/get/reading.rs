@@ -20,12 +20,20 @@ use crate::object::opened::Opened;
 use crate::object::page_cache::through_cache;
 use crate::shard::Shard;
 
+/// Once a shard uses this many buffers for each disk, a stream reads only one piece ahead. The other streams keep the disks busy,
+/// and further pieces would leave the processor's caches before they are sent.
+const BUSY_BUFFERS_OF_DISK: usize = 16;
+
+fn busy_buffers(shard: &Shard) -> usize {
+    BUSY_BUFFERS_OF_DISK * shard.disk_set().disks.len()
+}
+
 /// Sends a range of an object through the page cache. After the whole object was sent this way, every block
 /// in the page cache has been verified.
 pub(super) async fn cached(out: &mut Outgoing<'_>, opened: &Opened, range: ByteRange) -> Result<(), Failure> {
     through_cache(opened, true)?;
     // The kernel reads ahead by itself.
-    copied(out, opened, range, 1).await?;
+    copied(out, opened, range, 0).await?;
     if range == opened.object.all() {
         opened.checked.set(true);
     }
@@ -33,25 +41,30 @@ pub(super) async fn cached(out: &mut Outgoing<'_>, opened: &Opened, range: ByteR
 }
 
 /// Sends a range of an object past the page cache.
-pub(super) async fn direct(out: &mut Outgoing<'_>, opened: &Opened, range: ByteRange) -> Result<(), Failure> {
+pub(super) async fn direct(
+    shard: &Shard,
+    out: &mut Outgoing<'_>,
+    opened: &Opened,
+    range: ByteRange,
+) -> Result<(), Failure> {
     through_cache(opened, false)?;
     if let Some(Piece { buf, from, .. }) = opened.object.take_read_ahead().await? {
         opened.drop_read_ahead();
         let start = from + range.start as usize;
         return out.send(buf, start..start + range.len as usize).await;
     }
-    copied(out, opened, range, limits::PIECES_AHEAD_MAX).await
+    copied(out, opened, range, busy_buffers(shard)).await
 }
 
 async fn copied(
     out: &mut Outgoing<'_>,
     opened: &Opened,
     range: ByteRange,
-    ahead: usize,
+    busy: usize,
 ) -> Result<(), Failure> {
     let conn = out.conn;
     let send = async |piece: Piece<RingBuf>| out.send(piece.buf, piece.from..piece.to).await;
-    pieces(conn.handle.buffers(), opened, range, ahead, send).await
+    pieces(conn.handle.buffers(), opened, range, busy, send).await
 }
 
 /// Sends a range past the page cache, without copying. If the kernel copies anyway, the shard stops trying.
@@ -67,7 +80,7 @@ pub(super) async fn zero_copy(
         is_copied |= out.send_zero_copy(piece.buf, piece.from..piece.to).await?;
         Ok(())
     };
-    let sent = pieces(shard.handle.buffers(), opened, range, limits::PIECES_AHEAD_MAX, send).await;
+    let sent = pieces(shard.handle.buffers(), opened, range, busy_buffers(shard), send).await;
     if (out.conn.end_zero_copy().await? || is_copied) && shard.zero_copy.replace(false) {
         tracing::info!(
             shard = shard.index,
@@ -77,13 +90,13 @@ pub(super) async fn zero_copy(
     sent
 }
 
-/// Reads a range and passes its pieces to `send`, with up to `ahead` reads in progress. The first piece is read alone,
+/// Reads a range and passes its pieces to `send`, with reads [ahead](Ahead). The first piece is read alone,
 /// so that a file that cannot be read counts as one error of its disk.
 async fn pieces(
     pool: &BufPool,
     opened: &Opened,
     range: ByteRange,
-    ahead: usize,
+    busy: usize,
     mut send: impl AsyncFnMut(Piece<RingBuf>) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let object = &opened.object;
@@ -95,7 +108,7 @@ async fn pieces(
     }
     // Boxed: each GET of a small object would hold the state of this future.
     Box::pin(async move {
-        let mut reads = Ahead::new(pool, ahead, chunks.map(|chunk| object.read(chunk)));
+        let mut reads = Ahead::new(pool, busy, chunks.map(|chunk| object.read(chunk)));
         reads.during(send(first)).await?;
         while let Some(piece) = reads.next().await {
             reads.during(send(piece?)).await?;
@@ -109,7 +122,8 @@ async fn pieces(
 /// slow clients leave most buffers to others.
 struct Ahead<'p, R: Future, I: Iterator<Item = R>> {
     pool: &'p BufPool,
-    most: usize,
+    /// With this many buffers of the pool in use, no further read begins.
+    busy: usize,
     later: Peekable<I>,
     running: FuturesOrdered<R>,
     done: VecDeque<R::Output>,
@@ -117,9 +131,9 @@ struct Ahead<'p, R: Future, I: Iterator<Item = R>> {
 }
 
 impl<'p, R: Future, I: Iterator<Item = R>> Ahead<'p, R, I> {
-    fn new(pool: &'p BufPool, most: usize, reads: I) -> Self {
+    fn new(pool: &'p BufPool, busy: usize, reads: I) -> Self {
         let (running, done, extras) = Default::default();
-        Self { pool, most, later: reads.peekable(), running, done, extras }
+        Self { pool, busy, later: reads.peekable(), running, done, extras }
     }
 
     /// The result of the next read, or `None` after the last one.
@@ -149,8 +163,11 @@ impl<'p, R: Future, I: Iterator<Item = R>> Ahead<'p, R, I> {
     fn advance(&mut self, context: &mut Context<'_>) {
         let begun = self.running.len() + self.done.len();
         self.extras.truncate(begun.saturating_sub(1));
-        for before in begun..self.most {
+        for before in begun..limits::PIECES_AHEAD_MAX {
             if before > 0 {
+                if self.pool.count() - self.pool.free() >= self.busy {
+                    break;
+                }
                 let Some(extra) = self.later.peek().and_then(|_| self.pool.extra()) else { break };
                 self.extras.push(extra);
             }
@@ -189,7 +206,7 @@ mod tests {
             in_flight.set(in_flight.get() - 1);
             number
         };
-        let mut reads = Ahead::new(handle.buffers(), limits::PIECES_AHEAD_MAX, (0..20).map(read));
+        let mut reads = Ahead::new(handle.buffers(), usize::MAX, (0..20).map(read));
         for expected in (0..20).map(Some).chain([None]) {
             assert_eq!(reactor.block_on(reads.next()), expected);
         }
@@ -198,17 +215,27 @@ mod tests {
 
     #[test]
     fn paused_clients_take_a_quarter_of_the_pool_for_more_than_one_read() {
+        assert_eq!(reads_of_paused_clients(usize::MAX), [4, 4, 3, 1, 1]);
+    }
+
+    #[test]
+    fn the_streams_of_a_busy_shard_read_one_piece_ahead() {
+        assert_eq!(reads_of_paused_clients(4), [4, 1, 1, 1, 1]);
+    }
+
+    fn reads_of_paused_clients(busy: usize) -> Vec<usize> {
         let reactor = reactor(32);
         let handle = reactor.handle();
         let pool = handle.buffers();
         let paused = |_| {
-            let mut reads = Ahead::new(pool, limits::PIECES_AHEAD_MAX, (0..20).map(|_| pool.take()));
+            let mut reads = Ahead::new(pool, busy, (0..20).map(|_| pool.take()));
             assert!(reads.during(pending::<()>()).now_or_never().is_none());
             reads
         };
         let streams: Vec<_> = (0..5).map(paused).collect();
-        assert!(streams.iter().map(|reads| reads.done.len()).eq([4, 4, 3, 1, 1]));
+        let counts = streams.iter().map(|reads| reads.done.len()).collect();
         drop(streams);
         assert_eq!((pool.free(), paused(0).done.len()), (32, 4));
+        counts
     }
 }

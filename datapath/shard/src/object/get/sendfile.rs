@@ -53,6 +53,10 @@ pub(super) async fn body(
             Some(0) => return Err(ConnError::Closed.into()),
             Some(sent) => {
                 *rest = ByteRange { start: rest.start + sent as u64, len: rest.len - sent as u64 };
+                // The socket is full, so another attempt would only fail.
+                if (sent as u64) < turn && !conn.is_encrypted() {
+                    conn.writable().await?;
+                }
             }
             None => conn.writable().await?,
         }
