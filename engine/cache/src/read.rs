@@ -67,6 +67,11 @@ pub trait Owner {
     /// Gives the copy the metadata that the origin states for the same version, and this stamp. A failure does no harm.
     async fn amend(&self, copy: &Record, there: &Record, stamp: Option<Moment>);
 
+    /// Whether a new stamp is likely to spare more than it costs, under a TTL of `age`.
+    fn is_worth_a_stamp(&self, _copy: &Record, _age: Moment) -> bool {
+        true
+    }
+
     /// Runs `work` for at most this time.
     async fn within<T>(&self, time: Duration, work: impl Future<Output = T>) -> Option<T>;
 }
@@ -509,7 +514,7 @@ impl Question {
         let Some(there) = version_in(said).filter(|_| name.version.is_none()) else { return };
         let (Some(copy), rule) = (owner.here().await, Rule::of(name)) else { return };
         if let Some(there) = there.filter(|there| is_same(&copy, there)) {
-            let is_long = matches!(rule.age, Age::Max(age) if age >= RECORDED_AGE_SECONDS_MIN * SECOND);
+            let is_long = matches!(rule.age, Age::Max(age) if age >= RECORDED_AGE_SECONDS_MIN * SECOND && owner.is_worth_a_stamp(&copy, age));
             let is_recent =
                 self.asked() < version::stamp_of(&copy).saturating_add(RECORDED_AGE_SECONDS_MIN * SECOND / 2);
             let ends_bypass =

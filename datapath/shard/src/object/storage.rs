@@ -15,8 +15,13 @@ use weir_cache::back::Queue;
 use weir_cache::resolve::Storage;
 use weir_cache::{Cache, Demand, Moment, Name, Owner, Proof, Question, Said, Want, version};
 use weir_disks::RingFile;
+use weir_disks::committer::now_ns;
 use weir_store::{Change, CustomChange, FlightError, FlightHead, Outcome, Record};
 use weir_types::{EntryId, OriginKind};
+
+/// A new stamp writes a whole extent again. One above this size gets it only if it is read this often within its TTL.
+const STAMPED_BYTES_MAX: u64 = 4 << 10;
+const READS_FOR_STAMP_MIN: u64 = 4;
 
 impl RemoteKey<'_> {
     /// Asks for the bytes of any other version than the copy's, and begins their download (decision 40).
@@ -94,6 +99,15 @@ impl Owner for RemoteKey<'_> {
         if let Err(error) = amend(self.shard, self.place, copy, change).await {
             tracing::debug!(name = %self.place.name, "the cached object keeps its metadata: {error}");
         }
+    }
+
+    fn is_worth_a_stamp(&self, copy: &Record, age: Moment) -> bool {
+        let place = self.place;
+        let is_rewritten = copy.partial().is_none()
+            && copy.size > STAMPED_BYTES_MAX
+            && place.volume().mountpath().segment_of(&place.bucket, &place.name).is_some();
+        let last_read = || place.disk().room.last_read_ns(place.digest());
+        !is_rewritten || last_read().is_some_and(|ns| now_ns().saturating_sub(ns) < age / READS_FOR_STAMP_MIN)
     }
 
     async fn within<T>(&self, time: Duration, work: impl Future<Output = T>) -> Option<T> {
