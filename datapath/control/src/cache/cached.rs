@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use weir_agreement::{ControlError, runtime};
 use weir_ais::Cached;
 use weir_cluster::ClusterView;
-use weir_store::{CountQuery, ListQuery};
+use weir_store::{CountQuery, ListQuery, Sizes};
 use weir_types::limits::{LIST_PAGE_MAX, PEER_COUNT_MAX};
 use weir_types::{BlocksId, Bucket, KEY_END};
 use weir_work::{Backend, CountCall};
@@ -68,45 +68,53 @@ async fn count_all(backend: &dyn Backend, view: &ClusterView) -> Result<Count, C
     let begun = runtime::now();
     let (mut buckets, mut pins, mut on_disk) = (BTreeMap::new(), Vec::new(), 0);
     for (bucket, _) in view.bmd.iter().filter(|(bucket, _)| bucket.is_remote()) {
-        let (mut cached, whole_on_disk) = whole_objects(backend, bucket, "").await?;
-        let partial = partial_objects(backend, &bucket.blocks(), "").await?;
-        cached += partial;
-        on_disk += whole_on_disk + partial.cached_bytes;
+        let (whole, blocks) = (
+            whole_objects(backend, bucket, "").await?,
+            partial_objects(backend, &bucket.blocks(), "").await?,
+        );
+        let cached = together(&whole, blocks);
+        on_disk += whole.on_disk + blocks.cached_bytes;
         buckets.insert(bucket.clone(), cached);
         for prefix in
             view.cache.rules(bucket).iter().filter(|rule| rule.pin == Some(true)).map(|rule| &rule.prefix)
         {
-            let mut pinned = cached;
-            if !prefix.is_empty() {
-                pinned = whole_objects(backend, bucket, prefix).await?.0;
-            }
-            // A listing cannot tell the blocks of one key from those of longer keys.
-            if !prefix.is_empty() && !prefix.ends_with(KEY_END) {
-                pinned += partial_objects(backend, &bucket.blocks(), BlocksId::stem(prefix)).await?;
-            }
-            pins.push((bucket.clone(), prefix.clone(), pinned.cached_bytes));
+            let bytes = if prefix.is_empty() {
+                cached.cached_bytes
+            } else if prefix.ends_with(KEY_END) {
+                // A listing cannot tell the blocks of one key from those of longer keys.
+                whole_objects(backend, bucket, prefix).await?.bytes
+            } else {
+                let blocks = partial_objects(backend, &bucket.blocks(), BlocksId::stem(prefix)).await?;
+                together(&whole_objects(backend, bucket, prefix).await?, blocks).cached_bytes
+            };
+            pins.push((bucket.clone(), prefix.clone(), bytes));
         }
     }
     Ok(Count { buckets, pins, on_disk, ended: runtime::now(), took: runtime::since(begun) })
 }
 
-/// Counts the whole objects under a rule's prefix. Also returns the bytes of all their copies.
-async fn whole_objects(
-    backend: &dyn Backend,
-    bucket: &Bucket,
-    prefix: &str,
-) -> Result<(Cached, u64), ControlError> {
-    let (mut cached, mut on_disk, mut next) = (Cached::default(), 0, Some(String::new()));
+/// Adds up whole objects and objects with blocks. One that has all its blocks is among both.
+fn together(whole: &Sizes, blocks: Cached) -> Cached {
+    let (objects, bytes) = whole.in_blocks;
+    Cached {
+        cached_objects: whole.objects,
+        partial_objects: blocks.partial_objects.saturating_sub(objects),
+        cached_bytes: whole.bytes - bytes + blocks.cached_bytes,
+    }
+}
+
+/// Counts the whole objects under a rule's prefix.
+async fn whole_objects(backend: &dyn Backend, bucket: &Bucket, prefix: &str) -> Result<Sizes, ControlError> {
+    let (mut all, mut next) = (Sizes::default(), Some(String::new()));
     let key = prefix.strip_suffix(KEY_END);
     while let Some(start_after) = next {
         let (prefix, last) = (key.unwrap_or(prefix).to_owned(), key.map(str::to_owned));
         let query = CountQuery { prefix, start_after, last, names_max: PEER_COUNT_MAX };
         let sizes;
         (sizes, next) = backend.count(CountCall { bucket: bucket.clone(), query, counts: None }).await?;
-        cached += Cached { cached_objects: sizes.objects, partial_objects: 0, cached_bytes: sizes.bytes };
-        on_disk += sizes.on_disk;
+        all.add(&sizes);
     }
-    Ok((cached, on_disk))
+    Ok(all)
 }
 
 /// Counts the objects that have blocks in a bucket of blocks. A listing has the blocks of one object side by side.

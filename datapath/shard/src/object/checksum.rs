@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use weir_cache::version::is_same;
+use weir_origin::OriginObject;
 use weir_s3::flexible::StoredChecksum;
 use weir_store::{CustomChange, Record};
 use weir_types::{CustomMeta, reserved};
@@ -28,8 +29,18 @@ pub async fn fetch(shard: &Shard, place: &Place, record: &Record) -> Option<Stor
     opened::last_of(place).inspect(|opened| opened.drop_unpermitted());
     let head = cold::origins(shard, place).ok()?.head(&cold::remote_bucket(place), &place.name);
     let facts = shard.handle.timeout(WAIT, head).await.ok()?.ok()?;
-    let is_current = is_same(record, &*cold::said(place, Ok(&facts)).ok()?);
-    let text = cold::checksum_text(&facts).filter(|_| is_current);
+    keep(shard, place, record, &facts).await
+}
+
+/// Stores the checksum of the origin's response to a HEAD with the copy, if both are of this version.
+pub(crate) async fn keep(
+    shard: &Shard,
+    place: &Place,
+    record: &Record,
+    facts: &OriginObject,
+) -> Option<StoredChecksum> {
+    let is_current = is_same(record, &*cold::said(place, Ok(facts)).ok()?);
+    let text = cold::checksum_text(facts).filter(|_| is_current);
     let mut changes = CustomMeta::default();
     for (key, value) in [(cold::CHECKSUM_UNKNOWN, "0")]
         .into_iter()

@@ -19,7 +19,7 @@ use crate::{Caller, Stage};
 const COUNTS_MAX: usize = 4;
 
 impl Core {
-    /// Counts the cluster's objects in a bucket below a prefix. Partial objects do not count.
+    /// Counts the cluster's objects in a bucket below a prefix. Objects that lack blocks do not count.
     pub async fn count(&self, bucket: &Bucket, prefix: &str) -> Result<Sizes, ControlError> {
         self.across_failover(bucket, || self.count_once(bucket, prefix)).await
     }
@@ -63,10 +63,7 @@ impl Core {
         loop {
             let page = self.list_page(bucket, &query).await?;
             for row in page.rows.iter() {
-                let object = row.object().map_err(Error::from)?;
-                if object.is_complete() {
-                    all.add_object(object.size, object.copies);
-                }
+                all.add_listed(&row.object().map_err(Error::from)?);
             }
             match page.next {
                 Some(next) => query.start_after = next,
@@ -154,10 +151,7 @@ pub async fn count_by_pages<B: Backend + ?Sized>(
                     && counts.as_ref().is_none_or(|counts| counts(row.name))
             };
             for row in page.rows.iter().filter(is_wanted) {
-                let object = row.object()?;
-                if object.is_complete() {
-                    sums.add_object(object.size, object.copies);
-                }
+                sums.add_listed(&row.object()?);
             }
             Ok::<_, StoreError>(sums)
         });

@@ -46,8 +46,7 @@ impl Core {
                 let copies = self.copies_on(bucket, &query, &page).await?.held;
                 let is_counted = |name| copies.get(name).is_some_and(|copy| copy.object.is_complete());
                 for entry in page.entries.iter().filter(|entry| !is_counted(entry.name.as_str())) {
-                    let bytes = entry.size;
-                    all.add(&Sizes { objects: 1, bytes, on_disk: bytes, min: bytes, max: bytes });
+                    all.add_object(entry.size, 1);
                 }
                 last.clone_into(&mut query.start_after);
             }

@@ -7,7 +7,7 @@ use super::collect::{Collector, Seek};
 use super::rows::facts;
 use super::{ListQuery, Waiting, from};
 use crate::sorted::{Kind, Merge, NO_OBJECT, ReadError, View, key_from};
-use crate::{Disk, DiskErrorKind, PendingWriteBack, RecordError, StoreError, Volume};
+use crate::{Disk, DiskErrorKind, ListedObject, PendingWriteBack, RecordError, StoreError, Volume};
 
 /// Rows that are copied from each table in memory at a time.
 const MEMORY_ROWS: usize = 8192;
@@ -42,17 +42,20 @@ pub struct Sizes {
     pub objects: u64,
     /// Total size of the objects.
     pub bytes: u64,
-    /// Total size of all their copies.
+    /// Total size of all their copies. Blocks count in their own bucket.
     pub on_disk: u64,
     /// Size of the smallest object; `u64::MAX` if there is none.
     pub min: u64,
     /// Size of the largest object.
     pub max: u64,
+    /// The number and the total size of those that are stored in blocks. Other nodes do not send them.
+    #[serde(skip)]
+    pub in_blocks: (u64, u64),
 }
 
 impl Default for Sizes {
     fn default() -> Self {
-        Self { objects: 0, bytes: 0, on_disk: 0, min: u64::MAX, max: 0 }
+        Self { objects: 0, bytes: 0, on_disk: 0, min: u64::MAX, max: 0, in_blocks: (0, 0) }
     }
 }
 
@@ -64,12 +67,34 @@ impl Sizes {
         self.on_disk += other.on_disk;
         self.min = self.min.min(other.min);
         self.max = self.max.max(other.max);
+        self.in_blocks = (self.in_blocks.0 + other.in_blocks.0, self.in_blocks.1 + other.in_blocks.1);
+    }
+
+    /// Adds a listed object, unless it lacks blocks.
+    pub fn add_listed(&mut self, object: &ListedObject) {
+        self.add_stored(object.size, object.copies, object.partial().map(|_| object.is_complete()));
+    }
+
+    /// For a header, `has_all_blocks` says whether its object is complete.
+    fn add_stored(&mut self, size: u64, copies: u8, has_all_blocks: Option<bool>) {
+        match has_all_blocks {
+            None => self.add_object(size, copies),
+            Some(true) => self.add(&Self {
+                objects: 1,
+                bytes: size,
+                on_disk: 0,
+                min: size,
+                max: size,
+                in_blocks: (1, size),
+            }),
+            Some(false) => {}
+        }
     }
 
     /// Adds one object.
     pub fn add_object(&mut self, size: u64, copies: u8) {
         let on_disk = size * u64::from(copies.max(1));
-        self.add(&Self { objects: 1, bytes: size, on_disk, min: size, max: size });
+        self.add(&Self { objects: 1, bytes: size, on_disk, min: size, max: size, in_blocks: (0, 0) });
     }
 }
 
@@ -102,13 +127,12 @@ enum EtagOf<'r> {
     Text(&'r str),
 }
 
-/// Decodes an object's size, its number of copies and whether it lacks blocks from its encoded listing metadata
+/// Decodes an object's size, its number of copies and for a header whether it has all blocks, from its encoded listing metadata
 /// (`facts`).
-fn size_and_copies(facts: &[u8]) -> Option<(u64, u8, bool)> {
+fn size_and_copies(facts: &[u8]) -> Option<(u64, u8, Option<bool>)> {
     let Size(size, .., custom, remote, copies) = postcard::from_bytes(facts).ok()?;
     let is_header = remote.is_some() && custom.iter().any(|(key, _)| *key == reserved::BLOCKS);
-    let is_partial = is_header && !custom.contains(&(reserved::ALL_BLOCKS, "1"));
-    Some((size, copies, is_partial))
+    Some((size, copies, is_header.then(|| custom.contains(&(reserved::ALL_BLOCKS, "1")))))
 }
 
 /// A count that is in progress.
@@ -129,9 +153,9 @@ impl<C: Fn(&str, u8) -> bool> Counter<'_, C> {
     /// Adds the next name. Returns whether the count must pause after it.
     fn add(&mut self, name: &[u8], facts: &[u8]) -> Result<bool, ReadError> {
         let name = std::str::from_utf8(name).map_err(|_| ReadError::Damaged)?;
-        let (size, copies, is_partial) = size_and_copies(facts).ok_or(ReadError::Damaged)?;
-        if !is_partial && (self.counts)(name, copies) {
-            self.sizes.add_object(size, copies);
+        let (size, copies, has_all_blocks) = size_and_copies(facts).ok_or(ReadError::Damaged)?;
+        if (self.counts)(name, copies) {
+            self.sizes.add_stored(size, copies, has_all_blocks);
         }
         self.names += 1;
         Ok(self.names >= self.query.names_max)
@@ -270,7 +294,7 @@ mod tests {
         for (at, etag) in etags.into_iter().enumerate() {
             let size = [0, 127, 128, 1 << 40, u64::MAX][at];
             let mut record = Record { size, etag, copies: at as u8, version: 300, ..Record::default() };
-            assert_eq!(size_and_copies(&facts(&record)), Some((size, at as u8, false)));
+            assert_eq!(size_and_copies(&facts(&record)), Some((size, at as u8, None)));
             record.checksums = vec![md5.clone()];
             record.custom = custom.clone();
             record.remote = Some(RemoteIdentity {
@@ -279,9 +303,11 @@ mod tests {
                 version: None,
                 modified_ns: Some(1 << 60),
             });
-            assert_eq!(size_and_copies(&facts(&record)), Some((size, at as u8, false)));
+            assert_eq!(size_and_copies(&facts(&record)), Some((size, at as u8, None)));
             record.custom.set(reserved::BLOCKS, "0".repeat(32)).unwrap();
-            assert_eq!(size_and_copies(&facts(&record)), Some((size, at as u8, true)));
+            assert_eq!(size_and_copies(&facts(&record)), Some((size, at as u8, Some(false))));
+            record.custom.set(reserved::ALL_BLOCKS, "1").unwrap();
+            assert_eq!(size_and_copies(&facts(&record)), Some((size, at as u8, Some(true))));
         }
         assert_eq!(size_and_copies(b"\x01"), None);
     }

@@ -10,7 +10,7 @@ use weir_types::{ByteRange, block_count, reserved};
 
 use super::Remote;
 use crate::fail::Failure;
-use crate::object::{cold, evict, room};
+use crate::object::{checksum, cold, evict, room};
 
 /// An object of up to this size is small.
 const SMALL_BYTES_MAX: u64 = 64 << 20;
@@ -50,7 +50,7 @@ pub(super) async fn if_all_there(remote: &Rc<Remote>) {
     }
 }
 
-/// Compares the blocks with the origin's checksum, which responses to ranges lack. Evicts the object if it is damaged or outdated.
+/// Compares the blocks with the origin's checksum, which responses to ranges lack, and stores it. Evicts the object if it is damaged or outdated.
 async fn verify(remote: &Rc<Remote>) -> Result<(), Failure> {
     let (shard, place) = (&remote.shard, &remote.place);
     let facts = cold::origins(shard, place)?.head(&cold::remote_bucket(place), &place.name).await?;
@@ -67,6 +67,9 @@ async fn verify(remote: &Rc<Remote>) -> Result<(), Failure> {
             tracing::warn!(bucket = %place.bucket, name = %place.name, "damaged at the origin: its ranges differ from its checksum");
             return evict::version(shard, place, &remote.record).await;
         }
+    }
+    if place.bucket.has_s3_origin() {
+        checksum::keep(shard, place, &remote.record, &facts).await;
     }
     Ok(())
 }

@@ -147,7 +147,8 @@ async fn in_cluster(core: &ControlCore, bucket: &Bucket, prefix: &str) -> Result
         true => core.count(&bucket.blocks(), BlocksId::stem(prefix)).await?.bytes,
         false => 0,
     };
-    Ok(Sum { objects: whole.objects, bytes: whole.bytes.saturating_add(in_blocks) })
+    // `bytes` includes the complete objects in blocks, and `on_disk` does not.
+    Ok(Sum { objects: whole.objects, bytes: whole.bytes.min(whole.on_disk).saturating_add(in_blocks) })
 }
 
 async fn at_origin(core: &Arc<ControlCore>, bucket: &Bucket, prefix: &str) -> Result<AtOrigin, ControlError> {
