@@ -263,6 +263,14 @@ def listed(tier):
     return subprocess.run(command, check=True, capture_output=True, text=True).stdout
 
 
+def figures(tier):
+    """The cached objects, the partial objects and the cached bytes, as `weir cache` shows them."""
+    command = [binary(), "cache", "--json", "--endpoint", f"http://127.0.0.1:{tier.port}"]
+    buckets = json.loads(subprocess.run(command, check=True, capture_output=True).stdout)["buckets"]
+    [own] = [bucket.get("figures", bucket) for bucket in buckets if tier.bucket in str(bucket["bucket"])]
+    return own["cached_objects"], own["partial_objects"], own["cached_bytes"]
+
+
 @pytest.mark.parametrize("step", [700_000, MIB, 8 * MIB])
 def test_an_object_with_all_its_blocks_is_cached_without_a_second_write(node, tier, step):
     name, size = f"complete-{step}", 12 * MIB + 77
@@ -277,7 +285,9 @@ def test_an_object_with_all_its_blocks_is_cached_without_a_second_write(node, ti
             Read(tier.port, f"/s3/{tier.bucket}/{name}", name, size)
             assert [tier.ais("GET", name).body] == batch(tier, {"objname": name}) == [data.content(name, size)]
             prefetch(tier, name)
+            assert tier.s3("GET", name, x_amz_checksum_mode="ENABLED").status == 200
         assert seen == NOTHING and name in listed(tier) and "partial" not in listed(tier)
+        wait_for(lambda: figures(tier) == (1, 0, size))
         node.kill9()
         node.start()
     assert blocks(node, name) == before and not list(found(node.mountpaths, f"@aws/*/%ob/{name}"))
@@ -515,7 +525,7 @@ def test_an_object_larger_than_a_disk_is_cached_on_several(start, origin, tmp_pa
         Read(tier.port, "/s3/larger/fits", "fits", 60 * MIB)
         with tier.counting() as seen:
             Read(tier.port, "/s3/larger/fits", "fits", 60 * MIB)
-        assert (seen["bytes"], tier.cached("fits")) == (0, 60 * MIB)
+        assert (seen["bytes"], tier.cached("fits")) == (0, "whole")
         # This one is larger than all disks together, so its blocks displace others and each other.
         tier.make("huge", 200 * MIB)
         for _ in range(2):
@@ -558,3 +568,23 @@ def test_a_repeated_range_gets_the_same_answer_until_its_object_changes(tier, wh
         assert tier.s3("PUT", "o", b"new content").status == 200
         assert {answer[:2] for answer in answers("bytes=5-104")} == {(206, b"ontent")}
         assert {answer[0] for answer in answers("bytes=70000-135535")} == {416}
+
+
+@pytest.mark.parametrize("state, size", [*(("whole", size) for size in (0, 900, 110_000, 3 * MIB)), ("fragment", GIB), ("block", GIB)])
+@pytest.mark.parametrize("checksums", [[], [("x-amz-checksum-mode", "ENABLED")]], ids=["plain", "checksums"])
+def test_the_short_path_answers_as_the_usual_one(tier, state, size, checksums):
+    """A condition that holds sends a request down the usual path."""
+    tier.rule(immutable=True)
+    tier.make("a b/ü", size, "seed")
+    name, own = urllib.parse.quote("a b/ü"), {"date", "x-amz-request-id"}
+    first = {"whole": [], "fragment": [("Range", "bytes=5000-70535")], "block": [("Range", f"bytes=0-{MIB - 1}")]}[state]
+    ranges = [[("Range", f"bytes={asked}")] for asked in ("5000-70535", "5001-5002", f"{size}-", "7-", "9-3")[:3 if size == GIB else 5]]
+
+    def answer(headers, query=""):
+        one = once(tier.port, "GET", f"/{tier.bucket}/{name}{query}", headers=headers + checksums)
+        return one.status, one.status < 300 and (one.body, sorted(pair for pair in one.headers if pair[0].lower() not in own))
+
+    assert answer(first)[0] < 300
+    for asked in [first, *ranges]:
+        short = [answer(asked), answer(asked, "?x-id=GetObject"), answer(asked), answer(asked)]
+        assert short == [answer([*asked, ("If-None-Match", '"other"')])] * 4, asked

@@ -85,7 +85,7 @@ impl Handlers for Apis {
             true if let Some(error) = weir_s3::reserved_bucket(&request.head) => {
                 Box::pin(s3::admit_and_refuse(request, conn, error)).await
             }
-            true => ais::serve(request, conn, body).await,
+            true => Box::pin(ais::serve(request, conn, body)).await,
             false => s3::serve(request, conn, body).await,
         }
     }

@@ -290,6 +290,8 @@ pub struct Shard {
     /// Handshakes with new clients. `None` if the public listener speaks plain HTTP.
     pub(crate) handshakes: Option<Handshakes>,
     pub(crate) zero_copy: Cell<bool>,
+    /// Whether the last cached object on the short path was within its TTL.
+    pub(crate) was_fresh: Cell<bool>,
     /// Decides which reads go through the page cache.
     pub(crate) pages: Pages,
     /// Number of archives that this shard is scanning for their members.
@@ -356,6 +358,7 @@ impl Shard {
             opened: RefCell::new(OpenCache::new(reading.open_files, reading.hot_bytes - route_bytes)),
             routes: RefCell::new(Routes::new(route_bytes)),
             zero_copy: Cell::new(reading.zero_copy),
+            was_fresh: Cell::new(true),
             scans: Rc::default(),
             scratch: RefCell::default(),
             date: RefCell::new(DateText::new()),

@@ -6,7 +6,7 @@
 //! A *fragment* is a part of a block that a client has asked for. It is stored like a block, under a number that says
 //! which bytes it has.
 
-use std::fmt;
+use std::fmt::{self, Write as _};
 
 use sha2::{Digest as _, Sha256};
 
@@ -60,8 +60,10 @@ impl BlocksId {
 
     /// The name of the block with this number, counted from 0.
     pub fn name(&self, object: &ObjectName, number: u64) -> ObjectName {
-        ObjectName::new(format!("{}{number}", self.prefix(object)))
-            .expect("the stem leaves room for the rest")
+        let stem = Self::stem(object.as_str());
+        let mut name = String::with_capacity(stem.len() + 54);
+        write!(name, "{stem}.{self}.{number}").expect("a string takes any text");
+        ObjectName::new(name).expect("the stem leaves room for the rest")
     }
 
     /// The name of a block in [`Bucket::of_extra_copies`].

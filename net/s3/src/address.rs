@@ -80,6 +80,14 @@ pub fn path_style<H: RequestHead + ?Sized>(head: &H, config: &S3Config) -> Strin
         .map_or_else(|| head.path().to_owned(), |bucket| format!("/{bucket}{}", head.path()))
 }
 
+/// The object that a request addresses, if it is a valid one.
+pub fn object_of<H: RequestHead + ?Sized>(head: &H, config: &S3Config) -> Option<(BucketName, ObjectName)> {
+    match address(head, config).ok()? {
+        Address::Object(bucket, key) => Some((bucket, key)),
+        Address::Service | Address::Bucket(_) => None,
+    }
+}
+
 pub(crate) fn address<H: RequestHead + ?Sized>(head: &H, config: &S3Config) -> Result<Address> {
     let path = head.path().strip_prefix('/').ok_or_else(|| S3Error::from(S3Code::InvalidURI))?;
     let (bucket, key) = match virtual_bucket(head, config) {
@@ -100,7 +108,7 @@ pub(crate) fn address<H: RequestHead + ?Sized>(head: &H, config: &S3Config) -> R
     if key.is_empty() {
         return Ok(Address::Bucket(bucket));
     }
-    let key: Vec<u8> = percent_encoding::percent_decode_str(key).collect();
+    let key = std::borrow::Cow::<[u8]>::from(percent_encoding::percent_decode_str(key));
     Ok(Address::Object(bucket_name(&bucket)?, object_name(&key)?))
 }
 

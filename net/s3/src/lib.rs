@@ -47,7 +47,7 @@ pub mod tags;
 pub mod uploads;
 mod xml;
 
-pub use address::{Dialect, S3Config, bucket_of, classify, path_style};
+pub use address::{Dialect, S3Config, bucket_of, classify, object_of, path_style};
 pub use attrs::USER_META_PREFIX;
 pub use dates::{http_date, iso8601};
 pub use encryption::Encryption;

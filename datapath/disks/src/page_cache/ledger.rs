@@ -87,7 +87,7 @@ pub(super) struct Ledger {
     samples: u32,
     in_use_since: u64,
     in_use: i64,
-    /// The rounded period and interval for which `in_use_since` was computed. `None` after a hit that outdates it.
+    /// The rounded period and the scale of the interval for which `in_use_since` was computed. `None` after a hit that outdates it.
     reviewed: Option<(u64, u64)>,
     /// Loads that got a hit, less those that were lost before one.
     credit: i32,
@@ -165,7 +165,7 @@ impl Ledger {
         let interval = self.interval as u64 + 1;
         let age_max = (IDLE_INTERVALS_MAX * interval).min(PERIODS / 2);
         let step = (interval / REVIEWS_IN_INTERVAL).next_power_of_two();
-        let due = Some((self.now / step * step, interval / step * step));
+        let due = Some((self.now / step * step, if step > 1 { step } else { interval }));
         if std::mem::replace(&mut self.reviewed, due) != due {
             self.review(interval.min(age_max), age_max);
         }

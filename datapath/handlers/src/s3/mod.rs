@@ -9,6 +9,7 @@ mod facts;
 mod form;
 mod multipart;
 mod passed;
+mod plain;
 pub(crate) mod proxy;
 mod read;
 mod through;
@@ -76,7 +77,14 @@ async fn admit_and_serve(
     body: &mut Body,
 ) -> Result<Handled, ConnError> {
     match request.admit() {
-        Ok(grant) => serve_admitted(request, grant, conn, body).await,
+        Ok(grant) => {
+            let s3 = S3 { request, grant };
+            match plain::PlainGet::of(&s3) {
+                Some(get) => s3.plain_get(conn, body, get).await,
+                // Boxed: a hit would allocate the state of this future.
+                None => Box::pin(serve_admitted(request, s3.grant, conn, body)).await,
+            }
+        }
         Err(denied) => {
             let kind = match weir_s3::route(&request.head, &request.shard.s3) {
                 Ok(S3Op::Object { op, .. }) => nature(&op).0,

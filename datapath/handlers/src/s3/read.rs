@@ -38,12 +38,12 @@ const CACHED_BYTES: &str = "Weir-Cached-Bytes";
 type MoreField = Option<(&'static str, String)>;
 
 /// The part of the object that is sent.
-struct Selection {
-    range: ByteRange,
+pub(super) struct Selection {
+    pub(super) range: ByteRange,
     /// Whether to answer 206 with `Content-Range`.
-    partial: bool,
+    pub(super) partial: bool,
     /// Whether the object's or the part's checksum applies to these bytes.
-    whole: bool,
+    pub(super) whole: bool,
 }
 
 impl S3<'_, '_> {
@@ -246,17 +246,12 @@ impl S3<'_, '_> {
 
     /// The fields of [`Self::lines`], and the range.
     fn lines_of(&self, get: &GetObject, facts: &Facts, record: &Record, selection: &Selection) -> FieldLines {
-        let mut lines = self.lines(get, facts, selection);
-        if selection.partial {
-            let ByteRange { start, len } = selection.range;
-            let range = format_args!("bytes {start}-{}/{}", start + len - 1, record.size);
-            report("content-range", lines.header("content-range", range).map(drop));
-        }
-        lines
+        let lines = self.lines(get, facts, selection);
+        if selection.partial { with_range(lines, selection.range, record.size) } else { lines }
     }
 
     /// The header fields that describe the object, and the node's ID.
-    fn lines(&self, get: &GetObject, facts: &Facts, selection: &Selection) -> FieldLines {
+    pub(super) fn lines(&self, get: &GetObject, facts: &Facts, selection: &Selection) -> FieldLines {
         let view = get.part.map_or_else(|| facts.view(), |number| facts.view_of_part(number));
         let mut lines = FieldLines::default();
         weir_s3::attrs::object_headers(&view, get, selection.whole, &mut |name, value| {
@@ -266,7 +261,7 @@ impl S3<'_, '_> {
         lines
     }
 
-    fn plain_head(&self, lines: &FieldLines, selection: &Selection, more: MoreField) -> Vec<u8> {
+    pub(super) fn plain_head(&self, lines: &FieldLines, selection: &Selection, more: MoreField) -> Vec<u8> {
         let mut out = Vec::with_capacity(1024);
         let status = if selection.partial { 206 } else { 200 };
         let mut head = self.request.shard.with_date(|date| start_head(&mut out, status, date));
@@ -347,6 +342,17 @@ impl S3<'_, '_> {
         self.record(place).await?;
         self.answer(conn, Op::Head, Answer::new(200).body(XML, absent.answer()?)).await
     }
+}
+
+/// Adds the field `Content-Range`, for an object of `size` bytes.
+pub(super) fn with_range(
+    mut lines: FieldLines,
+    ByteRange { start, len }: ByteRange,
+    size: u64,
+) -> FieldLines {
+    let range = format_args!("bytes {start}-{}/{size}", start + len - 1);
+    report("content-range", lines.header("content-range", range).map(drop));
+    lines
 }
 
 async fn cached_bytes(shard: &Shard, place: &Place) -> u64 {

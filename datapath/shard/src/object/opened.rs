@@ -298,6 +298,11 @@ async fn open_here(shard: &Shard, place: &Place) -> Result<(Rc<Opened>, bool), S
     {
         return Ok((last, false));
     }
+    open_unkept(shard, place).await
+}
+
+/// Opens an object that this shard does not cache yet. It checks neither replicas nor tags.
+pub(crate) async fn open_unkept(shard: &Shard, place: &Place) -> Result<(Rc<Opened>, bool), StoreError> {
     let state = shard.shared.walker.state();
     let (mut permit, mut again) = (None, None);
     // The request may wait for its origin before it sends the bytes, so most buffers must stay free for others.

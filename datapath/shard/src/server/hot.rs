@@ -8,9 +8,10 @@ use weir_auth::{GRANT_HEADER, Grant, INDEX_HEADER, PEER_HEADER};
 use weir_cache::{Demand, Want, read};
 use weir_conn::{Conn, ConnError};
 use weir_http::{BodyLength, FieldLines, Framing, Head, Method, ResponseHead};
+use weir_store::CommitId;
 use weir_types::limits::SPREAD_BYTES_MIN;
 use weir_types::meter::CacheResult;
-use weir_types::{Access, ByteRange, RangeSpec};
+use weir_types::{Access, BucketName, ByteRange, ObjectName, RangeSpec};
 
 use crate::http::fields::{FOLLOWER_HEADER, KEEPER_HEADER};
 use crate::http::ids::REQUEST_ID;
@@ -77,11 +78,31 @@ pub(crate) async fn serve(request: &Request<'_>, conn: &Conn) -> Option<Result<H
 /// Remembers the object that the request target (path and query) of a plain GET stands for. A first read is not
 /// remembered, because it leaves no cached object either.
 pub fn note(request: &Request<'_>, dialect: Dialect, place: &Place, readable: &get::Readable) {
-    if readable.is_read_again()
-        && request.head.header("range").is_none()
-        && let Some(target) = target_to_note(request, place)
-    {
+    if readable.is_read_again() && request.head.header("range").is_none() {
+        note_whole(request, dialect, place);
+    }
+}
+
+fn note_whole(request: &Request<'_>, dialect: Dialect, place: &Place) {
+    if let Some(target) = target_to_note(request, place) {
         request.shard.routes.borrow_mut().note(target, dialect, place, None);
+    }
+}
+
+/// Like [`note`] or [`note_range`], for the short path. `lines` makes the fields of the answer to a range.
+pub fn note_hit(
+    request: &Request<'_>,
+    (dialect, place, hit): (Dialect, &Place, &get::Hit),
+    asked: Option<RangeSpec>,
+    lines: impl FnOnce() -> FieldLines,
+) {
+    match (asked, &hit.stored) {
+        (_, (_, false)) => {}
+        (None, _) => note_whole(request, dialect, place),
+        (Some(asked), (stored, _)) => {
+            let piece = (hit.block.as_ref(), &**stored, hit.bytes);
+            note_piece(request, (dialect, place, hit.object.object.record().commit), asked, piece, lines);
+        }
     }
 }
 
@@ -92,17 +113,62 @@ pub fn note_range(
     (asked, range): (RangeSpec, ByteRange),
     lines: FieldLines,
 ) -> Option<()> {
-    let (shard, (block, bytes)) = (request.shard, readable.piece(range)?);
+    let (block, bytes) = readable.piece(range)?;
+    let stored = opened::find(request.shard, block.unwrap_or(place))?;
+    note_piece(request, (dialect, place, readable.record.commit), asked, (block, &stored, bytes), || lines)
+}
+
+/// Remembers that a range of this commit is these bytes of a block, or of the object itself.
+fn note_piece(
+    request: &Request<'_>,
+    (dialect, place, commit): (Dialect, &Place, CommitId),
+    asked: RangeSpec,
+    (block, stored, bytes): (Option<&Place>, &Opened, ByteRange),
+    lines: impl FnOnce() -> FieldLines,
+) -> Option<()> {
     // A read at the edge of an object may have to ask its origin.
-    let RangeSpec::From(1.., last) = asked else { return None };
-    let stored = opened::find(shard, block.unwrap_or(place))?;
-    let target = target_to_note(request, place).filter(|_| is_ready(&stored, bytes))?;
-    let (field, commit) =
-        (request.head.header("range")?.into(), opened::find(shard, place)?.object.record().commit);
+    let (RangeSpec::From(1.., last), true) = (asked, is_ready(stored, bytes)) else { return None };
+    let (target, field) = (target_to_note(request, place)?, request.head.header("range")?.into());
     let end = last.map(|last| last.saturating_add(1));
-    let range = RangeRoute { field, commit, lines, end, block: block.cloned(), bytes };
-    (commit == readable.record.commit)
-        .then(|| shard.routes.borrow_mut().note(target, dialect, place, Some(range.into())))
+    let range = RangeRoute { field, commit, lines: lines(), end, block: block.cloned(), bytes };
+    request.shard.routes.borrow_mut().note(target, dialect, place, Some(range.into()));
+    Some(())
+}
+
+/// Whether the request is a GET whose answer depends only on its path, its `Range` field and its [`Dialect`].
+pub fn is_plain_get(request: &Request<'_>) -> bool {
+    let head = &request.head;
+    let is_signed_url = || unmarked(head.target).is_some_and(|(target, _)| target == head.path);
+    is_plain(request) && (matches!(head.query, "" | "x-id=GetObject") || is_signed_url())
+}
+
+/// The place of a remote object for such a GET. `None` if it needs a wait, another node or an error.
+pub fn plain_place(
+    request: &Request<'_>,
+    grant: &Grant,
+    bucket: &BucketName,
+    name: &ObjectName,
+) -> Option<Place> {
+    let (shard, view) = (request.shard, request.shard.view());
+    let bucket = view.behind(view.bmd.by_name(bucket)?.0);
+    if !bucket.is_remote()
+        || peers_index(request)? > view.index
+        || !shard.is_undisputed(&view)
+        || grant.body_rule().is_aws_chunked()
+    {
+        return None;
+    }
+    let permit = grant.require_object(Access::GET, &bucket, name.as_str()).ok()?;
+    let place = shard.own_place(view.clone(), &bucket, name, permit).ok()?;
+    note::bucket(&place.bucket);
+    place.allows(Access::GET).then_some(place)
+}
+
+/// Whether other nodes may have to take the readers of this many bytes.
+pub fn may_spread(request: &Request<'_>, place: &Place, bytes: u64) -> bool {
+    bytes >= SPREAD_BYTES_MIN
+        && (request.head.header(KEEPER_HEADER).is_some() || divert::is_possible(request, place))
+        || spread::is_for_cache_node(request, place)
 }
 
 fn target_to_note<'r>(request: &Request<'r>, place: &Place) -> Option<&'r str> {
@@ -167,7 +233,9 @@ fn find(request: &Request<'_>) -> Option<Hit> {
     let (record, block) =
         (opened.object.record(), route.range.as_ref().and_then(|range| range.block.as_ref()));
     let bytes = match &route.range {
-        None => opened.lines_written(dialect).map(|_| opened.object.all())?,
+        None => {
+            opened.lines_written(dialect).filter(|_| record.spans.is_empty()).map(|_| opened.object.all())?
+        }
         Some(range) => {
             let is_misled = range.end.is_some_and(|end| latest::is_misled(shard, &route.place, end, record));
             (range.commit == record.commit && dialect == route.dialect && !is_misled)
@@ -181,12 +249,8 @@ fn find(request: &Request<'_>) -> Option<Hit> {
     if is_remote && request.head.refuses_caches() || is_due && !opened.proof.get().is_renewable(cache, name) {
         return None;
     }
-    // Other nodes may have to take the readers of a large object.
-    if bytes.len >= SPREAD_BYTES_MIN
-        && (request.head.header(KEEPER_HEADER).is_some()
-            || index == 0 && spread::may_send_on(request)
-            || divert::is_possible(request, &route.place))
-        || spread::is_for_cache_node(request, &route.place)
+    if may_spread(request, &route.place, bytes.len)
+        || bytes.len >= SPREAD_BYTES_MIN && index == 0 && spread::may_send_on(request)
     {
         return None;
     }

@@ -3,6 +3,7 @@
 
 mod choose;
 mod flight;
+mod hit;
 mod memory;
 mod out;
 mod reading;
@@ -35,6 +36,7 @@ use crate::records::note;
 use crate::shard::Shard;
 use choose::{Facts, Strategy, Transport, choose};
 use flight::Follower;
+pub use hit::{Hit, NoHit};
 pub use out::Outgoing;
 pub use whole::{Whole, open_whole};
 
@@ -399,6 +401,11 @@ pub async fn send(
             Box::pin(remote::body(shard, &mut out, cursor)).await
         }
     };
+    finish(shard, out, done).await
+}
+
+/// Ends an answer whose body has had this result.
+async fn finish(shard: &Shard, mut out: Outgoing<'_>, done: Result<(), Failure>) -> Result<(), SendFailure> {
     let done = match done {
         Ok(()) => out.flush().await,
         Err(error) => Err(error),
