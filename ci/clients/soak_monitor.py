@@ -48,10 +48,12 @@ def data_files(host: WeirHost) -> list[pathlib.Path]:
     """The files of a disk, without its identity, journals, index, segments and spare work files."""
     files, spares = [], []
     for path in files_below(host.disk.path):
+        if ".weir" in path.parts or path.match("%wk/extents.*"):
+            continue
         with contextlib.suppress(FileNotFoundError):
             if path.parent.name == "%wk" and not path.stat().st_size:
                 spares.append((path.stat().st_mtime, path))
-            elif ".weir" not in path.parts and not path.match("%wk/extents.*"):
+            else:
                 files.append(path)
     return files + [path for _, path in sorted(spares)[:-SPARE_FILES_MAX]]
 
