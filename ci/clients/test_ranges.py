@@ -588,3 +588,26 @@ def test_the_short_path_answers_as_the_usual_one(tier, state, size, checksums):
     for asked in [first, *ranges]:
         short = [answer(asked), answer(asked, "?x-id=GetObject"), answer(asked), answer(asked)]
         assert short == [answer([*asked, ("If-None-Match", '"other"')])] * 4, asked
+
+
+@pytest.mark.parametrize("damaged", [0, 1])
+@pytest.mark.parametrize("before", [1, 20_000, 109_999])
+def test_a_range_in_two_fragments_is_a_hit_and_survives_damage_to_either(node, tier, before, damaged):
+    name = f"two-{before}-{damaged}"
+    tier.rule(immutable=True)
+    tier.make(name, GIB)
+    tier.read(name, MIB - before, 110_000)
+    tier.wait_until_cached(name, 110_000)
+    fragment = blocks(node, name)[damaged]
+    with open(fragment.path, "r+b") as file:
+        file.seek(fragment.offset)
+        flipped = bytes([file.read(1)[0] ^ 1])
+        file.seek(fragment.offset)
+        file.write(flipped)
+    for _ in range(2):
+        tier.read(name, MIB - before, 110_000)
+    tier.wait_until_cached(name, 110_000)
+    with tier.counting() as seen:
+        for _ in range(4):
+            tier.read(name, MIB - before, 110_000)
+    assert seen == NOTHING

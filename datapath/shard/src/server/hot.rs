@@ -96,11 +96,11 @@ pub fn note_hit(
     asked: Option<RangeSpec>,
     lines: impl FnOnce() -> FieldLines,
 ) {
-    match (asked, &hit.stored) {
-        (_, (_, false)) => {}
+    match (asked, &hit.first.stored) {
+        (_, (_, is_kept)) if !is_kept || hit.second.is_some() => {}
         (None, _) => note_whole(request, dialect, place),
         (Some(asked), (stored, _)) => {
-            let piece = (hit.block.as_ref(), &**stored, hit.bytes);
+            let piece = (hit.first.block.as_ref(), &**stored, hit.first.bytes);
             note_piece(request, (dialect, place, hit.object.object.record().commit), asked, piece, lines);
         }
     }

@@ -1,4 +1,4 @@
-//! The short path of a cache hit: all wanted bytes are in one extent or open file, and the origin need not be asked.
+//! The short path of a cache hit: all wanted bytes are in an open file or in at most two extents, and the origin need not be asked.
 //!
 //! It costs at most one read for a record, and none for the cursor of a partial object. Any other read takes [`super::open`].
 
@@ -27,9 +27,16 @@ pub struct Hit {
     pub object: Rc<Opened>,
     /// The bytes of the object that the request gets.
     pub range: ByteRange,
-    /// The object or the block with these bytes, and whether this shard caches it.
+    pub(crate) first: Part,
+    /// The rest of a range that ends in the next block.
+    pub(crate) second: Option<Box<Part>>,
+}
+
+/// Bytes of one stored object.
+pub(crate) struct Part {
+    /// The object or the block, and whether this shard caches it.
     pub(crate) stored: Found,
-    /// Their position in it.
+    /// The position of the bytes in it.
     pub(crate) bytes: ByteRange,
     /// The place of the block.
     pub(crate) block: Option<Place>,
@@ -72,20 +79,35 @@ impl Hit {
                 }
                 first => first,
             };
-            return Ok(Self { object: found.0.clone(), range, stored: found, bytes: range, block: None });
+            let (object, first) = (found.0.clone(), Part { stored: found, bytes: range, block: None });
+            return Ok(Self { object, range, first, second: None });
         };
         if asked.is_none() || !cold::may_fetch(place) {
             return Err(no_hit());
         }
-        let (block, stored, bytes) =
-            open_block(shard, place, (id, record.size), range).await.ok_or_else(no_hit)?;
-        Ok(Self { object: found.0, range, stored, bytes, block: Some(block) })
+        let len = range.len.min(CACHE_BLOCK_BYTES - range.start % CACHE_BLOCK_BYTES);
+        let rest = ByteRange { start: range.start + len, len: range.len - len };
+        if rest.len >= CACHE_BLOCK_BYTES {
+            return Err(no_hit());
+        }
+        // A buffer without a permit must not be held while the second part waits for one.
+        let open = |bytes| open_block(shard, place, (id, record.size), bytes, rest.len == 0);
+        let first = open(ByteRange { len, ..range }).await.ok_or_else(no_hit)?;
+        let second = match rest.len {
+            0 => None,
+            _ => Some(Box::new(Box::pin(open(rest)).await.ok_or_else(no_hit)?)),
+        };
+        Ok(Self { object: object.clone(), range, first, second })
+    }
+
+    fn parts(&self) -> impl Iterator<Item = &Part> {
+        std::iter::once(&self.first).chain(self.second.as_deref())
     }
 
     /// The object's metadata, as its origin has it.
     pub fn record(&self) -> Arc<Record> {
         let record = self.object.object.record();
-        if self.block.is_some() { Arc::new(cold::shown(record)) } else { record.clone() }
+        if self.first.block.is_some() { Arc::new(cold::shown(record)) } else { record.clone() }
     }
 
     /// Ends the read before its first byte.
@@ -96,7 +118,7 @@ impl Hit {
     /// Counts the read. Call this before its head is made.
     pub fn count(&self, shard: &Shard, place: &Place) {
         note::lookup(&place.bucket, true);
-        room::note_read(shard, self.block.as_ref().unwrap_or(place));
+        self.parts().for_each(|part| room::note_read(shard, part.block.as_ref().unwrap_or(place)));
         counts::read(shard, place, self.range.len, true);
     }
 
@@ -109,24 +131,22 @@ impl Hit {
         head: Vec<u8>,
     ) -> Result<(), SendFailure> {
         let mut out = Outgoing::of_response(conn, head);
-        let done = match of_file(shard, &mut out, &self.stored.0, self.bytes).await {
-            Err(Failure::Store(error)) if cold::may_fetch(place) => {
-                Box::pin(async {
-                    evict::damaged(shard, self.block.as_ref().unwrap_or(place), &error).await;
-                    remote::rest_from_origin(
-                        shard,
-                        &mut out,
-                        place,
-                        self.object.object.record(),
-                        self.range,
-                        None,
-                    )
+        let mut done = Ok(());
+        for part in self.parts() {
+            done = match of_file(shard, &mut out, &part.stored.0, part.bytes).await {
+                Ok(()) => continue,
+                Err(Failure::Store(error)) if cold::may_fetch(place) => {
+                    Box::pin(async {
+                        evict::damaged(shard, part.block.as_ref().unwrap_or(place), &error).await;
+                        let record = self.object.object.record();
+                        remote::rest_from_origin(shard, &mut out, place, record, self.range, None).await
+                    })
                     .await
-                })
-                .await
-            }
-            done => done,
-        };
+                }
+                failed => failed,
+            };
+            break;
+        }
         super::finish(shard, out, done).await
     }
 }
@@ -150,30 +170,24 @@ async fn open_at_hand(shard: &Shard, place: &Place, reads_all: bool) -> Option<F
     }
 }
 
-/// Opens the fragment with just this range, or the block around it. Returns the position of the range in it too.
+/// Opens the fragment with just this range of one block, or else that block.
 async fn open_block(
     shard: &Shard,
     place: &Rc<Place>,
     (id, size): (BlocksId, u64),
     range: ByteRange,
-) -> Option<(Place, Found, ByteRange)> {
-    let block = range.start / CACHE_BLOCK_BYTES;
+    sends_at_once: bool,
+) -> Option<Part> {
+    let (blocks, block) = (place.bucket.blocks(), range.start / CACHE_BLOCK_BYTES);
+    let fragment = Some(number_within(block, range, size)).filter(|exact| is_fragment(*exact));
     // The first read of a block may move the read-ahead.
-    if range.start.is_multiple_of(CACHE_BLOCK_BYTES)
-        || (range.start + range.len - 1) / CACHE_BLOCK_BYTES != block
-    {
-        return None;
-    }
-    let (blocks, exact) = (place.bucket.blocks(), number_within(block, range, size));
-    for number in Some(exact).filter(|exact| is_fragment(*exact)).into_iter().chain([block]) {
+    let block = Some(block).filter(|_| !range.start.is_multiple_of(CACHE_BLOCK_BYTES));
+    for number in fragment.into_iter().chain(block) {
         let at = place.block(shard, &blocks, id.name(&place.name, number)).ok()?;
-        at.sends_at_once.set(true);
-        if let Some(found) = open_at_hand(shard, &at, is_fragment(number)).await {
-            return Some((
-                at,
-                found,
-                ByteRange { start: range.start - bytes_of_number(number, size).start, ..range },
-            ));
+        at.sends_at_once.set(sends_at_once);
+        if let Some(stored) = open_at_hand(shard, &at, is_fragment(number)).await {
+            let bytes = ByteRange { start: range.start - bytes_of_number(number, size).start, ..range };
+            return Some(Part { stored, bytes, block: Some(at) });
         }
     }
     None
