@@ -79,9 +79,9 @@ async fn admit_and_serve(
     match request.admit() {
         Ok(grant) => {
             let s3 = S3 { request, grant };
+            // Boxed: each request would allocate the state of both futures.
             match plain::PlainGet::of(&s3) {
-                Some(get) => s3.plain_get(conn, body, get).await,
-                // Boxed: a hit would allocate the state of this future.
+                Some(get) => Box::pin(s3.plain_get(conn, body, get)).await,
                 None => Box::pin(serve_admitted(request, s3.grant, conn, body)).await,
             }
         }
