@@ -10,7 +10,7 @@ import zlib
 import pytest
 from harness import data
 from harness.tier import with_ttl
-from harness.wire import Wire, once
+from harness.wire import Wire, metric, once
 from test_auth import KEY, SECRET, Chunked
 from test_auth import client as s3_client
 
@@ -190,6 +190,7 @@ def test_a_maintenance_without_a_rebalance(restful):
     assert bucket.object("o7").get_reader().read_all() == b"7"
     assert rest(cluster, "stop-maintenance", True) == ""
     until("no rebalance", lambda: running(cluster, "rebalance") == [])
+    until("the replicas are in sync", lambda: metric(cluster.gateways[0].port, "weir_replicas_settled") == 1)
     client = ais_client(cluster)
     job = client.job(bucket.rename("renamed"))
     job.wait(timeout=180)
