@@ -54,6 +54,12 @@ def blocks(node, name):
     return sorted(stored(node.mountpaths, "#weir-blocks/*", f"{name}.*"))
 
 
+def kill(node, tier):
+    """A client has a block before the disk. A listing of cached objects waits for it."""
+    listed(tier)
+    node.kill9()
+
+
 @contextlib.contextmanager
 def full(node):
     """The node's disks count as full, and nothing can be evicted to change that."""
@@ -112,7 +118,7 @@ def test_a_range_costs_its_own_bytes_once(node, tier, length):
                 tier.read("o", start, length)
         assert seen == expected
         if length == 110_000:
-            node.kill9()
+            kill(node, tier)
             node.start()
 
 
@@ -178,7 +184,7 @@ def test_ranges_within_fragments_need_no_origin_after_a_kill(node, tier):
     tier.make("o", GIB)
     for start, length in ((5_000_000, 900_000), (5_900_000, 100_000), (50 * MIB + 9, 3 * MIB)):
         tier.read("o", start, length)
-    node.kill9()
+    kill(node, tier)
     node.start()
     with tier.counting() as seen:
         for start, length in ((5_300_000, 100), (5_100_000, 850_000), (50 * MIB + 99, 3 * MIB - 200)):
@@ -288,7 +294,7 @@ def test_an_object_with_all_its_blocks_is_cached_without_a_second_write(node, ti
             assert tier.s3("GET", name, x_amz_checksum_mode="ENABLED").status == 200
         assert seen == NOTHING and name in listed(tier) and "partial" not in listed(tier)
         wait_for(lambda: figures(tier) == (1, 0, size))
-        node.kill9()
+        kill(node, tier)
         node.start()
     assert blocks(node, name) == before and not list(found(node.mountpaths, f"@aws/*/%ob/{name}"))
 
@@ -383,6 +389,7 @@ def test_a_change_through_weir_removes_the_blocks(node, tier, change):
     name = f"gone-{len(change)}"
     tier.make(name, 9 * MIB)
     tier.read(name, MIB, 2 * MIB)
+    tier.wait_until_cached(name, 2 * MIB)
     assert len(blocks(node, name)) == 2
     if change == "put":
         assert tier.s3("PUT", name, b"new").status == 200
@@ -406,7 +413,7 @@ def test_blocks_survive_a_kill_and_need_no_origin(node, tier):
     tier.rule(immutable=True)
     tier.make("o", GIB)
     tier.read("o", 5 * MIB, 3 * MIB)
-    node.kill9()
+    kill(node, tier)
     node.start()
     with tier.counting() as seen:
         tier.read("o", 5 * MIB, 3 * MIB)
@@ -419,6 +426,7 @@ def test_damaged_bytes_are_read_from_the_origin_again(node, tier, damage, size):
     name, length = f"damaged-{damage}-{size}", min(size, 3 * MIB)
     tier.make(name, size)
     tier.read(name, 0, length)
+    tier.wait_until_cached(name, "whole" if length == size else length)
     copy, = blocks(node, name)[1:2] or stored(node.mountpaths, tier.bucket, name)
     with open(copy.path, "r+b") as file:
         file.seek(copy.offset + length // 5)

@@ -158,7 +158,7 @@ impl Wire {
         }
         let records =
             session.dangerous_into_kernel_connection().and_then(|(keys, next)| Records::new(keys, next));
-        (self.records, self.sealed) = (Some(records.map_err(io::Error::other)?.skipping_tickets()), 0..end);
+        (self.records, self.sealed) = (Some(records.map_err(io::Error::other)?.taking_tickets()), 0..end);
         Ok(())
     }
 

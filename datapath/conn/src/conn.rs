@@ -95,6 +95,18 @@ impl Conn {
         self.patience.hold(resource);
     }
 
+    /// Undoes [`Conn::holds`].
+    pub fn gives_back(&self, resource: Scarce) {
+        self.patience.give_back(resource);
+    }
+
+    /// Whether the connection is open, and no byte has arrived that nobody has taken.
+    pub fn is_quiet(&self) -> bool {
+        self.pending().is_empty()
+            && self.tls.as_ref().is_none_or(|tls| tls.is_quiet())
+            && sys::is_quiet(&self.sock)
+    }
+
     /// Call this after each [`LOOK`] without progress. Fails if the reader has paused for too long.
     pub(crate) fn check_pause(&self) -> Result<(), ConnError> {
         let checked = self.patience.check(self.handle.now(), self.handle.buffers().waiting() > 0);

@@ -27,8 +27,6 @@ pub enum Scarce {
     Relays,
     /// Threads that pack and unpack archives.
     PackingThreads,
-    /// Streams from origins.
-    OriginStreams,
     /// Workers of transformers.
     Transformers,
     /// Memory for large messages.
@@ -43,13 +41,12 @@ fn shortages() -> MutexGuard<'static, [Option<Instant>; Scarce::ALL.len()]> {
 }
 
 impl Scarce {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 7] = [
         Self::Connections,
         Self::Buffers,
         Self::Disks,
         Self::Relays,
         Self::PackingThreads,
-        Self::OriginStreams,
         Self::Transformers,
         Self::Messages,
     ];
@@ -97,6 +94,10 @@ pub(crate) struct Patience {
 impl Patience {
     pub(crate) fn hold(&self, resource: Scarce) {
         self.held.set(self.held.get() | resource.bit());
+    }
+
+    pub(crate) fn give_back(&self, resource: Scarce) {
+        self.held.set(self.held.get() & !resource.bit());
     }
 
     /// Notes that the answer holds nothing but its connection.

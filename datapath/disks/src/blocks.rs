@@ -1,10 +1,13 @@
 //! Finds the blocks of a partial object on all disks, to count or remove them. The walkers do that, because it
 //! lists names.
 
+use std::collections::HashMap;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
+use parking_lot::Mutex;
 use weir_store::{Change, CountQuery, ListQuery};
 use weir_types::{BlocksId, Bucket, ObjectName, OriginKind};
 
@@ -27,11 +30,30 @@ enum Work {
 
 /// Sends the walkers their work on blocks.
 #[derive(Clone)]
-pub struct BlockOrders(Crew);
+pub struct BlockOrders {
+    crew: Crew,
+    /// For the versions that long reads are in: their number, and whether the blocks are to be removed after them.
+    readers: Arc<Mutex<HashMap<BlocksId, (usize, bool)>>>,
+}
 
 impl BlockOrders {
     pub(crate) fn new(crew: Crew) -> Self {
-        Self(crew)
+        Self { crew, readers: Arc::default() }
+    }
+
+    /// Keeps the blocks of a version until [`Self::end_read`], as an open file keeps its bytes. Only the evictor takes them.
+    pub fn begin_read(&self, id: BlocksId) {
+        self.readers.lock().entry(id).or_default().0 += 1;
+    }
+
+    /// Returns whether the caller must [remove](Self::remove) the blocks now.
+    pub fn end_read(&self, id: BlocksId) -> bool {
+        let mut readers = self.readers.lock();
+        let is_last = readers.get_mut(&id).is_some_and(|(count, _)| {
+            *count -= 1;
+            *count == 0
+        });
+        is_last && readers.remove(&id).is_some_and(|(_, is_due)| is_due)
     }
 
     /// The bytes of a remote object that its blocks hold. `None` if a walker is too busy.
@@ -42,6 +64,10 @@ impl BlockOrders {
     /// Removes the blocks of a remote object. Blocks that stay after a failure do no harm: no header names them,
     /// so the eviction takes them first.
     pub async fn remove(&self, bucket: &Bucket, name: &ObjectName, id: BlocksId) {
+        if let Some((_, is_due)) = self.readers.lock().get_mut(&id) {
+            *is_due = true;
+            return;
+        }
         self.order(bucket, id.prefix(name), Work::Remove(None)).await;
     }
 
@@ -60,9 +86,12 @@ impl BlockOrders {
 
     async fn order(&self, remote: &Bucket, prefix: String, work: Work) -> Option<u64> {
         let mut asked = Vec::new();
-        for disk in &self.0.disks().now().disks {
+        for disk in &self.crew.disks().now().disks {
+            disk.commits.wait_for_early_answers(remote).await;
             let (bucket, prefix) = (remote.blocks(), prefix.clone());
-            asked.push(self.0.ask(To::Disk(disk.id), move |walker| carry_out(walker, bucket, prefix, work)));
+            asked.push(
+                self.crew.ask(To::Disk(disk.id), move |walker| carry_out(walker, bucket, prefix, work)),
+            );
         }
         join_all(asked).await.into_iter().map(Result::ok).sum()
     }

@@ -20,6 +20,7 @@ use weir_store::{
 
 use crate::Rare;
 use crate::committer::{CommitError, now_ns};
+use crate::faults::Wait;
 use crate::handles::Volumes;
 use crate::relocate::{End, What, absent, end};
 use crate::set::{Disk, DiskSet};
@@ -127,7 +128,14 @@ pub async fn change(
         if arrival.is_none() {
             refuse_unknown(state, &home.set, named, &change)?;
         }
-        let done = match state.views().spread(named.bucket) {
+        let spread = state.views().spread(named.bucket);
+        if matches!(change, Change::ColdBegin { .. })
+            && spread == (1, false)
+            && let Some(begun) = begin_download(state, named, home).await
+        {
+            return Ok(begun);
+        }
+        let done = match spread {
             (1, false) if !has_copies && arrival.is_none() => home.disk().commits.change(change).await,
             // An upload has no copies, and a target drops it when the name has another owner.
             _ if arrival.is_none() && matches!(change, Change::DropUpload { .. }) => {
@@ -175,6 +183,14 @@ pub async fn change(
             }
         }
     }
+}
+
+/// Joins or leads a download without waiting for the committer, which may be writing. `None` in any unusual case.
+async fn begin_download(state: &DiskState, named: Named<'_>, home: &Home) -> Option<Outcome<RingFile>> {
+    let map_version = state.views().load().filter(|_| home.set.settled)?.smap.version;
+    home.disk().watch.admit(Wait::Write).ok()?;
+    // Boxed: each change would hold the state of this future.
+    Box::pin(home.volume.begin_download(named.bucket, named.name, map_version)).await.ok()?
 }
 
 /// Like [`change()`], for a change that brings no work file.

@@ -21,6 +21,7 @@ use weir_types::{Class, Classified, limits};
 
 use crate::StartError;
 use crate::admission::Admission;
+use crate::early::EarlyAnswers;
 use crate::faults::{DiskWatch, Wait};
 use crate::room::Room;
 use crate::root::{RootId, RootLock};
@@ -32,11 +33,15 @@ const BUFFERS: usize = 16;
 
 /// Sends changes to the committer of one mountpath. Any thread may use it.
 #[derive(Clone)]
-pub struct CommitPort(Sender<Request<RingFile>>, Arc<DiskWatch>);
+pub struct CommitPort(Sender<Request<RingFile>>, Arc<DiskWatch>, Arc<EarlyAnswers>);
 
 impl CommitPort {
     pub(crate) fn watch(&self) -> &Arc<DiskWatch> {
         &self.1
+    }
+
+    pub(crate) fn early(&self) -> &EarlyAnswers {
+        &self.2
     }
 
     /// Sends a change and waits for its outcome. Fails at once if the queue is full, and as soon as the disk is stalled.
@@ -155,7 +160,7 @@ fn run(config: CommitterConfig, tell: &Started) {
     let handle = reactor.handle();
     reactor.block_on(async move {
         let (sender, mailbox) = mailbox(limits::fitted(limits::COMMIT_QUEUE_MAX));
-        let commits = CommitPort(sender, Arc::new(DiskWatch::new(&config.path)));
+        let commits = CommitPort(sender, Arc::new(DiskWatch::new(&config.path)), Arc::default());
         match begin(&config, root, handle.clone(), commits).await {
             Err(error) => drop(tell.send(Err(error))),
             Ok((committer, disk, recovered)) => {

@@ -190,6 +190,9 @@ impl Objects for NodeBackend {
     }
 
     async fn object(&self, bucket: &Bucket, name: &ObjectName) -> Result<Option<Record>, Error> {
+        for disk in &self.disks.now().disks {
+            disk.commits.wait_for_early_answers(bucket).await;
+        }
         match self.walker.head(bucket, name).await {
             Ok(record) => Ok(Some(Record::clone(&record))),
             Err(CommitError::Store(error)) if error.is_not_found() => Ok(None),

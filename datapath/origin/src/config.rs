@@ -30,8 +30,6 @@ pub struct OriginsConfig {
     pub bucket_endpoints: bool,
     /// The limits that follow the hardware.
     pub sizes: limits::Sizes,
-    /// Chunks buffered per stream, while memory is plentiful.
-    pub chunks_max: usize,
     /// The variables that name proxies and certificate authorities.
     pub environment: Environment,
     /// Time limit to connect. Name resolution, a proxy's tunnel and the TLS handshake together get the same time again.
@@ -52,7 +50,6 @@ impl Default for OriginsConfig {
             origins: Vec::new(),
             bucket_endpoints: false,
             sizes: limits::Sizes::default(),
-            chunks_max: limits::ORIGIN_CHUNKS_MAX,
             environment: Environment::of_process(),
             connect_max: Duration::from_secs(limits::ORIGIN_CONNECT_SECONDS_MAX),
             head_max: Duration::from_secs(limits::ORIGIN_HEAD_SECONDS_MAX),

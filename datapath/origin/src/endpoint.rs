@@ -3,6 +3,7 @@
 
 mod address;
 mod pace;
+mod paces;
 mod region;
 mod site;
 

@@ -30,7 +30,7 @@ pub struct OriginFields(Vec<(&'static str, String)>);
 impl OriginFields {
     /// The fields in the head of an S3 answer.
     pub(crate) fn of_head(head: &HeaderMap) -> Self {
-        Self::by(|name, _| head.get(name)?.to_str().ok())
+        Self::by(|name, _| crate::rest::field(head, name)?.to_str().ok())
     }
 
     /// The fields that a copy keeps in its metadata.

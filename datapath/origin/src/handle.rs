@@ -1,31 +1,32 @@
-//! The interface to the origin threads: a handle whose calls run there. It returns futures that need no
-//! runtime.
+//! The interface to the origins: a handle whose calls run on the origin threads, or on the calling shard. It returns futures
+//! that need no runtime.
 
 use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::task::{Context, Poll};
 use std::thread::JoinHandle;
 
 use futures_channel::oneshot;
 use futures_util::FutureExt;
+use send_wrapper::SendWrapper;
 use weir_threads::Place;
-use weir_types::limits::{ORIGIN_CALLS_WAITING_MAX, ORIGIN_RANGE_BYTES};
-use weir_types::meter::{self, Cause, Meter};
+use weir_types::limits::ORIGIN_CALLS_WAITING_MAX;
+use weir_types::meter::{self, Meter};
 use weir_types::{Bucket, ObjectName, OriginKind, Provider, RangeSpec, VersionsPage, VersionsQuery};
 
 use crate::backend::{Accepts, Backend, Clients, Kinds, Listed};
+use crate::call::{Call, CallSlot, Running};
 use crate::flow::Gates;
 use crate::left::Notes;
 use crate::rest::ignored_variables;
+use crate::ring::Links;
 use crate::threads::{Threads, bind_thread};
 use crate::{
     Gate, ListPage, ListQuery, OriginBucket, OriginError, OriginObject, OriginPart, OriginStats,
     OriginStream, OriginsConfig, QueuedEvent, RemoteBucket, Traffic,
 };
 
-/// The running origin threads. Dropping this value stops them and ends every stream.
+/// The running origin threads. Dropping this value stops them.
 #[derive(Debug)]
 pub struct Origins {
     handle: OriginsHandle,
@@ -85,7 +86,7 @@ impl Drop for Origins {
 }
 
 /// Calls origins. Each call starts at once on an origin thread. Its future may be polled on any thread, and
-/// dropping it cancels the call.
+/// dropping it cancels the call. A shard's GET or HEAD of an object runs in its future instead, which must stay on that shard.
 #[derive(Clone, Debug)]
 pub struct OriginsHandle {
     shared: Arc<Shared>,
@@ -101,26 +102,6 @@ struct Shared {
     gates: Gates,
     notes: Notes,
 }
-
-/// The answer to a call. Dropping it cancels the call.
-#[derive(Debug)]
-pub struct Call<T>(Result<oneshot::Receiver<Result<T, OriginError>>, Option<OriginError>>);
-
-impl<T> Future for Call<T> {
-    type Output = Result<T, OriginError>;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        match &mut self.0 {
-            Ok(receiver) => match receiver.poll_unpin(cx) {
-                Poll::Ready(answer) => Poll::Ready(answer.unwrap_or(Err(OriginError::Stopped))),
-                Poll::Pending => meter::blocked(Cause::Origin, ""),
-            },
-            Err(refusal) => Poll::Ready(Err(refusal.take().unwrap_or(OriginError::Stopped))),
-        }
-    }
-}
-
-impl<T> Unpin for Call<T> {}
 
 impl OriginsHandle {
     /// A handle whose calls are under a watch. One that it stops ends with a 503.
@@ -248,7 +229,7 @@ impl OriginsHandle {
     /// The metadata of an object.
     pub fn head(&self, bucket: &RemoteBucket, object: &ObjectName) -> Call<OriginObject> {
         let (bucket, object) = (bucket.clone(), object.clone());
-        self.at(bucket.kind(), move |origin| async move { origin.head((&bucket, &object)).await })
+        self.read(bucket.kind(), move |origin| async move { origin.head((&bucket, &object)).await })
     }
 
     /// An object's tags, in the origin's order. They can change without a new ETag, so callers must not cache
@@ -295,12 +276,10 @@ impl OriginsHandle {
     ) -> Call<OriginStream> {
         let (bucket, object) = (bucket.clone(), object.clone());
         let accepts = if_match.map_or(Accepts::All, Accepts::Only);
-        let is_long = |first: u64, last: u64| last.saturating_sub(first) >= ORIGIN_RANGE_BYTES;
-        let spreads = matches!(range, Some(RangeSpec::From(first, Some(last))) if is_long(first, last));
-        self.start_on(spreads, |clients| {
-            let origin = clients.of(bucket.kind());
-            async move { origin.get((&bucket, &object), range, accepts).await }
-        })
+        self.read(
+            bucket.kind(),
+            move |origin| async move { origin.get((&bucket, &object), range, accepts).await },
+        )
     }
 
     /// Reads an object unless it still has this ETag.
@@ -311,7 +290,7 @@ impl OriginsHandle {
         etag: String,
     ) -> Call<Option<OriginStream>> {
         let (bucket, object) = (bucket.clone(), object.clone());
-        self.at(bucket.kind(), move |origin| async move {
+        self.read(bucket.kind(), move |origin| async move {
             match origin.get((&bucket, &object), None, Accepts::Except(etag.clone())).await {
                 Err(OriginError::Denied { status: 304, .. }) => Ok(None),
                 // Some servers ignore the condition.
@@ -343,9 +322,9 @@ impl OriginsHandle {
         self.shared.gates.of(bucket, traffic, &self.shared.kinds.shared.budget)
     }
 
-    /// Whether reads wait because all requests or all memory for origins are in use.
-    pub fn is_used_up(&self) -> bool {
-        self.shared.kinds.shared.budget.is_used_up()
+    /// A share of the memory for bodies, if that much is free.
+    pub fn free_memory(&self, bytes: usize) -> Option<crate::Memory> {
+        self.shared.kinds.shared.budget.free_memory(bytes)
     }
 
     /// Counters since the start of the threads.
@@ -387,6 +366,35 @@ impl OriginsHandle {
         self.start(|clients| work(clients.of(kind)))
     }
 
+    /// Like [`Self::at`], but a shard carries the call out itself. Not for the hub, whose documents take long to parse.
+    fn read<T, F>(&self, kind: OriginKind, work: impl FnOnce(Arc<dyn Backend>) -> F) -> Call<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, OriginError>> + Send + 'static,
+    {
+        if kind == OriginKind::Hub || self.watch.is_some() || Links::of_thread().is_none() {
+            return self.at(kind, work);
+        }
+        let runtime = self.shared.kinds.shared.threads.near().clone();
+        Call(match self.slot() {
+            Ok(slot) => {
+                Running::Here(SendWrapper::new(work(self.shared.clients.of(kind)).boxed()), runtime, slot)
+            }
+            Err(busy) => Running::Refused(Some(busy)),
+        })
+    }
+
+    /// Counts a call. Fails if there are too many.
+    fn slot(&self) -> Result<CallSlot, OriginError> {
+        let waiting = self.shared.calls.fetch_add(1, Ordering::Relaxed);
+        let slot = CallSlot(self.shared.calls.clone());
+        if waiting >= self.shared.calls_max {
+            return Err(OriginError::Busy { waiting });
+        }
+        meter::with(Meter::note_origin_call);
+        Ok(slot)
+    }
+
     /// The uploads that this node has begun by itself.
     pub(crate) fn notes(&self) -> &Notes {
         &self.shared.notes
@@ -407,12 +415,10 @@ impl OriginsHandle {
         F: Future<Output = Result<T, OriginError>> + Send + 'static,
     {
         let shared = &*self.shared;
-        let waiting = shared.calls.fetch_add(1, Ordering::Relaxed);
-        let slot = CallSlot(shared.calls.clone());
-        if waiting >= shared.calls_max {
-            return Call(Err(Some(OriginError::Busy { waiting })));
-        }
-        meter::with(Meter::note_origin_call);
+        let slot = match self.slot() {
+            Ok(slot) => slot,
+            Err(busy) => return Call(Running::Refused(Some(busy))),
+        };
         let (mut sender, receiver) = oneshot::channel();
         let threads = &shared.kinds.shared.threads;
         let runtime = if spreads { threads.next() } else { threads.near() };
@@ -432,15 +438,6 @@ impl OriginsHandle {
             Some(watch) => watch.over(task).boxed(),
             None => task,
         });
-        Call(Ok(receiver))
-    }
-}
-
-/// One of the limited number of calls. Dropping it makes room for another one.
-struct CallSlot(Arc<AtomicUsize>);
-
-impl Drop for CallSlot {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
+        Call(Running::Elsewhere(receiver))
     }
 }

@@ -8,7 +8,8 @@ use futures_channel::oneshot;
 use weir_types::md5::{LANES, Md5, update_together};
 
 use crate::OriginError;
-use crate::handle::{Call, OriginsHandle};
+use crate::call::Call;
+use crate::handle::OriginsHandle;
 
 thread_local! {
     /// The pieces that wait for this thread, oldest first.

@@ -13,8 +13,8 @@ use std::time::Duration;
 use percent_encoding::{percent_decode_str, utf8_percent_encode};
 use weir_types::{BucketName, ChecksumKind, Classified, Namespace, ObjectName, Provider, checksum};
 
+use crate::call::Call;
 use crate::endpoint::QUERY;
-use crate::handle::Call;
 use crate::{ObjectHeaders, OriginError, OriginsHandle, RemoteBucket};
 
 /// Pause before an upload is aborted again, if its origin did not answer.

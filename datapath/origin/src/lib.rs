@@ -2,16 +2,19 @@
 //! `backend.rs` lists the kinds of origins.
 //!
 //! [`Origins::start`] starts the crate's own threads, each with a small tokio runtime and a pool of
-//! connections. The [`OriginsHandle`] returns futures that any executor can poll. A body arrives as chunks
-//! over a bounded channel: a slow reader slows the origin down, and a reader that goes away ends the stream.
+//! connections. The [`OriginsHandle`] returns futures that any executor can poll. On a thread with [`OriginLinks`], a GET or HEAD
+//! runs on that thread's ring instead. A body is received as its reader asks for it: a slow reader slows the origin down, and a
+//! reader that goes away ends the stream.
 //!
-//! This crate knows no shards, disks or caches, and not which clients share a stream. It connects only to
+//! This crate knows no disks or caches, and not which clients share a stream. It connects only to
 //! endpoints that its configuration allows, and to attached clusters.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 mod azure;
 mod backend;
+mod call;
+mod clock;
 mod cluster;
 mod config;
 mod download;
@@ -28,6 +31,7 @@ mod left;
 mod model;
 mod quota;
 mod rest;
+mod ring;
 mod s3;
 mod stream;
 mod threads;
@@ -37,22 +41,23 @@ mod web;
 mod write;
 mod write_calls;
 
+pub use call::Call;
 pub use config::{
     AwsKeys, AwsRole, AwsSettings, Credentials, OriginConfig, OriginsConfig, aws_keys, split_aws_host,
 };
 pub use error::OriginError;
 pub use fields::OriginFields;
-pub use flow::{Gate, Traffic, Turn};
-pub use handle::{Call, Origins, OriginsHandle};
+pub use flow::{Gate, Memory, Traffic, Turn};
+pub use handle::{Origins, OriginsHandle};
 pub use hub::{HUB_URL, masks as hub_masks};
 pub use model::{
     ContentHeaders, LentToken, ListEntry, ListPage, ListQuery, OriginBucket, OriginObject, OriginPart,
     OriginStats, RemoteBucket, RemoteBucketName,
 };
 pub use rest::{Relay, port};
+pub use ring::OriginLinks;
 pub use s3::QueuedEvent;
 pub use stream::{Chunks, OriginStream};
-pub use threads::bind_thread;
 
 pub use watch::Watch;
 pub use write::{

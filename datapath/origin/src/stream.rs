@@ -1,14 +1,16 @@
 //! The reader's end of an object's body.
 
+use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use futures_channel::{mpsc, oneshot};
+use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt};
 use sha2::{Digest as _, Sha256};
+use tokio::sync::OwnedSemaphorePermit;
 use weir_types::limits::ORIGIN_CHUNK_BYTES_MAX;
 use weir_types::meter::{self, Cause};
 use weir_types::{ByteRange, RangeSpec};
@@ -36,47 +38,59 @@ impl OriginStream {
             .map_or(Ok(ByteRange { start: 0, len: size }), |range| range.resolve(size))
             .map_err(|_| size)?;
         let chunks = content[range.start as usize..][..range.len as usize].chunks(ORIGIN_CHUNK_BYTES_MAX);
-        let (mut sender, receiver) = mpsc::channel(chunks.len());
-        for chunk in chunks {
-            sender.try_send(Ok(content.slice_ref(chunk))).expect("the channel has room for all chunks");
-        }
+        let source =
+            Some(stream::iter(Vec::from_iter(chunks.map(|chunk| Ok(content.slice_ref(chunk))))).boxed());
         let facts = OriginObject {
             size,
             etag: Some(hex::encode(Sha256::digest(&content))),
             ..OriginObject::default()
         };
-        let chunks = Chunks { receiver, left: range.len, demand: Arc::default(), alive: None };
+        let chunks = Chunks { source, runtime: None, request: None, left: range.len, demand: Arc::default() };
         Ok(Self { facts, range, ignores_ranges: false, chunks })
     }
 }
 
-/// The body: chunks of 1 to `ORIGIN_CHUNK_BYTES_MAX` bytes, at most `chunks_max` of them buffered.
+/// The body: chunks of 1 to `ORIGIN_CHUNK_BYTES_MAX` bytes, which are received as the reader asks for them.
 ///
 /// The stream ends with `None` after exactly `range.len` bytes, or with one error. The bytes before an error
 /// are correct, unless the error is [`OriginError::Checksum`]. The last chunk arrives only after the checksum
-/// matched. Dropping this value ends the stream from the origin.
-#[derive(Debug)]
+/// matched. Dropping this value ends the stream from the origin. A shard that has polled it must also drop it.
 pub struct Chunks {
-    pub(crate) receiver: mpsc::Receiver<Result<Bytes, OriginError>>,
+    /// `None` after the last chunk, or after an error.
+    pub(crate) source: Option<BoxStream<'static, Result<Bytes, OriginError>>>,
+    /// The runtime for the steps that need tokio, if the source has any.
+    pub(crate) runtime: Option<tokio::runtime::Handle>,
+    /// The stream's place among the node's requests.
+    pub(crate) request: Option<OwnedSemaphorePermit>,
     pub(crate) left: u64,
     pub(crate) demand: Arc<Demand>,
-    /// Dropping it tells the origin's thread at once that the reader has gone, even while that thread waits
-    /// for bytes. That frees the stream's memory, so it is also dropped after the last byte.
-    pub(crate) alive: Option<oneshot::Sender<()>>,
 }
 
-/// The facts about a stream's reader that decide whether to read ahead.
-#[derive(Debug, Default)]
+/// The facts about a stream's reader that decide how much to receive, and whether to read ahead.
+#[derive(Debug)]
 pub(crate) struct Demand {
-    /// Bytes that it has taken.
-    pub(crate) taken: AtomicU64,
+    /// Bytes that it takes at a time.
+    pub(crate) most: AtomicUsize,
     pub(crate) is_job: AtomicBool,
+}
+
+impl Default for Demand {
+    fn default() -> Self {
+        Self { most: ORIGIN_CHUNK_BYTES_MAX.into(), is_job: false.into() }
+    }
 }
 
 impl Chunks {
     /// Notes that a job reads the stream. It then leaves more memory to the streams of clients.
     pub fn yield_to_clients(&self) {
         self.demand.is_job.store(true, Ordering::Relaxed);
+    }
+
+    /// Notes that a client sets the pace, and has room for this many bytes. The stream then gives up its place among the node's
+    /// requests, because the client may take hours, and the number of clients is limited already.
+    pub fn follow_client(&mut self, room: usize) {
+        self.demand.most.store(room.clamp(1, ORIGIN_CHUNK_BYTES_MAX), Ordering::Relaxed);
+        self.request = None;
     }
 
     /// The next chunk, or `Ok(None)` after the last one.
@@ -94,30 +108,26 @@ impl Stream for Chunks {
     type Item = Result<Bytes, OriginError>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let item = match self.receiver.poll_next_unpin(cx) {
-            Poll::Pending => return meter::blocked(Cause::Origin, ""),
-            Poll::Ready(item) => item,
-        };
-        match item {
+        let Self { source: Some(source), runtime, .. } = &mut *self else { return Poll::Ready(None) };
+        let context = runtime.as_ref().map(tokio::runtime::Handle::enter);
+        let Poll::Ready(item) = source.poll_next_unpin(cx) else { return meter::blocked(Cause::Origin, "") };
+        drop(context);
+        self.left = match &item {
             Some(Ok(chunk)) => {
-                self.left -= chunk.len() as u64;
                 meter::with(|meter| meter.facts.own.origin_bytes += chunk.len() as u64);
-                self.demand.taken.fetch_add(chunk.len() as u64, Ordering::Relaxed);
-                if self.left == 0 {
-                    self.alive = None;
-                }
-                Poll::Ready(Some(Ok(chunk)))
+                self.left - chunk.len() as u64
             }
-            Some(Err(error)) => {
-                self.left = 0;
-                Poll::Ready(Some(Err(error)))
-            }
-            // The sender goes away before the last byte only if the origin threads stop.
-            None if self.left > 0 => {
-                self.left = 0;
-                Poll::Ready(Some(Err(OriginError::Stopped)))
-            }
-            None => Poll::Ready(None),
+            Some(Err(_)) | None => 0,
+        };
+        if self.left == 0 {
+            (self.source, self.request) = (None, None);
         }
+        Poll::Ready(item)
+    }
+}
+
+impl fmt::Debug for Chunks {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Chunks").field("left", &self.left).finish_non_exhaustive()
     }
 }

@@ -10,9 +10,9 @@ thread_local! {
     static NUMBER: Cell<Option<usize>> = const { Cell::new(None) };
 }
 
-/// Has one origin thread carry out the calls of the calling thread, which is the shard with this number. So the shard
-/// wakes one thread, near its own core. Parts and ranges still go to all threads, so that one object can use them all.
-pub fn bind_thread(number: usize) {
+/// Has one origin thread carry out the calls of the calling thread. Parts and ranges still go to all threads, so that one object
+/// can use them all.
+pub(crate) fn bind_thread(number: usize) {
     NUMBER.set(Some(number));
 }
 

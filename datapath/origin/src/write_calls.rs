@@ -3,7 +3,8 @@
 use futures_channel::mpsc;
 use weir_types::{Deleted, ObjectName, OriginKind, Provider};
 
-use crate::handle::{Call, OriginsHandle};
+use crate::call::Call;
+use crate::handle::OriginsHandle;
 use crate::{
     BodyTries, ChangeConditions, Completion, CopyCall, ListedPart, ListedUpload, Made, ObjectHeaders,
     OriginError, PutCall, RemoteBucket, UploadChecksum, Written,

@@ -223,7 +223,8 @@ fn calls_fail_after_the_threads_stopped() {
     server.put("bkt", "o", b"x");
     let (running, handle) = origins(&[&server.url()]);
     drop(running);
-    assert_eq!(run(handle.head(&bucket("bkt"), &object("o"))), Err(OriginError::Stopped));
+    assert_eq!(run(handle.tags(&bucket("bkt"), &object("o"))), Err(OriginError::Stopped));
+    assert!(run(handle.head(&bucket("bkt"), &object("o"))).is_err());
     let (_running, handle) = origins(&[]);
     assert!(!handle.serves(Provider::Aws));
     let nowhere = run(handle.head(&bucket("bkt"), &object("o"))).unwrap_err();

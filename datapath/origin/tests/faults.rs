@@ -9,7 +9,7 @@ use weir_types::{Classified, RangeSpec};
 use crate::support;
 use crate::support::proxy::{Fault, Proxy};
 use crate::support::server::Server;
-use crate::support::{bucket, object, origins, origins_with, pattern, read, run, until};
+use crate::support::{bucket, object, origins, origins_with, pattern, read, run, run_until, until};
 
 const MIB: u64 = 1 << 20;
 
@@ -82,7 +82,7 @@ fn an_object_that_changes_midway_is_an_error() {
     // This server ignores If-Match, so only the ETag of the answer shows the change.
     for len in [4 << 20, 5 << 20, 3 << 20, 100] {
         let (server, proxy, old) = setup(&[Fault::CutAfter(MIB), Fault::None]);
-        let (_running, handle) = origins_with(&[&proxy.url()], |c| c.chunks_max = 1);
+        let (_running, handle) = origins(&[&proxy.url()]);
         let mut stream = get(&handle).unwrap();
         let first = run(stream.chunks.next_chunk()).unwrap().unwrap();
         server.put("bkt", "o", &pattern(8, len));
@@ -96,7 +96,7 @@ fn an_object_that_changes_midway_is_an_error() {
 #[test]
 fn an_object_that_is_deleted_midway_is_an_error() {
     let (server, proxy, _) = setup(&[Fault::CutAfter(MIB), Fault::None]);
-    let (_running, handle) = origins_with(&[&proxy.url()], |c| c.chunks_max = 1);
+    let (_running, handle) = origins(&[&proxy.url()]);
     let mut stream = get(&handle).unwrap();
     std::fs::remove_file(server.dir.path().join("bkt/o")).unwrap();
     let (_, end) = run(read(&mut stream.chunks));
@@ -120,8 +120,8 @@ fn dropping_the_reader_ends_the_stream() {
 fn dropping_the_call_ends_it() {
     let (_server, proxy, _) = setup(&[Fault::StallAfter(0)]);
     let (_running, handle) = origins_with(&[&proxy.url()], |c| c.head_max = Duration::from_secs(600));
-    let call = handle.get(&bucket("bkt"), &object("o"), None, None);
-    until(|| proxy.seen.requests.load(SeqCst) == 1);
+    let mut call = handle.get(&bucket("bkt"), &object("o"), None, None);
+    run_until(&mut call, || proxy.seen.requests.load(SeqCst) == 1);
     drop(call);
     until(|| handle.stats().streams == 0 && proxy.seen.open.load(SeqCst) == 0);
 }
@@ -134,13 +134,11 @@ fn a_slow_reader_holds_the_origin_back() {
     server.put("bkt", "o", &bytes);
     let proxy = Proxy::start(server.addr, &[Fault::None]);
     let (_running, handle) = origins_with(&[&proxy.url()], |c| {
-        c.chunks_max = 4;
         // Allow much time, because the server hashes the whole object before it answers a range request.
         (c.head_max, c.stall_max) = (Duration::from_secs(600), Duration::from_secs(600));
     });
     let mut stream = get(&handle).unwrap();
-    // Without a reader, these may still fill up: the channel, one chunk in the pump, hyper's buffer and the
-    // socket buffers.
+    // Without a reader, only the buffers of the sockets fill up.
     let mut last = u64::MAX;
     until(|| {
         let now = proxy.seen.answer_bytes.load(SeqCst);
@@ -189,33 +187,40 @@ fn a_late_read_is_sent_a_second_time() {
         let proxy =
             Proxy::start(([127, 0, 0, 1], origin.port).into(), &[Fault::StallAfter(sent), Fault::None]);
         let (_running, handle) = patient(&proxy.url());
-        let whole = |call: weir_origin::Call<OriginStream>| {
-            run(async { read(&mut call.await.unwrap().chunks).await })
+        let whole = async || {
+            read(&mut handle.get(&bucket("bkt"), &object("o"), None, None).await.unwrap().chunks).await
         };
-        let late = handle.get(&bucket("bkt"), &object("o"), None, None);
-        until(|| proxy.seen.requests.load(SeqCst) == 1 && (sent == 0 || handle.stats().bytes > 0));
+        let mut late = Box::pin(whole());
+        run_until(&mut late, || {
+            proxy.seen.requests.load(SeqCst) == 1 && (sent == 0 || handle.stats().bytes > 0)
+        });
         for _ in 0..20 {
-            whole(handle.get(&bucket("bkt"), &object("o"), None, None)).1.unwrap();
+            run(whole()).1.unwrap();
         }
-        assert!(whole(late) == (bytes, Ok(())), "{sent}");
+        assert!(run(late) == (bytes, Ok(())), "{sent}");
         let stats = handle.stats();
         assert_eq!((stats.requests, stats.repeats, stats.resumes, stats.retries), (22, 1, 0, 0), "{sent}");
     }
 }
 
 #[test]
-fn large_bodies_wait_for_memory_and_small_ones_pass_them() {
-    let (server, proxy, _) = setup(&[Fault::None]);
-    server.put("bkt", "small", b"small");
-    let (_running, handle) = origins_with(&[&proxy.url()], |c| c.sizes.origin_bytes = 2 << 20);
-    let first = get(&handle).unwrap();
-    let mut second = handle.get(&bucket("bkt"), &object("o"), None, None);
-    until(|| handle.is_used_up());
-    let mut small = run(handle.get(&bucket("bkt"), &object("small"), None, None)).unwrap();
-    assert_eq!(run(read(&mut small.chunks)).0, b"small");
-    assert!(run(async { futures_util::poll!(&mut second) }).is_pending());
-    drop(first);
-    run(read(&mut run(second).unwrap().chunks)).1.unwrap();
+fn streams_that_follow_clients_hold_neither_requests_nor_memory() {
+    let (_server, proxy, bytes) = setup(&[Fault::None]);
+    let (_running, handle) =
+        origins_with(&[&proxy.url()], |c| (c.sizes.origin_requests, c.sizes.origin_bytes) = (2, 1 << 20));
+    let slow = |_| {
+        let mut stream = get(&handle).unwrap();
+        stream.chunks.follow_client(1000);
+        for at in (0..3000).step_by(1000) {
+            let chunk = run(stream.chunks.next_chunk()).unwrap().unwrap();
+            assert!(chunk.len() <= 1000 && (at > 0 || bytes.starts_with(&chunk)));
+        }
+        stream
+    };
+    let _slow = Vec::from_iter((0..5).map(slow));
+    let all_memory = handle.free_memory(1 << 20);
+    assert_eq!((handle.stats().streams, all_memory.is_some()), (0, true));
+    assert!(run(read(&mut get(&handle).unwrap().chunks)) == (bytes, Ok(())), "a read needs no memory");
 }
 
 #[test]

@@ -1,6 +1,5 @@
 //! Tests of large objects, which are read with several requests at a time.
 
-use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use weir_origin::{OriginError, OriginsHandle};
@@ -76,12 +75,14 @@ fn the_ranges_in_flight_grow_while_the_reader_waits_for_them() {
     let (running, handle) = origins_with(&[&proxy.url()], |c| {
         (c.head_max, c.stall_max) = (Duration::from_secs(600), Duration::from_secs(600));
     });
-    let seen = &proxy.seen;
     std::thread::scope(|scope| {
         scope.spawn(|| get(&handle));
-        // The first request brings one more range, and then the reader must wait.
-        until(|| origin.count("RANGE") >= 8 && handle.stats().bytes >= 4 << 20);
-        until(|| seen.connections.load(SeqCst) > seen.open.load(SeqCst));
+        // The first request brings the bytes before the first range, and then the reader must wait.
+        until(|| origin.count("RANGE") >= 8);
+        let heads = proxy.seen.heads.lock().unwrap().clone();
+        let start = |rest: &str| rest.split('-').next()?.parse::<u64>().ok();
+        let first = heads.split("range: bytes=").skip(1).filter_map(start).min().unwrap();
+        until(|| handle.stats().bytes >= first);
         (0..8).for_each(|_| origin.release());
         until(|| handle.stats().streams >= 16);
         drop(running);
@@ -102,9 +103,9 @@ fn a_range_that_fails_does_not_end_the_stream() {
 }
 
 #[test]
-fn versions_are_never_mixed() {
+fn a_download_ends_with_the_version_that_it_began_with() {
     let (origin, proxy, old) = slow();
-    let (_running, handle) = origins(&[&proxy.url()]);
+    let (_running, handle) = origins_with(&[&proxy.url()], |c| c.stall_max = Duration::from_secs(600));
     // The object changes before the second range is read.
     origin.fail("RANGE", &[Fault::Serve, Fault::HoldBefore]);
     let (got, end) = std::thread::scope(|scope| {
@@ -114,6 +115,6 @@ fn versions_are_never_mixed() {
         origin.release();
         reader.join().unwrap()
     });
-    assert!(matches!(end, Err(OriginError::Changed { .. })), "{end:?}");
-    assert!(got == old[..got.len()]);
+    assert_eq!(end, Ok(()));
+    assert!(got == old);
 }

@@ -102,6 +102,35 @@ impl Buf {
     }
 }
 
+/// A buffer from the heap that another thread may read or drop.
+#[derive(Debug)]
+pub struct SendBuf(Buf);
+
+// SAFETY: `SendBuf::new` accepts no pool buffer, so the value has no `Rc`, and it alone owns its memory.
+unsafe impl Send for SendBuf {}
+
+impl SendBuf {
+    /// Wraps a buffer.
+    ///
+    /// # Panics
+    /// If it comes from a pool.
+    pub fn new(buf: Buf) -> Self {
+        assert!(!buf.pooled(), "a pool buffer stays on its thread");
+        Self(buf)
+    }
+
+    /// Gives the buffer back.
+    pub fn into_inner(self) -> Buf {
+        self.0
+    }
+}
+
+impl AsRef<[u8]> for SendBuf {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
 impl Deref for Buf {
     type Target = [u8];
 

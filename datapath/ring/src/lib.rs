@@ -52,7 +52,7 @@ mod transfer;
 mod skip;
 
 pub use backend::{IoBackend, fallback_reason};
-pub use buf::Buf;
+pub use buf::{Buf, SendBuf};
 pub use bulk::BulkTurn;
 pub use config::ReactorConfig;
 pub use disk::{DiskRing, OpenHow};

@@ -25,7 +25,7 @@ use weir_disks::page_cache::{PageCache, Pages};
 use weir_disks::{Disks, PromoteDirs, WalkerPort, committer::now_ns, handles::Volumes};
 use weir_etl::Transformers;
 use weir_http::{DateText, OwnedHead};
-use weir_origin::OriginsHandle;
+use weir_origin::{OriginLinks, OriginsHandle};
 use weir_replicas::spread::Heat;
 use weir_ring::{Fd, Handle, Mailbox, ReactorConfig, Sender};
 use weir_s3::{S3Config, S3Op};
@@ -285,6 +285,7 @@ pub struct Shard {
     pub(crate) opened: RefCell<OpenCache>,
     pub(crate) routes: RefCell<Routes>,
     pub(crate) links: Links,
+    pub(crate) origin_links: OriginLinks,
     /// The number of replicas and slices that it sends early.
     pub(crate) early_streams: Cell<usize>,
     /// Handshakes with new clients. `None` if the public listener speaks plain HTTP.
@@ -350,6 +351,11 @@ impl Shard {
             handshakes: shared.tls.clone().map(|settings| Handshakes::new(settings, shared.kernel_tls)),
             links: Links::new(shared.peer_tls.clone().map(PeerConns::new).unwrap_or_default())
                 .with_loopback(loopback(shared.clone())),
+            origin_links: OriginLinks::bind(
+                index,
+                handle,
+                shared.sizes.origin_requests.div_ceil(shared.metrics.len()),
+            ),
             early_streams: Cell::new(0),
             metrics: shared.metrics[index].clone(),
             pages: Pages::new(shared.page_cache.clone()),

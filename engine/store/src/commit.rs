@@ -16,17 +16,14 @@
 //! A relaxed change skips step 2, the sync in step 3, and step 5. Its record has the host's boot ID. After a power
 //! loss, readers therefore trust the object only once all its bytes were read and checked.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
 
 use futures_util::future::join_all;
-use weir_types::{Bucket, ObjectName};
 
 use crate::journal::Journal;
-use crate::{
-    Change, Disk, DiskError, DiskErrorKind, DiskPath, Flight, Mountpath, Request, StoreError, Volume,
-};
+use crate::{Change, Disk, DiskError, DiskErrorKind, DiskPath, Mountpath, Request, StoreError, Volume};
 
 mod adopt;
 mod batch;
@@ -68,8 +65,6 @@ pub struct Committer<D: Disk> {
     parallel: Volume<D>,
     /// Directories that survive a power loss, because this process synced their parents.
     known_dirs: HashSet<DiskPath>,
-    /// Weak, because a flight keeps its work file open. One that ends without a commit must give that space back.
-    flights: HashMap<(Bucket, ObjectName), Weak<Flight<D::File>>>,
     /// Directories in `%wk/` that wait to be removed with their contents.
     discarded: housekeeping::Discarded<D>,
     /// Directories of completed uploads that could not be moved to `%wk/` yet.
@@ -107,7 +102,6 @@ impl<D: Disk> Committer<D> {
             parallel: Volume::new(disk.in_parallel(), mountpath.clone()),
             volume: Volume::new(disk, mountpath),
             known_dirs: HashSet::new(),
-            flights: HashMap::new(),
             discarded: housekeeping::Discarded::default(),
             over: Vec::new(),
             sweep: housekeeping::Sweep::default(),
@@ -374,12 +368,12 @@ impl<D: Disk> Committer<D> {
             self.count_uploads(&mut step);
         }
         if let Some(lead) = step.flight.take() {
-            if let (bucket, Some(name)) = &step.name {
-                self.flights.remove(&(bucket.clone(), name.clone()));
-            }
             match &step.error {
                 None => lead.finish(),
                 Some(error) => lead.fail(error.into()),
+            }
+            if let (bucket, Some(name)) = &step.name {
+                self.mountpath().flights.forget(bucket, name, self.mountpath().map_version());
             }
         }
         let outcome = match (step.error.take().or(step.refusal.take()), &step.action) {

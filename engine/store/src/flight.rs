@@ -1,14 +1,15 @@
 //! A flight: one transfer between an origin and this node, with several readers. The leader writes a work file,
-//! and followers on any thread read it while it grows. The followers of a download are clients. The follower of
+//! and followers on any thread read it while it grows, or take its latest bytes from memory. The followers of a download are clients. The follower of
 //! an upload sends the bytes to the origin.
 
 use std::any::Any;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 
 use weir_types::meter;
@@ -17,6 +18,9 @@ use weir_types::{Absent, Class, Classified, Upstream};
 use crate::content::Source;
 use crate::writer::Body;
 use crate::{Attrs, Disk, Prepared, StoreError, Writer};
+
+/// The latest chunks that stay in memory. A follower that falls further behind reads the work file.
+const RECENT_CHUNKS_MAX: usize = 4;
 
 /// Facts about an object that the origin sends before its first byte.
 #[derive(Clone, Debug, Default)]
@@ -96,9 +100,28 @@ pub struct Flight<F> {
 struct State<F> {
     head: Option<(Arc<FlightHead>, Source<F>)>,
     written: u64,
+    /// The latest chunks, each with its position. The work file may still lack them.
+    recent: VecDeque<(u64, Bytes)>,
+    /// Whether all bytes have arrived, and match the size and checksums that the origin stated.
+    is_verified: bool,
+    /// The share of the node's memory that the content has.
+    memory: Option<Box<dyn Any + Send>>,
     end: Option<Result<(), FlightError>>,
     wakers: BTreeMap<u64, Waker>,
     waiters: u64,
+}
+
+impl<F> State<F> {
+    /// The bytes from `at` on, as far as one piece in memory has them.
+    fn in_memory(&self, at: u64) -> Option<Bytes> {
+        if let Some((_, Source::Memory(content))) = &self.head {
+            return (at < content.len() as u64)
+                .then(|| Bytes::from_owner(content.clone()).slice(at as usize..));
+        }
+        let (start, chunk) =
+            self.recent.iter().find(|(start, chunk)| (*start..start + chunk.len() as u64).contains(&at))?;
+        Some(chunk.slice((at - start) as usize..))
+    }
 }
 
 /// The right and duty to download a remote object. If it is dropped without a commit, its flight fails.
@@ -108,7 +131,16 @@ pub struct Lead<F> {
 
 impl<F> Flight<F> {
     pub(crate) fn new(map_version: u64) -> Arc<Self> {
-        let state = State { head: None, written: 0, end: None, wakers: BTreeMap::new(), waiters: 0 };
+        let state = State {
+            head: None,
+            written: 0,
+            recent: VecDeque::new(),
+            is_verified: false,
+            memory: None,
+            end: None,
+            wakers: BTreeMap::new(),
+            waiters: 0,
+        };
         Arc::new(Self { state: Mutex::new(state), outdated: Arc::default(), map_version })
     }
 
@@ -182,6 +214,21 @@ impl<F> Flight<F> {
             None => None,
         })
         .await
+    }
+
+    /// Waits for the byte at `at`, or for the end. Returns the bytes from there on if they are in memory.
+    pub async fn arrived(&self, at: u64) -> Result<Option<Bytes>, FlightError> {
+        self.until(|state| match (&state.end, state.in_memory(at)) {
+            (Some(Err(error)), _) => Some(Err(error.clone())),
+            (None, None) if state.written <= at && !state.is_verified => None,
+            (_, bytes) => Some(Ok(bytes)),
+        })
+        .await
+    }
+
+    /// Waits until all bytes are known to be right. Content in memory may not be committed yet.
+    pub async fn verified(&self) -> Result<(), FlightError> {
+        self.until(|state| state.is_verified.then_some(Ok(())).or_else(|| state.end.clone())).await
     }
 
     /// Waits until the flight is over.
@@ -263,6 +310,29 @@ impl<F> Lead<F> {
         self.flight.update(|state| state.written = state.written.max(written));
     }
 
+    /// Gives the followers the chunk at position `at`, before it is written.
+    pub fn show(&self, at: u64, chunk: Bytes) {
+        self.flight.update(|state| {
+            state.recent.drain(..usize::from(state.recent.len() == RECENT_CHUNKS_MAX));
+            state.recent.push_back((at, chunk));
+        });
+    }
+
+    /// Notes that all bytes are right, so that followers need not wait for the commit.
+    pub fn note_verified(&self) {
+        self.flight.update(|state| state.is_verified = true);
+    }
+
+    /// Keeps a share of the node's memory for as long as a follower may read the content.
+    pub fn hold(&self, memory: impl Any + Send) {
+        self.flight.state.lock().memory = Some(Box::new(memory));
+    }
+
+    /// Whether any task besides the leader has the flight.
+    pub fn has_followers(&self) -> bool {
+        Arc::strong_count(&self.flight) > 1
+    }
+
     /// Gives up. Every follower gets the error.
     pub fn fail(self, error: FlightError) {
         self.end(Err(error));
@@ -276,6 +346,7 @@ impl<F> Lead<F> {
 
     fn end(&self, end: Result<(), FlightError>) {
         self.flight.update(|state| {
+            state.recent.clear();
             state.end.get_or_insert(end);
         });
     }

@@ -23,6 +23,10 @@ pub const SLOT_TABLES_BYTES: usize = 2 * SLOTS * size_of::<u32>() + verified::EN
 pub struct Slot(usize);
 
 impl Slot {
+    pub(crate) fn number(self) -> usize {
+        self.0
+    }
+
     /// The slot of an object's name.
     pub fn of(bucket: &Bucket, name: &ObjectName) -> Self {
         let mut hasher = DefaultHasher::new();

@@ -22,6 +22,7 @@ mod early;
 mod error;
 mod extents;
 mod flight;
+mod flights;
 mod generation;
 mod identity;
 mod journal;

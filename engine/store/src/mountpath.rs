@@ -156,6 +156,7 @@ pub struct Mountpath<F> {
     /// Objects smaller than this, in bytes, go through the journal.
     small_below: AtomicU64,
     pub(crate) generations: Generations,
+    pub(crate) flights: crate::flights::Flights<F>,
     pub(crate) index: Index,
     pub(crate) names: NameIndex<F>,
     /// Set once the mountpath has had an extent.
@@ -205,6 +206,7 @@ impl<F: Clone + Send + Sync + 'static> Mountpath<F> {
             files: [space.files, space.free_files].map(AtomicU64::new),
             small_below: AtomicU64::new(0),
             generations: Generations::new(),
+            flights: Default::default(),
             ready: Mutex::new(VecDeque::new()),
             abandoned: Mutex::new(Vec::new()),
             work_count: AtomicU64::new(0),

@@ -48,7 +48,7 @@ pub struct Records {
     /// The beginning of a KeyUpdate message that arrives in several records.
     message: Vec<u8>,
     /// Whether the other end is a server that may send session tickets.
-    skips_tickets: bool,
+    takes_tickets: bool,
     /// How many more records without content the other end may send. Sent records add to it: Java asks for a key update
     /// after each record that it reads, until the answer reaches it.
     idle_allowed: u64,
@@ -70,7 +70,7 @@ impl Records {
             records_max: limits::KEY_RECORDS_MAX,
             is_update_asked: false,
             message: Vec::new(),
-            skips_tickets: false,
+            takes_tickets: false,
             idle_allowed: limits::IDLE_RECORDS_MAX.into(),
             has_ended: false,
             has_said_end: false,
@@ -79,10 +79,10 @@ impl Records {
         })
     }
 
-    /// The same for a client of a public listener, whose session tickets it ignores.
+    /// The same for a client of a public listener, whose session tickets go to its [`Secrets`].
     #[must_use]
-    pub fn skipping_tickets(self) -> Self {
-        Self { skips_tickets: true, ..self }
+    pub fn taking_tickets(self) -> Self {
+        Self { takes_tickets: true, ..self }
     }
 
     /// Whether the other end has said that nothing follows.

@@ -97,13 +97,13 @@ impl Records {
     fn take_message(&mut self, piece: &[u8]) -> Result<(), Error> {
         self.message.extend_from_slice(piece);
         // The upper byte of a ticket's length is 0, which bounds the collected bytes.
-        while self.skips_tickets && matches!(self.message[..], [TICKET] | [TICKET, 0, ..]) {
+        while self.takes_tickets && matches!(self.message[..], [TICKET] | [TICKET, 0, ..]) {
             let len = self
                 .message
                 .first_chunk()
                 .map(|[_, _, high, low]| usize::from(u16::from_be_bytes([*high, *low])));
             match len.filter(|len| 4 + len <= self.message.len()) {
-                Some(len) => drop(self.message.drain(..4 + len)),
+                Some(len) => self.secrets.take_ticket(&self.message.drain(..4 + len).as_slice()[4..]),
                 None => return Ok(()),
             }
         }

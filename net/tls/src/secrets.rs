@@ -1,7 +1,9 @@
 //! The parts that rustls plays: it chooses the cipher, and derives the keys that follow a key update.
 
+use rustls::client::ClientConnectionData;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::kernel::KernelConnection;
+use rustls::server::ServerConnectionData;
 use rustls::{CipherSuite, ConnectionTrafficSecrets, Error, ProtocolVersion};
 
 /// The source of a connection's next keys. Each comes with the number of its first record.
@@ -12,9 +14,29 @@ pub trait Secrets: Send {
     fn next_sending(&mut self) -> Result<(u64, ConnectionTrafficSecrets), Error>;
     /// The next key for receiving.
     fn next_receiving(&mut self) -> Result<(u64, ConnectionTrafficSecrets), Error>;
+    /// Takes a session ticket, with which a later connection skips the server's certificate.
+    fn take_ticket(&mut self, _ticket: &[u8]) {}
 }
 
-impl<Side: Send> Secrets for KernelConnection<Side> {
+/// The role of this end in a connection.
+trait Role: Send + Sized {
+    fn take_ticket(_: &mut KernelConnection<Self>, _ticket: &[u8]) {}
+}
+
+impl Role for ServerConnectionData {}
+
+impl Role for ClientConnectionData {
+    fn take_ticket(connection: &mut KernelConnection<Self>, ticket: &[u8]) {
+        // After an invalid ticket, the next connection makes a full handshake.
+        let _ = connection.handle_new_session_ticket(ticket);
+    }
+}
+
+impl<Side: Role> Secrets for KernelConnection<Side> {
+    fn take_ticket(&mut self, ticket: &[u8]) {
+        Side::take_ticket(self, ticket);
+    }
+
     fn version(&self) -> ProtocolVersion {
         self.protocol_version()
     }

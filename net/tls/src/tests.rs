@@ -263,8 +263,8 @@ fn answer_of(
 }
 
 #[test]
-fn a_client_skips_tickets_however_they_are_cut() {
-    let of_client = |made: &[Made<'_>]| answer_of(Records::skipping_tickets, ProtocolVersion::TLSv1_3, made);
+fn a_client_takes_tickets_however_they_are_cut() {
+    let of_client = |made: &[Made<'_>]| answer_of(Records::taking_tickets, ProtocolVersion::TLSv1_3, made);
     let messages = [4, 0, 0, 2, 24, 4, 4, 0, 0, 1, 7, 24, 0, 0, 1, 0];
     for cut in 1..messages.len() {
         let made = [(0, HANDSHAKE, &messages[..cut]), (0, HANDSHAKE, &messages[cut..]), (1, DATA, b"next")];

@@ -1,4 +1,4 @@
-//! TLS with clients and with other nodes. The shard runs it on its own buffers.
+//! TLS with clients, other nodes and origins. The shard runs it on its own buffers.
 //!
 //! * [`Handshakes`] makes the handshakes with new clients, of which only some are in progress at a time.
 //! * [`PeerConns`] opens and accepts the connections between nodes.
@@ -8,6 +8,7 @@
 //!
 //! [Decision 36](../../../../docs/decisions/0036-tls.md) has the reasons.
 
+mod client;
 mod handshake;
 mod kernel;
 mod offloaded;

@@ -275,6 +275,11 @@ impl Tls {
         self.records.borrow().is_worn_out()
     }
 
+    /// Whether the other end has sent neither unread bytes nor its last alert.
+    pub(crate) fn is_quiet(&self) -> bool {
+        self.held.borrow().buf.is_none() && !self.records.borrow().has_ended()
+    }
+
     fn has_unsent(&self) -> bool {
         self.unsent.borrow().is_some()
     }

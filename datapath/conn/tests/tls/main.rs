@@ -3,6 +3,7 @@
 //! Without TLS in the kernel, only the first kind is tested. `cargo xtask machine` runs these tests on two kernels
 //! that have it.
 
+mod client;
 mod ends;
 mod plain;
 #[path = "../../../../ci/skip.rs"]

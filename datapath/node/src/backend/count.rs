@@ -23,6 +23,7 @@ pub(super) async fn count(node: &NodeBackend, call: CountCall) -> Result<Counted
             let disk = set.disks.get(at).cloned();
             async move {
                 let Some(disk) = disk else { return Ok(Counted::default()) };
+                disk.commits.wait_for_early_answers(&bucket).await;
                 let counted = node.walker.call(&disk, move |volume| async move {
                     let is_first = |name: &str, copies: u8| {
                         let is_own = counts.as_ref().is_none_or(|counts| counts(name));

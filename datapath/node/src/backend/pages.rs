@@ -12,6 +12,7 @@ use super::NodeBackend;
 
 impl NodeBackend {
     async fn page_of(&self, disk: &Disk, bucket: &Bucket, query: &ListQuery) -> Result<Page, Error> {
+        disk.commits.wait_for_early_answers(bucket).await;
         let (bucket, query) = (bucket.clone(), query.clone());
         let page = self.walker.call(disk, move |volume| async move { volume.list(&bucket, &query).await });
         Ok(page.await??)

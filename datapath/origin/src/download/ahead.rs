@@ -4,7 +4,7 @@
 //! Every object begins with one request, so its first bytes arrive as early as those of a small one. Further requests
 //! follow if the object is large and the origin, not the reader, limits the speed. Many origins limit each connection.
 //! The ranges that have arrived wait in memory for their turn. A [`Window`] decides their number, within the object's
-//! share of the node's memory. The origin threads take turns to read them.
+//! share of the node's memory. The origin threads take turns to read them. The first request stays open as an [`Anchor`].
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinHandle;
 use weir_types::limits::{ORIGIN_RANGE_BYTES, ORIGIN_RANGES_FROM_BYTES};
 
-use super::Piece;
+use super::anchor::Anchor;
 use super::version::{Reader, Version};
 use crate::OriginError;
 use crate::flow::{Rank, Round, Sharer, Window};
@@ -50,6 +50,10 @@ pub(super) struct Source {
     speed: Speed,
     /// Whether a range has failed. Then one request reads the rest.
     alone: bool,
+    /// The first response, once other requests bring the bytes.
+    anchor: Option<Box<Anchor>>,
+    /// When the caller got the last bytes.
+    returned: Instant,
     window: Window,
     /// Set from the first read-ahead range on.
     sharer: Option<Sharer>,
@@ -76,7 +80,7 @@ struct Part {
     at: u64,
     end: u64,
     /// Holds at most the bytes of the range. Each piece comes with the time of its arrival.
-    pieces: mpsc::UnboundedReceiver<(Piece, Instant)>,
+    pieces: mpsc::UnboundedReceiver<(Result<Bytes, OriginError>, Instant)>,
     task: JoinHandle<()>,
     round: Round,
     begun: Instant,
@@ -154,6 +158,8 @@ impl Source {
             end,
             speed: Speed::default(),
             alone: false,
+            anchor: None,
+            returned: Instant::now(),
             window: Window::new(first as usize),
             sharer: None,
         }
@@ -161,11 +167,17 @@ impl Source {
 
     /// The next bytes, which may be empty. Do not call this after the last byte was returned.
     pub(super) async fn next(&mut self) -> Result<Bytes, OriginError> {
-        let begun = Instant::now();
+        self.taken_after(self.returned.elapsed());
+        let (begun, reached) = (Instant::now(), self.position());
+        if let Some(anchor) = &mut self.anchor
+            && !Box::pin(anchor.keep_alive(&self.version, reached)).await
+        {
+            self.anchor = None;
+        }
         let bytes = loop {
             let (by_one, share) = (matches!(self.now, Now::One(_)), self.share());
             let (came, at, end) = match &mut self.now {
-                Now::One(one) => (one.next().await, one.at, one.end),
+                Now::One(one) => (one.next().await, one.at, one.until),
                 Now::Part(part) => (part.next(&mut self.window, share).await, part.at, part.end),
             };
             match came {
@@ -173,6 +185,11 @@ impl Source {
                     tracing::debug!(object = %self.version.object, at, %error, "one request reads the rest");
                     self.alone = true;
                     self.turn(at);
+                }
+                Err(OriginError::Changed { .. }) if self.anchor.is_some() => {
+                    (self.alone, self.ahead) = (true, VecDeque::new());
+                    let anchor = self.anchor.take().expect("the guard has found it");
+                    self.now = Now::One(anchor.resume(self.version.clone(), at));
                 }
                 came => {
                     let bytes = came?;
@@ -183,16 +200,25 @@ impl Source {
                 }
             }
         };
-        self.speed.origin += begun.elapsed();
+        self.returned = Instant::now();
+        self.speed.origin += self.returned - begun;
         self.speed.bytes += bytes.len() as u64;
         Ok(bytes)
     }
 
+    /// Position in the object of the next byte.
+    fn position(&self) -> u64 {
+        match &self.now {
+            Now::One(one) => one.at,
+            Now::Part(part) => part.at,
+        }
+    }
+
     /// Records how long the caller took to accept the latest bytes, and decides whether parallel requests would help.
-    pub(super) fn taken_after(&mut self, time: Duration) {
+    fn taken_after(&mut self, time: Duration) {
         self.speed.caller += time;
         let Speed { bytes, origin, caller } = self.speed;
-        let is_read = self.version.demand.taken.load(Ordering::Relaxed) >= TAKEN_BYTES_MIN;
+        let is_read = self.position() - self.version.range.start >= TAKEN_BYTES_MIN;
         let is_slow = is_read && origin > FAST && caller < origin;
         if is_slow {
             self.ask_ahead();
@@ -208,10 +234,13 @@ impl Source {
             self.ahead.clear();
         }
         self.ask_ahead();
-        self.now = match self.ahead.pop_front() {
+        let next = match self.ahead.pop_front() {
             Some(part) => Now::Part(part),
             None => Now::One(Reader::new(self.version.clone(), None, at, self.end)),
         };
+        if let Now::One(one) = std::mem::replace(&mut self.now, next) {
+            self.anchor = one.into_body().map(|body| Box::new(Anchor::new(body, at)));
+        }
     }
 
     /// The number of ranges that the object's share of the memory has room for.
@@ -240,7 +269,7 @@ impl Source {
             self.next = end;
         }
         if let (Now::One(one), Some(first)) = (&mut self.now, self.ahead.front()) {
-            one.stop_at(first.at);
+            one.until = first.at;
         }
     }
 }

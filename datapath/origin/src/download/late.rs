@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use weir_types::RangeSpec;
 
 use super::{Opened, Opens};
-use crate::OriginError;
 use crate::backend::{Accepts, Object};
 use crate::flow::LATE_MIN;
 use crate::rest::Shared;
+use crate::{OriginError, clock};
 
 /// Like [`Opens::open`], with a second request if the first one is late.
 pub(super) async fn open(
@@ -29,12 +29,13 @@ pub(super) async fn open(
         // All answers may become slower meanwhile, so the limit is read again after each wait.
         let (mut waited, mut limit) = (Duration::ZERO, LATE_MIN);
         while waited < limit {
-            tokio::time::sleep(limit - waited).await;
+            clock::sleep(limit - waited).await;
             (waited, limit) = (limit, usual.late_after(0));
         }
         if let Some(_request) = shared.budget.spare_request()
-            && may_repeat(shared, origin, object).await
-            && let Ok(opened) = ask().await
+            && Box::pin(may_repeat(shared, origin, object)).await
+            // Boxed: each read would hold the state of a second request.
+            && let Ok(opened) = Box::pin(ask()).await
         {
             return opened;
         }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use weir_types::limits::ORIGIN_RESUMES_MAX;
+use weir_types::limits::{ORIGIN_CHUNK_BYTES_MAX, ORIGIN_RESUMES_MAX};
 use weir_types::{Bucket, ByteRange, ObjectName, OriginKind, RangeSpec};
 
 use super::{Opens, late};
@@ -78,7 +78,10 @@ pub(super) struct Reader {
     body: Option<Body>,
     /// Position of the next byte in the object.
     pub(super) at: u64,
-    pub(super) end: u64,
+    /// Position after the last requested byte.
+    end: u64,
+    /// Position at which the reader stops. The rest of its body stays on the connection.
+    pub(super) until: u64,
     resumes: u32,
     /// When the caller got the last bytes.
     returned: Instant,
@@ -106,13 +109,22 @@ impl Reader {
         let (bucket, returned) = (version.bucket.local(), Instant::now());
         let mark = version.origin.site().usual.bodies();
         let timing = Timing { begun: returned, start: at, mark, waited: Duration::ZERO, due: LATE_MIN };
-        Self { bucket, version, body, at, end, resumes: 0, returned, only_range: false, timing }
+        Self { bucket, version, body, at, end, until: end, resumes: 0, returned, only_range: false, timing }
     }
 
-    /// Reads only to `end`. The rest of the body is left on its connection, which is then closed.
-    pub(super) fn stop_at(&mut self, end: u64) {
-        self.end = end;
-        self.body.iter_mut().for_each(Body::stop_early);
+    /// The open response, which continues at [`Self::at`].
+    pub(super) fn into_body(self) -> Option<Body> {
+        self.body
+    }
+
+    /// Bytes of the next read.
+    fn most(&self) -> usize {
+        let most = if self.only_range {
+            ORIGIN_CHUNK_BYTES_MAX
+        } else {
+            self.version.demand.most.load(Ordering::Relaxed)
+        };
+        (self.until - self.at).min(most as u64) as usize
     }
 
     /// The next bytes, which may be empty. Do not call this after the last byte was returned.
@@ -124,18 +136,19 @@ impl Reader {
         }
         loop {
             self.replace_late_body().await;
+            let most = self.most();
             let why = match &mut self.body {
                 None => String::new(),
                 Some(body) => {
                     let begun = Instant::now();
-                    let came = body.next(self.end - self.at, stall_max).await;
+                    let came = body.next(&self.version.shared, self.end - self.at, most).await;
                     self.timing.waited += begun.elapsed();
                     self.version.shared.counters.arrived(&self.bucket, body.take_arrived());
                     match came {
                         Ok(bytes) => {
                             self.at += bytes.len() as u64;
                             self.returned = Instant::now();
-                            if self.at == self.end {
+                            if self.at == self.until {
                                 let Timing { begun, start, .. } = self.timing;
                                 self.version.origin.site().usual.note_body(self.at - start, begun.elapsed());
                             }
@@ -145,19 +158,20 @@ impl Reader {
                     }
                 }
             };
-            self.body = Some(self.open(why).await?);
+            // Boxed: each body would hold the state of a further request.
+            self.body = Some(Box::pin(self.open(why)).await?);
         }
     }
 
     /// Waits for the next bytes. If the body is late, a second request for the rest takes its place. If that request
     /// fails, the body stays.
     async fn replace_late_body(&mut self) {
+        let most = self.most();
         let Self { version, body: Some(body), timing, at, end, .. } = self else { return };
         let (shared, usual) = (&version.shared, &version.origin.site().usual);
         loop {
             let begun = Instant::now();
-            let has_come =
-                body.arrives_within(timing.due.saturating_sub(timing.waited), shared.config.stall_max).await;
+            let has_come = body.arrives_within(shared, timing.due.saturating_sub(timing.waited), most).await;
             timing.waited += begun.elapsed();
             if has_come {
                 return;
@@ -167,10 +181,12 @@ impl Reader {
             if timing.waited >= limit
                 && usual.is_overtaken(timing.mark)
                 && let Some(etag) = version.identity()
-                && late::may_repeat(shared, &*version.origin, (&version.bucket, &version.object)).await
+                && Box::pin(late::may_repeat(shared, &*version.origin, (&version.bucket, &version.object)))
+                    .await
             {
                 timing.due = Duration::MAX;
-                if let Some(other) = version.open(*at, *end, etag).await.ok().filter(Body::is_range) {
+                if let Some(other) = Box::pin(version.open(*at, *end, etag)).await.ok().filter(Body::is_range)
+                {
                     *body = other;
                 }
             }

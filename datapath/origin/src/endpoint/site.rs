@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use weir_types::{BucketName, OriginKind, Provider, Reach};
 
-use super::pace;
+use super::paces::Paces;
 use crate::config::{Keys, Renewal};
 use crate::flow::{Usual, Waiting};
 use crate::verdict::{Retry, classify};
@@ -41,9 +41,9 @@ pub(crate) struct Site {
     pub(super) base: String,
     pub(super) renewal: Arc<Renewal>,
     /// The pace of all requests, which refused reads lower.
-    paces: pace::Paces,
+    paces: Paces,
     /// Changes also keep this pace, which refused changes lower. Origins take far fewer changes than reads.
-    change_paces: pace::Paces,
+    change_paces: Paces,
     pub(crate) usual: Usual,
     pub(crate) waiting: Waiting,
     /// Whether the last request got no answer.
@@ -82,8 +82,8 @@ impl Site {
             authority,
             base,
             renewal: Arc::new(renewal),
-            paces: pace::Paces::default(),
-            change_paces: pace::Paces::of_changes(),
+            paces: Paces::default(),
+            change_paces: Paces::of_changes(),
             usual: Usual::default(),
             waiting: Waiting::default(),
             silent: AtomicBool::new(false),
@@ -156,7 +156,7 @@ impl Site {
 
     async fn turn(
         &self,
-        paces: &pace::Paces,
+        paces: &Paces,
         (bucket, name): (&BucketName, &str),
         wait_max: Duration,
     ) -> Result<(), OriginError> {
@@ -175,7 +175,7 @@ impl Site {
         let Some(bucket) = bucket.filter(|bucket| may_be_limited && bucket.kind() == OriginKind::Hub) else {
             return error;
         };
-        match self.paces.pause_left(&bucket.paced()) {
+        match self.paces.with(&bucket.paced(), |pace, now| pace.pause_left(now)) {
             Duration::ZERO => error,
             left => {
                 let seconds = u32::try_from(left.as_secs() + 1).unwrap_or(u32::MAX);
@@ -190,7 +190,24 @@ impl Site {
         self.renewal.replace().await
     }
 
-    /// If `error` asks for fewer requests, lowers the bucket's rate and returns the time until the request may be
+    fn paces_of(&self, is_change: bool) -> &Paces {
+        if is_change { &self.change_paces } else { &self.paces }
+    }
+
+    /// Counts a response for the bucket's pace, unless its status may ask for fewer requests. The arguments are those of
+    /// [`Self::slow_down`].
+    pub(crate) fn note_accepted(
+        &self,
+        (bucket, name): (&BucketName, &str),
+        is_change: bool,
+        status: http::StatusCode,
+    ) {
+        if status.as_u16() != 429 && !status.is_server_error() {
+            self.paces_of(is_change).with(bucket, |pace, now| pace.accept(now, name));
+        }
+    }
+
+    /// If `error` asks for fewer requests, counts it for the bucket's pace and returns the time until the request may be
     /// repeated. `after` is the answer's `Retry-After`. For any other error, returns `after` unchanged. `changed`
     /// is the name that the request would have changed, and `None` for a read. `limited` has the request's name if the origin
     /// has a rate for each prefix.
@@ -205,14 +222,20 @@ impl Site {
             OriginError::Failed { status, code, .. }
                 if after.is_some() || classify(*status, code).retry == Retry::Throttled =>
             {
-                match changed {
-                    None => Some(self.paces.refused(limited, after)),
+                self.paces_of(changed.is_some()).with(limited.0, |pace, now| {
                     // Cloudflare R2 and Google take one write a second for each name, and answer 429 to more.
-                    Some(name) if *status == 429 && self.change_paces.is_refused_alone(limited.0, name) => {
-                        after
+                    if changed.is_some_and(|name| *status == 429 && pace.is_refused_alone(now, name)) {
+                        return after;
                     }
-                    Some(_) => Some(self.change_paces.refused(limited, after)),
-                }
+                    // The hub counts a token's requests in windows of minutes.
+                    pace.refuse(
+                        now,
+                        limited.1,
+                        after.unwrap_or_default(),
+                        self.config.kind == OriginKind::Hub,
+                    );
+                    Some(pace.pause_left(now).max(after.unwrap_or_default()))
+                })
             }
             _ => after,
         }

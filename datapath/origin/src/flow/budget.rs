@@ -1,6 +1,7 @@
 //! The connections and the memory that a node has for all its origins.
 //!
-//! A request that somebody needs waits for its turn. Requests that only add speed take spare capacity, and never wait.
+//! A request that somebody needs waits for its turn. Requests that only add speed take spare capacity, and never wait. A read never
+//! waits for memory either: without it, it moves small pieces.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -29,6 +30,10 @@ pub(crate) struct Budget {
     /// Objects that are read with several requests, by [`Rank`].
     sharers: [Arc<AtomicUsize>; 2],
 }
+
+/// A share of the node's memory for bodies. Dropping it gives the memory back.
+#[derive(Debug)]
+pub struct Memory(#[expect(dead_code, reason = "held for its drop")] OwnedSemaphorePermit);
 
 /// An object that has a share of the memory for ranges.
 pub(crate) struct Sharer {
@@ -71,6 +76,17 @@ impl Budget {
         self.has_spare_memory(units, rank).then(take)?
     }
 
+    /// Memory for a download's buffer, if any is free.
+    pub(crate) fn free_memory(&self, bytes: usize) -> Option<Memory> {
+        let units = u32::try_from(bytes.div_ceil(UNIT_BYTES)).ok()?;
+        self.memory.clone().try_acquire_many_owned(units).ok().map(Memory)
+    }
+
+    /// Memory for one receive. The last eighth stays free for small objects, which would otherwise need files.
+    pub(crate) fn memory_for_chunk(&self, bytes: usize) -> Option<Memory> {
+        (self.memory.available_permits() > self.units_max / 8).then(|| self.free_memory(bytes))?
+    }
+
     pub(super) fn has_spare(&self, rank: Rank) -> bool {
         self.has_spare_request() && self.has_spare_memory(1, rank)
     }
@@ -96,11 +112,6 @@ impl Budget {
 
     pub(crate) fn requests_in_use(&self) -> usize {
         self.requests_max - self.requests.available_permits()
-    }
-
-    /// Whether a further read would have to wait.
-    pub(crate) fn is_used_up(&self) -> bool {
-        self.requests.available_permits() == 0 || self.memory.available_permits() == 0
     }
 
     /// Counts an object among those that divide the spare memory.
@@ -135,9 +146,9 @@ mod tests {
         let budget = Budget::new(Sizes { origin_bytes: 16 << 20, ..Sizes::default() });
         let all = |rank| std::iter::from_fn(|| budget.spare_memory(1 << 20, rank)).collect::<Vec<_>>();
         let (of_jobs, of_clients) = (all(Rank::Job), all(Rank::Client));
-        assert_eq!((of_jobs.len(), of_clients.len(), budget.is_used_up()), (8, 4, false));
-        let needed = budget.memory(4 << 20).now_or_never();
-        assert!(needed.is_some() && budget.is_used_up());
+        let chunks = Vec::from_iter(std::iter::from_fn(|| budget.memory_for_chunk(1 << 20)));
+        let objects = Vec::from_iter(std::iter::from_fn(|| budget.free_memory(1 << 20)));
+        assert_eq!([of_jobs.len(), of_clients.len(), chunks.len(), objects.len()], [8, 4, 2, 2]);
         assert!(budget.memory(1).now_or_never().is_none());
     }
 }

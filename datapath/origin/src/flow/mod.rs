@@ -16,6 +16,7 @@ mod usual;
 mod waiting;
 mod window;
 
+pub use budget::Memory;
 pub(crate) use budget::{Budget, Rank, Sharer};
 pub(crate) use gate::Gates;
 pub use gate::{Gate, Traffic, Turn};

@@ -4,7 +4,6 @@ use std::collections::HashMap;
 
 use futures_util::future::{OptionFuture, join};
 use http::{Method, Response};
-use hyper::body::Incoming;
 use parking_lot::Mutex;
 use weir_types::RangeSpec;
 
@@ -12,7 +11,7 @@ use super::answer::{self, Generations, Resource};
 use super::{Gcs, bucket_path, list, object_path};
 use crate::backend::{Accepts, Object};
 use crate::endpoint::Site;
-use crate::rest::{self, About, Opened, Outgoing, Reads, Web};
+use crate::rest::{self, About, Incoming, Opened, Outgoing, Reads, Web};
 use crate::{ListPage, ListQuery, OriginBucket, OriginError, OriginObject, RemoteBucket};
 
 /// Tries to get the bytes and the resource of one generation. Google allows one write of a name in a second.

@@ -10,7 +10,6 @@ pub mod masks;
 use std::collections::HashMap;
 
 use http::{HeaderMap, Method, Response, Uri};
-use hyper::body::Incoming;
 use parking_lot::Mutex;
 use percent_encoding::{percent_decode_str, utf8_percent_encode};
 use serde::Deserialize;
@@ -20,7 +19,9 @@ use weir_types::{BucketName, Checksum, ChecksumKind, RangeSpec, hub};
 
 use crate::backend::{Accepts, Object};
 use crate::endpoint::{QUERY, Redirects, Site};
-use crate::rest::{self, About, Answer, Asked, Entry, Hops, Opened, Reads, Said, Tree, Web, Writes};
+use crate::rest::{
+    self, About, Answer, Asked, Entry, Hops, Incoming, Opened, Reads, Said, Tree, Web, Writes,
+};
 use crate::{ListPage, ListQuery, OriginBucket, OriginConfig, OriginError, OriginObject, RemoteBucket};
 
 /// The URL of the hub, unless a mirror is configured.

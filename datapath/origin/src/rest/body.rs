@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use http_body_util::BodyExt;
-use hyper::body::{Body as _, Incoming};
 
-use super::chain;
 use super::head::Wanted;
+use super::incoming::stalled;
+use super::{Incoming, Shared};
 
 /// The body of an answer, and the position of the requested bytes in it.
 pub(crate) struct Body {
@@ -16,6 +15,8 @@ pub(crate) struct Body {
     skip: u64,
     /// Whether more bytes may follow the requested ones.
     more_follows: bool,
+    /// Requested bytes that have arrived, and that no read has returned.
+    held: Bytes,
     /// Bytes that have arrived since [`Self::take_arrived`].
     arrived: u64,
     /// The result of [`Self::arrives_within`], which the next read gets.
@@ -27,7 +28,15 @@ pub(crate) struct Body {
 impl Body {
     pub(crate) fn new(incoming: Incoming, wanted: Wanted) -> Self {
         let Wanted { skip, more_follows, .. } = wanted;
-        Self { incoming, skip, more_follows, arrived: 0, early: None, silent: Duration::ZERO }
+        Self {
+            incoming,
+            skip,
+            more_follows,
+            held: Bytes::new(),
+            arrived: 0,
+            early: None,
+            silent: Duration::ZERO,
+        }
     }
 
     /// Whether it begins with the requested bytes.
@@ -40,14 +49,23 @@ impl Body {
         std::mem::take(&mut self.arrived)
     }
 
-    /// Notes that the reader stops before the end of the requested bytes.
-    pub(crate) fn stop_early(&mut self) {
-        self.more_follows = true;
+    /// Drops the next requested bytes.
+    pub(crate) fn skip(&mut self, bytes: u64) {
+        let of_held = bytes.min(self.held.len() as u64);
+        self.held.advance(of_held as usize);
+        self.skip += bytes - of_held;
     }
 
-    /// Reads the next requested bytes, at most `left` of them. The error says why the read failed.
-    pub(crate) async fn next(&mut self, left: u64, stall_max: Duration) -> Result<Bytes, String> {
-        let mut bytes = self.frame(stall_max).await?.ok_or("the body ended early")?;
+    /// Reads at most `most` of the `left` requested bytes. The result may be empty. The error says why the read failed.
+    pub(crate) async fn next(&mut self, shared: &Shared, left: u64, most: usize) -> Result<Bytes, String> {
+        if self.held.is_empty() {
+            self.held = self.receive(shared, left, most).await?;
+        }
+        Ok(if most < self.held.len() { self.held.split_to(most) } else { std::mem::take(&mut self.held) })
+    }
+
+    async fn receive(&mut self, shared: &Shared, left: u64, most: usize) -> Result<Bytes, String> {
+        let mut bytes = self.frame(shared, most).await?.ok_or("the body ended early")?;
         self.arrived += bytes.len() as u64;
         let skipped = self.skip.min(bytes.len() as u64);
         self.skip -= skipped;
@@ -59,18 +77,17 @@ impl Body {
         }
         bytes.truncate(bytes.len() - over as usize);
         if bytes.len() as u64 == left && !self.more_follows {
-            self.end(stall_max).await?;
+            self.end(shared).await?;
         }
         Ok(bytes)
     }
 
     /// Checks that a body ends here if the response head did not state its length.
-    pub(crate) async fn end(&mut self, stall_max: Duration) -> Result<(), String> {
-        // If the length was stated, hyper has checked it.
-        if self.incoming.size_hint().exact().is_some() {
+    pub(crate) async fn end(&mut self, shared: &Shared) -> Result<(), String> {
+        if self.incoming.has_length() {
             return Ok(());
         }
-        while let Some(bytes) = self.frame(stall_max).await? {
+        while let Some(bytes) = self.frame(shared, usize::MAX).await? {
             if !bytes.is_empty() {
                 return Err(format!("{} bytes more than announced", bytes.len()));
             }
@@ -79,39 +96,38 @@ impl Body {
     }
 
     /// Waits for the next bytes. Returns false if none came within `wait`, and the body has not stalled yet.
-    pub(crate) async fn arrives_within(&mut self, wait: Duration, stall_max: Duration) -> bool {
-        if self.early.is_none() && self.silent.saturating_add(wait) < stall_max {
-            self.early = self.frame_within(wait).await;
+    pub(crate) async fn arrives_within(&mut self, shared: &Shared, wait: Duration, most: usize) -> bool {
+        if self.held.is_empty()
+            && self.early.is_none()
+            && self.silent.saturating_add(wait) < shared.config.stall_max
+        {
+            self.early = self.incoming.next_within((most, Some(&shared.budget)), wait).await;
             self.silent += if self.early.is_none() { wait } else { Duration::ZERO };
             return self.early.is_some();
         }
         true
     }
 
-    /// The next bytes, or `None` at the end. Trailers count as an empty piece.
-    async fn frame(&mut self, stall_max: Duration) -> Result<Option<Bytes>, String> {
+    /// The next bytes, or `None` at the end.
+    async fn frame(&mut self, shared: &Shared, most: usize) -> Result<Option<Bytes>, String> {
+        let stall_max = shared.config.stall_max;
         let wait = stall_max.saturating_sub(std::mem::take(&mut self.silent));
         match self.early.take() {
             Some(frame) => frame,
-            None => self.frame_within(wait).await.ok_or_else(|| format!("no byte within {stall_max:?}"))?,
+            None => self
+                .incoming
+                .next_within((most, Some(&shared.budget)), wait)
+                .await
+                .ok_or_else(|| stalled(stall_max))?,
         }
-    }
-
-    async fn frame_within(&mut self, wait: Duration) -> Option<Result<Option<Bytes>, String>> {
-        Some(match tokio::time::timeout(wait, self.incoming.frame()).await.ok()? {
-            None => Ok(None),
-            Some(Err(error)) => Err(chain(&error)),
-            Some(Ok(frame)) => Ok(Some(frame.into_data().unwrap_or_default())),
-        })
     }
 }
 
 /// Reads a body of unknown length to its end, and returns that length.
 pub(crate) async fn count_bytes(mut body: Incoming, stall_max: Duration) -> Result<u64, String> {
-    let mut bytes = 0;
-    let stalled = |_| format!("no byte within {stall_max:?}");
-    while let Some(frame) = tokio::time::timeout(stall_max, body.frame()).await.map_err(stalled)? {
-        bytes += frame.map_err(|error| chain(&error))?.data_ref().map_or(0, Bytes::len) as u64;
+    let mut count = 0;
+    while let Some(bytes) = body.next(stall_max).await? {
+        count += bytes.len() as u64;
     }
-    Ok(bytes)
+    Ok(count)
 }

@@ -6,10 +6,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use http::{HeaderMap, HeaderValue, Request, Response};
-use hyper::body::Incoming;
 use tokio::sync::Notify;
 use weir_types::limits::ORIGIN_XML_BYTES_MAX;
 
+use super::Incoming;
 use super::Shared;
 use super::connections::Pools;
 use super::outgoing::{Outgoing, Source};
@@ -60,7 +60,7 @@ impl Web {
         asked: Asked<'_>,
         build: impl Fn() -> Built + Send + Sync,
     ) -> Result<Response<Incoming>, OriginError> {
-        self.shared.retry(|| self.follow(asked, &build)).await
+        self.shared.retry((asked.site, asked.about), || self.follow(asked, &build)).await
     }
 
     /// Sends a request once. It fails only if the origin gives no answer at all, or must not be contacted.
@@ -89,7 +89,7 @@ impl Web {
         build: impl Fn() -> Built + Send + Sync,
     ) -> Result<Response<Vec<u8>>, OriginError> {
         let once = || async { self.shared.whole(asked.about, self.follow(asked, &build).await?, most).await };
-        self.shared.retry(once).await
+        self.shared.retry((asked.site, asked.about), once).await
     }
 
     /// Sends a change until the origin has carried it out or refuses it. `read` gets the whole answer, and finds errors
@@ -217,6 +217,10 @@ impl Web {
         if has_own_credentials {
             self.shared.problems.note_status(site, response.status());
         }
+        let bucket = about.bucket.map(|bucket| bucket.paced());
+        bucket
+            .iter()
+            .for_each(|bucket| site.note_accepted((bucket, ""), changed.is_some(), response.status()));
         if response.status().is_success() || is_followed(site, &response) {
             return Ok(response);
         }
@@ -224,7 +228,6 @@ impl Web {
         // The body only adds detail to the error. If it cannot be read, the status alone must do.
         let body = self.shared.read(body, ORIGIN_XML_BYTES_MAX).await.unwrap_or_default();
         let mut refusal = Refusal::of(about, head.status, &head.headers, said(&head.headers, &body), &body);
-        let bucket = about.bucket.map(|bucket| bucket.paced());
         if let (Some(bucket), Some(temporary)) = (bucket, &mut refusal.temporary) {
             temporary.after = site.slow_down((&bucket, ""), changed, &refusal.error, temporary.after);
             refusal.error = site.unless_limited(about.bucket, refusal.error);

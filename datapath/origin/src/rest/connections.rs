@@ -11,23 +11,25 @@ use std::io;
 use std::net::IpAddr;
 use std::path::Path;
 use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use http::{Request, Response, Uri, header};
-use hyper::body::Incoming;
 use hyper_util::client::legacy::connect::capture_connection;
 use hyper_util::client::legacy::{self, Client};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use rustls::pki_types::CertificateDer;
+use send_wrapper::SendWrapper;
+use tokio::sync::OnceCell;
 use weir_trust::Trust;
 use weir_types::Reach;
 use weir_types::limits::IO_BUFFER_BYTES;
 
 use super::outgoing::BrokenOff;
-use super::{Outgoing, chain};
+use super::{Incoming, Outgoing, chain};
 use crate::config::Environment;
+use crate::ring::{IDLE_MAX, Links, Server};
 use crate::{OriginsConfig, threads};
 use connector::Connector;
 use proxies::{Proxies, Way};
@@ -35,15 +37,14 @@ pub use relay::Relay;
 
 /// Maximum number of header lines in an answer. 2 KiB of user metadata can take 1,024 lines. The rest is for the
 /// server's own headers.
-const ANSWER_HEADERS_MAX: usize = 1200;
-/// Time after which an idle connection is closed.
-const IDLE_MAX: Duration = Duration::from_secs(60);
+pub(crate) const ANSWER_HEADERS_MAX: usize = 1200;
 
 /// The connections for one reach.
 #[derive(Debug)]
 pub(crate) struct Pool {
     /// One for each origin thread, so that a request and its connection run on the same thread. Never empty.
     clients: Vec<Client<Connector, Outgoing>>,
+    connector: Connector,
     proxies: Arc<Proxies>,
     reach: Option<Reach>,
 }
@@ -64,7 +65,7 @@ impl Pool {
             .http1_max_buf_size(IO_BUFFER_BYTES)
             .http1_max_headers(ANSWER_HEADERS_MAX);
         let clients = (0..threads).map(|_| builder.build(connector.clone())).collect();
-        Ok(Self { clients, proxies, reach })
+        Ok(Self { clients, connector, proxies, reach })
     }
 
     /// Sends a request, and returns the head of its answer.
@@ -78,11 +79,50 @@ impl Pool {
         {
             return Err(Unanswered::Barred(address));
         }
-        if let Way::Forwarded(proxy) = self.proxies.way(request.uri(), self.reach)
+        let way = self.proxies.way(request.uri(), self.reach);
+        if let Way::Forwarded(proxy) = way
             && let Some(login) = &proxy.login
         {
             request.headers_mut().insert(header::PROXY_AUTHORIZATION, login.clone());
         }
+        let is_read = request.method().is_safe() && request.body().left() == 0;
+        let is_forwarded = matches!(way, Way::Forwarded(_));
+        match Links::of_thread().filter(|_| is_read).map(SendWrapper::new) {
+            Some(links) => SendWrapper::new(self.send_on_ring(links.take(), &request, is_forwarded)).await,
+            // Boxed: each read on a shard would hold the state of this future.
+            None => Ok(Box::pin(self.send_on_thread(request)).await?.map(Incoming::Thread)),
+        }
+    }
+
+    async fn send_on_ring(
+        &self,
+        links: Rc<Links>,
+        request: &Request<Outgoing>,
+        is_forwarded: bool,
+    ) -> Result<Response<Incoming>, Unanswered> {
+        let url = request.uri();
+        let authority =
+            url.authority().ok_or_else(|| Unanswered::Unconnected("the URL has no host".into()))?;
+        let server = Server {
+            authority: authority.clone(),
+            is_tls: url.scheme_str() == Some("https"),
+            reach: self.reach,
+        };
+        let conn = match links.take(&server) {
+            Some(conn) => conn,
+            None => Box::pin(self.connector.for_ring(&links.handle, url))
+                .await
+                .map_err(|why| unconnected(&*why))?,
+        };
+        let response =
+            links.exchange((server, conn), request, is_forwarded).await.map_err(Unanswered::Failed)?;
+        Ok(response.map(|body| Incoming::Ring(Box::new(SendWrapper::new(body)))))
+    }
+
+    async fn send_on_thread(
+        &self,
+        mut request: Request<Outgoing>,
+    ) -> Result<Response<hyper::body::Incoming>, Unanswered> {
         let (whole, watched) = (request.body().whole(), request.body().watched.clone());
         let connection = watched.is_some().then(|| capture_connection(&mut request));
         let mut answer = threads::own(&self.clients).unwrap_or(&self.clients[0]).request(request);
@@ -103,15 +143,21 @@ impl Pool {
 }
 
 fn unanswered(error: &legacy::Error) -> Unanswered {
-    let mut causes = std::iter::successors(error.source(), |cause| (*cause).source());
     if error.is_connect() {
-        let barred = causes.find_map(|cause| cause.downcast_ref::<Unanswered>());
-        return barred.cloned().unwrap_or_else(|| Unanswered::Unconnected(chain(error)));
+        return unconnected(error);
     }
-    match causes.find_map(|cause| cause.downcast_ref()) {
+    match cause_of(error) {
         Some(BrokenOff::Withheld(why)) => Unanswered::Withheld(why.clone()),
         _ => Unanswered::Failed(chain(error)),
     }
+}
+
+fn unconnected(error: &(dyn Error + 'static)) -> Unanswered {
+    cause_of(error).cloned().unwrap_or_else(|| Unanswered::Unconnected(chain(error)))
+}
+
+fn cause_of<'e, C: Error + 'static>(error: &'e (dyn Error + 'static)) -> Option<&'e C> {
+    std::iter::successors(Some(error), |cause| (*cause).source()).find_map(|cause| cause.downcast_ref())
 }
 
 /// The name or address in a URL, without the brackets of an IPv6 address.
@@ -173,7 +219,7 @@ pub(crate) enum Unanswered {
 
 /// One pool for each [`Reach`], with and without TLS. Each pool is created at its first use.
 #[derive(Debug, Default)]
-pub(super) struct Pools([[OnceLock<io::Result<Pool>>; 2]; 3]);
+pub(super) struct Pools([[OnceCell<io::Result<Pool>>; 2]; 3]);
 
 impl Pools {
     pub(super) async fn send(
@@ -183,8 +229,13 @@ impl Pools {
         request: Request<Outgoing>,
     ) -> Result<Response<Incoming>, Unanswered> {
         let tls = request.uri().scheme_str() == Some("https");
-        let pool =
-            self.0[reach as usize][usize::from(tls)].get_or_init(|| Pool::new(config, Some(reach), tls));
+        // A new pool reads the host's certificates, which must not block a shard.
+        let new = || {
+            let config = config.clone();
+            let made = tokio::task::spawn_blocking(move || Pool::new(&config, Some(reach), tls));
+            async { made.await? }
+        };
+        let pool = self.0[reach as usize][usize::from(tls)].get_or_init(new).await;
         let pool =
             pool.as_ref().map_err(|error| Unanswered::Unconnected(format!("certificates: {error}")))?;
         pool.send(request).await

@@ -7,14 +7,12 @@ use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use http::{Request, Response};
-use http_body_util::{BodyExt, Limited};
-use hyper::body::Incoming;
 use rand::Rng;
 
-use super::{About, Built, Outgoing, Refusal, Retries, Shared, Temporary, Unanswered};
-use crate::OriginError;
+use super::{About, Built, Incoming, Outgoing, Refusal, Retries, Shared, Temporary, Unanswered};
 use crate::endpoint::Site;
 use crate::watch::withheld;
+use crate::{OriginError, clock};
 
 /// The fraction of `throttled_max` that a change may spend in pauses between retries. Clients wait a minute for an
 /// answer, so the node must give up before that.
@@ -26,18 +24,35 @@ impl Shared {
         self.config.throttled_max.mul_f64(PATIENCE)
     }
 
-    /// Tries a read until it succeeds, or fails with an error that a retry would not change.
+    /// Tries a read until it succeeds, or fails with an error that a retry would not change. After a refusal for its rate, the
+    /// retry waits for a turn like a new request.
     pub(crate) async fn retry<T, F: Future<Output = Result<T, Refusal>>>(
         &self,
+        (site, about): (&Site, About<'_>),
         once: impl Fn() -> F,
     ) -> Result<T, OriginError> {
         let mut retries = Retries::of_read(self.config.throttled_max);
         loop {
             match once().await {
                 Ok(done) => return Ok(done),
-                Err(refusal) => self.pause(&mut retries, refusal).await?,
+                // Boxed: each read would hold the state of this future.
+                Err(refusal) => Box::pin(self.wait_to_retry((site, about), &mut retries, refusal)).await?,
             }
         }
+    }
+
+    async fn wait_to_retry(
+        &self,
+        (site, about): (&Site, About<'_>),
+        retries: &mut Retries,
+        refusal: Refusal,
+    ) -> Result<(), OriginError> {
+        let is_throttled = refusal.temporary.is_some_and(|temporary| temporary.throttled);
+        let paced =
+            about.bucket.filter(|_| is_throttled).map(|bucket| (bucket.paced(), refusal.error.clone()));
+        self.pause(retries, refusal).await?;
+        let Some((bucket, error)) = paced else { return Ok(()) };
+        site.ready(Some((&bucket, about.object)), retries.time_left()).await.map_err(|_| error)
     }
 
     /// Waits before the next try. Returns the error if no try is left.
@@ -47,7 +62,7 @@ impl Shared {
         let chance: f64 = rand::rng().random();
         let Some(pause) = retries.pause(temporary, chance) else { return Err(refusal.error) };
         self.counters.retries.fetch_add(1, Ordering::Relaxed);
-        tokio::time::sleep(pause).await;
+        clock::sleep(pause).await;
         Ok(())
     }
 
@@ -75,19 +90,19 @@ impl Shared {
     ) -> Result<Response<Incoming>, Refusal> {
         let head_max = self.config.head_limit();
         let answer = match select(answer, sent).await {
-            Either::Left((answer, _)) => Ok(answer),
-            Either::Right((_, answer)) => tokio::time::timeout(head_max, answer).await,
+            Either::Left((answer, _)) => Some(answer),
+            Either::Right((_, answer)) => clock::within(head_max, answer).await,
         };
         let got = match answer {
-            Ok(Ok(response)) => {
+            Some(Ok(response)) => {
                 self.problems.note_answer(site);
                 crate::quota::charge(response.status());
                 return Ok(response);
             }
-            Ok(Err(Unanswered::Unconnected(why) | Unanswered::Failed(why))) => why,
-            Ok(Err(Unanswered::Withheld(why))) => return Err(Refusal::lasting(withheld(about, why))),
-            Ok(Err(barred)) => return Err(Refusal::lasting(about.forbidden(barred.to_string()))),
-            Err(_) => format!("no response within {head_max:?}"),
+            Some(Err(Unanswered::Unconnected(why) | Unanswered::Failed(why))) => why,
+            Some(Err(Unanswered::Withheld(why))) => return Err(Refusal::lasting(withheld(about, why))),
+            Some(Err(barred)) => return Err(Refusal::lasting(about.forbidden(barred.to_string()))),
+            None => format!("no response within {head_max:?}"),
         };
         self.problems.note_silence(site, &got);
         let error = OriginError::Unreachable { endpoint: site.url.clone(), got };
@@ -112,16 +127,7 @@ impl Shared {
     /// Reads a whole body of limited size. The stall limit holds between two pieces. The error says why it
     /// failed.
     pub(crate) async fn read(&self, body: Incoming, most: usize) -> Result<Vec<u8>, String> {
-        let mut body = Limited::new(body, most);
-        let mut bytes = Vec::new();
-        loop {
-            match tokio::time::timeout(self.config.stall_max, body.frame()).await {
-                Ok(None) => return Ok(bytes),
-                Ok(Some(Ok(frame))) => bytes.extend_from_slice(frame.data_ref().map_or(&[], |d| d)),
-                Ok(Some(Err(error))) => return Err(chain(&*error)),
-                Err(_) => return Err(format!("{} bytes, then silence", bytes.len())),
-            }
-        }
+        body.whole(most, self.config.stall_max).await
     }
 }
 

@@ -19,7 +19,12 @@ pub(crate) struct Wanted {
 
 /// The value of a header field. `None` if it is missing or empty.
 pub(crate) fn text(head: &HeaderMap, name: &str) -> Option<String> {
-    head.get(name).map(|v| String::from_utf8_lossy(v.as_bytes()).into_owned()).filter(|v| !v.is_empty())
+    field(head, name).map(|v| String::from_utf8_lossy(v.as_bytes()).into_owned()).filter(|v| !v.is_empty())
+}
+
+/// The first field with this name. A head has about ten, and comparing their names takes less time than hashing this one.
+pub(crate) fn field<'h>(head: &'h HeaderMap, name: &str) -> Option<&'h http::HeaderValue> {
+    head.iter().find_map(|(other, value)| other.as_str().eq_ignore_ascii_case(name).then_some(value))
 }
 
 /// Content-Length.

@@ -8,6 +8,7 @@ mod client;
 mod connections;
 mod exchange;
 mod head;
+mod incoming;
 mod json;
 mod origins;
 mod outgoing;
@@ -24,12 +25,13 @@ mod tree;
 pub(crate) use crate::download::Opened;
 pub(crate) use body::{Body, count_bytes};
 pub(crate) use client::{Asked, Built, Web};
-pub(crate) use connections::{Pool, Unanswered, ignored_variables};
+pub(crate) use connections::{ANSWER_HEADERS_MAX, Pool, Unanswered, ignored_variables};
 pub use connections::{Relay, port};
 pub(crate) use exchange::chain;
 pub(crate) use head::{
-    Wanted, content, content_range, for_bytes, modified, plain_etag, range_header, size, text, wanted,
+    Wanted, content, content_range, field, for_bytes, modified, plain_etag, range_header, size, text, wanted,
 };
+pub(crate) use incoming::Incoming;
 pub(crate) use json::from_json;
 pub(crate) use origins::Client;
 pub(crate) use outgoing::{Outgoing, Source};

@@ -73,6 +73,11 @@ impl Retries {
         Self { until: Some(until), ..Self::new(throttled_max) }
     }
 
+    /// How long the call may still wait while the origin asks for fewer requests.
+    pub(crate) fn time_left(&self) -> Duration {
+        self.throttled_max.saturating_sub(self.failed.map_or(Duration::ZERO, |at| at.elapsed()))
+    }
+
     /// The pause before the next try, or `None` to give up. `chance` is a random number from 0 to 1. It
     /// spreads the retries of many callers.
     ///

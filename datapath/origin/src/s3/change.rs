@@ -6,14 +6,13 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response};
-use hyper::body::Incoming;
 use weir_types::{ObjectName, PassedHeaders};
 use weir_xml::Element;
 
 use super::client::{Client, passed_to};
 use super::sign;
 use crate::endpoint::Endpoint;
-use crate::rest::{About, Outgoing, Refusal, Retries, Temporary};
+use crate::rest::{About, Incoming, Outgoing, Refusal, Retries, Temporary};
 use crate::{ChangeConditions, EarlyHead, OriginError, OriginFields, RemoteBucket, Written};
 
 /// The header that asks for encryption. The names of the headers with its details begin with this one.

@@ -8,7 +8,6 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use futures_util::TryFutureExt as _;
 use http::{Method, Request, Response};
-use hyper::body::Incoming;
 use weir_types::limits::ORIGIN_XML_BYTES_MAX;
 use weir_types::{BucketName, ObjectName, PassedHeaders, Provider, Reach};
 use weir_xml::Element;
@@ -16,7 +15,7 @@ use weir_xml::Element;
 use super::route::Routes;
 use super::sign::{EMPTY_SHA256, sign};
 use crate::endpoint::{Endpoint, SignedFor};
-use crate::rest::{About, Built, Outgoing, Pool, Refusal, Shared, Temporary, Unanswered};
+use crate::rest::{About, Built, Incoming, Outgoing, Pool, Refusal, Shared, Temporary, Unanswered};
 use crate::{OriginConfig, OriginError, RemoteBucket};
 
 /// The S3 endpoints, which all origin threads share.
@@ -117,7 +116,7 @@ impl Client {
         about: About<'_>,
         ask: &Ask<'_>,
     ) -> Result<Response<Incoming>, OriginError> {
-        self.core.shared.retry(|| self.ask_once(endpoint, about, ask)).await
+        self.core.shared.retry((endpoint, about), || self.ask_once(endpoint, about, ask)).await
     }
 
     /// Like [`Self::ask`], for an answer that is an XML document with the root element `root`.
@@ -144,7 +143,7 @@ impl Client {
             endpoint.list_order.note_answer(response.headers());
             self.read_document(about, response, root).await
         };
-        self.core.shared.retry(once).await
+        self.core.shared.retry((endpoint, about), once).await
     }
 
     pub(super) async fn ask_once(
@@ -176,6 +175,8 @@ impl Client {
         let answer = pin!(self.http.send(request).map_err(|why| explained(endpoint, why)));
         let response = self.core.shared.answer(endpoint, about, answer, pin!(sent)).await?;
         self.core.shared.problems.note_status(endpoint, response.status());
+        let bucket = about.bucket.map(|bucket| &bucket.name);
+        bucket.inspect(|bucket| endpoint.note_accepted((bucket, about.object), is_change, response.status()));
         if response.status().is_success() {
             return Ok(response);
         }
@@ -183,7 +184,6 @@ impl Client {
         // The body only adds detail to the error. If it cannot be read, the status alone must do.
         let body = self.read(body).await.unwrap_or_default();
         let mut refusal = Refusal::of_s3(about, head.status, &head.headers, &body);
-        let bucket = about.bucket.map(|bucket| &bucket.name);
         if let (Some(bucket), Some(temporary)) = (bucket, &mut refusal.temporary) {
             let changed = is_change.then_some(about.object);
             temporary.after =

@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 
 use http::header::TRANSFER_ENCODING;
 use http::{Method, Response, StatusCode};
-use hyper::body::Incoming;
 use weir_types::{ObjectName, RangeSpec};
 
 use super::client::{Ask, Client};
@@ -13,7 +12,7 @@ use super::facts;
 use crate::backend::{Accepts, Object};
 use crate::download::{self, Opened, Opens};
 use crate::endpoint::{Endpoint, Site};
-use crate::rest::{About, Answer, count_bytes, range_header, size, wanted};
+use crate::rest::{About, Answer, Incoming, count_bytes, range_header, size, wanted};
 use crate::{OriginError, OriginObject, OriginStream, RemoteBucket};
 
 impl Opens for (Arc<Client>, Arc<Endpoint>) {
@@ -99,8 +98,7 @@ impl Client {
         response
     }
 
-    /// Resolves when the response head has arrived and matches the request. A task of its own then delivers
-    /// the body.
+    /// Resolves when the response head has arrived and matches the request.
     pub(crate) async fn get(
         self: Arc<Self>,
         bucket: &RemoteBucket,

@@ -1,6 +1,7 @@
 //! Signatures of requests to S3 (S3 API reference, "Authenticating requests: using the Authorization header").
 
 use std::borrow::Cow;
+use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -12,6 +13,11 @@ use crate::endpoint::Target;
 
 /// SHA-256 of an empty body.
 pub(super) const EMPTY_SHA256: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+
+thread_local! {
+    /// The signing key that this thread has used last, and its secret. Deriving one costs more than a signature.
+    static LAST_SIGNER: RefCell<Option<(String, Signer<'static>)>> = const { RefCell::new(None) };
+}
 
 /// The hash of a body in memory.
 pub(super) fn hash(body: &[u8]) -> String {
@@ -47,12 +53,16 @@ pub(super) fn sign_for<N: AsRef<str> + From<&'static str>>(
     let signed = headers.iter().zip(&values).map(|((name, _), value)| (name.as_ref(), &**value));
     let scope = Scope { date: stamp[..8].into(), region: region.into(), service: service.into() };
     let mut authorization = String::with_capacity(320);
-    Signer::new(keys.secret.as_bytes(), scope).authorization_into(
-        &mut authorization,
-        (&keys.id, &stamp),
-        request,
-        signed,
-    );
+    LAST_SIGNER.with_borrow_mut(|last| {
+        last.take_if(|(secret, signer)| *secret != keys.secret || *signer.scope() != scope);
+        let new = || (keys.secret.clone(), Signer::new(keys.secret.as_bytes(), scope.to_static()));
+        last.get_or_insert_with(new).1.authorization_into(
+            &mut authorization,
+            (&keys.id, &stamp),
+            request,
+            signed,
+        );
+    });
     headers.push(("authorization".into(), authorization));
 }
 

@@ -10,13 +10,33 @@ use std::future::Future;
 use std::time::Duration;
 
 use weir_origin::{
-    Chunks, Credentials, OriginConfig, OriginError, Origins, OriginsConfig, OriginsHandle, RemoteBucket,
+    Chunks, Credentials, OriginConfig, OriginError, OriginLinks, Origins, OriginsConfig, OriginsHandle,
+    RemoteBucket,
 };
+use weir_ring::{Reactor, ReactorConfig};
 use weir_types::{Bucket, BucketName, ObjectName, Provider};
 
-/// Runs a future without tokio, as a shard does.
+thread_local! {
+    /// Makes the thread a shard. It is never dropped, because a reactor needs other values of its thread.
+    static SHARD: &'static (Reactor, OriginLinks) = {
+        let config = ReactorConfig { buffers: 1, spin: Duration::ZERO, ..ReactorConfig::default() };
+        let reactor = Reactor::new(&config).unwrap();
+        let links = OriginLinks::bind(0, &reactor.handle(), 64);
+        Box::leak(Box::new((reactor, links)))
+    };
+}
+
+/// Runs a future on a ring, as a shard does.
 pub(crate) fn run<F: Future>(future: F) -> F::Output {
-    futures_executor::block_on(future)
+    SHARD.with(|(reactor, _)| reactor.block_on(future))
+}
+
+/// Runs a future until `holds` returns true.
+pub(crate) fn run_until(mut future: impl Future + Unpin, mut holds: impl FnMut() -> bool) {
+    until(|| {
+        assert!(run(async { futures_util::poll!(&mut future) }).is_pending());
+        holds()
+    });
 }
 
 /// Anonymous origins with these endpoints, and with short time limits for tests.
@@ -40,6 +60,7 @@ pub(crate) fn origins_with(
         ..OriginsConfig::default()
     };
     change(&mut config);
+    SHARD.with(|_| ());
     let origins = Origins::start(config).unwrap();
     let handle = origins.handle();
     (origins, handle)
@@ -88,6 +109,6 @@ pub(crate) fn until(mut holds: impl FnMut() -> bool) {
     let begin = std::time::Instant::now();
     while !holds() {
         assert!(begin.elapsed().as_secs() < 120, "the awaited state never came");
-        std::thread::sleep(std::time::Duration::from_millis(1));
+        run(async { weir_ring::Handle::current().sleep(Duration::from_millis(1)).await });
     }
 }

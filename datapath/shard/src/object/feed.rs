@@ -71,6 +71,11 @@ impl Feed {
         Self { chunks: None, at, end: at + held.len() as u64, held, check: None }
     }
 
+    /// See [`Chunks::follow_client`].
+    pub(super) fn follow_client(&mut self, room: usize) {
+        self.chunks.iter_mut().for_each(|chunks| chunks.follow_client(room));
+    }
+
     /// The next bytes from position `from` on and before `until`. Earlier bytes are discarded. `None` if there are no
     /// such bytes.
     pub(super) async fn next(&mut self, from: u64, until: u64) -> Result<Option<Bytes>, OriginError> {

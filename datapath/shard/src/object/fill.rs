@@ -4,6 +4,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use futures_channel::oneshot;
 use weir_cache::Question;
@@ -15,7 +16,7 @@ use weir_store::{
     Attrs, Condition, Expected, Flight, FlightError, FlightHead, Lead, Prepared, Record, StoreError, Terms,
     Writer,
 };
-use weir_types::{BlocksId, ByteRange, Checksum, ChecksumKind};
+use weir_types::{BlocksId, ByteRange, Checksum, ChecksumKind, limits};
 
 use crate::fail::Failure;
 use crate::object::flights::{Joined, join};
@@ -28,6 +29,9 @@ use crate::shard::Shard;
 /// Flights that [`bring`] joins for one object. A flight can end without a copy: it made the header of a partial
 /// object, or the cluster map changed meanwhile.
 const FLIGHTS_MAX: usize = 3;
+
+/// How long a download goes on without a reader. A client that retries, or that follows a redirect, is back by then.
+const UNREAD_MAX: Duration = Duration::from_secs(2);
 
 /// Why an object is brought.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -50,7 +54,7 @@ pub(crate) struct Started {
     pub(crate) unkept: oneshot::Receiver<OriginStream>,
 }
 
-/// Starts the task that downloads and commits the object. It goes on if the first client disconnects. If there is no
+/// Starts the task that downloads and commits the object. It goes on while it has any reader. If there is no
 /// room for the task, the lead is dropped, and all followers read from the origin.
 pub(crate) fn start(shard: &Rc<Shard>, place: &Place, lead: Lead<RingFile>, begun: Option<Begun>) -> Started {
     start_for(shard, place, lead, begun, Reason::Client)
@@ -127,28 +131,55 @@ impl Source {
         (reason, claim): (Reason, &Claim),
     ) -> Result<Writer<RingDisk>, Failure> {
         let is_direct = reason == Reason::Job && self.facts().size >= flight_file::DIRECT_BYTES_MIN;
+        let mut readers = Readers { shard, to, reason, gone_since: None };
         match self {
             Self::Origin(mut stream) => {
                 if reason == Reason::Job {
                     stream.chunks.yield_to_clients();
                 }
-                flight_file::write(shard, to, head, kinds, is_direct, async || {
-                    Ok(stream
-                        .chunks
-                        .next_chunk()
-                        .await?
-                        .inspect(|chunk| claim.settle(chunk.as_ref().len() as u64)))
-                })
-                .await
+                let mut at = 0;
+                let next = async || {
+                    readers.expect_any()?;
+                    let Some(chunk) = stream.chunks.next_chunk().await? else { return Ok(None) };
+                    claim.settle(chunk.len() as u64);
+                    if reason == Reason::Client && stream.range.len > limits::IO_BUFFER_BYTES as u64 {
+                        to.1.show(at, chunk.clone());
+                    }
+                    at += chunk.len() as u64;
+                    Ok(Some(chunk))
+                };
+                flight_file::write(shard, to, head, kinds, is_direct, next).await
             }
             Self::Blocks(facts, remote) => {
                 let mut pieces = remote.pieces_for_copy(ByteRange { start: 0, len: facts.size });
                 let next = async || {
+                    readers.expect_any()?;
                     Ok(pieces.next().await?.inspect(|piece| claim.settle(piece.as_ref().len() as u64)))
                 };
-                flight_file::write(shard, to, head, kinds, is_direct, next).await
+                // Boxed: each download would hold the state of a cursor.
+                Box::pin(flight_file::write(shard, to, head, kinds, is_direct, next)).await
             }
         }
+    }
+}
+
+/// Ends a download that nobody wants any more.
+struct Readers<'r> {
+    shard: &'r Shard,
+    to: (&'r Place, &'r Lead<RingFile>),
+    reason: Reason,
+    gone_since: Option<Instant>,
+}
+
+impl Readers<'_> {
+    /// Fails if a client has begun the download, all its readers have left, and no rule pins the object.
+    fn expect_any(&mut self) -> Result<(), FlightError> {
+        let ((place, lead), now) = (self.to, self.shard.handle.now());
+        self.gone_since =
+            self.gone_since.or(Some(now)).filter(|_| self.reason == Reason::Client && !lead.has_followers());
+        let is_unwanted = self.gone_since.is_some_and(|since| now - since >= UNREAD_MAX)
+            && !place.view.cache.of(&place.bucket, place.name.as_str()).pinned;
+        if is_unwanted { Err(FlightError::Abandoned) } else { Ok(()) }
     }
 }
 
@@ -247,6 +278,7 @@ impl<'f> Filler for Fill<'f> {
                 }
                 Err(FlightError::Origin(error.to_string()))
             }
+            Err(Failure::Store(StoreError::Flight(FlightError::Abandoned))) => Err(FlightError::Abandoned),
             Err(failure) => {
                 tracing::warn!(bucket = %place.bucket, name = %place.name, "cold read not cached: {failure}");
                 Err(failure.into())

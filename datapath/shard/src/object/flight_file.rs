@@ -5,7 +5,9 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::try_join;
+use weir_conn::HELD_BYTES_MAX;
 use weir_disks::{RingDisk, RingFile, uring::RingBuf};
 use weir_store::{
     Attrs, Buffer as _, Change, Durability, Flight, FlightError, FlightHead, Lead, Prepared, Put, StoreError,
@@ -24,7 +26,7 @@ const ALIGN: usize = 4096;
 const GATHER_MAX: Duration = Duration::from_millis(4);
 
 /// An object up to this size in bytes, like any block, needs no work file while it arrives: its readers get it from memory, and the
-/// committer stores it as an extent.
+/// committer stores it as an extent. If the node has no memory for it, it gets a work file too.
 const SMALL_BYTES_MAX: u64 = limits::IO_BUFFER_BYTES as u64;
 /// A small object whose next bytes take longer than this is streamed like a large one.
 const SMALL_PAUSE_MAX: Duration = Duration::from_millis(100);
@@ -45,16 +47,16 @@ pub(crate) async fn write<B: AsRef<[u8]>>(
 ) -> Result<Writer<RingDisk>, Failure> {
     let (volume, size_hint) = (place.volume(), head.size);
     let begin = async |first: &[u8]| {
-        // The store writes large durable objects directly. Their syncs cost little, because the disk has the bytes already.
+        // The store writes large durable objects directly, and any large one beside many others. Their syncs cost little, because
+        // the disk has the bytes already.
         let durability = if is_direct { Durability::Durable } else { Durability::Relaxed };
-        let options =
-            WriteOptions { size_hint, durability, cached: !is_direct, small_in_memory: false, kinds };
+        let options = WriteOptions { size_hint, durability, cached: false, small_in_memory: false, kinds };
         let mut writer = volume.writer(&options).await?;
         if let Some(size) = size_hint {
             writer.use_fine_blocks(size);
         }
         lead.begin(head.clone(), &writer);
-        let mut gathered = Gathered::new(volume.disk(), size_hint);
+        let mut gathered = Gathered::new(shard, volume.disk(), size_hint);
         gathered.append(&mut writer, lead, first).await?;
         gathered.flush(&mut writer, false).await?;
         lead.advance(writer.written());
@@ -62,30 +64,46 @@ pub(crate) async fn write<B: AsRef<[u8]>>(
     };
     let small_max = if place.bucket.holds_blocks() { limits::CACHE_BLOCK_BYTES } else { SMALL_BYTES_MAX };
     let small = size_hint.filter(|size| *size <= small_max).map(|size| size as usize);
+    let needs_memory = |size: &usize| *size as u64 > limits::ORIGIN_SMALL_BODY_BYTES;
+    let memory = small.filter(needs_memory).and_then(|size| shard.shared.origins.free_memory(size));
+    let small = small.filter(|size| memory.is_some() || !needs_memory(size));
     let (mut content, mut filled) = (small.map(|size| Arc::from_iter(repeat_n(0, size))), 0);
-    let ((mut writer, mut gathered), mut came) = loop {
+    // The work on a file is boxed, because each small object would hold its state.
+    let (file, came) = loop {
         let mut coming = pin!(next());
         let Some(whole): Option<&mut [u8]> = content.as_mut().and_then(Arc::get_mut) else {
-            break (begin(&[]).await?, coming.await?);
+            break (Box::pin(begin(&[])).await?, coming.await?);
         };
         let Ok(came) = shard.handle.timeout(SMALL_PAUSE_MAX, coming.as_mut()).await else {
-            break try_join(begin(&whole[..filled]), coming).await?;
+            break try_join(Box::pin(begin(&whole[..filled])), coming).await?;
         };
         let came = came?;
         let bytes = came.as_ref().map_or(&[][..], AsRef::as_ref);
         match whole.get_mut(filled..filled + bytes.len()) {
             Some(room) if came.is_some() || small == Some(0) => room.copy_from_slice(bytes),
             // The writer reports a wrong size.
-            _ => break (begin(&whole[..filled]).await?, came),
+            _ => break (Box::pin(begin(&whole[..filled])).await?, came),
         }
         filled += bytes.len();
         if let Some(content) = content.take_if(|content| content.len() == filled) {
             let writer = volume.writer_with(content, kinds)?;
+            memory.into_iter().for_each(|memory| lead.hold(memory));
             lead.begin(head, &writer);
             return Ok(writer);
         }
     };
-    drop(content);
+    drop((content, memory));
+    Box::pin(write_rest(shard, lead, file, came, next)).await
+}
+
+/// Writes the chunk that `came`, and all that follow.
+async fn write_rest<B: AsRef<[u8]>>(
+    shard: &Shard,
+    lead: &Lead<RingFile>,
+    (mut writer, mut gathered): (Writer<RingDisk>, Gathered),
+    mut came: Option<B>,
+    mut next: impl AsyncFnMut() -> Result<Option<B>, Failure>,
+) -> Result<Writer<RingDisk>, Failure> {
     while let Some(chunk) = came {
         gathered.append(&mut writer, lead, chunk.as_ref()).await?;
         // The chunk may hold a buffer of the pool, and the next one may wait for such a buffer.
@@ -114,26 +132,50 @@ pub(crate) async fn write<B: AsRef<[u8]>>(
     Ok(writer)
 }
 
-/// Waits for the first bytes of `wanted`, and reads those that have arrived. `size` is that of the whole file. The piece
-/// with the last byte is held back until the file is complete, verified and committed. So a client never gets all bytes
-/// of a damaged object.
+/// Bytes of a download.
+pub(crate) enum Arrived {
+    /// Bytes that other readers may have too.
+    Shared(Bytes),
+    /// Bytes from the work file.
+    Read(RingBuf),
+}
+
+impl Arrived {
+    pub(crate) fn len(&self) -> usize {
+        match self {
+            Self::Shared(bytes) => bytes.len(),
+            Self::Read(buf) => buf.len(),
+        }
+    }
+}
+
+/// Waits for the first bytes of `wanted`, and returns those that have arrived. `size` is that of the whole file. The piece
+/// with the last byte is held back until the file is complete and verified. So a client never gets all bytes of a damaged
+/// object.
 pub(crate) async fn read(
     flight: &Flight<RingFile>,
     disk: &RingDisk,
     size: u64,
     wanted: ByteRange,
-) -> Result<RingBuf, Failure> {
-    let progress = flight.wait(wanted.start).await?;
+) -> Result<Arrived, Failure> {
     // A file that bypasses the page cache can be read only from aligned positions.
     let before = wanted.start as usize % ALIGN;
-    let most = wanted.len.min((limits::IO_BUFFER_BYTES - before) as u64);
-    let len = progress.written.saturating_sub(wanted.start).min(most);
-    if wanted.start + len == size && !progress.finished {
-        flight.finished().await?;
+    let most = wanted.len.min(limits::IO_BUFFER_BYTES as u64);
+    let in_memory = flight.arrived(wanted.start).await?;
+    let len = match &in_memory {
+        Some(bytes) => bytes.len() as u64,
+        None => flight.written().saturating_sub(wanted.start).min((limits::IO_BUFFER_BYTES - before) as u64),
+    };
+    let len = len.min(most);
+    if wanted.start + len == size {
+        flight.verified().await?;
     }
     if len == 0 && wanted.len > 0 {
-        let short = format!("the object ended at {} bytes: expected {size}", progress.written);
+        let short = format!("the object ended at {} bytes: expected {size}", flight.written());
         return Err(FlightError::Origin(short).into());
+    }
+    if in_memory.is_some() || len == 0 {
+        return Ok(Arrived::Shared(in_memory.unwrap_or_default().slice(..len as usize)));
     }
     let mut buf = flight.read(disk, wanted.start - before as u64, before + len as usize).await?;
     if before > 0 {
@@ -141,10 +183,11 @@ pub(crate) async fn read(
         buf.copy_within(before.., 0);
         buf.set_len(buf.len() - before);
     }
-    Ok(buf)
+    Ok(Arrived::Read(buf))
 }
 
-/// Commits the work file, which ends the flight. Returns whether the file has its name now.
+/// Commits the work file, which ends the flight. Returns whether the file has its name now. The followers of content in memory
+/// do not wait for that.
 pub(crate) async fn commit(
     shard: &Shard,
     (place, lead): (&Place, Lead<RingFile>),
@@ -154,6 +197,8 @@ pub(crate) async fn commit(
 ) -> bool {
     let (bucket, name) = (place.bucket.clone(), place.name.clone());
     let flight = lead.flight().clone();
+    let early = flight.content().and_then(|_| place.disk().commits.answer_early(place.digest()));
+    early.iter().for_each(|_| lead.note_verified());
     let put = Put { bucket, name, prepared, terms, attrs, flight: Some(lead), upload: None };
     let committed = place.change(shard, Change::Put(Box::new(put))).await;
     if let Err(error) = &committed {
@@ -182,16 +227,19 @@ struct Gathered {
     /// `None` while it is being written.
     buf: Option<RingBuf>,
     len: usize,
+    _memory: Option<weir_origin::Memory>,
 }
 
 impl Gathered {
-    /// A small object gets a small buffer, because a new buffer is filled with zeroes.
-    fn new(disk: &RingDisk, size: Option<u64>) -> Self {
+    /// A small object gets a small buffer, because a new buffer is filled with zeroes. So does any other while memory is short.
+    fn new(shard: &Shard, disk: &RingDisk, size: Option<u64>) -> Self {
         let most = limits::IO_BUFFER_BYTES as u64;
         let bytes = (size.unwrap_or(most).clamp(1, most) as usize).next_multiple_of(ALIGN);
+        let memory = shard.shared.origins.free_memory(bytes);
+        let bytes = if memory.is_some() { bytes } else { bytes.min(HELD_BYTES_MAX) };
         let mut buf = disk.heap(bytes);
         buf.set_len(bytes);
-        Self { buf: Some(buf), len: 0 }
+        Self { buf: Some(buf), len: 0, _memory: memory }
     }
 
     /// Takes all these bytes, and writes the buffer whenever it is full.

@@ -303,7 +303,10 @@ async fn open_here(shard: &Shard, place: &Place) -> Result<(Rc<Opened>, bool), S
 
 /// Opens an object that this shard does not cache yet. It checks neither replicas nor tags.
 pub(crate) async fn open_unkept(shard: &Shard, place: &Place) -> Result<(Rc<Opened>, bool), StoreError> {
-    let state = shard.shared.walker.state();
+    let (state, commits) = (shard.shared.walker.state(), &place.disk().commits);
+    if commits.has_answered_early(Some(place.digest())) {
+        Box::pin(commits.wait_for_early_answers(&place.bucket)).await;
+    }
     let (mut permit, mut again) = (None, None);
     // The request may wait for its origin before it sends the bytes, so most buffers must stay free for others.
     let reads_ahead = |len| {

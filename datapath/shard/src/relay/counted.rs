@@ -3,9 +3,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use futures_util::future::try_join;
-use weir_conn::{Conn, ConnError, Pipe, spare};
-use weir_ring::Buf;
+use weir_conn::{Conn, ConnError, HELD_BYTES_MAX, Pipe, spare};
 use weir_types::limits;
 use weir_types::meter::{self, Cause};
 
@@ -60,7 +58,7 @@ pub(super) async fn skip(peer: &mut Conn, there: &There, progress: &Progress) ->
     Ok(sent.verify(&second)?)
 }
 
-/// Receives each piece while the one before is sent.
+/// Receives only the bytes that the client's socket takes at once, so a slow reader holds no buffer. A slow peer gets a small one.
 async fn copy(
     client: &Conn,
     peer: &Conn,
@@ -68,23 +66,15 @@ async fn copy(
     mut left: u64,
     progress: &Progress,
 ) -> Result<(), Failure> {
-    let receive = async |buf: Option<Buf>, left: u64| {
-        let want = PIECE_BYTES.min(usize::try_from(left).unwrap_or(usize::MAX));
+    let mut usual = PIECE_BYTES;
+    while left > 0 {
+        let want = client.wait_for_room(left.min(usual as u64) as usize).await?;
         // With room for the frames of TLS, the last record arrives together with the others.
-        let buf = buf.unwrap_or_else(|| spare::take(weir_tls::sealed_bytes_max(want)));
-        from_peer(there, pin!(peer.recv(buf, 0, want, WITHIN))).await
-    };
-    let send = async |(n, buf): (usize, Buf)| client.send(buf, 0..n).await.map_err(Failure::from);
-    let (mut piece, mut other) = (receive(None, left).await?, None);
-    loop {
-        left -= piece.0 as u64;
-        progress.add_bytes(piece.1.get(..piece.0).unwrap_or_default());
-        if left == 0 {
-            other.into_iter().for_each(spare::give_back);
-            return send(piece).await.map(spare::give_back);
-        }
-        // A failure of the peer must not cancel the send, because the body may be resumed after this piece.
-        let (sent, next) = try_join(send(piece), async { Ok(receive(other, left).await) }).await?;
-        (piece, other) = (next?, Some(sent));
+        let buf = spare::take(weir_tls::sealed_bytes_max(want));
+        let (len, buf) = from_peer(there, pin!(peer.recv(buf, 0, want, WITHIN))).await?;
+        (left, usual) = (left - len as u64, (8 * len).clamp(HELD_BYTES_MAX, PIECE_BYTES));
+        progress.add_bytes(buf.get(..len).unwrap_or_default());
+        spare::give_back(client.send(buf, 0..len).await?);
     }
+    Ok(())
 }

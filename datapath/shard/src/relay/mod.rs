@@ -372,12 +372,14 @@ impl<'h> Relay<'_, 'h> {
             .transpose()?;
         link.conn.consume(reply.bytes());
         let passed = if offer.is_none() && has_arrived {
+            drop(slot);
             self.pass(conn, &mut link, &head, bytes, progress).await.map(|()| true)
         } else {
             // Boxed: each request would hold the state of this future.
-            Box::pin(self.stream(conn, &mut link, (&head, bytes, offer), progress, way.as_deref())).await
+            let stream =
+                Box::pin(self.stream(conn, &mut link, (&head, bytes, offer), progress, way.as_deref()));
+            slot.during(conn, stream).await
         };
-        drop(slot);
         let passed = passed.map(move |is_open| {
             if is_open && reply.keep_alive && is_sent {
                 shard.links.keep(link, shard.handle.now());

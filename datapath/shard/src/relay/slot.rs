@@ -5,8 +5,10 @@
 
 use std::time::Duration;
 
+use futures_util::future::{Either, select};
 use weir_auth::{Grant, Share};
 use weir_cluster::NodeId;
+use weir_conn::{Conn, Scarce};
 use weir_types::meter::Cause;
 
 use crate::fail::Failure;
@@ -15,6 +17,8 @@ use crate::shard::Shard;
 
 /// How long a request waits for a turn. Slow requests give theirs up meanwhile.
 const TURN_WAIT_MAX: Duration = Duration::from_millis(1500);
+/// How long the body of a response keeps its turn.
+const BODY_TURN_MAX: Duration = Duration::from_millis(100);
 /// After this many looks, a slow request that finds no room in the pool must give way.
 const LOOKS_MAX: u32 = 4;
 
@@ -39,6 +43,19 @@ impl<'s> Slot<'s> {
         Ok(Self { _share: links.share(to, grant)?, turn: Some(links.turn(to)?), looks: 0 })
     }
 
+    /// Passes on the body of a response. A long one gives its place up: it needs little memory, and the number of clients is
+    /// limited already.
+    pub(super) async fn during<T>(self, client: &Conn, body: impl Future<Output = T> + Unpin) -> T {
+        match select(body, client.handle.sleep(BODY_TURN_MAX)).await {
+            Either::Left((passed, _)) => passed,
+            Either::Right(((), body)) => {
+                drop(self);
+                client.gives_back(Scarce::Relays);
+                body.await
+            }
+        }
+    }
+
     /// Call this at each look while the request may be waiting for an origin. Returns whether it may go on waiting.
     pub(super) fn step_aside(&mut self, links: &'s Links, to: &NodeId, grant: &Grant) -> bool {
         self.looks += 1;
@@ -58,6 +75,26 @@ mod tests {
     use weir_types::limits::{RELAYS_TO_ONE_MAX, SLOW_RELAYS_MAX};
 
     use super::*;
+
+    #[test]
+    fn a_long_body_gives_its_turn_up() {
+        let reactor =
+            weir_ring::Reactor::new(&weir_ring::ReactorConfig { buffers: 1, ..Default::default() }).unwrap();
+        let (links, to) = (Links::new(PeerConns::default()), NodeId::new("node0001").unwrap());
+        let (handle, grant) = (reactor.handle(), Grant::of_job("user", []));
+        let client = Conn::new(
+            handle.clone(),
+            std::os::fd::OwnedFd::from(std::os::unix::net::UnixStream::pair().unwrap().0).into(),
+        );
+        let mut slots = Vec::from_iter(std::iter::from_fn(|| Slot::take_now(&links, &to, &grant).ok()));
+        let body = std::pin::pin!(async {
+            assert!(!links.has_turn(&to, &grant));
+            handle.sleep(2 * BODY_TURN_MAX).await;
+            handle.yield_now().await;
+            links.has_turn(&to, &grant)
+        });
+        assert!(reactor.block_on(slots.pop().unwrap().during(&client, body)));
+    }
 
     #[test]
     fn requests_that_wait_for_an_origin_leave_turns_and_are_bounded() {

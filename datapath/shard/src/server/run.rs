@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use weir_conn::Scarce;
 use weir_disks::{Role, StartError, handles::Volumes};
 use weir_ring::{Fd, Handle, Reactor, StallCause};
 use weir_types::limits;
@@ -110,7 +109,6 @@ fn begin(config: &ShardConfig, handle: &Handle, shared: Arc<Shared>) -> Result<S
     if let Some(why) = handle.buffers().registration_refused() {
         UNREGISTERED.call_once(|| tracing::warn!(target: "tuning", shard = index, "{why}"));
     }
-    weir_origin::bind_thread(index);
     shared.lanes.bind_thread();
     Ok(Shard::new(config, handle, shared, volumes))
 }
@@ -161,7 +159,7 @@ fn follow_disks(shard: &Shard) {
 }
 
 /// Does the shard's housekeeping until the node drains, then waits until all requests are answered.
-/// Housekeeping closes replaced objects and idle connections to peers, and removes outdated routes.
+/// Housekeeping closes replaced objects and idle connections to peers and origins, and removes outdated routes.
 ///
 /// A client may send its next request before it has read that the connection will be closed. So the shard
 /// ends only after it was quiet for `DRAIN_QUIET`.
@@ -178,9 +176,7 @@ async fn until_drained(shard: &Shard) {
         shard.shared.file_locks.follow(&shard.view(), now);
         if now - swept >= LINKS_SWEEP {
             shard.links.sweep(now);
-            if shard.shared.origins.is_used_up() {
-                Scarce::OriginStreams.note_shortage();
-            }
+            shard.origin_links.sweep(now);
             swept = now;
         }
     }

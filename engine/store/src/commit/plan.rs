@@ -99,7 +99,7 @@ impl<D: Disk> Committer<D> {
                 step.durable = true;
                 step.removal = true;
                 step.outcome = Some(Outcome::Destroyed);
-                self.break_flights(&step.name.0);
+                self.mountpath().flights.break_off(&step.name.0);
                 Ok(step)
             }
             Change::Barrier { bucket } => {

@@ -1,8 +1,6 @@
 //! Plans multipart uploads, and decides which request leads a cold flight (the download of a remote object).
 
-use std::sync::{Arc, Weak};
-
-use weir_types::limits::{COMMIT_QUEUE_MAX, PARTS_MAX};
+use weir_types::limits::PARTS_MAX;
 use weir_types::{Bucket, ObjectName};
 
 use super::step::{Action, Step};
@@ -13,12 +11,9 @@ use crate::volume::{Located, Look};
 use crate::work::WorkFile;
 use crate::writer::Body;
 use crate::{
-    Access, Attrs, CommitId, Disk, DiskError, DiskErrorKind, DiskPath, Durability, Flight, FlightError,
-    Outcome, PartInfo, Prepared, StoreError,
+    Access, Attrs, CommitId, Disk, DiskError, DiskErrorKind, DiskPath, Durability, Outcome, PartInfo,
+    Prepared, StoreError,
 };
-
-/// When the table of flights has this many entries, the committer removes the finished ones.
-const FLIGHTS_MAX: usize = COMMIT_QUEUE_MAX;
 
 type Planned<F> = Result<Step<F>, StoreError>;
 
@@ -173,31 +168,12 @@ impl<D: Disk> Committer<D> {
     /// Makes the request follow the flight of this name, or lead a new one if there is none.
     pub(super) fn cold(&mut self, step: &mut Step<D::File>) -> Outcome<D::File> {
         let (bucket, Some(name)) = &step.name else { return Outcome::Destroyed };
-        if self.flights.len() >= FLIGHTS_MAX {
-            self.flights.retain(|_, flight| flight.upgrade().is_some_and(|flight| !flight.is_over()));
-        }
-        let (key, map_version) = ((bucket.clone(), name.clone()), self.mountpath().map_version());
-        match self
-            .flights
-            .get(&key)
-            .and_then(Weak::upgrade)
-            .filter(|flight| flight.takes_readers(map_version))
-        {
-            Some(flight) => Outcome::Follow(flight),
-            None => {
-                let flight = Flight::new(map_version);
-                let lead = flight.lead();
-                self.flights.insert(key, Arc::downgrade(&flight));
-                Outcome::Lead(lead)
+        let (flights, map_version) = (&self.mountpath().flights, self.mountpath().map_version());
+        loop {
+            match flights.join(bucket, name, map_version) {
+                Some(outcome) => return outcome,
+                None => flights.forget(bucket, name, map_version),
             }
-        }
-    }
-
-    /// Ends the flights of a bucket that is being removed: their objects must not bring the bucket back.
-    pub(super) fn break_flights(&self, bucket: &Bucket) {
-        let of_bucket = self.flights.iter().filter(|((b, _), _)| b == bucket);
-        for flight in of_bucket.filter_map(|(_, flight)| flight.upgrade()) {
-            flight.break_off(FlightError::Abandoned);
         }
     }
 }

@@ -4,12 +4,10 @@ use super::{BUCKETS_MAX, IO_BUFFER_BYTES};
 
 /// Objects of a prefetch, or parts of large writes, that are in flight at first. Then the origin's speed decides.
 pub const ORIGIN_WINDOW_FIRST: usize = 32;
-/// Largest body of an origin that never waits for [`super::Sizes::origin_bytes`], in bytes.
+/// Largest body of an origin that stays in memory without a share of [`super::Sizes::origin_bytes`], in bytes.
 pub const ORIGIN_SMALL_BODY_BYTES: u64 = 64 << 10;
 /// Memory of one request beside [`super::Sizes::origin_bytes`], in bytes: its connection's buffer, TLS, a small body.
 pub const ORIGIN_REQUEST_BYTES: usize = IO_BUFFER_BYTES + 2 * ORIGIN_SMALL_BODY_BYTES as usize;
-/// Chunks buffered between an origin thread and a shard, per stream. More would leave the processor's caches.
-pub const ORIGIN_CHUNKS_MAX: usize = 4;
 /// Largest chunk of an origin's body that a shard gets, in bytes. It fits one I/O buffer.
 pub const ORIGIN_CHUNK_BYTES_MAX: usize = IO_BUFFER_BYTES;
 /// Calls on origins beyond [`super::Sizes::origin_requests`]. Further calls fail as busy at once.

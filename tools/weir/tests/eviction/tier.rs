@@ -177,8 +177,15 @@ impl Tier {
         assert_eq!(self.of("PUT /v1/daemon/mountpaths", &[], attach.as_bytes()).status, 200);
     }
 
+    /// A client has a small object before the disk. A listing of cached objects waits for it.
+    fn wait_for_commits(&self) {
+        let list = json!({"action": "list", "value": {"flags": "64", "pagesize": 1}}).to_string();
+        self.of("GET /v1/buckets/b?provider=aws", &[], list.as_bytes());
+    }
+
     /// Kills the first target, removes these files, and starts it again.
     pub(crate) fn restart_without(&mut self, files: &[(String, usize)]) {
+        self.wait_for_commits();
         self.cluster.nodes[1].kill();
         files.iter().for_each(|(path, _)| std::fs::remove_file(path).unwrap());
         self.cluster.nodes[1].start();
@@ -190,6 +197,7 @@ impl Tier {
 
     /// The paths and sizes of the files on all disks whose paths contain `text`. Extents count as files below that of their store.
     pub(crate) fn files(&self, text: &str) -> Vec<(String, usize)> {
+        self.wait_for_commits();
         let mut dirs =
             Vec::from_iter((1..self.cluster.nodes.len()).map(|n| self.dir.path().join(format!("n{n}"))));
         let mut files = Vec::new();

@@ -225,6 +225,8 @@ fn an_owner_that_returns_serves_no_immutable_object_that_was_written_without_it(
     for name in written.iter().chain([&untouched]) {
         world.origin.put(name, b"old");
         ok(&world.cluster, &format!("GET /s3/remote/{name}"), &[], b"");
+        // The client has the object before the disk, and the next lookup waits for it.
+        ok(&world.cluster, &format!("HEAD /s3/remote/{name}"), &[], b"");
     }
     world.cluster.nodes[victim].kill();
 

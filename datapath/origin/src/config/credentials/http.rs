@@ -1,11 +1,10 @@
 //! One request to a service that gives credentials.
 
 use http::{Method, Request, Response, StatusCode};
-use http_body_util::{BodyExt, Limited};
 
 use super::environment::Environment;
 use super::limits::{ANSWER_BYTES_MAX, ANSWER_MAX, LOCAL_CONNECT_MAX, RETRY_PAUSES};
-use crate::rest::{Outgoing, Pool, Unanswered, chain};
+use crate::rest::{Outgoing, Pool, Unanswered};
 use crate::{OriginError, OriginsConfig};
 
 /// Where a credential service is.
@@ -81,8 +80,7 @@ impl<'a> Ask<'a> {
         let response =
             pool.send(request.map_err(|error| Unanswered::Unconnected(error.to_string()))?).await?;
         let (head, body) = response.into_parts();
-        let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
-        let body = body.map_err(|error| Unanswered::Failed(chain(&*error)))?;
-        Ok(Response::from_parts(head, body.to_bytes().to_vec()))
+        let body = body.whole(ANSWER_BYTES_MAX, ANSWER_MAX).await.map_err(Unanswered::Failed)?;
+        Ok(Response::from_parts(head, body))
     }
 }

@@ -1,4 +1,4 @@
-//! Clients of an origin that takes a limited number of requests, in simulated time.
+//! Clients of an origin that refuses requests, in simulated time.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -8,209 +8,156 @@ use rand::{Rng, SeedableRng};
 
 use super::*;
 
+const SECONDS: fn(u64) -> Duration = Duration::from_secs;
+
 /// An origin with a limit, as S3 services have it: a bucket of tokens that is refilled steadily.
+#[derive(Clone, Copy, Debug)]
 struct Origin {
     per_second: f64,
     /// Seconds of requests that may come at once.
     burst: f64,
-    /// When the limit changes, and its new value.
-    changes: Option<(Duration, f64)>,
-    tokens: f64,
-    filled: Duration,
+    /// The second in which the limit changes, and its new value.
+    changes: Option<(u64, f64)>,
+    /// The share of requests that it refuses at any rate.
+    random: f64,
+    retry_after: Duration,
 }
 
-impl Origin {
-    fn new(per_second: f64, burst: f64) -> Self {
-        Self { per_second, burst, changes: None, tokens: per_second * burst, filled: Duration::ZERO }
-    }
-
-    fn takes(&mut self, now: Duration) -> bool {
-        let per_second = self.changes.filter(|(at, _)| now >= *at).map_or(self.per_second, |(_, new)| new);
-        self.tokens =
-            (self.tokens + (now - self.filled).as_secs_f64() * per_second).min(per_second * self.burst);
-        self.filled = now;
-        let takes = self.tokens >= 1.0;
-        self.tokens -= f64::from(u8::from(takes));
-        takes
-    }
-}
+const UNLIMITED: Origin =
+    Origin { per_second: 1e9, burst: 0.25, changes: None, random: 0.0, retry_after: Duration::ZERO };
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Step {
-    /// A client asks for its turn.
     Ask,
-    /// Its request leaves, unless the origin has refused another one meanwhile.
-    Leave(Instant),
-    /// The request arrives at the origin.
+    Wait(Turn),
     Arrive,
 }
 
-/// Runs clients that each send one request after the other, to any node, with 5 ms until an answer. Returns how many
-/// requests per second the origin took after the first `skipped` seconds, and the share that it refused in all.
-fn run(
-    (nodes, clients): (usize, usize),
-    origin: &mut Origin,
-    after: Duration,
-    skipped: u64,
-    seconds: u64,
-) -> (f64, f64) {
-    const ANSWER: Duration = Duration::from_millis(5);
-    let begin = Instant::now();
-    let mut paces: Vec<Pace> = (0..nodes).map(|_| Pace::new(begin)).collect();
-    let mut node_of: Vec<usize> = (0..clients).map(|client| client % nodes).collect();
-    let mut chance = StdRng::seed_from_u64(1);
-    let mut steps: BinaryHeap<_> =
-        (0..clients).map(|client| Reverse((Duration::ZERO, Step::Ask, client))).collect();
-    let (mut taken, mut late, mut refused) = (0u32, 0u32, 0u32);
-    while let Some(Reverse((now, step, client))) = steps.pop() {
-        if now > Duration::from_secs(seconds) {
-            break;
-        }
-        let (at, pace) = (begin + now, &mut paces[node_of[client]]);
-        let next = match step {
-            Step::Ask => {
-                let wait = pace.reserve(at, Duration::from_secs(60)).expect("a turn within a minute");
-                (now + wait, Step::Leave(at))
-            }
-            Step::Leave(reserved) if !pace.leave(reserved, at) => (now, Step::Ask),
-            Step::Leave(_) | Step::Arrive if origin.takes(now) => {
-                taken += 1;
-                node_of[client] = chance.random_range(0..nodes);
-                late += u32::from(now >= Duration::from_secs(skipped));
-                (now + ANSWER, Step::Ask)
-            }
-            Step::Leave(_) | Step::Arrive => {
-                refused += 1;
-                // Each client adds a pause of another length before it repeats a request.
-                let pause = Duration::from_millis(250 + 250 * client as u64 / clients as u64);
-                (now + pace.refuse(at, after) + pause, Step::Arrive)
-            }
-        };
-        steps.push(Reverse((next.0, next.1, client)));
-    }
-    (f64::from(late) / (seconds - skipped) as f64, f64::from(refused) / f64::from(taken + refused))
-}
-
-#[test]
-#[ignore = "slow: cargo xtask ci"]
-fn a_limited_origin_is_used_almost_fully_and_refuses_little() {
-    let origins =
-        [(16, 200.0, 1), (64, 200.0, 1), (256, 200.0, 0), (128, 200.0, 2), (64, 3000.0, 1), (256, 1000.0, 1)];
-    for (clients, per_second, after) in origins {
-        let mut origin = Origin::new(per_second, 0.25);
-        let (taken, refused) = run((1, clients), &mut origin, Duration::from_secs(after), 60, 240);
-        let place = format!(
-            "{clients} clients, {per_second}/s, Retry-After {after}: {taken}/s taken, {refused} refused"
-        );
-        assert!(taken >= 0.9 * per_second, "{place}");
-        assert!(refused < 0.02, "{place}");
-    }
-}
-
-/// With short bursts the first refusal comes after a few requests, and tells little about the limit.
-#[test]
-fn the_limit_is_found_within_half_a_minute() {
-    for (nodes, burst, share) in
-        [(1, 0.1, 0.88), (1, 1.0, 0.9), (3, 0.1, 0.8), (3, 0.25, 0.85), (3, 1.0, 0.9)]
+/// Runs clients that each send one request after the other to any node, or directly if there is none. Returns how many requests
+/// per second the origin took in these seconds, and the share that it refused in them.
+fn run((nodes, clients): (usize, usize), origin: Origin, seconds: std::ops::Range<u64>) -> (f64, f64) {
+    const ANSWER: Duration = Duration::from_millis(40);
+    let (begin, mut chance) = (Instant::now(), StdRng::seed_from_u64(1));
+    let mut paces = Vec::from_iter((0..nodes).map(|_| Pace::new(begin)));
+    let mut steps =
+        BinaryHeap::from_iter((0..clients).map(|client| Reverse((Duration::ZERO, Step::Ask, client, 0))));
+    let (mut tokens, mut filled, mut counts) = (f64::MAX, Duration::ZERO, [0.0; 2]);
+    while let Some(Reverse((now, step, node, refusals))) =
+        steps.pop().filter(|step| step.0.0 < SECONDS(seconds.end))
     {
-        let (taken, refused) =
-            run((nodes, 48), &mut Origin::new(200.0, burst), Duration::from_secs(1), 30, 60);
-        assert!(taken >= share * 200.0 && refused < 0.02, "{nodes} nodes, burst {burst}: {taken}, {refused}");
+        let (at, pace) = (begin + now, paces.get_mut(node % nodes.max(1)));
+        steps.push(Reverse(match step {
+            Step::Ask => (
+                now,
+                pace.and_then(|pace| pace.queue(at, "o")).map_or(Step::Arrive, Step::Wait),
+                node,
+                refusals,
+            ),
+            Step::Wait(turn) => match pace.unwrap().wait(at, turn) {
+                Some(wait) => (now + wait, step, node, refusals),
+                None => (now, Step::Arrive, node, refusals),
+            },
+            Step::Arrive => {
+                let rate = origin
+                    .changes
+                    .filter(|(at, _)| now >= SECONDS(*at))
+                    .map_or(origin.per_second, |(_, new)| new);
+                (tokens, filled) =
+                    ((tokens + (now - filled).as_secs_f64() * rate).min(rate * origin.burst), now);
+                let is_taken = tokens >= 1.0 && !chance.random_bool(origin.random);
+                counts[usize::from(is_taken)] += f64::from(now >= SECONDS(seconds.start));
+                if is_taken {
+                    tokens -= 1.0;
+                    pace.into_iter().for_each(|pace| pace.accept(at, "o"));
+                    (now + ANSWER, Step::Ask, chance.random_range(0..clients), 0)
+                } else {
+                    pace.into_iter().for_each(|pace| pace.refuse(at, "o", origin.retry_after, false));
+                    let half = Duration::from_millis(250 << u32::min(refusals, 3));
+                    let pause = origin.retry_after.max(half) + half.mul_f64(chance.random());
+                    (now + ANSWER + pause, Step::Ask, node, refusals + 1)
+                }
+            }
+        }));
+    }
+    (counts[1] / (seconds.end - seconds.start) as f64, counts[0] / (counts[0] + counts[1]))
+}
+
+#[test]
+fn a_limited_origin_is_used_almost_fully_and_refuses_little() {
+    for (nodes, clients, per_second, burst, after) in [
+        (1, 16, 200.0, 0.25, 1),
+        (1, 64, 200.0, 0.1, 1),
+        (1, 256, 200.0, 0.25, 0),
+        (1, 128, 200.0, 1.0, 2),
+        (1, 256, 1000.0, 0.25, 1),
+        (3, 48, 200.0, 0.1, 1),
+        (3, 48, 200.0, 1.0, 0),
+    ] {
+        let origin = Origin { per_second, burst, retry_after: SECONDS(after), ..UNLIMITED };
+        let (taken, refused) = run((nodes, clients), origin, 15..75);
+        // Nodes do not coordinate their rates.
+        let (least, most) = if nodes == 1 { (0.95, 0.02) } else { (0.85, 0.1) };
+        assert!(
+            taken >= least * per_second && refused < most,
+            "{nodes}, {clients}, {origin:?}: {taken}, {refused}"
+        );
     }
 }
 
 #[test]
-fn a_bucket_without_refusals_has_no_limit() {
-    let mut origin = Origin::new(1e9, 1.0);
-    let (taken, refused) = run((1, 16), &mut origin, Duration::ZERO, 0, 5);
-    assert!(taken >= 3200.0 && refused == 0.0, "{taken} {refused}");
+fn refusals_that_others_cause_cost_no_more_than_directly() {
+    for (random, after) in [(0.001, 0), (0.01, 0), (0.01, 1), (0.03, 0), (0.1, 0), (0.1, 1), (0.3, 0)] {
+        for (nodes, clients) in [(1, 2), (1, 16), (3, 64)] {
+            let origin = Origin { random, retry_after: SECONDS(after), ..UNLIMITED };
+            let [direct, paced] = [0, nodes].map(|nodes| run((nodes, clients), origin, 0..120).0);
+            assert!(paced >= 0.9 * direct, "{nodes}, {clients}, {origin:?}: {paced} of {direct}");
+        }
+    }
 }
 
 #[test]
-fn retry_after_closes_the_bucket() {
-    let now = Instant::now();
-    let mut pace = Pace::new(now);
-    assert!(pace.leave(now, now));
-    pace.refuse(now, Duration::from_secs(7));
-    assert!(!pace.leave(now, now + Duration::from_secs(6)));
-    assert_eq!(pace.reserve(now, Duration::from_secs(60)), Ok(Duration::from_secs(7)));
-    assert_eq!(pace.reserve(now, Duration::from_secs(5)), Err(Duration::from_secs(7)));
-    assert!(pace.leave(now, now + Duration::from_secs(7)));
-}
-
-#[test]
-fn an_origin_whose_limit_changes_is_followed() {
+fn an_origin_whose_limit_changes_is_followed_within_seconds() {
     for (before, after) in [(200.0, 2000.0), (2000.0, 200.0)] {
-        let mut origin =
-            Origin { changes: Some((Duration::from_secs(60), after)), ..Origin::new(before, 0.25) };
-        let (taken, _) = run((1, 64), &mut origin, Duration::from_secs(1), 150, 240);
+        let origin =
+            Origin { per_second: before, changes: Some((20, after)), retry_after: SECONDS(1), ..UNLIMITED };
+        let (taken, _) = run((1, 128), origin, 32..42);
         assert!(taken >= 0.9 * after, "from {before} to {after}: {taken}");
     }
 }
 
 #[test]
-fn an_origin_that_was_down_is_not_held_back() {
-    let begin = Instant::now();
-    let mut pace = Pace::new(begin);
-    assert!(pace.leave(begin, begin));
-    for second in 0..60 {
-        pace.refuse(begin + Duration::from_secs(second), Duration::from_millis(10));
-    }
-    assert_eq!(pace.rate, None);
-}
-
-#[test]
 fn the_rate_recovers_soon_after_an_origin_has_refused_everything() {
     for (clients, outage) in [(4, 10), (16, 10), (64, 30), (256, 5)] {
-        let changes = Some((Duration::from_secs(outage), 500.0));
-        let mut origin = Origin { changes, ..Origin::new(0.0, 1.0) };
-        let (taken, _) = run((1, clients), &mut origin, Duration::ZERO, outage + 15, outage + 20);
-        assert!(taken >= 250.0, "{clients} clients, {outage} s: {taken}");
+        let origin = Origin { per_second: 0.0, changes: Some((outage, 500.0)), ..UNLIMITED };
+        let [direct, paced] = [0, 1].map(|nodes| run((nodes, clients), origin, outage + 5..outage + 10).0);
+        assert!(paced >= 0.9 * direct, "{clients} clients, {outage} s: {paced} of {direct}");
     }
 }
 
 #[test]
-fn abandoned_turns_do_not_keep_a_change_waiting() {
-    let now = Instant::now();
-    let mut pace = Pace { delay_max: Some(CHANGE_DELAY_MAX), ..Pace::new(now) };
-    assert!((0..2).all(|_| pace.leave(now, now)));
-    pace.refuse(now, Duration::ZERO);
-    assert!((0..1000).all(|_| pace.reserve(now, CHANGE_DELAY_MAX) == Ok(CHANGE_DELAY_MAX)));
-    assert!(pace.refuse(now, Duration::from_secs(7)) >= Duration::from_secs(7));
-}
-
-#[test]
-fn the_lull_after_a_refused_burst_is_not_taken_for_the_limit() {
-    let begin = Instant::now();
-    let (mut pace, at) = (Pace::new(begin), |second| begin + Duration::from_secs(second));
-    assert!((0..60).all(|_| pace.leave(begin, begin)));
-    pace.refuse(begin, Duration::ZERO);
-    assert!([1, 2, 3].into_iter().all(|second| pace.leave(at(second), at(second))));
-    pace.refuse(at(3), Duration::ZERO);
-    assert_eq!((pace.rate, pace.growth), (Some(59.0 / 2.0), GROWTH_MAX));
-}
-
-#[test]
-fn the_turns_of_a_batch_do_not_hold_the_rate_down() {
-    let now = Instant::now();
-    let mut pace = Pace::new(now);
-    assert!((0..2).all(|_| pace.leave(now, now)));
-    pace.refuse(now, Duration::ZERO);
-    assert_eq!(pace.rate, Some(RATE_MIN));
-    assert!((0..32).all(|_| pace.reserve(now, Duration::from_secs(7)).is_ok()));
+fn retry_after_closes_the_bucket_unless_most_requests_pass() {
+    for (accepted, is_for_all, closed) in [(0, false, 7), (1, false, 7), (5, false, 0), (5, true, 7)] {
+        let now = Instant::now();
+        let mut pace = Pace::new(now);
+        (0..accepted).for_each(|_| pace.accept(now, "o"));
+        pace.refuse(now, "o", SECONDS(7), is_for_all);
+        let turn = pace.queue(now, "o");
+        assert_eq!(turn.and_then(|turn| pace.wait(now, turn)).unwrap_or_default(), SECONDS(closed));
+        assert_eq!(turn.and_then(|turn| pace.wait(now + SECONDS(7), turn)), None);
+    }
 }
 
 #[test]
 fn a_limit_that_no_request_waits_for_ends() {
     let begin = Instant::now();
     let mut pace = Pace::new(begin);
-    assert!((0..3).all(|_| pace.leave(begin, begin)));
-    pace.refuse(begin, Duration::ZERO);
-    for second in [2, 5, 8, 11] {
-        assert!(pace.rate.is_some(), "{second}");
-        assert_eq!(pace.reserve(begin + Duration::from_secs(second), Duration::MAX), Ok(Duration::ZERO));
+    for _ in 0..20 {
+        pace.accept(begin, "o");
+        pace.refuse(begin, "o", Duration::ZERO, false);
     }
-    assert_eq!(pace.rate, None);
+    let limited =
+        [2, 5, 8, 11].map(|second| (pace.queue(begin + SECONDS(second), "o"), pace.limit.is_some()));
+    assert_eq!(limited, [(None, true), (None, true), (None, true), (None, false)]);
 }
 
 #[test]
@@ -218,8 +165,7 @@ fn refusals_of_two_names_are_about_the_bucket() {
     let begin = Instant::now();
     let mut pace = Pace::new(begin);
     let refusals = [(0, "latest"), (1, "latest"), (2, "other"), (30, "latest")];
-    let alone =
-        refusals.map(|(second, name)| pace.is_refused_alone(begin + Duration::from_secs(second), name));
+    let alone = refusals.map(|(second, name)| pace.is_refused_alone(begin + SECONDS(second), name));
     assert_eq!(alone, [true, true, false, true]);
 }
 
@@ -228,8 +174,8 @@ fn a_limit_covers_the_directory_that_the_refused_names_share() {
     let now = Instant::now();
     let mut pace = Pace::new(now);
     let mut covered = |refused: &str, at| {
-        pace.cover(at, refused);
-        ["data/hot/1", "data/hotter/1", "data/calm/1", "other"].map(|name| pace.covers(at, name))
+        pace.refuse(at, refused, Duration::ZERO, false);
+        ["data/hot/1", "data/hotter/1", "data/calm/1", "other"].map(|name| pace.covers(name))
     };
     assert_eq!(covered("data/hot/é", now), [true, false, false, false]);
     assert_eq!(covered("data/hot/sub/è", now), [true, false, false, false]);

@@ -4,6 +4,7 @@
 use std::error::Error;
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -17,8 +18,12 @@ use hyper_util::client::legacy::connect::dns::Name;
 use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
 use hyper_util::rt::TokioIo;
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tower_service::Service;
+use weir_conn::Conn;
+use weir_ring::Handle;
 use weir_trust::Trust;
 use weir_types::Reach;
 
@@ -26,6 +31,7 @@ use super::proxies::{Proxies, Proxy, Way};
 use super::{Unanswered, allows, host, port};
 use crate::OriginsConfig;
 use crate::rest::chain;
+use crate::ring::{WAIT_MAX, describe};
 
 /// Addresses of each family that are tried for one connection. They share its time limit, so with many of them none
 /// would have the time for a long round trip.
@@ -37,6 +43,9 @@ type Failure = Box<dyn Error + Send + Sync>;
 #[derive(Clone, Debug)]
 pub(super) struct Connector {
     tls: HttpsConnector<Dialer>,
+    dialer: Dialer,
+    /// The settings of connections on a ring, which take over the keys after the handshake.
+    ring_tls: Arc<ClientConfig>,
     proxies: Arc<Proxies>,
     reach: Option<Reach>,
     /// Time limit of all steps together.
@@ -51,9 +60,29 @@ impl Connector {
         roots: Trust,
     ) -> Self {
         let tls = roots.client().with_no_client_auth();
-        let tls = HttpsConnector::from((Dialer::new(config, reach, proxies.clone()), tls));
-        Self { tls, proxies, reach, within: config.connect_max * 2 }
+        let (mut ring_tls, dialer) = (tls.clone(), Dialer::new(config, reach, proxies.clone()));
+        ring_tls.enable_secret_extraction = true;
+        let tls = HttpsConnector::from((dialer.clone(), tls));
+        Self { tls, dialer, ring_tls: Arc::new(ring_tls), proxies, reach, within: config.connect_max * 2 }
     }
+
+    /// Makes a connection for a shard. The origin threads watch its socket only until it is connected.
+    pub(super) async fn for_ring(&self, handle: &Handle, url: &Uri) -> Result<Conn, Failure> {
+        let connecting = async {
+            let sock = self.dialer.clone().call(url.clone()).await?.into_inner().into_std()?;
+            let mut conn = Conn::new(handle.clone(), OwnedFd::from(sock).into());
+            if url.scheme_str() == Some("https") {
+                let name = ServerName::try_from(host(url).to_owned())?;
+                conn.secure_to((self.ring_tls.clone(), name), WAIT_MAX).await.map_err(describe)?;
+            }
+            Ok(conn)
+        };
+        handle.timeout(self.within, connecting).await.map_err(|_| late(self.within))?
+    }
+}
+
+fn late(within: Duration) -> String {
+    format!("no connection within {within:?}, TLS handshake included")
 }
 
 impl Service<Uri> for Connector {
@@ -69,8 +98,7 @@ impl Service<Uri> for Connector {
         let is_forwarded = matches!(self.proxies.way(&url, self.reach), Way::Forwarded(_));
         let (connecting, within) = (self.tls.call(url), self.within);
         Box::pin(async move {
-            let late = |_| format!("no connection within {within:?}, TLS handshake included");
-            let stream = tokio::time::timeout(within, connecting).await.map_err(late)??;
+            let stream = tokio::time::timeout(within, connecting).await.map_err(|_| late(within))??;
             Ok(Link { stream, is_forwarded })
         })
     }

@@ -4,9 +4,8 @@ use std::rc::Rc;
 
 use weir_disks::{RingDisk, RingFile};
 use weir_store::{Flight, Record};
-use weir_types::{ByteRange, limits};
+use weir_types::ByteRange;
 
-use super::memory;
 use super::out::Outgoing;
 use super::remote::rest_from_origin;
 use crate::fail::Failure;
@@ -65,7 +64,8 @@ pub(super) async fn body(
         }
     }
     let sent = out.sum.take_if(|_| ends_download);
-    rest_from_origin(shard, out, place, record, range, sent.as_deref()).await
+    // Boxed: each follower would hold the state of this future.
+    Box::pin(rest_from_origin(shard, out, place, record, range, sent.as_deref())).await
 }
 
 /// Whether to wait for a range when the first `written` bytes of its object have arrived.
@@ -74,7 +74,7 @@ fn is_near(range: ByteRange, written: u64) -> bool {
     range.start <= written.saturating_add(most)
 }
 
-/// Sends `range` from the growing work file.
+/// Sends `range` as it arrives.
 async fn follow(
     out: &mut Outgoing<'_>,
     disk: &RingDisk,
@@ -82,21 +82,15 @@ async fn follow(
     size: u64,
     range: ByteRange,
 ) -> Result<(), Failure> {
-    if let Some(content) = flight.content() {
-        flight.finished().await?;
-        return memory::send(out, &content, range).await;
-    }
     loop {
         let rest = out.rest_of(range);
-        let most = if out.sent == 0 { FIRST_BYTES } else { limits::IO_BUFFER_BYTES as u64 };
-        let buf =
-            flight_file::read(flight, disk, size, ByteRange { len: rest.len.min(most), ..rest }).await?;
-        let len = buf.len();
-        // The object may be empty.
-        if len > 0 {
-            out.send(buf, 0..len).await?;
-        }
-        if len as u64 == rest.len {
+        let is_first_of_many = out.sent == 0 && flight.content().is_none();
+        let len =
+            out.wait_for_room(if is_first_of_many { rest.len.min(FIRST_BYTES) } else { rest.len }).await?;
+        let arrived = flight_file::read(flight, disk, size, ByteRange { len, ..rest }).await?;
+        let is_last = arrived.len() as u64 == rest.len;
+        out.send_arrived(arrived).await?;
+        if is_last {
             return Ok(());
         }
     }

@@ -92,11 +92,12 @@ impl Hit {
         }
         // A buffer without a permit must not be held while the second part waits for one.
         let open = |bytes| open_block(shard, place, (id, record.size), bytes, rest.len == 0);
-        let first = open(ByteRange { len, ..range }).await.ok_or_else(no_hit)?;
+        // The second part is more often absent, which costs no read.
         let second = match rest.len {
             0 => None,
             _ => Some(Box::new(Box::pin(open(rest)).await.ok_or_else(no_hit)?)),
         };
+        let first = open(ByteRange { len, ..range }).await.ok_or_else(no_hit)?;
         Ok(Self { object: object.clone(), range, first, second })
     }
 

@@ -6,8 +6,10 @@ use std::rc::Rc;
 use weir_conn::{BULK_BYTES_MIN, Conn};
 use weir_disks::uring::RingBuf;
 use weir_types::ByteRange;
+use weir_types::limits::IO_BUFFER_BYTES;
 
 use crate::fail::Failure;
+use crate::object::flight_file::Arrived;
 use crate::object::prefix_sum::PrefixSum;
 use crate::records::peer::add_costs;
 
@@ -115,6 +117,25 @@ impl<'c> Outgoing<'c> {
         }
         self.sent += bytes.len() as u64;
         Ok(())
+    }
+
+    /// Sends bytes of a download.
+    pub(crate) async fn send_arrived(&mut self, arrived: Arrived) -> Result<(), Failure> {
+        let len = arrived.len();
+        match arrived {
+            Arrived::Read(buf) => self.send(buf, 0..len).await,
+            Arrived::Shared(bytes) => {
+                if len > BULK_BYTES_MIN {
+                    self.conn.handle.bulk_share((self.sent as usize).saturating_add(len)).await;
+                }
+                self.send_bytes(&bytes).await
+            }
+        }
+    }
+
+    /// Waits until the client takes more of the `left` bytes. Returns the size of the next piece.
+    pub(crate) async fn wait_for_room(&self, left: u64) -> Result<u64, Failure> {
+        Ok(self.conn.wait_for_room(left.min(IO_BUFFER_BYTES as u64) as usize).await? as u64)
     }
 
     /// Sends the head by itself, before bytes that are sent in another way.

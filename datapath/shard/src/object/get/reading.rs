@@ -9,6 +9,7 @@ use std::task::{Context, Poll};
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesOrdered;
+use weir_conn::Scarce;
 use weir_disks::uring::RingBuf;
 use weir_ring::{BufPool, Extra};
 use weir_store::Piece;
@@ -62,9 +63,36 @@ async fn copied(
     range: ByteRange,
     busy: usize,
 ) -> Result<(), Failure> {
-    let conn = out.conn;
-    let send = async |piece: Piece<RingBuf>| out.send(piece.buf, piece.from..piece.to).await;
-    pieces(conn.handle.buffers(), opened, range, busy, send).await
+    let (conn, begun) = (out.conn, out.sent);
+    let pool = conn.handle.buffers();
+    let send = async |piece: Piece<RingBuf>| {
+        if pool.free() < pool.count() / 2 && !conn.has_room_for(piece.to - piece.from) {
+            return Ok(false);
+        }
+        out.send(piece.buf, piece.from..piece.to).await.map(|()| true)
+    };
+    pieces(pool, opened, range, busy, send).await?;
+    match out.sent - begun {
+        sent if sent == range.len => Ok(()),
+        sent => {
+            Box::pin(as_taken(out, opened, ByteRange { start: range.start + sent, len: range.len - sent }))
+                .await
+        }
+    }
+}
+
+/// Reads only the bytes that the socket takes at once. So a slow reader holds no buffer while those are scarce.
+async fn as_taken(out: &mut Outgoing<'_>, opened: &Opened, mut rest: ByteRange) -> Result<(), Failure> {
+    while rest.len > 0 {
+        out.conn.gives_back(Scarce::Buffers);
+        let len = out.wait_for_room(rest.len).await?;
+        for chunk in opened.object.chunks(ByteRange { len, ..rest }) {
+            let piece = opened.object.read(chunk).await?;
+            out.send(piece.buf, piece.from..piece.to).await?;
+        }
+        rest = ByteRange { start: rest.start + len, len: rest.len - len };
+    }
+    Ok(())
 }
 
 /// Sends a range past the page cache, without copying. If the kernel copies anyway, the shard stops trying.
@@ -78,7 +106,7 @@ pub(super) async fn zero_copy(
     let mut is_copied = false;
     let send = async |piece: Piece<RingBuf>| {
         is_copied |= out.send_zero_copy(piece.buf, piece.from..piece.to).await?;
-        Ok(())
+        Ok(true)
     };
     let sent = pieces(shard.handle.buffers(), opened, range, busy_buffers(shard), send).await;
     if (out.conn.end_zero_copy().await? || is_copied) && shard.zero_copy.replace(false) {
@@ -90,28 +118,28 @@ pub(super) async fn zero_copy(
     sent
 }
 
-/// Reads a range and passes its pieces to `send`, with reads [ahead](Ahead). The first piece is read alone,
+/// Reads a range and passes its pieces to `send` until that returns false, with reads [ahead](Ahead). The first piece is read alone,
 /// so that a file that cannot be read counts as one error of its disk.
 async fn pieces(
     pool: &BufPool,
     opened: &Opened,
     range: ByteRange,
     busy: usize,
-    mut send: impl AsyncFnMut(Piece<RingBuf>) -> Result<(), Failure>,
+    mut send: impl AsyncFnMut(Piece<RingBuf>) -> Result<bool, Failure>,
 ) -> Result<(), Failure> {
     let object = &opened.object;
     let mut chunks = object.chunks(range);
     let Some(first) = chunks.next() else { return Ok(()) };
     let first = object.read(first).await?;
     if chunks.clone().next().is_none() {
-        return send(first).await;
+        return send(first).await.map(drop);
     }
     // Boxed: each GET of a small object would hold the state of this future.
     Box::pin(async move {
         let mut reads = Ahead::new(pool, busy, chunks.map(|chunk| object.read(chunk)));
-        reads.during(send(first)).await?;
-        while let Some(piece) = reads.next().await {
-            reads.during(send(piece?)).await?;
+        let mut goes_on = reads.during(send(first)).await?;
+        while goes_on && let Some(piece) = reads.next().await {
+            goes_on = reads.during(send(piece?)).await?;
         }
         Ok(())
     })

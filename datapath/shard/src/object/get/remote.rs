@@ -252,13 +252,9 @@ pub(super) async fn rest_from_origin(
 
 /// Sends the range of a cursor.
 pub(super) async fn body(shard: &Shard, out: &mut Outgoing<'_>, mut cursor: Cursor) -> Result<(), Failure> {
-    while let Some(step) = cursor.next().await? {
+    while let Some(step) = cursor.next(async |left| out.wait_for_room(left).await).await? {
         match step {
-            Step::Bytes(buf) => {
-                out.conn.holds(weir_conn::Scarce::OriginStreams);
-                let len = buf.len();
-                out.send(buf, 0..len).await?;
-            }
+            Step::Bytes(arrived) => out.send_arrived(arrived).await?,
             Step::File { opened, range } => {
                 let before = out.sent;
                 match of_file(shard, out, &opened, range).await {

@@ -8,17 +8,19 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use weir_disks::{RingFile, uring::RingBuf};
+use weir_disks::RingFile;
 use weir_origin::OriginError;
-use weir_store::{Buffer as _, Flight, FlightError, StoreError};
-use weir_types::limits::{BLOCKS_OF_REQUEST_MAX, CACHE_BLOCK_BYTES, IO_BUFFER_BYTES};
+use weir_store::{Flight, FlightError, StoreError};
+use weir_types::limits::{BLOCKS_OF_REQUEST_MAX, CACHE_BLOCK_BYTES};
 use weir_types::{ByteRange, block_count, blocks_of_bytes, is_fragment, number_within};
 
 use super::download::Wanted;
+use super::kept::KeptBlocks;
 use super::progress::BlockRead;
 use super::{Remote, complete, download, open_block};
 use crate::fail::Failure;
 use crate::object::feed::Feed;
+use crate::object::flight_file::Arrived;
 use crate::object::flights::Joined;
 use crate::object::opened::{self, Opened};
 use crate::object::place::Place;
@@ -35,7 +37,7 @@ pub(crate) enum Step {
     /// A range of a file on this node. If reading it fails, call [`Cursor::recover`].
     File { opened: Rc<Opened>, range: ByteRange },
     /// Bytes in memory.
-    Bytes(RingBuf),
+    Bytes(Arrived),
 }
 
 /// Bytes that have one source.
@@ -73,11 +75,16 @@ pub(crate) struct Cursor {
     is_migrating: Cell<bool>,
     /// The later blocks and fragments, once this read has asked for just the rest of its range.
     requested: OnceCell<Vec<u64>>,
+    _kept: Option<KeptBlocks>,
 }
 
 impl Cursor {
     pub(super) fn new(remote: Rc<Remote>, range: ByteRange, is_clients: bool) -> Self {
         Self {
+            // A shorter read opens all its blocks before its first byte.
+            _kept: (blocks_of_bytes(range).count() as u64 > BLOCKS_OF_REQUEST_MAX)
+                .then(|| KeptBlocks::of(&remote))
+                .flatten(),
             remote,
             range,
             at: range.start,
@@ -151,12 +158,19 @@ impl Cursor {
         Ok(true)
     }
 
-    /// The next bytes, or `None` at the end of the range.
-    pub(crate) async fn next(&mut self) -> Result<Option<Step>, Failure> {
-        self.step().await.map_err(retried)
+    /// The next bytes, or `None` at the end of the range. Before it takes bytes into memory, it asks `room` how many of those that
+    /// are left the reader can take.
+    pub(crate) async fn next(
+        &mut self,
+        room: impl AsyncFn(u64) -> Result<u64, Failure>,
+    ) -> Result<Option<Step>, Failure> {
+        self.step(room).await.map_err(retried)
     }
 
-    async fn step(&mut self) -> Result<Option<Step>, Failure> {
+    async fn step(
+        &mut self,
+        room: impl AsyncFn(u64) -> Result<u64, Failure>,
+    ) -> Result<Option<Step>, Failure> {
         while self.at < self.end() {
             let Stretch { source, base, end, is_hit } = match self.open.pop_front() {
                 Some(stretch) => stretch,
@@ -170,7 +184,7 @@ impl Cursor {
                     return Ok(Some(Step::File { opened, range: ByteRange { start, len } }));
                 }
                 Source::Arriving(flight, size, place) => {
-                    let wanted = ByteRange { start, len: len.min(IO_BUFFER_BYTES as u64) };
+                    let wanted = ByteRange { start, len: room(len).await? };
                     match flight_file::read(&flight, place.volume().disk(), size, wanted).await {
                         Ok(buf) => (buf, Source::Arriving(flight, size, place)),
                         Err(failure) if flight_file::is_of_this_node(&failure) => {
@@ -181,11 +195,10 @@ impl Cursor {
                     }
                 }
                 Source::Origin(mut feed) => {
-                    let bytes = feed.next(self.at, end).await?.ok_or(OriginError::Stopped)?;
-                    let mut buf = RingBuf(self.remote.shard.handle.buffers().heap(bytes.len()));
-                    buf.set_len(bytes.len());
-                    buf.copy_from_slice(&bytes);
-                    (buf, Source::Origin(feed))
+                    let most = room(len).await?;
+                    feed.follow_client(most as usize);
+                    let bytes = feed.next(self.at, self.at + most).await?.ok_or(OriginError::Stopped)?;
+                    (Arrived::Shared(bytes), Source::Origin(feed))
                 }
             };
             self.advance(buf.len() as u64, false);

@@ -10,6 +10,7 @@
 //! | `cursor.rs` | reads a range: from blocks on the disks, from blocks that are arriving, or from the origin |
 //! | `download.rs` | claims missing blocks, and downloads neighbours with one request |
 //! | `fragments.rs` | remembers the fragments of a block, and decides when to download all of it |
+//! | `kept.rs` | keeps the blocks of a replaced version for its last readers |
 //! | `stored.rs` | lists the blocks and fragments on the disks |
 //! | `progress.rs` | decides how far to read ahead |
 //! | `complete.rs` | records whether an object has all its blocks |
@@ -21,6 +22,7 @@ mod complete;
 mod cursor;
 mod download;
 mod fragments;
+mod kept;
 mod pieces;
 mod progress;
 mod stored;

@@ -3,12 +3,14 @@
 use std::rc::Rc;
 
 use weir_disks::uring::RingBuf;
-use weir_store::{Chunks, Piece, StoreError};
+use weir_ring::Buf;
+use weir_store::{Buffer as _, Chunks, Piece, StoreError};
 use weir_types::ByteRange;
+use weir_types::limits::IO_BUFFER_BYTES;
 
 use super::{Cursor, Step};
 use crate::fail::Failure;
-use crate::object::flight_file::flight_error;
+use crate::object::flight_file::{Arrived, flight_error};
 use crate::object::opened::Opened;
 use crate::object::page_cache;
 
@@ -59,11 +61,19 @@ impl Pieces {
                 if let Some((good, error)) = failed {
                     cursor.recover(good, error).await?;
                 }
-                cursor.next().await
+                cursor.next(async |left| Ok(left.min(IO_BUFFER_BYTES as u64))).await
             });
             match step.await.map_err(store_error)? {
                 None => return Ok(None),
-                Some(Step::Bytes(buf)) => return Ok(Some(Piece { from: 0, to: buf.len(), buf })),
+                Some(Step::Bytes(Arrived::Read(buf))) => {
+                    return Ok(Some(Piece { from: 0, to: buf.len(), buf }));
+                }
+                Some(Step::Bytes(Arrived::Shared(bytes))) => {
+                    let mut buf = RingBuf(Buf::heap(bytes.len()));
+                    buf.set_len(bytes.len());
+                    buf.copy_from_slice(&bytes);
+                    return Ok(Some(Piece { from: 0, to: buf.len(), buf }));
+                }
                 Some(Step::File { opened, range, .. }) => {
                     opened.drop_read_ahead();
                     page_cache::choose_way(&opened, range).map_err(store_error)?;

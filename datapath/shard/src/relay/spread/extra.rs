@@ -166,9 +166,10 @@ async fn follow(
     mut rest: ByteRange,
 ) -> Result<(), Failure> {
     while rest.len > 0 {
-        let buf = flight_file::read(flight, place.volume().disk(), size, rest).await?;
-        let len = buf.len();
-        out.send(buf, 0..len).await?;
+        let wanted = ByteRange { len: out.wait_for_room(rest.len).await?, ..rest };
+        let arrived = flight_file::read(flight, place.volume().disk(), size, wanted).await?;
+        let len = arrived.len();
+        out.send_arrived(arrived).await?;
         rest = ByteRange { start: rest.start + len as u64, len: rest.len - len as u64 };
     }
     Ok(())
