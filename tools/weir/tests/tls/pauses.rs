@@ -245,15 +245,12 @@ fn the_setting_ends_a_long_pause_but_no_slow_encrypted_download() {
 
 #[test]
 #[ignore = "slow: cargo xtask test"]
-fn paused_readers_give_way_when_buffers_run_short() {
+fn more_paused_readers_than_buffers_delay_nobody_and_survive() {
     let dir = tempfile::tempdir().unwrap();
     let world = Encrypted::start(dir.path(), "buffers = 8");
-    let mut client = world.client();
-    // Each paused reader holds a buffer, or waits for one.
-    let paused = Vec::from_iter((0..9).map(|_| world.download("paused", BYTES)));
-    until("a reader has given way", || {
-        (connections(&client.ask("GET /metrics", &[], b"").unwrap()) < 10).then_some(())
-    });
-    let cut = cut_off(paused, |_| {}).len();
-    assert!((1..9).contains(&cut), "{cut} of 9 were cut off");
+    let mut paused = Vec::from_iter((0..9).map(|_| world.download("paused", BYTES)));
+    paused.iter_mut().for_each(|download| download.take(100_000));
+    // If the paused readers held all buffers, this download would need one of them to be cut off.
+    assert!(world.download("beside them", BYTES).reads_to_its_end());
+    assert_eq!(cut_off(paused, |_| {}), [""; 0]);
 }
