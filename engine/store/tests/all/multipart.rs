@@ -179,17 +179,17 @@ fn readers_share_a_download_without_the_committer_unless_an_older_one_may_commit
         block_on(n.volume().begin_download(&bucket("r"), &name("o"), map_version)).unwrap()
     };
     assert!(begin_here(&n, 7).is_none(), "the committer has not seen this map");
-    let Some(Outcome::Lead(first)) = begin_here(&n, 0) else { panic!("no lead") };
+    let Some(Outcome::Lead(first)) = begin_here(&n, 1) else { panic!("no lead") };
     assert!(!first.has_followers());
     let follower = follow(&mut n);
-    assert!(first.has_followers() && matches!(begin_here(&n, 0), Some(Outcome::Follow(_))));
+    assert!(first.has_followers() && matches!(begin_here(&n, 1), Some(Outcome::Follow(_))));
     first.show(0, b"abc"[..].into());
     assert_eq!(block_on(follower.arrived(1)), Ok(Some(b"bc"[..].into())), "nothing is written yet");
     follower.outdated().store(true, std::sync::atomic::Ordering::Release);
-    assert!(begin_here(&n, 0).is_none());
+    assert!(begin_here(&n, 1).is_none());
     drop((lead(&mut n), first, follower));
     n.put("r", "o", b"stored").unwrap();
-    assert!(matches!(begin_here(&n, 0), Some(Outcome::Present(_))));
+    assert!(matches!(begin_here(&n, 1), Some(Outcome::Present(_))));
 }
 
 async fn read_along(flight: &Flight<F>, disk: &SimDisk) -> Result<Vec<u8>, FlightError> {
