@@ -1,6 +1,6 @@
 //! Request heads, which go through the S3 and the AIS router, and the two encodings of chunked bodies.
 
-use weir_http::{ChunkDecoder, HeaderSlots, parse_head, parse_reply};
+use weir_http::{ChunkDecoder, HeaderSlots, parse_head, parse_reply, parse_response};
 use weir_s3::S3Config;
 use weir_s3::body::Framing;
 use weir_s3::chunked::{ChunkedBody, Unverified};
@@ -8,7 +8,9 @@ use weir_types::RangeSpec;
 
 pub(crate) fn head(bytes: &[u8]) -> bool {
     let mut slots = HeaderSlots::default();
-    let is_reply = matches!(parse_reply(bytes, &mut slots), Ok(Some(_)));
+    let response = parse_response(bytes, false).ok().flatten();
+    let is_reply = matches!(parse_reply(bytes, &mut slots), Ok(Some(_))) || response.is_some();
+    assert!(response.is_none_or(|head| head.bytes <= bytes.len()), "a head lies within its input");
     let Ok(Some((head, length))) = parse_head(bytes, &mut slots) else { return is_reply };
     let mut other = HeaderSlots::default();
     assert!(matches!(parse_head(&bytes[..length - 1], &mut other), Ok(None)), "a head ends at its last byte");
@@ -31,6 +33,7 @@ pub(crate) fn heads() -> Vec<Vec<u8>> {
         "PUT /b/k?partNumber=1&uploadId=u HTTP/1.1\r\nHost: h\r\nx-amz-copy-source: /a/b\r\n\
          x-amz-copy-source-range: bytes=0-9\r\n\r\n",
         "HTTP/1.1 206 Partial Content\r\nContent-Length: 2\r\n\r\n",
+        "HTTP/1.0 200 OK\r\nConnection: keep-alive, x\r\nTransfer-Encoding: identity, chunked\r\n\r\n",
     ])
 }
 

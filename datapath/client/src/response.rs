@@ -2,22 +2,19 @@
 
 use std::fmt;
 use std::io::{self, ErrorKind};
-use std::mem::MaybeUninit;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use weir_ais::headers::names;
-use weir_http::ChunkDecoder;
+use weir_http::{BodyEnd, ChunkDecoder, ReceivedHead, parse_response};
 
 use crate::exchange::Attempt;
 use crate::pool::Pool;
 use crate::wire::Wire;
 use crate::{Client, Error, Headers, Method, Node, Result};
 
-/// Headers of one response. Each entry of an object's custom metadata is one.
-const HEADERS_MAX: usize = 1024;
 /// The largest body that is read into memory, in bytes.
 const MESSAGE_BYTES_MAX: u64 = 64 << 20;
 /// The most characters to quote from an error that is not one of the AIS API.
@@ -50,14 +47,12 @@ pub(crate) struct Head {
 impl Head {
     pub(crate) fn receive(wire: &mut Wire, method: Method) -> io::Result<Self> {
         loop {
-            let (mut slots, mut parsed) =
-                ([const { MaybeUninit::uninit() }; HEADERS_MAX], httparse::Response::new(&mut []));
-            let parser = httparse::ParserConfig::default();
-            let status = parser.parse_response_with_uninit_headers(&mut parsed, wire.pending(), &mut slots);
-            if let httparse::Status::Complete(len) = status.map_err(io::Error::other)? {
-                let head = Self::of(&parsed, method);
+            if let Some(parsed) =
+                parse_response(wire.pending(), method == Method::Head).map_err(io::Error::other)?
+            {
+                let (len, head) = (parsed.bytes, Self::of(parsed));
                 wire.consume(len);
-                return head;
+                return Ok(head);
             }
             wire.more()?;
         }
@@ -78,20 +73,15 @@ impl Head {
         Self { keeps_alive: false, ..self }
     }
 
-    fn of(parsed: &httparse::Response<'_, '_>, method: Method) -> io::Result<Self> {
+    fn of(ReceivedHead { status, fields, body, keeps_alive, .. }: ReceivedHead<'_>) -> Self {
         let headers =
-            parsed.headers.iter().map(|header| (header.name, String::from_utf8_lossy(header.value)));
-        let (status, headers) = (parsed.code.unwrap_or_default(), Headers::from_iter(headers));
-        let framing = match (headers.get("Transfer-Encoding"), headers.get("Content-Length").map(str::parse))
-        {
-            _ if method == Method::Head || matches!(status, ..200 | 204 | 304) => Framing::Length(0),
-            (Some(coding), None) if coding.eq_ignore_ascii_case("chunked") => Framing::Chunks(Box::default()),
-            (None, Some(Ok(length))) => Framing::Length(length),
-            (None, None) => Framing::Close,
-            _ => return Err(io::Error::other("expected a response with either a length or chunks")),
+            fields.into_iter().map(|(name, value)| (name, String::from_utf8_lossy(value))).collect();
+        let framing = match body {
+            BodyEnd::Length(length) => Framing::Length(length),
+            BodyEnd::Chunked => Framing::Chunks(Box::new(ChunkDecoder::of_response())),
+            BodyEnd::Close => Framing::Close,
         };
-        let closes = headers.all("Connection").any(|value| value.eq_ignore_ascii_case("close"));
-        Ok(Self { status, headers, framing, keeps_alive: parsed.version == Some(1) && !closes })
+        Self { status, headers, framing, keeps_alive }
     }
 }
 

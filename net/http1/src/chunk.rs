@@ -68,6 +68,7 @@ pub struct ChunkDecoder {
     extension_bytes: usize,
     line: Vec<u8>,
     trailers: Trailers,
+    skips_trailers: bool,
 }
 
 /// The result of one call of [`ChunkDecoder::decode`].
@@ -101,7 +102,13 @@ impl ChunkDecoder {
             extension_bytes: 0,
             line: Vec::new(),
             trailers: Trailers::default(),
+            skips_trailers: false,
         }
+    }
+
+    /// A decoder for the body of a response. It skips the trailers, whose rules are those of an upload.
+    pub fn of_response() -> Self {
+        Self { skips_trailers: true, ..Self::default() }
     }
 
     /// Reads framing from the front of `input` until it reaches data, the end of the body or the end of
@@ -229,7 +236,11 @@ impl ChunkDecoder {
         if self.line.is_empty() {
             return Ok(State::End);
         }
-        self.trailers.take(&self.line)?;
+        if self.skips_trailers {
+            self.trailers.skip(&self.line);
+        } else {
+            self.trailers.take(&self.line)?;
+        }
         self.line.clear();
         Ok(State::Trailer)
     }

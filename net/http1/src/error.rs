@@ -81,7 +81,7 @@ pub enum HttpError {
     /// The decoded text is not UTF-8.
     #[error("decoded text is not UTF-8")]
     NotUtf8,
-    /// The head of an answer from another node is malformed.
+    /// The head of a response is malformed.
     #[error("answer: {0}")]
     Reply(&'static str),
     /// A response field would break the response's framing, or the builder writes this field itself.

@@ -80,6 +80,11 @@ impl Trailers {
         TRAILER_BYTES_MAX.saturating_sub(self.bytes)
     }
 
+    /// Counts one line against the limit, without its CR LF.
+    pub(crate) fn skip(&mut self, line: &[u8]) {
+        self.bytes += line.len() + 2;
+    }
+
     /// Adds one line, without its CR LF.
     pub(crate) fn take(&mut self, line: &[u8]) -> Result<(), HttpError> {
         let Some(colon) = memchr::memchr(b':', line) else {

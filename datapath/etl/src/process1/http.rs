@@ -2,7 +2,7 @@
 
 use std::io::{self, Read};
 
-use weir_http::ChunkDecoder;
+use weir_http::{BodyEnd, ChunkDecoder, ReceivedHead, parse_response};
 
 /// Longest head of an answer in bytes.
 const HEAD_BYTES_MAX: usize = 32 << 10;
@@ -12,22 +12,13 @@ const PIECE_BYTES: usize = weir_types::limits::ETL_PIECE_BYTES_MAX;
 /// An answer whose head was read.
 pub(super) struct Answer<R> {
     pub(super) status: u16,
-    pub(super) body: Length,
+    pub(super) body: BodyEnd,
     /// Whether the connection can take another request. Only connections to uvicorn are reused: a simple server may
     /// leave a body unread, and would mistake that body for the next request.
     is_reusable: bool,
     pub(super) from: R,
     /// Bytes that came with the head.
     pub(super) begun: Vec<u8>,
-}
-
-/// How the end of a body is found.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Length {
-    Known(u64),
-    Chunked,
-    /// The body ends when the connection closes, so a truncated body looks complete.
-    Unknown,
 }
 
 fn broken(why: impl Into<String>) -> io::Error {
@@ -38,17 +29,12 @@ fn broken(why: impl Into<String>) -> io::Error {
 pub(super) fn answer<R: Read>(mut from: R) -> io::Result<Answer<R>> {
     let mut begun = Vec::new();
     loop {
-        let mut fields = [httparse::EMPTY_HEADER; 64];
-        let mut head = httparse::Response::new(&mut fields);
-        let parsed =
-            head.parse(&begun).map_err(|error| broken(format!("response of the ETL program: {error}")))?;
-        if let httparse::Status::Complete(end) = parsed {
-            let (status, body) = (head.code.unwrap_or(0), length(head.code, head.headers)?);
-            let has = |name: &str, value: &[u8]| {
-                head.headers.iter().any(|field| field.name == name && field.value == value)
-            };
-            let is_reusable =
-                has("server", b"uvicorn") && !has("connection", b"close") && matches!(body, Length::Known(_));
+        let parsed = parse_response(&begun, false);
+        if let Some(head) = parsed.map_err(|error| broken(format!("response of the ETL program: {error}")))? {
+            let ReceivedHead { status, body, bytes: end, .. } = head;
+            let is_reusable = head.fields.contains(&("server", b"uvicorn"))
+                && head.keeps_alive
+                && matches!(body, BodyEnd::Length(_));
             begun.drain(..end);
             if status == 100 {
                 continue;
@@ -66,25 +52,6 @@ pub(super) fn answer<R: Read>(mut from: R) -> io::Result<Answer<R>> {
     }
 }
 
-fn length(status: Option<u16>, fields: &[httparse::Header<'_>]) -> io::Result<Length> {
-    if matches!(status, Some(100..200 | 204 | 304)) {
-        return Ok(Length::Known(0));
-    }
-    let value = |name: &str| {
-        let field = fields.iter().find(|field| field.name.eq_ignore_ascii_case(name));
-        field.map(|field| String::from_utf8_lossy(field.value).trim().to_ascii_lowercase())
-    };
-    match (value("transfer-encoding"), value("content-length")) {
-        (Some(coding), _) if coding == "chunked" => Ok(Length::Chunked),
-        (Some(coding), _) => Err(broken(format!("the ETL program's response has the coding {coding:?}"))),
-        (None, Some(length)) => length
-            .parse()
-            .map(Length::Known)
-            .map_err(|_| broken("the ETL program's response has an invalid length")),
-        (None, None) => Ok(Length::Unknown),
-    }
-}
-
 impl<R: Read> Answer<R> {
     /// The connection, if it can take another request. Call this after the whole body was read.
     pub(super) fn reusable(self) -> Option<R> {
@@ -94,13 +61,13 @@ impl<R: Read> Answer<R> {
     /// Calls `each` for every piece of the body. Fails if the body is incomplete.
     pub(super) fn read(&mut self, mut each: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
         let mut piece = std::mem::take(&mut self.begun);
-        let mut chunks = ChunkDecoder::default();
+        let mut chunks = ChunkDecoder::of_response();
         let mut left = match self.body {
-            Length::Known(left) => left,
+            BodyEnd::Length(left) => left,
             _ => u64::MAX,
         };
         loop {
-            if self.body == Length::Chunked {
+            if self.body == BodyEnd::Chunked {
                 let mut rest = &piece[..];
                 loop {
                     let step = chunks.decode(rest).map_err(|error| broken(error.to_string()))?;
@@ -125,7 +92,7 @@ impl<R: Read> Answer<R> {
             }
             piece.resize(left.min(PIECE_BYTES as u64) as usize, 0);
             match self.from.read(&mut piece)? {
-                0 if self.body == Length::Unknown => return Ok(()),
+                0 if self.body == BodyEnd::Close => return Ok(()),
                 0 => return Err(broken("the ETL program's response ended early")),
                 n => piece.truncate(n),
             }
@@ -156,7 +123,7 @@ mod tests {
         check("HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n2\r\nab\r\n1\r\nc\r\n0\r\n\r\n", b"abc");
         check("HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n", b"");
         check("HTTP/1.0 200 OK\r\n\r\nabc", b"abc");
-        assert_eq!(answer(&b"HTTP/1.0 200 OK\r\n\r\n"[..]).unwrap().body, Length::Unknown);
+        assert_eq!(answer(&b"HTTP/1.0 200 OK\r\n\r\n"[..]).unwrap().body, BodyEnd::Close);
     }
 
     #[test]

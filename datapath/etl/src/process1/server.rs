@@ -17,10 +17,10 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use weir_http::{Framing, Method, RequestHead};
+use weir_http::{BodyEnd, Framing, Method, RequestHead};
 use weir_types::limits::ETL_ERROR_BYTES_MAX;
 
-use super::http::{self, Answer, Length};
+use super::http::{self, Answer};
 use super::object::Object;
 use super::pull::{Content, Pulls};
 use super::pump::{Output, Pump, has_gone};
@@ -231,7 +231,7 @@ fn pass(answer: &mut Answer<Output<'_, TcpStream>>, node: &mut impl Write) -> io
         }));
     }
     match answer.body {
-        Length::Known(size) => {
+        BodyEnd::Length(size) => {
             write_frame(node, Frame::Size, &size.to_le_bytes())?;
             answer.begun.truncate(usize::try_from(size).unwrap_or(usize::MAX));
             if !answer.begun.is_empty() {
@@ -239,12 +239,12 @@ fn pass(answer: &mut Answer<Output<'_, TcpStream>>, node: &mut impl Write) -> io
             }
             answer.from.pass(size - answer.begun.len() as u64, node)
         }
-        Length::Chunked => answer.read(|piece| {
+        BodyEnd::Chunked => answer.read(|piece| {
             write_frame(node, Frame::Data, piece)?;
             // Pass large pieces on at once, so that a long result is streamed.
             if piece.len() >= 4096 { node.flush() } else { Ok(()) }
         }),
-        Length::Unknown => Err(io::Error::other(
+        BodyEnd::Close => Err(io::Error::other(
             "its response has neither a length nor chunks, so a broken one would look complete",
         )),
     }

@@ -35,10 +35,6 @@ use connector::Connector;
 use proxies::{Proxies, Way};
 pub use relay::Relay;
 
-/// Maximum number of header lines in an answer. 2 KiB of user metadata can take 1,024 lines. The rest is for the
-/// server's own headers.
-pub(crate) const ANSWER_HEADERS_MAX: usize = 1200;
-
 /// The connections for one reach.
 #[derive(Debug)]
 pub(crate) struct Pool {
@@ -63,7 +59,7 @@ impl Pool {
             .pool_timer(TokioTimer::new())
             .pool_max_idle_per_host(config.sizes.origin_requests.div_ceil(threads))
             .http1_max_buf_size(IO_BUFFER_BYTES)
-            .http1_max_headers(ANSWER_HEADERS_MAX);
+            .http1_max_headers(weir_http::RESPONSE_LINES_MAX);
         let clients = (0..threads).map(|_| builder.build(connector.clone())).collect();
         Ok(Self { clients, connector, proxies, reach })
     }

@@ -25,7 +25,7 @@ mod tree;
 pub(crate) use crate::download::Opened;
 pub(crate) use body::{Body, count_bytes};
 pub(crate) use client::{Asked, Built, Web};
-pub(crate) use connections::{ANSWER_HEADERS_MAX, Pool, Unanswered, ignored_variables};
+pub(crate) use connections::{Pool, Unanswered, ignored_variables};
 pub use connections::{Relay, port};
 pub(crate) use exchange::chain;
 pub(crate) use head::{

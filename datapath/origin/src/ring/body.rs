@@ -8,10 +8,9 @@ use bytes::{Buf as _, Bytes};
 use futures_util::FutureExt as _;
 use futures_util::future::LocalBoxFuture;
 use weir_conn::{BULK_BYTES_MIN, Conn, ConnError, HELD_BYTES_MAX, spare};
-use weir_http::{ChunkDecoder, HttpError};
+use weir_http::{BodyEnd, ChunkDecoder};
 use weir_ring::SendBuf;
 
-use super::head::Framing;
 use super::{Links, Server, WAIT_MAX, describe};
 use crate::flow::{Budget, Memory};
 
@@ -61,11 +60,11 @@ impl Drop for Received {
 }
 
 impl RingBody {
-    pub(super) fn new(conn: Conn, home: Option<(Rc<Links>, Server)>, framing: Framing, held: Bytes) -> Self {
+    pub(super) fn new(conn: Conn, home: Option<(Rc<Links>, Server)>, framing: BodyEnd, held: Bytes) -> Self {
         let rest = match framing {
-            Framing::Length(bytes) => Rest::Bytes(bytes),
-            Framing::Chunked => Rest::Chunks(Box::default()),
-            Framing::Close => Rest::UntilClose,
+            BodyEnd::Length(bytes) => Rest::Bytes(bytes),
+            BodyEnd::Chunked => Rest::Chunks(Box::new(ChunkDecoder::of_response())),
+            BodyEnd::Close => Rest::UntilClose,
         };
         let has_length = matches!(rest, Rest::Bytes(_));
         let mut body = Self {
@@ -135,14 +134,7 @@ impl RingBody {
                 len as usize
             }
             Rest::Chunks(decoder) => {
-                let step = match decoder.decode(&self.held) {
-                    // The decoder allows only the trailers of an upload. They follow the last data, and no reader needs them.
-                    Err(HttpError::Trailer(_)) => {
-                        (self.rest, self.conn) = (Rest::Bytes(0), None);
-                        return Ok(Bytes::new());
-                    }
-                    step => step.map_err(|error| error.to_string())?,
-                };
+                let step = decoder.decode(&self.held).map_err(|error| error.to_string())?;
                 let (framing, len, is_over) = (step.framing, step.data.len(), step.end);
                 decoder.took(len);
                 self.held.advance(framing);

@@ -13,9 +13,9 @@ use tower_service::Service as _;
 use weir_trust::Trust;
 use weir_types::limits::IO_BUFFER_BYTES;
 
+use super::authorities;
 use super::connector::{Connector, Dialer};
 use super::proxies::{self, Proxies, Way};
-use super::{ANSWER_HEADERS_MAX, authorities};
 use crate::OriginsConfig;
 use crate::config::Environment;
 use crate::rest::chain;
@@ -52,7 +52,7 @@ where
             .pool_timer(TokioTimer::new())
             .http1_preserve_header_case(true)
             .http1_max_buf_size(IO_BUFFER_BYTES)
-            .http1_max_headers(ANSWER_HEADERS_MAX)
+            .http1_max_headers(weir_http::RESPONSE_LINES_MAX)
             .build(connector.clone());
         Self { client, connector, dialer: Dialer::new(&config, None, proxies.clone()), proxies }
     }
