@@ -107,6 +107,13 @@ impl Memory {
         self.origin.lock().remove(bucket);
     }
 
+    /// Stores the copy of an object, with a time that differs from the origin's by this many seconds.
+    pub fn cache_with_skew(&self, bucket: &Bucket, name: &str, seconds: i64) {
+        let mut entry = self.origin.lock()[bucket][name].clone();
+        entry.modified_ns = entry.modified_ns.map(|ns| ns.saturating_add_signed(seconds * 1_000_000_000));
+        self.cache(bucket, name, &entry);
+    }
+
     /// Stores the copy of an object that its origin has.
     fn cache(&self, bucket: &Bucket, name: &str, entry: &RemoteEntry) {
         let remote = RemoteIdentity {

@@ -276,7 +276,7 @@ impl Raw {
                 for row in page.rows.iter() {
                     let here = Held { object: row.object()?, place: page.place(&row) };
                     let mtime_ns = written_ns(&here).or_else(|| here.object.remote.as_ref()?.modified_ns);
-                    let entry = with_mtime(held(row.name, &here, bucket, shown, target), mtime_ns);
+                    let entry = with_mtime(held((row.name, None), &here, bucket, shown, target), mtime_ns);
                     entries.push(with_created(entry, created_ns(&here)));
                 }
                 (entries, &page.common_prefixes)
@@ -309,7 +309,8 @@ impl Raw {
                         outside(e, bucket.provider, shown)
                     }
                     Some(here) => {
-                        let mut entry = held(e.name.as_str(), here, bucket, shown, target);
+                        let listed_ns = e.modified_ns.filter(|_| !is_changed(here, e));
+                        let mut entry = held((e.name.as_str(), listed_ns), here, bucket, shown, target);
                         if compares && is_changed(here, e) {
                             entry.flags = entry.flags | EntryFlags::CHANGED;
                         }
@@ -337,7 +338,7 @@ impl Raw {
                     let there: HashSet<&str> = page.entries.iter().map(|e| e.name.as_str()).collect();
                     let gone = local.iter().filter(|(name, _)| !there.contains(name.as_str()));
                     entries.extend(gone.map(|(name, here)| {
-                        let entry = held(name, here, bucket, shown, target);
+                        let entry = held((name, None), here, bucket, shown, target);
                         LsoEntry { flags: entry.flags | EntryFlags::GONE, ..entry }
                     }));
                     entries.sort_by(|a, b| a.name.cmp(&b.name));
@@ -365,8 +366,14 @@ fn virtual_directory(name: &str, shown: &Shown<'_>) -> LsoEntry {
 }
 
 /// The entry of an object in the cluster. `target` is the ID of this node. To AIS's clients, a partial object looks
-/// like one that only the origin has.
-fn held(name: &str, here: &Held, bucket: &Bucket, shown: &Shown<'_>, target: &str) -> LsoEntry {
+/// like one that only the origin has. `listed_ns` is the origin's time of this version: the copy of an upload has only an estimate.
+fn held(
+    (name, listed_ns): (&str, Option<u64>),
+    here: &Held,
+    bucket: &Bucket,
+    shown: &Shown<'_>,
+    target: &str,
+) -> LsoEntry {
     let Held { object, place } = here;
     let version = match &object.remote {
         _ if !shown.version => String::new(),
@@ -374,7 +381,8 @@ fn held(name: &str, here: &Held, bucket: &Bucket, shown: &Shown<'_>, target: &st
         None if object.version == 0 => String::new(),
         None => object.version.to_string(),
     };
-    let custom = if shown.custom { custom_of(object, bucket.provider) } else { CustomMeta::default() };
+    let custom =
+        if shown.custom { custom_of(object, bucket.provider, listed_ns) } else { CustomMeta::default() };
     let node = if place.target.is_empty() { target } else { &*place.target };
     let chunked = if object.in_parts { EntryFlags::CHUNKED } else { EntryFlags::default() };
     if !object.is_complete() {
@@ -422,14 +430,14 @@ fn outside(entry: &RemoteEntry, provider: Provider, shown: &Shown<'_>) -> LsoEnt
 }
 
 /// The custom metadata, together with the object's identity at the origin under AIS's keys.
-fn custom_of(object: &ListedObject, provider: Provider) -> CustomMeta {
+fn custom_of(object: &ListedObject, provider: Provider, listed_ns: Option<u64>) -> CustomMeta {
     let mut custom = object.custom.clone();
     // Clients must not see the server's own keys.
     let own: Vec<String> = custom.iter().map(|(key, _)| key.to_owned()).collect();
     own.iter().filter(|key| key.starts_with(RESERVED_META_PREFIX)).for_each(|key| custom.remove(key));
     if let Some(remote) = &object.remote {
         let (etag, version) = (remote.etag.as_deref(), remote.version.as_deref());
-        identity(&mut custom, provider, etag, version, remote.modified_ns);
+        identity(&mut custom, provider, etag, version, listed_ns.or(remote.modified_ns));
     }
     custom
 }

@@ -175,6 +175,21 @@ fn a_remote_bucket_shows_what_is_here() {
     assert_eq!(custom.entries[0].custom, "[source:aws ETag:e1 LastModified:Fri, 21 Nov 2025 00:32:11 GMT]");
 }
 
+/// The copy of an upload has the time of the origin's response, until a read replaces that.
+#[test]
+fn a_cached_object_is_listed_with_the_time_of_its_origin() {
+    let node = Node::start();
+    let remote = aws("r");
+    node.memory.at_origin(&remote, &["a"]);
+    node.ok("HEAD /v1/buckets/r?provider=aws", "");
+    let listed = || page(&node, "/v1/buckets/r?provider=aws", r#"{"props":"name,custom"}"#).entries.remove(0);
+    let uncached = listed();
+    for error_seconds in [1, -1, 3600] {
+        node.memory.cache_with_skew(&remote, "a", error_seconds);
+        assert_eq!((listed().flags.0, listed().modified()), (64, uncached.modified()));
+    }
+}
+
 #[test]
 fn listing_arguments_that_are_refused() {
     let node = Node::start();
