@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use weir_disks::{RingDisk, RingFile};
+use weir_disks::RingFile;
 use weir_store::{Flight, Record};
 use weir_types::ByteRange;
 
@@ -54,7 +54,7 @@ pub(super) async fn body(
     out.sum = is_verified.then(|| sent.unwrap_or_default()).filter(|sent| sent.bytes() == range.start);
     let len = if is_for_keeper { u64::MAX } else { range.len };
     if ends_download && !is_for_keeper || is_near(ByteRange { len, ..range }, flight.written()) {
-        let followed = follow(out, place.volume().disk(), flight, record.size, range).await;
+        let followed = follow(out, place, flight, record.size, range).await;
         counts::read(shard, place, out.sent, false);
         opened::note_fill(shard, place, record.size);
         // If a keeper has sent earlier bytes, only that node can compare them with a second read.
@@ -74,23 +74,23 @@ fn is_near(range: ByteRange, written: u64) -> bool {
     range.start <= written.saturating_add(most)
 }
 
-/// Sends `range` as it arrives.
-async fn follow(
+/// Sends `rest` of an object or block of `size` bytes as it arrives.
+pub(crate) async fn follow(
     out: &mut Outgoing<'_>,
-    disk: &RingDisk,
+    place: &Place,
     flight: &Flight<RingFile>,
     size: u64,
-    range: ByteRange,
+    mut rest: ByteRange,
 ) -> Result<(), Failure> {
     loop {
-        let rest = out.rest_of(range);
         let is_first_of_many = out.sent == 0 && flight.content().is_none();
         let len =
             out.wait_for_room(if is_first_of_many { rest.len.min(FIRST_BYTES) } else { rest.len }).await?;
-        let arrived = flight_file::read(flight, disk, size, ByteRange { len, ..rest }).await?;
-        let is_last = arrived.len() as u64 == rest.len;
+        let arrived =
+            flight_file::read(flight, place.volume().disk(), size, ByteRange { len, ..rest }).await?;
+        rest = ByteRange { start: rest.start + arrived.len() as u64, len: rest.len - arrived.len() as u64 };
         out.send_arrived(arrived).await?;
-        if is_last {
+        if rest.len == 0 {
             return Ok(());
         }
     }

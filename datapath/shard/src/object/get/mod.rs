@@ -36,6 +36,7 @@ use crate::records::note;
 use crate::shard::Shard;
 use choose::{Facts, Strategy, Transport, choose};
 use flight::Follower;
+pub(crate) use flight::follow;
 pub use hit::{Hit, NoHit};
 pub use out::Outgoing;
 pub use whole::{Whole, open_whole};

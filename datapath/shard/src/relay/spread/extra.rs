@@ -7,9 +7,8 @@ use std::sync::atomic::Ordering;
 
 use futures_util::future::join_all;
 use weir_cluster::NodeId;
-use weir_disks::RingFile;
 use weir_replicas::spread::{Feed, Part, Want};
-use weir_store::{Flight, FlightError};
+use weir_store::FlightError;
 use weir_types::limits::{BLOCKS_OF_REQUEST_MAX as STRIPE, STRIPES_AHEAD_MAX};
 use weir_types::{Bucket, ByteRange, blocks_of_bytes, bytes_of_blocks};
 
@@ -21,7 +20,7 @@ use crate::object::get::{self, Outgoing};
 use crate::object::opened::Opened;
 use crate::object::partial::{self};
 use crate::object::place::Place;
-use crate::object::{evict, flight_file, flights, room};
+use crate::object::{evict, flights, room};
 use crate::shard::Shard;
 
 /// One read of an extra copy.
@@ -62,7 +61,7 @@ impl Extra {
                 (claimed_before, were_missing) =
                     (until, joined.iter().any(|block| !matches!(block, Joined::Present)));
                 if let (None, Some(Joined::Follows(flight))) = (&found, joined.first()) {
-                    follow(out, &place, flight, block.len, wanted).await?;
+                    get::follow(out, &place, flight, block.len, wanted).await?;
                     continue;
                 }
                 if found.is_none() {
@@ -155,22 +154,4 @@ impl Extra {
             self.shard.metrics.extra_stored.fetch_add(bytes.len, Ordering::Relaxed);
         }
     }
-}
-
-/// Sends a range of a block of `size` bytes while the block arrives.
-async fn follow(
-    out: &mut Outgoing<'_>,
-    place: &Place,
-    flight: &Flight<RingFile>,
-    size: u64,
-    mut rest: ByteRange,
-) -> Result<(), Failure> {
-    while rest.len > 0 {
-        let wanted = ByteRange { len: out.wait_for_room(rest.len).await?, ..rest };
-        let arrived = flight_file::read(flight, place.volume().disk(), size, wanted).await?;
-        let len = arrived.len();
-        out.send_arrived(arrived).await?;
-        rest = ByteRange { start: rest.start + len as u64, len: rest.len - len as u64 };
-    }
-    Ok(())
 }
