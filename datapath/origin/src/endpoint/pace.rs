@@ -21,8 +21,10 @@ const ROUND: Duration = Duration::from_secs(1);
 const TOLERATED: f64 = 0.02;
 /// Refusals in a round that set no limit, and that lower none. So few clients are slowed enough by their own backoff.
 const REFUSALS_FEW: (u32, u32) = (10, 2);
-/// Rounds in a row that may lower the rate. A limit of this client's own is found in two.
-const TRIALS_MAX: u32 = 3;
+/// Rounds in a row that may lower the rate. One node finds its limit in two, and several nodes behind one limit in three.
+const TRIALS_MAX: u32 = 4;
+/// From this share of refusals on, there is one trial fewer, because each costs as much of the rate.
+const COSTLY: f64 = 0.2;
 /// A share that a lower rate has not cured is tolerated with this margin, because one round is a small sample.
 const TOLERATED_BEYOND: f64 = 0.15;
 /// How long a share that a lower rate has not cured is tolerated. Then the node tries again.
@@ -202,7 +204,8 @@ impl Pace {
             };
             return self.limit.map(|limit| if round.has_waited { grown(limit) } else { limit });
         }
-        self.trials = if round.accepted == 0 { 0 } else { (self.trials + 1) % TRIALS_MAX };
+        let is_last = self.trials + 1 + u32::from(share > COSTLY) >= TRIALS_MAX;
+        self.trials = if round.accepted == 0 || is_last { 0 } else { self.trials + 1 };
         if self.trials == 0 && round.accepted > 0 {
             self.tolerated = Some(((share + TOLERATED_BEYOND).min((1.0 + share) / 2.0), now + TOLERATED_FOR));
         }

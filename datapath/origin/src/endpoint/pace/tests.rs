@@ -92,11 +92,12 @@ fn a_limited_origin_is_used_almost_fully_and_refuses_little() {
         (1, 256, 1000.0, 0.25, 1),
         (3, 48, 200.0, 0.1, 1),
         (3, 48, 200.0, 1.0, 0),
+        (8, 256, 500.0, 0.25, 1),
     ] {
         let origin = Origin { per_second, burst, retry_after: SECONDS(after), ..UNLIMITED };
         let (taken, refused) = run((nodes, clients), origin, 15..75);
         // Nodes do not coordinate their rates.
-        let (least, most) = if nodes == 1 { (0.95, 0.02) } else { (0.85, 0.1) };
+        let (least, most) = if nodes == 1 { (0.95, 0.02) } else { (0.9, 0.04) };
         assert!(
             taken >= least * per_second && refused < most,
             "{nodes}, {clients}, {origin:?}: {taken}, {refused}"
