@@ -11,7 +11,6 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Poll, Waker};
 
 use futures_channel::oneshot;
-use parking_lot::Mutex;
 use weir_cluster::hrw;
 use weir_types::limits::{ORIGIN_DOUBT_SECONDS, ORIGIN_DOUBTS_MAX};
 use weir_types::{Bucket, ObjectName};
@@ -19,9 +18,12 @@ use weir_types::{Bucket, ObjectName};
 use crate::cache::{Moment, SECOND, Time};
 use crate::injected::{Bug, injected};
 use crate::signs::Signs;
+use crate::stripes::{STRIPES, Stripes};
 
-type Key = (Bucket, ObjectName);
+/// A name and its digest.
+type Key = Arc<(Bucket, ObjectName, u64)>;
 
+const STRIPE_DOUBTS_MAX: usize = ORIGIN_DOUBTS_MAX / STRIPES;
 const DOUBT: u64 = ORIGIN_DOUBT_SECONDS * SECOND;
 /// With this many counters, a write outdates one in 65,536 of the answers about other names.
 const WRITE_COUNTS: u64 = 1 << 16;
@@ -45,7 +47,8 @@ pub struct CacheGuard(Arc<Shared>);
 struct Shared {
     time: Time,
     signs: Signs,
-    names: Mutex<Names>,
+    /// Each read that asks an origin takes its lock several times.
+    names: Stripes<Names>,
     /// Carries doubts from one process of the node to the next.
     file: OnceLock<Box<dyn Doubts>>,
     writes: WriteCounts,
@@ -74,7 +77,7 @@ struct Names {
     last: u64,
     /// Number of names in doubt: their last write got no answer and may still take effect.
     doubts: usize,
-    /// No copy of any object is kept until this time, because too many names were in doubt.
+    /// No copy of any name of this stripe is kept until this time, because too many names were in doubt.
     all_until: Option<Moment>,
 }
 
@@ -95,8 +98,8 @@ struct Name {
     waiting: Vec<Waker>,
 }
 
-fn digest((bucket, name): &Key) -> u64 {
-    hrw::object_digest(bucket, name.as_str())
+fn key(bucket: &Bucket, name: &ObjectName) -> Key {
+    Arc::new((bucket.clone(), name.clone(), hrw::object_digest(bucket, name.as_str())))
 }
 
 impl Name {
@@ -121,16 +124,16 @@ impl Names {
         let until = now + DOUBT;
         let Some(name) = self.names.get_mut(key) else { return };
         self.doubts += usize::from(name.doubt_until.replace(until).is_none());
-        if self.doubts > ORIGIN_DOUBTS_MAX {
+        if self.doubts > STRIPE_DOUBTS_MAX {
             self.forget_doubts(now);
         }
     }
 
-    /// Removes the doubts that have expired. If too many names are still in doubt, the node keeps no copy of any object
+    /// Removes the doubts that have expired. If too many names are still in doubt, the node keeps no copy of any name of this stripe
     /// for some time.
     fn forget_doubts(&mut self, now: Moment) {
         let left = |name: &Name| name.doubt_until.is_some_and(|until| until > now);
-        if self.names.values().filter(|name| left(name)).count() > ORIGIN_DOUBTS_MAX / 2 {
+        if self.names.values().filter(|name| left(name)).count() > STRIPE_DOUBTS_MAX / 2 {
             self.all_until = Some(now + DOUBT);
             self.names.values_mut().for_each(|name| name.doubt_until = None);
         }
@@ -163,26 +166,28 @@ impl CacheGuard {
         first: &str,
         is_meant: impl Fn(&str) -> Option<bool>,
     ) {
-        let first = ObjectName::new(first).ok();
-        let names = self.0.names.lock();
-        // A text that is no name has no place in the map, so the search then reads all names.
-        let keys = match &first {
-            Some(first) => names.names.range((bucket.clone(), first.clone())..),
-            None => names.names.range(..),
-        };
-        let keys =
-            keys.map(|(key, _)| key).skip_while(|key| key.0 < *bucket).take_while(|key| key.0 == *bucket);
-        let meant =
-            keys.map_while(|key| Some((key, is_meant(key.1.as_str())?))).filter(|(_, is_meant)| *is_meant);
-        meant.for_each(|(key, _)| self.0.signs.note(digest(key), self.0.time.now()));
+        let first = ObjectName::new(first).ok().map(|first| Arc::new((bucket.clone(), first, 0)));
+        self.0.names.each(|names| {
+            // A text that is no name has no place in the map, so the search then reads all names.
+            let keys = match &first {
+                Some(first) => names.names.range::<Key, _>(first..),
+                None => names.names.range::<Key, _>(..),
+            };
+            let keys =
+                keys.map(|(key, _)| key).skip_while(|key| key.0 < *bucket).take_while(|key| key.0 == *bucket);
+            let meant = keys
+                .map_while(|key| Some((key, is_meant(key.1.as_str())?)))
+                .filter(|(_, is_meant)| *is_meant);
+            meant.for_each(|(key, _)| self.0.signs.note(key.2, self.0.time.now()));
+        });
     }
 
     /// Notes the version that a registered request has seen.
     fn saw(&self, key: &Key, version: u64) {
-        let mut names = self.0.names.lock();
+        let mut names = self.0.names.lock(key.2);
         let name = names.names.get_mut(key).expect("the request is registered");
         if name.seen.replace(version).is_some_and(|other| other != version) && !injected(Bug::RivalsIgnored) {
-            self.0.signs.note(digest(key), self.0.time.now());
+            self.0.signs.note(key.2, self.0.time.now());
         }
     }
 
@@ -194,9 +199,9 @@ impl CacheGuard {
 
     /// Registers a write or a deletion. Call this before the first request to the origin.
     pub fn write(&self, bucket: &Bucket, name: &ObjectName) -> GuardedWrite {
-        let key = (bucket.clone(), name.clone());
-        self.note_change(digest(&key));
-        let mut names = self.0.names.lock();
+        let key = key(bucket, name);
+        self.note_change(key.2);
+        let mut names = self.0.names.lock(key.2);
         names.last += 1;
         let number = names.last;
         let name = names.names.entry(key.clone()).or_default();
@@ -225,8 +230,8 @@ impl CacheGuard {
         name: &ObjectName,
         outdated: Arc<AtomicBool>,
     ) -> GuardedDownload {
-        let key = (bucket.clone(), name.clone());
-        let mut names = self.0.names.lock();
+        let key = key(bucket, name);
+        let mut names = self.0.names.lock(key.2);
         let name = names.names.entry(key.clone()).or_default();
         name.downloads.push(outdated.clone());
         let (seen, overlaps) = (name.last, name.writes > 0);
@@ -241,7 +246,7 @@ impl CacheGuard {
     fn keep(&self, key: &Key, seen: u64, writes: u32) -> Option<KeepPermit> {
         let now = self.0.time.now();
         let admitted =
-            !self.is_inherited(&key.0, &key.1) && self.0.names.lock().admits(key, seen, writes, now);
+            !self.is_inherited(&key.0, &key.1) && self.0.names.lock(key.2).admits(key, seen, writes, now);
         admitted.then(|| KeepPermit { guard: self.clone(), key: key.clone() })
     }
 }
@@ -262,7 +267,7 @@ impl GuardedWrite {
     /// progress.
     pub async fn no_copy_is_made(&self) {
         poll_fn(|cx| {
-            let mut names = self.guard.0.names.lock();
+            let mut names = self.guard.0.names.lock(self.key.2);
             match names.names.get_mut(&self.key) {
                 Some(name) if name.keeping > 0 => {
                     name.waiting.push(cx.waker().clone());
@@ -287,7 +292,7 @@ impl GuardedWrite {
 
     /// Makes this write the last one in the name's order. The returned flag is set when another write follows it.
     pub(crate) fn overtake(&self) -> Arc<AtomicBool> {
-        let (mut names, own) = (self.guard.0.names.lock(), Arc::default());
+        let (mut names, own) = (self.guard.0.names.lock(self.key.2), Arc::default());
         let name = names.names.get_mut(&self.key).expect("the write is registered");
         if let Some(earlier) = name.last_sent.replace(Arc::clone(&own)) {
             earlier.store(true, Ordering::SeqCst);
@@ -318,8 +323,8 @@ impl Drop for GuardedWrite {
         if let (true, Some(file)) = (self.is_unanswered, self.guard.0.file.get()) {
             file.clear_later(&self.key.0, &self.key.1);
         }
-        self.guard.note_change(digest(&self.key));
-        let mut names = self.guard.0.names.lock();
+        self.guard.note_change(self.key.2);
+        let mut names = self.guard.0.names.lock(self.key.2);
         if self.is_unanswered {
             names.doubt(&self.key, self.guard.0.time.now());
         }
@@ -363,7 +368,7 @@ impl GuardedDownload {
 
 impl Drop for GuardedDownload {
     fn drop(&mut self) {
-        let mut names = self.guard.0.names.lock();
+        let mut names = self.guard.0.names.lock(self.key.2);
         if let Some(name) = names.names.get_mut(&self.key) {
             name.downloads.retain(|flag| !Arc::ptr_eq(flag, &self.outdated));
         }
@@ -379,7 +384,7 @@ pub struct KeepPermit {
 
 impl Drop for KeepPermit {
     fn drop(&mut self) {
-        let mut names = self.guard.0.names.lock();
+        let mut names = self.guard.0.names.lock(self.key.2);
         let waiting = names.names.get_mut(&self.key).map(|name| {
             name.keeping -= 1;
             std::mem::take(&mut name.waiting)
@@ -418,7 +423,7 @@ mod tests {
         assert!(two.keep().is_none(), "the origin may have put the first one last");
         drop(two);
         assert!(guard.write(&b, &o).keep().is_some());
-        assert!(guard.0.names.lock().names.is_empty());
+        guard.0.names.each(|stripe| assert!(stripe.names.is_empty()));
     }
 
     #[test]
@@ -457,8 +462,9 @@ mod tests {
         drop(write);
         assert!(guard.download(&b, &o, flag()).keep().is_none());
         let later = guard.0.time.now() + DOUBT + SECOND;
-        let seen = guard.0.names.lock().names[&(b.clone(), o.clone())].last;
-        assert!(guard.0.names.lock().admits(&(b.clone(), o.clone()), seen, 0, later));
+        let key = key(&b, &o);
+        let seen = guard.0.names.lock(key.2).names[&key].last;
+        assert!(guard.0.names.lock(key.2).admits(&key, seen, 0, later));
         let mut write = guard.write(&b, &ObjectName::new("p").unwrap());
         block_on(write.sent());
         write.answered();
@@ -468,12 +474,10 @@ mod tests {
     #[test]
     fn doubts_are_bounded() {
         let (guard, b, _) = guard();
-        for i in 0..=ORIGIN_DOUBTS_MAX {
-            let mut write = guard.write(&b, &ObjectName::new(format!("o{i}")).unwrap());
-            block_on(write.sent());
-        }
-        assert!(guard.0.names.lock().names.len() < 2);
-        let other = ObjectName::new("other").unwrap();
-        assert!(guard.download(&b, &other, flag()).keep().is_none(), "any of them may be in doubt");
+        let names =
+            Vec::from_iter((0..2 * ORIGIN_DOUBTS_MAX).map(|i| ObjectName::new(format!("o{i}")).unwrap()));
+        names.iter().for_each(|name| block_on(guard.write(&b, name).sent()));
+        guard.0.names.each(|stripe| assert!(stripe.names.len() <= STRIPE_DOUBTS_MAX));
+        assert!(names.iter().all(|name| guard.download(&b, name, flag()).keep().is_none()));
     }
 }

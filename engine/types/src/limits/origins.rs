@@ -34,7 +34,7 @@ pub const ORIGIN_STALL_SECONDS_MAX: u64 = 20;
 /// Seconds for which the node does not cache an object after the origin left a write of it unanswered. The origin may
 /// still carry the write out. S3 clients wait as long for an answer.
 pub const ORIGIN_DOUBT_SECONDS: u64 = 60;
-/// Names with an unanswered write that a node tracks. With too many, the node caches no object at all for
+/// Names with an unanswered write that a node tracks. With too many, the node also stops caching other objects for
 /// [`ORIGIN_DOUBT_SECONDS`].
 pub const ORIGIN_DOUBTS_MAX: usize = 16 << 10;
 /// Largest body that is sent to an origin in one request, in bytes. A larger object is sent in parts.
