@@ -103,9 +103,23 @@ def test_a_get_ends_with_the_version_that_it_began_with(tier, source):
         assert first + response.read() == data.content("o", size)
 
 
-def test_a_small_object_is_cached_for_the_next_request(tier):
+@pytest.mark.parametrize(("size", "cached", "offset"), [(40 * MIB, [], 5), (40 * MIB, [0, 12, 30], 0), (160 * MIB, [], 5), (160 * MIB, [0, 150], None)])
+def test_so_does_a_long_range_and_a_partly_cached_object(tier, size, cached, offset):
+    tier.make("o", size)
+    for block in cached:
+        tier.read("o", block * MIB, MIB)
+    tier.origin.set(conn=100e6)
+    with begun(tier, "o", **({} if offset is None else {"Range": f"bytes={offset}-"})) as response:
+        first = response.read(MIB)
+        assert tier.s3("PUT", "o", b"the next version").status == 200
+        assert tier.s3("GET", "o").body == b"the next version"
+        assert first + response.read() == data.content("o", size)[offset:]
+
+
+@pytest.mark.parametrize("size", [1000, 323_000])
+def test_a_small_object_is_cached_for_the_next_request(tier, size):
     """Its client has it before the disk."""
     for number in range(100):
-        tier.make(name := str(number), 1000)
-        assert tier.s3("GET", name).body == data.content(name, 1000)
+        tier.make(name := str(number), size)
+        assert tier.s3("GET", name).body == data.content(name, size)
         assert tier.cached(name) == "whole"

@@ -18,7 +18,7 @@ from harness.node import binary
 from harness.origin import Origin
 from harness.readers import Read, lose, together, wait_for
 from harness.tier import Tier, ask, with_ttl
-from harness.wire import Closed, Wire, once
+from harness.wire import Wire, once
 
 GIB = 1 << 30
 FOOTER = 64 << 10
@@ -375,13 +375,12 @@ def test_a_new_version_at_the_origin_is_never_mixed_with_old_blocks(node, tier):
     assert not blocks(node, "mixed")
 
 
-def test_a_long_read_that_meets_a_new_version_is_cut_short(tier):
-    tier.make("o", 20 * MIB, "old")
+@pytest.mark.parametrize("length", [15 * MIB, 80 * MIB])
+def test_a_long_read_that_meets_a_new_version_gets_all_of_that(tier, length):
+    tier.make("o", 90 * MIB, "old")
     tier.read("o", 0, 10 * MIB, "old")
-    tier.make("o", 20 * MIB, "new")
-    with pytest.raises((Closed, ConnectionError)):
-        tier.s3("GET", "o", Range=f"bytes=1-{15 * MIB}")
-    tier.read("o", 0, 15 * MIB, "new")
+    tier.make("o", 90 * MIB, "new")
+    tier.read("o", 1, length, "new")
 
 
 @pytest.mark.parametrize("change", ["put", "delete", "delete many", "evict", "evict the bucket"])

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant, SystemTime};
 use futures_channel::oneshot;
 use futures_util::future::{Either, select};
 use weir_cluster::hrw;
-use weir_ring::{Mailbox, Reactor, ReactorConfig, SendError, Sender, mailbox};
+use weir_ring::{Reactor, ReactorConfig, SendError, Sender, mailbox};
 use weir_store::{
     Attach, Change, CombinedChange, Committer, Mountpath, MountpathOptions, Outcome, RECORD_BYTES_MAX,
     Recovered, Request, StoreError,
@@ -23,6 +23,7 @@ use crate::StartError;
 use crate::admission::Admission;
 use crate::early::EarlyAnswers;
 use crate::faults::{DiskWatch, Wait};
+use crate::inbox::{Inbox, Urgency};
 use crate::room::Room;
 use crate::root::{RootId, RootLock};
 use crate::set::{Disk, DiskId, Duty};
@@ -33,7 +34,7 @@ const BUFFERS: usize = 16;
 
 /// Sends changes to the committer of one mountpath. Any thread may use it.
 #[derive(Clone)]
-pub struct CommitPort(Sender<Request<RingFile>>, Arc<DiskWatch>, Arc<EarlyAnswers>);
+pub struct CommitPort(Sender<Request<RingFile>>, Arc<DiskWatch>, Arc<EarlyAnswers>, Arc<Urgency>);
 
 impl CommitPort {
     pub(crate) fn watch(&self) -> &Arc<DiskWatch> {
@@ -68,10 +69,14 @@ impl CommitPort {
         self.1.admit(Wait::Write)?;
         let (tell, outcome) = oneshot::channel();
         let reply = Box::new(move |result| drop(tell.send(result)));
+        let is_urgent = !change.may_wait();
         self.0.send_with_turn(Request { change, combined, now_ns, reply }).map_err(|e| match e {
             SendError::Full(_) => CommitError::Overloaded,
             SendError::Closed(_) => CommitError::Stopped,
         })?;
+        if is_urgent {
+            self.3.raise();
+        }
         self.1
             .reply(Wait::Write, outcome)
             .await?
@@ -160,14 +165,16 @@ fn run(config: CommitterConfig, tell: &Started) {
     let handle = reactor.handle();
     reactor.block_on(async move {
         let (sender, mailbox) = mailbox(limits::fitted(limits::COMMIT_QUEUE_MAX));
-        let commits = CommitPort(sender, Arc::new(DiskWatch::new(&config.path)), Arc::default());
+        let commits =
+            CommitPort(sender, Arc::new(DiskWatch::new(&config.path)), Arc::default(), Arc::default());
+        let inbox = Inbox::new(mailbox, commits.3.clone());
         match begin(&config, root, handle.clone(), commits).await {
             Err(error) => drop(tell.send(Err(error))),
             Ok((committer, disk, recovered)) => {
                 let closed = config.closed.of(disk.id);
                 let _watch = FailsWithItsCommitter(disk.mountpath.clone());
                 if tell.send(Ok((disk, recovered))).is_ok() {
-                    serve_changes(handle, committer, mailbox, &closed).await;
+                    serve_changes(handle, committer, inbox, &closed).await;
                 }
             }
         }
@@ -236,7 +243,7 @@ async fn begin(
 pub async fn serve_changes<D: weir_store::Disk>(
     handle: weir_ring::Handle,
     mut committer: Committer<D>,
-    mut mailbox: Mailbox<Request<D::File>>,
+    mut inbox: Inbox<D::File>,
     closed: &Admission,
 ) {
     let mut batch = Vec::with_capacity(limits::COMMIT_BATCH_MAX);
@@ -245,13 +252,9 @@ pub async fn serve_changes<D: weir_store::Disk>(
     // Start the write-back clock at once: the journal may still have changes of an earlier process.
     clock.start(&handle);
     loop {
-        while batch.len() < limits::COMMIT_BATCH_MAX
-            && let Some(request) = mailbox.try_recv()
-        {
-            batch.push(request);
-        }
+        inbox.fill(&mut batch);
         if batch.is_empty() {
-            match wait(&handle, &mut clock, &mut chores, &mut committer, &mut mailbox).await {
+            match wait(&handle, &mut clock, &mut chores, &mut committer, &mut inbox).await {
                 Some(request) => batch.push(request),
                 None => break,
             }
@@ -260,12 +263,12 @@ pub async fn serve_changes<D: weir_store::Disk>(
         let mountpath = committer.mountpath().clone();
         let admit = |batch| closed.admit(batch, |version| mountpath.set_map_version(version));
         let until = Instant::now() + CHORES_STARVE_MAX;
-        let more = || match !mailbox.is_empty() && Instant::now() < until {
-            true => admit(std::iter::from_fn(|| mailbox.try_recv()).take(limits::COMMIT_BATCH_MAX).collect()),
+        let more = || match !inbox.is_empty() && Instant::now() < until {
+            true => admit(std::iter::from_fn(|| inbox.take()).take(limits::COMMIT_BATCH_MAX).collect()),
             false => Vec::new(),
         };
         committer.execute_with(admit(std::mem::take(&mut batch)), more).await;
-        if !mailbox.is_empty() {
+        if !inbox.is_empty() {
             // A batch may need no ring operation. Without a turn, the reactor's clock and the background writes of the
             // index would stand still for as long as changes arrive.
             handle.yield_now().await;
@@ -388,19 +391,19 @@ async fn wait<D: weir_store::Disk>(
     clock: &mut Clock,
     chores: &mut Chores,
     committer: &mut Committer<D>,
-    mailbox: &mut Mailbox<Request<D::File>>,
+    inbox: &mut Inbox<D::File>,
 ) -> Option<Request<D::File>> {
     let idle = handle.now() + IDLE;
     loop {
         while committer.write_back_due(FILED_PER_TURN).await {
-            if !is_idle(mailbox) {
-                return mailbox.try_recv();
+            if !inbox.is_idle() {
+                return inbox.take();
             }
         }
         while handle.now() >= idle && committer.write_back_some(FILED_PER_TURN).await {
             handle.yield_now().await;
-            if !is_idle(mailbox) {
-                return mailbox.try_recv();
+            if !inbox.is_idle() {
+                return inbox.take();
             }
         }
         if clock.is_due(handle) {
@@ -408,13 +411,13 @@ async fn wait<D: weir_store::Disk>(
             chores.resume(handle.now());
         }
         if chores.is_due(handle.now()) {
-            chores.step(committer, || is_idle(mailbox)).await;
+            chores.step(committer, || inbox.is_idle()).await;
         }
         let pause = committer.has_pending_write_back().then_some(idle);
         let alarm = [clock.tick, pause, chores.next].into_iter().flatten().min();
         let within = alarm.map_or(SPACE_LOOK, |at| at.saturating_duration_since(handle.now()));
         let request_or_saved = async {
-            let request = pin!(mailbox.recv());
+            let request = pin!(inbox.recv(handle));
             let saved = pin!(committer.save_names());
             match select(request, saved).await {
                 Either::Left((came, _)) => Some(came),
@@ -431,14 +434,9 @@ async fn wait<D: weir_store::Disk>(
         }
         if alarm.is_none() {
             // Run a step although none is due: housekeeping also checks the free space and retries failed deletions.
-            chores.step(committer, || is_idle(mailbox)).await;
+            chores.step(committer, || inbox.is_idle()).await;
         }
     }
-}
-
-/// Whether the queue is empty and still has senders.
-fn is_idle<T: Send>(mailbox: &Mailbox<T>) -> bool {
-    mailbox.is_empty() && !mailbox.is_over()
 }
 
 /// Opens a mountpath's disk for the calling thread.

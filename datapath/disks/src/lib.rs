@@ -13,10 +13,11 @@ pub mod change;
 pub mod committer;
 mod count;
 pub mod descriptors;
-pub mod early;
+mod early;
 pub mod faults;
 pub mod handles;
 mod health;
+mod inbox;
 #[cfg(debug_assertions)]
 pub mod injected;
 mod mirror;
@@ -38,6 +39,7 @@ pub use committer::{CommitError, CommitPort, CommitterConfig, CommitterThread, s
 pub use count::count_all;
 pub use early::EarlyAnswer;
 pub use health::{HealthBounds, check_disk, is_shortage};
+pub use inbox::Inbox;
 pub use promote_dirs::{PromotableDir, PromoteDirs, PromoteError};
 pub use resilver::Pass;
 pub use root::RootId;

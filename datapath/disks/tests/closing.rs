@@ -66,7 +66,7 @@ fn serve(disk: &SimDisk, look: Duration, is_time: impl Fn(&SimDisk) -> bool + 's
         let mut committer = Committer::new(own, mountpath);
         committer.recover().await.unwrap();
         handle.spawn(stop).unwrap();
-        serve_changes(handle, committer, changes, &Admission::default()).await;
+        serve_changes(handle, committer, changes.into(), &Admission::default()).await;
     });
 }
 

@@ -30,7 +30,8 @@ pub struct OriginFields(Vec<(&'static str, String)>);
 impl OriginFields {
     /// The fields in the head of an S3 answer.
     pub(crate) fn of_head(head: &HeaderMap) -> Self {
-        Self::by(|name, _| crate::rest::field(head, name)?.to_str().ok())
+        let sent = Vec::from_iter(head.iter().filter(|(name, _)| name.as_str().starts_with("x-amz-")));
+        Self::by(|name, _| sent.iter().find(|(other, _)| other.as_str() == name)?.1.to_str().ok())
     }
 
     /// The fields that a copy keeps in its metadata.

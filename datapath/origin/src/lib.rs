@@ -45,6 +45,7 @@ pub use call::Call;
 pub use config::{
     AwsKeys, AwsRole, AwsSettings, Credentials, OriginConfig, OriginsConfig, aws_keys, split_aws_host,
 };
+pub use download::{ANCHOR_PAUSE, ANCHOR_READ_BYTES};
 pub use error::OriginError;
 pub use fields::OriginFields;
 pub use flow::{Gate, Memory, Traffic, Turn};

@@ -484,6 +484,11 @@ pub struct Request<F> {
 }
 
 impl<F> Change<F> {
+    /// See [`Lead::may_wait`].
+    pub fn may_wait(&self) -> bool {
+        matches!(self, Self::Put(put) if put.flight.as_ref().is_some_and(|lead| lead.may_wait))
+    }
+
     /// The bucket and name that the change concerns. Without a name, it concerns the whole bucket.
     pub fn key(&self) -> (&Bucket, Option<&ObjectName>) {
         match self {

@@ -127,6 +127,8 @@ impl<F> State<F> {
 /// The right and duty to download a remote object. If it is dropped without a commit, its flight fails.
 pub struct Lead<F> {
     flight: Arc<Flight<F>>,
+    /// Whether nobody waits for the commit, so that the committer may gather it with others.
+    pub may_wait: bool,
 }
 
 impl<F> Flight<F> {
@@ -145,7 +147,7 @@ impl<F> Flight<F> {
     }
 
     pub(crate) fn lead(self: &Arc<Self>) -> Lead<F> {
-        Lead { flight: self.clone() }
+        Lead { flight: self.clone(), may_wait: false }
     }
 
     /// Whether the flight ended, with success or not.

@@ -65,7 +65,7 @@ pub use content::Content;
 pub use disk::{Access, Allowance, Buffer, DirEntry, Disk, EntryKind, FileStat, Space};
 pub use early::SentEarly;
 pub use error::{DiskError, DiskErrorKind, StoreError};
-pub use extents::{Member, SEGMENT_BYTES_MAX, Segment, SegmentId};
+pub use extents::{Member, SEGMENT_BYTES_MAX, Segment, SegmentId, extent_bytes_max};
 pub use flight::{Flight, FlightError, FlightHead, Lead, Progress};
 pub use generation::{SLOT_TABLES_BYTES, Slot};
 pub use identity::{Attach, Identity, IdentityError};

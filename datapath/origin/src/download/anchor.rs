@@ -9,10 +9,10 @@ use weir_types::limits::ORIGIN_CHUNK_BYTES_MAX;
 use super::version::{Reader, Version};
 use crate::rest::Body;
 
-/// Origins close a connection that is not read for about 20 s. So the anchor reads after each pause of this length.
-const PAUSE: Duration = Duration::from_secs(4);
-/// Bytes that it reads and drops then. A server notices its reader only once a third of its send buffer is free.
-const READ_BYTES: u64 = 1 << 20;
+/// Origins close a connection that is not read for about 20 s. So a response that is only kept open is read after each pause of this length.
+pub const ANCHOR_PAUSE: Duration = Duration::from_secs(4);
+/// Bytes that are read and dropped then. A server notices its reader only once a third of its send buffer is free.
+pub const ANCHOR_READ_BYTES: u64 = 1 << 20;
 
 pub(super) struct Anchor {
     body: Body,
@@ -31,8 +31,8 @@ impl Anchor {
     /// connection is still open.
     pub(super) async fn keep_alive(&mut self, version: &Version, reached: u64) -> bool {
         let (shared, end) = (&*version.shared, version.range.start + version.range.len);
-        if self.goal.1.elapsed() >= PAUSE {
-            self.goal = ((self.at + READ_BYTES).min(reached), Instant::now());
+        if self.goal.1.elapsed() >= ANCHOR_PAUSE {
+            self.goal = ((self.at + ANCHOR_READ_BYTES).min(reached), Instant::now());
         }
         while self.at < self.goal.0 {
             let most = ORIGIN_CHUNK_BYTES_MAX.min((self.goal.0 - self.at) as usize);

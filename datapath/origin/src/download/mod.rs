@@ -12,6 +12,7 @@ use std::sync::Arc;
 use http::Response;
 use weir_types::RangeSpec;
 
+pub use anchor::{ANCHOR_PAUSE, ANCHOR_READ_BYTES};
 use version::Version;
 
 use crate::backend::{Accepts, Object};

@@ -100,7 +100,7 @@ impl Pool {
         let authority =
             url.authority().ok_or_else(|| Unanswered::Unconnected("the URL has no host".into()))?;
         let server = Server {
-            authority: authority.clone(),
+            authority: authority.as_str().into(),
             is_tls: url.scheme_str() == Some("https"),
             reach: self.reach,
         };

@@ -23,7 +23,7 @@ pub(crate) fn text(head: &HeaderMap, name: &str) -> Option<String> {
 }
 
 /// The first field with this name. A head has about ten, and comparing their names takes less time than hashing this one.
-pub(crate) fn field<'h>(head: &'h HeaderMap, name: &str) -> Option<&'h http::HeaderValue> {
+fn field<'h>(head: &'h HeaderMap, name: &str) -> Option<&'h http::HeaderValue> {
     head.iter().find_map(|(other, value)| other.as_str().eq_ignore_ascii_case(name).then_some(value))
 }
 

@@ -29,7 +29,7 @@ pub(crate) use connections::{Pool, Unanswered, ignored_variables};
 pub use connections::{Relay, port};
 pub(crate) use exchange::chain;
 pub(crate) use head::{
-    Wanted, content, content_range, field, for_bytes, modified, plain_etag, range_header, size, text, wanted,
+    Wanted, content, content_range, for_bytes, modified, plain_etag, range_header, size, text, wanted,
 };
 pub(crate) use incoming::Incoming;
 pub(crate) use json::from_json;

@@ -17,7 +17,6 @@ use std::collections::HashMap;
 use std::rc::{Rc, Weak};
 use std::time::{Duration, Instant};
 
-use http::uri::Authority;
 use http::{Method, Request, Response};
 use weir_conn::{Conn, ConnError, HELD_BYTES_MAX};
 use weir_ring::Handle;
@@ -48,7 +47,7 @@ pub(crate) struct Links {
 /// The other end of a connection. Its address was checked for one reach, so requests of another reach must not use it.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Server {
-    pub(crate) authority: Authority,
+    pub(crate) authority: Box<str>,
     pub(crate) is_tls: bool,
     pub(crate) reach: Option<Reach>,
 }

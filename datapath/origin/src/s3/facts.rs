@@ -33,6 +33,7 @@ fn facts(head: &HeaderMap, size: u64) -> OriginObject {
         language: text(head, "content-language"),
         expires: text(head, "expires"),
     };
+    let has_checksum = head.keys().any(|name| name.as_str().starts_with("x-amz-checksum-"));
     OriginObject {
         size,
         etag: etag(head),
@@ -40,8 +41,8 @@ fn facts(head: &HeaderMap, size: u64) -> OriginObject {
         last_modified: text(head, "last-modified").and_then(|t| httpdate::parse_http_date(&t).ok()),
         content,
         user: user(head),
-        checksum: checksum(head),
-        stated_checksum: stated_checksum(head).or_else(|| md5(head)),
+        checksum: has_checksum.then(|| checksum(head)).flatten(),
+        stated_checksum: has_checksum.then(|| stated_checksum(head)).flatten().or_else(|| md5(head)),
         hides_checksum: false,
         storage_class: text(head, "x-amz-storage-class"),
         tags: text(head, "x-amz-tagging-count").and_then(|n| n.parse().ok()).unwrap_or(0),
@@ -63,9 +64,9 @@ pub(super) fn quoted_etag(plain: &str) -> Option<String> {
 /// stores them.
 fn user(head: &HeaderMap) -> Vec<(String, String)> {
     let pair = |name: &http::HeaderName| {
+        let key = name.as_str().strip_prefix("x-amz-meta-")?;
         let values = head.get_all(name).iter().map(|value| String::from_utf8_lossy(value.as_bytes()));
-        let name = name.as_str().strip_prefix("x-amz-meta-")?;
-        Some((name.to_owned(), values.collect::<Vec<_>>().join(",")))
+        Some((key.to_owned(), values.collect::<Vec<_>>().join(",")))
     };
     head.keys().filter_map(pair).collect()
 }

@@ -16,7 +16,7 @@ use weir_store::{
     Attrs, Condition, Expected, Flight, FlightError, FlightHead, Lead, Prepared, Record, StoreError, Terms,
     Writer,
 };
-use weir_types::{BlocksId, ByteRange, Checksum, ChecksumKind, limits};
+use weir_types::{BlocksId, Checksum, ChecksumKind};
 
 use crate::fail::Failure;
 use crate::object::flights::{Joined, join};
@@ -142,7 +142,7 @@ impl Source {
                     readers.expect_any()?;
                     let Some(chunk) = stream.chunks.next_chunk().await? else { return Ok(None) };
                     claim.settle(chunk.len() as u64);
-                    if reason == Reason::Client && stream.range.len > limits::IO_BUFFER_BYTES as u64 {
+                    if reason == Reason::Client && !flight_file::is_small(to.0, stream.range.len) {
                         to.1.show(at, chunk.clone());
                     }
                     at += chunk.len() as u64;
@@ -151,7 +151,7 @@ impl Source {
                 flight_file::write(shard, to, head, kinds, is_direct, next).await
             }
             Self::Blocks(facts, remote) => {
-                let mut pieces = remote.pieces_for_copy(ByteRange { start: 0, len: facts.size });
+                let mut pieces = Box::pin(remote.pieces_of_all(facts.size)).await?;
                 let next = async || {
                     readers.expect_any()?;
                     Ok(pieces.next().await?.inspect(|piece| claim.settle(piece.as_ref().len() as u64)))
@@ -290,7 +290,8 @@ impl<'f> Filler for Fill<'f> {
         cold::may_keep(self.key.place, &attrs.content)
     }
 
-    async fn commit(&self, lead: Lead<RingFile>, prepared: Prepared<RingFile>, attrs: Attrs) -> bool {
+    async fn commit(&self, mut lead: Lead<RingFile>, prepared: Prepared<RingFile>, attrs: Attrs) -> bool {
+        lead.may_wait = self.reason == Reason::Client;
         // If the header is gone, somebody has seen a newer version or wants no copy.
         let header = self.blocks.get().and(attrs.remote.as_ref()).and_then(|remote| remote.etag.clone());
         let terms = Terms { if_match: header.map(|etag| Condition::Etags(vec![etag])), ..Terms::default() };

@@ -25,15 +25,18 @@ const ALIGN: usize = 4096;
 /// How long received bytes wait for more before they are written and shown to the readers.
 const GATHER_MAX: Duration = Duration::from_millis(4);
 
-/// An object up to this size in bytes, like any block, needs no work file while it arrives: its readers get it from memory, and the
-/// committer stores it as an extent. If the node has no memory for it, it gets a work file too.
-const SMALL_BYTES_MAX: u64 = limits::IO_BUFFER_BYTES as u64;
 /// A small object whose next bytes take longer than this is streamed like a large one.
 const SMALL_PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// A job writes objects from this size on past the page cache, in bytes. The kernel's flushers are slower than many
 /// disks together, and the pages would displace those that clients read.
 pub(crate) const DIRECT_BYTES_MIN: u64 = 8 << 20;
+
+/// Whether an object or block needs no work file while it arrives: its readers get it from memory, and the committer stores it as an
+/// extent. If the node has no memory for it, it gets a work file too.
+pub(crate) fn is_small(place: &Place, size: u64) -> bool {
+    size <= weir_store::extent_bytes_max(&place.bucket) as u64
+}
 
 /// Stores the bytes that `next` returns, and reports the progress to the followers. Computes one checksum of each kind.
 /// If `is_direct`, the bytes bypass the page cache.
@@ -62,8 +65,7 @@ pub(crate) async fn write<B: AsRef<[u8]>>(
         lead.advance(writer.written());
         Ok::<_, Failure>((writer, gathered))
     };
-    let small_max = if place.bucket.holds_blocks() { limits::CACHE_BLOCK_BYTES } else { SMALL_BYTES_MAX };
-    let small = size_hint.filter(|size| *size <= small_max).map(|size| size as usize);
+    let small = size_hint.filter(|size| is_small(place, *size)).map(|size| size as usize);
     let needs_memory = |size: &usize| *size as u64 > limits::ORIGIN_SMALL_BODY_BYTES;
     let memory = small.filter(needs_memory).and_then(|size| shard.shared.origins.free_memory(size));
     let small = small.filter(|size| memory.is_some() || !needs_memory(size));
@@ -190,7 +192,7 @@ pub(crate) async fn read(
 /// do not wait for that.
 pub(crate) async fn commit(
     shard: &Shard,
-    (place, lead): (&Place, Lead<RingFile>),
+    (place, mut lead): (&Place, Lead<RingFile>),
     prepared: Prepared<RingFile>,
     attrs: Attrs,
     terms: Terms,
@@ -199,6 +201,7 @@ pub(crate) async fn commit(
     let flight = lead.flight().clone();
     let early = flight.content().and_then(|_| place.disk().commits.answer_early(place.digest()));
     early.iter().for_each(|_| lead.note_verified());
+    lead.may_wait &= early.is_some();
     let put = Put { bucket, name, prepared, terms, attrs, flight: Some(lead), upload: None };
     let committed = place.change(shard, Change::Put(Box::new(put))).await;
     if let Err(error) = &committed {

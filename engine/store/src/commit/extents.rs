@@ -14,12 +14,11 @@
 
 use std::sync::Arc;
 
-use weir_types::limits::IO_BUFFER_BYTES;
 use weir_types::{Bucket, ObjectName};
 
 use super::Committer;
 use super::step::{Action, Listed, Step};
-use crate::extents::{EXTENT_BYTES_MAX, Geometry, Keeper, Key, NewExtent};
+use crate::extents::{Geometry, Keeper, Key, NewExtent, extent_bytes_max};
 use crate::layout::BucketDirs;
 use crate::list::facts;
 use crate::sorted::{Changed, ChangedRow, Kind};
@@ -64,14 +63,13 @@ impl<D: Disk> Committer<D> {
     ) -> bool {
         let (Body::Memory(data), true) = (&prepared.body, bucket.holds_copies()) else { return false };
         let (geometry, is_large_enough) = self.geometry;
-        let bytes_max = if bucket.holds_blocks() { EXTENT_BYTES_MAX } else { IO_BUFFER_BYTES };
         let has_room = match self.mountpath().extents.get() {
             Some(extents) => extents.has_room(data.len()),
             None => data.len() <= geometry.extent_bytes_max(),
         };
         is_large_enough
             && has_room
-            && data.len() <= bytes_max
+            && data.len() <= extent_bytes_max(bucket)
             && prepared.beside.is_none()
             && !prepared.needs_file
             && attrs_bytes <= ATTRS_BYTES_MAX

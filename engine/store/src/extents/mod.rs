@@ -46,6 +46,11 @@ use tombstones::Tombstone;
 pub const SEGMENT_BYTES_MAX: usize = place::SEGMENT_BYTES_MAX;
 /// The most data of one extent, in bytes.
 pub(crate) const EXTENT_BYTES_MAX: usize = weir_types::limits::CACHE_BLOCK_BYTES as usize;
+
+/// The largest piece of this bucket that becomes an extent, in bytes: any block, and a cached object below a block's size.
+pub fn extent_bytes_max(bucket: &weir_types::Bucket) -> usize {
+    EXTENT_BYTES_MAX - usize::from(!bucket.holds_blocks())
+}
 /// Data of up to this many bytes is read with its header. Longer data begins at a page, so that it can be read like a file.
 const INLINE_BYTES_MAX: usize = 16 << 10;
 /// The alignment of direct I/O, in bytes.

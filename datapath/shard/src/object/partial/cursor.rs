@@ -1,6 +1,7 @@
 //! Reads a range of a remote object in order. Each stretch comes from the first of these that has it: a block or fragment on a disk,
 //! the whole copy that has replaced the blocks, a previous owner, a block that is arriving, the origin.
 
+mod anchor;
 mod plan;
 
 use std::cell::{Cell, OnceCell};
@@ -14,6 +15,7 @@ use weir_store::{Flight, FlightError, StoreError};
 use weir_types::limits::{BLOCKS_OF_REQUEST_MAX, CACHE_BLOCK_BYTES};
 use weir_types::{ByteRange, block_count, blocks_of_bytes, is_fragment, number_within};
 
+use self::anchor::Anchor;
 use super::download::Wanted;
 use super::kept::KeptBlocks;
 use super::progress::BlockRead;
@@ -75,6 +77,7 @@ pub(crate) struct Cursor {
     is_migrating: Cell<bool>,
     /// The later blocks and fragments, once this read has asked for just the rest of its range.
     requested: OnceCell<Vec<u64>>,
+    anchor: Option<Box<Anchor>>,
     _kept: Option<KeptBlocks>,
 }
 
@@ -94,6 +97,7 @@ impl Cursor {
             last_file: None,
             is_migrating: Cell::new(false),
             requested: OnceCell::new(),
+            anchor: None,
         }
     }
 
@@ -145,17 +149,16 @@ impl Cursor {
     /// Opens the first stretches, up to the first one that needs the origin. So a failure of the origin, or a new
     /// version there, is known before the answer's head is sent. Returns whether the node had all these bytes.
     pub(crate) async fn prepare(&mut self) -> Result<bool, Failure> {
-        let mut at = self.at;
-        while at < self.end() && self.open.len() < BLOCKS_OF_REQUEST_MAX as usize {
+        let (mut at, mut is_warm) = (self.at, true);
+        while is_warm && at < self.end() && self.open.len() < BLOCKS_OF_REQUEST_MAX as usize {
             let stretch = self.stretch(at).await?;
-            let is_hit = stretch.is_hit;
-            at = stretch.end;
+            (at, is_warm) = (stretch.end, stretch.is_hit);
             self.open.push_back(stretch);
-            if !is_hit {
-                return Ok(false);
-            }
         }
-        Ok(true)
+        if at < self.end() {
+            Box::pin(self.secure_version(at, !is_warm)).await?;
+        }
+        Ok(is_warm)
     }
 
     /// The next bytes, or `None` at the end of the range. Before it takes bytes into memory, it asks `room` how many of those that
@@ -164,12 +167,22 @@ impl Cursor {
         &mut self,
         room: impl AsyncFn(u64) -> Result<u64, Failure>,
     ) -> Result<Option<Step>, Failure> {
-        self.step(room).await.map_err(retried)
+        if let Some(anchor) = &mut self.anchor
+            && !Box::pin(anchor.keep_alive(self.at, self.remote.shard.handle.now())).await
+        {
+            self.anchor = None;
+        }
+        loop {
+            let step = self.step(&room).await;
+            let is_changed = matches!(step, Err(Failure::Origin(OriginError::Changed { .. })));
+            let Some(anchor) = self.anchor.take_if(|_| is_changed) else { return step.map_err(retried) };
+            self.open = [anchor.into_stretch()].into();
+        }
     }
 
     async fn step(
         &mut self,
-        room: impl AsyncFn(u64) -> Result<u64, Failure>,
+        room: &impl AsyncFn(u64) -> Result<u64, Failure>,
     ) -> Result<Option<Step>, Failure> {
         while self.at < self.end() {
             let Stretch { source, base, end, is_hit } = match self.open.pop_front() {

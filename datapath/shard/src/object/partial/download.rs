@@ -141,7 +141,9 @@ fn start(remote: &Rc<Remote>, blocks: Vec<Claimed>, feed: Option<Feed>) {
     }
 }
 
-async fn download(remote: Rc<Remote>, blocks: Vec<Claimed>, feed: Option<Feed>) {
+async fn download(remote: Rc<Remote>, mut blocks: Vec<Claimed>, feed: Option<Feed>) {
+    // The bytes of each block wait for the commit of the one before.
+    blocks.last_mut().into_iter().for_each(|last| last.lead.may_wait = true);
     let (Some(first), Some(last)) = (blocks.first(), blocks.last()) else { return };
     let mut feed = match feed {
         Some(feed) => Ok(feed),

@@ -64,6 +64,13 @@ impl Remote {
         Pieces::remote(Cursor::new(self.clone(), range, false))
     }
 
+    /// Like [`Self::pieces_for_copy`], for all `size` bytes of the object while clients follow.
+    pub(crate) async fn pieces_of_all(self: &Rc<Self>, size: u64) -> Result<Pieces, Failure> {
+        let mut cursor = Cursor::new(self.clone(), ByteRange { start: 0, len: size }, false);
+        cursor.secure_version(0, true).await.map_err(retried)?;
+        Ok(Pieces::remote(cursor))
+    }
+
     /// The place of a block or fragment. `None` if the node keeps no blocks of the object, or has no disk.
     fn block(&self, number: u64) -> Option<Place> {
         let (id, bucket) = self.blocks.as_ref()?;

@@ -139,7 +139,7 @@ fn committer(life: Life, tell: SyncSender<Started>) -> JoinHandle<()> {
                 Ok((committer, mountpath)) => {
                     active.set(true);
                     if tell.send(Ok((mountpath, sender))).is_ok() {
-                        serve_changes(handle, committer, mailbox, &Admission::default()).await;
+                        serve_changes(handle, committer, mailbox.into(), &Admission::default()).await;
                     }
                 }
             }
