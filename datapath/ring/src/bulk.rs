@@ -25,12 +25,20 @@ pub(crate) struct LargeTransferQueue {
     served: Cell<u64>,
     /// The bytes of this turn that are already taken.
     taken: Cell<usize>,
+    /// Whether the last turn was left to other tasks.
+    has_given_way: Cell<bool>,
 }
 
 impl LargeTransferQueue {
-    /// Starts a turn of the reactor: the first waiting futures may go on.
-    pub(crate) fn begin_turn(&self) {
+    /// Starts a turn of the reactor: the first waiting futures may go on. A stream leaves every other turn to the tasks that are
+    /// ready, because their small responses leave only at the end of a turn.
+    pub(crate) fn begin_turn(&self, has_ready_tasks: bool) {
         self.taken.set(0);
+        let is_stream = self.waiting.borrow().front().is_some_and(|(.., bytes)| *bytes == TURN_BYTES);
+        self.has_given_way.update(|before| !before && has_ready_tasks && is_stream);
+        if self.has_given_way.get() {
+            return;
+        }
         let next = || self.waiting.borrow_mut().pop_front_if(|(.., bytes)| self.take(*bytes));
         while let Some((ticket, waker, _)) = next() {
             self.served.set(ticket);

@@ -229,7 +229,8 @@ impl Core {
     pub(crate) fn begin_turn(&self) {
         count(&self.counters.turns);
         self.now.set(Instant::now());
-        self.bulk.begin_turn();
+        let has_ready_tasks = !self.ready.borrow().is_empty();
+        self.bulk.begin_turn(has_ready_tasks);
         // The thread may have stalled since its last exchange. An operation that has ended meanwhile must not time out.
         let next_deadline = self.timers.borrow().next();
         if next_deadline.is_some_and(|deadline| deadline <= self.now.get()) {

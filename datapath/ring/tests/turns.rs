@@ -39,6 +39,30 @@ fn large_transfers_have_one_turn_each_in_the_order_of_asking() {
 }
 
 #[test]
+fn streams_leave_every_other_turn_to_ready_tasks() {
+    everywhere(async |handle| {
+        let turns = Rc::new(RefCell::new(Vec::new()));
+        for _ in 0..8 {
+            let (inner, turns) = (handle.clone(), turns.clone());
+            let stream = async move {
+                inner.bulk_turn().await;
+                turns.borrow_mut().push(inner.stats().turns);
+            };
+            handle.spawn(stream).unwrap();
+        }
+        let (inner, seen) = (handle.clone(), turns.clone());
+        let busy = async move {
+            while seen.borrow().len() < 8 {
+                inner.yield_now().await;
+            }
+        };
+        handle.spawn(busy).unwrap();
+        until(&handle, || turns.borrow().len() == 8).await;
+        assert!(turns.borrow().windows(2).all(|pair| pair[1] - pair[0] == 2), "{turns:?}");
+    });
+}
+
+#[test]
 fn short_transfers_share_a_turn_and_pass_no_stream() {
     everywhere(async |handle| {
         let turns = Rc::new(RefCell::new(Vec::new()));
