@@ -103,17 +103,21 @@ def test_a_get_ends_with_the_version_that_it_began_with(tier, source):
         assert first + response.read() == data.content("o", size)
 
 
-@pytest.mark.parametrize(("size", "cached", "offset"), [(40 * MIB, [], 5), (40 * MIB, [0, 12, 30], 0), (160 * MIB, [], 5), (160 * MIB, [0, 150], None)])
-def test_so_does_a_long_range_and_a_partly_cached_object(tier, size, cached, offset):
-    tier.make("o", size)
+@pytest.mark.parametrize("changer", ["node", "other"])
+@pytest.mark.parametrize(("blocks", "cached", "offset"), [(9, [], 5), (40, [0, 12, 30], 0), (80, [], 5),
+                                                          (7, [0, 3], None), (70, [0], None), (80, [0, 75], None)])
+def test_so_does_a_long_range_and_a_partly_cached_object(tier, blocks, cached, offset, changer):
+    tier.make("o", size := blocks * MIB)
     for block in cached:
         tier.read("o", block * MIB, MIB)
-    tier.origin.set(conn=100e6)
+    tier.origin.set(conn=size)
     with begun(tier, "o", **({} if offset is None else {"Range": f"bytes={offset}-"})) as response:
-        first = response.read(MIB)
-        assert tier.s3("PUT", "o", b"the next version").status == 200
-        assert tier.s3("GET", "o").body == b"the next version"
-        assert first + response.read() == data.content("o", size)[offset:]
+        if changer == "node":
+            assert tier.s3("PUT", "o", b"the next version").status == 200
+        else:
+            tier.make("o", 1000, "next")
+        tier.s3("GET", "o", Cache_Control="no-cache")
+        assert response.read() == data.content("o", size)[offset:]
 
 
 @pytest.mark.parametrize("size", [1000, 323_000])

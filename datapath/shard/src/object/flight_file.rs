@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use futures_util::future::try_join;
 use weir_conn::HELD_BYTES_MAX;
 use weir_disks::{RingDisk, RingFile, uring::RingBuf};
@@ -205,7 +206,12 @@ pub(crate) async fn commit(
     let put = Put { bucket, name, prepared, terms, attrs, flight: Some(lead), upload: None };
     let committed = place.change(shard, Change::Put(Box::new(put))).await;
     if let Err(error) = &committed {
-        tracing::warn!(bucket = %place.bucket, name = %place.name, "cold object not committed: {error}");
+        match flight.finished().now_or_never() {
+            Some(Ok(())) => tracing::debug!(name = %place.name, "cold object is outdated: {error}"),
+            _ => {
+                tracing::warn!(bucket = %place.bucket, name = %place.name, "cold object not committed: {error}")
+            }
+        }
         // The committer of a stalled disk still has the lead.
         flight.break_off(FlightError::Store(error.to_string()));
     }

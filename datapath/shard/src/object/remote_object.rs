@@ -10,6 +10,7 @@ use weir_types::{BlocksId, Bucket};
 
 use crate::object::cold;
 use crate::object::feed::Feed;
+use crate::object::partial::Asking;
 use crate::object::place::Place;
 use crate::shard::Shard;
 
@@ -23,6 +24,7 @@ pub(crate) struct Remote {
     pub(super) blocks: Option<(BlocksId, Bucket)>,
     /// An answer of the origin that nobody has read yet.
     pub(super) unread: RefCell<Option<Feed>>,
+    pub(super) asking: Asking,
 }
 
 impl Remote {
@@ -56,6 +58,7 @@ impl Remote {
             record: Arc::new(record),
             blocks: id.map(|id| (id, place.bucket.blocks())),
             unread: RefCell::new(unread),
+            asking: Asking::default(),
         })
     }
 

@@ -156,6 +156,11 @@ impl<D: Disk> Committer<D> {
                 step.flight = flight;
                 Ok(step)
             }
+            // The blocks that the download completes were replaced meanwhile. Its bytes are still those of its version.
+            (Err(error @ (StoreError::NotFound { .. } | StoreError::Precondition { .. })), Some(lead)) => {
+                lead.finish();
+                Err(error)
+            }
             (Err(error), Some(lead)) => {
                 lead.fail((&error).into());
                 Err(error)

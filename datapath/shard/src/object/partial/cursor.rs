@@ -4,7 +4,7 @@
 mod anchor;
 mod plan;
 
-use std::cell::{Cell, OnceCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use self::anchor::Anchor;
 use super::download::Wanted;
 use super::kept::KeptBlocks;
 use super::progress::BlockRead;
-use super::{Remote, complete, download, open_block};
+use super::{REQUEST_BYTES_MAX, Remote, complete, download, open_block};
 use crate::fail::Failure;
 use crate::object::feed::Feed;
 use crate::object::flight_file::Arrived;
@@ -78,14 +78,16 @@ pub(crate) struct Cursor {
     /// The later blocks and fragments, once this read has asked for just the rest of its range.
     requested: OnceCell<Vec<u64>>,
     anchor: Option<Box<Anchor>>,
+    /// The responses that were opened ahead, each for one gap.
+    of_gaps: RefCell<Vec<Feed>>,
     _kept: Option<KeptBlocks>,
 }
 
 impl Cursor {
     pub(super) fn new(remote: Rc<Remote>, range: ByteRange, is_clients: bool) -> Self {
         Self {
-            // A shorter read opens all its blocks before its first byte.
-            _kept: (blocks_of_bytes(range).count() as u64 > BLOCKS_OF_REQUEST_MAX)
+            // A client's shorter read opens all its blocks before its first byte.
+            _kept: (!is_clients || blocks_of_bytes(range).count() as u64 > BLOCKS_OF_REQUEST_MAX)
                 .then(|| KeptBlocks::of(&remote))
                 .flatten(),
             remote,
@@ -98,6 +100,7 @@ impl Cursor {
             is_migrating: Cell::new(false),
             requested: OnceCell::new(),
             anchor: None,
+            of_gaps: RefCell::default(),
         }
     }
 
@@ -149,15 +152,17 @@ impl Cursor {
     /// Opens the first stretches, up to the first one that needs the origin. So a failure of the origin, or a new
     /// version there, is known before the answer's head is sent. Returns whether the node had all these bytes.
     pub(crate) async fn prepare(&mut self) -> Result<bool, Failure> {
-        let (mut at, mut is_warm) = (self.at, true);
+        let (mut at, mut is_warm, is_long) = (self.at, true, self.range.len >= REQUEST_BYTES_MAX);
+        self.remote.asking.begin(if is_long { self.end() } else { 0 });
         while is_warm && at < self.end() && self.open.len() < BLOCKS_OF_REQUEST_MAX as usize {
             let stretch = self.stretch(at).await?;
             (at, is_warm) = (stretch.end, stretch.is_hit);
             self.open.push_back(stretch);
         }
-        if at < self.end() {
-            Box::pin(self.secure_version(at, !is_warm)).await?;
+        if is_long && at < self.end() {
+            Box::pin(self.secure_version(at)).await?;
         }
+        self.remote.asking.end();
         Ok(is_warm)
     }
 
@@ -388,6 +393,11 @@ impl Cursor {
     async fn origin(&self, at: u64) -> Result<Stretch, Failure> {
         if let Some(stretch) = self.previous_owner(at).await {
             return Ok(stretch);
+        }
+        if let Some(feed) =
+            self.of_gaps.borrow_mut().extract_if(.., |feed| (feed.at..feed.end).contains(&at)).next()
+        {
+            return Ok(Stretch { end: feed.end, source: Source::Origin(feed), base: 0, is_hit: false });
         }
         let (remote, mut end) = (&self.remote, self.end());
         if remote.id().is_some() {

@@ -10,6 +10,7 @@ use weir_replicas::NameGuard;
 use weir_store::{Change, FlightError};
 use weir_types::{ByteRange, is_fragment};
 
+use super::asking::Report;
 use super::{REQUEST_BYTES_MAX, Remote, complete};
 use crate::object::feed::Feed;
 use crate::object::flight_file::flight_error;
@@ -136,12 +137,19 @@ async fn claim<'r>(
 
 /// Starts the task that downloads these blocks. If there is no room for it, their readers go to the origin.
 fn start(remote: &Rc<Remote>, blocks: Vec<Claimed>, feed: Option<Feed>) {
-    if remote.shard.handle.spawn(remote.shard.subtask(download(remote.clone(), blocks, feed))).is_err() {
+    let first = blocks.first().filter(|_| feed.is_none());
+    let report = first.and_then(|block| remote.asking.note(remote.bytes(block.number).start));
+    if remote
+        .shard
+        .handle
+        .spawn(remote.shard.subtask(download(remote.clone(), blocks, feed, report)))
+        .is_err()
+    {
         tracing::warn!("too many tasks: a cold range is not cached");
     }
 }
 
-async fn download(remote: Rc<Remote>, mut blocks: Vec<Claimed>, feed: Option<Feed>) {
+async fn download(remote: Rc<Remote>, mut blocks: Vec<Claimed>, feed: Option<Feed>, report: Option<Report>) {
     // The bytes of each block wait for the commit of the one before.
     blocks.last_mut().into_iter().for_each(|last| last.lead.may_wait = true);
     let (Some(first), Some(last)) = (blocks.first(), blocks.last()) else { return };
@@ -153,6 +161,8 @@ async fn download(remote: Rc<Remote>, mut blocks: Vec<Claimed>, feed: Option<Fee
             remote.ask(range).await.map_err(|failure| flight_error(&failure))
         }
     };
+    // Sending fails if the reader has left.
+    report.into_iter().for_each(|report| drop(report.send(feed.as_ref().map(drop).map_err(Clone::clone))));
     let mut replaced = Vec::new();
     for block in blocks {
         let number = block.number;

@@ -9,6 +9,7 @@
 //! | `begin.rs` | the first range of an object: one request brings its metadata and its first blocks |
 //! | `cursor.rs` | reads a range: from blocks on the disks, from blocks that are arriving, or from the origin |
 //! | `download.rs` | claims missing blocks, and downloads neighbours with one request |
+//! | `asking.rs` | lets a read wait for the responses of its downloads |
 //! | `fragments.rs` | remembers the fragments of a block, and decides when to download all of it |
 //! | `kept.rs` | keeps the blocks of a replaced version for its last readers |
 //! | `stored.rs` | lists the blocks and fragments on the disks |
@@ -17,6 +18,7 @@
 //!
 //! [Decision 57](../../../../../docs/decisions/0057-blocks.md) has the reasons.
 
+mod asking;
 mod begin;
 mod complete;
 mod cursor;
@@ -42,6 +44,7 @@ use crate::object::place::Place;
 use crate::object::remote_object::Remote;
 use crate::object::{cold, evict, lookup};
 use crate::shard::Shard;
+pub(crate) use asking::Asking;
 pub(crate) use begin::{Began, begin};
 pub(crate) use complete::hold_for_job;
 pub(crate) use cursor::{Cursor, Step, changed, retried};
@@ -67,7 +70,7 @@ impl Remote {
     /// Like [`Self::pieces_for_copy`], for all `size` bytes of the object while clients follow.
     pub(crate) async fn pieces_of_all(self: &Rc<Self>, size: u64) -> Result<Pieces, Failure> {
         let mut cursor = Cursor::new(self.clone(), ByteRange { start: 0, len: size }, false);
-        cursor.secure_version(0, true).await.map_err(retried)?;
+        cursor.secure_version(0).await.map_err(retried)?;
         Ok(Pieces::remote(cursor))
     }
 
