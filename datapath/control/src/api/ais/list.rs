@@ -309,9 +309,10 @@ impl Raw {
                         outside(e, bucket.provider, shown)
                     }
                     Some(here) => {
-                        let listed_ns = e.modified_ns.filter(|_| !is_changed(here, e));
+                        let differs = is_changed(here, e);
+                        let listed_ns = e.modified_ns.filter(|_| !differs);
                         let mut entry = held((e.name.as_str(), listed_ns), here, bucket, shown, target);
-                        if compares && is_changed(here, e) {
+                        if compares && differs {
                             entry.flags = entry.flags | EntryFlags::CHANGED;
                         }
                         entry

@@ -19,7 +19,6 @@ use super::super::download::{self, Wanted};
 use super::{Cursor, Source, Stretch};
 use crate::fail::Failure;
 use crate::object::feed::Feed;
-use crate::object::flight_file::is_of_this_node;
 use crate::object::flights::Joined;
 
 /// A read looks for this many of its blocks before it begins. Later ones count as missing.
@@ -114,7 +113,7 @@ impl Cursor {
         let more = Wanted { exact: exact.to_vec(), ahead: blocks.start + 1..blocks.end };
         match download::request(remote, None, Some(*needed), more).await {
             Some(Joined::Follows(flight)) => {
-                !matches!(flight.head().now_or_never(), Some(Err(error)) if is_of_this_node(&error.clone().into()))
+                !matches!(flight.head().now_or_never(), Some(Err(error)) if error.is_local())
             }
             joined => joined.is_some(),
         }
